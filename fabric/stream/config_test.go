@@ -23,7 +23,7 @@ func TestValidateReportsAllErrors(t *testing.T) {
 		"Queues[control]", "Queues[append]", "Queues[bulk]",
 	} {
 		if !strings.Contains(err.Error(), "stream: "+what) {
-			t.Errorf("%s is not named in:\n%v", what, err)
+			t.Errorf("the error does not mention %s:\n%v", what, err)
 		}
 	}
 	for name, c := range map[string]Config{
@@ -32,7 +32,7 @@ func TestValidateReportsAllErrors(t *testing.T) {
 		"at most":                  {Self: 1, Incarnation: 1, MaxFrame: fabric.MaxBody + 1},
 	} {
 		if err := c.Validate(); err == nil || !strings.Contains(err.Error(), name) || strings.Count(err.Error(), "stream:") != 1 {
-			t.Errorf("%v, want the one fault %q", err, name)
+			t.Errorf("Validate() = %v, want a single error containing %q", err, name)
 		}
 	}
 	if err := (Config{Self: 1, Incarnation: 1}).Validate(); err != nil {
@@ -48,7 +48,7 @@ func TestDefaults(t *testing.T) {
 	}
 	if c.MaxFrame != 32<<20 || c.TicketTimeout != 5*time.Second || c.KeepAlive != 200*time.Millisecond ||
 		c.IdleTimeout != 5*time.Second || c.RowInterval != 10*time.Millisecond || c.AckDelay != 20*time.Millisecond {
-		t.Errorf("defaults %+v", c)
+		t.Errorf("unexpected defaults: %+v", c)
 	}
 	c = Config{Queues: [fabric.Lanes]Queue{{Bytes: 1000, Window: 900}}}.withDefaults()
 	if got := c.Queues[0].Window; got != 500 {
@@ -60,11 +60,11 @@ func TestSessionDetectsUnderlyingSocket(t *testing.T) {
 	near, far := socketPair(t, network{family: "tcp"})
 	defer far.Close()
 	if s := (Session{}).withSocket(near); s.Socket != near || !s.Direct {
-		t.Errorf("a TCP connection is its own socket: %+v", s)
+		t.Errorf("session for a TCP connection = %+v, want the connection as Socket and Direct set", s)
 	}
 	pipe, _ := net.Pipe()
 	if s := (Session{Direct: true}).withSocket(pipe); s.Socket != nil || s.Direct {
-		t.Errorf("a pipe has no socket: %+v", s)
+		t.Errorf("session for a pipe = %+v, want no Socket and Direct unset", s)
 	}
 	if s := (Session{Socket: near}).withSocket(pipe); s.Socket != near || s.Direct {
 		t.Errorf("an explicit Socket was not preserved: %+v", s)

@@ -143,7 +143,7 @@ func await(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
 	for deadline := time.Now().Add(20 * time.Second); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			tb.Fatalf("%s: not within 20s", what)
+			tb.Fatalf("timed out after 20s waiting for: %s", what)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func (m *laneModel) expire(before int64) error {
 			return nil
 		}
 		if at := m.tickets[e.ticket]; at >= before {
-			return fmt.Errorf("ticket %d of time %d expired before %d", e.ticket, at, before)
+			return fmt.Errorf("ticket %d, sent at %d, expired although the cutoff is %d", e.ticket, at, before)
 		}
 		if err := m.settle(e.ticket, "lost"); err != nil {
 			return err
@@ -93,7 +93,7 @@ func (m *laneModel) ack(upTo, bytes uint64) (err error) {
 func (m *laneModel) check() error {
 	l := &m.lane
 	if l.acked > l.taken || l.taken > l.begun || l.begun > l.next || l.entries.Len() != int(l.next-l.acked) {
-		return fmt.Errorf("acked %d, taken %d, begun %d, next %d, %d entries", l.acked, l.taken, l.begun, l.next, l.entries.Len())
+		return fmt.Errorf("inconsistent lane: acked %d, taken %d, begun %d, next %d, %d entries", l.acked, l.taken, l.begun, l.next, l.entries.Len())
 	}
 	weight := 0
 	for seq := l.acked; seq < l.next; seq++ {
@@ -105,7 +105,7 @@ func (m *laneModel) check() error {
 		return fmt.Errorf("weight %d, want %d", l.weight, weight)
 	}
 	if over := l.weight > l.bound.Bytes && l.entries.Len() > 1; over && l.weight-frameOverhead-m.bytes[l.next-1] > 0 {
-		return fmt.Errorf("F3: weight %d of at most %d", l.weight, l.bound.Bytes)
+		return fmt.Errorf("F3: queued weight %d exceeds the bound %d", l.weight, l.bound.Bytes)
 	}
 	return nil
 }
@@ -126,14 +126,14 @@ func checkWire(wire []byte, first uint64, size func(uint64) int, lost func(uint6
 		if f.Kind == fabric.KindVoid {
 			for range binary.LittleEndian.Uint64(f.Body) {
 				if !lost(next) {
-					return next, fmt.Errorf("frame %d is in a void and was not lost", next)
+					return next, fmt.Errorf("frame %d is covered by a void, but its ticket was not lost", next)
 				}
 				next++
 			}
 			continue
 		}
 		if !bytes.Equal(f.Body, laneBody(next, len(f.Body))) {
-			return next, fmt.Errorf("frame %d has the bytes of another", next)
+			return next, fmt.Errorf("frame %d has the wrong body", next)
 		}
 		pieces += len(f.Body)
 		if f.Has&fabric.HasFragment != 0 && f.Fragment.Index+1 < f.Fragment.Count {
@@ -179,12 +179,12 @@ func TestSendLaneMatchesModel(t *testing.T) {
 			m.take()
 		}
 		if uint64(len(m.wire)) != m.lane.wire {
-			t.Fatalf("%d bytes written, counted as %d", len(m.wire), m.lane.wire)
+			t.Fatalf("%d bytes were written, but the lane counted %d", len(m.wire), m.lane.wire)
 		}
 		next, err := checkWire(m.wire, first, func(seq uint64) int { return m.bytes[seq] }, func(seq uint64) bool { return m.resolved[seq] == "lost" })
 		must(err)
 		if next != m.lane.next {
-			t.Fatalf("the wire ends at %d, the lane at %d", next, m.lane.next)
+			t.Fatalf("next sequence number is %d on the wire, but %d in the lane", next, m.lane.next)
 		}
 		must(m.ack(m.lane.next, m.lane.wire))
 		must(m.check())

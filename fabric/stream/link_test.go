@@ -47,18 +47,18 @@ func TestReplacedConnectionReportsLossAndGap(t *testing.T) {
 	mustSend(t, a, frameTo(remote, fabric.LaneControl, 20, nil), frameTo(remote, fabric.LaneControl, 0, nil))
 	connect(t, a, b)
 	<-done
-	ra.until(t, "all seven are lost", func() bool { return ra.lost() == 7 })
+	ra.until(t, "all seven frames are lost", func() bool { return ra.lost() == 7 })
 	for _, s := range ra.snapshot().resolutions {
 		if !errors.Is(s.Err, ErrReplaced) || !errors.Is(s.Err, fabric.ErrLost) {
 			t.Errorf("resolution %+v, want lost with ErrReplaced", s)
 		}
 	}
 	mustSend(t, a, frameTo(remote, fabric.LaneAppend, 30, []byte("found")))
-	ra.until(t, "the eighth is acked", func() bool { return len(ra.resolutions) == 8 && ra.resolutions[7].Acked() })
-	rb.until(t, "the eighth arrives", func() bool { return len(rb.frames) == 1 })
+	ra.until(t, "the eighth frame is acked", func() bool { return len(ra.resolutions) == 8 && ra.resolutions[7].Acked() })
+	rb.until(t, "the eighth frame arrives", func() bool { return len(rb.frames) == 1 })
 	want := []event{{fabric.LaneControl, 1, 2}, {fabric.LaneAppend, 1, 5}, {fabric.LaneAppend, 6, 0}}
 	if got := rb.snapshot().events; !slices.Equal(got, want) {
-		t.Errorf("the receiver was told %+v, want %+v", got, want)
+		t.Errorf("receiver events = %+v, want %+v", got, want)
 	}
 	ra.until(t, "links are up", func() bool { return len(ra.links) >= 1 && ra.links[len(ra.links)-1].Up })
 	if s := a.Stats(nil)[0].Lane[fabric.LaneAppend]; s.Sent != 6 || s.Lost != 5 || s.Acked != 1 || s.Queued != 0 {
@@ -96,7 +96,7 @@ func TestPartialFrameBecomesGapAfterReconnect(t *testing.T) {
 	want := []event{{fabric.LaneBulk, 1, 1}, {fabric.LaneBulk, 2, 0}}
 	ra.until(t, "the frame is lost", func() bool { return ra.lost() == 1 })
 	if got := rb.snapshot().events; !slices.Equal(got, want) {
-		t.Errorf("the receiver was told %+v, want %+v", got, want)
+		t.Errorf("receiver events = %+v, want %+v", got, want)
 	}
 }
 
@@ -124,12 +124,12 @@ func TestNewIncarnationReplacesOldConnections(t *testing.T) {
 	w := &wire{tb: t, c: out}
 	mustSend(t, p, frameTo(remote, fabric.LaneAppend, 1, nil))
 	if o, _ := parsePreface(w.next(fabric.KindCredit).Body); o.lane[fabric.LaneAppend].next != 1 {
-		t.Fatalf("opening %+v", o)
+		t.Fatalf("preface = %+v, want the append lane to start at 1", o)
 	}
 	in, recvDone := attachReceive(t, p, Session{PeerIncarnation: 5, Checksum: true},
 		(&wire{has: fabric.HasCRC}).encode(fabric.KindCredit, 0, 0, prefaceBody(7, 1, 40)))
 	go drain(in)
-	r.until(t, "the gap in front of the connection", func() bool { return len(r.events) == 1 })
+	r.until(t, "the gap before the connection's first frame", func() bool { return len(r.events) == 1 })
 
 	near, _ := net.Pipe()
 	defer near.Close()
@@ -150,14 +150,14 @@ func TestNewIncarnationReplacesOldConnections(t *testing.T) {
 	go drain(in)
 	<-sendDone
 	<-recvDone
-	r.until(t, "its first frame", func() bool { return len(r.events) == 2 && r.events[1] == event{fabric.LaneAppend, 1, 0} })
+	r.until(t, "the first frame of the new incarnation", func() bool { return len(r.events) == 2 && r.events[1] == event{fabric.LaneAppend, 1, 0} })
 	r.until(t, "the older link is down", func() bool { return len(r.links) == 2 && errors.Is(r.links[1].Err, ErrRestarted) })
 	if err := p.Send([]fabric.Outgoing{frameTo(remote, 0, 2, nil)}); !errors.Is(err, fabric.ErrLinkDown) {
 		t.Errorf("Send to the new incarnation before it dialled: %v, want ErrLinkDown", err)
 	}
 	out, _ = attachSend(t, p, Session{PeerIncarnation: 6, Checksum: true})
 	if o, _ := parsePreface((&wire{tb: t, c: out}).next(fabric.KindCredit).Body); o.lane[fabric.LaneAppend].next != 1 {
-		t.Errorf("opening to the new incarnation %+v, want sequences from 1", o)
+		t.Errorf("preface for the new incarnation = %+v, want sequence numbers from 1", o)
 	}
 	r.until(t, "the link is up", func() bool { return len(r.links) == 3 && r.links[2].Up && r.links[2].Incarnation == 6 })
 }
@@ -194,7 +194,7 @@ func TestReaddedPeerRestartsSequences(t *testing.T) {
 	a.AddPeer(self)
 	a.AddPeer(0)
 	if n := len(*a.peers.Load()); n != 1 {
-		t.Errorf("%d peers, want 1: a port is not its own peer, nor is 0", n)
+		t.Errorf("%d peers, want 1; AddPeer must ignore the local ID and ID 0", n)
 	}
 }
 
@@ -221,14 +221,14 @@ func TestReaddedPeerWaitsForRunningHandlerCall(t *testing.T) {
 		connected()
 		r.with(func() {
 			if r.entered != 1 || len(r.links) != 1 {
-				t.Errorf("during a call of Deliver there are %d, and Link has said %+v", r.entered, r.links)
+				t.Errorf("while Deliver is blocked: %d Deliver calls and link events %+v, want one of each", r.entered, r.links)
 			}
 		})
 		close(r.gate)
 		synctest.Wait()
 		r.with(func() {
 			if r.entered != 2 || len(r.links) != 3 || !r.links[0].Up || !errors.Is(r.links[1].Err, ErrRemoved) || !r.links[2].Up {
-				t.Errorf("%d calls of Deliver, and Link has said %+v; want 2, and that the peer was removed and is back", r.entered, r.links)
+				t.Errorf("%d Deliver calls and link events %+v, want 2 calls and the events up, removed, up", r.entered, r.links)
 			}
 		})
 		p.RemovePeer(remote)
@@ -265,7 +265,7 @@ func TestInvalidCallsReturnErrors(t *testing.T) {
 	p.AddPeer(3)
 	p.RemovePeer(remote)
 	if got := p.LastKeepAlive(3); !got.IsZero() {
-		t.Errorf("a peer was added after Close, heard %v", got)
+		t.Errorf("LastKeepAlive() = %v for a peer added after Close, want zero", got)
 	}
 }
 
@@ -299,7 +299,7 @@ func TestLargeFramesAreReassembled(t *testing.T) {
 		}
 		o := sent[f.Stream-1]
 		if !bytes.Equal(f.Body, o.Body) || !bytes.Equal(f.Patch, o.Patch[0]) || f.Timestamp != o.Timestamp || f.Has&fabric.HasFragment != 0 || int(f.BodyLen) != len(o.Body) {
-			t.Errorf("frame of %d bytes arrives with %d and %d bytes of patch, %+v", len(o.Body), len(f.Body), len(f.Patch), f.Header)
+			t.Errorf("a %d-byte frame arrived altered: body of %d bytes, patch of %d bytes, header %+v", len(o.Body), len(f.Body), len(f.Patch), f.Header)
 		}
 	}
 }
@@ -330,7 +330,7 @@ func TestReassemblyMemoryIsBounded(t *testing.T) {
 	far.Write(fragment(fabric.LaneBulk, 1, 0, total/fragmentLen, total, fragmentLen))
 	far.Write(fragment(fabric.LaneBulk, 1, 1, total/fragmentLen, total, fragmentLen))
 	if n := held(1); n < 2*fragmentLen || n > 8*fragmentLen {
-		t.Errorf("two pieces of %d bytes hold %d bytes of memory", fragmentLen, n)
+		t.Errorf("two fragments of %d bytes occupy %d bytes, want 2 to 8 times the fragment size", fragmentLen, n)
 	}
 	for i := uint32(2); i < total/fragmentLen; i++ {
 		far.Write(fragment(fabric.LaneBulk, 1, i, total/fragmentLen, total, fragmentLen))
@@ -340,7 +340,7 @@ func TestReassemblyMemoryIsBounded(t *testing.T) {
 		t.Errorf("%d frames arrived, want the one of %d bytes", len(got), total)
 	}
 	if n := held(2); n > maxRetainedReassembly {
-		t.Errorf("after a frame of %d bytes the lane keeps %d bytes, at most %d", total, n, maxRetainedReassembly)
+		t.Errorf("after a %d-byte frame the lane retains %d bytes, want at most %d", total, n, maxRetainedReassembly)
 	}
 }
 
@@ -376,10 +376,10 @@ func TestControlLaneOvertakesBacklog(t *testing.T) {
 		before += len(f.Body)
 	}
 	if limit := 2*chunkLen + len(w.buf); before > limit {
-		t.Errorf("%d bytes went before a control frame, want at most %d", before, limit)
+		t.Errorf("%d bytes were written before the control frame, want at most %d", before, limit)
 	}
 	if lanes[fabric.LaneAppend] < 5 || lanes[fabric.LaneBulk] < 5 {
-		t.Errorf("append and bulk do not take turns: %v", lanes)
+		t.Errorf("frames per lane = %v, want the append and bulk lanes to alternate", lanes)
 	}
 }
 
@@ -398,10 +398,10 @@ func testWindow(t *testing.T) {
 	mustSend(t, p, framesOf(fabric.LaneBulk, 40, 15<<10)...)
 	err := p.Send([]fabric.Outgoing{frameTo(remote, fabric.LaneBulk, 41, nil)})
 	if !errors.Is(err, fabric.ErrNoCredit) {
-		t.Errorf("one frame more than the queue takes: %v, want ErrNoCredit", err)
+		t.Errorf("Send to a full queue = %v, want ErrNoCredit", err)
 	}
 	if err := p.Send([]fabric.Outgoing{frameTo(remote, fabric.LaneAppend, 0, nil)}); err != nil {
-		t.Errorf("another lane: %v", err)
+		t.Errorf("Send on another lane = %v, want nil", err)
 	}
 	a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}
 	bulk := &a.lane[fabric.LaneBulk]
@@ -417,7 +417,7 @@ func testWindow(t *testing.T) {
 		// This frame arrives next if no more bulk data was written.
 		mustSend(t, p, frameTo(remote, fabric.LaneControl, 0, nil))
 		if f := w.next(fabric.KindData); f.Lane != fabric.LaneControl || len(w.buf) > 0 {
-			t.Fatalf("frame %d of %v came beyond the window", f.Link, f.Lane)
+			t.Fatalf("frame %d of the %v lane was sent beyond the window", f.Link, f.Lane)
 		}
 		w.write(fabric.KindAck, 0, 0, a.append(nil))
 	}
@@ -468,6 +468,6 @@ func TestSendFlushesManyDestinations(t *testing.T) {
 		}
 	}
 	if stats := p.Stats(nil); !slices.IsSortedFunc(stats, func(a, b fabric.LinkStats) int { return int(a.Peer) - int(b.Peer) }) || len(stats) != len(to)+1 {
-		t.Errorf("stats of %d peers, or not in their order", len(stats))
+		t.Errorf("Stats returned %d peers, want all peers sorted by ID", len(stats))
 	}
 }

@@ -47,7 +47,7 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 		{"another major version", [][]byte{changed(frame(4), 2, 9)}, fabric.ErrVersion},
 		{"huge body", [][]byte{changed(frame(4), 12, 0xff, 0xff, 0xff, 0x7f)}, fabric.ErrTooLarge},
 		{"huge header", [][]byte{changed(frame(4), 4, 0xf8, 0xff)}, fabric.ErrMalformed},
-		{"header below its prelude", [][]byte{changed(frame(4), 4, 8, 0)}, fabric.ErrMalformed},
+		{"header shorter than its prelude", [][]byte{changed(frame(4), 4, 8, 0)}, fabric.ErrMalformed},
 		{"corrupted", [][]byte{changed(frame(4), 42, 'X')}, fabric.ErrChecksum},
 		{"no checksum", [][]byte{(&wire{}).encode(fabric.KindData, 0, 1, nil)}, errNoChecksum},
 		{"no kind", [][]byte{changed(frame(4), 6, 0)}, fabric.ErrMalformed},
@@ -65,21 +65,21 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 		{"malformed row", [][]byte{w.encode(fabric.KindRow, 0, 0, []byte("row"))}, fabric.ErrMalformed},
 		{"row of another member", [][]byte{row(fabric.Row{Owner: 3, Incarnation: 1, Version: 1})}, errForeignRow},
 		{"row of another incarnation", [][]byte{row(fabric.Row{Owner: remote, Incarnation: math.MaxUint64, Version: 1})}, errForeignRow},
-		{"row of ours", [][]byte{row(fabric.Row{Owner: self, Incarnation: 1, Version: 1})}, errForeignRow},
+		{"row of the receiver", [][]byte{row(fabric.Row{Owner: self, Incarnation: 1, Version: 1})}, errForeignRow},
 		{"first fragment missing", [][]byte{fragment(bulk, 1, 1, 3, total, fragmentLen)}, errBadFragment},
 		{"more than MaxFrame", [][]byte{fragment(bulk, 1, 0, 17, 1<<20+1, fragmentLen)}, fabric.ErrTooLarge},
-		{"more than memory", [][]byte{fragment(bulk, 1, 0, math.MaxUint32, math.MaxUint64, fragmentLen)}, fabric.ErrTooLarge},
-		{"one piece", [][]byte{fragment(bulk, 1, 0, 1, 10, 10)}, errBadFragment},
-		{"too many pieces", [][]byte{fragment(bulk, 1, 0, 4, total, fragmentLen)}, errBadFragment},
-		{"short piece", [][]byte{fragment(bulk, 1, 0, 3, total, 10)}, errBadFragment},
-		{"pieces of 0 bytes", [][]byte{fragment(bulk, 1, 0, 0, 0, 0)}, errBadFragment},
-		{"piece twice", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 1, 0, 3, total, fragmentLen)}, errBadFragment},
-		{"piece skipped", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 1, 2, 3, total, 10)}, errBadFragment},
-		{"piece of another frame", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 2, 1, 3, total, fragmentLen)}, errBadFragment},
+		{"total size exceeds memory", [][]byte{fragment(bulk, 1, 0, math.MaxUint32, math.MaxUint64, fragmentLen)}, fabric.ErrTooLarge},
+		{"single fragment", [][]byte{fragment(bulk, 1, 0, 1, 10, 10)}, errBadFragment},
+		{"too many fragments", [][]byte{fragment(bulk, 1, 0, 4, total, fragmentLen)}, errBadFragment},
+		{"short fragment", [][]byte{fragment(bulk, 1, 0, 3, total, 10)}, errBadFragment},
+		{"empty fragments", [][]byte{fragment(bulk, 1, 0, 0, 0, 0)}, errBadFragment},
+		{"duplicate fragment", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 1, 0, 3, total, fragmentLen)}, errBadFragment},
+		{"skipped fragment", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 1, 2, 3, total, 10)}, errBadFragment},
+		{"fragment of another frame", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 2, 1, 3, total, fragmentLen)}, errBadFragment},
 		{"total changes", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 1, 1, 3, total+1, fragmentLen)}, errBadFragment},
-		{"frame between pieces", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), w.encode(fabric.KindData, bulk, 1, nil)}, errBadFragment},
-		{"void between pieces", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), w.encode(fabric.KindVoid, bulk, 1, u64(1))}, errBadFragment},
-		{"last pieced sequence", [][]byte{fragment(bulk, math.MaxUint64, 0, 3, total, fragmentLen)}, errBadFragment},
+		{"frame between fragments", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), w.encode(fabric.KindData, bulk, 1, nil)}, errBadFragment},
+		{"void between fragments", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), w.encode(fabric.KindVoid, bulk, 1, u64(1))}, errBadFragment},
+		{"fragment with the maximum sequence number", [][]byte{fragment(bulk, math.MaxUint64, 0, 3, total, fragmentLen)}, errBadFragment},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -114,7 +114,7 @@ func checkEnd(t *testing.T, r *recorder, d Direction, want error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.ended) != 1 || r.ended[0].Direction != d || !errors.Is(r.ended[0], want) || !errors.Is(r.ended[0], ErrProtocol) {
-		t.Fatalf("connections ended: %v; want one, %v, with %v, an ErrProtocol", r.ended, d, want)
+		t.Fatalf("close reasons = %v, want one in direction %v that wraps %v and ErrProtocol", r.ended, d, want)
 	}
 }
 
@@ -189,23 +189,23 @@ func TestInvalidAcksCloseConnection(t *testing.T) {
 		{"never sent", encodeAck(func(a *ack) { a.lane[1].next = 5 }), errInvalidAck},
 		{"never sent in another lane", encodeAck(func(a *ack) { a.lane[0].next = 2 }), errInvalidAck},
 		{"maximum sequence", encodeAck(func(a *ack) { a.lane[1].next = math.MaxUint64 }), errInvalidAck},
-		{"falls", encodeAck(func(a *ack) { a.lane[1].next = 2 }), errInvalidAck},
+		{"sequence decreases", encodeAck(func(a *ack) { a.lane[1].next = 2 }), errInvalidAck},
 		{"bytes never sent", encodeAck(func(a *ack) { a.lane[1].bytes = 1 << 20 }), errInvalidAck},
-		{"bytes fall", encodeAck(func(a *ack) { a.lane[1].bytes = 99 }), errInvalidAck},
+		{"byte count decreases", encodeAck(func(a *ack) { a.lane[1].bytes = 99 }), errInvalidAck},
 		{"row never sent", encodeAck(func(a *ack) { a.rows = 1 }), errInvalidAck},
-		{"falls in one batch", append(encodeAck(func(a *ack) { a.lane[1].next = 4 }), same...), errInvalidAck},
+		{"sequence decreases within a batch", append(encodeAck(func(a *ack) { a.lane[1].next = 4 }), same...), errInvalidAck},
 		{"short", w.encode(fabric.KindAck, 0, 0, u64(1)), errInvalidAck},
 		{"frame", w.encode(fabric.KindData, fabric.LaneAppend, 1, nil), errUnexpectedFrame},
 		{"row", w.encode(fabric.KindRow, 0, 0, nil), errUnexpectedFrame},
-		{"opening", w.encode(fabric.KindCredit, 0, 0, nil), errUnexpectedFrame},
+		{"preface", w.encode(fabric.KindCredit, 0, 0, nil), errUnexpectedFrame},
 		{"keep-alive never sent", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxInt64)), errInvalidAck},
-		{"keep-alive of no time", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxUint64)), errInvalidAck},
+		{"keep-alive with an invalid time", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxUint64)), errInvalidAck},
 		{"keep-alive without a number", w.encode(fabric.KindKeepalive, 0, 0, nil), errInvalidAck},
 		{"magic", changed(same, 0, 'G'), fabric.ErrMalformed},
 		{"corrupted", changed(encodeAck(func(*ack) {}), 50, 0xff), fabric.ErrChecksum},
 		{"no checksum", (&wire{}).encode(fabric.KindAck, 0, 0, (&ack{}).append(nil)), errNoChecksum},
 		{"huge body", changed(encodeAck(func(*ack) {}), 12, 0xff, 0xff, 0xff, 0x7f), fabric.ErrTooLarge},
-		{"larger than any", w.encode(fabric.KindAck, 0, 0, make([]byte, maxAckBody+1)), fabric.ErrTooLarge},
+		{"larger than maxAckBody", w.encode(fabric.KindAck, 0, 0, make([]byte, maxAckBody+1)), fabric.ErrTooLarge},
 		{"largest header", changed(make([]byte, fabric.MaxHeader), 0, 'd', 'V', fabric.Major, 0, 0, 0x20, 4), fabric.ErrMalformed},
 	}
 	for _, c := range cases {
@@ -242,7 +242,7 @@ func checkThirdLost(t *testing.T, r *recorder, want error) {
 	settled := r.snapshot().resolutions
 	for i, s := range settled[:min(3, len(settled))] {
 		if s.Ticket != uint64(i+1) || s.Acked() != (i < 2) {
-			t.Errorf("resolution %d is %+v", i, s)
+			t.Errorf("resolution %d = %+v, want tickets in order and only the first two acked", i, s)
 		}
 	}
 	if len(settled) != 3 || !errors.Is(settled[2].Err, fabric.ErrLost) || !errors.Is(settled[2].Err, want) {
@@ -258,7 +258,7 @@ func TestValidAcksKeepConnectionOpen(t *testing.T) {
 	w := &wire{tb: t, c: far, has: fabric.HasCRC}
 	o, ok := parsePreface(w.next(fabric.KindCredit).Body)
 	if !ok || o.lane[fabric.LaneAppend] != (lanePreface{1, defaultAppendWindow, defaultFrames}) {
-		t.Fatalf("opening %+v", o)
+		t.Fatalf("preface = %+v, want sequence number 1 and the default limits", o)
 	}
 	echo := w.next(fabric.KindKeepalive)
 	a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}
@@ -272,7 +272,7 @@ func TestValidAcksKeepConnectionOpen(t *testing.T) {
 	w.write(fabric.KindKeepalive, 0, 0, echo.Body)
 	r.until(t, "all are acked", func() bool { return len(r.resolutions) == 50 && r.lost() == 0 })
 	if got := r.snapshot().ended; len(got) != 0 {
-		t.Errorf("ended: %v", got)
+		t.Errorf("connections closed unexpectedly: %v", got)
 	}
 	await(t, "round trips are measured", func() bool {
 		s := p.Stats(nil)[0]

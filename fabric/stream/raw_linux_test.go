@@ -27,17 +27,17 @@ func TestRawWriterNeverBlocks(t *testing.T) {
 			for {
 				got, err := w.write(block)
 				if err != nil {
-					t.Fatalf("a full socket: %v", err)
+					t.Fatalf("write to a full socket = %v, want nil", err)
 				}
 				if total += got; got == 0 {
 					break
 				}
 			}
 			if total == 0 {
-				t.Error("an empty socket takes nothing")
+				t.Error("an empty socket accepted no data")
 			}
 			if n := testing.AllocsPerRun(100, func() { w.write(block[:1]) }); n > 0 {
-				t.Errorf("%v allocations", n)
+				t.Errorf("write made %v allocations, want 0", n)
 			}
 			far.Close()
 			await(t, "a broken connection is an error", func() bool { _, err := w.write(block[:1]); return err != nil })

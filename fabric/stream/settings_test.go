@@ -87,14 +87,14 @@ func checkSetup(t *testing.T, w setup, world *world) {
 		for _, q := range *world.port(id).peers.Load() {
 			c := q.send.Load()
 			if c == nil {
-				t.Errorf("%s has no connection to %s in the end", id, q.id)
+				t.Errorf("%s has no connection to %s at the end of the test", id, q.id)
 				continue
 			}
 			if (c.raw != nil) != inline {
 				t.Errorf("%s to %s: inline writes %v, want %v", id, q.id, c.raw != nil, inline)
 			}
 			if has := c.header.Has&fabric.HasCRC != 0; has != (w.net.tls == w.net.flip) {
-				t.Errorf("%s to %s: checksums %v", id, q.id, has)
+				t.Errorf("%s to %s: checksums enabled = %v, want the opposite", id, q.id, has)
 			}
 		}
 	}
@@ -104,7 +104,7 @@ func checkSetup(t *testing.T, w setup, world *world) {
 func TestSettingsCheckDetectsInjectedBugs(t *testing.T) {
 	plain := setup{name: "tcp", net: network{family: "tcp"}}
 	for what, bug := range map[string]func(frames []fabric.Frame) ([]fabric.Frame, bool){
-		"two frames change places": func(f []fabric.Frame) ([]fabric.Frame, bool) {
+		"two frames are swapped": func(f []fabric.Frame) ([]fabric.Frame, bool) {
 			if len(f) < 2 || f[0].Lane != f[1].Lane {
 				return f, false
 			}

@@ -68,7 +68,7 @@ func (l *slowLink) run(t *testing.T) {
 	a.Close()
 	b.Close()
 	time.Sleep(time.Second) // Let the pipe's timers finish.
-	t.Logf("link %.0f%% busy, longest way of a control frame %v, %d connections ended", l.busy*100, l.control, l.ended)
+	t.Logf("link utilization %.0f%%, max control frame latency %v, %d connections closed", l.busy*100, l.control, l.ended)
 }
 
 // On an overloaded link, the connection must stay open, use the available bandwidth, and deliver
@@ -115,7 +115,7 @@ func TestFixedWindowsDelayControlFrames(t *testing.T) {
 	}
 	synctest.Test(t, l.run)
 	if l.control < l.delay+4*targetQueueDelay && l.ended == 0 {
-		t.Errorf("a control frame took %v at most, and no connection ended", l.control)
+		t.Errorf("negative control: max control frame latency was only %v, and no connection was closed", l.control)
 	}
 }
 

@@ -63,7 +63,7 @@ func TestKeepAliveNumbersIncreaseDespiteStaleClock(t *testing.T) {
 			synctest.Wait()
 			c.mu.Lock()
 			if c.lastProbe <= at || c.lastEcho != c.lastProbe {
-				t.Errorf("%v late: keep-alive %d after %d, %d came back", late, c.lastProbe, at, c.lastEcho)
+				t.Errorf("tick %v late: last keep-alive is %d, previous was %d, last echo is %d; want a new keep-alive and its echo", late, c.lastProbe, at, c.lastEcho)
 			}
 			c.mu.Unlock()
 		}
@@ -97,7 +97,7 @@ func TestLastKeepAliveTracksIncomingFrames(t *testing.T) {
 			w.write(kind, fabric.LaneAppend, 1, make([]byte, 8))
 			synctest.Wait()
 			if got := p.LastKeepAlive(remote); !got.Equal(time.Now()) {
-				t.Errorf("after kind %d heard at %v, want %v", kind, got, time.Now())
+				t.Errorf("LastKeepAlive() after a frame of kind %d = %v, want %v", kind, got, time.Now())
 			}
 		}
 		p.Close()
@@ -304,7 +304,7 @@ func TestFramesWaitWhileReceiverMakesProgress(t *testing.T) {
 			synctest.Wait()
 		}
 		if least := fabric.MaxTimeoutFactor * (expiryMarginDivisor - 1) / expiryMarginDivisor; taken < least || taken >= frames {
-			t.Errorf("%d frames arrived before others were given up, want %d at least and not all %d", taken, least, frames)
+			t.Errorf("%d frames arrived before the rest expired, want at least %d and fewer than %d", taken, least, frames)
 		}
 		if e := r.snapshot().ended; len(e) > 0 {
 			t.Errorf("connection closed unexpectedly: %v", e)
@@ -341,14 +341,14 @@ func TestExpiredFramesAreReplacedByVoid(t *testing.T) {
 		got := r.snapshot()
 		for _, s := range got.resolutions {
 			if lost := s.Ticket >= 5 && s.Ticket <= 10; lost == s.Acked() {
-				t.Errorf("resolution %+v", s)
+				t.Errorf("resolution = %+v, want only tickets 5 to 10 to be lost", s)
 			}
 		}
 		if len(got.resolutions) != 11 || len(got.ended) != 0 {
 			t.Errorf("%d tickets resolved, want 11; ended: %v", len(got.resolutions), got.ended)
 		}
 		if s := p.Stats(nil)[0].Lane[fabric.LaneAppend]; s.Queued != 0 || s.QueuedBytes != 0 || s.Lost != 6 || s.Acked != 5 {
-			t.Errorf("append lane %+v", s)
+			t.Errorf("append lane = %+v, want it empty with 6 lost and 5 acked", s)
 		}
 		p.Close()
 	})
@@ -372,7 +372,7 @@ func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 		p.peer(remote).tick(late, 0) // Negative control: the same delay without a stall.
 		synctest.Wait()
 		if got := r.snapshot(); len(got.ended) != 2 || len(got.resolutions) != 1 {
-			t.Errorf("ended: %v, resolved %+v; want both connections and the ticket", got.ended, got.resolutions)
+			t.Errorf("negative control: closed %v and resolved %+v, want both connections closed and the ticket resolved", got.ended, got.resolutions)
 		}
 		p.Close()
 	})
@@ -452,14 +452,14 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 		}
 		arrives(99, defaultRowInterval)
 		if n := len(rb.snapshot().rows); n != 4 {
-			t.Errorf("%d rows arrived, want 4: the newest wins", n)
+			t.Errorf("%d rows arrived, want 4 because newer rows replace pending ones", n)
 		}
 		connect(t, a, b) // The new connection resends the row, which must not be delivered twice.
 		synctest.Wait()
 		publish(t, a, 100, remote)
 		arrives(100, 0)
 		if n := len(rb.snapshot().rows); n != 5 {
-			t.Errorf("%d rows arrived, want 5: none twice", n)
+			t.Errorf("%d rows arrived, want 5 without duplicates", n)
 		}
 		a.Close()
 		b.Close()
@@ -524,7 +524,7 @@ func TestLinkEventsAreMerged(t *testing.T) {
 		out, _ := attachSend(t, p, checksumSession)
 		go drain(out)
 		if n := len(q.events); n > maxEvents {
-			t.Errorf("%d events are queued, at most %d", n, maxEvents)
+			t.Errorf("%d events are queued, want at most %d", n, maxEvents)
 		}
 		<-q.callLock
 		synctest.Wait()

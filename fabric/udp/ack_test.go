@@ -43,7 +43,7 @@ func TestReplayWindowAcceptsEachPacketOnce(t *testing.T) {
 				t.Fatalf("packet %d was accepted twice", n)
 			}
 			if !fresh && !seen[n] && inWindow {
-				t.Fatalf("%d is refused, largest is %d", n, largest)
+				t.Fatalf("new packet %d was rejected although it is within the replay window of %d", n, largest)
 			}
 			if fresh {
 				r.add(n, 0)
@@ -60,7 +60,7 @@ func TestPacketNumbersAboveMaximumAreRejected(t *testing.T) {
 	var r receivedPackets
 	for _, n := range []uint64{maxPacketNumber - 1, maxPacketNumber} {
 		if !r.isNew(n) {
-			t.Errorf("%d is refused", n)
+			t.Errorf("valid packet number %d was rejected", n)
 		}
 		r.add(n, 0)
 	}
@@ -85,12 +85,12 @@ func TestAckRangesMatchReceivedPackets(t *testing.T) {
 			largest = max(largest, n)
 			b := r.appendAck(nil, 5000)
 			if len(b) > maxAckLen {
-				t.Fatalf("ack of %d bytes", len(b))
+				t.Fatalf("ack has %d bytes, want at most maxAckLen", len(b))
 			}
 			var c chunk
 			rest, err := nextChunk(b, &c)
 			if err != nil || len(rest) > 0 || c.typ != chunkAck {
-				t.Fatalf("ack %x: %v, rest %x", b, err, rest)
+				t.Fatalf("nextChunk(%x) = %v with remainder %x, want exactly one ack chunk", b, err, rest)
 			}
 			checkAck(t, c.data, seen, largest)
 		}
@@ -107,16 +107,16 @@ func checkAck(t *rapid.T, b []byte, seen map[uint64]bool, largest uint64) {
 	for first := true; a.left > 0; first = false {
 		lo, hi, ok := a.next()
 		if !ok || !first && hi+1 >= next {
-			t.Fatalf("range %d..%d after %d (%v)", lo, hi, next, ok)
+			t.Fatalf("ack range %d..%d is invalid or not separated from the range starting at %d (ok=%v)", lo, hi, next, ok)
 		}
 		for n := hi + 1; n < next; n++ {
 			if seen[n] {
-				t.Fatalf("%d was received and is not acknowledged", n)
+				t.Fatalf("packet %d was received but not acknowledged", n)
 			}
 		}
 		for n := lo; n <= hi; n++ {
 			if !seen[n] {
-				t.Fatalf("%d is acknowledged and was not received", n)
+				t.Fatalf("packet %d was acknowledged but not received", n)
 			}
 		}
 		next = lo
@@ -124,7 +124,7 @@ func checkAck(t *rapid.T, b []byte, seen map[uint64]bool, largest uint64) {
 	if ranges < maxAckRanges {
 		for n := range seen {
 			if n < next && n+replayWindow > largest {
-				t.Fatalf("%d was received and is not acknowledged, with %d ranges", n, ranges)
+				t.Fatalf("packet %d was received but not acknowledged, although the ack has only %d ranges", n, ranges)
 			}
 		}
 	}
@@ -155,14 +155,14 @@ func TestOutOfOrderPacketsAreAckedImmediately(t *testing.T) {
 		{1, true, true, "asked"},
 		{2, false, false, "in order"},
 		{4, false, true, "3 is missing"},
-		{5, false, true, "second after the hole"},
-		{6, false, true, "third after the hole"},
-		{7, false, false, "the sender's threshold is reached"},
+		{5, false, true, "second packet after the gap"},
+		{6, false, true, "third packet after the gap"},
+		{7, false, false, "the sender's loss threshold has been reached"},
 		{3, false, true, "late"},
 		{8, false, false, "in order"},
 	} {
 		if got := recv(step.n, step.asked); got != step.want {
-			t.Errorf("packet %d (%s): ack at once %v, want %v", step.n, step.why, got, step.want)
+			t.Errorf("packet %d (%s): immediate ack = %v, want %v", step.n, step.why, got, step.want)
 		}
 	}
 	if !r.ackDue(int64(time.Millisecond)) {
@@ -170,10 +170,10 @@ func TestOutOfOrderPacketsAreAckedImmediately(t *testing.T) {
 	}
 	for n := uint64(9); n < 9+ackEvery-2; n++ {
 		if recv(n, false) {
-			t.Fatalf("packet %d of %d is acknowledged at once", n-8, ackEvery)
+			t.Fatalf("packet %d triggered an immediate ack, want one only every %d packets", n-8, ackEvery)
 		}
 	}
 	if !recv(9+ackEvery-2, false) {
-		t.Errorf("%d packets without an ack", ackEvery)
+		t.Errorf("no immediate ack after %d packets", ackEvery)
 	}
 }

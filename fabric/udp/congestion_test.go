@@ -12,15 +12,15 @@ const ms = int64(time.Millisecond)
 func TestRTTEstimate(t *testing.T) {
 	var r rttEstimate
 	if got := r.pto(); got != 2*int64(initialRTT) {
-		t.Errorf("PTO before any sample: %v", time.Duration(got))
+		t.Errorf("PTO before any sample = %v, want 2*initialRTT", time.Duration(got))
 	}
 	r.sample(100*ms, 50*ms)
 	if r.smoothed != 100*ms || r.variance != 50*ms || r.min != 100*ms {
-		t.Errorf("first sample: %+v", r)
+		t.Errorf("estimate after the first sample = %+v, want smoothed 100ms, variance 50ms, min 100ms", r)
 	}
 	r.sample(120*ms, 10*ms) // 110ms after subtracting the ack delay
 	if r.smoothed != 101250*1000 || r.variance != 40*ms || r.min != 100*ms {
-		t.Errorf("second sample: %+v", r)
+		t.Errorf("estimate after the second sample = %+v, want smoothed 101.25ms, variance 40ms, min 100ms", r)
 	}
 	// "MUST NOT subtract the acknowledgment delay from the RTT sample if the
 	// resulting value is smaller than the min_rtt" (RFC 9002 §5.3).
@@ -51,7 +51,7 @@ func TestSlowStartDoublesWindow(t *testing.T) {
 		c.onAcked(minDatagram, 1, 1<<40)
 	}
 	if c.window != 2*w || c.inFlight != 0 {
-		t.Errorf("window %d after one round trip of slow start from %d, %d in flight", c.window, w, c.inFlight)
+		t.Errorf("window = %d after one round trip of slow start from %d, with %d in flight; want it doubled and nothing in flight", c.window, w, c.inFlight)
 	}
 }
 
@@ -66,11 +66,11 @@ func TestWindowHalvesOncePerRoundTrip(t *testing.T) {
 	c.onLoss(15, 21)
 	c.onLoss(20, 22)
 	if c.window != 50_000 {
-		t.Errorf("window %d: halved twice in one round trip", c.window)
+		t.Errorf("window = %d, want only one halving per round trip", c.window)
 	}
 	c.onAcked(minDatagram, 18, 1<<40)
 	if c.window != 50_000 {
-		t.Errorf("window %d: grew in recovery", c.window)
+		t.Errorf("window = %d, want no growth during recovery", c.window)
 	}
 	c.onLoss(25, 30)
 	if c.window != 25_000 {
@@ -94,7 +94,7 @@ func TestCongestionAvoidanceAddsOneDatagramPerWindow(t *testing.T) {
 		c.onAcked(minDatagram, 1, 1<<40)
 	}
 	if c.window != 61_200 {
-		t.Errorf("window %d after one window of acks", c.window)
+		t.Errorf("window = %d after one window of acks, want 61200", c.window)
 	}
 }
 
@@ -132,13 +132,13 @@ func TestPacingSpreadsWindowOverRoundTrip(t *testing.T) {
 				continue
 			}
 			if now < rtt/10 && sent > most/5 {
-				t.Fatalf("%d bytes of a window of %d in a tenth of a round trip", sent, window)
+				t.Fatalf("pacer allowed %d bytes of a %d-byte window in a tenth of a round trip", sent, window)
 			}
 			c.onSent(minDatagram)
 			sent += minDatagram
 		}
 		if sent < most*2/3 || sent > most {
-			t.Errorf("%d bytes in a round trip, want %d to %d", sent, most*2/3, most)
+			t.Errorf("pacer allowed %d bytes in a round trip, want %d to %d", sent, most*2/3, most)
 		}
 	}
 }
@@ -238,7 +238,7 @@ func TestSlowStartDoesNotFillBottleneckQueue(t *testing.T) {
 		return a.l.stats.Retransmissions
 	}
 	if n := resent(nil); n > 20 {
-		t.Errorf("%d datagrams were lost in a queue of 0.2 s", n)
+		t.Errorf("%d retransmissions on a path with a 0.2s queue, want at most 20", n)
 	}
 	if n := resent(func(n *simNode) { n.l.cc.queueDetected = false }); n < 50 {
 		t.Errorf("negative control: only %d datagrams were lost with queue detection disabled", n)

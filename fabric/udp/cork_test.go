@@ -35,7 +35,7 @@ func framesPerDatagram(t *testing.T, tamper func(*cork)) float64 {
 // Corking must continue even if the RTT is longer than corkBatchGap.
 func TestCorkCoalescesFramesOnHighLatencyPath(t *testing.T) {
 	if n := framesPerDatagram(t, func(*cork) {}); n < 16 {
-		t.Errorf("%.1f frames share a datagram", n)
+		t.Errorf("%.1f frames per datagram, want at least 16", n)
 	}
 	// Negative control: the link mistakes its own corking delay for a pause of the sender.
 	if n := framesPerDatagram(t, func(c *cork) { c.waited = false }); n > 8 {

@@ -48,7 +48,7 @@ func raceReaderAndNotifier(t *testing.T) bool {
 	p.connect(t, 1, 1, 1)
 	p.bothUp(t)
 	// Wait until the link is idle, so that the notifier goroutine sends the next packet.
-	h.await(t, "nothing is due", func() bool { return a.isQuiet(idB) && p.b.isQuiet(idA) })
+	h.await(t, "both links are idle", func() bool { return a.isQuiet(idB) && p.b.isQuiet(idA) })
 	var missed atomic.Bool
 	h.sending = func() {
 		if err := a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, "x", 0)}); err != nil {
@@ -65,14 +65,14 @@ func raceReaderAndNotifier(t *testing.T) bool {
 	if missed.Load() {
 		return false
 	}
-	h.await(t, "the other goroutine has ended, or is in Deliver as well", func() bool { return h.inside > 1 || !delivererRuns() })
+	h.await(t, "the second goroutine has exited or entered Deliver", func() bool { return h.inside > 1 || !delivererRuns() })
 	// A second reader has replaced the blocked reader. Once the second frame is acknowledged, any
 	// wrong delivery of the first frame has begun.
 	p.sendAcked(t, 1)
 	p.sendAcked(t, 2)
 	h.note(func() {
 		if h.inside != 1 {
-			t.Errorf("%d calls of Deliver about one peer run at once", h.inside)
+			t.Errorf("%d concurrent Deliver calls for one peer, want 1", h.inside)
 		}
 	})
 	return true

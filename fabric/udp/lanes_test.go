@@ -96,7 +96,7 @@ func (m *laneModel) arrive() {
 	}
 	if c.skip {
 		if c.off > m.in.limit {
-			m.t.Fatalf("skip to %d beyond the limit %d", c.off, m.in.limit)
+			m.t.Fatalf("skip offset %d exceeds the flow control limit %d", c.off, m.in.limit)
 		}
 		if m.in.skips.Len() >= maxSkips {
 			return
@@ -135,7 +135,7 @@ func (m *laneModel) ack() {
 
 func (m *laneModel) lose() {
 	list := &m.path
-	if rapid.Bool().Draw(m.t, "only the ack") {
+	if rapid.Bool().Draw(m.t, "lose only the ack") {
 		list = &m.arrived
 	}
 	c, ok := m.pick(list, "lost", rapid.Bool().Draw(m.t, "spurious"))
@@ -191,7 +191,7 @@ func (m *laneModel) gap(g fabric.Gap) {
 	}
 	for range g.Count {
 		if m.tickets[m.next] != "lost" {
-			m.t.Fatalf("F1, F2: frame %d is missing, its ticket is %q", m.next, m.tickets[m.next])
+			m.t.Fatalf("F1, F2: frame %d was reported in a gap, but its ticket is %q, want lost", m.next, m.tickets[m.next])
 		}
 		m.next++
 	}
@@ -247,7 +247,7 @@ func (m *laneModel) drain() {
 		m.path, m.arrived = nil, nil
 	}
 	if m.next != m.out.link {
-		m.t.Fatalf("F1: frames up to %d were accepted, the receiver is at %d", m.out.link, m.next)
+		m.t.Fatalf("F1: the sender's next frame is %d, but the receiver expects %d", m.out.link, m.next)
 	}
 	for link, state := range m.tickets {
 		if state == "pending" {
@@ -299,7 +299,7 @@ func TestSendRingWrapsAndGrows(t *testing.T) {
 		body := binary.LittleEndian.AppendUint64(bytes.Repeat([]byte{byte(i)}, i*7%1500), uint64(i))
 		h := fabric.Header{Kind: fabric.KindData, Lane: fabric.LaneBulk}
 		if !l.accept(&h, nil, body, 0, 0, &scratch) {
-			t.Fatalf("frame %d is refused with %d bytes queued", i, l.end-l.base)
+			t.Fatalf("frame %d was rejected with only %d bytes queued", i, l.end-l.base)
 		}
 		want = fabric.AppendFrame(want, &h, nil, body)
 		for l.pending() && i%5 > 0 {
@@ -313,7 +313,7 @@ func TestSendRingWrapsAndGrows(t *testing.T) {
 		got = append(got, b[streamHeaderLen:]...)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("%d bytes came out, %d went in", len(got), len(want))
+		t.Errorf("the %d bytes transmitted differ from the %d bytes queued", len(got), len(want))
 	}
 }
 
@@ -328,7 +328,7 @@ func TestSendLaneEnforcesQueueLimits(t *testing.T) {
 			h := fabric.Header{Kind: fabric.KindData, Lane: fabric.LaneAppend}
 			if !l.accept(&h, nil, make([]byte, size), 0, 0, &scratch) {
 				if l.stats.NoCredit != 1 || l.link != uint64(n)+firstLinkSeq {
-					t.Errorf("after %d frames: %d refusals counted, next frame is %d", n, l.stats.NoCredit, l.link)
+					t.Errorf("after %d accepted frames: NoCredit = %d, next sequence number = %d; want one rejection that consumes no number", n, l.stats.NoCredit, l.link)
 				}
 				return n
 			}
@@ -365,22 +365,22 @@ func TestEventParseValidatesFrames(t *testing.T) {
 		}
 		for _, f := range frames[:n] {
 			if f.Link != want || string(f.Body) != fmt.Sprint(want) {
-				t.Errorf("frame %d with body %q, want %d", f.Link, f.Body, want)
+				t.Errorf("got frame %d with body %q, want frame %d", f.Link, f.Body, want)
 			}
 			want++
 		}
 	}
 	for name, e := range map[string]event{
-		"other lane":   {kind: eventFrames, lane: fabric.LaneAppend, data: data, link: 5, count: 1},
-		"other number": {kind: eventFrames, lane: fabric.LaneBulk, data: data, link: 6, count: 1},
-		"too large":    {kind: eventFrames, lane: fabric.LaneBulk, data: data, link: 5, count: 1},
+		"wrong lane":            {kind: eventFrames, lane: fabric.LaneAppend, data: data, link: 5, count: 1},
+		"wrong sequence number": {kind: eventFrames, lane: fabric.LaneBulk, data: data, link: 6, count: 1},
+		"too large":             {kind: eventFrames, lane: fabric.LaneBulk, data: data, link: 5, count: 1},
 	} {
 		limit := 100
 		if name == "too large" {
 			limit = 1
 		}
 		if _, err := e.parse(frames, limit); err == nil {
-			t.Errorf("%s: no error", name)
+			t.Errorf("%s: got no error, want one", name)
 		}
 	}
 }

@@ -136,7 +136,7 @@ func (w *simWorld) finish() {
 	w.run(w.now + int64(8*time.Second))
 	for i, n := range []*simNode{w.a, w.b} {
 		if n.l.phase != phaseUp {
-			w.fail("%s: the path works and the link is not up: %v", n.name, n.l.downReason)
+			w.fail("%s: the link is down although the path works: %v", n.name, n.l.downReason)
 			continue
 		}
 		for lane := range n.sent {
@@ -168,7 +168,7 @@ func (w *simWorld) account(n *simNode) {
 		}
 	}
 	if n.peer.rowSeen != n.rows {
-		w.fail("P5: %s: row %d arrived, %d is the newest", n.name, n.peer.rowSeen, n.rows)
+		w.fail("P5: %s: peer has row %d, want the newest row %d", n.name, n.peer.rowSeen, n.rows)
 	}
 }
 
@@ -224,7 +224,7 @@ func TestNoRaceSimulation(t *testing.T) {
 func TestNoRaceSimulationIsDeterministic(t *testing.T) {
 	seed := rand.Uint64N(1000)
 	if a, b := runWorld(seed).trace, runWorld(seed).trace; a != b {
-		t.Fatalf("seed %d: traces %x and %x", seed, a, b)
+		t.Fatalf("seed %d: two runs produced different traces %x and %x", seed, a, b)
 	}
 }
 
@@ -256,12 +256,12 @@ func TestNoRaceSimulationDetectsInjectedBugs(t *testing.T) {
 		{"gaps are not reported", "F1", func(n *simNode) {
 			n.ev.list = slices.DeleteFunc(n.ev.list, func(e event) bool { return e.kind == eventGap })
 		}},
-		{"losses are called acks", "F1, F2", func(n *simNode) {
+		{"losses are reported as acks", "F1, F2", func(n *simNode) {
 			for i := range n.ev.resolved {
 				n.ev.resolved[i].Err = nil
 			}
 		}},
-		{"tickets are forgotten", "F2", func(n *simNode) {
+		{"tickets are never resolved", "F2", func(n *simNode) {
 			if len(n.ev.resolved) > 0 && every(n) {
 				n.ev.resolved = n.ev.resolved[1:]
 			}
@@ -271,7 +271,7 @@ func TestNoRaceSimulationDetectsInjectedBugs(t *testing.T) {
 				n.ev.resolved = append(n.ev.resolved, n.ev.resolved[0])
 			}
 		}},
-		{"credit is invented", "F3", func(n *simNode) {
+		{"flow control credit is inflated", "F3", func(n *simNode) {
 			if every(n) {
 				n.l.in[fabric.LaneBulk].limit += 1 << 20
 			}
@@ -281,7 +281,7 @@ func TestNoRaceSimulationDetectsInjectedBugs(t *testing.T) {
 				n.l.cc.inFlight--
 			}
 		}},
-		{"old rows", "P5", func(n *simNode) {
+		{"stale rows are delivered", "P5", func(n *simNode) {
 			if i := slices.IndexFunc(n.ev.list, func(e event) bool { return e.kind == eventRow }); i >= 0 && every(n) {
 				n.ev.list = append(n.ev.list, n.ev.list[i])
 			}
@@ -295,7 +295,7 @@ func TestNoRaceSimulationDetectsInjectedBugs(t *testing.T) {
 					}
 				}
 			}
-			t.Errorf("no failure that starts with %q", c.want)
+			t.Errorf("the injected bug caused no failure with prefix %q", c.want)
 		})
 	}
 }

@@ -247,7 +247,7 @@ func TestKeepAlivesKeepIdleLinkUp(t *testing.T) {
 		t.Errorf("idle link sent %d datagrams in 20s, want 40 to 170", n)
 	}
 	if len(a.links) != 1 || len(b.links) != 1 {
-		t.Errorf("the link changed: %+v, %+v", a.links, b.links)
+		t.Errorf("unexpected link events: %+v, %+v", a.links, b.links)
 	}
 }
 
@@ -262,7 +262,7 @@ func TestLinkGoesDownAfterIdleTimeout(t *testing.T) {
 		t.Errorf("link went down after %v, want about the idle timeout", time.Duration(took))
 	}
 	if err := a.links[len(a.links)-1].Err; !errors.Is(err, errNoResponse) {
-		t.Errorf("reason: %v", err)
+		t.Errorf("link-down reason = %v, want errNoResponse", err)
 	}
 }
 
@@ -306,7 +306,7 @@ func TestOneWayPathIsDownAtBothEnds(t *testing.T) {
 	a.out.dead = false
 	s.run(s.now + 2*int64(maxProbeInterval))
 	if !a.up || !b.up {
-		t.Error("the path works again, the link is not up")
+		t.Error("the link did not come back up after the path recovered")
 	}
 }
 
@@ -344,7 +344,7 @@ func TestWindowSizedFramesGetCredit(t *testing.T) {
 	next()
 	s.run(s.now + 3000*ms)
 	if sent < 100 || b.got < int64(sent-2)*frame {
-		t.Errorf("%d frames were accepted in 3 s, %d bytes delivered", sent, b.got)
+		t.Errorf("%d frames accepted and %d bytes delivered in 3s, want at least 100 frames and nearly all delivered", sent, b.got)
 	}
 }
 
@@ -363,7 +363,7 @@ func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
 		s.run(s.now + ms)
 	}
 	if took := s.now - sentAt; took > 25*ms { // the path's queue holds 12 ms
-		t.Errorf("a control frame took %v past a backlog of %d bytes", time.Duration(took), a.l.out[fabric.LaneAppend].pendingBytes())
+		t.Errorf("a control frame took %v behind a backlog of %d bytes, want at most 25ms", time.Duration(took), a.l.out[fabric.LaneAppend].pendingBytes())
 	}
 	s.run(sentAt + 1000*ms)
 	if !bulk[len(bulk)-1].got {
@@ -394,10 +394,10 @@ func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
 	}
 	s.run(s.now + a.l.cfg.rowInterval + 2*ms)
 	if b.rowSeen != a.rows {
-		t.Errorf("P5: row %d of %d after the interval", b.rowSeen, a.rows)
+		t.Errorf("P5: peer has row %d after the row interval, want %d", b.rowSeen, a.rows)
 	}
 	if n := a.l.stats.RowsSent - sent; n != 1 {
-		t.Errorf("P5: %d of 1000 versions were sent in one interval", n)
+		t.Errorf("P5: %d of 1000 row versions were sent in one interval, want 1", n)
 	}
 	a.out.dead = true
 	publish(true)
@@ -405,7 +405,7 @@ func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
 	a.out.dead = false
 	s.run(s.now + 100*ms)
 	if b.rowSeen != a.rows {
-		t.Errorf("P5: row %d of %d: a lost row is not sent again", b.rowSeen, a.rows)
+		t.Errorf("P5: peer has row %d, want %d; the lost row was not retransmitted", b.rowSeen, a.rows)
 	}
 	sent = a.l.stats.RowsSent
 	s.run(s.now + 5000*ms)
@@ -421,10 +421,10 @@ func TestClosedSessionSendsAndAcceptsNothing(t *testing.T) {
 	a.step()
 	s.run(s.now + 2*ms)
 	if st := b.links[len(b.links)-1]; st.Up || !errors.Is(st.Err, errPeerClosed) {
-		t.Errorf("b: %+v", st)
+		t.Errorf("link state at b = %+v, want down with errPeerClosed", st)
 	}
 	if r := b.sent[fabric.LaneAppend][0]; r.state != "lost" {
-		t.Errorf("F2: the ticket in flight is %q", r.state)
+		t.Errorf("F2: state of the in-flight ticket = %q, want lost", r.state)
 	}
 	sent := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
 	s.run(s.now + 20_000*ms)
@@ -445,12 +445,12 @@ func TestMigrationResetsPathState(t *testing.T) {
 	}
 	a.l.resetPathState(s.now)
 	if a.l.mtu.size != minDatagram || a.l.cc.window != initialWindow || a.l.rtt.smoothed != 0 {
-		t.Errorf("datagrams of %d, window %d, round trip %d on an unknown path", a.l.mtu.size, a.l.cc.window, a.l.rtt.smoothed)
+		t.Errorf("after a path reset: datagram size %d, window %d, RTT %d; want the initial values", a.l.mtu.size, a.l.cc.window, a.l.rtt.smoothed)
 	}
 	a.check()
 	got := b.got
 	s.run(s.now + 1000*ms)
 	if b.got == got || len(a.links) != 1 {
-		t.Errorf("%d bytes afterwards, links %+v", b.got-got, a.links)
+		t.Errorf("after a path reset: %d bytes delivered, link events %+v; want progress and no new events", b.got-got, a.links)
 	}
 }

@@ -77,22 +77,22 @@ func TestInvalidPacketsChangeNoState(t *testing.T) {
 		holes = append(holes, stream(fabric.LaneControl, 2+2*i, []byte{1})...)
 	}
 	for name, lie := range map[string][]byte{
-		"ack of what was never sent":    ackOf(1 << 40),
-		"ack below zero":                {chunkAck, 0, 3, 1, 1, 5, 0},
-		"ack range beyond its start":    {chunkAck, 0, 3, 0, 9},
-		"bytes beyond the credit":       stream(fabric.LaneControl, window-5, make([]byte, 10)),
-		"offset overflow":               stream(fabric.LaneControl, 1<<64-3, make([]byte, 10)),
-		"skip beyond the credit":        appendSkip(nil, fabric.LaneControl, window+1, 2),
-		"malformed row":                 appendRow(nil, []byte("no row"), 0, nil),
-		"another member's row":          appendRow(nil, fabric.AppendRow(nil, &fabric.Row{Owner: 77, Incarnation: 1, Version: 1}), 0, nil),
-		"a row of another incarnation":  appendRow(nil, fabric.AppendRow(nil, &fabric.Row{Owner: 1, Incarnation: 1<<64 - 1, Version: 1}), 0, nil),
-		"two rows":                      appendRow(appendRow(nil, row, 0, nil), row, 0, nil),
-		"row with a missing delta base": {chunkRow, 3, 0, 2, zeroGroups | 2<<4, 0},
-		"a row before the first packet": {chunkRow, 4, 0, 0xff, 0x7f, zeroGroups | 2<<4, 0},
-		"unknown chunk":                 {99},
-		"too many chunks":               bytes.Repeat([]byte{chunkPing}, maxChunks+1),
-		"thousands of holes at once":    holes,
-		"good, then bad":                append(bytes.Clone(good), 99),
+		"ack of an unsent packet":                ackOf(1 << 40),
+		"ack below zero":                         {chunkAck, 0, 3, 1, 1, 5, 0},
+		"ack range beyond its start":             {chunkAck, 0, 3, 0, 9},
+		"bytes beyond the credit":                stream(fabric.LaneControl, window-5, make([]byte, 10)),
+		"offset overflow":                        stream(fabric.LaneControl, 1<<64-3, make([]byte, 10)),
+		"skip beyond the credit":                 appendSkip(nil, fabric.LaneControl, window+1, 2),
+		"malformed row":                          appendRow(nil, []byte("no row"), 0, nil),
+		"another member's row":                   appendRow(nil, fabric.AppendRow(nil, &fabric.Row{Owner: 77, Incarnation: 1, Version: 1}), 0, nil),
+		"a row of another incarnation":           appendRow(nil, fabric.AppendRow(nil, &fabric.Row{Owner: 1, Incarnation: 1<<64 - 1, Version: 1}), 0, nil),
+		"two rows":                               appendRow(appendRow(nil, row, 0, nil), row, 0, nil),
+		"row with a missing delta base":          {chunkRow, 3, 0, 2, zeroGroups | 2<<4, 0},
+		"a row before the first packet":          {chunkRow, 4, 0, 0xff, 0x7f, zeroGroups | 2<<4, 0},
+		"unknown chunk":                          {99},
+		"too many chunks":                        bytes.Repeat([]byte{chunkPing}, maxChunks+1),
+		"thousands of holes at once":             holes,
+		"valid chunk followed by an invalid one": append(bytes.Clone(good), 99),
 	} {
 		t.Run(name, func(t *testing.T) {
 			x := newMaliciousPeer(t)
@@ -119,10 +119,10 @@ func TestCorruptStreamClosesSession(t *testing.T) {
 		return fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: link, Lane: lane}, nil, make([]byte, n))
 	}
 	for name, data := range map[string][]byte{
-		"no frame":           bytes.Repeat([]byte("garbage "), 10),
-		"too large":          frame(1, fabric.LaneBulk, 41<<10)[:100],
-		"numbered wrong":     frame(2, fabric.LaneBulk, 5),
-		"numbered backwards": append(frame(1, fabric.LaneBulk, 5), frame(1, fabric.LaneBulk, 5)...),
+		"garbage instead of a frame": bytes.Repeat([]byte("garbage "), 10),
+		"too large":                  frame(1, fabric.LaneBulk, 41<<10)[:100],
+		"skipped sequence number":    frame(2, fabric.LaneBulk, 5),
+		"repeated sequence number":   append(frame(1, fabric.LaneBulk, 5), frame(1, fabric.LaneBulk, 5)...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			x := newMaliciousPeer(t)
@@ -131,7 +131,7 @@ func TestCorruptStreamClosesSession(t *testing.T) {
 				t.Fatal(v)
 			}
 			if l := x.victim.l; l.phase != phaseDead || !strings.Contains(fmt.Sprint(l.downReason), errProtocol.Error()) {
-				t.Fatalf("phase %d, %v", l.phase, l.downReason)
+				t.Fatalf("phase = %d, reason = %v, want phaseDead with a protocol error", l.phase, l.downReason)
 			}
 			if x.victim.tickets[1].state != "lost" {
 				t.Error("F2: the ticket in flight was not resolved")
@@ -158,7 +158,7 @@ func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 			}
 		}
 		if in := &x.victim.l.in[fabric.LaneControl]; refused == 0 || len(in.holes) > maxHoles {
-			t.Errorf("%d holes are kept, %d refused", len(in.holes), refused)
+			t.Errorf("%d holes retained and %d packets rejected, want at most maxHoles and some rejections", len(in.holes), refused)
 		}
 	})
 	t.Run("skips while the handler is stuck", func(t *testing.T) {
@@ -172,7 +172,7 @@ func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 			}
 		}
 		if n := x.victim.l.in[fabric.LaneControl].skips.Len(); refused == 0 || n > maxSkips {
-			t.Errorf("%d skips are kept, %d refused", n, refused)
+			t.Errorf("%d skips retained and %d packets rejected, want at most maxSkips and some rejections", n, refused)
 		}
 	})
 	t.Run("a full window while the handler is stuck", func(t *testing.T) {
@@ -181,11 +181,11 @@ func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 		for lane, w := range x.victim.l.cfg.windows {
 			for at := 0; at < w; at += 1024 {
 				if v := x.send(stream(fabric.Lane(lane), uint64(at), make([]byte, min(1024, w-at)))); v != accepted {
-					t.Fatalf("%d of %d: %v", at, w, v)
+					t.Fatalf("data at offset %d of a %d-byte window: verdict %v, want accepted", at, w, v)
 				}
 			}
 			if v := x.send(stream(fabric.Lane(lane), uint64(w), []byte{1})); v != protocolViolation {
-				t.Errorf("beyond the window: %v", v)
+				t.Errorf("data beyond the window: verdict %v, want protocolViolation", v)
 			}
 		}
 	})
@@ -199,7 +199,7 @@ func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 			x.victim.buf.fill(x.victim.l, x.s.now, true)
 		}
 	})
-	t.Run("never an ack", func(t *testing.T) {
+	t.Run("peer never acknowledges", func(t *testing.T) {
 		x := newMaliciousPeer(t)
 		say := func() { x.send([]byte{chunkPing}) } // The peer keeps sending but never acknowledges.
 		for range 4000 {
@@ -212,7 +212,7 @@ func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 			t.Errorf("%d sent packets are tracked, want at most 2*maxOutstanding", n)
 		}
 		if x.victim.l.phase == phaseUp {
-			t.Error("a peer that never acknowledges is up")
+			t.Error("the link is up although the peer never acknowledges")
 		}
 	})
 }
@@ -229,7 +229,7 @@ func TestBogusFlowControlLimitsAreHarmless(t *testing.T) {
 		t.Error("the flow control limit decreased")
 	}
 	if w := l.window(); w < minDatagram {
-		t.Errorf("window %d: a burst of 0 stops the link", w)
+		t.Errorf("window = %d after the peer announced a burst of 0, want at least minDatagram", w)
 	}
 	x.send(appendWindow(nil, &[fabric.Lanes]uint64{1 << 62, 1 << 62, 1 << 62}, 1<<32-1))
 	accepted := 0

@@ -29,6 +29,6 @@ func TestNoRaceSendDoesNotAllocatePerFrame(t *testing.T) {
 		round()
 	}
 	if n := testing.AllocsPerRun(300, round); n > 3 { // A round delivers 32 frames.
-		t.Errorf("%.1f allocations for 32 frames", n)
+		t.Errorf("%.1f allocations for 32 frames, want at most 3", n)
 	}
 }

@@ -184,14 +184,14 @@ func TestOffloadsDoNotAffectDelivery(t *testing.T) {
 // checkOffload verifies that offloads were used exactly when the setup enables them.
 func checkOffload(t *testing.T, w setup, s *spy) {
 	if w.offload == noOffload && (s.segmented.Load() > 0 || s.coalesced.Load() > 0) {
-		t.Errorf("without offloads %d calls sent and %d received several datagrams", s.segmented.Load(), s.coalesced.Load())
+		t.Errorf("offloads disabled: %d segmented sends and %d coalesced receives, want none", s.segmented.Load(), s.coalesced.Load())
 	}
 	if w.single && s.segmented.Load() > 0 {
-		t.Errorf("one by one: %d calls sent several datagrams", s.segmented.Load())
+		t.Errorf("single-datagram mode: %d segmented sends, want none", s.segmented.Load())
 	}
 	// Datagrams of 64 KiB are too large to be coalesced.
 	if small := w.maxDatagram > 0; w.offload != noOffload && small && !w.single && (s.segmented.Load() == 0 || s.coalesced.Load() == 0) {
-		t.Errorf("with offloads %d calls sent and %d received several datagrams", s.segmented.Load(), s.coalesced.Load())
+		t.Errorf("offloads enabled: %d segmented sends and %d coalesced receives, want some of each", s.segmented.Load(), s.coalesced.Load())
 	}
 }
 
@@ -229,24 +229,24 @@ func TestOffloadCheckDetectsInjectedBugs(t *testing.T) {
 	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	batch := func(frames []fabric.Frame) bool { return len(frames) > 2 }
 	for what, bug := range map[string]func(frames []fabric.Frame) ([]fabric.Frame, bool){
-		"two frames of a batch change places": func(f []fabric.Frame) ([]fabric.Frame, bool) {
+		"two frames of a batch are swapped": func(f []fabric.Frame) ([]fabric.Frame, bool) {
 			if batch(f) && f[0].Lane == f[1].Lane {
 				f[0], f[1] = f[1], f[0]
 				return f, true
 			}
 			return f, false
 		},
-		"two frames of a batch change bodies": func(f []fabric.Frame) ([]fabric.Frame, bool) {
+		"two frames of a batch swap bodies": func(f []fabric.Frame) ([]fabric.Frame, bool) {
 			if batch(f) {
 				f[0].Body, f[1].Body = f[1].Body, f[0].Body
 				return f, true
 			}
 			return f, false
 		},
-		"a frame comes twice": func(f []fabric.Frame) ([]fabric.Frame, bool) {
+		"a frame is duplicated": func(f []fabric.Frame) ([]fabric.Frame, bool) {
 			return slices.Concat(f, f[len(f)-1:]), true
 		},
-		"a body is cut short": func(f []fabric.Frame) ([]fabric.Frame, bool) {
+		"a body is truncated": func(f []fabric.Frame) ([]fabric.Frame, bool) {
 			for i := range f {
 				if n := len(f[i].Body); n > 1472 {
 					f[i].Body = f[i].Body[:n-1]
@@ -255,7 +255,7 @@ func TestOffloadCheckDetectsInjectedBugs(t *testing.T) {
 			}
 			return f, false
 		},
-		"a bit is wrong": func(f []fabric.Frame) ([]fabric.Frame, bool) {
+		"a bit is flipped": func(f []fabric.Frame) ([]fabric.Frame, bool) {
 			for i := range f {
 				if n := len(f[i].Body); n > 0 {
 					f[i].Body[n/2] ^= 1

@@ -51,7 +51,7 @@ func TestPacketProtectionDetectsTampering(t *testing.T) {
 	}
 	got, ok := k.decrypt(b, 42, new(aead.Nonce))
 	if !ok || !bytes.Equal(got, payload) {
-		t.Errorf("opened %v as %q", ok, got)
+		t.Errorf("decrypt returned ok=%v and %q, want the original payload", ok, got)
 	}
 }
 
@@ -69,23 +69,23 @@ func TestKeyUpdateWaitsForAck(t *testing.T) {
 	}
 	for n := range uint64(10) {
 		if g := gen(n, 0, true); g != 0 {
-			t.Fatalf("packet %d has generation %d", n, g)
+			t.Fatalf("packet %d uses key generation %d, want 0", n, g)
 		}
 	}
 	if g := gen(12, 0, false); g != 0 {
 		t.Error("the key was updated although no packet was acknowledged")
 	}
 	if g := gen(13, 4, true); g != 1 {
-		t.Errorf("generation %d after 13 packets, one of them acknowledged", g)
+		t.Errorf("key generation = %d after 13 packets and one ack, want 1", g)
 	}
 	if g := gen(30, 12, true); g != 1 {
-		t.Error("a new generation though only packets of the former one were acknowledged")
+		t.Error("the key was updated although only packets of the previous generation were acknowledged")
 	}
 	if g := gen(31, 13, true); g != 2 {
 		t.Error("the key was not updated although the update was due and a packet was acknowledged")
 	}
 	if _, err := s.use(31+maxPacketsPerKey, 13, true); err == nil {
-		t.Error("a key is used beyond its limit")
+		t.Error("a key was used for more than maxPacketsPerKey packets")
 	}
 }
 
@@ -98,14 +98,14 @@ func TestReceiverFollowsKeyUpdates(t *testing.T) {
 	k := first
 	for gen := range 600 { // the header's byte wraps around
 		if got := r.forGen(byte(gen)); got == nil || got.Generation != uint64(gen) {
-			t.Fatalf("generation %d: %+v", gen, got)
+			t.Fatalf("forGen(%d) = %+v, want the key of that generation", gen, got)
 		}
 		if r.forGen(byte(gen+2)) != nil {
-			t.Fatalf("generation %d is known at %d", gen+2, gen)
+			t.Fatalf("the key of generation %d is available at generation %d, want at most one ahead", gen+2, gen)
 		}
 		if gen > 0 {
 			if got := r.forGen(byte(gen - 1)); got == nil || got.Generation != uint64(gen-1) {
-				t.Fatalf("the former generation is gone at %d", gen)
+				t.Fatalf("the previous key is unavailable at generation %d", gen)
 			}
 		}
 		if k, err = k.next(); err != nil {

@@ -32,10 +32,10 @@ func TestMTUSearchFindsPathMTU(t *testing.T) {
 			m.init(top, 0)
 			probes := m.probePath(path, 1)
 			if m.size > path || path-m.size > searchStep {
-				t.Fatalf("interface %d, path %d: found %d", top, path, m.size)
+				t.Fatalf("interface MTU %d, path MTU %d: found %d, want within searchStep below the path MTU", top, path, m.size)
 			}
 			if probes > 60 {
-				t.Fatalf("interface %d, path %d: %d probes", top, path, probes)
+				t.Fatalf("interface MTU %d, path MTU %d: %d probes, want at most 60", top, path, probes)
 			}
 		}
 	}
@@ -45,7 +45,7 @@ func TestMTUSearchTriesInterfaceMTUFirst(t *testing.T) {
 	var m mtuSearch
 	m.init(8952, 0)
 	if n := m.probePath(8952, 1); n != 1 || m.size != 8952 {
-		t.Errorf("%d probes, found %d", n, m.size)
+		t.Errorf("%d probes found size %d, want 1 probe and 8952", n, m.size)
 	}
 	if m.probe(int64(raiseInterval)+1) != 0 {
 		t.Error("a probe was sent although the size is already at the maximum")
@@ -65,7 +65,7 @@ func TestMTUSearchRestartsAfterRaiseTimer(t *testing.T) {
 	}
 	m.probePath(9000, int64(raiseInterval)+1)
 	if m.size != 8952 {
-		t.Errorf("the path has become larger, found %d", m.size)
+		t.Errorf("size = %d after the path MTU grew, want 8952", m.size)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestMTUBlackHoleIsDetected(t *testing.T) {
 	a, b := simPair(s, simFaults{delay: time.Millisecond, mtu: 8952}, func(c *linkConfig) { c.maxDatagram = 8952 })
 	s.run(300e6)
 	if a.l.mtu.size != 8952 {
-		t.Fatalf("found %d on a path of 8952", a.l.mtu.size)
+		t.Fatalf("size = %d, want the path MTU of 8952", a.l.mtu.size)
 	}
 	flood(a, 1<<60)
 	s.run(1000e6)
@@ -98,14 +98,14 @@ func TestMTUBlackHoleIsDetected(t *testing.T) {
 	got := b.got
 	s.run(4000e6)
 	if a.l.mtu.size > 1400 || b.got-got < 1_000_000 {
-		t.Errorf("a second after the path shrank datagrams have %d bytes, %d bytes arrived in the next", a.l.mtu.size, b.got-got)
+		t.Errorf("one second after the path MTU shrank: size = %d and %d bytes/s, want at most 1400 and at least 1 MB/s", a.l.mtu.size, b.got-got)
 	}
 	for _, st := range a.links[1:] {
-		t.Errorf("the link changed: %+v", st)
+		t.Errorf("unexpected link event: %+v", st)
 	}
 	s.run(5000e6)
 	if a.l.mtu.size != 1372 {
-		t.Errorf("after the search was repeated: %d on a path of 1400", a.l.mtu.size)
+		t.Errorf("size = %d after a new search on a 1400-byte path, want 1372", a.l.mtu.size)
 	}
 	for _, r := range a.sent[fabric.LaneAppend] {
 		if r.state == "lost" {
@@ -133,6 +133,6 @@ func TestMTURecoversAfterBurstLoss(t *testing.T) {
 		m.onAcked(65488)
 	}
 	if m.size != 65488 {
-		t.Errorf("single losses are taken for a black hole: %+v", m)
+		t.Errorf("isolated losses were mistaken for a black hole: %+v", m)
 	}
 }

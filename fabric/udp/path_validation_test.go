@@ -60,7 +60,7 @@ func newAddressNet(t *testing.T) *addressNet {
 			r.carry(hop, r.a, atB, d)
 		case to == atThird:
 			if r.out += len(d); r.out > 3*r.in {
-				t.Errorf("%d bytes went to an address from which %d came", r.out, r.in)
+				t.Errorf("sent %d bytes to an unvalidated address after receiving %d, want at most three times as many", r.out, r.in)
 			}
 			r.third(d)
 		}
@@ -92,7 +92,7 @@ func (r *addressNet) sendFrames() {
 	r.t.Helper()
 	for _, n := range []*simNode{r.a, r.b} {
 		if !n.send(fabric.LaneAppend, 100, 0) {
-			r.t.Fatalf("%s refuses a frame: %v", n.name, n.l.downReason)
+			r.t.Fatalf("%s rejected a frame: %v", n.name, n.l.downReason)
 		}
 		n.step()
 	}
@@ -109,7 +109,7 @@ func (r *addressNet) runTraffic(d time.Duration) {
 	r.run(r.now + int64(trips))
 	for _, n := range []*simNode{r.a, r.b} {
 		if len(n.links) != 1 || n.got != int64(100*r.frames) {
-			r.t.Errorf("%s has %d bytes of %d, and was told %+v", n.name, n.got, 100*r.frames, n.links)
+			r.t.Errorf("%s received %d of %d bytes with link events %+v, want all bytes and one event", n.name, n.got, 100*r.frames, n.links)
 		}
 	}
 }
@@ -158,7 +158,7 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 			t.Errorf("%d bytes went to the third address, want some and at most %d", r.out, most)
 		}
 	})
-	t.Run("from an address that passes all on", func(t *testing.T) {
+	t.Run("from an address that forwards all traffic", func(t *testing.T) {
 		r := newAddressNet(t)
 		r.tapped = func(to netip.AddrPort, d []byte) bool {
 			r.carry(hop/2, r.b, atThird, d)
@@ -168,7 +168,7 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 		r.runTraffic(3 * validationInterval)
 		r.wantDest(atA)
 	})
-	t.Run("once, and a has moved", func(t *testing.T) {
+	t.Run("once, after a has changed its address", func(t *testing.T) {
 		r := newAddressNet(t)
 		r.move(atNAT, atNAT)
 		r.tapped = func(to netip.AddrPort, d []byte) bool {
@@ -180,7 +180,7 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 		r.runTraffic(validationInterval * 3 / 2)
 		r.wantDest(atNAT)
 	})
-	t.Run("too late", func(t *testing.T) {
+	t.Run("replay of an old datagram", func(t *testing.T) {
 		r := newAddressNet(t)
 		var kept []byte
 		r.tapped = func(to netip.AddrPort, d []byte) bool {
@@ -194,7 +194,7 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 		r.carry(0, r.b, atThird, kept)
 		r.run(r.now + int64(trips))
 		if r.in == 0 || r.out > 0 {
-			t.Errorf("%d bytes went to where an old datagram of %d came from", r.out, r.in)
+			t.Errorf("sent %d bytes to the source of a replayed %d-byte datagram, want none", r.out, r.in)
 		}
 	})
 }
@@ -204,7 +204,7 @@ func TestUnsolicitedPathResponseIsIgnored(t *testing.T) {
 	for _, data := range []byte{0, 1} {
 		o := &inboundPacket{h: header{number: r.b.l.rcvd.next}, key: r.b.l.recvKeys.cur, payload: []byte{chunkResponse, data, 0, 0, 0, 0, 0, 0, 0}}
 		if v := r.b.l.receiveFrom(r.now, atThird, o, true, &r.b.ev); v != accepted {
-			t.Errorf("%d: %v", data, v)
+			t.Errorf("path response %d: verdict %v, want accepted", data, v)
 		}
 		r.wantDest(atA)
 	}

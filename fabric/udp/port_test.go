@@ -95,7 +95,7 @@ func (r *recorder) await(tb testing.TB, what string, cond func() bool) {
 		case <-deadline.C:
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			tb.Fatalf("%s: not within 20 s; links %+v, gaps %+v, %d settled", what, r.links, r.gaps, len(r.settled))
+			tb.Fatalf("timed out after 20s waiting for: %s; links %+v, gaps %+v, %d tickets resolved", what, r.links, r.gaps, len(r.settled))
 		}
 	}
 }
@@ -224,7 +224,7 @@ func TestUnorderedFrameIsSentInline(t *testing.T) {
 		runtime.Gosched()
 	}
 	if !leaves(fabric.ClassUnordered, 10*time.Second) {
-		t.Error("an unordered frame waits for the pump")
+		t.Error("an unordered frame was not sent inline")
 	}
 	for !quiet() { // Wait for the previous frame to be sent.
 		runtime.Gosched()
@@ -280,7 +280,7 @@ func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 	p.hb.mu.Lock()
 	defer p.hb.mu.Unlock()
 	if got := p.hb.bodies[fabric.LaneControl]; !slices.Equal(got, []string{"one", "two"}) {
-		t.Errorf("delivered %q", got)
+		t.Errorf("delivered %q, want one and two", got)
 	}
 }
 
@@ -361,7 +361,7 @@ func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 	for _, id := range ids {
 		send(id, n-1)
 	}
-	h.await(t, "the peer that is not stuck", func() bool { return h.byPeer[5] == n })
+	h.await(t, "all frames of the unblocked peer", func() bool { return h.byPeer[5] == n })
 	for _, id := range ids[:3] {
 		hs[id].await(t, "F2: tickets of frames to a stuck handler resolve", func() bool { return len(hs[id].settled) == n })
 	}
@@ -377,9 +377,9 @@ func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 		close(g)
 	}
 	for _, id := range ids {
-		h.await(t, "the rest", func() bool { return h.byPeer[id] == n })
+		h.await(t, "the remaining frames", func() bool { return h.byPeer[id] == n })
 	}
-	h.await(t, "former readers end", func() bool { return center.readers.Load() == 1 })
+	h.await(t, "replaced readers exit", func() bool { return center.readers.Load() == 1 })
 }
 
 func TestPortFollowsPeerBehindNAT(t *testing.T) {
@@ -426,7 +426,7 @@ func TestPortFollowsPeerBehindNAT(t *testing.T) {
 	p.hb.mu.Lock()
 	defer p.hb.mu.Unlock()
 	for _, s := range p.hb.links[1:] {
-		t.Errorf("the link changed: %+v", s)
+		t.Errorf("unexpected link event: %+v", s)
 	}
 }
 
@@ -447,9 +447,9 @@ func TestClosedGateBlocksTraffic(t *testing.T) {
 	p.ha.await(t, "link is down", func() bool { return !p.ha.isUp() && errors.Is(p.ha.links[len(p.ha.links)-1].Err, errGateClosed) })
 	err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, "no", 8)})
 	if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, errGateClosed) {
-		t.Errorf("Send through a shut gate: %v", err)
+		t.Errorf("Send through a closed gate = %v, want ErrLinkDown and errGateClosed", err)
 	}
-	p.hb.await(t, "the other end notices", func() bool { return !p.hb.isUp() })
+	p.hb.await(t, "b sees the link go down", func() bool { return !p.hb.isUp() })
 	p.a.SetGate(idB, true)
 	p.awaitUp(t)
 	p.exchange(t, "two")
@@ -460,7 +460,7 @@ func TestClosedGateBlocksTraffic(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.a.Send([]fabric.Outgoing{frameTo(0xc, 0, "x", 1)}); !errors.Is(err, errGateClosed) {
-		t.Errorf("a gate that was shut before Connect: %v", err)
+		t.Errorf("Send through a gate that was closed before Connect = %v, want errGateClosed", err)
 	}
 }
 
@@ -509,7 +509,7 @@ func TestSequenceNumbersContinueAcrossSessions(t *testing.T) {
 			p.a.Disconnect(idB)
 			p.b.Disconnect(idA)
 			if err := p.a.Send([]fabric.Outgoing{frameTo(idB, 0, "x", 1)}); !errors.Is(err, fabric.ErrUnknownPeer) {
-				t.Errorf("Send after Disconnect: %v", err)
+				t.Errorf("Send after Disconnect = %v, want ErrUnknownPeer", err)
 			}
 		}
 		p.connect(t, 1, 1, salt)
@@ -549,7 +549,7 @@ func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 	p.exchange(t, "two")
 	p.ha.mu.Lock()
 	if len(p.ha.links) != 1 {
-		t.Errorf("the link changed: %+v", p.ha.links)
+		t.Errorf("unexpected link events: %+v", p.ha.links)
 	}
 	p.ha.mu.Unlock()
 	p.connect(t, 1, 3, 1)
@@ -564,7 +564,7 @@ func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 	}
 	p.a.Disconnect(idB)
 	if err := p.a.Connect(idB, first); !errors.Is(err, ErrStaleSession) {
-		t.Errorf("used keys after Disconnect: %v", err)
+		t.Errorf("Connect with used keys after Disconnect = %v, want ErrStaleSession", err)
 	}
 	for name, s := range map[string]Session{
 		"no address": {SendKey: first.SendKey, RecvKey: first.RecvKey, SendIndex: 1, RecvIndex: 1},
@@ -572,7 +572,7 @@ func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 		"no index":   {Addr: first.Addr, SendKey: first.SendKey, RecvKey: first.RecvKey},
 	} {
 		if err := p.a.Connect(idB, s); err == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("%s: Connect succeeded, want an error", name)
 		}
 	}
 	if p.a.Connect(idA, first) == nil || p.a.Connect(0, first) == nil {
@@ -608,7 +608,7 @@ func TestLoopbackDatagramsAreLarge(t *testing.T) {
 	}
 	p.hb.await(t, "a large frame", func() bool { return len(p.hb.bodies[fabric.LaneBulk]) == 1 })
 	if s := p.a.Stats(nil)[0]; s.BytesSent < 1<<20 || s.BytesSent/s.DatagramsSent < 2*minDatagram {
-		t.Errorf("%d bytes in %d datagrams", s.BytesSent, s.DatagramsSent)
+		t.Errorf("sent %d bytes in %d datagrams, want at least 1 MiB in large datagrams", s.BytesSent, s.DatagramsSent)
 	}
 }
 
@@ -633,7 +633,7 @@ func TestBlockedHandlerUsesBoundedMemory(t *testing.T) {
 		}
 	}
 	if refused < 2000 {
-		t.Errorf("%d of 3000 frames refused", refused)
+		t.Errorf("%d of 3000 frames were rejected, want at least 2000", refused)
 	}
 	for _, port := range []*Port{p.a, p.b} {
 		for _, pe := range port.peers.Load().list {
@@ -648,7 +648,7 @@ func TestBlockedHandlerUsesBoundedMemory(t *testing.T) {
 				t.Error(err)
 			}
 			if total > 3*(2*window+2*window) {
-				t.Errorf("%v holds %d bytes for %v, windows of 3 × %d", port.cfg.Self, total, pe.id, window)
+				t.Errorf("%v buffers %d bytes for %v, which is too much for three windows of %d bytes", port.cfg.Self, total, pe.id, window)
 			}
 		}
 	}
@@ -670,7 +670,7 @@ func TestConfigValidate(t *testing.T) {
 	err := bad.Validate()
 	for _, word := range []string{"Self", "MaxFrame", "QueueFrames", "TicketTimeout", "MaxDatagram", "RekeyAfter", "SocketBuffer", "Priority", "control lane", "bulk lane"} {
 		if err == nil || !strings.Contains(err.Error(), word) {
-			t.Errorf("%q is not named in: %v", word, err)
+			t.Errorf("the error does not mention %q: %v", word, err)
 		}
 	}
 	if _, err := New(Config{Self: 1}, newRecorder()); err == nil {
@@ -688,7 +688,7 @@ func TestConfigValidate(t *testing.T) {
 	}
 	taken := listenLoopback(t)
 	if _, err := New(Config{Self: 1, Listen: taken.LocalAddr().String()}, newRecorder()); err == nil {
-		t.Error("bound an address that is taken")
+		t.Error("New succeeded on an address that is already in use")
 	}
 }
 

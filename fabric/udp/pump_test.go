@@ -37,21 +37,21 @@ func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 		}
 	}
 	p.setDeadline(a, now+20*ms, now)
-	check("a deadline", now+20*ms)
+	check("first deadline", now+20*ms)
 	p.setDeadline(a, now+500*ms, now+ms)
-	check("it moves", now+500*ms)
+	check("deadline postponed", now+500*ms)
 	p.setDeadline(a, now+30*ms, now+2*ms)
 	p.setDeadline(a, now+500*ms, now+3*ms)
-	check("it moves again soon after", now+30*ms)
+	check("deadline postponed again soon after", now+30*ms)
 	p.setDeadline(b, now+60*ms, now+10*ms)
-	check("another one's", now+60*ms) // This call also postpones the timer.
+	check("deadline of a second peer", now+60*ms) // This call also postpones the timer.
 	p.setDeadline(b, now+80*ms, now+20*ms)
-	check("both move", now+80*ms)
+	check("both deadlines postponed", now+80*ms)
 	p.arm(now + 40*ms)
 	p.setDeadline(b, now+600*ms, now+30*ms)
-	check("something else is due", now+40*ms)
+	check("another event is due", now+40*ms)
 	p.setDeadline(a, now+700*ms, now+41*ms)
-	check("it is late", now+40*ms)
+	check("the timer is already overdue", now+40*ms)
 }
 
 func TestDeadlineSetDuringPostponeIsKept(t *testing.T) {

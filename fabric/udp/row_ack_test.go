@@ -32,10 +32,10 @@ func TestRowStreamRequestsFewAcks(t *testing.T) {
 	publishRows(s, a, n)
 	rows, answers = a.l.stats.RowsSent-rows, b.l.stats.DatagramsSent-answers
 	if rows < n || rows > n+n/rowAckEvery {
-		t.Errorf("%d rows sent for %d published", rows, n)
+		t.Errorf("%d rows sent for %d published, want about one each", rows, n)
 	}
 	if answers < n/rowAckEvery || answers > 2*n/rowAckEvery+5 { // Keep-alives also count.
-		t.Errorf("%d datagrams in answer to %d rows", answers, rows)
+		t.Errorf("peer sent %d datagrams in response to %d rows, want about one per rowAckEvery rows", answers, rows)
 	}
 	if b.rowSeen != a.rows {
 		t.Errorf("peer has row %d, want %d", b.rowSeen, a.rows)
@@ -71,7 +71,7 @@ func TestLostLastRowIsRetransmitted(t *testing.T) {
 		publishRows(s, a, n)
 		// Allow one probe timeout, the path delay and the polling interval.
 		if took := loseRow(s, a, b); took > a.l.rtt.pto()+5*ms {
-			t.Errorf("the row after %d others was lost and came after %v, the probe timeout is %v", n, time.Duration(took), time.Duration(a.l.rtt.pto()))
+			t.Errorf("a row lost after %d others was recovered in %v, want about the probe timeout of %v", n, time.Duration(took), time.Duration(a.l.rtt.pto()))
 		}
 	}
 }
@@ -103,7 +103,7 @@ func TestSlowRowStreamRequestsFewAcks(t *testing.T) {
 			t.Errorf("%d rows were sent for %d published, and %d requested an ack", rows, n, asked)
 		}
 		if took := loseRow(s, a, b); took > int64(slowRowAckTimeout)+a.l.rtt.pto()+5*ms {
-			t.Errorf("the last row was lost and came after %v", time.Duration(took))
+			t.Errorf("the lost last row was recovered in %v, want about slowRowAckTimeout plus a probe timeout", time.Duration(took))
 		}
 	}
 }
@@ -129,7 +129,7 @@ func TestIrregularRowStreamRequestsFewAcks(t *testing.T) {
 		t.Errorf("%d rows were sent for %d published, and %d requested an ack", rows, n, asked)
 	}
 	if took := loseRow(s, a, b); took > int64(slowRowAckTimeout)+a.l.rtt.pto()+5*ms {
-		t.Errorf("the last row was lost and came after %v", time.Duration(took))
+		t.Errorf("the lost last row was recovered in %v, want about slowRowAckTimeout plus a probe timeout", time.Duration(took))
 	}
 }
 
@@ -173,13 +173,13 @@ func TestRowsAreAckedTogetherWithFrames(t *testing.T) {
 		}
 	}
 	if n := a.l.stats.RowsSent - rows; n > 52 {
-		t.Errorf("%d rows sent for 50 published", n)
+		t.Errorf("%d rows sent for 50 published, want at most 52", n)
 	}
 	if samples < 45 {
-		t.Errorf("%d round trips measured with 50 frames", samples)
+		t.Errorf("%d RTT samples from 50 frames, want at least 45", samples)
 	}
 	if b.rowSeen != a.rows || a.l.rowAcked != a.l.rowSeq {
-		t.Errorf("row %d of %d, acknowledged %d", b.rowSeen, a.rows, a.l.rowAcked)
+		t.Errorf("peer has row %d, want %d; last acknowledged row is %d", b.rowSeen, a.rows, a.l.rowAcked)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestWithheldRowIsNotRetransmitted(t *testing.T) {
 	promptRow(a)
 	s.run(s.now + 500*ms) // The simulation fails if a deadline stays expired.
 	if b.rowSeen > seen+1 {
-		t.Errorf("row %d came while rows were withheld after %d", b.rowSeen, seen)
+		t.Errorf("peer received row %d although rows after %d were withheld", b.rowSeen, seen)
 	}
 	a.l.withheld = false
 	a.l.rowAt = min(a.l.rowAt, s.now)
@@ -210,7 +210,7 @@ func TestRowsStayCurrentUnderLoss(t *testing.T) {
 	for range n {
 		publishRows(s, a, 1)
 		if behind := a.rows - b.rowSeen; behind > latest { // 0.2^7: once in 80,000
-			t.Errorf("%d rows behind", behind)
+			t.Errorf("the peer is %d rows behind, which exceeds the bound", behind)
 		}
 	}
 	s.run(s.now + 1000*ms)

@@ -41,15 +41,15 @@ func TestPackedRowsRoundTrip(t *testing.T) {
 		packet += 1 + r.Uint64N(300)
 		b := packRow([]byte("before"), row, packet, base)[6:]
 		if len(b) > len(row)+1 {
-			t.Fatalf("%d bytes become %d", len(row), len(b))
+			t.Fatalf("a %d-byte row was packed into %d bytes, want at most one more", len(row), len(b))
 		}
 		got, err := unpackRow(nil, b, packet, &rows)
 		if err != nil || !bytes.Equal(got, row) {
-			t.Fatalf("%x, then %x: %v", row, got, err)
+			t.Fatalf("row %x was unpacked as %x, error: %v", row, got, err)
 		}
 		if cut := b[:r.IntN(len(b))]; len(cut) > 0 && cut[0] != rowPlain {
 			if got, err := unpackRow(nil, cut, packet, &rows); err == nil && bytes.Equal(got, row) {
-				t.Fatalf("%d bytes of %d are enough", len(cut), len(b))
+				t.Fatalf("a row truncated to %d of %d bytes was unpacked successfully", len(cut), len(b))
 			}
 		}
 		rows.add(packet, row)
@@ -77,9 +77,9 @@ func TestRowDeltaBaseIsAlwaysAvailable(t *testing.T) {
 		base func(*sentRows) *keptRow
 		bug  bool
 	}{
-		"as it is":               {(*sentRows).ackedBase, false},
-		"whether it came or not": {func(s *sentRows) *keptRow { return &s.kept[(s.count+rowsKept-1)%rowsKept] }, true},
-		"kept for ever": {func(s *sentRows) *keptRow {
+		"no bug":                    {(*sentRows).ackedBase, false},
+		"base was not acknowledged": {func(s *sentRows) *keptRow { return &s.kept[(s.count+rowsKept-1)%rowsKept] }, true},
+		"base never expires": {func(s *sentRows) *keptRow {
 			if s.base == 0 {
 				return nil
 			}
@@ -92,7 +92,7 @@ func TestRowDeltaBaseIsAlwaysAvailable(t *testing.T) {
 			diffs, wrong = diffs+d, wrong+w
 		}
 		if diffs < 10_000 || (wrong > 0) != c.bug {
-			t.Errorf("%s: %d of %d refer to a row that the peer does not have", name, wrong, diffs)
+			t.Errorf("%s: %d of %d deltas refer to a row that the peer does not have", name, wrong, diffs)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func FuzzPackedRow(f *testing.F) {
 		row, err := unpackRow(nil, b, 9, &rows)
 		form, _ := binary.Uvarint(b) // 0 can be written in many ways
 		if err == nil && form != rowPlain && (len(row) < rowHeaderLen || len(row) > maxRow+8) {
-			t.Fatalf("a row of %d bytes", len(row))
+			t.Fatalf("unpackRow returned a row with the invalid length %d", len(row))
 		}
 	})
 }

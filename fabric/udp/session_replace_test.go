@@ -34,11 +34,11 @@ func (p *pair) sendAcked(t *testing.T, ticket uint64) {
 	if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, fmt.Sprint(ticket), ticket)}); err != nil {
 		t.Fatal(err)
 	}
-	p.ha.await(t, "a ticket is settled", func() bool {
+	p.ha.await(t, "the ticket is resolved", func() bool {
 		for _, s := range p.ha.settled {
 			if s.Ticket == ticket {
 				if !s.Acked() {
-					t.Errorf("ticket %d: %v", ticket, s.Err)
+					t.Errorf("ticket %d failed with %v, want it acked", ticket, s.Err)
 				}
 				return true
 			}

@@ -271,7 +271,7 @@ func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
 	v := n.l.receiveFrom(n.s.now, from, &inboundPacket{h: h, b: b, key: key, payload: payload}, !n.busy, &n.ev)
 	n.s.note(n.name, 1, h.number, uint64(v))
 	if v != accepted && (v != gateClosed || n.l.phase != phaseGated) {
-		n.s.fail("%s: datagram %d of an honest peer: %v", n.name, h.number, v)
+		n.s.fail("%s: datagram %d of an honest peer was rejected: %v", n.name, h.number, v)
 	}
 	n.step()
 }
@@ -312,7 +312,7 @@ func (n *simNode) step() {
 	d := n.l.deadline()
 	if d <= n.s.now {
 		l := n.l
-		n.s.fail("%s: after everything was done at %d, something is due at %d: phase %d, ack %d (%d), window %d, row %v %d held %v, pace %d, recovery %d, heard %d, elicit %d, waiting %d, mtu %+v, probe %d",
+		n.s.fail("%s: busy loop: after processing at %d, the next deadline is %d: phase %d, ack %d (%d), window %d, row %v %d held %v, pace %d, recovery %d, heard %d, elicit %d, waiting %d, mtu %+v, probe %d",
 			n.name, n.s.now, d, l.phase, l.rcvd.ackAt, l.rcvd.pending, l.windowAt, l.rowPending(), l.rowAt, l.blocked, l.paceAt, l.recoveryDeadline(), l.idleSince, l.lastElicitingAt, l.unackedSince, l.mtu, l.probeAt)
 		return
 	}
@@ -343,7 +343,7 @@ func (n *simNode) resolve() {
 	for _, r := range n.ev.resolved {
 		rec := n.tickets[r.Ticket]
 		if rec == nil || rec.state != "" {
-			n.s.fail("F2: %s: ticket %d resolved (%v) that is not pending", n.name, r.Ticket, r.Err)
+			n.s.fail("F2: %s: ticket %d was resolved (%v) although it is not pending", n.name, r.Ticket, r.Err)
 			continue
 		}
 		rec.state, rec.doneAt = "acked", n.s.now
@@ -372,7 +372,7 @@ func (n *simNode) runHandler() {
 	done := func() {
 		for i := range n.held { // D2: bytes stay valid until the handler returns
 			if !bytes.Equal(n.copies[i], n.held[i].data) {
-				n.s.fail("D2: %s: bytes changed while the handler had them", n.name)
+				n.s.fail("D2: %s: bytes changed while the handler was using them", n.name)
 			}
 			clear(n.held[i].data) // Zero the bytes to expose any later use.
 		}
@@ -413,7 +413,7 @@ func (n *simNode) checkEvent(e *event) {
 			n.s.fail("P5: %s: row %d after %d: %v", n.name, r.Version, n.rowSeen, err)
 		}
 		if n.rowSeen = r.Version; r.Version < 1<<32 && len(r.Sections) > 0 && !bytes.Equal(r.Sections, simRow(r.Version)) {
-			n.s.fail("P5: %s: row %d is another one than was published", n.name, r.Version)
+			n.s.fail("P5: %s: row %d differs from the published row", n.name, r.Version)
 		}
 	case eventLink:
 		if e.state.Up == n.up && len(n.links) > 0 {
@@ -462,7 +462,7 @@ func (n *simNode) gap(g fabric.Gap) {
 		}
 		rec.gap = true
 		if rec.state != "lost" {
-			n.s.fail("F1, F2: %s: frame %d of the %v lane is missing, its ticket says %q", n.name, g.First+i, g.Lane, rec.state)
+			n.s.fail("F1, F2: %s: frame %d of the %v lane was reported in a gap, but its ticket is %q", n.name, g.First+i, g.Lane, rec.state)
 		}
 	}
 	n.next[g.Lane] = g.First + g.Count
@@ -486,7 +486,7 @@ func (n *simNode) send(lane fabric.Lane, size, patch int) bool {
 	err := n.l.accept(n.s.now, &h, simBytes(rec.seed+1, patch), simBytes(rec.seed, size), ticket)
 	if n.s.note(n.name, 4, uint64(lane), uint64(size), h.Link); err != nil {
 		if !errors.Is(err, fabric.ErrNoCredit) && !errors.Is(err, fabric.ErrLinkDown) {
-			n.s.fail("F3: %s: refused with %v", n.name, err)
+			n.s.fail("F3: %s: frame rejected with %v, want ErrNoCredit or ErrLinkDown", n.name, err)
 		}
 		return false
 	}
@@ -533,11 +533,11 @@ func (l *link) check() error {
 	}
 	switch {
 	case flying != l.sent.inFlight || bytes != l.cc.inFlight:
-		return fmt.Errorf("%d packets, %d bytes in flight; counted %d, %d", flying, bytes, l.sent.inFlight, l.cc.inFlight)
+		return fmt.Errorf("%d packets and %d bytes are in flight, but the counters show %d and %d", flying, bytes, l.sent.inFlight, l.cc.inFlight)
 	case l.sent.ring.Len() > 2*maxOutstanding:
-		return fmt.Errorf("%d packets are remembered", l.sent.ring.Len())
+		return fmt.Errorf("%d sent packets are tracked, want at most 2*maxOutstanding", l.sent.ring.Len())
 	case l.cc.window < minDatagram || l.window() < minDatagram:
-		return fmt.Errorf("congestion window of %d", l.cc.window)
+		return fmt.Errorf("congestion window is %d, want at least minDatagram", l.cc.window)
 	}
 	for i := range l.out {
 		if err := errors.Join(l.out[i].check(), l.in[i].check()); err != nil {
@@ -550,7 +550,7 @@ func (l *link) check() error {
 func (s spans) check(lo, hi uint64) error {
 	for i, e := range s {
 		if e.lo >= e.hi || e.lo < lo || e.hi > hi || i > 0 && s[i-1].hi >= e.lo {
-			return fmt.Errorf("span %d of %v is wrong within %d..%d", i, s, lo, hi)
+			return fmt.Errorf("span %d of %v is empty, out of order or outside %d..%d", i, s, lo, hi)
 		}
 	}
 	return nil
@@ -559,19 +559,19 @@ func (s spans) check(lo, hi uint64) error {
 func (l *sendLane) check() error {
 	switch {
 	case l.base > l.next || l.next > l.end || l.end-l.base > l.bound || l.frames.Len() > l.maxFrames:
-		return fmt.Errorf("base %d, next %d, end %d, bound %d, %d frames", l.base, l.next, l.end, l.bound, l.frames.Len())
+		return fmt.Errorf("inconsistent send lane: base %d, next %d, end %d, bound %d, %d frames", l.base, l.next, l.end, l.bound, l.frames.Len())
 	case uint64(len(l.ring)) > 2*max(l.bound, minRing):
-		return fmt.Errorf("send ring of %d bytes for %d", len(l.ring), l.bound)
+		return fmt.Errorf("send ring of %d bytes is too large for a bound of %d", len(l.ring), l.bound)
 	case l.frames.Len() > 0 && (l.skipAcked && l.frames.Front().end <= l.base || l.frames.At(l.frames.Len()-1).end != l.end):
 		return fmt.Errorf("frames do not match base %d and end %d", l.base, l.end)
 	}
 	for _, a := range l.acked {
 		if a.lo <= l.base {
-			return fmt.Errorf("acked %v at base %d", l.acked, l.base)
+			return fmt.Errorf("acked ranges %v are inconsistent with base %d", l.acked, l.base)
 		}
 		for _, o := range l.lost {
 			if a.lo < o.hi && o.lo < a.hi {
-				return fmt.Errorf("acked %v and lost %v", l.acked, l.lost)
+				return fmt.Errorf("acked ranges %v overlap lost ranges %v", l.acked, l.lost)
 			}
 		}
 	}
@@ -581,11 +581,11 @@ func (l *sendLane) check() error {
 func (l *recvLane) check() error {
 	switch {
 	case l.done > l.taken || l.taken > l.contig || l.contig > l.limit || l.limit > l.done+l.window:
-		return fmt.Errorf("done %d, taken %d, contig %d, limit %d, window %d", l.done, l.taken, l.contig, l.limit, l.window)
+		return fmt.Errorf("inconsistent receive lane: done %d, taken %d, contig %d, limit %d, window %d", l.done, l.taken, l.contig, l.limit, l.window)
 	case uint64(cap(l.buf)) > 2*max(l.window, minRing):
-		return fmt.Errorf("buffer of %d bytes for a window of %d", cap(l.buf), l.window)
+		return fmt.Errorf("buffer of %d bytes is too large for a window of %d", cap(l.buf), l.window)
 	case len(l.holes) > maxHoles+maxRangesPerPacket || l.skips.Len() > maxSkips+maxRangesPerPacket:
-		return fmt.Errorf("%d holes, %d skips", len(l.holes), l.skips.Len())
+		return fmt.Errorf("too many holes (%d) or skips (%d)", len(l.holes), l.skips.Len())
 	}
 	return l.holes.check(l.contig+1, l.limit)
 }

@@ -67,13 +67,13 @@ func TestSlowPathDeliversLargeFrames(t *testing.T) {
 		s.run(s.now + 100*ms)
 	}
 	if n := countState(a, fabric.LaneAppend, "acked"); n != 3 {
-		t.Errorf("%d of 3 large frames arrived, %d were given up", n, countState(a, fabric.LaneAppend, "lost"))
+		t.Errorf("%d of 3 large frames arrived and %d were lost", n, countState(a, fabric.LaneAppend, "lost"))
 	}
 	if d := slowest(a, fabric.LaneControl, 0); d > 600*time.Millisecond {
-		t.Errorf("a control frame took %v while large ones were under way", d)
+		t.Errorf("a control frame took %v while large frames were in flight, want at most 600ms", d)
 	}
 	if len(b.links) != 1 {
-		t.Errorf("the link changed: %+v", b.links)
+		t.Errorf("unexpected link events: %+v", b.links)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestPathBelowBaseMTUIsNotUsed(t *testing.T) {
 			a, b := simPair(s, f, func(c *linkConfig) { c.maxDatagram = 1472 })
 			s.run(3000 * ms)
 			if a.l.phase == phaseUp || b.l.phase == phaseUp {
-				t.Fatal("the link is up on a narrow path")
+				t.Fatal("the link is up although the path MTU is too small")
 			}
 			if len(a.links) != 1 || !errors.Is(a.links[0].Err, errNoResponse) {
 				t.Errorf("unexpected link events: %+v", a.links)
@@ -117,14 +117,14 @@ func TestPathBelowBaseMTUIsNotUsed(t *testing.T) {
 			a.out.f.mtu, b.out.f.mtu = 1472, 1472
 			s.run(5000 * ms)
 			if a.l.phase != phaseUp || b.l.phase != phaseUp {
-				t.Fatal("the path has become wide, and the link is down")
+				t.Fatal("the link is still down after the path MTU grew")
 			}
 			raftTraffic(a, b, 4000)
 			s.run(8000 * ms)
 			a.out.f.mtu = mtu
 			s.run(8700 * ms)
 			if a.l.phase == phaseUp {
-				t.Error("0.7 s after the path became narrow the link is up")
+				t.Error("the link is still up 0.7s after the path MTU became too small")
 			}
 			if last := a.links[len(a.links)-1]; last.Up || !errors.Is(last.Err, errPathMTU) {
 				t.Errorf("unexpected last link event: %+v", last)
@@ -144,7 +144,7 @@ func TestFramesResumeSoonAfterMTUShrinks(t *testing.T) {
 			a.out.f.mtu, b.out.f.mtu = 1250, 1250
 			s.run(6000 * ms)
 			if d := slowest(a, fabric.LaneAppend, 1000*ms); d > 300*time.Millisecond+10*delay || len(a.links) != 1 {
-				t.Errorf("path of %v, frames of %d bytes: one took %v; links %+v", delay, size, d, a.links)
+				t.Errorf("path delay %v, %d-byte frames: slowest took %v, link events %+v; want prompt delivery and one event", delay, size, d, a.links)
 			}
 		}
 	}
@@ -160,9 +160,9 @@ func TestReorderingCausesFewRetransmissions(t *testing.T) {
 	s.run(4000 * ms)
 	again, sent = a.l.stats.Retransmissions-again, a.l.stats.DatagramsSent-sent
 	if again*50 > sent {
-		t.Errorf("%d of %d datagrams were sent again, though none was lost", again, sent)
+		t.Errorf("%d of %d datagrams were retransmitted although none was lost", again, sent)
 	}
 	if rate := (b.got - got) / 2; rate < 4_000_000 {
-		t.Errorf("%d bytes a second on a path that loses nothing", rate)
+		t.Errorf("throughput = %d bytes/s on a lossless path, want at least 4 MB/s", rate)
 	}
 }

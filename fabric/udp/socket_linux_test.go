@@ -65,7 +65,7 @@ func TestSocketIsNotPolledForWritability(t *testing.T) {
 	}
 	got := watchedEvents(t, socket)
 	if len(got) != 1 || got[0]&unix.EPOLLIN == 0 || got[0]&unix.EPOLLOUT != 0 {
-		t.Errorf("events waited for: %#x, want arrivals alone, once", got)
+		t.Errorf("epoll events = %#x, want one registration with EPOLLIN and without EPOLLOUT", got)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestRuntimePollsOrdinarySocketForWritability(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := watchedEvents(t, socket); len(got) != 1 || got[0]&unix.EPOLLOUT == 0 {
-		t.Errorf("events waited for: %#x, want room to write among them", got)
+		t.Errorf("epoll events = %#x, want one registration with EPOLLOUT", got)
 	}
 }
 

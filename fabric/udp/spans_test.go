@@ -56,7 +56,7 @@ func TestSpansMatchReferenceSet(t *testing.T) {
 			}
 			for i, want := range model {
 				if got := s.has(uint64(i)); got != want {
-					t.Fatalf("%v has %d: %v, want %v", s, i, got, want)
+					t.Fatalf("%v.has(%d) = %v, want %v", s, i, got, want)
 				}
 			}
 		}

@@ -86,19 +86,19 @@ func TestParseHeader(t *testing.T) {
 	good := encryptedDatagram(testKey(t), 5, []byte("payload"))
 	var h header
 	if v := parseHeader(good, &h); v != accepted || h.number != 5 || h.index != 7 || h.flags != 0 {
-		t.Fatalf("%v: %+v", v, h)
+		t.Fatalf("parseHeader() = %v with header %+v, want accepted with number 5 and index 7", v, h)
 	}
 	for name, x := range map[string]struct {
 		edit func(b []byte) []byte
 		want verdict
 	}{
-		"empty":           {func(b []byte) []byte { return nil }, badFormat},
-		"short":           {func(b []byte) []byte { return b[:overhead-1] }, badFormat},
-		"magic":           {func(b []byte) []byte { b[0]++; return b }, badFormat},
-		"version":         {func(b []byte) []byte { b[1]++; return b }, badVersion},
-		"unknown flag":    {func(b []byte) []byte { b[2] |= 0x40; return b }, badVersion},
-		"nothing in it":   {func(b []byte) []byte { return b[:overhead] }, accepted},
-		"the peer's flag": {func(b []byte) []byte { b[2] |= flagAckNow; return b }, accepted},
+		"empty":         {func(b []byte) []byte { return nil }, badFormat},
+		"short":         {func(b []byte) []byte { return b[:overhead-1] }, badFormat},
+		"magic":         {func(b []byte) []byte { b[0]++; return b }, badFormat},
+		"version":       {func(b []byte) []byte { b[1]++; return b }, badVersion},
+		"unknown flag":  {func(b []byte) []byte { b[2] |= 0x40; return b }, badVersion},
+		"empty payload": {func(b []byte) []byte { return b[:overhead] }, accepted},
+		"ack-now flag":  {func(b []byte) []byte { b[2] |= flagAckNow; return b }, accepted},
 	} {
 		if got := parseHeader(x.edit(bytes.Clone(good)), &h); got != x.want {
 			t.Errorf("%s: %v, want %v", name, got, x.want)
