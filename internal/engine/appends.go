@@ -4,34 +4,37 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// raft does not know how much of what it has sent still waits in front of a slow link.
-// To a follower that it probes it sends the same megabyte again with each heartbeat that
-// is answered, and one that is told of a full queue it begins to probe. So the transport
-// remembers which entries are under way to a peer, and leaves out what raft repeats
-// meanwhile, and what stands behind a gap that a full queue has made. Nobody has to be told:
-// the next heartbeat's answer has raft send an empty append, which comes after all that
-// waits, and the follower's rejection says where to go on.
+// appends tracks the log entries that are in flight to one follower, so that they are not sent
+// twice over a slow link.
 //
-// TestCatchUp measures what that is worth: a follower that is 10 MB behind is there after
-// the time that 10 MB take, and never was at 5 Mbit/s without it.
+// Raft does not know how much of its output is still queued. It starts to probe a follower when a
+// full queue is reported, and while probing it resends the same megabyte for every heartbeat
+// response. The engine therefore drops entries that are already in flight, and entries that follow
+// a gap caused by a full queue. Raft does not need to be notified. The next heartbeat response
+// makes it send an empty append, which arrives after all queued data, and the follower's rejection
+// tells raft where to continue.
+//
+// TestFollowerCatchesUpAtLinkSpeed measures the effect. A follower that is 10 MB behind on a 5
+// Mbit/s link catches up in about the transmission time of 10 MB, and does not catch up at all
+// without this filter.
 type appends struct {
-	open int // large frames that are neither acknowledged nor lost
-	// Under way, while open is not 0, are the entries behind from up to end, as the
-	// leader of term has them.
+	open int // number of large frames that are neither acknowledged nor lost
+	// While open is nonzero, the entries with indexes in (from, end] of the log of term's leader
+	// are in flight.
 	term, from, end uint64
 }
 
 const (
-	// largeAppend is from how many bytes on that is worth the acknowledgement; smaller
-	// ones may be repeated.
+	// largeAppend is the size in bytes from which an append is tracked until it is acknowledged.
+	// Smaller appends may be sent repeatedly.
 	largeAppend = 32 << 10
 )
 
-// next returns what is to be sent of a MsgApp: all of it, the entries that are not under
-// way, or nil.
+// next returns the part of the MsgApp m that must be sent. The result is m, a copy without the
+// entries that are in flight, or nil.
 func (a *appends) next(m *raftpb.Message) *raftpb.Message {
 	n := uint64(len(m.Entries))
-	if n == 0 || m.Index == nil { // what is empty asks where the follower is
+	if n == 0 || m.Index == nil { // An empty append probes the follower's position.
 		return m
 	}
 	begin, end := m.GetIndex(), m.GetIndex()+n
@@ -47,7 +50,7 @@ func (a *appends) next(m *raftpb.Message) *raftpb.Message {
 	return m
 }
 
-// dropPrefix is m without its first entries, which the follower will have by then.
+// dropPrefix returns a copy of m without the given number of leading entries.
 func dropPrefix(m *raftpb.Message, entries uint64) *raftpb.Message {
 	last := m.Entries[entries-1]
 	return &raftpb.Message{
@@ -56,23 +59,23 @@ func dropPrefix(m *raftpb.Message, entries uint64) *raftpb.Message {
 	}
 }
 
-// sent notes that a large frame is about to leave.
+// sent records that a large frame is about to be sent.
 func (a *appends) sent() {
 	a.open++
 }
 
-// settled: a large frame is not under way any more. It may have been one of a peer that was removed
-// and added again since. To take entries for arrived too early has them sent twice at
-// most; to wait for a frame that there never was would hold them back for ever.
+// settled records that a large frame is no longer in flight. The count stops at zero, because the
+// frame may have been sent before the peer was removed and added again. A count that is too low
+// only causes duplicates, whereas one that is too high would withhold entries forever.
 func (a *appends) settled() { a.open = max(a.open-1, 0) }
 
-// lost: raft may begin anew wherever it likes.
+// lost forgets the range in flight, so that raft may resend from any index.
 func (a *appends) lost() {
 	a.term = 0
 }
 
-// refused is told that a queue had no room for entries behind an index, and reports whether
-// raft need not hear of it: something is under way that is going to show the gap.
+// refused records that a full queue rejected the entries after index. It reports whether a frame in
+// flight will reveal the gap, in which case raft need not be notified.
 func (a *appends) refused(index uint64, large bool) (known bool) {
 	if large {
 		a.settled()

@@ -14,16 +14,16 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// slowLink is a queue to a follower, first in, first out, over a link with a rate. The leader's engine
-// decides what gets into it.
+// slowLink models a FIFO queue to a follower over a link with a limited rate. The leader's engine
+// decides which messages enter the queue.
 type slowLink struct {
-	*testEngine     // nil: what raft sends goes into the queue as it is
-	rate        int // bytes a millisecond
-	most        int // bytes that the queue takes
+	*testEngine     // nil if raft's messages are queued unfiltered
+	rate        int // bytes per millisecond
+	most        int // capacity of the queue in bytes
 	queue       []waiting
 	queued      int
-	sent        int  // bytes, in all
-	lost        bool // raft is to be told
+	sent        int  // total bytes queued so far
+	lost        bool // raft must be told that the follower is unreachable
 }
 
 type waiting struct {
@@ -51,7 +51,7 @@ func (l *slowLink) send(m *raftpb.Message) {
 	l.queue, l.queued, l.sent = append(l.queue, waiting{f.M, f.Ticket, size}), l.queued+size, l.sent+size
 }
 
-// pass lets a millisecond pass, and returns what has arrived.
+// pass advances the link by one millisecond and returns the messages that arrived.
 func (l *slowLink) pass() (arrived []*raftpb.Message) {
 	if l.testEngine != nil {
 		l.testEngine.pass(ms)
@@ -71,13 +71,13 @@ func (l *slowLink) pass() (arrived []*raftpb.Message) {
 	return arrived
 }
 
-// slowGroup is a leader, 1, a follower that is always there, 2, and one that comes back, 3.
+// slowGroup is a raft group of a leader (1), a healthy follower (2) and a lagging follower (3).
 type slowGroup struct {
 	t             *testing.T
 	leader, third *raft.RawNode
 	logs          [2]*raft.MemoryStorage
 	link          *slowLink
-	back          [][]*raftpb.Message // to the leader, by the millisecond that they need
+	back          [][]*raftpb.Message // responses to the leader, indexed by remaining delay in milliseconds
 }
 
 func newSlowGroup(t *testing.T, link *slowLink, entries, size int) *slowGroup {
@@ -112,7 +112,7 @@ func newSlowGroup(t *testing.T, link *slowLink, entries, size int) *slowGroup {
 	return g
 }
 
-// lead does what the leader wants; the third member may be away.
+// lead processes the leader's Readys. Messages to member 3 are dropped unless there is true.
 func (g *slowGroup) lead(there bool) {
 	for g.leader.HasReady() {
 		rd := g.leader.Ready()
@@ -125,7 +125,7 @@ func (g *slowGroup) lead(there bool) {
 				g.answer(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: m.To, To: m.From, Term: m.Term, Context: m.Context})
 			case m.GetTo() == 3 && there && m.GetType() == raftpb.MsgApp:
 				g.link.send(m)
-			case m.GetTo() == 3 && there: // control frames pass what waits
+			case m.GetTo() == 3 && there: // Control frames bypass the queue.
 				_ = g.third.Step(proto.CloneOf(m))
 			}
 		}
@@ -138,7 +138,7 @@ func (g *slowGroup) answer(m *raftpb.Message) {
 	g.back[last] = append(g.back[last], m)
 }
 
-// millisecond lets the third member take in what has come, and the leader its answers.
+// millisecond advances the group by one millisecond and delivers the messages that are due.
 func (g *slowGroup) millisecond() {
 	for _, m := range g.link.pass() {
 		_ = g.third.Step(proto.CloneOf(m))
@@ -158,8 +158,8 @@ func (g *slowGroup) millisecond() {
 	}
 }
 
-// catchUp returns the milliseconds after which the third member has all entries, with a
-// client that reads and one that writes.
+// catchUp returns how many milliseconds member 3 needs to catch up while clients read and write, up
+// to limit.
 func (g *slowGroup) catchUp(reads, limit int) int {
 	for now := range limit {
 		if now%100 == 0 {
@@ -184,38 +184,38 @@ func (g *slowGroup) catchUp(reads, limit int) int {
 	return limit
 }
 
-// A follower that is behind gets what it lacks once, whatever raft repeats meanwhile: it is
-// there after little more than the time that the bytes take.
+// A lagging follower must receive each missing entry about once, even if raft repeats it, and so
+// catch up in little more than the transmission time.
 func TestFollowerCatchesUpAtLinkSpeed(t *testing.T) {
 	const entry = 10 << 10
 	for _, c := range []struct {
 		name                     string
-		mbit, behind, queue, get int // MiB
+		mbit, behind, queue, get int // rate in Mbit/s, backlog and queue size in MiB, reads per second
 	}{
 		{"5 Mbit/s, 10 MB behind", 5, 10, 8, 0},
-		{"the same, and clients read", 5, 10, 8, 100},
-		{"what is behind fits the queue", 5, 10, 64, 100},
-		{"a small queue", 5, 10, 2, 10},
-		{"a fast link", 1000, 50, 8, 10},
+		{"5 Mbit/s, 10 MB behind, with reads", 5, 10, 8, 100},
+		{"backlog fits into the queue", 5, 10, 64, 100},
+		{"small queue", 5, 10, 2, 10},
+		{"fast link", 1000, 50, 8, 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			link := &slowLink{testEngine: newTestEngine(t, 1, nil, 3), rate: c.mbit * 125, most: c.queue << 20}
 			g := newSlowGroup(t, link, c.behind<<20/entry, entry)
 			least := c.behind << 20 / link.rate
 			took := g.catchUp(c.get, 2*least+3000)
-			t.Logf("%d ms, the bytes alone take %d; %.1f MB sent", took, least, float64(link.sent)/1e6)
+			t.Logf("caught up in %d ms, transmission time %d ms, %.1f MB sent", took, least, float64(link.sent)/1e6)
 			if took > least*13/10+1500 {
-				t.Errorf("caught up after %d ms, the bytes alone take %d", took, least)
+				t.Errorf("caught up in %d ms, want close to the transmission time of %d ms", took, least)
 			}
 			if most := c.behind << 20 * 14 / 10; link.sent > most {
-				t.Errorf("%d bytes were sent for %d", link.sent, c.behind<<20)
+				t.Errorf("sent %d bytes for a backlog of %d bytes", link.sent, c.behind<<20)
 			}
 		})
 	}
-	t.Run("without it", func(t *testing.T) {
+	t.Run("negative control without the engine", func(t *testing.T) {
 		link := &slowLink{rate: 625, most: 8 << 20}
 		if took := newSlowGroup(t, link, 10<<20/entry, entry).catchUp(100, 30_000); took < 30_000 {
-			t.Errorf("caught up after %d ms: this test shows nothing", took)
+			t.Errorf("unfiltered raft caught up in %d ms, so the test does not exercise the filter", took)
 		}
 	})
 }
@@ -228,25 +228,25 @@ func appendOf(term, from, to uint64) *raftpb.Message {
 	return m
 }
 
-// What is sent of a message while entries 10 to 20 of term 3 are under way.
+// Each case sends a message while the entries (10, 20] of term 3 are in flight.
 func TestEntriesInFlightAreNotResent(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		do         func(*appends)
 		m          *raftpb.Message
-		begin, end uint64 // 0: nothing
+		begin, end uint64 // expected range of entries, or 0 if nothing must be sent
 	}{
-		{"the next entries", nil, appendOf(3, 20, 25), 20, 25},
-		{"the same", nil, appendOf(3, 10, 20), 0, 0},
-		{"some of them", nil, appendOf(3, 12, 18), 0, 0},
-		{"the same and more", nil, appendOf(3, 10, 25), 20, 25},
-		{"behind a gap", nil, appendOf(3, 21, 25), 0, 0},
-		{"raft went back", nil, appendOf(3, 8, 20), 8, 20},
-		{"another leader", nil, appendOf(4, 10, 20), 10, 20},
-		{"nothing, to ask", nil, appendOf(3, 30, 30), 30, 30},
-		{"all has arrived", func(a *appends) { a.settled() }, appendOf(3, 10, 20), 10, 20},
-		{"something was lost", func(a *appends) { a.lost() }, appendOf(3, 10, 20), 10, 20},
-		{"the queue was full from 15 on", func(a *appends) { a.refused(15, false) }, appendOf(3, 10, 20), 15, 20},
+		{"following entries", nil, appendOf(3, 20, 25), 20, 25},
+		{"same entries", nil, appendOf(3, 10, 20), 0, 0},
+		{"subset", nil, appendOf(3, 12, 18), 0, 0},
+		{"superset", nil, appendOf(3, 10, 25), 20, 25},
+		{"entries after a gap", nil, appendOf(3, 21, 25), 0, 0},
+		{"earlier start index", nil, appendOf(3, 8, 20), 8, 20},
+		{"later term", nil, appendOf(4, 10, 20), 10, 20},
+		{"empty probe", nil, appendOf(3, 30, 30), 30, 30},
+		{"after the frame was acknowledged", func(a *appends) { a.settled() }, appendOf(3, 10, 20), 10, 20},
+		{"after a loss", func(a *appends) { a.lost() }, appendOf(3, 10, 20), 10, 20},
+		{"after entries above 15 were refused", func(a *appends) { a.refused(15, false) }, appendOf(3, 10, 20), 15, 20},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a := new(appends)
@@ -258,31 +258,31 @@ func TestEntriesInFlightAreNotResent(t *testing.T) {
 			got := a.next(c.m)
 			if c.end == 0 {
 				if got != nil {
-					t.Errorf("sent %v", got)
+					t.Errorf("next() = %v, want nil", got)
 				}
 				return
 			}
 			if got == nil || got.GetIndex() != c.begin || got.GetIndex()+uint64(len(got.Entries)) != c.end || got.GetLogTerm() != c.m.GetLogTerm() {
-				t.Errorf("sent %v, want entries behind %d up to %d", got, c.begin, c.end)
+				t.Errorf("next() = %v, want entries (%d, %d]", got, c.begin, c.end)
 			}
 		})
 	}
 	a := new(appends)
-	a.settled() // of a peer with the same id that was removed
+	a.settled() // This frame was sent before the peer was removed and added again.
 	for range 2 {
 		if m := a.next(appendOf(3, 10, 20)); m == nil {
-			t.Error("held back, and nothing is under way")
+			t.Error("entries were withheld although none are in flight")
 		}
 		a.sent()
 		a.settled()
 	}
 	if a.next(appendOf(3, 10, 20)); a.refused(10, false) {
-		t.Error("with nothing under way nobody would notice the gap")
+		t.Error("refused() = true, but no frame in flight can reveal the gap")
 	}
 }
 
-// TestEntriesAreResentOnceNoLongerInFlight: what ports say of frames with many entries counts: raft may send them again when one is lost, and when
-// the route changes.
+// Raft may resend a large append after it was acknowledged, lost or refused, and after a route
+// change.
 func TestEntriesAreResentOnceNoLongerInFlight(t *testing.T) {
 	large := func() *raftpb.Message {
 		m := appendOf(3, 10, 20)
@@ -290,24 +290,24 @@ func TestEntriesAreResentOnceNoLongerInFlight(t *testing.T) {
 		return m
 	}
 	for name, happens := range map[string]func(e *testEngine, f *Frame){
-		"acknowledged": func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
-		"lost":         func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, true) },
-		"other frames": func(e *testEngine, _ *Frame) { e.Settled(e.now(), 2, 0, true) },
-		"the route":    func(e *testEngine, _ *Frame) { e.Link(e.now(), 2, udp, false) },
-		"refused":      func(e *testEngine, f *Frame) { e.Refused(e.now(), f, false) },
+		"acknowledged":       func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
+		"lost":               func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, true) },
+		"another frame lost": func(e *testEngine, _ *Frame) { e.Settled(e.now(), 2, 0, true) },
+		"route changed":      func(e *testEngine, _ *Frame) { e.Link(e.now(), 2, udp, false) },
+		"refused":            func(e *testEngine, f *Frame) { e.Refused(e.now(), f, false) },
 	} {
 		e := newTestEngine(t, 1, nil, 2)
 		f := e.send(large())
 		if again := e.send(large()); f == nil || f.Ticket != appendTicket || again != nil {
-			t.Fatalf("sent %+v, and again %+v", f, again)
+			t.Fatalf("first send = %+v, second send = %+v, want a tracked frame and nil", f, again)
 		}
 		if happens(e, f); e.send(large()) == nil {
-			t.Errorf("%s: nothing is sent again", name)
+			t.Errorf("%s: the entries were not resent", name)
 		}
 	}
 }
 
-// TestUnreachableReportsAreRateLimited: raft hears of a loss at once, of a burst twice, and of the last loss always.
+// A burst of losses must cause two reports to raft, one immediately and one after the last loss.
 func TestUnreachableReportsAreRateLimited(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	var told []time.Duration
@@ -329,6 +329,6 @@ func TestUnreachableReportsAreRateLimited(t *testing.T) {
 		}
 	}
 	if len(told) != 2 || told[0] != time.Second || told[1] != time.Second+reportEvery {
-		t.Errorf("told at %v", told)
+		t.Errorf("peer reported unreachable at %v, want at the first loss and reportEvery later", told)
 	}
 }

@@ -14,11 +14,12 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// This file finds out when a proposal is lost for certain, so that its proposer can try again.
-// docs/decisions/0015-proposal-retry.md has the safety argument.
+// This file determines when a proposal is certainly lost, so that its proposer can retry it. See
+// docs/decisions/0015-proposal-retry.md for the safety argument.
 //
-// An attempt travels as a MsgProp whose Term is the term that it is bound to, and whose Index is its
-// serial number at the proposer. Raft itself sets neither field in a MsgProp.
+// Each try is called an attempt. An attempt is sent as a MsgProp whose Term is the only term in
+// which it may be appended, and whose Index is its serial number at the proposer. Raft itself sets
+// neither field in a MsgProp.
 
 const (
 	// RetryPause is how long a proposer waits after the leader has dropped an attempt. The cause,
@@ -28,14 +29,14 @@ const (
 	// maxAttempts bounds the open attempts of a proposer, and those that a leader watches. Beyond
 	// that limit, a proposer leaves proposals unbound, and a leader does not report drops.
 	maxAttempts = 1 << 16
-	// sweepEvery is how often expired attempts are forgotten.
+	// sweepEvery is the interval at which expired attempts are discarded.
 	sweepEvery = time.Second
 	// readysToAppear is the number of Readys after which an entry that raft has appended must have
 	// been stored. The first may have been computed before raft took the proposal.
 	readysToAppear = 2
 )
 
-// A RetryReason says why a proposal can be made again.
+// A RetryReason explains why a proposal can safely be retried.
 type RetryReason uint8
 
 const (
@@ -56,37 +57,40 @@ type LostAttempt struct {
 	Reason RetryReason
 }
 
-// An attempt is an open attempt at its proposer. If its term is 0, it waits for a leader.
+// An attempt is the proposer's record of an unresolved attempt. Its term is 0 while it waits for a
+// leader.
 type attempt struct {
 	term, serial uint64
 	until        time.Duration
 	tag          any
 }
 
-// A watchedAttempt is an attempt that the leader has given to raft and has not yet seen in its log.
+// A watchedAttempt is an attempt that the leader has passed to raft and has not yet seen in its
+// log.
 type watchedAttempt struct {
 	from   fabric.MemberID
 	serial uint64
-	entry  *raftpb.Entry // raft may replace the entries of the message
-	due    uint64        // the number of the Ready by which it must appear; 0 until raft has taken it
+	entry  *raftpb.Entry // kept separately because raft may replace the entries of the message
+	due    uint64        // number of the Ready by which the entry must appear, or 0 until raft has taken it
 }
 
-// attempts is the state of a member as a proposer and as a leader.
+// attempts holds a member's attempt state for both roles, proposer and leader.
 type attempts struct {
-	// leader and term are raft's, as of the last Ready. leader is 0 if there is none.
+	// leader and term are raft's leader and term as of the last Ready. leader is 0 if there is
+	// none.
 	leader fabric.MemberID
 	term   uint64
 
-	open          map[uint64]attempt // by the ID of the entry
+	open          map[uint64]attempt // keyed by entry ID
 	serial        uint64
-	committedTerm uint64 // of the last committed entry or snapshot
+	committedTerm uint64 // term of the last committed entry or snapshot
 	sweepAt       time.Duration
 
 	// led is the latest term in which this process has led. It may be ahead of term, because a
 	// leader sends its messages before it has stored their Ready.
 	led      uint64
-	watched  map[uint64]*watchedAttempt          // by the ID of the entry; all are bound to led
-	stepping map[*raftpb.Message]*watchedAttempt // those for which Stepped is still to be called
+	watched  map[uint64]*watchedAttempt          // keyed by entry ID, all bound to the term led
+	stepping map[*raftpb.Message]*watchedAttempt // attempts for which Stepped has not been called yet
 	readys   uint64
 }
 
@@ -97,7 +101,7 @@ func newAttempts() *attempts {
 // IsAttempt reports whether m is a proposal that is bound to a term.
 func IsAttempt(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgProp && m.GetTerm() != 0 }
 
-// sent learns from a message of raft whether this member leads.
+// sent updates a.led if the outgoing raft message m shows that this member is the leader.
 func (a *attempts) sent(m *raftpb.Message) {
 	if t := m.GetType(); a != nil && (t == raftpb.MsgApp || t == raftpb.MsgHeartbeat || t == raftpb.MsgSnap) {
 		a.leads(m.GetTerm())
@@ -112,15 +116,15 @@ func (a *attempts) leads(term uint64) {
 }
 
 // Propose begins an attempt to commit entry, which must not be modified afterwards. If the attempt
-// turns out to be lost before the time until, Output.Lost reports it with tag. While raft has no
-// leader nothing is sent, and the attempt is reported as soon as there is one.
+// turns out to be lost before the deadline until, Output.Lost reports it with tag. While raft has
+// no leader nothing is sent, and the attempt is reported as soon as a leader is known.
 //
-// If this member leads, Propose returns the message to give to raft, after which the caller must
-// call Stepped. Otherwise it appends to dst the frame to send, if the leader can be sent one; the
+// If this member is the leader, Propose returns the message to pass to raft, after which the caller
+// must call Stepped. Otherwise Propose appends the frame for the leader, if any, to dst, and the
 // caller treats it like a result of Send.
 //
-// If bound is false, no attempt was begun, for example because the leader is a stock member. The
-// caller then proposes through raft, and must not retry.
+// If bound is false, no attempt was begun, for example because the leader runs stock etcd. The
+// caller then proposes through raft and must not retry.
 func (e *Engine) Propose(now ordered.Instant, entry *raftpb.Entry, until time.Duration, tag any, dst []Frame) (own *raftpb.Message, frames []Frame, bound bool) {
 	e.begin(now)
 	a := e.attempts
@@ -168,8 +172,9 @@ func attemptMessage(from, to fabric.MemberID, term, serial uint64, entry *raftpb
 	}
 }
 
-// receiveAttempt reports whether raft may be given a peer's attempt. Raft would adopt a term above
-// its own, and would panic if it had to forward a proposal with its own term.
+// receiveAttempt reports whether a peer's attempt may be passed to raft. The attempt's term must be
+// one in which this member has led, because raft would adopt a higher term, and would panic if it
+// had to forward a proposal that carries its own term.
 func (e *Engine) receiveAttempt(from fabric.MemberID, m *raftpb.Message) bool {
 	a := e.attempts
 	if a == nil || a.led != m.GetTerm() || len(m.Entries) != 1 || e.isQuarantined(from) && !e.allowedInQuarantine(m) {
@@ -186,8 +191,8 @@ func (a *attempts) watch(id uint64, from fabric.MemberID, m *raftpb.Message) {
 	}
 }
 
-// Stepped reports that the call that gave raft the attempt m has returned, with or without an
-// error. It does not read m, which belongs to raft by then.
+// Stepped records that the call that passed the attempt m to raft has returned, with or without an
+// error. It does not read m, which raft owns by then.
 func (e *Engine) Stepped(m *raftpb.Message) {
 	if a := e.attempts; a != nil && a.stepping[m] != nil {
 		a.stepping[m].due = a.readys + readysToAppear
@@ -206,13 +211,14 @@ func (e *Engine) Ready(now ordered.Instant, rd *raft.Ready) {
 	a.term = max(a.term, rd.HardState.GetTerm())
 	if s := rd.SoftState; s != nil {
 		a.leader = fabric.MemberID(s.Lead)
-		// After a restart the hard state may stay as it was, but raft's answer to its leader has the term.
+		// After a restart the hard state may be unchanged, but raft's response to its leader
+		// carries the term.
 		for _, m := range rd.Messages {
 			if wire.ShowsTerm(m) {
 				a.term = max(a.term, m.GetTerm())
 			}
 		}
-		if a.leader == e.cfg.Self { // A sole member sends nothing.
+		if a.leader == e.cfg.Self { // A leader without peers sends no messages that would show its role.
 			a.leads(a.term)
 		}
 	}
@@ -257,7 +263,7 @@ func (e *Engine) findDropped(rd *raft.Ready) {
 	}
 }
 
-// attemptDropped takes the leader's report that raft has not appended an attempt of this member.
+// attemptDropped handles the leader's report that raft did not append an attempt of this member.
 func (e *Engine) attemptDropped(m *raftpb.Message) {
 	a := e.attempts
 	if a == nil {

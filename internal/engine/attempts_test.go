@@ -16,7 +16,8 @@ func entryWithID(id byte, term uint64) *raftpb.Entry {
 	return &raftpb.Entry{Term: &term, Data: []byte{id}}
 }
 
-// newAttemptEngine starts member self of members 1 to 3, whose raft follows member 1 in term 5.
+// newAttemptEngine returns the engine of member self in a cluster of members 1 to 3, whose leader
+// is member 1 in term 5.
 func newAttemptEngine(t *testing.T, self fabric.MemberID) *testEngine {
 	peers := slices.DeleteFunc([]fabric.MemberID{1, 2, 3}, func(id fabric.MemberID) bool { return id == self })
 	p := newTestEngine(t, self, func(c *Config) {
@@ -43,12 +44,12 @@ func (p *testEngine) idleReadys(n int) {
 	}
 }
 
-// attempt proposes an entry, and returns the message that goes to the leader, if any.
+// attempt proposes an entry and returns the message for the leader, if any.
 func (p *testEngine) attempt(id byte) *raftpb.Message {
 	p.t.Helper()
 	own, frames, bound := p.Propose(p.now(), entryWithID(id, 0), p.at+7*time.Second, id, nil)
 	if !bound {
-		p.t.Fatalf("proposal %d is not bound", id)
+		p.t.Fatalf("proposal %d was not bound to a term", id)
 	}
 	if len(frames) > 0 {
 		return frames[0].M
@@ -73,9 +74,9 @@ func TestAttemptIsLostOnlyWhenALaterTermCommitsWithoutIt(t *testing.T) {
 	p.follows(3, 6)
 	p.attempt(4)
 	p.commits(entryWithID(1, 5))
-	p.expectLost("under a new leader that has committed nothing of its own")
+	p.expectLost("before the new leader commits an entry of its own term")
 	p.commits(entryWithID(2, 5), entryWithID(0, 6))
-	p.expectLost("after its first entry", LostAttempt{byte(3), RetryTermEnded})
+	p.expectLost("after the new leader commits its first entry", LostAttempt{byte(3), RetryTermEnded})
 }
 
 func TestAttemptThatMayBeInASnapshotIsNeverReported(t *testing.T) {
@@ -92,16 +93,16 @@ func TestAttemptWaitsWhileRaftHasNoLeader(t *testing.T) {
 	p := newAttemptEngine(t, 2)
 	p.follows(raft.None, 5)
 	if m := p.attempt(1); m != nil {
-		t.Errorf("%v is sent without a leader", m)
+		t.Errorf("%v was sent although there is no leader", m)
 	}
 	p.follows(raft.None, 5)
 	p.expectLost("without a leader")
 	p.at += 8 * time.Second
 	p.idleReadys(1)
-	p.expectLost("when it has expired", LostAttempt{byte(1), RetryNotSent})
+	p.expectLost("after the attempt has expired", LostAttempt{byte(1), RetryNotSent})
 	p.attempt(1)
 	p.follows(1, 5)
-	p.expectLost("when the same leader is back", LostAttempt{byte(1), RetryNotSent})
+	p.expectLost("after the same leader has returned", LostAttempt{byte(1), RetryNotSent})
 }
 
 func TestExpiredAttemptIsForgotten(t *testing.T) {
@@ -117,7 +118,7 @@ func TestProposalIsNotBoundForAStockLeader(t *testing.T) {
 	p := newAttemptEngine(t, 2)
 	p.Met(p.now(), 1, 2, Features{})
 	if _, frames, bound := p.Propose(p.now(), entryWithID(1, 0), time.Hour, nil, nil); bound || len(frames) > 0 {
-		t.Errorf("bound is %v, with frames %v", bound, frames)
+		t.Errorf("Propose() returned bound = %v and frames %v, want false and none", bound, frames)
 	}
 }
 
@@ -133,18 +134,19 @@ func TestRaftGetsOnlyAttemptsOfATermThatItHasLed(t *testing.T) {
 	leader, follower := newAttemptEngine(t, 1), newAttemptEngine(t, 3)
 	for term, want := range map[uint64]bool{4: false, 5: true, 6: false} {
 		if got := leader.Receive(leader.now(), 2, attemptMessage(2, 1, term, 1, entryWithID(1, 0))); got != want {
-			t.Errorf("the leader of term 5 passes an attempt of term %d: %v, want %v", term, got, want)
+			t.Errorf("Receive(attempt of term %d) at the leader of term 5 = %v, want %v", term, got, want)
 		}
 	}
 	if follower.Receive(follower.now(), 2, attemptMessage(2, 3, 5, 1, entryWithID(1, 0))) {
-		t.Error("a follower passes an attempt, at which raft would panic")
+		t.Error("a follower passed an attempt to raft, which would panic")
 	}
-	// A new leader sends before its Ready is stored, and attempts may come back sooner than that.
+	// A new leader sends messages before its Ready is stored, so attempts may arrive before Ready
+	// is called.
 	heartbeat := message(raftpb.MsgHeartbeat, 3, 2, 0)
 	heartbeat.Term = new(uint64(6))
 	follower.send(heartbeat)
 	if !follower.Receive(follower.now(), 2, attemptMessage(2, 3, 6, 1, entryWithID(1, 0))) {
-		t.Error("a leader with a slow disk discards an attempt")
+		t.Error("a leader that has not stored its Ready yet discarded an attempt")
 	}
 }
 
@@ -153,16 +155,16 @@ func TestLeaderReportsADropOnlyWhenItIsCertain(t *testing.T) {
 		then     func(leader *testEngine, m *raftpb.Message)
 		reported bool
 	}{
-		"two Readys without it": {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.idleReadys(2) }, true},
-		"raft has replaced its entry": {func(l *testEngine, m *raftpb.Message) {
+		"entry missing from two Readys": {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.idleReadys(2) }, true},
+		"raft replaced the entry in the message": {func(l *testEngine, m *raftpb.Message) {
 			m.Entries[0] = new(raftpb.Entry)
 			l.Stepped(m)
 			l.idleReadys(2)
 		}, true},
-		"one Ready without it":   {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.idleReadys(1) }, false},
-		"raft has not taken it":  {func(l *testEngine, _ *raftpb.Message) { l.idleReadys(5) }, false},
-		"a later term has begun": {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.follows(3, 6); l.idleReadys(5) }, false},
-		"it is stored before Stepped": {func(l *testEngine, m *raftpb.Message) {
+		"entry missing from one Ready": {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.idleReadys(1) }, false},
+		"Stepped not called yet":       {func(l *testEngine, _ *raftpb.Message) { l.idleReadys(5) }, false},
+		"a later term has begun":       {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.follows(3, 6); l.idleReadys(5) }, false},
+		"entry stored before Stepped": {func(l *testEngine, m *raftpb.Message) {
 			l.Ready(l.now(), &raft.Ready{Entries: m.Entries})
 			l.Stepped(m)
 			l.idleReadys(5)
@@ -196,8 +198,8 @@ func TestRepeatedReportDoesNotEndALaterAttempt(t *testing.T) {
 	p.expectLost("after the report", LostAttempt{byte(1), RetryDropped})
 	p.attempt(1)
 	p.Returned(p.now(), 1, first, time.Hour)
-	p.expectLost("after the same report again")
+	p.expectLost("after a duplicate report")
 	if p.pass(time.Second); len(p.resent()) > 0 {
-		t.Error("the attempt that came back is sent again beside the new one")
+		t.Error("the returned attempt was resent in addition to the new one")
 	}
 }

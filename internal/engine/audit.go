@@ -14,45 +14,51 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// auditState is the engine's part in naming liars. It notes what members do, and hands that to a claims.Auditor in batches: hashes and
-// signatures take too long to be made here. It keeps those that the auditor holds out of elections and order.
+// auditState is the engine's part in detecting Byzantine members. It records the actions of all
+// members and passes them to an audit.Auditor in batches, because hashing and signing are too slow
+// to run inside the engine. It also excludes quarantined members from elections and ordered
+// delivery.
 type auditState struct {
-	in          audit.Input   // gathered for the next step
-	size        int           // of its facts
-	at          time.Duration // when that is due
-	last        time.Duration // when the last one began
-	running     bool          // Audited is owed
-	term        uint64        // the greatest in which this member's raft has spoken
-	leads       uint64        // and has led
+	in          audit.Input   // input collected for the next batch
+	size        int           // size of in.Facts in bytes
+	at          time.Duration // when the next batch is due
+	last        time.Duration // when the last batch was emitted
+	running     bool          // a batch was emitted and Audited has not been called yet
+	term        uint64        // highest term in which this member's raft has sent a message
+	leads       uint64        // highest term in which this member was the leader
 	summary     []byte
-	toAllAt     time.Duration // when the row last went to everybody
+	toAllAt     time.Duration // when the row was last sent to all peers
 	quarantined []fabric.MemberID
 }
 
-// auditPeer is what was noted of a peer.
+// auditPeer is the audit state of one peer.
 type auditPeer struct {
 	heardAt  time.Duration
 	summary  []byte
 	leads    uint64
-	endorsed [2]uint64 // term and attempt
-	queued   int       // bytes of its packets that wait
+	endorsed [2]uint64 // term and attempt of the last recorded endorsement
+	queued   int       // bytes of the peer's packets in the next batch
 }
 
 const (
-	// auditEvery bounds how often what peers send makes the auditor run.
+	// auditEvery is the minimum interval between auditor runs that are triggered by input from
+	// peers.
 	auditEvery = 10 * time.Millisecond
-	// summaryEvery is how often the row goes to everybody for the auditor's sake alone. An arbiter has it go more often.
+	// summaryEvery is the interval at which the row is sent to all peers just to publish the audit
+	// summary. The election arbiter, if enabled, sends the row more often.
 	summaryEvery = 200 * time.Millisecond
-	// maxFactBytes bounds the facts that wait for the auditor, maxPacketBytes the packets of one peer. Each counts
-	// auditOverhead beside its data. What does not fit is lost, and may make somebody look suspect.
+	// maxFactBytes limits the facts queued for the auditor, and maxPacketBytes limits the queued
+	// packets of one peer. Each item counts as its data plus auditOverhead. Items beyond the limit
+	// are dropped, which may cause a member to be suspected.
 	maxFactBytes   = 256 << 20
 	maxPacketBytes = 8 * audit.MaxMessage
 	auditOverhead  = 256
-	// auditTicket is that of no agreed frame: nobody cares what becomes of a packet.
+	// auditTicket is the ticket of audit packets. It matches no ordered frame, so the outcome of
+	// sending a packet is ignored.
 	auditTicket = orderTicket
 )
 
-// note has the auditor know of something.
+// note queues a fact for the auditor.
 func (e *Engine) note(f audit.Fact) {
 	if a := e.audit; a != nil && a.size < maxFactBytes {
 		a.in.Facts, a.size = append(a.in.Facts, f), a.size+auditOverhead+len(f.Data)
@@ -60,7 +66,8 @@ func (e *Engine) note(f audit.Fact) {
 	}
 }
 
-// noteMessage notes what a message shows of its sender; leads is the last term that it was noted to lead.
+// noteMessage records the leadership claim or vote that m implies. leads points to the last term in
+// which the sender was recorded as the leader.
 func (e *Engine) noteMessage(from fabric.MemberID, m *raftpb.Message, leads *uint64) {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
@@ -94,7 +101,7 @@ func (e *Engine) noteStored(entries []*raftpb.Entry) {
 	}
 }
 
-// noteDelivered notes the agreed frames that peers have sent here themselves.
+// noteDelivered records the ordered frames that arrived directly from their senders.
 func (e *Engine) noteDelivered(events []ordered.Event) {
 	for i := range events {
 		v := &events[i]
@@ -104,7 +111,8 @@ func (e *Engine) noteDelivered(events []ordered.Event) {
 	}
 }
 
-// noteRow takes a peer's row, after the arbiter.
+// noteRow records the audit summary and endorsement in a peer's row. The arbiter must have
+// processed the row already.
 func (e *Engine) noteRow(p *peer, row *fabric.Row) {
 	if !p.features.Audit || row.Incarnation != p.incarnation || !p.reader.IsNewest(row) {
 		return
@@ -119,13 +127,15 @@ func (e *Engine) noteRow(p *peer, row *fabric.Row) {
 	}
 	term, attempt, nominee := e.arbiter.Endorsement(p.id)
 	if now := [2]uint64{term, uint64(attempt)}; nominee != 0 && now != p.audit.endorsed {
-		if p.audit.endorsed = now; term >= e.audit.term && e.audit.term != 0 { // rows show the last one for ever
+		// Skip old endorsements, which stay in a row indefinitely.
+		if p.audit.endorsed = now; term >= e.audit.term && e.audit.term != 0 {
 			e.note(audit.Fact{Kind: audit.Endorsement, Member: p.id, Term: term, Number: uint64(attempt), Choice: nominee})
 		}
 	}
 }
 
-// AuditFrame takes the body of a frame for which wire.IsClaims holds, and copies it. direct: it came by no relay.
+// AuditFrame queues a copy of the body of a frame for which wire.IsAuditFrame is true. direct is
+// false if the frame came through a relay.
 func (e *Engine) AuditFrame(now ordered.Instant, from fabric.MemberID, body []byte, direct bool) {
 	e.begin(now)
 	if a, p := e.audit, e.peer(from); a != nil && p != nil && len(body) <= audit.MaxMessage && p.audit.queued < maxPacketBytes {
@@ -144,7 +154,7 @@ func (a *auditState) due() time.Duration {
 	return a.at
 }
 
-// advanceAudit puts out the next batch when it is due.
+// advanceAudit emits the next batch if it is due.
 func (e *Engine) advanceAudit() {
 	a := e.audit
 	if e.now.Mono < a.due() {
@@ -162,7 +172,8 @@ func (e *Engine) advanceAudit() {
 	a.running, a.last, a.at, e.out.Audit = true, e.now.Mono, math.MaxInt64, &in
 }
 
-// Audited takes what the auditor made of Output.Audit. There is no further one before.
+// Audited processes the auditor's result for Output.Audit. The engine emits no further batch until
+// Audited is called.
 func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	e.begin(now)
 	a := e.audit
@@ -171,7 +182,8 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 		e.broadcast = true
 	}
 	for _, packet := range out.Packets {
-		// As snapshots they leave datagrams, of which a network may allow few, to raft.
+		// Like snapshots, packets avoid datagram ports, whose rate the network may limit and which
+		// raft needs.
 		if port := e.BulkPort(e.now, packet.Peer, len(packet.Body)+fabric.MaxPatch); port != None {
 			o := wire.AuditFrame(packet.Peer, packet.Body)
 			o.Ticket = auditTicket
@@ -188,18 +200,19 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	}
 }
 
-// isQuarantined reports whether a member is kept out of elections and order. To the arbiter and to views it is dead then: they get no
-// sign of life of it.
+// isQuarantined reports whether a member is excluded from elections and ordered delivery. The
+// arbiter and the view protocol receive no input from such a member and treat it as dead.
 func (e *Engine) isQuarantined(id fabric.MemberID) bool {
 	return e.audit != nil && slices.Contains(e.audit.quarantined, id)
 }
 
-// allowedInQuarantine reports whether raft gets a message of a member that is held. It goes on following, and serving its clients.
+// allowedInQuarantine reports whether a message from a quarantined member may be passed to raft.
+// The member can still follow the leader and serve its clients.
 func (e *Engine) allowedInQuarantine(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		return m.GetTerm() <= e.audit.term
-	case raftpb.MsgProp: // it would remove those that hold it
+	case raftpb.MsgProp: // A configuration change could remove the members that quarantine the sender.
 		return !slices.ContainsFunc(m.Entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 	}
 	return m.GetType() == raftpb.MsgReadIndex

@@ -16,11 +16,11 @@ func newAuditedEngine(t *testing.T) *testEngine {
 	return p
 }
 
-// TestBacklogOfSlowAuditorIsBounded: there is one batch at a time, and what waits for the next one is bounded.
+// The engine must emit one batch at a time and limit the input that waits for the next batch.
 func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
 	p := newAuditedEngine(t)
 	if p.Take().Audit == nil {
-		t.Fatal("the auditor does not run")
+		t.Fatal("the engine emitted no audit batch")
 	}
 	entry, packet := []*raftpb.Entry{{Data: make([]byte, 1<<20)}}, make([]byte, audit.MaxMessage)
 	for range 1000 {
@@ -29,16 +29,17 @@ func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
 	}
 	p.AuditFrame(p.now(), 2, packet, true)
 	if p.pass(100 * ms); p.Take().Audit != nil {
-		t.Fatal("a second batch, before the first is done")
+		t.Fatal("the engine emitted a second batch before Audited was called")
 	}
 	p.Audited(p.now(), &audit.Output{})
 	p.pass(ms)
 	if in := p.Take().Audit; len(in.Facts) != maxFactBytes>>20 || len(in.Packets) != maxPacketBytes/audit.MaxMessage+1 {
-		t.Errorf("%d facts, %d packets", len(in.Facts), len(in.Packets))
+		t.Errorf("batch has %d facts and %d packets, want exactly as many as the limits allow", len(in.Facts), len(in.Packets))
 	}
 }
 
-// TestQuarantinedMemberCanOnlyFollow: a member that is held follows, and serves its clients. Nothing else of it reaches raft.
+// A quarantined member may follow the leader and serve its clients, but none of its other messages
+// may reach raft.
 func TestQuarantinedMemberCanOnlyFollow(t *testing.T) {
 	p := newAuditedEngine(t)
 	p.send(newMessage(raftpb.MsgHeartbeat, 3, 1, 5, nil))
@@ -51,7 +52,7 @@ func TestQuarantinedMemberCanOnlyFollow(t *testing.T) {
 		newMessage(raftpb.MsgApp, 1, 3, 6, nil): false, newMessage(raftpb.MsgTimeoutNow, 1, 3, 5, nil): false, newMessage(raftpb.MsgTransferLeader, 2, 3, 5, nil): false,
 	} {
 		if p.Receive(p.now(), 1, m) != want || p.Arbiter().Hears(1) {
-			t.Errorf("%v: want %v; the arbiter hears it: %v", m, want, p.Arbiter().Hears(1))
+			t.Errorf("Receive(%v): want %v and a sender that the arbiter treats as dead; Hears() = %v", m, want, p.Arbiter().Hears(1))
 		}
 	}
 }

@@ -13,45 +13,48 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// confirmer lets a majority confirm that this member leads, without the disk or the raft loop.
+// confirmer lets a majority confirm that this member is the leader, without involving the disk or
+// the raft loop.
 //
 // The leader puts a request into its row, and each voter in the same term answers with a promise.
 // While a promise lasts, the voter writes no fenced entry of a later term (see Engine.Fence) and
 // makes no promise to a later leader. This gives invariant L1: while a leader is confirmed, no
-// fenced entry of a later term is committed and no later leader is confirmed.
-// docs/decisions/0014-leases.md has the argument.
+// fenced entry of a later term is committed and no later leader is confirmed. See
+// docs/decisions/0014-leases.md for the argument.
 type confirmer struct {
 	// term is the latest term in which raft has sent a message or is about to write a fenced
 	// entry. Received messages do not count, because raft may ignore them. leads is the latest
 	// term in which raft has led.
 	term, leads uint64
-	// voters are both halves of the configuration. The second is empty unless it is joint.
+	// voters holds both halves of the raft configuration. The second is empty unless the
+	// configuration is joint.
 	voters [2][]fabric.MemberID
-	stock  bool // a voter publishes no rows
+	stock  bool // some voter publishes no rows, for example because it runs stock etcd
 	// voters reflects the log up to index applied. changed is the index of the last configuration
 	// change that this process has stored.
 	applied, changed uint64
 
 	request     wire.Confirmation // the latest request of this member
-	wantedUntil time.Duration     // the leader repeats its request until then
+	wantedUntil time.Duration     // when the leader stops repeating its request
 	answered    time.Duration     // the time of the latest request that a majority has answered
-	roundTrip   time.Duration     // how long the majority took to answer it
-	allowance   time.Duration     // the round trip that the latest request allows for
+	roundTrip   time.Duration     // how long the majority took to answer that request
+	allowance   time.Duration     // round-trip time that the latest request allows for
 
 	promise       wire.Confirmation // the latest promise of this member, possibly to itself
 	promisedUntil time.Duration     // when the promises for promise.Term end
 }
 
 const (
-	// minPromise is the duration of a promise on a network without delay. It is also how long
-	// fenced entries wait there at most after the leader was last heard.
+	// minPromise is the duration of a promise on a network without delay. On such a network it is
+	// also the longest time for which fenced entries wait after the leader's last request.
 	minPromise = 100 * time.Millisecond
 	// requestEvery is the interval between requests. One promise may be lost without a gap.
 	requestEvery = 40 * time.Millisecond
 	// requestFor is how long the leader repeats its request after it last needed a confirmation.
 	// It covers the renewals of a lease of up to 30 s.
 	requestFor = 10 * time.Second
-	// maxDriftShare allows the clocks of two members to differ in rate by one part in so many.
+	// maxDriftShare bounds clock drift: the clock rates of two members may differ by
+	// 1/maxDriftShare.
 	maxDriftShare = 16
 	// allowanceStep bounds how fast promises grow: from one request to the next, the round trip
 	// that they allow for at most doubles, plus this step. A voter that resumes after a pause
@@ -64,7 +67,7 @@ type ConfirmResult uint8
 
 const (
 	// ConfirmPending means that no majority has confirmed this member yet. The result may change
-	// when Output.Confirm is set. It stays pending at a member that does not lead.
+	// when Output.Confirm is set. It stays pending at a member that is not the leader.
 	ConfirmPending ConfirmResult = iota
 	// Confirmed means that a majority has confirmed this member.
 	Confirmed
@@ -104,9 +107,10 @@ func (e *Engine) Confirm(now ordered.Instant, since time.Duration, fresh bool) C
 	return ConfirmPending
 }
 
-// CanConfirm reports whether this member can expect confirmations. It cannot if a voter is known
-// not to take part, or if some voter is reached only through rafthttp and no fabric reaches a
-// majority. A member that is merely cut off can: it has to wait, because it may have been replaced.
+// CanConfirm reports whether this member can expect confirmations. It returns false if a voter is
+// known not to take part, or if some voter is reachable only through rafthttp and no fabric reaches
+// a majority. It returns true for a member that is merely partitioned, which must wait because it
+// may have been replaced.
 func (e *Engine) CanConfirm() bool {
 	c := e.confirm
 	if c == nil || len(c.voters[0]) == 0 {
@@ -140,13 +144,13 @@ func (e *Engine) Fence(now ordered.Instant, term uint64) time.Duration {
 	return c.promisedUntil
 }
 
-// isIndispensable reports whether this member leads one or two voters. No successor can then be
-// elected without its vote, so it needs no promises.
+// isIndispensable reports whether this member is the leader of a cluster of one or two voters. No
+// successor can then be elected without its vote, so it needs no promises.
 func (c *confirmer) isIndispensable(self fabric.MemberID) bool {
 	if c.changed > c.applied || len(c.voters[1]) > 0 || !c.votes(self) {
 		return false
 	}
-	// A single voter sends no messages that would show that it leads.
+	// A single voter sends no messages that would show that it is the leader.
 	return len(c.voters[0]) == 1 || len(c.voters[0]) == 2 && c.leads != 0 && c.leads == c.term
 }
 
@@ -164,7 +168,7 @@ func (c *confirmer) votes(id fabric.MemberID) bool {
 }
 
 // byMajority returns the greatest value that the promises of a majority reach, in each half of the
-// configuration. It is negative if no majority has promised in the term that this member leads.
+// configuration. The result is negative if no majority has promised in this leader's term.
 func (e *Engine) byMajority(value func(promise *wire.Confirmation) time.Duration) time.Duration {
 	c, least := e.confirm, time.Duration(math.MaxInt64)
 	for _, half := range c.voters {
@@ -185,7 +189,7 @@ func (e *Engine) byMajority(value func(promise *wire.Confirmation) time.Duration
 	return least
 }
 
-// configureConfirmer takes the configuration that raft has applied.
+// configureConfirmer records the configuration that raft has applied.
 func (e *Engine) configureConfirmer(m *election.Members) {
 	c := e.confirm
 	c.voters, c.stock = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}, m.Stock
@@ -230,7 +234,7 @@ func (e *Engine) requestPromises() {
 	}
 }
 
-// makePromise answers a request if this member may, and reports whether it did.
+// makePromise answers a request with a promise if that is safe, and reports whether it did.
 func (e *Engine) makePromise(request wire.Confirmation) bool {
 	c := e.confirm
 	if request.Term != c.term || request.Term != c.promise.Term && e.now.Mono < c.promisedUntil {
@@ -241,7 +245,7 @@ func (e *Engine) makePromise(request wire.Confirmation) bool {
 	return true
 }
 
-// rowConfirmation takes the request or the promise in a peer's row.
+// rowConfirmation processes the request or the promise in a peer's row.
 func (e *Engine) rowConfirmation(p *peer, row *fabric.Row) error {
 	var s wire.Confirmation
 	if ok, err := s.Parse(row.Sections); !ok {
@@ -270,7 +274,7 @@ func (e *Engine) measureConfirmation() {
 	}
 }
 
-// confirmation returns what this member's row has to contain, or nil.
+// confirmation returns the request or promise to publish in this member's row, or nil.
 func (e *Engine) confirmation() *wire.Confirmation {
 	switch c := e.confirm; {
 	case c == nil:

@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// confirmNet is a set of engines whose rafts do nothing, like rafts that wait for their disks. It
-// delivers rows after a delay.
+// confirmNet is a set of engines whose rafts are inactive, as if they were blocked on their disks.
+// It delivers rows after a delay.
 type confirmNet struct {
 	t       *testing.T
 	members map[fabric.MemberID]*testEngine
@@ -26,7 +26,7 @@ type travellingRow struct {
 	row fabric.Row
 }
 
-// newConfirmNet returns voters 1 to size, of which the first leads term 5.
+// newConfirmNet returns a network of voters 1 to size, in which member 1 is the leader of term 5.
 func newConfirmNet(t *testing.T, size int, delay time.Duration) *confirmNet {
 	n := &confirmNet{t: t, members: map[fabric.MemberID]*testEngine{}, delay: delay, cut: map[fabric.MemberID]bool{}}
 	var voters []fabric.MemberID
@@ -50,7 +50,7 @@ func newConfirmNet(t *testing.T, size int, delay time.Duration) *confirmNet {
 	return n
 }
 
-// elect shows the engines that leader leads term, with the votes of voters.
+// elect sends the messages that show the engines that voters have elected leader in term.
 func (n *confirmNet) elect(leader fabric.MemberID, term uint64, voters ...fabric.MemberID) {
 	for _, id := range voters {
 		vote, heartbeat := message(raftpb.MsgVoteResp, uint64(id), uint64(leader), 0), message(raftpb.MsgHeartbeat, uint64(leader), uint64(id), 0)
@@ -62,7 +62,7 @@ func (n *confirmNet) elect(leader fabric.MemberID, term uint64, voters ...fabric
 
 func (n *confirmNet) now() time.Duration { return n.members[1].at }
 
-// step lets a millisecond pass.
+// step advances all members by one millisecond.
 func (n *confirmNet) step() {
 	for id, p := range n.members {
 		p.pass(ms)
@@ -89,13 +89,13 @@ func (n *confirmNet) confirmed(id fabric.MemberID) bool {
 	return p.Confirm(p.now(), p.at, false) == Confirmed
 }
 
-// await returns how long a member waits for a confirmation.
+// await runs the network until member id is confirmed, and returns how long that took.
 func (n *confirmNet) await(id fabric.MemberID, fresh bool) time.Duration {
 	n.t.Helper()
 	p, since := n.members[id], n.now()
 	for p.Confirm(p.now(), since, fresh) != Confirmed {
 		if n.step(); n.now() > since+5*time.Second {
-			n.t.Fatalf("member %d is never confirmed", id)
+			n.t.Fatalf("member %d was not confirmed within 5s", id)
 		}
 	}
 	return n.now() - since
@@ -106,18 +106,18 @@ func TestOnlyTheFirstConfirmationTakesARoundTrip(t *testing.T) {
 		n := newConfirmNet(t, 5, roundTrip/2)
 		n.cut[4], n.cut[5] = true, true // Dead peers must not matter.
 		if took := n.await(1, false); took < roundTrip || took > roundTrip+3*ms {
-			t.Errorf("members %v apart: the first confirmation took %v", roundTrip, took)
+			t.Errorf("round trip %v: the first confirmation took %v, want one round trip", roundTrip, took)
 		}
 		for end := n.now() + roundTrip + 10*requestEvery; n.now() < end; { // The promises adapt to the round trip.
 			n.step()
 		}
 		for end := n.now() + 3*time.Second; n.now() < end; n.step() {
 			if !n.confirmed(1) {
-				t.Fatalf("members %v apart: the leader is not confirmed at %v", roundTrip, n.now())
+				t.Fatalf("round trip %v: the leader is not confirmed at %v", roundTrip, n.now())
 			}
 		}
 		if took := n.await(1, true); took < roundTrip || took > roundTrip+3*ms {
-			t.Errorf("members %v apart: a fresh confirmation took %v", roundTrip, took)
+			t.Errorf("round trip %v: a fresh confirmation took %v, want one round trip", roundTrip, took)
 		}
 	}
 }
@@ -129,10 +129,10 @@ func TestSuccessorWaitsUntilTheConfirmationHasEnded(t *testing.T) {
 	n.elect(2, 6, 3)
 	cutAt, fence := n.now(), n.members[3].Fence(n.members[3].now(), 6)
 	if old := n.members[2].Fence(n.members[2].now(), 5); old > n.now() {
-		t.Error("an entry of the promised term has to wait")
+		t.Error("Fence delays an entry of the promised term")
 	}
 	if fence <= cutAt || fence > cutAt+minPromise+10*ms {
-		t.Errorf("fenced entries wait for %v", fence-cutAt)
+		t.Errorf("fenced entries wait for %v, want about minPromise", fence-cutAt)
 	}
 	for ; n.now() < fence; n.step() {
 		if n.confirmed(2) {
@@ -143,7 +143,7 @@ func TestSuccessorWaitsUntilTheConfirmationHasEnded(t *testing.T) {
 		t.Error("the old leader is confirmed after the promises to it have ended")
 	}
 	if took := n.await(2, false); took > requestEvery+5*ms {
-		t.Errorf("the successor waited another %v", took)
+		t.Errorf("the successor waited another %v after the promises had ended", took)
 	}
 	n.cut[1] = false
 	for range 500 {
@@ -156,7 +156,7 @@ func TestSuccessorWaitsUntilTheConfirmationHasEnded(t *testing.T) {
 func TestLeaderThatResumesIsNotConfirmedByOldPromises(t *testing.T) {
 	n := newConfirmNet(t, 3, 10*ms)
 	n.confirmed(1)
-	for range 15 { // The promises are on their way.
+	for range 15 { // Run until the promises are in flight.
 		n.step()
 	}
 	for _, p := range n.members {
@@ -165,7 +165,7 @@ func TestLeaderThatResumesIsNotConfirmedByOldPromises(t *testing.T) {
 	n.elect(2, 6, 3)
 	for range 100 {
 		if n.step(); n.confirmed(1) {
-			t.Fatal("the leader is confirmed by promises that waited in its socket")
+			t.Fatal("the leader is confirmed by promises that expired while it was stalled")
 		}
 	}
 }
@@ -184,7 +184,7 @@ func TestPausedVoterDoesNotLengthenPromises(t *testing.T) {
 	for range 500 {
 		n.step()
 		if p := n.members[2]; p.confirm.promisedUntil > p.at+2*minPromise {
-			t.Fatalf("a promise lasts %v", p.confirm.promisedUntil-p.at)
+			t.Fatalf("a promise lasts %v, want at most 2*minPromise", p.confirm.promisedUntil-p.at)
 		}
 	}
 }
@@ -196,13 +196,13 @@ func TestConfirmResultDependsOnConfiguration(t *testing.T) {
 		stock   fabric.MemberID // a peer that makes no promises
 		want    ConfirmResult
 	}{
-		"a single voter":          {members: election.Members{Voters: three[:1]}, stock: 2, want: Confirmed},
-		"a stock voter":           {members: election.Members{Voters: three}, stock: 3, want: ConfirmUnavailable},
-		"a voter on rafthttp":     {members: election.Members{Voters: three, Stock: true}, want: Confirmed},
-		"a majority on rafthttp":  {members: election.Members{Voters: []fabric.MemberID{1, 6, 7}, Stock: true}, want: ConfirmUnavailable},
-		"a stock learner":         {members: election.Members{Voters: three, Learners: []fabric.MemberID{4}}, stock: 4, want: Confirmed},
-		"only a learner promises": {members: election.Members{Voters: []fabric.MemberID{1, 4, 5}, Learners: three[1:]}, want: ConfirmPending},
-		"half a joint majority":   {members: election.Members{Voters: three, Outgoing: []fabric.MemberID{1, 4, 5}}, want: ConfirmPending},
+		"a single voter":                                {members: election.Members{Voters: three[:1]}, stock: 2, want: Confirmed},
+		"a stock voter":                                 {members: election.Members{Voters: three}, stock: 3, want: ConfirmUnavailable},
+		"a voter on rafthttp":                           {members: election.Members{Voters: three, Stock: true}, want: Confirmed},
+		"a majority on rafthttp":                        {members: election.Members{Voters: []fabric.MemberID{1, 6, 7}, Stock: true}, want: ConfirmUnavailable},
+		"a stock learner":                               {members: election.Members{Voters: three, Learners: []fabric.MemberID{4}}, stock: 4, want: Confirmed},
+		"only a learner promises":                       {members: election.Members{Voters: []fabric.MemberID{1, 4, 5}, Learners: three[1:]}, want: ConfirmPending},
+		"majority in one half of a joint configuration": {members: election.Members{Voters: three, Outgoing: []fabric.MemberID{1, 4, 5}}, want: ConfirmPending},
 	} {
 		n := newConfirmNet(t, 5, ms)
 		n.cut[4], n.cut[5] = true, true
@@ -211,7 +211,7 @@ func TestConfirmResultDependsOnConfiguration(t *testing.T) {
 		p.Met(p.now(), tc.stock, 1, Features{})
 		p.Configured(p.now(), tc.members)
 		if got := p.Confirm(p.now(), p.at, false); got != tc.want {
-			t.Errorf("%s: got %d, want %d", name, got, tc.want)
+			t.Errorf("%s: Confirm() = %d, want %d", name, got, tc.want)
 		}
 	}
 }
@@ -221,7 +221,7 @@ func TestLeaderOfTwoVotersNeedsNoPromise(t *testing.T) {
 	n.cut[2] = true
 	p := n.members[1]
 	if !n.confirmed(1) || n.confirmed(2) {
-		t.Error("exactly the leader must be confirmed")
+		t.Error("want the leader confirmed and the follower not confirmed")
 	}
 	p.Stored(p.now(), nil, []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: new(uint64(5)), Index: new(uint64(9))}})
 	if n.confirmed(1) {
@@ -242,6 +242,6 @@ func TestIdleLeaderStopsAskingForPromises(t *testing.T) {
 		n.step()
 	}
 	if p := n.members[2]; p.Fence(p.now(), 6) > p.at || n.members[1].confirmation() != nil {
-		t.Error("promises are still made")
+		t.Error("promises are still requested or made after requestFor has passed")
 	}
 }

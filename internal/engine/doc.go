@@ -1,30 +1,34 @@
-// Package engine is what a member of a cluster does between its raft and the fabrics: which of
-// raft's messages travel as state in the member's row and which as frames, by which fabric, and
-// what is sent again; who is suspected, who campaigns, and what is held back meanwhile; views and
-// the agreed order; when the member's own proposals have to wait.
+// Package engine implements the protocol logic between a member's raft and its fabrics. It decides
+// which raft messages travel as state in the member's row and which as frames, which port carries
+// them, and what is resent. It also drives failure detection, elections, relays, ordered delivery,
+// early commit, quorum reads, leader confirmation, proposal retry and disk rollback detection.
 //
-// An [Engine] is a deterministic state machine: no goroutine, clock, lock or socket. The
-// transport drives it with real ports and timers, the simulator with its event queue, and
-// neither has a rule of its own. It is made of others: election.Arbiter, ordered.Endpoint,
-// reach.Peer and the rows of package wire.
+// An [Engine] is a deterministic state machine without goroutines, clocks, locks or sockets. The
+// transport drives it with real ports and timers, and the simulator drives the same code from an
+// event queue. The engine is built on election.Arbiter, ordered.Endpoint, reach.Peer and the row
+// encoding of package wire.
 //
-// # What a caller owes
+// # Duties of the caller
 //
-//  1. All calls are serialised. Times never fall.
-//  2. After each input Take is called, and what it returns is queued before the next input. It
-//     may be carried out later.
-//  3. Then, if News, Look is called with what ports know of peers. Every row that NextRow returns is
-//     published, until it returns none, and every action of Next is carried out. One goroutine at a
-//     time does the one, and one the other, as the order counts. New inputs may come meanwhile.
-//  4. Frames that Send returns are sent by its caller, in their order. For those that a port did
-//     not take Refused is called, then Handed; later Settled, with what became of them.
-//  5. At Deadline, or before: Look and Advance.
-//  6. With Config.QuorumReads or Config.EarlyCommit, Stored is called when a Ready is on disk and before its answers are sent, Configured when a
-//     configuration is applied and now and then. All linearizable reads go by BeginRead and ReadStep, and what else is said
-//     as of now waits until Floor is applied.
-//  7. Messages for raft: what Output.Raft has comes first. While raft has not taken what it was
-//     given of a peer, Pending is called for that peer before each other input.
-//  8. With Config.Claims, Stored and Configured are called as well. Each Output.Audit goes to a claims.Auditor, and its output to Audited.
-//  9. With Config.Confirm, Stored and Configured are called as well, and Fence before a fenced entry is written or sent.
-//  10. With Config.ProposalID, Ready is called for every Ready, and Stepped after raft was given a message for which IsAttempt is true.
+//  1. Serialize all calls, and never pass a time that is earlier than a previous one.
+//  2. After each input, call Take and queue its result before the next input. The queued work may
+//     be executed later.
+//  3. Then, if HasBroadcast is true, call Observe. Publish every row that NextRow returns, and
+//     execute every action that Next returns. To preserve their order, only one goroutine at a time
+//     may publish rows, and only one may execute actions. New inputs may arrive meanwhile.
+//  4. Send the frames that Send returns, in order. Call Refused for each frame that a port rejects,
+//     then MarkSent, and later Settled with the outcome of each frame.
+//  5. Call Observe and Advance no later than Deadline.
+//  6. With Config.QuorumReads or Config.EarlyCommit, call Stored after a Ready is on disk and
+//     before its responses are sent. Call Configured when a configuration is applied, and also
+//     periodically. Serve all linearizable reads through BeginRead and ReadStep, and delay every
+//     other response that must be current until Floor is applied.
+//  7. Pass the messages in Output.Raft to raft before any others. While messages from a peer are
+//     queued for raft, call Pending for that peer before every other input.
+//  8. With Config.Audit, also call Stored and Configured. Pass each Output.Audit to an
+//     audit.Auditor, and pass its result to Audited.
+//  9. With Config.Confirm, also call Stored and Configured, and call Fence before a fenced entry is
+//     written or sent.
+//  10. With Config.ProposalID, call Ready for every Ready, and call Stepped after passing raft a
+//     message for which IsAttempt is true.
 package engine

@@ -13,33 +13,37 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// early has a follower find out by itself what is committed: an entry of the leader's term that a majority
-// has on disk. It knows that from rows, half a round trip before the leader can say so. So a client may know
-// of a write that the leader does not take for committed yet. Therefore the leader notes what it has told of
-// its disk, and says nothing that is as of now until that is committed: the floor.
+// early holds the state of early commit and quorum reads.
 //
-// docs/decisions/0009-early-commit.md has the rules, and why each is needed.
+// With early commit, a follower determines from its peers' rows that a majority has stored an entry
+// of the leader's term, half a round trip before the leader could announce the commit. A client may
+// then know of a write that the leader does not yet consider committed. The leader therefore
+// remembers the highest index that it has offered for early commit, called the floor, and delays
+// linearizable responses until the floor is committed.
+//
+// See docs/decisions/0009-early-commit.md for the rules and their rationale.
 type early struct {
 	timeout time.Duration // raft's election timeout
 
-	// What raft has shown by what it sent: the greatest term, pre-votes left out, and the greatest in which it
-	// leads. Its own may be greater.
+	// sentTerm is the highest term in raft's outgoing messages, excluding pre-votes, and leads is
+	// the highest term in which raft has sent as the leader. Raft's actual term may be higher.
 	sentTerm, leads uint64
 	accepted        accepted
 	disk            wire.DiskLog
-	inFlight        []inFlightEntry // entries of this leader on their way to the others, the oldest first
+	inFlight        []inFlightEntry // uncommitted entries of this leader, oldest first
 	source          source
-	commit          uint64 // so much is committed, and raft knows it or will soon
+	commit          uint64 // highest commit index that raft knows or is about to be given
 
-	// The voters with all changes up to applied; nil: this member is none, or the configuration is joint.
+	// voters is the configuration as of the index applied. It is empty if this member is not a
+	// voter or the configuration is joint.
 	voters  []fabric.MemberID
 	applied uint64
 
-	waitingUntil time.Duration // until then a client of this member may be waiting
-	announcedAt  time.Duration // when the others were last told so; 0: never
+	waitingUntil time.Duration // until when a client of this member counts as waiting
+	announcedAt  time.Duration // when waiting clients were last announced to peers, or 0 if never
 	floor        floor
-	remoteReads  []remoteRead      // others' reads that raft has to answer
-	answers      []*raftpb.Message // to them, until the floor is committed
+	remoteReads  []remoteRead      // read index requests of peers that raft has not answered yet
+	answers      []*raftpb.Message // read index responses that are delayed until the floor is committed
 	questions    questions
 	counts       ServeCounts
 
@@ -48,15 +52,17 @@ type early struct {
 	heard []heardAnswer
 }
 
-// ServeCounts counts how this member's clients were served: in one round trip, or as raft does it.
+// ServeCounts counts how a follower learned of commits and served reads.
 type ServeCounts struct {
-	// EarlyCommits: it found out by itself what is committed. LeaderCommits: its leader said so first.
+	// EarlyCommits counts the commits that this member determined itself, and LeaderCommits those
+	// that the leader announced first while a client was waiting.
 	EarlyCommits, LeaderCommits uint64
-	// QuorumReads were answered by a majority, LeaderReads by the leader, which is somebody else.
+	// QuorumReads counts the reads that a majority answered, and LeaderReads those that the leader
+	// answered.
 	QuorumReads, LeaderReads uint64
 }
 
-// ServeCounts are those since the start.
+// ServeCounts returns the counts since the engine was created.
 func (e *Engine) ServeCounts() ServeCounts {
 	if e.early == nil {
 		return ServeCounts{}
@@ -64,58 +70,63 @@ func (e *Engine) ServeCounts() ServeCounts {
 	return e.early.counts
 }
 
-// accepted is how far this member's log is that of a leader.
+// accepted identifies the index up to which this member's log matches a leader's.
 type accepted struct {
 	leader      fabric.MemberID
 	term, index uint64
 }
 
-// source is the leader whose message raft was given last.
+// source identifies the last leader whose message was passed to raft, and when that happened.
 type source struct {
 	leader fabric.MemberID
 	term   uint64
 	at     time.Duration
 }
 
-// floor is how far this member has let others commit early as a leader.
+// floor is the highest index that this member, as the leader of term, has offered for early commit.
 type floor struct{ term, index uint64 }
 
-// remoteRead is a read of another member that raft answers, and the floor when it came.
+// remoteRead is a peer's pending read index request and the floor at the time of its arrival.
 type remoteRead struct {
 	by      fabric.MemberID
 	context []byte
 	floor
 }
 
-// inFlightEntry is an entry that may not be committed yet, and its size.
+// inFlightEntry is the index and size of an entry that may not be committed yet.
 type inFlightEntry struct {
 	index uint64
 	size  int
 }
 
-// earlyPeer is what a peer said last.
+// earlyPeer holds the latest early commit section of a peer.
 type earlyPeer struct {
 	section      wire.EarlyCommitSection
-	incarnation  uint64        // who said it
-	waitingUntil time.Duration // until then one of its clients may be waiting
+	incarnation  uint64        // incarnation that published section
+	waitingUntil time.Duration // until when a client of the peer counts as waiting
 }
 
 const (
-	// waitingPeriod is for how long after a client's call others take a member for waiting: rows go there at once.
+	// waitingPeriod is how long a member counts as having a waiting client after a request. Rows
+	// are sent to it without delay during that time.
 	waitingPeriod = time.Second
-	// maxHeldAnswers bounds the answers to others' reads that wait. Who asked asks again.
+	// maxHeldAnswers limits the number of delayed read index responses. A peer whose response is
+	// dropped repeats its request.
 	maxHeldAnswers = 1024
-	// maxEarlyBytes is how many bytes others may commit early. Whatever a leader says that is as of now waits for these, so
-	// they have to travel quickly on narrow links, too.
+	// maxEarlyBytes limits the size of the uncommitted entries that are offered for early commit.
+	// The leader's linearizable responses wait for these entries, so they must replicate quickly
+	// even on slow links.
 	maxEarlyBytes = 32 << 10
-	// entryOverhead is what an entry counts beside its data.
+	// entryOverhead is the number of bytes that an entry counts in addition to its data.
 	entryOverhead = 64
-	// earlyContext marks the heartbeats that tell raft what is committed. raft repeats it in its answer, which
-	// nobody is sent. No leader uses a context of this length.
+	// earlyContext marks the synthetic heartbeats that notify raft of an early commit. Raft echoes
+	// the context in its response, which the engine then drops. No real leader uses a context of
+	// this length.
 	earlyContext = "\x00\x00\x00\x00\x00\x00\x00\x00e"
 )
 
-// Stored takes what a Ready has for the log, once that is on disk, and before the answers of that Ready are sent.
+// Stored records the snapshot and entries of a Ready. It must be called after they are on disk and
+// before the responses of that Ready are sent.
 func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
 	e.begin(now)
 	e.noteStored(entries)
@@ -137,7 +148,8 @@ func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 	if len(entries) == 0 {
 		return
 	}
-	if before := entries[0].GetIndex() - 1; d.Term == 0 || before < d.LastConfChange { // what was there before is not known, or was cut
+	// The earlier log is unknown or was truncated.
+	if before := entries[0].GetIndex() - 1; d.Term == 0 || before < d.LastConfChange {
 		d.LastConfChange = before
 	}
 	for _, m := range entries {
@@ -156,7 +168,8 @@ func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 	}
 }
 
-// Configured takes the configuration that raft has applied, also if only m.Applied has changed.
+// Configured records the configuration that raft has applied. It should also be called when only
+// m.Applied has changed.
 func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 	if e.audit != nil {
 		e.audit.in.Voters = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}
@@ -170,7 +183,7 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 		return
 	}
 	y.voters, y.applied = y.voters[:0], m.Applied
-	y.dropCommitted(y.applied) // a leader without peers shows no commits
+	y.dropCommitted(y.applied) // A leader without peers sends no messages that carry its commit index.
 	if len(m.Outgoing) == 0 && slices.Contains(m.Voters, e.cfg.Self) {
 		y.voters = append(y.voters, m.Voters...)
 	}
@@ -178,8 +191,9 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 	e.answerReads()
 }
 
-// Floor is the index that has to be applied before this member says anything as of now that raft has not confirmed,
-// as how long a lease lasts; 0: any will do.
+// Floor returns the index that must be applied before this member gives a response that has to be
+// current but is not confirmed by raft, such as the remaining time of a lease. It returns 0 if
+// there is no need to wait.
 func (e *Engine) Floor() uint64 {
 	if y := e.early; y != nil && y.floor.term == y.sentTerm {
 		return y.floor.index
@@ -187,16 +201,17 @@ func (e *Engine) Floor() uint64 {
 	return 0
 }
 
-// isCurrent reports whether this process has written an entry of the shown term: then its log is a prefix of that of the
-// term's leader, and has all that was committed in earlier terms. Who came back without its disk has to get that first.
+// isCurrent reports whether this process has stored an entry of sentTerm. Its log is then a prefix
+// of the leader's and contains everything that was committed in earlier terms, even if the member
+// had lost its disk.
 //
-// It also has to be known whether this member leads. A new leader that has written, and sent nothing yet, would tell others of its disk
-// and not raise the floor.
+// The member's role in that term must also be known. Otherwise a new leader that has stored an
+// entry but sent nothing would publish its log position without raising the floor.
 func (y *early) isCurrent() bool {
 	return y.disk.Term != 0 && y.disk.Term == y.sentTerm && (y.leads == y.sentTerm || y.accepted.term == y.sentTerm)
 }
 
-// committable is how far others may commit early.
+// committable returns the highest index that followers may commit early.
 func (y *early) committable() uint64 {
 	if y.disk.Term != y.leads {
 		return 0
@@ -214,14 +229,14 @@ func (y *early) committable() uint64 {
 	return end
 }
 
-// dropCommitted forgets the moving entries up to an index that is committed.
+// dropCommitted removes the entries up to the committed index from inFlight.
 func (y *early) dropCommitted(index uint64) {
 	for len(y.inFlight) > 0 && y.inFlight[0].index <= index {
 		y.inFlight = y.inFlight[1:]
 	}
 }
 
-// sentEarly takes what raft sends, before any of it goes out.
+// sentEarly records raft's outgoing messages before any of them is sent.
 func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 	y := e.early
 	before := y.accepted
@@ -245,14 +260,15 @@ func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 		y.sentTerm = max(y.sentTerm, term)
 	}
 	y.dropCommitted(y.commit)
-	if y.accepted != before && len(y.voters) > 3 { // with three the leader's word is enough
+	// With three voters, a follower and the leader already form a majority.
+	if y.accepted != before && len(y.voters) > 3 {
 		e.promptWaiting()
 	}
 	e.releaseAnswers()
 	e.commitEarly()
 }
 
-// outgoing returns what of a message is to be sent now, or nil.
+// outgoing returns the message to send in place of m, or nil if m is dropped or delayed.
 func (y *early) outgoing(m *raftpb.Message) *raftpb.Message {
 	switch m.GetType() {
 	case raftpb.MsgHeartbeatResp:
@@ -276,7 +292,8 @@ func (y *early) outgoing(m *raftpb.Message) *raftpb.Message {
 	return m
 }
 
-// floorOf is the floor when the read came that m answers: what was committed early since need not be in it.
+// floorOf returns the floor at the time when the request that m answers arrived. The read need not
+// observe entries that were committed early after that.
 func (y *early) floorOf(m *raftpb.Message) (index uint64) {
 	index = y.floor.index
 	y.remoteReads = slices.DeleteFunc(y.remoteReads, func(a remoteRead) bool {
@@ -296,7 +313,8 @@ func readContext(m *raftpb.Message) []byte {
 	return m.Entries[0].GetData()
 }
 
-// releaseAnswers sends the answers whose index is committed. If there is a later term that index may never be.
+// releaseAnswers sends the delayed read index responses whose index is committed. It drops those of
+// earlier terms, whose index may never be committed.
 func (e *Engine) releaseAnswers() {
 	y := e.early
 	y.answers = slices.DeleteFunc(y.answers, func(m *raftpb.Message) bool {
@@ -312,12 +330,13 @@ func (e *Engine) releaseAnswers() {
 	})
 }
 
-// toRaft is told of what raft is given.
+// toRaft records a message that is being passed to raft.
 func (y *early) toRaft(now time.Duration, m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgReadIndex:
 		if len(y.remoteReads) == maxHeldAnswers {
-			y.remoteReads = slices.Delete(y.remoteReads, 0, maxHeldAnswers/2) // raft has dropped these
+			// Raft must have dropped the oldest requests.
+			y.remoteReads = slices.Delete(y.remoteReads, 0, maxHeldAnswers/2)
 		}
 		y.remoteReads = append(y.remoteReads, remoteRead{fabric.MemberID(m.GetFrom()), readContext(m), y.floor})
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
@@ -331,19 +350,21 @@ func (y *early) toRaft(now time.Duration, m *raftpb.Message) {
 	}
 }
 
-// hearsLeader reports whether raft was given something just now by the leader of the latest term that it has shown.
+// hearsLeader reports whether raft has received a message from the leader of the current term
+// within the last quarter of an election timeout.
 func (y *early) hearsLeader(now time.Duration) bool {
 	return y.source.term >= y.sentTerm && now-y.source.at <= y.timeout/4
 }
 
-// commitEarly tells raft what a majority has on disk, if raft does not know it yet.
+// commitEarly notifies raft of entries that a majority has stored, if raft does not know yet that
+// they are committed.
 //
-// A follower does so whether or not it has clients itself. Otherwise it would fall a round trip
-// behind the followers that have, and a client that moved to it could find its auth token or its
-// revision unknown there.
+// A follower does so even if it has no clients. Otherwise it would fall a round trip behind the
+// followers that do, and a client that switched to it could find its auth token or revision unknown
+// there.
 //
-// The message is a heartbeat, which restarts raft's election timeout. It is therefore made only
-// while the leader itself is heard.
+// The notification is a synthetic heartbeat, which resets raft's election timer. It is therefore
+// generated only while real messages arrive from the leader.
 func (e *Engine) commitEarly() {
 	y, a := e.early, &e.early.accepted
 	if !e.cfg.EarlyCommit || !y.hearsLeader(e.now.Mono) || a.term != y.source.term || a.leader != y.source.leader {
@@ -384,7 +405,7 @@ func (e *Engine) commitEarly() {
 	e.out.Raft = append(e.out.Raft, ToRaft{m, false})
 }
 
-// markWaiting notes that a client of this member waits, and has the others know.
+// markWaiting records that a client of this member is waiting, and announces that to the peers.
 func (e *Engine) markWaiting() {
 	y := e.early
 	if len(y.voters) == 0 {
@@ -413,16 +434,17 @@ func (e *Engine) promptWaiting() {
 	}
 }
 
-// allCommitEarly reports whether this member and all voters that it has met have early commit
-// enabled. If only some had, the others would fall a round trip behind them.
+// allCommitEarly reports whether this member and all voters whose features are known have early
+// commit enabled. If only some had, the others would fall a round trip behind them.
 func (e *Engine) allCommitEarly() bool {
 	return e.cfg.EarlyCommit && !slices.ContainsFunc(e.peers, func(p *peer) bool {
 		return p.met && !p.features.EarlyCommit && slices.Contains(e.early.voters, p.id)
 	})
 }
 
-// appendEarly appends this member's section to those of its row, while anybody waits. A port gives the row to all members,
-// sooner or later: what it says of the leader's disk raises the floor.
+// appendEarly appends the early commit section to the row sections in dst if any member has a
+// waiting client. On the leader it also raises the floor, because a port eventually delivers a row
+// to all members, not only to the intended ones.
 func (e *Engine) appendEarly(dst []byte, limit int) []byte {
 	y, s := e.early, &e.early.own
 	s.ClientWaiting, s.PeerReads = e.now.Mono < y.waitingUntil, s.PeerReads[:0]
@@ -455,7 +477,7 @@ func (e *Engine) appendEarly(dst []byte, limit int) []byte {
 	return dst
 }
 
-// rowEarly takes a peer's section.
+// rowEarly processes the early commit section of a peer's row.
 func (e *Engine) rowEarly(p *peer, row *fabric.Row) error {
 	if !p.reader.IsNewest(row) {
 		return nil

@@ -16,15 +16,16 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// earlyCluster is a cluster of rafts and engines that know of commits early. The test says which messages pass; rows always do.
+// earlyCluster is a cluster of real rafts and engines with early commit enabled. Each test chooses
+// which messages are delivered, while rows are delivered by default.
 type earlyCluster struct {
 	t            *testing.T
 	voters       []fabric.MemberID
 	nodes        map[uint64]*earlyNode
 	wire         []*raftpb.Message
-	alterSection func(n *earlyNode, s *wire.EarlyCommitSection) // alters rows
-	applied      map[uint64]string                              // by index, of who applied it first
-	divergence   string                                         // what was applied otherwise
+	alterSection func(n *earlyNode, s *wire.EarlyCommitSection) // modifies published rows, if not nil
+	applied      map[uint64]string                              // first entry that any member applied at each index
+	divergence   string                                         // describes a conflicting applied entry, if there was one
 }
 
 type earlyNode struct {
@@ -38,8 +39,8 @@ type earlyNode struct {
 	down         bool
 	reads        []ReadIndex
 	states       []raft.ReadState
-	earlyCommits []uint64 // commits that were known early
-	dropsRows    bool     // it gets no rows
+	earlyCommits []uint64 // indexes that were committed early
+	dropsRows    bool     // rows to this member are dropped
 }
 
 func newEarlyCluster(t *testing.T, size int) *earlyCluster {
@@ -53,7 +54,7 @@ func newEarlyCluster(t *testing.T, size int) *earlyCluster {
 	return c
 }
 
-// start starts a member, again if it was there, and with an empty folder if empty.
+// start starts or restarts a member. If empty is true, the member starts with an empty disk.
 func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 	n := c.nodes[id]
 	if n == nil || empty {
@@ -91,12 +92,13 @@ func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 			n.Met(n.now(), o, 1, Features{Rows: true, Elections: true, Proposals: true, QuorumReads: true, EarlyCommit: true})
 		}
 	}
-	n.Configured(n.now(), election.Members{Voters: c.voters, Applied: 1000}) // which nobody changes
+	// The configuration never changes in these tests.
+	n.Configured(n.now(), election.Members{Voters: c.voters, Applied: 1000})
 	n.markWaiting()
 	return n
 }
 
-// take does what an engine wants done with its raft.
+// take processes the output of a member's engine.
 func (c *earlyCluster) take(n *earlyNode) {
 	out := n.Take()
 	for _, m := range out.Raft {
@@ -111,7 +113,7 @@ func (c *earlyCluster) take(n *earlyNode) {
 	}
 }
 
-// work lets a member do all that it can do by itself.
+// work processes all pending Readys of a member.
 func (c *earlyCluster) work(n *earlyNode) {
 	for !n.down && n.rn.HasReady() {
 		rd := n.rn.Ready()
@@ -130,7 +132,7 @@ func (c *earlyCluster) work(n *earlyNode) {
 		for _, e := range rd.CommittedEntries {
 			is := fmt.Sprintf("%d/%s", e.GetTerm(), e.GetData())
 			if was, ok := c.applied[e.GetIndex()]; ok && was != is {
-				c.divergence = fmt.Sprintf("%d applies %s at %d, where another one applied %s", n.id, is, e.GetIndex(), was)
+				c.divergence = fmt.Sprintf("member %d applied %s at index %d, where another member applied %s", n.id, is, e.GetIndex(), was)
 			}
 			c.applied[e.GetIndex()], n.applied = is, e.GetIndex()
 		}
@@ -145,7 +147,7 @@ func (c *earlyCluster) work(n *earlyNode) {
 	}
 }
 
-// run passes the messages that pass wants, and all rows, until nothing moves.
+// run delivers all rows, and the messages for which pass returns true, until the cluster is idle.
 func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 	for range 100 {
 		for _, id := range c.voters {
@@ -160,17 +162,17 @@ func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 				moved = true
 				to.Receive(to.now(), fabric.MemberID(m.GetFrom()), m)
 				_ = to.rn.Step(m)
-				c.work(to) // so that pass sees its log as it is
+				c.work(to) // Process the message now, so that pass sees the current log.
 			}
 		}
 		if !moved && len(c.wire) == 0 {
 			return
 		}
 	}
-	c.t.Fatal("it does not come to rest")
+	c.t.Fatal("the cluster is not idle after 100 rounds")
 }
 
-// rows gives the rows of all to all.
+// rows delivers all pending rows to all members and reports whether any was delivered.
 func (c *earlyCluster) rows() (moved bool) {
 	for _, id := range c.voters {
 		from := c.nodes[uint64(id)]
@@ -218,7 +220,7 @@ func (c *earlyCluster) among(ids ...uint64) func(m *raftpb.Message) bool {
 
 func all(*raftpb.Message) bool { return true }
 
-// lead has a member lead a new term.
+// lead makes member id campaign until it is the leader.
 func (c *earlyCluster) lead(id uint64, pass func(m *raftpb.Message) bool) *earlyNode {
 	n := c.nodes[id]
 	for range 5 {
@@ -230,7 +232,7 @@ func (c *earlyCluster) lead(id uint64, pass func(m *raftpb.Message) bool) *early
 		}
 		c.run(pass)
 	}
-	c.t.Fatalf("member %d does not lead", id)
+	c.t.Fatalf("member %d did not become the leader", id)
 	return nil
 }
 
@@ -244,7 +246,7 @@ func (c *earlyCluster) crash(id uint64) {
 	c.nodes[id].down, c.wire = true, nil
 }
 
-// cut takes the entries from an index on off a message.
+// cut removes the entries at and above index from m. It always returns true.
 func cut(m *raftpb.Message, index uint64) bool {
 	m.Entries = slices.DeleteFunc(slices.Clone(m.Entries), func(e *raftpb.Entry) bool { return e.GetIndex() >= index })
 	return true
@@ -259,9 +261,9 @@ func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
 		third Features
 		want  []fabric.MemberID
 	}{
-		"all voters have it enabled": {Features{Rows: true, EarlyCommit: true}, []fabric.MemberID{2, 3}},
-		"one voter has it disabled":  {Features{Rows: true, QuorumReads: true}, nil},
-		"one voter runs stock etcd":  {Features{}, nil},
+		"all voters have early commit enabled": {Features{Rows: true, EarlyCommit: true}, []fabric.MemberID{2, 3}},
+		"one voter has early commit disabled":  {Features{Rows: true, QuorumReads: true}, nil},
+		"one voter runs stock etcd":            {Features{}, nil},
 	} {
 		c := newEarlyCluster(t, 3)
 		l := c.lead(1, all)
@@ -278,34 +280,36 @@ func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
 		rows, _ := l.published()
 		var s wire.EarlyCommitSection
 		if _, err := s.Parse(rows[0].Sections); err != nil || (s.Committable != 0) != (tc.want != nil) {
-			t.Errorf("%s: entries up to %d may be committed early: %v", name, s.Committable, err)
+			t.Errorf("%s: the leader offers early commit up to index %d (error %v), want an offer only if all voters take part", name, s.Committable, err)
 		}
 	}
 }
 
-// TestEntryOfEarlierTermIsNotCommittedEarly is figure 8 of the Raft paper: a majority has an entry of an earlier term, and it is not committed.
+// This test replays figure 8 of the Raft paper, in which a majority stores an entry of an earlier
+// term that is not committed.
 func TestEntryOfEarlierTermIsNotCommittedEarly(t *testing.T) {
-	for name, planted := range map[string]bool{"honest": false, "entries of earlier terms count": true} {
+	for name, planted := range map[string]bool{"honest": false, "planted bug that counts entries of earlier terms": true} {
 		t.Run(name, func(t *testing.T) {
 			c := newEarlyCluster(t, 5)
 			if planted {
 				c.alterSection = func(_ *earlyNode, s *wire.EarlyCommitSection) { s.Disk.First = min(s.Disk.First, 1) }
 			}
-			// (a) S1 leads, and its entry x comes to S2 only.
+			// (a) S1 is the leader and replicates the entry x only to S2.
 			s1 := c.lead(1, isVote)
 			c.put(s1, "x")
 			for range 5 {
 				s1.rn.Tick()
 				c.run(c.among(1, 2))
 			}
-			// (b) S5 leads the next term by S3 and S4, and writes to its own disk only.
+			// (b) S3 and S4 elect S5, which appends only to its own log.
 			c.crash(1)
 			c.lead(5, func(m *raftpb.Message) bool { return isVote(m) && c.among(3, 4, 5)(m) })
-			// (c) S1 is back and leads again. Its old entries come to S3 and S4, and so to a majority; none of its own term does.
+			// (c) S1 restarts and is elected again. It replicates its old entries to S3 and S4, and
+			// so to a majority, but no entry of its new term.
 			c.crash(5)
 			c.start(1, false)
 			s1 = c.lead(1, func(m *raftpb.Message) bool { return isVote(m) && c.among(1, 3, 4)(m) })
-			index, err := s1.disk.LastIndex() // of its own term
+			index, err := s1.disk.LastIndex() // the first entry of the new term
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -315,26 +319,27 @@ func TestEntryOfEarlierTermIsNotCommittedEarly(t *testing.T) {
 			}
 			for _, id := range []uint64{3, 4} {
 				if last, err := c.nodes[id].disk.LastIndex(); err != nil || last < 3 {
-					t.Fatalf("this is not figure 8: S%d has entries up to %d, %v", id, last, err)
+					t.Fatalf("setup failed: S%d has entries up to %d (error %v), want at least 3", id, last, err)
 				}
 			}
-			// (d) S5 leads again by S2, S3 and S4, and overwrites them.
+			// (d) S2, S3 and S4 elect S5 again, which overwrites those entries.
 			c.crash(1)
 			c.start(5, false)
 			s5 := c.lead(5, c.among(2, 3, 4, 5))
 			c.put(s5, "y")
 			c.run(c.among(2, 3, 4, 5))
 			if s5.applied < 3 {
-				t.Errorf("S5 has applied %d", s5.applied)
+				t.Errorf("S5 has applied index %d, want at least 3", s5.applied)
 			}
 			if broken := c.divergence != ""; broken != planted {
-				t.Errorf("broken: %q", c.divergence)
+				t.Errorf("divergence = %q, want one only with the planted bug", c.divergence)
 			}
 		})
 	}
 }
 
-// ahead returns three members of which 2 has told its client of an entry that the leader does not take for committed.
+// ahead returns a cluster of three in which the follower f has applied the entry at index early,
+// while the leader l does not yet consider it committed.
 func ahead(t *testing.T) (c *earlyCluster, l, f *earlyNode, index uint64) {
 	c = newEarlyCluster(t, 3)
 	l, f = c.lead(1, all), c.nodes[2]
@@ -343,18 +348,18 @@ func ahead(t *testing.T) (c *earlyCluster, l, f *earlyNode, index uint64) {
 	c.put(f, "w")
 	c.run(all)
 	if l.applied >= f.applied || len(f.earlyCommits) == 0 || l.Floor() < f.applied {
-		t.Fatalf("the leader has applied %d and told %d, the follower applied %d and knew %v early", l.applied, l.Floor(), f.applied, f.earlyCommits)
+		t.Fatalf("setup failed: leader has applied %d with floor %d, follower has applied %d with early commits %v", l.applied, l.Floor(), f.applied, f.earlyCommits)
 	}
 	return c, l, f, f.applied
 }
 
-// TestDeposedLeaderReadRespectsFloor: a leader is replaced in the very moment in which raft confirms a read, whose index is below that of a write that a
-// client knows of.
+// The leader is deposed in the same Ready in which raft confirms a read. The read index is below a
+// write that a follower has already acknowledged to its client.
 func TestDeposedLeaderReadRespectsFloor(t *testing.T) {
 	c, l, _, index := ahead(t)
 	r := l.BeginRead(l.now(), true)
 	if s := l.ReadStep(l.now(), &r, l.applied); !s.AskRaft {
-		t.Fatalf("a leader's read goes on with %+v", s)
+		t.Fatalf("ReadStep() at the leader = %+v, want AskRaft", s)
 	}
 	l.rn.ReadIndex([]byte("readhere"))
 	c.work(l)
@@ -375,29 +380,30 @@ func TestDeposedLeaderReadRespectsFloor(t *testing.T) {
 	}
 	c.work(l)
 	if len(l.states) != 1 || l.leads || l.states[0].Index >= index {
-		t.Fatalf("read states %v, leads %v", l.states, l.leads)
+		t.Fatalf("setup failed: read states = %v, still leader = %v", l.states, l.leads)
 	}
 	r.Raft(l.states[0].Index)
 	if s := l.ReadStep(l.now(), &r, l.applied); s.Done || !s.AskRaft {
-		t.Errorf("a read is answered with %d applied, and the write at %d was: %+v", l.applied, index, s)
+		t.Errorf("applied index %d is below the acknowledged write at %d, but ReadStep() = %+v, want AskRaft", l.applied, index, s)
 	}
 	l.dropsRows = false
 	c.lead(2, all)
 	c.run(all)
 	if r.Raft(l.applied); !l.ReadStep(l.now(), &r, l.applied).Done || l.applied < index {
-		t.Errorf("a read is not answered with %d applied", l.applied)
+		t.Errorf("the read is not done under the new leader at applied index %d", l.applied)
 	}
 }
 
-// TestReadIndexResponseWaitsForFloor: what a leader answers to others' reads waits for what it told, and is forgotten in a later term.
+// The leader must delay a read index response until its floor is committed, and must drop the
+// response in a later term.
 func TestReadIndexResponseWaitsForFloor(t *testing.T) {
-	for name, replaced := range map[string]bool{"it is committed": false, "there is a new leader": true} {
+	for name, replaced := range map[string]bool{"floor is committed": false, "leader is replaced": true} {
 		t.Run(name, func(t *testing.T) {
 			c, l, f, index := ahead(t)
 			answer := &raftpb.Message{Type: raftpb.MsgReadIndexResp.Enum(), From: new(uint64(1)), To: new(uint64(3)), Term: new(l.rn.BasicStatus().GetTerm()),
 				Index: new(l.applied), Entries: []*raftpb.Entry{{Data: []byte("read")}}}
 			if sent := l.send(answer); sent != nil {
-				t.Fatalf("%v leaves, and index %d was acknowledged", sent.M, index)
+				t.Fatalf("sent %v before the acknowledged index %d was committed", sent.M, index)
 			}
 			var got []uint64
 			see := func(m *raftpb.Message) bool {
@@ -414,18 +420,19 @@ func TestReadIndexResponseWaitsForFloor(t *testing.T) {
 			}
 			c.run(see)
 			if l.applied < index || replaced != (len(got) == 0) || !replaced && got[0] < index {
-				t.Errorf("answers with %v, applied %d of %d", got, l.applied, index)
+				t.Errorf("got responses with indexes %v at applied index %d, with the write at %d", got, l.applied, index)
 			}
 			answer.Term = new(l.rn.BasicStatus().GetTerm())
 			if sent := l.send(answer); sent == nil {
-				t.Error("an answer waits, and all is committed")
+				t.Error("a response is delayed although the floor is committed")
 			}
 		})
 	}
 }
 
-// TestQuorumReadIgnoresMemberThatLostItsDisk: 2 stands still, a write comes to 1 and 3, and 3 loses its disk. 2 and 3 are a majority that does not know of it,
-// also when 3 has got its older entries again.
+// Member 2 stalls, a write reaches members 1 and 3, and member 3 loses its disk. Members 2 and 3
+// then form a majority that lacks the write, even after member 3 has received its older entries
+// again.
 func TestQuorumReadIgnoresMemberThatLostItsDisk(t *testing.T) {
 	c := newEarlyCluster(t, 3)
 	c.put(c.lead(1, all), "v")
@@ -443,17 +450,17 @@ func TestQuorumReadIgnoresMemberThatLostItsDisk(t *testing.T) {
 		c.run(func(m *raftpb.Message) bool { return c.among(1, 3)(m) && cut(m, index) })
 	}
 	if last, err := g.disk.LastIndex(); err != nil || last != index-1 {
-		t.Fatalf("3 has entries up to %d, %v; the write is at %d", last, err, index)
+		t.Fatalf("setup failed: member 3 has entries up to %d (error %v), want all before the write at %d", last, err, index)
 	}
-	f.down = false // so soon that its leader of before is not missed yet
+	f.down = false // No time has passed, so member 2 still trusts its old leader.
 	r := f.BeginRead(f.now(), false)
 	if r.Question == 0 {
-		t.Fatal("no majority is asked")
+		t.Fatal("no quorum read was started")
 	}
 	l.down = true
 	c.run(all)
 	if len(f.reads) > 0 {
-		t.Errorf("a majority answers %v, and %d was acknowledged", f.reads, index)
+		t.Errorf("a majority that lacks the write answered %v; the write is at index %d", f.reads, index)
 	}
 	l.down = false
 	for range 20 {
@@ -463,11 +470,12 @@ func TestQuorumReadIgnoresMemberThatLostItsDisk(t *testing.T) {
 	f.BeginRead(f.now(), false)
 	c.run(all)
 	if len(f.reads) == 0 || f.reads[0].Index < index {
-		t.Errorf("a majority answers %v, and %d was acknowledged", f.reads, index)
+		t.Errorf("quorum read results = %v, want an index of at least %d", f.reads, index)
 	}
 }
 
-// TestNoEarlyCommitWhileLeaderIsSilent: a leader that is silent is not helped along. When it speaks again, what was left out is made good.
+// Synthetic heartbeats must not keep a silent leader in office. Early commit must resume when the
+// leader sends again.
 func TestNoEarlyCommitWhileLeaderIsSilent(t *testing.T) {
 	c := newEarlyCluster(t, 3)
 	l, f := c.lead(1, all), c.nodes[2]
@@ -480,39 +488,39 @@ func TestNoEarlyCommitWhileLeaderIsSilent(t *testing.T) {
 	l.promptVoters()
 	c.run(all)
 	if len(f.earlyCommits) > 0 {
-		t.Errorf("%v is taken for committed, and the leader was silent for a quarter of the timeout", f.earlyCommits)
+		t.Errorf("committed %v early although the leader was silent for a quarter of the election timeout", f.earlyCommits)
 	}
 	l.rn.Tick()
 	c.run(all)
 	if len(f.earlyCommits) == 0 {
-		t.Error("the leader is heard again, and nothing is known early")
+		t.Error("nothing was committed early after the leader's next heartbeat")
 	}
 }
 
-// TestEarlyCommitNeedsMajorityIncludingLeader: the leader and two of five have to have an entry, as of one term.
+// In a cluster of five, the leader and two followers must have stored an entry in the same term.
 func TestEarlyCommitNeedsMajorityIncludingLeader(t *testing.T) {
 	good := wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 10}
 	for name, c := range map[string]struct {
 		leader   wire.DiskLog
-		accept   uint64 // of 3, in term
+		accept   uint64 // index that member 3 acknowledges
 		term     uint64
 		voters   []fabric.MemberID
 		outgoing []fabric.MemberID
 		vote     bool
-		idle     bool // no client waits
+		idle     bool // this member has no waiting client
 		want     uint64
 	}{
-		"good":                               {leader: good, accept: 9, want: 9},
-		"this member is behind":              {leader: good, accept: 12, voters: []fabric.MemberID{1, 2, 3}, want: 10},
-		"the leader has not written it":      {leader: wire.DiskLog{Term: 5, First: 2, Index: 8}, accept: 12, want: 8},
-		"an accept of another term":          {leader: good, accept: 9, term: 4},
-		"entries of another term":            {leader: wire.DiskLog{Term: 5, First: 10, Index: 12}, accept: 9},
-		"the leader says nothing":            {accept: 9},
-		"a change of members is not applied": {leader: wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 11}, accept: 9},
-		"a joint configuration":              {leader: good, accept: 9, outgoing: []fabric.MemberID{1, 2, 3}},
-		"the leader was removed":             {leader: good, accept: 9, voters: []fabric.MemberID{1, 3}},
-		"raft is in a later term":            {leader: good, accept: 9, vote: true},
-		"it has no clients itself":           {leader: good, accept: 9, idle: true, want: 9},
+		"good":                                 {leader: good, accept: 9, want: 9},
+		"this member is behind":                {leader: good, accept: 12, voters: []fabric.MemberID{1, 2, 3}, want: 10},
+		"the leader has not stored the entry":  {leader: wire.DiskLog{Term: 5, First: 2, Index: 8}, accept: 12, want: 8},
+		"ack from another term":                {leader: good, accept: 9, term: 4},
+		"entries from an earlier term":         {leader: wire.DiskLog{Term: 5, First: 10, Index: 12}, accept: 9},
+		"the leader publishes no log position": {accept: 9},
+		"configuration change not applied":     {leader: wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 11}, accept: 9},
+		"a joint configuration":                {leader: good, accept: 9, outgoing: []fabric.MemberID{1, 2, 3}},
+		"the leader was removed":               {leader: good, accept: 9, voters: []fabric.MemberID{1, 3}},
+		"raft is in a later term":              {leader: good, accept: 9, vote: true},
+		"no local clients":                     {leader: good, accept: 9, idle: true, want: 9},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newFollower(t)
@@ -548,13 +556,13 @@ func TestEarlyCommitNeedsMajorityIncludingLeader(t *testing.T) {
 				got = m.GetCommit()
 			}
 			if got != c.want {
-				t.Errorf("%d is taken for committed, want %d", got, c.want)
+				t.Errorf("early commit index = %d, want %d", got, c.want)
 			}
 		})
 	}
 }
 
-// early returns what p says next.
+// early returns the early commit section of the next row of p.
 func (p *testEngine) early() (s wire.EarlyCommitSection) {
 	p.t.Helper()
 	p.promptVoters()
@@ -575,22 +583,24 @@ func entryOf6(index uint64, size int) *raftpb.Entry {
 	return &raftpb.Entry{Term: new(uint64(6)), Index: &index, Data: make([]byte, size)}
 }
 
-// TestNewLeaderOffersEarlyCommitOnlyAfterSending: some programs write before they send, also as leaders. Then nothing is told before it is known that the floor counts.
+// Some applications store entries before sending them, even on the leader. A new leader must not
+// publish its log position until the engine knows its role and can raise the floor.
 func TestNewLeaderOffersEarlyCommitOnlyAfterSending(t *testing.T) {
 	p := newFollower(t)
 	p.markWaiting()
 	p.send(inTerm6(raftpb.MsgVote, 0))
 	p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11, 0)})
 	if s := p.early(); s.Disk.Term != 0 || s.Committable != 0 {
-		t.Errorf("a new leader tells %+v, its floor is %d", s, p.Floor())
+		t.Errorf("before sending, the new leader published %+v with floor %d, want no position", s, p.Floor())
 	}
 	p.send(inTerm6(raftpb.MsgApp, 0))
 	if s := p.early(); s.Disk.Index != 11 || s.Committable != 11 || p.Floor() != 11 {
-		t.Errorf("a leader tells %+v, its floor is %d", s, p.Floor())
+		t.Errorf("the leader published %+v with floor %d, want index 11 for both", s, p.Floor())
 	}
 }
 
-// TestLeaderStopsTrackingCommittedEntries: a leader notes entries until they are committed, also while no client of another member waits.
+// The leader must track entries only until they are committed, even if no peer has a waiting
+// client.
 func TestLeaderStopsTrackingCommittedEntries(t *testing.T) {
 	p := newFollower(t)
 	for i := range uint64(1000) {
@@ -598,36 +608,38 @@ func TestLeaderStopsTrackingCommittedEntries(t *testing.T) {
 		p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11+i, 100)})
 	}
 	if n := len(p.Engine.early.inFlight); n != 1 {
-		t.Errorf("%d entries are noted, and all but one are committed", n)
+		t.Errorf("the leader tracks %d entries, want only the uncommitted one", n)
 	}
 }
 
-// TestLargeEntryIsNotCommittedEarly: what a leader says as of now waits for all that others may commit early. So that must not take long to travel.
+// The leader's linearizable responses wait for all entries that it offers for early commit, so it
+// must not offer entries that replicate slowly.
 func TestLargeEntryIsNotCommittedEarly(t *testing.T) {
 	p := newFollower(t)
 	p.markWaiting()
 	p.send(inTerm6(raftpb.MsgApp, 0))
 	p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11, 100), entryOf6(12, 1<<20), entryOf6(13, 100)})
 	if s := p.early(); s.Disk.Index != 13 || s.Committable != 11 || p.Floor() != 11 {
-		t.Errorf("with a large entry under way a leader tells %+v, its floor is %d", s, p.Floor())
+		t.Errorf("with a large entry in flight, the leader published %+v with floor %d, want 11", s, p.Floor())
 	}
 	read := &raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(3)), To: new(uint64(1)), Entries: []*raftpb.Entry{{Data: []byte("q")}}}
 	p.Receive(p.now(), 3, read)
 	p.send(inTerm6(raftpb.MsgApp, 12))
 	if s := p.early(); s.Committable != 13 || p.Floor() != 13 {
-		t.Errorf("when it is committed a leader tells %+v, its floor is %d", s, p.Floor())
+		t.Errorf("after the large entry was committed, the leader published %+v with floor %d, want 13", s, p.Floor())
 	}
-	// Another member's read waits for no more than there was when it came.
+	// A peer's read waits only for the floor at the time of its arrival.
 	for _, want := range []uint64{11, 0} {
 		answer := inTerm6(raftpb.MsgReadIndexResp, 0)
 		answer.To, answer.Entries = new(uint64(3)), read.Entries
 		if f := p.send(answer); (f == nil) != (want == 0) || f != nil && f.M.GetIndex() != want {
-			t.Errorf("the answer is %+v, want index %d", f, want)
+			t.Errorf("response = %+v, want index %d (0 for no response)", f, want)
 		}
 	}
 }
 
-// TestSoleLeaderStopsTrackingAppliedEntries: a leader whose peers were removed sends nothing that says what is committed. It must not remember every entry.
+// A leader whose peers were removed sends no messages that carry its commit index. It must still
+// stop tracking old entries.
 func TestSoleLeaderStopsTrackingAppliedEntries(t *testing.T) {
 	p := newFollower(t)
 	p.send(inTerm6(raftpb.MsgApp, 0))
@@ -636,6 +648,6 @@ func TestSoleLeaderStopsTrackingAppliedEntries(t *testing.T) {
 		p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1}, Applied: index - 1})
 	}
 	if moving := p.Engine.early.inFlight; len(moving) != 1 {
-		t.Errorf("one entry is not applied, and %d are taken to be on their way", len(moving))
+		t.Errorf("the leader tracks %d entries, want only the unapplied one", len(moving))
 	}
 }

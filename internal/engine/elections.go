@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// takeArbiter takes what the arbiter wants done after an input.
+// takeArbiter moves the arbiter's pending output into the engine's output.
 func (e *Engine) takeArbiter() {
 	out := e.arbiter.Take()
 	e.out.Elections = append(e.out.Elections, out.Events...)
@@ -46,14 +46,14 @@ func (e *Engine) takeArbiter() {
 	e.arbiterAt = e.arbiter.Deadline()
 }
 
-// DiskProbed reports that the probe requested by Output.ProbeDisk has returned.
+// DiskProbed records that the probe requested by Output.ProbeDisk has completed.
 func (e *Engine) DiskProbed(now ordered.Instant) {
 	e.begin(now)
 	e.arbiter.DiskProbed(e.now.Mono)
 	e.takeArbiter()
 }
 
-// SetMembers takes the configuration that raft has applied, and SetMode how far the arbiter is to go.
+// SetMembers passes the configuration that raft has applied to the election arbiter.
 func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 	e.begin(now)
 	if votesAlone(&m, e.cfg.Self) {
@@ -69,14 +69,15 @@ func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 	return err
 }
 
-// SetMode switches the arbiter.
+// SetMode sets the mode of the election arbiter.
 func (e *Engine) SetMode(now ordered.Instant, mode election.Mode) {
 	e.begin(now)
 	e.arbiter.SetMode(e.now.Mono, mode)
 	e.takeArbiter()
 }
 
-// Position takes the term of this member's raft and the id of its last entry, before raft is started.
+// Position records raft's term and the term and index of its last entry. It must be called before
+// raft is started.
 func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 	if e.cfg.ElectionTimeout != 0 {
 		spot := wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
@@ -88,10 +89,11 @@ func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 	}
 }
 
-// Receive takes a message of a peer for raft, and reports whether raft gets it now.
+// Receive processes a raft message from a peer and reports whether the caller should pass it to
+// raft now.
 func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	e.begin(now)
-	if IsAttempt(m) { // Its term says nothing about the sender's raft or disk.
+	if IsAttempt(m) { // The term of an attempt implies nothing about the sender's own term or log.
 		if pass = e.receiveAttempt(from, m); !pass {
 			e.out.Discarded = append(e.out.Discarded, m)
 		}
@@ -108,14 +110,17 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 	if e.rollback != nil {
 		e.noteMessageTerm(from, m)
 	}
-	if !e.admits(m) { // an old disk may not know who its peers are
+	// This also applies to unknown senders, because a rolled-back member may not know all its
+	// peers.
+	if !e.admits(m) {
 		e.out.Discarded = append(e.out.Discarded, m)
 		return false
 	}
 	if e.isTrusted() {
 		e.wait.heard(e.now.Mono, m)
 	}
-	return p == nil || e.receive(from, m) // of who is no peer the arbiter hears nothing: raft's owner may refuse it
+	// Messages from unknown senders bypass the arbiter, because the application may reject them.
+	return p == nil || e.receive(from, m)
 }
 
 func (e *Engine) receive(from fabric.MemberID, m *raftpb.Message) (pass bool) {
@@ -136,35 +141,39 @@ func (e *Engine) receive(from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	return verdict == election.Pass
 }
 
-// wait is when this member's proposals have to wait.
+// wait tracks the conditions under which this member's proposals are delayed.
 type wait struct {
-	// known: the leader knows this member's log, or there is none to wait for; until then
-	// proposals wait, but no longer than until.
+	// known is true once the leader knows this member's log position, or there is no leader to wait
+	// for. Proposals are delayed while it is false, but not beyond until.
 	known bool
 	until time.Duration
-	// leader is the leader that knows the log, while no fabric reaches it yet.
+	// leader is the leader that knows this member's log position but may not be reachable over a
+	// fabric yet.
 	leader fabric.MemberID
-	// caughtUp is when this member has heard what happened while it stood still.
+	// caughtUp is the time by which this member will have processed the input that arrived during a
+	// stall.
 	caughtUp time.Duration
 }
 
-// maxFirstAppend is how long a process waits at most until it proposes.
+// maxFirstAppend is the longest time for which a new process delays its proposals.
 const maxFirstAppend = time.Minute
 
-// maxFirstLink is how long it then waits at most for a fabric to the leader.
+// maxFirstLink is the longest time for which proposals wait for a fabric to the leader, once the
+// leader knows the log position.
 const maxFirstLink = 500 * time.Millisecond
 
-// A leader whose process stands still, as its machine is moved or short of processors, is
-// replaced within SuspectAfter, and knows nothing of it when it goes on. What it takes into
-// its log before it hears is lost, and the clients behind that wait for seconds; with raft's own
-// elections, which take as long as most such pauses, they wait for the pause alone. The news waits
-// at its sockets already: a member that stood still reads that first, and takes what others' clients
-// proposed afterwards. If it does not lead any more raft passes it on to who does.
+// A leader whose process stalls, for example during a VM migration or for lack of CPU, is replaced
+// within SuspectAfter and does not know that when it resumes. Entries that it appends before it
+// finds out are lost, and their clients wait for seconds. Raft's own elections outlast most such
+// stalls, so with stock etcd those clients would wait only for the stall. A member that has stalled
+// therefore processes the input queued on its sockets before it accepts proposals. If it is no
+// longer the leader, raft then forwards them to the new one.
 const (
-	// stallThreshold is how late an input must be for that: with a leader's beat before
-	// it, that is when others may begin to suspect it.
+	// stallThreshold is how late an input must be to count as a stall. Together with one heartbeat
+	// interval, it is the delay after which peers may suspect the leader.
 	stallThreshold = SuspectAfter * 2 / 3
-	// maxCatchUp bounds how long proposals wait; they do for as long as the pause was.
+	// maxCatchUp limits the delay of proposals after a stall, which otherwise equals the length of
+	// the stall.
 	maxCatchUp = SuspectAfter
 )
 
@@ -174,15 +183,19 @@ func (e *Engine) notePause() {
 	}
 }
 
-// heard is told what arrives for raft, and sent what raft sends. A process whose log the leader does not know
-// holds back what it proposes, until it has accepted an append or a snapshot: a proposal that is committed
-// before the leader makes the snapshot comes back within that, and not as an entry, and who waits for it waits
-// in vain. The first one that etcd makes is the member's own name, and it serves nobody until that is answered:
-// members that joined were often ready 7 seconds late, when etcd tried again. Who comes back with a log that has
-// been cut since is not waited for, as with rafthttp: its first proposal mostly comes after the snapshot was made.
+// heard and sent observe raft's incoming and outgoing messages to determine when the leader knows
+// this member's log position.
 //
-// A leader says with its heartbeats how much of the log it knows to
-// be here. If that is nothing an append follows, and else there may be none.
+// A new process delays its proposals until it has accepted an append or a snapshot. A proposal that
+// is committed before the leader creates the snapshot arrives inside the snapshot and not as an
+// entry, so its proposer is never notified. etcd's first proposal publishes the member's name, and
+// etcd serves no clients until it is applied. Without the delay, joining members often became ready
+// only when etcd retried after 7 seconds.
+//
+// A heartbeat with a nonzero commit index also ends the delay, because the leader then knows part
+// of this member's log and may send no append. As with rafthttp, this includes a restarted member
+// that needs a snapshot because the leader has compacted its log. The first proposal of such a
+// member usually arrives after the snapshot was created.
 func (w *wait) heard(now time.Duration, m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeat && m.GetCommit() > 0 {
 		w.follows(now, m.GetFrom())
@@ -199,14 +212,15 @@ func (w *wait) sent(now time.Duration, m *raftpb.Message) {
 	}
 }
 
-// follows records that a leader knows this member's log.
+// follows records that leader knows this member's log position.
 func (w *wait) follows(now time.Duration, leader uint64) {
 	w.leader, w.until = fabric.MemberID(leader), min(w.until, now+maxFirstLink)
 }
 
-// MayPropose reports whether this process has begun to propose. It waits until the leader knows its
-// log, and briefly until a fabric reaches the leader. During the handshake the leader may refuse what
-// is posted by rafthttp, and no one would send that proposal again.
+// MayPropose reports whether the initial delay of proposals is over. The delay lasts until the
+// leader knows this member's log position, and then briefly until a fabric reaches the leader.
+// During the handshake the leader may refuse a proposal that is posted over rafthttp, and that
+// proposal would not be resent.
 func (e *Engine) MayPropose() bool {
 	w := &e.wait
 	if !w.known && w.leader != 0 {
@@ -217,17 +231,20 @@ func (e *Engine) MayPropose() bool {
 	return w.known
 }
 
-// CaughtUp is when this member will have read what others said while it stood still; what is proposed before may
-// be lost. 0: it did not stand still.
+// CaughtUp returns the time by which this member will have processed the input that arrived while
+// it was stalled. Proposals made before that time may be lost. The result is 0 if there is no need
+// to wait.
 func (e *Engine) CaughtUp(now ordered.Instant) time.Duration {
 	e.begin(now)
-	if e.arbiter == nil || len(e.peers) == 0 || e.wait.caughtUp <= e.now.Mono { // nobody else can lead
+	// Without peers, this member cannot have been replaced.
+	if e.arbiter == nil || len(e.peers) == 0 || e.wait.caughtUp <= e.now.Mono {
 		return 0
 	}
 	return e.wait.caughtUp
 }
 
-// votesAlone: there is no other leader whose appends self could accept.
+// votesAlone reports whether self is the only voter, in which case there is no other leader to wait
+// for.
 func votesAlone(m *election.Members, self fabric.MemberID) bool {
 	other := func(id fabric.MemberID) bool { return id != self }
 	return slices.Contains(m.Voters, self) && !slices.ContainsFunc(m.Voters, other) && !slices.ContainsFunc(m.Outgoing, other)

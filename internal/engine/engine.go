@@ -16,39 +16,41 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// Config holds an engine's settings. Zero stands for none, unless a default is named.
+// Config holds the settings of an Engine. A zero value disables the feature unless a default is
+// stated.
 type Config struct {
 	Self        fabric.MemberID
 	Incarnation uint64
-	// Ports are this member's, in the order of preference. One is the stream.
+	// Ports lists this member's ports in order of preference. One of them must be the stream port.
 	Ports []Port
-	// Rafthttp: a peer that no port reaches is reached all the same, without rows.
+	// Rafthttp is true if raft messages can fall back to rafthttp when no port reaches a peer.
+	// Rafthttp carries no rows.
 	Rafthttp bool
-	// Elections are the arbiter's settings; nil: nobody says who the members are, and
-	// elections are raft's own.
+	// Elections configures the election arbiter. If it is nil, raft runs its elections unassisted.
 	Elections *election.Config
 	// Links enables the link table, which relays require (links.go).
 	Links *LinkConfig
-	// Order holds the settings of views and ordered delivery, except for the configuration. They are
-	// used only after BeginViews.
+	// Order holds the settings of views and ordered delivery, except for the list of members. They
+	// are used only after BeginViews.
 	Order ordered.EndpointConfig
-	// WarmUp is the warm-up period after a member's start; it sets election.Config.WarmUp. Members
-	// that start together are busy, and have not yet observed the delays that tell how long a
-	// silence is too long.
+	// WarmUp is the warm-up period after a member's start, and sets election.Config.WarmUp. Members
+	// that start together are busy, and have not yet measured the delays from which failure
+	// detection derives its timeouts.
 	WarmUp time.Duration
-	// ElectionTimeout is raft's. With it the engine sees to members whose disk went back (disk.go). Its caller owes Position
-	// and Stored then. 0: it does not.
+	// ElectionTimeout is raft's election timeout. A nonzero value enables disk rollback detection
+	// (rollback.go), and the caller must then call Position and Stored.
 	ElectionTimeout time.Duration
-	// Recover makes a member that starts wait for its peers before it promises anything, and makes a leader hand over so that a
-	// rolled-back member can catch up. Without it the engine only reports rollbacks.
+	// Recover makes a starting member wait for its peers before it acknowledges or votes, and makes
+	// a leader transfer leadership so that a rolled-back member can catch up. Without it the engine
+	// only reports rollbacks.
 	Recover bool
 	// RaftTimeout is raft's election timeout. It is required by QuorumReads, EarlyCommit and Confirm.
 	RaftTimeout time.Duration
 	// QuorumReads makes this member ask a majority for the index of its clients' reads (reads.go).
 	// The caller must call Stored and Configured.
 	QuorumReads bool
-	// EarlyCommit lets followers find out by themselves what is committed (early.go). The caller
-	// must call Stored and Configured, and must respect Floor.
+	// EarlyCommit lets followers determine on their own which entries are committed
+	// (early_commit.go). The caller must call Stored and Configured, and must respect Floor.
 	EarlyCommit bool
 	// Confirm makes this member take part in confirmations of the leader (confirm.go). The caller
 	// must call Stored, Configured and Fence.
@@ -56,85 +58,91 @@ type Config struct {
 	// ProposalID returns the ID of an entry, or 0 if it has none. If it is set, proposals can be bound
 	// to a term and retried (attempts.go), and the caller must call Ready and Stepped.
 	ProposalID func(*raftpb.Entry) uint64
-	// Audit: members sign what they do, and check each other (audit.go). Its caller owes Stored, Configured, Claims and Audited then.
+	// Audit makes members sign statements about their actions and check those of their peers
+	// (audit.go). The caller must call Stored, Configured, AuditFrame and Audited.
 	Audit bool
-	// IdleAfter is how long the short heartbeat is kept after the last sign of trouble or ordered
-	// message, once the warm-up period is over. The default is 1s.
+	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure
+	// or the last ordered message, once the warm-up period is over. The default is 1s.
 	IdleAfter time.Duration
 }
 
-// Engine is what one member does between its raft and the fabrics. It is not for concurrent
-// use; see the package's comment for what its caller owes.
+// An Engine is the protocol state machine between one member's raft and its fabrics. It is not safe
+// for concurrent use. The package documentation lists the duties of its caller.
 type Engine struct {
 	cfg    Config
 	now    ordered.Instant
-	stream int // among Ports
+	stream int // index of the stream port in cfg.Ports
 	peers  []*peer
 	former []formerPeer
 
 	merge     wire.Merger
-	streams   [fabric.ClassSafe + 1]uint64 // the last stream sequence of each class
+	streams   [fabric.ClassSafe + 1]uint64 // last stream sequence number of each class
 	rows      rows
-	arbiter   *election.Arbiter // nil: there is none
-	arbiterAt time.Duration     // its deadline after the last input
+	arbiter   *election.Arbiter // nil if Config.Elections is nil
+	arbiterAt time.Duration     // the arbiter's deadline after its last input
 	wait      wait
 	links     *linkTable // nil if relays are not used
 	order     order
 	proposals proposals
-	early     *early      // nil: off
-	rollback  *rollback   // likewise
-	audit     *auditState // likewise
-	confirm   *confirmer  // likewise
-	attempts  *attempts   // likewise
-	// The voters that raft has applied, this member left out, and the epoch of that configuration.
+	early     *early      // nil if early commit and quorum reads are disabled
+	rollback  *rollback   // nil if rollback detection is disabled
+	audit     *auditState // nil if the audit is disabled
+	confirm   *confirmer  // nil if leader confirmation is disabled
+	attempts  *attempts   // nil if proposal retry is disabled
+	// voters lists the other voters of the applied configuration, and epoch identifies that
+	// configuration.
 	voters []fabric.MemberID
 	epoch  uint64
 
 	out       Output
-	actions   []Action // for ports, oldest first
-	broadcast bool     // the row is for everybody
+	actions   []Action // pending port actions, oldest first
+	broadcast bool     // the row must be sent to all peers
 }
 
-// Output is what is to be done beside calling ports. All of it may be carried out after
-// further inputs, in the order in which it was taken.
+// Output holds the work that the engine requests from its caller, other than calls to ports. The
+// caller may execute it after further inputs, but must keep the order in which Take returned it.
 type Output struct {
-	// Save are votes on views, for stable storage; a later one replaces those that are not
-	// written yet. Then Saved is called.
+	// Save holds this member's view votes. The caller must write them to stable storage and then
+	// call Saved. A later value replaces one that has not been written yet.
 	Save []byte
-	// PeerPositions is what this member knows of others' earlier processes, for stable storage; a later one replaces it. Nothing is
-	// owed when it is written.
+	// PeerPositions holds the log positions of the peers, to be written to stable storage. A later
+	// value replaces an earlier one, and the write needs no confirmation.
 	PeerPositions []byte
 	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call DiskProbed.
 	ProbeDisk bool
-	// Audit is for the auditor, which may take its time. Then Audited is called.
+	// Audit is a batch of input for the auditor. The caller may process it asynchronously and must
+	// then call Audited.
 	Audit *audit.Input
-	// Rollbacks are what happened to members whose disks went back.
+	// Rollbacks lists events about rolled-back members.
 	Rollbacks []RollbackEvent
-	// Raft is for raft, in this order; what Receive lets pass comes after it.
+	// Raft lists messages to pass to raft, in order and before the message that Receive has
+	// admitted.
 	Raft []ToRaft
-	// Read is what a majority answered for reads; Question 0: nothing. A later one holds for earlier questions as well.
+	// Read is the result of a quorum read, or zero if there is none. It also answers all earlier
+	// questions.
 	Read ReadIndex
-	// Confirm is set when Engine.Confirm may return another result than before.
+	// Confirm is set when the result of Engine.Confirm may have changed.
 	Confirm bool
-	// Lost are the attempts that are lost for certain, the oldest first.
+	// Lost lists the proposal attempts that are certainly lost, oldest first.
 	Lost []LostAttempt
-	// Discarded are messages that Receive did not let pass, and raft never gets.
+	// Discarded lists received messages that will never be passed to raft.
 	Discarded []*raftpb.Message
-	// Unreachable are peers that raft is to be told are so.
+	// Unreachable lists the peers that the caller must report to raft as unreachable.
 	Unreachable []fabric.MemberID
-	// Elections and Order are what happened; Order has what was delivered.
+	// Elections lists election events, and Order lists ordered deliveries and view changes.
 	Elections []election.Event
 	Order     []ordered.Event
-	// Faults name members that broke the rules of the order.
+	// Faults lists violations of the ordering protocol by peers.
 	Faults []ordered.Fault
-	// Routes are those that have changed, Links the peers of which something else is known
-	// than before: whether they hear this member directly, or through whom.
+	// Routes lists route changes, and Links lists the peers whose direct or relayed connectivity
+	// has changed.
 	Routes []RouteChange
 	Links  []fabric.MemberID
 }
 
-// ToRaft is a message that was held, a heartbeat that says what is committed, or the word to campaign. That is good for as long as the arbiter's
-// Patience: then others do not wait for this member any more.
+// ToRaft is a message for raft: a delayed message, a synthetic heartbeat for an early commit, or an
+// instruction to campaign. A message with Campaign set must be passed to raft promptly, because the
+// other members wait for this member's campaign only for a limited time.
 type ToRaft struct {
 	*raftpb.Message
 	Campaign bool
@@ -170,7 +178,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		}
 	}
 	if cfg.Elections == nil {
-		e.wait.known = true // nobody says whether there are other voters
+		e.wait.known = true // Without an arbiter the voters are unknown, so proposals are not delayed.
 		return e, nil
 	}
 	elections := *cfg.Elections
@@ -179,7 +187,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	return e, err
 }
 
-// begin takes the time of an input, which never falls.
+// begin records the time of an input and keeps it monotonic.
 func (e *Engine) begin(now ordered.Instant) {
 	now.Mono = max(now.Mono, e.now.Mono)
 	e.now = now
@@ -192,21 +200,21 @@ func (e *Engine) begin(now ordered.Instant) {
 
 func (e *Engine) isWarmingUp() bool { return e.now.Mono < e.cfg.WarmUp }
 
-// Idle reports whether Take has nothing, as after most inputs.
+// Idle reports whether Take would return an empty Output, as it does after most inputs.
 func (e *Engine) Idle() bool {
 	o := &e.out
 	return o.Save == nil && o.PeerPositions == nil && o.Audit == nil && !o.ProbeDisk && o.Read.Question == 0 && !o.Confirm &&
 		len(o.Rollbacks)|len(o.Raft)|len(o.Lost)|len(o.Discarded)|len(o.Unreachable)|len(o.Elections)|len(o.Order)|len(o.Faults)|len(o.Routes)|len(o.Links) == 0
 }
 
-// Take returns what is to be done since it was called last.
+// Take returns the output that has accumulated since the previous call.
 func (e *Engine) Take() Output {
 	out := e.out
 	e.out = Output{}
 	return out
 }
 
-// Deadline is when Advance has to be called at the latest.
+// Deadline returns the latest time at which Advance must be called.
 func (e *Engine) Deadline() time.Duration {
 	due := e.rows.due()
 	if e.arbiter != nil {
@@ -228,20 +236,22 @@ func (e *Engine) Deadline() time.Duration {
 	return due
 }
 
-// A Sign is what ports know of a peer, on the clock of inputs; 0: never.
+// Activity holds the ports' observations of a peer. Its times use the monotonic clock of the
+// inputs, and 0 means never.
 type Activity struct {
 	Peer fabric.MemberID
-	// Heard is when anything came from it last, a part of a frame included.
+	// Heard is when data last arrived from the peer, even if it was only part of a frame.
 	Heard time.Duration
-	// Acked is when it last acknowledged something by a port that is no relay, AckedElse the
-	// same without Route.
+	// Acked is when the peer last acknowledged data on any port other than a relay. AckedElsewhere
+	// is the same, but also excludes the port Route.
 	Acked, AckedElsewhere time.Duration
-	// Owes is since when it owes an ack by Route, 0: it does not.
+	// UnackedSince is the time since which an ack has been outstanding on the port Route, or 0 if
+	// none is.
 	Route        int
 	UnackedSince time.Duration
 }
 
-// Advance lets time pass, after Look.
+// Advance runs the timers that are due. The caller must call Observe first.
 func (e *Engine) Advance(now ordered.Instant) {
 	e.begin(now)
 	if e.arbiter != nil {
@@ -265,11 +275,13 @@ func (e *Engine) Advance(now ordered.Instant) {
 	e.advanceAudit()
 }
 
-// HasBroadcast reports whether the row has something for all members. Then Look is called before NextRow: those who hear
-// nothing by their route are sent the row by another one as well.
+// HasBroadcast reports whether the row must be sent to all peers. If so, the caller must call
+// Observe before NextRow, so that peers whose route seems broken also get the row over another
+// port.
 func (e *Engine) HasBroadcast() bool { return e.broadcast }
 
-// Observe takes what ports know of peers. It is called before Advance, and when there is News.
+// Observe records the ports' observations of the peers. It must be called before Advance, and
+// whenever HasBroadcast is true.
 func (e *Engine) Observe(now ordered.Instant, signs []Activity) {
 	e.begin(now)
 	for i := range signs {
@@ -281,14 +293,15 @@ func (e *Engine) Observe(now ordered.Instant, signs []Activity) {
 	}
 }
 
-// observe: what a peer says may be behind a large frame on a slow link,
-// and is not there until all of that is: it is not silent.
+// observe records the activity of one peer. Partial frames count as signs of life, because on a
+// slow link the peer's messages may be queued behind a large frame.
 func (e *Engine) observe(s *Activity) {
 	p := e.peer(s.Peer)
 	if p == nil {
 		return
 	}
-	if s.Heard != 0 && e.now.Mono-s.Heard < SuspectAfter/2 && !e.isQuarantined(p.id) { // it counts only when silence would
+	// The activity matters only to detectors whose deadline has passed.
+	if s.Heard != 0 && e.now.Mono-s.Heard < SuspectAfter/2 && !e.isQuarantined(p.id) {
 		if e.arbiter != nil && e.now.Mono >= e.arbiter.Deadline() {
 			e.arbiter.Receiving(e.now.Mono, p.id)
 		}
@@ -307,24 +320,25 @@ func (e *Engine) observe(s *Activity) {
 	}
 }
 
-// SuspectAfter is the least silence after which members suspect each other: it leaves ten
-// milliseconds of sixty for an election and the first write.
+// SuspectAfter is the shortest silence after which a member suspects a peer. Of a failover budget
+// of 60 ms, it leaves 10 ms for the election and the first write.
 const SuspectAfter = 50 * time.Millisecond
 
-// ackOverdueAfter: a peer that has acknowledged nothing for so long is sent the row by the stream as
-// well. It would take this member for silent soon.
+// ackOverdueAfter is how long an ack may be outstanding before the row is also sent over the stream
+// port. The peer would otherwise soon suspect this member.
 const ackOverdueAfter = SuspectAfter / 2
 
-// Arbiter is the arbiter, nil if there is none. Only its questions may be asked: inputs go
-// through the engine.
+// Arbiter returns the election arbiter, or nil if there is none. The caller may only query it,
+// because all inputs must go through the engine.
 func (e *Engine) Arbiter() *election.Arbiter { return e.arbiter }
 
-// Endpoint is that of views and of the agreed order, nil if there is none. Only its questions may
-// be asked.
+// Endpoint returns the endpoint for views and ordered delivery, or nil if there is none. The caller
+// may only query it.
 func (e *Engine) Endpoint() *ordered.Endpoint { return e.order.endpoint }
 
-// Pending: messages of a peer wait for raft. It is not silent: what it says next waits behind them. To be called before
-// each other input, for as long as that is so.
+// Pending records that messages from a peer are queued for raft. The peer must not be suspected
+// then, because its newer messages wait behind them. The caller must call Pending before every
+// other input until the queue is empty.
 func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
 	if e.isQuarantined(id) {
@@ -341,7 +355,7 @@ func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	}
 }
 
-// barrier is the shared table; nil if there is none.
+// barrier returns the barrier state of the ordering endpoint, or nil if there is none.
 func (e *Engine) barrier() *barrier.Core {
 	if e.order.endpoint == nil {
 		return nil

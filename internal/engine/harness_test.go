@@ -15,21 +15,22 @@ import (
 
 const ms = time.Millisecond
 
-// The ports of played members.
+// These constants are the port indexes of a testEngine.
 const (
 	udp = iota
 	stream
 	relay
 )
 
-// testEngine is a member's engine, whose clock, ports and raft are played by the test.
+// testEngine is an Engine whose clock, ports and raft are simulated by the test.
 type testEngine struct {
 	*Engine
 	t  *testing.T
 	at time.Duration
 }
 
-// newTestEngine starts a member that udp and the stream connect to those peers.
+// newTestEngine returns the engine of member self, connected to peers over udp and stream. If
+// change is not nil, it modifies the configuration.
 func newTestEngine(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fabric.MemberID) *testEngine {
 	t.Helper()
 	cfg := Config{
@@ -54,7 +55,7 @@ func newTestEngine(t *testing.T, self fabric.MemberID, change func(*Config), pee
 	return p
 }
 
-// meet adds a peer that udp and the stream reach.
+// meet adds a peer that is connected over udp and stream.
 func (p *testEngine) meet(id fabric.MemberID) {
 	p.AddPeer(p.now(), id, false)
 	p.Met(p.now(), id, 1, Features{Rows: true, Elections: true, Proposals: true, Ordered: true})
@@ -67,7 +68,7 @@ func (p *testEngine) now() ordered.Instant {
 	return ordered.Instant{Mono: p.at, Clock: fabric.Time{Nanos: int64(p.at), Logical: true}}
 }
 
-// pass lets time pass as a caller does, step by step.
+// pass advances the clock by d and calls Advance at every deadline.
 func (p *testEngine) pass(d time.Duration) {
 	for end := p.at + d; ; {
 		if due := max(p.Deadline(), p.at); due > end {
@@ -81,7 +82,7 @@ func (p *testEngine) pass(d time.Duration) {
 	}
 }
 
-// send has raft send a message, and returns what carries it; nil: the peer needs nothing of it.
+// send passes m to Send and returns the resulting frame, or nil if nothing is sent.
 func (p *testEngine) send(m *raftpb.Message) *Frame {
 	p.t.Helper()
 	frames := p.Send(p.now(), []*raftpb.Message{m}, nil)
@@ -91,7 +92,7 @@ func (p *testEngine) send(m *raftpb.Message) *Frame {
 	return &frames[0]
 }
 
-// published takes all rows that wait, by port.
+// published returns all pending rows and their destinations by port.
 func (p *testEngine) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
 	if to = map[int][]fabric.MemberID{}; p.HasBroadcast() {
 		p.Observe(p.now(), nil)
@@ -106,7 +107,7 @@ func (p *testEngine) published() (rows []fabric.Row, to map[int][]fabric.MemberI
 	}
 }
 
-// resent takes the messages that are to be sent again.
+// resent drains the pending actions and returns their raft messages.
 func (p *testEngine) resent() (frames []Frame) {
 	for {
 		a, ok := p.Next(p.now())
@@ -119,7 +120,7 @@ func (p *testEngine) resent() (frames []Frame) {
 	}
 }
 
-// beginViews has the member take part in views of those voters.
+// beginViews makes the member take part in views with the given voters.
 func (p *testEngine) beginViews(voters ...fabric.MemberID) {
 	p.t.Helper()
 	cfg := barrier.Config{Epoch: 1, Voters: voters}
@@ -134,7 +135,7 @@ func (p *testEngine) beginViews(voters ...fabric.MemberID) {
 	}
 }
 
-// arbitrated has the engine arbitrate the elections of three members.
+// arbitrated enables the election arbiter in c.
 func arbitrated(c *Config) {
 	c.Elections = &election.Config{Self: c.Self, SuspectAfter: SuspectAfter, PreVote: true, CheckQuorum: true}
 }
@@ -155,10 +156,9 @@ func proposal12(data string) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte(data)}}}
 }
 
-// TestEveryOutputFieldMakesIdleFalse: whatever an engine puts out, it says that there is something.
 func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
 	if !new(Engine).Idle() {
-		t.Error("an engine that has nothing to do is not idle")
+		t.Error("Idle() = false for an engine without output")
 	}
 	for i := range reflect.TypeFor[Output]().NumField() {
 		e := new(Engine)
@@ -173,7 +173,7 @@ func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
 			f.Set(reflect.ValueOf(ReadIndex{Question: 1}))
 		}
 		if e.Idle() {
-			t.Errorf("it is idle with %s", reflect.TypeFor[Output]().Field(i).Name)
+			t.Errorf("Idle() = true although Output.%s is set", reflect.TypeFor[Output]().Field(i).Name)
 		}
 	}
 }

@@ -2,25 +2,28 @@ package engine
 
 import "slices"
 
-// incarnationsKept is of how many processes of a peer it is known what they have forwarded.
+// incarnationsKept is the number of incarnations per peer for which forwarded proposals are
+// deduplicated.
 const incarnationsKept = 4
 
-// incarnations are the processes of a peer that have shown themselves: by answering under its URL, by relays
-// or not. That alone counts, and not what somebody says of it, or which number is the highest: one
-// that nobody can exceed would shut out all that come after it.
+// incarnations lists the recent incarnations of a peer that were authenticated by answering at the
+// peer's URL, directly or through a relay. The list is ordered by time of authentication and not by
+// number, because a forged maximal number would otherwise lock out all later incarnations.
 //
-// It outlives the peer, which may be removed and added again while the process lives.
+// The list is kept when the peer is removed, because the peer may be added again without
+// restarting.
 type incarnations struct {
-	list []process // the last one has shown itself last
+	list []process // most recently authenticated last
 }
 
-// process is one of them, and what it has forwarded.
+// process is one incarnation of a peer and the numbers of the proposals that it has forwarded.
 type process struct {
 	incarnation uint64
 	proposals   numberSet
 }
 
-// add is told before anything is taken of a process.
+// add records an authenticated incarnation. It must be called before proposals from that
+// incarnation are accepted.
 func (l *incarnations) add(incarnation uint64) {
 	now := process{incarnation: incarnation}
 	if i := l.index(incarnation); i >= 0 {
@@ -36,8 +39,8 @@ func (l *incarnations) index(incarnation uint64) int {
 	return slices.IndexFunc(l.list, func(x process) bool { return x.incarnation == incarnation })
 }
 
-// isNew reports whether raft is to get the proposal with a number, once. Of a process that is
-// not known here, or not any more, nobody knows.
+// isNew records a proposal number and reports whether it is seen for the first time. It returns
+// false for an unknown or evicted incarnation, whose duplicates cannot be detected.
 func (l *incarnations) isNew(incarnation, number uint64) bool {
 	i := l.index(incarnation)
 	if i < 0 || l.list[i].proposals.has(number) {
@@ -47,8 +50,8 @@ func (l *incarnations) isNew(incarnation, number uint64) bool {
 	return true
 }
 
-// numberSet is a set of numbers that mostly rise. It forgets those that are numbersKept below the
-// highest one, and takes them for members: of those nobody knows.
+// numberSet is a sliding-window set of mostly increasing numbers. Numbers that are numbersKept or
+// more below the highest one are reported as present, because their state has been forgotten.
 type numberSet struct {
 	top  uint64
 	bits []uint64
@@ -75,7 +78,7 @@ func (n *numberSet) add(i uint64) {
 			clear(n.bits)
 			n.top = i
 		}
-		for n.top < i { // which may be the highest number that there is
+		for n.top < i { // This form of the loop does not overflow if i is the largest uint64.
 			n.top++
 			n.bits[n.top%numbersKept/64] &^= 1 << (n.top % 64)
 		}

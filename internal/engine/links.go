@@ -15,17 +15,17 @@ import (
 )
 
 // This file maintains the link table, from which relays are chosen. Each member lists in its row
-// the peers that it hears without a relay. Members do not need to agree on the table, and they do
-// not store it: a wrong entry costs at most a relay connection that fails or is not needed.
-// See docs/decisions/0006-order-and-relays.md.
+// the peers from which it receives data without a relay. Members do not need to agree on the table
+// or to persist it, because a wrong entry costs at most a relay connection that fails or is not
+// needed. See docs/decisions/0006-order-and-relays.md.
 
 // LinkConfig holds the timers of the link table.
 type LinkConfig struct {
 	// SuspectAfter is the shortest silence after which a peer is suspected.
 	SuspectAfter time.Duration
-	// Heartbeat is the longest interval between two rows shortly after a sign of trouble, and
-	// IdleHeartbeat is the longest interval at other times. A peer stops counting as heard after
-	// about one and a half of its intervals.
+	// Heartbeat is the longest interval between two rows shortly after a sign of a failure, and
+	// IdleHeartbeat is the longest interval at other times. A peer's link counts as down after
+	// about one and a half of the peer's intervals without a row.
 	Heartbeat, IdleHeartbeat time.Duration
 }
 
@@ -38,7 +38,7 @@ const (
 	WarmUpIdleAfter = 4 * SuspectAfter
 )
 
-// linkTable is this member's side of the link table.
+// linkTable is this member's view of which members have direct links to each other.
 type linkTable struct {
 	cfg      LinkConfig
 	detector *barrier.Detector
@@ -51,7 +51,7 @@ type linkTable struct {
 	graph reach.Graph
 	dirty bool // the graph has changed since routes were last updated
 
-	activeAt    time.Duration // the last sign of trouble
+	activeAt    time.Duration // time of the last sign of a failure
 	publishedAt time.Duration // when the row last went to all peers
 	checkAt     time.Duration // when own.Hears is next recomputed
 }
@@ -69,8 +69,8 @@ type peerLinks struct {
 // link is the state of the direct link to a peer.
 type link struct {
 	known  bool
-	direct bool // the two members hear each other without a relay
-	detour bool // they do not, but a path through other members exists
+	direct bool // the link works in both directions without a relay
+	detour bool // the direct link is down, but a path through other members exists
 }
 
 func newLinkTable(cfg LinkConfig, self fabric.MemberID, now time.Duration) (*linkTable, error) {
@@ -195,8 +195,8 @@ func (e *Engine) setLink(p *peer, l link) {
 	}
 }
 
-// linkGraph returns the table as a graph. A peer that has not published an entry is assumed to
-// hear this member and no other.
+// linkGraph returns the table as a graph. A peer that has not published an entry is assumed to have
+// a link to this member only.
 func (e *Engine) linkGraph() reach.Graph {
 	t, self := e.links, len(e.peers)
 	if t.graph != nil {
@@ -264,7 +264,7 @@ func (e *Engine) rowLinks(p *peer, row *fabric.Row, direct bool) error {
 	if err != nil {
 		return err
 	}
-	if links.Heartbeat < l.Heartbeat { // The peer has seen a sign of trouble that may affect all links.
+	if links.Heartbeat < l.Heartbeat { // The peer has seen a sign of a failure that may affect all links.
 		t.activeAt = e.now.Mono
 	}
 	l.Links, l.value = links, append(l.value[:0], s.Value...)

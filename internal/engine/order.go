@@ -21,16 +21,17 @@ import (
 // in that order, for example during a view change, goes directly to its destination and is counted,
 // so raft stays available without a view. See docs/decisions/0006-order-and-relays.md.
 type order struct {
-	endpoint *ordered.Endpoint // nil: this member takes part in no view
-	warmedUp bool              // the endpoint knows that this member is not young any more
-	mixed    bool              // some voter takes no part: nothing is sent in agreed order
+	endpoint *ordered.Endpoint // nil if this member does not take part in views
+	warmedUp bool              // the endpoint was notified of the end of the warm-up period
+	mixed    bool              // some voter lacks ordered delivery, so it is suspended
 	flights  map[uint64]*flight
 	ticket   uint64
-	// Sent counts messages that were sent in agreed order, notSent those that could not be, by reason.
+	// sent counts the messages that were sent with ordered delivery, and notSent counts the others
+	// by reason.
 	sent     uint64
 	notSent  map[string]uint64
-	deferred *views // until nothing is asked any more
-	skewed   uint64 // stamps of peers that were too far ahead of this member's clock
+	deferred *views // arguments of BeginViews, kept until the rollback query has ended
+	skewed   uint64 // number of peer timestamps that were too far ahead of the local clock
 	// unconfirmed holds the ordered proposals that may not have been delivered yet, oldest first.
 	unconfirmed []orderedProposal
 }
@@ -43,31 +44,33 @@ type orderedProposal struct {
 	timestamp fabric.Timestamp // zero until this member has delivered the proposal to itself
 }
 
-// flight is an agreed frame that not all destinations have settled.
+// flight is an ordered frame whose outcome is still unknown for some destinations.
 type flight struct {
 	send ordered.Send
 	left int
 }
 
-// The two high bits of a ticket say what it is of. Those of snapshots are the caller's, and have neither.
+// The two high bits of a ticket encode the kind of frame. The caller's own tickets, such as those
+// of snapshots, have neither bit set.
 const (
 	orderTicket    = 1 << 63
 	proposalTicket = 1 << 62
-	// appendTicket marks frames with many entries. They need no names: what counts is how many there are.
+	// appendTicket is shared by all large appends, because only their number matters.
 	appendTicket = orderTicket | proposalTicket
-	// MaxTicket bounds the tickets that a caller may use.
+	// MaxTicket is the highest ticket that the caller may use.
 	MaxTicket = proposalTicket - 1
 )
 
 func (o *order) init() { o.flights, o.notSent = map[uint64]*flight{}, map[string]uint64{} }
 
-// views are what this member begins with.
+// views holds the arguments of BeginViews.
 type views struct {
 	cfg   barrier.Config
 	saved []byte
 }
 
-// BeginViews has this member take part in views from now on, or as soon as it may vote on them. saved are its votes, as they were saved last.
+// BeginViews makes this member take part in views, as soon as its startup rollback query has ended.
+// saved is the last value of Output.Save that was written to stable storage.
 func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byte) error {
 	e.begin(now)
 	e.order.deferred = &views{cfg, saved}
@@ -78,7 +81,8 @@ func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byt
 	return e.beginViews()
 }
 
-// newEndpoint makes the endpoint of the views that wait. Who came back with less may have forgotten votes on views, too.
+// newEndpoint creates the ordering endpoint from the arguments of BeginViews. It ignores the saved
+// state of a rolled-back member, which may have lost view votes too.
 func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
 	ec, saved := e.cfg.Order, e.order.deferred.saved
 	if ec.Settings.Config = e.order.deferred.cfg; e.rollback != nil && e.rollback.everRolledBack {
@@ -128,7 +132,8 @@ func (e *Engine) updateOrderLink(p *peer) {
 	}
 }
 
-// SetVoters takes the configuration that raft has applied. mixed: some voter takes no part in the agreed order.
+// SetVoters passes the configuration that raft has applied to the ordering endpoint. mixed is true
+// if some voter does not take part in ordered delivery.
 func (e *Engine) SetVoters(now ordered.Instant, cfg barrier.Config, mixed bool) error {
 	e.begin(now)
 	e.order.mixed = mixed
@@ -141,7 +146,7 @@ func (e *Engine) SetVoters(now ordered.Instant, cfg barrier.Config, mixed bool) 
 	return err
 }
 
-// takeOrder takes what the endpoint wants done after an input.
+// takeOrder moves the ordering endpoint's pending output into the engine's output.
 func (e *Engine) takeOrder() {
 	o := e.order.endpoint
 	if o == nil {
@@ -172,11 +177,11 @@ func (e *Engine) takeOrder() {
 }
 
 // confirmProposals settles the ordered proposals that all members have delivered, and schedules
-// those that may be lost to be sent again directly. The receiver discards duplicates.
+// those that may be lost to be resent directly. The receiver discards duplicates.
 //
 // A proposal may be lost when the view changes, because its sender or receiver can be excluded. It
-// may also be lost while the two do not hear each other, because raft is not given frames that a
-// third member has forwarded.
+// may also be lost while the link between the two is down, because frames that a third member has
+// forwarded are not passed to raft.
 func (e *Engine) confirmProposals(events []ordered.Event) {
 	o := &e.order
 	if len(o.unconfirmed) == 0 {
@@ -203,7 +208,8 @@ func (e *Engine) confirmProposals(events []ordered.Event) {
 	}
 }
 
-// sendsOrder gives an agreed frame to those that it is for, by the ports that they are reached by.
+// splitOrder assigns a ticket to an ordered frame and groups its destinations by port. lost lists
+// the destinations that no port reaches.
 func (e *Engine) splitOrder(s *ordered.Send) (out []Delivery, ticket uint64, lost []fabric.MemberID) {
 	e.order.ticket++
 	ticket = e.order.ticket | orderTicket
@@ -238,7 +244,8 @@ func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabri
 	}
 }
 
-// heardEvery bounds how often frames of a peer count as signs of life: rows are, too.
+// heardEvery is the minimum interval at which a peer's frames are recorded as signs of life. Its
+// rows are recorded as well.
 const heardEvery = 2 * time.Millisecond
 
 // Heard records that frames have arrived from a peer, which is a sign of life. latest is the
@@ -268,7 +275,7 @@ func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.
 	}
 }
 
-// Saved: Output.Save is on stable storage.
+// Saved records that Output.Save has been written to stable storage.
 func (e *Engine) Saved(now ordered.Instant) {
 	e.begin(now)
 	if o := e.order.endpoint; o != nil {
@@ -277,7 +284,7 @@ func (e *Engine) Saved(now ordered.Instant) {
 	}
 }
 
-// SetFull says whether there is no room for further deliveries of the agreed order.
+// SetFull records whether the caller's queue for ordered deliveries is full.
 func (e *Engine) SetFull(now ordered.Instant, full bool) {
 	e.begin(now)
 	if o := e.order.endpoint; o != nil {
@@ -328,7 +335,8 @@ func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 	return true
 }
 
-// SendAgreed sends a frame of class agreed or safe with the next Advance, and keeps its body. There has to be an Endpoint.
+// SendAgreed queues a frame of class agreed or safe for the next Advance, and retains body. It must
+// not be called while Endpoint returns nil.
 func (e *Engine) SendAgreed(now ordered.Instant, class fabric.Class, body []byte) error {
 	e.begin(now)
 	_, err := e.sendAgreed(class, body)
@@ -358,8 +366,9 @@ func notSentReason(err error) string {
 	return "other"
 }
 
-// OrderCounts counts what was sent in the agreed order, what could not be, by reason, and the stamps of peers
-// that were too far ahead of this member's clock.
+// OrderCounts returns the number of messages that were sent with ordered delivery, the number of
+// those that were not, by reason, and the number of peer timestamps that were too far ahead of the
+// local clock.
 func (e *Engine) OrderCounts() (sent uint64, notSent map[string]uint64, ahead uint64) {
 	return e.order.sent, e.order.notSent, e.order.skewed
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// outsiderRow is the row of a member that is in no view, and asks for one.
+// outsiderRow returns a row of member 2, which is in no view and asks to join one.
 func outsiderRow(t *testing.T) *fabric.Row {
 	t.Helper()
 	b, err := barrier.New(barrier.Settings{Self: 2, Incarnation: 1, Config: barrier.Config{Epoch: 1, Voters: []fabric.MemberID{1}}}, nil)
@@ -19,10 +19,11 @@ func outsiderRow(t *testing.T) *fabric.Row {
 	return &fabric.Row{Owner: 2, Incarnation: 1, Version: 1, Sections: b.AppendSection(nil)}
 }
 
-// sendsView reports whether a stranger is told of views.
+// sendsView delivers row on port and reports whether the engine responds by sending its view to
+// member 2.
 func (p *testEngine) sendsView(row *fabric.Row, port int) (told bool) {
 	p.t.Helper()
-	p.pass(time.Minute) // strangers are told seldom
+	p.pass(time.Minute) // Views are sent to outsiders at a limited rate.
 	p.resent()
 	if _, err := p.Row(p.now(), row, port, nil); err != nil {
 		p.t.Fatal(err)
@@ -37,7 +38,7 @@ func (p *testEngine) sendsView(row *fabric.Row, port int) (told bool) {
 	}
 }
 
-// inView waits for a view of this member alone.
+// inView waits until this member has installed a view that contains only itself.
 func (p *testEngine) inView() {
 	p.t.Helper()
 	p.beginViews(1)
@@ -49,12 +50,12 @@ func (p *testEngine) inView() {
 			return
 		}
 		if p.at > end {
-			p.t.Fatal("there is no view")
+			p.t.Fatal("no view was installed within a minute")
 		}
 	}
 }
 
-// TestPeerRelayedBeforeViewsBeginReceivesView: a peer that was reached by relays before this member took part in views is told of them.
+// A peer whose relay link came up before BeginViews must still receive the view.
 func TestPeerRelayedBeforeViewsBeginReceivesView(t *testing.T) {
 	for _, reached := range []bool{false, true} {
 		e := newTestEngine(t, 1, nil)
@@ -63,13 +64,12 @@ func TestPeerRelayedBeforeViewsBeginReceivesView(t *testing.T) {
 		e.Link(e.now(), 2, relay, reached)
 		e.inView()
 		if got := e.sendsView(outsiderRow(t), relay); got != reached {
-			t.Errorf("a relay reaches it: %v, it is told: %v", reached, got)
+			t.Errorf("relay link up = %v, but view sent = %v", reached, got)
 		}
 	}
 }
 
-// TestPeerIsReachableWhileAnyPortIsUp: whatever ports say of a peer, and in whichever order, it is reached for as long as one of them
-// reaches it.
+// A peer must count as reachable while any port's link is up, whatever the order of link events.
 func TestPeerIsReachableWhileAnyPortIsUp(t *testing.T) {
 	e := newTestEngine(t, 1, nil)
 	e.AddPeer(e.now(), 2, false)
@@ -81,13 +81,13 @@ func TestPeerIsReachableWhileAnyPortIsUp(t *testing.T) {
 		up[port] = i>>2%3 != 0
 		e.Link(e.now(), 2, port, up[port])
 		if got, want := e.sendsView(row, stream), up[0] || up[1]; got != want {
-			t.Errorf("step %d: ports reach it: %v, it is told: %v", i, up, got)
+			t.Errorf("step %d: links up = %v, but view sent = %v", i, up, got)
 		}
 	}
 }
 
-// TestLinkOfReaddedPeerIsReported: a peer that is added again is told of its link, also when nothing has changed while it was
-// gone; and it is not forgotten that it was heard before, if it is reached under the same URLs.
+// The link of a peer that is added again must be reported even if it has not changed. If the peer's
+// URLs are the same, the engine must remember that the link has worked before.
 func TestLinkOfReaddedPeerIsReported(t *testing.T) {
 	for _, same := range []bool{true, false} {
 		e := newTestEngine(t, 1, withLinks, 2)
@@ -96,16 +96,15 @@ func TestLinkOfReaddedPeerIsReported(t *testing.T) {
 		e.Take()
 		e.AddPeer(e.now(), 2, same)
 		if e.peer(2).reach.Knew() != same {
-			t.Errorf("with the same URLs: %v; it was heard before: %v", same, !same)
+			t.Errorf("same URLs = %v, but Knew() = %v", same, !same)
 		}
 		e.pass(time.Second)
 		if links := e.Take().Links; !slices.Contains(links, 2) {
-			t.Errorf("news are of %v, want some of member 2", links)
+			t.Errorf("Output.Links = %v, want it to contain member 2", links)
 		}
 	}
 }
 
-// TestIdleEngineHasFewDeadlines: a member that nobody wants anything of is woken seldom.
 func TestIdleEngineHasFewDeadlines(t *testing.T) {
 	e := newTestEngine(t, 1, func(c *Config) { arbitrated(c); withLinks(c) }, 2, 3)
 	e.beginViews(1, 2, 3)
@@ -115,7 +114,7 @@ func TestIdleEngineHasFewDeadlines(t *testing.T) {
 	for end := e.at + time.Second; e.at < end; inputs++ {
 		due := e.Deadline()
 		if due <= e.at {
-			t.Fatalf("at %v it wants to be called at %v", e.at, due)
+			t.Fatalf("at %v, Deadline() = %v, want a later time", e.at, due)
 		}
 		e.at = due
 		e.Advance(e.now())
@@ -123,9 +122,9 @@ func TestIdleEngineHasFewDeadlines(t *testing.T) {
 		e.resent()
 		e.Take()
 	}
-	t.Logf("%d deadlines in a second", inputs)
+	t.Logf("%d deadlines per second", inputs)
 	if inputs > 200 {
-		t.Errorf("%d deadlines in a second", inputs)
+		t.Errorf("%d deadlines per second, want at most 200", inputs)
 	}
 }
 

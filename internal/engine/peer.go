@@ -11,25 +11,26 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// Features is what a peer's transport knows.
+// Features lists the optional features that a peer's transport supports.
 type Features struct {
-	// Rows: it takes acks of raft from rows. Elections: it reads what rows say of elections.
-	// Proposals: it takes proposals that come again, and hands raft each once.
+	// Rows means that the peer accepts raft acks in rows, and Elections that it reads the election
+	// section of rows. Proposals means that it deduplicates resent proposals.
 	Rows, Elections, Proposals bool
-	// QuorumReads, EarlyCommit and Confirms say which of Config's options of the same meaning the
-	// peer has enabled.
+	// QuorumReads, EarlyCommit and Confirms mean that the peer has enabled the corresponding option
+	// of Config.
 	QuorumReads, EarlyCommit, Confirms bool
 	// Attempts means that the peer accepts proposals that are bound to a term (attempts.go).
 	Attempts bool
-	// Rollback: it says what it knows of others' earlier processes, see disk.go.
+	// Rollback means that the peer remembers the log positions of other members (rollback.go).
 	Rollback bool
-	// Audit: it signs what it does, see audit.go.
+	// Audit means that the peer signs statements about its actions (audit.go).
 	Audit bool
 	// Ordered means that the peer has ordered delivery enabled (order.go).
 	Ordered bool
 }
 
-// A Port is what has to be known of one of this member's ports, a Sample what one did for a peer.
+// A Port describes one of this member's ports, and a Sample holds a port's traffic statistics for
+// one peer.
 type (
 	Port   = reach.Fabric
 	Sample = reach.Sample
@@ -38,19 +39,19 @@ type (
 // None is the route to a peer that no port reaches.
 const None = reach.None
 
-// peer is another member.
+// peer holds the engine's state for another member.
 type peer struct {
 	id          fabric.MemberID
 	features    Features
-	incarnation uint64 // newest one that it told; 0: it was never met
+	incarnation uint64 // newest known incarnation, or 0 before the first handshake
 	paused      bool
 
 	reach      reach.Peer
-	next       time.Duration // when reach wants to be asked again; 0: it does not
+	next       time.Duration // deadline of reach, or 0 if there is none
 	route      int
-	movedAt    time.Duration // when route changed last; 0: never
-	rowPort    int           // the route, if a row has come by it since
-	ackOverdue bool          // by route it has acked nothing for a while
+	movedAt    time.Duration // when route last changed, or 0 if never
+	rowPort    int           // equals route once a row has arrived over the current route
+	ackOverdue bool          // an ack on route has been outstanding for ackOverdueAfter
 	links      peerLinks
 	link       link // as last reported to reach
 	orderUp    bool // the ordering endpoint was told that the peer is reachable
@@ -58,41 +59,41 @@ type peer struct {
 	reader        *wire.RowReader
 	appends       appends
 	authenticated *incarnations
-	former        uint64 // the incarnation that was known when it was removed
-	// fullUntil: a port took no proposal for it. Others are not tried before.
+	former        uint64 // incarnation at the time when the peer was last removed
+	// fullUntil is the time until which no proposals are resent, because a port has refused one.
 	fullUntil time.Duration
 	heardAt   time.Duration // when a frame last counted as a sign of life
-	lost      bool          // raft is to hear that it is unreachable,
-	reportAt  time.Duration // not before
+	lost      bool          // a report to raft that the peer is unreachable is pending
+	reportAt  time.Duration // earliest time for that report
 	early     earlyPeer
 	audit     auditPeer
-	promise   wire.Confirmation // its latest promise to this member
+	promise   wire.Confirmation // the peer's latest promise to this member
 
-	met     bool // it is known what it can do
-	absent  bool // nobody answers under its URL
+	met     bool // features is known
+	absent  bool // no process answers at the peer's URL
 	answer  *answer
 	history *peerHistory
 }
 
-// reportEvery bounds how often raft is told that a peer is unreachable: once is enough to make it
-// probe, and the last loss of a burst is always reported.
+// reportEvery is the minimum interval between reports to raft that a peer is unreachable. One
+// report is enough to make raft probe, and the last loss of a burst is always reported.
 const reportEvery = 50 * time.Millisecond
 
-// maxFormer bounds the peers that are remembered after they were removed.
+// maxFormer limits the number of removed peers that are remembered.
 const maxFormer = 64
 
-// formerPeer is one that was removed. A member that has applied a snapshot removes all its peers and
-// adds them again, while their processes go on.
+// formerPeer holds the state that is kept for a removed peer. After applying a snapshot, a member
+// removes all its peers and adds them again, although they have not restarted.
 type formerPeer struct {
 	id            fabric.MemberID
-	knew          bool // see reach.Peer
+	knew          bool // result of reach.Peer.Knew
 	incarnation   uint64
 	authenticated *incarnations
 	history       *peerHistory
 }
 
-// AddPeer adds a peer that nothing is known of, or what was known when it was removed. same: it is
-// reached under the same URLs.
+// AddPeer adds a peer, and restores its state if it was removed earlier. same is true if the peer
+// has the same URLs as before.
 func (e *Engine) AddPeer(now ordered.Instant, id fabric.MemberID, same bool) {
 	e.begin(now)
 	p := &peer{id: id, reach: reach.New(e.cfg.Ports), route: None, rowPort: None, reader: wire.NewRowReader(e.cfg.Self, id), authenticated: new(incarnations), history: new(peerHistory)}
@@ -108,7 +109,7 @@ func (e *Engine) AddPeer(now ordered.Instant, id fabric.MemberID, same bool) {
 	e.linkPeersChanged()
 }
 
-// RemovePeer forgets a peer.
+// RemovePeer removes a peer. It does nothing if the peer is unknown.
 func (e *Engine) RemovePeer(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
 	i, known := e.find(id)
@@ -136,7 +137,7 @@ func (e *Engine) find(id fabric.MemberID) (int, bool) {
 }
 
 func (e *Engine) peer(id fabric.MemberID) *peer {
-	for _, p := range e.peers { // a few
+	for _, p := range e.peers { // A linear search is fastest for a few peers.
 		if p.id == id {
 			return p
 		}
@@ -144,8 +145,8 @@ func (e *Engine) peer(id fabric.MemberID) *peer {
 	return nil
 }
 
-// Met takes what a peer's process said of itself. It is called before the first frame of that
-// process is taken.
+// Met records the incarnation and features from a peer's handshake. It must be called before the
+// first frame of that incarnation is processed.
 func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64, can Features) {
 	e.begin(now)
 	if p := e.peer(id); p != nil {
@@ -161,15 +162,15 @@ func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64
 	}
 }
 
-// Authenticated is told of a process of a peer that has shown itself: it has answered under the peer's URL,
-// by a relay or not. Only of such proposals are taken.
+// Authenticated records that an incarnation of a peer has answered at the peer's URL, directly or
+// through a relay. Numbered proposals are accepted only from such incarnations.
 func (e *Engine) Authenticated(id fabric.MemberID, incarnation uint64) {
 	if p := e.peer(id); p != nil {
 		p.authenticated.add(incarnation)
 	}
 }
 
-// Restarted: the process with this incarnation is the peer's, whatever numbers others have said.
+// Restarted makes incarnation the peer's current one, even if a higher number was seen before.
 func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation uint64) {
 	e.begin(now)
 	p := e.peer(id)
@@ -178,7 +179,8 @@ func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation 
 	}
 	p.incarnation, p.reader = incarnation, wire.NewRowReader(e.cfg.Self, id)
 	p.audit = auditPeer{}
-	p.history.position, p.history.termBound = wire.LogPosition{}, 0 // somebody else may have said that
+	// These values may have come from an impostor.
+	p.history.position, p.history.termBound = wire.LogPosition{}, 0
 	if e.arbiter != nil {
 		e.arbiter.Restarted(id)
 	}
@@ -188,14 +190,14 @@ func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation 
 	}
 }
 
-// Pause has nothing pass to and from a peer, or ends that.
+// Pause suspends traffic to and from a peer if on is true, and resumes it otherwise.
 func (e *Engine) Pause(id fabric.MemberID, on bool) {
 	if p := e.peer(id); p != nil {
 		p.paused = on
 	}
 }
 
-// Gone: a peer's process has ended.
+// Gone records that a peer's process has exited.
 func (e *Engine) Gone(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
 	if e.arbiter != nil {
@@ -204,28 +206,31 @@ func (e *Engine) Gone(now ordered.Instant, id fabric.MemberID) {
 	}
 }
 
-// A RouteChange says that messages to a peer go by another port than before; None: by none.
+// A RouteChange reports that messages to a peer now use a different port. From and To are port
+// indexes or None.
 type RouteChange struct {
 	Peer     fabric.MemberID
 	From, To int
 	Cause    Cause
 }
 
-// Cause is why a route changed.
+// Cause is the reason for a RouteChange.
 type Cause uint8
 
 const (
-	// CauseLink: a port said that it reaches the peer, or does not.
+	// CauseLink means that a port reported its link to the peer as up or down.
 	CauseLink Cause = iota
-	// CauseApart: the two do not hear each other directly, or do again.
+	// CauseApart means that the link table shows that the direct link to the peer has failed or
+	// recovered.
 	CauseApart
-	// CauseLosses: many datagrams are lost, and ports are compared.
+	// CauseLosses means that the ports were compared because many datagrams were lost.
 	CauseLosses
-	// CauseSilence: nothing is acknowledged any more, while the next port works.
+	// CauseSilence means that the peer stopped acknowledging on the route while another port still
+	// works.
 	CauseSilence
 )
 
-// Link takes a port's word on whether it reaches a peer.
+// Link records that a port's link to a peer has come up or gone down.
 func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool) {
 	e.begin(now)
 	p := e.peer(id)
@@ -253,7 +258,7 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 	e.updateOrderLink(p)
 }
 
-// Sample takes what a port did for a peer since the last sample.
+// Sample records a port's traffic statistics for a peer since the previous sample.
 func (e *Engine) Sample(now ordered.Instant, id fabric.MemberID, port int, s Sample) {
 	e.begin(now)
 	if p := e.peer(id); p != nil {
@@ -261,10 +266,10 @@ func (e *Engine) Sample(now ordered.Instant, id fabric.MemberID, port int, s Sam
 	}
 }
 
-// updateRoute gives reach an input and follows it to another route, if it has one.
+// updateRoute passes an input to p.reach and switches to the resulting route if it has changed.
 func (e *Engine) updateRoute(p *peer, why Cause, input func(now time.Duration)) {
 	apart := p.reach.Apart()
-	input(e.now.Mono + 1) // to reach 0 is never
+	input(e.now.Mono + 1) // Add 1 because package reach treats time 0 as never.
 	if p.reach.Apart() != apart {
 		e.out.Links = append(e.out.Links, p.id)
 	}
@@ -277,11 +282,12 @@ func (e *Engine) updateRoute(p *peer, why Cause, input func(now time.Duration)) 
 	p.appends.lost()
 	e.repeatAck(p)
 	if next != None {
-		if e.rollback != nil { // one of the two may have started
+		if e.rollback != nil { // Either member may have just started and be waiting for a rollback answer.
 			e.rows.promptOn(next, p.id)
 		}
 		e.proposals.routeChanged(p)
-		if e.cfg.Ports[next].Relay { // the peer is to hear of this member at once
+		// Publish the row at once, so that the peer learns that this member is alive.
+		if e.cfg.Ports[next].Relay {
 			e.broadcast = true
 		}
 	}
@@ -305,7 +311,7 @@ func (p *peer) due() time.Duration {
 	return due
 }
 
-// unreachable has raft hear of a loss, once for each burst.
+// unreachable reports a lost message to raft, at most once per reportEvery.
 func (e *Engine) unreachable(p *peer) {
 	if p.lost = e.now.Mono < p.reportAt; !p.lost {
 		p.reportAt = e.now.Mono + reportEvery
@@ -313,19 +319,20 @@ func (e *Engine) unreachable(p *peer) {
 	}
 }
 
-// Reach is how a peer is reached now.
+// Reach describes how a peer is currently reached.
 type Reach struct {
 	Route int
-	// Up says which ports reach it.
+	// Up reports for each port whether its link to the peer is up.
 	Up []bool
-	// Apart: it is to be reached by relays. Direct: the two hear each other without, since Since.
+	// Apart is true if the peer should be reached through a relay. Direct is true if the direct
+	// link works in both directions, and Since is when that last changed.
 	Apart, Direct bool
 	Since         time.Duration
-	// Relays are members through which it can be reached, nearest first.
+	// Relays lists the members that can relay to the peer, those closest to it first.
 	Relays []fabric.MemberID
 }
 
-// Reach says how a peer is reached; false: it is none.
+// Reach returns how a peer is currently reached. ok is false if the peer is unknown.
 func (e *Engine) Reach(id fabric.MemberID) (r Reach, ok bool) {
 	p := e.peer(id)
 	if p == nil {
@@ -340,7 +347,8 @@ func (e *Engine) Reach(id fabric.MemberID) (r Reach, ok bool) {
 	return r, true
 }
 
-// PortFor is the port for a frame of a size to a peer: the route, or the next one that takes it.
+// PortFor returns the port for a frame of the given size to a peer. That is the current route, or
+// the next port that accepts the size, or None.
 func (e *Engine) PortFor(id fabric.MemberID, size int) int {
 	if p := e.peer(id); p != nil && p.route != None {
 		return p.reach.For(size)
@@ -348,7 +356,7 @@ func (e *Engine) PortFor(id fabric.MemberID, size int) int {
 	return None
 }
 
-// AnswerPort is PortFor for what has to get there whatever else is said: any port that is up will do.
+// AnswerPort is like PortFor, but returns any port whose link is up, even if the peer has no route.
 func (e *Engine) AnswerPort(id fabric.MemberID, size int) int {
 	if p := e.peer(id); p != nil {
 		return p.reach.Any(size)
@@ -356,7 +364,7 @@ func (e *Engine) AnswerPort(id fabric.MemberID, size int) int {
 	return None
 }
 
-// BulkPort is the port for a frame of a snapshot.
+// BulkPort returns the port for a snapshot frame of the given size, or None.
 func (e *Engine) BulkPort(now ordered.Instant, id fabric.MemberID, size int) int {
 	if p := e.peer(id); p != nil {
 		return p.reach.Bulk(now.Mono+1, size)
@@ -364,7 +372,7 @@ func (e *Engine) BulkPort(now ordered.Instant, id fabric.MemberID, size int) int
 	return None
 }
 
-// BulkLost: the stream lost a frame of a snapshot.
+// BulkLost records that the stream port has lost a snapshot frame.
 func (e *Engine) BulkLost(now ordered.Instant, id fabric.MemberID) {
 	if p := e.peer(id); p != nil {
 		p.reach.BulkLost(now.Mono + 1)

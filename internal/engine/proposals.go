@@ -13,60 +13,64 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// Raft sends everything again but proposals that a follower forwards: behind each of those a client
-// waits, for seconds if it is lost. So one is sent again that a port gave up, and one that is
-// under way when the route to its peer changes, by the route that there is then. It may have arrived all the same:
-// each copy, the first one included, names the process that it comes from and the proposal's number there, and
-// whoever receives it hands raft each number once. Later ones name the receiver's process as well, as only the
-// one that may have the first copy knows whether it does. One that the receiver's raft has no room for comes
-// back, and is sent again likewise.
+// This file resends forwarded proposals. Raft retransmits all other messages, but if a proposal
+// that a follower forwards is lost, its client waits for seconds.
+//
+// A proposal is resent over the current route if a port reports it as lost, if the route changes
+// while it is in flight, or if the receiver returns it because its raft queue is full. The earlier
+// copy may have arrived anyway. Every copy therefore carries the sender's incarnation and a
+// proposal number, and the receiver passes each number to raft only once. Later copies also carry
+// the receiver's incarnation, because only the process that may have received the first copy can
+// detect the duplicate.
 const (
-	// resendFor is for how long after it was forwarded first a proposal is sent again: etcd's
-	// clients wait for 7 s with the default election timeout.
+	// resendFor is how long after its first transmission a proposal may be resent. etcd's clients
+	// wait for 7 s with the default election timeout.
 	resendFor = 5 * time.Second
-	// resendEvery is how often it is tried while nothing takes it, and one of all those for a peer that
-	// takes no more; proposalsAtOnce is how many there are at a time for a peer.
+	// resendEvery is the retry interval while no port accepts a proposal. If a peer's queue is
+	// full, only one of its proposals is tried per interval. proposalsAtOnce limits how many
+	// proposals are resent to a peer in one step.
 	resendEvery     = 20 * time.Millisecond
 	proposalsAtOnce = 256
-	// maxProposals bounds those under way to all peers; of further ones none is sent again.
+	// maxProposals limits the number of tracked proposals across all peers. Further proposals are
+	// sent only once.
 	maxProposals = 4096
-	// maxProposalBytes is the same for the bytes in them.
+	// maxProposalBytes limits the total size of the tracked proposals.
 	maxProposalBytes = 64 << 20
 )
 
-// proposal is one that raft forwarded to a peer.
+// proposal is a proposal that raft has forwarded to a peer.
 type proposal struct {
 	p           *peer
 	m           *raftpb.Message
-	number      uint64 // among those of this process that may be sent again
-	incarnation uint64 // the peer's incarnation
+	number      uint64 // unique within this process, used for deduplication
+	incarnation uint64 // the peer's incarnation at the first transmission
 	until       time.Duration
-	after       time.Duration // it is not sent again before
+	after       time.Duration // earliest time for the next transmission
 
-	size   int // counts in bytes; 0: no more
-	copies int // under way
+	size   int // bytes counted in proposals.bytes, or 0 once released
+	copies int // number of copies in flight
 	queued bool
-	taken  bool // by a port: a copy is bound to one process of the peer, or was
-	done   bool // one of them was acknowledged, or rafthttp has it
+	taken  bool // a port has accepted a copy, so the peer may have received it
+	done   bool // a copy was acknowledged or passed to rafthttp
 }
 
-// proposals are those that this member forwards.
+// proposals tracks the proposals that this member has forwarded.
 type proposals struct {
-	last  uint64 // ticket, or number
+	last  uint64 // last assigned ticket or proposal number
 	sent  map[uint64]*proposal
-	retry []*proposal // to be sent again
+	retry []*proposal // proposals that wait to be resent
 	next  time.Duration
-	bytes int // of all of them
+	bytes int // total size of the tracked proposals
 }
 
 func (q *proposals) init() { q.sent, q.next = map[uint64]*proposal{}, math.MaxInt64 }
 
 func (q *proposals) due() time.Duration { return q.next }
 
-// keep has m sent again if it is lost, and returns its ticket and what its first copy begins with. The ticket
-// is 0 if it is not kept: then it has no number, and there is one copy of it.
+// keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy.
+// The ticket is 0 if m cannot be tracked, in which case it is sent once and without a number.
 func (q *proposals) keep(e *Engine, p *peer, m *raftpb.Message) (ticket uint64, first wire.ProposalHeader) {
-	if p.incarnation == 0 || !p.features.Proposals { // a later copy has to name the process
+	if p.incarnation == 0 || !p.features.Proposals { // A later copy must carry the receiver's incarnation.
 		return 0, first
 	}
 	it := &proposal{p: p, m: m, incarnation: p.incarnation, until: e.now.Mono + resendFor, size: wire.EntriesSize(m)}
@@ -82,7 +86,8 @@ func (it *proposal) header(e *Engine) wire.ProposalHeader {
 	return wire.ProposalHeader{Receiver: it.incarnation, Sender: e.cfg.Incarnation, Number: it.number, Until: it.until}
 }
 
-// admits gives a proposal its number, if there is room for another one.
+// admits assigns a number to a proposal if the limits allow tracking it, and reports whether they
+// do.
 func (q *proposals) admits(it *proposal) bool {
 	if q.isFull() || q.bytes+it.size > maxProposalBytes {
 		return false
@@ -95,7 +100,7 @@ func (q *proposals) admits(it *proposal) bool {
 
 func (q *proposals) isFull() bool { return len(q.sent)+len(q.retry) >= maxProposals }
 
-// track returns the ticket of another copy.
+// track registers a new copy of a proposal and returns its ticket.
 func (q *proposals) track(it *proposal) (ticket uint64) {
 	q.last++
 	ticket = q.last | proposalTicket
@@ -104,7 +109,8 @@ func (q *proposals) track(it *proposal) (ticket uint64) {
 	return ticket
 }
 
-// await has m sent when the peer can be reached: it cannot be yet. What is too large for the stream never is.
+// await queues m until the peer becomes reachable. It drops a message that is too large for the
+// stream port.
 func (q *proposals) await(e *Engine, p *peer, m *raftpb.Message) {
 	if size, _ := wire.MaxSize(m); size > e.cfg.Ports[e.stream].MaxFrame {
 		return
@@ -114,8 +120,8 @@ func (q *proposals) await(e *Engine, p *peer, m *raftpb.Message) {
 	}
 }
 
-// Return sends a proposal back to the peer that has forwarded it, because raft has no room for it.
-// h is the header that it came with.
+// Return sends a proposal back to the peer that forwarded it, because raft's queue is full. h is
+// the header with which the proposal arrived.
 func (e *Engine) Return(now ordered.Instant, to fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
 	e.begin(now)
 	if p := e.peer(to); p != nil {
@@ -123,8 +129,8 @@ func (e *Engine) Return(now ordered.Instant, to fabric.MemberID, m *raftpb.Messa
 	}
 }
 
-// returnProposal tells a peer that raft has not appended its proposal. If the frame is lost, the peer's
-// client waits for its timeout.
+// returnProposal notifies a peer that raft has not appended its proposal. If the frame is lost, the
+// peer's client waits for its timeout.
 func (e *Engine) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeader) {
 	size, _ := wire.MaxSize(m)
 	f := &Frame{To: p.id, By: e.PortFor(p.id, size), M: m}
@@ -137,9 +143,9 @@ func (e *Engine) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeade
 	e.actions = append(e.actions, Action{Frame: f})
 }
 
-// Returned takes a proposal that a peer had no room for. It is sent again after a pause, as a new one: the peer has
-// not given it to raft. Without the pause it would come back as fast as the network carries it. An attempt
-// that comes back is reported in Output.Lost instead.
+// Returned handles a proposal that a peer has sent back without passing it to raft. The proposal is
+// resent under a new number after a delay, which keeps it from bouncing at network speed. A
+// returned attempt is reported in Output.Lost instead.
 func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.Message, until time.Duration) {
 	e.begin(now)
 	q, p := &e.proposals, e.peer(from)
@@ -150,14 +156,14 @@ func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.M
 		e.attemptDropped(m)
 		return
 	}
-	until = min(until, e.now.Mono+resendFor) // the peer says it
+	until = min(until, e.now.Mono+resendFor) // Do not trust the peer's value.
 	it := &proposal{p: p, m: m, incarnation: p.incarnation, until: until, size: wire.EntriesSize(m)}
 	if q.admits(it) {
 		q.queue(it, e.now.Mono+resendEvery)
 	}
 }
 
-// queue has one sent again.
+// queue schedules a proposal to be resent at the time after.
 func (q *proposals) queue(it *proposal, after time.Duration) {
 	if !it.done && !it.queued {
 		it.queued, it.after = true, after
@@ -166,7 +172,7 @@ func (q *proposals) queue(it *proposal, after time.Duration) {
 	}
 }
 
-// release counts one no more that is neither under way nor to be sent again.
+// release stops counting the size of a proposal that is neither in flight nor queued.
 func (q *proposals) release(it *proposal) {
 	if it.copies == 0 && !it.queued {
 		q.bytes -= it.size
@@ -174,16 +180,17 @@ func (q *proposals) release(it *proposal) {
 	}
 }
 
-// markSent: a port has a copy. Until then no other one is made: where this member is slow to hand it over, the first one
-// could come to the successor of the process that took the second.
+// markSent records that a port has accepted a copy. No second copy is made before that, because a
+// delayed first copy could otherwise reach a later incarnation than the one that received the
+// second.
 func (q *proposals) markSent(ticket uint64) {
 	if it := q.sent[ticket]; it != nil {
 		it.taken = true
 	}
 }
 
-// routeChanged: the route to a peer has changed. What is under way on the former one may take long, and what waits need
-// wait no more.
+// routeChanged schedules the proposals for p to be resent immediately. Copies in flight on the old
+// route may take long to arrive.
 func (q *proposals) routeChanged(p *peer) {
 	p.fullUntil = 0
 	for _, it := range q.retry {
@@ -198,7 +205,7 @@ func (q *proposals) routeChanged(p *peer) {
 	}
 }
 
-// forget: a peer was removed, and nobody waits for what was sent to it.
+// forget discards the proposals for a peer that was removed.
 func (q *proposals) forget(p *peer) {
 	q.retry = slices.DeleteFunc(q.retry, func(it *proposal) bool {
 		if it.p == p {
@@ -216,7 +223,7 @@ func (q *proposals) forget(p *peer) {
 	}
 }
 
-// refused: no port took a copy.
+// refused records that no port accepted a copy, and schedules a retry.
 func (q *proposals) refused(e *Engine, ticket uint64) {
 	if it := q.sent[ticket]; it != nil {
 		it.p.fullUntil = e.now.Mono + resendEvery
@@ -224,7 +231,7 @@ func (q *proposals) refused(e *Engine, ticket uint64) {
 	}
 }
 
-// settled takes what became of a copy that a port took.
+// settled records that a copy was acknowledged or lost.
 func (q *proposals) settled(ticket uint64, lost bool) {
 	if it := q.sent[ticket]; it != nil {
 		it.taken, it.done = true, it.done || !lost
@@ -232,7 +239,8 @@ func (q *proposals) settled(ticket uint64, lost bool) {
 	}
 }
 
-// ended: a copy is not under way any more.
+// ended records that a copy is no longer in flight. If it was the last one and none was
+// acknowledged, the proposal is queued again.
 func (q *proposals) ended(it *proposal, ticket uint64, after time.Duration) {
 	delete(q.sent, ticket)
 	if it.copies--; it.copies == 0 {
@@ -241,7 +249,7 @@ func (q *proposals) ended(it *proposal, ticket uint64, after time.Duration) {
 	}
 }
 
-// resendProposals sends again what is due.
+// resendProposals resends the queued proposals that are due.
 func (e *Engine) resendProposals() {
 	q := &e.proposals
 	if q.next > e.now.Mono {
@@ -265,14 +273,15 @@ func (e *Engine) resendProposals() {
 	}
 }
 
-// resend sends a proposal by the route that there is now, if there is one.
+// resend sends a proposal over the current route and reports whether that was possible.
 func (e *Engine) resend(it *proposal) bool {
 	q, p := &e.proposals, it.p
 	f := Frame{To: p.id, By: NoCarrier, M: it.m}
 	switch {
 	case p.paused, e.now.Mono < p.fullUntil:
 		return false
-	case p.route == None && e.cfg.Rafthttp && !it.taken: // there it has no number: once, and if there is no copy of it
+	case p.route == None && e.cfg.Rafthttp && !it.taken:
+		// Rafthttp cannot deduplicate, so it is used once and only if no other copy can exist.
 		it.done = true
 		e.actions = append(e.actions, Action{Frame: &f})
 		return true
@@ -290,8 +299,9 @@ func (e *Engine) resend(it *proposal) bool {
 	return true
 }
 
-// IsNew reports whether raft is to get a numbered proposal: once, and of a process that has shown itself. Of another one, or
-// one that is not known any more, nobody knows.
+// IsNew reports whether a numbered proposal should be passed to raft. It returns true once per
+// number, and only if the sender's incarnation is authenticated and the proposal is not addressed
+// to another incarnation of this member.
 func (e *Engine) IsNew(from fabric.MemberID, h *wire.ProposalHeader) bool {
 	p := e.peer(from)
 	return p != nil && (h.Receiver == 0 || h.Receiver == e.cfg.Incarnation) && p.authenticated.isNew(h.Sender, h.Number)

@@ -11,22 +11,21 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// TestDuplicateProposalsAreDiscarded: raft gets a proposal once, whichever copy comes first, and none that another process may
-// have had.
+// Raft must receive each proposal at most once, whichever copy arrives first.
 func TestDuplicateProposalsAreDiscarded(t *testing.T) {
 	type copyOf struct {
 		life, number uint64
 		want         bool
 	}
 	for name, copies := range map[string][]copyOf{
-		"two copies":              {{1, 5, true}, {1, 5, false}, {1, 6, true}, {1, 5, false}},
-		"out of order":            {{1, 9, true}, {1, 5, true}, {1, 5, false}, {1, 7, true}, {1, 7, false}},
-		"too old to know":         {{1, 1, true}, {1, numbersKept + 1, true}, {1, 1, false}, {1, 2, true}},
-		"a leap":                  {{1, 3, true}, {1, 10 * numbersKept, true}, {1, 10*numbersKept - 1, true}, {1, 3, false}},
-		"another life":            {{1, 5, true}, {2, 5, true}, {2, 5, false}},
-		"a life that comes again": {{1, 5, true}, {2, 1, true}, {1, 5, false}, {1, 6, true}, {2, 1, false}},
-		"a clock that went back":  {{2, 10 * numbersKept, true}, {1, 1, true}, {1, 1, false}, {1, 2, true}},
-		"too many lives":          {{1, 5, true}, {2, 5, true}, {3, 5, true}, {4, 5, true}, {1, 6, true}, {5, 5, true}, {1, 5, false}, {1, 7, false}, {2, 5, false}, {2, 6, true}},
+		"two copies":                             {{1, 5, true}, {1, 5, false}, {1, 6, true}, {1, 5, false}},
+		"out of order":                           {{1, 9, true}, {1, 5, true}, {1, 5, false}, {1, 7, true}, {1, 7, false}},
+		"below the window":                       {{1, 1, true}, {1, numbersKept + 1, true}, {1, 1, false}, {1, 2, true}},
+		"jump beyond the window":                 {{1, 3, true}, {1, 10 * numbersKept, true}, {1, 10*numbersKept - 1, true}, {1, 3, false}},
+		"new incarnation":                        {{1, 5, true}, {2, 5, true}, {2, 5, false}},
+		"interleaved incarnations":               {{1, 5, true}, {2, 1, true}, {1, 5, false}, {1, 6, true}, {2, 1, false}},
+		"lower incarnation after a clock change": {{2, 10 * numbersKept, true}, {1, 1, true}, {1, 1, false}, {1, 2, true}},
+		"evicted incarnation":                    {{1, 5, true}, {2, 5, true}, {3, 5, true}, {4, 5, true}, {1, 6, true}, {5, 5, true}, {1, 5, false}, {1, 7, false}, {2, 5, false}, {2, 6, true}},
 	} {
 		e := newTestEngine(t, 1, nil)
 		e.AddPeer(e.now(), 2, false)
@@ -34,84 +33,84 @@ func TestDuplicateProposalsAreDiscarded(t *testing.T) {
 		for i, c := range copies {
 			if !slices.ContainsFunc(copies[:i], func(o copyOf) bool { return o.life == c.life }) {
 				if isNew(c) {
-					t.Errorf("%s: taken of process %d, which has not shown itself", name, c.life)
+					t.Errorf("%s: accepted a proposal from the unauthenticated incarnation %d", name, c.life)
 				}
 				e.Authenticated(2, c.life)
 			}
-			if i%2 == 1 { // as after a snapshot
+			if i%2 == 1 { // Remove and add the peer, as applying a snapshot does.
 				e.RemovePeer(e.now(), 2)
 				e.AddPeer(e.now(), 2, false)
 			}
 			if got := isNew(c); got != c.want {
-				t.Errorf("%s: copy %d, %+v: raft gets it: %v", name, i, c, got)
+				t.Errorf("%s: copy %d, %+v: IsNew() = %v", name, i, c, got)
 			}
 		}
 	}
 }
 
-// TestNumberSetHandlesMaxUint64: a proposal has whatever number its sender says, up to the highest that there is.
+// The sender chooses the proposal number, so it can be any uint64.
 func TestNumberSetHandlesMaxUint64(t *testing.T) {
 	const last = math.MaxUint64
 	var n numberSet
 	for _, i := range []uint64{last - 2*numbersKept, last - 5, last, last - 1} {
 		if n.has(i) {
-			t.Errorf("%#x has come before it came", i)
+			t.Errorf("has(%#x) = true before add", i)
 		}
-		n.add(i) // and does not count for ever
+		n.add(i) // This call must not loop forever.
 		if !n.has(i) {
-			t.Errorf("%#x has not come", i)
+			t.Errorf("has(%#x) = false after add", i)
 		}
 	}
 	if n.has(last-2) || !n.has(last-5) || !n.has(0) {
-		t.Error("others are taken for what they are not")
+		t.Error("has() is wrong for a skipped, an added or a forgotten number")
 	}
 }
 
-// keptProposals is what is kept of proposals.
+// keptProposals returns a nonzero value if the engine retains any state for proposals.
 func (e *Engine) keptProposals() int {
 	return len(e.proposals.sent) + len(e.proposals.retry) + e.proposals.bytes
 }
 
-// propose has raft forward a proposal, which a port takes.
+// propose forwards a proposal to member 2 and marks its frame as sent.
 func (p *testEngine) propose(data string) *Frame {
 	p.t.Helper()
 	f := p.send(proposal12(data))
 	if f == nil {
-		p.t.Fatal("it goes nowhere")
+		p.t.Fatal("the proposal was not sent")
 	}
 	p.MarkSent([]Frame{*f})
 	return f
 }
 
-// again takes the only copy that is sent again, which a port takes.
+// again expects exactly one resent frame, marks it as sent and returns it.
 func (p *testEngine) again() *Frame {
 	p.t.Helper()
 	frames := p.resent()
 	if len(frames) != 1 {
-		p.t.Fatalf("%d copies, want 1", len(frames))
+		p.t.Fatalf("resent %d frames, want 1", len(frames))
 	}
 	p.MarkSent(frames)
 	return &frames[0]
 }
 
-// TestLostProposalIsResent: a proposal that is lost is sent again at once, and binds a later copy to the process that may have
-// the first one. Nothing is kept of one that has arrived, or that nobody wants any more.
+// A lost proposal must be resent at once, addressed to the incarnation that may have the first
+// copy. No state may remain after the proposal has arrived or become obsolete.
 func TestLostProposalIsResent(t *testing.T) {
 	for name, ends := range map[string]func(e *testEngine, f *Frame){
-		"it arrives": func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
-		"another process": func(e *testEngine, f *Frame) {
+		"acknowledged": func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
+		"peer restarted": func(e *testEngine, f *Frame) {
 			e.Met(e.now(), 2, 2, Features{Proposals: true})
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
-		"nobody waits": func(e *testEngine, f *Frame) {
+		"proposal expired": func(e *testEngine, f *Frame) {
 			e.pass(resendFor)
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
-		"it is removed": func(e *testEngine, f *Frame) {
+		"peer removed after the loss": func(e *testEngine, f *Frame) {
 			e.Settled(e.now(), 2, f.Ticket, true)
 			e.RemovePeer(e.now(), 2)
 		},
-		"it is removed first": func(e *testEngine, f *Frame) {
+		"peer removed before the loss": func(e *testEngine, f *Frame) {
 			e.RemovePeer(e.now(), 2)
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
@@ -120,88 +119,89 @@ func TestLostProposalIsResent(t *testing.T) {
 		first := e.propose("x")
 		e.pass(100 * ms)
 		if more := e.resent(); len(more) > 0 {
-			t.Fatalf("sent again though nothing is lost: %+v", more)
+			t.Fatalf("resent %+v although nothing was lost", more)
 		}
 		e.Settled(e.now(), 2, first.Ticket, true)
 		e.pass(0)
 		second := e.again()
 		if first.Proposal.Receiver != 0 || second.Proposal.Receiver != 1 || first.Proposal.Number == 0 || second.Proposal.Number != first.Proposal.Number {
-			t.Errorf("the copies begin with %+v and %+v", first.Proposal, second.Proposal)
+			t.Errorf("headers = %+v and %+v, want equal numbers and a receiver only in the second", first.Proposal, second.Proposal)
 		}
 		ends(e, second)
 		e.pass(100 * ms)
 		if more, kept := e.resent(), e.keptProposals(); len(more)+kept > 0 {
-			t.Errorf("%s: %d more copies are sent, %d kept", name, len(more), kept)
+			t.Errorf("%s: %d more copies were sent and keptProposals() = %d, want 0 and 0", name, len(more), kept)
 		}
 	}
 }
 
-// TestProposalIsNotResentToUnknownIncarnation: a copy that names none would be taken by any.
+// A second copy without the receiver's incarnation could be accepted again after the receiver
+// restarts.
 func TestProposalIsNotResentToUnknownIncarnation(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	if f := e.propose("x"); f.Ticket == 0 || f.Proposal.Number == 0 {
-		t.Error("a proposal for a known process is not kept")
+		t.Error("a proposal for a known incarnation is not tracked")
 	}
 	e = newTestEngine(t, 1, nil)
 	e.AddPeer(e.now(), 2, false)
 	e.Link(e.now(), 2, stream, true)
 	if f := e.propose("x"); f.By != stream || f.Ticket != 0 || f.Proposal.Number != 0 {
-		t.Errorf("a proposal for an unknown process is kept: %+v", f)
+		t.Errorf("a proposal for an unknown incarnation is tracked: %+v", f)
 	}
 	e = newTestEngine(t, 1, nil, 2)
 	e.Met(e.now(), 2, 1, Features{Rows: true})
 	if f := e.propose("x"); f.Ticket != 0 || f.Proposal.Number != 0 {
-		t.Errorf("a proposal for a peer that does not know copies is kept: %+v", f)
+		t.Errorf("a proposal for a peer without deduplication is tracked: %+v", f)
 	}
 }
 
-// TestProposalIsNotResentBeforePortAcceptsIt: a change of the route makes no second copy of a proposal whose first one has not
-// reached a port: it could come to the next process of the peer.
+// A route change must not create a second copy before a port has accepted the first, because the
+// first could then reach the peer's next incarnation.
 func TestProposalIsNotResentBeforePortAcceptsIt(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	f := e.send(proposal12("x"))
 	e.Link(e.now(), 2, udp, false)
 	e.pass(0)
 	if n := len(e.resent()); n != 0 {
-		t.Errorf("%d copies before the first one is handed over", n)
+		t.Errorf("resent %d copies before a port accepted the first", n)
 	}
 	e.MarkSent([]Frame{*f})
 	e.Link(e.now(), 2, udp, true)
 	e.pass(0)
 	if f := e.again(); f.By != udp {
-		t.Errorf("the second copy goes by port %d", f.By)
+		t.Errorf("the second copy uses port %d, want udp", f.By)
 	}
 }
 
-// TestResentProposalUsesCurrentRoute: no port took the proposal at first, and its next copy hangs on a route that changes.
+// No port accepts the first copy, and the route changes while the second copy is in flight.
 func TestResentProposalUsesCurrentRoute(t *testing.T) {
 	e := newTestEngine(t, 1, func(c *Config) { c.Rafthttp = false }, 2)
 	e.Link(e.now(), 2, udp, false)
 	e.Link(e.now(), 2, stream, false)
 	f := e.send(proposal12("late"))
 	if f.By != NoCarrier {
-		t.Fatalf("it goes by %d", f.By)
+		t.Fatalf("Frame.By = %d, want NoCarrier", f.By)
 	}
 	e.Lost(e.now(), f)
 	e.pass(300 * ms)
 	if more := e.resent(); len(more) > 0 {
-		t.Errorf("sent though nothing reaches the peer: %+v", more)
+		t.Errorf("resent %+v although the peer is unreachable", more)
 	}
 	e.Link(e.now(), 2, udp, true)
 	e.pass(0)
 	if f := e.again(); f.By != udp {
-		t.Errorf("a copy goes by port %d", f.By)
+		t.Errorf("the second copy uses port %d, want udp", f.By)
 	}
 	e.Link(e.now(), 2, stream, true)
 	e.Link(e.now(), 2, udp, false)
 	e.pass(0)
 	if f := e.again(); f.By != stream {
-		t.Errorf("the next one goes by port %d", f.By)
+		t.Errorf("the third copy uses port %d, want stream", f.By)
 	}
 }
 
-// TestOnlyUnsentProposalFallsBackToRafthttp: where no port took a proposal rafthttp may have it, once; where one may have, there are numbers
-// to keep, and it may not.
+// Rafthttp cannot deduplicate, so it may carry a proposal only once, and only if no port has
+// accepted a copy.
 func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
 	for _, taken := range []bool{false, true} {
 		e := newTestEngine(t, 1, nil, 2)
@@ -217,15 +217,15 @@ func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
 		e.pass(200 * ms)
 		got := e.resent()
 		if taken && len(got) > 0 {
-			t.Errorf("a copy is sent by %d, where there may be another one", got[0].By)
+			t.Errorf("resent a copy with By = %d although the first may have arrived", got[0].By)
 		}
 		if !taken && (len(got) != 1 || got[0].By != NoCarrier || got[0].Proposal.Number != 0) {
-			t.Errorf("sent %+v, want one for rafthttp", got)
+			t.Errorf("resent %+v, want one unnumbered frame for rafthttp", got)
 		}
 	}
 }
 
-// TestResendsToFullPeerAreRateLimited: while a peer takes nothing, thousands of proposals for it do not keep this member busy.
+// Thousands of proposals for a peer whose queue is full must not keep this member busy.
 func TestResendsToFullPeerAreRateLimited(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	for i := range maxProposals {
@@ -248,14 +248,14 @@ func TestResendsToFullPeerAreRateLimited(t *testing.T) {
 		}
 	}
 	if tried > 60 || inputs > 120 {
-		t.Errorf("%d copies were made in a second, in %d inputs", tried, inputs)
+		t.Errorf("made %d copies in %d steps in one second, want at most 60 and 120", tried, inputs)
 	}
 	if len(which) < 10 {
-		t.Errorf("of %d proposals %d were tried", maxProposals, len(which))
+		t.Errorf("of %d proposals only %d were retried, want at least 10", maxProposals, len(which))
 	}
 }
 
-// TestReturnedProposalIsResentAfterDelay: one that the peer had no room for is sent again after a pause, as a new one.
+// A proposal that the peer returns must be resent after a delay and under a new number.
 func TestReturnedProposalIsResentAfterDelay(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	f := e.propose("x")
@@ -263,10 +263,10 @@ func TestReturnedProposalIsResentAfterDelay(t *testing.T) {
 	e.Returned(e.now(), 2, proposal12("x"), math.MaxInt64)
 	e.pass(resendEvery - ms)
 	if n := len(e.resent()); n > 0 {
-		t.Error("there is no pause")
+		t.Error("the proposal was resent without a delay")
 	}
 	e.pass(ms)
 	if again := e.again(); again.Proposal.Number == f.Proposal.Number || again.M.GetType() != raftpb.MsgProp {
-		t.Errorf("sent again as %+v", again.Proposal)
+		t.Errorf("resent with header %+v, want a MsgProp with a new number", again.Proposal)
 	}
 }

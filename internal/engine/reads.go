@@ -8,80 +8,89 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// questions are what this member asks the others for its clients' reads: which is the last index on your disk?
-// What was acknowledged before the question is on the disks of a majority, so any majority's greatest answer covers it. A read
-// that waits until that is applied does not need the leader's answer.
+// questions holds the state of this member's quorum reads.
 //
-// A question is a number in the row. Others repeat it in theirs, beside their last index.
+// A question asks the other voters for the last index on their disks. Every write that was
+// acknowledged before the question is stored on a majority, so the highest answer of any majority
+// covers it. A read that waits until that index is applied does not need the leader.
+//
+// A question is a sequence number in the row. Peers answer by echoing the number in their own rows,
+// next to their last index.
 type questions struct {
-	last     uint64 // the newest number; reads that begin wait for it until a row has carried it
+	last     uint64 // newest question, which new reads may join until a row has carried it
 	carried  bool
-	at       time.Duration // when it was asked
-	nextAt   time.Duration // when the next one is asked, for which reads wait already; 0: none do
-	answered uint64        // the newest one that was answered
+	at       time.Duration // when the newest question was asked
+	nextAt   time.Duration // when the next question is due, or 0 if no read waits for it
+	answered uint64        // newest question that a majority has answered
 
-	roundTrip time.Duration // how long answers take, up to maxMajority
-	timed     uint64        // the question that is measured; 0: none
+	roundTrip time.Duration // smoothed time until an answer, at most maxQuorumWait
+	timed     uint64        // question whose round trip is being measured, or 0
 	timedAt   time.Duration
 }
 
-// heardAnswer is the newest question that a member has answered, and its last index then.
+// heardAnswer is the newest question that a member has answered, and the member's last index at
+// that time.
 type heardAnswer struct{ question, index uint64 }
 
 const (
-	// questionsAtOnce is how many questions are under way at most, one behind the other.
+	// questionsAtOnce is the maximum number of questions per round trip.
 	questionsAtOnce = 8
-	// A majority may name an index that never comes, as a new leader may cut the log. So raft is asked as well when two
-	// round trips have passed, within these bounds.
+	// A majority may answer with an index that is never committed, because a new leader may
+	// truncate the log. A read therefore also asks raft after two round trips, limited to the range
+	// from minQuorumWait to maxQuorumWait.
 	minQuorumWait = 2 * time.Millisecond
 	maxQuorumWait = 250 * time.Millisecond
-	// floorPollInterval is how often a read looks whether the floor that it waits for still counts.
+	// floorPollInterval is the interval at which a read checks whether the floor that it waits for
+	// still applies.
 	floorPollInterval = 10 * time.Millisecond
 )
 
-// ReadIndex is what a majority answered: reads that wait for this question, or an earlier one, can be answered when the
-// index is applied.
+// ReadIndex is a majority's answer to a question. Reads that wait for Question or an earlier
+// question can be served once Index is applied.
 type ReadIndex struct{ Question, Index uint64 }
 
-// Read is one linearizable read at this member. Its owner calls Engine.ReadStep until that says that the read is done: at once,
-// and again when an answer came (which it gives to Majority or Raft before), when what it waits for is applied, and when it is time.
+// Read is the state of one linearizable read at this member. The caller calls Engine.ReadStep until
+// the read is done: immediately, after passing an answer to Majority or Raft, when the requested
+// index is applied, and at the requested time.
 type Read struct {
-	// Question is what a majority is asked: Output.Read will name it, or a later one. 0: nobody is asked but raft.
+	// Question identifies the read's quorum request. Output.Read will report this or a later
+	// number. It is 0 if the read uses only raft.
 	Question uint64
 
 	leads    bool
-	majority uint64        // what it said; 0: nothing yet
-	askAt    time.Duration // raft is asked then,
-	asked    bool          // was asked,
-	answered bool          // and has answered
-	index    uint64        // with this
+	majority uint64        // the majority's answer, or 0 if there is none yet
+	askAt    time.Duration // when to ask raft
+	asked    bool          // raft has been asked
+	answered bool          // raft has answered
+	index    uint64        // raft's answer
 	floor    floor
 }
 
-// Majority takes the index of an Output.Read whose question is not below the read's.
+// Majority records the index of an Output.Read whose Question is at least r.Question.
 func (r *Read) Majority(index uint64) {
 	if r.majority == 0 {
 		r.majority = index
 	}
 }
 
-// Raft takes the read index that raft named after it was asked; 0 if that is applied already.
+// Raft records the read index that raft returned. The index may be 0 if it is already applied.
 func (r *Read) Raft(index uint64) { r.answered, r.index = true, index }
 
-// ReadStep is what a read needs next.
+// ReadStep tells the caller how to continue a read.
 type ReadStep struct {
-	// Done: what is applied answers the read.
+	// Done is true if the read can be served from the applied state.
 	Done bool
-	// AskRaft: raft's ReadIndex is to be called, now. It may be so again after raft has answered.
+	// AskRaft is true if the caller must call raft's ReadIndex now. It may be true again after raft
+	// has answered.
 	AskRaft bool
-	// Applied is the index to wait for; 0: none is known yet.
+	// Applied is the index to wait for, or 0 if none is known yet.
 	Applied uint64
-	// Until is when to look again at the latest; 0: any time.
+	// Until is the latest time for the next call of Engine.ReadStep, or 0 if there is no deadline.
 	Until time.Duration
 }
 
-// BeginRead begins a read. leads: raft takes this member for the leader, which has to ask raft, as it may find out by that that
-// it was replaced.
+// BeginRead begins a linearizable read. leads is true if raft considers this member the leader. A
+// leader always asks raft, because that is how it finds out that it was replaced.
 func (e *Engine) BeginRead(now ordered.Instant, leads bool) (r Read) {
 	if r.leads = leads; !e.cfg.QuorumReads || leads {
 		return r
@@ -93,7 +102,7 @@ func (e *Engine) BeginRead(now ordered.Instant, leads bool) (r Read) {
 	return r
 }
 
-// ReadStep says what a read needs next, with all up to an index applied.
+// ReadStep returns the next step of the read r, given the applied index.
 func (e *Engine) ReadStep(now ordered.Instant, r *Read, applied uint64) (s ReadStep) {
 	y := e.early
 	needs := max(r.index, r.floor.index)
@@ -107,7 +116,9 @@ func (e *Engine) ReadStep(now ordered.Instant, r *Read, applied uint64) (s ReadS
 		}
 		return ReadStep{Done: true}
 	}
-	if r.answered && needs > r.index && y.sentTerm > r.floor.term { // a later leader may have cut the log there, and knows all that counts
+	// A later leader may have truncated the log below the floor, and its read index covers all
+	// commits. Ask again.
+	if r.answered && needs > r.index && y.sentTerm > r.floor.term {
 		r.asked, r.answered = false, false
 	}
 	if !r.asked && now.Mono >= r.askAt {
@@ -129,8 +140,9 @@ func (e *Engine) ReadStep(now ordered.Instant, r *Read, applied uint64) (s ReadS
 	return s
 }
 
-// ask has a majority asked, and returns the question; 0: there is none that could answer, or no leader. A majority could answer
-// without one, but a read is also how clients and health checks find out whether the cluster works.
+// ask returns the question that a new read must wait for, and starts one if necessary. It returns 0
+// if no majority could answer or the leader is silent. A majority could answer without a leader,
+// but clients and health checks use reads to test whether the cluster works.
 func (e *Engine) ask() uint64 {
 	y, q := e.early, &e.early.questions
 	if !y.hearsLeader(e.now.Mono) {
@@ -170,8 +182,8 @@ func (e *Engine) askNext() {
 	e.promptVoters()
 }
 
-// answerReads looks whether a majority has answered a question. An answer counts if this member's configuration has all
-// changes that whoever gave it has on disk.
+// answerReads emits a ReadIndex if a majority has answered a question. An answer counts only if
+// this member has applied all configuration changes that the answering member has stored.
 func (e *Engine) answerReads() {
 	y, q := e.early, &e.early.questions
 	if q.last == q.answered || len(y.voters) == 0 {
@@ -205,13 +217,14 @@ func (e *Engine) answerReads() {
 	slices.SortFunc(y.heard, func(a, b heardAnswer) int { return cmp.Compare(a.index, b.index) })
 	q.answered, e.out.Read = question, ReadIndex{question, y.heard[majority-1].index}
 	if q.timed != 0 && question >= q.timed {
-		took := min(e.now.Mono-q.timedAt, maxQuorumWait) // a later answer may have waited for a link that was cut
+		// Limit the sample, because the answer may have been delayed by a link outage.
+		took := min(e.now.Mono-q.timedAt, maxQuorumWait)
 		if q.timed = 0; q.roundTrip == 0 {
 			q.roundTrip = took
 		}
 		q.roundTrip += (took - q.roundTrip) / 8
 	}
-	if q.nextAt != 0 && question == q.last { // there is none left to keep a distance from
+	if q.nextAt != 0 && question == q.last { // No question is in flight, so the next one need not be paced.
 		e.askNext()
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// newFollower is a follower among three whose log is up to index 10 of term 5, and whose configuration is as of there.
+// newFollower returns member 1 of three, which follows member 2 and has stored and applied the log
+// up to index 10 of term 5.
 func newFollower(t *testing.T) *testEngine {
 	p := newTestEngine(t, 1, func(cfg *Config) {
 		cfg.Incarnation, cfg.RaftTimeout, cfg.QuorumReads, cfg.EarlyCommit = 7, time.Second, true, true
@@ -30,7 +31,8 @@ func newFollower(t *testing.T) *testEngine {
 	return p
 }
 
-// receiveEarlyRow gives p a row of a peer.
+// receiveEarlyRow delivers a peer's row with the section s and returns the resulting quorum read
+// answer, if any.
 func (p *testEngine) receiveEarlyRow(from fabric.MemberID, version uint64, s wire.EarlyCommitSection) ReadIndex {
 	p.t.Helper()
 	row := fabric.Row{Owner: from, Incarnation: 1, Version: version}
@@ -45,49 +47,51 @@ func (p *testEngine) read(want uint64) Read {
 	p.t.Helper()
 	r := p.BeginRead(p.now(), false)
 	if r.Question != want {
-		p.t.Errorf("a read waits for question %d, want %d", r.Question, want)
+		p.t.Errorf("the read waits for question %d, want %d", r.Question, want)
 	}
 	return r
 }
 
-// TestQuorumReadUsesQuestionAskedAfterItBegan: a read waits for a question that nobody can have answered before it began.
+// A read must wait for a question that no peer can have answered before the read began.
 func TestQuorumReadUsesQuestionAskedAfterItBegan(t *testing.T) {
 	p := newFollower(t)
 	disk := wire.DiskLog{Term: 5, First: 2, Index: 12}
 	p.read(1)
 	p.read(1)
 	if rows, to := p.published(); len(rows) != 1 || len(to[udp]) != 2 {
-		t.Fatalf("%d rows for a question, to %v", len(rows), to)
+		t.Fatalf("published %d rows to %v, want one row to both peers", len(rows), to)
 	}
 	if r := p.receiveEarlyRow(2, 1, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 6, Seq: 9}, {Member: 3, Incarnation: 7, Seq: 9}}}); r.Question != 0 {
-		t.Errorf("%+v is of another process", r)
+		t.Errorf("got %+v from answers for another member or incarnation", r)
 	}
 	p.at += 80 * ms
 	if r := p.receiveEarlyRow(2, 2, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 1}}}); r != (ReadIndex{1, 12}) {
-		t.Errorf("a majority says %+v", r)
+		t.Errorf("quorum answer = %+v, want question 1 and index 12", r)
 	}
-	// From now on a round trip is known, and questions keep a distance.
+	// The round-trip time is now known, so questions are paced.
 	p.read(2)
 	p.published()
 	p.read(3)
 	p.read(3)
 	if _, to := p.published(); len(to) != 0 {
-		t.Error("a question follows another one at once")
+		t.Error("a question was sent immediately after the previous one")
 	}
 	p.pass(10 * ms)
 	if _, to := p.published(); len(to[udp]) != 2 {
-		t.Error("the next question is not asked")
+		t.Error("the next question was not sent after the pacing interval")
 	}
-	// The answer to a later question is one to those before. Of the majority with the lowest indexes the greatest counts.
+	// An answer to a later question also answers the earlier ones. The result is the highest index
+	// within the majority that has the lowest indexes.
 	disk.Index = 30
 	p.receiveEarlyRow(3, 1, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 2}}})
 	disk.Index = 20
 	if r := p.receiveEarlyRow(2, 3, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 3}}}); r != (ReadIndex{3, 20}) {
-		t.Errorf("a majority says %+v", r)
+		t.Errorf("quorum answer = %+v, want question 3 and index 20", r)
 	}
 }
 
-// TestQuorumReadIgnoresUnsafeAnswers: who has a change of members on disk that the asker does not know may have left it behind.
+// An answer must not count if the reader may be using an outdated configuration, or if the
+// answering member's log is not current.
 func TestQuorumReadIgnoresUnsafeAnswers(t *testing.T) {
 	good := wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 10}
 	for name, c := range map[string]struct {
@@ -95,13 +99,13 @@ func TestQuorumReadIgnoresUnsafeAnswers(t *testing.T) {
 		before func(p *testEngine)
 		want   uint64
 	}{
-		"good":                       {disk: good, want: 12},
-		"a change that is not known": {disk: wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 11}},
-		"no log to speak of":         {},
+		"good": {disk: good, want: 12},
+		"configuration change unknown to the reader": {disk: wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 11}},
+		"peer publishes no log position":             {},
 		"a joint configuration": {disk: good, before: func(p *testEngine) {
 			p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1, 2, 3}, Outgoing: []fabric.MemberID{1, 2, 4}, Applied: 11})
 		}},
-		"a later term, of which the asker has nothing": {disk: good, before: func(p *testEngine) {
+		"reader has no entry of its current term": {disk: good, before: func(p *testEngine) {
 			vote := message(raftpb.MsgVoteResp, 1, 3, 0)
 			vote.Term = new(uint64(6))
 			p.send(vote)
@@ -115,87 +119,88 @@ func TestQuorumReadIgnoresUnsafeAnswers(t *testing.T) {
 				c.before(p)
 			}
 			if r := p.receiveEarlyRow(2, 1, wire.EarlyCommitSection{Disk: c.disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 1}}}); r.Index != c.want {
-				t.Errorf("a majority says %+v, want index %d", r, c.want)
+				t.Errorf("quorum answer = %+v, want index %d", r, c.want)
 			}
 		})
 	}
 }
 
-// TestQuestionIsAnsweredImmediately: a question is answered at once, in the row to all, for as long as it may matter.
+// A question must be answered at once, and the answer must leave the row when the reader no longer
+// waits.
 func TestQuestionIsAnsweredImmediately(t *testing.T) {
 	p := newFollower(t)
 	p.receiveEarlyRow(3, 1, wire.EarlyCommitSection{ClientWaiting: true, ReadSeq: 4})
 	rows, to := p.published()
 	var s wire.EarlyCommitSection
 	if len(rows) != 1 || len(to[udp]) != 1 || to[udp][0] != 3 {
-		t.Fatalf("%d rows answer a question, to %v", len(rows), to)
+		t.Fatalf("published %d rows to %v, want one row to member 3", len(rows), to)
 	}
 	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil || s.Disk.Index != 10 || len(s.PeerReads) != 1 || s.PeerReads[0] != (wire.ReadRequest{Member: 3, Incarnation: 1, Seq: 4}) {
-		t.Errorf("the answer is %+v, %v", s, err)
+		t.Errorf("section = %+v (error %v), want index 10 and the question of member 3", s, err)
 	}
 	p.pass(waitingPeriod)
 	p.send(message(raftpb.MsgAppResp, 1, 2, 11))
 	rows, _ = p.published()
 	if ok, _ := s.Parse(rows[0].Sections); ok {
-		t.Error("nobody waits any more, and the row is as long as before")
+		t.Error("the row still has an early commit section although no client is waiting")
 	}
 }
 
-// TestReadCompletesWithFirstAppliedIndex: a majority is asked, then raft as well, and the first answer whose index is applied counts.
+// A read asks a majority first and raft later, and completes when the index of either answer is
+// applied.
 func TestReadCompletesWithFirstAppliedIndex(t *testing.T) {
 	p := newFollower(t)
 	r := p.read(1)
 	s := p.ReadStep(p.now(), &r, 10)
 	if s.Done || s.AskRaft || s.Until != p.at+minQuorumWait {
-		t.Fatalf("begins with %+v", s)
+		t.Fatalf("first step = %+v, want to wait for minQuorumWait", s)
 	}
 	p.at = s.Until
 	if s = p.ReadStep(p.now(), &r, 10); !s.AskRaft {
-		t.Errorf("raft is not asked: %+v", s)
+		t.Errorf("step after minQuorumWait = %+v, want AskRaft", s)
 	}
 	if s = p.ReadStep(p.now(), &r, 10); s.AskRaft || s.Applied != 0 {
-		t.Errorf("and then %+v", s)
+		t.Errorf("step after asking raft = %+v, want no action", s)
 	}
 	r.Majority(13)
 	r.Majority(15)
 	if s = p.ReadStep(p.now(), &r, 10); s.Applied != 13 {
-		t.Errorf("waits for %+v", s)
+		t.Errorf("step = %+v, want Applied 13", s)
 	}
 	r.Raft(12)
 	if s = p.ReadStep(p.now(), &r, 11); s.Done || s.Applied != 12 {
-		t.Errorf("waits for %+v", s)
+		t.Errorf("step = %+v, want Applied 12", s)
 	}
 	if s = p.ReadStep(p.now(), &r, 12); !s.Done {
-		t.Errorf("is not done: %+v", s)
+		t.Errorf("step = %+v, want Done", s)
 	}
 }
 
-// TestReadFallsBackToRaft: leaders, members without others to ask, and those that do not take part.
 func TestReadFallsBackToRaft(t *testing.T) {
 	for name, begin := range map[string]func(p *testEngine) Read{
-		"a leader": func(p *testEngine) Read { return p.BeginRead(p.now(), true) },
-		"a member that reaches nobody": func(p *testEngine) Read {
+		"leader": func(p *testEngine) Read { return p.BeginRead(p.now(), true) },
+		"no peer is reachable": func(p *testEngine) Read {
 			for _, id := range []fabric.MemberID{2, 3} {
 				p.Link(p.now(), id, udp, false)
 				p.Link(p.now(), id, stream, false)
 			}
 			return p.BeginRead(p.now(), false)
 		},
-		"a member that does not hear its leader": func(p *testEngine) Read {
+		"the leader is silent": func(p *testEngine) Read {
 			p.at += p.cfg.RaftTimeout/4 + 1
 			return p.BeginRead(p.now(), false)
 		},
-		"a member that has a vote in a later term": func(p *testEngine) Read {
+		"voted in a later term": func(p *testEngine) Read {
 			vote := message(raftpb.MsgVoteResp, 1, 3, 0)
 			vote.Term = new(uint64(6))
 			p.send(vote)
 			return p.BeginRead(p.now(), false)
 		},
-		"a learner": func(p *testEngine) Read {
+		"learner": func(p *testEngine) Read {
 			p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{2, 3}, Learners: []fabric.MemberID{1}, Applied: 10})
 			return p.BeginRead(p.now(), false)
 		},
-		"a member that takes no part": func(p *testEngine) Read {
+		"quorum reads disabled": func(p *testEngine) Read {
 			p.Engine = newTestEngine(t, 1, nil, 2, 3).Engine
 			return p.BeginRead(p.now(), false)
 		},
@@ -204,16 +209,17 @@ func TestReadFallsBackToRaft(t *testing.T) {
 			p := newFollower(t)
 			r := begin(p)
 			if s := p.ReadStep(p.now(), &r, 10); r.Question != 0 || !s.AskRaft {
-				t.Errorf("question %d, then %+v", r.Question, s)
+				t.Errorf("question = %d and step = %+v, want 0 and AskRaft", r.Question, s)
 			}
 			if r.Raft(0); !p.ReadStep(p.now(), &r, 10).Done {
-				t.Error("raft has answered, and it is not done")
+				t.Error("the read is not done after raft has answered")
 			}
 		})
 	}
 }
 
-// TestAckIsSentToWaitingFollowerOnlyInLargeClusters: of five a majority needs a third accept. Who waits for it gets it at once.
+// With five voters a follower needs a third member's ack to commit early, so acks must go to
+// waiting followers at once.
 func TestAckIsSentToWaitingFollowerOnlyInLargeClusters(t *testing.T) {
 	for name, voters := range map[string][]fabric.MemberID{"three": {1, 2, 3}, "five": {1, 2, 3, 4, 5}} {
 		t.Run(name, func(t *testing.T) {
@@ -223,15 +229,16 @@ func TestAckIsSentToWaitingFollowerOnlyInLargeClusters(t *testing.T) {
 			p.published()
 			p.send(message(raftpb.MsgAppResp, 1, 2, 11))
 			if _, to := p.published(); slices.Contains(to[udp], 3) != (len(voters) > 3) {
-				t.Errorf("an accept is sent to %v", to[udp])
+				t.Errorf("the ack was sent to %v, want member 3 included only with five voters", to[udp])
 			}
 		})
 	}
 }
 
-// TestLateAnswerDoesNotInflateRoundTripEstimate: an answer that waited for a link, or for a process that stood still, says nothing of round trips.
+// An answer that was delayed by a link outage or a stalled process must not distort the round-trip
+// estimate.
 func TestLateAnswerDoesNotInflateRoundTripEstimate(t *testing.T) {
-	for name, before := range map[string]int{"the first answer": 0, "after others": 3} {
+	for name, before := range map[string]int{"first answer is late": 0, "fourth answer is late": 3} {
 		t.Run(name, func(t *testing.T) {
 			p, question := newFollower(t), uint64(0)
 			ask := func() {
@@ -246,7 +253,7 @@ func TestLateAnswerDoesNotInflateRoundTripEstimate(t *testing.T) {
 				p.at += after
 				s := wire.EarlyCommitSection{Disk: wire.DiskLog{Term: 5, First: 2, Index: 10}, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: question}}}
 				if r := p.receiveEarlyRow(2, question, s); r.Question != question {
-					t.Fatalf("question %d is answered with %+v", question, r)
+					t.Fatalf("question %d was answered with %+v", question, r)
 				}
 			}
 			for range before {
@@ -255,19 +262,20 @@ func TestLateAnswerDoesNotInflateRoundTripEstimate(t *testing.T) {
 			}
 			ask()
 			answer(10 * time.Minute)
-			// Two reads overlap, and the second one's question has to keep its distance.
+			// Two reads overlap, so the second question is delayed by pacing.
 			ask()
 			p.published()
 			ask()
 			p.pass(maxQuorumWait / questionsAtOnce)
 			if s := p.early(); s.ReadSeq != question {
-				t.Errorf("a read waits for question %d, and %d was asked last", question, s.ReadSeq)
+				t.Errorf("a read waits for question %d, but the last published question is %d", question, s.ReadSeq)
 			}
 		})
 	}
 }
 
-// TestNextQuestionIsNotDelayedWhenNoneIsOpen: the distance is between questions that are under way. When none is, the next one does not wait.
+// Pacing applies only between questions in flight. When all are answered, the next one must be sent
+// at once.
 func TestNextQuestionIsNotDelayedWhenNoneIsOpen(t *testing.T) {
 	p := newFollower(t)
 	answer := func(question uint64) {
@@ -283,6 +291,6 @@ func TestNextQuestionIsNotDelayedWhenNoneIsOpen(t *testing.T) {
 	p.at += ms
 	answer(2)
 	if _, to := p.published(); len(to[udp]) != 2 {
-		t.Errorf("all questions are answered, and the next one is asked of %v", to[udp])
+		t.Errorf("the next question was sent to %v, want both peers", to[udp])
 	}
 }

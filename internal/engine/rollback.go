@@ -12,67 +12,76 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// A member's disk may go back: a backup is put in its place, or writes were lost. What it had acknowledged, and the votes it gave,
-// others count on, and it knows nothing of them. So the others remember how far each member has come, and one that starts
-// asks them before it promises anything. If it has less than it had it answers no leader that may count on what it forgot,
-// until somebody was elected in a later term: a new leader asks each follower anew what it has. The leader sees to that.
+// rollback is the state of disk rollback detection and recovery for this member.
 //
-// That is Config.Recover. Without it members ask and answer in the same way, but only to report the rollback: raft's messages
-// pass as they would without the question, except for the heartbeat that would make raft panic.
+// A disk is rolled back when a backup is restored or writes are lost. Other members then rely on
+// acks and votes that the member has forgotten. Each member therefore remembers the log position of
+// its peers, and a starting member queries its peers before it acknowledges or votes.
 //
-// docs/decisions/0010-disk-rollback.md has the rules, and why each is needed.
+// With Config.Recover, a rolled-back member does not respond to any leader that may rely on the
+// lost state. The leader transfers leadership, and the new leader probes every follower's log
+// afresh, so the member can catch up. Without Config.Recover the same query only reports the
+// rollback. Raft messages then pass as usual, except for a heartbeat that would make raft panic.
+//
+// See docs/decisions/0010-disk-rollback.md for the rules and their rationale.
 type rollback struct {
-	position wire.LogPosition // how far this member is
+	position wire.LogPosition // current log position of this member
 
-	// The question, and what has come of it.
+	// The following fields describe the startup query and its result.
 	began          time.Duration
-	querying       bool // it promises nothing
+	querying       bool // the member is still waiting for its peers' answers
 	start          wire.LogPosition
 	previous       wire.LogPosition
-	rolledBack     bool // it came back with less than it had, and is not mended
-	everRolledBack bool // it came back with less
-	// The others are told until then that it is mended, as they may not have heard yet that anything was wrong.
+	rolledBack     bool // a rollback was detected and the member has not recovered yet
+	everRolledBack bool // a rollback was detected in this process
+	// announceUntil is the time until which the row announces a completed recovery, for peers that
+	// have not learned of the rollback yet.
 	announceUntil time.Duration
-	// termBound is the greatest term that the others knew when they answered. A leader above it was elected since, and counts on
-	// nothing that was forgotten.
+	// termBound is the highest term that the peers knew when they answered. A leader of a higher
+	// term was elected after the restart and does not rely on the lost state.
 	termBound    uint64
-	repeatAt     time.Duration // when the row goes out again, while the others are to know of that; 0: they need not
-	reportWaitAt time.Duration // it is not said before that others are missing
-	transferAt   time.Duration // a leader that is no peer is not asked before to hand over
-	reportedTerm uint64        // the term for which it was said that a stock member leads
+	repeatAt     time.Duration // when the row is next repeated while querying or rolled back
+	reportWaitAt time.Duration // earliest time for the next RollbackWaiting event
+	transferAt   time.Duration // earliest time for the next transfer request to an unknown leader
+	reportedTerm uint64        // last term for which RollbackNoHandover was emitted
 
-	// unverified is true while the program doubts its state machine; see SetUnverified.
+	// unverified is true while the application has not verified its state machine. See
+	// SetUnverified.
 	unverified bool
-	// fatal is the first heartbeat that would have made raft panic, and fatalReported is true once DiskFatal was emitted for it.
+	// fatal is the first heartbeat that would have made raft panic, and fatalReported is true once
+	// RollbackFatal was emitted for it.
 	fatal         accepted
 	fatalReported bool
 
-	// Of the logs of leaders.
-	accepted accepted // so much of a leader's log is here
-	vouched  accepted // so much of it was here, says a leader that cannot remember
-	leads    uint64   // the greatest term in which this member led
-	commit   uint64   // what it has committed as a leader
-	led      uint64   // the greatest term that has a leader
+	// The following fields describe leaders and their logs.
+	accepted accepted // highest entry that this member has acknowledged to a leader
+	vouched  accepted // commit index in the last heartbeat of a stock leader
+	leads    uint64   // highest term in which this member was the leader
+	commit   uint64   // highest commit index that this member has sent as the leader
+	led      uint64   // highest term that is known to have a leader
 
-	saveAt, savedAt time.Duration // when what is known of others is saved next, 0: it is; and when it was
+	saveAt, savedAt time.Duration // next (0 if none is pending) and last save of the peer positions
 	own, received   wire.RollbackSection
 }
 
 const (
-	// repeatsPerTimeout is how often in an election timeout a row says that its owner asks, or is not mended.
+	// repeatsPerTimeout is how many times per election timeout the row is repeated while this
+	// member is querying or rolled back.
 	repeatsPerTimeout = 10
-	// cooldownTimeouts is how many election timeouts pass between two changes of leader for the sake of one member.
+	// cooldownTimeouts is the minimum number of election timeouts between two leadership transfers
+	// for the same rolled-back member.
 	cooldownTimeouts = 10
 )
 
-// isTrusted reports whether this member may promise whatever raft does.
+// isTrusted reports whether this member may acknowledge and vote without restrictions.
 func (e *Engine) isTrusted() bool {
 	return e.rollback == nil || !e.cfg.Recover || !e.rollback.querying && !e.rollback.rolledBack
 }
 
-// SetUnverified records whether the program doubts that its state machine belongs to the cluster's log. While it does, the member
-// does not campaign, so that it cannot lead or send snapshots, and it tells no peer that it was rolled back, because what the member remembers may be of
-// another history. It has no effect without Config.Recover.
+// SetUnverified records whether the application has yet to verify that its state machine matches
+// the cluster's log. An unverified member does not campaign, so it cannot become the leader and
+// send snapshots. It also reports no peer as rolled back, because the positions that it remembers
+// may belong to another history. SetUnverified has no effect without Config.Recover.
 func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
 	e.begin(now)
 	if d := e.rollback; d != nil && e.cfg.Recover && d.unverified != unverified {
@@ -81,10 +90,10 @@ func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
 	}
 }
 
-// RolledBack reports whether this process is known to have started with less than an earlier one had.
+// RolledBack reports whether this process is known to have started from a rolled-back disk.
 func (e *Engine) RolledBack() bool { return e.rollback != nil && e.rollback.everRolledBack }
 
-// otherVoters are those that are asked; nil: nobody knows yet who they are.
+// otherVoters returns the peers to query, or nil if the configuration is not known yet.
 func (e *Engine) otherVoters() []fabric.MemberID {
 	if e.arbiter != nil {
 		return e.voters
@@ -96,29 +105,31 @@ func (e *Engine) otherVoters() []fabric.MemberID {
 	return ids
 }
 
-// isStock reports whether a peer cannot answer.
+// isStock reports whether the peer lacks rollback detection, as stock etcd does, and so cannot
+// answer the query.
 func (p *peer) isStock() bool { return p.met && !p.features.Rollback }
 
-// hasAnswered reports whether nothing more is to be expected of a peer.
+// hasAnswered reports whether the peer has answered the query or is unable to.
 func (p *peer) hasAnswered() bool { return p.answer != nil || p.isStock() }
 
-// answer is what a peer said of itself when it was asked: the first time counts.
+// answer holds a peer's own position and configuration epoch at the time of its first answer.
 type answer struct {
 	position wire.LogPosition
 	epoch    uint64
 }
 
-// takeAnswer takes what a peer says of this member's earlier processes.
+// takeAnswer processes a peer's answer about this member's earlier incarnations.
 func (e *Engine) takeAnswer(p *peer, a *wire.RollbackAnswer, own wire.LogPosition, epoch uint64) {
 	d := e.rollback
 	p.answer = &answer{own, epoch}
 	d.termBound = max(d.termBound, own.Term, a.Previous.Term, a.FenceTerm)
-	if a.FenceTerm != 0 && (d.querying || d.position.LastTerm <= a.FenceTerm) { // else it is mended already
+	// A member with an entry above the bound has already recovered.
+	if a.FenceTerm != 0 && (d.querying || d.position.LastTerm <= a.FenceTerm) {
 		e.markRolledBack(a.Previous)
 	}
 }
 
-// markRolledBack: this member had more than it came back with.
+// markRolledBack records that this member was rolled back from the position had.
 func (e *Engine) markRolledBack(had wire.LogPosition) {
 	d := e.rollback
 	d.previous, d.everRolledBack = newer(d.previous, had), true
@@ -136,7 +147,7 @@ func (e *Engine) reportOwnRollback() {
 	e.abstain()
 }
 
-// abstain tells the arbiter whether this member must stay out of elections now, and why.
+// abstain tells the arbiter whether this member must stay out of elections, and why.
 func (e *Engine) abstain() {
 	if e.arbiter == nil || !e.cfg.Recover {
 		return
@@ -154,7 +165,8 @@ func (e *Engine) abstain() {
 	e.takeArbiter()
 }
 
-// updateRollback ends what is over: the question, and the time in which this member may promise little.
+// updateRollback ends the query and the recovery when their conditions are met, and reports a fatal
+// heartbeat.
 func (e *Engine) updateRollback() {
 	d := e.rollback
 	if d == nil {
@@ -166,7 +178,7 @@ func (e *Engine) updateRollback() {
 		} else {
 			e.abstain()
 		}
-		_ = e.beginViews() // BeginViews has tried
+		_ = e.beginViews() // BeginViews has already returned any error.
 	}
 	if d.rolledBack && !d.querying && e.hasCaughtUp() {
 		d.rolledBack, e.broadcast, d.announceUntil = false, true, e.now.Mono+cooldownTimeouts*e.cfg.ElectionTimeout
@@ -174,7 +186,8 @@ func (e *Engine) updateRollback() {
 		e.abstain()
 	}
 	if d.fatal.term != 0 && !d.fatalReported {
-		// A leader that has answered has seen this member's position, and so names it after it has exited.
+		// Wait for the leader's answer. The leader has then seen this member's position and reports
+		// the rollback even after the member exits.
 		if p := e.peer(d.fatal.leader); !d.querying || p == nil || p.hasAnswered() {
 			d.fatalReported = true
 			had := wire.LogPosition{Term: d.fatal.term, LastIndex: d.fatal.index}
@@ -183,17 +196,18 @@ func (e *Engine) updateRollback() {
 	}
 }
 
-// hasCaughtUp reports whether a rolled-back member has made up for its loss.
+// hasCaughtUp reports whether a rolled-back member has recovered.
 func (e *Engine) hasCaughtUp() bool {
 	d := e.rollback
 	if d.position.LastTerm > d.termBound {
 		return true
 	}
-	// Without recovery nobody arranges a new term, so it is enough that the log has grown to what it was.
+	// Without Config.Recover no leader forces a new term, so it is enough that the log has reached
+	// its previous position.
 	return !e.cfg.Recover && d.start.Before(d.position) && !d.position.Before(d.previous)
 }
 
-// rollbackDue is when advanceDisk has something to do.
+// rollbackDue returns the time at which advanceRollback must be called.
 func (e *Engine) rollbackDue() time.Duration {
 	d, due := e.rollback, time.Duration(math.MaxInt64)
 	if d.querying {
@@ -222,7 +236,7 @@ func (e *Engine) advanceRollback() {
 	}
 }
 
-// allAnswered reports whether nobody has to be waited for.
+// allAnswered reports whether every other voter has answered the query, cannot answer, or is down.
 func (e *Engine) allAnswered() bool {
 	voters := e.otherVoters()
 	return voters != nil && !slices.ContainsFunc(voters, func(id fabric.MemberID) bool {
@@ -231,12 +245,12 @@ func (e *Engine) allAnswered() bool {
 	})
 }
 
-// isQuerying reports whether somebody is there that has not answered.
+// isQuerying reports whether the query is still running or a reachable peer has not answered yet.
 func (e *Engine) isQuerying() bool {
 	return e.rollback.querying || slices.ContainsFunc(e.peers, func(p *peer) bool { return p.route != None && !p.hasAnswered() })
 }
 
-// stored takes what is on disk now.
+// stored updates the position after a snapshot or entries were written to disk.
 func (d *rollback) stored(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
 	if s := snapshot.GetMetadata(); s.GetIndex() != 0 {
 		d.position.LastTerm, d.position.LastIndex = s.GetTerm(), s.GetIndex()
@@ -246,12 +260,12 @@ func (d *rollback) stored(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
 	}
 }
 
-// filterOutgoing takes what raft sends, and returns what of it may be sent.
+// filterOutgoing records raft's outgoing messages and returns those that may be sent.
 func (e *Engine) filterOutgoing(msgs []*raftpb.Message) []*raftpb.Message {
 	d := e.rollback
 	for i, m := range msgs {
 		switch m.GetType() {
-		case raftpb.MsgPreVote, raftpb.MsgPreVoteResp: // of a term that may never be
+		case raftpb.MsgPreVote, raftpb.MsgPreVoteResp: // Pre-votes carry a term that may never begin.
 			continue
 		case raftpb.MsgTimeoutNow:
 			if e.cfg.Recover {
@@ -277,9 +291,10 @@ func (e *Engine) filterOutgoing(msgs []*raftpb.Message) []*raftpb.Message {
 	return slices.DeleteFunc(slices.Clone(msgs), func(m *raftpb.Message) bool { return !e.maySend(m) })
 }
 
-// maySend reports whether raft's word may go out. A member that is not mended answers only leaders that were elected since it
-// came back, and are known to be: others would count on what it has forgotten. To them it sends no rejection either, as they
-// know better, and send the same again at once.
+// maySend reports whether the raft message m may be sent. A rolled-back member responds only to
+// leaders that are known to have been elected after its restart, because other leaders would rely
+// on the lost state. It does not even send rejections to those leaders, because they would ignore
+// the rejection and resend the same append immediately.
 func (e *Engine) maySend(m *raftpb.Message) bool {
 	d, p := e.rollback, e.peer(fabric.MemberID(m.GetTo()))
 	switch m.GetType() {
@@ -299,16 +314,19 @@ func (e *Engine) maySend(m *raftpb.Message) bool {
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 		return !d.querying
 	}
-	return true // a pre-vote promises nothing, and teaches raft the others' term
+	return true // Other messages commit to nothing. A pre-vote also lets raft learn the cluster's term.
 }
 
-// mayPromiseTo reports whether a whole member may make promises to a peer: who comes late is heard first, for as long as all are.
+// mayPromiseTo reports whether a member that is not rolled back may send acks and votes to p.
+// During the first election timeout, p must have answered the query, even if the query ended
+// without p.
 func (e *Engine) mayPromiseTo(p *peer) bool {
 	return !e.rollback.querying && (e.now.Mono >= e.rollback.began+e.cfg.ElectionTimeout || p != nil && p.hasAnswered())
 }
 
-// admits reports whether raft may have a message. It lowers the commit index of a heartbeat to what this member's log is known
-// to share with that leader. That changes nothing where no disk went back: leaders name no more than was accepted.
+// admits reports whether m may be passed to raft. It lowers the commit index of a heartbeat to the
+// prefix that this member's log is known to share with the leader's. Without a rollback that has no
+// effect, because a leader never sends a commit index above what the follower has acknowledged.
 func (e *Engine) admits(m *raftpb.Message) bool {
 	d := e.rollback
 	if d == nil {
@@ -324,7 +342,8 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 		e.reportNoHandover(m)
 		e.noteLeader(m.GetTerm())
 		if !e.cfg.Recover && m.GetCommit() > d.position.LastIndex && m.GetTerm() >= max(d.position.Term, d.led) {
-			// A leader commits no more at a follower than the follower has acknowledged, and committed entries are never cut.
+			// This proves a rollback, because a leader's commit index never exceeds the follower's
+			// ack and committed entries are never truncated.
 			if d.fatal.term == 0 {
 				d.fatal = accepted{fabric.MemberID(m.GetFrom()), m.GetTerm(), m.GetCommit()}
 			}
@@ -348,7 +367,9 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		return e.admitsVoteRequest(m)
-	case raftpb.MsgVoteResp: // raft campaigns also when its requests stay here, and would count a late vote for an earlier process
+	case raftpb.MsgVoteResp:
+		// Raft campaigns even if its requests are withheld, and would count a late vote for an earlier
+		// incarnation.
 		return m.GetReject() || e.maySend(&raftpb.Message{
 			Type: raftpb.MsgVote.Enum(), From: m.To, To: m.From, Term: m.Term, LogTerm: new(d.position.LastTerm), Index: new(d.position.LastIndex),
 		})
@@ -358,7 +379,8 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 	return true
 }
 
-// admitsVoteRequest reports whether raft may hear of a campaign, which it would vote for.
+// admitsVoteRequest reports whether a vote or pre-vote request may be passed to raft, which might
+// grant it.
 func (e *Engine) admitsVoteRequest(m *raftpb.Message) bool {
 	d, p := e.rollback, e.peer(fabric.MemberID(m.GetFrom()))
 	switch {
@@ -366,14 +388,17 @@ func (e *Engine) admitsVoteRequest(m *raftpb.Message) bool {
 		return e.mayPromiseTo(p)
 	case m.GetTerm() > d.termBound:
 		return e.mayVote(m)
-	case m.GetType() == raftpb.MsgPreVote && p != nil: // or it would never come beyond that term
+	case m.GetType() == raftpb.MsgPreVote && p != nil:
+		// Reject with the bound as the term, or the candidate would never get past that term.
 		e.sendOwn(p, &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: m.To, To: m.From, Term: new(d.termBound), Reject: new(true)})
 	}
 	return false
 }
 
-// mayVote reports whether a member that is not mended may vote all the same, or campaign. It may if all others have said what
-// they know, and the candidate has all that they have: else two members would never have a leader again.
+// mayVote reports whether a rolled-back member may vote for the candidate of m, which may be the
+// member itself. That is safe if all other voters have answered and the candidate's log is at least
+// as up to date as theirs. Without this exception a cluster of two would never elect a leader
+// again.
 func (e *Engine) mayVote(m *raftpb.Message) bool {
 	d, voters := e.rollback, e.otherVoters()
 	if m.GetTerm() <= d.termBound || voters == nil {
@@ -384,16 +409,19 @@ func (e *Engine) mayVote(m *raftpb.Message) bool {
 	for _, id := range voters {
 		p := e.peer(id)
 		switch {
-		case p != nil && p.isStock() && uint64(id) == m.GetFrom(): // its request tells its log
+		case p != nil && p.isStock() && uint64(id) == m.GetFrom():
+			// The vote request itself shows the stock candidate's log.
 		case p == nil || p.isStock() || p.answer == nil:
 			missing = append(missing, id)
-		case e.epoch != 0 && p.answer.epoch > e.epoch: // without a disk it was told of the members by the others
+		case e.epoch != 0 && p.answer.epoch > e.epoch:
+			// The peer has a newer configuration, so the list of voters may be incomplete.
 			return false
 		case last.Before(p.answer.position):
 			return false
 		}
 	}
-	if len(missing) > 0 && e.now.Mono >= max(d.reportWaitAt, d.began+2*e.cfg.ElectionTimeout) { // others may do without this member
+	// Report only after the others have had time to elect a leader without this member.
+	if len(missing) > 0 && e.now.Mono >= max(d.reportWaitAt, d.began+2*e.cfg.ElectionTimeout) {
 		d.reportWaitAt = e.now.Mono + cooldownTimeouts*e.cfg.ElectionTimeout
 		e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackWaiting, Member: e.cfg.Self, Missing: missing})
 	}

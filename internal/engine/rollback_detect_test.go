@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// newDetectingEngine is like returning, but without Config.Recover.
+// newDetectingEngine is like newRecoveringEngine, but does not set Config.Recover.
 func newDetectingEngine(t *testing.T, start wire.LogPosition) *testEngine {
 	t.Helper()
 	p := newTestEngine(t, 3, func(c *Config) {
@@ -45,8 +45,9 @@ func TestDetectWithholdsNothing(t *testing.T) {
 		if p.send(accept(1, 5, 38)) == nil || p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) == nil || !p.admits(vote(1, 7, 5, 139)) {
 			t.Errorf("%s, a message was withheld", when)
 		}
-		if why := p.Arbiter().State().Abstains; why != "" && why != "restarted" { // the arbiter's own reason
-			t.Errorf("%s, the member abstains: %s", when, why)
+		// The arbiter abstains after every restart, regardless of rollbacks.
+		if why := p.Arbiter().State().Abstains; why != "" && why != "restarted" {
+			t.Errorf("%s, the member abstains from elections: %s", when, why)
 		}
 	}
 	p.SetUnverified(p.now(), true)
@@ -56,19 +57,19 @@ func TestDetectWithholdsNothing(t *testing.T) {
 	p.receiveAnswer(1, before, before)
 	p.pass(electionTimeout)
 	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) || !p.RolledBack() {
-		t.Errorf("got events %v, want the rollback", got)
+		t.Errorf("got events %v, want RollbackDetected", got)
 	}
 	check("after the rollback was reported")
 	p.Stored(p.now(), nil, []*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(139))}})
 	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackRecovered}) {
-		t.Errorf("got events %v after the log has grown to what it was", got)
+		t.Errorf("got events %v after the log reached its previous position, want RollbackRecovered", got)
 	}
 }
 
 func TestDetectStopsOnlyWhereRaftWouldPanic(t *testing.T) {
 	p := newDetectingEngine(t, after)
 	if !p.delivers(commitUpTo(5, 38)) {
-		t.Error("a heartbeat within the log was withheld")
+		t.Error("a heartbeat whose commit index is within the log was withheld")
 	}
 	if p.delivers(commitUpTo(4, 139)); len(p.rollbackEvents()) > 0 {
 		t.Error("the member stops for a heartbeat of an old term, which raft ignores")
@@ -78,7 +79,7 @@ func TestDetectStopsOnlyWhereRaftWouldPanic(t *testing.T) {
 	}
 	p.receiveAnswer(1, before, before)
 	if out := p.Take(); len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackFatal || out.Rollbacks[0].Other != 1 || out.Rollbacks[0].Previous.LastIndex != 139 {
-		t.Errorf("got %+v, want one DiskFatal", out.Rollbacks)
+		t.Errorf("got %+v, want one RollbackFatal", out.Rollbacks)
 	}
 }
 
@@ -96,11 +97,11 @@ func TestDetectingLeaderReportsRollbackWithoutHandover(t *testing.T) {
 	}
 	row(1, wire.RollbackSection{Querying: true, Position: after, Start: after})
 	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) {
-		t.Errorf("got events %v for the peer's first row, which may be its last", got)
+		t.Errorf("got events %v after the peer's first row, want RollbackDetected", got)
 	}
 	row(2, wire.RollbackSection{RolledBack: true, Position: after, Start: after, Previous: before, FenceTerm: 5})
 	if out := p.Take(); len(out.Rollbacks)+len(out.Raft) > 0 {
-		t.Errorf("the leader reacts: %+v, %+v", out.Rollbacks, out.Raft)
+		t.Errorf("got events %+v and raft messages %+v, want none", out.Rollbacks, out.Raft)
 	}
 }
 
@@ -116,15 +117,16 @@ func TestUnverifiedMemberDoesNotLead(t *testing.T) {
 			p.admits(newMessage(raftpb.MsgTimeoutNow, 1, 3, 6, nil)), p.Arbiter().State().Abstains == "",
 		}
 		if slices.Contains(got, unverified) {
-			t.Errorf("unverified=%v: asks for votes, counts them, accepts a transfer, may be nominated: %v", unverified, got)
+			t.Errorf("unverified=%v: [requests votes, counts votes, accepts a transfer, may be nominated] = %v", unverified, got)
 		}
 		if p.send(accept(1, 6, 139)) == nil {
-			t.Errorf("unverified=%v: the member does not follow", unverified)
+			t.Errorf("unverified=%v: the member does not acknowledge appends", unverified)
 		}
 	}
 }
 
-// A directory left over from before a restore remembers that all the others had longer logs.
+// A data directory from before a cluster restore holds peer positions that make all restored peers
+// look rolled back.
 func TestUnverifiedMemberAccusesNoPeer(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.peer(1).history.past = before

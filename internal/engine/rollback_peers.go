@@ -14,27 +14,30 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// peerHistory is what is known of a member's processes. It outlives the peer, and this process.
+// peerHistory holds the log positions of a peer's incarnations. It is kept when the peer is
+// removed, and is saved across restarts of this member.
 type peerHistory struct {
-	// Of the newest process: its incarnation, how far it has come, and its bar while it is not mended.
+	// incarnation, position and termBound describe the peer's newest incarnation. termBound is
+	// nonzero while that incarnation is rolled back.
 	incarnation uint64
 	position    wire.LogPosition
 	termBound   uint64
-	// Of those before it: the greatest spot and bar.
+	// past and pastBound are the highest position and term bound of all earlier incarnations.
 	past      wire.LogPosition
 	pastBound uint64
 
-	section      wire.RollbackSection // but for the answers
-	reported     uint64               // the incarnation that was said to have less,
-	rolledBack   bool                 // and not to be mended yet
+	section      wire.RollbackSection // the peer's latest row section, without its answers
+	reported     uint64               // last incarnation for which RollbackDetected was emitted
+	rolledBack   bool                 // RollbackRecovered has not been emitted for that incarnation yet
 	reportedAt   time.Duration
-	answerAt     time.Duration // when it was answered last
-	reportedStay uint64        // the incarnation for which it was said that this member leads on
-	// cooldownUntil: no leader hands over for its sake before. It may come back again and again.
+	answerAt     time.Duration // when the peer's query was last answered
+	reportedStay uint64        // last incarnation for which RollbackNoSuccessor was emitted
+	// cooldownUntil is the earliest time for another leadership transfer for this peer, which might
+	// be rolled back repeatedly.
 	cooldownUntil time.Duration
 }
 
-// newer is the greater spot: the greater term, then the greater last entry.
+// newer returns the later of two positions, comparing first the terms and then the last entries.
 func newer(a, b wire.LogPosition) wire.LogPosition {
 	if b.Term > a.Term || b.Term == a.Term && a.Before(b) {
 		return b
@@ -42,47 +45,53 @@ func newer(a, b wire.LogPosition) wire.LogPosition {
 	return a
 }
 
-// setIncarnation: there is another process.
+// setIncarnation starts a new record if the peer has restarted.
 func (r *peerHistory) setIncarnation(incarnation uint64) {
 	if incarnation != r.incarnation {
 		*r = peerHistory{incarnation: incarnation, past: newer(r.past, r.position), pastBound: max(r.pastBound, r.termBound), reported: r.reported, reportedStay: r.reportedStay, cooldownUntil: r.cooldownUntil}
 	}
 }
 
-// isRollback reports whether a member that starts has less than it had. Last entries count only within one term: a new leader may
-// have cut those of earlier ones.
+// isRollback reports whether a member that was at position past and restarts at position start has
+// lost state. Last entries are compared only within one term, because a new leader may have
+// truncated entries of earlier terms.
 func isRollback(past, start wire.LogPosition) bool {
 	return start.Term < past.Term || start.Term == past.Term && past.LastTerm == past.Term && start.Before(past)
 }
 
-// checkStart finds out whether a process that asks has less than those before it had, and keeps that in mind: it may end before it
-// knows. Who was not mended is so only when it has an entry of a later leader.
+// checkStart sets termBound if the querying incarnation started from a rolled-back disk. The result
+// is kept here because that incarnation may exit before it receives the answer. A rollback of an
+// earlier incarnation stays in effect until the peer has an entry from a leader above the bound.
 func (r *peerHistory) checkStart(start wire.LogPosition, known uint64) {
 	if isRollback(r.past, start) || r.pastBound != 0 && start.LastTerm <= r.pastBound {
 		r.termBound = max(known, r.past.Term, r.pastBound)
 	}
 }
 
-// noteMessageTerm takes the term of a peer's message: its row may have been lost.
+// noteMessageTerm updates a peer's position from one of its messages, in case the peer's row was
+// lost.
 func (e *Engine) noteMessageTerm(from fabric.MemberID, m *raftpb.Message) {
 	p := e.peer(from)
 	if p == nil || uint64(from) != m.GetFrom() || !wire.ShowsTerm(m) {
 		return
 	}
-	if m.GetTerm() >= e.rollback.position.Term+election.MaxTermLift { // no handover would get beyond it
+	// No leadership transfer could get past such a term.
+	if m.GetTerm() >= e.rollback.position.Term+election.MaxTermLift {
 		return
 	}
 	r := p.history
 	if !p.isStock() && (r.incarnation == 0 || r.incarnation != p.incarnation) {
-		return // of a process whose first row has not come, and not of the one before it
+		// The first row of this incarnation has not arrived, and the message must not count for the
+		// previous one.
+		return
 	}
 	s := &r.position
 	if s.Term = max(s.Term, m.GetTerm()); p.isStock() && m.GetType() == raftpb.MsgAppResp && !m.GetReject() && m.GetTerm() == e.rollback.leads {
-		s.LastTerm, s.LastIndex = m.GetTerm(), m.GetIndex() // so much of this leader's log
+		s.LastTerm, s.LastIndex = m.GetTerm(), m.GetIndex() // The peer has this leader's log up to this index.
 	}
 }
 
-// rowRollback takes a peer's section.
+// rowRollback processes the rollback section of a peer's row.
 func (e *Engine) rowRollback(p *peer, row *fabric.Row) error {
 	if !p.reader.IsNewest(row) {
 		return nil
@@ -101,9 +110,10 @@ func (e *Engine) rowRollback(p *peer, row *fabric.Row) error {
 	case !s.Querying || s.RolledBack:
 		r.termBound = s.FenceTerm
 	case !r.section.Querying:
-		if r.checkStart(s.Start, d.position.Term); r.termBound != 0 { // this member may be the only one that knows, and may end
+		// Save at once, because no other member may know of the rollback.
+		if r.checkStart(s.Start, d.position.Term); r.termBound != 0 {
 			d.saveAt = e.now.Mono + 1
-			if !e.cfg.Recover { // the peer may exit before it says so itself
+			if !e.cfg.Recover { // The peer may exit before it announces the rollback itself.
 				e.reportRollback(p, r.past, s.Start)
 			}
 		}
@@ -130,7 +140,7 @@ func (e *Engine) rowRollback(p *peer, row *fabric.Row) error {
 	return nil
 }
 
-// reportRollback names a rolled-back peer, once for each of its processes.
+// reportRollback emits RollbackDetected for a peer, once per incarnation.
 func (e *Engine) reportRollback(p *peer, had, has wire.LogPosition) {
 	if r := p.history; r.reported != r.incarnation {
 		r.reported, r.reportedAt, r.rolledBack = r.incarnation, e.now.Mono, true
@@ -138,8 +148,8 @@ func (e *Engine) reportRollback(p *peer, had, has wire.LogPosition) {
 	}
 }
 
-// rollbackSectionLen is what has to be left for this member's section in its row. Only while somebody waits for it do others give
-// way: with 32 members there may be no room for all.
+// rollbackSectionLen returns the number of bytes to reserve in the row for the rollback section.
+// With 32 members not all sections may fit, so space is reserved only during a query or a recovery.
 func (e *Engine) rollbackSectionLen() int {
 	if d := e.rollback; d != nil && (d.own.Querying || d.own.RolledBack || len(d.own.Answers) > 0) {
 		return d.own.Len()
@@ -147,7 +157,8 @@ func (e *Engine) rollbackSectionLen() int {
 	return 0
 }
 
-// buildRollbackSection says what this member's section has but for the answers, of which there are as many as there is room for.
+// buildRollbackSection prepares the rollback section of this member's row, including the answers to
+// its peers' queries.
 func (e *Engine) buildRollbackSection() {
 	d := e.rollback
 	if d == nil {
@@ -167,8 +178,8 @@ func (e *Engine) buildRollbackSection() {
 	}
 }
 
-// noteLeader: somebody leads a term. While a member is not mended that may be for its sake, and then it is
-// enough for a while.
+// noteLeader records that term has a leader. A change of leader starts the transfer cooldown of all
+// rolled-back peers, because it may have been made for them.
 func (e *Engine) noteLeader(term uint64) {
 	d := e.rollback
 	if term <= d.led {
@@ -182,8 +193,10 @@ func (e *Engine) noteLeader(term uint64) {
 	d.led = term
 }
 
-// observeStockLeader takes what a leader says that cannot remember, before noteLeader. Its first message counts as its answer, and its
-// heartbeats tell how much it believes to be here. Who follows a leader that was heard since the start was elected since.
+// observeStockLeader processes a message from a leader that cannot answer the query. The leader's
+// first message counts as its answer, and the commit index of its heartbeats shows how much this
+// member had acknowledged. A leader that succeeds one that was heard after the restart must have
+// been elected after the restart. observeStockLeader must be called before noteLeader.
 func (e *Engine) observeStockLeader(m *raftpb.Message) {
 	d, p := e.rollback, e.peer(fabric.MemberID(m.GetFrom()))
 	if p == nil || !p.isStock() || m.GetTerm() < d.position.Term {
@@ -203,8 +216,9 @@ func (e *Engine) observeStockLeader(m *raftpb.Message) {
 	}
 }
 
-// reportNoHandover reports the sender of a heartbeat if this member waits for it to hand over and it will not: it is stock etcd, or
-// it has let pass the time in which a leader that recovers members would have done so.
+// reportNoHandover emits RollbackNoHandover if this member needs a leadership transfer and the
+// sender of the heartbeat m will not make one. That is the case if the sender runs stock etcd, or
+// if a leader with Config.Recover would have transferred by now.
 func (e *Engine) reportNoHandover(m *raftpb.Message) {
 	d, p := e.rollback, e.peer(fabric.MemberID(m.GetFrom()))
 	if !e.cfg.Recover || p == nil || !p.isStock() && e.now.Mono < d.began+2*cooldownTimeouts*e.cfg.ElectionTimeout {
@@ -216,7 +230,8 @@ func (e *Engine) reportNoHandover(m *raftpb.Message) {
 	}
 }
 
-// handOver has this member's raft hand over, if it leads, and a peer has just said that it waits for another leader.
+// handOver starts a leadership transfer if this member is the leader and the peer back needs a new
+// leader to recover.
 func (e *Engine) handOver(back *peer) {
 	d, r := e.rollback, back.history
 	if !e.cfg.Recover || d.leads == 0 || d.leads != d.position.Term || !e.isTrusted() || r.section.FenceTerm < d.leads || e.now.Mono < r.cooldownUntil || e.isQuarantined(back.id) {
@@ -234,7 +249,9 @@ func (e *Engine) handOver(back *peer) {
 	}
 }
 
-// successor is the whole voter that has most of the log of a term's leader, and how much; 0: there is none.
+// successor returns the voter that has the most entries from the leader of term, and its last
+// index. It skips voters that are unreachable, querying or rolled back, and returns 0 if none
+// remains.
 func (e *Engine) successor(term uint64) (next fabric.MemberID, has uint64) {
 	for _, id := range e.otherVoters() {
 		p := e.peer(id)
@@ -248,8 +265,9 @@ func (e *Engine) successor(term uint64) (next fabric.MemberID, has uint64) {
 	return next, has
 }
 
-// observeUnknownLeader takes a heartbeat. A disk may be from before its sender joined: then that leader gets no rows of this member, and
-// knows of nothing. So this member asks it to hand over to somebody that both know.
+// observeUnknownLeader handles a heartbeat from a leader that joined after the state to which this
+// member was rolled back. That leader receives no rows from this member and cannot learn of the
+// rollback, so this member asks it to transfer leadership to a voter that both know.
 func (e *Engine) observeUnknownLeader(m *raftpb.Message) {
 	d, leader := e.rollback, fabric.MemberID(m.GetFrom())
 	if !e.cfg.Recover || !d.rolledBack || d.querying || e.now.Mono < d.transferAt || e.peer(leader) != nil {
@@ -262,11 +280,13 @@ func (e *Engine) observeUnknownLeader(m *raftpb.Message) {
 	}
 }
 
-// toSuccessor returns a leader's word to campaign with what the successor has to know of members that wait for it.
+// toSuccessor returns a copy of the MsgTimeoutNow m that is extended with information about
+// rolled-back peers.
 //
-// One may have forgotten campaigns in terms that nobody else ever was in, and only a leader above those mends it: raft takes the
-// term of this message, and campaigns for the next. Its context, which raft ignores, has the leader's own term, and their ids, as
-// the successor may not have heard them.
+// Such a peer may have forgotten campaigns in terms that no other member reached, and recovers only
+// under a leader above those terms. The copy therefore carries the highest term bound as its term,
+// so that the successor campaigns for the term after it. The context, which raft ignores, holds the
+// leader's real term and the IDs of the rolled-back peers, which the successor may not know about.
 func (e *Engine) toSuccessor(m *raftpb.Message) *raftpb.Message {
 	term, ids := m.GetTerm(), binary.LittleEndian.AppendUint64(nil, m.GetTerm())
 	for _, p := range e.peers {
@@ -277,7 +297,8 @@ func (e *Engine) toSuccessor(m *raftpb.Message) *raftpb.Message {
 	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: new(min(term, m.GetTerm()+election.MaxTermLift-1)), Context: ids}
 }
 
-// acceptHandover takes that word, unless its term is over: for the members that it names there has been a handover.
+// acceptHandover reports whether the MsgTimeoutNow m comes from the leader of a current term. If
+// so, it starts the transfer cooldown of the peers that m lists.
 func (e *Engine) acceptHandover(m *raftpb.Message) bool {
 	if len(m.Context) < 8 {
 		return true
@@ -293,7 +314,8 @@ func (e *Engine) acceptHandover(m *raftpb.Message) bool {
 	return true
 }
 
-// Absent: nobody answers under a peer's URL. Its process is not there, and need not be waited for.
+// Absent records that no process answers at a peer's URL, so the startup query does not wait for
+// that peer.
 func (e *Engine) Absent(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
 	if p := e.peer(id); p != nil {
@@ -302,11 +324,12 @@ func (e *Engine) Absent(now ordered.Instant, id fabric.MemberID) {
 	}
 }
 
-// saveEvery is how often what is known of others is saved at most, unless one has come back with less.
+// saveEvery is the minimum interval between saves of the peer positions, except when a rollback is
+// detected.
 const saveEvery = 10 * time.Second
 
 var (
-	errPositions = errors.New("this is not what a member has saved of others")
+	errPositions = errors.New("invalid peer positions: wrong format or checksum")
 	castagnoli   = crc32.MakeTable(crc32.Castagnoli)
 )
 
@@ -315,10 +338,12 @@ const (
 	historyLen     = 80
 )
 
-// PeerPositions is what this member knows of others' processes, for stable storage; nil: nothing.
+// PeerPositions encodes the log positions of all known peers for stable storage. It returns nil if
+// there is nothing to save.
 //
-// After memoryMagic there are for each of them: its id, its newest incarnation, that one's spot and bar, the spot and bar of
-// those before. A checksum follows.
+// The encoding consists of positionsMagic, one record per peer, and a checksum. A record holds the
+// peer's ID, its newest incarnation, the position and term bound of that incarnation, and the
+// highest position and term bound of the earlier ones.
 func (e *Engine) PeerPositions() []byte {
 	if e.rollback == nil || len(e.peers)+len(e.former) == 0 {
 		return nil
@@ -339,7 +364,8 @@ func (e *Engine) PeerPositions() []byte {
 	return le.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// RestorePeerPositions takes what an earlier process has saved. It is called before peers are added.
+// RestorePeerPositions loads the result of PeerPositions from an earlier process. It must be called
+// before peers are added.
 func (e *Engine) RestorePeerPositions(saved []byte) error {
 	le, end := binary.LittleEndian, len(saved)-crc32.Size
 	if end < len(positionsMagic) || string(saved[:len(positionsMagic)]) != positionsMagic || (end-len(positionsMagic))%historyLen != 0 ||

@@ -7,55 +7,67 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// A DiskEvent is of a member that came back with less on its disk than it had: this one, or another one.
+// A RollbackEvent reports progress in detecting or recovering from a disk rollback of this member
+// or a peer.
 type RollbackEvent struct {
 	Kind   RollbackEventKind
 	Member fabric.MemberID
-	// Previous is what it had, Has what it came back with: DiskWentBack.
+	// Previous and Current are the log positions of Member before and after the rollback. They are
+	// set for RollbackDetected and RollbackFatal.
 	Previous, Current wire.LogPosition
-	// Other is whom the leader hands over to: DiskHandover. Who would be next, 0 if nobody: DiskStays. The leader: DiskStock.
+	// Other is the successor for RollbackHandover, the best candidate or 0 for RollbackNoSuccessor,
+	// and the leader for RollbackNoHandover and RollbackFatal.
 	Other fabric.MemberID
-	// Lacks is how many committed entries Other lacks: DiskStays.
+	// Lacks is the number of committed entries that Other lacks. It is set for RollbackNoSuccessor.
 	Lacks uint64
-	// Missing are the voters that have not said what they know: DiskWaits.
+	// Missing lists the voters that have not answered the query. It is set for RollbackWaiting.
 	Missing []fabric.MemberID
-	// Took is the time since it came back: DiskMended.
+	// Took is the duration of the recovery. It is set for RollbackRecovered.
 	Took time.Duration
 }
 
-// RollbackEventKind says what a DiskEvent reports.
+// RollbackEventKind is the type of a RollbackEvent.
 type RollbackEventKind uint8
 
 const (
-	// RollbackDetected: Member has less than it had. All members say so, once for each process.
+	// RollbackDetected means that Member started from a rolled-back disk. Every member emits it
+	// once per incarnation of Member.
 	RollbackDetected RollbackEventKind = iota + 1
-	// RollbackRecovered: it has caught up with a leader that was elected since.
+	// RollbackRecovered means that Member has caught up again.
 	RollbackRecovered
-	// RollbackHandover: this member leads, and hands over to Other: a new leader asks Member anew what it has.
+	// RollbackHandover means that this member transfers leadership to Other, which will probe the
+	// log of Member afresh.
 	RollbackHandover
-	// RollbackNoSuccessor: this member leads on, as nobody else is far enough.
+	// RollbackNoSuccessor means that this member stays the leader because no other voter has all
+	// committed entries.
 	RollbackNoSuccessor
-	// RollbackWaiting: this member promises nothing before Missing are back. Nobody else may know what it forgot.
+	// RollbackWaiting means that this member does not vote until the voters in Missing have
+	// answered, because only they may know what it lost.
 	RollbackWaiting
-	// RollbackNoHandover: this member waits for another leader, and Other, which leads, does not hand over: etcdctl move-leader helps.
+	// RollbackNoHandover means that this member needs a new leader to recover, but the leader Other
+	// does not transfer leadership. An operator can use etcdctl move-leader.
 	RollbackNoHandover
-	// RollbackFatal reports that the leader, Other, has told this member to commit entries up to Had.LastIndex, which its log, Has,
-	// lacks. Raft would panic, so the caller must stop the member. It does not occur with Config.Recover.
+	// RollbackFatal means that the leader Other has told this member to commit entries up to
+	// Previous.LastIndex, but its log ends at Current. Raft would panic, so the caller must stop
+	// the member. The event does not occur with Config.Recover.
 	RollbackFatal
 )
 
-// RollbackState is what is known of a member's disk.
+// RollbackState describes a member's log position and rollback status.
 type RollbackState struct {
-	// Position is how far it has come.
+	// Position is the member's latest known log position.
 	Position wire.LogPosition
-	// Querying: it has just started, and promises nothing before the others have said what they know of it. Of this member only.
+	// Querying is true while this member waits for answers to its startup query. It is always false
+	// for a peer.
 	Querying bool
-	// RolledBack: it came back with Has, which is less than Had, and is not mended yet.
+	// RolledBack is true if the member was rolled back from Previous to Current and has not
+	// recovered yet.
 	RolledBack        bool
 	Previous, Current wire.LogPosition
 }
 
-// RollbackState says what is known of the disk of a member, this one or a peer; false: nothing.
+// RollbackState returns the state of the member id, which may be this member or a peer. ok is false
+// if the state is unknown.
 func (e *Engine) RollbackState(id fabric.MemberID) (s RollbackState, ok bool) {
 	d, p := e.rollback, e.peer(id)
 	switch {

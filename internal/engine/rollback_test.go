@@ -17,23 +17,24 @@ func TestRollbackIsDetectedFromLogPositions(t *testing.T) {
 		past, start wire.LogPosition
 		want        bool
 	}{
-		{"nothing is known", wire.LogPosition{}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, false},
-		{"the same", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, false},
-		{"an earlier term", wire.LogPosition{Term: 3, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, true},
-		{"fewer entries of the term", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 4}, true},
-		{"none of the term", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 1, LastIndex: 9}, true},
-		{"a new leader has cut the log", wire.LogPosition{Term: 4, LastTerm: 3, LastIndex: 11}, wire.LogPosition{Term: 4, LastTerm: 3, LastIndex: 10}, false},
-		{"the same, and it was not heard of", wire.LogPosition{Term: 3, LastTerm: 3, LastIndex: 11}, wire.LogPosition{Term: 4, LastTerm: 4, LastIndex: 10}, false},
+		{"no previous position", wire.LogPosition{}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, false},
+		{"same position", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, false},
+		{"earlier term", wire.LogPosition{Term: 3, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, true},
+		{"fewer entries of the current term", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 4}, true},
+		{"no entries of the current term", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 1, LastIndex: 9}, true},
+		{"log truncated by a new leader", wire.LogPosition{Term: 4, LastTerm: 3, LastIndex: 11}, wire.LogPosition{Term: 4, LastTerm: 3, LastIndex: 10}, false},
+		{"log truncated in a term that peers have not seen", wire.LogPosition{Term: 3, LastTerm: 3, LastIndex: 11}, wire.LogPosition{Term: 4, LastTerm: 4, LastIndex: 10}, false},
 	} {
 		if got := isRollback(c.past, c.start); got != c.want {
-			t.Errorf("%s: lost(%v, %v) = %v", c.name, c.past, c.start, got)
+			t.Errorf("%s: isRollback(%v, %v) = %v", c.name, c.past, c.start, got)
 		}
 	}
 }
 
 const electionTimeout = time.Second
 
-// newRecoveringEngine starts member 3 of three or more, with the disk that is given. The others are there and say nothing yet.
+// newRecoveringEngine starts member 3 at the position start with Config.Recover. Its peers are
+// connected but have not answered its query.
 func newRecoveringEngine(t *testing.T, start wire.LogPosition, peers ...fabric.MemberID) *testEngine {
 	t.Helper()
 	p := newTestEngine(t, 3, func(c *Config) {
@@ -50,7 +51,7 @@ func newRecoveringEngine(t *testing.T, start wire.LogPosition, peers ...fabric.M
 	return p
 }
 
-// receiveRollbackRow has a peer's row arrive, with nothing but what it remembers.
+// receiveRollbackRow delivers a row with the rollback section s from the peer id.
 func (p *testEngine) receiveRollbackRow(id fabric.MemberID, version uint64, s wire.RollbackSection) {
 	p.t.Helper()
 	sections := s.AppendSection(wire.NewRowWriter(id).AppendSection(nil), 0)
@@ -59,7 +60,8 @@ func (p *testEngine) receiveRollbackRow(id fabric.MemberID, version uint64, s wi
 	}
 }
 
-// receiveAnswer has a peer say how far it is, and how far member 3 was.
+// receiveAnswer delivers an answer from the peer id, which is at position own and remembers member
+// 3 at position past.
 func (p *testEngine) receiveAnswer(id fabric.MemberID, own, past wire.LogPosition) {
 	p.t.Helper()
 	r := peerHistory{past: past}
@@ -83,7 +85,7 @@ func vote(from, term, logTerm, index uint64) *raftpb.Message {
 	return newMessage(raftpb.MsgVote, from, 3, term, func(m *raftpb.Message) { m.LogTerm, m.Index = &logTerm, &index })
 }
 
-// delivers reports whether raft gets a message.
+// delivers passes m to the engine and reports whether it may be passed on to raft.
 func (p *testEngine) delivers(m *raftpb.Message) bool {
 	return p.Receive(p.now(), fabric.MemberID(m.GetFrom()), m)
 }
@@ -93,160 +95,164 @@ var (
 	after  = wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 38}
 )
 
-// TestStartingMemberWaitsForAnswersBeforeAckingOrVoting: a member promises nothing before the others have answered; then, if nothing is missing, it does what raft wants.
+// A starting member must not acknowledge or vote until all peers have answered. If it lost nothing,
+// it then behaves normally.
 func TestStartingMemberWaitsForAnswersBeforeAckingOrVoting(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	rows, _ := p.published()
 	var s wire.RollbackSection
 	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil || !s.Querying || s.Position != before {
-		t.Errorf("its row says %+v, %v", s, err)
+		t.Errorf("first row has section %+v (error %v), want a query with the start position", s, err)
 	}
 	p.receiveAnswer(1, before, before)
 	if p.send(accept(1, 5, 139)) != nil || p.delivers(vote(1, 6, 5, 139)) {
-		t.Error("it makes promises while it asks member 2")
+		t.Error("the member acknowledges or votes before member 2 has answered")
 	}
 	p.receiveAnswer(2, before, before)
 	if p.send(accept(1, 5, 139)) == nil || !p.delivers(vote(1, 6, 5, 139)) {
-		t.Error("it has heard all, and does not answer")
+		t.Error("the member does not acknowledge and vote after all peers have answered")
 	}
 	if out := p.Take(); len(out.Rollbacks) > 0 {
-		t.Errorf("it had what it has: %+v", out.Rollbacks)
+		t.Errorf("got events %+v without a rollback, want none", out.Rollbacks)
 	}
 }
 
-// TestWaitForAnswersIsBounded: who is not there is not waited for, and who is silent for an election timeout. Who comes late gets no
-// promise before it has answered.
+// The query must not wait for a peer that is down, and must wait at most an election timeout for a
+// silent one. A peer that connects late gets no vote until it has answered.
 func TestWaitForAnswersIsBounded(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.Absent(p.now(), 2)
 	if p.send(accept(1, 5, 139)) == nil {
-		t.Error("it waits for a member that is not there")
+		t.Error("the member waits for a peer that is down")
 	}
 	p.Met(p.now(), 2, 2, Features{Rows: true, Elections: true, Rollback: true})
 	if p.delivers(vote(2, 6, 5, 139)) {
-		t.Error("it votes for somebody who has not answered")
+		t.Error("the member votes for a peer that has not answered")
 	}
 	p.receiveAnswer(2, before, before)
 	if !p.delivers(vote(2, 6, 5, 139)) {
-		t.Error("member 2 has answered, and gets no vote")
+		t.Error("the member does not vote for member 2 after its answer")
 	}
 
 	p = newRecoveringEngine(t, before, 1, 2)
 	p.receiveAnswer(1, before, before)
 	if p.pass(electionTimeout - 2*ms); p.send(accept(1, 5, 139)) != nil {
-		t.Error("it did not wait for member 2")
+		t.Error("the member did not wait for the answer of member 2")
 	}
 	if p.pass(2 * ms); p.send(accept(1, 5, 139)) == nil {
-		t.Error("it waits for longer than an election timeout")
+		t.Error("the member waits longer than an election timeout")
 	}
 }
 
-// TestRolledBackMemberRecoversUnderNewLeader: a member that has less than it had answers only leaders that were elected since, and is mended when it has an entry
-// of such a leader.
+// A rolled-back member must respond only to leaders that were elected after its restart. It has
+// recovered when it stores an entry from such a leader.
 func TestRolledBackMemberRecoversUnderNewLeader(t *testing.T) {
 	p := newRecoveringEngine(t, after, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.receiveAnswer(2, before, wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 100})
 	out := p.Take()
 	if len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackDetected || out.Rollbacks[0].Previous != before || out.Rollbacks[0].Current != after {
-		t.Fatalf("it says %+v", out.Rollbacks)
+		t.Fatalf("got events %+v, want one RollbackDetected with both positions", out.Rollbacks)
 	}
 	if p.send(accept(1, 5, 38)) != nil || p.send(newMessage(raftpb.MsgHeartbeatResp, 3, 1, 5, nil)) != nil {
-		t.Error("it answers the leader that knew it better")
+		t.Error("the member responds to the leader from before the rollback")
 	}
 	if why := p.Arbiter().State().Abstains; why != "disk went back" {
-		t.Errorf("it abstains for %q", why)
+		t.Errorf("reason for abstaining = %q, want the rollback", why)
 	}
 	if p.send(accept(2, 6, 38)) == nil {
-		t.Error("it does not answer a new leader")
+		t.Error("the member does not respond to a new leader")
 	}
 	entry := &raftpb.Entry{Term: new(uint64(6)), Index: new(uint64(140))}
 	p.Stored(p.now(), nil, []*raftpb.Entry{entry})
 	if out := p.Take(); len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackRecovered {
-		t.Errorf("it has an entry of a new leader, and says %+v", out.Rollbacks)
+		t.Errorf("got events %+v after an entry from a new leader, want RollbackRecovered", out.Rollbacks)
 	}
 	if !p.delivers(vote(1, 7, 6, 140)) {
-		t.Error("it is mended, and does not vote")
+		t.Error("the member does not vote after it has recovered")
 	}
 }
 
-// TestRolledBackMemberDoesNotVoteTwiceInTerm: a term that a member spoke in counts, though it has all entries.
+// Losing a term, and possibly a vote in it, is a rollback even if no entries were lost.
 func TestRolledBackMemberDoesNotVoteTwiceInTerm(t *testing.T) {
 	p := newRecoveringEngine(t, wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 139}, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.receiveAnswer(2, wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}, wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139})
 	if p.delivers(vote(1, 6, 5, 139)) {
-		t.Error("it votes a second time in term 6")
+		t.Error("the member may vote a second time in term 6")
 	}
 	if !p.delivers(vote(1, 7, 5, 139)) {
-		t.Error("all others have answered, the candidate has all that they had, and it does not vote")
+		t.Error("the member refuses an up-to-date candidate although all peers have answered")
 	}
 }
 
-// TestUnrecoveredMemberVotesOnlyAfterAllVotersAnswer: only if all have answered, and for whom has what they have. A pre-vote for a term below the bar is answered with that.
+// A rolled-back member may vote only after all voters have answered, and only for a candidate that
+// is as up to date as they are. It rejects a pre-vote at or below the term bound, and the rejection
+// carries the bound.
 func TestUnrecoveredMemberVotesOnlyAfterAllVotersAnswer(t *testing.T) {
 	p := newRecoveringEngine(t, after, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.pass(2 * electionTimeout)
 	p.Take()
 	if p.delivers(vote(1, 6, 5, 139)) {
-		t.Error("it votes, and nobody knows what member 2 has")
+		t.Error("the member votes before member 2 has answered")
 	}
 	if out := p.Take(); len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackWaiting || out.Rollbacks[0].Missing[0] != 2 {
-		t.Errorf("it says %+v", out.Rollbacks)
+		t.Errorf("got events %+v, want RollbackWaiting for member 2", out.Rollbacks)
 	}
 	p.receiveAnswer(2, before, before)
 	if p.delivers(vote(2, 6, 5, 138)) {
-		t.Error("it votes for somebody who lacks what member 1 has")
+		t.Error("the member votes for a candidate whose log is behind that of member 1")
 	}
 	if !p.delivers(vote(2, 6, 5, 139)) {
-		t.Error("it does not vote")
+		t.Error("the member does not vote for an up-to-date candidate")
 	}
 	p.resent()
 	pre := vote(2, 5, 5, 139)
 	pre.Type = raftpb.MsgPreVote.Enum()
 	if p.delivers(pre) {
-		t.Error("it grants a pre-vote for a term in which it may have voted")
+		t.Error("the member grants a pre-vote for a term in which it may have voted")
 	}
 	if f := p.resent(); len(f) != 1 || !f[0].M.GetReject() || f[0].M.GetTerm() != 5 {
-		t.Errorf("the candidate is not told of the term: %+v", f)
+		t.Errorf("sent %+v, want a rejection with term 5", f)
 	}
 }
 
-// TestVoteForEarlierIncarnationIsIgnored: a vote may be late, and meant for the process that still had the whole log. raft campaigns in that term
-// again, and would lead without what it forgot. So a vote counts only if this member may ask for it.
+// A delayed vote may be meant for the incarnation that still had the whole log. Raft could campaign
+// in that term again and become the leader without the lost entries. A vote therefore counts only
+// if this member is allowed to request it.
 func TestVoteForEarlierIncarnationIsIgnored(t *testing.T) {
 	granted := func(term uint64) *raftpb.Message { return newMessage(raftpb.MsgVoteResp, 2, 3, term, nil) }
 	campaigned := wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}
 	p := newRecoveringEngine(t, after, 1, 2)
 	if p.delivers(granted(6)) {
-		t.Error("it counts a vote before it knows what it forgot")
+		t.Error("the member counts a vote before its query has ended")
 	}
 	p.receiveAnswer(1, after, before)
 	p.receiveAnswer(2, campaigned, campaigned)
 	p.pass(2 * electionTimeout)
 	if p.delivers(granted(6)) {
-		t.Error("it counts a vote in a term in which it has campaigned before")
+		t.Error("the member counts a vote for a term in which its earlier incarnation campaigned")
 	}
 	if p.delivers(granted(7)) {
-		t.Error("it counts a vote, and lacks what member 2 has")
+		t.Error("the member counts a vote although its log is behind that of member 2")
 	}
 	if !p.delivers(newMessage(raftpb.MsgVoteResp, 2, 3, 7, func(m *raftpb.Message) { m.Reject = new(true) })) {
-		t.Error("it does not hear that a vote is refused")
+		t.Error("a vote rejection was withheld from raft")
 	}
 
-	for name, c := range map[string]struct{ start, others wire.LogPosition }{"is whole": {before, before}, "has all that the others have": {after, after}} {
+	for name, c := range map[string]struct{ start, others wire.LogPosition }{"was not rolled back": {before, before}, "is as up to date as its peers": {after, after}} {
 		p = newRecoveringEngine(t, c.start, 1, 2)
 		p.receiveAnswer(1, c.others, before)
 		p.receiveAnswer(2, c.others, before)
 		if p.pass(2 * electionTimeout); !p.delivers(granted(6)) {
-			t.Errorf("it %s, and counts no vote", name)
+			t.Errorf("a member that %s does not count a vote", name)
 		}
 	}
 }
 
-// TestRolledBackMemberDoesNotVoteWithoutConfiguration: who came back with nothing may not know yet who all are.
+// A member that restarts with an empty disk may not know all voters yet.
 func TestRolledBackMemberDoesNotVoteWithoutConfiguration(t *testing.T) {
 	p := newTestEngine(t, 3, func(c *Config) {
 		arbitrated(c)
@@ -256,21 +262,22 @@ func TestRolledBackMemberDoesNotVoteWithoutConfiguration(t *testing.T) {
 	p.Met(p.now(), 1, 1, Features{Rows: true, Elections: true, Rollback: true})
 	p.receiveAnswer(1, before, before)
 	if p.pass(2 * electionTimeout); p.delivers(vote(1, 6, 5, 139)) {
-		t.Error("it votes, and somebody else may know what it forgot")
+		t.Error("the member votes although unknown voters may not have answered")
 	}
 }
 
-// TestSecondRestartDoesNotClearRollback: a second restart mends nobody, though it may have heard of the term meanwhile.
+// A rollback must stay in effect across a second restart, even if the member has learned the
+// current term in between.
 func TestSecondRestartDoesNotClearRollback(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		first wire.RollbackSection // what the first process said last
+		first wire.RollbackSection // last section published by the rolled-back incarnation
 		start wire.LogPosition
 		want  uint64
 	}{
-		{"it had said so", wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 5, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
-		{"it did not know", wire.RollbackSection{Position: after, Querying: true, Start: wire.LogPosition{Term: 4, LastTerm: 4, LastIndex: 38}}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
-		{"it was mended", wire.RollbackSection{Position: after, RolledBack: true, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 6, LastIndex: 38}, 0},
+		{"rollback was announced", wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 5, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
+		{"exited while querying", wire.RollbackSection{Position: after, Querying: true, Start: wire.LogPosition{Term: 4, LastTerm: 4, LastIndex: 38}}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
+		{"had recovered", wire.RollbackSection{Position: after, RolledBack: true, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 6, LastIndex: 38}, 0},
 	} {
 		p := newRecoveringEngine(t, wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}, 1, 2)
 		for i, s := range []wire.RollbackSection{{Position: before}, c.first, {Position: c.start, Start: c.start, Querying: true}} {
@@ -280,12 +287,13 @@ func TestSecondRestartDoesNotClearRollback(t *testing.T) {
 			}
 		}
 		if got := p.peer(1).history.termBound; got != c.want {
-			t.Errorf("%s: the bar is %d, want %d", c.name, got, c.want)
+			t.Errorf("%s: term bound = %d, want %d", c.name, got, c.want)
 		}
 	}
 }
 
-// TestHeartbeatCommitIsLimitedToSharedLog: their commit index is lowered to what the log shares with the leader's.
+// The commit index of a heartbeat must be lowered to the prefix that the log is known to share with
+// the leader's.
 func TestHeartbeatCommitIsLimitedToSharedLog(t *testing.T) {
 	for _, c := range []struct {
 		name         string
@@ -293,11 +301,11 @@ func TestHeartbeatCommitIsLimitedToSharedLog(t *testing.T) {
 		accepts      uint64
 		commit, want uint64
 	}{
-		{"an old copy", after, 0, 139, 38},
-		{"a tail that was cut", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 0, 10, 0},
-		{"the same, and the leader knows how far it goes", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 5, 10, 5},
-		{"nothing is missing", before, 0, 139, 139},
-		{"it has accepted more since", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 20, 20, 20},
+		{"restored backup", after, 0, 139, 38},
+		{"log ends in a stale tail", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 0, 10, 0},
+		{"stale tail with an acknowledged prefix", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 5, 10, 5},
+		{"no rollback", before, 0, 139, 139},
+		{"entries acknowledged since the restart", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 20, 20, 20},
 	} {
 		p := newRecoveringEngine(t, c.start, 1, 2)
 		if c.accepts != 0 {
@@ -305,12 +313,13 @@ func TestHeartbeatCommitIsLimitedToSharedLog(t *testing.T) {
 		}
 		beat := newMessage(raftpb.MsgHeartbeat, 1, 3, 5, func(m *raftpb.Message) { m.Commit = &c.commit })
 		if !p.delivers(beat) || beat.GetCommit() != c.want {
-			t.Errorf("%s: %d is said to be committed, want %d", c.name, beat.GetCommit(), c.want)
+			t.Errorf("%s: commit index = %d, want %d", c.name, beat.GetCommit(), c.want)
 		}
 	}
 }
 
-// TestLeaderHandsOverOnceToUpToDateVoter: a leader hands over once, to who has all that is committed and is no such member itself.
+// The leader must transfer leadership only once, and only to a voter that has all committed entries
+// and is neither querying nor rolled back.
 func TestLeaderHandsOverOnceToUpToDateVoter(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2, 4)
 	for _, id := range []fabric.MemberID{1, 2, 4} {
@@ -324,26 +333,26 @@ func TestLeaderHandsOverOnceToUpToDateVoter(t *testing.T) {
 	p.receiveRollbackRow(4, 2, wire.RollbackSection{Position: at(155), Querying: true})
 	p.receiveRollbackRow(1, 2, back)
 	if out := p.Take(); len(out.Raft) != 0 || len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackDetected || out.Rollbacks[0].Member != 1 {
-		t.Errorf("nobody is there to hand over to, and it says %+v, %+v", out.Rollbacks, out.Raft)
+		t.Errorf("without a successor, got events %+v and raft messages %+v, want only RollbackDetected", out.Rollbacks, out.Raft)
 	}
 	p.receiveRollbackRow(2, 3, wire.RollbackSection{Position: at(150)})
 	p.receiveRollbackRow(1, 3, back)
 	out := p.Take()
 	if len(out.Raft) != 1 || out.Raft[0].GetType() != raftpb.MsgTransferLeader || out.Raft[0].GetFrom() != 2 {
-		t.Errorf("it does not hand over: %+v, %+v", out.Rollbacks, out.Raft)
+		t.Errorf("got events %+v and raft messages %+v, want a transfer to member 2", out.Rollbacks, out.Raft)
 	}
 	p.pass(cooldownTimeouts * electionTimeout / 2)
 	p.receiveRollbackRow(1, 4, back)
 	if out := p.Take(); len(out.Raft) != 0 {
-		t.Errorf("it hands over again: %+v", out.Raft)
+		t.Errorf("the leader started a second transfer during the cooldown: %+v", out.Raft)
 	}
 	p.receiveRollbackRow(1, 5, wire.RollbackSection{Position: at(156)})
 	if out := p.Take(); len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackRecovered {
-		t.Errorf("member 1 is mended, and it says %+v", out.Rollbacks)
+		t.Errorf("got events %+v, want RollbackRecovered for member 1", out.Rollbacks)
 	}
 }
 
-// TestLeaderReportsMissingSuccessorOnce: nobody has what is committed, and the log is to say so once.
+// If no other voter has all committed entries, the leader must keep its role and report that once.
 func TestLeaderReportsMissingSuccessorOnce(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveAnswer(1, before, before)
@@ -358,11 +367,12 @@ func TestLeaderReportsMissingSuccessorOnce(t *testing.T) {
 		events = append(events, p.Take().Rollbacks...)
 	}
 	if len(events) != 2 || events[1].Kind != RollbackNoSuccessor || events[1].Other != 2 || events[1].Lacks != 9 {
-		t.Errorf("it says %+v", events)
+		t.Errorf("got events %+v, want RollbackDetected and one RollbackNoSuccessor", events)
 	}
 }
 
-// TestRollbackIsDetectedFromStockLeaderHeartbeats: one that remembers nothing knows by its heartbeats how far a member was.
+// A stock leader cannot answer the query, but the commit index of its heartbeats reveals the
+// member's previous position.
 func TestRollbackIsDetectedFromStockLeaderHeartbeats(t *testing.T) {
 	p := newRecoveringEngine(t, after, 1, 2)
 	for _, id := range []fabric.MemberID{1, 2} {
@@ -375,19 +385,18 @@ func TestRollbackIsDetectedFromStockLeaderHeartbeats(t *testing.T) {
 	p.delivers(beat(5, 139))
 	out := p.Take()
 	if len(out.Rollbacks) != 2 || out.Rollbacks[0].Previous.LastIndex != 139 || out.Rollbacks[1].Kind != RollbackNoHandover || out.Rollbacks[1].Other != 1 {
-		t.Errorf("it says %+v", out.Rollbacks)
+		t.Errorf("got events %+v, want RollbackDetected and RollbackNoHandover", out.Rollbacks)
 	}
 	if p.send(accept(1, 5, 38)) != nil {
-		t.Error("it answers the leader that knew it better")
+		t.Error("the member responds to the leader from before the rollback")
 	}
 	next := beat(6, 0)
 	next.From = new(uint64(2))
 	if p.delivers(next); p.send(accept(2, 6, 38)) == nil {
-		t.Error("it does not answer the next leader")
+		t.Error("the member does not respond to the next leader")
 	}
 }
 
-// TestPeerPositionsSurviveRestart: what a member knows of others survives it.
 func TestPeerPositionsSurviveRestart(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveRollbackRow(1, 1, wire.RollbackSection{Position: before})
@@ -405,16 +414,17 @@ func TestPeerPositionsSurviveRestart(t *testing.T) {
 	rows, _ := p.published()
 	var s wire.RollbackSection
 	if _, err := s.Parse(rows[len(rows)-1].Sections); err != nil || len(s.Answers) != 1 || s.Answers[0].Previous != before || s.Answers[0].Incarnation != 2 {
-		t.Errorf("member 1 is told %+v, %v", s.Answers, err)
+		t.Errorf("answers = %+v (error %v), want the saved position of member 1", s.Answers, err)
 	}
 	for i := range saved {
 		if p.RestorePeerPositions(append(append([]byte(nil), saved[:i]...), saved[i+1:]...)) == nil {
-			t.Errorf("it takes what lacks byte %d", i)
+			t.Errorf("RestorePeerPositions accepted data without byte %d", i)
 		}
 	}
 }
 
-// TestMessageBeforeFirstRowCausesNoFalseRollback: what a process says before its first row has come does not count for the one before it.
+// A message that arrives before the first row of a new incarnation must not be attributed to the
+// previous incarnation.
 func TestMessageBeforeFirstRowCausesNoFalseRollback(t *testing.T) {
 	for _, former := range []bool{false, true} {
 		p := newRecoveringEngine(t, before, 1, 2)
@@ -429,13 +439,14 @@ func TestMessageBeforeFirstRowCausesNoFalseRollback(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r := p.peer(1).history; r.termBound != 0 {
-			t.Errorf("after a former process (%v): its disk has what it had, and counts as one that went back: %+v", former, r)
+			t.Errorf("earlier incarnation known = %v: an intact peer is considered rolled back: %+v", former, r)
 		}
 	}
 }
 
-// TestHandoverSkipsForgottenTerms: one handover mends a member that has forgotten terms far above the cluster's. The term that it names
-// is not taken for the leader's own, which would look like a disk that went back at its next start.
+// One leadership transfer must be enough for a member that has forgotten terms far above the
+// cluster's. The raised term of MsgTimeoutNow must not be recorded as the leader's own, or the
+// leader would appear rolled back at its next start.
 func TestHandoverSkipsForgottenTerms(t *testing.T) {
 	for bar, want := range map[uint64]uint64{0: 6, 6: 6, 900: 900, 1 << 60: 5 + election.MaxTermLift} {
 		p := newRecoveringEngine(t, before, 1, 2)
@@ -443,27 +454,28 @@ func TestHandoverSkipsForgottenTerms(t *testing.T) {
 		p.receiveAnswer(2, before, before)
 		p.receiveRollbackRow(1, 2, wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: bar, Previous: before, Start: after})
 		if got := p.send(newMessage(raftpb.MsgTimeoutNow, 3, 2, 6, nil)).M.GetTerm(); got != want || p.rollback.position.Term != 6 {
-			t.Errorf("bar %d: the successor is told term %d, want %d; the leader is in term %d", bar, got, want, p.rollback.position.Term)
+			t.Errorf("bound %d: MsgTimeoutNow has term %d, want %d; the leader's term is %d, want 6", bar, got, want, p.rollback.position.Term)
 		}
 		p.delivers(newMessage(raftpb.MsgTimeoutNow, 2, 3, 900, nil))
 		p.delivers(vote(2, 1<<60, 5, 139))
 		if s, _ := p.RollbackState(2); s.Position != before {
-			t.Errorf("member 2 is believed to have %+v", s.Position)
+			t.Errorf("recorded position of member 2 changed to %+v", s.Position)
 		}
 	}
 }
 
-// TestHandoverKeepsFloor: nor does that term end the leader's duty to wait for what others have committed early.
+// The raised term of MsgTimeoutNow must not clear the leader's early commit floor.
 func TestHandoverKeepsFloor(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.Engine.early = &early{timeout: electionTimeout, sentTerm: 6, leads: 6, floor: floor{6, 150}}
 	p.receiveRollbackRow(1, 2, wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 900, Previous: before, Start: after})
 	if p.send(newMessage(raftpb.MsgTimeoutNow, 3, 2, 6, nil)); p.Floor() != 150 {
-		t.Errorf("the floor is %d", p.Floor())
+		t.Errorf("Floor() = %d, want 150", p.Floor())
 	}
 }
 
-// TestSuccessorInheritsHandoverCooldown: a successor does not hand over again at once, though it had never heard of the member.
+// A successor must not transfer leadership again at once, even if it has not received a row from
+// the rolled-back member before.
 func TestSuccessorInheritsHandoverCooldown(t *testing.T) {
 	back := wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 6, Previous: before, Start: after}
 	old := newRecoveringEngine(t, before, 1, 2)
@@ -479,10 +491,10 @@ func TestSuccessorInheritsHandoverCooldown(t *testing.T) {
 		p.send(newMessage(raftpb.MsgApp, 3, 2, 6, nil))
 		p.receiveRollbackRow(1, 2, back)
 		if out := p.Take(); (len(out.Raft) == 0) != told {
-			t.Errorf("told of the last handover: %v; raft gets %v", told, out.Raft)
+			t.Errorf("notified of the last transfer = %v: raft messages = %v, want a transfer only if not notified", told, out.Raft)
 		}
 		if p.admits(word) {
-			t.Error("the word of term 5 is taken in term 6")
+			t.Error("a MsgTimeoutNow of term 5 was admitted in term 6")
 		}
 	}
 }

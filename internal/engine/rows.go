@@ -12,15 +12,15 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// rows is this member's row: what raft has said in it, and who waits for it.
+// rows holds the content of this member's row and the peers to which it must be sent.
 type rows struct {
 	writer  *wire.RowWriter
 	version uint64
-	prompt  [][]fabric.MemberID // by port: who waits for the row
-	late    [][]fabric.MemberID // by port: who gets it by lateAt, or with what comes before
-	lateAt  time.Duration       // 0: nobody does
-	last    int                 // the port that was served last: each has its turn
-	resent  uint64              // accepts when the newest one was last repeated as a message
+	prompt  [][]fabric.MemberID // per port, the peers that must get the row now
+	late    [][]fabric.MemberID // per port, the peers that must get the row by lateAt
+	lateAt  time.Duration       // 0 if late is empty
+	last    int                 // port that was served last, for round-robin
+	resent  uint64              // sequence number of the last ack that was resent as a message
 
 	sections []byte
 	spare    []fabric.MemberID
@@ -31,7 +31,7 @@ func (r *rows) init(self fabric.MemberID, ports int) {
 	r.prompt, r.late = make([][]fabric.MemberID, ports), make([][]fabric.MemberID, ports)
 }
 
-// take puts a message into the row, if the row can hold it.
+// take puts the message m into the row if the row can represent it, and reports whether it did.
 func (r *rows) take(now time.Duration, p *peer, m *raftpb.Message) bool {
 	repeats := r.writer.Repeats(m)
 	if p.route == None || !r.writer.Note(m) {
@@ -62,7 +62,7 @@ func (r *rows) due() time.Duration {
 	return r.lateAt
 }
 
-// advance has those that have waited for long enough wait no more.
+// advance moves the peers in late to prompt once lateAt has passed.
 func (r *rows) advance(now time.Duration) {
 	if r.lateAt == 0 || now < r.lateAt {
 		return
@@ -83,12 +83,12 @@ func (r *rows) forget(id fabric.MemberID) {
 	}
 }
 
-// settleTime is for how long after a change of route the row goes by the stream as
-// well, unless the peer's comes by the new one: the peer may not take yet, or no
-// longer, what comes by that, and would take this member for silent.
+// settleTime is how long after a route change the row is also sent over the stream port, unless the
+// peer's row arrives over the new route first. The peer may not accept data on the new route and
+// would then suspect this member.
 const settleTime = time.Second
 
-// rowToAll has the row go out to all members that a port reaches.
+// rowToAll schedules the row for all peers that a port reaches.
 func (e *Engine) rowToAll() {
 	r := &e.rows
 	for _, p := range e.peers {
@@ -97,7 +97,8 @@ func (e *Engine) rowToAll() {
 		}
 		r.promptOn(p.route, p.id)
 		switch {
-		case p.route == None || e.cfg.Ports[p.route].Relay || p.reach.Apart(): // so that both see that they are linked, or are again
+		case p.route == None || e.cfg.Ports[p.route].Relay || p.reach.Apart():
+			// Probe the direct link, so that both members notice when it works.
 			r.promptOn(e.directPort(p), p.id)
 		case p.ackOverdue, p.rowPort != p.route && p.movedAt != 0 && e.now.Mono-p.movedAt < settleTime:
 			r.promptOn(e.stream, p.id)
@@ -114,9 +115,9 @@ func (e *Engine) rowToAll() {
 	}
 }
 
-// directPort is what the route would be without relays: rows by another port would tell a link that
-// messages do not have. Where that is rafthttp, which carries no rows, the control stream stands for it: both
-// need the peer's URL and nothing else.
+// directPort returns the port that would be the route to p without relays. Rows on any other port
+// would suggest a link that messages cannot use. If the route would be rafthttp, which carries no
+// rows, the stream port substitutes for it, because both depend only on the peer's URL.
 func (e *Engine) directPort(p *peer) int {
 	if i := p.reach.Without(); i != None {
 		return i
@@ -127,7 +128,7 @@ func (e *Engine) directPort(p *peer) int {
 	return None
 }
 
-// Rows is how many rows wait to be published.
+// Rows returns the number of rows that wait to be published.
 func (e *Engine) Rows() (n int) {
 	for _, ids := range e.rows.prompt {
 		if len(ids) > 0 {
@@ -137,8 +138,9 @@ func (e *Engine) Rows() (n int) {
 	return n
 }
 
-// NextRow returns the next row to publish: by port, to the members in to; false: nobody waits for one. It is valid until the next
-// call, and one caller at a time publishes, as versions have to rise.
+// NextRow returns the next row to publish, with its port and destinations. ok is false if there is
+// none. The results are valid until the next call. Only one goroutine at a time may publish,
+// because row versions must increase.
 func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	e.begin(now)
 	r := &e.rows
@@ -161,7 +163,7 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 		}
 	}
 	r.version++
-	// In the order of their ids.
+	// Sections must be appended in the order of their IDs.
 	r.sections = r.writer.AppendSection(r.sections[:0])
 	raft := len(r.sections)
 	e.buildRollbackSection()
@@ -176,7 +178,9 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	if e.arbiter != nil {
 		before := len(r.sections)
 		r.sections = e.arbiter.AppendSection(r.sections)
-		if len(r.sections)+e.rollbackSectionLen() > limit { // 32 members, whose configuration changes: elections come before views
+		// The row can overflow when 32 members are reconfigured. Elections take priority over
+		// views.
+		if len(r.sections)+e.rollbackSectionLen() > limit {
 			r.sections = append(r.sections[:raft], r.sections[before:]...)
 		}
 	}
@@ -201,10 +205,9 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	return fabric.Row{Owner: e.cfg.Self, Incarnation: e.cfg.Incarnation, Version: r.version, Sections: r.sections}, port, to, true
 }
 
-// repeatAck repeats the newest accept to a peer as a message: the row that held it may
-// have been lost with the port that it was published on. Each is
-// repeated once at most, so that a member whose raft is stuck does not look
-// active because its route changes again and again.
+// repeatAck resends the newest ack to a peer as a message, because the row that carried it may have
+// been lost on the old route. Each ack is resent at most once, so that a member whose raft is stuck
+// does not appear active just because its route keeps changing.
 func (e *Engine) repeatAck(p *peer) {
 	m, seq := e.rows.writer.Accept()
 	if seq <= e.rows.resent || m.GetTo() != uint64(p.id) || p.paused {
@@ -214,8 +217,8 @@ func (e *Engine) repeatAck(p *peer) {
 	e.sendOwn(p, m)
 }
 
-// Row takes a peer's row, and appends the messages for raft that it stands for to dst. direct: it came by no
-// relay.
+// Row processes a peer's row that arrived on port, and appends the raft messages that the row
+// represents to dst.
 func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raftpb.Message) ([]*raftpb.Message, error) {
 	e.begin(now)
 	p := e.peer(row.Owner)
@@ -231,7 +234,7 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 		refused = e.rowLinks(p, row, !e.cfg.Ports[port].Relay)
 	}
 	if o := e.endpointFor(p); o != nil {
-		_, _ = o.Row(e.now, row, true) // Output.Faults says it
+		_, _ = o.Row(e.now, row, true) // Output.Faults reports the error.
 		if !o.Idle() {
 			e.takeOrder()
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// TestRepeatedAcksAreCoalesced: accepts that say nothing new wait for company, and arrive.
+// Acks that repeat the previous index must be batched into few rows, but must still arrive.
 func TestRepeatedAcksAreCoalesced(t *testing.T) {
 	a, b := newTestEngine(t, 1, nil, 2), newTestEngine(t, 2, nil, 1)
 	got, last := 0, uint64(0)
@@ -30,37 +30,37 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 	accept := func(index uint64) {
 		t.Helper()
 		if f := a.send(message(raftpb.MsgAppResp, 1, 2, index)); f == nil || f.By != ByRow {
-			t.Fatalf("accept %d goes by %+v", index, f)
+			t.Fatalf("the ack of index %d was sent as %+v, want ByRow", index, f)
 		}
 	}
 	accept(10)
 	if n := published(); n != 1 || got != 1 || last != 10 {
-		t.Errorf("%d versions for an accept, %d came, the last for %d", n, got, last)
+		t.Errorf("one ack caused %d rows and %d messages with last index %d, want 1, 1 and 10", n, got, last)
 	}
 	versions := 0
-	for range 100 { // for as long as four repeats may wait
+	for range 100 { // The loop lasts four times wire.RepeatDelay.
 		accept(10)
 		a.pass(wire.RepeatDelay / 25)
 		versions += published()
 	}
 	if a.pass(wire.RepeatDelay); versions+published() > 5 {
-		t.Errorf("%d versions for a hundred repeats", versions)
+		t.Errorf("100 repeated acks caused at least %d rows, want at most 5 in total", versions)
 	}
 	if got < 2 {
-		t.Error("nobody hears that it was repeated")
+		t.Error("no repeated ack was delivered")
 	}
 	accept(10)
-	accept(11) // takes the one before with it
+	accept(11) // This row also covers the delayed repeat.
 	if n := published(); n != 1 || last != 11 {
-		t.Errorf("%d versions, the last accept is for %d", n, last)
+		t.Errorf("published %d rows with last index %d, want 1 and 11", n, last)
 	}
 	if a.pass(2 * wire.RepeatDelay); published() != 0 {
-		t.Error("who has the row waits for it")
+		t.Error("a delayed row was published although the peer already has a newer one")
 	}
 }
 
-// Who is told of news, and by which port: all that a port reaches and that know elections; after a change of
-// route by the stream as well, until the peer's row comes by the new one.
+// A broadcast must go to all reachable peers that support elections. After a route change it must
+// also use the stream port, until the peer's row arrives over the new route.
 func TestBroadcastRowUsesRouteAndStream(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
 	e.pass(2 * settleTime)
@@ -72,32 +72,32 @@ func TestBroadcastRowUsesRouteAndStream(t *testing.T) {
 	is := func(what string, got map[int][]fabric.MemberID, byUDP, byStream []fabric.MemberID) {
 		t.Helper()
 		if !slices.Equal(got[udp], byUDP) || !slices.Equal(got[stream], byStream) || len(got[relay]) > 0 {
-			t.Errorf("%s: rows go out to %v", what, got)
+			t.Errorf("%s: wrong row destinations by port: %v", what, got)
 		}
 	}
 	both, second := []fabric.MemberID{2, 3}, []fabric.MemberID{2}
-	is("at rest", prompts(), both, nil)
+	is("steady state", prompts(), both, nil)
 	e.Link(e.now(), 2, udp, false)
-	is("udp does not reach 2", prompts(), []fabric.MemberID{3}, second)
+	is("udp link to member 2 is down", prompts(), []fabric.MemberID{3}, second)
 	e.Link(e.now(), 2, udp, true)
-	is("after a change of the route to 2", prompts(), both, second)
+	is("after the route to member 2 has changed", prompts(), both, second)
 	answer := func(port int) {
 		if _, err := e.Row(e.now(), &fabric.Row{Owner: 2, Incarnation: 1, Version: 1}, port, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 	answer(stream)
-	is("2 has answered by the stream alone", prompts(), both, second)
+	is("member 2 has responded only over the stream", prompts(), both, second)
 	answer(udp)
-	is("2 has answered by the new route", prompts(), both, nil)
+	is("member 2 has responded over the new route", prompts(), both, nil)
 	e.Met(e.now(), 2, 1, Features{Rows: true})
-	is("2 knows no elections", prompts(), []fabric.MemberID{3}, nil)
+	is("member 2 does not support elections", prompts(), []fabric.MemberID{3}, nil)
 	e.Pause(3, true)
-	is("3 is cut off", prompts(), nil, nil)
+	is("member 3 is paused", prompts(), nil, nil)
 }
 
-// TestRowsProbeOnlyPreferredDirectPortDuringPartition: rows that look for an end of a cut go by the port that would be taken then, and by no other:
-// else a udp that is cut alone is taken for mended, again and again, because the stream beside it works.
+// Rows that probe for the end of a partition must use only the port that would become the route.
+// Otherwise a working stream would repeatedly make a blocked udp link appear recovered.
 func TestRowsProbeOnlyPreferredDirectPortDuringPartition(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	p := e.peer(2)
@@ -105,40 +105,40 @@ func TestRowsProbeOnlyPreferredDirectPortDuringPartition(t *testing.T) {
 	e.advancePeer(p)
 	e.pass(2 * settleTime)
 	if r, _ := e.Reach(2); !r.Apart {
-		t.Fatal("they are not apart")
+		t.Fatal("Reach.Apart = false, want true")
 	}
 	e.broadcast = true
 	if _, to := e.published(); len(to[udp]) == 0 || len(to[stream]) > 0 {
-		t.Errorf("rows go out to %v, though udp is up", to)
+		t.Errorf("row destinations by port = %v, want udp and not stream", to)
 	}
 	e.Link(e.now(), 2, relay, true)
 	if _, to := e.published(); len(to[udp]) == 0 || len(to[relay]) == 0 || len(to[stream]) > 0 {
-		t.Errorf("with a relay rows go out to %v", to)
+		t.Errorf("row destinations by port = %v, want udp and relay but not stream", to)
 	}
 }
 
-// TestLastAckIsResentOnceAfterRouteChange: the row that held the newest accept may be lost with the port that it went by. It comes as a
-// message by the next one, once.
+// The row with the newest ack may be lost when its port fails. The ack must then be resent once, as
+// a message over the new route.
 func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
 	e.send(message(raftpb.MsgAppResp, 1, 2, 10))
 	e.published()
 	e.Link(e.now(), 3, udp, false)
 	if more := e.resent(); len(more) > 0 {
-		t.Errorf("somebody else is told %+v", more)
+		t.Errorf("resent %+v after the route to another peer changed", more)
 	}
 	e.Link(e.now(), 2, udp, false)
 	if f := e.resent(); len(f) != 1 || f[0].By != stream || f[0].M.GetType() != raftpb.MsgAppResp || f[0].M.GetIndex() != 10 {
-		t.Errorf("sent %+v", f)
+		t.Errorf("resent %+v, want the ack of index 10 over the stream", f)
 	}
 	e.Link(e.now(), 2, udp, true)
 	if more := e.resent(); len(more) > 0 {
-		t.Errorf("sent once more: %+v", more)
+		t.Errorf("the ack was resent a second time: %+v", more)
 	}
 }
 
-// TestRowAlsoUsesStreamWhileAckIsOverdue: who acknowledges nothing gets the row by the stream as well. That is over when the route is another one,
-// also one that cannot tell.
+// A peer with an overdue ack must also get the row over the stream port. That must stop when the
+// route changes, even if the new port does not report outstanding acks.
 func TestRowAlsoUsesStreamWhileAckIsOverdue(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	e.pass(2 * settleTime)
@@ -150,19 +150,19 @@ func TestRowAlsoUsesStreamWhileAckIsOverdue(t *testing.T) {
 	}
 	owes := Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter - ms}
 	if byStream(Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter}) {
-		t.Error("an ack that is hardly late counts")
+		t.Error("the row used the stream before the ack was overdue")
 	}
 	if !byStream(owes) {
-		t.Error("who owes an ack for long is not told by the stream")
+		t.Error("the row did not use the stream although the ack is overdue")
 	}
 	if byStream(Activity{Peer: 2, Route: udp}) {
-		t.Error("rows go by the stream as well for ever")
+		t.Error("the row still uses the stream after the ack has arrived")
 	}
 	byStream(owes)
 	e.Link(e.now(), 2, udp, false)
 	e.Link(e.now(), 2, stream, false)
 	e.Link(e.now(), 2, relay, true)
 	if byStream(owes) {
-		t.Error("what udp owed counts on another route")
+		t.Error("an overdue ack on udp still counts after the route has changed")
 	}
 }

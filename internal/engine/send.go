@@ -10,30 +10,35 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// What carries a message that raft has sent, if that is no port.
+// The following constants are the values of Frame.By that are not port indexes.
 const (
-	// NoCarrier: it is lost. Where rafthttp may be used it takes what no port does.
+	// NoCarrier means that no port can carry the message. The caller sends it over rafthttp if that
+	// is allowed, and otherwise calls Lost.
 	NoCarrier = None
-	// ByRow and ByOrder: the row, or the agreed order, has it.
+	// ByRow and ByOrder mean that the engine has already put the message into the row or sent it
+	// with ordered delivery.
 	ByRow   = -2
 	ByOrder = -3
-	// ByTransfer: it is a snapshot.
+	// ByTransfer means that the message is a snapshot, which the caller transfers itself.
 	ByTransfer = -4
-	// UnknownPeer: its addressee is no peer.
+	// UnknownPeer means that the destination is not a known peer.
 	UnknownPeer = -5
 )
 
-// A Frame is a message of raft and what carries it.
+// A Frame is a raft message together with the way in which it is sent.
 type Frame struct {
 	To fabric.MemberID
-	// By is a port, by its place, or one of the constants.
+	// By is an index into Config.Ports, or one of NoCarrier, ByRow, ByOrder, ByTransfer and
+	// UnknownPeer.
 	By int
 	M  *raftpb.Message
 	wire.Label
 }
 
-// An Action is for ports: an agreed frame, with what goes by which port to whom (nothing, if nobody can be reached), or a message of
-// raft that is sent again, or a frame of the auditor's with its port.
+// An Action is a transmission that the caller must make. Exactly one of Order, Frame and Audit is
+// set. Order is an ordered frame, to be sent with Ticket as listed in Deliveries, which is empty if
+// no destination is reachable. Frame is a raft message that the engine generates or resends. Audit
+// is an audit frame, to be sent on Port.
 type Action struct {
 	Order      *ordered.Send
 	Deliveries []Delivery
@@ -45,14 +50,14 @@ type Action struct {
 	Port  int
 }
 
-// A Delivery is what a port sends, and to whom.
+// A Delivery lists the destinations of an ordered frame on one port.
 type Delivery struct {
 	Port int
 	To   []fabric.MemberID
 }
 
-// Next returns what is to be given to ports next; false: nothing. One caller at a time carries actions out, in
-// their order.
+// Next returns the next action, or false if there is none. Only one goroutine at a time may execute
+// actions, and it must keep their order.
 func (e *Engine) Next(now ordered.Instant) (a Action, ok bool) {
 	e.begin(now)
 	for len(e.actions) > 0 {
@@ -78,11 +83,11 @@ func (e *Engine) Next(now ordered.Instant) (a Action, ok bool) {
 	return a, false
 }
 
-// Waiting reports whether Next has something.
+// Waiting reports whether actions are queued for Next.
 func (e *Engine) Waiting() bool { return len(e.actions) > 0 }
 
-// Send takes what raft hands out, and appends what carries each message to dst. The caller encodes and sends the
-// frames itself, then calls Handed.
+// Send decides how each of raft's outgoing messages is sent, and appends the resulting frames to
+// dst. The caller encodes and sends the frames, and then calls MarkSent.
 func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) []Frame {
 	e.begin(now)
 	if e.arbiter != nil {
@@ -92,7 +97,8 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	if e.confirm != nil {
 		e.confirm.sent(msgs)
 	}
-	if e.rollback != nil { // the arbiter has to know raft's term, whatever others hear
+	// Filter only now, because the arbiter must learn raft's term even from withheld messages.
+	if e.rollback != nil {
 		msgs = e.filterOutgoing(msgs)
 	}
 	if e.audit != nil {
@@ -127,11 +133,11 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	return dst
 }
 
-// dispatch appends to dst what carries m to a peer, if anything needs to.
+// dispatch chooses how m is sent to p and appends the frame, if one is needed, to dst.
 func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 	switch {
 	case p.paused:
-	case e.isQuarantined(p.id) && m.GetType() == raftpb.MsgTimeoutNow: // nobody would vote for it
+	case e.isQuarantined(p.id) && m.GetType() == raftpb.MsgTimeoutNow: // A quarantined peer would get no votes.
 	case m.GetType() == raftpb.MsgSnap:
 		dst = append(dst, Frame{To: p.id, By: ByTransfer, M: m})
 	case e.sendOrdered(p, m):
@@ -147,7 +153,7 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 	return dst
 }
 
-// buildFrame makes a frame of m. It reports whether the peer needs anything of m.
+// buildFrame fills in f for the message m. It returns false if nothing needs to be sent.
 func (e *Engine) buildFrame(p *peer, m *raftpb.Message, f *Frame) bool {
 	f.To, f.By = p.id, NoCarrier
 	size, entries := wire.MaxSize(m)
@@ -180,14 +186,15 @@ func (e *Engine) buildFrame(p *peer, m *raftpb.Message, f *Frame) bool {
 	return true
 }
 
-// sendOwn sends a message that is not in what raft hands out now.
+// sendOwn queues a message that the engine sends outside a call to Send.
 func (e *Engine) sendOwn(p *peer, m *raftpb.Message) {
 	f := new(Frame)
 	e.buildFrame(p, m, f)
 	e.actions = append(e.actions, Action{Frame: f})
 }
 
-// number gives a frame its place: all that a member sends has one among its agreed frames, while it takes part in views.
+// number returns the next stream sequence number of class. If this member takes part in views, it
+// also returns a timestamp that orders the frame relative to the member's ordered frames.
 func (e *Engine) number(class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
 	e.streams[class]++
 	if o := e.order.endpoint; o != nil {
@@ -196,13 +203,15 @@ func (e *Engine) number(class fabric.Class) (stream uint64, stamp fabric.Timesta
 	return e.streams[class], stamp
 }
 
-// Number is that of a frame which is the caller's own, as those of snapshots are.
+// Number returns the stream sequence number and timestamp for a frame that the caller creates
+// itself, such as a snapshot frame.
 func (e *Engine) Number(now ordered.Instant, class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
 	e.begin(now)
 	return e.number(class)
 }
 
-// MarkSent is told that ports were given frames, after Refused.
+// MarkSent records that frames were passed to their ports. The caller must first call Refused for
+// the frames that were rejected.
 func (e *Engine) MarkSent(frames []Frame) {
 	for i := range frames {
 		if f := &frames[i]; f.Proposal.Number != 0 {
@@ -211,8 +220,8 @@ func (e *Engine) MarkSent(frames []Frame) {
 	}
 }
 
-// Refused is told of a frame that its port did not take. full: for want of room. It reports whether raft need not hear of
-// that, as something is under way that is going to show what is missing.
+// Refused records that a port rejected a frame. full is true if the reason was a full queue.
+// Refused returns true if raft need not be notified, because a frame in flight will reveal the gap.
 func (e *Engine) Refused(now ordered.Instant, f *Frame, full bool) (known bool) {
 	e.begin(now)
 	if f.Proposal.Number != 0 {
@@ -230,7 +239,8 @@ func (e *Engine) Refused(now ordered.Instant, f *Frame, full bool) (known bool) 
 	return false
 }
 
-// Lost is told of a frame that nothing carries, not even rafthttp. A proposal is sent when something does.
+// Lost records that neither a port nor rafthttp can carry a frame. A proposal is resent when the
+// peer becomes reachable.
 func (e *Engine) Lost(now ordered.Instant, f *Frame) {
 	e.begin(now)
 	if p := e.peer(f.To); p != nil {
@@ -241,8 +251,8 @@ func (e *Engine) Lost(now ordered.Instant, f *Frame) {
 	}
 }
 
-// Settled takes what became of a frame. It reports whether it was one of raft's messages; other ones are the caller's, or of the
-// agreed order.
+// Settled records that a frame was acknowledged or lost. It returns true if the frame was a raft
+// message, and false for ordered frames and the caller's own frames.
 func (e *Engine) Settled(now ordered.Instant, to fabric.MemberID, ticket uint64, lost bool) (message bool) {
 	e.begin(now)
 	p := e.peer(to)
