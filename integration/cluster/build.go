@@ -14,24 +14,25 @@ import (
 // labModule is the path of the integration module.
 const labModule = "github.com/raftdv/dv/integration"
 
-// A Program is something that tests run and that Build can make.
+// A Program describes a binary that Build can compile for tests.
 type Program struct {
-	Name    string // of the file
+	Name    string // file name of the binary
 	Package string
-	// Hooked links the server whose transport can be replaced.
+	// Hooked links the patched etcd server, whose transport can be replaced.
 	Hooked bool
-	// Race links the race detector, which makes everything slow.
+	// Race enables the race detector.
 	Race bool
-	// Tags are build tags, with commas between them.
+	// Tags is a comma-separated list of build tags.
 	Tags string
 }
 
 var (
-	// EtcdDV is the product.
+	// EtcdDV is the regular etcd-dv.
 	EtcdDV = Program{Name: "etcd-dv", Package: "github.com/raftdv/dv/cmd/etcd-dv", Hooked: true}
-	// Byzantine is the product with a liar inside.
+	// Byzantine is an etcd-dv that can inject Byzantine faults.
 	Byzantine = Program{Name: "etcd-dv-byzantine", Package: EtcdDV.Package, Hooked: true, Tags: "byzantine"}
-	// Unbound is the product with a planted bug: it retries proposals without binding them to a term.
+	// Unbound is an etcd-dv with an injected bug. It retries proposals without binding them to a
+	// term.
 	Unbound = Program{Name: "etcd-dv-unbound", Package: EtcdDV.Package, Hooked: true, Tags: "unbound"}
 	// Etcd is stock etcd at the same version.
 	Etcd = Program{Name: "etcd", Package: "go.etcd.io/etcd/server/v3"}
@@ -39,7 +40,7 @@ var (
 	Tool = Program{Name: "raftdv", Package: "github.com/raftdv/dv/cmd/raftdv"}
 	// Lab is the raftdv-lab tool.
 	Lab = Program{Name: "raftdv-lab", Package: labModule + "/cmd/raftdv-lab"}
-	// Unhooked is the product built in the wrong way.
+	// Unhooked is an etcd-dv that was incorrectly built without the patched server.
 	Unhooked = Program{Name: "etcd-dv-unhooked", Package: "github.com/raftdv/dv/cmd/etcd-dv"}
 )
 
@@ -48,8 +49,8 @@ var built struct {
 	paths map[Program]string
 }
 
-// Build makes a program in the module's build folder and returns its path. It
-// is made once per process, and by one process at a time.
+// Build compiles p into the repository's .build/bin directory and returns the path of the binary.
+// Each process builds a program at most once, and a file lock serializes builds across processes.
 func Build(ctx context.Context, p Program) (string, error) {
 	built.Lock()
 	defer built.Unlock()

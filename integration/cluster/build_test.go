@@ -15,6 +15,6 @@ func TestBuildErrorNamesPackage(t *testing.T) {
 func TestBuildReturnsSamePath(t *testing.T) {
 	first := program(t, Etcd)
 	if second := program(t, Etcd); second != first {
-		t.Errorf("%s, then %s", first, second)
+		t.Errorf("Build() returned %s and then %s, want the same path", first, second)
 	}
 }

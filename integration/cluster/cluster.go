@@ -25,14 +25,14 @@ import (
 
 const (
 	dialTimeout = 5 * time.Second
-	// redialFirst and redialMax bound how long a client waits before it dials a
-	// member again that was gone.
+	// redialFirst and redialMax bound a client's backoff when it reconnects to a member.
 	redialFirst = 50 * time.Millisecond
 	redialMax   = 200 * time.Millisecond
-	// startTries is how often New begins again with other ports when another
-	// program took one between the choice and the start.
+	// startTries bounds the attempts of New. It retries with other ports if another process binds
+	// one of them before the member does.
 	startTries = 3
-	// changeTimeout bounds one try to change the members: one that meets a change of leader gets no answer.
+	// changeTimeout bounds each attempt at a membership change, because a request gets no response
+	// if the leader changes.
 	changeTimeout = 3 * time.Second
 )
 
@@ -47,15 +47,15 @@ type Cluster struct {
 
 	mu      sync.Mutex
 	members []*Member
-	created int   // members so far, for their names
-	ports   []int // to give back
+	created int   // number of members created so far, used to name them
+	ports   []int // ports to release in Close
 	// args and authToken are set by SetArgs and SetAuthToken.
 	args      []string
 	authToken string
 }
 
-// New starts a cluster and returns when every member is ready. The caller
-// closes it. If it fails nothing is left behind.
+// New starts a cluster and returns when every member is ready. The caller must close the cluster.
+// If New fails, it leaves no processes or files behind.
 func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.Validate(); err != nil {
@@ -86,7 +86,7 @@ func start(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// prepare chooses folders, ports and certificates.
+// prepare allocates the directories, ports and certificates of a cluster without starting it.
 func prepare(cfg Config) (_ *Cluster, err error) {
 	c := &Cluster{cfg: cfg, dir: cfg.Dir, args: cfg.Args, token: fmt.Sprintf("dv-%08x", rand.Uint32())}
 	defer func() {
@@ -141,7 +141,7 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	if certs != nil && place.Host != "" {
 		var err error
 		if certs, err = c.tls.issue(name+"-", net.ParseIP(place.Host)); err != nil {
-			return nil, fmt.Errorf("certificate of %s: %w", name, err)
+			return nil, fmt.Errorf("issue certificate for %s: %w", name, err)
 		}
 	}
 	c.created++
@@ -154,8 +154,7 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	return m, nil
 }
 
-// Add makes one more member, joins it to the running cluster and waits until
-// it is ready.
+// Add adds a new member to the running cluster and waits until the member is ready.
 func (c *Cluster) Add(ctx context.Context) (*Member, error) {
 	m, err := c.addMember("existing")
 	if err != nil {
@@ -175,7 +174,7 @@ func (c *Cluster) Add(ctx context.Context) (*Member, error) {
 	return m, m.Restart(ctx)
 }
 
-// Remove takes a member out of the cluster, ends it and deletes its folder.
+// Remove removes m from the cluster, stops it and deletes its directory.
 func (c *Cluster) Remove(ctx context.Context, m *Member) error {
 	if err := c.Leave(ctx, m); err != nil {
 		return err
@@ -183,12 +182,12 @@ func (c *Cluster) Remove(ctx context.Context, m *Member) error {
 	return os.RemoveAll(m.Dir)
 }
 
-// Leave is Remove, but for the folder: that is the caller's.
+// Leave is like Remove but keeps the member's directory.
 func (c *Cluster) Leave(ctx context.Context, m *Member) error {
 	if !slices.Contains(c.Members(), m) {
-		return fmt.Errorf("remove %s: the cluster has no member of this name", m.Name)
+		return fmt.Errorf("remove %s: not a member of the cluster", m.Name)
 	}
-	// The one that goes may end before it answers.
+	// Use the other members, because the removed one may exit before it responds.
 	err := c.reconfigure(ctx, c.without(m), func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
 		i := slices.IndexFunc(now, m.is)
 		if i < 0 {
@@ -210,9 +209,10 @@ func (m *Member) is(listed *etcdserverpb.Member) bool {
 	return slices.Contains(listed.PeerURLs, m.PeerURL)
 }
 
-// reconfigure runs change through some members until it succeeds, for StartTimeout at most: etcd wants
-// members to have been connected for some seconds, and a try without an answer may have taken effect. So
-// change is told who the members are now.
+// reconfigure retries change through the given members until it succeeds or StartTimeout expires.
+// Retries are needed because etcd rejects changes until its members have been connected for a few
+// seconds. An attempt that timed out may still have taken effect, so change receives the current
+// member list.
 func (c *Cluster) reconfigure(ctx context.Context, through []*Member, change func(context.Context, *clientv3.Client, []*etcdserverpb.Member) error) error {
 	cli, err := c.Client(through...)
 	if err != nil {
@@ -257,7 +257,7 @@ func (c *Cluster) startAll(ctx context.Context) error {
 	return c.each(func(m *Member) error { return m.WaitReady(ctx) })
 }
 
-// each calls f for all members at once and joins their errors.
+// each calls f for all members concurrently and joins the errors.
 func (c *Cluster) each(f func(*Member) error) error {
 	members := c.Members()
 	errs := make([]error, len(members))
@@ -300,7 +300,7 @@ func (c *Cluster) SetAuthToken(token string) {
 	c.authToken = token
 }
 
-// Dir is the folder that holds everything of the cluster.
+// Dir returns the directory that contains all files of the cluster.
 func (c *Cluster) Dir() string { return c.dir }
 
 // Members returns the members, oldest first.
@@ -310,7 +310,7 @@ func (c *Cluster) Members() []*Member {
 	return slices.Clone(c.members)
 }
 
-// without returns the other members.
+// without returns all members except m.
 func (c *Cluster) without(m *Member) []*Member {
 	return slices.DeleteFunc(c.Members(), func(o *Member) bool { return o == m })
 }
@@ -324,16 +324,16 @@ func (c *Cluster) Endpoints() []string {
 	return urls
 }
 
-// Flags are what etcdctl and raftdv status need to reach the cluster, by the
-// names of their flags without dashes.
+// Flags returns the flags that etcdctl and raftdv need to reach the cluster. The keys are flag
+// names without leading dashes.
 func (c *Cluster) Flags() map[string]string {
 	flags := map[string]string{"endpoints": strings.Join(c.Endpoints(), ",")}
 	maps.Copy(flags, c.tls.flags())
 	return flags
 }
 
-// Client returns a client of the given members, of all without any. The
-// caller closes it.
+// Client returns a client for the given members, or for all members if none are given. The caller
+// must close it.
 func (c *Cluster) Client(members ...*Member) (*clientv3.Client, error) {
 	if len(members) == 0 {
 		members = c.Members()
@@ -365,8 +365,7 @@ func (c *Cluster) client(urls []string) (*clientv3.Client, error) {
 	})
 }
 
-// Leader returns the member that says of itself that it leads, as soon as
-// there is one.
+// Leader waits until a member reports itself as the leader, and returns that member.
 func (c *Cluster) Leader(ctx context.Context) (*Member, error) {
 	t := time.NewTicker(probeEvery)
 	defer t.Stop()
@@ -378,7 +377,7 @@ func (c *Cluster) Leader(ctx context.Context) (*Member, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("no member leads: %w", context.Cause(ctx))
+			return nil, fmt.Errorf("wait for a leader: %w", context.Cause(ctx))
 		case <-t.C:
 		}
 	}
@@ -410,8 +409,7 @@ func leads(ctx context.Context, m *Member) bool {
 	return err == nil && st.Leader != 0 && st.Leader == st.Header.MemberId
 }
 
-// Close ends all members and removes what the cluster made. It may be called
-// again.
+// Close kills all members and removes the files that the cluster created. It is idempotent.
 func (c *Cluster) Close() {
 	c.close.Do(func() {
 		_ = c.each(func(m *Member) error { m.KillSidecar(); m.Kill(); return nil })

@@ -30,8 +30,8 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// parentEnv makes this test program the parent that TestMembersEndWithParent
-// kills; its value is the binary to run.
+// parentEnv makes the test binary act as the parent process that TestMembersExitWithParent kills.
+// Its value is the path of the etcd binary.
 const parentEnv = "RAFTDV_TEST_PARENT"
 
 func TestMain(m *testing.M) {
@@ -68,7 +68,8 @@ func put(t *testing.T, cli *clientv3.Client, key string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	for {
-		// A try of its own: a put that the dead leader took waits in vain.
+		// Each attempt has its own timeout, because a put that was forwarded to a dead leader never
+		// completes.
 		try, stop := context.WithTimeout(ctx, time.Second)
 		_, err := cli.Put(try, key, key)
 		stop()
@@ -100,7 +101,7 @@ func exited(pid int) bool {
 	if err != nil {
 		return true
 	}
-	// A zombie that nobody waits for has ended all the same.
+	// A zombie has exited too, even if it has not been reaped.
 	_, rest, _ := strings.Cut(string(stat), ") ")
 	return strings.HasPrefix(rest, "Z")
 }
@@ -121,24 +122,24 @@ func TestClusterSurvivesKillRestartAndPause(t *testing.T) {
 	old := leader.Pid()
 	leader.Kill()
 	if !exited(old) || leader.Pid() != 0 {
-		t.Errorf("%s lives on as %d (was %d)", leader.Name, leader.Pid(), old)
+		t.Errorf("%s is still running after Kill: pid %d, previously %d", leader.Name, leader.Pid(), old)
 	}
 	if err := leader.Pause(); !errors.Is(err, ErrNotRunning) {
-		t.Errorf("pause of a dead member: %v", err)
+		t.Errorf("Pause() of a dead member = %v, want ErrNotRunning", err)
 	}
 	put(t, cli, "k2")
 	next, err := c.Leader(t.Context())
 	if err != nil || next == leader {
-		t.Fatalf("the leader after %s is %v, %v", leader.Name, next, err)
+		t.Fatalf("Leader() after killing %s = %v, %v, want another member", leader.Name, next, err)
 	}
 	if err := leader.Restart(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := leader.Start(); err == nil {
-		t.Error("a running member was started again")
+		t.Error("Start() of a running member succeeded")
 	}
 	if n := count(t, leader); n != 2 {
-		t.Errorf("%s has %d keys after its return, want 2", leader.Name, n)
+		t.Errorf("%s has %d keys after its restart, want 2", leader.Name, n)
 	}
 	if err := next.Pause(); err != nil {
 		t.Fatal(err)
@@ -182,10 +183,10 @@ func TestAddAndRemoveMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := len(c.Members()); n != 1 || m.Pid() != 0 {
-		t.Errorf("%d members, the removed one is process %d", n, m.Pid())
+		t.Errorf("after Remove: %d members and pid %d, want 1 member and pid 0", n, m.Pid())
 	}
 	if _, err := os.Stat(m.Dir); err == nil {
-		t.Error("its folder is still there")
+		t.Error("the removed member's directory still exists")
 	}
 	put(t, cli, "k2")
 }
@@ -210,9 +211,9 @@ func TestTLSRequiresClientCertificate(t *testing.T) {
 	}
 	resp.Body.Close()
 	if f := c.Flags(); f["endpoints"] != m.ClientURL || f["cacert"] == "" || f["cert"] == "" || f["key"] == "" {
-		t.Errorf("etcdctl gets %v", f)
+		t.Errorf("Flags() = %v, want the endpoint and all TLS flags", f)
 	}
-	// The control: without a certificate nobody gets in.
+	// As a negative control, a client without a certificate must be rejected.
 	c.tls.cert, c.tls.key = "", ""
 	bare, err := m.HTTPClient()
 	if err != nil {
@@ -221,11 +222,10 @@ func TestTLSRequiresClientCertificate(t *testing.T) {
 	defer bare.CloseIdleConnections()
 	if resp, err := bare.Get(m.ClientURL + "/health"); err == nil {
 		resp.Body.Close()
-		t.Error("a client without a certificate was let in")
+		t.Error("a client without a certificate was accepted")
 	}
 }
 
-// One binary after the other on the same data.
 func TestSetBinaryKeepsData(t *testing.T) {
 	c := newCluster(t, Config{Size: 1})
 	m := c.Members()[0]
@@ -242,7 +242,7 @@ func TestSetBinaryKeepsData(t *testing.T) {
 	}
 	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", m.Pid()))
 	if err != nil || exe != m.Binary() {
-		t.Errorf("runs %s, %v, want %s", exe, err, m.Binary())
+		t.Errorf("the member runs %s (error %v), want %s", exe, err, m.Binary())
 	}
 	if n := count(t, m); n != 1 {
 		t.Errorf("%d keys, want 1", n)
@@ -252,8 +252,8 @@ func TestSetBinaryKeepsData(t *testing.T) {
 func TestFailedStartCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	_, err := New(t.Context(), Config{Binary: program(t, Etcd), Dir: dir, Args: []string{"--no-such-flag"}})
-	if err == nil || !strings.Contains(err.Error(), "its process ended") || !strings.Contains(err.Error(), "no-such-flag") {
-		t.Errorf("the error says too little: %v", err)
+	if err == nil || !strings.Contains(err.Error(), "process exited") || !strings.Contains(err.Error(), "no-such-flag") {
+		t.Errorf("New() = %v, want an error that reports the exit and includes the member's log", err)
 	}
 	left, err := os.ReadDir(dir)
 	if err != nil || len(left) != 0 {
@@ -268,10 +268,11 @@ func TestStartTimeoutKillsProcess(t *testing.T) {
 	}
 	_, err := New(t.Context(), Config{Binary: mute, Size: 1, StartTimeout: time.Second})
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("New() = %v, want a deadline error", err)
 	}
 	lines := strings.Fields(err.Error())
-	pid, convErr := strconv.Atoi(lines[len(lines)-1]) // the log's tail
+	// the error ends with the log, to which the script wrote its pid
+	pid, convErr := strconv.Atoi(lines[len(lines)-1])
 	if convErr != nil || !exited(pid) {
 		t.Errorf("process %d outlived the failed start (%v): %v", pid, convErr, err)
 	}
@@ -281,11 +282,11 @@ func TestConfigReportsAllErrors(t *testing.T) {
 	err := Config{Binary: "/no/such/file", Size: -1, StopTimeout: -1}.Validate()
 	for _, want := range []string{"make build", "Size is -1", "StopTimeout"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("no %q in: %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
-	if _, err := New(t.Context(), Config{Binary: t.TempDir()}); err == nil || !strings.Contains(err.Error(), "cannot be run") {
-		t.Errorf("a folder as binary: %v", err)
+	if _, err := New(t.Context(), Config{Binary: t.TempDir()}); err == nil || !strings.Contains(err.Error(), "not an executable file") {
+		t.Errorf("New() with a directory as the binary = %v, want an error", err)
 	}
 }
 
@@ -306,7 +307,7 @@ func TestFreePortReturnsUnusedPorts(t *testing.T) {
 		}
 		defer releasePort(p)
 		if seen[p] {
-			t.Errorf("%d was handed out twice", p)
+			t.Errorf("freePort() returned %d twice", p)
 		}
 		seen[p] = true
 	}
@@ -328,12 +329,12 @@ func TestFreePortReturnsUnusedPorts(t *testing.T) {
 			port = l.LocalAddr().(*net.UDPAddr).Port
 		}
 		if bindable(port) {
-			t.Errorf("%s port %d is in use and called free", network, port)
+			t.Errorf("%s port %d is in use but was reported as free", network, port)
 		}
 	}
 }
 
-// Members must not outlive a program that is killed and cannot tidy up.
+// Members must not outlive a parent that is killed before it can clean up.
 func TestMembersExitWithParent(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.Command(os.Args[0])
@@ -350,14 +351,14 @@ func TestMembersExitWithParent(t *testing.T) {
 		return pid != 0
 	})
 	if exited(pid) {
-		t.Error("the member ended before its parent")
+		t.Error("the member exited before its parent")
 	}
 	cmd.Process.Signal(syscall.SIGKILL)
 	cmd.Wait()
-	waitFor(t, "the member to end", func() bool { return exited(pid) })
+	waitFor(t, "the member to exit", func() bool { return exited(pid) })
 }
 
-// parent is what runs under parentEnv: it starts a cluster, says so, and
+// parent runs when parentEnv is set. It starts a cluster, writes the member's pid to a file, and
 // waits to be killed.
 func parent(bin string) {
 	c, err := New(context.Background(), Config{Binary: bin, Size: 1})
@@ -373,20 +374,20 @@ func parent(bin string) {
 	<-make(chan struct{})
 }
 
-// waitFor waits for a condition.
+// waitFor polls cond and fails the test if it is not true within a minute.
 func waitFor(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
 	for !cond() {
 		if time.Now().After(deadline) {
-			t.Fatalf("gave up waiting for %s", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 		time.Sleep(probeEvery)
 	}
 }
 
-// TestRollingMigrationToPeerTLS: a cluster that runs moves from http to https peer URLs, one member after the other,
-// and goes on. In the end nothing between members is in clear.
+// A running cluster must stay available while its members move from http to https peer URLs one at
+// a time. Afterwards all peer traffic must be encrypted.
 func TestRollingMigrationToPeerTLS(t *testing.T) {
 	files, err := makeTLS(t.TempDir())
 	if err != nil {
@@ -419,7 +420,7 @@ func TestRollingMigrationToPeerTLS(t *testing.T) {
 	}
 	for _, m := range c.Members() {
 		var s raftdv.State
-		waitFor(t, m.Name+" reaches all others by udp, with peer TLS", func() bool {
+		waitFor(t, m.Name+" to reach all peers over udp with TLS", func() bool {
 			s = transportOf(t, m)
 			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return p.Route != raftdv.FabricUDP || !p.TLS })
 		})
@@ -429,7 +430,7 @@ func TestRollingMigrationToPeerTLS(t *testing.T) {
 	}
 }
 
-// transportOf is what a member of etcd-dv says at /debug/dv.
+// transportOf returns the state that an etcd-dv member serves at /debug/dv.
 func transportOf(t *testing.T, m *Member) raftdv.State {
 	hc, err := m.HTTPClient()
 	if err != nil {
@@ -443,13 +444,13 @@ func transportOf(t *testing.T, m *Member) raftdv.State {
 	defer resp.Body.Close()
 	var all []raftdv.State
 	if err := json.NewDecoder(resp.Body).Decode(&all); err != nil || len(all) != 1 {
-		t.Fatalf("%d transports, %v", len(all), err)
+		t.Fatalf("got %d transports (error %v), want 1", len(all), err)
 	}
 	return all[0]
 }
 
-// TestAdminAPIRequiresAuthentication: with etcd's authentication on, nobody reads the admin API without logging in, on the
-// listeners of clients or of metrics.
+// With etcd's authentication enabled, the admin API must require a token on both the client and the
+// metrics listener.
 func TestAdminAPIRequiresAuthentication(t *testing.T) {
 	port, err := freePort()
 	if err != nil {
@@ -478,7 +479,7 @@ func TestAdminAPIRequiresAuthentication(t *testing.T) {
 	clients := strings.TrimPrefix(c.Members()[0].ClientURL, "http://")
 	for _, addr := range []string{clients, metrics} {
 		if code := ask(addr, ""); code != codes.OK {
-			t.Errorf("without authentication %s answers %v", addr, code)
+			t.Errorf("with authentication disabled, %s returned %v, want OK", addr, code)
 		}
 	}
 	for _, do := range []func() error{
@@ -496,10 +497,10 @@ func TestAdminAPIRequiresAuthentication(t *testing.T) {
 	}
 	for _, addr := range []string{clients, metrics} {
 		if code := ask(addr, ""); code != codes.Unauthenticated {
-			t.Errorf("%s tells everybody: %v", addr, code)
+			t.Errorf("without a token, %s returned %v, want Unauthenticated", addr, code)
 		}
 		if code := ask(addr, r.Token); code != codes.OK {
-			t.Errorf("%s does not tell a user: %v", addr, code)
+			t.Errorf("with a valid token, %s returned %v, want OK", addr, code)
 		}
 	}
 }

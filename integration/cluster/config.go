@@ -19,49 +19,49 @@ const (
 // Config describes a cluster. Binary is required; the zero value of every
 // other field is its default.
 type Config struct {
-	// Binary is the etcd or etcd-dv to run.
+	// Binary is the path of the etcd or etcd-dv binary.
 	Binary string
-	// Dir is a folder for everything of the cluster. Close removes what the
-	// cluster made in it. Default: a new temporary folder, removed whole.
+	// Dir is the directory for the cluster's files. Close removes only the files that the cluster
+	// created in it. The default is a new temporary directory, which Close removes entirely.
 	Dir string
 	// Size is the number of members. Default 3.
 	Size int
-	// TLS gives peers and clients certificates of a CA that is made for this
-	// cluster and demands them (mutual TLS).
+	// TLS enables mutual TLS for peers and clients, with a CA that is generated for this cluster.
 	TLS bool
 	// Args are appended to the arguments of every member.
 	Args []string
 	// Env is added to the environment of every member. ETCD_* variables of
 	// this process are not passed on.
 	Env map[string]string
-	// Place says where member i runs, counted from 0, whose folder is dir. Default:
-	// on loopback, without a command before it. With TLS a member with a Host has a certificate
-	// of its own.
+	// Place returns where member i runs, given its zero-based index and its directory. By default,
+	// members run directly on loopback. With TLS, each member that has a Host gets its own
+	// certificate.
 	Place func(i int, dir string) (Place, error)
-	// Sidecar is raftdv with the arguments of raftdv sidecar, if one is to run beside each member. It is told
-	// the member's flags, and stays while the member is started again.
+	// Sidecar, if not nil, is the command line of a "raftdv sidecar" process to run next to each
+	// member. The member's flags are appended to it. The sidecar keeps running when the member
+	// restarts.
 	Sidecar []string
-	// StartTimeout bounds how long a start may take. Default 1m.
+	// StartTimeout bounds how long a member may take to become ready. Default 1m.
 	StartTimeout time.Duration
 	// StopTimeout is how long a member may take to stop before it is killed.
 	// Default 20s.
 	StopTimeout time.Duration
 }
 
-// A Place is where a member runs. The zero value is this host's loopback.
+// A Place describes where and how a member runs. The zero value runs it on loopback.
 type Place struct {
-	// Host is the address of its URLs. Default 127.0.0.1.
+	// Host is the address in the member's URLs. Default 127.0.0.1.
 	Host string
-	// Command stands before the member's program. It must become that program
-	// (exec), so that its process id is the member's.
+	// Command is a wrapper that is prepended to the member's command line. It must exec the member,
+	// so that the process ID stays the same.
 	Command []string
-	// Socket is the path of a unix socket for clients, who then need no network to
-	// the member.
+	// Socket, if set, is the path of a Unix socket on which the member serves clients, so that they
+	// do not depend on its network.
 	Socket string
-	// Binary takes the place of Config.Binary.
+	// Binary, if set, overrides Config.Binary.
 	Binary string
-	// Prepare is called before each start, on a thread that starts this process and no other. The
-	// process inherits what Prepare does to the thread.
+	// Prepare is called before each start, on an OS thread that is used only to start this process.
+	// The process inherits any changes that Prepare makes to the thread.
 	Prepare func() error
 }
 
@@ -80,24 +80,24 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c Config) Validate() error {
 	var errs []error
 	if info, err := os.Stat(c.Binary); err != nil {
-		errs = append(errs, fmt.Errorf("no Binary to run: %w: build it first (make build)", err))
+		errs = append(errs, fmt.Errorf("invalid Binary: %w: build it first (make build)", err))
 	} else if info.IsDir() || info.Mode()&0o111 == 0 {
-		errs = append(errs, fmt.Errorf("the Binary %s cannot be run: name an etcd or etcd-dv", c.Binary))
+		errs = append(errs, fmt.Errorf("invalid Binary %s: not an executable file", c.Binary))
 	}
 	if c.Size < 0 {
 		errs = append(errs, fmt.Errorf("Size is %d: use 1 or more", c.Size))
 	}
 	if c.StartTimeout < 0 || c.StopTimeout < 0 {
-		errs = append(errs, errors.New("StartTimeout and StopTimeout cannot be negative: 0 stands for the default"))
+		errs = append(errs, errors.New("StartTimeout and StopTimeout must not be negative: use 0 for the default"))
 	}
 	return errors.Join(errs...)
 }
 
-// environ is this process's environment without any etcd setting, plus add.
+// environ returns this process's environment without ETCD_* variables, plus the variables in add.
 func environ(add map[string]string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(kv string) bool {
 		return len(kv) >= 5 && kv[:5] == "ETCD_"

@@ -1,10 +1,9 @@
-// Package cluster runs etcd clusters of real processes on loopback: stock
-// etcd, etcd-dv, or both in one cluster.
+// Package cluster runs etcd clusters of real processes on loopback. A cluster can consist of stock
+// etcd, etcd-dv, or a mix of both.
 //
-// Every member has a folder of its own (data, log) under one folder of the
-// cluster. Processes end with the program that started them, whatever ends
-// it, and Close leaves none behind. Nothing is found by name: a member is
-// stopped, killed or paused by the process id that starting it returned.
+// Each member keeps its data and log in its own subdirectory of the cluster's directory. Member
+// processes exit when Close is called or when the parent process dies for any reason. Signals are
+// always sent by process ID and never by name.
 //
-// A Cluster and its Members may be used by several goroutines.
+// A Cluster and its Members are safe for concurrent use.
 package cluster

@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	// probeEvery and probeTimeout pace the question whether a member is ready.
+	// probeEvery and probeTimeout are the interval and the timeout of readiness probes.
 	probeEvery   = 50 * time.Millisecond
 	probeTimeout = time.Second
-	// tailBytes of a member's log go into an error about it.
+	// tailBytes is how much of a member's log is included in errors.
 	tailBytes = 4 << 10
 )
 
@@ -33,7 +33,7 @@ var ErrNotRunning = errors.New("the member is not running")
 // A Member is one member of a Cluster, running or not.
 type Member struct {
 	Name      string
-	Dir       string // its folder
+	Dir       string // directory that contains the member's data and log
 	ClientURL string
 	PeerURL   string
 
@@ -43,15 +43,15 @@ type Member struct {
 
 	mu      sync.Mutex
 	binary  string
-	state   string // of the cluster, new or existing
+	state   string // value of --initial-cluster-state
 	proc    *Process
-	sidecar *Process // nil: none
+	sidecar *Process // nil if there is none
 }
 
-// DataDir is the member's --data-dir.
+// DataDir returns the member's --data-dir.
 func (m *Member) DataDir() string { return filepath.Join(m.Dir, "data") }
 
-// LogPath is the file that holds the output of all its runs.
+// LogPath returns the file that collects the member's output across restarts.
 func (m *Member) LogPath() string { return filepath.Join(m.Dir, "log") }
 
 // Pid returns the process id, or 0 if the member is not running.
@@ -68,14 +68,14 @@ func (m *Member) process() *Process {
 	return m.proc
 }
 
-// Binary returns the program that the next Start runs.
+// Binary returns the path of the binary that the next Start runs.
 func (m *Member) Binary() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.binary
 }
 
-// SetBinary makes the next Start run another program on the same data.
+// SetBinary makes the next Start run another binary on the same data.
 func (m *Member) SetBinary(path string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -87,7 +87,7 @@ func (m *Member) Start() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.proc != nil && m.proc.Running() {
-		return fmt.Errorf("start %s: it is running", m.Name)
+		return fmt.Errorf("start %s: already running", m.Name)
 	}
 	if err := os.MkdirAll(m.Dir, 0o755); err != nil {
 		return err
@@ -102,15 +102,15 @@ func (m *Member) Start() error {
 	}
 	command = slices.Concat(m.place.Command, m.cluster.cfg.Sidecar, []string{"--"}, m.args())
 	if m.sidecar, err = StartProcess(command[0], command[1:], environ(nil), m.SidecarLogPath(), nil); err != nil {
-		return fmt.Errorf("observer of %s: %w", m.Name, err)
+		return fmt.Errorf("sidecar of %s: %w", m.Name, err)
 	}
 	return nil
 }
 
-// SidecarLogPath is the file that holds the output of its observer.
+// SidecarLogPath returns the file that collects the output of the member's sidecar.
 func (m *Member) SidecarLogPath() string { return filepath.Join(m.Dir, "observer.log") }
 
-// SidecarPid returns the process id of its observer, or 0 if none is running.
+// SidecarPid returns the process ID of the member's sidecar, or 0 if none is running.
 func (m *Member) SidecarPid() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -120,7 +120,7 @@ func (m *Member) SidecarPid() int {
 	return 0
 }
 
-// KillSidecar ends its observer at once. The next Start brings another one.
+// KillSidecar kills the member's sidecar. The next Start starts a new one.
 func (m *Member) KillSidecar() {
 	m.mu.Lock()
 	p := m.sidecar
@@ -146,8 +146,8 @@ func (m *Member) args() []string {
 	return append(args, c.extraArgs()...)
 }
 
-// WaitReady returns when the member answers a linearizable read, which needs
-// a leader, or fails when its process ends or ctx does.
+// WaitReady waits until the member serves a linearizable read, which requires a leader. It fails if
+// the process exits or ctx is done.
 func (m *Member) WaitReady(ctx context.Context) error {
 	p := m.process()
 	if p == nil {
@@ -160,7 +160,7 @@ func (m *Member) WaitReady(ctx context.Context) error {
 	wg.Go(func() {
 		select {
 		case <-p.done:
-			cancel(fmt.Errorf("its process ended: %w", p.err))
+			cancel(fmt.Errorf("process exited: %w", p.err))
 		case <-stop:
 		}
 	})
@@ -172,8 +172,8 @@ func (m *Member) WaitReady(ctx context.Context) error {
 	return nil
 }
 
-// WaitAnswer is WaitReady for a process that somebody else started on the
-// member's addresses.
+// WaitAnswer is like WaitReady, but for a process that the caller started on the member's
+// addresses.
 func (m *Member) WaitAnswer(ctx context.Context) error {
 	cli, err := m.Client()
 	if err != nil {
@@ -189,7 +189,7 @@ func (m *Member) WaitAnswer(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("member %s is not ready: %w (last answer: %v)", m.Name, context.Cause(ctx), err)
+			return fmt.Errorf("member %s is not ready: %w (last error: %v)", m.Name, context.Cause(ctx), err)
 		case <-t.C:
 		}
 	}
@@ -202,11 +202,11 @@ func ready(ctx context.Context, cli *clientv3.Client) error {
 	return err
 }
 
-// Stop ends the member as an operator would (SIGTERM); what takes longer than
-// Config.StopTimeout is killed. Stopping a stopped member is no error.
+// Stop sends SIGTERM and waits for the member to exit. It kills the member after
+// Config.StopTimeout. Stop does nothing if the member is not running.
 func (m *Member) Stop() { m.end(syscall.SIGTERM) }
 
-// Kill ends the process at once (SIGKILL).
+// Kill sends SIGKILL and waits for the member to exit.
 func (m *Member) Kill() { m.end(syscall.SIGKILL) }
 
 func (m *Member) end(sig syscall.Signal) {
@@ -215,7 +215,7 @@ func (m *Member) end(sig syscall.Signal) {
 	}
 }
 
-// Pause stops the process where it is (SIGSTOP), as a hung host would.
+// Pause suspends the process with SIGSTOP, which simulates a hung host.
 func (m *Member) Pause() error { return m.signal(syscall.SIGSTOP) }
 
 // WaitPaused waits until the kernel reports that the process has stopped after Pause.
@@ -237,7 +237,7 @@ func (m *Member) WaitPaused(ctx context.Context) error {
 	}
 }
 
-// Resume lets a paused process go on.
+// Resume continues a paused process.
 func (m *Member) Resume() error { return m.signal(syscall.SIGCONT) }
 
 func (m *Member) signal(sig syscall.Signal) error {
@@ -258,7 +258,8 @@ func (m *Member) Restart(ctx context.Context) error {
 	return m.WaitReady(ctx)
 }
 
-// Empty removes the data of a member that does not run. The next Start joins the cluster, which still knows it.
+// Empty deletes the data of a stopped member. The next Start rejoins the existing cluster, in which
+// the member is still registered.
 func (m *Member) Empty() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -266,13 +267,13 @@ func (m *Member) Empty() error {
 	return os.RemoveAll(m.DataDir())
 }
 
-// Client returns a client of this member alone. The caller closes it.
+// Client returns a client that uses only this member. The caller must close it.
 func (m *Member) Client() (*clientv3.Client, error) {
 	return m.cluster.client([]string{m.ClientURL})
 }
 
-// HTTPClient returns a client that the member's HTTP listeners accept. The
-// caller closes its idle connections.
+// HTTPClient returns a client for the member's HTTP endpoints. The caller must close its idle
+// connections.
 func (m *Member) HTTPClient() (*http.Client, error) {
 	tls, err := m.cluster.tls.client()
 	if err != nil {
@@ -287,7 +288,7 @@ func (m *Member) HTTPClient() (*http.Client, error) {
 	return &http.Client{Transport: t}, nil
 }
 
-// WebURL is where HTTPClient finds the pages of the member's client listener.
+// WebURL returns the base URL of the member's client listener, for use with HTTPClient.
 func (m *Member) WebURL() string {
 	if m.place.Socket != "" {
 		return m.cluster.tls.scheme() + "://localhost"
@@ -295,7 +296,7 @@ func (m *Member) WebURL() string {
 	return m.ClientURL
 }
 
-// Status asks the member for its own view.
+// Status returns the member's response to etcd's Status RPC.
 func (m *Member) Status(ctx context.Context) (*clientv3.StatusResponse, error) {
 	cli, err := m.Client()
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// A member elsewhere: behind a command that becomes it, on another address,
-// its clients on a socket.
+// The member runs behind a wrapper command, listens for peers on another address, and serves
+// clients on a Unix socket.
 func TestPlaceSetsHostCommandAndSocket(t *testing.T) {
 	var asked []int
 	c := newCluster(t, Config{Size: 1, Place: func(i int, dir string) (Place, error) {
@@ -23,7 +23,7 @@ func TestPlaceSetsHostCommandAndSocket(t *testing.T) {
 	}
 	exe, err := os.Readlink(filepath.Join("/proc", strconv.Itoa(m.Pid()), "exe"))
 	if err != nil || exe != m.Binary() {
-		t.Errorf("the process is %s, %v", exe, err)
+		t.Errorf("the process runs %s (error %v), want the member's binary", exe, err)
 	}
 	cli, err := m.Client()
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// Ports are taken below the range that the kernel gives to outgoing
-	// connections: a member that is down for a while finds its port free.
+	// Ports are chosen below the kernel's ephemeral range, so that an outgoing connection cannot
+	// take the port of a member that is temporarily down.
 	lowPort, highPort = 11000, 31000
 	portTries         = 2000
 )
@@ -19,8 +19,8 @@ var taken struct {
 	ports map[int]bool
 }
 
-// freePort returns a port of 127.0.0.1 that is free for TCP and UDP and that
-// this process has not handed out before.
+// freePort returns a port on 127.0.0.1 that is free for TCP and UDP and that this process has not
+// already reserved.
 func freePort() (int, error) {
 	taken.Lock()
 	defer taken.Unlock()
@@ -28,7 +28,7 @@ func freePort() (int, error) {
 		taken.ports = map[int]bool{}
 	}
 	for range portTries {
-		p := lowPort + 2*rand.IntN((highPort-lowPort)/2) // an observer takes the next one
+		p := lowPort + 2*rand.IntN((highPort-lowPort)/2) // the next port is kept for a sidecar
 		if !taken.ports[p] && bindable(p) && bindable(p+1) {
 			taken.ports[p] = true
 			return p, nil

@@ -12,15 +12,15 @@ import (
 // A Process is one run of a member, or of another binary that a test needs next to the members.
 type Process struct {
 	cmd  *exec.Cmd
-	done chan struct{} // closed when it has ended and was waited for
-	err  error         // how it ended; read after done
+	done chan struct{} // closed when the process has exited and been reaped
+	err  error         // result of Wait; valid once done is closed
 }
 
 // StartProcess starts a binary that is killed when this process exits, and appends its output to
 // logPath. If prepare is not nil, it is called as described at [Place.Prepare].
 //
-// The kernel delivers the parent's death by thread, so the thread that starts
-// the process must live as long as it: the goroutine that waits holds it.
+// The kernel sends the parent-death signal when the starting thread exits, so the goroutine that
+// waits for the process stays locked to that thread.
 func StartProcess(path string, args, env []string, logPath string, prepare func() error) (*Process, error) {
 	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -28,7 +28,7 @@ func StartProcess(path string, args, env []string, logPath string, prepare func(
 	}
 	cmd := exec.Command(path, args...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = env, log, log
-	// A group of its own keeps a terminal's Ctrl-C away from the members.
+	// A separate process group shields the members from Ctrl-C in the terminal.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	p := &Process{cmd: cmd, done: make(chan struct{})}
 	started := make(chan error)
@@ -39,7 +39,7 @@ func StartProcess(path string, args, env []string, logPath string, prepare func(
 		if prepare == nil {
 			defer runtime.UnlockOSThread()
 		} else {
-			err = prepare() // the thread ends with the goroutine
+			err = prepare() // the thread stays locked, so it exits with the goroutine
 		}
 		if err == nil {
 			err = cmd.Start()
@@ -56,17 +56,17 @@ func StartProcess(path string, args, env []string, logPath string, prepare func(
 	return p, nil
 }
 
-// Signal sends sig; os.ErrProcessDone if the process has ended.
+// Signal sends sig to the process. It returns os.ErrProcessDone if the process has exited.
 func (p *Process) Signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
 
-// End sends sig and waits for the process to end; what is still there after
-// grace is killed.
+// End sends sig and waits for the process to exit. If the process is still running after grace, End
+// kills it.
 func (p *Process) End(sig syscall.Signal, grace time.Duration) {
 	if p.Signal(sig) != nil {
 		return
 	}
 	if sig != syscall.SIGKILL {
-		// A paused process acts on a signal only when it runs.
+		// A paused process must be resumed before it can handle the signal.
 		_ = p.Signal(syscall.SIGCONT)
 		t := time.NewTimer(grace)
 		defer t.Stop()

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// statesTimeout and maxStates bound a look at a member's transports.
+	// statesTimeout and maxStates bound the duration and the response size of a States request.
 	statesTimeout = 5 * time.Second
 	maxStates     = 4 << 20
 )
 
-// States asks the member for its transports, of which there are none in a stock
-// one, and in one with --dv-mode=off.
+// States returns the state of the member's transports. The result is empty for stock etcd and with
+// --dv-mode=off.
 func (m *Member) States(ctx context.Context) (states []raftdv.State, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statesTimeout)
 	defer cancel()
@@ -32,7 +32,7 @@ func (m *Member) States(ctx context.Context) (states []raftdv.State, err error) 
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("transports of %s: %w", m.Name, err)
+		return nil, fmt.Errorf("get transport state of %s: %w", m.Name, err)
 	}
 	defer resp.Body.Close()
 	switch resp.StatusCode {
@@ -40,9 +40,9 @@ func (m *Member) States(ctx context.Context) (states []raftdv.State, err error) 
 		return nil, nil
 	case http.StatusOK:
 		if err := json.NewDecoder(http.MaxBytesReader(nil, resp.Body, maxStates)).Decode(&states); err != nil {
-			return nil, fmt.Errorf("transports of %s: %s: %w", m.Name, req.URL, err)
+			return nil, fmt.Errorf("get transport state of %s: %s: %w", m.Name, req.URL, err)
 		}
 		return states, nil
 	}
-	return nil, fmt.Errorf("transports of %s: %s: %s", m.Name, req.URL, resp.Status)
+	return nil, fmt.Errorf("get transport state of %s: %s: %s", m.Name, req.URL, resp.Status)
 }

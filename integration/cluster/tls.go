@@ -17,11 +17,12 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
-// certValid bounds how long a test cluster may live.
+// certValid is the validity period of the certificates, and thus the maximum lifetime of a TLS
+// cluster.
 const certValid = 24 * time.Hour
 
-// tlsFiles are a CA and one certificate for members and clients. A nil
-// *tlsFiles stands for a cluster in clear.
+// tlsFiles holds a CA and a certificate that members and clients share. A nil *tlsFiles represents
+// a plaintext cluster.
 type tlsFiles struct {
 	ca, cert, key string
 	issuer        *x509.Certificate
@@ -35,7 +36,7 @@ func (t *tlsFiles) scheme() string {
 	return "https"
 }
 
-// args makes members show and demand a certificate, to peers and clients.
+// args returns the etcd flags that enable mutual TLS for peers and clients.
 func (t *tlsFiles) args() []string {
 	if t == nil {
 		return nil
@@ -53,9 +54,8 @@ func (t *tlsFiles) client() (*tls.Config, error) {
 	return transport.TLSInfo{CertFile: t.cert, KeyFile: t.key, TrustedCAFile: t.ca}.ClientConfig()
 }
 
-// Certificates writes a CA and a certificate for 127.0.0.1 and further
-// addresses to dir and returns what a member or client needs of them: both
-// sides show and demand one.
+// Certificates writes a CA and a certificate for 127.0.0.1 and the further addresses to dir. It
+// returns a mutual TLS configuration that both members and clients can use.
 func Certificates(dir string, further ...net.IP) (transport.TLSInfo, error) {
 	t, err := makeTLS(dir, further...)
 	if err != nil {
@@ -87,8 +87,9 @@ func makeTLS(dir string, further ...net.IP) (*tlsFiles, error) {
 	return t.issue("", further...)
 }
 
-// issue writes another certificate beside the CA's, in files that begin with prefix. It names 127.0.0.1 in any case, as
-// connections to all of loopback come from there.
+// issue writes another certificate to the CA's directory, in files whose names start with prefix.
+// The certificate always includes 127.0.0.1, because that is the source address of connections to
+// any loopback address.
 func (t tlsFiles) issue(prefix string, further ...net.IP) (*tlsFiles, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), crand.Reader)
 	if err != nil {
@@ -124,7 +125,7 @@ func template(name string) *x509.Certificate {
 	}
 }
 
-// flags are what etcdctl and raftdv need besides endpoints.
+// flags returns the TLS flags for etcdctl and raftdv.
 func (t *tlsFiles) flags() map[string]string {
 	if t == nil {
 		return nil

@@ -22,57 +22,57 @@ import (
 )
 
 const (
-	// beforeAttack is how long the writers write before it, for comparison.
+	// beforeAttack is how long the baseline write rate is measured before the attack.
 	beforeAttack = 3 * time.Second
-	// attackTimeout bounds a try of a writer during the attack.
+	// attackTimeout bounds each write attempt during the attack.
 	attackTimeout = 500 * time.Millisecond
 	// postTimeout bounds the delivery of one message.
 	postTimeout = time.Second
-	// transferContext is the context of a vote that a voter grants although it hears a
-	// leader (raft's campaignTransfer).
+	// transferContext marks a vote request that is granted even by a voter that has a live leader
+	// (raft's campaignTransfer).
 	transferContext = "CampaignTransfer"
-	// logLead is by how much the campaigner's log pretends to be longer.
+	// logLead is the number of entries by which the campaigner claims to be ahead of the voter.
 	logLead = 1 << 20
 )
 
-// AttackConfig says how RunAttack attacks. DefaultAttack has usual values.
+// AttackConfig configures RunAttack. Start from DefaultAttack.
 type AttackConfig struct {
 	Programs
-	// Writers, half of them through each of the honest members.
+	// Writers is the number of writers, which are spread over the two honest members.
 	Writers int
-	// Duration of an attack.
+	// Duration is the length of each attack.
 	Duration time.Duration
 	// Every is the time between two campaigns.
 	Every time.Duration
-	// Trials of each system.
+	// Trials is the number of trials per system.
 	Trials int
 }
 
-// DefaultAttack has usual values.
+// DefaultAttack returns the default configuration of RunAttack.
 func DefaultAttack() AttackConfig {
 	return AttackConfig{Writers: 2, Duration: 30 * time.Second, Every: 50 * time.Millisecond, Trials: 1}
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c AttackConfig) Validate() error {
 	errs := c.Programs.validate()
 	errs.writers(c.Writers, 1)
-	errs.add(c.Duration <= 0 || c.Every <= 0, "an attack of %v, every %v: times have to be positive", c.Duration, c.Every)
+	errs.add(c.Duration <= 0 || c.Every <= 0, "invalid attack duration %v or interval %v: both must be positive", c.Duration, c.Every)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
 
-// AttackMetrics are the numbers of RunAttack: writes per second before and during the attack,
-// and the share that is left; the longest time without one during it; terms and changes of leader;
-// campaigns, and those of their messages that a member did not take.
+// AttackMetrics lists the metrics of RunAttack: the write rates before and during the attack and
+// their ratio, the longest gap between writes during the attack, the terms used, the leader
+// changes, the campaigns, and the vote requests that a member refused.
 var AttackMetrics = []measure.Metric{
 	{Name: "before_per_s"}, {Name: "during_per_s"}, {Name: "kept_percent", Stat: "min"}, {Name: "longest_gap_ms", Stat: "max"}, {Name: "terms"}, {Name: "changes"},
 	{Name: "sent", Stat: "sum"}, {Name: "refused", Stat: "sum"}, {Name: "writes", Stat: "sum"},
 }
 
-// RunAttack stops a follower of three members and speaks in its name: it
-// campaigns for ever, with votes that ignore leases. It measures what the two
-// others still write.
+// RunAttack stops one follower of a three-member cluster and impersonates it. The impostor
+// campaigns continuously with vote requests that bypass the leader lease. RunAttack measures the
+// write throughput of the two remaining members.
 func RunAttack(ctx context.Context, cfg AttackConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -105,19 +105,19 @@ func (all *comparison) attack(ctx context.Context, cfg AttackConfig, name string
 	if err := attacker.Restart(ctx); err != nil {
 		return err
 	}
-	// A term that was driven high is no harm; all must be able to agree again.
+	// The members must be able to converge again, even if the attack drove the term up.
 	if _, err := s.settle(ctx); err != nil {
 		return err
 	}
 	return all.verified(ctx, s, n)
 }
 
-// underAttack writes, then writes under attack.
+// underAttack measures the write rate first without and then with the attack.
 func (s *system) underAttack(ctx context.Context, cfg AttackConfig, c *campaigner) (measure.Numbers, error) {
 	var g gaps
 	load := startWriters(ctx, cfg.Writers, s.kvs(c.honest), attackTimeout, s.ledger, func(a ack) { g.note(a.done) })
 	defer load.stop()
-	pause(ctx, beforeAttack/3) // connections, and a follower less
+	pause(ctx, beforeAttack/3) // let the clients connect and the leader notice the stopped follower
 	begin, first := time.Now(), s.ledger.Writes()
 	if err := s.warm(ctx, beforeAttack); err != nil {
 		return nil, err
@@ -133,7 +133,7 @@ func (s *system) underAttack(ctx context.Context, cfg AttackConfig, c *campaigne
 	}, context.Cause(ctx)
 }
 
-// gaps keeps the longest time between two writes since start.
+// gaps tracks the longest interval between two writes since the call of start.
 type gaps struct {
 	mu      sync.Mutex
 	last    time.Time
@@ -154,7 +154,7 @@ func (g *gaps) note(at time.Time) {
 	}
 }
 
-// end counts the time since the last write as a gap too.
+// end returns the longest gap, including the interval between the last write and at.
 func (g *gaps) end(at time.Time) time.Duration {
 	g.note(at)
 	g.mu.Lock()
@@ -162,12 +162,12 @@ func (g *gaps) end(at time.Time) time.Duration {
 	return g.longest
 }
 
-// A campaigner speaks to the honest members in the name of another, as
-// rafthttp's pipeline does.
+// A campaigner impersonates a member. It posts Raft messages to the honest members in the format of
+// rafthttp's pipeline.
 type campaigner struct {
 	system  *system
 	honest  []*cluster.Member
-	ids     []uint64 // of honest
+	ids     []uint64 // member IDs, in the order of honest
 	id      uint64
 	cluster uint64
 	peerURL string
@@ -178,13 +178,14 @@ type campaigner struct {
 	refused int
 }
 
-// newCampaigner learns the ids while all members run.
+// newCampaigner returns a campaigner that impersonates the member as. All members must be running,
+// because it queries their IDs.
 func (s *system) newCampaigner(ctx context.Context, as *cluster.Member, honest []*cluster.Member) (*campaigner, error) {
 	c := &campaigner{system: s, honest: honest, peerURL: as.PeerURL, last: s.view.term, seen: leaders{s.view.term: 1}, http: &http.Client{Timeout: postTimeout, Transport: &http.Transport{}}}
 	answers := s.statuses(ctx, append([]*cluster.Member{as}, honest...))
 	for i, st := range answers {
 		if st == nil {
-			return nil, errors.New("a member did not say who it is")
+			return nil, errors.New("query member IDs: a member did not respond")
 		}
 		if i == 0 {
 			c.id, c.cluster = st.Header.MemberId, st.Header.ClusterId
@@ -195,7 +196,7 @@ func (s *system) newCampaigner(ctx context.Context, as *cluster.Member, honest [
 	return c, nil
 }
 
-// run campaigns for d.
+// run starts a campaign at the given interval until d has elapsed.
 func (c *campaigner) run(ctx context.Context, every, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -210,7 +211,7 @@ func (c *campaigner) run(ctx context.Context, every, d time.Duration) {
 	}
 }
 
-// campaign asks all for their votes in the next term.
+// campaign requests the votes of all honest members for the next term.
 func (c *campaigner) campaign(ctx context.Context) {
 	answers := c.system.statuses(ctx, c.honest)
 	c.seen.note(answers)
@@ -232,7 +233,7 @@ func (c *campaigner) campaign(ctx context.Context) {
 	}
 }
 
-// vote pretends to a longer log than the voter has.
+// vote returns a vote request that claims a longer log than the voter's.
 func (c *campaigner) vote(to uint64, voter *clientv3.StatusResponse) *raftpb.Message {
 	var index uint64 = logLead
 	if voter != nil {

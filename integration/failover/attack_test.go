@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// What is posted is a vote as rafthttp would send it, that ignores leases.
+// The campaigner must post a vote request that bypasses the leader lease, in rafthttp's format.
 func TestCampaignerPostsForcedVoteRequest(t *testing.T) {
 	var got raftpb.Message
 	var header http.Header
@@ -41,11 +41,10 @@ func TestCampaignerPostsForcedVoteRequest(t *testing.T) {
 	}
 	status = http.StatusPreconditionFailed
 	if err := c.post(t.Context(), srv.URL, m); err == nil {
-		t.Error("a refusal is no error")
+		t.Error("post() = nil after the server refused the message, want an error")
 	}
 }
 
-// Both systems are attacked.
 func TestRunAttackMeasuresBothSystems(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultAttack()
@@ -57,7 +56,7 @@ func TestRunAttackMeasuresBothSystems(t *testing.T) {
 	checkCleanedUp(t, p.Dir)
 }
 
-// The control of what has no fault: a change of leader in the middle of it is counted.
+// This is the negative control for RunQuiet. A leader change during an experiment must be counted.
 func TestExperimentCountsLeaderChange(t *testing.T) {
 	p := programs(t)
 	s, err := openSystem(t.Context(), Stock, p, 3, signals{})
@@ -69,7 +68,7 @@ func TestExperimentCountsLeaderChange(t *testing.T) {
 	go func() {
 		to := s.statuses(t.Context(), s.others(s.view.leader))[0]
 		if to == nil {
-			moved <- errors.New("no answer")
+			moved <- errors.New("the follower did not report its status")
 			return
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -83,6 +82,6 @@ func TestExperimentCountsLeaderChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r.changes != 1 || r.terms != 1 {
-		t.Errorf("a leader was moved: %+v", r)
+		t.Errorf("want one leader change and one term after a leadership transfer, got %+v", r)
 	}
 }

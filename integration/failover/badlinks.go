@@ -19,47 +19,48 @@ import (
 const (
 	minLinkDuration = 5 * time.Second
 	linkMembers     = 3
-	// goodMTU is that of hosts.
+	// goodMTU is the standard Ethernet MTU.
 	goodMTU = 1500
-	// missedValue is the size of the values that a follower misses.
+	// missedValue is the size in bytes of each value that is written while a follower is down.
 	missedValue = 100_000
 )
 
-// LinkConfig says how RunLinks measures. DefaultLinks has usual values.
+// LinkConfig configures RunLinks. Start from DefaultLinks.
 type LinkConfig struct {
 	Programs
-	// Scenarios by name. Default all.
+	// Scenarios names the scenarios to run. If it is empty, all are run.
 	Scenarios []string
-	// Duration of one measurement.
+	// Duration is the length of one measurement.
 	Duration time.Duration
-	// Pairs of measurements, one of each system.
+	// Pairs is the number of measurements per system.
 	Pairs int
-	// Results is a file to which each measurement is added; what is in it is not measured
-	// again. Default none.
+	// Results optionally names a file to which each measurement is appended. Measurements that the
+	// file already contains are not repeated.
 	Results string
 }
 
-// DefaultLinks has usual values.
+// DefaultLinks returns the default configuration of RunLinks.
 func DefaultLinks() LinkConfig { return LinkConfig{Duration: 30 * time.Second, Pairs: 3} }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c LinkConfig) Validate() error {
 	_, unknown := selectByName(LinkScenarios(), c.Scenarios)
 	errs := append(c.Programs.validate(), unknown...)
-	errs.add(c.Duration < minLinkDuration, "%v show nothing: use %v or more", c.Duration, minLinkDuration)
-	errs.add(c.Pairs < 1, "%d pairs measure nothing: use 1 or more", c.Pairs)
+	errs.add(c.Duration < minLinkDuration, "invalid duration %v: must be at least %v", c.Duration, minLinkDuration)
+	errs.add(c.Pairs < 1, "cannot run %d pairs: use 1 or more", c.Pairs)
 	return errors.Join(errs...)
 }
 
-// LinkMetrics are the numbers of RunLinks: writes that were acknowledged in time, and those
-// that failed; the longest time without one; changes of leader until all had settled on good
-// links; how long a follower took that came back, until it had what it missed, or as long as the
-// measurement if it did not get there.
+// LinkMetrics lists the metrics of RunLinks: acknowledged and failed writes, the longest gap
+// between writes, the leader changes until the cluster settled on repaired links, and the time that
+// a restarted follower needed to catch up. If the follower never caught up, that time is the length
+// of the measurement.
 var LinkMetrics = []measure.Metric{
 	{Name: "writes", Title: "Acknowledged writes"}, {Name: "failed"}, {Name: "longest_gap_ms"}, {Name: "changes"}, {Name: "back_ms"},
 }
 
-// RunLinks measures what clusters write on links that are slow, narrow, lossy or stall.
+// RunLinks measures write throughput over links with high latency, low bandwidth, packet loss or
+// stalls.
 func RunLinks(ctx context.Context, cfg LinkConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -88,8 +89,9 @@ func RunLinks(ctx context.Context, cfg LinkConfig, report func(measure.Result)) 
 	return errors.Join(err, log.Close())
 }
 
-// measurePair measures what log does not have, both systems at the same time, so that whatever the
-// machine does meanwhile falls on both alike: links decide here, and leave processors idle.
+// measurePair runs the measurements of one pair that log does not contain yet. Both systems run
+// concurrently, so that background load affects them equally. They do not disturb each other,
+// because the links are the bottleneck and the CPUs are mostly idle.
 func (c LinkConfig) measurePair(ctx context.Context, s *LinkScenario, pair int, log *linkLog) error {
 	errs := make([]error, len(bothSystems))
 	var wg sync.WaitGroup
@@ -159,15 +161,16 @@ func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string)
 	return n, s.verify(ctx)
 }
 
-// makeFollowerLag stops a follower and writes so many bytes without it. It comes back when the steps
-// of x have been done, and back is how long it takes then.
+// makeFollowerLag stops a follower and writes the given number of bytes without it. It then adds a
+// step to x that restarts the follower, and arranges for *back to be set to the time that the
+// follower needs to catch up.
 func (s *system) makeFollowerLag(ctx context.Context, bytes, follower int, x *experiment, back *time.Duration) error {
 	m := s.cluster.Members()[follower]
 	m.Stop()
 	s.ledger.ValueSize = missedValue
 	for range bytes / missedValue {
 		if _, ok := put(ctx, s.clients[s.view.leader], quietTimeout, s.ledger, newKey(), 1); !ok {
-			return errors.New("a write failed that a follower should miss: the cluster does not work")
+			return errors.New("write failed while one follower was stopped: the cluster is unhealthy")
 		}
 	}
 	st, err := s.view.leader.Status(ctx)

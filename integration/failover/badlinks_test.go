@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// TestCheckDetectsRegressionOnBadLinks: an etcd-dv that is worse than stock is found.
+// Check must fail if etcd-dv performs worse than stock etcd.
 func TestCheckDetectsRegressionOnBadLinks(t *testing.T) {
 	one := func(writes, longest, changes, back float64) measure.Numbers {
 		return measure.Numbers{"writes": writes, "longest_gap_ms": longest, "changes": changes, "back_ms": back}
@@ -23,21 +23,21 @@ func TestCheckDetectsRegressionOnBadLinks(t *testing.T) {
 	for name, c := range map[string]struct {
 		links     string
 		stock, dv measure.Numbers
-		want      string // "" for none
+		want      string // expected error text, or "" for success
 	}{
-		"equal":                     {"rate-10", same, same, ""},
-		"a little less":             {"rate-10", same, one(810, 800, 0, 0), ""},
-		"fewer writes":              {"rate-10", same, one(790, 0, 0, 0), "writes is 790, want at least 800; with stock it is 1000"},
-		"few with stock":            {"rate-1", few, one(1, 0, 0, 0), ""},
-		"none":                      {"rate-1", few, none, "writes is 0, want at least 1; with stock it is 40"},
-		"none with either":          {"rate-1", none, none, "writes is 0"},
-		"the leader changed":        {"mtu-1200", same, one(1000, 0, 1, 0), "changes is 1"},
-		"with stock too":            {"mtu-1200", one(1000, 0, 1, 0), one(1000, 0, 1, 0), "changes is 1"},
-		"it may, where udp is cut":  {"udp-cut", same, one(1000, 0, 1, 0), ""},
-		"it may, where links stall": {"stall-1s", same, one(1000, 300, 1, 0), ""},
-		"a longer gap in a stall":   {"stall-1s", same, one(1000, 400, 0, 0), "longest_gap_ms is 400, want at most 350; with stock it is 300"},
-		"back later":                {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 30_000), "back_ms is 30000, want at most 25000"},
-		"back as soon":              {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 22_000), ""},
+		"equal":                                   {"rate-10", same, same, ""},
+		"slightly fewer writes":                   {"rate-10", same, one(810, 800, 0, 0), ""},
+		"fewer writes":                            {"rate-10", same, one(790, 0, 0, 0), "writes is 790, want at least 800; with stock it is 1000"},
+		"stock completes few writes":              {"rate-1", few, one(1, 0, 0, 0), ""},
+		"none":                                    {"rate-1", few, none, "writes is 0, want at least 1; with stock it is 40"},
+		"neither system completes a write":        {"rate-1", none, none, "writes is 0"},
+		"the leader changed":                      {"mtu-1200", same, one(1000, 0, 1, 0), "changes is 1"},
+		"the leader changed in both systems":      {"mtu-1200", one(1000, 0, 1, 0), one(1000, 0, 1, 0), "changes is 1"},
+		"leader change is allowed if udp is cut":  {"udp-cut", same, one(1000, 0, 1, 0), ""},
+		"leader change is allowed if links stall": {"stall-1s", same, one(1000, 300, 1, 0), ""},
+		"a longer gap in a stall":                 {"stall-1s", same, one(1000, 400, 0, 0), "longest_gap_ms is 400, want at most 350; with stock it is 300"},
+		"follower catches up too slowly":          {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 30_000), "back_ms is 30000, want at most 25000"},
+		"follower catches up in time":             {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 22_000), ""},
 	} {
 		picked, unknown := selectByName(LinkScenarios(), []string{c.links})
 		if len(unknown) > 0 {
@@ -50,27 +50,28 @@ func TestCheckDetectsRegressionOnBadLinks(t *testing.T) {
 	}
 }
 
-// TestLinkScenariosAreWellFormed: what each does is in order, and possible when it is due.
+// Each scenario must have a unique name and chronologically ordered states, and must not refer to
+// the leader before the members start.
 func TestLinkScenariosAreWellFormed(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range LinkScenarios() {
 		if seen[s.Name] || s.What == "" || len(s.states) == 0 {
-			t.Errorf("%+v: no name of its own, or it does nothing", s)
+			t.Errorf("scenario %+v has a duplicate name, no description or no states", s)
 		}
 		seen[s.Name] = true
 		if !slices.IsSortedFunc(s.states, func(a, b linkState) int { return cmp.Compare(a.from, b.from) }) {
-			t.Errorf("%s: out of order", s.Name)
+			t.Errorf("%s: states are out of order", s.Name)
 		}
 		for _, st := range s.states {
 			if st.from == atStart && st.on != nil {
-				t.Errorf("%s: nobody leads before members start", s.Name)
+				t.Errorf("%s: a state refers to the leader before the members have started", s.Name)
 			}
 		}
 	}
 }
 
-// TestRunLinksReusesRecordedResults: what is in the results file is not measured again, and medians of it show
-// an etcd-dv that is worse.
+// Measurements in the results file must not be repeated, and their medians must reveal a
+// regression.
 func TestRunLinksReusesRecordedResults(t *testing.T) {
 	program, err := os.Executable()
 	if err != nil {
@@ -82,7 +83,7 @@ func TestRunLinksReusesRecordedResults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for pair, writes := range []float64{900, 500, 400} { // one that is good does not help
+	for pair, writes := range []float64{900, 500, 400} { // a single good pair must not hide the regression
 		for links, n := range map[string]measure.Numbers{"rate-10": {"writes": writes}, "mtu-1200": {"writes": 1000}} {
 			if err := errors.Join(log.add(linkTrial{links, pair + 1, Stock}, measure.Numbers{"writes": 1000}), log.add(linkTrial{links, pair + 1, DV}, n)); err != nil {
 				t.Fatal(err)
@@ -103,24 +104,25 @@ func TestRunLinksReusesRecordedResults(t *testing.T) {
 	}
 	cfg.DVArgs = []string{"--dv-mode=off"}
 	if err := RunLinks(t.Context(), cfg, nil); err == nil || !strings.Contains(err.Error(), "other flags") {
-		t.Errorf("results of other flags: %v", err)
+		t.Errorf("RunLinks() with results recorded under other flags = %v, want a mismatch error", err)
 	}
 }
 
 func TestLinkConfigReportsAllErrors(t *testing.T) {
 	err := LinkConfig{Scenarios: []string{"rubber"}, Duration: time.Second, Pairs: -1}.Validate()
-	for _, want := range []string{"rubber", "show nothing", "-1 pairs", "stock etcd", "etcd-dv"} {
+	for _, want := range []string{"rubber", "invalid duration 1s", "-1 pairs", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 }
 
-// TestRunLinksReflectsLinkDelay: real clusters, on links whose delay must show in what they write.
+// On real clusters, the link delay must limit the number of writes.
 func TestRunLinksReflectsLinkDelay(t *testing.T) {
 	p := programs(t)
 	r := result(t, p, RunLinks, LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1}, testenv.TUN()...)
-	most := 3 * 16 * minLinkDuration.Seconds() / 0.1 // 16 clients of each member, whose writes take a round trip
+	// at most 16 clients per member, and each write takes at least one round trip
+	most := 3 * 16 * minLinkDuration.Seconds() / 0.1
 	for _, n := range []measure.Numbers{r.Base, r.Ours} {
 		if n["writes"] == 0 || n["writes"] > most || n["longest_gap_ms"] <= 0 {
 			t.Errorf("%+v", r)

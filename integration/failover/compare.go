@@ -13,14 +13,14 @@ import (
 const (
 	Stock = "stock"
 	DV    = "dv"
-	// Sidecar is what results call DV where it is stock etcd with observers.
+	// Sidecar replaces DV in results when the system under test is stock etcd with sidecars.
 	Sidecar = "beside"
 )
 
 // bothSystems are stock etcd and etcd-dv.
 var bothSystems = []string{Stock, DV}
 
-// A comparison collects what clusters of both systems gave.
+// A comparison collects the measurements of both systems.
 type comparison struct {
 	measure.Result
 	metrics   []measure.Metric
@@ -46,7 +46,7 @@ func (c *comparison) of(system string) *measure.System {
 	return &c.dv
 }
 
-// add takes the numbers of one measurement.
+// add records one measurement.
 func (c *comparison) add(system, fabrics string, n measure.Numbers) {
 	of := c.of(system)
 	of.Pairs = append(of.Pairs, n)
@@ -66,7 +66,7 @@ func (c *comparison) add(system, fabrics string, n measure.Numbers) {
 	c.logf("%s: %s %d: %s", c.Name, of.Name, len(of.Pairs), strings.Join(all, ", "))
 }
 
-// verified adds numbers if everything that was acknowledged can be read back.
+// verified records a measurement after checking that all acknowledged writes can be read back.
 func (c *comparison) verified(ctx context.Context, s *system, n measure.Numbers) error {
 	if err := s.verify(ctx); err != nil {
 		return err
@@ -78,7 +78,7 @@ func (c *comparison) verified(ctx context.Context, s *system, n measure.Numbers)
 	return nil
 }
 
-// results are what was measured, also if err ended it.
+// results returns the measurements so far together with err, which may have cut them short.
 func (c *comparison) results(err error) ([]measure.Result, error) {
 	if len(c.dv.Pairs)+len(c.stock.Pairs) == 0 {
 		return nil, err
@@ -87,12 +87,13 @@ func (c *comparison) results(err error) ([]measure.Result, error) {
 	return []measure.Result{c.Result}, err
 }
 
-// run is what all measurements say as they go on.
+// run returns the progress and result callbacks that all benchmarks use.
 func (p *Programs) run(report func(measure.Result)) measure.Run {
 	return measure.Run{Progress: p.logf, Report: report}
 }
 
-// selectByName picks what is asked for, all if nothing is; it lists names that are unknown.
+// selectByName returns the elements of all that have the given names, or every element if names is
+// empty. It returns one error for each unknown name.
 func selectByName[S fmt.Stringer](all []S, names []string) (picked []S, errs []error) {
 	if len(names) == 0 {
 		return all, nil

@@ -8,34 +8,35 @@ import (
 )
 
 const (
-	// memoryDir is where Linux keeps a file system in memory.
+	// memoryDir is the standard tmpfs mount on Linux.
 	memoryDir = "/dev/shm"
-	// minMembers can lose one and go on.
+	// minMembers is the smallest cluster that survives the loss of a member.
 	minMembers = 3
 	maxWriters = 1024
 )
 
-// Programs are what is compared, and where. Stock and DV are required; the
-// zero value of every other field is its default.
+// Programs specifies the binaries to compare and how to run them. Stock and DV are required. The
+// zero value of every other field selects its default.
 type Programs struct {
-	// Stock and DV are an etcd and an etcd-dv.
+	// Stock and DV are the paths of the etcd and etcd-dv binaries.
 	Stock, DV string
-	// Sidecar is raftdv, if our side is stock etcd with observers. DV is that etcd then.
+	// Sidecar is the path of the raftdv binary if the system under test is stock etcd with
+	// sidecars. In that case DV must name the stock etcd binary too.
 	Sidecar string
-	// StockArgs and DVArgs are further arguments of their members.
+	// StockArgs and DVArgs are additional arguments for the members of each system.
 	StockArgs, DVArgs []string
-	// routesChange is set where bad links may move routes to another fabric for good. A cluster
-	// then counts as settled on any fabric.
+	// routesChange is set if bad links may permanently move routes to another fabric. A cluster
+	// then counts as settled regardless of the fabrics that it uses.
 	routesChange bool
-	// TLS between members and towards clients; only on loopback.
+	// TLS enables TLS for peers and clients. It works only on loopback.
 	TLS bool
-	// Dir holds the data. Default: in memory where the system has such a file
-	// system, else a temporary folder.
+	// Dir is the parent of the data directories. The default is a tmpfs if there is one, and
+	// otherwise the temporary directory.
 	Dir string
-	// Logs is a folder to which the members' logs are copied when a cluster ends.
-	// Default none.
+	// Logs optionally names a directory to which the members' logs are copied when a cluster shuts
+	// down.
 	Logs string
-	// Progress is told what is going on. Default nobody.
+	// Progress, if not nil, receives progress messages.
 	Progress func(format string, args ...any)
 }
 
@@ -52,13 +53,13 @@ func (p *Programs) dir() string {
 	return p.Dir
 }
 
-// inMemory reports whether dir is on a file system in memory.
+// inMemory reports whether dir is on a tmpfs.
 func inMemory(dir string) bool {
 	var s unix.Statfs_t
 	return unix.Statfs(dir, &s) == nil && s.Type == unix.TMPFS_MAGIC
 }
 
-// storage is "memory" or "disk".
+// storage returns "memory" or "disk", depending on where the data directories are.
 func (p *Programs) storage() string {
 	if dir := p.dir(); inMemory(dir) || dir == "" && inMemory(os.TempDir()) {
 		return "memory"
@@ -66,7 +67,7 @@ func (p *Programs) storage() string {
 	return "disk"
 }
 
-// configErrors collects what is wrong with a configuration.
+// configErrors collects the errors in a configuration.
 type configErrors []error
 
 func (f *configErrors) add(is bool, format string, args ...any) {
@@ -75,17 +76,17 @@ func (f *configErrors) add(is bool, format string, args ...any) {
 	}
 }
 
-// validate begins with what is wrong with the programs.
+// validate returns an error for each binary that does not exist.
 func (p *Programs) validate() (all configErrors) {
 	for _, b := range []struct{ what, path string }{{"stock etcd", p.Stock}, {"etcd-dv", p.DV}} {
 		_, err := os.Stat(b.path)
-		all.add(err != nil, "%s: %w: build it, or name the program", b.what, err)
+		all.add(err != nil, "%s: %w: build the binary or specify its path", b.what, err)
 	}
 	return all
 }
 
-func (f *configErrors) trials(n int) { f.add(n < 1, "%d trials measure nothing: use 1 or more", n) }
+func (f *configErrors) trials(n int) { f.add(n < 1, "cannot run %d trials: use 1 or more", n) }
 
 func (f *configErrors) writers(n, least int) {
-	f.add(n < least || n > maxWriters, "%d writers: use %d to %d", n, least, maxWriters)
+	f.add(n < least || n > maxWriters, "cannot run %d writers: use %d to %d", n, least, maxWriters)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/integration/fault"
 )
 
-// disks is a lab in which each member keeps its data on a file system of its own. The fault freezes that file system.
-// The members' logs are stored elsewhere.
+// disks is an environment in which each member stores its data on its own file system. The fault
+// freezes that file system. The members' logs are stored elsewhere.
 type disks struct {
 	all []*fault.FreezableDisk
 }

@@ -1,18 +1,19 @@
-// Package failover measures with real processes how long a cluster of stock
-// etcd and one of etcd-dv take from a fault of their leader to the first
-// acknowledged write and what sequential clients see meanwhile (Run), whether
-// they change leaders without a fault
-// (RunQuiet), what they write while links are cut (RunPartitions) and on bad ones
-// (RunLinks), how much longer followers take than leaders (RunLatency), and what is
-// left of their writes while a modified member campaigns for ever (RunAttack).
+// Package failover compares stock etcd with etcd-dv on clusters of real processes.
 //
-// Both clusters get the same treatment in one run, in turn, and the system that
-// goes first changes with each trial. A write counts as the first one if it was
-// begun after the fault and was acknowledged in a later term than the leader's.
-// Every acknowledged write is read back from every member in the end: one that
-// is missing fails the run (ledger.ErrLost).
+//   - [Run] measures the time from a leader fault to the first acknowledged write, and the effect
+//     on sequential clients.
+//   - [RunQuiet] counts leader changes under load without any fault.
+//   - [RunPartitions] and [RunLinks] measure writes during network partitions and over bad links.
+//   - [RunLatency] compares request latency through followers and through the leader.
+//   - [RunAttack] measures writes while a malicious member campaigns continuously.
+//   - [RunEtcd], [RunJoins] and [RunMessages] measure throughput, member replacement and packet
+//     counts.
 //
-// Clusters, namespaces, disks and groups of processes are gone when a Run
-// returns, however it ends; those that the kernel does not remove by itself have
-// a guard, a process that removes them when this one is killed.
+// Each run treats both systems identically, and alternates which of them goes first. A write counts
+// as the first write after a fault only if it started after the fault and was acknowledged in a
+// later term. Finally, every acknowledged write is read back from every member. A missing write
+// fails the run with ledger.ErrLost.
+//
+// A run always removes its clusters, namespaces, disks and cgroups before it returns. If the
+// process is killed, guard processes remove the resources that the kernel does not reclaim.
 package failover

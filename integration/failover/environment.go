@@ -9,22 +9,23 @@ import (
 	"github.com/raftdv/dv/integration/netns"
 )
 
-// ErrUnavailable is returned for a fault that this machine or user cannot make.
+// ErrUnavailable is returned if this machine or user cannot inject the requested fault.
 var ErrUnavailable = guard.ErrUnavailable
 
-// A lab is what members run in, and can break one of them.
+// An environment hosts the members of a cluster and can inject a fault into one of them.
 type environment interface {
 	place(i int, dir string) (cluster.Place, error)
-	// inject breaks member i, mend undoes it.
+	// inject applies the fault to member i, and repair undoes it.
 	inject(i int, m *cluster.Member) error
 	repair(ctx context.Context, i int, m *cluster.Member) error
-	// release lets all members end; close removes the rest, after they have ended.
+	// release unblocks the members so that they can exit. close frees the remaining resources after
+	// they have exited.
 	release() error
 	close() error
 }
 
-// newEnvironment makes the lab for a fault; ErrUnavailable if it is impossible. rtt is how far apart
-// the members are.
+// newEnvironment returns the environment for a fault, or ErrUnavailable if this machine does not
+// support it. rtt is the round-trip time between members.
 func newEnvironment(ctx context.Context, fault, dir string, members int, rtt time.Duration) (environment, error) {
 	switch {
 	case rtt > 0:
@@ -43,7 +44,7 @@ func newEnvironment(ctx context.Context, fault, dir string, members int, rtt tim
 	return signals{stop: fault == Stop}, nil
 }
 
-// signals is the lab on loopback whose faults are signals.
+// signals is an environment on loopback that injects faults with SIGKILL or SIGSTOP.
 type signals struct{ stop bool }
 
 func (signals) place(int, string) (cluster.Place, error) { return cluster.Place{}, nil }
@@ -66,7 +67,7 @@ func (l signals) repair(ctx context.Context, _ int, m *cluster.Member) error {
 func (signals) release() error { return nil }
 func (signals) close() error   { return nil }
 
-// network is the lab whose links are cut; who is struck loses all of them.
+// network is an environment whose fault cuts all links of a member.
 type network struct {
 	signals
 	*netns.Network
@@ -77,7 +78,7 @@ func (l network) inject(i int, _ *cluster.Member) error              { return l.
 func (l network) repair(context.Context, int, *cluster.Member) error { return l.Only(nil) }
 func (l network) close() error                                       { return l.Close() }
 
-// emulatedNetwork is the lab whose members are far apart; its faults are signals.
+// emulatedNetwork is an environment with emulated links. It injects faults with signals.
 type emulatedNetwork struct {
 	signals
 	network *netns.Emulated

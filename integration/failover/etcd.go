@@ -17,83 +17,85 @@ import (
 	"github.com/raftdv/dv/integration/netns"
 )
 
-// Links that EtcdConfig.Cut names.
+// Values of EtcdConfig.Cut.
 const (
-	CutFollowers = "followers" // two followers lose each other: it hinders nobody
-	CutLeader    = "leader"    // the leader and a follower do: stock's cannot write any more
+	CutFollowers = "followers" // the link between two followers, which does not affect clients
+	// the link between the leader and a follower; with stock etcd that follower can no longer serve
+	// writes
+	CutLeader = "leader"
 )
 
 const (
 	// cutSettle is how long members have to find another route.
 	cutSettle = time.Second
-	// clusterTime is what starting and stopping a cluster takes, for the estimate.
+	// clusterTime is the estimated time to start and stop a cluster.
 	clusterTime = 7 * time.Second
-	// warmShare is the share of a measurement that is written before it.
+	// warmShare is the length of the warm-up as a fraction of the measurement.
 	warmShare = 0.2
 )
 
-// etcdArgs keep the folders small: a run writes for minutes.
+// etcdArgs limit the size of the data directories, because a run writes for minutes.
 var etcdArgs = []string{"--max-wals=2", "--max-snapshots=2"}
 
-// EtcdConfig says what RunEtcd measures. DefaultEtcd has usual values.
+// EtcdConfig configures RunEtcd. Start from DefaultEtcd.
 type EtcdConfig struct {
 	Programs
-	// Members are the sizes of the clusters.
+	// Members lists the cluster sizes to measure.
 	Members []int
-	// Clients are the numbers of clients, each with a connection of its own
-	// to every member and one put under way.
+	// Clients lists the client counts to measure. Each client has its own connection to every
+	// member and one put in flight.
 	Clients []int
-	// Pairs of measurements for each ratio, each on clusters of its own.
+	// Pairs is the number of measurements per system. Each measurement uses a new cluster.
 	Pairs int
-	// Duration of one measurement.
+	// Duration is the length of one measurement.
 	Duration time.Duration
-	// Turns: with more than one, the two clusters of a pair run at the same time and
-	// are measured in turn, so many times each; the medians count. With 1 one runs after
-	// the other, with nothing beside them.
+	// Turns is how often each cluster is measured. If it is 1, the two clusters of a pair run one
+	// after the other. Otherwise they run concurrently and are measured alternately, and the
+	// medians are reported.
 	Turns int
 	// Value is the size of a value in bytes.
 	Value int
-	// Namespaces gives each member a network namespace, with datagrams of 1500 bytes
-	// between members as on hosts, and a unix socket for clients. It needs root, and
-	// cannot be had with TLS. Else all are on loopback, with datagrams of 64 KiB.
+	// Namespaces runs each member in its own network namespace, with an MTU of 1500 bytes between
+	// members and a Unix socket for clients. It requires root and cannot be combined with TLS. By
+	// default, members use loopback, whose MTU is 64 KiB.
 	Namespaces bool
-	// Cut is a link that is cut in every cluster while it is measured, CutFollowers or
-	// CutLeader; it needs Namespaces and clusters of three or more. Clients use the members
-	// that stock etcd can still serve, on both systems. Default none.
+	// Cut optionally selects a link to cut during the measurement, either CutFollowers or
+	// CutLeader. It requires Namespaces and at least three members. On both systems, clients use
+	// only the members through which stock etcd can still serve writes.
 	Cut string
 }
 
-// DefaultEtcd has usual values.
+// DefaultEtcd returns the default configuration of RunEtcd.
 func DefaultEtcd() EtcdConfig {
 	return EtcdConfig{Members: []int{3, 5}, Clients: []int{1, 32}, Pairs: 10, Duration: 5 * time.Second, Turns: 1, Value: 256}
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c EtcdConfig) Validate() error {
 	errs := c.Programs.validate()
 	for _, n := range c.Members {
-		errs.add(n < 1, "%d members are no cluster: use 1 or more", n)
-		errs.add(n < minMembers && c.Cut != "", "a cut link needs clusters of three members or more, not of %d", n)
+		errs.add(n < 1, "cannot run %d members: use 1 or more", n)
+		errs.add(n < minMembers && c.Cut != "", "cutting a link requires at least three members, got %d", n)
 	}
 	for _, n := range c.Clients {
-		errs.add(n < 1, "%d clients write nothing: use 1 or more", n)
+		errs.add(n < 1, "cannot run %d clients: use 1 or more", n)
 	}
-	errs.add(c.Pairs < 1, "%d pairs measure nothing: use 1 or more", c.Pairs)
-	errs.add(c.Turns < 1, "%d turns measure nothing: use 1 or more", c.Turns)
-	errs.add(c.Duration <= 0 || c.Value < 0, "duration %v and values of %d bytes: neither can be negative", c.Duration, c.Value)
-	errs.add(c.Namespaces && c.TLS, "namespaces cannot be had with TLS: the certificates name loopback alone; use one of the two")
+	errs.add(c.Pairs < 1, "cannot run %d pairs: use 1 or more", c.Pairs)
+	errs.add(c.Turns < 1, "cannot run %d turns: use 1 or more", c.Turns)
+	errs.add(c.Duration <= 0 || c.Value < 0, "invalid duration %v or value size %d: the duration must be positive and the size must not be negative", c.Duration, c.Value)
+	errs.add(c.Namespaces && c.TLS, "namespaces cannot be combined with TLS: the certificates are valid only for loopback")
 	errs.add(c.Cut != "" && c.Cut != CutFollowers && c.Cut != CutLeader, "cut %q is unknown: use %s or %s", c.Cut, CutFollowers, CutLeader)
-	errs.add(c.Cut != "" && !c.Namespaces, "links cannot be cut on loopback: use namespaces as well")
+	errs.add(c.Cut != "" && !c.Namespaces, "links cannot be cut on loopback: enable namespaces")
 	return errors.Join(errs...)
 }
 
-// Estimate is about how long RunEtcd takes.
+// Estimate returns the approximate running time of RunEtcd.
 func (c EtcdConfig) Estimate() time.Duration {
 	measured := time.Duration(float64(len(c.Clients)*c.Turns) * (1 + warmShare) * float64(c.Duration))
 	return time.Duration(2*len(c.Members)*c.Pairs) * (clusterTime + measured)
 }
 
-// EtcdMetrics are the numbers of RunEtcd. CPU is that of all members for each put.
+// EtcdMetrics lists the metrics of RunEtcd. The CPU time per put is summed over all members.
 var EtcdMetrics = []measure.Metric{
 	{Name: "puts_per_s", Title: "Puts per second"},
 	{Name: "p50_ms", Title: "Median time of a put", Less: true},
@@ -102,12 +104,13 @@ var EtcdMetrics = []measure.Metric{
 	{Name: "writes", Stat: "sum"},
 }
 
-// RunEtcd lets the same clients write to clusters of both programs, and calls report for each
-// number of members and clients. Each measurement has a cluster of its own, with nothing beside
-// it: who leads, and how a process came to lie in memory, stays as it is for the life of a
-// cluster, so that what is measured on one agrees with itself more than it should; and a cluster
-// that only idles keeps the processors from falling asleep, which helps the other one, and the more
-// so the less it is able to idle.
+// RunEtcd runs the same write load against both systems, and calls report for each combination of
+// cluster size and client count.
+//
+// Each measurement uses a new cluster. The choice of leader and the memory layout of the processes
+// stay fixed for the lifetime of a cluster, so repeated measurements on one cluster understate the
+// variance. By default no other cluster runs at the same time, because even an idle cluster keeps
+// the CPUs out of their sleep states and thereby speeds up the measured one.
 func RunEtcd(ctx context.Context, cfg EtcdConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -138,8 +141,8 @@ func together(both bool) [][]string {
 	return [][]string{{Stock}, {DV}}
 }
 
-// putAll starts a cluster for each system and measures them in turn with each number of clients.
-// The median of a system's turns is what its cluster gave.
+// putAll starts a cluster for each system and measures the clusters alternately with each client
+// count. It records the median of each system's turns.
 func putAll(ctx context.Context, cfg EtcdConfig, members int, names []string, all []*comparison) (err error) {
 	systems := make([]*putSystem, len(names))
 	for i, name := range names {
@@ -166,7 +169,7 @@ func putAll(ctx context.Context, cfg EtcdConfig, members int, names []string, al
 		}
 	}
 	for _, s := range systems {
-		if s.links != nil { // a member that lost its leader serves nothing
+		if s.links != nil { // repair the link first, because a member without a leader cannot serve reads
 			err = errors.Join(err, s.links.Only(nil))
 		}
 		err = errors.Join(err, s.verify(ctx))
@@ -174,11 +177,11 @@ func putAll(ctx context.Context, cfg EtcdConfig, members int, names []string, al
 	return err
 }
 
-// A putSystem is a cluster whose clients write to some members, or to all.
+// A putSystem is a system whose clients write through the members in served.
 type putSystem struct {
 	*system
 	served []*cluster.Member
-	links  *netns.Network // nil: they are on loopback
+	links  *netns.Network // nil if the members use loopback
 }
 
 func (s *putSystem) String() string { return s.name }
@@ -207,13 +210,13 @@ func openPut(ctx context.Context, cfg EtcdConfig, members int, name string) (*pu
 		cut, s.served = netns.Both(rest[0], leader), s.others(s.served[rest[0]])
 	}
 	if err := s.links.Only(cut); err != nil {
-		return nil, errors.Join(fmt.Errorf("cut of a link: %w", err), s.close())
+		return nil, errors.Join(fmt.Errorf("cut link: %w", err), s.close())
 	}
 	pause(ctx, cutSettle)
 	return s, nil
 }
 
-// put writes for d after a warm-up.
+// put measures writes for the duration d, after a warm-up.
 func (s *putSystem) put(ctx context.Context, clients int, d time.Duration) (measure.Numbers, error) {
 	var kvs []clientv3.KV
 	for range clients {
@@ -251,22 +254,22 @@ func (s *putSystem) put(ctx context.Context, clients int, d time.Duration) (meas
 		return nil, err
 	}
 	if n := load.failed.Load(); n > 0 || len(counted) == 0 {
-		return nil, fmt.Errorf("%d puts were acknowledged within %v, and %d failed: the cluster does not work, or use a longer duration", len(counted), d, n)
+		return nil, fmt.Errorf("%d puts were acknowledged within %v and %d failed: the cluster is unhealthy or the duration is too short", len(counted), d, n)
 	}
 	n := float64(len(counted))
 	return measure.Numbers{"puts_per_s": n / took, "p50_ms": counted.Stat("p50"), "p99_ms": counted.Stat("p99"), "cpu_us": (after - before) * 1e6 / n, "writes": n}, nil
 }
 
-// cpu is the time in seconds that all members have used so far.
+// cpu returns the total CPU time in seconds that the members have used so far.
 func (s *system) cpu() (sum float64, err error) {
 	for _, m := range s.cluster.Members() {
 		p, err := procfs.NewProc(m.Pid())
 		if err != nil {
-			return 0, fmt.Errorf("CPU of %s: %w", m.Name, err)
+			return 0, fmt.Errorf("read CPU time of %s: %w", m.Name, err)
 		}
 		stat, err := p.Stat()
 		if err != nil {
-			return 0, fmt.Errorf("CPU of %s: %w", m.Name, err)
+			return 0, fmt.Errorf("read CPU time of %s: %w", m.Name, err)
 		}
 		sum += stat.CPUTime()
 	}

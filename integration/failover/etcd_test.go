@@ -17,7 +17,7 @@ func etcdOf(t *testing.T, members, turns int) EtcdConfig {
 	return cfg
 }
 
-// putsOf runs it and checks that both systems have all numbers.
+// putsOf calls RunEtcd and checks that both systems report all metrics.
 func putsOf(t *testing.T, cfg EtcdConfig) []measure.Result {
 	t.Helper()
 	got := results(t, RunEtcd, cfg)
@@ -49,15 +49,14 @@ func TestRunEtcdReportsEachClientCount(t *testing.T) {
 	}
 }
 
-// In turn both clusters run at once, and what a pair gives is one number.
+// With several turns, both clusters run concurrently and each pair yields one measurement.
 func TestRunEtcdAlternatesBetweenClusters(t *testing.T) {
 	cfg := etcdOf(t, 2, 3)
 	cfg.TLS = true
 	putsOf(t, cfg)
 }
 
-// With the leader's link to a follower cut, frames go by way of the other one, and clients
-// write to those that stock serves.
+// If the link between the leader and a follower is cut, the other follower must relay their frames.
 func TestRunEtcdUsesRelayWhenLinkIsCut(t *testing.T) {
 	cfg := etcdOf(t, 3, 2)
 	cfg.Namespaces, cfg.Cut = true, CutLeader
@@ -65,10 +64,10 @@ func TestRunEtcdUsesRelayWhenLinkIsCut(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	for want, tweak := range map[string]func(c *EtcdConfig){
-		`cut "all" is unknown`:   func(c *EtcdConfig) { c.Cut = "all" },
-		"on loopback":            func(c *EtcdConfig) { c.Namespaces = false },
-		"three members":          func(c *EtcdConfig) { c.Members = []int{5, 2} },
-		"cannot be had with TLS": func(c *EtcdConfig) { c.TLS = true },
+		`cut "all" is unknown`:        func(c *EtcdConfig) { c.Cut = "all" },
+		"on loopback":                 func(c *EtcdConfig) { c.Namespaces = false },
+		"three members":               func(c *EtcdConfig) { c.Members = []int{5, 2} },
+		"cannot be combined with TLS": func(c *EtcdConfig) { c.TLS = true },
 	} {
 		bad := cfg
 		tweak(&bad)
@@ -78,7 +77,7 @@ func TestRunEtcdUsesRelayWhenLinkIsCut(t *testing.T) {
 	}
 }
 
-// TestSystemReportsFabricsInUse: what a result says of the fabrics is what members use.
+// The reported fabrics must be the ones that the members use.
 func TestSystemReportsFabricsInUse(t *testing.T) {
 	p := programs(t)
 	for _, tc := range []struct {
@@ -94,13 +93,13 @@ func TestSystemReportsFabricsInUse(t *testing.T) {
 			}
 			defer s.close()
 			if got := s.fabricsNow(t.Context()); !slices.Equal(got, []string{tc.want}) || tc.system == DV && s.fabricNames() != tc.want {
-				t.Errorf("%v, at first %s", got, s.fabricNames())
+				t.Errorf("unexpected fabrics: %v now, %s at startup", got, s.fabricNames())
 			}
 		})
 	}
 }
 
-// A cluster that stops answering must not get a number.
+// A cluster that stops responding must produce an error and not a measurement.
 func TestPutFailsOnUnresponsiveCluster(t *testing.T) {
 	cfg := etcdOf(t, 1, 1)
 	s, err := openPut(t.Context(), cfg, 1, Stock)
@@ -118,7 +117,7 @@ func TestPutFailsOnUnresponsiveCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, err := s.put(ctx, 1, cfg.Duration); err == nil || !strings.Contains(err.Error(), "0 puts were acknowledged") {
-		t.Errorf("a dead cluster: %v, %v", n, err)
+		t.Errorf("put() on a paused cluster = %v, %v, want an error", n, err)
 	}
 	if err := member.Resume(); err != nil {
 		t.Error(err)
@@ -127,9 +126,9 @@ func TestPutFailsOnUnresponsiveCluster(t *testing.T) {
 
 func TestEtcdConfigReportsAllErrors(t *testing.T) {
 	err := EtcdConfig{Programs: Programs{Stock: "/no/such/etcd"}, Members: []int{0}, Clients: []int{-1}, Pairs: -1, Turns: -1, Duration: -1}.Validate()
-	for _, want := range []string{"stock etcd: ", "etcd-dv: ", "0 members", "-1 clients", "-1 pairs", "-1 turns", "neither can be negative"} {
+	for _, want := range []string{"stock etcd: ", "etcd-dv: ", "0 members", "-1 clients", "-1 pairs", "-1 turns", "must not be negative"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in: %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 }

@@ -12,40 +12,41 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// slotLen is the unit of availability: a slot counts in which a write was acknowledged.
+// slotLen is the resolution of availability. A slot counts as available if a write was acknowledged
+// in it.
 const slotLen = 100 * time.Millisecond
 
-// An exposure is something that happens to a cluster while clients write through its
-// members.
+// An experiment is a sequence of steps, such as link cuts, that is applied to a cluster while
+// clients write.
 type experiment struct {
 	duration time.Duration
-	clients  int   // of each member that has some
-	through  []int // those members, by their numbers
+	clients  int   // clients per entry of through
+	through  []int // indexes of the members that clients write through
 	timeout  time.Duration
 	steps    []timedStep
 	repair   func(context.Context) error      // undoes all steps
-	during   func(context.Context)            // is called half-way, if not nil
-	seen     func([]*clientv3.StatusResponse) // is told what members say every watchEvery, if not nil
+	during   func(context.Context)            // if not nil, called halfway through the experiment
+	seen     func([]*clientv3.StatusResponse) // if not nil, receives the members' statuses every watchEvery
 }
 
-// timedStep is done at a time after the begin.
+// A timedStep is an action that runs at a fixed offset from the start of an experiment.
 type timedStep struct {
 	at time.Duration
 	do func(context.Context) error
 }
 
-// experimentResult is what came of it.
+// An experimentResult holds the measurements of an experiment.
 type experimentResult struct {
-	warmUpErr      error         // no write was acknowledged before it began
-	writes, failed uint64        // while it went on
-	longest        time.Duration // without a write
+	warmUpErr      error         // set if no write was acknowledged before the experiment
+	writes, failed uint64        // counted during the experiment
+	longest        time.Duration // longest gap between acknowledged writes
 	all            *availability
-	each           []*availability // of each member that clients use
-	changes        int             // of leader, until all had settled afterwards
+	each           []*availability // one per entry of experiment.through
+	changes        int             // leader changes until the cluster settled afterwards
 	terms          uint64
 }
 
-// availability notes in which parts of a time something happened.
+// availability records the time slots in which a write was acknowledged.
 type availability struct {
 	begin time.Time
 	hit   []atomic.Bool
@@ -71,7 +72,7 @@ func (s *availability) percent() float64 {
 	return 100 * float64(n) / float64(len(s.hit))
 }
 
-// memberIndexes are those of the leader and of the other members.
+// memberIndexes returns the indexes of the leader and of the other members.
 func (s *system) memberIndexes() (leader int, rest []int) {
 	for i, m := range s.cluster.Members() {
 		if m == s.view.leader {
@@ -83,7 +84,7 @@ func (s *system) memberIndexes() (leader int, rest []int) {
 	return leader, rest
 }
 
-// runExperiment writes while x happens, mends it, and waits until the cluster has settled.
+// runExperiment runs x under write load, undoes its steps, and waits for the cluster to settle.
 func (s *system) runExperiment(ctx context.Context, x *experiment) (r experimentResult, err error) {
 	r.all = newAvailability(x.duration)
 	var begun atomic.Bool
@@ -136,7 +137,8 @@ func (s *system) runExperiment(ctx context.Context, x *experiment) (r experiment
 	return r, err
 }
 
-// runSteps does each step when its time has come, and notes who leads until the end.
+// runSteps runs each step at its scheduled time, and records the leaders in seen until the
+// experiment ends.
 func (s *system) runSteps(ctx context.Context, x *experiment, begin time.Time, seen leaders) error {
 	watched, cancel := context.WithCancel(ctx)
 	var watch sync.WaitGroup

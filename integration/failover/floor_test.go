@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 )
 
-// leaderTransfer is a lab whose fault is that the leader hands over: about the least
-// that a change of leader can take.
+// leaderTransfer is an environment whose fault is a leadership transfer, which is about the fastest
+// possible leader change.
 type leaderTransfer struct {
 	signals
 	system *system
@@ -18,7 +18,7 @@ type leaderTransfer struct {
 func (l *leaderTransfer) inject(i int, m *cluster.Member) error {
 	st := l.system.statuses(context.Background(), l.system.others(m))[0]
 	if st == nil {
-		return errors.New("no answer")
+		return errors.New("the follower did not report its status")
 	}
 	_, err := l.system.clients[m].MoveLeader(context.Background(), st.Header.MemberId)
 	return err
@@ -26,7 +26,7 @@ func (l *leaderTransfer) inject(i int, m *cluster.Member) error {
 
 func (l *leaderTransfer) repair(context.Context, int, *cluster.Member) error { return nil }
 
-// What the measurement adds by itself is logged: it asks every 2 ms.
+// This test logs the lower limit of the measurement, which includes the 2 ms probe interval.
 func TestTrialMeasuresLeadershipTransfer(t *testing.T) {
 	p := programs(t)
 	l := &leaderTransfer{}
@@ -45,9 +45,9 @@ func TestTrialMeasuresLeadershipTransfer(t *testing.T) {
 			t.Fatal(err)
 		}
 		one := all[0]
-		t.Log("from the wish to move the leader to the first write:", one["ms"], "ms")
+		t.Log("time from the transfer request to the first write:", one["ms"], "ms")
 		if one["not_within"] != 0 || one["terms"] != 1 || one["changes"] != 1 || s.view.leader == before.leader || s.view.term != before.term+1 {
-			t.Errorf("%+v: %+v, then %+v", one, before, s.view)
+			t.Errorf("want exactly one leader change, got %+v; the view went from %+v to %+v", one, before, s.view)
 		}
 	}
 	if err := s.verify(t.Context()); err != nil {

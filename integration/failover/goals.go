@@ -11,19 +11,19 @@ import (
 const (
 	// electionMs is etcd's default election timeout.
 	electionMs = 1000
-	// slack is by how many percent of availability runs of one thing differ.
+	// slack is the tolerated run-to-run variation of availability, in percentage points.
 	slack = 5
-	// minWriteRatio is the share of stock's writes that etcd-dv has at least. Where stock has
-	// fewer than fewWrites, it has some.
+	// minWriteRatio is the fraction of stock etcd's writes that etcd-dv must reach. If stock etcd
+	// completes fewer than fewWrites, a single write is enough.
 	minWriteRatio = 0.8
 	fewWrites     = 100
-	// gapSlackMs is by how much the longest gaps of runs of one thing differ.
+	// gapSlackMs is the tolerated run-to-run variation of the longest gap between writes.
 	gapSlackMs = 50
-	// minKeptPercent is the percentage of its writes that etcd-dv keeps under attack.
+	// minKeptPercent is the percentage of its write rate that etcd-dv must keep under attack.
 	minKeptPercent = 50
 )
 
-// goals bound what etcd-dv takes after a fault, with one writer.
+// goals holds the upper bounds on etcd-dv's failover metrics with one writer, by fault.
 var goals = map[any]measure.Numbers{
 	Kill:  {"p50_ms": 15, "p99_ms": 50, "not_within": 0, "failed": 0},
 	Stop:  {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
@@ -31,17 +31,19 @@ var goals = map[any]measure.Numbers{
 	Stall: {"max_ms": 1.2 * electionMs, "not_within": 0, "failed": 0},
 }
 
-// sidecarGoals bound what stock etcd with observers takes after a fault, as a share of what it takes without.
+// sidecarGoals holds the upper bounds on the failover time of stock etcd with sidecars, as a
+// fraction of the time without them.
 var sidecarGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
 
-// latencyGoals bound how many times as long as through the leader puts and gets take through
-// followers, by the numbers of members and clients, and the round trip in ms.
+// latencyGoals holds the upper bounds on the ratio of follower latency to leader latency. The key
+// is the cluster size, the client count and the round-trip time in milliseconds.
 var latencyGoals = map[[3]any]float64{{3, 1, 50.0}: 1.15, {3, 1, 2.0}: 1.35, {5, 1, 50.0}: 1.6}
 
 // ErrMissed is returned when a goal is missed.
 var ErrMissed = errors.New("goal missed")
 
-// Check compares a result with its goal; nil where there is none.
+// Check returns an error that wraps ErrMissed if r misses its goals or was skipped. A result
+// without goals passes.
 func Check(r measure.Result) error {
 	if r.Skipped != "" {
 		return fmt.Errorf("%w: %s: was not measured: %s", ErrMissed, r.Name, r.Skipped)
@@ -56,7 +58,7 @@ func Check(r measure.Result) error {
 	least := func(name string, bound float64) { missed(r.Ours[name] < bound, name, "least", bound) }
 	switch observed := slices.Contains(r.Systems[:], Sidecar); r.Bench {
 	case "quiet":
-		if observed { // raft's own elections are no goal of theirs
+		if observed { // sidecars are not responsible for elections that raft starts itself
 			most("posts", 0)
 			break
 		}
@@ -78,7 +80,7 @@ func Check(r measure.Result) error {
 		for name, bound := range goals[r.Setting["fault"]] {
 			most(name, bound)
 		}
-	case "join": // no later than stock's: the interval does not exclude 1
+	case "join": // fail only if the whole confidence interval shows etcd-dv to be slower
 		for name, i := range r.Ratio {
 			if i.Lo > 1 {
 				errs = append(errs, fmt.Errorf("%w: %s: %s is %v times stock's", ErrMissed, r.Name, name, i))

@@ -9,7 +9,6 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// TestCheckReportsMissedGoals: what keeps them passes, what misses them does not.
 func TestCheckReportsMissedGoals(t *testing.T) {
 	type n = measure.Numbers
 	after := func(fault string, writers int, ours n) measure.Result {
@@ -32,30 +31,30 @@ func TestCheckReportsMissedGoals(t *testing.T) {
 		result measure.Result
 		want   string
 	}{
-		"kept":             {after(Kill, 1, n{"p50_ms": 14, "p99_ms": 49, "max_ms": 60}), ""},
-		"p50":              {after(Kill, 1, n{"p50_ms": 16, "p99_ms": 49}), "p50_ms is 16, want at most 15"},
-		"p99":              {after(Stop, 1, n{"p50_ms": 16, "p99_ms": 121}), "p99_ms is 121"},
-		"stall":            {after(Stall, 1, n{"p50_ms": 900, "p99_ms": 1100, "max_ms": 1199}), ""},
-		"stall late":       {after(Stall, 1, n{"max_ms": 1201}), "max_ms is 1201"},
-		"never":            {after(Stall, 1, n{"not_within": 1}), "not_within is 1"},
-		"failed request":   {after(Cut, 1, n{"p50_ms": 50, "failed": 1}), "failed is 1, want at most 0"},
-		"no goal":          {after(Kill, 16, n{"p50_ms": 1000}), ""},
-		"not measured":     {measure.Result{Bench: "failover", Skipped: "root"}, "was not measured: root"},
-		"quiet":            {quiet(0, 0, 5), ""},
-		"not quiet":        {quiet(0, 1, 5), "changes is 1, want at most 0"},
-		"throttled":        {quiet(20, 5, 5), ""},
-		"throttled, worse": {quiet(20, 6, 5), "want at most 5"},
-		"attack":           {measure.Result{Bench: "attack", Ours: n{"kept_percent": 50}}, ""},
-		"attack, worse":    {measure.Result{Bench: "attack", Ours: n{"kept_percent": 49}}, "kept_percent is 49, want at least 50"},
-		"partition":        {partition(57), ""},
-		"partition, worse": {partition(50), "reach_percent is 50"},
-		"followers":        {latency(3, far, 1.15, 1), ""},
-		"slow puts":        {latency(3, far, 1.16, 1), "put_slowdown is 1.16, want at most 1.15"},
-		"slow gets":        {latency(3, near, 1.35, 1.4), "get_slowdown is 1.4, want at most 1.35"},
-		"five members":     {latency(5, far, 1.6, 1.7), "get_slowdown is 1.7, want at most 1.6"},
-		"no such goal":     {latency(5, near, 2, 2), ""},
-		"join":             {join(0.9, 1.2), ""},
-		"join, later":      {join(1.1, 1.2), "snapshot_p50_ms is 1 (1.1–1.2) times stock's"},
+		"kept":                       {after(Kill, 1, n{"p50_ms": 14, "p99_ms": 49, "max_ms": 60}), ""},
+		"p50":                        {after(Kill, 1, n{"p50_ms": 16, "p99_ms": 49}), "p50_ms is 16, want at most 15"},
+		"p99":                        {after(Stop, 1, n{"p50_ms": 16, "p99_ms": 121}), "p99_ms is 121"},
+		"stall":                      {after(Stall, 1, n{"p50_ms": 900, "p99_ms": 1100, "max_ms": 1199}), ""},
+		"slow recovery from a stall": {after(Stall, 1, n{"max_ms": 1201}), "max_ms is 1201"},
+		"never":                      {after(Stall, 1, n{"not_within": 1}), "not_within is 1"},
+		"failed request":             {after(Cut, 1, n{"p50_ms": 50, "failed": 1}), "failed is 1, want at most 0"},
+		"no goal":                    {after(Kill, 16, n{"p50_ms": 1000}), ""},
+		"not measured":               {measure.Result{Bench: "failover", Skipped: "root"}, "was not measured: root"},
+		"quiet":                      {quiet(0, 0, 5), ""},
+		"spurious leader change":     {quiet(0, 1, 5), "changes is 1, want at most 0"},
+		"throttled":                  {quiet(20, 5, 5), ""},
+		"throttled, worse":           {quiet(20, 6, 5), "want at most 5"},
+		"attack":                     {measure.Result{Bench: "attack", Ours: n{"kept_percent": 50}}, ""},
+		"attack, worse":              {measure.Result{Bench: "attack", Ours: n{"kept_percent": 49}}, "kept_percent is 49, want at least 50"},
+		"partition":                  {partition(57), ""},
+		"partition, worse":           {partition(50), "reach_percent is 50"},
+		"followers":                  {latency(3, far, 1.15, 1), ""},
+		"slow puts":                  {latency(3, far, 1.16, 1), "put_slowdown is 1.16, want at most 1.15"},
+		"slow gets":                  {latency(3, near, 1.35, 1.4), "get_slowdown is 1.4, want at most 1.35"},
+		"five members":               {latency(5, far, 1.6, 1.7), "get_slowdown is 1.7, want at most 1.6"},
+		"no such goal":               {latency(5, near, 2, 2), ""},
+		"join":                       {join(0.9, 1.2), ""},
+		"slower join":                {join(1.1, 1.2), "snapshot_p50_ms is 1 (1.1–1.2) times stock's"},
 	} {
 		err := Check(tc.result)
 		if tc.want == "" && err != nil || tc.want != "" && (!errors.Is(err, ErrMissed) || !strings.Contains(err.Error(), tc.want)) {

@@ -16,63 +16,62 @@ import (
 )
 
 const (
-	// fillValue is the size of the values that fill the database, fillTimeout bounds
-	// each.
+	// fillValue is the size in bytes of the values that fill the database. fillTimeout bounds each
+	// of these writes.
 	fillValue   = 256 << 10
 	fillTimeout = 10 * time.Second
-	// lateAfter: etcd publishes a member's name, and where that gets lost, again after
-	// 7 s; the member serves nobody before.
+	// lateAfter is the startup time above which a member counts as late. A new member serves no
+	// clients until it has published its name, and etcd retries a lost publish request only after 7
+	// s.
 	lateAfter = 5 * time.Second
-	// snapEvery is how often the new member's folder is looked at.
+	// snapEvery is the interval at which the new member's directory is polled.
 	snapEvery = time.Millisecond
 	// joinWarm is how long the load runs before a member is replaced.
 	joinWarm = time.Second
 )
 
-// joinArgs have the logs cut so early that a new member needs a snapshot, on both
-// systems.
+// joinArgs make both systems compact their logs so early that a new member needs a snapshot.
 var joinArgs = []string{"--snapshot-count=100", "--snapshot-catchup-entries=100"}
 
-// JoinConfig says how RunJoins replaces members. DefaultJoin has usual values.
+// JoinConfig configures RunJoins. Start from DefaultJoin.
 type JoinConfig struct {
 	Programs
-	// Members of the clusters.
+	// Members is the cluster size.
 	Members int
-	// Size of the database in MiB.
+	// Size is the size of the database in MiB.
 	Size int
-	// Writers that write without a pause meanwhile.
+	// Writers is the number of clients that write continuously during the replacement.
 	Writers int
-	// Trials of each system.
+	// Trials is the number of trials per system.
 	Trials int
 }
 
-// DefaultJoin has usual values.
+// DefaultJoin returns the default configuration of RunJoins.
 func DefaultJoin() JoinConfig { return JoinConfig{Members: 3, Size: 64, Writers: 16, Trials: 10} }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c JoinConfig) Validate() error {
 	errs := c.Programs.validate()
-	errs.add(c.Members < minMembers, "%d members: use %d or more, one of them is away at times", c.Members, minMembers)
-	errs.add(c.Size < 1 || c.Size > 1024, "a database of %d MiB: use 1 to 1024", c.Size)
+	errs.add(c.Members < minMembers, "%d members cannot keep a quorum while one is replaced: use %d or more", c.Members, minMembers)
+	errs.add(c.Size < 1 || c.Size > 1024, "invalid database size %d MiB: use 1 to 1024", c.Size)
 	errs.writers(c.Writers, 0)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
 
-// JoinMetrics are the numbers of RunJoins: the snapshot's transfer, from its file's beginning to
-// its end; ready to serve, from the start of the process; how many were not after 5 s, as etcd
-// had lost what they published, and waits for 7 s.
+// JoinMetrics lists the metrics of RunJoins: the snapshot transfer time, from the creation of the
+// file to its completion; the time from process start until the member serves requests; and the
+// number of members that took more than 5 s, which happens when etcd loses their publish request.
 var JoinMetrics = []measure.Metric{
-	{Name: "snapshot_p50_ms", Of: "snapshot_ms", Title: "Time of a new member's snapshot", Less: true},
+	{Name: "snapshot_p50_ms", Of: "snapshot_ms", Title: "Snapshot transfer time of a new member", Less: true},
 	{Name: "snapshot_p90_ms", Of: "snapshot_ms", Stat: "p90"},
-	{Name: "ready_p50_ms", Of: "ready_ms", Title: "Time until a new member serves", Less: true},
+	{Name: "ready_p50_ms", Of: "ready_ms", Title: "Time until a new member serves requests", Less: true},
 	{Name: "ready_max_ms", Of: "ready_ms", Stat: "max"},
 	{Name: "late", Stat: "sum"},
 	{Name: "writes", Stat: "sum"},
 }
 
-// RunJoins measures on a cluster of stock etcd and on one of etcd-dv how long a
-// member takes that replaces another one, while clients write.
+// RunJoins measures how long stock etcd and etcd-dv take to replace a member under write load.
 func RunJoins(ctx context.Context, cfg JoinConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -102,7 +101,7 @@ func RunJoins(ctx context.Context, cfg JoinConfig, report func(measure.Result)) 
 			return err
 		})
 		for _, s := range systems {
-			if err == nil && cfg.Writers > 0 { // else there is nothing to read back
+			if err == nil && cfg.Writers > 0 { // without writers there is nothing to read back
 				err = s.verify(ctx)
 			}
 		}
@@ -128,8 +127,8 @@ func openFull(ctx context.Context, name string, cfg JoinConfig) (*system, error)
 	return s, nil
 }
 
-// replace removes a follower and adds a member, under load, and waits until all has
-// settled.
+// replace removes a follower and adds a new member under write load, and returns the timings of the
+// join.
 func (s *system) replace(ctx context.Context, writers int) (measure.Numbers, error) {
 	if _, err := s.settle(ctx); err != nil {
 		return nil, err
@@ -161,7 +160,7 @@ func (s *system) replace(ctx context.Context, writers int) (measure.Numbers, err
 	}
 	s.clients[m] = cli
 	if w.begun.IsZero() || w.saved.IsZero() {
-		return nil, fmt.Errorf("%s joined %s, and no snapshot was seen in its folder: use a larger database", m.Name, s.name)
+		return nil, fmt.Errorf("%s joined %s, but no snapshot transfer was observed in its directory: use a larger database", m.Name, s.name)
 	}
 	n := measure.Numbers{"snapshot_ms": measure.Millis(w.saved.Sub(w.opened)), "ready_ms": measure.Millis(ready.Sub(w.begun)), "late": 0}
 	if n["ready_ms"] > measure.Millis(lateAfter) {
@@ -170,11 +169,11 @@ func (s *system) replace(ctx context.Context, writers int) (measure.Numbers, err
 	return n, nil
 }
 
-// joinWatch notes when a new member's folder appears, when the file of its snapshot
-// does, and when that is complete.
+// A joinWatch records when a new member's data directory appears, and when its snapshot file is
+// created and completed.
 type joinWatch struct {
 	dir   string
-	old   []string // folders that were there
+	old   []string // data directories that existed before the join
 	snaps string
 
 	begun, opened, saved time.Time
@@ -191,7 +190,7 @@ func (w *joinWatch) dataDirs() []string {
 	return all
 }
 
-// run looks until ctx ends.
+// run polls until ctx is done.
 func (w *joinWatch) run(ctx context.Context) {
 	t := time.NewTicker(snapEvery)
 	defer t.Stop()
@@ -215,7 +214,7 @@ func (w *joinWatch) poll(now time.Time) {
 	}
 	files, err := os.ReadDir(w.snaps)
 	if err != nil || !w.saved.IsZero() {
-		return // it is not there yet
+		return // the directory does not exist yet, or the snapshot is already complete
 	}
 	partial := slices.ContainsFunc(files, func(f os.DirEntry) bool { return strings.HasPrefix(f.Name(), "tmp") })
 	switch {

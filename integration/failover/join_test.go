@@ -10,12 +10,12 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A member is replaced in each cluster, and nothing is lost.
+// Each cluster must replace a member without losing a write.
 func TestRunJoinsMeasuresSnapshotTransfer(t *testing.T) {
 	p := programs(t)
 	got := results(t, RunJoins, JoinConfig{Programs: p, Members: 3, Size: 16, Writers: 2, Trials: 1})
 	if len(got) != 1 {
-		t.Fatalf("%d results", len(got))
+		t.Fatalf("got %d results, want 1", len(got))
 	}
 	r := got[0]
 	for _, n := range []measure.Numbers{r.Base, r.Ours} {
@@ -26,17 +26,18 @@ func TestRunJoinsMeasuresSnapshotTransfer(t *testing.T) {
 	checkCleanedUp(t, p.Dir)
 }
 
-// A cluster that does not start ends the run, and leaves nothing.
+// If a cluster does not start, the run must fail and leave no files behind.
 func TestRunJoinsCleansUpAfterFailedStart(t *testing.T) {
 	cfg := DefaultJoin()
 	cfg.Programs = Programs{Stock: "/bin/false", DV: "/bin/false", Dir: t.TempDir()}
-	if err := RunJoins(t.Context(), cfg, func(measure.Result) { t.Error("a result") }); err == nil || !strings.Contains(err.Error(), Stock) {
-		t.Errorf("%v, want what failed to start", err)
+	if err := RunJoins(t.Context(), cfg, func(measure.Result) { t.Error("unexpected result") }); err == nil || !strings.Contains(err.Error(), Stock) {
+		t.Errorf("RunJoins() = %v, want an error that names the system that failed to start", err)
 	}
 	checkCleanedUp(t, cfg.Dir)
 }
 
-// A new folder is seen, and the file of a snapshot in it, at its beginning and end.
+// The watch must detect the new data directory and the creation and completion of the snapshot
+// file.
 func TestJoinWatchRecordsSnapshotTimes(t *testing.T) {
 	dir := t.TempDir()
 	snaps := func(member string) string { return filepath.Join(dir, member, "data", "member", "snap") }
@@ -53,7 +54,7 @@ func TestJoinWatchRecordsSnapshotTimes(t *testing.T) {
 		looks++
 		w.poll(begin.Add(time.Duration(looks)))
 	}
-	do(os.WriteFile(filepath.Join(snaps("m1"), "tmp9"), nil, 0o644)) // somebody else's
+	do(os.WriteFile(filepath.Join(snaps("m1"), "tmp9"), nil, 0o644)) // an existing member's file must be ignored
 	look()
 	do(os.MkdirAll(filepath.Dir(filepath.Dir(snaps("m2"))), 0o755))
 	look()
@@ -68,7 +69,7 @@ func TestJoinWatchRecordsSnapshotTimes(t *testing.T) {
 	look()
 	look()
 	if w.begun != begin.Add(2) || w.opened != begin.Add(5) || w.saved != begin.Add(7) {
-		t.Errorf("the looks were the first to the eighth: begun %v, opened %v, saved %v", w.begun.Sub(begin), w.opened.Sub(begin), w.saved.Sub(begin))
+		t.Errorf("begun, opened, saved = %v, %v, %v, want 2ns, 5ns, 7ns", w.begun.Sub(begin), w.opened.Sub(begin), w.saved.Sub(begin))
 	}
 }
 

@@ -13,59 +13,60 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// maxRepeats is how often a cluster is measured again because its leader changed.
+// maxRepeats bounds how often a measurement is repeated because the leader changed.
 const maxRepeats = 5
 
-// errLeaderChanged is returned when a call failed, or its answer is of another term than the first.
-var errLeaderChanged = errors.New("the leader did not stay the same")
+// errLeaderChanged is returned when a request fails or its response has an unexpected term.
+var errLeaderChanged = errors.New("a request failed or the leader changed during the measurement")
 
-// LatencyConfig says what RunLatency measures. DefaultLatency has usual values.
+// LatencyConfig configures RunLatency. Start from DefaultLatency.
 type LatencyConfig struct {
 	Programs
-	// Members are the sizes of the clusters.
+	// Members lists the cluster sizes to measure.
 	Members []int
-	// Clients are the numbers of clients at the member that is measured.
+	// Clients lists the client counts to measure. All clients use the member that is being
+	// measured.
 	Clients []int
-	// RTTs are how far apart members are: round trips, up to 1s.
+	// RTTs lists the round-trip times between members, each at most 1s.
 	RTTs []time.Duration
-	// Pairs of clusters, one of each system.
+	// Pairs is the number of clusters per system.
 	Pairs int
-	// Duration of the puts, and of the gets, through each member.
+	// Duration is how long each request type is measured through each member.
 	Duration time.Duration
-	// Turns: with more than one, the two clusters of a pair run at the same time and
-	// are measured in turn, so many times each for Duration; all calls count. With 1 one runs after
-	// the other.
+	// Turns is how often each cluster is measured. If it is 1, the two clusters of a pair run one
+	// after the other. Otherwise they run concurrently and are measured alternately, and the
+	// samples of all turns are pooled.
 	Turns int
-	// Results is a file to which each measurement is added; what is in it is not measured
-	// again. Default none.
+	// Results optionally names a file to which each measurement is appended. Measurements that the
+	// file already contains are not repeated.
 	Results string
 }
 
-// DefaultLatency has usual values.
+// DefaultLatency returns the default configuration of RunLatency.
 func DefaultLatency() LatencyConfig {
 	rtts := []time.Duration{50 * time.Millisecond, 2 * time.Millisecond, 200 * time.Microsecond}
 	return LatencyConfig{Members: []int{3, 5}, Clients: []int{1}, RTTs: rtts, Pairs: 5, Duration: time.Second, Turns: 1}
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c LatencyConfig) Validate() error {
 	errs := c.Programs.validate()
 	for _, n := range c.Members {
 		errs.add(n < 2, "%d members have no follower: use 2 or more", n)
 	}
 	for _, n := range c.Clients {
-		errs.add(n < 1, "%d clients measure nothing: use 1 or more", n)
+		errs.add(n < 1, "cannot run %d clients: use 1 or more", n)
 	}
 	for _, d := range c.RTTs {
-		errs.add(d <= 0 || d > maxRTT, "members %v apart: use more than 0s, up to %v", d, maxRTT)
+		errs.add(d <= 0 || d > maxRTT, "invalid round-trip time %v: must be positive and at most %v", d, maxRTT)
 	}
-	errs.add(c.Pairs < 1, "%d pairs measure nothing: use 1 or more", c.Pairs)
-	errs.add(c.Turns < 1, "%d turns measure nothing: use 1 or more", c.Turns)
-	errs.add(c.Duration <= 0, "the duration %v has to be positive", c.Duration)
+	errs.add(c.Pairs < 1, "cannot run %d pairs: use 1 or more", c.Pairs)
+	errs.add(c.Turns < 1, "cannot run %d turns: use 1 or more", c.Turns)
+	errs.add(c.Duration <= 0, "invalid duration %v: must be positive", c.Duration)
 	return errors.Join(errs...)
 }
 
-// A latencyCell is one comparison.
+// A latencyCell holds the parameters of one comparison.
 type latencyCell struct {
 	members, clients, turns int
 	rtt                     time.Duration
@@ -93,7 +94,7 @@ func (c LatencyConfig) cells() (all []latencyCell) {
 	return all
 }
 
-// Estimate is about how long RunLatency takes.
+// Estimate returns the approximate running time of RunLatency.
 func (c LatencyConfig) Estimate() (sum time.Duration) {
 	for _, one := range c.cells() {
 		calls := time.Duration(2*one.members) * (warmUp + time.Duration(c.Turns)*(tripsOfPut*one.rtt+c.Duration))
@@ -102,8 +103,9 @@ func (c LatencyConfig) Estimate() (sum time.Duration) {
 	return sum
 }
 
-// LatencyMetrics are the numbers of RunLatency: medians of puts and of linearizable gets, how
-// many times as long as through the leader they take through followers, and how many one member answers in a second.
+// LatencyMetrics lists the metrics of RunLatency for puts and linearizable gets: the median
+// latencies through the leader and through followers, their ratio, and the requests per second
+// through one member.
 var LatencyMetrics = []measure.Metric{
 	{Name: "put_leader_ms", Title: "Median time of a put through the leader", Less: true},
 	{Name: "put_followers_ms", Title: "Median time of a put through followers", Less: true},
@@ -118,8 +120,8 @@ var LatencyMetrics = []measure.Metric{
 	{Name: "repeats", Stat: "sum"},
 }
 
-// RunLatency measures how long clients wait for puts and gets, through the leader and
-// through followers, on members that are apart.
+// RunLatency measures the latency of puts and gets through the leader and through followers, with
+// emulated delay between the members.
 func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -155,7 +157,8 @@ func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Resu
 	return errors.Join(err, log.Close())
 }
 
-// runLatency starts a cluster for each system and measures them, again when a leader changed meanwhile.
+// runLatency starts and measures a cluster for each system. It repeats the measurement if a leader
+// changes.
 func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []string) (measured []measure.Numbers, err error) {
 	var systems []*system
 	for _, name := range names {
@@ -171,7 +174,7 @@ func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []s
 		s.ledger.ValueSize, s.rtt, systems = defaultLinkValue, c.rtt, append(systems, s)
 	}
 	measured, err = retryUntilStable(func() ([]measure.Numbers, error) { return c.latencies(ctx, systems, cfg.Duration) }, func(why error) (err error) {
-		cfg.logf("%v: measured again: %v", c, why)
+		cfg.logf("%v: repeating the measurement: %v", c, why)
 		for _, s := range systems {
 			_, failed := s.settle(ctx)
 			err = errors.Join(err, failed)
@@ -189,8 +192,8 @@ func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []s
 	return measured, nil
 }
 
-// retryUntilStable measures until the leader stayed the same, maxRepeats times more at most, and waits
-// in between until it is known.
+// retryUntilStable repeats the measurement one while it returns errLeaderChanged, at most
+// maxRepeats times. It calls wait before each repetition.
 func retryUntilStable(one func() ([]measure.Numbers, error), wait func(why error) error) ([]measure.Numbers, error) {
 	for repeats := 0; ; repeats++ {
 		all, err := one()
@@ -209,18 +212,19 @@ func retryUntilStable(one func() ([]measure.Numbers, error), wait func(why error
 	}
 }
 
-// A caller is the clients of one cluster, each with a key of its own.
+// A caller represents the clients of one cluster. Each client has its own key.
 type caller struct {
 	*system
 	keys    []string
 	numbers []uint64
-	// took are the times of the calls through each member: the leader, then its followers.
+	// took holds the request latencies per member, starting with the leader.
 	took []measure.Values
 }
 
 func (c *caller) String() string { return c.name }
 
-// latencies are the numbers of each cluster. Each follower counts alike, however many calls it answered.
+// latencies measures each cluster. All followers have equal weight, regardless of how many requests
+// they served.
 func (c latencyCell) latencies(ctx context.Context, systems []*system, d time.Duration) (all []measure.Numbers, err error) {
 	var callers []*caller
 	for _, s := range systems {
@@ -246,7 +250,8 @@ func (c latencyCell) latencies(ctx context.Context, systems []*system, d time.Du
 	return all, nil
 }
 
-// turn makes calls of one kind through one member for d. The first one warms up, later ones wait until all clients are busy.
+// turn sends requests of one kind through one member for the duration d. The first turn has a full
+// warm-up. Later turns wait only until all clients are busy.
 func (c *caller) turn(ctx context.Context, kind string, member, turn int, d time.Duration) error {
 	m, warm := c.view.leader, warmUp
 	if member > 0 {
@@ -269,11 +274,12 @@ func (c *caller) turn(ctx context.Context, kind string, member, turn int, d time
 	return nil
 }
 
-// sum adds the numbers of one kind of calls to n.
+// sum stores the metrics for one kind of request in n.
 func (c *caller) sum(kind string, n measure.Numbers) {
 	var medians, rates measure.Values
 	for _, took := range c.took {
-		rate := float64(len(c.keys)) * measure.Millis(time.Second) / took.Stat("mean") // Little's law: each client always has one call open
+		// Little's law, as each client always has one request in flight
+		rate := float64(len(c.keys)) * measure.Millis(time.Second) / took.Stat("mean")
 		medians, rates = append(medians, took.Stat("p50")), append(rates, rate)
 	}
 	leader, followers := medians[0], medians[1:].Stat("p50")
@@ -281,8 +287,9 @@ func (c *caller) sum(kind string, n measure.Numbers) {
 	n[kind+"_leader_per_s"], n[kind+"_followers_per_s"] = rates[0], rates[1:].Stat("p50")
 }
 
-// calls has each client make one call after the other, and returns how many ms those took that began after the
-// warm-up, which are those of d, or one of each client that takes longer.
+// calls runs sequential requests on each client and returns the latencies, in milliseconds, of
+// those that started after the warm-up. Each client continues for the duration d, and until it has
+// at least one sample.
 func calls(clients int, warm, d time.Duration, term uint64, call func(client int) (ack, bool)) (measure.Values, error) {
 	begin, took := time.Now().Add(warm), make([]measure.Values, clients)
 	var all errgroup.Group
@@ -306,7 +313,7 @@ func calls(clients int, warm, d time.Duration, term uint64, call func(client int
 	return slices.Concat(took...), nil
 }
 
-// get reads a key once. The answer holds all that was acknowledged before.
+// get performs one linearizable read of key.
 func get(ctx context.Context, kv clientv3.KV, timeout time.Duration, key string) (ack, bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

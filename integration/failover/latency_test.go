@@ -13,18 +13,18 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// TestCallsIgnoresWarmUpAndDetectsLeaderChange: calls of the warm-up do not count, nor do any when one shows another leader.
+// Requests during the warm-up must not be counted, and a leader change must invalidate all samples.
 func TestCallsIgnoresWarmUpAndDetectsLeaderChange(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tc := range map[string]struct {
-		takes []time.Duration // the last one for all further calls
-		term  uint64          // of the third answer, 0 for none
+		takes []time.Duration // latency of each request; the last value repeats
+		term  uint64          // term of the third response, or 0 if that request fails
 		want  measure.Values
 	}{
-		"warm-up":        {[]time.Duration{70 * ms, 30 * ms, 20 * ms}, 7, measure.Values{20, 20, 20, 20, 20}},
-		"longer than d":  {[]time.Duration{200 * ms}, 7, measure.Values{200}},
-		"a later leader": {[]time.Duration{10 * ms}, 8, nil},
-		"a failed call":  {[]time.Duration{10 * ms}, 0, nil},
+		"warm-up":                          {[]time.Duration{70 * ms, 30 * ms, 20 * ms}, 7, measure.Values{20, 20, 20, 20, 20}},
+		"request outlasts the measurement": {[]time.Duration{200 * ms}, 7, measure.Values{200}},
+		"leader change":                    {[]time.Duration{10 * ms}, 8, nil},
+		"a failed call":                    {[]time.Duration{10 * ms}, 0, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -39,41 +39,41 @@ func TestCallsIgnoresWarmUpAndDetectsLeaderChange(t *testing.T) {
 					return a, a.term != 0
 				})
 				if !slices.Equal(got, tc.want) || errors.Is(err, errLeaderChanged) != (tc.want == nil) {
-					t.Errorf("%v, %v, want %v", got, err, tc.want)
+					t.Errorf("calls() = %v, %v, want %v", got, err, tc.want)
 				}
 			})
 		})
 	}
 }
 
-// TestRetryUntilStableRetriesOnlyLeaderChanges: only a leader that changed is a reason to measure again, and not for ever.
+// Only a leader change may cause a retry, and the retries must be bounded.
 func TestRetryUntilStableRetriesOnlyLeaderChanges(t *testing.T) {
 	broken := errors.New("broken")
 	for name, tc := range map[string]struct {
-		errs  []error // of one measurement after the other
+		errs  []error // outcome of each successive measurement
 		waits error
 		want  error
 		tries int
 	}{
-		"at once":          {[]error{nil}, nil, nil, 1},
-		"the third time":   {[]error{errLeaderChanged, errLeaderChanged, nil}, nil, nil, 3},
-		"never":            {slices.Repeat([]error{errLeaderChanged}, maxRepeats+2), nil, errLeaderChanged, maxRepeats + 1},
-		"another error":    {[]error{broken, nil}, nil, broken, 1},
-		"it never settles": {[]error{errLeaderChanged, nil}, broken, broken, 1},
+		"first attempt succeeds": {[]error{nil}, nil, nil, 1},
+		"third attempt succeeds": {[]error{errLeaderChanged, errLeaderChanged, nil}, nil, nil, 3},
+		"never":                  {slices.Repeat([]error{errLeaderChanged}, maxRepeats+2), nil, errLeaderChanged, maxRepeats + 1},
+		"another error":          {[]error{broken, nil}, nil, broken, 1},
+		"cluster never settles":  {[]error{errLeaderChanged, nil}, broken, broken, 1},
 	} {
 		tries := 0
 		n, err := retryUntilStable(func() ([]measure.Numbers, error) { tries++; return []measure.Numbers{{}}, tc.errs[tries-1] }, func(error) error { return tc.waits })
 		if !errors.Is(err, tc.want) || tries != tc.tries || err == nil && n[0]["repeats"] != float64(tries-1) {
-			t.Errorf("%s: %v, %v after %d", name, n, err, tries)
+			t.Errorf("%s: got %v, %v after %d attempts", name, n, err, tries)
 		}
 	}
 }
 
 func TestLatencyConfigReportsAllErrors(t *testing.T) {
 	err := LatencyConfig{Members: []int{1}, Clients: []int{0}, RTTs: []time.Duration{0, time.Minute}, Pairs: -1, Turns: -1}.Validate()
-	for _, want := range []string{"1 members", "0 clients", "members 0s apart", "members 1m0s apart", "-1 pairs", "-1 turns", "duration", "stock etcd", "etcd-dv"} {
+	for _, want := range []string{"1 members", "0 clients", "round-trip time 0s", "round-trip time 1m0s", "-1 pairs", "-1 turns", "duration", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 	self, err := os.Executable()
@@ -82,12 +82,12 @@ func TestLatencyConfigReportsAllErrors(t *testing.T) {
 	}
 	cfg := DefaultLatency()
 	if cfg.Stock, cfg.DV = self, self; cfg.Validate() != nil {
-		t.Errorf("the defaults: %v", cfg.Validate())
+		t.Errorf("the default configuration is invalid: %v", cfg.Validate())
 	}
 }
 
-// TestRunLatencyReflectsRoundTripTime: real clusters. Nobody answers without a round trip, and stock's followers not
-// without two.
+// On real clusters, every request takes at least one round trip, and at least two through a
+// follower of stock etcd.
 func TestRunLatencyReflectsRoundTripTime(t *testing.T) {
 	const rtt = 20 * time.Millisecond
 	p := programs(t)
@@ -105,7 +105,7 @@ func TestRunLatencyReflectsRoundTripTime(t *testing.T) {
 			}
 		}
 		if r.Base[kind+"_followers_ms"] < 2*trip {
-			t.Errorf("%s with stock: %+v", kind, r.Base)
+			t.Errorf("%s through a stock follower took less than two round trips: %+v", kind, r.Base)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 // maxRecovery is how long KillLeader waits for a write.
 const maxRecovery = time.Minute
 
-// Write lets n clients write through a cluster, without a pause, until ctx ends.
+// Write runs n clients that write to the cluster continuously until ctx is done.
 func Write(ctx context.Context, c *cluster.Cluster, n int, l *ledger.Ledger) error {
 	cli, err := c.Client()
 	if err != nil {
@@ -28,17 +28,17 @@ func Write(ctx context.Context, c *cluster.Cluster, n int, l *ledger.Ledger) err
 	return nil
 }
 
-// A Recovery is what clients of the surviving members saw when the leader was killed.
+// A Recovery describes how clients of the surviving members experienced the death of the leader.
 type Recovery struct {
 	Killed *cluster.Member
 	// FirstWrite is the time from the kill until a write that began after it was acknowledged.
 	FirstWrite time.Duration
-	// Requests are those of sequential clients that were running at the time.
+	// Requests summarizes the sequential clients that ran during the failover.
 	Requests Requests
 }
 
-// KillLeader kills the leader of a cluster, after it has called before with it. deadline is that of
-// the sequential clients' requests.
+// KillLeader calls before with the cluster's leader, kills the leader, and measures the recovery.
+// deadline bounds each request of the sequential clients.
 func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadline time.Duration, before func(*cluster.Member)) (r Recovery, err error) {
 	leader, err := c.Leader(ctx)
 	if err != nil {
@@ -78,7 +78,7 @@ func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadl
 	took, ok := f.took()
 	r = Recovery{Killed: leader, FirstWrite: took, Requests: clients.finish()}
 	if !ok {
-		return r, errors.Join(fmt.Errorf("no write was acknowledged after the leader's end, within %v at most", maxRecovery), context.Cause(ctx))
+		return r, errors.Join(fmt.Errorf("no write was acknowledged within %v of killing the leader", maxRecovery), context.Cause(ctx))
 	}
 	return r, context.Cause(ctx)
 }

@@ -13,26 +13,27 @@ import (
 
 const (
 	cgroupRoot = "/sys/fs/cgroup"
-	// limitPeriod is the period of the quota in µs: what a member may use of it
-	// is used up at once, and it stands still for the rest.
+	// limitPeriod is the CPU quota period in microseconds. A busy member uses up its quota at once
+	// and then stalls for the rest of the period.
 	limitPeriod = 100_000
-	// rmdirTimeout bounds how long a group may be busy after its process ended.
+	// rmdirTimeout bounds how long a cgroup may stay busy after its process has exited.
 	rmdirTimeout = 5 * time.Second
 )
 
-// limits are control groups, one for each member, that bound its processor time.
+// limits is a set of cgroups that limit the CPU time of each member.
 type limits struct {
 	dirs []string
 	v2   bool
 }
 
-// newLimits makes groups that allow percent of one processor each; none for 0.
+// newLimits creates one cgroup per member, each limited to the given percentage of one CPU. If
+// percent is 0, it creates none.
 func newLimits(percent, members int) (*limits, error) {
 	l := &limits{}
 	if percent == 0 {
 		return l, nil
 	}
-	if err := guard.RequireRoot("a limit of processor time"); err != nil {
+	if err := guard.RequireRoot("a CPU limit"); err != nil {
 		return nil, err
 	}
 	return l, l.make(cgroupRoot, percent, members)
@@ -47,21 +48,21 @@ func (l *limits) make(root string, percent, members int) error {
 	for i := range members {
 		dir := filepath.Join(parent, fmt.Sprintf("raftdv-%d-%d", os.Getpid(), i))
 		if err := os.Mkdir(dir, 0o755); err != nil {
-			return errors.Join(fmt.Errorf("a limit of processor time %w: %w", ErrUnavailable, err), l.close())
+			return errors.Join(fmt.Errorf("a CPU limit %w: %w", ErrUnavailable, err), l.close())
 		}
 		l.dirs = append(l.dirs, dir)
 		if err := l.set(dir, percent); err != nil {
-			return errors.Join(fmt.Errorf("a limit of processor time %w: %w", ErrUnavailable, err), l.close())
+			return errors.Join(fmt.Errorf("a CPU limit %w: %w", ErrUnavailable, err), l.close())
 		}
 	}
 	return nil
 }
 
-// cpuGroups finds where groups that bound processor time are made: version 2 if
-// it has the controller, else version 1.
+// cpuGroups returns the directory in which to create CPU-limiting cgroups. It prefers cgroup v2 if
+// that has the cpu controller, and falls back to v1.
 func cpuGroups(root string) (dir string, v2 bool, err error) {
 	if _, err := os.Stat(filepath.Join(root, "cgroup.controllers")); err == nil {
-		// It must be handed down to our groups.
+		// The controller must be enabled for child cgroups.
 		if err := os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte("+cpu"), 0o644); err == nil {
 			return root, true, nil
 		}
@@ -70,7 +71,7 @@ func cpuGroups(root string) (dir string, v2 bool, err error) {
 	if _, err := os.Stat(filepath.Join(v1, "cpu.cfs_quota_us")); err == nil {
 		return v1, false, nil
 	}
-	return "", false, fmt.Errorf("a limit of processor time %w: no cpu controller below %s, of neither version", ErrUnavailable, root)
+	return "", false, fmt.Errorf("a CPU limit %w: no cgroup v1 or v2 cpu controller under %s", ErrUnavailable, root)
 }
 
 func (l *limits) set(dir string, percent int) error {
@@ -84,7 +85,7 @@ func (l *limits) set(dir string, percent int) error {
 	return write(dir, "cpu.cfs_quota_us", strconv.Itoa(quota))
 }
 
-// apply moves a process into group i.
+// apply moves a process into cgroup i.
 func (l *limits) apply(i, pid int) error {
 	if len(l.dirs) == 0 {
 		return nil
@@ -92,7 +93,7 @@ func (l *limits) apply(i, pid int) error {
 	return write(l.dirs[i], "cgroup.procs", strconv.Itoa(pid))
 }
 
-// lift ends the limit, but not the groups.
+// lift removes the CPU limits but keeps the cgroups.
 func (l *limits) lift() (err error) {
 	for _, dir := range l.dirs {
 		if l.v2 {
@@ -104,7 +105,7 @@ func (l *limits) lift() (err error) {
 	return err
 }
 
-// close removes the groups, after their processes have ended.
+// close removes the cgroups. Their processes must have exited.
 func (l *limits) close() (err error) {
 	deadline := time.Now().Add(rmdirTimeout)
 	for _, dir := range l.dirs {

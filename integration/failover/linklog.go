@@ -14,24 +14,24 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// linkTrial is one measurement, as a file of results has it.
+// A linkTrial identifies one measurement in a results file.
 type linkTrial struct {
 	Links  string `json:"links"`
 	Pair   int    `json:"pair"`
 	System string `json:"system"`
 }
 
-// linkRun says what the results are of.
+// A linkRun identifies the configuration that a results file was recorded with.
 type linkRun struct {
 	Seconds   float64 `json:"seconds"`
 	DVArgs    string  `json:"dv_args"`
 	StockArgs string  `json:"stock_args"`
-	DV        string  `json:"dv"` // SHA-256 of the program
+	DV        string  `json:"dv"` // SHA-256 of the binary
 }
 
-// A linkLog is what was measured so far.
+// A linkLog holds the measurements completed so far.
 type linkLog struct {
-	mu sync.Mutex // guards all of it while both systems are measured
+	mu sync.Mutex // guards all fields, because both systems are measured concurrently
 	*journal.Journal
 	done map[linkTrial]measure.Numbers
 }
@@ -41,7 +41,8 @@ type linkLine struct {
 	Numbers measure.Numbers `json:"numbers"`
 }
 
-// openLinkLog reads what a file has, if it has a name, and continues it.
+// openLinkLog loads the named results file and opens it for appending. If name is empty, the log is
+// kept only in memory.
 func openLinkLog(name string, d time.Duration, p *Programs) (l *linkLog, err error) {
 	l = &linkLog{done: map[linkTrial]measure.Numbers{}}
 	if name == "" {
@@ -57,7 +58,7 @@ func openLinkLog(name string, d time.Duration, p *Programs) (l *linkLog, err err
 		if err := json.Unmarshal(line, &before); err != nil || before == run {
 			return err
 		}
-		return errors.New("they are of another etcd-dv, or of other flags: name another file or delete it")
+		return errors.New("the results were recorded with another etcd-dv binary or other flags: delete the file or choose another one")
 	}, func(line []byte) error {
 		var one linkLine
 		err := json.Unmarshal(line, &one)

@@ -13,28 +13,30 @@ import (
 )
 
 const (
-	// writeTimeout bounds each try of a writer: without a leader a put waits, and
-	// one that went to a dead leader waits in vain. It has tripsOfPut round trips more
-	// where members are apart.
+	// writeTimeout bounds each write attempt, because a put blocks while there is no leader, and
+	// never completes if it was forwarded to a dead leader. With emulated delay, tripsOfPut round
+	// trips are added.
 	writeTimeout = 100 * time.Millisecond
-	// warmBound is how much longer than meant a load may take to its first write.
+	// warmBound is how long a warm-up may be extended while it waits for the first acknowledged
+	// write.
 	warmBound = 10 * time.Second
-	// slots are the keys that a writer goes round in.
+	// slots is the number of keys that each writer cycles through.
 	slots = 64
-	// probeEvery is how often one of the members that are left is asked to write
-	// after the fault, which is the resolution of what is measured; each of these
-	// puts is given up after probeTimeout, and at most maxProbes wait.
+	// probeEvery is the interval between probe writes to the surviving members after a fault, and
+	// thus the resolution of the measurement. Each probe times out after probeTimeout, and at most
+	// maxProbes are in flight.
 	probeEvery   = 2 * time.Millisecond
 	probeTimeout = 40 * time.Millisecond
 	maxProbes    = 32
-	// tripsOfPut: to the leader and from there to a majority, and as much again.
+	// tripsOfPut is the number of round trips allowed for a put: one to the leader and one to a
+	// majority, doubled for margin.
 	tripsOfPut = 4
 )
 
-// Prefix starts every key that is written.
+// Prefix is the prefix of all keys that this package writes.
 const Prefix = "raftdv/"
 
-// keyNumber makes the keys of one process differ.
+// keyNumber makes keys unique within this process.
 var keyNumber atomic.Uint64
 
 func newKey() string { return fmt.Sprintf("%s%012d", Prefix, keyNumber.Add(1)) }
@@ -45,16 +47,16 @@ type ack struct {
 	term        uint64
 }
 
-// A writers is a load: goroutines that write one value after the other.
+// writers is a closed-loop load in which each goroutine writes sequentially.
 type writers struct {
 	ledger *ledger.Ledger
-	acked  func(ack) // may be called by several goroutines
+	acked  func(ack) // may be called concurrently
 	failed atomic.Uint64
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 }
 
-// startWriters lets n writers write through kvs in turn.
+// startWriters starts n writers, which are assigned to kvs round-robin.
 func startWriters(ctx context.Context, n int, kvs []clientv3.KV, timeout time.Duration, l *ledger.Ledger, acked func(ack)) *writers {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &writers{ledger: l, acked: acked, cancel: cancel}
@@ -81,20 +83,20 @@ func (w *writers) write(ctx context.Context, kv clientv3.KV, timeout time.Durati
 		} else if ctx.Err() == nil {
 			w.failed.Add(1)
 			*key = newKey()
-			pause(ctx, probeEvery) // a member that is gone answers at once
+			pause(ctx, probeEvery) // avoid spinning, because requests to a dead member fail immediately
 		}
 	}
 }
 
-// A trialLoad is the load of a trial: its writers count for first as soon as
-// there is one.
+// A trialLoad is the write load of a trial. Once first is set, acknowledged writes are reported to
+// it.
 type trialLoad struct {
 	*writers
 	first atomic.Pointer[firstWrite]
 }
 
-// startLoad lets n writers write through the members that do not lead: a client
-// of the leader would measure how it learns that it is gone.
+// startLoad starts n writers on the followers. The leader is left out, because its clients would
+// measure their own failure detection and not the failover.
 func (s *system) startLoad(ctx context.Context, n int) *trialLoad {
 	l := &trialLoad{}
 	l.writers = startWriters(ctx, n, s.kvs(s.others(s.view.leader)), writeTimeout+tripsOfPut*s.rtt, s.ledger, func(a ack) {
@@ -107,8 +109,8 @@ func (s *system) startLoad(ctx context.Context, n int) *trialLoad {
 
 func (l *trialLoad) to(f *firstWrite) { l.first.Store(f) }
 
-// warm lets a load write for d, and on until a write is acknowledged: on a busy machine
-// the first one may take longer.
+// warm waits for the duration d, and then until at least one write has been acknowledged, which can
+// take longer on a busy machine.
 func (s *system) warm(ctx context.Context, d time.Duration) error {
 	before, end := s.ledger.Writes(), time.Now().Add(d+warmBound)
 	pause(ctx, d)
@@ -117,13 +119,13 @@ func (s *system) warm(ctx context.Context, d time.Duration) error {
 			return err
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("no write was acknowledged within %v before the fault: the cluster does not work", d+warmBound)
+			return fmt.Errorf("no write was acknowledged within %v before the fault: the cluster is unhealthy", d+warmBound)
 		}
 	}
 	return nil
 }
 
-// put writes once.
+// put performs one write and reports whether it was acknowledged.
 func put(ctx context.Context, kv clientv3.KV, timeout time.Duration, l *ledger.Ledger, key string, number uint64) (ack, bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -135,16 +137,16 @@ func put(ctx context.Context, kv clientv3.KV, timeout time.Duration, l *ledger.L
 	return ack{begun, time.Now(), resp.Header.RaftTerm}, true
 }
 
-// An openLoad begins writes whether others are acknowledged or not, as long as no more than
-// most are under way.
+// An openLoad is an open-loop load. It starts writes without waiting for earlier ones, up to a
+// limit on the writes in flight.
 type openLoad struct {
 	most    int
 	timeout time.Duration
-	wait    func() time.Duration // until the next one
-	pick    func() clientv3.KV   // for it
+	wait    func() time.Duration // returns the delay before the next write
+	pick    func() clientv3.KV   // returns the client for the next write
 }
 
-// run returns when ctx has ended and nothing is under way.
+// run generates load until ctx is done, and then waits for the writes in flight.
 func (o *openLoad) run(ctx context.Context, l *ledger.Ledger, acked func(ack)) {
 	var puts sync.WaitGroup
 	defer puts.Wait()
@@ -165,8 +167,8 @@ func (o *openLoad) run(ctx context.Context, l *ledger.Ledger, acked func(ack)) {
 	}
 }
 
-// probe begins a put every probeEvery, at one of kvs after the other, until ctx
-// ends: at each of them at once, five members would be busy with nothing else.
+// probe starts a put every probeEvery until ctx is done. It rotates through kvs, because probing
+// all members at once would saturate a five-member cluster.
 func probe(ctx context.Context, kvs []clientv3.KV, timeout time.Duration, l *ledger.Ledger, acked func(ack)) {
 	i := 0
 	next := func() clientv3.KV { i++; return kvs[i%len(kvs)] }
@@ -174,14 +176,14 @@ func probe(ctx context.Context, kvs []clientv3.KV, timeout time.Duration, l *led
 	o.run(ctx, l, acked)
 }
 
-// firstWrite keeps the earliest write that counts: begun after the fault, in a later
-// term.
+// A firstWrite records the earliest acknowledgment of a write that started after the fault and
+// completed in a later term.
 type firstWrite struct {
 	mu    sync.Mutex
 	since time.Time
 	term  uint64
 	at    time.Time
-	found chan struct{} // closed when there is one
+	found chan struct{} // closed when the first such write is recorded
 }
 
 func newFirstWrite(since time.Time, term uint64) *firstWrite {
@@ -202,7 +204,7 @@ func (f *firstWrite) add(a ack) {
 	}
 }
 
-// took is how long after the fault it was acknowledged.
+// took returns the time from the fault to the acknowledgment, and false if there has been none.
 func (f *firstWrite) took() (time.Duration, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

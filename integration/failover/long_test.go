@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// The same as TestRun, with all other faults.
+// This test covers the faults other than Kill.
 func TestRunMeasuresFailoverForOtherFaults(t *testing.T) {
 	p := programs(t)
 	for _, fault := range Faults() {
@@ -21,7 +21,7 @@ func TestRunMeasuresFailoverForOtherFaults(t *testing.T) {
 	}
 }
 
-// TestFailoverTakesAtLeastTwoRoundTrips: a write takes two round trips from a member that does not lead.
+// A write through a follower takes two round trips, so a failover cannot be faster.
 func TestFailoverTakesAtLeastTwoRoundTrips(t *testing.T) {
 	const rtt = 50 * time.Millisecond
 	cfg := DefaultConfig()
@@ -37,7 +37,7 @@ func TestFailoverTakesAtLeastTwoRoundTrips(t *testing.T) {
 	}
 }
 
-// Nobody has to write, and the folder for logs is made.
+// RunJoins must work without writers, and must create the log directory.
 func TestRunJoinsWithoutWriters(t *testing.T) {
 	p := programs(t)
 	p.Logs = filepath.Join(t.TempDir(), "new", "logs")
@@ -45,12 +45,12 @@ func TestRunJoinsWithoutWriters(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	if logs, err := filepath.Glob(filepath.Join(p.Logs, "*", "*.log")); err != nil || len(logs) < 6 {
-		t.Errorf("%d logs of two clusters, %v", len(logs), err)
+		t.Errorf("got %d log files (error %v), want at least 6", len(logs), err)
 	}
 }
 
-// On stock etcd the attack must work, or it shows nothing: the terms rise
-// and hardly anything is written.
+// This is the negative control for RunAttack. On stock etcd, the attack must drive the term up and
+// at least halve the write rate.
 func TestAttackDisruptsStockEtcd(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultAttack()

@@ -13,56 +13,55 @@ import (
 	"github.com/raftdv/dv/integration/netns"
 )
 
-// MessagesConfig says how RunMessages counts. DefaultMessages has usual values.
+// MessagesConfig configures RunMessages. Start from DefaultMessages.
 type MessagesConfig struct {
 	Programs
-	// Members are the sizes of the clusters.
+	// Members lists the cluster sizes to measure.
 	Members []int
-	// Writers are the numbers of clients, each with one write under way at the
-	// leader; 0 is no load.
+	// Writers lists the client counts to measure. Each client has one write in flight at the
+	// leader. A count of 0 measures an idle cluster.
 	Writers []int
-	// Duration of each count.
+	// Duration is the length of each measurement.
 	Duration time.Duration
-	// Trials of each system, on clusters of their own.
+	// Trials is the number of trials per system. Each trial uses a new cluster.
 	Trials int
 }
 
-// DefaultMessages has usual values.
+// DefaultMessages returns the default configuration of RunMessages.
 func DefaultMessages() MessagesConfig {
 	return MessagesConfig{Members: []int{3, 5, 7}, Writers: []int{0, 1, 32}, Duration: 5 * time.Second, Trials: 3}
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c MessagesConfig) Validate() error {
 	errs := c.Programs.validate()
 	for _, n := range c.Members {
-		errs.add(n < 2, "%d members send nothing to each other: use 2 or more", n)
+		errs.add(n < 2, "%d members exchange no messages: use 2 or more", n)
 	}
 	for _, n := range c.Writers {
 		errs.writers(n, 0)
 	}
-	errs.add(c.Duration < time.Second, "a count of %v is mostly of beginning and end: use 1s or more", c.Duration)
+	errs.add(c.Duration < time.Second, "invalid duration %v: must be at least 1s", c.Duration)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
 
-// MessagesMetrics are the numbers of RunMessages: packets as they leave the members' network
-// devices, datagrams, segments, acknowledgements of the kernel's and beacons alike, of all
-// members together.
+// MessagesMetrics lists the metrics of RunMessages. They count every packet that leaves any
+// member's network device, including TCP acknowledgments and heartbeats.
 var MessagesMetrics = []measure.Metric{
 	{Name: "writes_per_s", Stat: "mean"},
 	{Name: "packets_per_s", Stat: "mean", Title: "Packets per second", Less: true},
 	{Name: "bytes_per_s", Stat: "mean"},
-	{Name: "packets_per_write", Stat: "mean", Title: "Packets for each write", Less: true},
+	{Name: "packets_per_write", Stat: "mean", Title: "Packets per write", Less: true},
 	{Name: "packets_per_write_min", Of: "packets_per_write", Stat: "min"},
 	{Name: "packets_per_write_max", Of: "packets_per_write", Stat: "max"},
 	{Name: "bytes_per_write", Stat: "mean"},
 }
 
-// RunMessages counts what the members of clusters of stock etcd and of etcd-dv send
-// to each other while clients write. Members have network namespaces of their own,
-// whose devices count; devices do not segment, so that what the kernel batches
-// counts one by one. Clients reach the leader over a socket, which does not count.
+// RunMessages counts the packets that the members of stock etcd and of etcd-dv exchange under write
+// load. Each member runs in its own network namespace, with segmentation offload disabled so that
+// batched packets are counted individually. Clients reach the leader through a Unix socket, so
+// their traffic is not counted.
 func RunMessages(ctx context.Context, cfg MessagesConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -83,7 +82,7 @@ func RunMessages(ctx context.Context, cfg MessagesConfig, report func(measure.Re
 	})
 }
 
-// countSystem counts on one cluster, once for each number of writers.
+// countSystem starts one cluster and measures it with each writer count.
 func countSystem(ctx context.Context, cfg MessagesConfig, members int, name string, all []*comparison) (err error) {
 	l, err := netns.New(ctx, members)
 	if err != nil {
@@ -104,13 +103,13 @@ func countSystem(ctx context.Context, cfg MessagesConfig, members int, name stri
 		}
 		all[i].add(name, s.fabricNames(), n)
 	}
-	if slices.Max(cfg.Writers) > 0 { // else there is nothing to read back
+	if slices.Max(cfg.Writers) > 0 { // without writers there is nothing to read back
 		err = s.verify(ctx)
 	}
 	return err
 }
 
-// count lets clients write through the leader for a while.
+// count measures the traffic while clients write through the leader for the duration d.
 func (s *system) count(ctx context.Context, d time.Duration, clients int, l *netns.Network) (measure.Numbers, error) {
 	load := startWriters(ctx, clients, []clientv3.KV{s.clients[s.view.leader]}, quietTimeout, s.ledger, func(ack) {})
 	defer load.stop()
@@ -128,7 +127,7 @@ func (s *system) count(ctx context.Context, d time.Duration, clients int, l *net
 		return nil, err
 	}
 	if clients > 0 && writes == 0 {
-		return nil, fmt.Errorf("%d writers wrote nothing in %v: the cluster does not work", clients, d)
+		return nil, fmt.Errorf("%d writers completed no write in %v: the cluster is unhealthy", clients, d)
 	}
 	packets, octets := float64(after.Packets-before.Packets), float64(after.Bytes-before.Bytes)
 	n := measure.Numbers{"packets_per_s": packets / took, "bytes_per_s": octets / took, "writes_per_s": writes / took}

@@ -10,43 +10,43 @@ import (
 	"github.com/raftdv/dv/integration/netns"
 )
 
-// partitionTimeout bounds a try of a writer: a member without a leader lets it wait.
+// partitionTimeout bounds each write attempt, because a member without a leader blocks writes.
 const partitionTimeout = 500 * time.Millisecond
 
-// PartitionConfig says how RunPartitions cuts. DefaultPartition has usual values.
+// PartitionConfig configures RunPartitions. Start from DefaultPartition.
 type PartitionConfig struct {
 	Programs
-	// Scenarios by name. Default all.
+	// Scenarios names the scenarios to run. If it is empty, all are run.
 	Scenarios []string
-	// Duration of each partition.
+	// Duration is the length of each partition.
 	Duration time.Duration
-	// Trials of each system.
+	// Trials is the number of trials per system.
 	Trials int
-	// Systems are those to measure.
+	// Systems lists the systems to measure.
 	Systems []string
-	// During is called in the middle of each partition with the members of the system,
-	// that of stock or of etcd-dv. Default nothing.
+	// During, if not nil, is called halfway through each partition with the name and the members of
+	// the system.
 	During func(ctx context.Context, system string, members []*cluster.Member)
 }
 
-// DefaultPartition has usual values.
+// DefaultPartition returns the default configuration of RunPartitions.
 func DefaultPartition() PartitionConfig {
 	return PartitionConfig{Duration: 10 * time.Second, Trials: 3, Systems: bothSystems}
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c PartitionConfig) Validate() error {
 	_, unknown := selectByName(Scenarios(), c.Scenarios)
 	errs := append(c.Programs.validate(), unknown...)
-	errs.add(c.Duration < 2*lagFirst, "a partition of %v shows nothing: use %v or more", c.Duration, 2*lagFirst)
+	errs.add(c.Duration < 2*lagFirst, "invalid duration %v: must be at least %v", c.Duration, 2*lagFirst)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
 
-// PartitionMetrics are the numbers of RunPartitions: the share of the time in which somebody
-// could write, in slots of 100 ms, and the mean over the members, each with its own client;
-// the worst gap without an acknowledged write; changes of leader in a partition, until all had
-// settled after it, and terms.
+// PartitionMetrics lists the metrics of RunPartitions. Availability is the percentage of 100 ms
+// slots in which any client completed a write. Reach is the same percentage computed per member and
+// then averaged. The others are the longest gap between writes, and the leader changes and terms
+// until the cluster settled after the partition.
 var PartitionMetrics = []measure.Metric{
 	{Name: "available_percent", Stat: "mean"},
 	{Name: "reach_percent", Stat: "mean"},
@@ -57,9 +57,8 @@ var PartitionMetrics = []measure.Metric{
 	{Name: "writes", Stat: "sum"},
 }
 
-// RunPartitions measures what clusters still write while links between their members
-// are cut. Members have network namespaces of their own, clients reach each of them
-// over a socket.
+// RunPartitions measures write availability while links between members are cut. Each member runs
+// in its own network namespace, and clients reach it through a Unix socket.
 func RunPartitions(ctx context.Context, cfg PartitionConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -73,7 +72,7 @@ func RunPartitions(ctx context.Context, cfg PartitionConfig, report func(measure
 	})
 }
 
-// partition writes through each member while a scenario goes on.
+// partition runs one scenario while a client writes through each member.
 func (all *comparison) partition(ctx context.Context, cfg PartitionConfig, sc *Scenario, name string) (err error) {
 	l, err := netns.New(ctx, sc.Members)
 	if err != nil {

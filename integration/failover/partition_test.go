@@ -10,7 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// reachable are the members that a member hears over links in both directions.
+// reachable returns the members that are connected to from, directly or indirectly, by links that
+// work in both directions.
 func reachable(from, n int, cut []netns.Link) (all []int) {
 	seen := map[int]bool{from: true}
 	for next := []int{from}; len(next) > 0; {
@@ -40,12 +41,11 @@ func countLinks(i, n int, cut []netns.Link) (k int) {
 	return k
 }
 
-// TestScenariosCutExpectedLinks: each cuts what it says.
 func TestScenariosCutExpectedLinks(t *testing.T) {
 	type shape struct {
 		steps   int
-		direct  []int // links of each member in the last step
-		reaches int   // members that can be reached by the one with most links
+		direct  []int // number of working links per member in the last step
+		reaches int   // number of members reachable from the best-connected member
 	}
 	want := map[string]shape{
 		"whole":           {1, []int{2, 2, 2}, 3},
@@ -66,7 +66,7 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 	for _, s := range Scenarios() {
 		w, ok := want[s.Name]
 		if !ok {
-			t.Errorf("%s is not looked at", s.Name)
+			t.Errorf("scenario %s has no expectation in this test", s.Name)
 			continue
 		}
 		var rest []int
@@ -92,7 +92,7 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 	}
 }
 
-// TestRunPartitionsMeasuresAvailability: real clusters, the cheapest scenario in which relays matter.
+// This test runs the cheapest scenario that needs relays on real clusters.
 func TestRunPartitionsMeasuresAvailability(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultPartition()
@@ -105,9 +105,9 @@ func TestRunPartitionsMeasuresAvailability(t *testing.T) {
 
 func TestPartitionConfigReportsAllErrors(t *testing.T) {
 	err := PartitionConfig{Scenarios: []string{"nonsense"}, Duration: time.Second, Trials: -1}.Validate()
-	for _, want := range []string{"nonsense", "shows nothing", "-1 trials", "stock etcd", "etcd-dv"} {
+	for _, want := range []string{"nonsense", "invalid duration 1s", "-1 trials", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 }

@@ -14,56 +14,53 @@ import (
 )
 
 const (
-	// quietTimeout bounds a try of a writer where nothing is broken.
+	// quietTimeout bounds each write attempt when no fault is injected.
 	quietTimeout = 10 * time.Second
-	// watchEvery is how often all members are asked who leads.
+	// watchEvery is the interval at which all members are polled for their leader.
 	watchEvery = 100 * time.Millisecond
-	// burn keeps one processor busy until its input ends.
+	// burn is a shell script that keeps one CPU busy until its standard input is closed.
 	burn = `while :; do :; done >/dev/null 2>&1 & echo ready; cat >/dev/null; kill $!`
 )
 
-// quietArgs keep what a long run writes small, on both systems.
+// quietArgs enable compaction on both systems, so that a long run does not fill the database.
 var quietArgs = []string{"--auto-compaction-mode=revision", "--auto-compaction-retention=10000"}
 
-// QuietConfig says how RunQuiet looks for changes of leader without a fault. DefaultQuiet
-// has usual values.
+// QuietConfig configures RunQuiet. Start from DefaultQuiet.
 type QuietConfig struct {
 	Programs
-	// Members of the cluster.
+	// Members is the cluster size.
 	Members int
-	// Writers that write without a pause.
+	// Writers is the number of clients that write continuously.
 	Writers int
-	// Duration for each system.
+	// Duration is how long each system is measured.
 	Duration time.Duration
-	// Throttle is the share of one processor in percent that each member may
-	// use; 0: no limit.
+	// Throttle limits each member to this percentage of one CPU. Zero means no limit.
 	Throttle int
-	// Alone leaves stock etcd out.
+	// Alone skips the measurement of stock etcd.
 	Alone bool
 }
 
-// DefaultQuiet has usual values.
+// DefaultQuiet returns the default configuration of RunQuiet.
 func DefaultQuiet() QuietConfig {
 	return QuietConfig{Members: 3, Writers: 32, Duration: 30 * time.Minute}
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c QuietConfig) Validate() error {
 	errs := c.Programs.validate()
-	errs.add(c.Members < 1, "%d members are no cluster: use 1 or more", c.Members)
+	errs.add(c.Members < 1, "cannot run %d members: use 1 or more", c.Members)
 	errs.writers(c.Writers, 1)
-	errs.add(c.Duration <= 0, "the duration %v has to be positive", c.Duration)
-	errs.add(c.Throttle < 0 || c.Throttle > 100, "throttle of %d%%: use 1 to 100, or 0 for no limit", c.Throttle)
+	errs.add(c.Duration <= 0, "invalid duration %v: must be positive", c.Duration)
+	errs.add(c.Throttle < 0 || c.Throttle > 100, "invalid throttle %d%%: use 1 to 100, or 0 for no limit", c.Throttle)
 	return errors.Join(errs...)
 }
 
-// QuietMetrics are the numbers of RunQuiet: changes of leader, as the members told every 100
-// ms, terms used, polls that were answered by no member, and campaigns that observers asked for.
+// QuietMetrics lists the metrics of RunQuiet: leader changes (polled every 100 ms), terms used,
+// writes, polls that no member answered, and campaigns that sidecars triggered.
 var QuietMetrics = []measure.Metric{{Name: "changes"}, {Name: "terms"}, {Name: "writes"}, {Name: "writes_per_s"}, {Name: "deaf_polls"}, {Name: "posts"}}
 
-// RunQuiet keeps a cluster of stock etcd and then one of etcd-dv at full load
-// for a while, a process that burns a processor beside them for each processor,
-// and counts changes of leader.
+// RunQuiet counts spurious leader changes. It runs stock etcd and then etcd-dv under full write
+// load, while one busy-looping process per CPU competes with the members.
 func RunQuiet(ctx context.Context, cfg QuietConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -132,7 +129,7 @@ func (all *comparison) quiet(ctx context.Context, cfg QuietConfig, name string) 
 	return all.verified(ctx, s, n)
 }
 
-// startCPUHogs starts n processes that burn a processor each. stop may be called again.
+// startCPUHogs starts n processes that each keep one CPU busy. The returned function is idempotent.
 func startCPUHogs(n int) (stop func(), err error) {
 	var all []*guard.Guard
 	stop = func() {
@@ -145,7 +142,7 @@ func startCPUHogs(n int) (stop func(), err error) {
 		g, err := guard.New("sh", "-c", burn)
 		if err != nil {
 			stop()
-			return nil, fmt.Errorf("busy neighbour: %w", err)
+			return nil, fmt.Errorf("start CPU hog: %w", err)
 		}
 		all = append(all, g)
 	}

@@ -16,89 +16,90 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// Faults of the leader.
+// Faults that can be injected into the leader.
 const (
-	Kill  = "kill"  // kill -9 of its process
-	Stop  = "stop"  // SIGSTOP
-	Cut   = "cut"   // its network: nothing goes in or out
-	Stall = "stall" // its disk: writes wait
+	Kill  = "kill"  // send SIGKILL to the process
+	Stop  = "stop"  // send SIGSTOP to the process
+	Cut   = "cut"   // drop all of its network traffic
+	Stall = "stall" // block all writes to its disk
 )
 
-// Faults are all of them, in the order of the default.
+// Faults returns all faults in their default order.
 func Faults() []string { return []string{Kill, Stop, Cut, Stall} }
 
 const (
 	maxRTT = time.Second
-	// startTime and trialTime are for the estimate: starting the clusters of a
-	// block, and a trial, of both systems.
+	// startTime and trialTime are the estimated times, for both systems together, to start the
+	// clusters of a block and to run one trial.
 	startTime = 15 * time.Second
 	trialTime = 15 * time.Second
-	// warmUp is how long the writers write before the fault, and up to phase more,
-	// so that it comes at any time between two heartbeats.
+	// warmUp is how long the writers run before the fault. A random delay of up to phase is added,
+	// so that the fault can fall anywhere between two heartbeats.
 	warmUp = 300 * time.Millisecond
 	phase  = 200 * time.Millisecond
-	// afterwards is how long they go on after the first write.
+	// afterwards is how long the writers continue after the first acknowledged write.
 	afterwards = 100 * time.Millisecond
-	// minFaultDuration is how long a fault goes on at least. A leader that is back after
-	// a moment was no failure but a hiccup, and etcd-dv waits longer for its next
-	// one.
+	// minFaultDuration is the minimum length of a fault. If the leader returned sooner, etcd-dv
+	// would treat the suspicion as false and lengthen its timeout for the next trial.
 	minFaultDuration = 2 * time.Second
-	// block is how many trials a cluster makes. Without Config.Together it is the other
-	// system's turn only then, as ten etcds on a few processors measure each other.
+	// block is the number of trials per cluster. Unless Config.Together is set, the systems
+	// alternate only between blocks, because ten etcd processes on a few CPUs would distort each
+	// other's results.
 	block = 5
 )
 
-// Config says what Run measures. DefaultConfig has usual values.
+// Config configures Run. Start from DefaultConfig.
 type Config struct {
 	Programs
 	Faults []string
-	// Members are the sizes of the clusters.
+	// Members lists the cluster sizes to measure.
 	Members []int
-	// Writers are the numbers of writers that load the cluster.
+	// Writers lists the writer counts to measure.
 	Writers []int
-	// Trials of each system for each comparison.
+	// Trials is the number of trials per system and comparison.
 	Trials int
-	// Bound ends a trial without an acknowledged write.
+	// Bound is how long a trial waits for the first acknowledged write.
 	Bound time.Duration
-	// Deadline is that of the sequential clients' requests. A fault lasts until these have ended.
+	// Deadline bounds each request of the sequential clients. A fault is not repaired until their
+	// requests have finished.
 	Deadline time.Duration
-	// RTT is how far apart members are, for Kill and Stop: a round trip, up to 1s. Needs
-	// root. 0: they are on loopback.
+	// RTT is the emulated round-trip time between members, at most 1s. It requires root and
+	// supports only Kill and Stop. If it is zero, the members use loopback.
 	RTT time.Duration
-	// Together, for Kill and Stop: both clusters run at the same time, and their leaders are
-	// struck one right after the other. That takes about half as long, and what else the machine
-	// does falls on both. It is for systems that differ by a few percent.
+	// Together runs both clusters concurrently and injects the fault into their leaders in quick
+	// succession. This halves the running time and exposes both to the same background load, which
+	// helps when the systems differ by only a few percent. It supports only Kill and Stop.
 	Together bool
 }
 
-// DefaultConfig has usual values.
+// DefaultConfig returns the default configuration of Run.
 func DefaultConfig() Config {
 	return Config{Faults: Faults(), Members: []int{3, 5}, Writers: []int{1}, Trials: 30, Bound: 15 * time.Second, Deadline: DefaultDeadline}
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c Config) Validate() error {
 	errs := c.Programs.validate()
 	for _, f := range c.Faults {
 		errs.add(!slices.Contains(Faults(), f), "fault %q is unknown: use any of %v", f, Faults())
 	}
 	for _, n := range c.Members {
-		errs.add(n < minMembers, "%d members cannot lose one: use %d or more", n, minMembers)
+		errs.add(n < minMembers, "%d members cannot tolerate a failure: use %d or more", n, minMembers)
 	}
 	for _, n := range c.Writers {
 		errs.writers(n, 1)
 	}
 	errs.trials(c.Trials)
-	errs.add(c.Bound <= 0, "the bound %v has to be positive", c.Bound)
-	errs.add(c.Deadline <= 0, "the deadline %v has to be positive", c.Deadline)
-	errs.add(c.RTT < 0 || c.RTT > maxRTT, "members %v apart: use up to %v", c.RTT, maxRTT)
+	errs.add(c.Bound <= 0, "invalid bound %v: must be positive", c.Bound)
+	errs.add(c.Deadline <= 0, "invalid deadline %v: must be positive", c.Deadline)
+	errs.add(c.RTT < 0 || c.RTT > maxRTT, "invalid round-trip time %v: must be between 0 and %v", c.RTT, maxRTT)
 	ownLab := slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)
-	errs.add(c.RTT > 0 && ownLab, "members that are apart can be struck by %s and %s only", Kill, Stop)
-	errs.add(c.Together && ownLab, "clusters that run together can be struck by %s and %s only", Kill, Stop)
+	errs.add(c.RTT > 0 && ownLab, "an emulated round-trip time supports only the faults %s and %s", Kill, Stop)
+	errs.add(c.Together && ownLab, "clusters that run together support only the faults %s and %s", Kill, Stop)
 	return errors.Join(errs...)
 }
 
-// A cell is one comparison.
+// A cell holds the parameters of one comparison.
 type cell struct {
 	fault            string
 	members, writers int
@@ -119,7 +120,7 @@ func (c Config) cells() (all []cell) {
 	return all
 }
 
-// Estimate is about how long Run takes.
+// Estimate returns the approximate running time of Run.
 func (c Config) Estimate() time.Duration {
 	blocks := (c.Trials + block - 1) / block
 	each := trialTime
@@ -129,10 +130,10 @@ func (c Config) Estimate() time.Duration {
 	return time.Duration(len(c.cells())) * (time.Duration(blocks)*startTime + time.Duration(c.Trials)*each)
 }
 
-// Metrics are the numbers of Run. Times are from the fault to the first acknowledged write; a
-// trial without one counts with the bound. Terms are those used until then, changes those of
-// leader until all had settled with the old leader back. The slowest request, the failed requests and
-// their total are those of the sequential clients.
+// Metrics lists the metrics of Run. Times are measured from the fault to the first acknowledged
+// write, and a trial without such a write counts as Config.Bound. Terms are counted until the fault
+// is repaired, and leader changes until the cluster has settled with the old leader back. The
+// request metrics describe the sequential clients.
 var Metrics = []measure.Metric{
 	{Name: "min_ms", Of: "ms", Stat: "min"},
 	{Name: "p50_ms", Of: "ms", Title: "Time from the fault to the first acknowledged write", Less: true},
@@ -151,7 +152,7 @@ var Metrics = []measure.Metric{
 	{Name: "writes", Stat: "sum"},
 }
 
-// Run measures and calls report for each comparison, as soon as it is known.
+// Run measures leader failover, and calls report as soon as each comparison is complete.
 func Run(ctx context.Context, cfg Config, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -164,7 +165,7 @@ func Run(ctx context.Context, cfg Config, report func(measure.Result)) error {
 			"deadline_ms": measure.Millis(cfg.Deadline), "together": cfg.Together, "storage": cfg.storage(),
 		})
 		rng := rand.New(rand.NewPCG(uint64(c.members), uint64(c.writers)))
-		waits := make([]time.Duration, cfg.Trials) // the same for both
+		waits := make([]time.Duration, cfg.Trials) // both systems use the same delays
 		for i := range waits {
 			waits[i] = warmUp + time.Duration(rng.Int64N(int64(phase)))
 		}
@@ -174,8 +175,8 @@ func Run(ctx context.Context, cfg Config, report func(measure.Result)) error {
 	})
 }
 
-// runBlock starts a cluster of each system for as many trials as there are waits. first is
-// the number of the first trial.
+// runBlock starts a cluster for each system and runs one trial per element of waits. first is the
+// index of the first trial.
 func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names []string, first int, waits []time.Duration) (err error) {
 	dir := cfg.dir()
 	if dir == "" {
@@ -215,11 +216,12 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 	return nil
 }
 
-// trial breaks the leaders of systems under load, one after the other, measures, and mends
-// them all at once. They have settled before and after.
+// trial injects the fault into the leader of each system in turn under load, measures the failover,
+// and then repairs all systems concurrently. The systems must be settled before the call, and are
+// settled when it returns.
 func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait time.Duration) ([]measure.Numbers, error) {
 	loadFor := minFaultDuration
-	if len(systems) > 1 { // the next one is measured meanwhile
+	if len(systems) > 1 { // stop the load early, so that it does not disturb the next system's measurement
 		loadFor = 0
 	}
 	var outages []outage
@@ -244,17 +246,17 @@ func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait
 	return numbers, errors.Join(errs...)
 }
 
-// An outage is a fault of a leader that is not mended yet.
+// An outage is a leader fault that has not been repaired yet.
 type outage struct {
 	before  view
-	index   int // of the leader among the members
+	index   int // index of the leader among the members
 	first   *firstWrite
-	writes  float64 // acknowledged around the fault
+	writes  float64 // writes acknowledged before and during the fault
 	clients *sequentialClients
 }
 
-// inject breaks the leader after writers have written for wait. They go on until the first
-// write, or for loadFor after the fault if that is longer.
+// inject runs the writers for the duration wait and then injects the fault into the leader. The
+// writers continue until the first acknowledged write, and for at least loadFor after the fault.
 func (s *system) inject(ctx context.Context, writers int, wait, bound, loadFor time.Duration) (outage, error) {
 	o := outage{before: s.view, index: slices.Index(s.cluster.Members(), s.view.leader)}
 	writes := s.ledger.Writes()
@@ -284,9 +286,10 @@ func (s *system) inject(ctx context.Context, writers int, wait, bound, loadFor t
 	return o, err
 }
 
-// repair ends an outage, and returns its numbers when the cluster has settled.
+// repair ends an outage, waits for the cluster to settle, and returns the measurements.
 func (s *system) repair(ctx context.Context, o outage, bound time.Duration) (measure.Numbers, error) {
-	// A leader that came back would complete requests that a lasting fault makes fail.
+	// Wait for the clients first, because a recovered leader would complete requests that fail
+	// under a permanent fault.
 	requests := o.clients.finish()
 	answers := s.statuses(ctx, s.others(o.before.leader))
 	if err := errors.Join(s.env.repair(ctx, o.index, o.before.leader), context.Cause(ctx)); err != nil {

@@ -7,38 +7,38 @@ import (
 	"github.com/raftdv/dv/integration/netns"
 )
 
-// A Scenario is a partition of a cluster.
+// A Scenario describes a network partition.
 type Scenario struct {
 	Name string
-	// What says what is cut.
+	// What describes the links that are cut.
 	What    string
 	Members int
-	// steps lists which links are cut from when on; rest are the members that do not
-	// lead at first, by their numbers.
+	// steps returns the schedule of cuts, given the indexes of the initial leader and of the other
+	// members.
 	steps func(leader int, rest []int, duration time.Duration) []step
 }
 
 func (s Scenario) String() string { return s.Name }
 
-// step: from then on exactly those links are cut.
+// A step is the exact set of links that are cut from a given time on.
 type step struct {
 	at  time.Duration
 	cut []netns.Link
 }
 
 const (
-	// lagFirst is how long the hub of "constrained" lacks entries before the rest is
-	// cut; turnEvery how long each hub of "rotating-hub" is one; flapEvery how long a
-	// link that flaps is cut, and is not.
+	// lagFirst is how long the hub of "constrained" falls behind before the other links are cut.
+	// turnEvery is how long each member is the hub in "rotating-hub". flapEvery is how long a
+	// flapping link stays in each state.
 	lagFirst  = time.Second
 	turnEvery = 2 * time.Second
 	flapEvery = 300 * time.Millisecond
 )
 
-// from the start on.
+// always returns a schedule that cuts the given links for the whole scenario.
 func always(cut ...[]netns.Link) []step { return []step{{0, slices.Concat(cut...)}} }
 
-// starOf cuts all links of n members but those of the hub.
+// starOf returns the links to cut so that n members are connected only to the hub.
 func starOf(hub, n int) (cut []netns.Link) {
 	for i := range n {
 		for j := range i {
@@ -50,7 +50,7 @@ func starOf(hub, n int) (cut []netns.Link) {
 	return cut
 }
 
-// chainOf cuts all links but those between neighbours in a list.
+// chainOf returns the links to cut so that members are connected only to their neighbors in list.
 func chainOf(list []int) (cut []netns.Link) {
 	for i := range list {
 		for j := range i {
@@ -62,39 +62,39 @@ func chainOf(list []int) (cut []netns.Link) {
 	return cut
 }
 
-// Scenarios are all of them, in the order of the table. Sources: Ng et al.,
-// Omni-Paxos, EuroSys'23 (quorum-loss, constrained, chained); Alfatafta et al., Toward a
-// Generic Fault Tolerance Technique for Partial Network Partitioning, OSDI'20 (bridge,
+// Scenarios returns all partition scenarios in the order in which they are reported. They come from
+// Ng et al., Omni-Paxos, EuroSys'23 (quorum-loss, constrained, chained) and Alfatafta et al.,
+// Toward a Generic Fault Tolerance Technique for Partial Network Partitioning, OSDI'20 (bridge,
 // complete, simplex).
 func Scenarios() []Scenario {
 	nothing := func(int, []int, time.Duration) []step { return always() }
 	return []Scenario{
-		{"whole", "nothing, to compare with", 3, nothing},
-		{"leader-follower", "the link of the leader and a follower (chained)", 3,
+		{"whole", "no link (baseline)", 3, nothing},
+		{"leader-follower", "the link between the leader and a follower (chained)", 3,
 			func(l int, rest []int, _ time.Duration) []step { return always(netns.Both(l, rest[0])) }},
-		{"followers", "the link of two followers", 3,
+		{"followers", "the link between two followers", 3,
 			func(_ int, rest []int, _ time.Duration) []step { return always(netns.Both(rest[0], rest[1])) }},
-		{"from-leader", "one direction: what the leader sends to a follower (simplex)", 3,
+		{"from-leader", "one direction, from the leader to a follower (simplex)", 3,
 			func(l int, rest []int, _ time.Duration) []step { return always([]netns.Link{{From: l, To: rest[0]}}) }},
-		{"to-leader", "one direction: what a follower sends to the leader (simplex)", 3,
+		{"to-leader", "one direction, from a follower to the leader (simplex)", 3,
 			func(l int, rest []int, _ time.Duration) []step { return always([]netns.Link{{From: rest[0], To: l}}) }},
-		{"flapping", "the link of the leader and a follower, every 0.3 s for 0.3 s", 3, flapping},
-		{"chain-of-four", "all but those of a chain, the leader is second", 4,
+		{"flapping", "a leader-follower link, alternately down and up for 0.3 s", 3, flapping},
+		{"chain-of-four", "all links except a chain in which the leader is second", 4,
 			func(l int, rest []int, _ time.Duration) []step {
 				return always(chainOf([]int{rest[0], l, rest[1], rest[2]}))
 			}},
-		{"whole-of-five", "nothing, to compare with", 5, nothing},
-		{"quorum-loss", "all but those of one follower", 5,
+		{"whole-of-five", "no link (baseline)", 5, nothing},
+		{"quorum-loss", "all links except those of one follower", 5,
 			func(l int, rest []int, _ time.Duration) []step { return always(starOf(rest[0], 1+len(rest))) }},
-		{"constrained", "the leader's to a follower; a second later all but that follower's to the rest", 5, constrained},
-		{"rotating-hub", "all but those of one member, every 2 s another one", 5, rotating},
-		{"bridge", "all between two pairs, the fifth reaches both", 5,
+		{"constrained", "a leader-follower link; after 1 s, all except that follower's links to other followers", 5, constrained},
+		{"rotating-hub", "all links except those of a hub that changes every 2 s", 5, rotating},
+		{"bridge", "all links between two pairs; the fifth member reaches both", 5,
 			func(l int, rest []int, _ time.Duration) []step {
 				return always(netns.Between([]int{l, rest[0]}, []int{rest[1], rest[2]}))
 			}},
-		{"leader-alone", "all of the leader's (complete)", 5,
+		{"leader-alone", "all links of the leader (complete)", 5,
 			func(l int, rest []int, _ time.Duration) []step { return always(netns.Around(l, 1+len(rest))) }},
-		{"minority", "all between the leader with one follower and the three others (complete)", 5,
+		{"minority", "all links between the leader plus one follower and the other three (complete)", 5,
 			func(l int, rest []int, _ time.Duration) []step {
 				return always(netns.Between([]int{l, rest[0]}, rest[1:]))
 			}},

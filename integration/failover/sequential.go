@@ -15,8 +15,8 @@ const (
 	// DefaultDeadline is the deadline of a sequential client's requests. It exceeds etcd's request
 	// timeout of 7 s, so the client sees what the server does with a request that hangs.
 	DefaultDeadline = 10 * time.Second
-	// thinkTime separates the requests of a sequential client. It is shorter than any failover, so
-	// every failover meets a request.
+	// thinkTime is the pause between the requests of a sequential client. It is shorter than any
+	// failover, so every failover affects a request.
 	thinkTime = 5 * time.Millisecond
 )
 
@@ -32,9 +32,9 @@ func (r Requests) String() string {
 	return fmt.Sprintf("%d of %d requests failed, the slowest took %v", r.Failed, r.Sent, r.Slowest.Round(time.Millisecond))
 }
 
-// sequentialClients are two clients for each member. One writes, and the other reads linearizably.
+// sequentialClients runs two clients per member. One writes, and the other reads linearizably.
 type sequentialClients struct {
-	stop    context.CancelFunc // lets running requests finish, and begins no new ones
+	stop    context.CancelFunc // prevents new requests but lets running ones finish
 	running sync.WaitGroup
 
 	mu       sync.Mutex // guards requests

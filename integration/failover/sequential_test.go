@@ -13,7 +13,8 @@ import (
 	"github.com/raftdv/dv/integration/ledger"
 )
 
-// A faultyKV answers at once until its fault begins, and from then on calls put or get, if set.
+// A faultyKV responds immediately until faulty is set. From then on it calls put or get, if they
+// are not nil.
 type faultyKV struct {
 	clientv3.KV
 	faulty   atomic.Bool
@@ -49,10 +50,10 @@ func TestSequentialClientsCountRequestsThatOutlastTheLoad(t *testing.T) {
 		failed   int
 		slowest  time.Duration
 	}{
-		"no fault":             {},
-		"a write times out":    {put: after(7*time.Second, rpctypes.ErrTimeout), failed: 1, slowest: 7 * time.Second},
-		"a read is slow":       {get: after(2*time.Second, nil), slowest: 2 * time.Second},
-		"both are never heard": {put: after(time.Hour, nil), get: after(time.Hour, nil), failed: 2, slowest: DefaultDeadline},
+		"no fault":           {},
+		"a write times out":  {put: after(7*time.Second, rpctypes.ErrTimeout), failed: 1, slowest: 7 * time.Second},
+		"a read is slow":     {get: after(2*time.Second, nil), slowest: 2 * time.Second},
+		"both requests hang": {put: after(time.Hour, nil), get: after(time.Hour, nil), failed: 2, slowest: DefaultDeadline},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

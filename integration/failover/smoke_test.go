@@ -17,10 +17,11 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// shortDeadline keeps a request that hangs from making a trial longer than its fault lasts anyway.
+// shortDeadline prevents a hanging request from extending a trial beyond the minimum fault
+// duration.
 const shortDeadline = minFaultDuration
 
-// needsOf is what this machine must have for a fault.
+// needsOf returns the machine requirements for injecting a fault.
 func needsOf(fault string) []testenv.Requirement {
 	switch fault {
 	case Cut:
@@ -31,7 +32,7 @@ func needsOf(fault string) []testenv.Requirement {
 	return nil
 }
 
-// results runs a bench.
+// results runs a benchmark and returns its results.
 func results[C any](t *testing.T, run func(context.Context, C, func(measure.Result)) error, cfg C) (got []measure.Result) {
 	t.Helper()
 	if err := run(t.Context(), cfg, func(r measure.Result) { got = append(got, r) }); err != nil {
@@ -40,7 +41,8 @@ func results[C any](t *testing.T, run func(context.Context, C, func(measure.Resu
 	return got
 }
 
-// result runs a bench that makes one comparison, for which the machine needs to have something.
+// result runs a benchmark that has a single result. If the benchmark is skipped, result checks the
+// given machine requirements.
 func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(measure.Result)) error, cfg C, all ...testenv.Requirement) measure.Result {
 	t.Helper()
 	got := results(t, run, cfg)
@@ -70,7 +72,7 @@ func programs(t *testing.T) Programs {
 	return p
 }
 
-// checkCleanedUp fails if a run left something behind.
+// checkCleanedUp fails the test if dir still contains files or mounts.
 func checkCleanedUp(t *testing.T, dir string) {
 	t.Helper()
 	if left, _ := filepath.Glob(filepath.Join(dir, "*")); left != nil {
@@ -82,8 +84,8 @@ func checkCleanedUp(t *testing.T, dir string) {
 	}
 }
 
-// A fault on real processes: it must cost a term, and nothing may be lost. The other faults take
-// longer.
+// On real processes, a failover must advance the term and lose no write. The other faults are
+// slower and are covered by a long test.
 func TestRunMeasuresFailoverAfterKill(t *testing.T) { runFault(t, programs(t), Kill, false) }
 
 func TestRunMeasuresConcurrentClusters(t *testing.T) { runFault(t, programs(t), Kill, true) }
@@ -99,17 +101,18 @@ func runFault(t *testing.T, p Programs, fault string, together bool) {
 			t.Errorf("%s: %+v", name, n)
 		}
 		if n["not_within"] == 0 && (n["terms_mean"] < 1 || n["changes_mean"] < 1) {
-			t.Errorf("%s wrote again without another leader: %+v", name, n)
+			t.Errorf("%s resumed writing without a leader change: %+v", name, n)
 		}
 	}
-	// Stock etcd waits for its election timeout: numbers that went to the wrong system would show.
+	// Stock etcd waits for its election timeout, so this check detects results that were attributed
+	// to the wrong system.
 	if fault == Kill && r.Ours["min_ms"] >= r.Base["min_ms"] {
-		t.Errorf("%+v against %+v", r.Ours, r.Base)
+		t.Errorf("etcd-dv (%+v) was not faster than stock etcd (%+v)", r.Ours, r.Base)
 	}
-	// The negative control: the clients of stock etcd wait for its election at least. Their writes
-	// usually fail too, but not those that the leader had already replicated.
+	// As a negative control, the clients of stock etcd must wait at least for its election. Their
+	// writes usually fail too, unless the leader had already replicated them.
 	if fault == Kill && (r.Base["slowest_p50_ms"] < electionMs/2 || r.Base["requests"] <= r.Base["failed"]) {
-		t.Errorf("the sequential clients of stock etcd noticed nothing: %+v", r.Base)
+		t.Errorf("the failover did not delay the sequential clients of stock etcd: %+v", r.Base)
 	}
 	if fault == Kill && (r.Ours["failed"] != 0 || r.Ours["requests"] == 0) {
 		t.Errorf("%v of %v requests to etcd-dv failed", r.Ours["failed"], r.Ours["requests"])
@@ -119,8 +122,8 @@ func runFault(t *testing.T, p Programs, fault string, together bool) {
 	}
 }
 
-// Ctrl-C in the middle of a fault leaves nothing: not even a frozen disk or a
-// member in a namespace.
+// An interrupt during a fault must leave nothing behind, including frozen disks and members in
+// namespaces.
 func TestCloseDuringFaultCleansUp(t *testing.T) {
 	p := programs(t)
 	for _, fault := range []string{Cut, Stall} {
@@ -148,14 +151,14 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			if _, err := s.settle(ctx); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("settled without its leader: %v", err)
+				t.Errorf("settle() without the leader = %v, want a deadline error", err)
 			}
 			if err := s.close(); err != nil {
 				t.Error(err)
 			}
 			for _, pid := range pids {
 				if _, err := os.Stat(filepath.Join("/proc", itoa(pid))); err == nil {
-					t.Errorf("member %d lives on", pid)
+					t.Errorf("process %d is still running", pid)
 				}
 			}
 			checkCleanedUp(t, p.Dir)
@@ -163,7 +166,7 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 	}
 }
 
-// The control of the read-back: a write that somebody deletes is found missing.
+// This is the negative control for verify, which must notice a deleted key.
 func TestVerifyDetectsLostWrite(t *testing.T) {
 	p := programs(t)
 	s, err := openSystem(t.Context(), Stock, p, 3, signals{})
@@ -173,7 +176,7 @@ func TestVerifyDetectsLostWrite(t *testing.T) {
 	defer s.close()
 	cli, key := s.clients[s.view.leader], newKey()
 	if _, ok := put(t.Context(), cli, 5*time.Second, s.ledger, key, 1); !ok {
-		t.Fatal("no write")
+		t.Fatal("put failed")
 	}
 	if err := s.verify(t.Context()); err != nil {
 		t.Fatal(err)
@@ -182,11 +185,11 @@ func TestVerifyDetectsLostWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.verify(t.Context()); !errors.Is(err, ledger.ErrLost) {
-		t.Errorf("a lost write is not seen: %v", err)
+		t.Errorf("verify() = %v, want ErrLost", err)
 	}
 }
 
-// TestKillLeaderFailsWithoutQuorum: with no majority left there must be an error, not a time.
+// If no majority survives, KillLeader must return an error and not a recovery time.
 func TestKillLeaderFailsWithoutQuorum(t *testing.T) {
 	p := programs(t)
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: p.Stock, Size: 2, Dir: p.Dir})
@@ -197,6 +200,6 @@ func TestKillLeaderFailsWithoutQuorum(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
 	if r, err := KillLeader(ctx, c, ledger.New(Prefix), DefaultDeadline, func(*cluster.Member) {}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("recovered after %v, %v", r.FirstWrite, err)
+		t.Errorf("KillLeader() = %v, %v, want a deadline error", r.FirstWrite, err)
 	}
 }

@@ -22,14 +22,14 @@ import (
 const (
 	pollEvery     = 100 * time.Millisecond
 	statusTimeout = time.Second
-	// settleFor is how long all members must have agreed before a trial.
+	// settleFor is how long all members must agree on the leader and the log before a trial starts.
 	settleFor = 2 * time.Second
-	// nudgeEvery is how often something is written while the members do not agree, at
-	// one after the other: etcd's member that a snapshot brought up to date tells the
-	// applied index that it had before, and may refuse writes, until the next entry.
+	// nudgeEvery is the interval between writes, through each member in turn, while the members
+	// disagree. An etcd member that caught up from a snapshot reports its old applied index, and
+	// may refuse writes, until it applies another entry.
 	nudgeEvery    = 2 * time.Second
 	settleTimeout = 90 * time.Second
-	// fabricsTimeout is how long etcd-dv may take for its fabrics at first.
+	// fabricsTimeout bounds how long a new etcd-dv cluster may take to select its fabrics.
 	fabricsTimeout = 10 * time.Second
 	verifyTimeout  = 2 * time.Minute
 	rafthttp       = "rafthttp"
@@ -39,26 +39,26 @@ const (
 type system struct {
 	name    string
 	dir     string
-	logs    string // folder to keep logs in
+	logs    string // directory to copy the members' logs to
 	cluster *cluster.Cluster
 	env     environment
 	clients map[*cluster.Member]*clientv3.Client
 	ledger  *ledger.Ledger
-	// fabrics that carried messages when the cluster was new; it has settled again when it
-	// uses no others.
+	// fabrics lists the fabrics that the cluster used after startup. The cluster counts as settled
+	// only if it uses no others.
 	fabrics     []string
 	view        view
-	hasSidecars bool          // its members are stock etcd with observers
-	rtt         time.Duration // how far apart members are
+	hasSidecars bool          // the members are stock etcd with sidecars
+	rtt         time.Duration // emulated round-trip time between members
 }
 
-// A view is what all members agree on.
+// A view is the leader and term that all members agree on.
 type view struct {
 	leader *cluster.Member
 	term   uint64
 }
 
-// openSystem starts a cluster of n members in lab, and waits until it has settled.
+// openSystem starts a cluster of n members in the environment l, and waits until it has settled.
 func openSystem(ctx context.Context, name string, p Programs, n int, l environment, args ...string) (_ *system, err error) {
 	s := &system{name: name, logs: p.Logs, env: l, ledger: ledger.New(Prefix), clients: map[*cluster.Member]*clientv3.Client{}}
 	defer func() {
@@ -67,15 +67,15 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l environme
 		}
 	}()
 	if s.logs != "" {
-		if err = os.MkdirAll(s.logs, 0o755); err != nil { // now, not when all is measured
-			return nil, fmt.Errorf("folder for the members' logs: %w", err)
+		if err = os.MkdirAll(s.logs, 0o755); err != nil { // fail now, and not after the measurement
+			return nil, fmt.Errorf("create log directory: %w", err)
 		}
 	}
 	if s.dir, err = os.MkdirTemp(p.dir(), "raftdv-failover-"); err != nil {
-		return nil, fmt.Errorf("folder for the data: %w", err)
+		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	cfg := cluster.Config{Binary: p.Stock, Size: n, Dir: s.dir, Args: slices.Concat(args, p.StockArgs), TLS: p.TLS}
-	if !p.TLS { // its certificates name loopback alone
+	if !p.TLS { // TLS works only on loopback
 		cfg.Place = l.place
 	}
 	if name == DV {
@@ -99,13 +99,13 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l environme
 	return s, err
 }
 
-// close ends the members, then what they ran in. It may be called on a system
-// that is not complete.
+// close stops the members and then tears down their environment. It may be called on a partially
+// initialized system.
 func (s *system) close() error {
 	for _, c := range s.clients {
 		c.Close()
 	}
-	// A process that waits for a disk cannot end.
+	// A process that is blocked on a frozen disk cannot exit.
 	err := s.env.release()
 	if s.cluster != nil {
 		err = errors.Join(err, s.keepLogs())
@@ -118,29 +118,29 @@ func (s *system) close() error {
 	return err
 }
 
-// keepLogs copies the members' logs to where the caller wants them.
+// keepLogs copies the members' logs to the log directory, if there is one.
 func (s *system) keepLogs() error {
 	if s.logs == "" {
 		return nil
 	}
 	dir, err := os.MkdirTemp(s.logs, s.name+"-")
 	if err != nil {
-		return fmt.Errorf("folder for the members' logs: %w", err)
+		return fmt.Errorf("create log directory: %w", err)
 	}
 	for _, m := range s.cluster.Members() {
 		text, err := os.ReadFile(m.LogPath())
 		if err != nil {
-			return fmt.Errorf("keep the log of %s: %w", m.Name, err)
+			return fmt.Errorf("copy log of %s: %w", m.Name, err)
 		}
-		observed, _ := os.ReadFile(m.SidecarLogPath()) // most have none
+		observed, _ := os.ReadFile(m.SidecarLogPath()) // most members have no sidecar
 		if err := os.WriteFile(filepath.Join(dir, m.Name+".log"), append(text, observed...), 0o644); err != nil {
-			return fmt.Errorf("keep the log of %s: %w", m.Name, err)
+			return fmt.Errorf("copy log of %s: %w", m.Name, err)
 		}
 	}
 	return nil
 }
 
-// others returns the members but one.
+// others returns all members except the given one.
 func (s *system) others(but *cluster.Member) []*cluster.Member {
 	return slices.DeleteFunc(s.cluster.Members(), func(m *cluster.Member) bool { return m == but })
 }
@@ -152,8 +152,8 @@ func (s *system) kvs(members []*cluster.Member) (kvs []clientv3.KV) {
 	return kvs
 }
 
-// statuses asks members for their views, all at once; nil for one that did not
-// answer.
+// statuses queries the members concurrently. The result is nil for each member that did not
+// respond.
 func (s *system) statuses(ctx context.Context, members []*cluster.Member) []*clientv3.StatusResponse {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -170,7 +170,7 @@ func (s *system) statuses(ctx context.Context, members []*cluster.Member) []*cli
 	return answers
 }
 
-// maxTerm of those that answered; false if nobody did.
+// maxTerm returns the highest term in the responses, and false if no member responded.
 func maxTerm(answers []*clientv3.StatusResponse) (term uint64, ok bool) {
 	for _, st := range answers {
 		if st != nil {
@@ -180,7 +180,7 @@ func maxTerm(answers []*clientv3.StatusResponse) (term uint64, ok bool) {
 	return term, ok
 }
 
-// leaders are the terms that had a leader, as far as somebody saw it.
+// leaders maps each term in which a leader was observed to that leader's ID.
 type leaders map[uint64]uint64
 
 func (l leaders) note(answers []*clientv3.StatusResponse) {
@@ -191,11 +191,12 @@ func (l leaders) note(answers []*clientv3.StatusResponse) {
 	}
 }
 
-// changes is how often leadership began anew: a term has one leader at most.
+// changes returns the number of leader changes. Reelecting the same member in a later term counts
+// as a change.
 func (l leaders) changes() int { return max(0, len(l)-1) }
 
-// agreed returns the common view of members, false if they differ, one does not
-// answer or lacks entries.
+// agreed returns the members' common view. It returns false if they disagree, or if any of them did
+// not respond or lags behind.
 func agreed(members []*cluster.Member, answers []*clientv3.StatusResponse) (view, bool) {
 	var v view
 	for i, st := range answers {
@@ -213,9 +214,8 @@ func agreed(members []*cluster.Member, answers []*clientv3.StatusResponse) (view
 	return v, v.leader != nil
 }
 
-// settle returns when all members have agreed for settleFor on who leads and on
-// what is applied, on the fabrics that the cluster began with; and the leaders
-// that it saw on the way.
+// settle waits until all members have agreed on the leader and the applied index for settleFor, and
+// use only their initial fabrics. It returns the leaders that it observed while waiting.
 func (s *system) settle(ctx context.Context) (leaders, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -234,11 +234,12 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 			since, last, lacks = time.Now(), v, "the members do not agree"
 		}
 		if !ok && time.Since(nudged) >= nudgeEvery {
-			put(ctx, s.clients[members[nudges%len(members)]], nudgeEvery, s.ledger, newKey(), 1) // the next one if it fails
+			// if the write fails, the next attempt uses another member
+			put(ctx, s.clients[members[nudges%len(members)]], nudgeEvery, s.ledger, newKey(), 1)
 			nudged, nudges = time.Now(), nudges+1
 		}
 		if ok && time.Since(since) >= settleFor {
-			// Asked in the end only: it is the most work for the members.
+			// Check the fabrics last, because this query is the most expensive one for the members.
 			var now []string
 			if s.fabrics != nil {
 				now = s.fabricsNow(ctx)
@@ -247,19 +248,20 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 				s.view = v
 				return seen, nil
 			}
-			since, lacks = time.Now(), fmt.Sprintf("its fabrics are %v and were %v", now, s.fabrics)
+			since, lacks = time.Now(), fmt.Sprintf("the fabrics are %v, want %v", now, s.fabrics)
 		}
 		select {
 		case <-ctx.Done():
-			return seen, fmt.Errorf("%s did not settle within %v (%s): %w: see whether the machine is overloaded", s.name, settleTimeout, lacks, context.Cause(ctx))
+			return seen, fmt.Errorf("%s did not settle within %v (%s): %w: check whether the machine is overloaded", s.name, settleTimeout, lacks, context.Cause(ctx))
 		case <-t.C:
 		}
 	}
 }
 
-// firstFabrics waits until fabrics other than rafthttp have stayed as they are for
-// settleFor, then takes what there is: a better fabric comes after a first one.
-// It does so on both sides if both are etcd-dv: they have to be treated alike.
+// firstFabrics records the fabrics in use once they exclude rafthttp and have been stable for
+// settleFor, or when fabricsTimeout expires. It waits because members may upgrade to a better
+// fabric after they connect. If the baseline is etcd-dv too, it waits there as well, so that both
+// sides are treated alike.
 func (s *system) firstFabrics(ctx context.Context) {
 	if s.hasSidecars || len(s.cluster.Members()) == 1 {
 		return
@@ -280,7 +282,8 @@ func (s *system) firstFabrics(ctx context.Context) {
 	}
 }
 
-// fabricsNow says which fabrics carry the members' messages; nil if one does not say.
+// fabricsNow returns the fabrics that currently carry the members' messages, or nil if a member
+// does not respond.
 func (s *system) fabricsNow(ctx context.Context) []string {
 	all := map[string]bool{}
 	for _, m := range s.cluster.Members() {
@@ -306,19 +309,19 @@ func subset(a, b []string) bool {
 
 func (s *system) fabricNames() string { return strings.Join(s.fabrics, ",") }
 
-// posts is how often observers have told their members to campaign.
+// posts returns how often the sidecars have asked their members to campaign.
 func (s *system) posts() (n float64, err error) {
 	for _, m := range s.cluster.Members() {
 		log, err := os.ReadFile(m.SidecarLogPath())
 		if err != nil || m.SidecarPid() == 0 {
-			return 0, fmt.Errorf("the observer of %s has ended: %w", m.Name, errors.Join(err, errors.New(string(log))))
+			return 0, fmt.Errorf("the sidecar of %s has exited: %w", m.Name, errors.Join(err, errors.New(string(log))))
 		}
 		n += float64(strings.Count(string(log), sidecar.LogPosted))
 	}
 	return n, nil
 }
 
-// verify reads everything back from every member.
+// verify reads all acknowledged writes back from every member.
 func (s *system) verify(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()

@@ -17,61 +17,65 @@ import (
 )
 
 const (
-	// leaderEvery is how often each member is asked who leads, which is the resolution
-	// of TrialResult.TimeToLeader.
+	// leaderEvery is the interval at which each member is polled for its leader, and thus the
+	// resolution of TrialResult.TimeToLeader.
 	leaderEvery = 5 * time.Millisecond
-	// pollTimeout bounds each of these questions.
+	// pollTimeout bounds each poll of a member's status.
 	pollTimeout = 500 * time.Millisecond
-	// openTimeout bounds a write of the load, and maxOpen how many are under way: a
-	// further one does not begin.
+	// openTimeout bounds each write of the load. maxOpen bounds the writes in flight, and further
+	// writes are skipped.
 	openTimeout = 2 * time.Second
 	maxOpen     = 256
-	// leaderLookupTries is how often the leader is asked for before the fault.
+	// leaderLookupTries bounds the attempts to find the leader before the fault.
 	leaderLookupTries = 50
-	// maxRate and maxTrial bound a trial's load and length, maxTrialMembers its cluster.
+	// maxRate, maxTrial and maxTrialMembers bound the write rate, the length and the cluster size
+	// of a trial.
 	maxRate         = 10_000
 	maxTrial        = 10 * time.Minute
 	maxTrialMembers = 9
 )
 
-// TrialConfig is one trial of an experiment with real processes.
+// TrialConfig configures RunTrial.
 type TrialConfig struct {
 	Programs
-	// System is the program, stock or dv; Args are further arguments of its members.
+	// System is Stock or DV. Args are additional arguments for its members.
 	System string
 	Args   []string
-	// Members of the cluster, 1 to 9; some faults need 3.
+	// Members is the cluster size, from 1 to 9. Most faults require at least 3.
 	Members int
 	// Fault is one of TrialFaults.
 	Fault string
-	// Heartbeat and Election are etcd's timers, in whole milliseconds.
+	// Heartbeat and Election are etcd's heartbeat interval and election timeout. Both must be whole
+	// milliseconds.
 	Heartbeat, Election time.Duration
 	PreVote             bool
-	// WarmUp is how long clients write before the fault, Duration for how long after it.
+	// WarmUp and Duration are how long clients write before and after the fault.
 	WarmUp, Duration time.Duration
-	// Rate is how many writes begin in a second, at members drawn at random.
+	// Rate is the mean number of writes started per second. Each goes to a random member.
 	Rate int
-	// Seed of what is drawn. Processes and their timers do as they like.
+	// Seed seeds the load and the fault schedule. It does not make the processes deterministic.
 	Seed uint64
 }
 
-// TrialResult is what a trial measured from the fault on.
+// TrialResult holds the measurements of a trial, taken from the fault onward.
 type TrialResult struct {
-	// Elections that somebody was seen to have won, and how much the term rose.
+	// Elections is the number of observed elections that had a winner. Terms is the increase of the
+	// term.
 	Elections int
 	Terms     uint64
-	// TimeToLeader is from the fault to the moment at which a member says that it
-	// follows, or is, the leader of a later term; -1: there was none.
+	// TimeToLeader is the time from the fault until any member reports a leader in a later term, or
+	// -1 if none does.
 	TimeToLeader time.Duration
 	// Unavailable is the longest time without an acknowledged write.
 	Unavailable time.Duration
 	Acked       uint64
-	// Led: somebody led in the end, before anything was mended.
+	// Led reports whether there was a leader at the end of the trial, before the fault was
+	// repaired.
 	Led bool
 }
 
-// trialFaults are the faults of trials; with links: in network namespaces, which take
-// root. They go on until ctx ends.
+// trialFaults defines the faults that a trial can inject. Faults with links set need network
+// namespaces, and therefore root. A repeating fault continues until its context is done.
 var trialFaults = map[string]struct {
 	links   bool
 	members int
@@ -90,7 +94,7 @@ var trialFaults = map[string]struct {
 	"rotating-hub":             {true, 3, rotateHub},
 }
 
-// TrialFaults are the names of all of them.
+// TrialFaults returns the sorted names of the faults that RunTrial supports.
 func TrialFaults() (names []string) {
 	for name := range trialFaults {
 		names = append(names, name)
@@ -99,32 +103,32 @@ func TrialFaults() (names []string) {
 	return names
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c TrialConfig) Validate() error {
 	errs := c.Programs.validate()
 	f, known := trialFaults[c.Fault]
-	errs.add(!known, "fault %q: use any of %v", c.Fault, TrialFaults())
-	errs.add(c.System != Stock && c.System != DV, "system %q: use %s or %s", c.System, Stock, DV)
-	errs.add(c.Members < max(1, f.members) || c.Members > maxTrialMembers, "%d members: fault %s takes %d to %d", c.Members, c.Fault, max(1, f.members), maxTrialMembers)
+	errs.add(!known, "unknown fault %q: use one of %v", c.Fault, TrialFaults())
+	errs.add(c.System != Stock && c.System != DV, "unknown system %q: use %s or %s", c.System, Stock, DV)
+	errs.add(c.Members < max(1, f.members) || c.Members > maxTrialMembers, "cannot run %d members: fault %s requires %d to %d", c.Members, c.Fault, max(1, f.members), maxTrialMembers)
 	errs.add(c.Heartbeat < time.Millisecond || c.Heartbeat%time.Millisecond != 0 || c.Election%time.Millisecond != 0 || c.Election < 5*c.Heartbeat,
-		"heartbeat %v and election timeout %v: whole milliseconds, the second five times the first at least", c.Heartbeat, c.Election)
-	errs.add(c.WarmUp < 0 || c.Duration <= 0 || c.WarmUp+c.Duration > maxTrial, "%v and %v: up to %v together", c.WarmUp, c.Duration, maxTrial)
-	errs.add(c.Rate < 1 || c.Rate > maxRate, "%d writes in a second: use 1 to %d", c.Rate, maxRate)
+		"invalid heartbeat %v or election timeout %v: both must be whole milliseconds, and the timeout at least five heartbeats", c.Heartbeat, c.Election)
+	errs.add(c.WarmUp < 0 || c.Duration <= 0 || c.WarmUp+c.Duration > maxTrial, "invalid warm-up %v or duration %v: the duration must be positive, and the sum at most %v", c.WarmUp, c.Duration, maxTrial)
+	errs.add(c.Rate < 1 || c.Rate > maxRate, "invalid rate of %d writes per second: use 1 to %d", c.Rate, maxRate)
 	return errors.Join(errs...)
 }
 
-// realTrial is a trial that is on.
+// A realTrial holds the state of a running trial.
 type realTrial struct {
 	TrialConfig
 	system *system
-	links  *netns.Network // nil: the members are on loopback
+	links  *netns.Network // nil if the members use loopback
 	rng    *rand.Rand
-	leader int   // the number of the member that led first
-	rest   []int // those of the others
+	leader int   // index of the initial leader
+	rest   []int // indexes of the other members
 }
 
-// RunTrial starts a cluster, lets clients write, inflicts the fault, measures, mends,
-// and reads everything back that was acknowledged.
+// RunTrial starts a cluster, injects the fault under write load, and measures the recovery. It then
+// repairs the cluster and verifies that no acknowledged write was lost.
 func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 	if err := cfg.Validate(); err != nil {
 		return r, err
@@ -142,7 +146,8 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 		fmt.Sprintf("--pre-vote=%v", cfg.PreVote),
 	}, cfg.Args...)
 	if cfg.System == DV && cfg.Election > electionMs*time.Millisecond {
-		// Trials vary raft's timers only. The arbiter keeps its own, as in the simulator.
+		// Trials vary only raft's timers. The failure detector keeps its own timeout, as in the
+		// simulator.
 		args = slices.Insert(args, 0, "--dv-suspect-after="+raftdv.MinSuspectAfter.String())
 	}
 	if t.system, err = openSystem(ctx, cfg.System, cfg.Programs, cfg.Members, l, args...); err != nil {
@@ -169,7 +174,7 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 	return r, t.system.verify(ctx)
 }
 
-// measure is the part that counts.
+// measure runs the load, injects the fault and collects the result.
 func (t *realTrial) measure(ctx context.Context) (r TrialResult, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
@@ -203,7 +208,7 @@ func (t *realTrial) measure(ctx context.Context) (r TrialResult, err error) {
 	return r, errors.Join(err, <-inflicted)
 }
 
-// findLeader takes who leads now: it may have changed since the cluster settled.
+// findLeader looks up the current leader, which may have changed since the cluster settled.
 func (t *realTrial) findLeader(ctx context.Context) error {
 	members := t.system.cluster.Members()
 	for range leaderLookupTries {
@@ -218,10 +223,10 @@ func (t *realTrial) findLeader(ctx context.Context) error {
 		}
 		pause(ctx, pollEvery)
 	}
-	return errors.New("nobody led before the fault: the cluster does not work, or this machine is too busy")
+	return errors.New("no leader before the fault: the cluster is unhealthy or this machine is overloaded")
 }
 
-// load begins writes at random times at random members.
+// load starts writes at random times through random members.
 func (t *realTrial) load(ctx context.Context, g *gaps) {
 	rng, kvs := rand.New(rand.NewPCG(t.Seed, 2)), t.system.kvs(t.system.cluster.Members())
 	wait := func() time.Duration { return time.Duration(rng.ExpFloat64() * float64(time.Second) / float64(t.Rate)) }
@@ -229,15 +234,15 @@ func (t *realTrial) load(ctx context.Context, g *gaps) {
 	begin.run(ctx, t.system.ledger, func(a ack) { g.note(a.done) })
 }
 
-// watcher collects what members say of who leads.
+// A watcher collects the leaders that the members report.
 type watcher struct {
 	system *system
-	term   uint64 // before the fault
+	term   uint64 // term before the fault
 
 	mu     sync.Mutex
 	seen   leaders
-	first  time.Time // somebody knew the leader of a later term
-	last   uint64    // the highest term
+	first  time.Time // when a member first reported a leader in a later term
+	last   uint64    // highest term observed
 	latest map[*cluster.Member]*clientv3.StatusResponse
 }
 
@@ -273,7 +278,7 @@ func (w *watcher) note(m *cluster.Member, st *clientv3.StatusResponse, ok bool, 
 	}
 }
 
-// result is what there was to be seen since a fault.
+// result summarizes the observations since the fault.
 func (w *watcher) result(since time.Time) (elections int, terms uint64, took time.Duration, led bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -287,7 +292,7 @@ func (w *watcher) result(since time.Time) (elections int, terms uint64, took tim
 	return len(w.seen), w.last - w.term, took, led
 }
 
-// toLeader is what all others send to the leader.
+// toLeader returns the links from all other members to the leader.
 func (t *realTrial) toLeader() (cut []netns.Link) {
 	for _, i := range t.rest {
 		cut = append(cut, netns.Link{From: i, To: t.leader})
@@ -295,7 +300,7 @@ func (t *realTrial) toLeader() (cut []netns.Link) {
 	return cut
 }
 
-// steps plays a scenario.
+// steps returns a fault that runs the named partition scenario.
 func steps(name string) func(context.Context, *realTrial) error {
 	return func(ctx context.Context, t *realTrial) error {
 		all := Scenarios()
@@ -313,7 +318,7 @@ func steps(name string) func(context.Context, *realTrial) error {
 	}
 }
 
-// rotateHub: all links are cut but those of one member, every second of another.
+// rotateHub cuts all links except those of one member, and picks another member every second.
 func rotateHub(ctx context.Context, t *realTrial) error {
 	order := append(t.rest, t.leader)
 	for k := 0; ctx.Err() == nil; k++ {
@@ -325,7 +330,7 @@ func rotateHub(ctx context.Context, t *realTrial) error {
 	return nil
 }
 
-// rejoin: a follower is cut off for three election timeouts, then comes back.
+// rejoin isolates a follower for three election timeouts and then reconnects it.
 func rejoin(ctx context.Context, t *realTrial) error {
 	if err := t.links.Only(netns.Around(t.rest[0], t.Members)); err != nil {
 		return err
@@ -334,8 +339,7 @@ func rejoin(ctx context.Context, t *realTrial) error {
 	return t.links.Only(nil)
 }
 
-// flapAfterIsolation: the leader is cut off for two election timeouts, then its links
-// come and go.
+// flapAfterIsolation isolates the leader for two election timeouts and then makes its links flap.
 func flapAfterIsolation(ctx context.Context, t *realTrial) error {
 	alone := netns.Around(t.leader, t.Members)
 	for cut, wait := alone, 2*t.Election; ctx.Err() == nil; wait = t.Election/4 + time.Duration(t.rng.Int64N(int64(t.Election))) {
@@ -352,7 +356,7 @@ func flapAfterIsolation(ctx context.Context, t *realTrial) error {
 	return nil
 }
 
-// restartAll: all members are killed, then started at once.
+// restartAll kills all members and restarts them simultaneously.
 func restartAll(ctx context.Context, t *realTrial) error {
 	members := t.system.cluster.Members()
 	for _, m := range members {
@@ -367,7 +371,7 @@ func restartAll(ctx context.Context, t *realTrial) error {
 	return ignoreIfCanceled(ctx, errors.Join(errs...))
 }
 
-// restartOneByOne: one member after the other is stopped and started, the leader last.
+// restartOneByOne performs a rolling restart that ends with the leader.
 func restartOneByOne(ctx context.Context, t *realTrial) error {
 	members := t.system.cluster.Members()
 	for _, i := range append(t.rest, t.leader) {
@@ -383,7 +387,8 @@ func restartOneByOne(ctx context.Context, t *realTrial) error {
 	return nil
 }
 
-// ignoreIfCanceled is nil for an error that the end of a trial caused.
+// ignoreIfCanceled returns nil if ctx is done, because the end of the trial then caused err.
+// Otherwise it returns err.
 func ignoreIfCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil

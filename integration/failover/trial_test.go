@@ -18,7 +18,7 @@ func trialOf(p Programs, system, fault string) TrialConfig {
 		WarmUp: time.Second, Duration: 4 * time.Second, Rate: 100, Seed: 1}
 }
 
-// TestRunTrialObservesElection: real clusters, a crash on loopback and a cut in namespaces.
+// This test uses real clusters, with a crash on loopback and a link cut in network namespaces.
 func TestRunTrialObservesElection(t *testing.T) {
 	p := programs(t)
 	for _, c := range []struct{ system, fault string }{{Stock, "crash-leader"}, {DV, "simplex-leader"}} {
@@ -45,16 +45,15 @@ func TestTrialConfigReportsAllErrors(t *testing.T) {
 	err := c.Validate()
 	for _, want := range []string{"/no/stock", "/no/dv", `system "neither"`, `fault "nonsense"`, "10 members", "whole milliseconds", "0 writes", "1h0m0s"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 	c = trialOf(Programs{Stock: "/bin/true", DV: "/bin/true"}, Stock, "chained")
 	if c.Members = 2; c.Validate() == nil {
-		t.Error("two members are chained")
+		t.Error("Validate() accepted the chained fault with two members")
 	}
 }
 
-// TestWatcherCountsEachNewLeaderOnce: leaders of later terms count, each once, and who said so last.
 func TestWatcherCountsEachNewLeaderOnce(t *testing.T) {
 	w := newWatcher(&system{view: view{term: 3}})
 	a, b := &cluster.Member{}, &cluster.Member{}
@@ -63,18 +62,18 @@ func TestWatcherCountsEachNewLeaderOnce(t *testing.T) {
 		st := &clientv3.StatusResponse{Header: &etcdserverpb.ResponseHeader{MemberId: self}, Leader: leader, RaftTerm: term}
 		w.note(m, st, true, begin.Add(after))
 	}
-	say(a, 1, 3, 1, time.Second) // the old one
+	say(a, 1, 3, 1, time.Second) // the leader from before the fault
 	if n, terms, took, led := w.result(begin); n != 0 || terms != 0 || took != -1 || !led {
-		t.Errorf("before: %d, %d, %v, %v", n, terms, took, led)
+		t.Errorf("result() before the election = %d, %d, %v, %v", n, terms, took, led)
 	}
-	say(b, 2, 4, 0, 2*time.Second) // a campaign
+	say(b, 2, 4, 0, 2*time.Second) // a campaign without a winner
 	say(b, 2, 5, 2, 3*time.Second)
 	say(a, 1, 5, 2, 4*time.Second)
 	if n, terms, took, led := w.result(begin); n != 1 || terms != 2 || took != 3*time.Second || !led {
-		t.Errorf("after: %d, %d, %v, %v", n, terms, took, led)
+		t.Errorf("result() after the election = %d, %d, %v, %v", n, terms, took, led)
 	}
 	w.note(b, nil, false, begin.Add(5*time.Second))
 	if _, _, _, led := w.result(begin); led {
-		t.Error("who leads does not answer")
+		t.Error("led = true although the leader does not respond")
 	}
 }

@@ -30,7 +30,7 @@ func TestFirstWriteKeepsEarliestAckOfNewTerm(t *testing.T) {
 	} {
 		f.add(a)
 		if _, ok := f.took(); ok {
-			t.Fatalf("%+v counted", a)
+			t.Fatalf("ack %+v counted as the first write", a)
 		}
 	}
 	f.add(ack{at(1), at(9), 8})
@@ -42,7 +42,7 @@ func TestFirstWriteKeepsEarliestAckOfNewTerm(t *testing.T) {
 	select {
 	case <-f.found:
 	default:
-		t.Error("nobody was told")
+		t.Error("the found channel was not closed")
 	}
 }
 
@@ -72,14 +72,14 @@ func TestAgreedRequiresIdenticalStatuses(t *testing.T) {
 		t.Errorf("%+v, %v", v, ok)
 	}
 	for name, answers := range map[string][]*clientv3.StatusResponse{
-		"silent":       {status(1, 1, 5, 9, 9), nil},
-		"silent first": {nil, status(2, 2, 5, 9, 9)},
-		"leaderless":   {status(1, 0, 5, 9, 9), status(2, 0, 5, 9, 9)},
-		"other leader": {status(1, 1, 5, 9, 9), status(2, 2, 5, 9, 9)},
-		"other term":   {status(1, 1, 5, 9, 9), status(2, 1, 6, 9, 9)},
-		"behind":       {status(1, 1, 5, 9, 9), status(2, 1, 5, 9, 8)},
-		"lacks":        {status(1, 1, 5, 9, 8), status(2, 1, 5, 8, 8)},
-		"no such":      {status(1, 3, 5, 9, 9), status(2, 3, 5, 9, 9)},
+		"silent":         {status(1, 1, 5, 9, 9), nil},
+		"silent first":   {nil, status(2, 2, 5, 9, 9)},
+		"leaderless":     {status(1, 0, 5, 9, 9), status(2, 0, 5, 9, 9)},
+		"other leader":   {status(1, 1, 5, 9, 9), status(2, 2, 5, 9, 9)},
+		"other term":     {status(1, 1, 5, 9, 9), status(2, 1, 6, 9, 9)},
+		"behind":         {status(1, 1, 5, 9, 9), status(2, 1, 5, 9, 8)},
+		"lacks":          {status(1, 1, 5, 9, 8), status(2, 1, 5, 8, 8)},
+		"unknown leader": {status(1, 3, 5, 9, 9), status(2, 3, 5, 9, 9)},
 	} {
 		if v, ok := agreed(members, answers); ok {
 			t.Errorf("%s: agreed on %+v", name, v)
@@ -87,14 +87,14 @@ func TestAgreedRequiresIdenticalStatuses(t *testing.T) {
 	}
 }
 
-// acceptingKV takes every write.
+// acceptingKV acknowledges every write.
 type acceptingKV struct{ clientv3.KV }
 
 func (acceptingKV) Put(context.Context, string, string, ...clientv3.OpOption) (*clientv3.PutResponse, error) {
 	return &clientv3.PutResponse{}, nil
 }
 
-// TestWarmWaitsForFirstWrite: a first write that takes long is waited for, one that never comes is not.
+// warm must wait for a slow first write, but must give up if no write succeeds.
 func TestWarmWaitsForFirstWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &system{ledger: ledger.New(Prefix)}
@@ -104,11 +104,11 @@ func TestWarmWaitsForFirstWrite(t *testing.T) {
 			s.ledger.Put(t.Context(), acceptingKV{}, newKey(), 1)
 		})
 		if err := s.warm(t.Context(), warmUp); err != nil || s.ledger.Writes() != 1 {
-			t.Errorf("%v, with %d writes", err, s.ledger.Writes())
+			t.Errorf("warm() = %v with %d writes, want nil with 1 write", err, s.ledger.Writes())
 		}
 		writer.Wait()
 		if err := s.warm(t.Context(), warmUp); err == nil {
-			t.Error("a cluster that does not write is taken for one that does")
+			t.Error("warm() = nil although no write was acknowledged")
 		}
 	})
 }
@@ -117,17 +117,17 @@ func TestLeadersCountsOnlyTermsWithLeader(t *testing.T) {
 	l := leaders{4: 1}
 	l.note([]*clientv3.StatusResponse{nil, status(1, 0, 5, 0, 0), status(2, 1, 4, 0, 0)})
 	if l.changes() != 0 {
-		t.Errorf("a term without a leader is a change: %v", l)
+		t.Errorf("a term without a leader counted as a change: %v", l)
 	}
 	l.note([]*clientv3.StatusResponse{status(1, 1, 6, 0, 0), status(2, 1, 6, 0, 0)})
 	if l.changes() != 1 {
-		t.Errorf("the same leader again, in a later term: %v", l)
+		t.Errorf("reelection in a later term did not count as a change: %v", l)
 	}
 	if (leaders{}).changes() != 0 {
-		t.Error("changes of nothing")
+		t.Error("changes() of an empty map is not 0")
 	}
 	if _, ok := maxTerm([]*clientv3.StatusResponse{nil}); ok {
-		t.Error("a term that nobody told")
+		t.Error("maxTerm() returned a term although no member responded")
 	}
 }
 
@@ -140,10 +140,10 @@ func TestGapsTracksLongestGap(t *testing.T) {
 		g.note(at(ms))
 	}
 	if got := g.end(at(70)); got != 40*time.Millisecond {
-		t.Errorf("longest between two: %v", got)
+		t.Errorf("longest gap = %v, want 40ms", got)
 	}
 	if got := g.end(at(200)); got != 130*time.Millisecond {
-		t.Errorf("longest until the end: %v", got)
+		t.Errorf("longest gap including the end = %v, want 130ms", got)
 	}
 }
 
@@ -151,19 +151,19 @@ func TestConfigsReportAllErrors(t *testing.T) {
 	err := Config{Programs: Programs{Stock: "/no/stock", DV: "/no/dv"}, Faults: []string{"flood", Cut}, Members: []int{2}, Writers: []int{0}, Trials: -1, Bound: -1, Together: true}.Validate()
 	for _, want := range []string{"stock etcd: ", "etcd-dv: ", `fault "flood"`, "2 members", "0 writers", "-1 trials", "bound", "run together"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in: %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 	err = QuietConfig{Members: -1, Writers: -1, Duration: -1, Throttle: 101}.Validate()
 	for _, want := range []string{"-1 members", "-1 writers", "duration", "101%"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in: %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 	err = AttackConfig{Writers: -1, Every: -1, Trials: -1}.Validate()
-	for _, want := range []string{"-1 writers", "times", "-1 trials"} {
+	for _, want := range []string{"-1 writers", "interval", "-1 trials"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in: %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 	self, err := os.Executable()
@@ -175,13 +175,13 @@ func TestConfigsReportAllErrors(t *testing.T) {
 		p.Stock, p.DV = self, self
 	}
 	if err := errors.Join(run.Validate(), quiet.Validate(), attack.Validate(), partition.Validate(), links.Validate(), join.Validate(), messages.Validate(), etcd.Validate()); err != nil {
-		t.Errorf("the defaults: %v", err)
+		t.Errorf("a default configuration is invalid: %v", err)
 	}
 	for _, err := range []error{
 		Run(t.Context(), Config{}, nil), RunQuiet(t.Context(), QuietConfig{}, nil), RunAttack(t.Context(), AttackConfig{}, nil),
 	} {
 		if !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("a run without programs: %v", err)
+			t.Errorf("run without binaries returned %v, want ErrNotExist", err)
 		}
 	}
 }
@@ -196,14 +196,14 @@ func TestConfigEnumeratesCellsAndEstimatesDuration(t *testing.T) {
 		t.Errorf("%v", c.Estimate())
 	}
 	if d := DefaultConfig(); len(d.cells()) != 8 || d.Trials != 30 || d.Bound != 15*time.Second {
-		t.Errorf("the defaults: %+v", d)
+		t.Errorf("unexpected default configuration: %+v", d)
 	}
 }
 
 func TestLimitsWritesCgroupFiles(t *testing.T) {
 	for name, tc := range map[string]struct {
 		files []string
-		want  map[string]string // file of the group, and what is in it
+		want  map[string]string // expected contents of the cgroup's files
 	}{
 		"v2": {[]string{"cgroup.controllers"}, map[string]string{"cpu.max": "20000 100000"}},
 		"v1": {[]string{"cpu/cpu.cfs_quota_us"}, map[string]string{"cpu.cfs_quota_us": "20000", "cpu.cfs_period_us": "100000"}},
@@ -223,7 +223,7 @@ func TestLimitsWritesCgroupFiles(t *testing.T) {
 		tc.want["cgroup.procs"] = "4711"
 		for f, want := range tc.want {
 			if got, err := os.ReadFile(filepath.Join(l.dirs[1], f)); string(got) != want {
-				t.Errorf("%s: %s holds %q, %v, want %q", name, f, got, err, want)
+				t.Errorf("%s: %s contains %q (error %v), want %q", name, f, got, err, want)
 			}
 		}
 		if err := l.lift(); err != nil {
@@ -231,14 +231,14 @@ func TestLimitsWritesCgroupFiles(t *testing.T) {
 		}
 	}
 	if err := (&limits{}).make(t.TempDir(), 20, 1); !errors.Is(err, ErrUnavailable) {
-		t.Errorf("without control groups: %v", err)
+		t.Errorf("make() without cgroups = %v, want ErrUnavailable", err)
 	}
 	if l, err := newLimits(0, 3); err != nil || l.apply(2, 1) != nil || l.close() != nil || len(l.dirs) != 0 {
 		t.Errorf("without a limit: %+v, %v", l, err)
 	}
 }
 
-// A member in a real group gets no more than its share.
+// This test uses a real cgroup.
 func TestLimitsMovesProcessIntoCgroup(t *testing.T) {
 	l, err := newLimits(20, 1)
 	if errors.Is(err, ErrUnavailable) {
@@ -259,7 +259,7 @@ func TestLimitsMovesProcessIntoCgroup(t *testing.T) {
 func inGroup(dir string, pid int) error {
 	procs, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
 	if err == nil && !strings.Contains("\n"+string(procs), "\n"+itoa(pid)+"\n") {
-		return errors.New("the process is in another group")
+		return errors.New("the process is not in the cgroup")
 	}
 	return err
 }
@@ -269,12 +269,12 @@ func TestCPUHogsExitWhenStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stop() // goleak would see one that was not waited for
+	stop() // goleak fails the tests if a process is not reaped
 }
 
 func TestKillFaultNeedsNoPrivileges(t *testing.T) {
 	if _, err := newEnvironment(t.Context(), Kill, t.TempDir(), 3, 0); err != nil {
-		t.Errorf("kill needs nothing: %v", err)
+		t.Errorf("newEnvironment(Kill) = %v, want nil", err)
 	}
 }
 

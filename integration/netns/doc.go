@@ -1,13 +1,14 @@
-// Package netns makes networks for clusters of real processes: each member has a
-// network namespace, a bridge in one more joins them (Network), with datagrams of
-// 1500 bytes as on hosts. Members are cut off, or links one by one in each
-// direction (Links), and what members send is counted (Network.Sent). In an Emulated
-// network a program passes the packets on, as slowly and badly as the Shape of each link
-// says, accurate to some tenths of a millisecond.
+// Package netns creates virtual networks for clusters of real processes. Each member runs in its
+// own network namespace, with an MTU of 1500 bytes.
 //
-// It needs root and the programs unshare, nsenter and ip; guard.ErrUnavailable says
-// what is missing. Nothing is made in the namespace of the caller, and all of it
-// is gone with the program that made it, whatever ends that.
+// A [Network] connects the namespaces through a bridge. It can cut each direction of each link
+// separately, and counts the traffic that members send. An [Emulated] network forwards packets in
+// user space and applies the delay, loss and other impairments of each link's [Shape], with an
+// accuracy of a few tenths of a millisecond.
 //
-// A Network may be used by one goroutine at a time.
+// The package requires root and the unshare, nsenter and ip commands. If anything is missing, it
+// returns an error that wraps guard.ErrUnavailable. It never modifies the caller's namespace, and
+// all namespaces disappear when the calling process exits for any reason.
+//
+// A Network is not safe for concurrent use.
 package netns

@@ -14,16 +14,16 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// answerTime is how long an answer of another namespace may take.
+// answerTime bounds the wait for a reply from another namespace.
 const answerTime = 300 * time.Millisecond
 
-// echoes answer datagrams in the namespace of each member.
+// echoes runs a UDP echo server in each member's namespace.
 type echoes struct {
 	conns   []*net.UDPConn
-	answers []chan byte // to each member, the number of what is answered
+	answers []chan byte // per member, the sequence numbers of the replies that it received
 }
 
-// links makes a network that ends with the test.
+// links creates a Network that is closed when the test ends.
 func links(t *testing.T, members int) *Network {
 	t.Helper()
 	l, err := New(t.Context(), members)
@@ -41,7 +41,7 @@ func links(t *testing.T, members int) *Network {
 	return l
 }
 
-// newEchoes starts them; they end with the test.
+// newEchoes starts echo servers that are stopped when the test ends.
 func newEchoes(t *testing.T, l *Hosts) *echoes {
 	t.Helper()
 	e := &echoes{}
@@ -71,7 +71,7 @@ func newEchoes(t *testing.T, l *Hosts) *echoes {
 	return e
 }
 
-// listenIn opens a socket in a namespace. It stays there, wherever its users run.
+// listenIn opens a UDP socket in a namespace. The socket can then be used from any thread.
 func listenIn(t *testing.T, ns *guard.Guard, at *net.UDPAddr) (c *net.UDPConn) {
 	t.Helper()
 	f, err := os.Open(path(ns))
@@ -82,7 +82,7 @@ func listenIn(t *testing.T, ns *guard.Guard, at *net.UDPAddr) (c *net.UDPConn) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		if err = unix.Setns(int(f.Fd()), unix.CLONE_NEWNET); err == nil {
 			c, err = net.ListenUDP("udp4", at)
 		}
@@ -93,7 +93,7 @@ func listenIn(t *testing.T, ns *guard.Guard, at *net.UDPAddr) (c *net.UDPConn) {
 	return c
 }
 
-// ask sends so many bytes and reports whether they are answered.
+// ask sends a datagram of the given size over k and reports whether a reply arrives.
 func (e *echoes) ask(k Link, number byte, size int) bool {
 	b := make([]byte, size)
 	b[0], b[1] = 'q', number

@@ -16,19 +16,19 @@ import (
 )
 
 const (
-	// maxPacket is the largest one of IPv4.
+	// maxPacket is the maximum size of an IPv4 packet.
 	maxPacket = 1<<16 - 1
-	// maxUnread bounds the packets of a member that this process has not read: a busy machine
-	// is no reason to lose some.
+	// maxUnread is the length of each device's transmit queue. It is large so that a busy machine
+	// does not cause packet loss.
 	maxUnread = 1 << 13
 )
 
-// Emulated is a network whose links are as bad as their Shapes say. Packets go through this
-// process, so that the kernel needs no queueing discipline for it.
+// Emulated is a network whose links are impaired according to their Shapes. This process forwards
+// the packets, so the kernel needs no netem queueing discipline.
 type Emulated struct {
 	Hosts
-	ports   []*os.File         // the members' devices
-	indexes map[netip.Addr]int // of members
+	ports   []*os.File         // TUN device of each member
+	indexes map[netip.Addr]int // member index by address
 	transit *transit
 	done    chan struct{}
 	wg      sync.WaitGroup
@@ -37,14 +37,15 @@ type Emulated struct {
 	lines map[Link]*line
 }
 
-// NewEmulated makes a network whose links are good; guard.ErrUnavailable if it cannot be had.
+// NewEmulated creates a network with unimpaired links. It returns guard.ErrUnavailable if this
+// machine does not support it.
 func NewEmulated(ctx context.Context, members int) (*Emulated, error) {
 	if err := checkPrerequisites(); err != nil {
 		return nil, err
 	}
 	e := &Emulated{done: make(chan struct{}), indexes: map[netip.Addr]int{}, lines: map[Link]*line{}}
 	e.transit = newTransit(func(to int, p packet) {
-		_, _ = e.ports[to].Write(p) // a device that is full or gone loses it
+		_, _ = e.ports[to].Write(p) // the packet is dropped if the device is full or closed
 	})
 	if err := e.open(ctx, members); err != nil {
 		return nil, fmt.Errorf("emulated links: %w", errors.Join(err, e.Close()))
@@ -82,7 +83,7 @@ func (e *Emulated) open(ctx context.Context, members int) error {
 	return nil
 }
 
-// Set gives links a shape, all of them if none is named.
+// Set applies a shape to the given links, or to all links if none are given.
 func (e *Emulated) Set(s Shape, links ...Link) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -112,7 +113,7 @@ func (e *Emulated) read(from int) {
 	for {
 		n, err := e.ports[from].Read(buf)
 		if err != nil {
-			return // the file was closed, or its device is gone
+			return // the file was closed or the device was removed
 		}
 		if p := packet(buf[:n]); p.valid() {
 			e.forward(from, p, time.Now())
@@ -120,11 +121,11 @@ func (e *Emulated) read(from int) {
 	}
 }
 
-// forward sends a packet on its way. It does not keep it.
+// forward applies the link's shape to p and schedules its delivery. It does not retain p.
 func (e *Emulated) forward(from int, p packet, now time.Time) {
 	to, ok := e.indexes[p.target()]
 	if !ok || to == from {
-		return // the kernel speaks to groups as well
+		return // the kernel also sends multicast packets, which are ignored
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -143,7 +144,7 @@ func (e *Emulated) forward(from int, p packet, now time.Time) {
 	}
 }
 
-// Close ends the network.
+// Close stops forwarding and removes the namespaces.
 func (e *Emulated) Close() (err error) {
 	close(e.done)
 	for _, f := range e.ports {
@@ -153,7 +154,8 @@ func (e *Emulated) Close() (err error) {
 	return errors.Join(err, closeAll(e.members))
 }
 
-// openTUN makes a device in a network namespace whose packets are the file's.
+// openTUN creates a TUN device in a network namespace and returns the file for reading and writing
+// its packets.
 func openTUN(namespace, device string) (*os.File, error) {
 	return Inside(namespace, func() (*os.File, error) { return tunHere(device) })
 }
@@ -172,5 +174,5 @@ func tunHere(device string) (*os.File, error) {
 	if err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
-	return os.NewFile(uintptr(fd), path), nil // now: a device without a name cannot be polled
+	return os.NewFile(uintptr(fd), path), nil // the descriptor can be polled only after TUNSETIFF
 }

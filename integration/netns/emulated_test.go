@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// emulated makes a network that ends with the test.
+// emulated creates an Emulated network that is closed when the test ends.
 func emulated(t *testing.T, members int) *Emulated {
 	t.Helper()
 	e, err := NewEmulated(t.Context(), members)
@@ -27,14 +27,13 @@ func emulated(t *testing.T, members int) *Emulated {
 	return e
 }
 
-// TestEmulatedAppliesDelayAndLoss: datagrams come, and take as long as they should.
 func TestEmulatedAppliesDelayAndLoss(t *testing.T) {
 	const delay = 30 * time.Millisecond
 	l := emulated(t, 3)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
 	for _, k := range []Link{{0, 1}, {1, 2}, {2, 0}} {
 		if !waitFor(func() bool { number++; return e.ask(k, number, 100) }) {
-			t.Fatalf("nothing comes over %v", k)
+			t.Fatalf("no reply over link %v", k)
 		}
 	}
 	l.Set(Shape{Delay: delay})
@@ -43,30 +42,30 @@ func TestEmulatedAppliesDelayAndLoss(t *testing.T) {
 		number++
 		begin := time.Now()
 		if ok := e.ask(Link{0, 1}, number, size); !ok || time.Since(begin) < 2*delay {
-			t.Errorf("%d bytes: answered %v after %v; want %v at least", size, ok, time.Since(begin), 2*delay)
+			t.Errorf("%d bytes: replied = %v after %v, want a reply after at least %v", size, ok, time.Since(begin), 2*delay)
 		}
 	}
 	if number++; e.ask(Link{1, 2}, number, 100) {
-		t.Error("a link that loses everything does not")
+		t.Error("got a reply over a link that drops every packet")
 	}
 }
 
-// TestSenderAdaptsToPathMTU: a kernel believes what a router tells it of its MTU, and makes its packets
-// smaller; without a word they vanish.
+// After an ICMP error, the kernel must send smaller packets. Without one, oversized packets are
+// lost.
 func TestSenderAdaptsToPathMTU(t *testing.T) {
 	l := emulated(t, 2)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
 	answered := func() bool { number++; return e.ask(Link{0, 1}, number, 1300) }
 	if !waitFor(answered) {
-		t.Fatal("nothing comes")
+		t.Fatal("no reply over an unimpaired link")
 	}
 	l.Set(Shape{UDPMax: 1250})
 	if answered() {
-		t.Error("a datagram comes that is too large for the tunnel")
+		t.Error("a datagram larger than UDPMax was delivered")
 	}
 	l.Set(Shape{MTU: 1200})
 	if !waitFor(answered) {
-		t.Error("the kernel was not told of the MTU")
+		t.Error("the sender did not adapt to the smaller MTU")
 	}
 }
 

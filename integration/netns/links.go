@@ -7,15 +7,15 @@ import (
 	"slices"
 )
 
-// A Link is what one member sends to another one, by their numbers.
+// A Link is one direction of the connection between two members, which are identified by index.
 type Link struct{ From, To int }
 
-// unusedMAC is the hardware address of no member.
+// unusedMAC is a hardware address that no member has.
 const unusedMAC = "02:00:00:00:ff:ff"
 
 func macOf(i int) string { return fmt.Sprintf("02:00:00:00:00:%02x", i+1) }
 
-// set cuts a link, or mends it.
+// set cuts or restores a link.
 func (n *Network) set(k Link, cut bool) error {
 	if k.From == k.To {
 		return nil
@@ -28,7 +28,7 @@ func (n *Network) set(k Link, cut bool) error {
 	return n.batches[k.From].WriteLinef("neigh replace %s lladdr %s dev %s nud permanent", Host(k.To), mac, device)
 }
 
-// Only cuts exactly those links.
+// Only cuts the given links and restores all others.
 func (n *Network) Only(cut []Link) error {
 	var errs []error
 	for _, k := range slices.Collect(maps.Keys(n.cuts)) {
@@ -39,7 +39,7 @@ func (n *Network) Only(cut []Link) error {
 	return errors.Join(errs...)
 }
 
-// Around are the links of a member of n, in both directions.
+// Around returns all links to and from member i in a cluster of n members.
 func Around(i, n int) (all []Link) {
 	for j := range n {
 		if j != i {
@@ -49,7 +49,7 @@ func Around(i, n int) (all []Link) {
 	return all
 }
 
-// Both are the link of two members in both directions.
+// Both returns the links between members i and j, in both directions.
 func Both(i, j int) []Link { return []Link{{i, j}, {j, i}} }
 
 // OneWay returns the links from each member in from to each member in to.

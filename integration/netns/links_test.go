@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestOnlyCutsGivenLinks: a link that is cut carries nothing in that direction, and all others do.
+// A cut link must drop all packets in its direction, and must not affect other links.
 func TestOnlyCutsGivenLinks(t *testing.T) {
 	l := links(t, 3)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
@@ -23,13 +23,12 @@ func TestOnlyCutsGivenLinks(t *testing.T) {
 		}
 		for k, want := range c.want {
 			if got := waitFor(func() bool { number++; return e.ask(k, number, 100) == want }); !got {
-				t.Errorf("with %v cut: a datagram over %v is answered: %v", c.cut, k, !want)
+				t.Errorf("with %v cut: reply received over %v = %v, want the opposite", c.cut, k, !want)
 			}
 		}
 	}
 }
 
-// TestCutWaitsUntilLinksMatch: Cut returns when links are as it says, and not while they are otherwise.
 func TestCutWaitsUntilLinksMatch(t *testing.T) {
 	l := links(t, 3)
 	for _, cut := range [][]Link{{{0, 1}}, Around(2, 3), nil} {
@@ -40,14 +39,14 @@ func TestCutWaitsUntilLinksMatch(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if l.await(ended, []Link{{0, 1}}) == nil {
-		t.Error("a link that works is seen to be cut")
+		t.Error("await() reported a working link as cut")
 	}
 	if err := l.Cut(t.Context(), Both(0, 1)); err != nil || l.await(ended, []Link{{0, 1}}) == nil {
-		t.Errorf("a link that is cut is seen to work (%v)", err)
+		t.Errorf("await() reported a cut link as working (Cut returned %v)", err)
 	}
 }
 
-// waitFor tries a few times: commands of a batch take effect a moment later.
+// waitFor retries ok briefly, because batched ip commands take effect asynchronously.
 func waitFor(ok func() bool) bool {
 	for range 20 {
 		if ok() {

@@ -14,33 +14,34 @@ import (
 )
 
 const (
-	// memberNet is a network that exists inside of the hub alone.
+	// memberNet is the prefix of the members' subnet, which exists only inside the namespaces.
 	memberNet = "10.99.0."
-	// firstHost is the address of the first member in it.
+	// firstHost is the last octet of the first member's address.
 	firstHost = 11
-	// socketName is where clients reach a member, which no cut concerns.
+	// socketName is the name of a member's Unix socket for clients, which link cuts do not affect.
 	socketName = "c.sock"
-	// device is a member's end of its cable.
+	// device is the name of each member's network interface.
 	device = "eth0"
 )
 
-// namespace holds a network namespace until its input ends.
+// namespace is a shell script that keeps a network namespace alive until its standard input is
+// closed.
 const namespace = `ip link set lo up && echo ready && exec cat`
 
-// commands is an ip that waits for commands, so that a cut does not wait for a
-// process to start.
+// commands is a shell script that runs ip in batch mode, so that cutting a link does not have to
+// start a process.
 const commands = "echo ready && exec ip -force -batch -"
 
-// Hosts are the members' network namespaces.
+// Hosts holds the members' network namespaces.
 type Hosts struct{ members []*guard.Guard }
 
-// Network joins the members' namespaces by a bridge in one more. Its links can be cut one
-// by one, in each direction: a member that is cut from another one sends to a hardware
-// address that nobody has. What it says is dropped, and nobody is told.
+// Network connects the members' namespaces through a bridge in an additional namespace. Each
+// direction of each link can be cut separately. A cut points the sender's neighbor entry at an
+// unused hardware address, so its packets are dropped silently.
 type Network struct {
 	Hosts
 	hub *guard.Guard
-	// batches are an ip for each member that waits for commands.
+	// batches holds one ip process in batch mode per member.
 	batches []*guard.Guard
 	cuts    map[Link]bool
 }
@@ -49,7 +50,7 @@ func checkPrerequisites() error {
 	return guard.RequireRoot("a network namespace for each member", "unshare", "nsenter", "ip")
 }
 
-// New makes a network; guard.ErrUnavailable if it cannot be had.
+// New creates a network. It returns guard.ErrUnavailable if this machine does not support it.
 func New(ctx context.Context, members int) (*Network, error) {
 	if err := checkPrerequisites(); err != nil {
 		return nil, err
@@ -100,13 +101,13 @@ func (n *Network) open(ctx context.Context, members int) (err error) {
 func newNamespace() (*guard.Guard, error) {
 	g, err := guard.New("unshare", "--net", "sh", "-c", namespace)
 	if err != nil {
-		// The programs are there: what is missing is a privilege or the kernel's part.
+		// The commands exist, so a privilege or kernel support must be missing.
 		return nil, fmt.Errorf("%w: %w", guard.ErrUnavailable, err)
 	}
 	return g, nil
 }
 
-// add makes the namespace of one more member.
+// add creates the namespace of another member.
 func (h *Hosts) add() (*guard.Guard, error) {
 	m, err := newNamespace()
 	if err == nil {
@@ -115,18 +116,18 @@ func (h *Hosts) add() (*guard.Guard, error) {
 	return m, err
 }
 
-// connect gives a member's device its address.
+// connect assigns the member's address to its device and brings the device up.
 func (h *Hosts) connect(ctx context.Context, i int) error {
 	return h.Run(ctx, i, fmt.Sprintf("ip addr add %s/24 dev %[2]s && ip link set %[2]s up", Host(i), device))
 }
 
-// Size is the number of members.
+// Size returns the number of members.
 func (h *Hosts) Size() int { return len(h.members) }
 
-// Host is the address of a member.
+// Host returns the IP address of member i.
 func Host(i int) string { return memberNet + strconv.Itoa(firstHost+i) }
 
-// Path is the file of a member's namespace.
+// Path returns the path of the network namespace of member i.
 func (h *Hosts) Path(i int) string { return path(h.members[i]) }
 
 func path(g *guard.Guard) string { return fmt.Sprintf("/proc/%d/ns/net", g.Pid()) }
@@ -144,10 +145,10 @@ func run(ctx context.Context, ns *guard.Guard, command string) error {
 	return nil
 }
 
-// Place is where a cluster's member runs, with a socket for clients in dir.
+// Place returns the cluster.Place that runs member i in its namespace, with a client socket in dir.
 func (h *Hosts) Place(i int, dir string) (cluster.Place, error) {
 	if i >= len(h.members) {
-		return cluster.Place{}, fmt.Errorf("there are %d namespaces", len(h.members))
+		return cluster.Place{}, fmt.Errorf("the network has only %d namespaces", len(h.members))
 	}
 	return cluster.Place{
 		Host:    Host(i),
@@ -156,7 +157,8 @@ func (h *Hosts) Place(i int, dir string) (cluster.Place, error) {
 	}, nil
 }
 
-// Close ends what holds the namespaces; the kernel removes the rest.
+// Close stops the processes that keep the namespaces alive. The kernel then removes the namespaces
+// and their devices.
 func (n *Network) Close() error {
 	return closeAll(slices.Concat(n.batches, []*guard.Guard{n.hub}, n.members))
 }

@@ -8,19 +8,19 @@ import (
 const (
 	ipHeader  = 20 // without options
 	udpHeader = 8
-	// Places in a header of IPv4, RFC 791.
+	// Field offsets in an IPv4 header (RFC 791).
 	ipProtocol, ipSource, ipTarget = 9, 12, 16
 
 	protocolICMP, protocolUDP = 1, 17
 	icmpHeader                = 8
-	// A router tells the MTU that a packet was too large for, RFC 1191.
+	// ICMP type and code of "fragmentation needed" (RFC 1191).
 	icmpUnreachable, icmpTooBig = 3, 4
 )
 
-// A packet is one of IPv4.
+// A packet is an IPv4 packet.
 type packet []byte
 
-// valid reports whether a packet is one, whole.
+// valid reports whether p starts with a complete IPv4 header.
 func (p packet) valid() bool { return len(p) >= ipHeader && p[0]>>4 == 4 && p.header() <= len(p) }
 
 func (p packet) header() int     { return int(p[0]&0xf) * 4 }
@@ -30,8 +30,8 @@ func (p packet) target() netip.Addr {
 	return netip.AddrFrom4([4]byte(p[ipTarget:]))
 }
 
-// tooBig is what a router tells the sender of a packet. All packets count as such that must
-// not be split: Linux sends no others that are larger than a device's MTU.
+// tooBig returns the ICMP "fragmentation needed" error for p. It treats every packet as if the
+// don't-fragment bit were set, because Linux sends no other packets that exceed a device's MTU.
 func (p packet) tooBig(mtu int) packet {
 	told := p[:min(len(p), p.header()+8)]
 	r := make(packet, ipHeader+icmpHeader, ipHeader+icmpHeader+len(told))
@@ -48,7 +48,7 @@ func (p packet) tooBig(mtu int) packet {
 	return r
 }
 
-// checksum is the internet's, RFC 1071.
+// checksum returns the Internet checksum of b (RFC 1071).
 func checksum(b []byte) uint16 {
 	var sum uint32
 	for i, c := range b {

@@ -13,13 +13,15 @@ import (
 )
 
 const (
-	// probeWait is how long a probe may take across the bridge. It needs microseconds.
+	// probeWait is the time allowed for a probe to cross the bridge, which normally takes
+	// microseconds.
 	probeWait = 5 * time.Millisecond
-	// cutTimeout bounds the wait for links to be as they were asked to be.
+	// cutTimeout bounds the wait for a cut to take effect.
 	cutTimeout = 10 * time.Second
 )
 
-// Inside opens something in a network namespace, where it stays.
+// Inside calls open in the given network namespace. Sockets and devices that open creates remain in
+// that namespace.
 func Inside[T any](namespace string, open func() (T, error)) (t T, err error) {
 	ns, err := os.Open(namespace)
 	if err != nil {
@@ -29,7 +31,7 @@ func Inside[T any](namespace string, open func() (T, error)) (t T, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
 			t, err = open()
 		}
@@ -38,7 +40,7 @@ func Inside[T any](namespace string, open func() (T, error)) (t T, err error) {
 	return t, err
 }
 
-// Cut is Only, and returns when datagrams were seen to be lost on these links, and to pass on all others.
+// Cut is like Only, but waits until probes confirm that exactly the given links drop packets.
 func (n *Network) Cut(ctx context.Context, cut []Link) error {
 	if err := n.Only(cut); err != nil {
 		return err
@@ -58,7 +60,7 @@ func (n *Network) await(ctx context.Context, cut []Link) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("datagrams are lost on the links %v, and not on %v: %w", lost, cut, context.Cause(ctx))
+			return fmt.Errorf("probes are lost on links %v, want %v: %w", lost, cut, context.Cause(ctx))
 		}
 	}
 }
@@ -67,7 +69,7 @@ func includes(all, some []Link) bool {
 	return !slices.ContainsFunc(some, func(k Link) bool { return !slices.Contains(all, k) })
 }
 
-// probe sends a datagram over each link, and returns those on which it was lost.
+// probe sends a datagram over each link and returns the links that lost it.
 func (n *Network) probe() (lost []Link, err error) {
 	conns := make([]*net.UDPConn, n.Size())
 	for i := range conns {
@@ -99,7 +101,7 @@ func (n *Network) probe() (lost []Link, err error) {
 	return lost, nil
 }
 
-// drain takes the datagrams that have arrived, a byte of each.
+// drain reads all queued datagrams and returns the first byte of each.
 func drain(c *net.UDPConn) (came []byte, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -107,7 +109,7 @@ func drain(c *net.UDPConn) (came []byte, err error) {
 	}
 	err = raw.Control(func(fd uintptr) {
 		for b := []byte{0}; ; came = append(came, b[0]) {
-			if _, err := unix.Read(int(fd), b); err != nil { // it does not block
+			if _, err := unix.Read(int(fd), b); err != nil { // the socket is non-blocking
 				return
 			}
 		}

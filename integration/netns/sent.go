@@ -11,11 +11,11 @@ import (
 	"strings"
 )
 
-// Traffic is what members have sent.
+// Traffic counts the packets and bytes that members have sent.
 type Traffic struct{ Packets, Bytes uint64 }
 
-// NoSegments has members' devices segment nothing, so that what the kernel would
-// batch counts one by one.
+// NoSegments disables segmentation offload on the members' devices, so that packets that the kernel
+// would batch are counted individually.
 func (h *Hosts) NoSegments(ctx context.Context) error {
 	for i := range h.members {
 		if err := h.Run(ctx, i, fmt.Sprintf("ip link set %s gso_max_segs 1", device)); err != nil {
@@ -25,7 +25,7 @@ func (h *Hosts) NoSegments(ctx context.Context) error {
 	return nil
 }
 
-// Sent is what has left the members' devices so far.
+// Sent returns the total traffic that the members' devices have transmitted.
 func (h *Hosts) Sent() (sum Traffic, err error) {
 	for _, m := range h.members {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", m.Pid()))
@@ -42,8 +42,8 @@ func (h *Hosts) Sent() (sum Traffic, err error) {
 	return sum, nil
 }
 
-// parseTraffic reads what a device has sent from a file like /proc/net/dev, see
-// proc_net_dev(5): bytes and packets are the ninth and tenth number.
+// parseTraffic extracts a device's transmit counters from the contents of /proc/net/dev, where
+// bytes and packets are the ninth and tenth columns. See proc_net_dev(5).
 func parseTraffic(text []byte, device string) (t Traffic, err error) {
 	for lines := bufio.NewScanner(bytes.NewReader(text)); lines.Scan(); {
 		name, rest, _ := strings.Cut(lines.Text(), ":")
@@ -54,5 +54,5 @@ func parseTraffic(text []byte, device string) (t Traffic, err error) {
 			return t, errors.Join(errs[:]...)
 		}
 	}
-	return t, fmt.Errorf("no counters of device %s", device)
+	return t, fmt.Errorf("no counters for device %s", device)
 }

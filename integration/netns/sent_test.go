@@ -14,11 +14,10 @@ func TestParseTraffic(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	if _, err := parseTraffic([]byte(text), "eth1"); err == nil {
-		t.Error("a device that is not there has counters")
+		t.Error("parseTraffic() succeeded for a missing device")
 	}
 }
 
-// TestSentCountsEachPacket: what members send counts, one by one.
 func TestSentCountsEachPacket(t *testing.T) {
 	l := links(t, 2)
 	e := newEchoes(t, &l.Hosts)
@@ -29,18 +28,18 @@ func TestSentCountsEachPacket(t *testing.T) {
 	const asked = 20
 	for i := range byte(asked) {
 		if !e.ask(Link{0, 1}, i, 100) {
-			t.Fatalf("no answer to %d", i)
+			t.Fatalf("no reply to datagram %d", i)
 		}
 	}
 	after, err := l.Sent()
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The kernel may say something on its own.
+	// The kernel may send a few packets of its own.
 	if n := after.Packets - before.Packets; n < 2*asked || n > 2*asked+20 {
-		t.Errorf("%d datagrams and answers are %d packets", asked, n)
+		t.Errorf("%d requests and their replies were counted as %d packets", asked, n)
 	}
 	if n := after.Bytes - before.Bytes; n < 2*asked*142 {
-		t.Errorf("%d bytes", n)
+		t.Errorf("counted only %d bytes", n)
 	}
 }

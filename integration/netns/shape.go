@@ -6,47 +6,48 @@ import (
 )
 
 const (
-	// defaultQueue is how long packets wait at most for a link with a rate.
+	// defaultQueue is the default maximum queueing delay of a rate-limited link.
 	defaultQueue = 200 * time.Millisecond
-	// burstTime is for how long a policer saves what was not used.
+	// burstTime is the capacity of the UDP rate limiter's token bucket, as time at the full rate.
 	burstTime = 100 * time.Millisecond
 )
 
-// A Shape says how a link treats packets, in one direction. The zero value passes all of
-// them at once.
+// A Shape describes the impairments of one direction of a link. The zero value delivers every
+// packet immediately.
 type Shape struct {
-	// Delay is how long packets take, up to Jitter more or less. They keep their order.
+	// Delay is the one-way delay, which varies randomly by up to ±Jitter. Jitter does not reorder
+	// packets.
 	Delay, Jitter time.Duration
-	// Loss, Duplicates and Overtakes are the percentages of packets that are lost, come
-	// twice, or take no time, so that they overtake those that have a Delay.
+	// Loss, Duplicates and Overtakes are the percentages of packets that are dropped, duplicated,
+	// or reordered by skipping the Delay.
 	Loss, Duplicates, Overtakes float64
-	// Rate in bits per second. What would wait longer than Queue is lost. Default: no
-	// limit, and 200ms.
+	// Rate is the bandwidth in bits per second, or zero for no limit. Packets that would be queued
+	// for longer than Queue (default 200ms) are dropped.
 	Rate  float64
 	Queue time.Duration
-	// StallEvery and StallFor: in each StallEvery, packets wait for the last StallFor.
+	// StallEvery and StallFor make the link hold back all packets during the last StallFor of each
+	// StallEvery.
 	StallEvery, StallFor time.Duration
-	// MTU is the largest packet that passes, in bytes. Who sends a larger one is told so by
-	// ICMP. Default: no limit.
+	// MTU is the maximum packet size in bytes, or zero for no limit. The sender of a larger packet
+	// receives an ICMP error.
 	MTU int
-	// UDPMax is how many bytes a datagram may carry. Larger ones vanish and nobody is told, as
-	// in a tunnel that keeps TCP's segments small enough. Default: no limit.
+	// UDPMax is the maximum UDP payload in bytes, or zero for no limit. Larger datagrams are
+	// dropped silently, as in a tunnel that only clamps TCP's segment size.
 	UDPMax int
-	// UDPRate is how many datagrams pass in a second, as a firewall limits them. Default:
-	// no limit.
+	// UDPRate limits the UDP datagrams per second, as a firewall might. Zero means no limit.
 	UDPRate float64
-	// UDPCut: no datagram passes.
+	// UDPCut drops all UDP datagrams.
 	UDPCut bool
 }
 
-// A line applies a Shape to one packet after the other.
+// A line applies a Shape to the successive packets of one link.
 type line struct {
 	Shape
 	rng    *rand.Rand
-	since  time.Time // when the shape began to apply
-	free   time.Time // when the line will have sent what waits
-	last   time.Time // when the last packet arrives that keeps its order
-	tokens float64   // datagrams that may pass at once
+	since  time.Time // when the shape took effect
+	free   time.Time // when all queued packets will have been transmitted
+	last   time.Time // arrival time of the latest packet that was not reordered
+	tokens float64   // token bucket for UDPRate
 	filled time.Time
 }
 
@@ -56,7 +57,8 @@ func (l *line) set(s Shape, now time.Time) {
 
 func (l *line) happens(percent float64) bool { return percent > 0 && l.rng.Float64()*100 < percent }
 
-// pass says when a packet that is sent now arrives, and how many times: 0 if it is lost.
+// pass returns the arrival time of a packet that is sent at now, and the number of copies to
+// deliver, which is 0 if the packet is dropped.
 func (l *line) pass(p packet, now time.Time) (at time.Time, copies int) {
 	if l.happens(l.Loss) || p.udp() && !l.passesUDP(p, now) {
 		return now, 0
@@ -101,7 +103,8 @@ func (l *line) passesUDP(p packet, now time.Time) bool {
 	return true
 }
 
-// afterStall is at, or when the stall ends that it falls into.
+// afterStall returns the end of the stall that contains at, or at itself if the link is not stalled
+// then.
 func (l *line) afterStall(at time.Time) time.Time {
 	if l.StallEvery == 0 {
 		return at

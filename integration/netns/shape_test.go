@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// datagram has so many bytes in all.
+// datagram returns a UDP packet with the given total size.
 func datagram(size int) packet {
 	p := make(packet, size)
 	p[0], p[ipProtocol] = 4<<4|ipHeader/4, protocolUDP
@@ -20,7 +20,8 @@ func segment(size int) packet {
 	return p
 }
 
-// sent says what becomes of packets that are sent one after the other.
+// sent passes n copies of p through a link with shape s at the given interval, and returns their
+// arrival times.
 func sent(s Shape, p packet, n int, every time.Duration) (arrived []time.Duration) {
 	l, now := &line{rng: rand.New(rand.NewPCG(1, 2))}, time.Now()
 	l.set(s, now)
@@ -35,7 +36,6 @@ func sent(s Shape, p packet, n int, every time.Duration) (arrived []time.Duratio
 
 const ms = time.Millisecond
 
-// TestShapeDeliversExpectedShareOfPackets: so many of 10,000 packets arrive.
 func TestShapeDeliversExpectedShareOfPackets(t *testing.T) {
 	const n = 10_000
 	for name, c := range map[string]struct {
@@ -44,20 +44,20 @@ func TestShapeDeliversExpectedShareOfPackets(t *testing.T) {
 		every time.Duration
 		want  float64
 	}{
-		"good":                  {Shape{}, segment(1500), 0, n},
-		"loss":                  {Shape{Loss: 10}, segment(100), 0, 0.9 * n},
-		"duplicates":            {Shape{Duplicates: 10}, segment(100), 0, 1.1 * n},
-		"rate, a short queue":   {Shape{Rate: 8e6, Queue: 10 * ms}, segment(1000), 0, 11},
-		"rate, the usual queue": {Shape{Rate: 8e6}, segment(1000), 0, 201},
-		"half of the rate":      {Shape{Rate: 8e6}, segment(1000), 2 * ms, n},
-		"twice the rate":        {Shape{Rate: 8e6}, segment(1000), ms / 2, n/2 + 200},
-		"udp cut":               {Shape{UDPCut: true}, datagram(100), 0, 0},
-		"tcp where udp is cut":  {Shape{UDPCut: true, UDPRate: 1, UDPMax: 1}, segment(1500), 0, n},
-		"1250 bytes of 1250":    {Shape{UDPMax: 1250}, datagram(1278), 0, n},
-		"1251 bytes of 1250":    {Shape{UDPMax: 1250}, datagram(1279), 0, 0},
-		"policed":               {Shape{UDPRate: 200}, datagram(100), ms, 200 * 10},
-		"below what is policed": {Shape{UDPRate: 200}, datagram(100), 6 * ms, n},
-		"policed, all at once":  {Shape{UDPRate: 200}, datagram(100), 0, 0},
+		"good":                              {Shape{}, segment(1500), 0, n},
+		"loss":                              {Shape{Loss: 10}, segment(100), 0, 0.9 * n},
+		"duplicates":                        {Shape{Duplicates: 10}, segment(100), 0, 1.1 * n},
+		"rate limit with a short queue":     {Shape{Rate: 8e6, Queue: 10 * ms}, segment(1000), 0, 11},
+		"rate limit with the default queue": {Shape{Rate: 8e6}, segment(1000), 0, 201},
+		"half of the rate":                  {Shape{Rate: 8e6}, segment(1000), 2 * ms, n},
+		"twice the rate":                    {Shape{Rate: 8e6}, segment(1000), ms / 2, n/2 + 200},
+		"udp cut":                           {Shape{UDPCut: true}, datagram(100), 0, 0},
+		"tcp where udp is cut":              {Shape{UDPCut: true, UDPRate: 1, UDPMax: 1}, segment(1500), 0, n},
+		"payload equals UDPMax":             {Shape{UDPMax: 1250}, datagram(1278), 0, n},
+		"payload exceeds UDPMax":            {Shape{UDPMax: 1250}, datagram(1279), 0, 0},
+		"policed":                           {Shape{UDPRate: 200}, datagram(100), ms, 200 * 10},
+		"below the UDP rate limit":          {Shape{UDPRate: 200}, datagram(100), 6 * ms, n},
+		"burst against the UDP rate limit":  {Shape{UDPRate: 200}, datagram(100), 0, 0},
 	} {
 		if got := float64(len(sent(c.shape, c.p, n, c.every))); math.Abs(got-c.want) > 0.02*c.want {
 			t.Errorf("%s: %.0f of %d arrive, want %.0f", name, got, n, c.want)
@@ -65,7 +65,7 @@ func TestShapeDeliversExpectedShareOfPackets(t *testing.T) {
 	}
 }
 
-// TestShapeDelaysPackets: packets of 1000 bytes, one each ms, arrive after such a time.
+// This test sends one 1000-byte packet per millisecond and checks the range of their delays.
 func TestShapeDelaysPackets(t *testing.T) {
 	for name, c := range map[string]struct {
 		shape       Shape
@@ -86,7 +86,7 @@ func TestShapeDelaysPackets(t *testing.T) {
 			least, most = min(least, took), max(most, took)
 			disorder = disorder || i > 0 && at < all[i-1]
 		}
-		if c.shape.Rate > 0 { // some are lost: only what the first and the last one do can be told
+		if c.shape.Rate > 0 { // some packets are dropped, so only the delays of the first and the last are known
 			least, most = all[0], all[len(all)-1]-99*ms
 		}
 		if least < c.least || most > c.most || most < (c.least+c.most)/2 || disorder != c.disorder {

@@ -8,27 +8,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// timerStep is how late a timer may be: the runtime waits for whole milliseconds.
+// timerStep is how late a Go timer may fire, because the runtime sleeps in whole milliseconds.
 const timerStep = time.Millisecond
 
-// maxInFlight bounds the packets that have been sent and have not arrived; more are lost, as
-// in a full queue of a router.
+// maxInFlight bounds the packets in transit. Further packets are dropped, as by a router with a
+// full queue.
 const maxInFlight = 1 << 15
 
-// transit holds packets until they arrive. It may be used by several goroutines.
+// transit holds packets until their arrival time. It is safe for concurrent use.
 type transit struct {
 	deliver func(to int, p packet)
-	nap     func(time.Duration) // for less than timerStep
+	nap     func(time.Duration) // sleeps precisely for up to timerStep
 
 	mu   sync.Mutex
 	all  arrivals
-	sent uint64        // so far
-	wake chan struct{} // another packet is the next one
+	sent uint64        // number of packets queued so far
+	wake chan struct{} // signaled when the earliest arrival changes
 }
 
 type arrival struct {
 	at     time.Time
-	number uint64 // keeps the order of those that arrive at the same time
+	number uint64 // sequence number, which orders packets with equal arrival times
 	to     int
 	packet packet
 }
@@ -37,7 +37,7 @@ func newTransit(deliver func(int, packet)) *transit {
 	return &transit{deliver: deliver, nap: nap, wake: make(chan struct{}, 1)}
 }
 
-// send takes a packet that arrives at a time.
+// send schedules p for delivery at the given time.
 func (t *transit) send(to int, p packet, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -54,7 +54,7 @@ func (t *transit) send(to int, p packet, at time.Time) {
 	}
 }
 
-// run delivers until done is closed.
+// run delivers packets until done is closed.
 func (t *transit) run(done <-chan struct{}) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -75,13 +75,14 @@ func (t *transit) run(done <-chan struct{}) {
 	}
 }
 
-// nap sleeps as exactly as the kernel can.
+// nap sleeps with the kernel's precision, bypassing the Go runtime's timers.
 func nap(d time.Duration) {
 	left := unix.NsecToTimespec(int64(d))
-	_ = unix.Nanosleep(&left, nil) // a signal may end it: the caller looks at the time
+	_ = unix.Nanosleep(&left, nil) // a signal may interrupt the sleep, but the caller rechecks the time
 }
 
-// arrive delivers what is due, and says when the next one is if there is one.
+// arrive delivers all packets that are due, and returns the arrival time of the next packet, if
+// any.
 func (t *transit) arrive() (next time.Time, ok bool) {
 	for {
 		t.mu.Lock()
@@ -98,7 +99,7 @@ func (t *transit) arrive() (next time.Time, ok bool) {
 	}
 }
 
-// arrivals is a heap with the next one first.
+// arrivals is a min-heap ordered by arrival time.
 type arrivals []arrival
 
 func (a arrivals) Len() int { return len(a) }
@@ -113,7 +114,7 @@ func (a *arrivals) Push(x any)   { *a = append(*a, x.(arrival)) }
 func (a *arrivals) Pop() any {
 	old := *a
 	last := old[len(old)-1]
-	old[len(old)-1] = arrival{} // its packet may go
+	old[len(old)-1] = arrival{} // let the packet be garbage collected
 	*a = old[:len(old)-1]
 	return last
 }

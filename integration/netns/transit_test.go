@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestTransitDeliversInArrivalOrder: packets arrive when they should, those of one time in the order in which they
-// were sent, and an earlier one does not wait for a later one.
+// Packets must arrive on time, even if a later one was queued first. Packets with equal arrival
+// times must keep their order.
 func TestTransitDeliversInArrivalOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin, done := time.Now(), make(chan struct{})
@@ -35,18 +35,17 @@ func TestTransitDeliversInArrivalOrder(t *testing.T) {
 			t.Errorf("%v, want %v", got, want)
 		}
 		if naps != 3 {
-			t.Errorf("%d times were waited for exactly, want 3", naps)
+			t.Errorf("nap was called %d times, want 3", naps)
 		}
 	})
 }
 
-// TestTransitDropsPacketsWhenFull: what does not fit any more is lost.
 func TestTransitDropsPacketsWhenFull(t *testing.T) {
 	tr := newTransit(nil)
 	for range maxInFlight + 10 {
 		tr.send(0, nil, time.Now().Add(time.Hour))
 	}
 	if len(tr.all) != maxInFlight {
-		t.Errorf("%d packets are under way, want %d", len(tr.all), maxInFlight)
+		t.Errorf("%d packets are in flight, want %d", len(tr.all), maxInFlight)
 	}
 }

@@ -19,11 +19,11 @@ func TestBenchFailoverRejectsInvalidFlags(t *testing.T) {
 		args []string
 		want string
 	}{
-		"apart":         {[]string{"--fault=cut", "--rtt=1ms", "--stock=/bin/sh", "--dv=/bin/sh"}, "kill and stop only"},
-		"rtt too large": {[]string{"--fault=kill", "--rtt=1h", "--stock=/bin/sh", "--dv=/bin/sh"}, "use up to 1s"},
+		"apart":         {[]string{"--fault=cut", "--rtt=1ms", "--stock=/bin/sh", "--dv=/bin/sh"}, "only the faults kill and stop"},
+		"rtt too large": {[]string{"--fault=kill", "--rtt=1h", "--stock=/bin/sh", "--dv=/bin/sh"}, "between 0 and 1s"},
 		"fault":         {[]string{"--fault=flood", "--stock=/bin/sh", "--dv=/bin/sh"}, `fault "flood" is unknown`},
-		"members":       {[]string{"--members=2", "--stock=/bin/sh", "--dv=/bin/sh"}, "2 members cannot lose one"},
-		"deadline":      {[]string{"--deadline=0", "--stock=/bin/sh", "--dv=/bin/sh"}, "the deadline 0s has to be positive"},
+		"members":       {[]string{"--members=2", "--stock=/bin/sh", "--dv=/bin/sh"}, "2 members cannot tolerate a failure"},
+		"deadline":      {[]string{"--deadline=0", "--stock=/bin/sh", "--dv=/bin/sh"}, "invalid deadline 0s: must be positive"},
 		"csv path":      {[]string{"--csv=/dev/null/x", "--stock=/bin/sh", "--dv=/bin/sh"}, "--csv"},
 		"no dv":         {nil, "make build"},
 	} {
