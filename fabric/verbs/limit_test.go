@@ -66,7 +66,7 @@ func (c *cluster) down(at, to fabric.MemberID, why error, text string) {
 
 // A peer beyond the limit is refused until another peer leaves, and both members report the reason.
 func TestPeerLimitRefusesExtraPeer(t *testing.T) {
-	const full = "member 2 locks memory for peers=1 at most"
+	const full = "member 2 has reached its limit of peers=1"
 	c := limitedCluster(t, func(l net.Listener) net.Listener { return l })
 	c.begin(1, 2, 0)
 	c.begin(2, 1, 0)

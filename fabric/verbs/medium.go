@@ -184,7 +184,7 @@ func (m *medium) newMemory(size int) ([]byte, error) {
 		return nil, m.lost
 	}
 	if m.sessions == m.peers {
-		return nil, fmt.Errorf("member %s locks memory for peers=%d at most, and all of it is in use: if it may lock more, raise that in its --dv-rdma", m.self, m.peers)
+		return nil, fmt.Errorf("member %s has reached its limit of peers=%d for locked memory: raise peers in its --dv-rdma if it can lock more memory", m.self, m.peers)
 	}
 	b, err := mapMemory(size)
 	if err != nil {

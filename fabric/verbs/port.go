@@ -11,7 +11,7 @@ import (
 )
 
 // ErrUnsupported means that the binary was built without RDMA support.
-var ErrUnsupported = fmt.Errorf("this program was built without RDMA: take etcd-dv-verbs, or build your own with -tags verbs: %w", errors.ErrUnsupported)
+var ErrUnsupported = fmt.Errorf("this binary was built without RDMA support: use etcd-dv-verbs, or build with -tags verbs: %w", errors.ErrUnsupported)
 
 // Port is a member's endpoint on an RDMA network. Its methods are safe
 // for concurrent use, but Close must not be called from a handler.

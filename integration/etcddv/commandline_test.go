@@ -150,7 +150,7 @@ func TestBuildWithoutRDMAWarnsOnceAndStarts(t *testing.T) {
 	}
 	defer c.Close()
 	log, err := os.ReadFile(c.Members()[0].LogPath())
-	if n := bytes.Count(log, []byte("take etcd-dv-verbs")); n != 1 || err != nil {
+	if n := bytes.Count(log, []byte("built without RDMA support")); n != 1 || err != nil {
 		t.Errorf("the hint was logged %d times, want once (error %v):\n%s", n, err, log)
 	}
 }

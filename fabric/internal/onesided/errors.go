@@ -25,7 +25,7 @@ var (
 	// ErrPeerClosed means that the peer's process exited or closed the connection.
 	ErrPeerClosed = errors.New("connection closed by the peer")
 	// ErrGateClosed means that the caller has blocked traffic with the peer through SetGate.
-	ErrGateClosed = errors.New("traffic is blocked until the peer is reachable at its peer URL")
+	ErrGateClosed = errors.New("suspended until the peer responds at its peer URL")
 	// ErrReplaced means that a newer session replaced this one.
 	ErrReplaced = errors.New("session replaced")
 	// ErrDisconnected means that Disconnect was called.

@@ -67,7 +67,7 @@ const (
 	Unanswered Status = 12
 )
 
-var statuses = map[Status]string{Flushed: "the connection had failed", Forbidden: "remote access denied", Unanswered: "the peer's card did not answer in time"}
+var statuses = map[Status]string{Flushed: "discarded because the connection has failed", Forbidden: "remote access denied", Unanswered: "timed out waiting for the peer's network card"}
 
 func (s Status) Error() string {
 	if text := statuses[s]; text != "" {
