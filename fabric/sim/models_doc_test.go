@@ -34,7 +34,7 @@ func TestDocumentationMatchesModels(t *testing.T) {
 		"has no section of": func(page string, m *Model) string { m.Name = "token-ring"; return page },
 		"outside of its":    func(page string, _ *Model) string { return strings.ReplaceAll(page, "1472 B to", "1500 B to") },
 		"from what": func(page string, _ *Model) string {
-			return strings.ReplaceAll(page, "as SendCost; a wake-up is 5 µs and more of it", "")
+			return strings.ReplaceAll(page, "see SendCost; includes at least 5 µs for the wake-up", "")
 		},
 		"has no source": func(page string, _ *Model) string { return strings.ReplaceAll(page, "\n1. ", "\n") },
 	} {
