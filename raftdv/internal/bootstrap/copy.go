@@ -7,18 +7,20 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// instanceHeader holds who asks, and who answers, when a member looks for a copy of itself.
+// instanceHeader carries the instance IDs of the client and the server in a request made by
+// FindDuplicate.
 const instanceHeader = "X-Dv-Instance"
 
-// Copy returns the URL, out of some of this member's, at which another process of it answers: the two have copies of one data
-// folder. It is "" if there is none: this process answers itself, or nobody does.
+// FindDuplicate probes the given URLs of this member, and returns the first one at which another
+// process with the same member ID responds. That happens when a data directory was copied.
+// FindDuplicate returns "" if only this process responds, or none does.
 func (l *Local) Copy(urls types.URLs) string {
 	own := hex.EncodeToString(l.instance)
 	for _, u := range urls {
 		u.Path = Path
 		req, err := http.NewRequestWithContext(l.ctx, http.MethodGet, u.String(), nil)
 		if err != nil {
-			continue // no peer reaches it there either
+			continue // peers cannot use this URL either
 		}
 		req.Header.Set("X-Etcd-Cluster-ID", l.cfg.Cluster.String())
 		req.Header.Set("X-Raft-To", l.cfg.ID.String())
@@ -36,7 +38,8 @@ func (l *Local) Copy(urls types.URLs) string {
 	return ""
 }
 
-// answerCopy answers Copy, and reports whether that was asked.
+// serveDuplicateProbe responds to a request made by FindDuplicate, and reports whether r was such a
+// request.
 func (l *Local) answerCopy(w http.ResponseWriter, r *http.Request) bool {
 	if r.Header.Get(instanceHeader) == "" {
 		return false

@@ -6,7 +6,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// TestCopy: a member finds another process of itself under its URLs, and takes neither itself nor another member for one.
+// A member detects another process with its own ID, and mistakes neither itself nor another member
+// for a duplicate.
 func TestCopy(t *testing.T) {
 	first, other := newMember(t, 1, options{}), newMember(t, 2, options{})
 	second := newMember(t, 1, options{})
@@ -20,7 +21,7 @@ func TestCopy(t *testing.T) {
 		{[]string{nobody, second.url, other.url}, ""},
 	} {
 		if got := second.Copy(types.MustNewURLs(c.urls)); got != c.want {
-			t.Errorf("asked at %v: %q, want %q", c.urls, got, c.want)
+			t.Errorf("FindDuplicate(%v) = %q, want %q", c.urls, got, c.want)
 		}
 	}
 }

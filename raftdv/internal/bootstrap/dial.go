@@ -20,8 +20,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 )
 
-// dialLoop keeps a control stream to the peer's URL open: what the peer sends
-// comes in on it.
+// dialLoop keeps a control stream to the peer's URL open. This member receives the peer's frames on
+// that stream.
 func (p *Peer) dialLoop() {
 	limit := rate.NewLimiter(p.l.cfg.DialLimit, 1)
 	var there *controlStream
@@ -60,8 +60,8 @@ func (p *Peer) dialLoop() {
 	}
 }
 
-// ends waits for the end of a control stream that this member dialled, or, which it reports as
-// false, until the peer is to be dialled under another URL.
+// awaitClose waits until s, which this member dialed, is closed, and returns true. It returns false
+// if the peer must be dialed at another URL first, or if the peer is stopped.
 func (p *Peer) ends(s *controlStream) bool {
 	for {
 		var again <-chan time.Time
@@ -83,8 +83,9 @@ func (p *Peer) ends(s *controlStream) bool {
 	}
 }
 
-// waitWhileCalled pauses between the dials to a peer that may have died, until the connection that it dialled has ended, too.
-// Each moment more is one that the cluster has no leader.
+// pauseBetweenProbes pauses briefly between dials to a peer that may have died. The pause ends
+// early when the connection that the peer dialed closes, because any delay in detecting a dead
+// leader prolongs the outage.
 func (p *Peer) waitWhileCalled() {
 	p.mu.Lock()
 	out := p.out
@@ -100,8 +101,8 @@ func (p *Peer) waitWhileCalled() {
 	}
 }
 
-// waitForUpgrade pauses before a peer without this transport is asked again,
-// cut short when that peer dials here.
+// waitForUpgrade pauses before redialing a peer that lacks this transport. The pause ends early if
+// the peer dials this member.
 func (p *Peer) waitForUpgrade() {
 	timer := time.NewTimer(p.l.cfg.StockRetry)
 	defer timer.Stop()
@@ -112,10 +113,10 @@ func (p *Peer) waitForUpgrade() {
 	}
 }
 
-// dial opens one control stream and hands it to its port.
+// dial opens one control stream and attaches it to the stream port.
 func (p *Peer) dial() (s *controlStream, err error) {
 	ctx, cancel := context.WithCancelCause(p.ctx)
-	over := p.dialBegins(cancel) // first, so that Update cancels the dial if it replaces this URL
+	over := p.dialBegins(cancel) // must precede pick, so that Update cancels the dial if it replaces the URL
 	u := p.urls.pick()
 	defer func() {
 		if err != nil {
@@ -134,8 +135,8 @@ func (p *Peer) dial() (s *controlStream, err error) {
 	return s, p.hears(s)
 }
 
-// open dials a control stream, by a relay if there is one. The stream lives until ctx ends;
-// closed is called when it was closed.
+// open dials a control stream, through the relay via if that is not zero. The stream stays open
+// until ctx is done. Closing the stream calls closed.
 func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u url.URL, via types.ID) (*controlStream, error) {
 	ours, priv, err := p.dialHello()
 	if err != nil {
@@ -143,7 +144,7 @@ func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u 
 	}
 	var more http.Header
 	if via != 0 {
-		ours.Token = nil // who relays in clear would see it
+		ours.Token = nil // without TLS, the relay could read the token
 		more = http.Header{relayedHeader: {via.String()}}
 	}
 	resp, nc, err := p.roundTrip(ctx, by, u, ours, more)
@@ -163,27 +164,29 @@ func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u 
 	return s, nil
 }
 
-// hungDial is how long a dial may go on when the peer has dialled here, which it would
-// have answered: a proxy or a load balancer has accepted it before the peer was there,
-// and nobody has it now. The peer may just be far away, and dial at the same time: each
-// dial that was ended so gives the next one twice the time, up to hungDialMost.
+// hungDial and maxHungDial limit how long a dial may remain unanswered once the peer has dialed
+// this member. The peer is evidently running then, so the likely cause is a proxy or load balancer
+// that accepted the connection before the peer was listening. The peer may also just be distant and
+// dialing at the same time, so the limit doubles after each canceled dial, from hungDial up to
+// maxHungDial.
 const (
 	hungDial     = 500 * time.Millisecond
 	hungDialMost = 8 * time.Second
 )
 
 var (
-	errHungDial = errors.New("nobody answered, and the peer has dialled here: dialling again")
-	errMoved    = errors.New("the peer has other URLs: dialling again")
+	errHungDial = errors.New("dial timed out although the peer has connected to this member; redialing")
+	errMoved    = errors.New("peer URLs changed; redialing")
 )
 
-// dialling is a dial that runs.
+// A pendingDial is a dial in progress.
 type dialling struct {
 	cancel context.CancelCauseFunc
-	limit  *time.Timer // nil: the peer has not dialled here meanwhile
+	limit  *time.Timer // nil until the peer dials this member
 }
 
-// dialBegins notes how the dial that begins now is ended; over is to be called after it.
+// beginDial registers the cancel function of a new dial. The caller must call over with the result
+// of the dial.
 func (p *Peer) dialBegins(cancel context.CancelCauseFunc) (over func(error)) {
 	d := &dialling{cancel: cancel}
 	p.mu.Lock()
@@ -202,7 +205,8 @@ func (p *Peer) dialBegins(cancel context.CancelCauseFunc) (over func(error)) {
 	}
 }
 
-// limitDial is told that the peer has dialled here.
+// limitDial starts the timeout of the pending dial, if there is one. It is called when the peer
+// dials this member.
 func (p *Peer) limitDial() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -221,7 +225,7 @@ func (p *Peer) limitDial() {
 	})
 }
 
-// hello is what this member says to the peer, and the key of that.
+// hello returns a new hello for the peer, and the private key for its key exchange.
 func (p *Peer) hello() (*hello, *ecdh.PrivateKey, error) {
 	priv, err := newKey()
 	if err != nil {
@@ -236,7 +240,8 @@ func (p *Peer) hello() (*hello, *ecdh.PrivateKey, error) {
 	return h, priv, nil
 }
 
-// dialHello is hello with the tokens of both.
+// dialHello returns a hello that also carries this member's token and, if possible, a proof of the
+// peer's token.
 func (p *Peer) dialHello() (*hello, *ecdh.PrivateKey, error) {
 	h, priv, err := p.hello()
 	if err != nil {
@@ -251,8 +256,8 @@ func (p *Peer) dialHello() (*hello, *ecdh.PrivateKey, error) {
 	return h, priv, nil
 }
 
-// roundTrip sends a request of the bootstrap, with what it has besides the hello. The
-// connection is the one that it went by.
+// roundTrip sends a bootstrap request with the hello h and the extra headers in more. It also
+// returns the connection that carried the request.
 func (p *Peer) roundTrip(ctx context.Context, by http.RoundTripper, u url.URL, h *hello, more http.Header) (*http.Response, net.Conn, error) {
 	var nc net.Conn
 	ctx = context.WithValue(ctx, requestKey{}, ctx)
@@ -265,11 +270,12 @@ func (p *Peer) roundTrip(ctx context.Context, by http.RoundTripper, u url.URL, h
 	return resp, nc, err
 }
 
-// readAnswer turns every answer but a good one into an error.
+// readResponse returns the peer's hello if the upgrade succeeded, and converts any other response
+// to an error.
 func (p *Peer) readAnswer(resp *http.Response) (*hello, error) {
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		if _, ok := resp.Body.(io.ReadWriteCloser); !ok {
-			return nil, fmt.Errorf("peer %s: connection cannot be written to after the upgrade", p.id)
+			return nil, fmt.Errorf("peer %s: upgraded connection is not writable", p.id)
 		}
 		return parseHello(resp.Header.Get(helloHeader), p.l.cfg.Cluster, p.id, p.l.cfg.ID)
 	}
@@ -278,7 +284,7 @@ func (p *Peer) readAnswer(resp *http.Response) (*hello, error) {
 	case resp.StatusCode == http.StatusGone:
 		select {
 		case p.l.cfg.ErrorC <- ErrRemoved:
-		default: // it was reported before
+		default: // already reported
 		}
 		return nil, ErrRemoved
 	case resp.Header.Get(versionHeader) == "" && resp.StatusCode == http.StatusNotFound:
@@ -290,20 +296,20 @@ func (p *Peer) readAnswer(resp *http.Response) (*hello, error) {
 	case reason == rafthttp.ErrClusterIDMismatch.Error():
 		return nil, rafthttp.ErrClusterIDMismatch
 	case strings.HasPrefix(reason, ErrWireVersion.Error()):
-		return nil, fmt.Errorf("%w: peer %s speaks %s", ErrWireVersion, p.id, resp.Header.Get(versionHeader))
+		return nil, fmt.Errorf("%w: peer %s supports %s", ErrWireVersion, p.id, resp.Header.Get(versionHeader))
 	case strings.HasPrefix(reason, ErrFeature.Error()):
 		return nil, fmt.Errorf("%w: %s", ErrFeature, reason)
 	}
-	return nil, fmt.Errorf("peer %s answered %s: %s", p.id, resp.Status, reason)
+	return nil, fmt.Errorf("peer %s responded with %s: %s", p.id, resp.Status, reason)
 }
 
-// answerText is the beginning of an answer that says why there is nothing else.
+// responseText returns the first KiB of an error response's body.
 func answerText(resp *http.Response) string {
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1024))
 	return strings.TrimSpace(string(text))
 }
 
-// dialFailed is for a peer without a control stream.
+// dialFailed handles a failed dial while there is no control stream to the peer's URL.
 func (p *Peer) dialFailed(err error) {
 	if p.ctx.Err() != nil {
 		return
@@ -323,15 +329,15 @@ func (p *Peer) dialFailed(err error) {
 	}
 }
 
-// staysBehind is dialFailed for a peer that is connected under a former URL.
+// newURLFailed handles a failed dial while the peer is still connected at a former URL.
 func (p *Peer) staysBehind(err error) {
 	if p.ctx.Err() == nil && p.noteDialError(err) {
 		p.lg.Warn("peer does not answer under its new URLs, the connection to the former one is kept", zap.Error(err))
 	}
 }
 
-// upgradedConn is the connection under an answered upgrade: reads go through
-// the HTTP client, which may have read ahead, the rest to the connection.
+// upgradedConn is the client side of an upgraded connection. Reads, writes and Close go through the
+// HTTP client, which may have buffered data. The other methods use the underlying connection.
 type upgradedConn struct {
 	io.ReadWriteCloser
 	nc     net.Conn

@@ -7,20 +7,20 @@ import (
 )
 
 const (
-	// dialAgainAfter: a connection that is not there by then is asked for again, beside
-	// the first attempt. A SYN that a cut link drops is repeated after a second, and ever
-	// more seldom: a link that is mended meanwhile would be noticed as late.
+	// hedgeInterval is how long a connection attempt may be pending before another one starts in
+	// parallel. TCP retransmits a lost SYN only after a second and then backs off, so a single
+	// attempt would be slow to notice that a link has recovered.
 	dialAgainAfter = 250 * time.Millisecond
-	// dialAgainFor is how long each attempt but the first is given: some eight of them
-	// are under way at most.
+	// hedgeTimeout limits every attempt except the first, so that about eight attempts are pending
+	// at most.
 	dialAgainFor = 8 * dialAgainAfter
 )
 
-// requestKey is where the context of a request has itself: http.Transport dials with
-// one that has its values, and does not end with it.
+// requestKey is the key under which a request's context stores itself. http.Transport dials with a
+// context that keeps the request's values but is not canceled with the request.
 type requestKey struct{}
 
-// requestOf returns the context of the request that is dialled for with ctx.
+// requestOf returns the context of the request on whose behalf the dial with ctx runs.
 func requestOf(ctx context.Context) context.Context {
 	if own, ok := ctx.Value(requestKey{}).(context.Context); ok {
 		return own
@@ -30,8 +30,9 @@ func requestOf(ctx context.Context) context.Context {
 
 type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// dialAgain returns the first connection that any of its attempts gets, or the first
-// error: an answer is one, too. What comes later is closed.
+// hedgedDial wraps dial so that a new attempt starts every hedgeInterval. The result is the first
+// connection or the first error, such as a refused connection, of any attempt. Connections that are
+// established later are closed.
 func dialAgain(dial dialFunc) dialFunc {
 	type result struct {
 		conn net.Conn
@@ -45,7 +46,7 @@ func dialAgain(dial dialFunc) dialFunc {
 		attempt := func(own context.Context) {
 			conn, err := dial(own, network, addr)
 			if err != nil && own.Err() != nil {
-				return // its time is over
+				return // this attempt was canceled
 			}
 			select {
 			case results <- result{conn, err}:
@@ -66,7 +67,8 @@ func dialAgain(dial dialFunc) dialFunc {
 				return nil, context.Cause(ctx)
 			case <-again.C:
 				own, end := context.WithCancel(ctx)
-				time.AfterFunc(dialAgainFor, end) // as a deadline it would make an error of the dialer's
+				// with a deadline instead, the dialer could fail before own.Err is set
+				time.AfterFunc(dialAgainFor, end)
 				go attempt(own)
 			}
 		}

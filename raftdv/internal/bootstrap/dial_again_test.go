@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestDialAgain: a link is used a quarter of a second after it was mended, however long
-// it was cut, and attempts do not pile up.
+// A dial succeeds within hedgeInterval after a link recovers, however long the outage was, and
+// attempts do not accumulate.
 func TestDialAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const cut = time.Minute
@@ -21,7 +21,7 @@ func TestDialAgain(t *testing.T) {
 		dial := dialAgain(func(ctx context.Context, _, _ string) (net.Conn, error) {
 			most.Store(max(most.Load(), underWay.Add(1)))
 			defer underWay.Add(-1)
-			if time.Since(begin) < cut { // what it sends is lost, and is not sent again in time
+			if time.Since(begin) < cut { // the SYN is lost and not retransmitted in time
 				<-ctx.Done()
 				return nil, ctx.Err()
 			}
@@ -34,16 +34,15 @@ func TestDialAgain(t *testing.T) {
 		}
 		conn.Close()
 		if late := time.Since(begin) - cut; late > dialAgainAfter {
-			t.Errorf("connected %v after the link was mended", late)
+			t.Errorf("connected %v after the link recovered", late)
 		}
 		synctest.Wait()
 		if limit := int64(dialAgainFor/dialAgainAfter) + 2; most.Load() > limit || underWay.Load() != 0 {
-			t.Errorf("%d attempts at once, want at most %d; %d are left", most.Load(), limit, underWay.Load())
+			t.Errorf("%d concurrent attempts, want at most %d; %d are still running", most.Load(), limit, underWay.Load())
 		}
 	})
 }
 
-// TestDialAgainLate: a connection that comes when there is another one is closed.
 func TestDialAgainLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		late := make(chan net.Conn, 1)
@@ -62,12 +61,11 @@ func TestDialAgainLate(t *testing.T) {
 		}
 		defer conn.Close()
 		if _, err := (<-late).Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-			t.Errorf("the first attempt's connection: %v, want it closed", err)
+			t.Errorf("read on the first attempt's connection = %v, want EOF", err)
 		}
 	})
 }
 
-// TestDialAgainRefused: an answer is final.
 func TestDialAgainRefused(t *testing.T) {
 	refused := errors.New("refused")
 	dial := dialAgain(func(context.Context, string, string) (net.Conn, error) { return nil, refused })

@@ -17,8 +17,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 )
 
-// TestHungDial: a dial that nobody answers is ended some time after the peer has dialled
-// here, and there is another one.
+// An unanswered dial is canceled and retried shortly after the peer dials this member.
 func TestHungDial(t *testing.T) {
 	m := newMember(t, 1, options{})
 	p, _ := m.add(2, "http://"+silence(t).Addr().String())
@@ -27,17 +26,17 @@ func TestHungDial(t *testing.T) {
 		defer p.mu.Unlock()
 		return p.dialling
 	}
-	eventually(t, "a dial runs", func() bool { return dials() != nil })
+	eventually(t, "a dial is pending", func() bool { return dials() != nil })
 	was := dials()
 	if resp := dialRaw(t, m, 2, func(*http.Request, *hello) {}); resp.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatal(resp.Status)
 	}
-	eventually(t, "the reason is shown", func() bool { return strings.Contains(p.State().DialError, errHungDial.Error()) })
-	eventually(t, "it dials again", func() bool { d := dials(); return d != nil && d != was })
+	eventually(t, "the state reports the hung dial", func() bool { return strings.Contains(p.State().DialError, errHungDial.Error()) })
+	eventually(t, "a new dial is pending", func() bool { d := dials(); return d != nil && d != was })
 }
 
-// TestHungDialHasMoreTime: members that are far apart and dial at the same time do not
-// end each other's dials for ever.
+// The timeout doubles, so that distant members that dial simultaneously do not cancel each other's
+// dials forever.
 func TestHungDialHasMoreTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &Peer{}
@@ -60,34 +59,32 @@ func TestHungDialHasMoreTime(t *testing.T) {
 		}
 		for _, want := range []time.Duration{1, 2, 4, 8, 16, 16} {
 			if took, err := dial(time.Hour, true); !errors.Is(err, errHungDial) || took != want*hungDial {
-				t.Errorf("a dial ended after %v: %v; want it to after %v", took, err, want*hungDial)
+				t.Errorf("dial ended after %v with %v, want errHungDial after %v", took, err, want*hungDial)
 			}
 		}
 		if _, err := dial(time.Hour/2, false); err != nil {
-			t.Errorf("the peer has not dialled here: %v", err)
+			t.Errorf("dial failed although the peer did not dial this member: %v", err)
 		}
 		if took, err := dial(time.Hour, true); !errors.Is(err, errHungDial) || took != hungDial {
-			t.Errorf("after one that was answered a dial ended after %v: %v", took, err)
+			t.Errorf("timeout was not reset by a successful dial: dial ended after %v with %v", took, err)
 		}
 	})
 }
 
-// TestDialIsAnswered: a connection that was accepted and leads nowhere does not hold up
-// the next one.
+// A connection that is accepted but never answered must not block the next dial.
 func TestDialIsAnswered(t *testing.T) {
 	m := newMember(t, 1, options{})
 	if got := m.dialer.ResponseHeaderTimeout; got != rafthttp.ConnReadTimeout {
-		t.Errorf("an answer is waited for for %v", got)
+		t.Errorf("ResponseHeaderTimeout = %v, want rafthttp.ConnReadTimeout", got)
 	}
-	m.dialer.ResponseHeaderTimeout = 50 * time.Millisecond // there is no peer yet
+	m.dialer.ResponseHeaderTimeout = 50 * time.Millisecond // safe, because no peer is dialing yet
 	p, _ := m.add(2, "http://"+silence(t).Addr().String())
-	eventually(t, "the reason is shown", func() bool {
+	eventually(t, "the state reports the timeout", func() bool {
 		return strings.Contains(p.State().DialError, "timeout awaiting response headers")
 	})
 }
 
-// TestRequestEndsItsDial: http.Transport goes on with a dial when nobody wants its
-// connection any more.
+// By default, http.Transport continues a dial after its request is canceled.
 func TestRequestEndsItsDial(t *testing.T) {
 	begun, ended := make(chan struct{}), make(chan struct{})
 	var attempts atomic.Int64
@@ -108,45 +105,44 @@ func TestRequestEndsItsDial(t *testing.T) {
 	go func() { <-begun; cancel() }()
 	if resp, _, err := p.roundTrip(ctx, by, p.urls.pick(), new(hello), nil); err == nil {
 		resp.Body.Close()
-		t.Fatal("somebody answered")
+		t.Fatal("canceled request succeeded")
 	}
 	select {
 	case <-ended:
 	case <-time.After(patience):
-		t.Fatal("the dial goes on")
+		t.Fatal("dial was not canceled with its request")
 	}
 }
 
-// TestNobodyIsThere: which failed dials mean that the peer has no process.
 func TestNobodyIsThere(t *testing.T) {
 	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	for name, c := range map[string]struct {
 		err   error
-		calls bool // by the connection that the peer dialled
+		calls bool // the stream that the peer dialed is open
 		want  bool
 	}{
-		"nobody answers":            {refused, false, true},
-		"only a way there is shut":  {refused, true, false},
-		"silence":                   {context.DeadlineExceeded, false, false},
-		"another answer":            {&answerError{ErrStranger}, false, true},
-		"it takes us for connected": {&answerError{errConnected}, false, false},
+		"connection refused":                   {refused, false, true},
+		"refused in one direction only":        {refused, true, false},
+		"silence":                              {context.DeadlineExceeded, false, false},
+		"error response":                       {&answerError{ErrStranger}, false, true},
+		"peer considers this member connected": {&answerError{errConnected}, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMember(t, 1, options{})
 			k := new(knowledge)
-			p := m.NewPeer(2, m.cfg.URLs, k) // it does not dial by itself
+			p := m.NewPeer(2, m.cfg.URLs, k) // not started, so it does not dial
 			if c.calls {
 				p.out = &controlStream{done: make(chan struct{})}
 			}
 			if p.dialFailed(c.err); len(k.failed) != 1 || k.nobody != c.want {
-				t.Errorf("told %v, nobody there: %v, want %v", k.failed, k.nobody, c.want)
+				t.Errorf("handler got errors %v with noProcess = %v, want %v", k.failed, k.nobody, c.want)
 			}
 		})
 	}
 }
 
-// TestWhoIsBelieved: the peer is whoever answers under its URL. Who has dialled in its name before, as a newer process,
-// is forgotten then, unless that is connected and has proven itself.
+// The peer is the process that responds at its URL. A higher incarnation that dialed earlier is
+// discarded, unless it is authenticated and still connected.
 func TestWhoIsBelieved(t *testing.T) {
 	for _, proven := range []bool{false, true} {
 		t.Run(fmt.Sprintf("proven=%v", proven), func(t *testing.T) {
@@ -165,41 +161,42 @@ func TestWhoIsBelieved(t *testing.T) {
 				want.Newest, want.Disowned = 9, false
 			}
 			if first := (Process{Incarnation: 9, Features: FeatureRelays, Newest: 9}); len(k.met) != 2 || k.met[0] != first || k.met[1] != want {
-				t.Errorf("told %+v, want %+v and %+v", k.met, first, want)
+				t.Errorf("handler got %+v, want %+v and %+v", k.met, first, want)
 			}
 			if (p.theirs.token != nil) != proven {
-				t.Errorf("its token is kept: %v", !proven)
+				t.Errorf("token of the higher incarnation kept = %v, want the opposite", !proven)
 			}
 		})
 	}
 }
 
-// TestRestore: a peer that is made anew has the tokens that it had, and one at another URL has others.
+// A recreated peer keeps its tokens only if its URLs are unchanged.
 func TestRestore(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0], members[1]
 	was := a.peer(b.id)
 	again, elsewhere := a.NewPeer(b.id, b.cfg.URLs, new(knowledge)), a.NewPeer(b.id, a.cfg.URLs, new(knowledge))
 	if !again.Restore(was.Tokens()) || string(again.token) != string(was.token) || again.Vouch("x") == nil {
-		t.Error("the peer has other tokens than before")
+		t.Error("tokens were not restored for unchanged URLs")
 	}
 	if elsewhere.Restore(was.Tokens()) || string(elsewhere.token) == string(was.token) || elsewhere.Vouch("x") != nil {
-		t.Error("a peer at another URL has the tokens of the old one")
+		t.Error("tokens were restored for a different URL")
 	}
 }
 
-// TestVouch: both ends make the same proof, for one purpose each.
+// Both members compute the same proof, and the proof depends on the purpose.
 func TestVouch(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0].peer(2), members[1].peer(1)
-	eventually(t, "both have dialled", func() bool { return a.Dialled() && b.Dialled() })
+	eventually(t, "both members have dialed", func() bool { return a.Dialled() && b.Dialled() })
 	if shown := a.Vouch("post"); shown == nil || string(shown) != string(b.Vouched("post")) || string(shown) == string(b.Vouched("other")) {
-		t.Error("what one shows is not what the other one wants")
+		t.Error("Proof does not match ExpectedProof, or does not depend on the purpose")
 	}
 }
 
-// TestTokenOutlivesImpostor: the peer dials while somebody else is taken for its newer process, and its stream is taken
-// into use when that one has been disowned. Its token counts then, or the two would never agree on keys.
+// The peer dials while an impostor with a higher incarnation is on record, and its stream is
+// installed after the impostor is disowned. The peer's token must be stored then, or the two
+// members would never agree on keys.
 func TestTokenOutlivesImpostor(t *testing.T) {
 	impostor := &hello{Incarnation: 9, Token: make([]byte, tokenLen)}
 	peer := &controlStream{theirs: &hello{Incarnation: 5, Token: bytes.Repeat([]byte{1}, tokenLen)}}
@@ -207,13 +204,13 @@ func TestTokenOutlivesImpostor(t *testing.T) {
 	p.keepToken(impostor)
 	p.keepToken(peer.theirs)
 	if p.theirs.incarnation != 9 {
-		t.Fatalf("the token of process %d is kept", p.theirs.incarnation)
+		t.Fatalf("stored the token of incarnation %d, want 9", p.theirs.incarnation)
 	}
-	if !p.disown(5) { // it answered under its URL
-		t.Fatal("nobody is disowned")
+	if !p.disown(5) { // incarnation 5 responded at the peer's URL
+		t.Fatal("impostor was not disowned")
 	}
 	p.keep(peer)
 	if p.theirs.incarnation != 5 || !bytes.Equal(p.theirs.token, peer.theirs.Token) {
-		t.Errorf("the token is %+v", p.theirs)
+		t.Errorf("token = %+v, want the token of incarnation 5", p.theirs)
 	}
 }

@@ -1,67 +1,74 @@
-// Package bootstrap is how members meet: control streams between this member and its peers,
-// directly or by relays, and what sessions of udp, shm and verbs are made of.
+// Package bootstrap connects members. It establishes control streams between this member and its
+// peers, directly or through relays, and derives the session keys of the udp, shm and verbs
+// fabrics.
 //
-// [Local] is this member. It dials its peers, and answers them as an http.Handler under [Path].
-// [Peer] is one of them. It hands connections to the ports of package fabric/stream, and tells a
-// [Handler] who the peer is and when its process is gone; that says in turn what views know
-// of the link. Nothing here knows messages, routes or raft.
+// [Local] represents this member. It dials its peers, and serves their requests as an http.Handler
+// at [Path]. [Peer] represents one peer. It attaches connections to the ports of package
+// fabric/stream, and notifies a [Handler] of the peer's identity and of its death. The Handler in
+// turn reports the state of the link. The package knows nothing about messages, routes or Raft.
 //
-// # Two members meet
+// # Handshake
 //
-// Who dials receives: the frames of b reach a on the connection that a has dialled to b's
-// URL. So their sender is who owns that URL, which TLS proves, and not who claims to be b.
-// There is one such control stream in each direction.
+// The member that dials is the receiver. Frames from b reach a on the connection that a dialed to
+// b's URL. The sender is therefore the owner of that URL, which TLS verifies, and not merely a
+// client that claims to be b. There is one such control stream in each direction.
 //
 //	a to b's URL:  GET /raft/dv, Upgrade: raftdv
 //	               hello: a, its incarnation, key A1, token Ta
-//	b:             101; hello: b, its incarnation, key B1       b's frames flow to a
+//	b:             101; hello: b, its incarnation, key B1    b's frames flow to a
 //	b to a's URL:  GET /raft/dv, Upgrade: raftdv
 //	               hello: b, key B2, token Tb, proof of Ta
-//	a:             101; hello: a, key A2                        a's frames flow to b
+//	a:             101; hello: a, key A2                     a's frames flow to b
 //	a to b's URL:  GET /raft/dv, X-Dv-Prove
 //	               hello: a, key A1, proof of Tb
 //	b:             204
 //
-// The last request is for who has dialled before it was dialled, and had no token to show.
-// A hello also names the versions, features and fabrics that a member has.
+// The last request is needed because a dialed first, when it had no token from b yet. A hello also
+// lists the member's wire versions, features and fabrics.
 //
-// # What proves what
+// # Authentication
 //
-//   - TLS proves who owns a URL, as for rafthttp. Whoever has any certificate of the cluster can
-//     dial in another member's name.
-//   - A token is given out under a peer's URL. Its proof, an HMAC over both members, their
-//     incarnations and the key of one stream, shows that a dialler was reached there. While a
-//     proven stream lives, dials without a proof are refused with 409, and who has none gets no
-//     relay.
-//   - When a peer loses a URL, its token is replaced, and the former one proves nothing from then on.
-//     Connections and keys that exist are replaced when the peer answers under a new URL.
-//   - The peer's process is the one that answers under its URL, whatever number it has. A newer one
-//     that has only dialled here is forgotten then.
-//   - Keys of udp, shm and verbs mix two secrets. One is the key exchange (ECDH, P-256) on the control stream that the
-//     lower id dialled, bound to the TLS session of that stream. The other is the token that the higher id
-//     sent when it dialled the lower one. If only one of the two streams has TLS, it is that one and the
-//     other dial's token. If the TLS session cannot be bound, there are no keys.
-//   - Without TLS the keys are as safe as the control streams: they are secret from an eavesdropper, and from an
-//     active attacker too if a service mesh or a VPN protects the peer URLs.
+//   - TLS authenticates the owner of a URL, as in rafthttp. It does not identify the dialer,
+//     because any holder of a peer certificate can dial in another member's name.
+//   - A member sends a secret token to the peer's URL. The peer authenticates its own dials with a
+//     proof, which is an HMAC with that token over both member IDs, their incarnations and the
+//     public key of one stream. While an authenticated stream is open, dials without a proof are
+//     rejected with 409. Relay requests always require a proof.
+//   - When a URL is removed from a peer, the token is replaced and the old token becomes invalid.
+//     Existing connections and keys are replaced once the peer responds at a new URL.
+//   - The peer's current process is the one that responds at the peer's URL, whatever its
+//     incarnation. A higher incarnation that has only dialed this member is then discarded.
+//   - Session keys combine two secrets. The first is the ECDH (P-256) secret of the control stream
+//     that the lower ID dialed, bound to that stream's TLS session. The second is the token that
+//     the higher ID sent to the lower one. If only one of the two streams uses TLS, the keys come
+//     from that stream and from the token of the other dial. If the TLS session is inaccessible,
+//     there are no session keys.
+//   - Without TLS, the keys are as secure as the control streams. They are secret from an
+//     eavesdropper, and also from an active attacker if a service mesh or VPN protects the peer
+//     URLs.
 //
-// # Other answers
+// # Error responses
 //
-// 404 without X-Dv-Wire: stock etcd, which is asked again every [Config].StockRetry, or when it
-// dials here. 404 with it: the peer does not know this member yet. 410: this member was
-// removed. 412: other cluster, versions or features. 503: no room for a tunnel.
+//   - 404 without X-Dv-Wire: the peer is stock etcd. It is redialed every [Config].StockRetry, and
+//     as soon as it dials this member.
+//   - 404 with X-Dv-Wire: the peer does not know this member yet.
+//   - 410: this member was removed from the cluster.
+//   - 412: the cluster ID, versions or required features do not match.
+//   - 503: the relay has reached its connection limit.
 //
 // # Relays
 //
-// Members that have lost each other dial through a tunnel of one that reaches both: a request with
-// X-Dv-Via names its end, and what runs inside is a control stream as above, with TLS between
-// the ends. The token is left out, as who relays in clear would see it.
+// Two members without a working link connect through a member that reaches both. A request with the
+// header X-Dv-Via names the destination and opens a relay connection, which carries an ordinary
+// control stream with end-to-end TLS. The hello omits the token, because the relay could read it if
+// TLS is not in use.
 //
-// # Bounds
+// # Limits
 //
-//	hello                   16 KiB
-//	dials of a peer         Config.DialLimit; 6 more, 2 ms apart, while its death is in doubt
-//	a dial without answer   5 s; 0.5 to 8 s when the peer has dialled here meanwhile
-//	a proof                 5 s
-//	tunnels kept for others 64, 8 for one member, over 8 members, each made within 1 s
-//	relays asked for one    4, 50 ms apart
+//	hello size                    16 KiB
+//	dials per peer                Config.DialLimit; up to 6 more, 2 ms apart, as liveness probes
+//	unanswered dial               5 s; 0.5 to 8 s once the peer has dialed this member
+//	authentication request        5 s
+//	relay connections for others  64 in total, 8 per member, 8 hops, 1 s to connect
+//	relays tried per attempt      4, 50 ms apart
 package bootstrap

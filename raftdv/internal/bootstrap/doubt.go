@@ -11,47 +11,51 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-// doubt is about a peer whose side closed the control stream that this member
-// dialled. Its process may have died, of which the kernel tells so, before
-// silence would. Or something between the two closes connections, or refuses them.
-// The kernel closes all that a process had: its port refuses, and the connection that
-// the peer dialled here ends, too. So the next dials, which come at once, decide, and
-// elections hear of deaths only. Without an answer, silence decides.
+// A livenessProbe determines whether a peer has died, after the remote end closed the control
+// stream that this member dialed. The close may come from the kernel of a dead process, which is
+// much faster than a timeout, or from a middlebox. If the process died, its port also refuses
+// connections, and the connection that the peer dialed closes too. The probe therefore redials
+// immediately, and reports a death only if both signs are present. If the dials get no response at
+// all, failure detection is left to the silence timeout.
 type doubt struct {
-	// closed by the peer's side, said before the stream's end shows.
+	// closed is set when the remote end closes the stream, before dialLoop sees the stream end.
 	closed atomic.Bool
-	// The fields below belong to dialLoop.
-	open  bool   // the peer is in doubt
-	dials int    // that have failed since
-	hasty bool   // the next one does not wait for its turn
-	told  bool   // that it died, and nobody has answered since
-	last  uint64 // the incarnation that answered last
+	// The remaining fields are owned by dialLoop.
+	open  bool   // the peer's liveness is being probed
+	dials int    // failed dials since the stream closed
+	hasty bool   // the next dial bypasses the rate limit
+	told  bool   // a death was reported, and no process has responded since
+	last  uint64 // the incarnation that responded last
 }
 
 const (
-	// closedDials: who closes a connection may close the next one as well. So many that
-	// were made and closed are a proxy in front of nobody.
+	// closedDials is the number of failed dials after which a connection that is accepted and then
+	// closed indicates a proxy without a backend. One such dial is not enough, because whatever
+	// closed the stream may close the next connection too.
 	closedDials = 3
-	// hastyDials bounds the dials that come at once, hastyPause is the longest time between them: the kernel
-	// closes one connection after the other.
+	// probeDials limits the number of immediate redials, and probePause limits the pause between
+	// them. Several dials are needed because the kernel closes the sockets of a dead process one at
+	// a time.
 	hastyDials = 6
 	hastyPause = 2 * time.Millisecond
 )
 
-// over: the stream came to its end.
+// streamEnded records that the control stream ended, and starts probing if the remote end closed
+// it.
 func (d *doubt) over() { d.open, d.dials = d.closed.Swap(false), 0 }
 
-// answered settles the doubt. It reports whether the process that answered before
-// is over, unless failed has: the next one mostly dials here first, may lead by now, and
-// would be taken for dead.
+// answered ends the probe after a successful dial. It reports whether a different incarnation
+// responded, which means that the previous process died. It returns false if failed has already
+// reported that death, because the new process may be the leader by now and a second report would
+// get it suspected.
 func (d *doubt) answered(incarnation uint64) (died bool) {
 	died = d.last != 0 && d.last != incarnation && !d.told
 	d.open, d.hasty, d.told, d.last = false, false, false, incarnation
 	return died
 }
 
-// failed reports whether a dial that failed settles the doubt: the peer died. calls: a
-// connection that the peer dialled lives.
+// failed records a failed dial and reports whether the peer has died. The caller sets alive if the
+// peer is still connected in another way.
 func (d *doubt) failed(err error, calls bool) (died bool) {
 	d.dials++
 	sign := d.open && isDeath(err)
@@ -61,20 +65,20 @@ func (d *doubt) failed(err error, calls bool) (died bool) {
 	return died
 }
 
-// nobody reports whether a dial that failed, and that failed has counted, found nobody.
+// noProcess reports whether err shows that no process serves the peer's URL. The dial must already
+// have been recorded with failed.
 func (d *doubt) nobody(err error) bool {
 	return isDeath(err) && (!isCutShort(err) || d.dials >= closedDials)
 }
 
-// answerError is a peer's answer to a dial that is no control stream.
+// A responseError is an HTTP response to a dial that did not establish a control stream.
 type answerError struct{ error }
 
 func (e *answerError) Unwrap() error { return e.error }
 
-// isDeath reports whether a dial that failed with err, after the peer's side had
-// closed the stream, found nobody, or somebody who refuses: a process that ends,
-// or a proxy in front of it. Without an answer, or without a way there, nothing
-// is known.
+// isDeath reports whether err, from a dial after the remote end closed the stream, suggests that
+// the peer died. That is the case if the connection was refused, closed or rejected, either by an
+// exiting process or by a proxy in front of it. Timeouts and routing errors are inconclusive.
 func isDeath(err error) bool {
 	if errors.Is(err, errConnected) || errors.Is(err, ErrRemoved) {
 		return false
@@ -83,14 +87,13 @@ func isDeath(err error) bool {
 	return errors.As(err, &answer) || isCutShort(err) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
 }
 
-// isCutShort: the dial got a connection, which was closed before there was an answer.
+// isCutShort reports whether a dial's connection was closed before a response arrived.
 func isCutShort(err error) bool {
 	return isClosed(err) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// isClosed: the peer's end was closed, which the kernel also does for a process
-// that died. Silence, and whatever this member did itself, is no word of the
-// peer's.
+// isClosed reports whether the remote end closed the connection, as the kernel does for a dead
+// process. It returns false for timeouts and for connections that this member closed.
 func isClosed(err error) bool {
 	return errors.Is(err, stream.ErrPeerClosed) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

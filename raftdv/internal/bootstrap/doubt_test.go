@@ -14,7 +14,6 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-// What counts as the peer's own end of a connection.
 func TestIsClosed(t *testing.T) {
 	end := func(err error) error { return &stream.ConnError{Peer: 1, Direction: stream.Receiving, Err: err} }
 	for err, want := range map[error]bool{
@@ -23,12 +22,11 @@ func TestIsClosed(t *testing.T) {
 		stream.ErrProtocol: false, fabric.ErrTimeout: false,
 	} {
 		if got := isClosed(end(err)); got != want {
-			t.Errorf("%v: closed by the peer %v", err, got)
+			t.Errorf("isClosed(%v) = %v", err, got)
 		}
 	}
 }
 
-// What a dial says of a peer whose side closed the stream.
 func TestIsDeath(t *testing.T) {
 	dial := func(err error) error { return fmt.Errorf("dial: %w", &net.OpError{Op: "dial", Net: "tcp", Err: err}) }
 	for _, c := range []struct {
@@ -36,21 +34,21 @@ func TestIsDeath(t *testing.T) {
 		want bool
 	}{
 		{dial(os.NewSyscallError("connect", syscall.ECONNREFUSED)), true},
-		{dial(os.NewSyscallError("connect", syscall.ENOENT)), true}, // a socket of the file system
+		{dial(os.NewSyscallError("connect", syscall.ENOENT)), true}, // a missing Unix socket
 		{dial(os.NewSyscallError("read", syscall.ECONNRESET)), true},
-		{fmt.Errorf("dial: %w", io.EOF), true}, // a proxy that nobody answers
+		{fmt.Errorf("dial: %w", io.EOF), true}, // a proxy without a backend
 		{&answerError{errors.New("502 Bad Gateway")}, true},
-		{&answerError{ErrNotDV}, true}, // another program has started there
+		{&answerError{ErrNotDV}, true}, // a different server now listens on the port
 		{&answerError{fmt.Errorf("%w: dial again", errConnected)}, false},
 		{&answerError{ErrRemoved}, false},
 		{dial(os.NewSyscallError("connect", syscall.ETIMEDOUT)), false},
-		{dial(os.NewSyscallError("connect", syscall.ENETUNREACH)), false}, // the way there is gone
+		{dial(os.NewSyscallError("connect", syscall.ENETUNREACH)), false}, // no route to the peer
 		{dial(os.NewSyscallError("connect", syscall.EHOSTUNREACH)), false},
 		{dial(os.ErrDeadlineExceeded), false},
 		{context.Canceled, false},
 	} {
 		if got := isDeath(c.err); got != c.want {
-			t.Errorf("%v: death %v", c.err, got)
+			t.Errorf("isDeath(%v) = %v", c.err, got)
 		}
 	}
 }
@@ -59,40 +57,40 @@ func TestDoubt(t *testing.T) {
 	var d doubt
 	refused := syscall.ECONNREFUSED
 	if d.answered(1) {
-		t.Error("a first process ended another one")
+		t.Error("the first response was reported as a death")
 	}
 	if d.over(); d.failed(refused, false) {
-		t.Error("a stream that this member ended puts the peer in doubt")
+		t.Error("reported a death although this member closed the stream")
 	}
 	d.closed.Store(true)
 	if d.over(); d.failed(syscall.ETIMEDOUT, false) {
-		t.Error("no answer is a death")
+		t.Error("a timeout was reported as a death")
 	}
 	if d.failed(refused, true) || !d.hasty {
-		t.Error("a port is closed, and the peer's own connection lives: want no death, and another dial")
+		t.Error("dial refused while the peer is still connected: want no death and an immediate redial")
 	}
 	if !d.failed(refused, false) || d.failed(refused, false) {
-		t.Error("the dial after that: want one death")
+		t.Error("dials refused after the peer disconnected: want exactly one death")
 	}
 	d.closed.Store(true)
 	d.over()
 	for i := range closedDials {
 		if died := d.failed(syscall.ECONNRESET, false); died != (i == closedDials-1) {
-			t.Errorf("dial %d was reset, death %v", i+1, died)
+			t.Errorf("after %d reset dials, died = %v", i+1, died)
 		}
 	}
 	d.closed.Store(true)
 	if d.over(); d.answered(1) || d.failed(refused, false) {
-		t.Error("the same process answered, and is dead")
+		t.Error("reported a death although the same incarnation responded")
 	}
 	if !d.answered(2) || d.answered(2) {
-		t.Error("another process answered: want one death")
+		t.Error("a new incarnation responded: want exactly one death")
 	}
 	d.closed.Store(true)
 	if d.over(); !d.failed(refused, false) || d.answered(3) {
-		t.Error("a dial found nobody, then another process answered: want one death")
+		t.Error("a refused dial followed by a new incarnation: want exactly one death")
 	}
 	if !d.answered(4) {
-		t.Error("another process answered after that: want a death")
+		t.Error("a further incarnation responded: want a death")
 	}
 }

@@ -2,35 +2,40 @@ package bootstrap
 
 import "fmt"
 
-// Feature is a bit of the feature set that members tell each other. Bits are
-// never reused.
+// Feature is a set of protocol features, which members exchange in the handshake. Bits are never
+// reused.
 type Feature uint64
 
 const (
-	// FeatureRowAcks: acks of raft may arrive as rows.
+	// FeatureRowAcks means that the member accepts Raft acknowledgments in rows.
 	FeatureRowAcks Feature = 1 << iota
-	// FeatureSnapshots: snapshots may arrive in chunks on the bulk lane.
+	// FeatureSnapshots means that the member accepts snapshots in chunks on the bulk lane.
 	FeatureSnapshots
-	// FeatureElections: the row says what the member knows of elections.
+	// FeatureElections means that the member publishes its election state in its row.
 	FeatureElections
-	// FeatureRelays: the member connects others that have lost each other, and is
-	// connected so.
+	// FeatureRelays means that the member acts as a relay and accepts relayed connections.
 	FeatureRelays
-	// formerProposals was FeatureProposals, with a shorter header.
+	// formerProposals is the retired bit of an earlier FeatureProposals, which had a shorter
+	// header.
 	formerProposals
-	// FeatureVouches: what the member posts by rafthttp shows that it is from it.
+	// FeatureAuthenticatedPosts means that the member attaches a proof of origin to the messages
+	// that it posts over rafthttp.
 	FeatureVouches
-	// FeatureProposals: forwarded proposals may arrive again, under their first number, and come back.
+	// FeatureProposals means that the member handles forwarded proposals that are resent under
+	// their original number, or returned to their sender.
 	FeatureProposals
-	// FeatureQuorumReads means that the member tells others how far their reads have to wait.
+	// FeatureQuorumReads means that the member responds to quorum read requests.
 	FeatureQuorumReads
-	// FeatureMemory: the row says how far the member's disk is, and what it knows of others' earlier processes.
+	// FeatureRollback means that the member's row carries its log position and what it remembers of
+	// its peers' previous incarnations.
 	FeatureMemory
-	// FeatureClaims: the member signs what it does, and checks what others sign. It is switched on.
+	// FeatureAudit means that the member has the audit enabled, so it signs its own statements and
+	// checks those of its peers.
 	FeatureClaims
 	// FeatureEarlyCommit means that the member has early commit enabled.
 	FeatureEarlyCommit
-	// FeatureConfirmations means that the member answers a leader's requests to be confirmed.
+	// FeatureConfirmations means that the member responds to a leader's requests to confirm its
+	// leadership.
 	FeatureConfirmations
 	// FeatureRequests means that the member serves HTTP requests that arrive as frames.
 	FeatureRequests
@@ -39,13 +44,14 @@ const (
 	// FeatureOrdered means that the member has ordered delivery enabled.
 	FeatureOrdered
 
-	// AllFeatures are those that this version has.
+	// AllFeatures is the set of features that this version supports.
 	AllFeatures Feature = (1<<iota - 1) &^ formerProposals
 )
 
 var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests", "attempts", "ordered"}
 
-// Names spells a feature set out; bits that are not known as numbers.
+// Names returns the names of the features in f. Unknown bits are appended as one hexadecimal
+// number.
 func (f Feature) Names() []string {
 	names := []string{}
 	for i, name := range featureNames {

@@ -10,19 +10,21 @@ import (
 )
 
 const (
-	// maxRelays bounds the members that are asked for one relay.
+	// maxRelays limits the number of relays that are tried for one connection.
 	maxRelays = 4
-	// relayAfter is how long one of them may take before the next one is asked, too: it
-	// may be gone, and nobody knows yet.
+	// relayAfter is how long to wait for one relay before also trying the next. A relay may have
+	// failed without being detected yet.
 	relayAfter = 50 * time.Millisecond
 )
 
-var errNoRelay = errors.New("nobody that this member is linked with reaches it")
+var errNoRelay = errors.New("no directly connected member can reach the peer")
 
-// firstRelay has try open something by way of one member after the other: the next one
-// when one has failed, or taken relayAfter. It returns the first that is there. try has
-// to end soon when ctx does, which is when firstRelay returns; what it opened too late
-// is closed. wg, which is not waited for yet, counts tries that outlive firstRelay.
+// firstRelay calls try for each relay in turn and returns the first successful result. The next
+// attempt starts when one fails or after relayAfter, so attempts may overlap.
+//
+// The context passed to try is canceled when firstRelay returns, and try must then return promptly.
+// Results that arrive too late are closed. The attempts are added to wg, on which the caller must
+// not be waiting yet.
 func firstRelay[T io.Closer](ctx context.Context, wg *sync.WaitGroup, relays []*Peer, try func(ctx context.Context, via *Peer) (T, error)) (first T, err error) {
 	if len(relays) == 0 {
 		return first, errNoRelay
@@ -37,7 +39,7 @@ func firstRelay[T io.Closer](ctx context.Context, wg *sync.WaitGroup, relays []*
 			c, err := try(ctx, via)
 			if err != nil {
 				select {
-				case failed <- fmt.Errorf("by way of %s: %w", via.id, err):
+				case failed <- fmt.Errorf("via %s: %w", via.id, err):
 				case <-over:
 				}
 				return

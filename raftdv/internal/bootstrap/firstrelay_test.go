@@ -19,7 +19,6 @@ type wayConn struct {
 
 func (c *wayConn) Close() error { c.closed = true; return nil }
 
-// TestFirstRelay: of members that may relay, the first that does.
 func TestFirstRelay(t *testing.T) {
 	const never = time.Hour
 	no := errors.New("no")
@@ -30,19 +29,19 @@ func TestFirstRelay(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		answers []answer
-		want    types.ID // 0: none
+		want    types.ID // 0 if no relay succeeds
 		after   time.Duration
 		asked   int
 		errs    string
 	}{
 		{"nobody", nil, 0, 0, 0, "nobody"},
-		{"the first", []answer{{time.Millisecond, nil}, {0, nil}}, 1, time.Millisecond, 1, ""},
-		{"the next when one fails", []answer{{time.Millisecond, no}, {time.Millisecond, nil}}, 2, 2 * time.Millisecond, 2, ""},
-		{"the next when one takes long", []answer{{never, nil}, {time.Millisecond, nil}}, 2, relayAfter + time.Millisecond, 2, ""},
-		{"who takes long may still be first", []answer{{relayAfter + 2*time.Millisecond, nil}, {never, nil}}, 1, relayAfter + 2*time.Millisecond, 2, ""},
-		{"all fail", []answer{{0, no}, {time.Millisecond, no}}, 0, time.Millisecond, 2, "by way of 2: no"},
-		{"all fail, one late", []answer{{2 * relayAfter, no}, {0, no}}, 0, 2 * relayAfter, 2, "by way of 1: no"},
-		{"too many", []answer{{0, no}, {0, no}, {0, no}, {0, no}, {0, nil}}, 0, 0, maxRelays, "by way of 4: no"},
+		{"first relay succeeds", []answer{{time.Millisecond, nil}, {0, nil}}, 1, time.Millisecond, 1, ""},
+		{"first relay fails", []answer{{time.Millisecond, no}, {time.Millisecond, nil}}, 2, 2 * time.Millisecond, 2, ""},
+		{"first relay hangs", []answer{{never, nil}, {time.Millisecond, nil}}, 2, relayAfter + time.Millisecond, 2, ""},
+		{"slow first relay still wins", []answer{{relayAfter + 2*time.Millisecond, nil}, {never, nil}}, 1, relayAfter + 2*time.Millisecond, 2, ""},
+		{"all fail", []answer{{0, no}, {time.Millisecond, no}}, 0, time.Millisecond, 2, "via 2: no"},
+		{"all fail, one late", []answer{{2 * relayAfter, no}, {0, no}}, 0, 2 * relayAfter, 2, "via 1: no"},
+		{"more than maxRelays", []answer{{0, no}, {0, no}, {0, no}, {0, no}, {0, nil}}, 0, 0, maxRelays, "via 4: no"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -62,7 +61,7 @@ func TestFirstRelay(t *testing.T) {
 					a := c.answers[via.id-1]
 					select {
 					case <-time.After(a.after):
-					case <-ctx.Done(): // too late: opened all the same
+					case <-ctx.Done(): // succeed anyway, to produce a late result
 					}
 					if a.err != nil {
 						return nil, a.err
@@ -75,17 +74,17 @@ func TestFirstRelay(t *testing.T) {
 				took := time.Since(begin)
 				wg.Wait()
 				if (got == nil) != (c.want == 0) || got != nil && got.id != c.want || (err == nil) != (c.want != 0) {
-					t.Fatalf("%v, %v: want %d", got, err, c.want)
+					t.Fatalf("firstRelay() = %v, %v, want relay %d", got, err, c.want)
 				}
 				if err != nil && !strings.Contains(err.Error(), c.errs) {
-					t.Errorf("%q is not in %v", c.errs, err)
+					t.Errorf("want %q in error %v", c.errs, err)
 				}
 				if took != c.after || asked != c.asked {
-					t.Errorf("after %v, %d asked: want %v, %d", took, asked, c.after, c.asked)
+					t.Errorf("took %v and tried %d relays, want %v and %d", took, asked, c.after, c.asked)
 				}
 				for _, o := range opened {
 					if o.closed == (o == got) {
-						t.Errorf("that of %d is closed: %v", o.id, o.closed)
+						t.Errorf("connection via %d has closed = %v, want only unused connections closed", o.id, o.closed)
 					}
 				}
 			})

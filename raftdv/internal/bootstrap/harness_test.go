@@ -22,32 +22,31 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long a test waits for what has to happen; nothing is timed.
+// waitTimeout limits how long a test waits for a condition. It is not a performance bound.
 const patience = 20 * time.Second
 
 const testCluster = 0xc1
 
-// member is one of a test's: its part of the bootstrap behind a peer listener, and the ports of its
-// control streams.
+// A member is a Local behind a real peer listener, with stream ports for its control streams.
 type member struct {
 	Local
 	id      types.ID
 	url     string
-	removed uint64 // who was removed from the cluster
+	removed uint64 // ID of a member that was removed from the cluster
 	errorC  chan error
-	knows   sync.Map // types.ID: *knowledge
+	knows   sync.Map // maps types.ID to *testHandler
 }
 
-// knowledge is the Handler of a peer: what a test has a member know, and what it was told.
+// testHandler is a Handler that returns preset link state and records the events that it receives.
 type knowledge struct {
 	mu     sync.Mutex // guards the fields below
 	link   Link
 	direct bool
 	relays []fabric.MemberID
-	asked  func() // is called when somebody asks for relays
+	asked  func() // called by Relays, if set
 	met    []Process
 	failed []error
-	nobody bool // what Failed was told last
+	nobody bool // from the last call to Failed
 	died   int
 }
 
@@ -79,7 +78,7 @@ func (k *knowledge) Relays() (direct bool, relays []fabric.MemberID) {
 	return direct, relays
 }
 
-// frames takes what comes by a control stream: nothing is sent.
+// frames is a fabric.Handler that ignores all events.
 type frames struct{}
 
 func (frames) Deliver(fabric.MemberID, []fabric.Frame) {}
@@ -108,7 +107,7 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 	if o.logger == nil {
 		o.logger = testlog.New(t, zap.WarnLevel).Named(id.String())
 	}
-	// As etcd opens its peer listeners.
+	// Open the listener the way etcd opens its peer listeners.
 	l, err := transport.NewListenerWithOpts(o.addr, scheme, transport.WithTLSInfo(&o.tls),
 		transport.WithTimeout(rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout))
 	if err != nil {
@@ -151,7 +150,7 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 	return m
 }
 
-// add gives m a peer under a URL.
+// add adds and starts a peer with the given URL.
 func (m *member) add(id types.ID, url string) (*Peer, *knowledge) {
 	k := new(knowledge)
 	m.knows.Store(id, k)
@@ -167,7 +166,8 @@ func (m *member) known(id types.ID) *knowledge {
 	return k.(*knowledge)
 }
 
-// startMembers starts members 1 to len(options) that have met, and hear each other directly.
+// startMembers starts members 1 to len(options), and waits until all pairs are directly connected
+// and authenticated.
 func startMembers(t *testing.T, options ...options) (members []*member) {
 	t.Helper()
 	for i, o := range options {
@@ -184,8 +184,8 @@ func startMembers(t *testing.T, options ...options) (members []*member) {
 	for _, m := range members {
 		for _, other := range members {
 			if m != other {
-				eventually(t, "they have proven themselves", func() bool {
-					other.peer(m.id).Prove() // as whoever watches the streams does
+				eventually(t, "the members are authenticated", func() bool {
+					other.peer(m.id).Prove() // the transport calls this periodically
 					return m.peer(other.id).State().Proven
 				})
 			}
@@ -198,15 +198,15 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("timed out after %v waiting until %s", patience, what)
 		}
 	}
 }
 
-// silence is an address that takes connections and says nothing.
+// silence returns a listener that accepts connections and never responds.
 func silence(t *testing.T) net.Listener {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts
+	l, err := net.Listen("tcp", "127.0.0.1:0") // the kernel completes connections without Accept
 	if err != nil {
 		t.Fatal(err)
 	}

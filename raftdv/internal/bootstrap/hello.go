@@ -16,8 +16,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// Path is where members meet, under the raft prefix of the peer URL. A member without
-// this transport answers 404 there.
+// Path is the path of the handshake endpoint under a peer URL. A member without this transport
+// responds with 404.
 const Path = "/raft/dv"
 
 const (
@@ -26,55 +26,54 @@ const (
 	upgradeToken  = "raftdv"
 	maxHello      = 16 << 10
 
-	// upgradeBody is the body of the request. A server reads ahead on a
-	// connection whose request it has whole, and taking the connection over then
-	// waits for that read to be interrupted. On connections that set a deadline
-	// with each read, as etcd's do, the interruption can be lost, and the
-	// upgrade takes as long as the deadline: 5 s. While there is a body that
-	// nobody has read, nothing is read ahead.
+	// upgradeBody is the body of an upgrade request, and exists to work around a race. Once
+	// net/http has read a whole request, it starts a background read, which Hijack must interrupt.
+	// On connections that set a deadline for every read, as etcd's do, the interruption can be
+	// lost, and the upgrade then stalls until the 5 s deadline. The background read does not start
+	// while the body is unread.
 	upgradeBody = "raftdv\n"
 )
 
-// WireMin and WireMax are the versions of the wire protocol spoken here.
+// WireMin and WireMax are the oldest and newest supported wire protocol versions.
 const (
 	WireMin = wire.VersionMin
 	WireMax = wire.VersionMax
 )
 
-// hello says who a member is and what it offers. It is JSON: fields that a member does not
-// know are skipped, what must not be skipped is a bit of Require.
+// A hello identifies a member and lists its capabilities. It is encoded as JSON, and receivers
+// ignore unknown fields. An extension that must not be ignored sets a bit in Require.
 type hello struct {
 	Cluster     uint64  `json:"cluster"`
 	From        uint64  `json:"from"`
 	To          uint64  `json:"to"`
 	Incarnation uint64  `json:"incarnation"`
-	Instance    []byte  `json:"instance"` // 128 random bits of this start
+	Instance    []byte  `json:"instance"` // 128 random bits, chosen at process start
 	WireMin     int     `json:"wire_min"`
 	WireMax     int     `json:"wire_max"`
 	Features    Feature `json:"features"`
 	Require     Feature `json:"require,omitempty"`
 	// Key is an ephemeral P-256 public key.
 	Key []byte `json:"key"`
-	// Token is the dialler's secret for the member that it dials: whoever has
-	// it was reached under that member's peer URL.
+	// Token is the dialer's secret for the dialed member. Knowing the token proves ownership of
+	// that member's peer URL.
 	Token []byte `json:"token,omitempty"`
-	// Proof shows that the dialler holds the token which the dialled member
-	// gave out as ProofFor (an incarnation).
+	// Proof shows that the dialer holds the token that incarnation ProofFor of the dialed member
+	// issued.
 	Proof    []byte `json:"proof,omitempty"`
 	ProofFor uint64 `json:"proof_for,omitempty"`
-	// Fabrics offered besides the stream, by name.
+	// Fabrics lists the offered fabrics other than stream, by name.
 	Fabrics map[string]Offer `json:"fabrics,omitempty"`
 }
 
-// Offer says how to reach udp, shm or verbs.
+// An Offer describes how to reach a member over udp, shm or verbs.
 type Offer struct {
-	// Addr: udp: host:port, an empty host is that of the peer URL; shm: path of
-	// the socket.
+	// Addr is host:port for udp and verbs, where an empty host means the host of the peer URL. For
+	// shm it is the path of the socket.
 	Addr string `json:"addr"`
-	// Wire is the version of udp's datagrams.
+	// Wire is the version of the udp datagram format.
 	Wire int `json:"wire,omitempty"`
-	// Host, User and MaxFrame are shm's: the host's id, the member's user, and
-	// the largest frame that it takes.
+	// Host, User and MaxFrame apply to shm. They are the host's ID, the member's user ID, and the
+	// size of the largest frame that the member accepts.
 	Host     string `json:"host,omitempty"`
 	User     int    `json:"user,omitempty"`
 	MaxFrame int    `json:"max_frame,omitempty"`
@@ -83,42 +82,44 @@ type Offer struct {
 func (h *hello) encode() string {
 	b, err := json.Marshal(h)
 	if err != nil {
-		panic("bootstrap: hello cannot be encoded: " + err.Error()) // plain fields only
+		// unreachable, because hello has only plain fields
+		panic("bootstrap: hello cannot be encoded: " + err.Error())
 	}
 	return base64.StdEncoding.EncodeToString(b)
 }
 
-// Why two members do not meet.
+// Errors of the handshake.
 var (
-	// ErrNotDV: the peer answered like a member without this transport.
+	// ErrNotDV means that the peer responded like a member without this transport.
 	ErrNotDV = errors.New("peer speaks rafthttp only")
-	// ErrWireVersion: no common wire version.
+	// ErrWireVersion means that the two members have no wire version in common.
 	ErrWireVersion = errors.New("no wire version in common")
-	// ErrFeature: the peer requires a feature that is not known here.
+	// ErrFeature means that the peer requires a feature that this version does not support.
 	ErrFeature = errors.New("peer requires an unknown feature")
-	// ErrIdentity: somebody else answers or dials than the membership says.
+	// ErrIdentity means that the remote member is not the one that the cluster membership lists.
 	ErrIdentity = errors.New("identity does not match the membership")
-	// ErrStranger: the peer does not know this member yet.
+	// ErrUnknownMember means that the peer does not know this member yet.
 	ErrStranger = errors.New("failed to find local node")
-	// ErrRemoved: the peer says that this member is no longer in the cluster.
+	// ErrRemoved means that the peer reports that this member was removed from the cluster.
 	ErrRemoved = errors.New("the member has been permanently removed from the cluster")
-	// errConnected: the peer's end of the stream that was lost is open.
-	errConnected = errors.New("the peer takes this member for connected")
+	// errConnected means that the peer still has its end of a stream that this member has lost.
+	errConnected = errors.New("the peer considers this member already connected")
 )
 
-// Foreign reports whether a dial failed since the peer has no transport that this one can talk to.
+// Incompatible reports whether a dial failed because the peer has no compatible version of this
+// transport.
 func Foreign(err error) bool {
 	return errors.Is(err, ErrNotDV) || errors.Is(err, ErrWireVersion) || errors.Is(err, ErrFeature)
 }
 
-// parseHello checks what does not depend on who is asked; peer and self are
-// who the hello must be from and to.
+// parseHello decodes and validates a hello, which must be from peer to self in the given cluster.
+// It does not check the proof.
 func parseHello(text string, cluster, peer, self types.ID) (*hello, error) {
 	if text == "" {
 		return nil, fmt.Errorf("%w: no %s header", ErrNotDV, helloHeader)
 	}
 	if len(text) > maxHello {
-		return nil, fmt.Errorf("%w: hello of %d bytes, at most %d", ErrIdentity, len(text), maxHello)
+		return nil, fmt.Errorf("%w: hello has %d bytes, the limit is %d", ErrIdentity, len(text), maxHello)
 	}
 	b, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
@@ -133,7 +134,7 @@ func parseHello(text string, cluster, peer, self types.ID) (*hello, error) {
 		return nil, fmt.Errorf("%w: hello from %x to %x in cluster %x, want from %s to %s in cluster %s",
 			ErrIdentity, h.From, h.To, h.Cluster, peer, self, cluster)
 	case h.WireMax < WireMin || h.WireMin > WireMax:
-		return nil, fmt.Errorf("%w: member %s speaks %d to %d, this one %d to %d: upgrade the older one",
+		return nil, fmt.Errorf("%w: member %s supports versions %d to %d, this member %d to %d: upgrade the older member",
 			ErrWireVersion, peer, h.WireMin, h.WireMax, WireMin, WireMax)
 	case h.Require&^AllFeatures != 0:
 		return nil, fmt.Errorf("%w: member %s requires bits %#x: upgrade this member", ErrFeature, peer, uint64(h.Require&^AllFeatures))
@@ -143,17 +144,17 @@ func parseHello(text string, cluster, peer, self types.ID) (*hello, error) {
 	return h, nil
 }
 
-// wireVersion is the version that both ends use.
+// wireVersion returns the highest wire version that both members support.
 func (h *hello) wireVersion() int { return min(h.WireMax, WireMax) }
 
-// prove adds the proof for the member whose token this is.
+// addProof adds a proof that the sender holds the token t.
 func (h *hello) prove(t issuedToken) {
 	h.ProofFor = t.incarnation
 	h.Proof = proof(t.token, h.From, h.To, h.Incarnation, t.incarnation, h.Key)
 }
 
-// request asks the member under u for a control stream, or for what more says. own are the
-// URLs of who asks.
+// request builds an upgrade request for the member at u. The headers in more can turn it into a
+// relay or authentication request. own lists the sender's peer URLs.
 func (h *hello) request(ctx context.Context, u url.URL, own types.URLs, more http.Header) (*http.Request, error) {
 	u.Path = Path
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), strings.NewReader(upgradeBody))

@@ -71,8 +71,8 @@ func TestHelloRefused(t *testing.T) {
 	}
 }
 
-// A member of the next version says more and offers a wider range; what is not
-// required is skipped, and both settle on the version in common.
+// A newer member sends additional fields and a wider version range. Unknown fields are ignored, and
+// the highest common version is used.
 func TestHelloOfNextVersion(t *testing.T) {
 	b, err := json.Marshal(goodHello(t))
 	if err != nil {
@@ -136,7 +136,7 @@ func TestSessionsAgree(t *testing.T) {
 	if bytes.Equal(ka.Send, ka.Recv) {
 		t.Error("both directions share a key")
 	}
-	// Who lacks the token, or sits in the middle of the TLS session, has other keys.
+	// An attacker who lacks the token or intercepts the TLS session derives different keys.
 	if k := derive(a, b.PublicKey(), exporter, randomBytes(tokenLen), 1, 2); bytes.Equal(k.Send, ka.Send) {
 		t.Error("the keys do not depend on the token")
 	}
@@ -148,7 +148,8 @@ func TestSessionsAgree(t *testing.T) {
 	}
 }
 
-// While a cluster moves to TLS, only one of the two control streams may have it. Both members must take their keys from that one.
+// While a cluster migrates to TLS, only one of the two control streams may use it. Both members
+// must derive their keys from that stream.
 func TestKeysComeFromStreamWithTLS(t *testing.T) {
 	for _, self := range []types.ID{1, 3} {
 		for _, dialled := range []bool{false, true} {
@@ -158,14 +159,14 @@ func TestKeysComeFromStreamWithTLS(t *testing.T) {
 				out: &controlStream{theirs: goodHello(t), sealed: !dialled, proven: true},
 			}
 			if s := p.Agreed().stream; s == nil || !s.sealed {
-				t.Errorf("member %s, TLS on the stream that it dialled: %v: the keys are not of the stream with TLS", self, dialled)
+				t.Errorf("member %s (TLS on its own dial: %v): keys do not derive from the TLS stream", self, dialled)
 			}
 		}
 	}
 }
 
-// TestFeatureBits: a bit keeps its meaning for ever. What changes on the wire gets a new one, or members of two
-// releases refuse each other's messages while a cluster is upgraded.
+// A feature bit must keep its meaning forever. A change to the wire format needs a new bit, or
+// members of different releases would reject each other's messages during an upgrade.
 func TestFeatureBits(t *testing.T) {
 	want := []string{"row-acks", "snapshots", "elections", "relays", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests", "attempts"}
 	if got := Feature(0b11_1111_1110_1111).Names(); AllFeatures != 0b11_1111_1110_1111 || !slices.Equal(got, want) {

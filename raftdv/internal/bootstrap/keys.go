@@ -19,13 +19,14 @@ const (
 	tokenLen = 32
 )
 
-// issuedToken is what a member has given to another one, as long as it lives.
+// An issuedToken is a token received from a peer. It is valid at most as long as the issuing
+// process runs.
 type issuedToken struct {
 	token       []byte
-	incarnation uint64 // of who gave it
+	incarnation uint64 // the issuer's incarnation
 }
 
-// proof is what the holder of token shows when it dials.
+// proof computes the HMAC with which the holder of token authenticates a dial.
 func proof(token []byte, from, to, fromIncarnation, toIncarnation uint64, key []byte) []byte {
 	mac := hmac.New(sha256.New, token)
 	mac.Write([]byte("raftdv dial proof v1"))
@@ -36,9 +37,9 @@ func proof(token []byte, from, to, fromIncarnation, toIncarnation uint64, key []
 	return mac.Sum(nil)
 }
 
-// streamSecret is what the two ends of one control stream share: an ECDH
-// agreement and, under TLS, the exporter of that very connection, which ties
-// the secret to the certificates that it was checked with.
+// streamSecret derives the shared secret of one control stream from the ECDH agreement and both
+// hellos. Under TLS it also includes the connection's exported keying material, which binds the
+// secret to the verified certificates.
 func streamSecret(own *ecdh.PrivateKey, peerKey, exporter []byte, request, answer string) ([]byte, error) {
 	pub, err := curve.NewPublicKey(peerKey)
 	if err != nil {
@@ -52,16 +53,16 @@ func streamSecret(own *ecdh.PrivateKey, peerKey, exporter []byte, request, answe
 	return hkdf.Extract(sha256.New, append(shared, exporter...), transcript[:])
 }
 
-// Keys are those of udp, shm or verbs between two members.
+// Keys holds the session keys of one fabric between two members.
 type Keys struct {
 	Send, Recv           []byte // 32 bytes
 	SendIndex, RecvIndex uint64
 }
 
-// deriveKeys makes the keys of udp, shm or verbs from the secret of the stream
-// that the member with the lower id dialled and the token that the other one
-// gave it: only who owns the higher member's certificate knows the first, only
-// who was reached under the lower member's peer URL knows the second.
+// deriveKeys derives a fabric's session keys from the secret of the stream that the lower ID dialed
+// and the token that the higher ID issued. Apart from the two dialers, only the holder of the
+// higher member's certificate knows the secret, and only the owner of the lower member's peer URL
+// knows the token.
 func deriveKeys(secret, token []byte, fabric string, self, peer types.ID) (Keys, error) {
 	prk, err := hkdf.Extract(sha256.New, secret, token)
 	if err != nil {
@@ -83,27 +84,29 @@ func deriveKeys(secret, token []byte, fabric string, self, peer types.ID) (Keys,
 	return k, nil
 }
 
-// Agreed is what the two control streams between this member and a peer have agreed on for
-// sessions of udp, shm and verbs. The zero value is nothing; equal values give equal sessions.
+// Agreed is the key material for udp, shm and verbs sessions that the two control streams with a
+// peer have established. The zero value means that there is none yet. Equal values yield equal
+// sessions.
 type Agreed struct {
-	url    url.URL // that the peer was reached by
+	url    url.URL // the URL at which the peer was reached
 	stream *controlStream
 	token  string
 }
 
-// Session is what udp, shm or verbs needs for a session with a peer.
+// Session holds the parameters of a udp, shm or verbs session with a peer.
 type Session struct {
-	// Incarnation is the peer's.
+	// Incarnation is the peer's incarnation.
 	Incarnation uint64
-	Offer       Offer // the peer's
-	// Host is that of the URL that the peer was reached by.
+	Offer       Offer // the peer's offer
+	// Host is the host of the URL at which the peer was reached.
 	Host string
 	Keys
 }
 
 var errNotOffered = errors.New("the peer does not offer it")
 
-// Session returns that of a fabric, or why there can be none.
+// Session returns the session parameters for the named fabric, or an error that explains why no
+// session is possible.
 func (a Agreed) Session(fabric string) (Session, error) {
 	s := a.stream
 	if s.noSession != nil {
@@ -117,9 +120,9 @@ func (a Agreed) Session(fabric string) (Session, error) {
 	return Session{Incarnation: s.theirs.Incarnation, Offer: offer, Host: a.url.Hostname(), Keys: keys}, err
 }
 
-// Agreed returns the zero value while not all of it is there. The stream is that which the lower
-// id dialled; but while a cluster moves to TLS only one of the two may have it, and the keys
-// must then be bound to that one.
+// Agreed returns the current key material, or the zero value while the handshake is incomplete. The
+// keys normally derive from the stream that the lower ID dialed. While a cluster migrates to TLS,
+// only one of the two streams may use TLS, and the keys then derive from that stream.
 func (p *Peer) Agreed() Agreed {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -131,7 +134,7 @@ func (p *Peer) Agreed() Agreed {
 		dialled = in
 	}
 	switch {
-	case !dialled && p.out.proven: // udp, shm and verbs remember the incarnation
+	case !dialled && p.out.proven: // the fabrics remember the incarnation, so it must be authenticated
 		return Agreed{p.in.url, p.out, string(p.in.token)}
 	case dialled && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
 		return Agreed{p.in.url, p.in, string(p.theirs.token)}
@@ -141,6 +144,6 @@ func (p *Peer) Agreed() Agreed {
 
 func randomBytes(n int) []byte {
 	b := make([]byte, n)
-	rand.Read(b) // never fails (crypto/rand)
+	rand.Read(b) // crypto/rand.Read never fails
 	return b
 }

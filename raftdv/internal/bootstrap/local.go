@@ -17,47 +17,47 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-// Config is what a member says of itself, and how it dials. All fields but DialTimeout and
-// Relay are needed.
+// Config describes the local member and how it dials its peers. All fields except DialTimeout and
+// Relay are required.
 type Config struct {
 	ID, Cluster types.ID
 	Incarnation uint64
-	// Features are those that are switched on.
+	// Features is the set of enabled features.
 	Features Feature
 	// URLs are this member's own peer URLs.
 	URLs types.URLs
 	TLS  transport.TLSInfo
-	// DialTimeout bounds dialling a peer. Default none.
+	// DialTimeout limits the time to connect to a peer. Zero means no limit.
 	DialTimeout time.Duration
-	// DialLimit is how often each peer is dialled.
+	// DialLimit limits the rate of dials to each peer.
 	DialLimit rate.Limit
-	// StockRetry is the pause before a peer without this transport is asked again.
+	// StockRetry is the pause before redialing a peer that lacks this transport.
 	StockRetry time.Duration
-	// ControlTimeout is the silence after which a control stream counts as dead.
+	// ControlTimeout is how long a control stream may be silent before it is considered dead.
 	ControlTimeout time.Duration
-	// Offers say how peers reach the fabrics that need sessions, by name.
+	// Offers describes how peers can reach this member's session fabrics, by fabric name.
 	Offers map[string]Offer
-	// Stream carries the frames of control streams, and Relay those of control streams by
-	// relays. Without a Relay this member neither uses nor is one.
+	// Stream carries the frames of direct control streams, and Relay those of relayed control
+	// streams. If Relay is nil, this member neither uses relays nor acts as one.
 	Stream, Relay *stream.Port
 	Logger        *zap.Logger
 
 	// IsRemoved reports whether a member was removed from the cluster.
 	IsRemoved func(id uint64) bool
-	// AddRemote is told of a member that dials and is no peer yet.
+	// AddRemote is called when a member that is not yet a known peer dials this member.
 	AddRemote func(id types.ID, urls []string)
-	// ErrorC gets ErrRemoved when a peer says that this member was.
+	// ErrorC receives ErrRemoved when a peer reports that this member was removed.
 	ErrorC chan<- error
 }
 
-// Local is this member, as it meets its peers. The zero value has none, and is to be started.
-// All methods may be called concurrently after Start.
+// Local is the local member's side of the handshake. The zero value has no peers and must be
+// started with Start. After Start, Local is safe for concurrent use.
 type Local struct {
 	cfg      Config
 	lg       *zap.Logger
 	dialer   *http.Transport
 	instance []byte
-	refused  rate.Sometimes // log lines about dials of somebody who is no peer
+	refused  rate.Sometimes // limits log messages about dials from unknown members
 	tunnels  tunnels
 
 	ctx    context.Context
@@ -67,13 +67,13 @@ type Local struct {
 	peers map[types.ID]*Peer
 }
 
-// Start fails if the TLS settings cannot be used.
+// Start initializes l. It fails if the TLS configuration is invalid.
 func (l *Local) Start(cfg Config) error {
 	dialer, err := transport.NewTimeoutTransport(cfg.TLS, cfg.DialTimeout, rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout)
 	if err != nil {
 		return fmt.Errorf("peer TLS: %w", err)
 	}
-	dialer.ResponseHeaderTimeout = rafthttp.ConnReadTimeout // it is not bounded by the above
+	dialer.ResponseHeaderTimeout = rafthttp.ConnReadTimeout // the timeouts above do not cover the response
 	dialer.DialContext = dialAgain(dialer.DialContext)
 	l.cfg, l.dialer, l.instance, l.peers = cfg, dialer, randomBytes(16), map[types.ID]*Peer{}
 	l.lg = cfg.Logger.With(zap.String("local-member-id", cfg.ID.String()))
@@ -82,8 +82,8 @@ func (l *Local) Start(cfg Config) error {
 	return nil
 }
 
-// Stop ends all control streams and tunnels that are being made, and waits for that. Those
-// that exist end with their ports.
+// Stop cancels all pending dials, closes the connections that this member relays, and waits for its
+// goroutines. Established control streams close when their ports are closed.
 func (l *Local) Stop() {
 	l.mu.Lock()
 	peers := l.peers
@@ -97,21 +97,21 @@ func (l *Local) Stop() {
 	l.dialer.CloseIdleConnections()
 }
 
-// peer returns nil if there is none.
+// peer returns the peer with the given ID, or nil.
 func (l *Local) peer(id types.ID) *Peer {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.peers[id]
 }
 
-// TunnelStats are of the connections that this member keeps for others.
+// RelayStats counts the connections that this member relays for other members.
 type TunnelStats struct {
 	Open  int
-	Made  uint64 // since the start
-	Bytes uint64 // passed on since the start
+	Made  uint64 // connections opened since Start
+	Bytes uint64 // bytes forwarded since Start
 }
 
-// Tunnels returns what this member does for others.
+// RelayStats returns the statistics of the connections that this member relays.
 func (l *Local) Tunnels() TunnelStats {
 	return TunnelStats{l.tunnels.count(), l.tunnels.opened.Load(), l.tunnels.bytes.Load()}
 }

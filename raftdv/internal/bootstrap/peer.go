@@ -18,55 +18,56 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Handler is told how a peer is connected, and asked what else is known of it. Its methods are
-// called by several goroutines at once; Peer.Stop waits for them.
+// A Handler receives the connection events of a peer and reports the state of the link to it. Its
+// methods are called concurrently, and Peer.Stop waits for them to return.
 type Handler interface {
-	// Met takes what a process of the peer says of itself, before the first frame that
-	// comes from it or goes to it. It is called for one after the other.
+	// Hello reports the handshake of one of the peer's processes, before any frame is exchanged on
+	// the new stream. Calls to Hello are serialized.
 	Met(Process)
-	// Connected: there is a control stream, or it was proven, and what Peer.Agreed returns may
-	// have changed. heard: it is a new one that this member dialled.
+	// Connected reports that a control stream was established or authenticated, so the result of
+	// Peer.Agreed may have changed. The argument is true for a new stream that this member dialed.
 	Connected(heard bool)
-	// Answers: somebody answers under one of the peer's present URLs, with this transport
-	// or without it.
+	// Responded reports that a server responded at one of the peer's current URLs, with or without
+	// this transport.
 	Answers()
-	// Failed is told of each dial that failed while no control stream was left. nobody: no
-	// process is there, nor anything that is connected to this member.
+	// Failed reports a dial that failed while no control stream to the peer's URL was open.
+	// noProcess is true if no process serves that URL and the peer is not connected in any other
+	// way.
 	Failed(err error, nobody bool)
-	// Died: the process that had answered has ended. It is told once.
+	// Died reports that the process that last responded has exited. It is called once per process.
 	Died()
-	// Link returns what views and fabrics know of the link with the peer.
+	// Link returns the state of the link to the peer, according to the views and fabrics.
 	Link() Link
-	// Relays returns whether the link with the peer works both ways, and the members that
-	// reach it otherwise, best first.
+	// Relays reports whether the direct link to the peer works in both directions, and lists the
+	// members that can relay to the peer, best first.
 	Relays() (direct bool, relays []fabric.MemberID)
 }
 
-// Process is what a process of a peer says of itself.
+// Process describes one of a peer's processes, as stated in its hello.
 type Process struct {
 	Incarnation uint64
 	Features    Feature
-	// Answered: it was reached under the peer's URL, by a relay or not. Anybody can dial
-	// here in the peer's name.
+	// Answered is true if the process responded at the peer's URL, directly or through a relay.
+	// Otherwise it dialed this member, which any client can do in the peer's name.
 	Answered bool
-	// Newest is the peer's newest incarnation: this one, unless a newer process is connected
-	// or has dialled here.
+	// Newest is the peer's newest incarnation. It equals Incarnation unless a newer process is
+	// connected or has dialed this member.
 	Newest uint64
-	// Disowned: somebody has dialled here as a newer process, which is not there. What is known
-	// of that is not the peer's.
+	// Disowned is true if a higher incarnation that dialed earlier turned out not to be the peer.
+	// The handler must discard any state from that incarnation.
 	Disowned bool
 }
 
-// Peer is how this member and another one are connected by control streams. All methods may be
-// called concurrently.
+// A Peer manages the control streams between this member and one other member. It is safe for
+// concurrent use.
 type Peer struct {
 	l       *Local
 	id      types.ID
 	h       Handler
 	lg      *zap.Logger
 	urls    urlPicker
-	redial  chan struct{}  // the peer dialled: it has this transport now; or it has other URLs
-	refused rate.Sometimes // log lines about its dials, which come ten times a second
+	redial  chan struct{}  // signaled when the peer dials this member or its URLs change
+	refused rate.Sometimes // limits log messages about rejected dials, which recur ten times a second
 	paused  atomic.Bool
 	proving atomic.Bool
 	doubt   doubt
@@ -76,23 +77,23 @@ type Peer struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	meeting sync.Mutex // held around Handler.Met
+	meeting sync.Mutex // serializes calls to Handler.Hello
 
 	mu       sync.Mutex // guards the fields below
 	stopped  bool
-	token    []byte      // what this member gives out when it dials the peer
+	token    []byte      // the token that this member sends when it dials the peer
 	moving   bool        // Update has replaced token, and the peer has not received it yet
-	theirs   issuedToken // what the peer gave to this member
-	features Feature     // of the peer's newest hello
-	newest   uint64      // incarnation that the peer told
-	vouched  uint64      // newest one that answered under the peer's URL, or showed the token
+	theirs   issuedToken // the token received from the peer
+	features Feature     // from the peer's latest hello
+	newest   uint64      // highest incarnation in the peer's hellos
+	vouched  uint64      // highest incarnation that responded at the peer's URL or proved the token
 	in, out  *controlStream
 	dialErr  string
-	dialling *dialling     // nil: none
-	hungFor  time.Duration // what the last dials had that hung; 0: none did
+	dialling *dialling     // nil if no dial is pending
+	hungFor  time.Duration // timeout of the last hung dial, or 0
 }
 
-// NewPeer returns a peer that is dialled from Start on.
+// NewPeer returns a new peer. The peer is not dialed until Start is called.
 func (l *Local) NewPeer(id types.ID, urls types.URLs, h Handler) *Peer {
 	p := &Peer{
 		l: l, id: id, h: h, lg: l.lg.With(zap.String("remote-peer-id", id.String())),
@@ -104,10 +105,10 @@ func (l *Local) NewPeer(id types.ID, urls types.URLs, h Handler) *Peer {
 	return p
 }
 
-// Context ends with Stop.
+// Context returns a context that is canceled by Stop.
 func (p *Peer) Context() context.Context { return p.ctx }
 
-// Start begins to dial the peer, and to take its dials.
+// Start starts dialing the peer and accepting its connections.
 func (p *Peer) Start() {
 	p.l.mu.Lock()
 	p.l.peers[p.id] = p
@@ -118,8 +119,9 @@ func (p *Peer) Start() {
 	}
 }
 
-// Stop ends what is being made for the peer, and the connections that this member keeps from
-// it and to it, and waits for that. Its control streams end with its ports.
+// Stop cancels pending dials, closes the connections that this member relays from or to the peer,
+// and waits for the peer's goroutines. Established control streams close when their ports are
+// closed.
 func (p *Peer) Stop() {
 	p.l.mu.Lock()
 	if p.l.peers[p.id] == p {
@@ -134,8 +136,8 @@ func (p *Peer) Stop() {
 	p.wg.Wait()
 }
 
-// enter is for others' goroutines that open something for the peer: Stop waits until they call
-// wg.Done. Once it was stopped there is nothing to be opened.
+// enter registers the calling goroutine with p.wg, so that Stop waits until it calls p.wg.Done. If
+// the peer is already stopped, enter returns false, and the caller must not open anything.
 func (p *Peer) enter() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -145,7 +147,8 @@ func (p *Peer) enter() bool {
 	return !p.stopped
 }
 
-// Go runs f unless the peer was stopped, and reports whether it does. Stop waits for it.
+// Go runs f in a goroutine that Stop waits for. If the peer is already stopped, Go returns false
+// without running f.
 func (p *Peer) Go(f func()) bool {
 	if !p.enter() {
 		return false
@@ -157,8 +160,8 @@ func (p *Peer) Go(f func()) bool {
 	return true
 }
 
-// Pause ends the connections that this member keeps from the peer and to it, and has none made
-// while it is on.
+// Pause disables or re-enables relaying for the peer. Pausing closes the connections that this
+// member relays from or to the peer, and prevents new ones.
 func (p *Peer) Pause(on bool) {
 	p.paused.Store(on)
 	if on {
@@ -166,12 +169,12 @@ func (p *Peer) Pause(on bool) {
 	}
 }
 
-// Update gives the peer other URLs. Whatever was agreed over a former one goes on until the peer
-// answers under one of the new ones, and is then made anew there: a peer that gets URLs of TLS
-// instead of clear, for example, is mostly restarted after that.
+// Update replaces the peer's URLs. Connections and keys from a former URL remain in use until the
+// peer responds at a new URL, because an operator usually restarts the peer only afterwards, for
+// example when enabling TLS.
 //
-// If the peer loses a URL, the token is replaced at once. Whoever has that address now, or could
-// read the traffic to it, can no longer prove to be the peer.
+// If a URL is removed, the token is replaced immediately, so that the new owner of that address, or
+// an eavesdropper on its traffic, cannot authenticate as the peer.
 func (p *Peer) Update(urls types.URLs) {
 	kept := urls.StringSlice()
 	p.mu.Lock()
@@ -179,7 +182,7 @@ func (p *Peer) Update(urls types.URLs) {
 		p.token, p.moving, p.vouched = randomBytes(tokenLen), true, 0
 	}
 	p.urls.update(urls)
-	if p.dialling != nil { // it must not carry the new token to a former URL
+	if p.dialling != nil { // the pending dial must not send the new token to a former URL
 		p.dialling.cancel(errMoved)
 	}
 	p.mu.Unlock()
@@ -187,13 +190,13 @@ func (p *Peer) Update(urls types.URLs) {
 	signal(p.redial)
 }
 
-// URLs are those that the peer has now.
+// URLs returns the peer's current URLs.
 func (p *Peer) URLs() []string { return p.urls.all() }
 
-// LinkChanged: Handler.Link would say something else than before.
+// LinkChanged notifies the peer that the result of Handler.Link has changed.
 func (p *Peer) LinkChanged() { signal(p.relay.changed) }
 
-// signal wakes whoever waits for c, which holds one.
+// signal wakes the goroutine that waits on c, without blocking. c must have capacity 1.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -201,8 +204,8 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Tokens are what a member and a peer gave to each other. They outlive a Peer that is stopped
-// and made anew.
+// Tokens holds the tokens that a member and a peer have exchanged, so that they can be carried over
+// when a Peer is stopped and recreated.
 type Tokens struct {
 	urls   []string
 	ours   []byte
@@ -210,15 +213,16 @@ type Tokens struct {
 	moving bool
 }
 
-// Tokens returns what Restore takes.
+// Tokens returns the current tokens, for use with Restore.
 func (p *Peer) Tokens() Tokens {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return Tokens{p.urls.all(), p.token, p.theirs, p.moving}
 }
 
-// Restore gives the peer, which was not started yet, the tokens that it had, if it has the URLs
-// that it had: a token shows that somebody was reached there.
+// Restore installs previously saved tokens, and must be called before Start. It returns false and
+// does nothing if the peer's URLs have changed, because a token only proves ownership of the URLs
+// that it was sent to.
 func (p *Peer) Restore(was Tokens) bool {
 	if !slices.Equal(was.urls, p.urls.all()) {
 		return false
@@ -229,8 +233,8 @@ func (p *Peer) Restore(was Tokens) bool {
 	return true
 }
 
-// Vouch returns what shows the peer that something is from this member, nil while it has
-// given this member no token. purpose tells one use from others.
+// Proof returns a value that proves to the peer that a request comes from this member, or nil if
+// the peer has not issued a token yet. Different purposes yield different proofs.
 func (p *Peer) Vouch(purpose string) []byte {
 	p.mu.Lock()
 	t := p.theirs
@@ -241,8 +245,8 @@ func (p *Peer) Vouch(purpose string) []byte {
 	return proof(t.token, uint64(p.l.cfg.ID), uint64(p.id), p.l.cfg.Incarnation, t.incarnation, []byte(purpose))
 }
 
-// Vouched returns what Vouch gives the process that answered this member last, nil if it has
-// no FeatureVouches.
+// ExpectedProof returns the result of Proof in the peer process that last responded to a dial. It
+// returns nil if there is no such process, or if it lacks FeatureAuthenticatedPosts.
 func (p *Peer) Vouched(purpose string) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -252,7 +256,8 @@ func (p *Peer) Vouched(purpose string) []byte {
 	return proof(p.in.token, uint64(p.id), uint64(p.l.cfg.ID), p.in.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))
 }
 
-// met takes what the peer says of itself. answered: it was reached under its URL.
+// recordHello records the peer's hello and passes it to the handler. answered is true if the hello
+// came from the peer's URL.
 func (p *Peer) met(h *hello, answered bool) {
 	p.meeting.Lock()
 	defer p.meeting.Unlock()
@@ -267,10 +272,11 @@ func (p *Peer) met(h *hello, answered bool) {
 	p.h.Met(m)
 }
 
-// disown forgets a newer process of the peer than the one that has just answered under its
-// URL, unless that is still connected and has shown that it was reached there: whoever dials can say a number, by way
-// of others as well, and the token that it gave may be that of a former peer. And a process that said too high a
-// number of itself ends. mu is held.
+// disown discards any incarnation higher than the one that just responded at the peer's URL, and
+// reports whether it did. A higher incarnation is kept only if it is authenticated and still
+// connected. This is necessary because a dialer can claim any incarnation, even through a relay,
+// and because a process that really had too high an incarnation may have exited. The token of a
+// discarded incarnation is dropped too. p.mu must be held.
 func (p *Peer) disown(answered uint64) bool {
 	if max(p.newest, p.theirs.incarnation) <= answered || p.vouched > answered && p.isConnected(p.vouched) {
 		return false
@@ -282,12 +288,14 @@ func (p *Peer) disown(answered uint64) bool {
 	return true
 }
 
-// isConnected reports whether a process that has shown itself is connected; mu is held.
+// isConnected reports whether the given incarnation has an open, authenticated stream. p.mu must be
+// held.
 func (p *Peer) isConnected(incarnation uint64) bool {
 	return p.in.isOpen() && p.in.theirs.Incarnation == incarnation || p.out.isOpen() && p.out.proven && p.out.theirs.Incarnation == incarnation
 }
 
-// hears takes a control stream that this member dialled: what the peer sends comes in on it.
+// attachInbound installs a control stream that this member dialed, on which the peer's frames
+// arrive.
 func (p *Peer) hears(s *controlStream) error {
 	p.met(s.theirs, true)
 	if err := s.receive(p.l.cfg.Stream); err != nil {
@@ -300,7 +308,7 @@ func (p *Peer) hears(s *controlStream) error {
 	p.vouched = max(p.vouched, s.theirs.Incarnation)
 	p.mu.Unlock()
 	if moved {
-		p.l.tunnels.cut(p.id) // they were granted for the former token, or lead to a former URL
+		p.l.tunnels.cut(p.id) // the connections were authorized with the old token, or lead to a former URL
 	}
 	p.h.Connected(true)
 	p.lg.Info("established control stream with peer", zap.Uint64("remote-incarnation", s.theirs.Incarnation),
@@ -308,7 +316,7 @@ func (p *Peer) hears(s *controlStream) error {
 	return nil
 }
 
-// isHeard takes a control stream that the peer dialled.
+// attachOutbound installs a control stream that the peer dialed, on which this member sends frames.
 func (p *Peer) isHeard(s *controlStream, buffered []byte) error {
 	p.limitDial()
 	signal(p.redial)
@@ -322,8 +330,8 @@ func (p *Peer) isHeard(s *controlStream, buffered []byte) error {
 	return nil
 }
 
-// keep has a control stream that the peer dialled be the one in use. Its token may have been refused before, for that of
-// somebody who said a higher incarnation, and was disowned since.
+// setOutbound makes s the current outbound stream. It also stores the stream's token, which may
+// have been ignored earlier in favor of a higher incarnation that has since been disowned.
 func (p *Peer) keep(s *controlStream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -334,7 +342,8 @@ func (p *Peer) keep(s *controlStream) {
 	p.takeToken(s.theirs)
 }
 
-// keepToken takes the token that a dialler gives to this member. It expects proofs of it as soon as it is answered.
+// keepToken stores the token in a dialer's hello. It must be called before the response is sent,
+// because the dialer expects proofs of the token from then on.
 func (p *Peer) keepToken(theirs *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -347,30 +356,30 @@ func (p *Peer) takeToken(theirs *hello) {
 	}
 }
 
-// Dialled reports whether the connection that this member dialled lives.
+// Dialed reports whether the control stream that this member dialed is open.
 func (p *Peer) Dialled() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.in.isOpen()
 }
 
-// Ended is told by the port of control streams why the one that this member dialled has ended,
-// before that shows otherwise.
+// Ended records why the control stream that this member dialed has ended. The stream port calls it
+// before it closes the stream's done channel.
 func (p *Peer) Ended(why error) {
 	if isClosed(why) {
 		p.doubt.closed.Store(true)
 	}
 }
 
-// proven: our frames flow to somebody who showed the token.
+// authenticated reports whether this member's frames go to a process that proved the token.
 func (p *Peer) proven() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.out.isOpen() && p.out.proven
 }
 
-// calls: the connection that the peer dialled lives, or others reach it: whatever refuses this
-// member's dials, it is not the end of the peer's process.
+// connectedOtherwise reports whether the stream that the peer dialed is open or the peer is
+// reachable through a relay. In either case, a failed dial does not mean that the peer died.
 func (p *Peer) calls() bool {
 	p.mu.Lock()
 	here := p.out.isOpen()
@@ -378,12 +387,12 @@ func (p *Peer) calls() bool {
 	return here || p.Relayed()
 }
 
-// noteDialError reports whether the reason is another one than before, so that
-// a peer that stays away is logged once.
+// noteDialError records err and reports whether it differs from the previous error, so that an
+// absent peer is logged only once.
 func (p *Peer) noteDialError(err error) (changed bool) {
 	reason := err.Error()
 	if op, ok := errors.AsType[*net.OpError](err); ok {
-		reason = op.Err.Error() // without the local port, which changes
+		reason = op.Err.Error() // omit the local port, which differs for every dial
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -392,23 +401,25 @@ func (p *Peer) noteDialError(err error) (changed bool) {
 	return changed
 }
 
-// State is for people.
+// State describes the connection to a peer, for status reports.
 type State struct {
-	// Wire is the version that both speak, 0 if the peer has not answered.
+	// Wire is the negotiated wire version, or 0 if the peer has not responded.
 	Wire int
-	// Proven: who receives this member's frames showed that it was reached under the peer's URL.
+	// Authenticated is true if the receiver of this member's frames has proved that it owns the
+	// peer's URL.
 	Proven bool
 	// TLS reports whether both control streams run over TLS.
 	TLS bool
-	// DialError is why there is no control stream to the peer's URL, "" if there is one.
+	// DialError explains why there is no control stream to the peer's URL. It is empty if there is
+	// one.
 	DialError string
-	// Relay is who connects the two members, 0 if nobody does, and RelayError why the last relay
-	// could not be had.
+	// Relay is the member that relays between the two, or 0. RelayError is the error of the last
+	// attempt to connect through a relay.
 	Relay      types.ID
 	RelayError error
 }
 
-// State returns how the peer is connected now.
+// State returns the current state of the connection to the peer.
 func (p *Peer) State() (s State) {
 	s.Proven = p.proven()
 	p.relay.mu.Lock()

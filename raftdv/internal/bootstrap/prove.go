@@ -10,16 +10,16 @@ import (
 	"go.uber.org/zap"
 )
 
-// A member that dials before it was dialled has no token to show. It shows the
-// proof later, in a request of its own, for the stream that it has by then:
-// the proof covers that stream's key, so it is good for no other. It does the same
-// when the peer has replaced the token.
+// A member that dials first has no token from its peer yet, so it authenticates its stream later,
+// in a separate request. The proof covers the stream's public key and is therefore useless for any
+// other stream. The member repeats the request when the peer replaces the token.
 const (
 	proveHeader  = "X-Dv-Prove"
 	proveTimeout = 5 * time.Second
 )
 
-// acceptProof marks the peer's stream as proven.
+// acceptProof verifies an authentication request and marks the stream that the peer dialed as
+// authenticated.
 func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 	proven, err := p.checkProof(theirs)
 	if err != nil {
@@ -28,18 +28,18 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 	p.mu.Lock()
 	if !proven || p.out == nil || !bytes.Equal(p.out.theirs.Key, theirs.Key) {
 		p.mu.Unlock()
-		return refuse(http.StatusConflict, "member %s proves a stream that it does not have any more", p.id)
+		return refuse(http.StatusConflict, "proof of member %s does not match its current control stream", p.id)
 	}
 	p.out.proven = true
 	p.vouched = max(p.vouched, theirs.Incarnation)
 	p.mu.Unlock()
-	p.Go(func() { p.h.Connected(false) }) // which may take its time
+	p.Go(func() { p.h.Connected(false) }) // the handler may block
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
-// unproven returns the proof that is due for the stream that this member
-// dialled, nil if there is none.
+// pendingProof returns the stream that this member dialed and a hello with its proof, or nil if no
+// proof needs to be sent.
 func (p *Peer) unproven() (*controlStream, *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,8 +55,8 @@ func (p *Peer) unproven() (*controlStream, *hello) {
 	return s, &h
 }
 
-// Prove shows the peer that this member was reached under its URL, if that is due. It returns at
-// once; to have it tried again after a failure, call it now and then.
+// Authenticate proves to the peer that this member owns its URL, if that is still necessary. It
+// does not block, and it does not retry, so the caller should call it periodically.
 func (p *Peer) Prove() {
 	s, h := p.unproven()
 	if s == nil || !p.proving.CompareAndSwap(false, true) {
@@ -65,7 +65,7 @@ func (p *Peer) Prove() {
 	if !p.Go(func() {
 		defer p.proving.Store(false)
 		if err := p.showProof(h); err != nil {
-			p.lg.Debug("control stream is not proven yet", zap.Error(err))
+			p.lg.Debug("failed to authenticate control stream", zap.Error(err))
 			return
 		}
 		p.mu.Lock()
@@ -85,7 +85,7 @@ func (p *Peer) showProof(h *hello) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusNoContent {
-		return fmt.Errorf("peer %s answered %s", p.id, resp.Status)
+		return fmt.Errorf("peer %s responded with %s", p.id, resp.Status)
 	}
 	return nil
 }

@@ -15,43 +15,42 @@ import (
 )
 
 const (
-	// relayLinger is how long a relay is kept after the direct fabric is taken again, or
-	// after the peer asked for it.
+	// relayLinger is how long a relayed stream stays open after the direct link recovers, or after
+	// the peer last dialed through a relay.
 	relayLinger = 2 * time.Second
-	// relayAstray is how long a relay is kept that is no way to the peer any more.
+	// relayGrace is how long a relay may be unusable before it is replaced.
 	relayAstray = 200 * time.Millisecond
-	// relayEvery limits how often a peer is dialled by relays, relayBurst how
-	// often at once.
+	// relayEvery and relayBurst limit the rate of relayed dials to one peer.
 	relayEvery = 100 * time.Millisecond
 	relayBurst = 4
-	// relayLook is how often a relay is looked at that may not be needed any more, or not
-	// be the way there any more.
+	// relayCheckEvery is the interval for checking that a relay is still needed and usable.
 	relayLook = 50 * time.Millisecond
 )
 
-// Link is what views and fabrics know of the link between this member and a peer.
+// Link is the state of the link between this member and a peer, according to the views and fabrics.
 type Link struct {
-	// Apart: the peer is to be reached by relays.
+	// NeedsRelay is true if the peer must be reached through a relay.
 	Apart bool
-	// Direct: the two hear each other without a relay; that changed last so long ago.
+	// Direct is true if the direct link works in both directions. For is the time since Direct last
+	// changed.
 	Direct bool
 	For    time.Duration
-	// Relayed: there is a relay, and both ends use it.
+	// Relayed is true if both members use a relayed connection.
 	Relayed bool
 }
 
-// relay is how a peer is reached by others.
+// relay is the state of the relayed control stream from one peer.
 type relay struct {
-	changed chan struct{} // holds one
+	changed chan struct{} // capacity 1
 
 	mu     sync.Mutex     // guards the fields below
-	asked  time.Time      // when the peer dialled by relays last
-	stream *controlStream // that the peer's frames come by; nil: none is needed
-	astray time.Time      // since when that is no way to the peer; zero: it is one
-	err    error          // of the last dial
+	asked  time.Time      // when the peer last dialed through a relay
+	stream *controlStream // carries the peer's frames; nil if no relay is needed
+	astray time.Time      // zero while the stream's relay reaches the peer
+	err    error          // error of the last dial
 }
 
-// relayLoop keeps a control stream to the peer by relays while it is needed.
+// relayLoop keeps a relayed control stream to the peer open for as long as one is needed.
 func (p *Peer) relayLoop() {
 	limit := rate.NewLimiter(rate.Every(relayEvery), relayBurst)
 	timer := time.NewTimer(time.Hour)
@@ -69,8 +68,8 @@ func (p *Peer) relayLoop() {
 	}
 }
 
-// relayStep does what is to be done now, and says when to look again: at the latest
-// when done is closed.
+// relayStep opens, replaces or closes the relayed stream as needed. The caller should call it again
+// after wait, or as soon as done is closed.
 func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan struct{}) {
 	link := p.h.Link()
 	if link.Apart {
@@ -80,7 +79,8 @@ func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan s
 	r.mu.Lock()
 	s := r.stream
 	isOpen := s.isOpen()
-	// The peer keeps its own relay: it may know before this member does that it is needed.
+	// A relayed dial from the peer also counts as a need, because the peer may detect the broken
+	// link first.
 	need := link.Apart || link.Relayed && !link.Direct || !r.asked.IsZero() && time.Since(r.asked) < relayLinger || isOpen && link.For < relayLinger
 	if !need {
 		r.stream = nil
@@ -109,15 +109,16 @@ func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan s
 	return p.dialAround(relays), nil
 }
 
-// relayIsSilent: nothing comes by the relay any more. Who passes it on may reach the peer
-// by another way by now, which this connection does not take.
+// relayIsSilent reports whether keep-alives have stopped arriving on s. The relay may still reach
+// the peer, but over a different path than the one that s takes.
 func (p *Peer) relayIsSilent(s *controlStream) bool {
 	heard, limit := p.l.cfg.Relay.LastKeepAlive(p.member()), max(hangUpAfter, p.l.cfg.ControlTimeout/2)
 	return time.Since(heard) >= limit && time.Since(s.opened) >= limit
 }
 
-// strays is told whether the relay leads to the peer, and reports whether to look for
-// another one: members that all paused for a moment find each other one after the other.
+// shouldReplace records whether the relay currently reaches the peer, and reports whether it has
+// failed to do so for relayGrace. The grace period covers a pause of all members, after which their
+// links recover one by one.
 func (r *relay) strays(leads bool, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,7 +131,7 @@ func (r *relay) strays(leads bool, now time.Time) bool {
 	return !leads && now.Sub(r.astray) >= relayAstray
 }
 
-// hangUp ends the direct control stream if it is silent.
+// closeIfSilent closes the direct control stream if keep-alives have stopped arriving on it.
 func (p *Peer) hangUp() {
 	heard, limit := p.l.cfg.Stream.LastKeepAlive(p.member()), max(hangUpAfter, p.Timeout()/2)
 	p.mu.Lock()
@@ -142,12 +143,13 @@ func (p *Peer) hangUp() {
 	s.hungUp = true
 	p.mu.Unlock()
 	if socket := socketUnder(s.conn); socket != nil {
-		socket.Close() // first: TLS would wait until the peer has taken a farewell
+		socket.Close() // close the socket first, because TLS would block on sending close_notify
 	}
 	s.conn.Close()
 }
 
-// dialAround dials the peer by way of those members.
+// dialRelayed dials the peer through one of the given members, and returns the delay before the
+// next step.
 func (p *Peer) dialAround(relays []fabric.MemberID) (wait time.Duration) {
 	var through []*Peer
 	for _, id := range relays {
@@ -169,7 +171,7 @@ func (p *Peer) dialAround(relays []fabric.MemberID) (wait time.Duration) {
 	return relayEvery
 }
 
-// failed keeps why there is no relay, and reports whether that is news.
+// failed records the result of a relayed dial, and reports whether it is a new error.
 func (r *relay) failed(err error) (news bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -178,8 +180,7 @@ func (r *relay) failed(err error) (news bool) {
 	return news
 }
 
-// dialVia opens a control stream to the peer by a relay, until ctx
-// ends.
+// dialVia opens a control stream to the peer through the relay via. Canceling ctx aborts the dial.
 func (p *Peer) dialVia(ctx context.Context, via *Peer) (s *controlStream, err error) {
 	u := p.urls.pick()
 	if err := relayable(&u); err != nil {
@@ -210,10 +211,10 @@ func (p *Peer) dialVia(ctx context.Context, via *Peer) (s *controlStream, err er
 	return s, err
 }
 
-// Close is for who does not give the stream to a port.
+// Close closes a stream that was not attached to a port.
 func (s *controlStream) Close() error { return s.conn.Close() }
 
-// hearsByRelay is hears for a stream that dialVia opened.
+// attachRelayedInbound is like attachInbound, for a stream opened by dialVia.
 func (p *Peer) hearsByRelay(s *controlStream) error {
 	p.met(s.theirs, true)
 	if err := s.receive(p.l.cfg.Relay); err != nil {
@@ -223,12 +224,12 @@ func (p *Peer) hearsByRelay(s *controlStream) error {
 	r.mu.Lock()
 	r.stream, r.astray = s, time.Time{}
 	r.mu.Unlock()
-	p.lg.Info("peer is heard by a relay", zap.String("relay", s.via.String()))
+	p.lg.Info("established relayed control stream with peer", zap.String("relay", s.via.String()))
 	return nil
 }
 
-// isHeardByRelay takes a control stream that the peer dialled by relays: this
-// member does the same, so that frames go both ways.
+// attachRelayedOutbound installs a control stream that the peer dialed through a relay. It makes
+// this member dial through a relay too, so that frames flow in both directions.
 func (p *Peer) isHeardByRelay(s *controlStream, buffered []byte) error {
 	p.met(s.theirs, false)
 	if err := s.send(p.l.cfg.Relay, buffered); err != nil {
@@ -236,7 +237,7 @@ func (p *Peer) isHeardByRelay(s *controlStream, buffered []byte) error {
 	}
 	r := &p.relay
 	r.mu.Lock()
-	if !r.stream.isOpen() { // else it only answers this member, which has asked first
+	if !r.stream.isOpen() { // otherwise the peer's dial is only a reaction to this member's
 		r.asked = time.Now()
 	}
 	r.mu.Unlock()
@@ -244,7 +245,7 @@ func (p *Peer) isHeardByRelay(s *controlStream, buffered []byte) error {
 	return nil
 }
 
-// Relayed reports whether the peer is heard by relays.
+// Relayed reports whether the peer's keep-alives are arriving through a relay.
 func (p *Peer) Relayed() bool {
 	if p.l.cfg.Relay == nil {
 		return false

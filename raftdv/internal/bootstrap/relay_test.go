@@ -18,7 +18,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestRelay: members that are apart hear each other by a third one, and no longer when they need it no more.
+// Two members without a direct link connect through a third, and close the relay connections when
+// the link recovers.
 func TestRelay(t *testing.T) {
 	members := startMembers(t, options{}, options{}, options{})
 	a, b, c := members[0], members[1], members[2]
@@ -33,15 +34,15 @@ func TestRelay(t *testing.T) {
 		}
 	}
 	set(true)
-	eventually(t, "they hear each other by the third one", func() bool {
+	eventually(t, "both members use the relay", func() bool {
 		return a.peer(b.id).State().Relay == c.id && b.peer(a.id).State().Relay == c.id && a.peer(b.id).Relayed()
 	})
 	if got := c.Tunnels(); got.Open < 2 || got.Made < 2 {
-		t.Errorf("it relays %+v", got)
+		t.Errorf("RelayStats() = %+v, want at least 2 connections", got)
 	}
 	set(false)
-	eventually(t, "no relay is left", func() bool {
-		a.peer(b.id).LinkChanged() // as its port says
+	eventually(t, "all relay connections are closed", func() bool {
+		a.peer(b.id).LinkChanged() // the transport calls this on port events
 		b.peer(a.id).LinkChanged()
 		return c.Tunnels().Open == 0 && !a.peer(b.id).Relayed()
 	})
@@ -62,19 +63,19 @@ func TestRelayDoesNotBypassProxy(t *testing.T) {
 	}
 }
 
-// TestHangUpOnlyWhatIsSilent: a control stream that says nothing any more is hung up. One that works is left alone, and a
-// new one is not judged by the silence of the one before.
+// A silent control stream is closed and a working one is not. The silence of a previous stream does
+// not count against a new one.
 func TestHangUpOnlyWhatIsSilent(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	p := members[0].peer(2)
-	eventually(t, "it is connected", p.Dialled)
+	eventually(t, "the stream is open", p.Dialled)
 	p.mu.Lock()
 	works := p.in
 	works.opened = time.Now().Add(-time.Minute)
 	p.mu.Unlock()
-	eventually(t, "something has come", func() bool { return time.Since(p.l.cfg.Stream.LastKeepAlive(2)) < hangUpAfter/2 })
+	eventually(t, "a keep-alive has arrived", func() bool { return time.Since(p.l.cfg.Stream.LastKeepAlive(2)) < hangUpAfter/2 })
 	if p.hangUp(); works.hungUp {
-		t.Error("a control stream that works was hung up")
+		t.Error("a working control stream was closed")
 	}
 
 	silent := newMember(t, 1, options{}).NewPeer(2, members[1].cfg.URLs, new(knowledge))
@@ -83,19 +84,19 @@ func TestHangUpOnlyWhatIsSilent(t *testing.T) {
 	s := &controlStream{conn: here, opened: time.Now()}
 	silent.in = s
 	if silent.hangUp(); s.hungUp {
-		t.Error("it was hung up at once")
+		t.Error("a new control stream was closed immediately")
 	}
 	s.opened = time.Now().Add(-time.Minute)
 	if silent.hangUp(); !s.hungUp {
-		t.Error("silent for a minute, it was not hung up")
+		t.Error("a control stream that was silent for a minute was not closed")
 	}
 	if _, err := there.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("the connection is there: %v", err)
+		t.Errorf("Read() = %v, want EOF", err)
 	}
 }
 
-// TestStrays: a relay is replaced when it has led nowhere for a while, and not because
-// all members have lost each other for a moment.
+// A relay is replaced after it has been unusable for relayGrace, but not after a brief
+// interruption.
 func TestStrays(t *testing.T) {
 	var r relay
 	now := time.Now()
@@ -119,7 +120,7 @@ func TestStrays(t *testing.T) {
 	}
 }
 
-// TestTunnelIsGivenUp: what is asked of a member that stands still ends with the try.
+// Canceling a dial through a stalled relay closes the connection to that relay.
 func TestTunnelIsGivenUp(t *testing.T) {
 	l := silence(t)
 	m := newMember(t, 1, options{})
@@ -140,7 +141,7 @@ func TestTunnelIsGivenUp(t *testing.T) {
 				defer conn.Close()
 				req, err := http.ReadRequest(bufio.NewReader(conn))
 				if err != nil || req.Header.Get(viaHeader) == "" {
-					return // the control stream
+					return // an ordinary control stream dial
 				}
 				close(asked)
 				io.Copy(io.Discard, conn)
@@ -151,16 +152,15 @@ func TestTunnelIsGivenUp(t *testing.T) {
 	go func() { <-asked; cancel() }()
 	if s, err := to.dialVia(ctx, via); err == nil {
 		s.Close()
-		t.Fatal("there is a tunnel")
+		t.Fatal("dial through a stalled relay succeeded")
 	}
 	select {
 	case <-ended:
 	case <-time.After(patience):
-		t.Fatal("the connection is still there")
+		t.Fatal("connection to the relay was not closed")
 	}
 }
 
-// TestAskForTunnel: who gets none, and why.
 func TestAskForTunnel(t *testing.T) {
 	members := startMembers(t, options{}, options{}, options{})
 	a, c := members[0], members[2]
@@ -186,7 +186,7 @@ func TestAskForTunnel(t *testing.T) {
 		change func(*hello)
 		want   int
 	}{
-		{"", noProof, http.StatusConflict}, // no tunnel is asked for: it is connected
+		{"", noProof, http.StatusConflict}, // not a relay request, and the member is already connected
 		{"2", nil, http.StatusBadRequest},
 		{"2 -1", nil, http.StatusBadRequest},
 		{"2 99", nil, http.StatusBadRequest},
@@ -197,7 +197,7 @@ func TestAskForTunnel(t *testing.T) {
 		{"2 1", func(h *hello) { h.Proof = slices.Repeat([]byte{1}, len(h.Proof)) }, http.StatusForbidden},
 	} {
 		if got := ask(bad.via, bad.change).StatusCode; got != bad.want {
-			t.Errorf("%q is answered by %d, want %d", bad.via, got, bad.want)
+			t.Errorf("via %q: status = %d, want %d", bad.via, got, bad.want)
 		}
 	}
 	for n := range maxTunnelsEach + 1 {
@@ -206,33 +206,33 @@ func TestAskForTunnel(t *testing.T) {
 			want = http.StatusServiceUnavailable
 		}
 		if got := ask("2 1", nil).StatusCode; got != want {
-			t.Errorf("tunnel %d is answered by %d, want %d", n+1, got, want)
+			t.Errorf("relay connection %d: status = %d, want %d", n+1, got, want)
 		}
 	}
 	c.peer(a.id).Pause(true)
-	eventually(t, "its tunnels are closed", func() bool { return c.Tunnels().Open == 0 })
+	eventually(t, "the paused peer's relay connections are closed", func() bool { return c.Tunnels().Open == 0 })
 	if got := ask("2 1", nil).StatusCode; got != http.StatusServiceUnavailable {
-		t.Errorf("who is cut off gets %d", got)
+		t.Errorf("paused peer: status = %d, want 503", got)
 	}
 	c.peer(a.id).Pause(false)
 	conn, err := a.peer(c.id).tunnel(t.Context(), 2, 1)
 	if err != nil {
-		t.Fatalf("there is no room again: %v", err)
+		t.Fatalf("relay request failed after the pause ended: %v", err)
 	}
 	conn.Close()
 	c.peer(a.id).Stop()
 	if _, no := c.admitTunnel(a.id, c.id); no == nil {
-		t.Error("it relays for a member that was removed")
+		t.Error("admitted a relay connection for a removed member")
 	}
 }
 
-// TestCutWhileDialled: a pause cuts relays to a member that are just being made, too.
+// Pausing a peer also aborts relay connections to it that are still being established.
 func TestCutWhileDialled(t *testing.T) {
-	for _, pause := range []bool{false, true} { // the control: nobody is cut off
+	for _, pause := range []bool{false, true} { // false is the negative control
 		t.Run(fmt.Sprintf("pause=%v", pause), func(t *testing.T) {
 			members := startMembers(t, options{}, options{}, options{})
 			a, b, c := members[0], members[1], members[2]
-			goOn := make(chan struct{}) // the dial takes its time
+			goOn := make(chan struct{}) // blocks the relay's dial until closed
 			k := c.known(b.id)
 			k.with(func() { k.asked = func() { <-goOn } })
 			defer k.with(func() { k.asked = nil })
@@ -244,13 +244,13 @@ func TestCutWhileDialled(t *testing.T) {
 				}
 				got <- err
 			}()
-			eventually(t, "it is asked", func() bool { return c.Tunnels().Open == 1 })
+			eventually(t, "the relay has received the request", func() bool { return c.Tunnels().Open == 1 })
 			c.peer(b.id).Pause(pause)
 			close(goOn)
 			if err := <-got; (err != nil) != pause {
-				t.Errorf("a tunnel to a member that was cut off: %v; got %v", pause, err)
+				t.Errorf("destination paused = %v, but got error %v", pause, err)
 			}
-			eventually(t, "no tunnel is left", func() bool { return c.Tunnels().Open == 0 })
+			eventually(t, "all relay connections are closed", func() bool { return c.Tunnels().Open == 0 })
 		})
 	}
 }

@@ -20,14 +20,13 @@ import (
 )
 
 const (
-	// upgradeTimeout bounds reading the rest of an upgrade request and writing
-	// the answer.
+	// upgradeTimeout limits reading the rest of an upgrade request and writing the response.
 	upgradeTimeout = 5 * time.Second
-	// refuseLogEvery bounds the log lines about dials that are refused.
+	// refuseLogEvery is the minimum interval between log messages about rejected dials.
 	refuseLogEvery = time.Second
 )
 
-// refusal is an answer of the bootstrap other than 101.
+// A refusal is an error response to a bootstrap request.
 type refusal struct {
 	status int
 	err    error
@@ -37,7 +36,8 @@ func refuse(status int, format string, args ...any) *refusal {
 	return &refusal{status, fmt.Errorf(format, args...)}
 }
 
-// ServeHTTP answers a peer that dials: who dials wants to receive.
+// ServeHTTP serves the bootstrap requests of peers: control stream upgrades, authentication, relay
+// requests and duplicate probes.
 func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	maps.Copy(w.Header(), l.header())
 	if l.answerCopy(w, r) {
@@ -61,16 +61,16 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if p != nil {
 		seldom = &p.refused
 	}
-	if p != nil && r.Header.Get(viaHeader) != "" { // it asks several members, not all of which have a way
-		lg.Info("does not relay for a peer")
+	// expected, because the peer tries several relays and not all reach the destination
+	if p != nil && r.Header.Get(viaHeader) != "" {
+		lg.Info("rejected a peer's relay request")
 	} else {
 		seldom.Do(func() { lg.Warn("refused a peer's control stream") })
 	}
 	http.Error(w, bad.err.Error(), bad.status)
 }
 
-// admit checks a request as rafthttp checks the ones that open its streams,
-// then the hello.
+// admit applies the checks that rafthttp applies to its stream requests, and then parses the hello.
 func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 	if r.Method != http.MethodGet {
 		return nil, nil, refuse(http.StatusMethodNotAllowed, "Method Not Allowed")
@@ -93,7 +93,7 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 		if urls := r.Header.Get("X-PeerURLs"); urls != "" {
 			l.cfg.AddRemote(from, strings.Split(urls, ","))
 		}
-		return nil, nil, refuse(http.StatusNotFound, "sender not found: this member has not read of it in the log yet; the sender tries again")
+		return nil, nil, refuse(http.StatusNotFound, "sender not found: this member has not applied the sender's membership change yet; the sender will retry")
 	}
 	if r.Header.Get("X-Raft-To") != l.cfg.ID.String() {
 		return nil, nil, refuse(http.StatusPreconditionFailed, "to field mismatch")
@@ -133,19 +133,19 @@ func minorLess(a, b *semver.Version) bool {
 	return a.Major < b.Major || a.Major == b.Major && a.Minor < b.Minor
 }
 
-// upgrade takes the connection over and hands it to its port, whose
-// frames then flow towards the peer.
+// upgrade hijacks the connection and attaches it to a stream port, which then sends frames to the
+// peer on it.
 func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *refusal {
 	proven, err := p.checkProof(theirs)
 	if err != nil {
 		return &refusal{http.StatusForbidden, err}
 	}
 	if !proven && p.proven() {
-		return refuse(http.StatusConflict, "member %s is connected already and this dial does not prove that it comes from it: dial again after it was dialled", p.id)
+		return refuse(http.StatusConflict, "member %s is already connected and this dial is not authenticated: retry after this member has dialed it", p.id)
 	}
 	relayed := r.Header.Get(relayedHeader) != ""
 	if relayed && p.l.cfg.Relay == nil {
-		return refuse(http.StatusNotImplemented, "member %s takes no connections by relays: it was told so", p.l.cfg.ID)
+		return refuse(http.StatusNotImplemented, "member %s does not accept relayed connections: relays are disabled", p.l.cfg.ID)
 	}
 	ours, priv, err := p.hello()
 	if err != nil {
@@ -171,16 +171,16 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 		take = p.isHeardByRelay
 	}
 	if err := take(s, buffered(rw.Reader)); err != nil {
-		p.lg.Warn("peer's control stream could not be used", zap.Error(err))
+		p.lg.Warn("failed to attach the peer's control stream", zap.Error(err))
 	}
 	return nil
 }
 
-// hijack takes a connection over from its server.
+// hijack takes over the connection from the HTTP server.
 func hijack(w http.ResponseWriter) (net.Conn, *bufio.ReadWriter, *refusal) {
 	hj, ok := w.(http.Hijacker)
 	if !ok {
-		return nil, nil, refuse(http.StatusInternalServerError, "the server cannot hand over its connections: serve peers over HTTP/1.1")
+		return nil, nil, refuse(http.StatusInternalServerError, "the HTTP server does not support hijacking: serve peers over HTTP/1.1")
 	}
 	conn, rw, err := hj.Hijack()
 	if err != nil {
@@ -189,10 +189,10 @@ func hijack(w http.ResponseWriter) (net.Conn, *bufio.ReadWriter, *refusal) {
 	return conn, rw, nil
 }
 
-// dropBody reads the request's body off a connection that was taken over.
+// dropBody discards the request body from a hijacked connection.
 func dropBody(conn net.Conn, r *bufio.Reader, length int64) error {
 	if length < 0 || length > int64(len(upgradeBody)) {
-		return fmt.Errorf("upgrade request with a body of %d bytes", length)
+		return fmt.Errorf("upgrade request has an unexpected body of %d bytes", length)
 	}
 	if err := conn.SetReadDeadline(time.Now().Add(upgradeTimeout)); err != nil {
 		return err
@@ -203,8 +203,8 @@ func dropBody(conn net.Conn, r *bufio.Reader, length int64) error {
 	return conn.SetReadDeadline(time.Time{})
 }
 
-// answerUpgrade says that the connection of a request is taken over; ours is nil for a tunnel. It
-// reports false, and closes the connection, if the other end does not take that.
+// answerUpgrade writes the 101 response on a hijacked connection. ours is nil for a relay
+// connection. On failure, answerUpgrade closes the connection and returns false.
 func (l *Local) answerUpgrade(conn net.Conn, rw *bufio.ReadWriter, r *http.Request, ours *hello) bool {
 	answer := http.Response{StatusCode: http.StatusSwitchingProtocols, ProtoMajor: 1, ProtoMinor: 1, Header: l.header()}
 	answer.Header.Set("Connection", "Upgrade")
@@ -218,12 +218,12 @@ func (l *Local) answerUpgrade(conn net.Conn, rw *bufio.ReadWriter, r *http.Reque
 	}
 	if err != nil {
 		conn.Close()
-		l.lg.Debug("bootstrap: answer to the peer failed", zap.String("remote-peer-id", r.Header.Get("X-Server-From")), zap.Error(err))
+		l.lg.Debug("failed to send the upgrade response", zap.String("remote-peer-id", r.Header.Get("X-Server-From")), zap.Error(err))
 	}
 	return err == nil
 }
 
-// header is what every answer says.
+// header returns the headers that every response carries.
 func (l *Local) header() http.Header {
 	h := http.Header{}
 	h.Set("X-Etcd-Cluster-ID", l.cfg.Cluster.String())
@@ -232,16 +232,16 @@ func (l *Local) header() http.Header {
 	return h
 }
 
-// buffered returns what the server had read beyond the request.
+// buffered returns a copy of the bytes that the server read beyond the request.
 func buffered(r *bufio.Reader) []byte {
 	b, _ := r.Peek(r.Buffered())
 	return append([]byte(nil), b...)
 }
 
-// checkProof reports whether the dialler holds the token that this member gave
-// out when it dialled that peer's URL. A wrong proof is an error, a missing
-// one is not: the peer may not have been dialled yet. Until a peer that has moved receives its
-// new token, a wrong proof counts as missing, because it may still run under its former URL.
+// checkProof reports whether the dialer holds the token that this member sent to the peer's URL. A
+// wrong proof is an error. A missing proof is not, because the peer may not have been dialed yet.
+// After a URL change, a wrong proof counts as missing until the peer receives the new token,
+// because the peer may still be running at its former URL.
 func (p *Peer) checkProof(theirs *hello) (bool, error) {
 	if len(theirs.Proof) == 0 || theirs.ProofFor != p.l.cfg.Incarnation {
 		return false, nil
@@ -254,5 +254,5 @@ func (p *Peer) checkProof(theirs *hello) (bool, error) {
 	if p.moving {
 		return false, nil
 	}
-	return false, fmt.Errorf("%w: proof of member %s is wrong", ErrIdentity, p.id)
+	return false, fmt.Errorf("%w: invalid proof from member %s", ErrIdentity, p.id)
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/raftdv/dv/internal/testlog"
 )
 
-// dialRaw opens a control stream to m by hand, as a member that is not there, and returns the
-// answer.
+// dialRaw sends m a handcrafted upgrade request in the name of member from, and returns the
+// response.
 func dialRaw(t *testing.T, m *member, from types.ID, change func(*http.Request, *hello)) *http.Response {
 	t.Helper()
 	priv, err := newKey()
@@ -93,17 +93,16 @@ func TestRefuses(t *testing.T) {
 				t.Errorf("got %s %q, want %d with %q", resp.Status, text, c.status, c.text)
 			}
 			if resp.Header.Get(versionHeader) == "" {
-				t.Error("the answer does not say that this member has the transport: its peer would take it for a stock one")
+				t.Error("response lacks the wire version header, so the dialer would mistake this member for stock etcd")
 			}
 		})
 	}
 	if resp := dialRaw(t, m, 2, func(*http.Request, *hello) {}); resp.StatusCode != http.StatusSwitchingProtocols {
-		t.Errorf("negative control: a good dial got %s", resp.Status)
+		t.Errorf("negative control: a valid dial got %s", resp.Status)
 	}
 }
 
-// TestRefusalsAreLoggedSeldom: whoever reaches the peer URL could fill the log otherwise, in a peer's name or
-// in none.
+// Without a rate limit, any client that can reach the peer URL could flood the log.
 func TestRefusalsAreLoggedSeldom(t *testing.T) {
 	var warnings atomic.Int64
 	count := func(e zapcore.Entry) error {
@@ -121,7 +120,7 @@ func TestRefusalsAreLoggedSeldom(t *testing.T) {
 		"a connected member": {2, http.StatusConflict},
 	} {
 		t.Run(name, func(t *testing.T) {
-			time.Sleep(refuseLogEvery) // since what was refused while they met
+			time.Sleep(refuseLogEvery) // let the rate limit recover from rejections during the handshake
 			warnings.Store(0)
 			const dials = 20
 			begin := time.Now()
@@ -131,14 +130,13 @@ func TestRefusalsAreLoggedSeldom(t *testing.T) {
 				}
 			}
 			if n, most := warnings.Load(), 1+int64(time.Since(begin)/refuseLogEvery); n < 1 || n > most {
-				t.Errorf("%d warnings of %d dials, want 1 to %d", n, dials, most)
+				t.Errorf("got %d warnings for %d dials, want 1 to %d", n, dials, most)
 			}
 		})
 	}
 }
 
-// TestProofIsForOneKey: what shows that a member was reached under its URL is good for the stream that it was made
-// for, and no other.
+// A proof is valid only for the stream whose public key it covers.
 func TestProofIsForOneKey(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0], members[1]
@@ -154,9 +152,9 @@ func TestProofIsForOneKey(t *testing.T) {
 		}).StatusCode
 	}
 	if got := with(true); got != http.StatusForbidden {
-		t.Errorf("a proof for another key got %d", got)
+		t.Errorf("proof for another key: status = %d, want 403", got)
 	}
 	if got := with(false); got != http.StatusSwitchingProtocols {
-		t.Errorf("negative control: a good one got %d", got)
+		t.Errorf("negative control: a valid proof got status %d", got)
 	}
 }

@@ -3,22 +3,22 @@ package bootstrap
 import "time"
 
 const (
-	// keepAlivesPerTimeout keep-alives of a control stream fit into the control
-	// timeout, so that one may be lost, and come a retransmission later.
+	// keepAlivesPerTimeout is the number of keep-alives per control timeout. It leaves time to
+	// retransmit a lost keep-alive.
 	keepAlivesPerTimeout = 5
-	// easyKeepAlive is often enough whatever the timeout is from easyTimeout on: what
-	// idle members cost is wake-ups.
+	// relaxedKeepAlive is the shortest keep-alive interval for timeouts of relaxedTimeout or more.
+	// Wake-ups dominate the cost of an idle member.
 	easyKeepAlive, easyTimeout = time.Second / 3, time.Second
-	// maxKeepAlive is the longest pause, as peer listeners close connections that say
-	// nothing for 5 s.
+	// maxKeepAlive is the longest keep-alive interval. Peer listeners close connections that are
+	// idle for 5 s.
 	maxKeepAlive = time.Second
-	// hangUpAfter: a control stream to a peer that is reached by relays is dialled
-	// again when nothing has come on it for so long, a keep-alive and a half: on a link that
-	// was cut TCP tries again ever more seldom, and is late to notice that it is mended.
+	// redialAfter, one and a half keep-alive intervals, is the minimum silence after which the
+	// direct control stream to a relayed peer is redialed. TCP backs off on a broken link, so the
+	// old connection would be slow to notice a recovery.
 	hangUpAfter = easyKeepAlive * 3 / 2
 )
 
-// KeepAlive is how often a control stream says that it lives.
+// KeepAlive returns the keep-alive interval of control streams for the given control timeout.
 func KeepAlive(timeout time.Duration) time.Duration {
 	every := timeout / keepAlivesPerTimeout
 	if timeout >= easyTimeout {
@@ -27,14 +27,15 @@ func KeepAlive(timeout time.Duration) time.Duration {
 	return min(every, maxKeepAlive)
 }
 
-// controlRTTs and maxControlTimeout: on a link whose queues are full the control stream is
-// given the time for a keep-alive that is lost and sent again, as etcd gives its own at most.
+// On a congested link, the control timeout grows to one keep-alive interval plus controlRTTs round
+// trips, which allows for a retransmission. The growth is capped at maxControlTimeout, which is
+// etcd's own read timeout.
 const (
 	controlRTTs       = 4
 	maxControlTimeout = 5 * time.Second
 )
 
-// Timeout is the silence of the control stream after which the peer's URL counts as
+// Timeout returns how long the control stream may be silent before the peer's URL is considered
 // dead.
 func (p *Peer) Timeout() time.Duration {
 	timeout := p.l.cfg.ControlTimeout

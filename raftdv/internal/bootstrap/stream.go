@@ -15,27 +15,28 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-// controlStream is one upgraded connection after both hellos. A nil one is not open.
+// A controlStream is an upgraded connection on which both hellos have been exchanged.
 type controlStream struct {
 	conn      net.Conn
-	url       url.URL  // that this member dialled
-	via       types.ID // the relay that it came by; 0: none
-	ours      *hello   // what was said then
+	url       url.URL  // the URL that this member dialed
+	via       types.ID // the relay, or 0 for a direct stream
+	ours      *hello   // the hello that this member sent when it dialed
 	theirs    *hello
-	token     []byte // that this member gave out when it dialled
-	shown     []byte // the proof that this member has last shown for it; guarded by the peer's lock
-	proven    bool   // the peer dialled, and showed the token; guarded by the peer's lock
-	tls       bool   // the peer URL asks for TLS
-	sealed    bool   // the connection has it
+	token     []byte // the token that this member sent when it dialed
+	shown     []byte // the last proof sent for this stream; guarded by Peer.mu
+	proven    bool   // the peer dialed and proved the token; guarded by Peer.mu
+	tls       bool   // the peer URL has a TLS scheme
+	sealed    bool   // the connection actually uses TLS
 	secret    []byte
-	noSession error // why no key for udp, shm and verbs can be had
+	noSession error // why no session keys can be derived, or nil
 
-	opened time.Time       // when it was given to its port
-	done   <-chan struct{} // closed when it ends
-	hungUp bool            // guarded by the peer's lock
+	opened time.Time       // when the stream was attached to its port
+	done   <-chan struct{} // closed when the stream ends
+	hungUp bool            // guarded by Peer.mu
 }
 
-// isOpen reports whether the stream was taken by its port and has not ended.
+// isOpen reports whether the stream is attached to a port and has not ended. It returns false for a
+// nil stream.
 func (s *controlStream) isOpen() bool {
 	if s == nil || s.done == nil {
 		return false
@@ -48,11 +49,11 @@ func (s *controlStream) isOpen() bool {
 	}
 }
 
-// secure: the peer URL asks for TLS, or the connection has it.
+// secure reports whether the stream uses TLS or is supposed to.
 func (s *controlStream) secure() bool { return s.tls || s.sealed }
 
-// agree makes the secret of the two ends from both hellos as they were sent. session is that of
-// TLS, if there is any.
+// agree derives the stream's shared secret from both hellos, exactly as they were sent. session is
+// the TLS session, or nil.
 func (s *controlStream) agree(own *ecdh.PrivateKey, session *tls.ConnectionState, request, answer string) {
 	var keying []byte
 	if s.sealed = session != nil; s.secure() {
@@ -64,13 +65,14 @@ func (s *controlStream) agree(own *ecdh.PrivateKey, session *tls.ConnectionState
 	s.secret, s.noSession = streamSecret(own, s.theirs.Key, keying, request, answer)
 }
 
-// receive has a port take the peer's frames from the stream. After an error it is closed.
+// receive attaches the stream to port for receiving the peer's frames. It closes the stream on
+// error.
 func (s *controlStream) receive(port *stream.Port) error {
 	done, err := port.AttachReceive(fabric.MemberID(s.theirs.From), s.session(), s.conn, nil)
 	return s.taken(done, err)
 }
 
-// send has a port send frames to the peer by the stream. After an error it is closed.
+// send attaches the stream to port for sending frames to the peer. It closes the stream on error.
 func (s *controlStream) send(port *stream.Port, buffered []byte) error {
 	done, err := port.AttachSend(fabric.MemberID(s.theirs.From), s.session(), s.conn, buffered)
 	return s.taken(done, err)
@@ -85,7 +87,7 @@ func (s *controlStream) taken(done <-chan struct{}, err error) error {
 	return nil
 }
 
-// session is what the stream fabric has to know of an upgraded connection.
+// session returns the parameters that the stream fabric needs for this connection.
 func (s *controlStream) session() stream.Session {
 	return stream.Session{
 		PeerIncarnation: s.theirs.Incarnation, Checksum: !s.sealed,
@@ -93,7 +95,7 @@ func (s *controlStream) session() stream.Session {
 	}
 }
 
-// curve is that of the key exchange. Unlike X25519, P-256 is allowed in FIPS 140-only mode.
+// curve is the curve of the key exchange. Unlike X25519, P-256 is allowed in FIPS 140-only mode.
 var curve = ecdh.P256()
 
 // publicKeyLen is the length of an uncompressed point of curve.
@@ -102,7 +104,7 @@ const publicKeyLen = 65
 func newKey() (*ecdh.PrivateKey, error) {
 	priv, err := curve.GenerateKey(rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("session key: %w", err)
+		return nil, fmt.Errorf("generate session key: %w", err)
 	}
 	return priv, nil
 }

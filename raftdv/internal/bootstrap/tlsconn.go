@@ -9,14 +9,15 @@ import (
 
 const exporterLabel = "EXPORTER-raftdv-bootstrap-v1"
 
-// errNoExporter: a connection of a TLS listener whose TLS session cannot be
-// reached. Nothing may then go over udp, shm or verbs.
+// errNoExporter means that a connection should use TLS but its TLS session is inaccessible. The
+// udp, shm and verbs fabrics must not be used then.
 var errNoExporter = errors.New("the TLS session under this connection cannot be reached")
 
-// maxWrappers bounds how deep a connection is looked into.
+// maxWrappers limits how many connection wrappers are unwrapped.
 const maxWrappers = 8
 
-// under returns the first connection, c or under c, that is wanted.
+// under unwraps c until it finds a connection for which wanted returns true. It returns nil if
+// there is none.
 func under(c net.Conn, wanted func(net.Conn) bool) net.Conn {
 	for range maxWrappers {
 		if wanted(c) {
@@ -31,9 +32,9 @@ func under(c net.Conn, wanted func(net.Conn) bool) net.Conn {
 	return nil
 }
 
-// tlsState finds the TLS session under a hijacked connection: etcd serves
-// peers through a connection multiplexer, so net/http does not see it. nil: there is none, or
-// it cannot be reached.
+// tlsState returns the TLS session under a hijacked connection, or nil if there is none or it is
+// inaccessible. net/http does not report the session, because etcd serves peers through a
+// connection multiplexer.
 func tlsState(c net.Conn) *tls.ConnectionState {
 	t, ok := under(c, func(c net.Conn) bool { _, ok := c.(*tls.Conn); return ok }).(*tls.Conn)
 	if !ok {
@@ -43,7 +44,7 @@ func tlsState(c net.Conn) *tls.ConnectionState {
 	return &s
 }
 
-// socketUnder finds the socket; nil if it is not to be seen.
+// socketUnder returns the TCP or Unix socket under c, or nil if it is inaccessible.
 func socketUnder(c net.Conn) net.Conn {
 	return under(c, func(c net.Conn) bool {
 		switch c.(type) {

@@ -20,30 +20,30 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// A tunnel is a connection to a member that connects it to the peer's URL, or to the
-// next member on the way there. What runs through it is what runs on a direct
-// connection, TLS between the two ends included: who relays can neither read nor
-// alter it, and acks are those of the other end.
+// A relay connection is a byte stream that a relay forwards to the destination's URL, or to the
+// next relay on the path. It carries the same bytes as a direct connection, including end-to-end
+// TLS. With TLS, the relay can therefore neither read nor alter the traffic. Acknowledgments always
+// come from the destination.
 const (
-	// viaHeader asks for a tunnel: the id of the member at its end and how many
-	// further members it may pass. relayedHeader names the member that a control stream
-	// came by.
+	// viaHeader requests a relay connection. Its value is the destination's member ID and the
+	// number of further relays allowed. relayedHeader marks a relayed control stream, and names the
+	// first relay.
 	viaHeader     = "X-Dv-Via"
 	relayedHeader = "X-Dv-Relayed"
 
-	// maxTunnels bounds the tunnels that a member keeps open for others,
-	// maxTunnelsEach those of one of them.
+	// maxRelayConns limits the connections that a member relays in total, and maxRelayConnsEach
+	// limits those for one requesting member.
 	maxTunnels     = 64
 	maxTunnelsEach = 8
-	// maxHops bounds the members that one tunnel passes.
+	// maxHops limits the number of relays on one path.
 	maxHops = 8
-	// tunnelTimeout bounds how long a tunnel takes to be there.
+	// relayConnTimeout limits the time to establish a relay connection.
 	tunnelTimeout = time.Second
 )
 
-// tunnels are those that this member keeps open for others.
+// relayConns is the set of connections that this member relays for other members.
 type tunnels struct {
-	// opened and bytes count what was relayed.
+	// opened counts relayed connections, and bytes counts forwarded bytes.
 	opened, bytes atomic.Uint64
 
 	wg   sync.WaitGroup
@@ -52,14 +52,14 @@ type tunnels struct {
 	over bool
 }
 
-// tunnel connects two members by way of this one.
+// A relayConn connects two other members through this member.
 type tunnel struct {
 	from, to  types.ID
 	near, far net.Conn
-	cut       bool // far, which is still dialled, is not wanted any more
+	cut       bool // the connection was aborted, possibly while far was still being dialed
 }
 
-// end is called with tunnels.mu held.
+// end aborts the connection. relayConns.mu must be held.
 func (t *tunnel) end() {
 	t.cut = true
 	t.close()
@@ -73,7 +73,7 @@ func (t *tunnel) close() {
 	}
 }
 
-// serveVia answers the peer, which asks for a tunnel.
+// serveVia serves the peer's request for a relay connection.
 func (p *Peer) serveVia(w http.ResponseWriter, r *http.Request, theirs *hello) *refusal {
 	id, hops, err := parseVia(r.Header.Get(viaHeader))
 	if err != nil {
@@ -83,17 +83,17 @@ func (p *Peer) serveVia(w http.ResponseWriter, r *http.Request, theirs *hello) *
 	to, here := p.l.peer(id), id == self
 	switch proven, err := p.checkProof(theirs); {
 	case p.l.cfg.Relay == nil:
-		return refuse(http.StatusNotImplemented, "member %s relays nothing: it was told so", self)
+		return refuse(http.StatusNotImplemented, "member %s has relays disabled", self)
 	case err != nil:
 		return &refusal{http.StatusForbidden, err}
 	case !proven:
-		return refuse(http.StatusForbidden, "member %s does not prove that it dials from its own URL: dial again after it was dialled", p.id)
+		return refuse(http.StatusForbidden, "relay request of member %s is not authenticated: retry after this member has dialed it", p.id)
 	case here && !p.paused.Load():
 		return p.serveInner(w, r)
 	case to == nil || to == p:
-		return refuse(http.StatusNotFound, "member %s is no peer of member %s", id, self)
+		return refuse(http.StatusNotFound, "member %s is not a peer of member %s", id, self)
 	case to.paused.Load() || p.paused.Load():
-		return refuse(http.StatusServiceUnavailable, "member %s is cut off from one of the two", self)
+		return refuse(http.StatusServiceUnavailable, "member %s has paused traffic to the source or the destination", self)
 	}
 	tun, no := p.l.admitTunnel(p.id, id)
 	if no != nil {
@@ -106,12 +106,12 @@ func (p *Peer) serveVia(w http.ResponseWriter, r *http.Request, theirs *hello) *
 	ts.mu.Lock()
 	tun.far = far
 	if err == nil && tun.cut {
-		err = errors.New("it was cut off, or this member stops")
+		err = errors.New("the peer was paused or removed, or this member is stopping")
 	}
 	ts.mu.Unlock()
 	if err != nil {
 		ts.end(tun)
-		return refuse(http.StatusBadGateway, "member %s does not reach member %s: %w", self, id, err)
+		return refuse(http.StatusBadGateway, "member %s cannot reach member %s: %w", self, id, err)
 	}
 	return p.l.join(w, r, tun)
 }
@@ -123,13 +123,14 @@ func parseVia(text string) (to types.ID, hops int, err error) {
 		hops, err = strconv.Atoi(rest)
 	}
 	if err != nil || hops < 0 || hops > maxHops {
-		return 0, 0, fmt.Errorf("header %s is %q: want a member's id and 0 to %d", viaHeader, text, maxHops)
+		return 0, 0, fmt.Errorf("header %s is %q, want a member ID and a hop count from 0 to %d", viaHeader, text, maxHops)
 	}
 	return to, hops, nil
 }
 
-// admitTunnel counts a tunnel, if there is room for it, and both ends are in the cluster: cut,
-// which follows a removal, may have looked already.
+// admitRelayConn registers a new relay connection if the limits allow it and both ends are still in
+// the cluster. Membership is checked under the lock, because the call to cut that follows a removal
+// may already have run.
 func (l *Local) admitTunnel(from, to types.ID) (*tunnel, *refusal) {
 	ts := &l.tunnels
 	ts.mu.Lock()
@@ -142,7 +143,7 @@ func (l *Local) admitTunnel(from, to types.ID) (*tunnel, *refusal) {
 	}
 	here := l.peer(from) != nil && (to == l.cfg.ID || l.peer(to) != nil)
 	if !here || ts.over || len(ts.open) >= maxTunnels || same >= maxTunnelsEach {
-		return nil, refuse(http.StatusServiceUnavailable, "member %s relays %d connections, %d for one member, and no more", l.cfg.ID, maxTunnels, maxTunnelsEach)
+		return nil, refuse(http.StatusServiceUnavailable, "member %s accepts no more relay connections (limits: %d in total, %d per member)", l.cfg.ID, maxTunnels, maxTunnelsEach)
 	}
 	if ts.open == nil {
 		ts.open = map[*tunnel]bool{}
@@ -153,8 +154,8 @@ func (l *Local) admitTunnel(from, to types.ID) (*tunnel, *refusal) {
 	return tun, nil
 }
 
-// takeOver takes the connection of who asked for a tunnel from its server, and returns what that
-// has read of it. Without a connection the tunnel has ended.
+// takeOver hijacks the requester's connection and completes the upgrade. It returns the connection
+// and its buffered reader. On failure it ends the relay connection and returns a nil connection.
 func (l *Local) takeOver(w http.ResponseWriter, r *http.Request, tun *tunnel) (net.Conn, *bufio.Reader, *refusal) {
 	ts := &l.tunnels
 	conn, rw, no := hijack(w)
@@ -186,14 +187,15 @@ func (ts *tunnels) forget(tun *tunnel) {
 	ts.wg.Done()
 }
 
-// reach connects to the peer's URL, or to a member that is nearer to it, for another one.
+// reach connects to the peer on behalf of the member from, either directly or through a further
+// relay.
 func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error) {
 	direct, members := p.h.Relays()
 	if direct {
 		if u := p.urls.pick(); u.Scheme == "https" {
 			if conn, err := p.tunnel(ctx, p.id, 0); err == nil {
 				return conn, nil
-			} // an older release: it takes connections of members whose certificates name this address
+			} // Fall back for older releases, which accept the connection only if the requester's certificate names this member's address.
 		}
 		return p.connect(ctx)
 	}
@@ -204,12 +206,12 @@ func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error
 		}
 	}
 	if len(relays) == 0 {
-		return nil, errors.New("they do not hear each other")
+		return nil, errors.New("no direct link and no further relay")
 	}
 	return firstRelay(ctx, &p.l.tunnels.wg, relays, func(ctx context.Context, via *Peer) (net.Conn, error) { return via.tunnel(ctx, p.id, hops-1) })
 }
 
-// connect opens a connection to the peer's URL, without TLS: that is between the ends.
+// connect opens a plain TCP connection to the peer's URL. TLS, if any, runs end to end inside it.
 func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 	u := p.urls.pick()
 	if err := relayable(&u); err != nil {
@@ -234,7 +236,8 @@ func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 	return conn, err
 }
 
-// relayable: unix sockets are for members of one host.
+// relayable returns an error unless u is a TCP URL. Unix sockets are not reachable from other
+// hosts.
 func relayable(u *url.URL) error {
 	if u.Scheme != "http" && u.Scheme != "https" {
 		return fmt.Errorf("peer URL %s cannot be reached from another host", u.Redacted())
@@ -242,7 +245,7 @@ func relayable(u *url.URL) error {
 	return nil
 }
 
-// join takes the connection over and passes on what comes, both ways.
+// join hijacks the requester's connection and starts forwarding bytes in both directions.
 func (l *Local) join(w http.ResponseWriter, r *http.Request, tun *tunnel) *refusal {
 	conn, rest, no := l.takeOver(w, r, tun)
 	if conn == nil {
@@ -250,7 +253,7 @@ func (l *Local) join(w http.ResponseWriter, r *http.Request, tun *tunnel) *refus
 	}
 	ts := &l.tunnels
 	ts.opened.Add(1)
-	l.lg.Info("relays a connection", zap.String("from", tun.from.String()), zap.String("to", tun.to.String()))
+	l.lg.Info("relaying a connection", zap.String("from", tun.from.String()), zap.String("to", tun.to.String()))
 	early := buffered(rest)
 	go func() {
 		defer ts.end(tun)
@@ -271,11 +274,11 @@ func (l *Local) join(w http.ResponseWriter, r *http.Request, tun *tunnel) *refus
 }
 
 func (ts *tunnels) pass(dst, src net.Conn) {
-	n, _ := io.Copy(dst, src) // either end may go at any time
+	n, _ := io.Copy(dst, src) // either end may disconnect at any time
 	ts.bytes.Add(uint64(n))
 }
 
-// cut ends the tunnels from or to a member.
+// cut closes the relay connections from or to the given member.
 func (ts *tunnels) cut(id types.ID) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -286,7 +289,7 @@ func (ts *tunnels) cut(id types.ID) {
 	}
 }
 
-// stop ends all tunnels and waits for that.
+// stop closes all relay connections and waits for their goroutines.
 func (ts *tunnels) stop() {
 	ts.mu.Lock()
 	ts.over = true
@@ -297,20 +300,20 @@ func (ts *tunnels) stop() {
 	ts.wg.Wait()
 }
 
-// count is how many tunnels are open.
+// count returns the number of open relay connections.
 func (ts *tunnels) count() int {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	return len(ts.open)
 }
 
-// tunnel asks this peer for a connection to another member.
+// openRelayConn asks this peer to relay a connection to another member.
 func (p *Peer) tunnel(ctx context.Context, to types.ID, hops int) (net.Conn, error) {
 	p.mu.Lock()
 	features := p.features
 	p.mu.Unlock()
 	if features&FeatureRelays == 0 {
-		return nil, fmt.Errorf("member %s relays nothing", p.id)
+		return nil, fmt.Errorf("member %s has relays disabled", p.id)
 	}
 	ours, _, err := p.dialHello()
 	if err != nil {
@@ -324,12 +327,13 @@ func (p *Peer) tunnel(ctx context.Context, to types.ID, hops int) (net.Conn, err
 	conn, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
 		defer resp.Body.Close()
-		return nil, fmt.Errorf("member %s answered %s: %s", p.id, resp.Status, answerText(resp))
+		return nil, fmt.Errorf("member %s responded with %s: %s", p.id, resp.Status, answerText(resp))
 	}
 	return &upgradedConn{conn, nc, func() {}}, nil
 }
 
-// through makes HTTP requests to a member by way of this peer.
+// through returns a RoundTripper that sends requests to the member to, using this peer as the
+// relay.
 func (p *Peer) through(to types.ID) (http.RoundTripper, error) {
 	cfg, err := p.l.cfg.TLS.ClientConfig()
 	if err != nil {

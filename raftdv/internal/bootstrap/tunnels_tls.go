@@ -9,12 +9,12 @@ import (
 	"go.uber.org/zap"
 )
 
-// serveInner takes a tunnel whose end is this member, from who relays, and answers what
-// runs through it as the peer listener would. That compares a client's certificate with
-// the address that it comes from; here it is who relays that comes from there, and has a
-// certificate for it.
+// serveInner accepts a relay connection whose destination is this member, and serves the TLS
+// connection inside it. The peer listener cannot do that, because it checks the client's
+// certificate against the source address, which is the relay's. Here that check has been applied to
+// the relay's own certificate on the outer connection.
 //
-// Until its request has come the connection counts as one that this member relays.
+// The connection counts toward the relay limits until its request arrives.
 func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {
 	l := p.l
 	cfg, err := l.cfg.TLS.ServerConfig()
@@ -34,18 +34,19 @@ func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {
 	mux.Handle(Path, l)
 	s := http.Server{Handler: mux, ReadHeaderTimeout: upgradeTimeout, ErrorLog: zap.NewStdLog(l.lg), ConnState: func(_ net.Conn, s http.ConnState) {
 		switch s {
-		case http.StateHijacked: // it is a control stream now
+		case http.StateHijacked: // the connection is now a control stream
 			l.tunnels.forget(tun)
 		case http.StateClosed:
 			l.tunnels.end(tun)
 		}
 	}}
 	s.SetKeepAlivesEnabled(false)
-	_ = s.Serve(&oneConn{conn: tls.Server(&readAhead{conn, rest}, cfg)}) // returns at once, what it serves goes on
+	// Serve returns immediately, and the connection is served in the background
+	_ = s.Serve(&oneConn{conn: tls.Server(&readAhead{conn, rest}, cfg)})
 	return nil
 }
 
-// oneConn is a listener that somebody has come to.
+// oneConn is a net.Listener that yields a single connection.
 type oneConn struct{ conn net.Conn }
 
 func (l *oneConn) Accept() (conn net.Conn, err error) {
@@ -57,7 +58,8 @@ func (l *oneConn) Accept() (conn net.Conn, err error) {
 func (l *oneConn) Close() error   { return nil }
 func (l *oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 
-// readAhead is a connection of which the server has read more than the request.
+// readAhead is a connection whose reads go through the HTTP server's buffer, which may hold bytes
+// beyond the request.
 type readAhead struct {
 	net.Conn
 	r *bufio.Reader

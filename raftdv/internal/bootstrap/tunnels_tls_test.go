@@ -18,8 +18,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
-// hostTLS makes, for each address, the certificate of a member that runs there alone, of
-// one authority: what a cluster on several hosts has.
+// hostTLS creates a CA and one certificate per address that is valid only for that address, as in a
+// cluster on separate hosts.
 func hostTLS(t *testing.T, addrs ...string) (infos []transport.TLSInfo) {
 	t.Helper()
 	dir := t.TempDir()
@@ -65,8 +65,8 @@ func hostTLS(t *testing.T, addrs ...string) (infos []transport.TLSInfo) {
 	return infos
 }
 
-// amongHosts starts three members, each on an address of its own with a certificate for that
-// alone, connected.
+// amongHosts starts three connected members, each with its own address and a certificate for only
+// that address.
 func amongHosts(t *testing.T, skipSAN bool) (a, b, c *member) {
 	t.Helper()
 	addrs := []string{"127.0.0.11", "127.0.0.12", "127.0.0.13"}
@@ -79,11 +79,10 @@ func amongHosts(t *testing.T, skipSAN bool) (a, b, c *member) {
 	return members[0], members[1], members[2]
 }
 
-// Members on hosts of their own, each with a certificate for its own address, connect
-// others: etcd's peer listeners compare a client's certificate with the address that it
-// comes from, which is that of who relays.
+// Relaying must work with per-host certificates, although etcd's peer listener checks a client's
+// certificate against the source address, which is the relay's.
 func TestRelayAmongHosts(t *testing.T) {
-	for _, skip := range []bool{true, false} { // the control: nobody compares
+	for _, skip := range []bool{true, false} { // true is the control, in which the address is not checked
 		t.Run(fmt.Sprintf("skip-client-san-verification=%v", skip), func(t *testing.T) {
 			a, b, c := amongHosts(t, skip)
 			s, err := a.peer(b.id).dialVia(t.Context(), a.peer(c.id))
@@ -95,8 +94,8 @@ func TestRelayAmongHosts(t *testing.T) {
 	}
 }
 
-// Connections that come by way of a member and say nothing are bounded, and do not outlive
-// the member that they came to.
+// Idle relay connections to a destination are limited in number, and are closed when the
+// destination stops.
 func TestSilentInnerConnections(t *testing.T) {
 	_, b, c := amongHosts(t, false)
 	var conns []net.Conn
@@ -110,12 +109,12 @@ func TestSilentInnerConnections(t *testing.T) {
 	}
 	if conn, err := c.peer(b.id).tunnel(t.Context(), b.id, 0); err == nil {
 		conn.Close()
-		t.Fatalf("connection %d is taken", maxTunnelsEach+1)
+		t.Fatalf("connection %d was accepted despite the limit", maxTunnelsEach+1)
 	}
 	conns[0].Close()
-	eventually(t, "there is room again", func() bool { return b.Tunnels().Open == maxTunnelsEach-1 })
+	eventually(t, "the closed connection is released", func() bool { return b.Tunnels().Open == maxTunnelsEach-1 })
 	b.Stop()
 	if n := b.Tunnels().Open; n != 0 {
-		t.Errorf("%d connections outlive their member", n)
+		t.Errorf("%d connections are still open after Stop", n)
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// dialWithToken dials m in the name of the member that it gave the token to.
+// dialWithToken dials m in the name of member as, with a proof of the given token, and returns the
+// status code.
 func dialWithToken(t *testing.T, m, as *member, token []byte, via string) int {
 	t.Helper()
 	return dialRaw(t, m, as.id, func(r *http.Request, h *hello) {
@@ -21,14 +22,14 @@ func dialWithToken(t *testing.T, m, as *member, token []byte, via string) int {
 	}).StatusCode
 }
 
-// secondURL returns another URL at which m answers.
+// secondURL returns an additional URL that m serves.
 func secondURL(t *testing.T, m *member) string {
 	s := httptest.NewServer(&m.Local)
 	t.Cleanup(s.Close)
 	return s.URL
 }
 
-// sharedKey waits until a and b agree on a session key that is not the given one.
+// sharedKey waits until a and b agree on a session key that differs from not.
 func sharedKey(t *testing.T, a, b *member, not []byte) (key []byte) {
 	t.Helper()
 	keys := func(p *Peer) (k Keys) {
@@ -38,7 +39,7 @@ func sharedKey(t *testing.T, a, b *member, not []byte) (key []byte) {
 		}
 		return k
 	}
-	eventually(t, "they agree on a new key", func() bool {
+	eventually(t, "the members agree on a new key", func() bool {
 		var theirs []byte
 		key, theirs = keys(a.peer(b.id)).Send, keys(b.peer(a.id)).Recv
 		return key != nil && bytes.Equal(key, theirs) && !bytes.Equal(key, not)
@@ -68,7 +69,7 @@ func TestTokenOfAFormerURLProvesNothing(t *testing.T) {
 	p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
 	eventually(t, "the relay of the former token is closed", func() bool { return a.Tunnels().Open == 0 })
 	if got := dialWithToken(t, a, b, former, ""); got != http.StatusForbidden {
-		t.Errorf("after the peer has answered: got status %d for a control stream", got)
+		t.Errorf("after the peer responded at its new URL: got status %d for a control stream", got)
 	}
 }
 
@@ -82,7 +83,7 @@ func TestKeysAndPostsFollowANewURLOnceItAnswers(t *testing.T) {
 
 			p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
 			if !bytes.Equal(sharedKey(t, a, b, nil), key) || !bytes.Equal(p.Vouched("post"), post) {
-				t.Error("the peer is cut off before it answers under its new URL")
+				t.Error("keys or proofs changed before the peer responded at its new URL")
 			}
 
 			p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
@@ -94,7 +95,7 @@ func TestKeysAndPostsFollowANewURLOnceItAnswers(t *testing.T) {
 	}
 }
 
-// A peer that still runs under its former URL has only the former token.
+// A peer that is still running at its former URL has only the old token.
 func TestPeerUnderAFormerURLReconnectsAndProvesItselfLater(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[1], members[0]
@@ -111,7 +112,7 @@ func TestPeerUnderAFormerURLReconnectsAndProvesItselfLater(t *testing.T) {
 	})
 
 	p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
-	eventually(t, "the peer has shown the new token", func() bool {
+	eventually(t, "the peer has authenticated with the new token", func() bool {
 		b.peer(a.id).Prove()
 		return p.State().Proven
 	})
@@ -122,11 +123,11 @@ func TestProcessAtAFormerURLDoesNotShutOutThePeer(t *testing.T) {
 	a, b := members[0], members[1]
 	p := a.peer(b.id)
 	p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
-	p.met(&hello{Incarnation: b.cfg.Incarnation - 1}, true) // an answer under the new URL
+	p.met(&hello{Incarnation: b.cfg.Incarnation - 1}, true) // a response from the new URL
 	k := a.known(b.id)
 	k.with(func() {
 		if last := k.met[len(k.met)-1]; !last.Disowned {
-			t.Errorf("the process at the former URL is still taken for the peer: %+v", last)
+			t.Errorf("the process at the former URL was not disowned: %+v", last)
 		}
 	})
 }

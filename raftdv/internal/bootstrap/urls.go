@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// urlPicker goes round the URLs of a peer when one does not answer.
+// urlPicker selects one of a peer's URLs, and advances to the next when that URL is unreachable.
 type urlPicker struct {
 	mu     sync.Mutex // guards the fields below
 	urls   types.URLs
