@@ -74,7 +74,7 @@ func asNewer(n *node) func(map[string]any) {
 }
 
 // authenticated reports whether a has verified that b owns its peer URL.
-func authenticated(a, b *node) bool { return a.dv.peer(b.id).control.State().Proven }
+func authenticated(a, b *node) bool { return a.dv.peer(b.id).control.State().Authenticated }
 
 // A dialer that uses a member's ID but does not own its peer URL must not replace that member's
 // control stream.
@@ -215,7 +215,7 @@ func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
 	onRoute(t, name, a, b)
 	close(hole.swallow)
 	if trusted {
-		eventually(t, "the control stream is closed", func() bool { return !b.dv.peer(1).control.Dialled() })
+		eventually(t, "the control stream is closed", func() bool { return !b.dv.peer(1).control.Dialed() })
 		if got := b.dv.peer(1).routeName(); got != name {
 			t.Errorf("route = %s, want the trusted fabric", got)
 		}

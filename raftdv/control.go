@@ -28,9 +28,9 @@ type controlHandler struct {
 	membership *membership
 }
 
-// Met records the incarnation and features that a peer announced in a handshake. It is called
+// Handshake records the incarnation and features that a peer announced in a handshake. It is called
 // before the first frame from that incarnation arrives.
-func (h *controlHandler) Met(m bootstrap.Process) {
+func (h *controlHandler) Handshake(m bootstrap.Process) {
 	p := h.peer
 	h.setProcess(m)
 	if m.Disowned {
@@ -55,8 +55,8 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 		EarlyCommit: m.Features&bootstrap.FeatureEarlyCommit != 0,
 		Confirms:    m.Features&bootstrap.FeatureConfirmations != 0,
 		Attempts:    m.Features&bootstrap.FeatureAttempts != 0,
-		Rollback:    m.Features&bootstrap.FeatureMemory != 0,
-		Audit:       m.Features&bootstrap.FeatureClaims != 0,
+		Rollback:    m.Features&bootstrap.FeatureRollback != 0,
+		Audit:       m.Features&bootstrap.FeatureAudit != 0,
 		Ordered:     m.Features&bootstrap.FeatureOrdered != 0,
 	}
 	h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Met(now, p.member, m.Incarnation, can) })
@@ -106,13 +106,13 @@ func (h *controlHandler) Connected(heard bool) {
 // process is running at the peer's URL.
 func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
-	stranger := errors.Is(err, bootstrap.ErrStranger)
+	stranger := errors.Is(err, bootstrap.ErrUnknownMember)
 	if h.cfg.RequireFabric && stranger {
 		h.inner.AddPeer(p.id, p.control.URLs()) // Repeated calls have no effect.
 		p.rafthttp.unknownToPeer.Store(true)
 	}
 	notRunning = notRunning && !(h.cfg.TrustFabric && h.reachedDirectly())
-	if bootstrap.Foreign(err) || stranger || notRunning {
+	if bootstrap.Incompatible(err) || stranger || notRunning {
 		h.snapshots.transfers.Forgotten(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
 	if notRunning {
@@ -144,9 +144,9 @@ func (h *controlHandler) Died() {
 	h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Gone(now, p.member) })
 }
 
-// Answers is called when a server responds at one of the peer's current URLs. It ends any temporary
+// Responded is called when a server responds at one of the peer's current URLs. It ends any temporary
 // use of rafthttp, and moves rafthttp off a former URL.
-func (h *controlHandler) Answers() {
+func (h *controlHandler) Responded() {
 	p := h.peer
 	// The peer now knows this member, or has restarted with another transport.
 	if p.rafthttp.unknownToPeer.Swap(false) {
@@ -161,10 +161,10 @@ func (h *controlHandler) Link() bootstrap.Link {
 	p := h.peer
 	r := h.driver.reach(p)
 	return bootstrap.Link{
-		Apart:   r.Apart,
-		Direct:  r.Direct,
-		For:     time.Since(h.started) - r.Since,
-		Relayed: r.Up[h.ports.relay().index],
+		NeedsRelay: r.Apart,
+		Direct:     r.Direct,
+		For:        time.Since(h.started) - r.Since,
+		Relayed:    r.Up[h.ports.relay().index],
 	}
 }
 

@@ -39,7 +39,7 @@ func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
 func awaitStream(t *testing.T, n, by *node) {
 	t.Helper()
 	eventually(t, "the control stream is up", func() bool {
-		return by.dv.peer(n.id).control.Dialled() && n.dv.isUp(by.id, n.dv.ports.stream().index)
+		return by.dv.peer(n.id).control.Dialed() && n.dv.isUp(by.id, n.dv.ports.stream().index)
 	})
 }
 
@@ -53,7 +53,7 @@ func anotherStream(n, by *node, since uint64) bool {
 			lost, again = lost || !v.Link.Up, lost && v.Link.Up
 		}
 	}
-	return again && by.dv.peer(n.id).control.Dialled()
+	return again && by.dv.peer(n.id).control.Dialed()
 }
 
 // closeConnections closes all connections that the followers dialed to the leader, and returns the

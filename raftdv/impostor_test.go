@@ -83,7 +83,7 @@ func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
 	t.Cleanup(a.stop)
 	a.tr.AddPeer(b.id, []string{b.url})
 	conn := impostor(t, a, b)
-	eventually(t, "a has the impostor's token", func() bool { return a.dv.peer(b.id).control.Vouch("") != nil })
+	eventually(t, "a has the impostor's token", func() bool { return a.dv.peer(b.id).control.Proof("") != nil })
 	conn.Close()
 	a.tr.RemovePeer(b.id)
 	a.tr.AddPeer(b.id, []string{b.url})

@@ -35,7 +35,7 @@ func TestReaddedPeerKeepsTokensOnlyForSameURLs(t *testing.T) {
 
 	b.tr.RemovePeer(1)
 	b.tr.AddPeer(1, []string{"http://127.0.0.1:1"})
-	if b.dv.peer(1).control.Vouch("") != nil {
+	if b.dv.peer(1).control.Proof("") != nil {
 		t.Error("the peer kept its tokens although its URL changed")
 	}
 }

@@ -84,7 +84,7 @@ func TestDistantMembersConnectWithFewDials(t *testing.T) {
 	toA, toB := to(a), to(b)
 	a.tr.AddPeer(types.ID(2), toB)
 	b.tr.AddPeer(types.ID(1), toA)
-	eventually(t, "both members are connected", func() bool { return a.dv.peer(2).control.Dialled() && b.dv.peer(1).control.Dialled() })
+	eventually(t, "both members are connected", func() bool { return a.dv.peer(2).control.Dialed() && b.dv.peer(1).control.Dialed() })
 	if n := dials.Load(); n > 8 {
 		t.Errorf("connecting took %d dials, want at most 8", n)
 	}

@@ -69,12 +69,12 @@ func (mo *monitor) check(p *peer) {
 		p.activate()
 	} else {
 		p.deactivateIfSilent(heard)
-		if !heard.IsZero() && time.Since(heard) < p.control.Timeout() && p.control.Dialled() {
+		if !heard.IsZero() && time.Since(heard) < p.control.Timeout() && p.control.Dialed() {
 			p.activate()
 		}
 	}
 	mo.router.gate(p, heard)
-	p.control.Prove()
+	p.control.Authenticate()
 	p.retrySessions()
 }
 
@@ -94,7 +94,7 @@ func (p *peer) heardWithin(heard time.Time, timeout time.Duration) bool {
 // connected reports whether keep-alives are arriving on the control stream that this member dialed
 // to the peer.
 func (p *peer) connected() bool {
-	return p.control.Dialled() && p.heardWithin(p.ports.stream().stream.LastKeepAlive(p.member), p.control.Timeout())
+	return p.control.Dialed() && p.heardWithin(p.ports.stream().stream.LastKeepAlive(p.member), p.control.Timeout())
 }
 
 func (p *peer) activeSince() time.Time {

@@ -41,7 +41,7 @@ func (t *Transport) orderMetrics() metrics.Order {
 	var s State
 	t.orderer.describe(&s)
 	o := s.Order
-	relays := t.local.Tunnels()
+	relays := t.local.RelayStats()
 	f := metrics.Order{
 		View:             o.View,
 		Origin:           o.Origin,

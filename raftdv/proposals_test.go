@@ -41,7 +41,7 @@ func pairOn(t *testing.T, fabrics ...string) (a, b *node) {
 	nodes := startNodes(t, options, options)
 	onRoute(t, fabrics[0], nodes...)
 	a, b = nodes[0], nodes[1]
-	eventually(t, "b has dialed a and can accept its proposals", b.dv.peer(a.id).control.Dialled)
+	eventually(t, "b has dialed a and can accept its proposals", b.dv.peer(a.id).control.Dialed)
 	return a, b
 }
 
@@ -203,7 +203,7 @@ func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 		}
 	}
 	give(b.dv.incarnation, 1000, m)
-	b.dv.control(a.id).Met(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
+	b.dv.control(a.id).Handshake(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
 	give(0, 1000, m)
 	give(0, 1001, proposalMsg(a, b, "last"))
 	eventually(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
@@ -279,8 +279,8 @@ func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
 	time.Sleep(20 * time.Millisecond)
 	a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
-	time.Sleep(300 * time.Millisecond)                                                                                                          // Let the retransmission arrive.
-	b.dv.control(a.id).Met(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
+	time.Sleep(300 * time.Millisecond)                                                                                                                // Let the retransmission arrive.
+	b.dv.control(a.id).Handshake(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
 	close(free)
 	time.Sleep(300 * time.Millisecond)
 	if n := b.proposed()["once"]; n != 1 {

@@ -47,7 +47,7 @@ const proofPurpose = "post"
 // withProof returns a copy of m that includes the proof of its sender, or m itself if the peer has
 // not issued a token. It does not modify m, which belongs to raft.
 func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
-	shown := p.control.Vouch(proofPurpose)
+	shown := p.control.Proof(proofPurpose)
 	if shown == nil {
 		return m
 	}
@@ -91,7 +91,7 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 	if p == nil || !p.connected() {
 		return nil
 	}
-	want := p.control.Vouched(proofPurpose)
+	want := p.control.ExpectedProof(proofPurpose)
 	if shown, _ := splitProof(m); want != nil && !hmac.Equal(shown, want) {
 		return wire.Refused(from, wire.RefusedSender, "posted %v lacks the proof that is required while its sender is connected", m.GetType())
 	}

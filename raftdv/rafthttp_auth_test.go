@@ -117,7 +117,7 @@ func TestConnectedPeersCanPostMessages(t *testing.T) {
 	nodes := startNodes(t, o, other)
 	a, b := nodes[0], nodes[1]
 	eventually(t, "the members are connected and a has b's token", func() bool {
-		return a.dv.peer(b.id).control.Vouch("") != nil && b.dv.peer(a.id).connected()
+		return a.dv.peer(b.id).control.Proof("") != nil && b.dv.peer(a.id).connected()
 	})
 	if route := a.dv.peer(b.id).routeName(); route != metrics.Rafthttp {
 		t.Fatalf("route from a to b = %s, want rafthttp", route)

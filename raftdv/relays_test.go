@@ -167,14 +167,14 @@ func TestCutLinkIsBypassedByRelay(t *testing.T) {
 			if one, other := relayOf(a, b), relayOf(b, a); one != c.id.String() || other != one {
 				t.Errorf("the members use the relays %q and %q, want %s", one, other, c.id)
 			}
-			if n := c.dv.local.Tunnels().Open; n < 2 {
+			if n := c.dv.local.RelayStats().Open; n < 2 {
 				t.Errorf("member %s relays %d connections, want one for each direction", c.id, n)
 			}
 			w.cut(a, b, false)
 			w.await(t, a, b, FabricStream)
 			w.await(t, b, a, FabricStream)
 			reaches(t, a, b)
-			eventually(t, "the relayed connections are closed", func() bool { return c.dv.local.Tunnels().Open == 0 })
+			eventually(t, "the relayed connections are closed", func() bool { return c.dv.local.RelayStats().Open == 0 })
 		})
 	}
 }
@@ -208,7 +208,7 @@ func TestControlStreamOnCutLinkIsRedialed(t *testing.T) {
 	w := startProxied(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
-	eventually(t, "both members have closed the control stream", func() bool { return !a.dv.peer(b.id).control.Dialled() && !b.dv.peer(a.id).control.Dialled() })
+	eventually(t, "both members have closed the control stream", func() bool { return !a.dv.peer(b.id).control.Dialed() && !b.dv.peer(a.id).control.Dialed() })
 	w.cut(a, b, false)
 	w.await(t, a, b, FabricStream)
 }
@@ -253,7 +253,7 @@ func TestAnotherMemberTakesOverRelay(t *testing.T) {
 	w.await(t, a, b, FabricRelay)
 	reaches(t, a, b)
 	via := c
-	if d.dv.local.Tunnels().Open > c.dv.local.Tunnels().Open {
+	if d.dv.local.RelayStats().Open > c.dv.local.RelayStats().Open {
 		via = d
 	}
 	for _, n := range w.nodes {
@@ -281,12 +281,12 @@ func TestMemberWithRelaysDisabledDoesNotRelay(t *testing.T) {
 	eventually(t, "the state reports that the relay was refused", func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.id.String() {
-				return !p.Direct && strings.Contains(p.RelayError, "relays nothing")
+				return !p.Direct && strings.Contains(p.RelayError, "relays disabled")
 			}
 		}
 		return false
 	})
-	if n := c.dv.local.Tunnels().Made; n != 0 {
+	if n := c.dv.local.RelayStats().Made; n != 0 {
 		t.Errorf("the member relayed %d connections, want 0", n)
 	}
 	lastIndex++
@@ -302,7 +302,7 @@ func TestCutPeerClosesRelayedConnections(t *testing.T) {
 	w.cut(a, b, true)
 	w.await(t, a, b, FabricRelay)
 	c.dv.CutPeer(b.id)
-	eventually(t, "the relayed connections are closed", func() bool { return c.dv.local.Tunnels().Open == 0 })
+	eventually(t, "the relayed connections are closed", func() bool { return c.dv.local.RelayStats().Open == 0 })
 	c.dv.MendPeer(b.id)
 	w.await(t, a, b, FabricRelay)
 	reaches(t, a, b)

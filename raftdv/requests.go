@@ -87,7 +87,7 @@ func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
 		return peerhttp.Route{}
 	}
 	// The stream fabric has one connection for each direction, and the response needs the other one.
-	twoWay := port.name != FabricStream || p.control.Dialled() || p.control.Relayed()
+	twoWay := port.name != FabricStream || p.control.Dialed() || p.control.Relayed()
 	return peerhttp.Route{
 		Port:        port.port,
 		Incarnation: p.incarnation(),

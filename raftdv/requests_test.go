@@ -122,7 +122,7 @@ func TestRequestsFollowARelayAndReturn(t *testing.T) {
 
 			w.cut(a, b, false)
 			w.await(t, a, b, FabricStream)
-			eventually(t, "the relay is closed", func() bool { return w.nodes[2].dv.local.Tunnels().Open == 0 })
+			eventually(t, "the relay is closed", func() bool { return w.nodes[2].dv.local.RelayStats().Open == 0 })
 			requestArrives(t, a, b)
 		})
 	}
@@ -155,6 +155,6 @@ func TestRequestsUseATrustedFabricWhileThePeerURLIsCut(t *testing.T) {
 	a, b := w.nodes[0], w.nodes[1]
 	onRoute(t, FabricUDP, a, b)
 	w.cut(a, b, true)
-	eventually(t, "the control stream is closed", func() bool { return !a.dv.peer(b.id).control.Dialled() })
+	eventually(t, "the control stream is closed", func() bool { return !a.dv.peer(b.id).control.Dialed() })
 	requestArrives(t, a, b)
 }

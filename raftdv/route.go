@@ -28,7 +28,7 @@ type router struct {
 // gate enables udp, shm and verbs for the peer only while its control stream is alive. heard is the
 // time of the last keep-alive.
 func (rt *router) gate(p *peer, heard time.Time) {
-	rt.ports.setGates(p.member, rt.driver.reach(p).Up[rt.ports.stream().index] && p.control.Dialled() && p.heardWithin(heard, p.control.Timeout()))
+	rt.ports.setGates(p.member, rt.driver.reach(p).Up[rt.ports.stream().index] && p.control.Dialed() && p.heardWithin(heard, p.control.Timeout()))
 }
 
 // linkChanged passes a port's new link state to the engine, and reports the change.

@@ -100,7 +100,7 @@ func TestHangingDNSDoesNotDelayRedial(t *testing.T) {
 		b.conns.cut()
 		cut := time.Now()
 		time.Sleep(500 * time.Millisecond)
-		eventually(t, "a has redialed b", a.dv.peer(b.id).control.Dialled)
+		eventually(t, "a has redialed b", a.dv.peer(b.id).control.Dialed)
 		if took := time.Since(cut); took > 3*time.Second {
 			t.Fatalf("reconnecting took %v", took)
 		}

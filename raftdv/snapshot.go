@@ -71,7 +71,7 @@ func (p *peer) canSendSnapshotFrames() bool {
 	if p.route.Load() < 0 || p.process().Features&bootstrap.FeatureSnapshots == 0 {
 		return false
 	}
-	return p.env.cfg.RequireFabric || (p.control.Dialled() || p.control.Relayed()) && !p.snapshotUnanswered.Swap(false)
+	return p.env.cfg.RequireFabric || (p.control.Dialed() || p.control.Relayed()) && !p.snapshotUnanswered.Swap(false)
 }
 
 // sendEmbedded sends a snapshot whose data is contained in the message, as is usual for programs

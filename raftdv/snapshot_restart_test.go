@@ -65,7 +65,7 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 	onRoute(t, FabricStream, a2, b)
 	eventually(t, "snapshots can be sent as frames", func() bool {
 		p := a2.dv.peer(2)
-		return p.control.Dialled() && p.process().Features&bootstrap.FeatureSnapshots != 0
+		return p.control.Dialed() && p.process().Features&bootstrap.FeatureSnapshots != 0
 	})
 	const size = 16 << 20
 	source := &pacedReader{Reader: bytes.NewReader(randomDB(size))}
@@ -113,7 +113,7 @@ func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 	onRoute(t, FabricStream, a2, b)
 	eventually(t, "snapshots can be sent as frames", func() bool {
 		p := a2.dv.peer(2)
-		return p.control.Dialled() && p.process().Features&bootstrap.FeatureSnapshots != 0
+		return p.control.Dialed() && p.process().Features&bootstrap.FeatureSnapshots != 0
 	})
 	wantEnd(t, sendSnap(a2, 2, 2, &pacedReader{Reader: bytes.NewReader(db)}, size), true)
 }
@@ -130,7 +130,7 @@ func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 	}{
 		"process exited":                        {refused, true, true},
 		"dial refused but process may be alive": {refused, false, false},
-		"receiver does not know the sender":     {bootstrap.ErrStranger, false, true},
+		"receiver does not know the sender":     {bootstrap.ErrUnknownMember, false, true},
 		"receiver uses another transport":       {bootstrap.ErrNotDV, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -178,7 +178,7 @@ func (t *Transport) State() State {
 	t.membership.describeElections(&s)
 	t.orderer.describe(&s)
 	if !t.cfg.DisableRelays {
-		s.Relays = new(RelayState(t.local.Tunnels()))
+		s.Relays = new(RelayState(t.local.RelayStats()))
 	}
 	if t.cfg.QuorumReads || t.cfg.EarlyCommit {
 		r := t.driver.roundTrips()
@@ -207,7 +207,7 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reach engine.
 	}
 	c := p.control.State()
 	s.WireVersion = c.Wire
-	s.Authenticated = c.Proven
+	s.Authenticated = c.Authenticated
 	s.TLS = c.TLS
 	s.DialError = c.DialError
 	s.RelayError = errorText(c.RelayError)

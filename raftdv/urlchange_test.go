@@ -55,7 +55,7 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	go srv.Serve(secure.listener)
 	a.tr.UpdatePeer(b.id, []string{secure.url})
 	eventually(t, "a has tried the new URL", func() bool { return refused.Load() > 0 })
-	if p := a.dv.peer(b.id); p.routeName() != FabricUDP || !p.control.Dialled() {
+	if p := a.dv.peer(b.id); p.routeName() != FabricUDP || !p.control.Dialed() {
 		t.Errorf("a lost b before b responded at its new URL: route = %s", p.routeName())
 	}
 	exchange(t, both)

@@ -142,7 +142,7 @@ func (t *trial) elect(ctx context.Context) error {
 			}
 		}
 		states, err := m.States(ctx)
-		if err != nil || !t.stock && (len(states) == 0 || !slices.Contains(states[0].ClusterFeatures, "claims")) {
+		if err != nil || !t.stock && (len(states) == 0 || !slices.Contains(states[0].ClusterFeatures, "audit")) {
 			return errors.Join(err, fmt.Errorf("%s does not know yet that all members sign", m.Name))
 		}
 	}

@@ -348,7 +348,7 @@ func (x *member) peer(other *member) *raftdv.PeerState {
 
 // unreachableError matches dial errors that mean the peer is unreachable, as opposed to an upgrade
 // that stock etcd or a proxy rejected.
-var unreachableError = regexp.MustCompile(`timeout|timed out|deadline|connection refused|unreachable|no route|no such host|nobody answered`)
+var unreachableError = regexp.MustCompile(`timeout|timed out|deadline|connection refused|unreachable|no route|no such host`)
 
 func (x *member) receivesFrom(other *member) (heard, known bool) {
 	if p := x.peer(other); p != nil {

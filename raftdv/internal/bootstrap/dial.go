@@ -24,34 +24,34 @@ import (
 // that stream.
 func (p *Peer) dialLoop() {
 	limit := rate.NewLimiter(p.l.cfg.DialLimit, 1)
-	var there *controlStream
+	var current *controlStream
 	for p.ctx.Err() == nil {
 		next, err := p.dial()
-		if there != nil && err != nil && !there.isOpen() {
-			p.doubt.over()
-			there = nil
+		if current != nil && err != nil && !current.isOpen() {
+			p.probe.streamEnded()
+			current = nil
 		}
 		switch {
 		case err == nil:
-			there = next
-		case there != nil:
-			p.staysBehind(err)
+			current = next
+		case current != nil:
+			p.newURLFailed(err)
 		default:
 			p.dialFailed(err)
 		}
-		if err == nil || Foreign(err) {
-			p.h.Answers()
+		if err == nil || Incompatible(err) {
+			p.h.Responded()
 		}
-		if there != nil {
-			if p.ends(there) {
-				p.doubt.over()
-				there = nil
+		if current != nil {
+			if p.awaitClose(current) {
+				p.probe.streamEnded()
+				current = nil
 			}
-		} else if Foreign(err) {
+		} else if Incompatible(err) {
 			p.waitForUpgrade()
 		}
-		if err != nil && p.doubt.hasty {
-			p.waitWhileCalled()
+		if err != nil && p.probe.immediate {
+			p.pauseBetweenProbes()
 			continue
 		}
 		if limit.Wait(p.ctx) != nil {
@@ -62,7 +62,7 @@ func (p *Peer) dialLoop() {
 
 // awaitClose waits until s, which this member dialed, is closed, and returns true. It returns false
 // if the peer must be dialed at another URL first, or if the peer is stopped.
-func (p *Peer) ends(s *controlStream) bool {
+func (p *Peer) awaitClose(s *controlStream) bool {
 	for {
 		var again <-chan time.Time
 		if !p.urls.has(s.url) {
@@ -86,17 +86,17 @@ func (p *Peer) ends(s *controlStream) bool {
 // pauseBetweenProbes pauses briefly between dials to a peer that may have died. The pause ends
 // early when the connection that the peer dialed closes, because any delay in detecting a dead
 // leader prolongs the outage.
-func (p *Peer) waitWhileCalled() {
+func (p *Peer) pauseBetweenProbes() {
 	p.mu.Lock()
 	out := p.out
 	p.mu.Unlock()
 	switch {
 	case p.Relayed():
-		time.Sleep(hastyPause)
+		time.Sleep(probePause)
 	case out.isOpen():
 		select {
 		case <-out.done:
-		case <-time.After(hastyPause):
+		case <-time.After(probePause):
 		}
 	}
 }
@@ -116,7 +116,7 @@ func (p *Peer) waitForUpgrade() {
 // dial opens one control stream and attaches it to the stream port.
 func (p *Peer) dial() (s *controlStream, err error) {
 	ctx, cancel := context.WithCancelCause(p.ctx)
-	over := p.dialBegins(cancel) // must precede pick, so that Update cancels the dial if it replaces the URL
+	over := p.beginDial(cancel) // must precede pick, so that Update cancels the dial if it replaces the URL
 	u := p.urls.pick()
 	defer func() {
 		if err != nil {
@@ -129,10 +129,10 @@ func (p *Peer) dial() (s *controlStream, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.doubt.answered(s.theirs.Incarnation) {
+	if p.probe.answered(s.theirs.Incarnation) {
 		p.h.Died()
 	}
-	return s, p.hears(s)
+	return s, p.attachInbound(s)
 }
 
 // open dials a control stream, through the relay via if that is not zero. The stream stays open
@@ -151,14 +151,14 @@ func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u 
 	if err != nil {
 		return nil, err
 	}
-	theirs, err := p.readAnswer(resp)
+	theirs, err := p.readResponse(resp)
 	if err != nil {
 		resp.Body.Close()
-		return nil, &answerError{err}
+		return nil, &responseError{err}
 	}
 	s := &controlStream{
 		conn: &upgradedConn{resp.Body.(io.ReadWriteCloser), nc, closed}, url: u, via: via, ours: ours, theirs: theirs,
-		token: ours.Token, shown: ours.Proof, tls: usesTLS(u),
+		token: ours.Token, sentProof: ours.Proof, tls: usesTLS(u),
 	}
 	s.agree(priv, resp.TLS, ours.encode(), resp.Header.Get(helloHeader))
 	return s, nil
@@ -170,8 +170,8 @@ func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u 
 // dialing at the same time, so the limit doubles after each canceled dial, from hungDial up to
 // maxHungDial.
 const (
-	hungDial     = 500 * time.Millisecond
-	hungDialMost = 8 * time.Second
+	hungDial    = 500 * time.Millisecond
+	maxHungDial = 8 * time.Second
 )
 
 var (
@@ -180,26 +180,26 @@ var (
 )
 
 // A pendingDial is a dial in progress.
-type dialling struct {
+type pendingDial struct {
 	cancel context.CancelCauseFunc
 	limit  *time.Timer // nil until the peer dials this member
 }
 
 // beginDial registers the cancel function of a new dial. The caller must call over with the result
 // of the dial.
-func (p *Peer) dialBegins(cancel context.CancelCauseFunc) (over func(error)) {
-	d := &dialling{cancel: cancel}
+func (p *Peer) beginDial(cancel context.CancelCauseFunc) (over func(error)) {
+	d := &pendingDial{cancel: cancel}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.dialling = d
+	p.pending = d
 	return func(err error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.dialling = nil
+		p.pending = nil
 		if d.limit != nil {
 			d.limit.Stop()
 		}
-		if _, answered := errors.AsType[*answerError](err); err == nil || answered {
+		if _, answered := errors.AsType[*responseError](err); err == nil || answered {
 			p.hungFor = 0
 		}
 	}
@@ -210,15 +210,15 @@ func (p *Peer) dialBegins(cancel context.CancelCauseFunc) (over func(error)) {
 func (p *Peer) limitDial() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	d := p.dialling
+	d := p.pending
 	if d == nil || d.limit != nil {
 		return
 	}
-	limit := min(max(hungDial, 2*p.hungFor), hungDialMost)
+	limit := min(max(hungDial, 2*p.hungFor), maxHungDial)
 	d.limit = time.AfterFunc(limit, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.dialling == d {
+		if p.pending == d {
 			p.hungFor = limit
 			d.cancel(errHungDial)
 		}
@@ -251,7 +251,7 @@ func (p *Peer) dialHello() (*hello, *ecdh.PrivateKey, error) {
 	defer p.mu.Unlock()
 	h.Token = p.token
 	if p.theirs.token != nil {
-		h.prove(p.theirs)
+		h.addProof(p.theirs)
 	}
 	return h, priv, nil
 }
@@ -272,14 +272,14 @@ func (p *Peer) roundTrip(ctx context.Context, by http.RoundTripper, u url.URL, h
 
 // readResponse returns the peer's hello if the upgrade succeeded, and converts any other response
 // to an error.
-func (p *Peer) readAnswer(resp *http.Response) (*hello, error) {
+func (p *Peer) readResponse(resp *http.Response) (*hello, error) {
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		if _, ok := resp.Body.(io.ReadWriteCloser); !ok {
 			return nil, fmt.Errorf("peer %s: upgraded connection is not writable", p.id)
 		}
 		return parseHello(resp.Header.Get(helloHeader), p.l.cfg.Cluster, p.id, p.l.cfg.ID)
 	}
-	reason := answerText(resp)
+	reason := responseText(resp)
 	switch {
 	case resp.StatusCode == http.StatusGone:
 		select {
@@ -292,7 +292,7 @@ func (p *Peer) readAnswer(resp *http.Response) (*hello, error) {
 	case resp.StatusCode == http.StatusConflict:
 		return nil, fmt.Errorf("%w: %s", errConnected, reason)
 	case resp.StatusCode == http.StatusNotFound:
-		return nil, fmt.Errorf("peer %s %w %s", p.id, ErrStranger, p.l.cfg.ID)
+		return nil, fmt.Errorf("peer %s %w %s", p.id, ErrUnknownMember, p.l.cfg.ID)
 	case reason == rafthttp.ErrClusterIDMismatch.Error():
 		return nil, rafthttp.ErrClusterIDMismatch
 	case strings.HasPrefix(reason, ErrWireVersion.Error()):
@@ -304,7 +304,7 @@ func (p *Peer) readAnswer(resp *http.Response) (*hello, error) {
 }
 
 // responseText returns the first KiB of an error response's body.
-func answerText(resp *http.Response) string {
+func responseText(resp *http.Response) string {
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1024))
 	return strings.TrimSpace(string(text))
 }
@@ -314,8 +314,8 @@ func (p *Peer) dialFailed(err error) {
 	if p.ctx.Err() != nil {
 		return
 	}
-	calls := p.calls()
-	if p.doubt.failed(err, calls) {
+	alive := p.connectedOtherwise()
+	if p.probe.failed(err, alive) {
 		p.h.Died()
 	}
 	if errors.Is(err, ErrNotDV) {
@@ -323,14 +323,14 @@ func (p *Peer) dialFailed(err error) {
 		p.features = 0
 		p.mu.Unlock()
 	}
-	p.h.Failed(err, p.doubt.nobody(err) && !calls)
+	p.h.Failed(err, p.probe.noProcess(err) && !alive)
 	if p.noteDialError(err) {
 		p.lg.Info("no control stream to peer", zap.Error(err))
 	}
 }
 
 // newURLFailed handles a failed dial while the peer is still connected at a former URL.
-func (p *Peer) staysBehind(err error) {
+func (p *Peer) newURLFailed(err error) {
 	if p.ctx.Err() == nil && p.noteDialError(err) {
 		p.lg.Warn("peer does not answer under its new URLs, the connection to the former one is kept", zap.Error(err))
 	}

@@ -18,13 +18,13 @@ import (
 )
 
 // An unanswered dial is canceled and retried shortly after the peer dials this member.
-func TestHungDial(t *testing.T) {
+func TestHungDialIsRetried(t *testing.T) {
 	m := newMember(t, 1, options{})
 	p, _ := m.add(2, "http://"+silence(t).Addr().String())
-	dials := func() *dialling {
+	dials := func() *pendingDial {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.dialling
+		return p.pending
 	}
 	eventually(t, "a dial is pending", func() bool { return dials() != nil })
 	was := dials()
@@ -37,14 +37,14 @@ func TestHungDial(t *testing.T) {
 
 // The timeout doubles, so that distant members that dial simultaneously do not cancel each other's
 // dials forever.
-func TestHungDialHasMoreTime(t *testing.T) {
+func TestHungDialTimeoutDoubles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &Peer{}
 		dial := func(takes time.Duration, met bool) (time.Duration, error) {
 			begin := time.Now()
 			ctx, cancel := context.WithCancelCause(t.Context())
 			defer cancel(nil)
-			over := p.dialBegins(cancel)
+			over := p.beginDial(cancel)
 			if met {
 				p.limitDial()
 				p.limitDial()
@@ -72,7 +72,7 @@ func TestHungDialHasMoreTime(t *testing.T) {
 }
 
 // A connection that is accepted but never answered must not block the next dial.
-func TestDialIsAnswered(t *testing.T) {
+func TestUnansweredDialTimesOut(t *testing.T) {
 	m := newMember(t, 1, options{})
 	if got := m.dialer.ResponseHeaderTimeout; got != rafthttp.ConnReadTimeout {
 		t.Errorf("ResponseHeaderTimeout = %v, want rafthttp.ConnReadTimeout", got)
@@ -85,10 +85,10 @@ func TestDialIsAnswered(t *testing.T) {
 }
 
 // By default, http.Transport continues a dial after its request is canceled.
-func TestRequestEndsItsDial(t *testing.T) {
+func TestCancelingRequestCancelsDial(t *testing.T) {
 	begun, ended := make(chan struct{}), make(chan struct{})
 	var attempts atomic.Int64
-	by := &http.Transport{DialContext: dialAgain(func(ctx context.Context, _, _ string) (net.Conn, error) {
+	by := &http.Transport{DialContext: hedgedDial(func(ctx context.Context, _, _ string) (net.Conn, error) {
 		first := attempts.Add(1) == 1
 		if first {
 			close(begun)
@@ -109,12 +109,12 @@ func TestRequestEndsItsDial(t *testing.T) {
 	}
 	select {
 	case <-ended:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("dial was not canceled with its request")
 	}
 }
 
-func TestNobodyIsThere(t *testing.T) {
+func TestFailedDialReportsMissingProcess(t *testing.T) {
 	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	for name, c := range map[string]struct {
 		err   error
@@ -124,18 +124,18 @@ func TestNobodyIsThere(t *testing.T) {
 		"connection refused":                   {refused, false, true},
 		"refused in one direction only":        {refused, true, false},
 		"silence":                              {context.DeadlineExceeded, false, false},
-		"error response":                       {&answerError{ErrStranger}, false, true},
-		"peer considers this member connected": {&answerError{errConnected}, false, false},
+		"error response":                       {&responseError{ErrUnknownMember}, false, true},
+		"peer considers this member connected": {&responseError{errConnected}, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMember(t, 1, options{})
-			k := new(knowledge)
+			k := new(testHandler)
 			p := m.NewPeer(2, m.cfg.URLs, k) // not started, so it does not dial
 			if c.calls {
 				p.out = &controlStream{done: make(chan struct{})}
 			}
-			if p.dialFailed(c.err); len(k.failed) != 1 || k.nobody != c.want {
-				t.Errorf("handler got errors %v with noProcess = %v, want %v", k.failed, k.nobody, c.want)
+			if p.dialFailed(c.err); len(k.failed) != 1 || k.noProcess != c.want {
+				t.Errorf("handler got errors %v with noProcess = %v, want %v", k.failed, k.noProcess, c.want)
 			}
 		})
 	}
@@ -143,19 +143,19 @@ func TestNobodyIsThere(t *testing.T) {
 
 // The peer is the process that responds at its URL. A higher incarnation that dialed earlier is
 // discarded, unless it is authenticated and still connected.
-func TestWhoIsBelieved(t *testing.T) {
+func TestUnauthenticatedIncarnationIsDisowned(t *testing.T) {
 	for _, proven := range []bool{false, true} {
 		t.Run(fmt.Sprintf("proven=%v", proven), func(t *testing.T) {
 			m := newMember(t, 1, options{})
-			k := new(knowledge)
+			k := new(testHandler)
 			p := m.NewPeer(2, m.cfg.URLs, k)
-			dialled := &hello{Incarnation: 9, Features: FeatureRelays}
-			p.met(dialled, false)
-			p.out, p.theirs = &controlStream{theirs: dialled, proven: proven, done: make(chan struct{})}, issuedToken{randomBytes(tokenLen), 9}
+			dialed := &hello{Incarnation: 9, Features: FeatureRelays}
+			p.recordHello(dialed, false)
+			p.out, p.theirs = &controlStream{theirs: dialed, authenticated: proven, done: make(chan struct{})}, issuedToken{randomBytes(tokenLen), 9}
 			if proven {
-				p.vouched = 9
+				p.verified = 9
 			}
-			p.met(&hello{Incarnation: 5, Features: AllFeatures}, true)
+			p.recordHello(&hello{Incarnation: 5, Features: AllFeatures}, true)
 			want := Process{Incarnation: 5, Features: AllFeatures, Answered: true, Newest: 5, Disowned: true}
 			if proven {
 				want.Newest, want.Disowned = 9, false
@@ -171,25 +171,25 @@ func TestWhoIsBelieved(t *testing.T) {
 }
 
 // A recreated peer keeps its tokens only if its URLs are unchanged.
-func TestRestore(t *testing.T) {
+func TestRestoreRequiresSameURLs(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0], members[1]
 	was := a.peer(b.id)
-	again, elsewhere := a.NewPeer(b.id, b.cfg.URLs, new(knowledge)), a.NewPeer(b.id, a.cfg.URLs, new(knowledge))
-	if !again.Restore(was.Tokens()) || string(again.token) != string(was.token) || again.Vouch("x") == nil {
+	again, elsewhere := a.NewPeer(b.id, b.cfg.URLs, new(testHandler)), a.NewPeer(b.id, a.cfg.URLs, new(testHandler))
+	if !again.Restore(was.Tokens()) || string(again.token) != string(was.token) || again.Proof("x") == nil {
 		t.Error("tokens were not restored for unchanged URLs")
 	}
-	if elsewhere.Restore(was.Tokens()) || string(elsewhere.token) == string(was.token) || elsewhere.Vouch("x") != nil {
+	if elsewhere.Restore(was.Tokens()) || string(elsewhere.token) == string(was.token) || elsewhere.Proof("x") != nil {
 		t.Error("tokens were restored for a different URL")
 	}
 }
 
 // Both members compute the same proof, and the proof depends on the purpose.
-func TestVouch(t *testing.T) {
+func TestProofMatchesExpectedProof(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0].peer(2), members[1].peer(1)
-	eventually(t, "both members have dialed", func() bool { return a.Dialled() && b.Dialled() })
-	if shown := a.Vouch("post"); shown == nil || string(shown) != string(b.Vouched("post")) || string(shown) == string(b.Vouched("other")) {
+	eventually(t, "both members have dialed", func() bool { return a.Dialed() && b.Dialed() })
+	if shown := a.Proof("post"); shown == nil || string(shown) != string(b.ExpectedProof("post")) || string(shown) == string(b.ExpectedProof("other")) {
 		t.Error("Proof does not match ExpectedProof, or does not depend on the purpose")
 	}
 }
@@ -197,7 +197,7 @@ func TestVouch(t *testing.T) {
 // The peer dials while an impostor with a higher incarnation is on record, and its stream is
 // installed after the impostor is disowned. The peer's token must be stored then, or the two
 // members would never agree on keys.
-func TestTokenOutlivesImpostor(t *testing.T) {
+func TestTokenIsStoredAfterImpostorIsDisowned(t *testing.T) {
 	impostor := &hello{Incarnation: 9, Token: make([]byte, tokenLen)}
 	peer := &controlStream{theirs: &hello{Incarnation: 5, Token: bytes.Repeat([]byte{1}, tokenLen)}}
 	p := &Peer{}
@@ -209,7 +209,7 @@ func TestTokenOutlivesImpostor(t *testing.T) {
 	if !p.disown(5) { // incarnation 5 responded at the peer's URL
 		t.Fatal("impostor was not disowned")
 	}
-	p.keep(peer)
+	p.setOutbound(peer)
 	if p.theirs.incarnation != 5 || !bytes.Equal(p.theirs.token, peer.theirs.Token) {
 		t.Errorf("token = %+v, want the token of incarnation 5", p.theirs)
 	}

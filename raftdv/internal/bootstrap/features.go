@@ -20,7 +20,7 @@ const (
 	formerProposals
 	// FeatureAuthenticatedPosts means that the member attaches a proof of origin to the messages
 	// that it posts over rafthttp.
-	FeatureVouches
+	FeatureAuthenticatedPosts
 	// FeatureProposals means that the member handles forwarded proposals that are resent under
 	// their original number, or returned to their sender.
 	FeatureProposals
@@ -28,10 +28,10 @@ const (
 	FeatureQuorumReads
 	// FeatureRollback means that the member's row carries its log position and what it remembers of
 	// its peers' previous incarnations.
-	FeatureMemory
+	FeatureRollback
 	// FeatureAudit means that the member has the audit enabled, so it signs its own statements and
 	// checks those of its peers.
-	FeatureClaims
+	FeatureAudit
 	// FeatureEarlyCommit means that the member has early commit enabled.
 	FeatureEarlyCommit
 	// FeatureConfirmations means that the member responds to a leader's requests to confirm its
@@ -48,7 +48,7 @@ const (
 	AllFeatures Feature = (1<<iota - 1) &^ formerProposals
 )
 
-var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests", "attempts", "ordered"}
+var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "authenticated-posts", "proposals", "quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts", "ordered"}
 
 // Names returns the names of the features in f. Unknown bits are appended as one hexadecimal
 // number.

@@ -12,14 +12,14 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-type wayConn struct {
+type testConn struct {
 	id     types.ID
 	closed bool
 }
 
-func (c *wayConn) Close() error { c.closed = true; return nil }
+func (c *testConn) Close() error { c.closed = true; return nil }
 
-func TestFirstRelay(t *testing.T) {
+func TestFirstRelayReturnsFirstSuccess(t *testing.T) {
 	const never = time.Hour
 	no := errors.New("no")
 	type answer struct {
@@ -51,10 +51,10 @@ func TestFirstRelay(t *testing.T) {
 				}
 				var wg sync.WaitGroup
 				var mu sync.Mutex
-				var opened []*wayConn
+				var opened []*testConn
 				asked := 0
 				begin := time.Now()
-				got, err := firstRelay(t.Context(), &wg, relays, func(ctx context.Context, via *Peer) (*wayConn, error) {
+				got, err := firstRelay(t.Context(), &wg, relays, func(ctx context.Context, via *Peer) (*testConn, error) {
 					mu.Lock()
 					asked++
 					mu.Unlock()
@@ -68,7 +68,7 @@ func TestFirstRelay(t *testing.T) {
 					}
 					mu.Lock()
 					defer mu.Unlock()
-					opened = append(opened, &wayConn{id: via.id})
+					opened = append(opened, &testConn{id: via.id})
 					return opened[len(opened)-1], nil
 				})
 				took := time.Since(begin)

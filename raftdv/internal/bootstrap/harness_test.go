@@ -23,53 +23,53 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // waitTimeout limits how long a test waits for a condition. It is not a performance bound.
-const patience = 20 * time.Second
+const waitTimeout = 20 * time.Second
 
 const testCluster = 0xc1
 
 // A member is a Local behind a real peer listener, with stream ports for its control streams.
 type member struct {
 	Local
-	id      types.ID
-	url     string
-	removed uint64 // ID of a member that was removed from the cluster
-	errorC  chan error
-	knows   sync.Map // maps types.ID to *testHandler
+	id       types.ID
+	url      string
+	removed  uint64 // ID of a member that was removed from the cluster
+	errorC   chan error
+	handlers sync.Map // maps types.ID to *testHandler
 }
 
 // testHandler is a Handler that returns preset link state and records the events that it receives.
-type knowledge struct {
-	mu     sync.Mutex // guards the fields below
-	link   Link
-	direct bool
-	relays []fabric.MemberID
-	asked  func() // called by Relays, if set
-	met    []Process
-	failed []error
-	nobody bool // from the last call to Failed
-	died   int
+type testHandler struct {
+	mu        sync.Mutex // guards the fields below
+	link      Link
+	direct    bool
+	relays    []fabric.MemberID
+	asked     func() // called by Relays, if set
+	met       []Process
+	failed    []error
+	noProcess bool // from the last call to Failed
+	died      int
 }
 
-func (k *knowledge) with(f func()) {
+func (k *testHandler) with(f func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	f()
 }
 
-func (k *knowledge) Met(p Process)  { k.with(func() { k.met = append(k.met, p) }) }
-func (k *knowledge) Connected(bool) {}
-func (k *knowledge) Answers()       {}
-func (k *knowledge) Failed(err error, nobody bool) {
-	k.with(func() { k.failed, k.nobody = append(k.failed, err), nobody })
+func (k *testHandler) Handshake(p Process) { k.with(func() { k.met = append(k.met, p) }) }
+func (k *testHandler) Connected(bool)      {}
+func (k *testHandler) Responded()          {}
+func (k *testHandler) Failed(err error, noProcess bool) {
+	k.with(func() { k.failed, k.noProcess = append(k.failed, err), noProcess })
 }
-func (k *knowledge) Died() { k.with(func() { k.died++ }) }
+func (k *testHandler) Died() { k.with(func() { k.died++ }) }
 
-func (k *knowledge) Link() (l Link) {
+func (k *testHandler) Link() (l Link) {
 	k.with(func() { l = k.link })
 	return l
 }
 
-func (k *knowledge) Relays() (direct bool, relays []fabric.MemberID) {
+func (k *testHandler) Relays() (direct bool, relays []fabric.MemberID) {
 	var asked func()
 	k.with(func() { direct, relays, asked = k.direct, k.relays, k.asked })
 	if asked != nil {
@@ -151,9 +151,9 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 }
 
 // add adds and starts a peer with the given URL.
-func (m *member) add(id types.ID, url string) (*Peer, *knowledge) {
-	k := new(knowledge)
-	m.knows.Store(id, k)
+func (m *member) add(id types.ID, url string) (*Peer, *testHandler) {
+	k := new(testHandler)
+	m.handlers.Store(id, k)
 	p := m.NewPeer(id, types.MustNewURLs([]string{url}), k)
 	m.cfg.Stream.AddPeer(fabric.MemberID(id))
 	m.cfg.Relay.AddPeer(fabric.MemberID(id))
@@ -161,9 +161,9 @@ func (m *member) add(id types.ID, url string) (*Peer, *knowledge) {
 	return p, k
 }
 
-func (m *member) known(id types.ID) *knowledge {
-	k, _ := m.knows.Load(id)
-	return k.(*knowledge)
+func (m *member) handler(id types.ID) *testHandler {
+	k, _ := m.handlers.Load(id)
+	return k.(*testHandler)
 }
 
 // startMembers starts members 1 to len(options), and waits until all pairs are directly connected
@@ -185,8 +185,8 @@ func startMembers(t *testing.T, options ...options) (members []*member) {
 		for _, other := range members {
 			if m != other {
 				eventually(t, "the members are authenticated", func() bool {
-					other.peer(m.id).Prove() // the transport calls this periodically
-					return m.peer(other.id).State().Proven
+					other.peer(m.id).Authenticate() // the transport calls this periodically
+					return m.peer(other.id).State().Authenticated
 				})
 			}
 		}
@@ -196,9 +196,9 @@ func startMembers(t *testing.T, options ...options) (members []*member) {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting until %s", patience, what)
+			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
 		}
 	}
 }

@@ -99,7 +99,7 @@ var (
 	// ErrIdentity means that the remote member is not the one that the cluster membership lists.
 	ErrIdentity = errors.New("identity does not match the membership")
 	// ErrUnknownMember means that the peer does not know this member yet.
-	ErrStranger = errors.New("failed to find local node")
+	ErrUnknownMember = errors.New("failed to find local node")
 	// ErrRemoved means that the peer reports that this member was removed from the cluster.
 	ErrRemoved = errors.New("the member has been permanently removed from the cluster")
 	// errConnected means that the peer still has its end of a stream that this member has lost.
@@ -108,7 +108,7 @@ var (
 
 // Incompatible reports whether a dial failed because the peer has no compatible version of this
 // transport.
-func Foreign(err error) bool {
+func Incompatible(err error) bool {
 	return errors.Is(err, ErrNotDV) || errors.Is(err, ErrWireVersion) || errors.Is(err, ErrFeature)
 }
 
@@ -148,7 +148,7 @@ func parseHello(text string, cluster, peer, self types.ID) (*hello, error) {
 func (h *hello) wireVersion() int { return min(h.WireMax, WireMax) }
 
 // addProof adds a proof that the sender holds the token t.
-func (h *hello) prove(t issuedToken) {
+func (h *hello) addProof(t issuedToken) {
 	h.ProofFor = t.incarnation
 	h.Proof = proof(t.token, h.From, h.To, h.Incarnation, t.incarnation, h.Key)
 }

@@ -37,7 +37,7 @@ func TestHelloRoundTrip(t *testing.T) {
 	}
 }
 
-func TestHelloRefused(t *testing.T) {
+func TestInvalidHelloIsRejected(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*hello)
@@ -73,7 +73,7 @@ func TestHelloRefused(t *testing.T) {
 
 // A newer member sends additional fields and a wider version range. Unknown fields are ignored, and
 // the highest common version is used.
-func TestHelloOfNextVersion(t *testing.T) {
+func TestHelloOfNewerVersionIsAccepted(t *testing.T) {
 	b, err := json.Marshal(goodHello(t))
 	if err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func TestHelloOfNextVersion(t *testing.T) {
 	}
 }
 
-func TestProofNamesEverything(t *testing.T) {
+func TestProofDependsOnAllInputs(t *testing.T) {
 	token, key := randomBytes(tokenLen), randomBytes(keyLen)
 	base := proof(token, 1, 2, 3, 4, key)
 	for name, other := range map[string][]byte{
@@ -112,7 +112,7 @@ func TestProofNamesEverything(t *testing.T) {
 	}
 }
 
-func TestSessionsAgree(t *testing.T) {
+func TestBothEndsDeriveSameKeys(t *testing.T) {
 	a, _ := newKey()
 	b, _ := newKey()
 	exporter, token := randomBytes(keyLen), randomBytes(tokenLen)
@@ -152,14 +152,14 @@ func TestSessionsAgree(t *testing.T) {
 // must derive their keys from that stream.
 func TestKeysComeFromStreamWithTLS(t *testing.T) {
 	for _, self := range []types.ID{1, 3} {
-		for _, dialled := range []bool{false, true} {
+		for _, dialed := range []bool{false, true} {
 			p := &Peer{
 				l: &Local{cfg: Config{ID: self}}, id: 2, token: randomBytes(tokenLen), theirs: issuedToken{randomBytes(tokenLen), 5},
-				in:  &controlStream{theirs: goodHello(t), sealed: dialled},
-				out: &controlStream{theirs: goodHello(t), sealed: !dialled, proven: true},
+				in:  &controlStream{theirs: goodHello(t), encrypted: dialed},
+				out: &controlStream{theirs: goodHello(t), encrypted: !dialed, authenticated: true},
 			}
-			if s := p.Agreed().stream; s == nil || !s.sealed {
-				t.Errorf("member %s (TLS on its own dial: %v): keys do not derive from the TLS stream", self, dialled)
+			if s := p.Agreed().stream; s == nil || !s.encrypted {
+				t.Errorf("member %s (TLS on its own dial: %v): keys do not derive from the TLS stream", self, dialed)
 			}
 		}
 	}
@@ -167,9 +167,9 @@ func TestKeysComeFromStreamWithTLS(t *testing.T) {
 
 // A feature bit must keep its meaning forever. A change to the wire format needs a new bit, or
 // members of different releases would reject each other's messages during an upgrade.
-func TestFeatureBits(t *testing.T) {
-	want := []string{"row-acks", "snapshots", "elections", "relays", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests", "attempts"}
-	if got := Feature(0b11_1111_1110_1111).Names(); AllFeatures != 0b11_1111_1110_1111 || !slices.Equal(got, want) {
+func TestFeatureBitsAreStable(t *testing.T) {
+	want := []string{"row-acks", "snapshots", "elections", "relays", "authenticated-posts", "proposals", "quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts", "ordered"}
+	if got := Feature(0b111_1111_1110_1111).Names(); AllFeatures != 0b111_1111_1110_1111 || !slices.Equal(got, want) {
 		t.Errorf("features are %b, named %v, want %v", AllFeatures, got, want)
 	}
 }

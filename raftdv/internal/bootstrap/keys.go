@@ -129,14 +129,14 @@ func (p *Peer) Agreed() Agreed {
 	if p.in == nil || p.out == nil {
 		return Agreed{}
 	}
-	dialled := p.l.cfg.ID < p.id
+	dialed := p.l.cfg.ID < p.id
 	if in, out := p.in.secure(), p.out.secure(); in != out {
-		dialled = in
+		dialed = in
 	}
 	switch {
-	case !dialled && p.out.proven: // the fabrics remember the incarnation, so it must be authenticated
+	case !dialed && p.out.authenticated: // the fabrics remember the incarnation, so it must be authenticated
 		return Agreed{p.in.url, p.out, string(p.in.token)}
-	case dialled && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
+	case dialed && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
 		return Agreed{p.in.url, p.in, string(p.theirs.token)}
 	}
 	return Agreed{}

@@ -53,12 +53,12 @@ type Config struct {
 // Local is the local member's side of the handshake. The zero value has no peers and must be
 // started with Start. After Start, Local is safe for concurrent use.
 type Local struct {
-	cfg      Config
-	lg       *zap.Logger
-	dialer   *http.Transport
-	instance []byte
-	refused  rate.Sometimes // limits log messages about dials from unknown members
-	tunnels  tunnels
+	cfg        Config
+	lg         *zap.Logger
+	dialer     *http.Transport
+	instance   []byte
+	refused    rate.Sometimes // limits log messages about dials from unknown members
+	relayConns relayConns
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -74,7 +74,7 @@ func (l *Local) Start(cfg Config) error {
 		return fmt.Errorf("peer TLS: %w", err)
 	}
 	dialer.ResponseHeaderTimeout = rafthttp.ConnReadTimeout // the timeouts above do not cover the response
-	dialer.DialContext = dialAgain(dialer.DialContext)
+	dialer.DialContext = hedgedDial(dialer.DialContext)
 	l.cfg, l.dialer, l.instance, l.peers = cfg, dialer, randomBytes(16), map[types.ID]*Peer{}
 	l.lg = cfg.Logger.With(zap.String("local-member-id", cfg.ID.String()))
 	l.refused.Interval = refuseLogEvery
@@ -90,7 +90,7 @@ func (l *Local) Stop() {
 	l.peers = nil
 	l.mu.Unlock()
 	l.cancel()
-	l.tunnels.stop()
+	l.relayConns.stop()
 	for _, p := range peers {
 		p.Stop()
 	}
@@ -105,13 +105,13 @@ func (l *Local) peer(id types.ID) *Peer {
 }
 
 // RelayStats counts the connections that this member relays for other members.
-type TunnelStats struct {
+type RelayStats struct {
 	Open  int
 	Made  uint64 // connections opened since Start
 	Bytes uint64 // bytes forwarded since Start
 }
 
 // RelayStats returns the statistics of the connections that this member relays.
-func (l *Local) Tunnels() TunnelStats {
-	return TunnelStats{l.tunnels.count(), l.tunnels.opened.Load(), l.tunnels.bytes.Load()}
+func (l *Local) RelayStats() RelayStats {
+	return RelayStats{l.relayConns.count(), l.relayConns.opened.Load(), l.relayConns.bytes.Load()}
 }

@@ -21,19 +21,19 @@ import (
 // A Handler receives the connection events of a peer and reports the state of the link to it. Its
 // methods are called concurrently, and Peer.Stop waits for them to return.
 type Handler interface {
-	// Hello reports the handshake of one of the peer's processes, before any frame is exchanged on
-	// the new stream. Calls to Hello are serialized.
-	Met(Process)
+	// Handshake reports the hello of one of the peer's processes, before any frame is exchanged on
+	// the new stream. Calls to Handshake are serialized.
+	Handshake(Process)
 	// Connected reports that a control stream was established or authenticated, so the result of
 	// Peer.Agreed may have changed. The argument is true for a new stream that this member dialed.
 	Connected(heard bool)
 	// Responded reports that a server responded at one of the peer's current URLs, with or without
 	// this transport.
-	Answers()
+	Responded()
 	// Failed reports a dial that failed while no control stream to the peer's URL was open.
 	// noProcess is true if no process serves that URL and the peer is not connected in any other
 	// way.
-	Failed(err error, nobody bool)
+	Failed(err error, noProcess bool)
 	// Died reports that the process that last responded has exited. It is called once per process.
 	Died()
 	// Link returns the state of the link to the peer, according to the views and fabrics.
@@ -61,23 +61,23 @@ type Process struct {
 // A Peer manages the control streams between this member and one other member. It is safe for
 // concurrent use.
 type Peer struct {
-	l       *Local
-	id      types.ID
-	h       Handler
-	lg      *zap.Logger
-	urls    urlPicker
-	redial  chan struct{}  // signaled when the peer dials this member or its URLs change
-	refused rate.Sometimes // limits log messages about rejected dials, which recur ten times a second
-	paused  atomic.Bool
-	proving atomic.Bool
-	doubt   doubt
-	relay   relay
+	l              *Local
+	id             types.ID
+	h              Handler
+	lg             *zap.Logger
+	urls           urlPicker
+	redial         chan struct{}  // signaled when the peer dials this member or its URLs change
+	refused        rate.Sometimes // limits log messages about rejected dials, which recur ten times a second
+	paused         atomic.Bool
+	authenticating atomic.Bool
+	probe          livenessProbe
+	relay          relay
 
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	meeting sync.Mutex // serializes calls to Handler.Hello
+	helloMu sync.Mutex // serializes calls to Handler.Handshake
 
 	mu       sync.Mutex // guards the fields below
 	stopped  bool
@@ -86,10 +86,10 @@ type Peer struct {
 	theirs   issuedToken // the token received from the peer
 	features Feature     // from the peer's latest hello
 	newest   uint64      // highest incarnation in the peer's hellos
-	vouched  uint64      // highest incarnation that responded at the peer's URL or proved the token
+	verified uint64      // highest incarnation that responded at the peer's URL or proved the token
 	in, out  *controlStream
 	dialErr  string
-	dialling *dialling     // nil if no dial is pending
+	pending  *pendingDial  // nil if no dial is pending
 	hungFor  time.Duration // timeout of the last hung dial, or 0
 }
 
@@ -132,7 +132,7 @@ func (p *Peer) Stop() {
 	p.stopped = true
 	p.mu.Unlock()
 	p.cancel()
-	p.l.tunnels.cut(p.id)
+	p.l.relayConns.cut(p.id)
 	p.wg.Wait()
 }
 
@@ -165,7 +165,7 @@ func (p *Peer) Go(f func()) bool {
 func (p *Peer) Pause(on bool) {
 	p.paused.Store(on)
 	if on {
-		p.l.tunnels.cut(p.id)
+		p.l.relayConns.cut(p.id)
 	}
 }
 
@@ -179,11 +179,11 @@ func (p *Peer) Update(urls types.URLs) {
 	kept := urls.StringSlice()
 	p.mu.Lock()
 	if slices.ContainsFunc(p.urls.all(), func(u string) bool { return !slices.Contains(kept, u) }) {
-		p.token, p.moving, p.vouched = randomBytes(tokenLen), true, 0
+		p.token, p.moving, p.verified = randomBytes(tokenLen), true, 0
 	}
 	p.urls.update(urls)
-	if p.dialling != nil { // the pending dial must not send the new token to a former URL
-		p.dialling.cancel(errMoved)
+	if p.pending != nil { // the pending dial must not send the new token to a former URL
+		p.pending.cancel(errMoved)
 	}
 	p.mu.Unlock()
 	p.LinkChanged()
@@ -235,7 +235,7 @@ func (p *Peer) Restore(was Tokens) bool {
 
 // Proof returns a value that proves to the peer that a request comes from this member, or nil if
 // the peer has not issued a token yet. Different purposes yield different proofs.
-func (p *Peer) Vouch(purpose string) []byte {
+func (p *Peer) Proof(purpose string) []byte {
 	p.mu.Lock()
 	t := p.theirs
 	p.mu.Unlock()
@@ -247,10 +247,10 @@ func (p *Peer) Vouch(purpose string) []byte {
 
 // ExpectedProof returns the result of Proof in the peer process that last responded to a dial. It
 // returns nil if there is no such process, or if it lacks FeatureAuthenticatedPosts.
-func (p *Peer) Vouched(purpose string) []byte {
+func (p *Peer) ExpectedProof(purpose string) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.in == nil || p.in.theirs.Features&FeatureVouches == 0 {
+	if p.in == nil || p.in.theirs.Features&FeatureAuthenticatedPosts == 0 {
 		return nil
 	}
 	return proof(p.in.token, uint64(p.id), uint64(p.l.cfg.ID), p.in.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))
@@ -258,9 +258,9 @@ func (p *Peer) Vouched(purpose string) []byte {
 
 // recordHello records the peer's hello and passes it to the handler. answered is true if the hello
 // came from the peer's URL.
-func (p *Peer) met(h *hello, answered bool) {
-	p.meeting.Lock()
-	defer p.meeting.Unlock()
+func (p *Peer) recordHello(h *hello, answered bool) {
+	p.helloMu.Lock()
+	defer p.helloMu.Unlock()
 	p.mu.Lock()
 	m := Process{Incarnation: h.Incarnation, Features: h.Features, Answered: answered}
 	p.features, p.newest = h.Features, max(p.newest, h.Incarnation)
@@ -269,7 +269,7 @@ func (p *Peer) met(h *hello, answered bool) {
 	}
 	m.Newest = p.newest
 	p.mu.Unlock()
-	p.h.Met(m)
+	p.h.Handshake(m)
 }
 
 // disown discards any incarnation higher than the one that just responded at the peer's URL, and
@@ -278,10 +278,10 @@ func (p *Peer) met(h *hello, answered bool) {
 // and because a process that really had too high an incarnation may have exited. The token of a
 // discarded incarnation is dropped too. p.mu must be held.
 func (p *Peer) disown(answered uint64) bool {
-	if max(p.newest, p.theirs.incarnation) <= answered || p.vouched > answered && p.isConnected(p.vouched) {
+	if max(p.newest, p.theirs.incarnation) <= answered || p.verified > answered && p.isConnected(p.verified) {
 		return false
 	}
-	p.newest, p.vouched = answered, min(p.vouched, answered)
+	p.newest, p.verified = answered, min(p.verified, answered)
 	if p.theirs.incarnation > answered {
 		p.theirs = issuedToken{}
 	}
@@ -291,13 +291,13 @@ func (p *Peer) disown(answered uint64) bool {
 // isConnected reports whether the given incarnation has an open, authenticated stream. p.mu must be
 // held.
 func (p *Peer) isConnected(incarnation uint64) bool {
-	return p.in.isOpen() && p.in.theirs.Incarnation == incarnation || p.out.isOpen() && p.out.proven && p.out.theirs.Incarnation == incarnation
+	return p.in.isOpen() && p.in.theirs.Incarnation == incarnation || p.out.isOpen() && p.out.authenticated && p.out.theirs.Incarnation == incarnation
 }
 
 // attachInbound installs a control stream that this member dialed, on which the peer's frames
 // arrive.
-func (p *Peer) hears(s *controlStream) error {
-	p.met(s.theirs, true)
+func (p *Peer) attachInbound(s *controlStream) error {
+	p.recordHello(s.theirs, true)
 	if err := s.receive(p.l.cfg.Stream); err != nil {
 		return err
 	}
@@ -305,39 +305,39 @@ func (p *Peer) hears(s *controlStream) error {
 	moved := p.moving && bytes.Equal(s.token, p.token)
 	p.moving = p.moving && !moved
 	p.in, p.dialErr = s, ""
-	p.vouched = max(p.vouched, s.theirs.Incarnation)
+	p.verified = max(p.verified, s.theirs.Incarnation)
 	p.mu.Unlock()
 	if moved {
-		p.l.tunnels.cut(p.id) // the connections were authorized with the old token, or lead to a former URL
+		p.l.relayConns.cut(p.id) // the connections were authorized with the old token, or lead to a former URL
 	}
 	p.h.Connected(true)
 	p.lg.Info("established control stream with peer", zap.Uint64("remote-incarnation", s.theirs.Incarnation),
-		zap.Int("wire-version", s.theirs.wireVersion()), zap.Bool("tls", s.sealed))
+		zap.Int("wire-version", s.theirs.wireVersion()), zap.Bool("tls", s.encrypted))
 	return nil
 }
 
 // attachOutbound installs a control stream that the peer dialed, on which this member sends frames.
-func (p *Peer) isHeard(s *controlStream, buffered []byte) error {
+func (p *Peer) attachOutbound(s *controlStream, buffered []byte) error {
 	p.limitDial()
 	signal(p.redial)
-	p.met(s.theirs, false)
+	p.recordHello(s.theirs, false)
 	if err := s.send(p.l.cfg.Stream, buffered); err != nil {
 		return err
 	}
-	p.keep(s)
+	p.setOutbound(s)
 	p.h.Connected(false)
-	p.Prove()
+	p.Authenticate()
 	return nil
 }
 
 // setOutbound makes s the current outbound stream. It also stores the stream's token, which may
 // have been ignored earlier in favor of a higher incarnation that has since been disowned.
-func (p *Peer) keep(s *controlStream) {
+func (p *Peer) setOutbound(s *controlStream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.out = s
-	if s.proven {
-		p.vouched = max(p.vouched, s.theirs.Incarnation)
+	if s.authenticated {
+		p.verified = max(p.verified, s.theirs.Incarnation)
 	}
 	p.takeToken(s.theirs)
 }
@@ -357,7 +357,7 @@ func (p *Peer) takeToken(theirs *hello) {
 }
 
 // Dialed reports whether the control stream that this member dialed is open.
-func (p *Peer) Dialled() bool {
+func (p *Peer) Dialed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.in.isOpen()
@@ -367,20 +367,20 @@ func (p *Peer) Dialled() bool {
 // before it closes the stream's done channel.
 func (p *Peer) Ended(why error) {
 	if isClosed(why) {
-		p.doubt.closed.Store(true)
+		p.probe.closed.Store(true)
 	}
 }
 
 // authenticated reports whether this member's frames go to a process that proved the token.
-func (p *Peer) proven() bool {
+func (p *Peer) authenticated() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.out.isOpen() && p.out.proven
+	return p.out.isOpen() && p.out.authenticated
 }
 
 // connectedOtherwise reports whether the stream that the peer dialed is open or the peer is
 // reachable through a relay. In either case, a failed dial does not mean that the peer died.
-func (p *Peer) calls() bool {
+func (p *Peer) connectedOtherwise() bool {
 	p.mu.Lock()
 	here := p.out.isOpen()
 	p.mu.Unlock()
@@ -407,7 +407,7 @@ type State struct {
 	Wire int
 	// Authenticated is true if the receiver of this member's frames has proved that it owns the
 	// peer's URL.
-	Proven bool
+	Authenticated bool
 	// TLS reports whether both control streams run over TLS.
 	TLS bool
 	// DialError explains why there is no control stream to the peer's URL. It is empty if there is
@@ -421,7 +421,7 @@ type State struct {
 
 // State returns the current state of the connection to the peer.
 func (p *Peer) State() (s State) {
-	s.Proven = p.proven()
+	s.Authenticated = p.authenticated()
 	p.relay.mu.Lock()
 	if p.relay.stream.isOpen() {
 		s.Relay = p.relay.stream.via
@@ -432,7 +432,7 @@ func (p *Peer) State() (s State) {
 	defer p.mu.Unlock()
 	s.DialError = p.dialErr
 	if p.in != nil {
-		s.Wire, s.TLS = p.in.theirs.wireVersion(), p.in.sealed && (p.out == nil || p.out.sealed)
+		s.Wire, s.TLS = p.in.theirs.wireVersion(), p.in.encrypted && (p.out == nil || p.out.encrypted)
 	}
 	return s
 }

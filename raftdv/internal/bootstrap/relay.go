@@ -19,18 +19,18 @@ const (
 	// the peer last dialed through a relay.
 	relayLinger = 2 * time.Second
 	// relayGrace is how long a relay may be unusable before it is replaced.
-	relayAstray = 200 * time.Millisecond
+	relayGrace = 200 * time.Millisecond
 	// relayEvery and relayBurst limit the rate of relayed dials to one peer.
 	relayEvery = 100 * time.Millisecond
 	relayBurst = 4
 	// relayCheckEvery is the interval for checking that a relay is still needed and usable.
-	relayLook = 50 * time.Millisecond
+	relayCheckEvery = 50 * time.Millisecond
 )
 
 // Link is the state of the link between this member and a peer, according to the views and fabrics.
 type Link struct {
 	// NeedsRelay is true if the peer must be reached through a relay.
-	Apart bool
+	NeedsRelay bool
 	// Direct is true if the direct link works in both directions. For is the time since Direct last
 	// changed.
 	Direct bool
@@ -43,11 +43,11 @@ type Link struct {
 type relay struct {
 	changed chan struct{} // capacity 1
 
-	mu     sync.Mutex     // guards the fields below
-	asked  time.Time      // when the peer last dialed through a relay
-	stream *controlStream // carries the peer's frames; nil if no relay is needed
-	astray time.Time      // zero while the stream's relay reaches the peer
-	err    error          // error of the last dial
+	mu            sync.Mutex     // guards the fields below
+	asked         time.Time      // when the peer last dialed through a relay
+	stream        *controlStream // carries the peer's frames; nil if no relay is needed
+	unusableSince time.Time      // zero while the stream's relay reaches the peer
+	err           error          // error of the last dial
 }
 
 // relayLoop keeps a relayed control stream to the peer open for as long as one is needed.
@@ -72,8 +72,8 @@ func (p *Peer) relayLoop() {
 // after wait, or as soon as done is closed.
 func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan struct{}) {
 	link := p.h.Link()
-	if link.Apart {
-		p.hangUp()
+	if link.NeedsRelay {
+		p.closeIfSilent()
 	}
 	r := &p.relay
 	r.mu.Lock()
@@ -81,7 +81,7 @@ func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan s
 	isOpen := s.isOpen()
 	// A relayed dial from the peer also counts as a need, because the peer may detect the broken
 	// link first.
-	need := link.Apart || link.Relayed && !link.Direct || !r.asked.IsZero() && time.Since(r.asked) < relayLinger || isOpen && link.For < relayLinger
+	need := link.NeedsRelay || link.Relayed && !link.Direct || !r.asked.IsZero() && time.Since(r.asked) < relayLinger || isOpen && link.For < relayLinger
 	if !need {
 		r.stream = nil
 	}
@@ -97,50 +97,50 @@ func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan s
 	}
 	_, relays := p.h.Relays()
 	if isOpen {
-		leads := p.urls.has(s.url) && (!link.Apart || slices.Contains(relays, fabric.MemberID(s.via)) && !p.relayIsSilent(s))
-		isOpen = !r.strays(leads, time.Now())
+		leads := p.urls.has(s.url) && (!link.NeedsRelay || slices.Contains(relays, fabric.MemberID(s.via)) && !p.relayIsSilent(s))
+		isOpen = !r.shouldReplace(leads, time.Now())
 	}
 	if isOpen || len(relays) == 0 {
-		return relayLook, done
+		return relayCheckEvery, done
 	}
 	if !limit.Allow() {
 		return relayEvery, nil
 	}
-	return p.dialAround(relays), nil
+	return p.dialRelayed(relays), nil
 }
 
 // relayIsSilent reports whether keep-alives have stopped arriving on s. The relay may still reach
 // the peer, but over a different path than the one that s takes.
 func (p *Peer) relayIsSilent(s *controlStream) bool {
-	heard, limit := p.l.cfg.Relay.LastKeepAlive(p.member()), max(hangUpAfter, p.l.cfg.ControlTimeout/2)
+	heard, limit := p.l.cfg.Relay.LastKeepAlive(p.member()), max(redialAfter, p.l.cfg.ControlTimeout/2)
 	return time.Since(heard) >= limit && time.Since(s.opened) >= limit
 }
 
 // shouldReplace records whether the relay currently reaches the peer, and reports whether it has
 // failed to do so for relayGrace. The grace period covers a pause of all members, after which their
 // links recover one by one.
-func (r *relay) strays(leads bool, now time.Time) bool {
+func (r *relay) shouldReplace(leads bool, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case leads:
-		r.astray = time.Time{}
-	case r.astray.IsZero():
-		r.astray = now
+		r.unusableSince = time.Time{}
+	case r.unusableSince.IsZero():
+		r.unusableSince = now
 	}
-	return !leads && now.Sub(r.astray) >= relayAstray
+	return !leads && now.Sub(r.unusableSince) >= relayGrace
 }
 
 // closeIfSilent closes the direct control stream if keep-alives have stopped arriving on it.
-func (p *Peer) hangUp() {
-	heard, limit := p.l.cfg.Stream.LastKeepAlive(p.member()), max(hangUpAfter, p.Timeout()/2)
+func (p *Peer) closeIfSilent() {
+	heard, limit := p.l.cfg.Stream.LastKeepAlive(p.member()), max(redialAfter, p.Timeout()/2)
 	p.mu.Lock()
 	s := p.in
-	if s == nil || s.hungUp || time.Since(heard) < limit || time.Since(s.opened) < limit {
+	if s == nil || s.closedAsSilent || time.Since(heard) < limit || time.Since(s.opened) < limit {
 		p.mu.Unlock()
 		return
 	}
-	s.hungUp = true
+	s.closedAsSilent = true
 	p.mu.Unlock()
 	if socket := socketUnder(s.conn); socket != nil {
 		socket.Close() // close the socket first, because TLS would block on sending close_notify
@@ -150,7 +150,7 @@ func (p *Peer) hangUp() {
 
 // dialRelayed dials the peer through one of the given members, and returns the delay before the
 // next step.
-func (p *Peer) dialAround(relays []fabric.MemberID) (wait time.Duration) {
+func (p *Peer) dialRelayed(relays []fabric.MemberID) (wait time.Duration) {
 	var through []*Peer
 	for _, id := range relays {
 		if via := p.l.peer(types.ID(id)); via != nil && !via.paused.Load() && !p.paused.Load() {
@@ -159,7 +159,7 @@ func (p *Peer) dialAround(relays []fabric.MemberID) (wait time.Duration) {
 	}
 	s, err := firstRelay(p.ctx, &p.wg, through, p.dialVia)
 	if err == nil {
-		err = p.hearsByRelay(s)
+		err = p.attachRelayedInbound(s)
 	}
 	if err == nil {
 		p.relay.failed(nil)
@@ -192,7 +192,7 @@ func (p *Peer) dialVia(ctx context.Context, via *Peer) (s *controlStream, err er
 	}
 	own, cancel := context.WithCancel(p.ctx) // the stream outlives ctx
 	stop := context.AfterFunc(ctx, cancel)
-	late := time.AfterFunc(2*tunnelTimeout, cancel)
+	late := time.AfterFunc(2*relayConnTimeout, cancel)
 	defer func() {
 		late.Stop()
 		if !stop() && err == nil {
@@ -215,14 +215,14 @@ func (p *Peer) dialVia(ctx context.Context, via *Peer) (s *controlStream, err er
 func (s *controlStream) Close() error { return s.conn.Close() }
 
 // attachRelayedInbound is like attachInbound, for a stream opened by dialVia.
-func (p *Peer) hearsByRelay(s *controlStream) error {
-	p.met(s.theirs, true)
+func (p *Peer) attachRelayedInbound(s *controlStream) error {
+	p.recordHello(s.theirs, true)
 	if err := s.receive(p.l.cfg.Relay); err != nil {
 		return err
 	}
 	r := &p.relay
 	r.mu.Lock()
-	r.stream, r.astray = s, time.Time{}
+	r.stream, r.unusableSince = s, time.Time{}
 	r.mu.Unlock()
 	p.lg.Info("established relayed control stream with peer", zap.String("relay", s.via.String()))
 	return nil
@@ -230,8 +230,8 @@ func (p *Peer) hearsByRelay(s *controlStream) error {
 
 // attachRelayedOutbound installs a control stream that the peer dialed through a relay. It makes
 // this member dial through a relay too, so that frames flow in both directions.
-func (p *Peer) isHeardByRelay(s *controlStream, buffered []byte) error {
-	p.met(s.theirs, false)
+func (p *Peer) attachRelayedOutbound(s *controlStream, buffered []byte) error {
+	p.recordHello(s.theirs, false)
 	if err := s.send(p.l.cfg.Relay, buffered); err != nil {
 		return err
 	}

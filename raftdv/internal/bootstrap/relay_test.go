@@ -20,15 +20,15 @@ import (
 
 // Two members without a direct link connect through a third, and close the relay connections when
 // the link recovers.
-func TestRelay(t *testing.T) {
+func TestRelayIsUsedOnlyWhileNeeded(t *testing.T) {
 	members := startMembers(t, options{}, options{}, options{})
 	a, b, c := members[0], members[1], members[2]
 	set := func(apart bool) {
 		for _, ends := range [][2]*member{{a, b}, {b, a}} {
-			k := ends[0].known(ends[1].id)
+			k := ends[0].handler(ends[1].id)
 			k.with(func() {
 				k.direct, k.relays, k.link.For = !apart, []fabric.MemberID{fabric.MemberID(c.id)}, time.Hour
-				k.link.Apart, k.link.Direct = apart, !apart
+				k.link.NeedsRelay, k.link.Direct = apart, !apart
 			})
 			ends[0].peer(ends[1].id).LinkChanged()
 		}
@@ -37,21 +37,21 @@ func TestRelay(t *testing.T) {
 	eventually(t, "both members use the relay", func() bool {
 		return a.peer(b.id).State().Relay == c.id && b.peer(a.id).State().Relay == c.id && a.peer(b.id).Relayed()
 	})
-	if got := c.Tunnels(); got.Open < 2 || got.Made < 2 {
+	if got := c.RelayStats(); got.Open < 2 || got.Made < 2 {
 		t.Errorf("RelayStats() = %+v, want at least 2 connections", got)
 	}
 	set(false)
 	eventually(t, "all relay connections are closed", func() bool {
 		a.peer(b.id).LinkChanged() // the transport calls this on port events
 		b.peer(a.id).LinkChanged()
-		return c.Tunnels().Open == 0 && !a.peer(b.id).Relayed()
+		return c.RelayStats().Open == 0 && !a.peer(b.id).Relayed()
 	})
 }
 
 // An HTTP proxy may be what encrypts the peer connections, so a relay must not connect past it.
 func TestRelayDoesNotBypassProxy(t *testing.T) {
 	m, far := newMember(t, 1, options{}), silence(t)
-	p := m.NewPeer(2, types.MustNewURLs([]string{"http://" + far.Addr().String()}), new(knowledge))
+	p := m.NewPeer(2, types.MustNewURLs([]string{"http://" + far.Addr().String()}), new(testHandler))
 	conn, err := p.connect(t.Context())
 	if err != nil {
 		t.Fatalf("without a proxy: %v", err)
@@ -65,29 +65,29 @@ func TestRelayDoesNotBypassProxy(t *testing.T) {
 
 // A silent control stream is closed and a working one is not. The silence of a previous stream does
 // not count against a new one.
-func TestHangUpOnlyWhatIsSilent(t *testing.T) {
+func TestOnlySilentStreamIsClosed(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	p := members[0].peer(2)
-	eventually(t, "the stream is open", p.Dialled)
+	eventually(t, "the stream is open", p.Dialed)
 	p.mu.Lock()
 	works := p.in
 	works.opened = time.Now().Add(-time.Minute)
 	p.mu.Unlock()
-	eventually(t, "a keep-alive has arrived", func() bool { return time.Since(p.l.cfg.Stream.LastKeepAlive(2)) < hangUpAfter/2 })
-	if p.hangUp(); works.hungUp {
+	eventually(t, "a keep-alive has arrived", func() bool { return time.Since(p.l.cfg.Stream.LastKeepAlive(2)) < redialAfter/2 })
+	if p.closeIfSilent(); works.closedAsSilent {
 		t.Error("a working control stream was closed")
 	}
 
-	silent := newMember(t, 1, options{}).NewPeer(2, members[1].cfg.URLs, new(knowledge))
+	silent := newMember(t, 1, options{}).NewPeer(2, members[1].cfg.URLs, new(testHandler))
 	here, there := net.Pipe()
 	defer there.Close()
 	s := &controlStream{conn: here, opened: time.Now()}
 	silent.in = s
-	if silent.hangUp(); s.hungUp {
+	if silent.closeIfSilent(); s.closedAsSilent {
 		t.Error("a new control stream was closed immediately")
 	}
 	s.opened = time.Now().Add(-time.Minute)
-	if silent.hangUp(); !s.hungUp {
+	if silent.closeIfSilent(); !s.closedAsSilent {
 		t.Error("a control stream that was silent for a minute was not closed")
 	}
 	if _, err := there.Read(make([]byte, 1)); err != io.EOF {
@@ -97,7 +97,7 @@ func TestHangUpOnlyWhatIsSilent(t *testing.T) {
 
 // A relay is replaced after it has been unusable for relayGrace, but not after a brief
 // interruption.
-func TestStrays(t *testing.T) {
+func TestRelayIsReplacedAfterGracePeriod(t *testing.T) {
 	var r relay
 	now := time.Now()
 	for _, step := range []struct {
@@ -107,24 +107,24 @@ func TestStrays(t *testing.T) {
 	}{
 		{0, true, false},
 		{time.Hour, false, false},
-		{relayAstray - 1, false, false},
+		{relayGrace - 1, false, false},
 		{0, true, false},
 		{1, false, false},
-		{relayAstray, false, true},
+		{relayGrace, false, true},
 		{1, true, false},
 	} {
 		now = now.Add(step.after)
-		if got := r.strays(step.leads, now); got != step.want {
+		if got := r.shouldReplace(step.leads, now); got != step.want {
 			t.Errorf("%+v: %v", step, got)
 		}
 	}
 }
 
 // Canceling a dial through a stalled relay closes the connection to that relay.
-func TestTunnelIsGivenUp(t *testing.T) {
+func TestCanceledRelayDialClosesConnection(t *testing.T) {
 	l := silence(t)
 	m := newMember(t, 1, options{})
-	to := m.NewPeer(2, m.cfg.URLs, new(knowledge))
+	to := m.NewPeer(2, m.cfg.URLs, new(testHandler))
 	via, _ := m.add(3, "http://"+l.Addr().String())
 	via.mu.Lock()
 	via.features = AllFeatures
@@ -156,12 +156,12 @@ func TestTunnelIsGivenUp(t *testing.T) {
 	}
 	select {
 	case <-ended:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("connection to the relay was not closed")
 	}
 }
 
-func TestAskForTunnel(t *testing.T) {
+func TestRelayRequestsAreValidatedAndLimited(t *testing.T) {
 	members := startMembers(t, options{}, options{}, options{})
 	a, c := members[0], members[2]
 	ask := func(via string, change func(*hello)) *http.Response {
@@ -200,9 +200,9 @@ func TestAskForTunnel(t *testing.T) {
 			t.Errorf("via %q: status = %d, want %d", bad.via, got, bad.want)
 		}
 	}
-	for n := range maxTunnelsEach + 1 {
+	for n := range maxRelayConnsEach + 1 {
 		want := http.StatusSwitchingProtocols
-		if n == maxTunnelsEach {
+		if n == maxRelayConnsEach {
 			want = http.StatusServiceUnavailable
 		}
 		if got := ask("2 1", nil).StatusCode; got != want {
@@ -210,47 +210,47 @@ func TestAskForTunnel(t *testing.T) {
 		}
 	}
 	c.peer(a.id).Pause(true)
-	eventually(t, "the paused peer's relay connections are closed", func() bool { return c.Tunnels().Open == 0 })
+	eventually(t, "the paused peer's relay connections are closed", func() bool { return c.RelayStats().Open == 0 })
 	if got := ask("2 1", nil).StatusCode; got != http.StatusServiceUnavailable {
 		t.Errorf("paused peer: status = %d, want 503", got)
 	}
 	c.peer(a.id).Pause(false)
-	conn, err := a.peer(c.id).tunnel(t.Context(), 2, 1)
+	conn, err := a.peer(c.id).openRelayConn(t.Context(), 2, 1)
 	if err != nil {
 		t.Fatalf("relay request failed after the pause ended: %v", err)
 	}
 	conn.Close()
 	c.peer(a.id).Stop()
-	if _, no := c.admitTunnel(a.id, c.id); no == nil {
+	if _, no := c.admitRelayConn(a.id, c.id); no == nil {
 		t.Error("admitted a relay connection for a removed member")
 	}
 }
 
 // Pausing a peer also aborts relay connections to it that are still being established.
-func TestCutWhileDialled(t *testing.T) {
+func TestPauseAbortsPendingRelayConnection(t *testing.T) {
 	for _, pause := range []bool{false, true} { // false is the negative control
 		t.Run(fmt.Sprintf("pause=%v", pause), func(t *testing.T) {
 			members := startMembers(t, options{}, options{}, options{})
 			a, b, c := members[0], members[1], members[2]
 			goOn := make(chan struct{}) // blocks the relay's dial until closed
-			k := c.known(b.id)
+			k := c.handler(b.id)
 			k.with(func() { k.asked = func() { <-goOn } })
 			defer k.with(func() { k.asked = nil })
 			got := make(chan error, 1)
 			go func() {
-				conn, err := a.peer(c.id).tunnel(t.Context(), b.id, 1)
+				conn, err := a.peer(c.id).openRelayConn(t.Context(), b.id, 1)
 				if err == nil {
 					conn.Close()
 				}
 				got <- err
 			}()
-			eventually(t, "the relay has received the request", func() bool { return c.Tunnels().Open == 1 })
+			eventually(t, "the relay has received the request", func() bool { return c.RelayStats().Open == 1 })
 			c.peer(b.id).Pause(pause)
 			close(goOn)
 			if err := <-got; (err != nil) != pause {
 				t.Errorf("destination paused = %v, but got error %v", pause, err)
 			}
-			eventually(t, "all relay connections are closed", func() bool { return c.Tunnels().Open == 0 })
+			eventually(t, "all relay connections are closed", func() bool { return c.RelayStats().Open == 0 })
 		})
 	}
 }

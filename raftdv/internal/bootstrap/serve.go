@@ -40,7 +40,7 @@ func refuse(status int, format string, args ...any) *refusal {
 // requests and duplicate probes.
 func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	maps.Copy(w.Header(), l.header())
-	if l.answerCopy(w, r) {
+	if l.serveDuplicateProbe(w, r) {
 		return
 	}
 	p, theirs, bad := l.admit(r)
@@ -57,15 +57,15 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	lg := l.lg.With(zap.String("remote-peer-id", r.Header.Get("X-Server-From")), zap.String("remote-addr", r.RemoteAddr), zap.Error(bad.err))
-	seldom := &l.refused
+	limiter := &l.refused
 	if p != nil {
-		seldom = &p.refused
+		limiter = &p.refused
 	}
 	// expected, because the peer tries several relays and not all reach the destination
 	if p != nil && r.Header.Get(viaHeader) != "" {
 		lg.Info("rejected a peer's relay request")
 	} else {
-		seldom.Do(func() { lg.Warn("refused a peer's control stream") })
+		limiter.Do(func() { lg.Warn("refused a peer's control stream") })
 	}
 	http.Error(w, bad.err.Error(), bad.status)
 }
@@ -140,7 +140,7 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 	if err != nil {
 		return &refusal{http.StatusForbidden, err}
 	}
-	if !proven && p.proven() {
+	if !proven && p.authenticated() {
 		return refuse(http.StatusConflict, "member %s is already connected and this dial is not authenticated: retry after this member has dialed it", p.id)
 	}
 	relayed := r.Header.Get(relayedHeader) != ""
@@ -159,16 +159,16 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 	if !p.l.answerUpgrade(conn, rw, r, ours) {
 		return nil
 	}
-	s := &controlStream{conn: conn, theirs: theirs, proven: proven, tls: usesTLS(p.l.cfg.URLs...)}
+	s := &controlStream{conn: conn, theirs: theirs, authenticated: proven, tls: usesTLS(p.l.cfg.URLs...)}
 	s.agree(priv, tlsState(conn), r.Header.Get(helloHeader), ours.encode())
 	if !p.enter() {
 		conn.Close()
 		return nil
 	}
 	defer p.wg.Done()
-	take := p.isHeard
+	take := p.attachOutbound
 	if relayed {
-		take = p.isHeardByRelay
+		take = p.attachRelayedOutbound
 	}
 	if err := take(s, buffered(rw.Reader)); err != nil {
 		p.lg.Warn("failed to attach the peer's control stream", zap.Error(err))

@@ -51,7 +51,7 @@ func dialRaw(t *testing.T, m *member, from types.ID, change func(*http.Request, 
 	if err := req.Write(conn); err != nil {
 		t.Fatal(err)
 	}
-	conn.SetReadDeadline(time.Now().Add(patience))
+	conn.SetReadDeadline(time.Now().Add(waitTimeout))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func dialRaw(t *testing.T, m *member, from types.ID, change func(*http.Request, 
 	return resp
 }
 
-func TestRefuses(t *testing.T) {
+func TestInvalidDialsAreRejected(t *testing.T) {
 	m := newMember(t, 1, options{})
 	m.removed = 66
 	m.add(2, "http://127.0.0.1:1")
@@ -103,7 +103,7 @@ func TestRefuses(t *testing.T) {
 }
 
 // Without a rate limit, any client that can reach the peer URL could flood the log.
-func TestRefusalsAreLoggedSeldom(t *testing.T) {
+func TestRejectionLogIsRateLimited(t *testing.T) {
 	var warnings atomic.Int64
 	count := func(e zapcore.Entry) error {
 		if e.Message == "refused a peer's control stream" {
@@ -137,7 +137,7 @@ func TestRefusalsAreLoggedSeldom(t *testing.T) {
 }
 
 // A proof is valid only for the stream whose public key it covers.
-func TestProofIsForOneKey(t *testing.T) {
+func TestProofIsBoundToStreamKey(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0], members[1]
 	with := func(key bool) int {

@@ -17,22 +17,22 @@ import (
 
 // A controlStream is an upgraded connection on which both hellos have been exchanged.
 type controlStream struct {
-	conn      net.Conn
-	url       url.URL  // the URL that this member dialed
-	via       types.ID // the relay, or 0 for a direct stream
-	ours      *hello   // the hello that this member sent when it dialed
-	theirs    *hello
-	token     []byte // the token that this member sent when it dialed
-	shown     []byte // the last proof sent for this stream; guarded by Peer.mu
-	proven    bool   // the peer dialed and proved the token; guarded by Peer.mu
-	tls       bool   // the peer URL has a TLS scheme
-	sealed    bool   // the connection actually uses TLS
-	secret    []byte
-	noSession error // why no session keys can be derived, or nil
+	conn          net.Conn
+	url           url.URL  // the URL that this member dialed
+	via           types.ID // the relay, or 0 for a direct stream
+	ours          *hello   // the hello that this member sent when it dialed
+	theirs        *hello
+	token         []byte // the token that this member sent when it dialed
+	sentProof     []byte // the last proof sent for this stream; guarded by Peer.mu
+	authenticated bool   // the peer dialed and proved the token; guarded by Peer.mu
+	tls           bool   // the peer URL has a TLS scheme
+	encrypted     bool   // the connection actually uses TLS
+	secret        []byte
+	noSession     error // why no session keys can be derived, or nil
 
-	opened time.Time       // when the stream was attached to its port
-	done   <-chan struct{} // closed when the stream ends
-	hungUp bool            // guarded by Peer.mu
+	opened         time.Time       // when the stream was attached to its port
+	done           <-chan struct{} // closed when the stream ends
+	closedAsSilent bool            // guarded by Peer.mu
 }
 
 // isOpen reports whether the stream is attached to a port and has not ended. It returns false for a
@@ -50,13 +50,13 @@ func (s *controlStream) isOpen() bool {
 }
 
 // secure reports whether the stream uses TLS or is supposed to.
-func (s *controlStream) secure() bool { return s.tls || s.sealed }
+func (s *controlStream) secure() bool { return s.tls || s.encrypted }
 
 // agree derives the stream's shared secret from both hellos, exactly as they were sent. session is
 // the TLS session, or nil.
 func (s *controlStream) agree(own *ecdh.PrivateKey, session *tls.ConnectionState, request, answer string) {
 	var keying []byte
-	if s.sealed = session != nil; s.secure() {
+	if s.encrypted = session != nil; s.secure() {
 		if keying, s.noSession = exporter(session); s.noSession != nil {
 			s.noSession = fmt.Errorf("no keys for udp, shm and verbs: %w", s.noSession)
 			return
@@ -90,8 +90,8 @@ func (s *controlStream) taken(done <-chan struct{}, err error) error {
 // session returns the parameters that the stream fabric needs for this connection.
 func (s *controlStream) session() stream.Session {
 	return stream.Session{
-		PeerIncarnation: s.theirs.Incarnation, Checksum: !s.sealed,
-		Socket: socketUnder(s.conn), Direct: !s.sealed,
+		PeerIncarnation: s.theirs.Incarnation, Checksum: !s.encrypted,
+		Socket: socketUnder(s.conn), Direct: !s.encrypted,
 	}
 }
 

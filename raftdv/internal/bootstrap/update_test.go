@@ -15,7 +15,7 @@ func dialWithToken(t *testing.T, m, as *member, token []byte, via string) int {
 	t.Helper()
 	return dialRaw(t, m, as.id, func(r *http.Request, h *hello) {
 		h.Incarnation = as.cfg.Incarnation
-		h.prove(issuedToken{token, m.cfg.Incarnation})
+		h.addProof(issuedToken{token, m.cfg.Incarnation})
 		if via != "" {
 			r.Header.Set(viaHeader, via)
 		}
@@ -33,7 +33,7 @@ func secondURL(t *testing.T, m *member) string {
 func sharedKey(t *testing.T, a, b *member, not []byte) (key []byte) {
 	t.Helper()
 	keys := func(p *Peer) (k Keys) {
-		p.Prove()
+		p.Authenticate()
 		if agreed := p.Agreed(); agreed != (Agreed{}) {
 			k, _ = deriveKeys(agreed.stream.secret, []byte(agreed.token), "udp", p.l.cfg.ID, p.id)
 		}
@@ -47,7 +47,7 @@ func sharedKey(t *testing.T, a, b *member, not []byte) (key []byte) {
 	return key
 }
 
-func TestTokenOfAFormerURLProvesNothing(t *testing.T) {
+func TestRemovingURLInvalidatesToken(t *testing.T) {
 	members := startMembers(t, options{}, options{}, options{})
 	a, b := members[0], members[1]
 	p := a.peer(b.id)
@@ -67,28 +67,28 @@ func TestTokenOfAFormerURLProvesNothing(t *testing.T) {
 	}
 
 	p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
-	eventually(t, "the relay of the former token is closed", func() bool { return a.Tunnels().Open == 0 })
+	eventually(t, "the relay of the former token is closed", func() bool { return a.RelayStats().Open == 0 })
 	if got := dialWithToken(t, a, b, former, ""); got != http.StatusForbidden {
 		t.Errorf("after the peer responded at its new URL: got status %d for a control stream", got)
 	}
 }
 
-func TestKeysAndPostsFollowANewURLOnceItAnswers(t *testing.T) {
+func TestKeysChangeOnlyAfterNewURLResponds(t *testing.T) {
 	for name, self := range map[string]int{"lower ID": 0, "higher ID": 1} {
 		t.Run(name, func(t *testing.T) {
 			members := startMembers(t, options{}, options{})
 			a, b := members[self], members[1-self]
 			p := a.peer(b.id)
-			key, post := sharedKey(t, a, b, nil), b.peer(a.id).Vouch("post")
+			key, post := sharedKey(t, a, b, nil), b.peer(a.id).Proof("post")
 
 			p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
-			if !bytes.Equal(sharedKey(t, a, b, nil), key) || !bytes.Equal(p.Vouched("post"), post) {
+			if !bytes.Equal(sharedKey(t, a, b, nil), key) || !bytes.Equal(p.ExpectedProof("post"), post) {
 				t.Error("keys or proofs changed before the peer responded at its new URL")
 			}
 
 			p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
 			sharedKey(t, a, b, key)
-			if now := p.Vouched("post"); bytes.Equal(now, post) || !bytes.Equal(now, b.peer(a.id).Vouch("post")) {
+			if now := p.ExpectedProof("post"); bytes.Equal(now, post) || !bytes.Equal(now, b.peer(a.id).Proof("post")) {
 				t.Error("posts are not checked against the new token")
 			}
 		})
@@ -96,7 +96,7 @@ func TestKeysAndPostsFollowANewURLOnceItAnswers(t *testing.T) {
 }
 
 // A peer that is still running at its former URL has only the old token.
-func TestPeerUnderAFormerURLReconnectsAndProvesItselfLater(t *testing.T) {
+func TestPeerAtFormerURLReconnectsAndAuthenticatesLater(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[1], members[0]
 	p := a.peer(b.id)
@@ -108,23 +108,23 @@ func TestPeerUnderAFormerURLReconnectsAndProvesItselfLater(t *testing.T) {
 	eventually(t, "the peer has reconnected without a valid proof", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.out != broken && p.out.isOpen() && !p.out.proven
+		return p.out != broken && p.out.isOpen() && !p.out.authenticated
 	})
 
 	p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
 	eventually(t, "the peer has authenticated with the new token", func() bool {
-		b.peer(a.id).Prove()
-		return p.State().Proven
+		b.peer(a.id).Authenticate()
+		return p.State().Authenticated
 	})
 }
 
-func TestProcessAtAFormerURLDoesNotShutOutThePeer(t *testing.T) {
+func TestProcessAtFormerURLIsDisowned(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0], members[1]
 	p := a.peer(b.id)
 	p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
-	p.met(&hello{Incarnation: b.cfg.Incarnation - 1}, true) // a response from the new URL
-	k := a.known(b.id)
+	p.recordHello(&hello{Incarnation: b.cfg.Incarnation - 1}, true) // a response from the new URL
+	k := a.handler(b.id)
 	k.with(func() {
 		if last := k.met[len(k.met)-1]; !last.Disowned {
 			t.Errorf("the process at the former URL was not disowned: %+v", last)

@@ -14,7 +14,7 @@ const instanceHeader = "X-Dv-Instance"
 // FindDuplicate probes the given URLs of this member, and returns the first one at which another
 // process with the same member ID responds. That happens when a data directory was copied.
 // FindDuplicate returns "" if only this process responds, or none does.
-func (l *Local) Copy(urls types.URLs) string {
+func (l *Local) FindDuplicate(urls types.URLs) string {
 	own := hex.EncodeToString(l.instance)
 	for _, u := range urls {
 		u.Path = Path
@@ -40,7 +40,7 @@ func (l *Local) Copy(urls types.URLs) string {
 
 // serveDuplicateProbe responds to a request made by FindDuplicate, and reports whether r was such a
 // request.
-func (l *Local) answerCopy(w http.ResponseWriter, r *http.Request) bool {
+func (l *Local) serveDuplicateProbe(w http.ResponseWriter, r *http.Request) bool {
 	if r.Header.Get(instanceHeader) == "" {
 		return false
 	}

@@ -8,21 +8,21 @@ const (
 	keepAlivesPerTimeout = 5
 	// relaxedKeepAlive is the shortest keep-alive interval for timeouts of relaxedTimeout or more.
 	// Wake-ups dominate the cost of an idle member.
-	easyKeepAlive, easyTimeout = time.Second / 3, time.Second
+	relaxedKeepAlive, relaxedTimeout = time.Second / 3, time.Second
 	// maxKeepAlive is the longest keep-alive interval. Peer listeners close connections that are
 	// idle for 5 s.
 	maxKeepAlive = time.Second
 	// redialAfter, one and a half keep-alive intervals, is the minimum silence after which the
 	// direct control stream to a relayed peer is redialed. TCP backs off on a broken link, so the
 	// old connection would be slow to notice a recovery.
-	hangUpAfter = easyKeepAlive * 3 / 2
+	redialAfter = relaxedKeepAlive * 3 / 2
 )
 
 // KeepAlive returns the keep-alive interval of control streams for the given control timeout.
 func KeepAlive(timeout time.Duration) time.Duration {
 	every := timeout / keepAlivesPerTimeout
-	if timeout >= easyTimeout {
-		every = max(every, easyKeepAlive)
+	if timeout >= relaxedTimeout {
+		every = max(every, relaxedKeepAlive)
 	}
 	return min(every, maxKeepAlive)
 }

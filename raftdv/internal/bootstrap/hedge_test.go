@@ -13,12 +13,12 @@ import (
 
 // A dial succeeds within hedgeInterval after a link recovers, however long the outage was, and
 // attempts do not accumulate.
-func TestDialAgain(t *testing.T) {
+func TestHedgedDialConnectsSoonAfterRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const cut = time.Minute
 		begin := time.Now()
 		var underWay, most atomic.Int64
-		dial := dialAgain(func(ctx context.Context, _, _ string) (net.Conn, error) {
+		dial := hedgedDial(func(ctx context.Context, _, _ string) (net.Conn, error) {
 			most.Store(max(most.Load(), underWay.Add(1)))
 			defer underWay.Add(-1)
 			if time.Since(begin) < cut { // the SYN is lost and not retransmitted in time
@@ -33,21 +33,21 @@ func TestDialAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		conn.Close()
-		if late := time.Since(begin) - cut; late > dialAgainAfter {
+		if late := time.Since(begin) - cut; late > hedgeInterval {
 			t.Errorf("connected %v after the link recovered", late)
 		}
 		synctest.Wait()
-		if limit := int64(dialAgainFor/dialAgainAfter) + 2; most.Load() > limit || underWay.Load() != 0 {
+		if limit := int64(hedgeTimeout/hedgeInterval) + 2; most.Load() > limit || underWay.Load() != 0 {
 			t.Errorf("%d concurrent attempts, want at most %d; %d are still running", most.Load(), limit, underWay.Load())
 		}
 	})
 }
 
-func TestDialAgainLate(t *testing.T) {
+func TestHedgedDialClosesLateConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		late := make(chan net.Conn, 1)
 		var attempts atomic.Int64
-		dial := dialAgain(func(context.Context, string, string) (net.Conn, error) {
+		dial := hedgedDial(func(context.Context, string, string) (net.Conn, error) {
 			here, there := net.Pipe()
 			if attempts.Add(1) == 1 {
 				time.Sleep(time.Second)
@@ -66,9 +66,9 @@ func TestDialAgainLate(t *testing.T) {
 	})
 }
 
-func TestDialAgainRefused(t *testing.T) {
+func TestHedgedDialReturnsFirstError(t *testing.T) {
 	refused := errors.New("refused")
-	dial := dialAgain(func(context.Context, string, string) (net.Conn, error) { return nil, refused })
+	dial := hedgedDial(func(context.Context, string, string) (net.Conn, error) { return nil, refused })
 	if _, err := dial(t.Context(), "tcp", "somewhere"); !errors.Is(err, refused) {
 		t.Error(err)
 	}

@@ -30,8 +30,8 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 		p.mu.Unlock()
 		return refuse(http.StatusConflict, "proof of member %s does not match its current control stream", p.id)
 	}
-	p.out.proven = true
-	p.vouched = max(p.vouched, theirs.Incarnation)
+	p.out.authenticated = true
+	p.verified = max(p.verified, theirs.Incarnation)
 	p.mu.Unlock()
 	p.Go(func() { p.h.Connected(false) }) // the handler may block
 	w.WriteHeader(http.StatusNoContent)
@@ -40,7 +40,7 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 
 // pendingProof returns the stream that this member dialed and a hello with its proof, or nil if no
 // proof needs to be sent.
-func (p *Peer) unproven() (*controlStream, *hello) {
+func (p *Peer) pendingProof() (*controlStream, *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.in
@@ -49,7 +49,7 @@ func (p *Peer) unproven() (*controlStream, *hello) {
 	}
 	h := *s.ours
 	h.Token = nil
-	if h.prove(p.theirs); bytes.Equal(h.Proof, s.shown) {
+	if h.addProof(p.theirs); bytes.Equal(h.Proof, s.sentProof) {
 		return nil, nil
 	}
 	return s, &h
@@ -57,26 +57,26 @@ func (p *Peer) unproven() (*controlStream, *hello) {
 
 // Authenticate proves to the peer that this member owns its URL, if that is still necessary. It
 // does not block, and it does not retry, so the caller should call it periodically.
-func (p *Peer) Prove() {
-	s, h := p.unproven()
-	if s == nil || !p.proving.CompareAndSwap(false, true) {
+func (p *Peer) Authenticate() {
+	s, h := p.pendingProof()
+	if s == nil || !p.authenticating.CompareAndSwap(false, true) {
 		return
 	}
 	if !p.Go(func() {
-		defer p.proving.Store(false)
-		if err := p.showProof(h); err != nil {
+		defer p.authenticating.Store(false)
+		if err := p.sendProof(h); err != nil {
 			p.lg.Debug("failed to authenticate control stream", zap.Error(err))
 			return
 		}
 		p.mu.Lock()
-		s.shown = h.Proof
+		s.sentProof = h.Proof
 		p.mu.Unlock()
 	}) {
-		p.proving.Store(false)
+		p.authenticating.Store(false)
 	}
 }
 
-func (p *Peer) showProof(h *hello) error {
+func (p *Peer) sendProof(h *hello) error {
 	ctx, cancel := context.WithTimeout(p.ctx, proveTimeout)
 	defer cancel()
 	resp, _, err := p.roundTrip(ctx, p.l.dialer, p.urls.pick(), h, http.Header{proveHeader: {"1"}})

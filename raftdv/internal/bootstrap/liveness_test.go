@@ -37,10 +37,10 @@ func TestIsDeath(t *testing.T) {
 		{dial(os.NewSyscallError("connect", syscall.ENOENT)), true}, // a missing Unix socket
 		{dial(os.NewSyscallError("read", syscall.ECONNRESET)), true},
 		{fmt.Errorf("dial: %w", io.EOF), true}, // a proxy without a backend
-		{&answerError{errors.New("502 Bad Gateway")}, true},
-		{&answerError{ErrNotDV}, true}, // a different server now listens on the port
-		{&answerError{fmt.Errorf("%w: dial again", errConnected)}, false},
-		{&answerError{ErrRemoved}, false},
+		{&responseError{errors.New("502 Bad Gateway")}, true},
+		{&responseError{ErrNotDV}, true}, // a different server now listens on the port
+		{&responseError{fmt.Errorf("%w: dial again", errConnected)}, false},
+		{&responseError{ErrRemoved}, false},
 		{dial(os.NewSyscallError("connect", syscall.ETIMEDOUT)), false},
 		{dial(os.NewSyscallError("connect", syscall.ENETUNREACH)), false}, // no route to the peer
 		{dial(os.NewSyscallError("connect", syscall.EHOSTUNREACH)), false},
@@ -53,41 +53,41 @@ func TestIsDeath(t *testing.T) {
 	}
 }
 
-func TestDoubt(t *testing.T) {
-	var d doubt
+func TestLivenessProbeReportsEachDeathOnce(t *testing.T) {
+	var d livenessProbe
 	refused := syscall.ECONNREFUSED
 	if d.answered(1) {
 		t.Error("the first response was reported as a death")
 	}
-	if d.over(); d.failed(refused, false) {
+	if d.streamEnded(); d.failed(refused, false) {
 		t.Error("reported a death although this member closed the stream")
 	}
 	d.closed.Store(true)
-	if d.over(); d.failed(syscall.ETIMEDOUT, false) {
+	if d.streamEnded(); d.failed(syscall.ETIMEDOUT, false) {
 		t.Error("a timeout was reported as a death")
 	}
-	if d.failed(refused, true) || !d.hasty {
+	if d.failed(refused, true) || !d.immediate {
 		t.Error("dial refused while the peer is still connected: want no death and an immediate redial")
 	}
 	if !d.failed(refused, false) || d.failed(refused, false) {
 		t.Error("dials refused after the peer disconnected: want exactly one death")
 	}
 	d.closed.Store(true)
-	d.over()
+	d.streamEnded()
 	for i := range closedDials {
 		if died := d.failed(syscall.ECONNRESET, false); died != (i == closedDials-1) {
 			t.Errorf("after %d reset dials, died = %v", i+1, died)
 		}
 	}
 	d.closed.Store(true)
-	if d.over(); d.answered(1) || d.failed(refused, false) {
+	if d.streamEnded(); d.answered(1) || d.failed(refused, false) {
 		t.Error("reported a death although the same incarnation responded")
 	}
 	if !d.answered(2) || d.answered(2) {
 		t.Error("a new incarnation responded: want exactly one death")
 	}
 	d.closed.Store(true)
-	if d.over(); !d.failed(refused, false) || d.answered(3) {
+	if d.streamEnded(); !d.failed(refused, false) || d.answered(3) {
 		t.Error("a refused dial followed by a new incarnation: want exactly one death")
 	}
 	if !d.answered(4) {

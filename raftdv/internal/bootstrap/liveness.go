@@ -17,15 +17,15 @@ import (
 // connections, and the connection that the peer dialed closes too. The probe therefore redials
 // immediately, and reports a death only if both signs are present. If the dials get no response at
 // all, failure detection is left to the silence timeout.
-type doubt struct {
+type livenessProbe struct {
 	// closed is set when the remote end closes the stream, before dialLoop sees the stream end.
 	closed atomic.Bool
 	// The remaining fields are owned by dialLoop.
-	open  bool   // the peer's liveness is being probed
-	dials int    // failed dials since the stream closed
-	hasty bool   // the next dial bypasses the rate limit
-	told  bool   // a death was reported, and no process has responded since
-	last  uint64 // the incarnation that responded last
+	active    bool   // the peer's liveness is being probed
+	dials     int    // failed dials since the stream closed
+	immediate bool   // the next dial bypasses the rate limit
+	reported  bool   // a death was reported, and no process has responded since
+	last      uint64 // the incarnation that responded last
 }
 
 const (
@@ -36,45 +36,45 @@ const (
 	// probeDials limits the number of immediate redials, and probePause limits the pause between
 	// them. Several dials are needed because the kernel closes the sockets of a dead process one at
 	// a time.
-	hastyDials = 6
-	hastyPause = 2 * time.Millisecond
+	probeDials = 6
+	probePause = 2 * time.Millisecond
 )
 
 // streamEnded records that the control stream ended, and starts probing if the remote end closed
 // it.
-func (d *doubt) over() { d.open, d.dials = d.closed.Swap(false), 0 }
+func (d *livenessProbe) streamEnded() { d.active, d.dials = d.closed.Swap(false), 0 }
 
 // answered ends the probe after a successful dial. It reports whether a different incarnation
 // responded, which means that the previous process died. It returns false if failed has already
 // reported that death, because the new process may be the leader by now and a second report would
 // get it suspected.
-func (d *doubt) answered(incarnation uint64) (died bool) {
-	died = d.last != 0 && d.last != incarnation && !d.told
-	d.open, d.hasty, d.told, d.last = false, false, false, incarnation
+func (d *livenessProbe) answered(incarnation uint64) (died bool) {
+	died = d.last != 0 && d.last != incarnation && !d.reported
+	d.active, d.immediate, d.reported, d.last = false, false, false, incarnation
 	return died
 }
 
 // failed records a failed dial and reports whether the peer has died. The caller sets alive if the
 // peer is still connected in another way.
-func (d *doubt) failed(err error, calls bool) (died bool) {
+func (d *livenessProbe) failed(err error, alive bool) (died bool) {
 	d.dials++
-	sign := d.open && isDeath(err)
-	died = sign && !calls && d.nobody(err)
-	d.open, d.told = d.open && !died, d.told || died
-	d.hasty = sign && !died && d.dials < hastyDials
+	sign := d.active && isDeath(err)
+	died = sign && !alive && d.noProcess(err)
+	d.active, d.reported = d.active && !died, d.reported || died
+	d.immediate = sign && !died && d.dials < probeDials
 	return died
 }
 
 // noProcess reports whether err shows that no process serves the peer's URL. The dial must already
 // have been recorded with failed.
-func (d *doubt) nobody(err error) bool {
+func (d *livenessProbe) noProcess(err error) bool {
 	return isDeath(err) && (!isCutShort(err) || d.dials >= closedDials)
 }
 
 // A responseError is an HTTP response to a dial that did not establish a control stream.
-type answerError struct{ error }
+type responseError struct{ error }
 
-func (e *answerError) Unwrap() error { return e.error }
+func (e *responseError) Unwrap() error { return e.error }
 
 // isDeath reports whether err, from a dial after the remote end closed the stream, suggests that
 // the peer died. That is the case if the connection was refused, closed or rejected, either by an
@@ -83,7 +83,7 @@ func isDeath(err error) bool {
 	if errors.Is(err, errConnected) || errors.Is(err, ErrRemoved) {
 		return false
 	}
-	var answer *answerError
+	var answer *responseError
 	return errors.As(err, &answer) || isCutShort(err) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
 }
 

@@ -8,19 +8,19 @@ import (
 
 // A member detects another process with its own ID, and mistakes neither itself nor another member
 // for a duplicate.
-func TestCopy(t *testing.T) {
+func TestFindDuplicateDetectsOnlyOtherProcess(t *testing.T) {
 	first, other := newMember(t, 1, options{}), newMember(t, 2, options{})
 	second := newMember(t, 1, options{})
-	nobody := "http://127.0.0.1:1"
+	noProcess := "http://127.0.0.1:1"
 	for _, c := range []struct {
 		urls []string
 		want string
 	}{
 		{[]string{first.url}, first.url},
-		{[]string{nobody, second.url, first.url}, first.url},
-		{[]string{nobody, second.url, other.url}, ""},
+		{[]string{noProcess, second.url, first.url}, first.url},
+		{[]string{noProcess, second.url, other.url}, ""},
 	} {
-		if got := second.Copy(types.MustNewURLs(c.urls)); got != c.want {
+		if got := second.FindDuplicate(types.MustNewURLs(c.urls)); got != c.want {
 			t.Errorf("FindDuplicate(%v) = %q, want %q", c.urls, got, c.want)
 		}
 	}

@@ -22,11 +22,11 @@ func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {
 		return refuse(http.StatusInternalServerError, "peer TLS: %w", err)
 	}
 	l.cfg.TLS.ConfigureCRLVerification(cfg)
-	tun, no := l.admitTunnel(p.id, l.cfg.ID)
+	rc, no := l.admitRelayConn(p.id, l.cfg.ID)
 	if no != nil {
 		return no
 	}
-	conn, rest, no := l.takeOver(w, r, tun)
+	conn, rest, no := l.takeOver(w, r, rc)
 	if conn == nil {
 		return no
 	}
@@ -35,9 +35,9 @@ func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {
 	s := http.Server{Handler: mux, ReadHeaderTimeout: upgradeTimeout, ErrorLog: zap.NewStdLog(l.lg), ConnState: func(_ net.Conn, s http.ConnState) {
 		switch s {
 		case http.StateHijacked: // the connection is now a control stream
-			l.tunnels.forget(tun)
+			l.relayConns.forget(rc)
 		case http.StateClosed:
-			l.tunnels.end(tun)
+			l.relayConns.end(rc)
 		}
 	}}
 	s.SetKeepAlivesEnabled(false)

@@ -81,7 +81,7 @@ func amongHosts(t *testing.T, skipSAN bool) (a, b, c *member) {
 
 // Relaying must work with per-host certificates, although etcd's peer listener checks a client's
 // certificate against the source address, which is the relay's.
-func TestRelayAmongHosts(t *testing.T) {
+func TestRelayWorksWithPerHostCertificates(t *testing.T) {
 	for _, skip := range []bool{true, false} { // true is the control, in which the address is not checked
 		t.Run(fmt.Sprintf("skip-client-san-verification=%v", skip), func(t *testing.T) {
 			a, b, c := amongHosts(t, skip)
@@ -96,25 +96,25 @@ func TestRelayAmongHosts(t *testing.T) {
 
 // Idle relay connections to a destination are limited in number, and are closed when the
 // destination stops.
-func TestSilentInnerConnections(t *testing.T) {
+func TestIdleRelayConnectionsAreBounded(t *testing.T) {
 	_, b, c := amongHosts(t, false)
 	var conns []net.Conn
-	for range maxTunnelsEach {
-		conn, err := c.peer(b.id).tunnel(t.Context(), b.id, 0)
+	for range maxRelayConnsEach {
+		conn, err := c.peer(b.id).openRelayConn(t.Context(), b.id, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
 		conns = append(conns, conn)
 	}
-	if conn, err := c.peer(b.id).tunnel(t.Context(), b.id, 0); err == nil {
+	if conn, err := c.peer(b.id).openRelayConn(t.Context(), b.id, 0); err == nil {
 		conn.Close()
-		t.Fatalf("connection %d was accepted despite the limit", maxTunnelsEach+1)
+		t.Fatalf("connection %d was accepted despite the limit", maxRelayConnsEach+1)
 	}
 	conns[0].Close()
-	eventually(t, "the closed connection is released", func() bool { return b.Tunnels().Open == maxTunnelsEach-1 })
+	eventually(t, "the closed connection is released", func() bool { return b.RelayStats().Open == maxRelayConnsEach-1 })
 	b.Stop()
-	if n := b.Tunnels().Open; n != 0 {
+	if n := b.RelayStats().Open; n != 0 {
 		t.Errorf("%d connections are still open after Stop", n)
 	}
 }

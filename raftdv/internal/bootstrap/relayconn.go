@@ -33,39 +33,39 @@ const (
 
 	// maxRelayConns limits the connections that a member relays in total, and maxRelayConnsEach
 	// limits those for one requesting member.
-	maxTunnels     = 64
-	maxTunnelsEach = 8
+	maxRelayConns     = 64
+	maxRelayConnsEach = 8
 	// maxHops limits the number of relays on one path.
 	maxHops = 8
 	// relayConnTimeout limits the time to establish a relay connection.
-	tunnelTimeout = time.Second
+	relayConnTimeout = time.Second
 )
 
 // relayConns is the set of connections that this member relays for other members.
-type tunnels struct {
+type relayConns struct {
 	// opened counts relayed connections, and bytes counts forwarded bytes.
 	opened, bytes atomic.Uint64
 
-	wg   sync.WaitGroup
-	mu   sync.Mutex // guards the fields below
-	open map[*tunnel]bool
-	over bool
+	wg      sync.WaitGroup
+	mu      sync.Mutex // guards the fields below
+	open    map[*relayConn]bool
+	stopped bool
 }
 
 // A relayConn connects two other members through this member.
-type tunnel struct {
+type relayConn struct {
 	from, to  types.ID
 	near, far net.Conn
 	cut       bool // the connection was aborted, possibly while far was still being dialed
 }
 
 // end aborts the connection. relayConns.mu must be held.
-func (t *tunnel) end() {
+func (t *relayConn) end() {
 	t.cut = true
 	t.close()
 }
 
-func (t *tunnel) close() {
+func (t *relayConn) close() {
 	for _, c := range []net.Conn{t.near, t.far} {
 		if c != nil {
 			c.Close()
@@ -95,25 +95,25 @@ func (p *Peer) serveVia(w http.ResponseWriter, r *http.Request, theirs *hello) *
 	case to.paused.Load() || p.paused.Load():
 		return refuse(http.StatusServiceUnavailable, "member %s has paused traffic to the source or the destination", self)
 	}
-	tun, no := p.l.admitTunnel(p.id, id)
+	rc, no := p.l.admitRelayConn(p.id, id)
 	if no != nil {
 		return no
 	}
-	ts := &p.l.tunnels
-	ctx, cancel := context.WithTimeout(p.l.ctx, tunnelTimeout)
+	ts := &p.l.relayConns
+	ctx, cancel := context.WithTimeout(p.l.ctx, relayConnTimeout)
 	defer cancel()
 	far, err := to.reach(ctx, p, hops)
 	ts.mu.Lock()
-	tun.far = far
-	if err == nil && tun.cut {
+	rc.far = far
+	if err == nil && rc.cut {
 		err = errors.New("the peer was paused or removed, or this member is stopping")
 	}
 	ts.mu.Unlock()
 	if err != nil {
-		ts.end(tun)
+		ts.end(rc)
 		return refuse(http.StatusBadGateway, "member %s cannot reach member %s: %w", self, id, err)
 	}
-	return p.l.join(w, r, tun)
+	return p.l.join(w, r, rc)
 }
 
 func parseVia(text string) (to types.ID, hops int, err error) {
@@ -131,8 +131,8 @@ func parseVia(text string) (to types.ID, hops int, err error) {
 // admitRelayConn registers a new relay connection if the limits allow it and both ends are still in
 // the cluster. Membership is checked under the lock, because the call to cut that follows a removal
 // may already have run.
-func (l *Local) admitTunnel(from, to types.ID) (*tunnel, *refusal) {
-	ts := &l.tunnels
+func (l *Local) admitRelayConn(from, to types.ID) (*relayConn, *refusal) {
+	ts := &l.relayConns
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	same := 0
@@ -142,47 +142,47 @@ func (l *Local) admitTunnel(from, to types.ID) (*tunnel, *refusal) {
 		}
 	}
 	here := l.peer(from) != nil && (to == l.cfg.ID || l.peer(to) != nil)
-	if !here || ts.over || len(ts.open) >= maxTunnels || same >= maxTunnelsEach {
-		return nil, refuse(http.StatusServiceUnavailable, "member %s accepts no more relay connections (limits: %d in total, %d per member)", l.cfg.ID, maxTunnels, maxTunnelsEach)
+	if !here || ts.stopped || len(ts.open) >= maxRelayConns || same >= maxRelayConnsEach {
+		return nil, refuse(http.StatusServiceUnavailable, "member %s accepts no more relay connections (limits: %d in total, %d per member)", l.cfg.ID, maxRelayConns, maxRelayConnsEach)
 	}
 	if ts.open == nil {
-		ts.open = map[*tunnel]bool{}
+		ts.open = map[*relayConn]bool{}
 	}
-	tun := &tunnel{from: from, to: to}
-	ts.open[tun] = true
+	rc := &relayConn{from: from, to: to}
+	ts.open[rc] = true
 	ts.wg.Add(1)
-	return tun, nil
+	return rc, nil
 }
 
 // takeOver hijacks the requester's connection and completes the upgrade. It returns the connection
 // and its buffered reader. On failure it ends the relay connection and returns a nil connection.
-func (l *Local) takeOver(w http.ResponseWriter, r *http.Request, tun *tunnel) (net.Conn, *bufio.Reader, *refusal) {
-	ts := &l.tunnels
+func (l *Local) takeOver(w http.ResponseWriter, r *http.Request, rc *relayConn) (net.Conn, *bufio.Reader, *refusal) {
+	ts := &l.relayConns
 	conn, rw, no := hijack(w)
 	if no != nil {
-		ts.end(tun)
+		ts.end(rc)
 		return nil, nil, no
 	}
 	ts.mu.Lock()
-	if tun.near = conn; tun.cut {
+	if rc.near = conn; rc.cut {
 		conn.Close()
 	}
 	ts.mu.Unlock()
 	if !l.answerUpgrade(conn, rw, r, nil) {
-		ts.end(tun)
+		ts.end(rc)
 		return nil, nil, nil
 	}
 	return conn, rw.Reader, nil
 }
 
-func (ts *tunnels) end(tun *tunnel) {
-	tun.close()
-	ts.forget(tun)
+func (ts *relayConns) end(rc *relayConn) {
+	rc.close()
+	ts.forget(rc)
 }
 
-func (ts *tunnels) forget(tun *tunnel) {
+func (ts *relayConns) forget(rc *relayConn) {
 	ts.mu.Lock()
-	delete(ts.open, tun)
+	delete(ts.open, rc)
 	ts.mu.Unlock()
 	ts.wg.Done()
 }
@@ -193,7 +193,7 @@ func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error
 	direct, members := p.h.Relays()
 	if direct {
 		if u := p.urls.pick(); u.Scheme == "https" {
-			if conn, err := p.tunnel(ctx, p.id, 0); err == nil {
+			if conn, err := p.openRelayConn(ctx, p.id, 0); err == nil {
 				return conn, nil
 			} // Fall back for older releases, which accept the connection only if the requester's certificate names this member's address.
 		}
@@ -208,7 +208,7 @@ func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error
 	if len(relays) == 0 {
 		return nil, errors.New("no direct link and no further relay")
 	}
-	return firstRelay(ctx, &p.l.tunnels.wg, relays, func(ctx context.Context, via *Peer) (net.Conn, error) { return via.tunnel(ctx, p.id, hops-1) })
+	return firstRelay(ctx, &p.l.relayConns.wg, relays, func(ctx context.Context, via *Peer) (net.Conn, error) { return via.openRelayConn(ctx, p.id, hops-1) })
 }
 
 // connect opens a plain TCP connection to the peer's URL. TLS, if any, runs end to end inside it.
@@ -229,7 +229,7 @@ func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 		}
 		d.LocalAddr = a
 	}
-	conn, err := dialAgain(d.DialContext)(ctx, "tcp", u.Host)
+	conn, err := hedgedDial(d.DialContext)(ctx, "tcp", u.Host)
 	if err != nil {
 		p.urls.unreachable(u)
 	}
@@ -246,69 +246,69 @@ func relayable(u *url.URL) error {
 }
 
 // join hijacks the requester's connection and starts forwarding bytes in both directions.
-func (l *Local) join(w http.ResponseWriter, r *http.Request, tun *tunnel) *refusal {
-	conn, rest, no := l.takeOver(w, r, tun)
+func (l *Local) join(w http.ResponseWriter, r *http.Request, rc *relayConn) *refusal {
+	conn, rest, no := l.takeOver(w, r, rc)
 	if conn == nil {
 		return no
 	}
-	ts := &l.tunnels
+	ts := &l.relayConns
 	ts.opened.Add(1)
-	l.lg.Info("relaying a connection", zap.String("from", tun.from.String()), zap.String("to", tun.to.String()))
+	l.lg.Info("relaying a connection", zap.String("from", rc.from.String()), zap.String("to", rc.to.String()))
 	early := buffered(rest)
 	go func() {
-		defer ts.end(tun)
+		defer ts.end(rc)
 		var both sync.WaitGroup
 		both.Go(func() {
-			defer tun.close()
-			if _, err := tun.far.Write(early); err == nil {
-				ts.pass(tun.far, conn)
+			defer rc.close()
+			if _, err := rc.far.Write(early); err == nil {
+				ts.pass(rc.far, conn)
 			}
 		})
 		both.Go(func() {
-			defer tun.close()
-			ts.pass(conn, tun.far)
+			defer rc.close()
+			ts.pass(conn, rc.far)
 		})
 		both.Wait()
 	}()
 	return nil
 }
 
-func (ts *tunnels) pass(dst, src net.Conn) {
+func (ts *relayConns) pass(dst, src net.Conn) {
 	n, _ := io.Copy(dst, src) // either end may disconnect at any time
 	ts.bytes.Add(uint64(n))
 }
 
 // cut closes the relay connections from or to the given member.
-func (ts *tunnels) cut(id types.ID) {
+func (ts *relayConns) cut(id types.ID) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	for tun := range ts.open {
-		if tun.from == id || tun.to == id {
-			tun.end()
+	for rc := range ts.open {
+		if rc.from == id || rc.to == id {
+			rc.end()
 		}
 	}
 }
 
 // stop closes all relay connections and waits for their goroutines.
-func (ts *tunnels) stop() {
+func (ts *relayConns) stop() {
 	ts.mu.Lock()
-	ts.over = true
-	for tun := range ts.open {
-		tun.end()
+	ts.stopped = true
+	for rc := range ts.open {
+		rc.end()
 	}
 	ts.mu.Unlock()
 	ts.wg.Wait()
 }
 
 // count returns the number of open relay connections.
-func (ts *tunnels) count() int {
+func (ts *relayConns) count() int {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	return len(ts.open)
 }
 
 // openRelayConn asks this peer to relay a connection to another member.
-func (p *Peer) tunnel(ctx context.Context, to types.ID, hops int) (net.Conn, error) {
+func (p *Peer) openRelayConn(ctx context.Context, to types.ID, hops int) (net.Conn, error) {
 	p.mu.Lock()
 	features := p.features
 	p.mu.Unlock()
@@ -327,7 +327,7 @@ func (p *Peer) tunnel(ctx context.Context, to types.ID, hops int) (net.Conn, err
 	conn, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
 		defer resp.Body.Close()
-		return nil, fmt.Errorf("member %s responded with %s: %s", p.id, resp.Status, answerText(resp))
+		return nil, fmt.Errorf("member %s responded with %s: %s", p.id, resp.Status, responseText(resp))
 	}
 	return &upgradedConn{conn, nc, func() {}}, nil
 }
@@ -341,10 +341,10 @@ func (p *Peer) through(to types.ID) (http.RoundTripper, error) {
 	}
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return p.tunnel(requestOf(ctx), to, maxHops-1)
+			return p.openRelayConn(requestOf(ctx), to, maxHops-1)
 		},
 		TLSClientConfig:     cfg,
-		TLSHandshakeTimeout: tunnelTimeout,
+		TLSHandshakeTimeout: relayConnTimeout,
 		MaxIdleConnsPerHost: -1,
 	}, nil
 }

@@ -10,10 +10,10 @@ const (
 	// hedgeInterval is how long a connection attempt may be pending before another one starts in
 	// parallel. TCP retransmits a lost SYN only after a second and then backs off, so a single
 	// attempt would be slow to notice that a link has recovered.
-	dialAgainAfter = 250 * time.Millisecond
+	hedgeInterval = 250 * time.Millisecond
 	// hedgeTimeout limits every attempt except the first, so that about eight attempts are pending
 	// at most.
-	dialAgainFor = 8 * dialAgainAfter
+	hedgeTimeout = 8 * hedgeInterval
 )
 
 // requestKey is the key under which a request's context stores itself. http.Transport dials with a
@@ -33,7 +33,7 @@ type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 // hedgedDial wraps dial so that a new attempt starts every hedgeInterval. The result is the first
 // connection or the first error, such as a refused connection, of any attempt. Connections that are
 // established later are closed.
-func dialAgain(dial dialFunc) dialFunc {
+func hedgedDial(dial dialFunc) dialFunc {
 	type result struct {
 		conn net.Conn
 		err  error
@@ -56,7 +56,7 @@ func dialAgain(dial dialFunc) dialFunc {
 				}
 			}
 		}
-		again := time.NewTicker(dialAgainAfter)
+		again := time.NewTicker(hedgeInterval)
 		defer again.Stop()
 		go attempt(ctx)
 		for {
@@ -68,7 +68,7 @@ func dialAgain(dial dialFunc) dialFunc {
 			case <-again.C:
 				own, end := context.WithCancel(ctx)
 				// with a deadline instead, the dialer could fail before own.Err is set
-				time.AfterFunc(dialAgainFor, end)
+				time.AfterFunc(hedgeTimeout, end)
 				go attempt(own)
 			}
 		}
