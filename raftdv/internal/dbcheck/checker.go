@@ -19,11 +19,13 @@ import (
 )
 
 const (
-	// The pause between two rounds of comparisons doubles from minPause to maxPause, and begins anew when the member becomes ready.
-	// Until then it is at most maxStartPause, because an election may be waiting for the next round.
+	// The pause between comparison rounds doubles from minPause to maxPause, and is reset when the
+	// member becomes ready. Before that it is capped at maxStartPause, because an election may be
+	// waiting for the next round.
 	minPause, maxStartPause, maxPause = 10 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second
-	// disputeTimeout is how long a suspect waits for a majority before it yields to the leader. Without Config.Strict it also
-	// bounds how long a suspect's clients wait.
+	// disputeTimeout is how long a member with a suspect database waits for a majority before it
+	// defers to the leader. Without Config.Strict, it also limits how long that member's clients
+	// wait.
 	disputeTimeout = 10 * time.Second
 	// warnEvery is the interval between warnings about a check that reaches no verdict.
 	warnEvery = 10 * time.Second
@@ -34,25 +36,27 @@ type Config struct {
 	Logger *zap.Logger
 	// Path is the path under the peer URLs at which all members serve their Checker.
 	Path string
-	// SuspectFile exists while the database is a suspect, so that a restart does not clear it. It is empty unless the
-	// database has diverged, and then holds the evidence.
+	// SuspectFile exists while the database is suspect, so that the suspicion survives a restart.
+	// The file is empty unless the database has diverged, in which case it holds the evidence.
 	SuspectFile string
-	// Strict makes the member compare all keys, and serve no client before it is verified. Otherwise only suspects compare all keys.
+	// Strict makes the member compare all keys, and serve no clients until its database is
+	// verified. Otherwise only members with a suspect database compare all keys.
 	Strict bool
-	// Alarms is true if etcd's periodic corruption check is enabled. Without Strict, a member that is no suspect then leaves every
-	// difference within one log to that check.
+	// Alarms is true if etcd's periodic corruption check is enabled. Without Strict, a member that
+	// is not suspect then leaves differences between members of the same log to that check.
 	Alarms bool
 	// Forced is true for a member that starts with --force-new-cluster, whose database is the cluster's by definition.
 	Forced bool
 	// RolledBack reports whether peers know that this member had a longer log.
 	RolledBack func() bool
-	// SetUnverified is told whether the member should refrain from leading.
+	// SetUnverified is called with true if the member should not lead, and with false if it may.
 	SetUnverified func(bool)
 	// Diverged is called with the evidence if the database does not belong to the cluster's log. It must stop the member.
 	Diverged func(evidence string)
 }
 
-// A Checker compares one member's database with those of its peers, and answers their comparisons.
+// A Checker compares one member's database with those of its peers, and serves the peers'
+// comparison requests.
 type Checker struct {
 	cfg    Config
 	server Server
@@ -97,14 +101,14 @@ func (c *Checker) Stored(commit uint64) {
 	}
 }
 
-// Ready is called once, when the server has caught up and is about to serve clients. It returns when the server may do so, or with
-// false if the server stops first.
+// Ready must be called once, when the server has caught up and is about to serve clients. It blocks
+// until the server may do so, and returns false if the server stops first.
 func (c *Checker) Ready() bool {
 	c.readyRevision = c.sample().Revision
 	close(c.ready)
 	var timeout <-chan time.Time
 	if !c.cfg.Strict {
-		// Only a database that has most likely diverged is kept from its clients.
+		// Delay clients only if the database has most likely diverged.
 		if !c.divergedBefore && !(c.suspect.Load() && c.cfg.RolledBack()) {
 			return true
 		}
@@ -149,7 +153,8 @@ func (c *Checker) Run(ctx context.Context) {
 			c.markSuspect(v.dispute)
 			c.cfg.Diverged(v.dispute)
 			return
-		case v.dispute != "" && time.Since(c.disputedAt) >= maxPause: // by now a peer that is wrong has usually exited
+		case v.dispute != "" && time.Since(c.disputedAt) >= maxPause:
+			// by now, a diverged peer would usually have exited
 			warn.Do(func() {
 				c.cfg.Logger.Error("this member's database differs from a peer's: start any members that are down, "+
 					"compare all with 'etcdctl endpoint hashkv --cluster', and replace the one that differs", zap.String("difference", v.dispute))
@@ -173,7 +178,8 @@ func (c *Checker) Run(ctx context.Context) {
 	}
 }
 
-// round compares this member with all other voters at once, and returns as soon as their answers allow a verdict.
+// round compares this member with all other voters in parallel, and returns as soon as the results
+// allow a verdict.
 func (c *Checker) round(ctx context.Context) verdict {
 	id, leader := c.server.MemberID(), c.server.Leader()
 	self := standing{suspect: c.suspect.Load(), leader: leader == id, overdue: !c.disputedAt.IsZero() && time.Since(c.disputedAt) > disputeTimeout}
@@ -206,7 +212,7 @@ func (c *Checker) round(ctx context.Context) verdict {
 		if v = decide(self, findings); v.verified || v.diverged {
 			return v
 		}
-		if v.mayLead && !self.suspect { // without waiting for a dead peer
+		if v.mayLead && !self.suspect { // do not wait for a dead peer
 			c.cfg.SetUnverified(false)
 		}
 	}
@@ -231,6 +237,6 @@ func (c *Checker) accept(took time.Duration) {
 	c.cfg.SetUnverified(false)
 	close(c.verified)
 	if wasSuspect {
-		_ = durable.Remove(c.cfg.SuspectFile) // if it stays, the next process verifies the database again
+		_ = durable.Remove(c.cfg.SuspectFile) // if removal fails, the next process verifies the database again
 	}
 }

@@ -37,7 +37,8 @@ type Server interface {
 	DVConsistentIndex() uint64
 	// DVLog returns raft's log.
 	DVLog() raft.Storage
-	// DVWithBackend calls f with the backend, which no snapshot replaces meanwhile.
+	// DVWithBackend calls f with the backend, and prevents a snapshot from replacing the backend
+	// until f returns.
 	DVWithBackend(f func(backend.Backend))
 	// DVPeerClient returns the client for requests to peer URLs.
 	DVPeerClient() *http.Client
@@ -54,7 +55,8 @@ const (
 
 var crcTable = crc64.MakeTable(crc64.ECMA)
 
-// sample reads this member's counters. An entry moves the consistent index before it changes them, and the applied index afterwards.
+// sample reads this member's counters. Applying an entry advances the consistent index before the
+// counters change and the applied index afterwards, so the two indexes bracket the counters.
 func (c *Checker) sample() sample {
 	s := sample{Member: c.server.MemberID(), Ready: c.isReady(), Suspect: c.suspect.Load(), Low: max(c.server.AppliedIndex(), c.startIndex)}
 	s.Revision, s.Compacted = c.server.KV().Rev(), c.server.KV().FirstRev()
@@ -63,7 +65,8 @@ func (c *Checker) sample() sample {
 	return s
 }
 
-// digest answers a query. It fails if the revisions are not in the database, or no longer are.
+// digest computes the digest for a query. It fails if the revisions are not yet in the database or
+// have been compacted.
 func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
 	if now := c.sample(); q.Index > now.Logged || q.Revision > now.Revision || q.From < max(q.Revision-recentRevisions, 0) {
 		return d, fmt.Errorf("query %+v is out of range", q)
@@ -81,8 +84,9 @@ func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
 	return d, err
 }
 
-// entrySum identifies the last request in the log up to index, or returns 0. A request has a unique ID, whereas empty entries and
-// the configuration changes of a bootstrap are the same in unrelated logs.
+// entrySum returns a checksum of the last request in the log at or before index, or 0 if there is
+// none. Only requests identify a log, because they have unique IDs. Empty entries and initial
+// configuration changes are identical in unrelated logs.
 func entrySum(log raft.Storage, index uint64) uint64 {
 	for i := index; i > 0 && index-i < entryLookback; i-- {
 		if last, err := log.LastIndex(); err != nil || i > last {
@@ -101,7 +105,7 @@ func entrySum(log raft.Storage, index uint64) uint64 {
 	return 0
 }
 
-// changesSum summarizes the changes after revision from and up to revision to.
+// changesSum returns a checksum of the changes in the revision range (from, to].
 func changesSum(b backend.Backend, from, to int64) uint64 {
 	key := func(main int64) []byte { return mvcc.RevToBytes(mvcc.Revision{Main: main}, mvcc.NewRevBytes()) }
 	tx := b.ConcurrentReadTx()
@@ -122,8 +126,8 @@ func changesSum(b backend.Backend, from, to int64) uint64 {
 	return h.Sum64()
 }
 
-// keysSum summarizes all keys as of a revision. Unlike etcd's HashKV it does not depend on how far compaction has come, and it
-// does not keep the backend from committing while it reads.
+// keysSum returns a checksum of all keys at a revision. Unlike etcd's HashKV, it does not depend on
+// the progress of compaction, and does not block backend commits while it reads.
 func keysSum(ctx context.Context, kv mvcc.KV, revision int64) (uint64, error) {
 	h := crc64.New(crcTable)
 	for next := []byte{0}; ; {
@@ -142,7 +146,7 @@ func keysSum(ctx context.Context, kv mvcc.KV, revision int64) (uint64, error) {
 	}
 }
 
-// write adds data, its length and some numbers to a hash.
+// write adds the length of data, the numbers, and data to h.
 func write(h hash.Hash, data []byte, numbers ...int64) {
 	b := binary.AppendVarint(nil, int64(len(data)))
 	for _, n := range numbers {

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// newStore returns a store that commits only when it is told to, after puts of more keys than one read returns.
+// newStore returns a store that commits only on request, filled with more keys than keysPerRead.
 func newStore(t *testing.T, lastValue string) (mvcc.KV, backend.Backend) {
 	cfg := backend.DefaultBackendConfig(zap.NewNop())
 	cfg.Path, cfg.BatchInterval, cfg.UnsafeNoFsync = filepath.Join(t.TempDir(), "db"), time.Hour, true
@@ -67,6 +67,6 @@ func TestSumsDependOnlyOnTheData(t *testing.T) {
 		}
 	}
 	if got := sums(newStore(t, "y")); got.Changes == want.Changes || got.Keys == want.Keys {
-		t.Errorf("another value has the sums %+v, which must both differ from %+v", got, want)
+		t.Errorf("sums with a different value = %+v, want both to differ from %+v", got, want)
 	}
 }

@@ -17,12 +17,13 @@ import (
 )
 
 const (
-	// requestTimeout bounds a request that reads little, and scanTimeout one that reads the whole database.
+	// requestTimeout limits an ordinary request, and scanTimeout limits a request that reads the
+	// whole database.
 	requestTimeout = 2 * time.Second
 	scanTimeout    = 10 * time.Minute
 	// downgradePath is the only endpoint of etcd's peer API that makes a linearizable read.
 	downgradePath = "/downgrade/enabled"
-	// maxMessage bounds the JSON of a request or response.
+	// maxMessage limits the size of a JSON request or response.
 	maxMessage = 4 << 10
 )
 
@@ -65,7 +66,7 @@ func (c *Checker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(response) // the peer asks again
+	_ = json.NewEncoder(w).Encode(response) // on failure, the peer retries
 }
 
 func (c *Checker) answer(ctx context.Context, q *query) (any, error) {
@@ -139,7 +140,8 @@ func (c *Checker) compareWith(ctx context.Context, peer *membership.Member) find
 // scansAll reports whether this member has to compare all keys to be verified.
 func (c *Checker) scansAll() bool { return c.cfg.Strict || c.suspect.Load() }
 
-// compareDigests completes an exchange that has the first two samples. It reads the whole database only if all else is equal.
+// compareDigests completes an exchange whose before and peer samples are set. It reads the whole
+// database only if all cheaper comparisons match.
 func (c *Checker) compareDigests(ctx context.Context, url string, x *exchange) finding {
 	if x.query = common(x.before, x.peer); x.before.Ready {
 		x.readyRevision = c.readyRevision
@@ -204,9 +206,10 @@ func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) 
 		}
 		return f
 	}
-	// Without any key, the hash depends on how far a running compaction has come.
+	// If there are no keys, the hash depends on the progress of a running compaction and proves
+	// nothing.
 	if r, err := kv.Range(ctx, []byte{0}, []byte{}, mvcc.RangeOptions{Rev: self.Revision, Limit: 1}); err == nil && (len(r.KVs) > 0 || ours.CompactRevision <= 0) {
-		f.result, f.why = different, fmt.Sprintf("member %s has another hash at revision %d", peer, self.Revision)
+		f.result, f.why = different, fmt.Sprintf("member %s has a different hash at revision %d", peer, self.Revision)
 	}
 	return f
 }

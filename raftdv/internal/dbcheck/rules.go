@@ -11,30 +11,32 @@ type sample struct {
 	Member types.ID
 	// The counters were read without stopping the member, so they belong to some applied index from Low to High.
 	Low, High uint64
-	// Logged is the highest index that is applied, and that the member's stored log is known to have in its committed form.
+	// Logged is the highest applied index whose committed entry is known to be in the member's
+	// stored log.
 	Logged uint64
 	// Revision and AuthRevision grow by at most one per entry, and by the same amount on every member.
 	Revision, AuthRevision int64
 	Compacted              int64
 	// Ready is true once the member has applied an entry that this process proposed, and so follows a live log.
 	Ready bool
-	// Suspect is true while a database that was restored, or that diverged before, is not verified.
+	// Suspect is true if the database was restored or has diverged before, and has not been
+	// verified since.
 	Suspect bool
 }
 
-// A query selects what two members summarize. Both have all of it.
+// A query selects the state that two members checksum. Both members must have all of that state.
 type query struct {
 	// Index selects the last request in the log up to that index.
 	Index uint64
-	// The changes after revision From and up to Revision are summarized.
+	// From and Revision select the changes in the revision range (From, Revision].
 	From, Revision int64
 	// AllKeys also selects every key as of Revision, which reads the whole database.
 	AllKeys bool
 }
 
-// A digest is the answer to a query.
+// A digest holds the checksums for a query.
 type digest struct {
-	// Entry is 0 if the member's log no longer has such a request.
+	// Entry is 0 if the selected request is no longer in the member's log.
 	Entry, Changes, Keys uint64
 }
 
@@ -52,9 +54,9 @@ type result uint8
 
 const (
 	pending     result = iota // the peer has not answered yet
-	unreachable               // it did not answer
+	unreachable               // the peer did not respond
 	undecided                 // the states cannot be compared yet
-	doubtful                  // they appear to differ, but that is no reason for an established member to exit
+	doubtful                  // the states appear to differ, but an established member should not exit for that
 	different
 	equal
 )
@@ -63,10 +65,11 @@ const (
 type finding struct {
 	peer   types.ID
 	result result
-	why    string // for doubtful and different
+	why    string // describes the difference if result is doubtful or different
 	// sameLog is true if both members have applied the same request at the same index.
 	sameLog bool
-	// suspect repeats the peer's sample. established is true if the peer is no suspect and has applied entries.
+	// suspect is copied from the peer's sample. established is true if the peer is not suspect and
+	// has applied entries.
 	suspect, established bool
 	// leads is true if this member follows the peer. hashOnly is true if the peer has no checker, so that its log is unknown.
 	leads, hashOnly bool
@@ -74,17 +77,17 @@ type finding struct {
 
 // An exchange holds the data of one comparison.
 type exchange struct {
-	// before and after are this member's samples around the peer's.
+	// before and after are this member's samples, taken before and after the peer's.
 	before, peer, after sample
 	query               query
 	ours, theirs        digest
 	// readyRevision is this member's revision when it became ready.
 	readyRevision int64
-	// strict and alarms repeat the Config.
+	// strict and alarms are copied from Config.
 	strict, alarms bool
 }
 
-// undecided returns what the peer's sample alone tells.
+// undecided returns a finding based only on the peer's sample.
 func (x *exchange) undecided() finding {
 	return finding{peer: x.peer.Member, result: undecided, suspect: x.peer.Suspect, established: !x.peer.Suspect && x.peer.Logged > 0}
 }
@@ -99,7 +102,7 @@ func (x *exchange) compare() finding {
 		f.result, f.why = different, fmt.Sprintf("member %s has committed other entries up to index %d", f.peer, x.query.Index)
 		return f
 	case !x.peer.Ready || x.peer.High > x.before.Low:
-		// One of the two may be about to get a snapshot, which replaces whatever its database holds.
+		// Either member may be about to receive a snapshot, which would replace its database.
 		return f
 	}
 	f.why = x.counterDifference()
@@ -109,7 +112,8 @@ func (x *exchange) compare() finding {
 	}
 	if f.why != "" {
 		f.result = different
-		// A member that has followed this log all along was not rolled back but damaged, which etcd's corruption alarm is for.
+		// A member that has always followed this log is corrupted, not rolled back. etcd's
+		// corruption alarm handles that case.
 		if f.sameLog && !x.before.Suspect && !x.strict && (onlyValues || x.alarms) {
 			f.result = doubtful
 		}
@@ -131,7 +135,8 @@ func (x *exchange) counterDifference() string {
 		if apart(s, p, s.Revision-p.Revision) {
 			return fmt.Sprintf("it has revision %d at index %d, but member %s has revision %d at index %d", s.Revision, s.Low, p.Member, p.Revision, p.Low)
 		}
-		// Old versions of etcd let this counter drift in clusters whose data is sound, so it only counts against a restore.
+		// Old versions of etcd let this counter drift in healthy clusters, so it is compared only
+		// for a suspect database.
 		if s.Suspect && apart(s, p, s.AuthRevision-p.AuthRevision) {
 			return fmt.Sprintf("it has auth revision %d at index %d, but member %s has %d at index %d", s.AuthRevision, s.Low, p.Member, p.AuthRevision, p.Low)
 		}
@@ -139,7 +144,8 @@ func (x *exchange) counterDifference() string {
 	return ""
 }
 
-// apart reports whether a counter of a, which exceeds that of b by lead, differs by more than the entries between them explain.
+// inconsistent reports whether a counter differs between two samples by more than the entries
+// between them can explain. lead is the counter's value in a minus its value in b.
 func apart(a, b sample, lead int64) bool {
 	if lead < 0 {
 		a, b, lead = b, a, -lead
@@ -147,7 +153,7 @@ func apart(a, b sample, lead int64) bool {
 	return uint64(lead) > a.High-min(a.High, b.Low)
 }
 
-// A standing is what the verdict needs to know about this member.
+// standing is the state of this member that affects the verdict.
 type standing struct {
 	suspect, voter, leader bool
 	// overdue is true if some peer has contradicted this member for longer than disputeTimeout.
@@ -157,16 +163,17 @@ type standing struct {
 // A verdict is the conclusion from all findings so far.
 type verdict struct {
 	verified, diverged bool
-	// mayLead is true if nothing that is known speaks against this member's leading.
+	// mayLead is true if no finding so far disqualifies this member from leading.
 	mayLead bool
 	// dispute describes a difference with some peer; it is "" if there is none.
 	dispute string
 }
 
-// decide weighs the findings, one for every other voter.
+// decide computes the verdict from the findings, of which there is one for every other voter.
 //
-// A majority decides, with one exception. Two members that were restored from one snapshot and then fed the third one's log agree
-// with each other and are both wrong. So between members that apply the same log, a suspect never outweighs one that is not.
+// A majority decides, with one exception. Two members that were restored from the same snapshot and
+// then received the third member's log agree with each other, but are both wrong. Among members
+// that apply the same log, suspect members therefore never outvote a member that is not suspect.
 func decide(self standing, findings []finding) verdict {
 	var v verdict
 	own := 0
@@ -184,7 +191,8 @@ func decide(self standing, findings []finding) verdict {
 			continue
 		}
 		all[f.result]++
-		// A suspect applies its leader's log, so a leader whose log cannot be compared can still testify against it.
+		// A suspect member applies its leader's log, so a difference from the leader counts even if
+		// their logs cannot be compared.
 		if f.sameLog && !f.suspect || f.leads && f.hashOnly && f.result == different {
 			witnesses[f.result]++
 			witnessed = true
@@ -198,7 +206,8 @@ func decide(self standing, findings []finding) verdict {
 		v.verified = witnesses[equal] > 0
 		v.diverged = !v.verified && witnesses[different] > 0
 	case own+all[equal] >= quorum:
-		v.verified = !self.suspect || all[pending] == 0 && !leaderUnconfirmed // a witness may still answer
+		// a peer that is not suspect may still respond
+		v.verified = !self.suspect || all[pending] == 0 && !leaderUnconfirmed
 	case all[different] >= quorum:
 		v.diverged = true
 	default:

@@ -21,22 +21,22 @@ func TestCompare(t *testing.T) {
 		ours, theirs digest
 		want         result
 	}{
-		"idle and equal":                        {at(110, 100), at(110, 100), same, same, equal},
-		"busy and equal":                        {at(120, 110), at(125, 114), same, same, equal},
-		"not ready yet":                         {with(at(110, 100), starting), at(110, 100), same, same, undecided},
-		"a lagging peer proves nothing":         {at(110, 100), at(60, 50), same, same, undecided},
-		"one more entry could hide an offset":   {at(111, 100), at(110, 99), same, same, undecided},
-		"log replayed onto a restored database": {at(112, 204), at(112, 103), same, same, different},
-		"higher revision at a lower index":      {at(100, 104), at(112, 103), same, same, different},
-		"more revisions than entries":           {at(113, 1000), at(112, 103), same, same, different},
-		"same revision with other changes":      {at(110, 100), at(110, 100), same, digest{Entry: 1, Changes: 3}, different},
-		"same changes with other keys":          {at(110, 100), at(110, 100), same, digest{Entry: 1, Changes: 2, Keys: 9}, different},
-		"another log":                           {at(110, 100), at(10, 100), same, digest{Entry: 3, Changes: 2}, different},
-		"restored and waiting for a snapshot":   {with(at(3, 9000), starting), at(8000, 7000), digest{}, digest{Changes: 1}, undecided},
-		"the peer waits for a snapshot":         {at(10, 9000), with(at(0, 1), starting), digest{}, digest{}, undecided},
-		"left over with a compacted log":        {with(at(9000, 100), starting), at(10, 5000), digest{}, digest{Entry: 1}, different},
-		"auth revision of a restored database":  {with(at(110, 1), func(s *sample) { s.Suspect, s.AuthRevision = true, 7 }), at(110, 1), same, same, different},
-		"auth revision that has drifted":        {with(at(110, 1), func(s *sample) { s.AuthRevision = 7 }), at(110, 1), same, same, equal},
+		"idle and equal":                         {at(110, 100), at(110, 100), same, same, equal},
+		"busy and equal":                         {at(120, 110), at(125, 114), same, same, equal},
+		"not ready yet":                          {with(at(110, 100), starting), at(110, 100), same, same, undecided},
+		"a lagging peer proves nothing":          {at(110, 100), at(60, 50), same, same, undecided},
+		"one more entry could hide an offset":    {at(111, 100), at(110, 99), same, same, undecided},
+		"log replayed onto a restored database":  {at(112, 204), at(112, 103), same, same, different},
+		"higher revision at a lower index":       {at(100, 104), at(112, 103), same, same, different},
+		"more revisions than entries":            {at(113, 1000), at(112, 103), same, same, different},
+		"same revision with other changes":       {at(110, 100), at(110, 100), same, digest{Entry: 1, Changes: 3}, different},
+		"same changes with other keys":           {at(110, 100), at(110, 100), same, digest{Entry: 1, Changes: 2, Keys: 9}, different},
+		"another log":                            {at(110, 100), at(10, 100), same, digest{Entry: 3, Changes: 2}, different},
+		"restored and waiting for a snapshot":    {with(at(3, 9000), starting), at(8000, 7000), digest{}, digest{Changes: 1}, undecided},
+		"the peer waits for a snapshot":          {at(10, 9000), with(at(0, 1), starting), digest{}, digest{}, undecided},
+		"unrestored member with a compacted log": {with(at(9000, 100), starting), at(10, 5000), digest{}, digest{Entry: 1}, different},
+		"auth revision of a restored database":   {with(at(110, 1), func(s *sample) { s.Suspect, s.AuthRevision = true, 7 }), at(110, 1), same, same, different},
+		"auth revision that has drifted":         {with(at(110, 1), func(s *sample) { s.AuthRevision = 7 }), at(110, 1), same, same, equal},
 	} {
 		x := exchange{before: c.self, peer: c.peer, after: c.self, query: common(c.self, c.peer), ours: c.ours, theirs: c.theirs, readyRevision: 100, strict: true}
 		if f := x.compare(); f.result != c.want || (f.why != "") != (c.want == different) {
@@ -66,7 +66,8 @@ func TestDamageIsLeftToTheCorruptionAlarm(t *testing.T) {
 	}
 }
 
-// TestSamplesOfOneHistoryNeverDiffer samples one history at random, imprecise positions. The control adds an offset to one member.
+// TestSamplesOfOneHistoryNeverDiffer samples one history at random, imprecise positions. As a
+// negative control, it adds an offset to one member's revisions.
 func TestSamplesOfOneHistoryNeverDiffer(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	revisions := make([]int64, 40)
@@ -120,33 +121,33 @@ func TestDecide(t *testing.T) {
 		want     string
 	}{
 		"alone": {restored, nil, verified},
-		"a restart does not wait for a dead peer":      {ordinary, []finding{agrees, silent}, verified},
-		"one bad peer does not matter":                 {ordinary, []finding{agrees, differs}, verified},
-		"one against one is no verdict":                {ordinary, []finding{differs, down}, waits},
-		"nor is it with two members":                   {standing{voter: true, overdue: true}, []finding{differs}, waits},
-		"a majority decides":                           {ordinary, []finding{differs, differs}, diverged},
-		"two of five are no majority":                  {ordinary, []finding{differs, differs, lags, down}, waits},
-		"two of five do not verify":                    {ordinary, []finding{agrees, lags, lags, down}, leads},
-		"a learner does not count itself":              {standing{}, []finding{agrees, down, down}, waits},
-		"left over after a restore":                    {ordinary, []finding{otherLog, otherLog}, diverged},
-		"the left-over member stops nobody":            {restored, []finding{otherLog, suspectAgrees}, verified},
-		"restored into a running cluster":              {restored, []finding{differs, down}, diverged},
-		"restored and not compared yet":                {restored, []finding{lags, lags}, waits},
-		"two restored members do not outvote the log":  {ordinary, []finding{suspectDiffers, suspectDiffers}, waits},
-		"two restored members yield to the log":        {restored, []finding{suspectAgrees, differs}, diverged},
-		"they wait for its answer":                     {restored, []finding{suspectAgrees, silent}, leads},
-		"and for its comparison":                       {restored, []finding{suspectAgrees, lags}, waits},
-		"a restored cluster may elect a leader":        {restored, []finding{suspectStarts, down}, leads},
-		"a restored cluster is verified":               {restored, []finding{suspectAgrees, down}, verified},
-		"one member has another snapshot":              {restored, []finding{suspectDiffers, suspectDiffers}, diverged},
-		"the others keep running":                      {restored, []finding{suspectAgrees, suspectDiffers}, verified},
-		"two snapshots wait for the third member":      {restored, []finding{suspectDiffers, down}, waits},
-		"then the follower yields":                     {overdue, []finding{suspectDiffers, down}, diverged},
-		"and the leader stays":                         {standing{voter: true, suspect: true, overdue: true, leader: true}, []finding{suspectDiffers, down}, waits},
-		"a stock leader may be slow":                   {overdue, []finding{slowLeader, down}, leads},
-		"two restored members yield to a stock leader": {restored, []finding{suspectAgrees, stockLeader}, diverged},
-		"they wait if the leader does not answer":      {restored, []finding{suspectAgrees, leaderFailed}, leads},
-		"a restored leader yields to stock followers":  {standing{voter: true, suspect: true, leader: true}, []finding{stockFollower, stockFollower}, diverged},
+		"a restart does not wait for a dead peer":                {ordinary, []finding{agrees, silent}, verified},
+		"one differing peer is outvoted":                         {ordinary, []finding{agrees, differs}, verified},
+		"a tie gives no verdict":                                 {ordinary, []finding{differs, down}, waits},
+		"a tie in a two-member cluster gives no verdict":         {standing{voter: true, overdue: true}, []finding{differs}, waits},
+		"a majority decides":                                     {ordinary, []finding{differs, differs}, diverged},
+		"two of five are no majority":                            {ordinary, []finding{differs, differs, lags, down}, waits},
+		"two of five do not verify":                              {ordinary, []finding{agrees, lags, lags, down}, leads},
+		"a learner does not count itself":                        {standing{}, []finding{agrees, down, down}, waits},
+		"an unrestored member of a restored cluster diverges":    {ordinary, []finding{otherLog, otherLog}, diverged},
+		"an unrestored member does not stop restored ones":       {restored, []finding{otherLog, suspectAgrees}, verified},
+		"restored into a running cluster":                        {restored, []finding{differs, down}, diverged},
+		"restored and not compared yet":                          {restored, []finding{lags, lags}, waits},
+		"two restored members do not outvote an established one": {ordinary, []finding{suspectDiffers, suspectDiffers}, waits},
+		"two restored members yield to an established one":       {restored, []finding{suspectAgrees, differs}, diverged},
+		"two restored members wait for the third to respond":     {restored, []finding{suspectAgrees, silent}, leads},
+		"two restored members wait for the third's comparison":   {restored, []finding{suspectAgrees, lags}, waits},
+		"a restored cluster may elect a leader":                  {restored, []finding{suspectStarts, down}, leads},
+		"a restored cluster is verified":                         {restored, []finding{suspectAgrees, down}, verified},
+		"a member restored from a different snapshot diverges":   {restored, []finding{suspectDiffers, suspectDiffers}, diverged},
+		"a majority restored from one snapshot is verified":      {restored, []finding{suspectAgrees, suspectDiffers}, verified},
+		"members with different snapshots wait for the third":    {restored, []finding{suspectDiffers, down}, waits},
+		"a follower yields after the dispute timeout":            {overdue, []finding{suspectDiffers, down}, diverged},
+		"a leader does not yield after the dispute timeout":      {standing{voter: true, suspect: true, overdue: true, leader: true}, []finding{suspectDiffers, down}, waits},
+		"a stock leader may be slow":                             {overdue, []finding{slowLeader, down}, leads},
+		"two restored members yield to a stock leader":           {restored, []finding{suspectAgrees, stockLeader}, diverged},
+		"two restored members wait for an unreachable leader":    {restored, []finding{suspectAgrees, leaderFailed}, leads},
+		"a restored leader yields to stock followers":            {standing{voter: true, suspect: true, leader: true}, []finding{stockFollower, stockFollower}, diverged},
 	} {
 		got := waits
 		switch v := decide(c.self, c.findings); {

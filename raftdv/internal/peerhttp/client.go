@@ -14,13 +14,13 @@ import (
 const (
 	// repeatEvery is how often a request is repeated until its response is complete.
 	repeatEvery = time.Second
-	// maxAttempts bounds how often a GET is started when the route keeps changing.
+	// maxAttempts limits the attempts at a GET request while the route keeps changing.
 	maxAttempts = 4
 )
 
 // A call is a request that waits for its response. Link.mu guards it.
 type call struct {
-	run      uint64 // of the handler whose response is arriving
+	run      uint64 // ID of the handler run whose response is arriving
 	response []byte
 	complete bool
 	done     context.CancelFunc // called when the response is complete
@@ -29,8 +29,8 @@ type call struct {
 // RoundTrip sends req to the peer as frames if the route allows it, and through direct otherwise.
 // It reads the whole response before it returns.
 //
-// If the peer restarts or changes between the two ways meanwhile, RoundTrip repeats a GET. Any
-// other request fails with [ErrRouteChanged].
+// If the peer restarts, or the route switches between frames and direct, RoundTrip retries a GET
+// request. Any other request fails with [ErrRouteChanged].
 func (l *Link) RoundTrip(req *http.Request, direct http.RoundTripper) (*http.Response, error) {
 	var body []byte
 	if req.Body != nil {
@@ -127,8 +127,8 @@ func (l *Link) receiveResponse(h header, body []byte) {
 	}
 }
 
-// buffer takes the results of a round trip and reads the response into memory, so that its body
-// stays readable after the context of the request has ended.
+// buffer reads the response of a round trip into memory, so that its body stays readable after the
+// request's context is canceled.
 func buffer(resp *http.Response, err error) (*http.Response, error) {
 	if err != nil {
 		return nil, err

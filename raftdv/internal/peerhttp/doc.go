@@ -1,16 +1,18 @@
-// Package peerhttp carries HTTP requests between two members as frames, on the route that raft's
-// messages take. docs/decisions/0013-peer-requests.md explains why.
+// Package peerhttp carries HTTP requests between two members as frames, on the same route as Raft
+// messages. See docs/decisions/0013-peer-requests.md for the rationale.
 //
 // # Protocol
 //
-// A request is one frame, and its response is one or more. Their bodies hold the HTTP/1.1 encoding.
-// Both sides send a frame until the port reports its ack: again when it is lost, and again at once
-// when the route changes. The next part of a response is sent when the previous one is acknowledged.
+// A request is one frame, and its response is one or more frames. The frame bodies hold the
+// HTTP/1.1 encoding. Both sides resend a frame when it is lost, and immediately when the route
+// changes, until the port reports an acknowledgment. Each part of a response is sent after the
+// previous part is acknowledged.
 //
-// An ack does not prove that the server still has the request, so the client also repeats the
-// request every second until the response is complete. The server ignores a request that it is
-// already serving, and abandons one that the client has stopped repeating. A handler may therefore
-// run twice for one request, but only if the first response was delivered or the server lost its state.
+// An acknowledgment does not prove that the server still has the request, so the client also
+// repeats the request every second until the response is complete. The server ignores a request
+// that it is already serving, and abandons a request that the client has stopped repeating. A
+// handler may therefore run twice for one request, but only if the first response was delivered or
+// the server lost its state.
 //
 // The patch of a frame is little-endian:
 //

@@ -8,13 +8,15 @@ import (
 )
 
 const (
-	// marker is the first byte of the patch. Raft messages, snapshots and claims use other values.
+	// marker is the first byte of the patch. Raft messages, snapshots and audit statements use
+	// other values.
 	marker   = 0x84
 	patchLen = 26
 
-	// maxBody bounds the body of a frame, and so a request. Every fabric accepts frames of this size.
+	// maxBody limits the size of a frame's body, and therefore of a request. Every fabric accepts
+	// frames of this size.
 	maxBody = 1 << 20
-	// maxResponse bounds a response. etcd reads at most 100 MiB of one.
+	// maxResponse limits the size of a response. etcd reads at most 100 MiB of a response.
 	maxResponse = 128 << 20
 )
 
@@ -32,7 +34,7 @@ type header struct {
 	offset, total int
 }
 
-// IsFrame reports whether f is to be passed to [Link.Receive].
+// IsFrame reports whether f should be passed to [Link.Receive].
 func IsFrame(f *fabric.Frame) bool { return len(f.Patch) > 0 && f.Patch[0] == marker }
 
 func (h header) encode() []byte {

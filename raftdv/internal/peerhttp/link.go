@@ -16,26 +16,27 @@ import (
 )
 
 const (
-	// maxSmall is the largest body that travels on the control lane, where it does not wait behind
-	// log entries. Larger ones take the bulk lane, where they do not delay heartbeats.
+	// maxSmall is the largest body that is sent on the control lane, where it does not wait behind
+	// log entries. Larger bodies use the bulk lane, where they do not delay heartbeats.
 	maxSmall = 4 << 10
-	// controlWindow and bulkWindow bound the unacknowledged bytes of a link, so that the port keeps
-	// room for raft. Each frame counts frameOverhead besides its body.
+	// controlWindow and bulkWindow limit a link's unacknowledged bytes, to leave flow-control
+	// credit for Raft. Each frame counts as its body plus frameOverhead.
 	controlWindow = 512 << 10
 	bulkWindow    = 2 * (maxBody + frameOverhead)
 	frameOverhead = 128
-	// resendAfter is the pause before a frame that was refused or lost is sent again.
+	// resendAfter is the pause before a rejected or lost frame is resent.
 	resendAfter = 20 * time.Millisecond
 )
 
-// firstTicket is the lowest ticket of this package. All are below twice as much.
+// firstTicket is the start of this package's ticket range, [firstTicket, 2*firstTicket).
 const firstTicket = 1 << 61
 
-// IsTicket reports whether the resolution of a ticket is to be passed to [Link.Settled].
+// IsTicket reports whether the resolution of a ticket should be passed to [Link.Settled].
 func IsTicket(ticket uint64) bool { return ticket/firstTicket == 1 }
 
 var (
-	// idBase is random so that a response to an earlier process matches no request of this one.
+	// idBase is random, so that a response addressed to a previous process matches no current
+	// request.
 	idBase = firstTicket + rand.Uint64N(firstTicket/2)
 	ids    atomic.Uint64
 )
@@ -43,11 +44,11 @@ var (
 // nextID returns a new number for a request, a run of a handler or a ticket.
 func nextID() uint64 { return idBase + ids.Add(1) }
 
-// ErrRouteChanged ends a request whose response can no longer be expected. The peer may or may
-// not have served the request.
+// ErrRouteChanged is returned for a request whose response can no longer arrive. The peer may or
+// may not have served the request.
 var ErrRouteChanged = errors.New("the peer restarted or the route to it changed before it responded")
 
-// A Route says how a peer is reached. The zero value means that no fabric reaches it.
+// A Route describes how a peer is reached. The zero value means that no fabric reaches the peer.
 type Route struct {
 	// Port carries frames to the peer.
 	Port Port
@@ -62,7 +63,8 @@ type Port interface {
 	Send([]fabric.Outgoing) error
 }
 
-// server returns the process that serves requests sent as frames, and false if there is none.
+// server returns the incarnation that serves requests sent as frames. ok is false if requests must
+// be sent directly.
 func (r Route) server() (incarnation uint64, ok bool) {
 	if r.Port == nil || !r.Serves {
 		return 0, false
@@ -76,7 +78,8 @@ type Config struct {
 	Logger *zap.Logger
 	// Handler serves the peer's requests. Its responses are buffered.
 	Handler http.Handler
-	// Sent is called once for each attempt at a request, and told whether it travels as frames.
+	// Sent is called once for each attempt at a request. framed reports whether the request is sent
+	// as frames.
 	Sent func(framed bool)
 }
 
@@ -85,12 +88,13 @@ type Config struct {
 type Link struct {
 	cfg           Config
 	ctx           context.Context
-	control, bulk *semaphore.Weighted // the windows
+	control, bulk *semaphore.Weighted // flow-control windows of the two lanes
 
 	mu       sync.Mutex // guards the fields below
 	route    Route
 	rerouted chan struct{} // closed and replaced when route changes
-	// epoch ends when route.server changes, and with it all requests in flight.
+	// epoch is canceled when the result of route.server changes, which aborts all requests in
+	// flight.
 	epoch    context.Context
 	endEpoch context.CancelFunc
 	tickets  map[uint64]chan<- bool // receives whether the frame was acknowledged
@@ -100,8 +104,9 @@ type Link struct {
 	servingBytes int
 }
 
-// NewLink returns a link without a route. The link ends with ctx. That cancels the contexts of running
-// handlers, but nothing waits for them: a handler may itself be waiting for the peer's removal.
+// NewLink returns a link without a route. Canceling ctx closes the link and cancels the contexts of
+// running handlers. The link does not wait for those handlers, because a handler may itself be
+// waiting for the peer's removal.
 func NewLink(ctx context.Context, cfg Config) *Link {
 	l := &Link{
 		cfg: cfg, ctx: ctx, control: semaphore.NewWeighted(controlWindow), bulk: semaphore.NewWeighted(bulkWindow),
@@ -111,7 +116,7 @@ func NewLink(ctx context.Context, cfg Config) *Link {
 	return l
 }
 
-// SetRoute records how the peer is reached now. It does not block.
+// SetRoute sets the current route to the peer. It does not block.
 func (l *Link) SetRoute(r Route) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -127,8 +132,8 @@ func (l *Link) SetRoute(r Route) {
 	l.route, l.rerouted = r, make(chan struct{})
 }
 
-// Receive takes a frame from the peer, and returns an error if it is malformed or there is no
-// room for it. Receive does not block, and does not retain f.
+// Receive handles a frame from the peer. It returns an error if the frame is malformed or too many
+// requests are being served. Receive does not block, and does not retain f.
 func (l *Link) Receive(f *fabric.Frame) error {
 	h, err := parseHeader(f)
 	if err != nil {
@@ -168,7 +173,7 @@ func (l *Link) awaitPort(ctx context.Context) (Port, <-chan struct{}, error) {
 	return nil, nil, context.Cause(ctx)
 }
 
-// deliver sends a frame until it is acknowledged or ctx ends.
+// deliver resends a frame until it is acknowledged or ctx is done.
 func (l *Link) deliver(ctx context.Context, h header, body []byte) error {
 	lane, window := fabric.LaneControl, l.control
 	if len(body) > maxSmall {
@@ -196,7 +201,7 @@ func (l *Link) send(ctx context.Context, port Port, rerouted <-chan struct{}, f 
 	l.mu.Lock()
 	l.tickets[f.Ticket] = settled
 	l.mu.Unlock()
-	defer l.Settled(f.Ticket, false) // forgets the ticket
+	defer l.Settled(f.Ticket, false) // remove the ticket if it is still pending
 	if port.Send([]fabric.Outgoing{f}) != nil {
 		return false
 	}

@@ -46,7 +46,7 @@ func (p *testPort) Send(batch []fabric.Outgoing) error {
 
 func blackhole() (arrives, settled, acked bool) { return false, false, false }
 
-// route gives from a new port to the other link.
+// route sets a new route between two links, in one direction.
 func route(from, to *Link, fate func() (arrives, settled, acked bool)) {
 	from.SetRoute(Route{Port: &testPort{from, to, fate}, Serves: true, Incarnation: 1})
 }
@@ -78,7 +78,7 @@ type result struct {
 	err    error
 }
 
-// ask makes a request with a timeout of one minute.
+// ask sends a request with a timeout of one minute.
 func ask(l *Link, method, body string) (r result) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -228,7 +228,7 @@ func TestHandlerRunsUntilTheClientGivesUp(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(client.calls) + len(client.tickets) + len(server.serving) + len(server.tickets) + server.servingBytes; n != 0 {
-			t.Errorf("state is left behind: %d", n)
+			t.Errorf("%d calls, tickets or request bytes were leaked", n)
 		}
 	})
 }

@@ -16,17 +16,19 @@ import (
 )
 
 const (
-	// abandonAfter is how long a request is served after the client has last repeated it.
+	// abandonAfter is how long the server keeps working on a request after the client last repeated
+	// it.
 	abandonAfter = 10 * repeatEvery
-	// maxServing and maxServingBytes bound the requests of one peer that are served at a time.
+	// maxServing and maxServingBytes limit the number and total size of one peer's concurrent
+	// requests.
 	maxServing      = 1 << 14
 	maxServingBytes = 64 << 20
 )
 
 // ErrBusy means that a request was dropped because too many are being served. The client repeats it.
-var ErrBusy = errors.New("too many HTTP requests of this peer are being served; it will repeat this one")
+var ErrBusy = errors.New("too many concurrent HTTP requests from this peer; it will retry")
 
-// receiveRequest starts to serve a request, unless that has happened before.
+// receiveRequest starts serving a request, unless the request is already being served.
 func (l *Link) receiveRequest(id uint64, encoded []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,8 +57,9 @@ func (l *Link) receiveRequest(id uint64, encoded []byte) error {
 
 // serve runs the handler and delivers its response.
 func (l *Link) serve(ctx context.Context, id uint64, encoded []byte) {
-	// Frames arrive on a connection that this member dialed. Only a port that leads back shows that
-	// the peer listener has admitted the peer, too.
+	// Frames arrive on a connection that this member dialed, so the peer listener has not checked
+	// their sender. A working route back to the peer shows that the listener has admitted the peer
+	// too.
 	if _, _, err := l.awaitPort(ctx); err != nil {
 		return
 	}
@@ -89,7 +92,7 @@ func (l *Link) handle(ctx context.Context, encoded []byte) (w *responseBuffer, e
 	}()
 	w = &responseBuffer{header: http.Header{}}
 	l.cfg.Handler.ServeHTTP(w, req.WithContext(ctx))
-	if w.body.Len() > maxResponse-maxBody { // the rest is for the header
+	if w.body.Len() > maxResponse-maxBody { // leave space for the HTTP header
 		return nil, fmt.Errorf("response to %s has %d bytes, the limit is %d", req.URL.Path, w.body.Len(), maxResponse-maxBody)
 	}
 	return w, nil
@@ -116,6 +119,6 @@ func (w *responseBuffer) encode() []byte {
 		Header: w.header, ContentLength: int64(w.body.Len()), Body: io.NopCloser(&w.body),
 	}
 	var b bytes.Buffer
-	_ = resp.Write(&b) // it copies from memory to memory
+	_ = resp.Write(&b) // an in-memory write cannot fail
 	return b.Bytes()
 }

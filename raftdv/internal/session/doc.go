@@ -1,3 +1,3 @@
-// Package session opens the fabrics that need sessions: udp, shm and verbs. What a session with a peer is made of, its keys
-// and addresses, members agree on over control streams (package bootstrap).
+// Package session opens the fabrics that need a session with each peer: udp, shm and verbs. The
+// keys and addresses of a session are negotiated over the control streams (see package bootstrap).
 package session

@@ -13,24 +13,25 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// Port is a fabric whose sessions are what the two control streams of a pair of members agree on.
-// All methods may be called concurrently.
+// A Port is a fabric port whose sessions are negotiated over the control streams. It is safe for
+// concurrent use.
 type Port interface {
 	fabric.Port
-	// Address is where this member is reached, for people.
+	// Address returns the port's local address, for display.
 	Address() string
-	// Given reports whether the address was given explicitly.
+	// Explicit reports whether the address was configured explicitly.
 	Given() bool
-	// Offer is what peers are told.
+	// Offer returns the parameters that are advertised to peers.
 	Offer() bootstrap.Offer
-	// Connect asks for a session with a peer, until ctx ends. It replaces one that was made of other keys.
+	// Connect sets up a session with a peer, replacing any session that has different keys.
+	// Canceling ctx aborts the call.
 	Connect(ctx context.Context, peer fabric.MemberID, s bootstrap.Session) error
 	Disconnect(fabric.MemberID)
-	// SetGate says whether the session may be used.
+	// SetGate enables or disables the use of the session with a peer.
 	SetGate(id fabric.MemberID, open bool)
 }
 
-// Config is what all fabrics need, and what one of them does.
+// Config holds the settings of all session fabrics. Some fields apply to only one fabric.
 type Config struct {
 	Self          fabric.MemberID
 	Incarnation   uint64
@@ -38,26 +39,29 @@ type Config struct {
 	Spin          time.Duration
 	RowInterval   time.Duration
 
-	// ShmDir is where members of one host meet.
+	// ShmDir is the directory of the sockets through which members on one host set up shared
+	// memory.
 	ShmDir string
 
-	// RDMA says which device verbs uses.
+	// RDMA selects the device that verbs uses.
 	RDMA verbs.Device
 
-	// ListenUDP and AdvertiseUDP are "" unless they were given. PeerListener is the address of the listener for
-	// peers, "" if it is not known, and URLs are this member's peer URLs.
+	// ListenUDP and AdvertiseUDP are empty unless they were configured. PeerListener is the address
+	// of the peer listener, or empty if it is unknown.
 	ListenUDP, AdvertiseUDP, PeerListener string
 	URLs                                  types.URLs
-	// UDPPriority marks datagrams, 0 does not.
+	// UDPPriority is the socket priority of outgoing datagrams. Zero leaves it unset.
 	UDPPriority int
-	// Lookup asks the name service for the addresses of a host.
+	// Lookup resolves a host name to IP addresses.
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// ErrElsewhere says that the peer runs on another host: there is no shared memory, and nothing is wrong.
+// ErrOtherHost means that shared memory is unavailable because the peer runs on another host. It
+// does not indicate a fault.
 var ErrElsewhere = errors.New("the peer runs on another host")
 
-// PassingError wraps a reason that may pass by itself.
+// A TemporaryError wraps an error that may go away without intervention, so the caller should
+// retry.
 type PassingError struct{ error }
 
 func (e PassingError) Unwrap() error { return e.error }

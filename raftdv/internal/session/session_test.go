@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// nobody hears what the ports say.
+// nopHandler ignores the link events of a port.
 type nobody struct{ fabric.Handler }
 
 func (nobody) Link(fabric.MemberID, fabric.LinkState) {}
@@ -29,7 +29,7 @@ func TestResolve(t *testing.T) {
 	}
 	for _, bad := range []string{"", "1", "127.0.0.1:x", "127.0.0.1:65536", "127.0.0.1:-1"} {
 		if got, err := cfg.resolve(t.Context(), bad, ""); err == nil {
-			t.Errorf("%q gives %v", bad, got)
+			t.Errorf("resolve(%q) = %v, want an error", bad, got)
 		}
 	}
 }
@@ -50,15 +50,15 @@ func TestShmOffers(t *testing.T) {
 		change func(*bootstrap.Session)
 		why    string
 	}{
-		"good":       {func(*bootstrap.Session) {}, ""},
-		"other host": {func(s *bootstrap.Session) { s.Offer.Host = "x" }, ErrElsewhere.Error()},
-		"other user": {func(s *bootstrap.Session) { s.Offer.User++ }, "run both as one user"},
-		"other dir":  {func(s *bootstrap.Session) { s.Offer.Addr = "/run/other/2.sock" }, "same --dv-shm-dir"},
-		"up and out": {func(s *bootstrap.Session) { s.Offer.Addr = filepath.Dir(s.Offer.Addr) + "/../2.sock" }, "same --dv-shm-dir"},
-		"no address": {func(s *bootstrap.Session) { s.Offer.Addr = "" }, "same --dv-shm-dir"},
-		"too little": {func(s *bootstrap.Session) { s.Offer.MaxFrame-- }, "at most"},
-		"no frames":  {func(s *bootstrap.Session) { s.Offer.MaxFrame = 0 }, "at most"},
-		"no key":     {func(s *bootstrap.Session) { s.Send = []byte{1} }, "key"},
+		"good":                {func(*bootstrap.Session) {}, ""},
+		"other host":          {func(s *bootstrap.Session) { s.Offer.Host = "x" }, ErrElsewhere.Error()},
+		"other user":          {func(s *bootstrap.Session) { s.Offer.User++ }, "run both as one user"},
+		"other dir":           {func(s *bootstrap.Session) { s.Offer.Addr = "/run/other/2.sock" }, "same --dv-shm-dir"},
+		"path traversal":      {func(s *bootstrap.Session) { s.Offer.Addr = filepath.Dir(s.Offer.Addr) + "/../2.sock" }, "same --dv-shm-dir"},
+		"no address":          {func(s *bootstrap.Session) { s.Offer.Addr = "" }, "same --dv-shm-dir"},
+		"smaller frame limit": {func(s *bootstrap.Session) { s.Offer.MaxFrame-- }, "at most"},
+		"zero frame limit":    {func(s *bootstrap.Session) { s.Offer.MaxFrame = 0 }, "at most"},
+		"no key":              {func(s *bootstrap.Session) { s.Send = []byte{1} }, "key"},
 	} {
 		s := bootstrap.Session{Incarnation: 1, Offer: port.Offer(), Keys: bootstrap.Keys{Send: make([]byte, 32), Recv: make([]byte, 32)}}
 		s.Offer.Addr = filepath.Join(filepath.Dir(s.Offer.Addr), "2.sock")
@@ -70,8 +70,8 @@ func TestShmOffers(t *testing.T) {
 	}
 }
 
-// During an upgrade members may speak different versions of udp: both say so, and use
-// the stream.
+// During an upgrade, members may use different udp wire versions. Connect must fail with an
+// explanation, so that they use the stream fabric.
 func TestUDPNeedsOneVersion(t *testing.T) {
 	port, err := OpenUDP(Config{Self: 1, Incarnation: 1, ListenUDP: "127.0.0.1:0", Lookup: net.DefaultResolver.LookupNetIP}, nobody{})
 	if err != nil {
@@ -85,22 +85,22 @@ func TestUDPNeedsOneVersion(t *testing.T) {
 	}
 	for _, other := range []int{-2, -1, 1} {
 		if err := connect(other); err == nil || !strings.Contains(err.Error(), "until both run the same release") {
-			t.Errorf("version %+d: %v", other, err)
+			t.Errorf("version offset %+d: Connect() = %v, want a version error", other, err)
 		}
 	}
 	if err := connect(0); err != nil {
-		t.Errorf("the same version: %v", err)
+		t.Errorf("same version: Connect() = %v", err)
 	}
 }
 
-// A member behind a proxy or a port mapping uses udp if it is told where.
+// A member behind a proxy or a port mapping uses udp only if an advertised address is configured.
 func TestAdvertisedListener(t *testing.T) {
 	cfg := Config{PeerListener: "127.0.0.1:1"}
 	if _, _, err := cfg.peerListener(); !errors.Is(err, ErrForwarded) {
-		t.Errorf("not told where: %v", err)
+		t.Errorf("without AdvertiseUDP: got %v, want ErrForwarded", err)
 	}
 	cfg.AdvertiseUDP = "127.0.0.1:2"
 	if _, _, err := cfg.peerListener(); err != nil {
-		t.Errorf("told where: %v", err)
+		t.Errorf("with AdvertiseUDP: %v", err)
 	}
 }

@@ -17,11 +17,12 @@ type shmPort struct {
 	mine bootstrap.Offer
 }
 
-// OpenShm opens shared memory, in which members of one host and user meet.
+// OpenShm opens the shared-memory fabric, which connects members that run on the same host as the
+// same user.
 //
-// It is used under TLS as well. The memory has no name, is handed to the one
-// process that proves to know the key of the control streams, and can be read
-// by nobody who could not read the members' own memory.
+// The fabric is used even if the peer URLs use TLS. The memory is anonymous and is passed only to
+// the process that proves knowledge of the session key, so only a process that can already read the
+// members' memory can read it.
 func OpenShm(cfg Config, h fabric.Handler) (Port, error) {
 	host := shm.HostID()
 	if host == "" {
@@ -40,7 +41,7 @@ func OpenShm(cfg Config, h fabric.Handler) (Port, error) {
 
 func (s *shmPort) Address() string { return s.Socket() }
 
-// Given: without a directory that was given there is no shared memory.
+// Explicit returns true, because shared memory is used only if a directory was configured.
 func (s *shmPort) Given() bool { return true }
 
 func (s *shmPort) Offer() bootstrap.Offer { return s.mine }
@@ -52,10 +53,11 @@ func (s *shmPort) Connect(_ context.Context, peer fabric.MemberID, with bootstra
 		return ErrElsewhere
 	case theirs.User != s.mine.User:
 		return fmt.Errorf("the peer runs as user %d, this member as user %d: run both as one user, or leave shm out", theirs.User, s.mine.User)
-	case filepath.Dir(theirs.Addr) != filepath.Dir(s.mine.Addr): // a peer does not send this member to sockets elsewhere
-		return fmt.Errorf("the peer is met in %q, this member in %q: give both the same --dv-shm-dir", filepath.Dir(theirs.Addr), filepath.Dir(s.mine.Addr))
+	case filepath.Dir(theirs.Addr) != filepath.Dir(s.mine.Addr):
+		// a peer must not direct this member to arbitrary sockets
+		return fmt.Errorf("the peer uses the shm directory %q, this member uses %q: give both the same --dv-shm-dir", filepath.Dir(theirs.Addr), filepath.Dir(s.mine.Addr))
 	case theirs.MaxFrame < s.mine.MaxFrame:
-		return fmt.Errorf("the peer takes frames of at most %d bytes, this member sends up to %d", theirs.MaxFrame, s.mine.MaxFrame)
+		return fmt.Errorf("the peer accepts frames of at most %d bytes, but this member sends up to %d", theirs.MaxFrame, s.mine.MaxFrame)
 	}
 	key := with.Recv
 	if s.self < peer {

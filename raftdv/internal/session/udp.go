@@ -19,7 +19,7 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// MaxUDPPriority bounds Config.UDPPriority.
+// MaxUDPPriority is the largest valid Config.UDPPriority.
 const MaxUDPPriority = udp.MaxPriority
 
 type udpPort struct {
@@ -27,9 +27,10 @@ type udpPort struct {
 	cfg Config
 }
 
-// OpenUDP binds the configured address, or the peer listener's.
+// OpenUDP opens the udp fabric on the configured address, or by default on the address of the peer
+// listener.
 func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
-	var refused error // no other address helps against it
+	var refused error // an error that trying another address cannot fix
 	open := func(addr string) (*udp.Port, error) {
 		port, err := udp.New(udp.Config{
 			Self: cfg.Self, Listen: addr, Priority: cfg.UDPPriority,
@@ -61,7 +62,8 @@ func (cfg *Config) bindUDP(open func(string) (*udp.Port, error)) (*udp.Port, err
 		}
 		return port, nil
 	}
-	if cfg.PeerListener == "" && len(cfg.URLs) == 0 { // a program that does not tell its own: peers learn the port
+	// no address is known, so use any port and advertise it in the handshake
+	if cfg.PeerListener == "" && len(cfg.URLs) == 0 {
 		return open(":0")
 	}
 	host, number, err := cfg.peerListener()
@@ -92,7 +94,7 @@ func (s *udpPort) Offer() bootstrap.Offer {
 
 func (s *udpPort) Connect(ctx context.Context, peer fabric.MemberID, with bootstrap.Session) error {
 	if with.Offer.Wire != udp.WireVersion {
-		return fmt.Errorf("the peer speaks version %d of udp, this member version %d: messages go by %s until both run the same release", with.Offer.Wire, udp.WireVersion, "stream")
+		return fmt.Errorf("the peer uses udp wire version %d, this member version %d: the %s fabric is used until both run the same release", with.Offer.Wire, udp.WireVersion, "stream")
 	}
 	addr, err := s.cfg.resolve(ctx, with.Offer.Addr, with.Host)
 	if err != nil {
@@ -104,25 +106,25 @@ func (s *udpPort) Connect(ctx context.Context, peer fabric.MemberID, with bootst
 	})
 }
 
-// peerListener is where udp listens unless it was told.
+// peerListener returns the default listen address for udp.
 func (cfg *Config) peerListener() (host, port string, err error) {
 	if cfg.PeerListener == "" {
 		return urlAddress(cfg.URLs)
 	}
 	host, port, err = net.SplitHostPort(cfg.PeerListener)
 	if err == nil && cfg.AdvertiseUDP == "" && !slices.ContainsFunc(cfg.URLs, func(u url.URL) bool { return u.Port() == port }) {
-		err = fmt.Errorf("%w: they use %s, this member listens on %s: set --dv-advertise-udp to the address that passes udp, if one does",
+		err = fmt.Errorf("%w: they use %s, this member listens on %s: if an address forwards UDP to this member, set --dv-advertise-udp to it",
 			ErrForwarded, strings.Join(cfg.URLs.StringSlice(), ","), cfg.PeerListener)
 	}
 	return host, port, err
 }
 
-// ErrForwarded says that something stands between the peers and the listener (a proxy, a
-// port mapping). It may know nothing of udp, and must not be gone round unasked:
-// whatever cuts the peer URL has to cut the member off at once.
-var ErrForwarded = errors.New("peers reach this member through something else")
+// ErrForwarded means that peers reach the listener through a proxy or a port mapping. That
+// intermediary may not forward UDP, and must not be bypassed unless the operator asks for it,
+// because blocking the peer URL has to isolate the member immediately.
+var ErrForwarded = errors.New("peers reach this member through a proxy or port mapping")
 
-// urlAddress is the address of the first URL that has one.
+// urlAddress returns the host and port of the first HTTP or HTTPS URL that has a port.
 func urlAddress(urls types.URLs) (host, port string, err error) {
 	for _, u := range urls {
 		if u.Scheme == "http" || u.Scheme == "https" {
@@ -135,7 +137,8 @@ func urlAddress(urls types.URLs) (host, port string, err error) {
 	return "", "", fmt.Errorf("no peer URL of this member has a host and port (%s): set --dv-listen-udp", strings.Join(urls.StringSlice(), ","))
 }
 
-// resolve turns an offered address into one to send to; it may be without its host.
+// resolve resolves an address that a peer offered. If the address has no host, resolve uses
+// defaultHost.
 func (cfg *Config) resolve(ctx context.Context, offered, missing string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(offered)
 	if err != nil {
@@ -152,15 +155,15 @@ func (cfg *Config) resolve(ctx context.Context, offered, missing string) (netip.
 	defer cancel()
 	addrs, err := cfg.Lookup(ctx, "ip", host)
 	if err != nil {
-		return netip.AddrPort{}, PassingError{fmt.Errorf("peer offers address %q: %w: mend the name service, or set --dv-advertise-udp there", offered, err)}
+		return netip.AddrPort{}, PassingError{fmt.Errorf("peer offers address %q: %w: fix name resolution, or set --dv-advertise-udp on the peer", offered, err)}
 	}
 	return netip.AddrPortFrom(preferIPv4(addrs).Unmap(), uint16(number)), nil
 }
 
-// lookupTimeout bounds asking the name service for a peer's address.
+// lookupTimeout limits the time to resolve a host name.
 const lookupTimeout = 5 * time.Second
 
-// preferIPv4 picks as net.ResolveUDPAddr does.
+// preferIPv4 returns the first IPv4 address, or else the first address, as net.ResolveUDPAddr does.
 func preferIPv4(addrs []netip.Addr) netip.Addr {
 	if i := slices.IndexFunc(addrs, func(a netip.Addr) bool { return a.Unmap().Is4() }); i >= 0 {
 		return addrs[i]

@@ -16,7 +16,7 @@ type verbsPort struct {
 	cfg Config
 }
 
-// OpenVerbs opens RDMA.
+// OpenVerbs opens the RDMA fabric.
 func OpenVerbs(cfg Config, h fabric.Handler) (Port, error) {
 	port, err := verbs.New(verbs.Config{
 		Options: verbs.Options{
@@ -30,13 +30,13 @@ func OpenVerbs(cfg Config, h fabric.Handler) (Port, error) {
 	return &verbsPort{port, cfg}, nil
 }
 
-// addresses are those that the peer URLs stand for.
+// addresses returns the IP addresses to which this member's peer URLs resolve.
 func (cfg *Config) addresses() (all []netip.Addr) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	for _, u := range cfg.URLs {
 		found, err := cfg.Lookup(ctx, "ip", u.Hostname())
-		if err == nil { // else any RDMA device will do
+		if err == nil { // without addresses, any RDMA device is acceptable
 			all = append(all, found...)
 		}
 	}

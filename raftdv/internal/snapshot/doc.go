@@ -1,54 +1,54 @@
-// Package snapshot transfers snapshots between members: a MsgSnap, and behind it the
-// database of which it speaks.
+// Package snapshot transfers snapshots between members. A snapshot consists of a MsgSnap and the
+// database that it describes.
 //
-// [Transfers] are those of one member, in both directions. It knows the others as [Peer]:
-// what carries a frame, and whether frames or rafthttp are to carry a snapshot at all, is
-// the caller's to decide.
+// [Transfers] manages one member's incoming and outgoing transfers, and reaches other members
+// through the [Peer] interface. The caller decides which fabric carries a frame, and whether a
+// snapshot is sent as frames or over rafthttp.
 //
-// # Who asks whom
+// # Protocol
 //
-// The sender opens a transfer, and the receiver answers with a rewind to byte 0. An answer
-// grants a window of bytes behind those that the receiver has consumed; the sender sends so
-// many and keeps them until they are consumed. When the database is saved and raft has taken
-// the message, the receiver says done, and again whenever it is asked.
+// The sender opens a transfer, and the receiver responds with a rewind to byte 0. Each response
+// grants a window beyond the bytes that the receiver has consumed. The sender fills the window and
+// keeps the data until it is consumed. When the database is saved and Raft has accepted the
+// message, the receiver sends done, and repeats it if the sender opens the transfer again.
 //
-// Nothing is sent again on a timer. A sender that has lost a frame, or hears nothing, opens
-// the transfer anew: the receiver answers from where to go on. A receiver that misses bytes
-// asks for them by a rewind. So a transfer survives lost connections and changes of the
-// fabric, and not the end of either process.
+// Data is never retransmitted on a timer. A sender that loses a frame or gets no response opens the
+// transfer again, and the receiver responds with the offset at which to resume. A receiver that
+// detects a gap requests a rewind. A transfer therefore survives lost connections and route
+// changes, but not the exit of either process.
 //
 // # Frames
 //
-// What a sender says is on the bulk lane, what a receiver says on the control lane. A frame's
-// patch is, in little endian,
+// The sender uses the bulk lane and the receiver uses the control lane. A frame's patch has this
+// little-endian layout:
 //
 //	offset  size  field
 //	     0     1  0x80
 //	     1     1  kind
 //	     2     2  reserved (zero)
 //	     4     4  CRC-32C of the body
-//	     8     8  transfer: chosen by the sender, and by no other process of it
+//	     8     8  transfer ID, chosen by the sender and distinct across its incarnations
 //	    16     8  offset in the database
 //	    24     8  total
 //
-// and the kinds are, from the sender,
+// The sender sends these kinds:
 //
-//	1  open      starts a transfer, or asks where to go on. Body: the MsgSnap in protobuf.
-//	             Total: bytes of the database; all bits set: there is none.
-//	2  data      the database from offset on. Body: a [Chunk], or what is left.
-//	6  abort     ends it early. Body: why.
+//	1  open      Starts a transfer or asks where to resume. The body is the MsgSnap in protobuf.
+//	             Total is the size of the database, or all ones if there is none.
+//	2  data      The body is the next Chunk bytes at offset, or the remainder of the database.
+//	6  abort     Ends the transfer early. The body is the error message.
 //
-// from the receiver
+// The receiver sends these kinds:
 //
-//	3  progress  all before offset is consumed. Total: the window behind it.
-//	4  rewind    the same, and everything from offset on is to be sent again.
-//	5  done      ends it. Body: why it failed; empty: raft has the snapshot.
+//	3  progress  All bytes before offset are consumed. Total is the window after offset.
+//	4  rewind    Like progress, and the sender must resend from offset.
+//	5  done      Ends the transfer. The body is the error message, or empty on success.
 //
-// # Bounds
+// # Limits
 //
-//   - Memory: each end of a transfer holds at most [Config].Window bytes of the database,
-//     and the message, at most [MaxMessage]. A member receives at most 4 snapshots at a time.
-//   - Time: a transfer without progress for [Config].Stall fails, one whose receiver never
-//     answers after a third of that. One to a process that is over fails when the caller
-//     says so ([Transfers.Forgotten]).
+//   - Memory: each end of a transfer holds at most [Config].Window bytes of the database, plus a
+//     message of at most [MaxMessage] bytes. A member receives at most 4 snapshots at a time.
+//   - Time: a transfer fails after [Config].Stall without progress, or after a third of that if the
+//     receiver never responds. The caller cancels transfers to a process that has exited with
+//     [Transfers.CancelSends].
 package snapshot

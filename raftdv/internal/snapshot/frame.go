@@ -10,18 +10,19 @@ import (
 )
 
 const (
-	// marker is the first byte of a patch; that of a raft message is the version of its layout.
+	// marker is the first byte of a snapshot frame's patch. The patch of a Raft message starts with
+	// its layout version instead.
 	marker   = 0x80
 	patchLen = 32
 
-	// Chunk is the size of a data frame's body.
+	// Chunk is the size in bytes of a full data frame's body.
 	Chunk = 64 << 10
 )
 
-// IsFrame reports whether a frame is about a snapshot.
+// IsFrame reports whether f belongs to a snapshot transfer.
 func IsFrame(f *fabric.Frame) bool { return len(f.Patch) > 0 && f.Patch[0] == marker }
 
-// kind says what a frame is for, see the package's doc.
+// kind is the type of a frame. See the package documentation.
 type kind uint8
 
 const (
@@ -33,7 +34,7 @@ const (
 	kindAbort
 )
 
-// noDatabase is the total of a snapshot that is whole in its message.
+// noDatabase is the total of a snapshot that is contained entirely in its message.
 const noDatabase = ^uint64(0)
 
 type header struct {
@@ -60,7 +61,7 @@ func parsePatch(patch, body []byte) (header, error) {
 	}
 	le := binary.LittleEndian
 	if sum := crc32.Checksum(body, castagnoli); sum != le.Uint32(patch[4:]) {
-		return header{}, fmt.Errorf("snapshot frame of %d bytes has checksum %08x, says %08x: memory or network altered it", len(body), sum, le.Uint32(patch[4:]))
+		return header{}, fmt.Errorf("snapshot frame of %d bytes has checksum %08x, want %08x: corrupted in memory or in transit", len(body), sum, le.Uint32(patch[4:]))
 	}
 	h := header{kind(patch[1]), le.Uint64(patch[8:]), le.Uint64(patch[16:]), le.Uint64(patch[24:])}
 	if h.kind < kindOpen || h.kind > kindAbort {
@@ -69,19 +70,19 @@ func parsePatch(patch, body []byte) (header, error) {
 	return h, nil
 }
 
-// frame returns one to send, without a destination.
+// frame builds an outgoing frame without a destination.
 func frame(h header, body []byte, lane fabric.Lane) fabric.Outgoing {
 	return fabric.Outgoing{Patch: [][]byte{appendPatch(nil, h, body)}, Body: body, Lane: lane, Class: fabric.ClassFIFO}
 }
 
-// chunk is a piece of a database, on its way out or in.
+// A chunk is a pooled buffer that holds part of a database.
 type chunk []byte
 
-// chunks holds pointers to arrays of Chunk bytes that nobody uses.
+// chunks is the pool of free chunk buffers.
 var chunks = sync.Pool{New: func() any { return new([Chunk]byte) }}
 
-// newChunk returns size bytes of any content, at most Chunk.
+// newChunk returns a chunk of size bytes with undefined contents. size must not exceed Chunk.
 func newChunk(size int) chunk { return chunks.Get().(*[Chunk]byte)[:size] }
 
-// free gives a chunk back, which nobody uses from now on.
+// free returns c to the pool. The caller must not use c afterwards.
 func (c chunk) free() { chunks.Put((*[Chunk]byte)(c[:Chunk])) }

@@ -15,7 +15,7 @@ func TestPatch(t *testing.T) {
 	for i := range body {
 		body[i] ^= 1
 		if _, err := parsePatch(patch, body); err == nil {
-			t.Errorf("byte %d of the body altered and not noticed", i)
+			t.Errorf("corruption of body byte %d was not detected", i)
 		}
 		body[i] ^= 1
 	}

@@ -18,7 +18,7 @@ import (
 
 const testWindow = 4 * Chunk
 
-// newTransfers returns those of a member whose raft takes all.
+// newTransfers returns a Transfers whose Raft accepts every snapshot.
 func newTransfers(t *testing.T, self fabric.MemberID) *Transfers {
 	lg := testlog.New(t, zap.DebugLevel)
 	ts := New(Config{
@@ -29,21 +29,21 @@ func newTransfers(t *testing.T, self fabric.MemberID) *Transfers {
 	return ts
 }
 
-// fakePeer keeps what is sent to it, and says nothing.
+// fakePeer records the frames sent to it and never responds by itself.
 type fakePeer struct {
 	id          fabric.MemberID
 	incarnation uint64
 	ctx         context.Context
-	deaf        bool                  // no answer reaches it
-	full        bool                  // it takes no frame
-	deliver     func(fabric.Outgoing) // gets what it takes; nil: nobody does
+	deaf        bool                  // CanReply returns false
+	full        bool                  // Send fails with ErrNoCredit
+	deliver     func(fabric.Outgoing) // called with each accepted frame, if set
 
 	mu    sync.Mutex
 	sent  []header
 	tries int
 }
 
-// newPeer returns a peer that is there until the test ends.
+// newPeer returns a peer whose context lasts until the test ends.
 func newPeer(t *testing.T, id fabric.MemberID) *fakePeer {
 	return &fakePeer{id: id, incarnation: 1, ctx: t.Context()}
 }
@@ -79,7 +79,7 @@ func (p *fakePeer) got(match func(header) bool) bool {
 	return slices.ContainsFunc(p.sent, match)
 }
 
-// say has the peer send a frame to ts.
+// sendTo delivers a frame from the peer to ts.
 func (p *fakePeer) say(ts *Transfers, h header, body []byte) error {
 	return ts.Receive(p, &fabric.Frame{Patch: appendPatch(nil, h, body), Body: body})
 }

@@ -19,16 +19,16 @@ import (
 )
 
 const (
-	// MaxMessage bounds the MsgSnap itself, as rafthttp does.
+	// MaxMessage is the maximum size in bytes of the MsgSnap itself, as in rafthttp.
 	MaxMessage = 64 << 20
-	// savingEvery is how often a receiver says that it is still saving.
+	// savingEvery is the interval at which a receiver reports progress while it saves the database.
 	savingEvery = time.Second
 )
 
-var errSilent = errors.New("the sender has gone silent")
+var errSilent = errors.New("timed out waiting for data from the sender")
 
-// receiver is one snapshot on its way in. The fabric's goroutine puts
-// data in, run takes it out and saves it.
+// A receiver is one incoming transfer. The fabric's goroutine enqueues data, and run dequeues and
+// saves it.
 type receiver struct {
 	transfer
 	ts   *Transfers
@@ -39,20 +39,20 @@ type receiver struct {
 
 	mu       sync.Mutex // guards the fields below
 	cond     sync.Cond
-	queue    []chunk // received and not consumed, oldest first, at most a window
-	queued   int     // bytes of it
-	first    int     // bytes of its first chunk that are consumed
-	received uint64  // offset behind the last byte that came in order
+	queue    []chunk // received but not consumed, oldest first; limited by the window
+	queued   int     // unconsumed bytes in queue
+	first    int     // consumed bytes in queue[0]
+	received uint64  // number of bytes received in order
 	consumed uint64
-	told     uint64 // the offset last told to the sender
-	rewound  bool   // the sender was asked to go back, and has not yet
+	told     uint64 // the offset last reported to the sender
+	rewound  bool   // a rewind was requested, and the missing data has not arrived yet
 	heard    time.Time
 	err      error
 }
 
 func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receiver, error) {
 	if len(body) > MaxMessage {
-		return nil, fmt.Errorf("snapshot message of %d bytes, at most %d", len(body), MaxMessage)
+		return nil, fmt.Errorf("snapshot message has %d bytes, the limit is %d", len(body), MaxMessage)
 	}
 	from, self := p.ID(), ts.cfg.Self
 	m, err := wire.Unmarshal(body, wire.MaxNested)
@@ -65,11 +65,11 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 	}
 	switch {
 	case h.Type != raftpb.MsgSnap || m.GetSnapshot().GetMetadata() == nil:
-		return nil, fmt.Errorf("a transfer holds a %v, not a snapshot", h.Type)
+		return nil, fmt.Errorf("snapshot transfer contains a %v instead of a valid MsgSnap", h.Type)
 	case size != noDatabase && size > math.MaxInt64:
-		return nil, fmt.Errorf("snapshot of %d bytes", size)
+		return nil, fmt.Errorf("invalid snapshot size %d", size)
 	case size != noDatabase && ts.cfg.Snapshotter == nil:
-		return nil, fmt.Errorf("member %s has no place for database snapshots", self)
+		return nil, fmt.Errorf("member %s cannot store database snapshots: no Snapshotter is configured", self)
 	}
 	lg := ts.cfg.Logger.With(zap.Stringer("local-member-id", self), zap.Stringer("remote-snapshot-sender-id", from))
 	r := &receiver{transfer: transfer{from, id}, ts: ts, peer: p, lg: lg, msg: m, size: size, heard: time.Now()}
@@ -77,7 +77,7 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 	return r, nil
 }
 
-// run saves the database, hands the message to raft and tells the sender.
+// run saves the database, passes the message to Raft, and reports the result to the sender.
 func (r *receiver) run() {
 	ended := r.peer.Receiving()
 	ctx := r.peer.Context()
@@ -93,7 +93,7 @@ func (r *receiver) run() {
 	ended(err)
 }
 
-// end tells the sender how the transfer ended, now and whenever it asks.
+// end reports the result to the sender, and remembers the result in case the sender asks again.
 func (r *receiver) end(err error) {
 	done := finishedTransfer{transfer: r.transfer}
 	if err != nil {
@@ -127,8 +127,8 @@ func (r *receiver) save() error {
 	return nil
 }
 
-// alive tells the sender again and again how far saving is, and gives up on a
-// sender that is silent for too long.
+// startKeepAlive periodically reports progress to the sender until stop is called. It fails the
+// transfer if the sender is silent for Config.Stall.
 func (r *receiver) alive() (stop func()) {
 	done := make(chan struct{})
 	ticker := time.NewTicker(savingEvery)
@@ -152,7 +152,7 @@ func (r *receiver) alive() (stop func()) {
 	return func() { close(done) }
 }
 
-// Read gives the database to whoever saves it.
+// Read implements io.Reader for the incoming database.
 func (r *receiver) Read(b []byte) (int, error) {
 	c, err := r.head()
 	if err != nil {
@@ -163,7 +163,7 @@ func (r *receiver) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// WriteTo does the same without a copy: etcd's Snapshotter saves by io.Copy.
+// WriteTo implements io.WriterTo, which saves a copy because etcd's Snapshotter uses io.Copy.
 func (r *receiver) WriteTo(w io.Writer) (written int64, err error) {
 	for {
 		c, err := r.head()
@@ -181,8 +181,8 @@ func (r *receiver) WriteTo(w io.Writer) (written int64, err error) {
 	}
 }
 
-// head waits for the oldest bytes that are not consumed. They stay as they are until
-// consume; it and head are for one goroutine.
+// head waits for and returns the oldest unconsumed bytes, which remain valid until consume is
+// called. Only one goroutine may call head and consume.
 func (r *receiver) head() (chunk, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -198,7 +198,8 @@ func (r *receiver) head() (chunk, error) {
 	return r.queue[0][r.first:], nil
 }
 
-// consume lets go of n bytes of the head, and tells the sender now and then.
+// consume releases the first n bytes returned by head. It reports progress after every quarter
+// window and at the end.
 func (r *receiver) consume(n int) {
 	r.mu.Lock()
 	c := r.queue[0]
@@ -216,8 +217,8 @@ func (r *receiver) consume(n int) {
 	}
 }
 
-// put appends a copy of body to the queue, whose chunks but the last one are full: what
-// comes in small pieces takes no more memory. It is called with mu held.
+// put appends a copy of body to the queue. It fills each chunk before starting the next, so that
+// small frames do not waste memory. r.mu must be held.
 func (r *receiver) put(body []byte) {
 	r.queued += len(body)
 	r.received += uint64(len(body))
@@ -234,7 +235,8 @@ func (r *receiver) put(body []byte) {
 	}
 }
 
-// progress is what the sender may forget: whole chunks, or everything.
+// progress returns the offset below which the sender may discard its data. The offset is a multiple
+// of Chunk or the end of the database.
 func (r *receiver) progress() uint64 {
 	if r.consumed == r.size {
 		return r.size
@@ -242,8 +244,8 @@ func (r *receiver) progress() uint64 {
 	return r.consumed - r.consumed%Chunk
 }
 
-// tell grants the window behind what was consumed; a rewind names what was
-// received.
+// report sends a progress or rewind frame that grants a window beyond the consumed bytes. The
+// offset of a rewind is the number of bytes received.
 func (r *receiver) tell(kind kind) {
 	r.mu.Lock()
 	h := header{kind: kind, transfer: r.id, offset: r.progress(), total: uint64(r.ts.cfg.Window)}
@@ -257,7 +259,7 @@ func (r *receiver) tell(kind kind) {
 	r.ts.reply(r.peer, h, "")
 }
 
-// rewind answers a sender that asks where to go on.
+// rewind responds to a sender that asks where to resume.
 func (r *receiver) rewind() {
 	r.mu.Lock()
 	r.heard = time.Now()
@@ -265,8 +267,7 @@ func (r *receiver) rewind() {
 	r.tell(kindRewind)
 }
 
-// data takes one piece. Pieces that come twice are dropped; one that is missing
-// is asked for, once.
+// data handles a data frame. It drops duplicates, and requests one rewind per gap.
 func (r *receiver) data(h header, body []byte) {
 	r.mu.Lock()
 	r.heard = time.Now()
@@ -282,7 +283,7 @@ func (r *receiver) data(h header, body []byte) {
 		}
 	case end > r.size || r.queued+len(body) > r.ts.cfg.Window+Chunk:
 		r.mu.Unlock()
-		r.fail(fmt.Errorf("member %s sends byte %d of %d, beyond what it was granted", r.from, end, r.size))
+		r.fail(fmt.Errorf("member %s sent data up to byte %d of %d, which exceeds the size or the granted window", r.from, end, r.size))
 	default:
 		r.put(body)
 		r.rewound = false

@@ -25,19 +25,19 @@ func marshal(t *testing.T, m *raftpb.Message) []byte {
 	return b
 }
 
-// A snapshot without a term is refused, as any other message is: a
-// candidate's raft would follow it to term 0, and forget its vote.
+// A snapshot without a term is rejected like any other such message. Otherwise a candidate's Raft
+// would fall back to term 0 and forget its vote.
 func TestWithoutTerm(t *testing.T) {
 	m := snapMsg(1, 2)
 	m.Term = nil
 	_, err := newTransfers(t, 2).newReceiver(newPeer(t, 1), 7, noDatabase, marshal(t, m))
 	if refused, ok := errors.AsType[*wire.RefusedError](err); !ok || refused.Reason != wire.RefusedUnsafe {
-		t.Errorf("got %v", err)
+		t.Errorf("newReceiver() = %v, want RefusedUnsafe", err)
 	}
 }
 
-// An entry takes two bytes of a snapshot's message, and a hundred
-// of the receiver's memory. There are as many as the codec takes, and no more.
+// An empty entry takes two bytes in the message but about a hundred in memory, so the number of
+// entries is limited to wire.MaxNested.
 func TestBoundsNesting(t *testing.T) {
 	body := marshal(t, snapMsg(1, 2))
 	ts, p := newTransfers(t, 2), newPeer(t, 1)
@@ -58,7 +58,7 @@ func TestBoundsNesting(t *testing.T) {
 	}
 }
 
-// What a lying sender or receiver says cannot crash or bloat a member.
+// Invalid frames from a Byzantine peer must not crash a member or exhaust its memory.
 func TestLies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 2), newPeer(t, 1)
@@ -80,7 +80,7 @@ func TestLies(t *testing.T) {
 			{kind: kindData, transfer: 999}, {kind: kindAbort, transfer: 999}, {kind: kindDone, transfer: 999}, {kind: kindProgress, transfer: 999, offset: 1},
 		} {
 			if err := p.say(ts, h, nil); err != nil {
-				t.Errorf("%v about an unknown transfer: %v", h, err)
+				t.Errorf("%v for an unknown transfer: %v", h, err)
 			}
 		}
 		if err := p.say(ts, header{kind: kindOpen, transfer: 104, total: 10}, open); err != nil {
@@ -90,7 +90,7 @@ func TestLies(t *testing.T) {
 			t.Fatal(err)
 		}
 		if synctest.Wait(); len(ts.incoming) != 0 {
-			t.Error("a transfer that exceeds its size goes on")
+			t.Error("a transfer that exceeded its declared size was not aborted")
 		}
 		for i := range uint64(maxIncoming) {
 			if err := p.say(ts, header{kind: kindOpen, transfer: 200 + i, total: 10}, open); err != nil {
@@ -98,12 +98,12 @@ func TestLies(t *testing.T) {
 			}
 		}
 		if p.say(ts, header{kind: kindOpen, transfer: 300, total: 10}, open) == nil {
-			t.Error("one snapshot more than the limit was accepted")
+			t.Error("accepted more than maxIncoming snapshots")
 		}
 	})
 }
 
-// A receiver takes no snapshot that it cannot answer, and takes it when it can.
+// A receiver rejects a snapshot while it cannot respond to the sender, and accepts it afterwards.
 func TestUnanswerable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 2), newPeer(t, 1)
@@ -112,34 +112,34 @@ func TestUnanswerable(t *testing.T) {
 		}
 		p.deaf = true
 		if err := open(); err == nil || len(ts.incoming) > 0 {
-			t.Errorf("a snapshot that could not be answered began: %v", err)
+			t.Errorf("open without a route for responses = %v, want it rejected", err)
 		}
 		p.deaf = false
 		if err := open(); err != nil || len(ts.incoming) != 1 {
-			t.Errorf("the peer can be answered by now: %v", err)
+			t.Errorf("open with a route for responses = %v, want it accepted", err)
 		}
 	})
 }
 
-// A sender that has missed the end is told it again, and raft gets the snapshot once.
+// The result is repeated to a sender that missed it, and Raft receives the snapshot only once.
 func TestEndToldAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, taken := newTransfers(t, 2), 0
 		ts.cfg.Process = func(context.Context, *raftpb.Message) error { taken++; return nil }
 		for range 2 {
-			p := newPeer(t, 1) // it may have been removed and added since
+			p := newPeer(t, 1) // the peer may have been removed and re-added in between
 			if err := p.say(ts, header{kind: kindOpen, transfer: 7, total: noDatabase}, marshal(t, snapMsg(1, 2))); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
 			if !p.got(func(h header) bool { return h.kind == kindDone && h.transfer == 7 }) || taken != 1 {
-				t.Errorf("the sender was told %+v; raft got it %d times", p.sent, taken)
+				t.Errorf("sent %+v and passed the snapshot to Raft %d times, want a done frame and 1", p.sent, taken)
 			}
 		}
 	})
 }
 
-// arriving is a transfer of a size.
+// arriving returns a receiver for a database of the given size.
 func arriving(t *testing.T, size uint64) *receiver {
 	r, err := newTransfers(t, 2).newReceiver(newPeer(t, 1), 7, size, marshal(t, snapMsg(1, 2)))
 	if err != nil {
@@ -148,8 +148,8 @@ func arriving(t *testing.T, size uint64) *receiver {
 	return r
 }
 
-// What is saved is what came, in whatever pieces it is taken, and the sender may forget
-// no more than that.
+// The data is intact however it is read, and the reported progress never exceeds the consumed
+// bytes.
 func TestTaken(t *testing.T) {
 	db := randomDB(3*Chunk + 100)
 	begin := func() *receiver {
@@ -180,20 +180,20 @@ func TestTaken(t *testing.T) {
 	} {
 		r := begin()
 		if got, err := take(r); err != nil || !bytes.Equal(got, db) {
-			t.Errorf("%s: %d bytes, %v; want the %d that came", name, len(got), err, len(db))
+			t.Errorf("%s: got %d bytes, %v; want the %d bytes that were received", name, len(got), err, len(db))
 		}
 		if r.consumed != r.size || r.queued != 0 || r.progress() != r.size {
-			t.Errorf("%s: %d of %d bytes consumed, %d wait", name, r.consumed, r.size, r.queued)
+			t.Errorf("%s: %d of %d bytes consumed, %d still queued", name, r.consumed, r.size, r.queued)
 		}
 	}
 	r := begin()
 	if _, err := r.WriteTo(shortWriter{}); !errors.Is(err, io.ErrShortWrite) || r.consumed != 10 || r.progress() != 0 {
-		t.Errorf("a disk that takes 10 bytes: %v, %d consumed, %d may be forgotten", err, r.consumed, r.progress())
+		t.Errorf("short write of 10 bytes: error %v, consumed %d, progress %d; want ErrShortWrite, 10, 0", err, r.consumed, r.progress())
 	}
 	r = begin()
 	r.fail(errSilent)
 	if _, err := r.WriteTo(io.Discard); !errors.Is(err, errSilent) {
-		t.Errorf("a transfer that failed: %v", err)
+		t.Errorf("WriteTo() on a failed transfer = %v, want errSilent", err)
 	}
 }
 
@@ -201,13 +201,13 @@ type shortWriter struct{}
 
 func (shortWriter) Write([]byte) (int, error) { return 10, io.ErrShortWrite }
 
-// A receiver holds a window, in whatever pieces it comes.
+// Small frames are packed into full chunks, so that the window also bounds memory.
 func TestSmallPieces(t *testing.T) {
 	r := arriving(t, 10*Chunk)
 	for i := range uint64(2*Chunk + 1) {
 		r.data(header{offset: i}, []byte{1})
 	}
 	if len(r.queue) != 3 || r.queued != 2*Chunk+1 {
-		t.Errorf("%d bytes are held in %d chunks of %d", r.queued, len(r.queue), Chunk)
+		t.Errorf("%d bytes are queued in %d chunks of %d bytes, want 3 chunks", r.queued, len(r.queue), Chunk)
 	}
 }

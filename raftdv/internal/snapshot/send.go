@@ -18,32 +18,31 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// resyncEvery is the pause between questions to a receiver that does not
-// answer, and between attempts to send without credit.
+// resyncEvery is the retry interval when a frame could not be sent, for example for lack of credit.
 const resyncEvery = 20 * time.Millisecond
 
-// sender is one snapshot on its way out. run owns the fields up to heard.
+// A sender is one outgoing transfer. The goroutine of run owns the fields from chunks to responded.
 type sender struct {
 	ts          *Transfers
 	to          Peer
-	ctx         context.Context // ends with the peer, and with the process that is sent to
+	ctx         context.Context // canceled when the peer is removed or its process exits
 	cancel      context.CancelCauseFunc
-	incarnation uint64 // of the process that is sent to; 0: it was never met
+	incarnation uint64 // the receiver's incarnation, or 0 if unknown
 	id          uint64
-	open        []byte // the message in protobuf
+	open        []byte // the MsgSnap, encoded as protobuf
 	source      io.ReadCloser
 	size        uint64
-	chunks      []chunk // read and not consumed by the receiver, oldest first
+	chunks      []chunk // read from source but not yet consumed by the receiver, oldest first
 	base        uint64  // offset of chunks[0]
 	read        uint64
 	next        uint64 // offset of the next byte to send
-	granted     uint64 // the receiver takes bytes below this
-	heard       bool   // the receiver has answered
+	granted     uint64 // the receiver accepts bytes below this offset
+	heard       bool   // the receiver has responded at least once
 
-	ask  atomic.Bool   // the receiver is to say where to go on
-	wake chan struct{} // holds one
+	ask  atomic.Bool   // an open frame must be sent, to learn where to resume
+	wake chan struct{} // capacity 1
 
-	mu      sync.Mutex // guards the field below
+	mu      sync.Mutex // guards answers
 	answers []answer
 }
 
@@ -52,12 +51,15 @@ type answer struct {
 	text string
 }
 
-// maxAnswers bounds the answers that wait for the sender; older ones say less.
+// maxAnswers limits the queue of unprocessed responses. The oldest is dropped first, because newer
+// responses supersede it.
 const maxAnswers = 64
 
-// Send starts to send a snapshot; m.ReadCloser is nil if all of it is in the message. ended is
-// called once, from any goroutine: err is nil if the peer's raft has the snapshot, and heard
-// says whether the peer has answered at all. Nobody reads m after that; the caller closes it.
+// Send starts sending a snapshot. m.ReadCloser is nil if the message contains the whole snapshot.
+//
+// The callback ended is called exactly once, from any goroutine. Its err is nil if the peer's Raft
+// accepted the snapshot, and responded reports whether the peer responded at all. After that, m is
+// no longer read, and the caller must close it.
 func (ts *Transfers) Send(to Peer, m *snap.Message, ended func(heard bool, err error)) {
 	open, err := proto.Marshal(m.Message)
 	if err != nil {
@@ -96,7 +98,7 @@ func (ts *Transfers) Send(to Peer, m *snap.Message, ended func(heard bool, err e
 	}()
 }
 
-// send runs the transfer, and tells the receiver if it fails.
+// send runs the transfer, and notifies the receiver if it fails.
 func (s *sender) send() error {
 	err := s.run()
 	s.ts.mu.Lock()
@@ -109,10 +111,10 @@ func (s *sender) send() error {
 	return err
 }
 
-// run sends until the receiver says that raft has the snapshot. A lost frame,
-// a lost connection or another route leads back to asking the receiver where
-// to go on. It fails when the receiver's process is over, without any progress for
-// Config.Stall, or without the first answer for a third of it.
+// run sends until the receiver reports that Raft has accepted the snapshot. After a lost frame, a
+// lost connection or a route change, run asks the receiver where to resume. It fails if the
+// receiver's process exits, if there is no progress for Config.Stall, or if there is no first
+// response within a third of that.
 func (s *sender) run() error {
 	s.ask.Store(true)
 	stall := s.ts.cfg.Stall
@@ -128,11 +130,11 @@ func (s *sender) run() error {
 			progressed = time.Now()
 		}
 		if silent := time.Since(progressed); silent > stall/3 && !s.heard {
-			return fmt.Errorf("no answer for %v: member %s cannot reach this one", stall/3, s.to.ID())
+			return fmt.Errorf("no response for %v: member %s cannot reach this member", stall/3, s.to.ID())
 		} else if silent > stall {
 			return fmt.Errorf("no progress for %v at byte %d of %d: member %s is stuck or cannot be reached", stall, s.base, s.size, s.to.ID())
 		} else if silent > stall/8 && time.Since(asked) > stall/8 {
-			s.ask.Store(true) // an answer may be lost
+			s.ask.Store(true) // a response may have been lost
 		}
 		if s.ask.Swap(false) {
 			asked = time.Now()
@@ -151,7 +153,7 @@ func (s *sender) run() error {
 	}
 }
 
-// pump sends what the receiver takes, as long as there is credit.
+// pump sends data frames until the receiver's window or the fabric's credit is exhausted.
 func (s *sender) pump() error {
 	for s.size != noDatabase && s.next < s.granted {
 		if s.next == s.read {
@@ -167,18 +169,18 @@ func (s *sender) pump() error {
 			return nil
 		}
 		if !s.say(header{kind: kindData, offset: s.next, total: s.size}, c) {
-			return nil // again after resyncEvery
+			return nil // retry after resyncEvery
 		}
 		s.next += uint64(len(c))
 	}
 	return nil
 }
 
-var errSourceStuck = errors.New("the database gives nothing")
+var errSourceStuck = errors.New("timed out waiting for data from the database")
 
-// readChunk reads the next chunk. A source that gives nothing for Config.Stall, or
-// until the transport stops, is closed, which is the only way to end its Read. The
-// counter that etcd keeps around it is not made for that; what it says is not used.
+// readChunk reads the next chunk from the source. If the read blocks for Config.Stall or the
+// transfer is canceled, readChunk closes the source, because nothing else interrupts Read. etcd's
+// byte-counting wrapper around the source does not expect that, so the result of Close is ignored.
 func (s *sender) readChunk() error {
 	var why atomic.Pointer[error]
 	end := func(err error) {
@@ -201,7 +203,7 @@ func (s *sender) readChunk() error {
 	return nil
 }
 
-// say sends a frame, and reports whether a fabric took it.
+// sendFrame sends a frame and reports whether a fabric accepted it.
 func (s *sender) say(h header, body []byte) bool {
 	h.transfer = s.id
 	f := frame(h, body, fabric.LaneBulk)
@@ -221,15 +223,15 @@ func (s *sender) handleAnswers() (done, progress bool, err error) {
 			return true, true, fmt.Errorf("member %s: %s", s.to.ID(), a.text)
 		case a.kind == kindDone:
 			return true, true, nil
-		case a.offset < s.base: // overtaken by a newer one; a receiver that has forgotten all says so
+		case a.offset < s.base: // stale response; a receiver that lost its state reports that in response to open
 			if a.kind == kindRewind {
 				s.ask.Store(true)
 			}
 			continue
 		case a.offset > s.read, a.offset != s.read && (a.offset-s.base)%Chunk != 0:
-			return true, false, fmt.Errorf("member %s asks for byte %d, between %d and %d can be had: it was restarted or misbehaves", s.to.ID(), a.offset, s.base, s.read)
+			return true, false, fmt.Errorf("member %s requested byte %d, but only chunks from byte %d to %d are available: it restarted or is faulty", s.to.ID(), a.offset, s.base, s.read)
 		}
-		// While the receiver saves, all is consumed and nothing rises.
+		// While the receiver finishes saving, the offset stays at the end. That counts as progress.
 		progress = progress || a.offset > s.base || a.offset == s.size
 		s.drop(a.offset)
 		s.granted = max(s.granted, a.offset+min(a.total, uint64(s.ts.cfg.Window)))
@@ -241,7 +243,7 @@ func (s *sender) handleAnswers() (done, progress bool, err error) {
 	return false, progress, nil
 }
 
-// drop lets go of the chunks before offset: the receiver has consumed them.
+// drop frees the chunks before offset, which the receiver has consumed.
 func (s *sender) drop(offset uint64) {
 	for len(s.chunks) > 0 && s.base+uint64(len(s.chunks[0])) <= offset {
 		s.base += uint64(len(s.chunks[0]))
@@ -251,7 +253,7 @@ func (s *sender) drop(offset uint64) {
 	}
 }
 
-// answer takes what the receiver says, from the goroutine that received it.
+// answer queues a response from the receiver for run. It is called on the fabric's goroutine.
 func (s *sender) answer(h header, text string) {
 	s.mu.Lock()
 	if len(s.answers) == maxAnswers {

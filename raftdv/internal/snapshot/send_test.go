@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// result is how a transfer ended.
+// result is the outcome of a transfer.
 type result struct {
 	heard bool
 	err   error
@@ -29,7 +29,7 @@ func send(ts *Transfers, to *fakePeer, db io.Reader, size int) <-chan result {
 	return end
 }
 
-// lossy is a network between two members that loses some of a hundred frames.
+// lossy is a network between two members that drops a percentage of frames.
 type lossy struct {
 	mu      sync.Mutex
 	rand    *rand.Rand
@@ -47,7 +47,8 @@ func (l *lossy) loses() bool {
 	return lost
 }
 
-// connect has what is sent to a peer arrive at its transfers, as from somebody.
+// connect delivers the frames sent to the peer to at the Transfers at, where they appear to come
+// from the peer from. It settles their tickets with sender.
 func (l *lossy) connect(to *fakePeer, at *Transfers, from *fakePeer, sender *Transfers) {
 	to.deliver = func(f fabric.Outgoing) {
 		lost := l.loses()
@@ -60,7 +61,7 @@ func (l *lossy) connect(to *fakePeer, at *Transfers, from *fakePeer, sender *Tra
 	}
 }
 
-// A database arrives whole, whatever frames are lost on the way there and back.
+// A database arrives intact despite frame loss in both directions.
 func TestLostFrames(t *testing.T) {
 	for _, percent := range []int{0, 20} {
 		synctest.Test(t, func(t *testing.T) {
@@ -72,39 +73,38 @@ func TestLostFrames(t *testing.T) {
 			net.connect(toA, a, toB, b)
 			db := randomDB(40*Chunk + 7)
 			if end := <-send(a, toB, bytes.NewReader(db), len(db)); end.err != nil || !end.heard {
-				t.Fatalf("%d%% are lost: %+v", percent, end)
+				t.Fatalf("%d%% loss: transfer failed: %+v", percent, end)
 			}
 			file, err := b.cfg.Snapshotter.DBFilePath(1)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if got, err := os.ReadFile(file); err != nil || !bytes.Equal(got, db) {
-				t.Errorf("%d%% are lost: saved %d bytes, %v; not the %d that were sent", percent, len(got), err, len(db))
+				t.Errorf("%d%% loss: saved %d bytes, %v; want the %d bytes that were sent", percent, len(got), err, len(db))
 			}
 			if (net.lost > 0) != (percent > 0) {
-				t.Errorf("%d frames were lost of %d%%", net.lost, percent)
+				t.Errorf("%d frames were lost at a loss rate of %d%%", net.lost, percent)
 			}
 		})
 	}
 }
 
-// A sender that cannot send waits before it tries again.
+// A sender without credit pauses between attempts.
 func TestNoCredit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, 2)
 		p.full = true
 		if end := <-send(newTransfers(t, 1), p, bytes.NewReader(randomDB(100)), 100); end.err == nil || end.heard {
-			t.Errorf("nothing was sent: %+v", end)
+			t.Errorf("result = %+v, want an error and no response", end)
 		}
 		if most := int(time.Second/resyncEvery) + 10; p.tries > most {
-			t.Errorf("%d attempts to send in the second that a receiver has to answer, want at most %d", p.tries, most)
+			t.Errorf("%d send attempts before the one-second timeout, want at most %d", p.tries, most)
 		}
 	})
 }
 
-// A receiver that consumes nothing holds back the sender: no more than the
-// window is read from the source, whatever window it claims to have, and the
-// transfer fails in bounded time.
+// If the receiver consumes nothing, the sender reads at most its own window from the source,
+// whatever window the receiver advertises. The transfer then times out.
 func TestBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 1), newPeer(t, 2)
@@ -119,54 +119,55 @@ func TestBackPressure(t *testing.T) {
 		}
 		synctest.Wait()
 		if !p.got(func(h header) bool { return h.kind == kindData && h.offset == testWindow-Chunk }) {
-			t.Error("the window is not filled")
+			t.Error("the sender did not fill the window")
 		}
 		if end := <-end; end.err == nil || !end.heard {
-			t.Errorf("the receiver is stuck: %+v", end)
+			t.Errorf("result with a stalled receiver = %+v, want an error after a response", end)
 		}
 		if read := int(source.Size()) - source.Len(); read != testWindow {
-			t.Errorf("%d bytes were read for a receiver that took none; the window is %d", read, testWindow)
+			t.Errorf("read %d bytes from the source, want the window of %d", read, testWindow)
 		}
 		if !p.got(func(h header) bool { return h.kind == kindAbort }) {
-			t.Error("the receiver was not told")
+			t.Error("the sender did not send an abort frame")
 		}
 	})
 }
 
-// A frame that arrived makes the sender go on, one that did not makes it ask.
+// An acknowledgment wakes the sender. A loss also makes the sender ask where to resume.
 func TestSettled(t *testing.T) {
 	s := &sender{id: 7, wake: make(chan struct{}, 1)}
 	ts := &Transfers{outgoing: map[uint64]*sender{s.id: s}}
 	ts.Settled(8, false)
 	if len(s.wake) != 0 {
-		t.Error("woken by what another transfer's frame did")
+		t.Error("the sender was woken by another transfer's ticket")
 	}
 	ts.Settled(s.id, false)
 	if len(s.wake) != 1 || s.ask.Load() {
-		t.Errorf("an ack: %d wake-ups, want 1 and no question", len(s.wake))
+		t.Errorf("after an ack: %d wake-ups, want 1 and no resync", len(s.wake))
 	}
 	<-s.wake
 	ts.Settled(s.id, true)
 	if len(s.wake) != 1 || !s.ask.Load() {
-		t.Errorf("a loss: %d wake-ups, want 1 and a question", len(s.wake))
+		t.Errorf("after a loss: %d wake-ups, want 1 and a resync", len(s.wake))
 	}
 }
 
-// An answer that a newer one has overtaken ends no transfer: the sender asks again. One
-// that wants what was never read does.
+// A stale rewind makes the sender ask again. A rewind beyond the data that was read fails the
+// transfer.
 func TestOldRewind(t *testing.T) {
 	s := &sender{ts: newTransfers(t, 1), to: newPeer(t, 2), base: 2 * Chunk, read: 3 * Chunk, next: 3 * Chunk, wake: make(chan struct{}, 1)}
 	s.answer(header{kind: kindRewind, offset: Chunk, total: testWindow}, "")
 	if done, _, err := s.handleAnswers(); done || err != nil || s.next != 3*Chunk || !s.ask.Load() {
-		t.Errorf("a rewind to what the receiver has since consumed: done %v, %v, next byte %d", done, err, s.next)
+		t.Errorf("stale rewind: done = %v, err = %v, next byte = %d; want only a resync", done, err, s.next)
 	}
 	s.answer(header{kind: kindRewind, offset: 4 * Chunk, total: testWindow}, "")
 	if done, _, err := s.handleAnswers(); !done || err == nil {
-		t.Errorf("a rewind to what was never read: done %v, %v", done, err)
+		t.Errorf("rewind beyond the data read: done = %v, err = %v; want a failure", done, err)
 	}
 }
 
-// What goes to the process that has just answered is not what its former one got.
+// CancelSends cancels transfers to a peer's previous incarnation, and spares those to the current
+// one.
 func TestNextProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts := newTransfers(t, 1)
@@ -188,10 +189,10 @@ func TestNextProcess(t *testing.T) {
 		ended(false, false, false)
 		ts.Forgotten(2, 2, io.EOF)
 		ended(true, false, false)
-		ts.Forgotten(2, 0, io.EOF) // nobody answers
+		ts.Forgotten(2, 0, io.EOF) // no incarnation is responding
 		ended(true, true, false)
 		if end := <-old; end.err != io.EOF {
-			t.Errorf("it ended with %v", end.err)
+			t.Errorf("transfer ended with %v, want EOF", end.err)
 		}
 	})
 }

@@ -16,24 +16,24 @@ import (
 )
 
 const (
-	// maxIncoming bounds the snapshots that a member receives at a time, and
-	// with it the memory: each holds at most a window.
+	// maxIncoming limits the number of concurrent incoming snapshots, each of which buffers at most
+	// one window.
 	maxIncoming = 4
-	// maxFinished bounds the ended transfers that are remembered, so that a
-	// sender which missed the end is told again.
+	// maxFinished is the number of finished transfers whose result is kept, so that it can be
+	// repeated to a sender that missed it.
 	maxFinished = 64
 )
 
-// Config says how a member transfers snapshots. Nothing has a default.
+// Config configures a member's snapshot transfers. No field has a default.
 type Config struct {
 	Self   fabric.MemberID
 	Logger *zap.Logger
-	// Snapshotter saves the databases that arrive. Nil: only snapshots that are whole in
-	// their message are taken.
+	// Snapshotter saves incoming databases. If it is nil, only snapshots without a database are
+	// accepted.
 	Snapshotter *snap.Snapshotter
-	// Process gives a snapshot that has arrived to raft.
+	// Process passes a received snapshot message to Raft.
 	Process func(context.Context, *raftpb.Message) error
-	// Window bounds the bytes in flight to one receiver, at least four times Chunk.
+	// Window limits the bytes in flight per transfer. It must be at least 4*Chunk.
 	Window int
 	// Stall is how long a transfer may make no progress before it fails.
 	Stall time.Duration
@@ -43,22 +43,22 @@ type Config struct {
 // concurrently.
 type Peer interface {
 	ID() fabric.MemberID
-	// Incarnation is the newest one that the peer told; 0: it was never met.
+	// Incarnation returns the peer's newest known incarnation, or 0 if there has been no handshake.
 	Incarnation() uint64
-	// Context ends all transfers with the peer when it ends.
+	// Context returns a context whose cancellation aborts all transfers with the peer.
 	Context() context.Context
-	// Answerable reports whether a fabric carries answers to the peer now.
+	// CanReply reports whether a fabric can currently carry responses to the peer.
 	Answerable() bool
-	// Send sends one frame to the peer and sets its To and Stamp. It never blocks. What a
-	// sender says is on the bulk lane and has a ticket below 1<<61, what a receiver says is
-	// on the control lane.
+	// Send sets the frame's destination and timestamp and sends it, without blocking. A sender's
+	// frames use the bulk lane and have a ticket below 1<<61. A receiver's frames use the control
+	// lane.
 	Send(fabric.Outgoing) error
-	// Receiving is told that a snapshot of the peer begins to arrive; ended, how it ended.
+	// Receiving is called when a snapshot from the peer starts to arrive. The returned function is
+	// called with the result.
 	Receiving() (ended func(error))
 }
 
-// Transfers are the snapshots under way, in both directions. All methods may be called
-// concurrently.
+// Transfers manages a member's incoming and outgoing snapshots. It is safe for concurrent use.
 type Transfers struct {
 	cfg Config
 	wg  sync.WaitGroup
@@ -71,7 +71,7 @@ type Transfers struct {
 	closed   bool
 }
 
-// transfer names one that comes in.
+// transfer identifies an incoming transfer.
 type transfer struct {
 	from fabric.MemberID
 	id   uint64
@@ -79,22 +79,22 @@ type transfer struct {
 
 type finishedTransfer struct {
 	transfer
-	failed string // empty: it succeeded
+	failed string // the error message, or empty on success
 }
 
-// New returns a member's transfers: none yet.
+// New returns a Transfers with the given configuration.
 func New(c Config) *Transfers {
 	return &Transfers{
 		cfg: c,
-		// A receiver may still speak of what this member's former process sent: its answers
-		// name the transfer alone. So each process begins elsewhere.
+		// Responses identify a transfer only by its ID, and may still refer to a transfer of this
+		// member's previous process. A random first ID avoids collisions.
 		next:     rand.Uint64() >> 4,
 		outgoing: map[uint64]*sender{}, incoming: map[transfer]*receiver{},
 	}
 }
 
-// Stop refuses new transfers and waits for those under way, which end with their peers'
-// contexts.
+// Stop rejects new transfers and waits for the running ones. The caller aborts those by canceling
+// the peers' contexts.
 func (ts *Transfers) Stop() {
 	ts.mu.Lock()
 	ts.closed = true
@@ -102,8 +102,8 @@ func (ts *Transfers) Stop() {
 	ts.wg.Wait()
 }
 
-// Receive takes a frame for which IsFrame holds. It never blocks. An error says why the
-// frame was refused.
+// Receive handles a frame for which IsFrame is true. It does not block, and returns an error if the
+// frame is rejected.
 func (ts *Transfers) Receive(from Peer, f *fabric.Frame) error {
 	h, err := parsePatch(f.Patch, f.Body)
 	if err != nil {
@@ -117,9 +117,9 @@ func (ts *Transfers) Receive(from Peer, f *fabric.Frame) error {
 		r := ts.incoming[transfer{from.ID(), h.transfer}]
 		ts.mu.Unlock()
 		switch {
-		case r == nil: // it ended here, and the sender was told
+		case r == nil: // the transfer has already finished
 		case h.kind == kindAbort:
-			r.fail(fmt.Errorf("sender gave up: %s", f.Body))
+			r.fail(fmt.Errorf("sender aborted the transfer: %s", f.Body))
 		default:
 			r.data(h, f.Body)
 		}
@@ -137,8 +137,8 @@ func (ts *Transfers) sender(id uint64) *sender {
 	return ts.outgoing[id]
 }
 
-// Settled is told of a frame with a ticket of Peer.Send that arrived, which leaves room for
-// another one, or was lost.
+// Settled reports that a frame passed to Peer.Send was acknowledged or lost. An acknowledgment
+// frees credit for the next frame, and a loss makes the sender ask where to resume.
 func (ts *Transfers) Settled(ticket uint64, lost bool) {
 	if s := ts.sender(ticket); s != nil {
 		if lost {
@@ -148,10 +148,12 @@ func (ts *Transfers) Settled(ticket uint64, lost bool) {
 	}
 }
 
-// Forgotten is told that a member's process is over, that it does not know this member, or that
-// it has no transport like this one. What was being sent went to a former process: raft sends
-// another snapshot when it hears that this one has failed, and nothing else until then. What
-// goes to the process that has just answered, now, goes on; 0: none did.
+// CancelSends fails the transfers to a peer with the error why. The caller uses it when the peer's
+// process has exited, does not know this member, or lacks this transport. Failing promptly matters,
+// because Raft sends nothing else to the peer until it learns that the snapshot failed.
+//
+// If current is not 0, it is the incarnation that has just responded. Transfers to that
+// incarnation, or to an unknown one, then continue.
 func (ts *Transfers) Forgotten(by fabric.MemberID, now uint64, why error) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -162,7 +164,7 @@ func (ts *Transfers) Forgotten(by fabric.MemberID, now uint64, why error) {
 	}
 }
 
-// open starts to receive a transfer, or says how far it is.
+// open handles an open frame. It starts a new transfer, or reports the state of a known one.
 func (ts *Transfers) open(from Peer, h header, body []byte) error {
 	key := transfer{from.ID(), h.transfer}
 	ts.mu.Lock()
@@ -185,22 +187,22 @@ func (ts *Transfers) open(from Peer, h header, body []byte) error {
 		ts.reply(from, header{kind: kindDone, transfer: h.transfer}, err.Error())
 		return err
 	}
-	// A sender that thinks it has begun already is to begin again.
+	// Rewind to byte 0, even if the sender believes that it has already started.
 	ts.reply(from, header{kind: kindRewind, transfer: h.transfer, total: uint64(ts.cfg.Window)}, "")
 	return nil
 }
 
-// begin is called with mu held.
+// begin starts receiving a new transfer. ts.mu must be held.
 func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 	switch {
 	case ts.closed:
 		return fmt.Errorf("member %s is stopping", ts.cfg.Self)
 	case !from.Answerable():
-		return fmt.Errorf("member %s has no port to %s by which to answer: it waits until it has one", ts.cfg.Self, from.ID())
+		return fmt.Errorf("member %s has no route for responses to member %s yet", ts.cfg.Self, from.ID())
 	case h.offset != 0:
-		return fmt.Errorf("member %s does not know this transfer any more: it was restarted", ts.cfg.Self)
+		return fmt.Errorf("member %s does not know this transfer, probably because it restarted", ts.cfg.Self)
 	case len(ts.incoming) >= maxIncoming:
-		return fmt.Errorf("member %s receives %d snapshots already, its limit: send again later", ts.cfg.Self, maxIncoming)
+		return fmt.Errorf("member %s is already receiving the maximum of %d snapshots: retry later", ts.cfg.Self, maxIncoming)
 	}
 	r, err := ts.newReceiver(from, h.transfer, h.total, body)
 	if err != nil {
@@ -211,9 +213,9 @@ func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 	return nil
 }
 
-// reply sends what a receiver has to say; if it is lost, the sender asks.
+// reply sends a response to a sender. If the response is lost, the sender asks again.
 func (ts *Transfers) reply(to Peer, h header, text string) {
 	if err := to.Send(frame(h, []byte(text), fabric.LaneControl)); err != nil {
-		ts.cfg.Logger.Debug("snapshot: answer was not sent; the sender will ask", zap.Stringer("remote-peer-id", to.ID()), zap.Error(err))
+		ts.cfg.Logger.Debug("failed to send a snapshot response; the sender will ask again", zap.Stringer("remote-peer-id", to.ID()), zap.Error(err))
 	}
 }
