@@ -38,7 +38,7 @@ func (h *controlHandler) Handshake(m bootstrap.Process) {
 	}
 	if m.Answered {
 		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Authenticated(p.member, m.Incarnation) })
-		h.snapshots.transfers.Forgotten(p.member, m.Newest, fmt.Errorf("member %s was restarted", p.id))
+		h.snapshots.transfers.CancelSends(p.member, m.Newest, fmt.Errorf("member %s was restarted", p.id))
 	}
 }
 
@@ -113,7 +113,7 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 	}
 	notRunning = notRunning && !(h.cfg.TrustFabric && h.reachedDirectly())
 	if bootstrap.Incompatible(err) || stranger || notRunning {
-		h.snapshots.transfers.Forgotten(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
+		h.snapshots.transfers.CancelSends(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
 	if notRunning {
 		h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Absent(now, p.member) })

@@ -203,7 +203,7 @@ func (ps *portSet) relay() *fabricPort {
 func (ps *portSet) setGates(id fabric.MemberID, answers bool) {
 	for _, r := range ps.list {
 		if r.session != nil {
-			r.session.SetGate(id, answers || ps.cfg.TrustFabric && r.session.Given())
+			r.session.SetGate(id, answers || ps.cfg.TrustFabric && r.session.Explicit())
 		}
 	}
 }

@@ -57,7 +57,7 @@ func TestSessionFailureIsCountedUnlessPeerIsRemote(t *testing.T) {
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	p := n.dv.peer(2)
 	count := func() int { return p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`) }
-	if p.reportNoSession(n.dv.ports.list[0], session.ErrElsewhere); count() != 0 {
+	if p.reportNoSession(n.dv.ports.list[0], session.ErrOtherHost); count() != 0 {
 		t.Errorf("counted %d fallbacks for a peer on another host, want 0", count())
 	}
 	if p.reportNoSession(n.dv.ports.list[0], errors.New("the peer does not offer it")); count() != 1 {

@@ -64,7 +64,7 @@ func (p *peer) connectSessions() {
 			p.reportNoSession(r, err)
 		}
 		s.errs[r.name] = err
-		_, temporary := errors.AsType[session.PassingError](err)
+		_, temporary := errors.AsType[session.TemporaryError](err)
 		return !temporary
 	})
 	if len(s.pending) > 0 {
@@ -108,7 +108,7 @@ func (p *peer) connectSession(r *fabricPort, agreed bootstrap.Agreed) error {
 // reportNoSession logs and counts the reason why udp, shm or verbs is not used with the peer.
 func (p *peer) reportNoSession(r *fabricPort, why error) {
 	log := p.env.lg.Warn
-	if errors.Is(why, session.ErrElsewhere) {
+	if errors.Is(why, session.ErrOtherHost) {
 		log = p.env.lg.Debug
 	} else {
 		p.metrics.Fallback(metrics.FallbackNoSession)

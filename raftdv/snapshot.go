@@ -132,7 +132,7 @@ func (p snapshotPeer) Incarnation() uint64 { return p.incarnation() }
 
 func (p snapshotPeer) Context() context.Context { return p.ctx }
 
-func (p snapshotPeer) Answerable() bool { return p.port(fabric.LaneControl, 0) != nil }
+func (p snapshotPeer) CanReply() bool { return p.port(fabric.LaneControl, 0) != nil }
 
 // Send sends one frame of a transfer. Responses use the current route or any link that is up. Bulk
 // frames use the port that the engine chooses for snapshots, and carry a timestamp.

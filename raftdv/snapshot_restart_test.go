@@ -168,7 +168,7 @@ func sendTo(n *node, p *peer, incarnation uint64) <-chan error {
 // progress.
 func abortTransfer(n *node, end <-chan error) bool {
 	now := errors.New("ended by the test")
-	n.dv.snapshots.transfers.Forgotten(2, 0, now)
+	n.dv.snapshots.transfers.CancelSends(2, 0, now)
 	return errors.Is(<-end, now)
 }
 

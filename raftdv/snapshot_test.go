@@ -248,8 +248,8 @@ func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
 	wantSaved(t, b, 1, db)
 
-	if (snapshotPeer{b.dv.peer(1), &b.dv.driver}).Answerable() {
-		t.Error("Answerable() = true for a receiver that cannot respond")
+	if (snapshotPeer{b.dv.peer(1), &b.dv.driver}).CanReply() {
+		t.Error("CanReply() = true for a receiver that cannot respond")
 	}
 }
 

@@ -132,12 +132,12 @@ func (x *exchange) compare() finding {
 func (x *exchange) counterDifference() string {
 	p := x.peer
 	for _, s := range []sample{x.before, x.after} {
-		if apart(s, p, s.Revision-p.Revision) {
+		if inconsistent(s, p, s.Revision-p.Revision) {
 			return fmt.Sprintf("it has revision %d at index %d, but member %s has revision %d at index %d", s.Revision, s.Low, p.Member, p.Revision, p.Low)
 		}
 		// Old versions of etcd let this counter drift in healthy clusters, so it is compared only
 		// for a suspect database.
-		if s.Suspect && apart(s, p, s.AuthRevision-p.AuthRevision) {
+		if s.Suspect && inconsistent(s, p, s.AuthRevision-p.AuthRevision) {
 			return fmt.Sprintf("it has auth revision %d at index %d, but member %s has %d at index %d", s.AuthRevision, s.Low, p.Member, p.AuthRevision, p.Low)
 		}
 	}
@@ -146,7 +146,7 @@ func (x *exchange) counterDifference() string {
 
 // inconsistent reports whether a counter differs between two samples by more than the entries
 // between them can explain. lead is the counter's value in a minus its value in b.
-func apart(a, b sample, lead int64) bool {
+func inconsistent(a, b sample, lead int64) bool {
 	if lead < 0 {
 		a, b, lead = b, a, -lead
 	}

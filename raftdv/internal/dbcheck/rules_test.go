@@ -14,7 +14,7 @@ func with(s sample, change func(*sample)) sample {
 	return s
 }
 
-func TestCompare(t *testing.T) {
+func TestCompareClassifiesStates(t *testing.T) {
 	same, starting := digest{Entry: 1, Changes: 2}, func(s *sample) { s.Ready = false }
 	for name, c := range map[string]struct {
 		self, peer   sample
@@ -95,7 +95,7 @@ func TestSamplesOfOneHistoryNeverDiffer(t *testing.T) {
 	}
 }
 
-func TestDecide(t *testing.T) {
+func TestDecideReachesExpectedVerdict(t *testing.T) {
 	var (
 		ordinary = standing{voter: true}
 		restored = standing{voter: true, suspect: true}

@@ -20,7 +20,7 @@ type Port interface {
 	// Address returns the port's local address, for display.
 	Address() string
 	// Explicit reports whether the address was configured explicitly.
-	Given() bool
+	Explicit() bool
 	// Offer returns the parameters that are advertised to peers.
 	Offer() bootstrap.Offer
 	// Connect sets up a session with a peer, replacing any session that has different keys.
@@ -58,10 +58,10 @@ type Config struct {
 
 // ErrOtherHost means that shared memory is unavailable because the peer runs on another host. It
 // does not indicate a fault.
-var ErrElsewhere = errors.New("the peer runs on another host")
+var ErrOtherHost = errors.New("the peer runs on another host")
 
 // A TemporaryError wraps an error that may go away without intervention, so the caller should
 // retry.
-type PassingError struct{ error }
+type TemporaryError struct{ error }
 
-func (e PassingError) Unwrap() error { return e.error }
+func (e TemporaryError) Unwrap() error { return e.error }

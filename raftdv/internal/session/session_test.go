@@ -14,11 +14,11 @@ import (
 )
 
 // nopHandler ignores the link events of a port.
-type nobody struct{ fabric.Handler }
+type nopHandler struct{ fabric.Handler }
 
-func (nobody) Link(fabric.MemberID, fabric.LinkState) {}
+func (nopHandler) Link(fabric.MemberID, fabric.LinkState) {}
 
-func TestResolve(t *testing.T) {
+func TestResolveParsesOfferedAddress(t *testing.T) {
 	cfg := Config{Lookup: net.DefaultResolver.LookupNetIP}
 	for offered, want := range map[string]string{
 		"127.0.0.1:7": "127.0.0.1:7", "[::1]:7": "[::1]:7", "[::ffff:10.0.0.1]:7": "10.0.0.1:7",
@@ -34,14 +34,14 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-func TestShmOffers(t *testing.T) {
+func TestShmRejectsIncompatibleOffers(t *testing.T) {
 	testenv.Require(t, testenv.Kernel(3, 17)) // memfd_create
 	dir, err := os.MkdirTemp("", "dv")        // t.TempDir is too long for a socket's path
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	port, err := OpenShm(Config{Self: 1, Incarnation: 1, ShmDir: filepath.Join(dir, "shm")}, nobody{})
+	port, err := OpenShm(Config{Self: 1, Incarnation: 1, ShmDir: filepath.Join(dir, "shm")}, nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestShmOffers(t *testing.T) {
 		why    string
 	}{
 		"good":                {func(*bootstrap.Session) {}, ""},
-		"other host":          {func(s *bootstrap.Session) { s.Offer.Host = "x" }, ErrElsewhere.Error()},
+		"other host":          {func(s *bootstrap.Session) { s.Offer.Host = "x" }, ErrOtherHost.Error()},
 		"other user":          {func(s *bootstrap.Session) { s.Offer.User++ }, "run both as one user"},
 		"other dir":           {func(s *bootstrap.Session) { s.Offer.Addr = "/run/other/2.sock" }, "same --dv-shm-dir"},
 		"path traversal":      {func(s *bootstrap.Session) { s.Offer.Addr = filepath.Dir(s.Offer.Addr) + "/../2.sock" }, "same --dv-shm-dir"},
@@ -72,8 +72,8 @@ func TestShmOffers(t *testing.T) {
 
 // During an upgrade, members may use different udp wire versions. Connect must fail with an
 // explanation, so that they use the stream fabric.
-func TestUDPNeedsOneVersion(t *testing.T) {
-	port, err := OpenUDP(Config{Self: 1, Incarnation: 1, ListenUDP: "127.0.0.1:0", Lookup: net.DefaultResolver.LookupNetIP}, nobody{})
+func TestUDPRequiresSameWireVersion(t *testing.T) {
+	port, err := OpenUDP(Config{Self: 1, Incarnation: 1, ListenUDP: "127.0.0.1:0", Lookup: net.DefaultResolver.LookupNetIP}, nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestUDPNeedsOneVersion(t *testing.T) {
 }
 
 // A member behind a proxy or a port mapping uses udp only if an advertised address is configured.
-func TestAdvertisedListener(t *testing.T) {
+func TestForwardedListenerRequiresAdvertisedAddress(t *testing.T) {
 	cfg := Config{PeerListener: "127.0.0.1:1"}
 	if _, _, err := cfg.peerListener(); !errors.Is(err, ErrForwarded) {
 		t.Errorf("without AdvertiseUDP: got %v, want ErrForwarded", err)

@@ -42,7 +42,7 @@ func OpenShm(cfg Config, h fabric.Handler) (Port, error) {
 func (s *shmPort) Address() string { return s.Socket() }
 
 // Explicit returns true, because shared memory is used only if a directory was configured.
-func (s *shmPort) Given() bool { return true }
+func (s *shmPort) Explicit() bool { return true }
 
 func (s *shmPort) Offer() bootstrap.Offer { return s.mine }
 
@@ -50,7 +50,7 @@ func (s *shmPort) Connect(_ context.Context, peer fabric.MemberID, with bootstra
 	theirs := with.Offer
 	switch {
 	case theirs.Host != s.mine.Host:
-		return ErrElsewhere
+		return ErrOtherHost
 	case theirs.User != s.mine.User:
 		return fmt.Errorf("the peer runs as user %d, this member as user %d: run both as one user, or leave shm out", theirs.User, s.mine.User)
 	case filepath.Dir(theirs.Addr) != filepath.Dir(s.mine.Addr):

@@ -82,7 +82,7 @@ func (cfg *Config) bindUDP(open func(string) (*udp.Port, error)) (*udp.Port, err
 
 func (s *udpPort) Address() string { return s.LocalAddr().String() }
 
-func (s *udpPort) Given() bool { return s.cfg.ListenUDP != "" || s.cfg.AdvertiseUDP != "" }
+func (s *udpPort) Explicit() bool { return s.cfg.ListenUDP != "" || s.cfg.AdvertiseUDP != "" }
 
 func (s *udpPort) Offer() bootstrap.Offer {
 	addr := s.cfg.AdvertiseUDP
@@ -139,13 +139,13 @@ func urlAddress(urls types.URLs) (host, port string, err error) {
 
 // resolve resolves an address that a peer offered. If the address has no host, resolve uses
 // defaultHost.
-func (cfg *Config) resolve(ctx context.Context, offered, missing string) (netip.AddrPort, error) {
+func (cfg *Config) resolve(ctx context.Context, offered, defaultHost string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(offered)
 	if err != nil {
 		return netip.AddrPort{}, fmt.Errorf("peer offers address %q: %w", offered, err)
 	}
 	if host == "" {
-		host = missing
+		host = defaultHost
 	}
 	number, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
@@ -155,7 +155,7 @@ func (cfg *Config) resolve(ctx context.Context, offered, missing string) (netip.
 	defer cancel()
 	addrs, err := cfg.Lookup(ctx, "ip", host)
 	if err != nil {
-		return netip.AddrPort{}, PassingError{fmt.Errorf("peer offers address %q: %w: fix name resolution, or set --dv-advertise-udp on the peer", offered, err)}
+		return netip.AddrPort{}, TemporaryError{fmt.Errorf("peer offers address %q: %w: fix name resolution, or set --dv-advertise-udp on the peer", offered, err)}
 	}
 	return netip.AddrPortFrom(preferIPv4(addrs).Unmap(), uint16(number)), nil
 }

@@ -45,7 +45,7 @@ func (cfg *Config) addresses() (all []netip.Addr) {
 
 func (s *verbsPort) Address() string { return s.Port.Address().String() }
 
-func (s *verbsPort) Given() bool { return s.cfg.RDMA.GID != "" || s.cfg.RDMA.Listen != "" }
+func (s *verbsPort) Explicit() bool { return s.cfg.RDMA.GID != "" || s.cfg.RDMA.Listen != "" }
 
 func (s *verbsPort) Offer() bootstrap.Offer {
 	at := s.Port.Address().(*net.TCPAddr)

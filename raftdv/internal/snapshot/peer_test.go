@@ -34,7 +34,7 @@ type fakePeer struct {
 	id          fabric.MemberID
 	incarnation uint64
 	ctx         context.Context
-	deaf        bool                  // CanReply returns false
+	noRoute     bool                  // CanReply returns false
 	full        bool                  // Send fails with ErrNoCredit
 	deliver     func(fabric.Outgoing) // called with each accepted frame, if set
 
@@ -51,7 +51,7 @@ func newPeer(t *testing.T, id fabric.MemberID) *fakePeer {
 func (p *fakePeer) ID() fabric.MemberID            { return p.id }
 func (p *fakePeer) Incarnation() uint64            { return p.incarnation }
 func (p *fakePeer) Context() context.Context       { return p.ctx }
-func (p *fakePeer) Answerable() bool               { return !p.deaf }
+func (p *fakePeer) CanReply() bool                 { return !p.noRoute }
 func (p *fakePeer) Receiving() (ended func(error)) { return func(error) {} }
 
 func (p *fakePeer) Send(f fabric.Outgoing) error {
@@ -80,7 +80,7 @@ func (p *fakePeer) got(match func(header) bool) bool {
 }
 
 // sendTo delivers a frame from the peer to ts.
-func (p *fakePeer) say(ts *Transfers, h header, body []byte) error {
+func (p *fakePeer) sendTo(ts *Transfers, h header, body []byte) error {
 	return ts.Receive(p, &fabric.Frame{Patch: appendPatch(nil, h, body), Body: body})
 }
 

@@ -37,17 +37,17 @@ type receiver struct {
 	msg  *raftpb.Message
 	size uint64
 
-	mu       sync.Mutex // guards the fields below
-	cond     sync.Cond
-	queue    []chunk // received but not consumed, oldest first; limited by the window
-	queued   int     // unconsumed bytes in queue
-	first    int     // consumed bytes in queue[0]
-	received uint64  // number of bytes received in order
-	consumed uint64
-	told     uint64 // the offset last reported to the sender
-	rewound  bool   // a rewind was requested, and the missing data has not arrived yet
-	heard    time.Time
-	err      error
+	mu        sync.Mutex // guards the fields below
+	cond      sync.Cond
+	queue     []chunk // received but not consumed, oldest first; limited by the window
+	queued    int     // unconsumed bytes in queue
+	first     int     // consumed bytes in queue[0]
+	received  uint64  // number of bytes received in order
+	consumed  uint64
+	reported  uint64 // the offset last reported to the sender
+	rewound   bool   // a rewind was requested, and the missing data has not arrived yet
+	lastFrame time.Time
+	err       error
 }
 
 func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receiver, error) {
@@ -72,7 +72,7 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 		return nil, fmt.Errorf("member %s cannot store database snapshots: no Snapshotter is configured", self)
 	}
 	lg := ts.cfg.Logger.With(zap.Stringer("local-member-id", self), zap.Stringer("remote-snapshot-sender-id", from))
-	r := &receiver{transfer: transfer{from, id}, ts: ts, peer: p, lg: lg, msg: m, size: size, heard: time.Now()}
+	r := &receiver{transfer: transfer{from, id}, ts: ts, peer: p, lg: lg, msg: m, size: size, lastFrame: time.Now()}
 	r.cond.L = &r.mu
 	return r, nil
 }
@@ -117,7 +117,7 @@ func (r *receiver) save() error {
 	lg := r.lg.With(zap.Uint64("incoming-snapshot-index", index), zap.String("incoming-snapshot-size", humanize.Bytes(r.size)))
 	lg.Info("receiving database snapshot")
 	start := time.Now()
-	stop := r.alive()
+	stop := r.startKeepAlive()
 	n, err := r.ts.cfg.Snapshotter.SaveDBFrom(r, index)
 	stop()
 	if err != nil {
@@ -129,7 +129,7 @@ func (r *receiver) save() error {
 
 // startKeepAlive periodically reports progress to the sender until stop is called. It fails the
 // transfer if the sender is silent for Config.Stall.
-func (r *receiver) alive() (stop func()) {
+func (r *receiver) startKeepAlive() (stop func()) {
 	done := make(chan struct{})
 	ticker := time.NewTicker(savingEvery)
 	r.ts.wg.Go(func() {
@@ -141,12 +141,12 @@ func (r *receiver) alive() (stop func()) {
 			case <-ticker.C:
 			}
 			r.mu.Lock()
-			silent := r.received < r.size && time.Since(r.heard) > r.ts.cfg.Stall
+			silent := r.received < r.size && time.Since(r.lastFrame) > r.ts.cfg.Stall
 			r.mu.Unlock()
 			if silent {
 				r.fail(errSilent)
 			}
-			r.tell(kindProgress)
+			r.report(kindProgress)
 		}
 	})
 	return func() { close(done) }
@@ -210,10 +210,10 @@ func (r *receiver) consume(n int) {
 	}
 	r.queued -= n
 	r.consumed += uint64(n)
-	tell := r.progress()-r.told >= uint64(r.ts.cfg.Window)/4 || r.consumed == r.size
+	tell := r.progress()-r.reported >= uint64(r.ts.cfg.Window)/4 || r.consumed == r.size
 	r.mu.Unlock()
 	if tell {
-		r.tell(kindProgress)
+		r.report(kindProgress)
 	}
 }
 
@@ -246,10 +246,10 @@ func (r *receiver) progress() uint64 {
 
 // report sends a progress or rewind frame that grants a window beyond the consumed bytes. The
 // offset of a rewind is the number of bytes received.
-func (r *receiver) tell(kind kind) {
+func (r *receiver) report(kind kind) {
 	r.mu.Lock()
 	h := header{kind: kind, transfer: r.id, offset: r.progress(), total: uint64(r.ts.cfg.Window)}
-	r.told = h.offset
+	r.reported = h.offset
 	if kind == kindRewind {
 		h.total -= r.received - h.offset
 		h.offset = r.received
@@ -262,15 +262,15 @@ func (r *receiver) tell(kind kind) {
 // rewind responds to a sender that asks where to resume.
 func (r *receiver) rewind() {
 	r.mu.Lock()
-	r.heard = time.Now()
+	r.lastFrame = time.Now()
 	r.mu.Unlock()
-	r.tell(kindRewind)
+	r.report(kindRewind)
 }
 
 // data handles a data frame. It drops duplicates, and requests one rewind per gap.
 func (r *receiver) data(h header, body []byte) {
 	r.mu.Lock()
-	r.heard = time.Now()
+	r.lastFrame = time.Now()
 	end := h.offset + uint64(len(body))
 	switch {
 	case h.offset < r.received || len(body) == 0 || r.err != nil:
@@ -279,7 +279,7 @@ func (r *receiver) data(h header, body []byte) {
 		ask := !r.rewound
 		r.mu.Unlock()
 		if ask {
-			r.tell(kindRewind)
+			r.report(kindRewind)
 		}
 	case end > r.size || r.queued+len(body) > r.ts.cfg.Window+Chunk:
 		r.mu.Unlock()

@@ -27,7 +27,7 @@ func marshal(t *testing.T, m *raftpb.Message) []byte {
 
 // A snapshot without a term is rejected like any other such message. Otherwise a candidate's Raft
 // would fall back to term 0 and forget its vote.
-func TestWithoutTerm(t *testing.T) {
+func TestSnapshotWithoutTermIsRejected(t *testing.T) {
 	m := snapMsg(1, 2)
 	m.Term = nil
 	_, err := newTransfers(t, 2).newReceiver(newPeer(t, 1), 7, noDatabase, marshal(t, m))
@@ -38,7 +38,7 @@ func TestWithoutTerm(t *testing.T) {
 
 // An empty entry takes two bytes in the message but about a hundred in memory, so the number of
 // entries is limited to wire.MaxNested.
-func TestBoundsNesting(t *testing.T) {
+func TestNumberOfEntriesIsLimited(t *testing.T) {
 	body := marshal(t, snapMsg(1, 2))
 	ts, p := newTransfers(t, 2), newPeer(t, 1)
 	open := func() error {
@@ -59,7 +59,7 @@ func TestBoundsNesting(t *testing.T) {
 }
 
 // Invalid frames from a Byzantine peer must not crash a member or exhaust its memory.
-func TestLies(t *testing.T) {
+func TestInvalidFramesAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 2), newPeer(t, 1)
 		open, forged := marshal(t, snapMsg(1, 2)), marshal(t, snapMsg(9, 2))
@@ -72,49 +72,49 @@ func TestLies(t *testing.T) {
 			"unknown resume": {header{kind: kindOpen, transfer: 102, offset: 5, total: 10}, open},
 			"absurd size":    {header{kind: kindOpen, transfer: 103, total: 1 << 63}, open},
 		} {
-			if p.say(ts, c.h, c.body) == nil || len(ts.incoming) > 0 {
+			if p.sendTo(ts, c.h, c.body) == nil || len(ts.incoming) > 0 {
 				t.Errorf("%s: accepted", name)
 			}
 		}
 		for _, h := range []header{
 			{kind: kindData, transfer: 999}, {kind: kindAbort, transfer: 999}, {kind: kindDone, transfer: 999}, {kind: kindProgress, transfer: 999, offset: 1},
 		} {
-			if err := p.say(ts, h, nil); err != nil {
+			if err := p.sendTo(ts, h, nil); err != nil {
 				t.Errorf("%v for an unknown transfer: %v", h, err)
 			}
 		}
-		if err := p.say(ts, header{kind: kindOpen, transfer: 104, total: 10}, open); err != nil {
+		if err := p.sendTo(ts, header{kind: kindOpen, transfer: 104, total: 10}, open); err != nil {
 			t.Fatal(err)
 		}
-		if err := p.say(ts, header{kind: kindData, transfer: 104}, make([]byte, 11)); err != nil {
+		if err := p.sendTo(ts, header{kind: kindData, transfer: 104}, make([]byte, 11)); err != nil {
 			t.Fatal(err)
 		}
 		if synctest.Wait(); len(ts.incoming) != 0 {
 			t.Error("a transfer that exceeded its declared size was not aborted")
 		}
 		for i := range uint64(maxIncoming) {
-			if err := p.say(ts, header{kind: kindOpen, transfer: 200 + i, total: 10}, open); err != nil {
+			if err := p.sendTo(ts, header{kind: kindOpen, transfer: 200 + i, total: 10}, open); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if p.say(ts, header{kind: kindOpen, transfer: 300, total: 10}, open) == nil {
+		if p.sendTo(ts, header{kind: kindOpen, transfer: 300, total: 10}, open) == nil {
 			t.Error("accepted more than maxIncoming snapshots")
 		}
 	})
 }
 
 // A receiver rejects a snapshot while it cannot respond to the sender, and accepts it afterwards.
-func TestUnanswerable(t *testing.T) {
+func TestOpenIsRejectedWithoutReplyRoute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 2), newPeer(t, 1)
 		open := func() error {
-			return p.say(ts, header{kind: kindOpen, transfer: 7, total: 10}, marshal(t, snapMsg(1, 2)))
+			return p.sendTo(ts, header{kind: kindOpen, transfer: 7, total: 10}, marshal(t, snapMsg(1, 2)))
 		}
-		p.deaf = true
+		p.noRoute = true
 		if err := open(); err == nil || len(ts.incoming) > 0 {
 			t.Errorf("open without a route for responses = %v, want it rejected", err)
 		}
-		p.deaf = false
+		p.noRoute = false
 		if err := open(); err != nil || len(ts.incoming) != 1 {
 			t.Errorf("open with a route for responses = %v, want it accepted", err)
 		}
@@ -122,13 +122,13 @@ func TestUnanswerable(t *testing.T) {
 }
 
 // The result is repeated to a sender that missed it, and Raft receives the snapshot only once.
-func TestEndToldAgain(t *testing.T) {
+func TestResultIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, taken := newTransfers(t, 2), 0
 		ts.cfg.Process = func(context.Context, *raftpb.Message) error { taken++; return nil }
 		for range 2 {
 			p := newPeer(t, 1) // the peer may have been removed and re-added in between
-			if err := p.say(ts, header{kind: kindOpen, transfer: 7, total: noDatabase}, marshal(t, snapMsg(1, 2))); err != nil {
+			if err := p.sendTo(ts, header{kind: kindOpen, transfer: 7, total: noDatabase}, marshal(t, snapMsg(1, 2))); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
@@ -150,7 +150,7 @@ func arriving(t *testing.T, size uint64) *receiver {
 
 // The data is intact however it is read, and the reported progress never exceeds the consumed
 // bytes.
-func TestTaken(t *testing.T) {
+func TestReceivedDataIsReadIntact(t *testing.T) {
 	db := randomDB(3*Chunk + 100)
 	begin := func() *receiver {
 		r := arriving(t, uint64(len(db)))
@@ -202,7 +202,7 @@ type shortWriter struct{}
 func (shortWriter) Write([]byte) (int, error) { return 10, io.ErrShortWrite }
 
 // Small frames are packed into full chunks, so that the window also bounds memory.
-func TestSmallPieces(t *testing.T) {
+func TestSmallFramesArePackedIntoChunks(t *testing.T) {
 	r := arriving(t, 10*Chunk)
 	for i := range uint64(2*Chunk + 1) {
 		r.data(header{offset: i}, []byte{1})

@@ -37,10 +37,10 @@ type sender struct {
 	read        uint64
 	next        uint64 // offset of the next byte to send
 	granted     uint64 // the receiver accepts bytes below this offset
-	heard       bool   // the receiver has responded at least once
+	responded   bool   // the receiver has responded at least once
 
-	ask  atomic.Bool   // an open frame must be sent, to learn where to resume
-	wake chan struct{} // capacity 1
+	resync atomic.Bool   // an open frame must be sent, to learn where to resume
+	wake   chan struct{} // capacity 1
 
 	mu      sync.Mutex // guards answers
 	answers []answer
@@ -60,7 +60,7 @@ const maxAnswers = 64
 // The callback ended is called exactly once, from any goroutine. Its err is nil if the peer's Raft
 // accepted the snapshot, and responded reports whether the peer responded at all. After that, m is
 // no longer read, and the caller must close it.
-func (ts *Transfers) Send(to Peer, m *snap.Message, ended func(heard bool, err error)) {
+func (ts *Transfers) Send(to Peer, m *snap.Message, ended func(responded bool, err error)) {
 	open, err := proto.Marshal(m.Message)
 	if err != nil {
 		ended(false, fmt.Errorf("encode the snapshot message: %w", err))
@@ -90,7 +90,7 @@ func (ts *Transfers) Send(to Peer, m *snap.Message, ended func(heard bool, err e
 		lg.Info("sending database snapshot")
 		if err := s.send(); err != nil {
 			lg.Warn("failed to send database snapshot", zap.Error(err))
-			ended(s.heard, err)
+			ended(s.responded, err)
 			return
 		}
 		lg.Info("sent database snapshot")
@@ -106,7 +106,7 @@ func (s *sender) send() error {
 	s.ts.mu.Unlock()
 	s.cancel(nil)
 	if err != nil {
-		s.say(header{kind: kindAbort}, []byte(err.Error()))
+		s.sendFrame(header{kind: kindAbort}, []byte(err.Error()))
 	}
 	return err
 }
@@ -116,7 +116,7 @@ func (s *sender) send() error {
 // receiver's process exits, if there is no progress for Config.Stall, or if there is no first
 // response within a third of that.
 func (s *sender) run() error {
-	s.ask.Store(true)
+	s.resync.Store(true)
 	stall := s.ts.cfg.Stall
 	retry := time.NewTicker(resyncEvery)
 	defer retry.Stop()
@@ -129,17 +129,17 @@ func (s *sender) run() error {
 		if progress {
 			progressed = time.Now()
 		}
-		if silent := time.Since(progressed); silent > stall/3 && !s.heard {
+		if silent := time.Since(progressed); silent > stall/3 && !s.responded {
 			return fmt.Errorf("no response for %v: member %s cannot reach this member", stall/3, s.to.ID())
 		} else if silent > stall {
 			return fmt.Errorf("no progress for %v at byte %d of %d: member %s is stuck or cannot be reached", stall, s.base, s.size, s.to.ID())
 		} else if silent > stall/8 && time.Since(asked) > stall/8 {
-			s.ask.Store(true) // a response may have been lost
+			s.resync.Store(true) // a response may have been lost
 		}
-		if s.ask.Swap(false) {
+		if s.resync.Swap(false) {
 			asked = time.Now()
-			if !s.say(header{kind: kindOpen, offset: s.base, total: s.size}, s.open) {
-				s.ask.Store(true)
+			if !s.sendFrame(header{kind: kindOpen, offset: s.base, total: s.size}, s.open) {
+				s.resync.Store(true)
 			}
 		} else if err := s.pump(); err != nil {
 			return err
@@ -168,7 +168,7 @@ func (s *sender) pump() error {
 		if s.next+uint64(len(c)) > s.granted {
 			return nil
 		}
-		if !s.say(header{kind: kindData, offset: s.next, total: s.size}, c) {
+		if !s.sendFrame(header{kind: kindData, offset: s.next, total: s.size}, c) {
 			return nil // retry after resyncEvery
 		}
 		s.next += uint64(len(c))
@@ -204,7 +204,7 @@ func (s *sender) readChunk() error {
 }
 
 // sendFrame sends a frame and reports whether a fabric accepted it.
-func (s *sender) say(h header, body []byte) bool {
+func (s *sender) sendFrame(h header, body []byte) bool {
 	h.transfer = s.id
 	f := frame(h, body, fabric.LaneBulk)
 	f.Ticket = s.id
@@ -216,7 +216,7 @@ func (s *sender) handleAnswers() (done, progress bool, err error) {
 	answers := s.answers
 	s.answers = nil
 	s.mu.Unlock()
-	s.heard = s.heard || len(answers) > 0
+	s.responded = s.responded || len(answers) > 0
 	for _, a := range answers {
 		switch {
 		case a.kind == kindDone && a.text != "":
@@ -225,7 +225,7 @@ func (s *sender) handleAnswers() (done, progress bool, err error) {
 			return true, true, nil
 		case a.offset < s.base: // stale response; a receiver that lost its state reports that in response to open
 			if a.kind == kindRewind {
-				s.ask.Store(true)
+				s.resync.Store(true)
 			}
 			continue
 		case a.offset > s.read, a.offset != s.read && (a.offset-s.base)%Chunk != 0:

@@ -17,15 +17,15 @@ import (
 
 // result is the outcome of a transfer.
 type result struct {
-	heard bool
-	err   error
+	responded bool
+	err       error
 }
 
 // send sends a database from member 1 to a peer.
 func send(ts *Transfers, to *fakePeer, db io.Reader, size int) <-chan result {
 	end := make(chan result, 1)
 	m := snap.NewMessage(snapMsg(1, uint64(to.id)), io.NopCloser(db), int64(size))
-	ts.Send(to, m, func(heard bool, err error) { end <- result{heard, err} })
+	ts.Send(to, m, func(responded bool, err error) { end <- result{responded, err} })
 	return end
 }
 
@@ -62,7 +62,7 @@ func (l *lossy) connect(to *fakePeer, at *Transfers, from *fakePeer, sender *Tra
 }
 
 // A database arrives intact despite frame loss in both directions.
-func TestLostFrames(t *testing.T) {
+func TestTransferSurvivesFrameLoss(t *testing.T) {
 	for _, percent := range []int{0, 20} {
 		synctest.Test(t, func(t *testing.T) {
 			a, b := newTransfers(t, 1), newTransfers(t, 2)
@@ -72,7 +72,7 @@ func TestLostFrames(t *testing.T) {
 			net.connect(toB, b, toA, a)
 			net.connect(toA, a, toB, b)
 			db := randomDB(40*Chunk + 7)
-			if end := <-send(a, toB, bytes.NewReader(db), len(db)); end.err != nil || !end.heard {
+			if end := <-send(a, toB, bytes.NewReader(db), len(db)); end.err != nil || !end.responded {
 				t.Fatalf("%d%% loss: transfer failed: %+v", percent, end)
 			}
 			file, err := b.cfg.Snapshotter.DBFilePath(1)
@@ -90,11 +90,11 @@ func TestLostFrames(t *testing.T) {
 }
 
 // A sender without credit pauses between attempts.
-func TestNoCredit(t *testing.T) {
+func TestSenderPausesWithoutCredit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, 2)
 		p.full = true
-		if end := <-send(newTransfers(t, 1), p, bytes.NewReader(randomDB(100)), 100); end.err == nil || end.heard {
+		if end := <-send(newTransfers(t, 1), p, bytes.NewReader(randomDB(100)), 100); end.err == nil || end.responded {
 			t.Errorf("result = %+v, want an error and no response", end)
 		}
 		if most := int(time.Second/resyncEvery) + 10; p.tries > most {
@@ -105,7 +105,7 @@ func TestNoCredit(t *testing.T) {
 
 // If the receiver consumes nothing, the sender reads at most its own window from the source,
 // whatever window the receiver advertises. The transfer then times out.
-func TestBackPressure(t *testing.T) {
+func TestStalledReceiverLimitsSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 1), newPeer(t, 2)
 		source := bytes.NewReader(randomDB(4 << 20))
@@ -114,14 +114,14 @@ func TestBackPressure(t *testing.T) {
 		if !p.got(func(h header) bool { return h.kind == kindOpen }) {
 			t.Fatal("the transfer was not opened")
 		}
-		if err := p.say(ts, header{kind: kindProgress, transfer: ts.next, total: 1 << 40}, nil); err != nil {
+		if err := p.sendTo(ts, header{kind: kindProgress, transfer: ts.next, total: 1 << 40}, nil); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		if !p.got(func(h header) bool { return h.kind == kindData && h.offset == testWindow-Chunk }) {
 			t.Error("the sender did not fill the window")
 		}
-		if end := <-end; end.err == nil || !end.heard {
+		if end := <-end; end.err == nil || !end.responded {
 			t.Errorf("result with a stalled receiver = %+v, want an error after a response", end)
 		}
 		if read := int(source.Size()) - source.Len(); read != testWindow {
@@ -134,7 +134,7 @@ func TestBackPressure(t *testing.T) {
 }
 
 // An acknowledgment wakes the sender. A loss also makes the sender ask where to resume.
-func TestSettled(t *testing.T) {
+func TestSettledWakesSender(t *testing.T) {
 	s := &sender{id: 7, wake: make(chan struct{}, 1)}
 	ts := &Transfers{outgoing: map[uint64]*sender{s.id: s}}
 	ts.Settled(8, false)
@@ -142,22 +142,22 @@ func TestSettled(t *testing.T) {
 		t.Error("the sender was woken by another transfer's ticket")
 	}
 	ts.Settled(s.id, false)
-	if len(s.wake) != 1 || s.ask.Load() {
+	if len(s.wake) != 1 || s.resync.Load() {
 		t.Errorf("after an ack: %d wake-ups, want 1 and no resync", len(s.wake))
 	}
 	<-s.wake
 	ts.Settled(s.id, true)
-	if len(s.wake) != 1 || !s.ask.Load() {
+	if len(s.wake) != 1 || !s.resync.Load() {
 		t.Errorf("after a loss: %d wake-ups, want 1 and a resync", len(s.wake))
 	}
 }
 
 // A stale rewind makes the sender ask again. A rewind beyond the data that was read fails the
 // transfer.
-func TestOldRewind(t *testing.T) {
+func TestStaleRewindDoesNotFailTransfer(t *testing.T) {
 	s := &sender{ts: newTransfers(t, 1), to: newPeer(t, 2), base: 2 * Chunk, read: 3 * Chunk, next: 3 * Chunk, wake: make(chan struct{}, 1)}
 	s.answer(header{kind: kindRewind, offset: Chunk, total: testWindow}, "")
-	if done, _, err := s.handleAnswers(); done || err != nil || s.next != 3*Chunk || !s.ask.Load() {
+	if done, _, err := s.handleAnswers(); done || err != nil || s.next != 3*Chunk || !s.resync.Load() {
 		t.Errorf("stale rewind: done = %v, err = %v, next byte = %d; want only a resync", done, err, s.next)
 	}
 	s.answer(header{kind: kindRewind, offset: 4 * Chunk, total: testWindow}, "")
@@ -168,7 +168,7 @@ func TestOldRewind(t *testing.T) {
 
 // CancelSends cancels transfers to a peer's previous incarnation, and spares those to the current
 // one.
-func TestNextProcess(t *testing.T) {
+func TestCancelSendsSparesCurrentIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts := newTransfers(t, 1)
 		to := func(id fabric.MemberID, incarnation uint64) <-chan result {
@@ -187,9 +187,9 @@ func TestNextProcess(t *testing.T) {
 			}
 		}
 		ended(false, false, false)
-		ts.Forgotten(2, 2, io.EOF)
+		ts.CancelSends(2, 2, io.EOF)
 		ended(true, false, false)
-		ts.Forgotten(2, 0, io.EOF) // no incarnation is responding
+		ts.CancelSends(2, 0, io.EOF) // no incarnation is responding
 		ended(true, true, false)
 		if end := <-old; end.err != io.EOF {
 			t.Errorf("transfer ended with %v, want EOF", end.err)

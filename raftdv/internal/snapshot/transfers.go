@@ -48,7 +48,7 @@ type Peer interface {
 	// Context returns a context whose cancellation aborts all transfers with the peer.
 	Context() context.Context
 	// CanReply reports whether a fabric can currently carry responses to the peer.
-	Answerable() bool
+	CanReply() bool
 	// Send sets the frame's destination and timestamp and sends it, without blocking. A sender's
 	// frames use the bulk lane and have a ticket below 1<<61. A receiver's frames use the control
 	// lane.
@@ -142,7 +142,7 @@ func (ts *Transfers) sender(id uint64) *sender {
 func (ts *Transfers) Settled(ticket uint64, lost bool) {
 	if s := ts.sender(ticket); s != nil {
 		if lost {
-			s.ask.Store(true)
+			s.resync.Store(true)
 		}
 		s.wakeUp()
 	}
@@ -154,11 +154,11 @@ func (ts *Transfers) Settled(ticket uint64, lost bool) {
 //
 // If current is not 0, it is the incarnation that has just responded. Transfers to that
 // incarnation, or to an unknown one, then continue.
-func (ts *Transfers) Forgotten(by fabric.MemberID, now uint64, why error) {
+func (ts *Transfers) CancelSends(peer fabric.MemberID, current uint64, why error) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	for _, s := range ts.outgoing {
-		if s.to.ID() == by && (now == 0 || s.incarnation != 0 && s.incarnation != now) {
+		if s.to.ID() == peer && (current == 0 || s.incarnation != 0 && s.incarnation != current) {
 			s.cancel(why)
 		}
 	}
@@ -197,7 +197,7 @@ func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 	switch {
 	case ts.closed:
 		return fmt.Errorf("member %s is stopping", ts.cfg.Self)
-	case !from.Answerable():
+	case !from.CanReply():
 		return fmt.Errorf("member %s has no route for responses to member %s yet", ts.cfg.Self, from.ID())
 	case h.offset != 0:
 		return fmt.Errorf("member %s does not know this transfer, probably because it restarted", ts.cfg.Self)
