@@ -139,13 +139,19 @@ func readPost(r *http.Request) (*raftpb.Message, error) {
 	size := uint64(maxPosted + 1)
 	// The body holds the message's length, the message, and then the database.
 	if r.URL.Path == rafthttp.RaftSnapshotPrefix {
-		if err := binary.Read(body, binary.BigEndian, &size); err != nil || size > snapshot.MaxMessage {
-			return nil, fmt.Errorf("read posted snapshot message of %d bytes (limit %d): %w", size, snapshot.MaxMessage, err)
+		if err := binary.Read(body, binary.BigEndian, &size); err != nil {
+			return nil, fmt.Errorf("read length of posted snapshot message: %w", err)
+		}
+		if size > snapshot.MaxMessage {
+			return nil, fmt.Errorf("posted snapshot message of %d bytes exceeds the limit of %d", size, snapshot.MaxMessage)
 		}
 	}
 	b, err := io.ReadAll(io.LimitReader(body, int64(size)))
-	if err != nil || len(b) > maxPosted {
-		return nil, fmt.Errorf("read posted message of %d bytes (limit %d): %w", len(b), maxPosted, err)
+	if err != nil {
+		return nil, fmt.Errorf("read posted message: %w", err)
+	}
+	if len(b) > maxPosted {
+		return nil, fmt.Errorf("posted message exceeds the limit of %d bytes", maxPosted)
 	}
 	m, err := wire.Unmarshal(b, wire.MaxNested+len(b)/minEntrySize)
 	if err != nil {

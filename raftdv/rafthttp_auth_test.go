@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
+	"github.com/raftdv/dv/raftdv/internal/snapshot"
 
 	"google.golang.org/protobuf/proto"
 
@@ -132,4 +134,16 @@ func TestConnectedPeersCanPostMessages(t *testing.T) {
 
 func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}}}
+}
+
+func TestOversizedPostReportsLimit(t *testing.T) {
+	for path, body := range map[string][]byte{
+		rafthttp.RaftPrefix:         make([]byte, maxPosted+1),
+		rafthttp.RaftSnapshotPrefix: binary.BigEndian.AppendUint64(nil, snapshot.MaxMessage+1),
+	} {
+		_, err := readPost(httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, bytes.NewReader(body)))
+		if err == nil || !strings.Contains(err.Error(), "exceeds the limit") || strings.Contains(err.Error(), "%!") {
+			t.Errorf("readPost(%s) = %v, want a well-formed size limit error", path, err)
+		}
+	}
 }
