@@ -155,9 +155,9 @@ func (e *Engine) abstain() {
 	why := ""
 	switch d := e.rollback; {
 	case d.querying:
-		why = "asks"
+		why = "rollback check"
 	case d.rolledBack:
-		why = "disk went back"
+		why = "rolled back"
 	case d.unverified:
 		why = "database not verified"
 	}

@@ -158,7 +158,7 @@ func TestRolledBackMemberRecoversUnderNewLeader(t *testing.T) {
 	if p.send(accept(1, 5, 38)) != nil || p.send(newMessage(raftpb.MsgHeartbeatResp, 3, 1, 5, nil)) != nil {
 		t.Error("the member responds to the leader from before the rollback")
 	}
-	if why := p.Arbiter().State().Abstains; why != "disk went back" {
+	if why := p.Arbiter().State().Abstains; why != "rolled back" {
 		t.Errorf("reason for abstaining = %q, want the rollback", why)
 	}
 	if p.send(accept(2, 6, 38)) == nil {
