@@ -47,20 +47,20 @@ const goodPage = "Unpack it in /var/lib, or below the root/ directory.\n\n" +
 // validFiles returns a minimal tree that satisfies every rule.
 func validFiles() map[string]string {
 	files := map[string]string{
-		"fabric/doc.go":           "// Package fabric carries bytes.\npackage fabric\n",
-		"fabric/testdata/x.go":    "package    broken",
-		"raftdv/doc.go":           "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
-		"raftdv/etcdhook/doc.go":  "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
-		"integration/x/x_test.go": "package x\n\nimport _ \"github.com/raftdv/dv/integration/cluster\"\n",
-		"cmd/etcd-dv/doc.go":      "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
-		"integration/x/doc.go":    "// Package x runs clusters.\npackage x\n",
-		"internal/x/doc.go":       "// Package x helps.\npackage x\n",
-		"docs/contributing/architecture.md":    goodPage,
-		"raftdv/send.go":          "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
-		"fabric/carry.go":         "package fabric\n\nfunc Carry() {}\n",
-		"bin/etcd-dv":             "not looked at\n",
-		".build/server/x.go":      "package    broken",
-		"raftdv/testdata/binary":  "\x00/root/\xff",
+		"fabric/doc.go":                     "// Package fabric carries bytes.\npackage fabric\n",
+		"fabric/testdata/x.go":              "package    broken",
+		"raftdv/doc.go":                     "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
+		"raftdv/etcdhook/doc.go":            "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
+		"integration/x/x_test.go":           "package x\n\nimport _ \"github.com/raftdv/dv/integration/cluster\"\n",
+		"cmd/etcd-dv/doc.go":                "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
+		"integration/x/doc.go":              "// Package x runs clusters.\npackage x\n",
+		"internal/x/doc.go":                 "// Package x helps.\npackage x\n",
+		"docs/contributing/architecture.md": goodPage,
+		"raftdv/send.go":                    "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
+		"fabric/carry.go":                   "package fabric\n\nfunc Carry() {}\n",
+		"bin/etcd-dv":                       "not looked at\n",
+		".build/server/x.go":                "package    broken",
+		"raftdv/testdata/binary":            "\x00/root/\xff",
 	}
 	for name, must := range top {
 		if _, dir := map[string]bool{"raftdv": true, "fabric": true, "cmd": true, "integration": true, "docs": true, "internal": true}[name]; must && !dir {
