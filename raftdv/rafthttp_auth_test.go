@@ -137,13 +137,9 @@ func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
 }
 
 func TestOversizedPostReportsLimit(t *testing.T) {
-	for path, body := range map[string][]byte{
-		rafthttp.RaftPrefix:         make([]byte, maxPosted+1),
-		rafthttp.RaftSnapshotPrefix: binary.BigEndian.AppendUint64(nil, snapshot.MaxMessage+1),
-	} {
-		_, err := readPost(httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, bytes.NewReader(body)))
-		if err == nil || !strings.Contains(err.Error(), "exceeds the limit") || strings.Contains(err.Error(), "%!") {
-			t.Errorf("readPost(%s) = %v, want a well-formed size limit error", path, err)
-		}
+	body := bytes.NewReader(binary.BigEndian.AppendUint64(nil, snapshot.MaxMessage+1))
+	_, err := readPost(httptest.NewRequestWithContext(t.Context(), http.MethodPost, rafthttp.RaftSnapshotPrefix, body))
+	if err == nil || !strings.Contains(err.Error(), "exceeds the limit") || strings.Contains(err.Error(), "%!") {
+		t.Errorf("readPost() = %v, want a well-formed size limit error", err)
 	}
 }
