@@ -33,19 +33,19 @@ func writeSidecar(w io.Writer, endpoint string, s *sidecar.State) {
 	if s.Ready {
 		line("ready")
 	} else {
-		line("not ready: %s", s.WhyNotReady)
+		line("not ready: %s", s.NotReadyReason)
 	}
 	if s.DryRun {
 		line("dry run: the member is never asked to campaign")
 	}
-	line("reachable sidecars: %s", cmp.Or(strings.Join(s.Heard, ", "), "none"))
-	if len(s.NotHeard) > 0 {
-		line("unreachable sidecars: %s; see the log for details", strings.Join(s.NotHeard, ", "))
+	line("reachable sidecars: %s", cmp.Or(strings.Join(s.Reachable, ", "), "none"))
+	if len(s.Unreachable) > 0 {
+		line("unreachable sidecars: %s; see the log for details", strings.Join(s.Unreachable, ", "))
 	}
-	if s.SeesDisk {
+	if s.DiskMonitoring {
 		line("disk monitoring: enabled")
 	} else {
-		line("disk monitoring: unavailable: %s", s.WhyNotDisk)
+		line("disk monitoring: unavailable: %s", s.DiskMonitoringError)
 	}
-	line("leader failures: %d; campaign requests: %d sent, %d skipped in dry run, %d unnecessary, %d failed", s.LeadersLost, s.Posts.Sent, s.Posts.DryRun, s.Posts.Needless, s.Posts.Failed)
+	line("leader failures: %d; campaign requests: %d sent, %d skipped in dry run, %d unnecessary, %d failed", s.LeadersLost, s.CampaignRequests.Sent, s.CampaignRequests.DryRun, s.CampaignRequests.Unnecessary, s.CampaignRequests.Failed)
 }

@@ -21,8 +21,8 @@ func TestStatusPrintsSidecarState(t *testing.T) {
 			return
 		}
 		json.NewEncoder(w).Encode(sidecar.State{
-			Name: "cp1", Member: "a", Cluster: "f", Term: 7, Leader: "b", Ready: true, DryRun: true, Heard: []string{"b"}, NotHeard: []string{"c"},
-			WhyNotDisk: "no tracefs", LeadersLost: 5, Posts: sidecar.Posts{Sent: 1, DryRun: 2, Needless: 3, Failed: 4},
+			Name: "cp1", Member: "a", Cluster: "f", Term: 7, Leader: "b", Ready: true, DryRun: true, Reachable: []string{"b"}, Unreachable: []string{"c"},
+			DiskMonitoringError: "no tracefs", LeadersLost: 5, CampaignRequests: sidecar.CampaignRequests{Sent: 1, DryRun: 2, Unnecessary: 3, Failed: 4},
 		})
 	})
 	want := "sidecar for cp1 at " + s.URL + `
@@ -66,7 +66,7 @@ func TestSidecarWithoutMemberReportsNotReady(t *testing.T) {
 	for {
 		out, err := runStatusCmd(t, "--json", "--endpoints", at)
 		var got []endpointStatus
-		if err == nil && json.Unmarshal([]byte(out), &got) == nil && strings.Contains(got[0].Sidecar.WhyNotReady, "nothing listens at 127.0.0.1:1") {
+		if err == nil && json.Unmarshal([]byte(out), &got) == nil && strings.Contains(got[0].Sidecar.NotReadyReason, "nothing listens at 127.0.0.1:1") {
 			break
 		}
 		select {

@@ -316,7 +316,7 @@ func (s *system) posts() (n float64, err error) {
 		if err != nil || m.SidecarPid() == 0 {
 			return 0, fmt.Errorf("the sidecar of %s has exited: %w", m.Name, errors.Join(err, errors.New(string(log))))
 		}
-		n += float64(strings.Count(string(log), sidecar.LogPosted))
+		n += float64(strings.Count(string(log), sidecar.LogCampaignRequested))
 	}
 	return n, nil
 }

@@ -138,7 +138,7 @@ func (o *testCluster) leader() *cluster.Member {
 
 func (o *testCluster) waitReady() {
 	o.Helper()
-	o.eventually("all sidecars are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("observers_heard", "") == 6 })
+	o.eventually("all sidecars are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("peers_reachable", "") == 6 })
 }
 
 // failLeader injects the fault into successive leaders until a sidecar records a campaign request
@@ -146,7 +146,7 @@ func (o *testCluster) waitReady() {
 // machine is overloaded.
 func (o *testCluster) failLeader(result string, fault func(*cluster.Member) error) {
 	o.Helper()
-	before := o.sum("posts_total", result)
+	before := o.sum("campaign_requests_total", result)
 	o.eventually("a campaign request has the result "+result, func() bool {
 		o.waitReady()
 		was := o.leader()
@@ -158,7 +158,7 @@ func (o *testCluster) failLeader(result string, fault func(*cluster.Member) erro
 			o.Fatal(was.LogTail())
 		}
 		log, _ := os.ReadFile(next.LogPath())
-		return o.sum("posts_total", result) > before && (result == resultDryRun || strings.Contains(string(log), "received MsgTimeoutNow"))
+		return o.sum("campaign_requests_total", result) > before && (result == resultDryRun || strings.Contains(string(log), "received MsgTimeoutNow"))
 	})
 }
 
@@ -170,12 +170,12 @@ func TestSidecarsReplaceKilledAndStoppedLeaders(t *testing.T) {
 	o := startCluster(t, cluster.Config{TLS: true}, false)
 	o.waitReady()
 	planned := o.leader()
-	if planned.Stop(); planned.Restart(t.Context()) != nil || o.sum("posts_total", "") != 0 {
-		t.Errorf("%d campaign requests after a graceful leadership transfer, want 0", o.sum("posts_total", ""))
+	if planned.Stop(); planned.Restart(t.Context()) != nil || o.sum("campaign_requests_total", "") != 0 {
+		t.Errorf("%d campaign requests after a graceful leadership transfer, want 0", o.sum("campaign_requests_total", ""))
 	}
 	o.failLeader(resultSent, kill)
 	o.failLeader(resultSent, (*cluster.Member).Pause)
-	if n := o.sum("posts_total", resultFailed); n > 0 {
+	if n := o.sum("campaign_requests_total", resultFailed); n > 0 {
 		t.Log(n, "campaign requests came too late")
 	}
 

@@ -42,11 +42,11 @@ func openProcess(pid int) (*process, error) {
 
 func (p *process) identify() (err error) {
 	// Of all that is read later, this takes the most rights.
-	if _, err := os.ReadFile(below(p.dir, "syscall")); err != nil {
+	if _, err := os.ReadFile(pathIn(p.dir, "syscall")); err != nil {
 		return err
 	}
 	var ns unix.Stat_t
-	if err := unix.Stat(below(p.dir, "ns/pid"), &ns); err != nil {
+	if err := unix.Stat(pathIn(p.dir, "ns/pid"), &ns); err != nil {
 		return fmt.Errorf("its pid namespace: %w", err)
 	}
 	// Within the kernel a device's minor number has 20 bits.
@@ -62,7 +62,7 @@ func (p *process) waitsForDisk(thread uint32) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	text, err := os.ReadFile(below(p.dir, "task/"+outer+"/syscall"))
+	text, err := os.ReadFile(pathIn(p.dir, "task/"+outer+"/syscall"))
 	if err != nil {
 		delete(p.outerIDs, thread)
 		return false, err
@@ -90,7 +90,7 @@ func (p *process) outerID(thread uint32) (string, error) {
 	if outer, ok := p.outerIDs[thread]; ok {
 		return outer, nil
 	}
-	tasks, err := os.ReadDir(below(p.dir, "task"))
+	tasks, err := os.ReadDir(pathIn(p.dir, "task"))
 	if err != nil {
 		return "", err
 	}
@@ -110,7 +110,7 @@ func (p *process) outerID(thread uint32) (string, error) {
 
 // number returns the last number in the line "key: …" of one of the process's files.
 func (p *process) number(file, key string, base int) (uint32, error) {
-	text, err := os.ReadFile(below(p.dir, file))
+	text, err := os.ReadFile(pathIn(p.dir, file))
 	if err != nil {
 		return 0, err
 	}
@@ -127,7 +127,7 @@ func (p *process) number(file, key string, base int) (uint32, error) {
 // gone reports whether err says that a process, a thread or a file descriptor is no more.
 func gone(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESRCH) }
 
-// below returns a path to name in an open folder. Unlike with os.Root, links may lead out of it.
-func below(dir *os.File, name string) string {
+// pathIn returns a path to name in an open folder. Unlike with os.Root, links may lead out of it.
+func pathIn(dir *os.File, name string) string {
 	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)
 }

@@ -58,8 +58,8 @@ func program(when string, p *process, body asm.Instructions) *ebpf.ProgramSpec {
 	return &ebpf.ProgramSpec{Name: "raftdv_" + when, Type: ebpf.TracePoint, AttachTo: "sys_" + when + "_", Instructions: all, License: "Apache-2.0"}
 }
 
-// refused explains why the kernel did not do something with eBPF.
-func refused(what string, err error) error {
+// bpfError explains why the kernel did not do something with eBPF.
+func bpfError(what string, err error) error {
 	for _, errno := range []unix.Errno{unix.EPERM, unix.EACCES} {
 		if errors.Is(err, errno) { // the library's own text guesses at one cause only
 			return fmt.Errorf("%s: %w: run as root or with CAP_BPF and CAP_PERFMON; if that is so, look at "+
@@ -101,7 +101,7 @@ func mountTracefs() (int, error) {
 
 // attach runs the program at a tracepoint of system calls, on all cores, until the file is closed.
 func attach(tracefs *os.File, tracepoint string, program *ebpf.Program) (*os.File, error) {
-	text, err := os.ReadFile(below(tracefs, "events/syscalls/"+tracepoint+"/id"))
+	text, err := os.ReadFile(pathIn(tracefs, "events/syscalls/"+tracepoint+"/id"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no tracepoint %s: run a kernel with CONFIG_FTRACE_SYSCALLS and without lockdown=confidentiality", tracepoint)
 	} else if err != nil {
@@ -115,11 +115,11 @@ func attach(tracefs *os.File, tracepoint string, program *ebpf.Program) (*os.Fil
 	attr := unix.PerfEventAttr{Type: unix.PERF_TYPE_TRACEPOINT, Config: id, Bits: unix.PerfBitDisabled}
 	fd, err := unix.PerfEventOpen(&attr, -1, 0, -1, unix.PERF_FLAG_FD_CLOEXEC)
 	if err != nil {
-		return nil, refused("open the tracepoint "+tracepoint, err)
+		return nil, bpfError("open the tracepoint "+tracepoint, err)
 	}
 	if err := unix.IoctlSetInt(fd, unix.PERF_EVENT_IOC_SET_BPF, program.FD()); err != nil {
 		unix.Close(fd)
-		return nil, refused("attach to the tracepoint "+tracepoint, err)
+		return nil, bpfError("attach to the tracepoint "+tracepoint, err)
 	}
 	return os.NewFile(uintptr(fd), tracepoint), nil
 }

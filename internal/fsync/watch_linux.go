@@ -15,8 +15,8 @@ import (
 const (
 	// maxCalls is how many calls are timed at once. One that begins beyond it is not seen.
 	maxCalls = 256
-	// shortest is the least that Oldest reports. It keeps the calls of a healthy disk from costing a look into /proc.
-	shortest = 5 * time.Millisecond
+	// minReported is the least that Oldest reports. It keeps the calls of a healthy disk from costing a look into /proc.
+	minReported = 5 * time.Millisecond
 )
 
 // A call is a system call whose first argument is a file descriptor.
@@ -35,7 +35,7 @@ type Watcher struct {
 	// threads and times are what Oldest reads began into.
 	threads [maxCalls]uint32
 	times   [maxCalls]int64
-	held    []io.Closer
+	closers []io.Closer
 }
 
 // Watch begins to watch the syncs of the process pid, as this process's pid
@@ -64,13 +64,13 @@ func watch(pid int, calls []call) (*Watcher, error) {
 
 func (w *Watcher) open(pid int, calls []call) (err error) {
 	if w.began, err = ebpf.NewMap(&ebpf.MapSpec{Name: "raftdv_began", Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: maxCalls}); err != nil {
-		return refused("make an eBPF map", err)
+		return bpfError("make an eBPF map", err)
 	}
-	w.held = append(w.held, w.began)
+	w.closers = append(w.closers, w.began)
 	if w.process, err = openProcess(pid); err != nil {
 		return err
 	}
-	w.held = append(w.held, w.process.dir)
+	w.closers = append(w.closers, w.process.dir)
 	tracefs, err := openTracefs()
 	if err != nil {
 		return err
@@ -80,15 +80,15 @@ func (w *Watcher) open(pid int, calls []call) (err error) {
 	for _, spec := range []*ebpf.ProgramSpec{onExit(w.process, w.began), onEnter(w.process, w.began)} {
 		program, err := ebpf.NewProgram(spec)
 		if err != nil {
-			return refused("load an eBPF program", err)
+			return bpfError("load an eBPF program", err)
 		}
-		w.held = append(w.held, program)
+		w.closers = append(w.closers, program)
 		for _, c := range calls {
 			event, err := attach(tracefs, spec.AttachTo+c.name, program)
 			if err != nil {
 				return err
 			}
-			w.held = append(w.held, event)
+			w.closers = append(w.closers, event)
 		}
 	}
 	return nil
@@ -110,7 +110,7 @@ func (w *Watcher) Oldest() (time.Duration, error) {
 	var oldest time.Duration
 	for i, thread := range w.threads[:n] {
 		age := time.Duration(now.Nano() - w.times[i])
-		if age < max(shortest, oldest) {
+		if age < max(minReported, oldest) {
 			continue
 		}
 		if waits, err := w.process.waitsForDisk(thread); err != nil && !gone(err) {
@@ -125,9 +125,9 @@ func (w *Watcher) Oldest() (time.Duration, error) {
 // Close takes the programs out of the kernel, which needs some tenths of a
 // second for it. The end of this process does the same.
 func (w *Watcher) Close() (err error) {
-	for _, c := range slices.Backward(w.held) {
+	for _, c := range slices.Backward(w.closers) {
 		err = errors.Join(err, c.Close())
 	}
-	w.held = nil
+	w.closers = nil
 	return err
 }

@@ -24,9 +24,9 @@ const (
 	// childVar makes the test's program a child.
 	childVar = "RAFTDV_FSYNC_CHILD"
 	// hang is how long a call must last for the tests to judge it.
-	hang = 4 * shortest
-	// patience bounds every wait.
-	patience = 20 * time.Second
+	hang = 4 * minReported
+	// waitTimeout bounds every wait.
+	waitTimeout = 20 * time.Second
 )
 
 func TestMain(m *testing.M) {
@@ -90,15 +90,15 @@ func must[T any](v T, err error) func(*testing.T) T {
 
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for until := time.Now().Add(patience); !done(); time.Sleep(time.Millisecond) {
+	for until := time.Now().Add(waitTimeout); !done(); time.Sleep(time.Millisecond) {
 		if time.Now().After(until) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("not within %v: %s", waitTimeout, what)
 		}
 	}
 }
 
-// noted counts the calls that the programs noted at least so long ago.
-func noted(t *testing.T, w *Watcher, ago time.Duration) (n int) {
+// recordedCalls counts the calls that the programs noted at least so long ago.
+func recordedCalls(t *testing.T, w *Watcher, ago time.Duration) (n int) {
 	var now unix.Timespec
 	check(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
 	var thread uint32
@@ -175,7 +175,7 @@ func (d disk) freeze(t *testing.T) (thaw func()) {
 }
 
 // Writes hang on a frozen file system. Syncs hang on one whose device does: its blocks are on a frozen one.
-func TestHangingDisk(t *testing.T) {
+func TestOldestReportsStalledWritesAndSyncs(t *testing.T) {
 	testenv.Require(t, append(tracing(), testenv.Disks()...)...)
 	for name, cloneflags := range map[string]uintptr{"beside": 0, "in a container": unix.CLONE_NEWPID} {
 		t.Run(name, func(t *testing.T) {
@@ -194,12 +194,12 @@ func TestHangingDisk(t *testing.T) {
 				await(t, call+" hangs", func() bool { return must(w.Oldest())(t) >= hang })
 				// A younger call does not hide it.
 				c.call("pwrite64", 3)
-				await(t, "two calls hang", func() bool { return noted(t, w, shortest) == 2 })
-				if got, most := must(w.Oldest())(t), time.Since(before); got < hang+shortest || got > most {
-					t.Errorf("%s has lasted %v, want %v to %v", call, got, hang+shortest, most)
+				await(t, "two calls hang", func() bool { return recordedCalls(t, w, minReported) == 2 })
+				if got, most := must(w.Oldest())(t), time.Since(before); got < hang+minReported || got > most {
+					t.Errorf("%s has lasted %v, want %v to %v", call, got, hang+minReported, most)
 				}
 				thaw()
-				await(t, call+" is forgotten", func() bool { return noted(t, w, 0) == 0 })
+				await(t, call+" is forgotten", func() bool { return recordedCalls(t, w, 0) == 0 })
 				wantNone(t, w, "a thawed disk")
 			}
 		})
@@ -227,32 +227,32 @@ func TestOtherWaitsAreNotReported(t *testing.T) {
 
 	other.call("write", wal)
 	await(t, "the other process hangs", func() bool { return must(otherW.Oldest())(t) >= hang })
-	if n := noted(t, w, 0); n != 0 {
+	if n := recordedCalls(t, w, 0); n != 0 {
 		t.Errorf("%d calls of another process are noted", n)
 	}
 	for _, fd := range []int{stderr, log, fullPipe, fullSocket} {
 		c.call("write", fd)
 	}
-	await(t, "four writes hang", func() bool { return noted(t, w, hang) == 4 })
+	await(t, "four writes hang", func() bool { return recordedCalls(t, w, hang) == 4 })
 	wantNone(t, w, "a log, a pipe or a socket")
 
 	thaw()
 	check(t, c.Process.Signal(unix.SIGSTOP))
-	await(t, "interrupted calls are forgotten", func() bool { return noted(t, w, 0) == 0 })
+	await(t, "interrupted calls are forgotten", func() bool { return recordedCalls(t, w, 0) == 0 })
 	check(t, w.began.Put(uint32(1), int64(0)))
 	wantNone(t, w, "a call whose return was missed")
 	check(t, w.began.Delete(uint32(1)))
 
 	other.call("write", fullPipe)
-	await(t, "only the pipe hangs", func() bool { return noted(t, otherW, hang) == 1 && must(otherW.Oldest())(t) == 0 })
+	await(t, "only the pipe hangs", func() bool { return recordedCalls(t, otherW, hang) == 1 && must(otherW.Oldest())(t) == 0 })
 	check(t, other.Process.Kill())
 	other.Wait()
-	await(t, "the calls of a killed process are forgotten", func() bool { return noted(t, otherW, 0) == 0 })
+	await(t, "the calls of a killed process are forgotten", func() bool { return recordedCalls(t, otherW, 0) == 0 })
 	check(t, otherW.began.Put(uint32(1), int64(0)))
 	wantNone(t, otherW, "a process that has ended")
 }
 
-func TestErrorsSayWhatToDo(t *testing.T) {
+func TestErrorsIncludeRemedy(t *testing.T) {
 	testenv.Require(t, tracing()...)
 	t.Parallel()
 	check(t, Probe())

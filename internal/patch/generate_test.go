@@ -27,7 +27,7 @@ func generate(t *testing.T, o Options) Result {
 	return r
 }
 
-func TestGenerateTwice(t *testing.T) {
+func TestGenerateIsIdempotent(t *testing.T) {
 	o := Options{Root: root(t), Dir: t.TempDir()}
 	first := generate(t, o)
 	stale := filepath.Join(o.Dir, "server.tmp-123")
@@ -66,7 +66,7 @@ func modTimes(t *testing.T, r Result) string {
 	return b.String()
 }
 
-func TestGenerateAtTheSameTime(t *testing.T) {
+func TestConcurrentGenerateMakesOneCopy(t *testing.T) {
 	o := Options{Root: root(t), Dir: t.TempDir()}
 	var wg sync.WaitGroup
 	results, errs := make([]Result, 4), make([]error, 4)
@@ -90,7 +90,7 @@ func TestGenerateAtTheSameTime(t *testing.T) {
 
 // A key that does not depend on all that goes into the copy would keep an old
 // one in use.
-func TestCopyKey(t *testing.T) {
+func TestCopyKeyCoversEveryInput(t *testing.T) {
 	keys := map[string]bool{}
 	for _, m := range []module{{Version: "v1", Sum: "a"}, {Version: "v2", Sum: "a"}, {Version: "v1", Sum: "b"}} {
 		k, err := copyKey(m)
@@ -113,7 +113,7 @@ func TestCopyKey(t *testing.T) {
 	}
 }
 
-func TestModFile(t *testing.T) {
+func TestModFileContainsReplacements(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "with", "more.mod")
 	if err := os.MkdirAll(filepath.Dir(out), 0o755); err != nil {
@@ -142,7 +142,7 @@ func TestModFile(t *testing.T) {
 	}
 }
 
-func TestReplacement(t *testing.T) {
+func TestReplacementIsRelativeInsideModule(t *testing.T) {
 	for _, tc := range [][3]string{
 		{"/m", "/m/.build/server", "./.build/server"},
 		{"/m", "/other/server", "/other/server"},
@@ -153,7 +153,7 @@ func TestReplacement(t *testing.T) {
 	}
 }
 
-func TestGenerateNamesTheFault(t *testing.T) {
+func TestGenerateReportsMissingServerModule(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module example.org/empty\n\ngo 1.26\n"), 0o644); err != nil {
 		t.Fatal(err)

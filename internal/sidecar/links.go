@@ -21,10 +21,10 @@ const (
 	// protocol changes with the format of reports.
 	protocol = "raftdv-sidecar/1"
 	// linkTimeout is the silence after which a connection is given up; redialEvery is the pause before the next one.
-	linkTimeout = time.Second
-	redialEvery = 200 * time.Millisecond
-	// maxListeners bounds the connections of others that get reports.
-	maxListeners = 128
+	linkTimeout    = time.Second
+	redialInterval = 200 * time.Millisecond
+	// maxSubscribers bounds the connections of others that get reports.
+	maxSubscribers = 128
 )
 
 // links carry reports as datagrams of QUIC. As in rafthttp the dialler receives: a report comes from whoever has a certificate
@@ -33,11 +33,11 @@ type links struct {
 	quic *quic.Transport
 	// files are the member's peer certificate. They are read for each connection, and so again when they are renewed.
 	files func() transport.TLSInfo
-	// own stands in if there is none: then nobody is verified, as nobody is by etcd.
-	own tls.Certificate
+	// selfSigned stands in if there is none: then nobody is verified, as nobody is by etcd.
+	selfSigned tls.Certificate
 
-	mu        sync.Mutex
-	listeners map[chan []byte]bool // each holds the newest report
+	mu          sync.Mutex
+	subscribers map[chan []byte]bool // each holds the newest report
 }
 
 var quicConfig = &quic.Config{EnableDatagrams: true, MaxIdleTimeout: linkTimeout, HandshakeIdleTimeout: linkTimeout, MaxIncomingStreams: -1, MaxIncomingUniStreams: -1, DisablePathMTUDiscovery: true, InitialPacketSize: 1200}
@@ -55,7 +55,7 @@ func newLinks(at *net.UDPAddr, files func() transport.TLSInfo) (*links, error) {
 	if err != nil {
 		return nil, fmt.Errorf("port for observers: %w: is one running already? If not, give all of them another --port", err)
 	}
-	return &links{quic: &quic.Transport{Conn: conn}, files: files, own: tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: private}, listeners: map[chan []byte]bool{}}, nil
+	return &links{quic: &quic.Transport{Conn: conn}, files: files, selfSigned: tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: private}, subscribers: map[chan []byte]bool{}}, nil
 }
 
 func (l *links) close() {
@@ -64,7 +64,7 @@ func (l *links) close() {
 }
 
 func (l *links) serverTLS(*tls.ClientHelloInfo) (c *tls.Config, err error) {
-	c = &tls.Config{Certificates: []tls.Certificate{l.own}}
+	c = &tls.Config{Certificates: []tls.Certificate{l.selfSigned}}
 	if files := l.files(); !files.Empty() {
 		if c, err = files.ServerConfig(); err != nil {
 			return nil, err
@@ -108,9 +108,9 @@ func (l *links) feed(ctx context.Context, conn *quic.Conn) {
 	defer context.AfterFunc(ctx, func() { _ = conn.CloseWithError(0, "") })()
 	newest := make(chan []byte, 1)
 	l.mu.Lock()
-	room := len(l.listeners) < maxListeners
+	room := len(l.subscribers) < maxSubscribers
 	if room {
-		l.listeners[newest] = true
+		l.subscribers[newest] = true
 	}
 	l.mu.Unlock()
 	for room {
@@ -123,14 +123,14 @@ func (l *links) feed(ctx context.Context, conn *quic.Conn) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.listeners, newest)
+	delete(l.subscribers, newest)
 }
 
 // publish never blocks.
 func (l *links) publish(report []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for newest := range l.listeners {
+	for newest := range l.subscribers {
 		select {
 		case <-newest:
 		default:
@@ -150,8 +150,8 @@ func explain(err error) error {
 	return err
 }
 
-// hear dials an observer once, and hands over its reports until that fails.
-func (l *links) hear(ctx context.Context, address string, take func([]byte) error) error {
+// receive dials an observer once, and hands over its reports until that fails.
+func (l *links) receive(ctx context.Context, address string, take func([]byte) error) error {
 	at, err := net.ResolveUDPAddr("udp", address)
 	if err != nil {
 		return err

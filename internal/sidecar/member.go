@@ -30,13 +30,13 @@ import (
 )
 
 const (
-	// askTimeout bounds a question to the member, maxAnswer the bytes of its metrics.
-	askTimeout = time.Second
-	maxAnswer  = 16 << 20
-	// window is that of gRPC, in bytes: its default.
-	window = 64 << 10
-	// oldestCluster is what a post says that its sender can work with.
-	oldestCluster = "3.0.0"
+	// requestTimeout bounds a question to the member, maxAnswer the bytes of its metrics.
+	requestTimeout = time.Second
+	maxMetricsSize = 16 << 20
+	// grpcWindow is that of gRPC, in bytes: its default.
+	grpcWindow = 64 << 10
+	// minClusterVersion is what a post says that its sender can work with.
+	minClusterVersion = "3.0.0"
 )
 
 // Access is how the member is asked, as a client. What is empty comes from its settings: the first of its client URLs, on
@@ -94,18 +94,18 @@ func newMember(s Settings, a Access, pid func() int) (*member, error) {
 		pages = &url.URL{Scheme: scheme, Host: "localhost"}
 	}
 	again := backoff.DefaultConfig
-	again.BaseDelay, again.MaxDelay = askEvery/2, askEvery
+	again.BaseDelay, again.MaxDelay = pollInterval/2, pollInterval
 	client, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{endpoint.String()}, TLS: secure, Username: a.User, Password: a.Password, DialTimeout: askTimeout, Logger: zap.NewNop(),
+		Endpoints: []string{endpoint.String()}, TLS: secure, Username: a.User, Password: a.Password, DialTimeout: requestTimeout, Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{
-			grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: askTimeout}),
-			grpc.WithStaticStreamWindowSize(window), // else a ping follows each answer, to measure the path
+			grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: requestTimeout}),
+			grpc.WithStaticStreamWindowSize(grpcWindow), // else a ping follows each answer, to measure the path
 		},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("ask the member at %s: %w", endpoint, err)
 	}
-	return &member{client, &http.Client{Transport: web, Timeout: askTimeout}, pages.JoinPath("metrics").String()}, nil
+	return &member{client, &http.Client{Transport: web, Timeout: requestTimeout}, pages.JoinPath("metrics").String()}, nil
 }
 
 func (m *member) close() {
@@ -114,7 +114,7 @@ func (m *member) close() {
 }
 
 func (m *member) status(ctx context.Context) (*etcdserverpb.StatusResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s, err := etcdserverpb.NewMaintenanceClient(m.client.ActiveConnection()).Status(ctx, new(etcdserverpb.StatusRequest))
 	if err != nil {
@@ -125,7 +125,7 @@ func (m *member) status(ctx context.Context) (*etcdserverpb.StatusResponse, erro
 
 // members are those that the member has applied; it asks no other one.
 func (m *member) members(ctx context.Context) ([]*etcdserverpb.Member, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	list, err := etcdserverpb.NewClusterClient(m.client.ActiveConnection()).MemberList(ctx, new(etcdserverpb.MemberListRequest))
 	return list.GetMembers(), err
@@ -147,7 +147,7 @@ func (m *member) arbitrates(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	defer resp.Body.Close()
-	page, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	page, err := io.ReadAll(io.LimitReader(resp.Body, maxMetricsSize))
 	if err != nil || resp.StatusCode != http.StatusOK {
 		return false, errors.Join(fmt.Errorf("%s: %s", m.metrics, resp.Status), err)
 	}
@@ -158,17 +158,17 @@ func (m *member) arbitrates(ctx context.Context) (bool, error) {
 	return string(value[1]) == "1", nil
 }
 
-var errMovedOn = errors.New("the member has another term or leader by now")
+var errTermChanged = errors.New("the member has another term or leader by now")
 
-// post has the member campaign, if it still shows the term and the leader of was. Raft ignores a post of an earlier term.
+// requestCampaign has the member campaign, if it still shows the term and the leader of was. Raft ignores a post of an earlier term.
 // Nothing in it names a URL: etcd would add that as a remote member.
-func (m *member) post(ctx context.Context, peerURL string, secure *tls.Config, was status) error {
+func (m *member) requestCampaign(ctx context.Context, peerURL string, secure *tls.Config, was status) error {
 	now, err := m.status(ctx)
 	if err != nil {
 		return err
 	}
 	if now.RaftTerm != was.term || fabric.MemberID(now.Leader) != was.leader {
-		return errMovedOn
+		return errTermChanged
 	}
 	self := now.Header.MemberId
 	body, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &was.term})
@@ -181,7 +181,7 @@ func (m *member) post(ctx context.Context, peerURL string, secure *tls.Config, w
 	}
 	for name, value := range map[string]string{
 		"Content-Type": "application/protobuf", "X-Etcd-Cluster-ID": types.ID(now.Header.ClusterId).String(),
-		"X-Server-From": types.ID(self).String(), "X-Server-Version": now.Version, "X-Min-Cluster-Version": oldestCluster,
+		"X-Server-From": types.ID(self).String(), "X-Server-Version": now.Version, "X-Min-Cluster-Version": minClusterVersion,
 	} {
 		req.Header.Set(name, value)
 	}

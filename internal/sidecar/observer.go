@@ -12,23 +12,23 @@ import (
 )
 
 const (
-	// beat is how often an observer reports at least. A report counts for three of them.
-	beat      = 100 * time.Millisecond
-	reportFor = 3 * beat
-	// askEvery is how often the member is asked for its status, and askOften how often while its leader is lost. An answer
+	// reportInterval is how often an observer reports at least. A report counts for three of them.
+	reportInterval = 100 * time.Millisecond
+	reportTTL      = 3 * reportInterval
+	// pollInterval is how often the member is asked for its status, and askOften how often while its leader is lost. An answer
 	// counts for three times askEvery.
-	askEvery  = 250 * time.Millisecond
-	askOften  = 10 * time.Millisecond
-	statusFor = 3 * askEvery
+	pollInterval     = 250 * time.Millisecond
+	fastPollInterval = 10 * time.Millisecond
+	statusTTL        = 3 * pollInterval
 	// attemptTimeout is how long an endorsement binds. It is generous, as there is no second one. A loop is late after half of it.
 	attemptTimeout = 100 * time.Millisecond
 	lateAfter      = attemptTimeout / 2
 	// The pause between two endorsements is doubled maxDoublings times at most. After calmPauses of them without one it is an
 	// election timeout again.
-	maxDoublings = 6
-	calmPauses   = 4
-	// defaultElection is etcd's default election timeout. A longer one is a request for patience.
-	defaultElection = time.Second
+	maxDoublings     = 6
+	pauseResetFactor = 4
+	// defaultElectionTimeout is etcd's default election timeout. A longer one is a request for patience.
+	defaultElectionTimeout = time.Second
 )
 
 // identity is what never changes for an observer.
@@ -40,9 +40,9 @@ type identity struct {
 	suspectAfter time.Duration
 }
 
-// patient reports whether a leader that is stopped or waits for its disk is left to raft's timers.
-func (id *identity) patient() bool {
-	return id.suspectAfter >= id.election || id.suspectAfter == 0 && id.election > defaultElection
+// exitOnly reports whether a leader that is stopped or waits for its disk is left to raft's timers.
+func (id *identity) exitOnly() bool {
+	return id.suspectAfter >= id.election || id.suspectAfter == 0 && id.election > defaultElectionTimeout
 }
 
 // status is what a member answered. asked is when the question went out.
@@ -56,15 +56,15 @@ type status struct {
 // output is what an observer wants done.
 type output struct {
 	report []byte // for all others; nil: none
-	ask    bool   // the member for its status
-	// post is the status for which the member is to campaign; term 0: none.
-	post status
+	poll   bool   // the member for its status
+	// campaign is the status for which the member is to campaign; term 0: none.
+	campaign status
 	// lost is why the leader has just been found lost, if it has.
 	lost health
 }
 
-// observer decides when its member is told to campaign. It is not for concurrent use. Times are those of one clock, from 0.
-type observer struct {
+// core decides when its member is told to campaign. It is not for concurrent use. Times are those of one clock, from 0.
+type core struct {
 	identity
 	incarnation, version uint64
 	arbiter              *election.Arbiter
@@ -79,10 +79,10 @@ type observer struct {
 	status        status
 	commits       bool          // the commit index has risen between the last two answers
 	answered      time.Duration // when status came; 0: never
-	askAt         time.Duration
+	pollAt        time.Duration
 	highestCommit uint64
-	told          uint64 // the last term of which the arbiter knows the leader
-	aside         bool   // the member's own transport arbitrates
+	leaderTerm    uint64 // the last term of which the arbiter knows the leader
+	standby       bool   // the member's own transport arbitrates
 
 	lostAt     time.Duration   // since when the leader is lost; 0: it is not
 	down       fabric.MemberID // of whom the arbiter was told so
@@ -98,27 +98,27 @@ type peer struct {
 	at     time.Duration
 }
 
-// newObserver takes no part for an election timeout: an earlier process may just have endorsed somebody.
-func newObserver(id identity, incarnation uint64) (*observer, error) {
+// newCore takes no part for an election timeout: an earlier process may just have endorsed somebody.
+func newCore(id identity, incarnation uint64) (*core, error) {
 	a, err := election.New(election.Config{
-		Self: id.self, Beat: beat, IdleBeat: beat, SuspectAfter: reportFor,
+		Self: id.self, Beat: reportInterval, IdleBeat: reportInterval, SuspectAfter: reportTTL,
 		SettleTimeout: attemptTimeout / 4, AttemptTimeout: attemptTimeout, Hold: 5 * attemptTimeout, MaxHold: 5 * attemptTimeout, Backoff: id.election,
 	}, 0)
 	if err != nil {
 		return nil, err
 	}
 	a.SetMode(0, election.On)
-	return &observer{identity: id, incarnation: incarnation, arbiter: a, peers: map[fabric.MemberID]*peer{}, process: works, lateUntil: id.election}, nil
+	return &core{identity: id, incarnation: incarnation, arbiter: a, peers: map[fabric.MemberID]*peer{}, process: healthy, lateUntil: id.election}, nil
 }
 
 // input is the frame of all inputs: change is one of the methods below, or nothing if only time has passed.
-func (o *observer) input(now time.Duration, change func()) output {
+func (o *core) input(now time.Duration, change func()) output {
 	if now > o.deadline+lateAfter {
 		o.lateUntil = now + o.election
 	}
-	o.judge(now) // the arbiter must not act on what was true before
+	o.evaluate(now) // the arbiter must not act on what was true before
 	change()
-	o.judge(now)
+	o.evaluate(now)
 	o.arbiter.Advance(now)
 	o.finish(now)
 	out := o.out
@@ -126,7 +126,7 @@ func (o *observer) input(now time.Duration, change func()) output {
 	return out
 }
 
-func (o *observer) setMembers(now time.Duration, voters, learners []fabric.MemberID) error {
+func (o *core) setMembers(now time.Duration, voters, learners []fabric.MemberID) error {
 	all := slices.Concat(voters, learners)
 	maps.DeleteFunc(o.peers, func(id fabric.MemberID, _ *peer) bool { return !slices.Contains(all, id) })
 	for _, id := range all {
@@ -138,8 +138,8 @@ func (o *observer) setMembers(now time.Duration, voters, learners []fabric.Membe
 	return o.arbiter.SetMembers(now, election.Members{Voters: voters, Learners: learners})
 }
 
-func (o *observer) setProcess(now time.Duration, h health) {
-	if o.process == diskSlow || o.process == diskHangs {
+func (o *core) setProcess(now time.Duration, h health) {
+	if o.process == diskSlow || o.process == diskStalled {
 		o.slowUntil = now + o.election
 	}
 	o.process, o.processAt = h, now
@@ -147,21 +147,21 @@ func (o *observer) setProcess(now time.Duration, h health) {
 
 // setStatus tells the arbiter what it would have seen of raft. The commit index stands in for the end of the log,
 // which no follower shows: it is highest where the leader's last append has arrived.
-func (o *observer) setStatus(now time.Duration, s status) {
+func (o *core) setStatus(now time.Duration, s status) {
 	if s.term != o.status.term || s.leader != o.status.leader {
 		o.lostAt = 0
 	}
-	if o.process == ended && s.asked > o.processAt {
-		o.process = unsure // another one answers, which was not found yet
+	if o.process == exited && s.asked > o.processAt {
+		o.process = unknown // another one answers, which was not found yet
 	}
 	o.commits = s.commit > o.status.commit
 	o.status, o.answered, o.highestCommit = s, now, max(o.highestCommit, s.commit)
-	o.judge(now)
-	if s.leader == 0 || s.term < o.told {
+	o.evaluate(now)
+	if s.leader == 0 || s.term < o.leaderTerm {
 		return
 	}
-	if s.term > o.told {
-		o.told = s.term
+	if s.term > o.leaderTerm {
+		o.leaderTerm = s.term
 		heartbeat := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(s.leader)), Term: &s.term}
 		if s.leader == o.self {
 			o.arbiter.Sent(now, []*raftpb.Message{heartbeat})
@@ -172,7 +172,7 @@ func (o *observer) setStatus(now time.Duration, s status) {
 	o.arbiter.Position(now, s.term, s.term, s.commit)
 }
 
-func (o *observer) take(now time.Duration, r report) error {
+func (o *core) handleReport(now time.Duration, r report) error {
 	p := o.peers[r.row.Owner]
 	switch {
 	case p == nil, r.row.Incarnation == p.row.Incarnation && r.row.Version <= p.row.Version:
@@ -181,10 +181,10 @@ func (o *observer) take(now time.Duration, r report) error {
 		o.arbiter.Restarted(r.row.Owner)
 	}
 	if r.term > max(o.status.term, p.term) {
-		o.askAt = now
+		o.pollAt = now
 	}
 	p.report, p.at, p.row.Sections = r, now, nil
-	if o.judge(now); r.row.Owner == o.down {
+	if o.evaluate(now); r.row.Owner == o.down {
 		return nil // its observer lives, and it does not
 	}
 	return o.arbiter.Row(now, &r.row)
@@ -192,42 +192,42 @@ func (o *observer) take(now time.Duration, r report) error {
 
 // health is what the others are told. While the whole machine stood still, so did a sync. And while the member commits,
 // a sync that hangs is not that of its log. That takes a fresh answer: one whose disk hangs may give no more.
-func (o *observer) health(now time.Duration) health {
+func (o *core) health(now time.Duration) health {
 	h := o.process
-	if (h == diskHangs || h == diskSlow) && o.commits && now < o.answered+2*askEvery {
-		h = works
+	if (h == diskStalled || h == diskSlow) && o.commits && now < o.answered+2*pollInterval {
+		h = healthy
 	}
 	switch {
-	case h == ended, h == diskSlow:
+	case h == exited, h == diskSlow:
 		return h
-	case h.lost() && (o.patient() || h == stopped && now < o.processAt+o.suspectAfter):
-		return unsure
+	case h.lost() && (o.exitOnly() || h == stopped && now < o.processAt+o.suspectAfter):
+		return unknown
 	case h.lost() && now >= o.lateUntil:
 		return h
-	case h == works && o.answered != 0 && now < o.answered+statusFor:
-		return works
+	case h == healthy && o.answered != 0 && now < o.answered+statusTTL:
+		return healthy
 	}
-	return unsure
+	return unknown
 }
 
 // leaderHealth is what the leader's observer says, if it says so now and of the member's term (S3).
-func (o *observer) leaderHealth(now time.Duration) health {
-	if p := o.peers[o.status.leader]; p != nil && now < p.at+reportFor && p.term == o.status.term {
+func (o *core) leaderHealth(now time.Duration) health {
+	if p := o.peers[o.status.leader]; p != nil && now < p.at+reportTTL && p.term == o.status.term {
 		return p.health
 	}
-	return unsure
+	return unknown
 }
 
-// whyIdle says why this observer would take no part in an election; "" if it would.
-func (o *observer) whyIdle(now time.Duration) string {
+// abstainReason says why this observer would take no part in an election; "" if it would.
+func (o *core) abstainReason(now time.Duration) string {
 	switch h := o.health(now); {
-	case o.aside:
+	case o.standby:
 		return "the member has fast elections of its own"
 	case !slices.Contains(o.voters, o.self):
 		return "the member does not vote"
-	case h != works:
+	case h != healthy:
 		return "the member " + h.String()
-	case now < o.slowUntil && o.leaderHealth(now) == diskHangs: // disks that stalled together do not recover at the same instant
+	case now < o.slowUntil && o.leaderHealth(now) == diskStalled: // disks that stalled together do not recover at the same instant
 		return "the member's disk has just been slow too"
 	case o.status.commit < o.highestCommit:
 		return "the member's commit index has fallen"
@@ -239,16 +239,16 @@ func (o *observer) whyIdle(now time.Duration) string {
 	return ""
 }
 
-// judge lets the arbiter endorse only while the leader is lost, and the member has answered since that it still follows it (S1).
+// evaluate lets the arbiter endorse only while the leader is lost, and the member has answered since that it still follows it (S1).
 // Whatever else the arbiter suspects leads to nothing.
-func (o *observer) judge(now time.Duration) {
+func (o *core) evaluate(now time.Duration) {
 	switch why := o.leaderHealth(now); {
 	case !why.lost():
 		o.lostAt = 0
 	case o.lostAt == 0:
-		o.lostAt, o.askAt, o.out.lost = now, now, why
+		o.lostAt, o.pollAt, o.out.lost = now, now, why
 	}
-	down, abstain := fabric.MemberID(0), o.whyIdle(now)
+	down, abstain := fabric.MemberID(0), o.abstainReason(now)
 	if o.lostAt != 0 && o.status.asked >= o.lostAt {
 		down = o.status.leader
 	} else if abstain == "" {
@@ -269,10 +269,10 @@ func (o *observer) judge(now time.Duration) {
 }
 
 // collect takes what the arbiter has done. It comes between any two calls that could make it endorse (S2).
-func (o *observer) collect(now time.Duration) {
+func (o *core) collect(now time.Duration) {
 	out := o.arbiter.Take()
 	if slices.ContainsFunc(out.Events, func(e election.Event) bool { return e.Kind == election.EventEndorsed }) {
-		if now >= o.endorsedAt+calmPauses*o.pause {
+		if now >= o.endorsedAt+pauseResetFactor*o.pause {
 			o.pause = o.election
 		} else {
 			o.pause = min(2*o.pause, o.election<<maxDoublings)
@@ -281,25 +281,25 @@ func (o *observer) collect(now time.Duration) {
 		o.arbiter.Withhold(true)
 	}
 	if out.Inject != nil && o.down != 0 && o.arbiter.State().Term == o.status.term {
-		o.out.post = o.status
+		o.out.campaign = o.status
 	}
 	if out.Publish {
-		o.reportedAt = -beat
+		o.reportedAt = -reportInterval
 	}
 }
 
-func (o *observer) finish(now time.Duration) {
+func (o *core) finish(now time.Duration) {
 	o.collect(now)
-	if h := o.health(now); h != o.reported.health || o.status.term != o.reported.term || now >= o.reportedAt+beat {
+	if h := o.health(now); h != o.reported.health || o.status.term != o.reported.term || now >= o.reportedAt+reportInterval {
 		o.version++
 		row := fabric.Row{Owner: o.self, Incarnation: o.incarnation, Version: o.version, Sections: o.arbiter.AppendSection(nil)}
 		o.reported, o.reportedAt = report{o.cluster, o.status.term, h, row}, now
 		o.out.report = o.reported.append(nil)
 	}
-	if o.out.ask = now >= o.askAt; o.out.ask {
-		if o.askAt = now + askEvery; o.lostAt != 0 {
-			o.askAt = now + askOften
+	if o.out.poll = now >= o.pollAt; o.out.poll {
+		if o.pollAt = now + pollInterval; o.lostAt != 0 {
+			o.pollAt = now + fastPollInterval
 		}
 	}
-	o.deadline = min(o.arbiter.Deadline(), o.reportedAt+beat, o.askAt)
+	o.deadline = min(o.arbiter.Deadline(), o.reportedAt+reportInterval, o.pollAt)
 }

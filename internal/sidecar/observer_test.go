@@ -28,7 +28,7 @@ type world struct {
 	learners []fabric.MemberID
 	posts    []post
 	// plant is called before each input.
-	plant func(*observer)
+	plant func(*core)
 }
 
 type event struct {
@@ -37,13 +37,13 @@ type event struct {
 }
 
 type host struct {
-	o          *observer // nil: there is none
-	began      time.Duration
-	stillUntil time.Duration // the observer does not run
-	alarm      int           // only the newest one rings
-	status     status
-	health     health
-	mute       bool // the member does not answer
+	o           *core // nil: there is none
+	began       time.Duration
+	pausedUntil time.Duration // the observer does not run
+	alarm       int           // only the newest one rings
+	status      status
+	health      health
+	mute        bool // the member does not answer
 }
 
 type post struct {
@@ -54,9 +54,9 @@ type post struct {
 
 // newWorld has member 1 lead term 5, for long enough.
 func newWorld(t *testing.T, seed uint64, members int, learners ...fabric.MemberID) *world {
-	w := &world{T: t, rng: rand.New(rand.NewPCG(seed, 0)), hosts: make([]*host, members+1), delay: ms, learners: learners, plant: func(*observer) {}}
+	w := &world{T: t, rng: rand.New(rand.NewPCG(seed, 0)), hosts: make([]*host, members+1), delay: ms, learners: learners, plant: func(*core) {}}
 	for id := range w.all {
-		w.hosts[id] = &host{status: status{term: 5, leader: 1, commit: 100}, health: works}
+		w.hosts[id] = &host{status: status{term: 5, leader: 1, commit: 100}, health: healthy}
 	}
 	for id := range w.all {
 		w.start(id)
@@ -86,31 +86,31 @@ func (w *world) run(d time.Duration) {
 }
 
 func (w *world) start(id fabric.MemberID) {
-	o, err := newObserver(identity{self: id, election: timeout}, w.rng.Uint64()|1)
+	o, err := newCore(identity{self: id, election: timeout}, w.rng.Uint64()|1)
 	if err != nil {
 		w.Fatal(err)
 	}
 	h := w.hosts[id]
 	h.o, h.began, o.process = o, w.now-1, h.health
 	voters := slices.DeleteFunc(slices.Collect(w.all), func(id fabric.MemberID) bool { return slices.Contains(w.learners, id) })
-	w.input(id, func(o *observer, now time.Duration) error { return o.setMembers(now, voters, w.learners) })
+	w.input(id, func(o *core, now time.Duration) error { return o.setMembers(now, voters, w.learners) })
 }
 
-func (w *world) input(id fabric.MemberID, change func(*observer, time.Duration) error) {
+func (w *world) input(id fabric.MemberID, change func(*core, time.Duration) error) {
 	h := w.hosts[id]
 	o, now := h.o, w.now-h.began
 	if o == nil {
 		return
 	}
-	later := func(d time.Duration, change func(*observer, time.Duration) error) {
+	later := func(d time.Duration, change func(*core, time.Duration) error) {
 		w.after(d, func() {
 			if h.o == o {
 				w.input(id, change)
 			}
 		})
 	}
-	if w.now < h.stillUntil {
-		later(h.stillUntil-w.now, change)
+	if w.now < h.pausedUntil {
+		later(h.pausedUntil-w.now, change)
 		return
 	}
 	w.plant(o)
@@ -123,15 +123,15 @@ func (w *world) input(id fabric.MemberID, change func(*observer, time.Duration) 
 	alarm := h.alarm
 	w.after(o.deadline-now, func() {
 		if h.alarm == alarm {
-			w.input(id, func(*observer, time.Duration) error { return nil })
+			w.input(id, func(*core, time.Duration) error { return nil })
 		}
 	})
-	if s := h.status; out.ask && !h.mute && (h.health == works || h.health == diskSlow || h.health == diskHangs) {
+	if s := h.status; out.poll && !h.mute && (h.health == healthy || h.health == diskSlow || h.health == diskStalled) {
 		s.asked = now
-		later(ms, func(o *observer, now time.Duration) error { o.setStatus(now, s); return nil })
+		later(ms, func(o *core, now time.Duration) error { o.setStatus(now, s); return nil })
 	}
-	if out.post.term != 0 {
-		w.posts = append(w.posts, post{w.now, id, out.post})
+	if out.campaign.term != 0 {
+		w.posts = append(w.posts, post{w.now, id, out.campaign})
 	}
 	for to := range w.all {
 		if to != id && out.report != nil && w.rng.Float64() >= w.loss {
@@ -141,7 +141,7 @@ func (w *world) input(id fabric.MemberID, change func(*observer, time.Duration) 
 			}
 			w.after(time.Duration(w.rng.Int64N(int64(w.delay))), func() {
 				if h.o == o { // its connections end with it
-					w.input(to, func(o *observer, now time.Duration) error { return o.take(now, r) })
+					w.input(to, func(o *core, now time.Duration) error { return o.handleReport(now, r) })
 				}
 			})
 		}
@@ -150,7 +150,7 @@ func (w *world) input(id fabric.MemberID, change func(*observer, time.Duration) 
 
 func (w *world) set(id fabric.MemberID, h health) {
 	w.hosts[id].health = h
-	w.input(id, func(o *observer, now time.Duration) error { o.setProcess(now, h); return nil })
+	w.input(id, func(o *core, now time.Duration) error { o.setProcess(now, h); return nil })
 }
 
 // elect has all members follow one in the next term.
@@ -161,8 +161,8 @@ func (w *world) elect(leader fabric.MemberID) {
 	}
 }
 
-// TestWhoIsPostedTo holds S1 and S3 to S5. Each case in which nobody is differs by one thing from one in which somebody is.
-func TestWhoIsPostedTo(t *testing.T) {
+// TestCampaignIsRequestedOnlyAfterConfirmedLeaderFailure holds S1 and S3 to S5. Each case in which nobody is differs by one thing from one in which somebody is.
+func TestCampaignIsRequestedOnlyAfterConfirmedLeaderFailure(t *testing.T) {
 	commit := func(id fabric.MemberID, index uint64) func(*world) {
 		return func(w *world) { w.hosts[id].status.commit = index; w.run(timeout) }
 	}
@@ -178,7 +178,7 @@ func TestWhoIsPostedTo(t *testing.T) {
 		for i := range 100 {
 			w.after(time.Duration(i)*20*ms, func() { w.hosts[1].status.commit++ })
 		}
-		w.run(2 * askEvery)
+		w.run(2 * pollInterval)
 	}
 	for _, c := range []struct {
 		name     string
@@ -187,47 +187,47 @@ func TestWhoIsPostedTo(t *testing.T) {
 		steps    []func(*world)
 		want     fabric.MemberID
 	}{
-		{"the leader ends", 3, nil, []func(*world){set(1, ended)}, 2},
+		{"the leader ends", 3, nil, []func(*world){set(1, exited)}, 2},
 		{"it is stopped", 5, nil, []func(*world){set(1, stopped)}, 2},
-		{"its disk hangs", 3, nil, []func(*world){set(1, diskHangs)}, 2},
+		{"its disk hangs", 3, nil, []func(*world){set(1, diskStalled)}, 2},
 		{"its disk hangs under load, and it answers no more", 3, nil, []func(*world){busy, func(w *world) {
 			w.hosts[1].mute = true
-			w.run(2 * askEvery)
-		}, set(1, diskHangs)}, 2},
-		{"the longest log wins", 5, nil, []func(*world){commit(4, 101), set(1, ended)}, 4},
-		{"also if that is new", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.commit++ }, set(1, ended)}, 3},
-		{"but no learner", 4, []fabric.MemberID{4}, []func(*world){commit(4, 101), set(1, ended)}, 2},
-		{"nor a member whose index fell", 5, nil, []func(*world){commit(4, 200), commit(4, 101), set(1, ended)}, 2},
-		{"nor one without an observer", 5, nil, []func(*world){func(w *world) { w.hosts[2].o = nil; w.run(timeout) }, set(1, ended)}, 3},
-		{"nor one whose disk is slow", 5, nil, []func(*world){set(2, diskSlow), set(1, diskHangs)}, 3},
-		{"all disks hang", 3, nil, []func(*world){set(2, diskSlow), set(3, diskSlow), set(1, diskHangs)}, 0},
-		{"the followers' disks recover first", 3, nil, []func(*world){set(2, diskHangs), set(3, diskHangs), set(1, diskHangs), set(2, works), set(3, works)}, 0},
+			w.run(2 * pollInterval)
+		}, set(1, diskStalled)}, 2},
+		{"the longest log wins", 5, nil, []func(*world){commit(4, 101), set(1, exited)}, 4},
+		{"also if that is new", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.commit++ }, set(1, exited)}, 3},
+		{"but no learner", 4, []fabric.MemberID{4}, []func(*world){commit(4, 101), set(1, exited)}, 2},
+		{"nor a member whose index fell", 5, nil, []func(*world){commit(4, 200), commit(4, 101), set(1, exited)}, 2},
+		{"nor one without an observer", 5, nil, []func(*world){func(w *world) { w.hosts[2].o = nil; w.run(timeout) }, set(1, exited)}, 3},
+		{"nor one whose disk is slow", 5, nil, []func(*world){set(2, diskSlow), set(1, diskStalled)}, 3},
+		{"all disks hang", 3, nil, []func(*world){set(2, diskSlow), set(3, diskSlow), set(1, diskStalled)}, 0},
+		{"the followers' disks recover first", 3, nil, []func(*world){set(2, diskStalled), set(3, diskStalled), set(1, diskStalled), set(2, healthy), set(3, healthy)}, 0},
 		{"the leader's disk is only slow", 3, nil, []func(*world){set(1, diskSlow)}, 0},
-		{"with a raised timeout the leader ends", 3, nil, []func(*world){timers(5*timeout, 0), set(1, ended)}, 2},
+		{"with a raised timeout the leader ends", 3, nil, []func(*world){timers(5*timeout, 0), set(1, exited)}, 2},
 		{"with a raised timeout it is stopped", 3, nil, []func(*world){timers(5*timeout, 0), set(1, stopped)}, 0},
-		{"with a raised timeout its disk hangs", 3, nil, []func(*world){timers(5*timeout, 0), set(1, diskHangs)}, 0},
+		{"with a raised timeout its disk hangs", 3, nil, []func(*world){timers(5*timeout, 0), set(1, diskStalled)}, 0},
 		{"it is stopped for less than suspect-after", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped)}, 0},
-		{"it is stopped for longer", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped), func(w *world) { w.run(timeout + beat) }}, 2},
-		{"a follower ends", 3, nil, []func(*world){set(2, ended)}, 0},
-		{"a sync hangs while the leader commits", 3, nil, []func(*world){busy, set(1, diskHangs)}, 0},
+		{"it is stopped for longer", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped), func(w *world) { w.run(timeout + reportInterval) }}, 2},
+		{"a follower ends", 3, nil, []func(*world){set(2, exited)}, 0},
+		{"a sync hangs while the leader commits", 3, nil, []func(*world){busy, set(1, diskStalled)}, 0},
 		{"its next process is not found, and leads", 3, nil, []func(*world){func(w *world) {
 			w.elect(2)
-			w.set(1, ended)
+			w.set(1, exited)
 			w.run(timeout)
-			w.hosts[1].health = works
+			w.hosts[1].health = healthy
 			w.elect(1)
 		}}, 0},
-		{"the leader does not answer its observer", 3, nil, []func(*world){set(1, unsure)}, 0},
+		{"the leader does not answer its observer", 3, nil, []func(*world){set(1, unknown)}, 0},
 		{"the leader's observer ends", 3, nil, []func(*world){func(w *world) { w.hosts[1].o = nil }}, 0},
-		{"it starts again, and cannot ask", 3, nil, []func(*world){set(1, unsure), func(w *world) { w.start(1) }}, 0},
-		{"the leader hands over, and ends", 3, nil, []func(*world){func(w *world) { w.elect(3) }, set(1, ended)}, 0},
-		{"raft has begun to elect", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.leader = 0 }, set(1, ended)}, 0},
-		{"no majority is left", 3, nil, []func(*world){set(3, ended), set(1, ended)}, 0},
-		{"an observer was late", 3, nil, []func(*world){func(w *world) { w.hosts[3].stillUntil = w.now + 3*beat; w.run(4 * beat) }, set(1, ended)}, 0},
-		{"the leader's was, and so sees an old sync", 3, nil, []func(*world){func(w *world) { w.hosts[1].stillUntil = w.now + timeout }, set(1, diskHangs),
-			func(w *world) { w.run(timeout + beat) }, set(1, works)}, 0},
-		{"an observer has just started", 3, nil, []func(*world){func(w *world) { w.start(3) }, set(1, ended)}, 0},
-		{"a member has fast elections of its own", 3, nil, []func(*world){func(w *world) { w.hosts[3].o.aside = true }, set(1, ended)}, 0},
+		{"it starts again, and cannot ask", 3, nil, []func(*world){set(1, unknown), func(w *world) { w.start(1) }}, 0},
+		{"the leader hands over, and ends", 3, nil, []func(*world){func(w *world) { w.elect(3) }, set(1, exited)}, 0},
+		{"raft has begun to elect", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.leader = 0 }, set(1, exited)}, 0},
+		{"no majority is left", 3, nil, []func(*world){set(3, exited), set(1, exited)}, 0},
+		{"an observer was late", 3, nil, []func(*world){func(w *world) { w.hosts[3].pausedUntil = w.now + 3*reportInterval; w.run(4 * reportInterval) }, set(1, exited)}, 0},
+		{"the leader's was, and so sees an old sync", 3, nil, []func(*world){func(w *world) { w.hosts[1].pausedUntil = w.now + timeout }, set(1, diskStalled),
+			func(w *world) { w.run(timeout + reportInterval) }, set(1, healthy)}, 0},
+		{"an observer has just started", 3, nil, []func(*world){func(w *world) { w.start(3) }, set(1, exited)}, 0},
+		{"a member has fast elections of its own", 3, nil, []func(*world){func(w *world) { w.hosts[3].o.standby = true }, set(1, exited)}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, 1, c.members, c.learners...)
@@ -235,7 +235,7 @@ func TestWhoIsPostedTo(t *testing.T) {
 				step(w)
 			}
 			struck := w.now
-			w.run(8 * beat)
+			w.run(8 * reportInterval)
 			if c.want == 0 && len(w.posts) == 0 {
 				return
 			}
@@ -246,33 +246,33 @@ func TestWhoIsPostedTo(t *testing.T) {
 	}
 }
 
-// TestPauses: while each new leader is lost at once, posts come ever more seldom; after a calm the next one comes at once.
-func TestPauses(t *testing.T) {
+// TestPauseDoublesOnRepeatedFailuresAndResets: while each new leader is lost at once, posts come ever more seldom; after a calm the next one comes at once.
+func TestPauseDoublesOnRepeatedFailuresAndResets(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	next := func() time.Duration {
 		lost, n, since := w.hosts[1].status.leader, len(w.posts), w.now
-		w.set(lost, diskHangs)
+		w.set(lost, diskStalled)
 		for len(w.posts) == n && w.now < since+time.Minute {
 			w.run(10 * ms)
 		}
 		took := w.now - since
-		w.set(lost, works)
+		w.set(lost, healthy)
 		w.elect(w.posts[len(w.posts)-1].to)
-		w.run(3 * beat)
-		return took + 3*beat
+		w.run(3 * reportInterval)
+		return took + 3*reportInterval
 	}
 	for i, want := range []time.Duration{0, timeout, 2 * timeout, 4 * timeout} {
-		if got := next(); got < want-beat || got > want+timeout/2 {
+		if got := next(); got < want-reportInterval || got > want+timeout/2 {
 			t.Errorf("post %d after %v, want %v", i+1, got, want)
 		}
 	}
-	if w.run(calmPauses * 8 * timeout); next() > timeout/2 || next() > timeout*3/2 {
+	if w.run(pauseResetFactor * 8 * timeout); next() > timeout/2 || next() > timeout*3/2 {
 		t.Error("the pause stays long")
 	}
 }
 
 // storm breaks members, observers and reports at random, and returns the first breach of S1, S2 or S3.
-func storm(t *testing.T, seed uint64, plant func(*observer)) (posts int, err error) {
+func storm(t *testing.T, seed uint64, plant func(*core)) (posts int, err error) {
 	w := newWorld(t, seed, 3+int(seed%3)*2)
 	w.plant, w.delay, w.loss = plant, time.Duration(1+w.rng.IntN(60))*ms, w.rng.Float64()*0.4
 	lost := map[uint64]bool{} // the leader of a term was
@@ -280,15 +280,15 @@ func storm(t *testing.T, seed uint64, plant func(*observer)) (posts int, err err
 		id, leader := fabric.MemberID(1+w.rng.IntN(len(w.hosts)-1)), w.hosts[1].status.leader
 		switch w.rng.IntN(8) {
 		case 0, 1:
-			w.set(leader, ended+health(w.rng.IntN(3)))
+			w.set(leader, exited+health(w.rng.IntN(3)))
 		case 2:
 			w.start(id)
 		case 3:
-			w.hosts[id].stillUntil = w.now + time.Duration(w.rng.IntN(300))*ms
+			w.hosts[id].pausedUntil = w.now + time.Duration(w.rng.IntN(300))*ms
 		case 4:
 			w.hosts[id].status.commit++
 		case 5:
-			w.set(leader, works)
+			w.set(leader, healthy)
 			w.elect(id)
 		}
 		s := w.hosts[1].status
@@ -309,10 +309,10 @@ func storm(t *testing.T, seed uint64, plant func(*observer)) (posts int, err err
 
 const storms = 30
 
-func TestStorms(t *testing.T) {
+func TestRandomFaultsPreserveInvariants(t *testing.T) {
 	all := 0
 	for seed := range uint64(storms) {
-		posts, err := storm(t, seed, func(*observer) {})
+		posts, err := storm(t, seed, func(*core) {})
 		if all += posts; err != nil {
 			t.Errorf("seed %d: %v", seed, err)
 		}
@@ -322,12 +322,12 @@ func TestStorms(t *testing.T) {
 	}
 }
 
-func TestStormsFindBugs(t *testing.T) {
-	for name, plant := range map[string]func(*observer){
-		"there is no pause": func(o *observer) { o.pause = 0 },
-		"a silent observer is a lost leader": func(o *observer) {
-			if p := o.peers[o.status.leader]; p != nil && o.reportedAt > p.at+beat {
-				p.health, p.term, p.at = ended, o.status.term, o.reportedAt
+func TestRandomFaultsDetectPlantedBugs(t *testing.T) {
+	for name, plant := range map[string]func(*core){
+		"there is no pause": func(o *core) { o.pause = 0 },
+		"a silent observer is a lost leader": func(o *core) {
+			if p := o.peers[o.status.leader]; p != nil && o.reportedAt > p.at+reportInterval {
+				p.health, p.term, p.at = exited, o.status.term, o.reportedAt
 			}
 		},
 	} {

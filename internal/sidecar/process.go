@@ -19,16 +19,16 @@ import (
 )
 
 const (
-	// lookOften is how often the process of a leader is looked at, and lookSeldom any other. It is stopped when two looks say so.
-	lookOften  = 25 * time.Millisecond
-	lookSeldom = 250 * time.Millisecond
+	// leaderCheckInterval is how often the process of a leader is looked at, and lookSeldom any other. It is stopped when two looks say so.
+	leaderCheckInterval = 25 * time.Millisecond
+	checkInterval       = 250 * time.Millisecond
 	// A sync is slow after 1/slowShare of the time after which it hangs. So if all disks stall
 	// together, the followers' observers know before the leader's does, although they look less often.
 	slowShare = 4
 	// tcpListen is the state of a socket in /proc/net/tcp.
 	tcpListen = 10
 
-	seeProcesses = "the observer has to run as root or as etcd's user, in the host's namespaces of processes and of the network"
+	processAccessHint = "the observer has to run as root or as etcd's user, in the host's namespaces of processes and of the network"
 )
 
 func procFile(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
@@ -85,16 +85,16 @@ func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 			return pid, nil
 		}
 	}
-	return 0, fmt.Errorf("the process that listens at %s cannot be seen: %s", at, seeProcesses)
+	return 0, fmt.Errorf("the process that listens at %s cannot be seen: %s", at, processAccessHint)
 }
 
 // process is one run of the member.
 type process struct {
-	pid   int
-	fd    *os.File       // readable when it has ended
-	ended chan struct{}  // closed then
-	stat  *os.File       // kept open: that is most of the cost of a look
-	syncs *fsync.Watcher // nil: they cannot be seen here
+	pid    int
+	fd     *os.File       // readable when it has ended
+	exited chan struct{}  // closed then
+	stat   *os.File       // kept open: that is most of the cost of a look
+	syncs  *fsync.Watcher // nil: they cannot be seen here
 }
 
 // openProcess leaves the waiting to Go's poller. While a thread waits in a system call of its own, the runtime
@@ -104,7 +104,7 @@ func openProcess(pid int) (*process, error) {
 	if err != nil {
 		return nil, fmt.Errorf("watch process %d, which needs Linux 5.3: %w", pid, err)
 	}
-	p := &process{pid: pid, fd: os.NewFile(uintptr(fd), "pidfd"), ended: make(chan struct{})}
+	p := &process{pid: pid, fd: os.NewFile(uintptr(fd), "pidfd"), exited: make(chan struct{})}
 	raw, err := p.fd.SyscallConn()
 	if err == nil {
 		p.stat, err = os.Open(procFile(pid, "stat"))
@@ -116,7 +116,7 @@ func openProcess(pid int) (*process, error) {
 	}
 	go func() {
 		if raw.Read(readable) == nil {
-			close(p.ended)
+			close(p.exited)
 		}
 	}()
 	return p, nil
@@ -134,19 +134,19 @@ func (p *process) close() {
 func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bool, tell func(health)) {
 	var told, before health
 	for {
-		every := lookSeldom
+		every := checkInterval
 		if leads() {
-			every = lookOften
+			every = leaderCheckInterval
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-p.ended:
-			tell(ended)
+		case <-p.exited:
+			tell(exited)
 			return
 		case <-time.After(every):
 		}
-		h := p.look(hang)
+		h := p.check(hang)
 		if h != told && (h != stopped || before == stopped) {
 			told = h
 			tell(h)
@@ -155,11 +155,11 @@ func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bo
 	}
 }
 
-func (p *process) look(hang time.Duration) health {
+func (p *process) check(hang time.Duration) health {
 	var head [128]byte // numbers only follow
 	n, err := p.stat.ReadAt(head[:], 0)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return unsure
+		return unknown
 	}
 	stat := head[:n]
 	// The state follows the name, which is in parentheses and may hold anything.
@@ -168,10 +168,10 @@ func (p *process) look(hang time.Duration) health {
 	}
 	if p.syncs != nil {
 		if d, err := p.syncs.Oldest(); err == nil && d >= hang {
-			return diskHangs
+			return diskStalled
 		} else if err == nil && d >= hang/slowShare {
 			return diskSlow
 		}
 	}
-	return works
+	return healthy
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestSquatter: who listens on the member's port is not the member, unless it is its user.
-func TestSquatter(t *testing.T) {
+// TestListenerIgnoresProcessOfOtherUser: who listens on the member's port is not the member, unless it is its user.
+func TestListenerIgnoresProcessOfOtherUser(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -11,17 +11,17 @@ import (
 type health uint8
 
 const (
-	unsure health = iota // the member does not answer, or the observer cannot trust what it sees
-	works
+	unknown health = iota // the member does not answer, or the observer cannot trust what it sees
+	healthy
 	diskSlow // a sync lasts long enough that the member should not campaign, but not to replace it
 	// From here on a leader is lost.
-	ended
+	exited
 	stopped
-	diskHangs
-	healths
+	diskStalled
+	numHealths
 )
 
-func (h health) lost() bool { return h >= ended }
+func (h health) lost() bool { return h >= exited }
 
 func (h health) String() string {
 	return [...]string{"does not answer", "works", "has a slow disk", "has ended", "is stopped", "waits for its disk"}[h]
@@ -49,7 +49,7 @@ func (r *report) append(b []byte) []byte {
 
 // parseReport takes only what is about the member whose observer was dialled.
 func parseReport(b []byte, cluster uint64, from fabric.MemberID) (r report, err error) {
-	if len(b) < reportHead || health(b[16]) >= healths {
+	if len(b) < reportHead || health(b[16]) >= numHealths {
 		return r, fmt.Errorf("%d bytes are no report of an observer", len(b))
 	}
 	r.cluster, r.term, r.health = binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), health(b[16])

@@ -25,21 +25,21 @@ import (
 )
 
 const (
-	// membersEvery is how often the member is asked who the others are, and whether it arbitrates itself.
-	membersEvery = 2 * time.Second
+	// membersInterval is how often the member is asked who the others are, and whether it arbitrates itself.
+	membersInterval = 2 * time.Second
 	// restoredAfter so long with a leader in a term that was over, the cluster is another one. A member that starts shows old terms briefly.
 	restoredAfter = 30 * time.Second
-	// sayEvery bounds the warnings about one trouble that lasts.
-	sayEvery = time.Minute
-	// portAbove the peer port is that of observers. etcd-dv has datagrams on the peer port itself.
-	portAbove = 1
+	// warnInterval bounds the warnings about one trouble that lasts.
+	warnInterval = time.Minute
+	// portOffset the peer port is that of observers. etcd-dv has datagrams on the peer port itself.
+	portOffset = 1
 )
 
 // waiting is the trouble of an observer without a member.
 const waiting = "waiting for the member"
 
-// LogPosted is the message of the log after each post.
-const LogPosted = "the member was told to campaign"
+// LogCampaignRequested is the message of the log after each post.
+const LogCampaignRequested = "the member was told to campaign"
 
 // Config says what an observer watches. Settings and Owners are required.
 type Config struct {
@@ -74,15 +74,15 @@ type runner struct {
 	group  *errgroup.Group
 
 	// What the observer wants, each for a goroutine of its own. One more waits at most.
-	asks  chan struct{}
-	posts chan status
-	timer *time.Timer
+	polls     chan struct{}
+	campaigns chan status
+	timer     *time.Timer
 
-	mu      sync.Mutex           // guards the fields below
-	o       *observer            // nil until the member has answered
-	noted   State                // what o does not know
-	peerURL string               // the member's own
-	said    map[string]time.Time // when the log has warned of each trouble last
+	mu           sync.Mutex           // guards the fields below
+	core         *core                // nil until the member has answered
+	partialState State                // what o does not know
+	peerURL      string               // the member's own
+	warnedAt     map[string]time.Time // when the log has warned of each trouble last
 }
 
 // Run observes a member until ctx ends. It waits for a member that does not run or answer yet, and stays on standby while the
@@ -90,12 +90,12 @@ type runner struct {
 // It fails if the settings cannot be used, or if another member or a restored one has taken the place of this one.
 func Run(ctx context.Context, cfg Config) error {
 	r := &runner{
-		Config: cfg, asks: make(chan struct{}, 1), posts: make(chan status, 1),
-		timer: time.NewTimer(0), said: map[string]time.Time{},
-		noted: State{WhyNotReady: waiting, WhyNotDisk: waiting},
+		Config: cfg, polls: make(chan struct{}, 1), campaigns: make(chan status, 1),
+		timer: time.NewTimer(0), warnedAt: map[string]time.Time{},
+		partialState: State{NotReadyReason: waiting, DiskMonitoringError: waiting},
 	}
 	r.Logger = cmp.Or(r.Logger, zap.NewNop())
-	id, at, err := r.read()
+	id, at, err := r.parseSettings()
 	if err != nil {
 		return err
 	}
@@ -114,13 +114,13 @@ func Run(ctx context.Context, cfg Config) error {
 	if r.Pages != nil {
 		r.Pages.HandleFunc("GET "+StatePath, r.serveState)
 	}
-	if !r.await(ctx, func() error { return r.meet(ctx, &id) }) {
+	if !r.await(ctx, func() error { return r.connectMember(ctx, &id) }) {
 		return nil
 	}
 	defer r.member.close()
 	r.mu.Lock()
 	r.began = time.Now()
-	r.o, err = newObserver(id, uint64(r.began.UnixNano()))
+	r.core, err = newCore(id, uint64(r.began.UnixNano()))
 	r.mu.Unlock()
 	if err != nil {
 		return err
@@ -128,14 +128,14 @@ func Run(ctx context.Context, cfg Config) error {
 	r.Logger.Info("observing", zap.String("name", r.Settings.get("name")), zap.Stringer("member", id.self), zap.String("cluster", strconv.FormatUint(id.cluster, 16)),
 		zap.Stringer("udp", at), zap.Duration("election-timeout", id.election), zap.Bool("dry-run", r.DryRun))
 	r.group, ctx = errgroup.WithContext(ctx)
-	for _, f := range []func(context.Context) error{r.links.serve, r.tick, r.watch, r.ask, r.post, r.followMembers} {
+	for _, f := range []func(context.Context) error{r.links.serve, r.tick, r.watch, r.pollStatus, r.requestCampaigns, r.followMembers} {
 		r.group.Go(func() error { return f(ctx) })
 	}
 	return r.group.Wait()
 }
 
-// read returns what the settings say, and where this observer listens.
-func (r *runner) read() (id identity, at *net.UDPAddr, err error) {
+// parseSettings returns what the settings say, and where this observer listens.
+func (r *runner) parseSettings() (id identity, at *net.UDPAddr, err error) {
 	var errs [3]error
 	if id.suspectAfter = r.SuspectAfter; r.SuspectAfter < 0 {
 		errs[2] = fmt.Errorf("--suspect-after=%v is negative: use a duration like 50ms, or leave it out", r.SuspectAfter)
@@ -151,7 +151,7 @@ func (r *runner) read() (id identity, at *net.UDPAddr, err error) {
 	if err := errors.Join(errs[:]...); err != nil {
 		return id, nil, err
 	}
-	if at = (&net.UDPAddr{IP: r.peerAt.IP, Port: cmp.Or(r.Port, r.peerAt.Port+portAbove)}); at.Port == r.peerAt.Port {
+	if at = (&net.UDPAddr{IP: r.peerAt.IP, Port: cmp.Or(r.Port, r.peerAt.Port+portOffset)}); at.Port == r.peerAt.Port {
 		return id, nil, fmt.Errorf("--port=%d is the peer port, on which etcd-dv has datagrams: use another one", r.Port)
 	}
 	if strings.Count(r.Settings.get("listen-peer-urls"), ",") > 0 {
@@ -166,11 +166,11 @@ func (r *runner) pidNow() int { return int(r.pid.Load()) }
 func (r *runner) await(ctx context.Context, try func() error) bool {
 	for {
 		err := try()
-		if r.say(waiting, err); err == nil {
+		if r.warn(waiting, err); err == nil {
 			return true
 		}
-		r.note(func(s *State) { s.WhyNotReady = waiting + ": " + err.Error() })
-		if !sleep(ctx, lookSeldom) {
+		r.updateState(func(s *State) { s.NotReadyReason = waiting + ": " + err.Error() })
+		if !sleep(ctx, checkInterval) {
 			return false
 		}
 	}
@@ -184,8 +184,8 @@ func (r *runner) find() error {
 	return err
 }
 
-// meet finds the member, and asks who it is.
-func (r *runner) meet(ctx context.Context, id *identity) (err error) {
+// connectMember finds the member, and asks who it is.
+func (r *runner) connectMember(ctx context.Context, id *identity) (err error) {
 	if err := r.find(); err != nil {
 		return err
 	}
@@ -201,14 +201,14 @@ func (r *runner) meet(ctx context.Context, id *identity) (err error) {
 	return nil
 }
 
-// say warns of a trouble when it begins, and again while it lasts; nil: it is over.
-func (r *runner) say(trouble string, err error) {
+// warn warns of a trouble when it begins, and again while it lasts; nil: it is over.
+func (r *runner) warn(trouble string, err error) {
 	r.mu.Lock()
-	due := err != nil && time.Since(r.said[trouble]) >= sayEvery
+	due := err != nil && time.Since(r.warnedAt[trouble]) >= warnInterval
 	if due {
-		r.said[trouble] = time.Now()
+		r.warnedAt[trouble] = time.Now()
 	} else if err == nil {
-		delete(r.said, trouble)
+		delete(r.warnedAt, trouble)
 	}
 	r.mu.Unlock()
 	if due && !errors.Is(err, context.Canceled) {
@@ -228,21 +228,21 @@ func sleep(ctx context.Context, d time.Duration) bool {
 func (r *runner) now() time.Duration { return time.Since(r.began) }
 
 // input gives the observer something, and has done what it wants. Nothing here waits.
-func (r *runner) input(change func(o *observer, now time.Duration)) {
+func (r *runner) input(change func(o *core, now time.Duration)) {
 	r.mu.Lock()
 	now := r.now()
-	out := r.o.input(now, func() { change(r.o, now) })
+	out := r.core.input(now, func() { change(r.core, now) })
 	if out.report != nil {
 		r.links.publish(out.report)
 	}
-	r.timer.Reset(r.o.deadline - now)
-	s := r.o.status
+	r.timer.Reset(r.core.deadline - now)
+	s := r.core.status
 	r.mu.Unlock()
-	r.leads.Store(s.leader == r.o.self)
-	offer(r.asks, struct{}{}, out.ask)
-	offer(r.posts, out.post, out.post.term != 0)
+	r.leads.Store(s.leader == r.core.self)
+	offer(r.polls, struct{}{}, out.poll)
+	offer(r.campaigns, out.campaign, out.campaign.term != 0)
 	if out.lost.lost() {
-		r.note(func(s *State) { s.LeadersLost++ })
+		r.updateState(func(s *State) { s.LeadersLost++ })
 		r.Logger.Info("the leader "+out.lost.String(), zap.Stringer("leader", s.leader), zap.Uint64("term", s.term))
 	}
 }
@@ -271,7 +271,7 @@ func serve[T any](ctx context.Context, c <-chan T, do func(T) error) error {
 }
 
 func (r *runner) tick(ctx context.Context) error {
-	return serve(ctx, r.timer.C, func(time.Time) error { r.input(func(*observer, time.Duration) {}); return nil })
+	return serve(ctx, r.timer.C, func(time.Time) error { r.input(func(*core, time.Duration) {}); return nil })
 }
 
 // watch follows the member from process to process.
@@ -288,13 +288,13 @@ func (r *runner) watch(ctx context.Context) error {
 		}
 		var err error
 		p.syncs, err = fsync.Watch(p.pid)
-		r.say("a disk that hangs will not be seen", err)
-		r.note(func(s *State) {
-			if s.SeesDisk, s.WhyNotDisk = err == nil, ""; err != nil {
-				s.WhyNotDisk = err.Error()
+		r.warn("a disk that hangs will not be seen", err)
+		r.updateState(func(s *State) {
+			if s.DiskMonitoring, s.DiskMonitoringError = err == nil, ""; err != nil {
+				s.DiskMonitoringError = err.Error()
 			}
 		})
-		p.watch(ctx, r.o.election/2, r.leads.Load, func(h health) { r.input(func(o *observer, now time.Duration) { o.setProcess(now, h) }) })
+		p.watch(ctx, r.core.election/2, r.leads.Load, func(h health) { r.input(func(o *core, now time.Duration) { o.setProcess(now, h) }) })
 		r.group.Go(func() error { p.close(); return nil }) // the kernel takes a second
 		if ctx.Err() != nil {
 			return nil
@@ -302,13 +302,13 @@ func (r *runner) watch(ctx context.Context) error {
 	}
 }
 
-func (r *runner) ask(ctx context.Context) error {
+func (r *runner) pollStatus(ctx context.Context) error {
 	var term uint64          // the highest one
 	var termAt time.Duration // when it was shown last, or no leader was
-	return serve(ctx, r.asks, func(struct{}) error {
+	return serve(ctx, r.polls, func(struct{}) error {
 		asked := r.now()
 		s, err := r.member.status(ctx)
-		if r.say("the member does not answer", err); err != nil {
+		if r.warn("the member does not answer", err); err != nil {
 			termAt = asked
 			return nil
 		}
@@ -317,21 +317,21 @@ func (r *runner) ask(ctx context.Context) error {
 		} else if asked-termAt > restoredAfter {
 			return fmt.Errorf("the term has fallen from %d to %d, as after a restore: start the observer again", term, s.RaftTerm)
 		}
-		if s.Header.ClusterId != r.o.cluster || fabric.MemberID(s.Header.MemberId) != r.o.self {
-			return fmt.Errorf("member %x of cluster %x has taken the place of %s: start the observer again", s.Header.MemberId, s.Header.ClusterId, r.o.self)
+		if s.Header.ClusterId != r.core.cluster || fabric.MemberID(s.Header.MemberId) != r.core.self {
+			return fmt.Errorf("member %x of cluster %x has taken the place of %s: start the observer again", s.Header.MemberId, s.Header.ClusterId, r.core.self)
 		}
-		r.input(func(o *observer, now time.Duration) {
+		r.input(func(o *core, now time.Duration) {
 			o.setStatus(now, status{asked, s.RaftTerm, fabric.MemberID(s.Leader), s.RaftIndex})
 		})
 		return nil
 	})
 }
 
-func (r *runner) post(ctx context.Context) error {
-	return serve(ctx, r.posts, func(was status) error {
+func (r *runner) requestCampaigns(ctx context.Context) error {
+	return serve(ctx, r.campaigns, func(was status) error {
 		lg := r.Logger.With(zap.Stringer("leader", was.leader), zap.Uint64("term", was.term))
 		if r.DryRun {
-			r.note(func(s *State) { s.Posts.DryRun++ })
+			r.updateState(func(s *State) { s.CampaignRequests.DryRun++ })
 			lg.Info("dry run: the member would be told to campaign now")
 			return nil
 		}
@@ -343,16 +343,16 @@ func (r *runner) post(ctx context.Context) error {
 		r.mu.Unlock()
 		secure, err := r.links.clientTLS()
 		if err == nil {
-			err = r.member.post(ctx, at, secure, was)
+			err = r.member.requestCampaign(ctx, at, secure, was)
 		}
 		switch {
 		case err == nil:
-			r.note(func(s *State) { s.Posts.Sent++ })
-			lg.Info(LogPosted)
-		case errors.Is(err, errMovedOn):
-			r.note(func(s *State) { s.Posts.Needless++ })
+			r.updateState(func(s *State) { s.CampaignRequests.Sent++ })
+			lg.Info(LogCampaignRequested)
+		case errors.Is(err, errTermChanged):
+			r.updateState(func(s *State) { s.CampaignRequests.Unnecessary++ })
 		default:
-			r.note(func(s *State) { s.Posts.Failed++ })
+			r.updateState(func(s *State) { s.CampaignRequests.Failed++ })
 			lg.Warn("the member could not be told to campaign: raft's own timers decide", zap.Error(err))
 		}
 		return nil

@@ -135,7 +135,7 @@ func FromPid(pid int) (Settings, error) {
 	args, err := os.ReadFile(procFile(pid, "cmdline"))
 	env, err2 := os.ReadFile(procFile(pid, "environ"))
 	if err := cmp.Or(err, err2); err != nil {
-		return nil, fmt.Errorf("read the settings of process %d: %w: %s", pid, err, seeProcesses)
+		return nil, fmt.Errorf("read the settings of process %d: %w: %s", pid, err, processAccessHint)
 	}
 	return FromFlags(strings.Split(string(args), "\x00"), strings.Split(string(env), "\x00"), func(path string) string { return inProcess(pid, path) })
 }

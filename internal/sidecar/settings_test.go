@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestSettings(t *testing.T) {
+func TestSettingsAreReadFromEverySource(t *testing.T) {
 	const k3s = "5s udp=:2381 client=https://127.0.0.1:2379 /proc/7/root/var/lib/rancher/k3s/server/tls/etcd/peer-ca.crt [etcd-peer other]"
 	flags := func(env string, args ...string) func() (Settings, error) {
 		return func() (Settings, error) { return FromFlags(args, []string{env}, nil) }
@@ -30,7 +30,7 @@ func TestSettings(t *testing.T) {
 		s, err := c.read()
 		got := fmt.Sprint(err)
 		if err == nil {
-			id, at, err := (&runner{Config: Config{Settings: s}}).read()
+			id, at, err := (&runner{Config: Config{Settings: s}}).parseSettings()
 			client, _ := s.url("listen-client-urls")
 			if got = fmt.Sprintf("%v udp=%v client=%v %s %v", id.election, at, client, s.peerTLS(7).TrustedCAFile, s.peerTLS(7).AllowedCNs); err != nil {
 				got = err.Error()

@@ -23,76 +23,76 @@ type State struct {
 	Term   uint64 `json:"term"`
 	Leader string `json:"leader,omitempty"`
 	// Ready: it would take part in replacing a lost leader now.
-	Ready       bool   `json:"ready"`
-	WhyNotReady string `json:"why_not_ready,omitempty"`
-	DryRun      bool   `json:"dry_run"`
+	Ready          bool   `json:"ready"`
+	NotReadyReason string `json:"not_ready_reason,omitempty"`
+	DryRun         bool   `json:"dry_run"`
 	// Standby reports that the observer is not ready because the member has fast elections of its own.
 	Standby bool `json:"standby"`
-	// Heard and NotHeard are the other members, by whether reports of their observers arrive.
-	Heard       []string `json:"heard"`
-	NotHeard    []string `json:"not_heard"`
-	SeesDisk    bool     `json:"sees_disk"`
-	WhyNotDisk  string   `json:"why_not_disk,omitempty"`
-	LeadersLost uint64   `json:"leaders_lost"`
-	Posts       Posts    `json:"posts"`
+	// Reachable and NotHeard are the other members, by whether reports of their observers arrive.
+	Reachable           []string         `json:"reachable"`
+	Unreachable         []string         `json:"unreachable"`
+	DiskMonitoring      bool             `json:"disk_monitoring"`
+	DiskMonitoringError string           `json:"disk_monitoring_error,omitempty"`
+	LeadersLost         uint64           `json:"leaders_lost"`
+	CampaignRequests    CampaignRequests `json:"campaign_requests"`
 }
 
-// Posts counts the times that a majority wanted the member to campaign, by what came of it.
-type Posts struct {
-	Sent     uint64 `json:"sent"`
-	DryRun   uint64 `json:"dry_run"`
-	Needless uint64 `json:"needless"`
-	Failed   uint64 `json:"failed"`
+// CampaignRequests counts the times that a majority wanted the member to campaign, by what came of it.
+type CampaignRequests struct {
+	Sent        uint64 `json:"sent"`
+	DryRun      uint64 `json:"dry_run"`
+	Unnecessary uint64 `json:"unnecessary"`
+	Failed      uint64 `json:"failed"`
 }
 
-// note changes what the runner keeps of its state.
-func (r *runner) note(change func(*State)) {
+// updateState changes what the runner keeps of its state.
+func (r *runner) updateState(change func(*State)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	change(&r.noted)
+	change(&r.partialState)
 }
 
 func (r *runner) state() State {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := r.noted
-	s.Name, s.DryRun, s.Heard, s.NotHeard = r.Settings.get("name"), r.DryRun, []string{}, []string{}
-	if r.o != nil {
-		r.o.describe(r.now(), &s)
+	s := r.partialState
+	s.Name, s.DryRun, s.Reachable, s.Unreachable = r.Settings.get("name"), r.DryRun, []string{}, []string{}
+	if r.core != nil {
+		r.core.describe(r.now(), &s)
 	}
 	return s
 }
 
-func (o *observer) describe(now time.Duration, s *State) {
+func (o *core) describe(now time.Duration, s *State) {
 	s.Member, s.Cluster, s.Term = o.self.String(), strconv.FormatUint(o.cluster, 16), o.status.term
 	if o.status.leader != 0 {
 		s.Leader = o.status.leader.String()
 	}
-	s.WhyNotReady = o.whyNotReady(now)
-	s.Ready, s.Standby = s.WhyNotReady == "", o.aside
+	s.NotReadyReason = o.whyNotReady(now)
+	s.Ready, s.Standby = s.NotReadyReason == "", o.standby
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {
-		if o.hears(now, id) {
-			s.Heard = append(s.Heard, id.String())
+		if o.isReachable(now, id) {
+			s.Reachable = append(s.Reachable, id.String())
 		} else {
-			s.NotHeard = append(s.NotHeard, id.String())
+			s.Unreachable = append(s.Unreachable, id.String())
 		}
 	}
 }
 
-func (o *observer) hears(now time.Duration, id fabric.MemberID) bool {
+func (o *core) isReachable(now time.Duration, id fabric.MemberID) bool {
 	p := o.peers[id]
-	return p != nil && p.at != 0 && now < p.at+reportFor
+	return p != nil && p.at != 0 && now < p.at+reportTTL
 }
 
 // whyNotReady is for people, and decides nothing. An observer that is cut off is willing, and of no use.
-func (o *observer) whyNotReady(now time.Duration) string {
+func (o *core) whyNotReady(now time.Duration) string {
 	heard := 0
 	for _, id := range o.voters {
-		if id == o.self || o.hears(now, id) {
+		if id == o.self || o.isReachable(now, id) {
 			heard++
 		}
 	}
-	why := o.whyIdle(now)
+	why := o.abstainReason(now)
 	if why == "" && heard <= len(o.voters)/2 {
 		return "it hears too few other observers"
 	}

@@ -14,30 +14,30 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestReadyTakesOthers: an observer behind a firewall must not look well.
-func TestReadyTakesOthers(t *testing.T) {
+// TestReadyRequiresReachableMajority: an observer behind a firewall must not look well.
+func TestReadyRequiresReachableMajority(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	state := func(id fabric.MemberID) (s State) {
 		w.hosts[id].o.describe(w.now-w.hosts[id].began, &s)
 		return s
 	}
 	w.run(2 * timeout)
-	if s := state(2); !s.Ready || len(s.Heard) != 2 || len(s.NotHeard) != 0 || s.Leader == "" || s.Term == 0 {
+	if s := state(2); !s.Ready || len(s.Reachable) != 2 || len(s.Unreachable) != 0 || s.Leader == "" || s.Term == 0 {
 		t.Errorf("with all others: %+v", s)
 	}
 	w.hosts[3].o = nil
 	w.run(timeout)
-	if s := state(2); !s.Ready || fmt.Sprint(s.Heard, s.NotHeard) != "[1] [3]" {
+	if s := state(2); !s.Ready || fmt.Sprint(s.Reachable, s.Unreachable) != "[1] [3]" {
 		t.Errorf("with one other: %+v", s)
 	}
 	w.loss = 1
 	w.run(timeout)
-	if s := state(2); s.Ready || !strings.Contains(s.WhyNotReady, "too few") {
+	if s := state(2); s.Ready || !strings.Contains(s.NotReadyReason, "too few") {
 		t.Errorf("alone: %+v", s)
 	}
 }
 
-func TestExplain(t *testing.T) {
+func TestExplainAddsHintsToConnectionErrors(t *testing.T) {
 	for err, want := range map[error]string{
 		&quic.ApplicationError{Remote: true}: "when it ends", &quic.IdleTimeoutError{}: "firewalls", errors.New("other"): "other",
 	} {
@@ -47,7 +47,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-func TestProcess(t *testing.T) {
+func TestWatchReportsStopResumeAndExit(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "sleep", "600")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -58,12 +58,12 @@ func TestProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.close()
-	told := make(chan health, healths)
+	told := make(chan health, numHealths)
 	go p.watch(t.Context(), timeout, func() bool { return true }, func(h health) { told <- h })
 	for _, step := range []struct {
 		signal syscall.Signal
 		want   health
-	}{{0, works}, {syscall.SIGSTOP, stopped}, {syscall.SIGCONT, works}, {syscall.SIGKILL, ended}} {
+	}{{0, healthy}, {syscall.SIGSTOP, stopped}, {syscall.SIGCONT, healthy}, {syscall.SIGKILL, exited}} {
 		cmd.Process.Signal(step.signal)
 		select {
 		case got := <-told:
