@@ -12,42 +12,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process is what /proc shows of the watched one. eBPF names it and its threads
-// by their inner ids, those of its own pid namespace; /proc by the outer ones, ours.
+// A process gives access to the /proc entries of the watched process. eBPF identifies the process
+// and its threads by their inner IDs, from its own PID namespace. /proc uses the outer IDs, from
+// the watcher's namespace.
 type process struct {
-	// dir is /proc/PID. It stays that of this process if the id is used again.
+	// dir is /proc/PID. It keeps referring to this process even if the PID is reused.
 	dir                             *os.File
 	namespaceDevice, namespaceInode uint64
 	innerID                         uint32
-	// outerIDs has the threads that were there at the last look, by inner id.
+	// outerIDs maps inner to outer thread IDs, as of the last scan.
 	outerIDs map[uint32]string
 }
 
 func openProcess(pid int) (*process, error) {
 	dir, err := os.Open("/proc/" + strconv.Itoa(pid))
 	if err != nil {
-		return nil, fmt.Errorf("process %d: %w: name a running process, and share its pid namespace (hostPID)", pid, err)
+		return nil, fmt.Errorf("process %d: %w: specify a running process, and share its PID namespace (hostPID)", pid, err)
 	}
 	p := &process{dir: dir}
 	if err := p.identify(); err != nil {
 		dir.Close()
 		if errors.Is(err, fs.ErrPermission) {
-			return nil, fmt.Errorf("look at process %d: %w: give CAP_SYS_PTRACE, and CAP_DAC_READ_SEARCH "+
-				"if it is another user's; if that is so, look at AppArmor, SELinux and kernel.yama.ptrace_scope", pid, err)
+			return nil, fmt.Errorf("inspect process %d: %w: grant CAP_SYS_PTRACE, and CAP_DAC_READ_SEARCH "+
+				"if it belongs to another user; if these are granted, check AppArmor, SELinux and kernel.yama.ptrace_scope", pid, err)
 		}
-		return nil, fmt.Errorf("look at process %d: %w", pid, err)
+		return nil, fmt.Errorf("inspect process %d: %w", pid, err)
 	}
 	return p, nil
 }
 
 func (p *process) identify() (err error) {
-	// Of all that is read later, this takes the most rights.
+	// Check permissions early with the file that requires the most privileges.
 	if _, err := os.ReadFile(pathIn(p.dir, "syscall")); err != nil {
 		return err
 	}
 	var ns unix.Stat_t
 	if err := unix.Stat(pathIn(p.dir, "ns/pid"), &ns); err != nil {
-		return fmt.Errorf("its pid namespace: %w", err)
+		return fmt.Errorf("stat PID namespace: %w", err)
 	}
 	// Within the kernel a device's minor number has 20 bits.
 	p.namespaceDevice = uint64(unix.Major(uint64(ns.Dev)))<<20 | uint64(unix.Minor(uint64(ns.Dev)))
@@ -56,7 +57,8 @@ func (p *process) identify() (err error) {
 	return err
 }
 
-// waitsForDisk reports whether the thread sleeps in one of the calls, on a regular file that is no log.
+// waitsForDisk reports whether the thread is sleeping in a watched system call on a regular file
+// that is not a log.
 func (p *process) waitsForDisk(thread uint32) (bool, error) {
 	outer, err := p.outerID(thread)
 	if err != nil {
@@ -67,13 +69,14 @@ func (p *process) waitsForDisk(thread uint32) (bool, error) {
 		delete(p.outerIDs, thread)
 		return false, err
 	}
-	// It says "running" of a thread that has a core or waits for one.
+	// The file contains "running" if the thread is on a CPU or runnable.
 	var number, fd int
 	if n, _ := fmt.Sscanf(string(text), "%d 0x%x", &number, &fd); n < 2 ||
 		fd <= unix.Stderr || !slices.ContainsFunc(calls, func(c call) bool { return c.number == number }) {
 		return false, nil
 	}
-	// Without DONT_SYNC a network file system would ask its server, which may be what hangs.
+	// Without DONT_SYNC, a network file system would contact its server, which may be the cause of
+	// the stall.
 	var file unix.Statx_t
 	if err := unix.Statx(int(p.dir.Fd()), "fd/"+strconv.Itoa(fd), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &file); err != nil {
 		return false, fmt.Errorf("file descriptor %d: %w", fd, err)
@@ -85,7 +88,7 @@ func (p *process) waitsForDisk(thread uint32) (bool, error) {
 	return err == nil && flags&unix.O_APPEND == 0, err
 }
 
-// outerID returns the name of a thread's folder in /proc.
+// outerID returns the name of a thread's directory in /proc.
 func (p *process) outerID(thread uint32) (string, error) {
 	if outer, ok := p.outerIDs[thread]; ok {
 		return outer, nil
@@ -121,13 +124,14 @@ func (p *process) number(file, key string, base int) (uint32, error) {
 			return uint32(n), err
 		}
 	}
-	return 0, fmt.Errorf("its %s has no line %s", file, key)
+	return 0, fmt.Errorf("process file %s has no %s line", file, key)
 }
 
-// gone reports whether err says that a process, a thread or a file descriptor is no more.
+// gone reports whether err means that a process, thread or file descriptor no longer exists.
 func gone(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESRCH) }
 
-// pathIn returns a path to name in an open folder. Unlike with os.Root, links may lead out of it.
+// pathIn returns a path to name within the open directory dir. Unlike with os.Root, symbolic links
+// may lead outside it.
 func pathIn(dir *os.File, name string) string {
 	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)
 }

@@ -13,14 +13,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Where the programs keep things on their stack. The first two are a struct bpf_pidns_info.
+// These are offsets on the stack of the eBPF programs. The first two form a struct bpf_pidns_info.
 const (
 	threadAt  = -8
 	processAt = -4
 	timeAt    = -16
 )
 
-// onEnter is: began[thread] = now.
+// onEnter returns the program that executes began[thread] = now.
 func onEnter(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
 	return program("enter", p, asm.Instructions{
 		asm.FnKtimeGetNs.Call(),
@@ -33,7 +33,8 @@ func onEnter(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
 	})
 }
 
-// onExit is: delete(began, thread). It runs for calls that were interrupted and threads that were killed, too.
+// onExit returns the program that executes delete(began, thread). It also runs for interrupted
+// calls and killed threads.
 func onExit(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
 	return program("exit", p, asm.Instructions{
 		asm.LoadMapPtr(asm.R1, began.FD()),
@@ -42,27 +43,28 @@ func onExit(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
 	})
 }
 
-// program runs body for the threads of p alone. AttachTo is how the names of its tracepoints begin.
+// program returns a program that runs body only for the threads of p. Its AttachTo field is the
+// prefix of the tracepoint names.
 func program(when string, p *process, body asm.Instructions) *ebpf.ProgramSpec {
 	all := append(asm.Instructions{
 		asm.LoadImm(asm.R1, int64(p.namespaceDevice), asm.DWord),
 		asm.LoadImm(asm.R2, int64(p.namespaceInode), asm.DWord),
 		asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, threadAt),
 		asm.Mov.Imm(asm.R4, 8),
-		asm.FnGetNsCurrentPidTgid.Call(), // zeroes both numbers for a thread of another namespace
+		asm.FnGetNsCurrentPidTgid.Call(), // zeroes both IDs for a thread in another namespace
 		asm.LoadMem(asm.R0, asm.RFP, processAt, asm.Word),
 		asm.JNE.Imm(asm.R0, int32(p.innerID), "end"),
 	}, body...)
-	// A result of 0 would hide the event from all others who trace it.
+	// Returning 0 would hide the event from other tracers.
 	all = append(all, asm.Mov.Imm(asm.R0, 1).WithSymbol("end"), asm.Return())
 	return &ebpf.ProgramSpec{Name: "raftdv_" + when, Type: ebpf.TracePoint, AttachTo: "sys_" + when + "_", Instructions: all, License: "Apache-2.0"}
 }
 
-// bpfError explains why the kernel did not do something with eBPF.
+// bpfError wraps the error of the eBPF operation what with the likely remedy.
 func bpfError(what string, err error) error {
 	for _, errno := range []unix.Errno{unix.EPERM, unix.EACCES} {
-		if errors.Is(err, errno) { // the library's own text guesses at one cause only
-			return fmt.Errorf("%s: %w: run as root or with CAP_BPF and CAP_PERFMON; if that is so, look at "+
+		if errors.Is(err, errno) { // drop the library's message, which suggests only one cause
+			return fmt.Errorf("%s: %w: run as root or with CAP_BPF and CAP_PERFMON; if these are granted, check "+
 				"seccomp, kernel lockdown, kernel.perf_event_paranoid and, before Linux 5.11, ulimit -l", what, errno)
 		}
 	}
@@ -71,9 +73,9 @@ func bpfError(what string, err error) error {
 
 const tracefsPath = "/sys/kernel/tracing"
 
-// openTracefs opens the file system that numbers the tracepoints. Where it is not
-// mounted, as in most containers, it makes a mount that is in nobody's tree and
-// ends with the file. The library's link.Tracepoint cannot use such a one.
+// openTracefs opens tracefs, which lists the tracepoint IDs. If tracefs is not mounted, as in most
+// containers, openTracefs creates a detached mount that disappears when the file is closed.
+// link.Tracepoint of cilium/ebpf cannot use such a mount.
 func openTracefs() (*os.File, error) {
 	_, absent := os.Stat(tracefsPath + "/events")
 	if absent == nil {
@@ -81,8 +83,8 @@ func openTracefs() (*os.File, error) {
 	}
 	mount, err := mountTracefs()
 	if err != nil {
-		return nil, fmt.Errorf("tracefs: %w, and to mount it: %w: mount -t tracefs tracefs %s, "+
-			"pass it on to a container and let this user read it; or give CAP_SYS_ADMIN", absent, err, tracefsPath)
+		return nil, fmt.Errorf("tracefs is unavailable (%w) and cannot be mounted (%w): run mount -t tracefs tracefs %s, "+
+			"expose it to the container and make it readable by this user; or grant CAP_SYS_ADMIN", absent, err, tracefsPath)
 	}
 	return os.NewFile(uintptr(mount), "tracefs"), nil
 }
@@ -99,7 +101,8 @@ func mountTracefs() (int, error) {
 	return unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_RDONLY)
 }
 
-// attach runs the program at a tracepoint of system calls, on all cores, until the file is closed.
+// attach runs the program at a system call tracepoint on all CPUs until the returned file is
+// closed.
 func attach(tracefs *os.File, tracepoint string, program *ebpf.Program) (*os.File, error) {
 	text, err := os.ReadFile(pathIn(tracefs, "events/syscalls/"+tracepoint+"/id"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -111,7 +114,8 @@ func attach(tracefs *os.File, tracepoint string, program *ebpf.Program) (*os.Fil
 	if err != nil {
 		return nil, fmt.Errorf("tracepoint %s: %w", tracepoint, err)
 	}
-	// The event only holds the program: it counts nothing, and its core does not matter.
+	// The perf event only keeps the program attached. It counts nothing, so its CPU does not
+	// matter.
 	attr := unix.PerfEventAttr{Type: unix.PERF_TYPE_TRACEPOINT, Config: id, Bits: unix.PerfBitDisabled}
 	fd, err := unix.PerfEventOpen(&attr, -1, 0, -1, unix.PERF_FLAG_FD_CLOEXEC)
 	if err != nil {

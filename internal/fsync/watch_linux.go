@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// maxCalls is how many calls are timed at once. One that begins beyond it is not seen.
+	// maxCalls bounds the calls that are timed concurrently. Further calls are ignored.
 	maxCalls = 256
-	// minReported is the least that Oldest reports. It keeps the calls of a healthy disk from costing a look into /proc.
+	// minReported is the shortest duration that Oldest reports. It avoids reading /proc for the
+	// calls of a healthy disk.
 	minReported = 5 * time.Millisecond
 )
 
@@ -27,24 +28,24 @@ type call struct {
 
 var calls = []call{{"fsync", unix.SYS_FSYNC}, {"fdatasync", unix.SYS_FDATASYNC}, {"write", unix.SYS_WRITE}, {"pwrite64", unix.SYS_PWRITE64}}
 
-// A Watcher times the syncs of one process. It is for one goroutine at a time.
+// A Watcher times the syncs of one process. It is not safe for concurrent use.
 type Watcher struct {
 	process *process
 	// began maps a thread to when it entered its call, in nanoseconds of CLOCK_MONOTONIC.
 	began *ebpf.Map
-	// threads and times are what Oldest reads began into.
+	// threads and times are the buffers into which Oldest reads began.
 	threads [maxCalls]uint32
 	times   [maxCalls]int64
 	closers []io.Closer
 }
 
-// Watch begins to watch the syncs of the process pid, as this process's pid
-// namespace numbers it. The process may live in a namespace below: a container.
-// A sync that is already under way is not seen. Errors wrap [ErrUnavailable].
+// Watch starts watching the syncs of the process pid, which is a PID in the caller's namespace. The
+// process may run in a child namespace, such as a container. A sync that is already in progress is
+// not detected. Errors wrap [ErrUnavailable].
 func Watch(pid int) (*Watcher, error) { return watch(pid, calls) }
 
-// Probe returns nil if [Watch] can work here, and else the error that it would
-// return. It tries on this process, so it cannot tell whether another one may be looked at.
+// Probe reports whether [Watch] can work on this machine, by watching the calling process. It does
+// not check the permission to inspect other processes.
 func Probe() error {
 	w, err := watch(os.Getpid(), calls[:1])
 	if err != nil {
@@ -64,7 +65,7 @@ func watch(pid int, calls []call) (*Watcher, error) {
 
 func (w *Watcher) open(pid int, calls []call) (err error) {
 	if w.began, err = ebpf.NewMap(&ebpf.MapSpec{Name: "raftdv_began", Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: maxCalls}); err != nil {
-		return bpfError("make an eBPF map", err)
+		return bpfError("create an eBPF map", err)
 	}
 	w.closers = append(w.closers, w.began)
 	if w.process, err = openProcess(pid); err != nil {
@@ -76,7 +77,7 @@ func (w *Watcher) open(pid int, calls []call) (err error) {
 		return err
 	}
 	defer tracefs.Close()
-	// Returns come first: no call is noted whose end would be missed.
+	// Attach the exit program first, so that no call is recorded whose return would be missed.
 	for _, spec := range []*ebpf.ProgramSpec{onExit(w.process, w.began), onEnter(w.process, w.began)} {
 		program, err := ebpf.NewProgram(spec)
 		if err != nil {
@@ -94,18 +95,19 @@ func (w *Watcher) open(pid int, calls []call) (err error) {
 	return nil
 }
 
-// Oldest returns how long the oldest sync that is under way has lasted. It
-// returns 0 if there is none, if it is younger than 5 ms, or if the process has
-// ended. It takes one system call while the disk is well, and never waits for the disk.
+// Oldest returns the duration of the oldest sync in progress. It returns 0 if no sync has lasted 5
+// ms or if the process has exited. It makes one system call while the disk is healthy, and never
+// blocks on the disk.
 func (w *Watcher) Oldest() (time.Duration, error) {
-	// The clock is read first: if this process is held up, a sync seems younger, not older.
+	// Read the clock first, so that a delay of this process makes a sync appear shorter, not
+	// longer.
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
 		return 0, fmt.Errorf("read the clock: %w", err)
 	}
 	n, err := w.began.BatchLookup(new(ebpf.MapBatchCursor), w.threads[:], w.times[:], nil)
-	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) { // which marks the end
-		return 0, fmt.Errorf("read the syncs that are under way: %w", err)
+	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) { // ErrKeyNotExist marks the end of the map
+		return 0, fmt.Errorf("read the syncs in progress: %w", err)
 	}
 	var oldest time.Duration
 	for i, thread := range w.threads[:n] {
@@ -114,7 +116,7 @@ func (w *Watcher) Oldest() (time.Duration, error) {
 			continue
 		}
 		if waits, err := w.process.waitsForDisk(thread); err != nil && !gone(err) {
-			return 0, fmt.Errorf("look at a sync that lasts: %w", err)
+			return 0, fmt.Errorf("inspect a long-running sync: %w", err)
 		} else if waits {
 			oldest = age
 		}
@@ -122,8 +124,8 @@ func (w *Watcher) Oldest() (time.Duration, error) {
 	return oldest, nil
 }
 
-// Close takes the programs out of the kernel, which needs some tenths of a
-// second for it. The end of this process does the same.
+// Close detaches the eBPF programs, which takes a few tenths of a second. They are also detached
+// when the calling process exits.
 func (w *Watcher) Close() (err error) {
 	for _, c := range slices.Backward(w.closers) {
 		err = errors.Join(err, c.Close())

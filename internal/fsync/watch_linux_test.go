@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// childVar makes the test's program a child.
+	// childVar makes the test binary run as a child process.
 	childVar = "RAFTDV_FSYNC_CHILD"
-	// hang is how long a call must last for the tests to judge it.
+	// hang is how long a call must last for the tests to treat it as stalled.
 	hang = 4 * minReported
 	// waitTimeout bounds every wait.
 	waitTimeout = 20 * time.Second
@@ -33,12 +33,12 @@ func TestMain(m *testing.M) {
 	if os.Getenv(childVar) == "" {
 		os.Exit(m.Run())
 	}
-	// A child makes the calls that it is told, each on a thread of its own.
+	// A child makes the system calls that it reads from standard input, each on its own thread.
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		var name string
 		var fd int
 		fmt.Sscan(in.Text(), &name, &fd)
-		data := make([]byte, 1<<20) // more than a pipe or socket takes
+		data := make([]byte, 1<<20) // larger than a pipe or socket buffer
 		go map[string]func(){
 			"write":     func() { unix.Write(fd, data) },
 			"pwrite64":  func() { unix.Pwrite(fd, data, 0) },
@@ -53,7 +53,7 @@ type child struct {
 	orders io.Writer
 }
 
-// start starts a child with files as its descriptors from 2 on.
+// start starts a child process that has files as its descriptors 2, 3 and so on.
 func start(t *testing.T, cloneflags uintptr, files ...*os.File) child {
 	c := child{Cmd: exec.Command("/proc/self/exe")}
 	c.Env = append(os.Environ(), childVar+"=1")
@@ -92,12 +92,12 @@ func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	for until := time.Now().Add(waitTimeout); !done(); time.Sleep(time.Millisecond) {
 		if time.Now().After(until) {
-			t.Fatalf("not within %v: %s", waitTimeout, what)
+			t.Fatalf("timed out after %v waiting until: %s", waitTimeout, what)
 		}
 	}
 }
 
-// recordedCalls counts the calls that the programs noted at least so long ago.
+// recordedCalls counts the calls in the eBPF map that began at least the duration ago before now.
 func recordedCalls(t *testing.T, w *Watcher, ago time.Duration) (n int) {
 	var now unix.Timespec
 	check(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
@@ -114,11 +114,12 @@ func recordedCalls(t *testing.T, w *Watcher, ago time.Duration) (n int) {
 func wantNone(t *testing.T, w *Watcher, of string) {
 	t.Helper()
 	if got := must(w.Oldest())(t); got != 0 {
-		t.Errorf("%s is reported: %v", of, got)
+		t.Errorf("%s is reported as a stall of %v, want 0", of, got)
 	}
 }
 
-// tracing does not ask Probe: a fault of this package must not skip its tests.
+// tracing returns the requirements for eBPF tracing. It does not use Probe, because a bug in this
+// package must not skip its tests.
 func tracing() []testenv.Requirement {
 	return []testenv.Requirement{testenv.Root(), testenv.Kernel(5, 11), {Name: "eBPF on tracepoints", Probe: func() error {
 		m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
@@ -134,7 +135,7 @@ func tracing() []testenv.Requirement {
 	}}}
 }
 
-// A disk is where a file system of its own is mounted.
+// A disk is the mount point of a dedicated file system.
 type disk string
 
 func run(t *testing.T, args ...string) {
@@ -144,7 +145,7 @@ func run(t *testing.T, args ...string) {
 	}
 }
 
-// newDisk makes a disk whose blocks are in a file in dir.
+// newDisk mounts a new file system that is backed by an image file in dir.
 func newDisk(t *testing.T, dir, size string) disk {
 	at, image := t.TempDir(), filepath.Join(dir, "image")
 	run(t, "mkfs.ext4", "-q", image, size)
@@ -174,10 +175,11 @@ func (d disk) freeze(t *testing.T) (thaw func()) {
 	return thaw
 }
 
-// Writes hang on a frozen file system. Syncs hang on one whose device does: its blocks are on a frozen one.
+// Writes block on a frozen file system. Syncs block on a file system whose backing image is on a
+// frozen one.
 func TestOldestReportsStalledWritesAndSyncs(t *testing.T) {
 	testenv.Require(t, append(tracing(), testenv.Disks()...)...)
-	for name, cloneflags := range map[string]uintptr{"beside": 0, "in a container": unix.CLONE_NEWPID} {
+	for name, cloneflags := range map[string]uintptr{"same namespace": 0, "in a container": unix.CLONE_NEWPID} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			lower := newDisk(t, t.TempDir(), "64M")
@@ -188,18 +190,18 @@ func TestOldestReportsStalledWritesAndSyncs(t *testing.T) {
 			for call, fd := range map[string]int{"write": 3, "pwrite64": 3, "fsync": 4, "fdatasync": 4} {
 				must(dirty.WriteString(call))(t)
 				thaw := lower.freeze(t)
-				wantNone(t, w, "a frozen disk that nobody uses")
+				wantNone(t, w, "an idle frozen disk")
 				before := time.Now()
 				c.call(call, fd)
 				await(t, call+" hangs", func() bool { return must(w.Oldest())(t) >= hang })
-				// A younger call does not hide it.
+				// A more recent call must not hide the older one.
 				c.call("pwrite64", 3)
 				await(t, "two calls hang", func() bool { return recordedCalls(t, w, minReported) == 2 })
 				if got, most := must(w.Oldest())(t), time.Since(before); got < hang+minReported || got > most {
 					t.Errorf("%s has lasted %v, want %v to %v", call, got, hang+minReported, most)
 				}
 				thaw()
-				await(t, call+" is forgotten", func() bool { return recordedCalls(t, w, 0) == 0 })
+				await(t, call+" is removed from the map", func() bool { return recordedCalls(t, w, 0) == 0 })
 				wantNone(t, w, "a thawed disk")
 			}
 		})
@@ -220,7 +222,7 @@ func TestOtherWaitsAreNotReported(t *testing.T) {
 		files = append(files, f)
 	}
 	const stderr, log, wal, fullPipe, fullSocket = 2, 3, 4, 5, 6
-	// Both are process 1, each of its own namespace.
+	// Both children have PID 1, each in its own namespace.
 	c, other := start(t, unix.CLONE_NEWPID, files...), start(t, unix.CLONE_NEWPID, files...)
 	w, otherW := c.watch(t), other.watch(t)
 	thaw := d.freeze(t)
@@ -228,7 +230,7 @@ func TestOtherWaitsAreNotReported(t *testing.T) {
 	other.call("write", wal)
 	await(t, "the other process hangs", func() bool { return must(otherW.Oldest())(t) >= hang })
 	if n := recordedCalls(t, w, 0); n != 0 {
-		t.Errorf("%d calls of another process are noted", n)
+		t.Errorf("%d calls of another process were recorded, want 0", n)
 	}
 	for _, fd := range []int{stderr, log, fullPipe, fullSocket} {
 		c.call("write", fd)
@@ -238,7 +240,7 @@ func TestOtherWaitsAreNotReported(t *testing.T) {
 
 	thaw()
 	check(t, c.Process.Signal(unix.SIGSTOP))
-	await(t, "interrupted calls are forgotten", func() bool { return recordedCalls(t, w, 0) == 0 })
+	await(t, "interrupted calls are removed from the map", func() bool { return recordedCalls(t, w, 0) == 0 })
 	check(t, w.began.Put(uint32(1), int64(0)))
 	wantNone(t, w, "a call whose return was missed")
 	check(t, w.began.Delete(uint32(1)))
@@ -247,9 +249,9 @@ func TestOtherWaitsAreNotReported(t *testing.T) {
 	await(t, "only the pipe hangs", func() bool { return recordedCalls(t, otherW, hang) == 1 && must(otherW.Oldest())(t) == 0 })
 	check(t, other.Process.Kill())
 	other.Wait()
-	await(t, "the calls of a killed process are forgotten", func() bool { return recordedCalls(t, otherW, 0) == 0 })
+	await(t, "the calls of a killed process are removed from the map", func() bool { return recordedCalls(t, otherW, 0) == 0 })
 	check(t, otherW.began.Put(uint32(1), int64(0)))
-	wantNone(t, otherW, "a process that has ended")
+	wantNone(t, otherW, "a process that has exited")
 }
 
 func TestErrorsIncludeRemedy(t *testing.T) {
@@ -257,9 +259,9 @@ func TestErrorsIncludeRemedy(t *testing.T) {
 	t.Parallel()
 	check(t, Probe())
 	if _, err := Watch(-1); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "hostPID") {
-		t.Errorf("no such process: %v", err)
+		t.Errorf("Watch(-1) = %v, want ErrUnavailable with a hint about hostPID", err)
 	}
-	// Capabilities are a thread's own, and this one ends with the test.
+	// Capabilities are per thread, and this thread exits with the test because it stays locked.
 	runtime.LockOSThread()
 	c := start(t, 0, os.Stderr)
 	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}

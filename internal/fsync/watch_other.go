@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// A Watcher exists on Linux only.
+// A Watcher is supported only on Linux.
 type Watcher struct{}
 
-// Probe fails: eBPF is Linux's.
-func Probe() error { return fmt.Errorf("%w: it takes eBPF: run Linux", ErrUnavailable) }
+// Probe returns [ErrUnavailable], because eBPF requires Linux.
+func Probe() error { return fmt.Errorf("%w: eBPF requires Linux", ErrUnavailable) }
 
 // Watch fails as [Probe] does.
 func Watch(int) (*Watcher, error) { return nil, Probe() }

@@ -23,7 +23,8 @@ const (
 	rafthttpPath = serverModule + "/etcdserver/api/rafthttp"
 	hookImport   = `import "github.com/raftdv/dv/raftdv/etcdhook"`
 
-	// versionFile tells package plug that the binary contains the patched server.
+	// versionFile is generated to tell package etcdhook that the binary contains the patched
+	// server.
 	versionFile = "etcdserver/dv_version.go"
 	versionText = "package etcdserver\n\n" + hookImport + "\n\nfunc init() { etcdhook.MarkHooked(%q) }\n"
 )

@@ -16,24 +16,23 @@ import (
 	"github.com/raftdv/dv/internal/toolchain"
 )
 
-// generator is hashed into the key: a changed generator makes a new copy.
+// generator is the source of this command. It is part of the cache key of the copy.
 //
 //go:embed *.go all:_overlay
 var generator embed.FS
 
-// Options say what to write and where.
+// Options configures Generate.
 type Options struct {
-	// Root is the folder of the main module's go.mod.
+	// Root is the directory that contains the main module's go.mod.
 	Root string
-	// Dir receives the server's copy. Default Root/.build.
+	// Dir is the directory for the copy of the server. The default is Root/.build.
 	Dir string
-	// ModFile is the module file to write; its go.sum goes beside it.
-	// Default Dir/go.mod.
+	// ModFile is the module file to write, next to its checksum file. The default is Dir/go.mod.
 	ModFile string
-	// Require are further module@version for ModFile; their dependencies and
+	// Require lists additional module@version requirements for ModFile. Their dependencies and
 	// checksums are added too.
 	Require []string
-	// Replace are further old[@v]=new[@v] for ModFile.
+	// Replace lists additional old[@v]=new[@v] replacements for ModFile.
 	Replace []string
 }
 
@@ -47,17 +46,17 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// A Result names what Generate made or found up to date.
+// A Result describes the output of Generate.
 type Result struct {
-	Version   string // of the server
-	Original  string // the server in the module cache
-	ServerDir string // its patched copy
+	Version   string // version of the server module
+	Original  string // directory of the server in the module cache
+	ServerDir string // directory of the patched copy
 	ModFile   string // for go build -modfile
-	Fresh     bool   // a copy was made by this call
+	Fresh     bool   // this call created the copy
 }
 
-// Generate makes the patched server and the module file that uses it. It is
-// idempotent and safe to run at the same time in several processes.
+// Generate creates the patched server and a module file that uses it. It is idempotent, and several
+// processes may run it concurrently.
 func Generate(ctx context.Context, o Options) (Result, error) {
 	o = o.withDefaults()
 	if err := os.MkdirAll(o.Dir, 0o755); err != nil {
@@ -81,8 +80,8 @@ func Generate(ctx context.Context, o Options) (Result, error) {
 	return r, writeModFile(ctx, o, r.ServerDir)
 }
 
-// removeStale removes what an interrupted run left. The caller holds the lock,
-// so nobody works in there.
+// removeStale removes the temporary directories of interrupted runs. The caller must hold the lock,
+// which guarantees that they are unused.
 func removeStale(dir string) {
 	for _, pattern := range []string{"server.tmp-*", "mod.tmp-*"} {
 		stale, _ := filepath.Glob(filepath.Join(dir, pattern))
@@ -92,12 +91,13 @@ func removeStale(dir string) {
 	}
 }
 
-// A module is what go mod download reports.
+// A module is the JSON output of go mod download.
 type module struct {
 	Version, Dir, Sum, Error string
 }
 
-// download returns the server module that go.mod names, in the module cache.
+// download ensures that the server module required by go.mod is in the module cache, and returns
+// its location.
 func download(ctx context.Context, root string) (module, error) {
 	out, err := toolchain.Go(ctx, root, "mod", "download", "-json", serverModule)
 	var m module
@@ -113,8 +113,8 @@ func download(ctx context.Context, root string) (module, error) {
 	return m, nil
 }
 
-// serverCopy returns the folder of the patched copy, and whether it had to be
-// made. The copy appears by a rename, when it is whole.
+// serverCopy returns the directory of the patched copy and whether this call created it. The copy
+// is renamed into place only when it is complete.
 func serverCopy(dir string, mod module) (string, bool, error) {
 	key, err := copyKey(mod)
 	if err != nil {
@@ -154,8 +154,8 @@ func copyKey(mod module) (string, error) {
 	return hex.EncodeToString(h.Sum(nil))[:12], err
 }
 
-// writeModFile copies go.mod and go.sum, adds the replacement and what the
-// options ask for, and puts both in place if they changed.
+// writeModFile copies go.mod and go.sum, adds the replacement of the server and the directives in
+// o, and installs both files if they changed.
 func writeModFile(ctx context.Context, o Options, serverDir string) error {
 	tmp, err := os.MkdirTemp(o.Dir, "mod.tmp-")
 	if err != nil {
@@ -184,8 +184,8 @@ func writeModFile(ctx context.Context, o Options, serverDir string) error {
 	return install(sumOf(mod), sumOf(o.ModFile))
 }
 
-// replacement is relative to the main module where it can be: a build then
-// does not depend on where the module lies.
+// replacement returns dir relative to root if it is inside root, so that the build does not depend
+// on the location of the checkout.
 func replacement(root, dir string) string {
 	rel, err := filepath.Rel(root, dir)
 	if err != nil || strings.HasPrefix(rel, "..") {
@@ -209,8 +209,8 @@ func copyFiles(from, to string, names ...string) error {
 	return nil
 }
 
-// install renames from to to unless they are equal: an unchanged module file
-// keeps its time.
+// install renames from to to unless their contents are equal, so that an unchanged file keeps its
+// modification time.
 func install(from, to string) error {
 	text, err := os.ReadFile(from)
 	if err != nil {

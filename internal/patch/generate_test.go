@@ -43,13 +43,13 @@ func TestGenerateIsIdempotent(t *testing.T) {
 		t.Error("the second run made a copy again")
 	}
 	if second.ServerDir != first.ServerDir {
-		t.Errorf("%s became %s", first.ServerDir, second.ServerDir)
+		t.Errorf("server directory changed from %s to %s", first.ServerDir, second.ServerDir)
 	}
 	if after := modTimes(t, second); before != after {
 		t.Errorf("files were written again:\n%s\n%s", before, after)
 	}
 	if _, err := os.Stat(stale); err == nil {
-		t.Error("what an interrupted run left is still there")
+		t.Error("the temporary directory of an interrupted run was not removed")
 	}
 }
 
@@ -88,8 +88,7 @@ func TestConcurrentGenerateMakesOneCopy(t *testing.T) {
 	}
 }
 
-// A key that does not depend on all that goes into the copy would keep an old
-// one in use.
+// If the key omitted an input, a stale copy would stay in use.
 func TestCopyKeyCoversEveryInput(t *testing.T) {
 	keys := map[string]bool{}
 	for _, m := range []module{{Version: "v1", Sum: "a"}, {Version: "v2", Sum: "a"}, {Version: "v1", Sum: "b"}} {
@@ -100,7 +99,7 @@ func TestCopyKeyCoversEveryInput(t *testing.T) {
 		keys[k] = true
 	}
 	if len(keys) != 3 {
-		t.Errorf("3 servers have %d keys", len(keys))
+		t.Errorf("3 different modules have %d distinct keys, want 3", len(keys))
 	}
 	pkg, err := build.ImportDir(".", 0)
 	if err != nil {
@@ -131,11 +130,11 @@ func TestModFileContainsReplacements(t *testing.T) {
 		"example.org/other => ../other",
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("no %q in:\n%s", want, text)
+			t.Errorf("module file lacks %q:\n%s", want, text)
 		}
 	}
 	if read(t, dir, "with", "more.sum") == "" {
-		t.Error("no checksums")
+		t.Error("the checksum file is empty")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
 		t.Error("the default module file was written too")
@@ -160,6 +159,6 @@ func TestGenerateReportsMissingServerModule(t *testing.T) {
 	}
 	_, err := Generate(t.Context(), Options{Root: dir})
 	if err == nil || !strings.Contains(err.Error(), serverModule) || !strings.Contains(err.Error(), filepath.Join(dir, "go.mod")) {
-		t.Errorf("a module without etcd: %v", err)
+		t.Errorf("Generate() in a module without etcd = %v, want an error that names the server module and go.mod", err)
 	}
 }

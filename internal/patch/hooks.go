@@ -86,14 +86,14 @@ var hooks = []hook{
 	},
 	{
 		name:    "require-leader-stream",
-		purpose: "The same applies to a new stream that requires a leader.",
+		purpose: "A new stream that requires a leader waits for an election that has just begun.",
 		flag:    retryOff,
 		pkg:     "etcdserver/api/v3rpc", in: "newStreamInterceptor",
 		edit: redirect{call: "s.Leader", to: "s.DVRequiredLeader"},
 	},
 	{
 		name:    "stored",
-		purpose: "The transport learns which entries are on disk, for quorum reads, early commit, retries, rollback detection and the audit.",
+		purpose: "The transport is notified of persisted entries, for quorum reads, early commit, retries, rollback detection and the audit.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "raftNode.start",
 		edit: insertAfter{call: "r.raftStorage.Append", stmt: "etcdhook.Stored(r.transport, &rd)"},
@@ -142,7 +142,7 @@ var hooks = []hook{
 	},
 	{
 		name:    "lease-renewal",
-		purpose: "A renewal that the confirmation covers skips etcd's check of leadership, which may wait for the disk.",
+		purpose: "A renewal that is covered by a leadership confirmation skips etcd's own leadership check, which may wait for the disk.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "EtcdServer.LeaseRenew",
 		edit: redirect{call: "s.ensureLeadership", to: "s.dvMayRenew"},
@@ -156,7 +156,7 @@ var hooks = []hook{
 	},
 	{
 		name:    "lease-handler",
-		purpose: "The same applies to requests for a time to live that other members forward.",
+		purpose: "The leader answers forwarded time-to-live requests only while its leadership is confirmed.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "EtcdServer.LeaseHandler",
 		edit: redirect{call: "leasehttp.NewHandler", to: "s.dvLeaseHandler"},
@@ -184,7 +184,7 @@ var hooks = []hook{
 	},
 	{
 		name:    "peer-handler",
-		purpose: "The handler of the peer listeners also serves the requests that arrive on that route.",
+		purpose: "The peer handler also serves the HTTP requests that arrive over the raftdv transport.",
 		flag:    modeOff,
 		pkg:     "etcdserver/api/etcdhttp", in: "NewPeerHandler",
 		edit: redirect{call: "newPeerHandler", to: "dvPeerHandler"},
@@ -212,14 +212,14 @@ var hooks = []hook{
 	},
 	{
 		name:    "await-database",
-		purpose: "A member that recovers from rollbacks, or whose database has probably diverged, serves no client before that comparison has ended.",
+		purpose: "With --dv-rollback=recover, or if its database has probably diverged, a member serves no client until its database has been compared with its peers'.",
 		flag:    "--dv-rollback=off",
 		pkg:     "etcdserver", in: "EtcdServer.publishV3",
 		edit: insertBefore{call: "close", stmt: "if !etcdhook.AwaitDatabase(s.r.transport) {\nreturn\n}"},
 	},
 	{
 		name:    "shutdown",
-		purpose: "A member that shuts down hands over leadership first, stops all listeners at once, and ends the streams that never end by themselves.",
+		purpose: "A member that shuts down first transfers leadership, then stops all listeners concurrently and terminates long-lived streams.",
 		flag:    modeOff,
 		pkg:     "embed", in: "Etcd.Close",
 		edit: insertAfter{call: "e.closeOnce.Do", stmt: "e.dvStopClients()"},
@@ -233,14 +233,14 @@ var hooks = []hook{
 	},
 	{
 		name:    "shutdown-calls",
-		purpose: "The gRPC servers for clients keep track of the calls that a shutdown must finish or end.",
+		purpose: "The client gRPC servers track the calls that a shutdown must finish or terminate.",
 		flag:    modeOff,
 		pkg:     "etcdserver/api/v3rpc", in: "Server",
 		edit: insertBefore{call: "grpc.ChainUnaryInterceptor", stmt: "opts = append(opts, s.DVDrain().ServerOptions(s.KV)...)"},
 	},
 	{
 		name:    "shutdown-transfer",
-		purpose: "A leader that has failed to hand over does not wait for a successor a second time.",
+		purpose: "A leader whose leadership transfer has failed does not wait for a successor a second time.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "EtcdServer.Stop",
 		edit: redirect{call: "s.TryTransferLeadershipOnShutdown", to: "s.DVHandOver"},

@@ -118,7 +118,7 @@ func TestOverlayIsFormattedAndRunsNothingByItself(t *testing.T) {
 }
 
 // TestHooksAreInertWhenOff evaluates the patched server for --dv-mode=off and expects etcd's own
-// syntax tree. TestOffDisablesEveryHook in package plug checks the rules of that evaluation.
+// syntax tree. TestOffDisablesEveryHook in package etcdhook checks the rules of that evaluation.
 func TestHooksAreInertWhenOff(t *testing.T) {
 	if changed := changedWhenOff(t, hooks); len(changed) > 0 {
 		t.Errorf("with --dv-mode=off these files differ from etcd's: %v", changed)

@@ -28,14 +28,14 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	os.Unsetenv("GOFLAGS") // it may name another module file than go.mod
+	os.Unsetenv("GOFLAGS") // GOFLAGS may select a module file other than go.mod
 	var o Options
 	fs := flag.NewFlagSet("patch", flag.ExitOnError)
-	fs.StringVar(&o.Root, "root", "", "folder of the main module's go.mod (default: found from the working folder)")
-	fs.StringVar(&o.Dir, "dir", "", "folder for the server's copy (default ROOT/.build)")
+	fs.StringVar(&o.Root, "root", "", "directory of the main module's go.mod (default: found from the working directory)")
+	fs.StringVar(&o.Dir, "dir", "", "directory for the copy of the server (default ROOT/.build)")
 	fs.StringVar(&o.ModFile, "out", "", "module file to write (default DIR/go.mod)")
-	fs.Var((*list)(&o.Require), "require", "further module@version for the module file; may be repeated")
-	fs.Var((*list)(&o.Replace), "replace", "further old=new for the module file; may be repeated")
+	fs.Var((*list)(&o.Require), "require", "additional module@version for the module file; may be repeated")
+	fs.Var((*list)(&o.Replace), "replace", "additional old=new replacement for the module file; may be repeated")
 	quiet := fs.Bool("q", false, "print nothing unless a copy is made")
 	diff := fs.Bool("diff", false, "print the hooks and the diff between the server and its patched copy")
 	_ = fs.Parse(args)
@@ -67,7 +67,7 @@ func (o *Options) locate() error {
 		}
 		mod := strings.TrimSpace(string(out))
 		if mod == "" || mod == os.DevNull {
-			return fmt.Errorf("no go.mod here or above: run inside of the module, or say -root")
+			return fmt.Errorf("no go.mod found in this or any parent directory: run inside the module, or set -root")
 		}
 		o.Root = filepath.Dir(mod)
 	}

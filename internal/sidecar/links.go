@@ -18,26 +18,30 @@ import (
 )
 
 const (
-	// protocol changes with the format of reports.
+	// protocol is the ALPN identifier. It must change whenever the report format changes.
 	protocol = "raftdv-sidecar/1"
-	// linkTimeout is the silence after which a connection is given up; redialEvery is the pause before the next one.
+	// linkTimeout is the idle timeout of a connection, and redialInterval is the delay before
+	// reconnecting.
 	linkTimeout    = time.Second
 	redialInterval = 200 * time.Millisecond
-	// maxSubscribers bounds the connections of others that get reports.
+	// maxSubscribers bounds the incoming connections that receive reports.
 	maxSubscribers = 128
 )
 
-// links carry reports as datagrams of QUIC. As in rafthttp the dialler receives: a report comes from whoever has a certificate
-// for the host of a member's peer URL, and goes to whoever could be a peer.
+// links carries reports as QUIC datagrams. As in rafthttp, the side that dials is the receiver. The
+// sender of a report must have a certificate for the host of the member's peer URL, and the
+// receiver must have a valid peer certificate.
 type links struct {
 	quic *quic.Transport
-	// files are the member's peer certificate. They are read for each connection, and so again when they are renewed.
+	// files returns the member's peer TLS files. They are read for each connection, so renewed
+	// certificates take effect.
 	files func() transport.TLSInfo
-	// selfSigned stands in if there is none: then nobody is verified, as nobody is by etcd.
+	// selfSigned is used if the member has no peer certificate. Peers are then not authenticated,
+	// as in etcd.
 	selfSigned tls.Certificate
 
 	mu          sync.Mutex
-	subscribers map[chan []byte]bool // each holds the newest report
+	subscribers map[chan []byte]bool // each channel holds the latest unsent report
 }
 
 var quicConfig = &quic.Config{EnableDatagrams: true, MaxIdleTimeout: linkTimeout, HandshakeIdleTimeout: linkTimeout, MaxIncomingStreams: -1, MaxIncomingUniStreams: -1, DisablePathMTUDiscovery: true, InitialPacketSize: 1200}
@@ -53,7 +57,7 @@ func newLinks(at *net.UDPAddr, files func() transport.TLSInfo) (*links, error) {
 	}
 	conn, err := net.ListenUDP("udp", at)
 	if err != nil {
-		return nil, fmt.Errorf("port for observers: %w: is one running already? If not, give all of them another --port", err)
+		return nil, fmt.Errorf("listen on the sidecar port: %w: check whether a sidecar is already running, or use another --port on all sidecars", err)
 	}
 	return &links{quic: &quic.Transport{Conn: conn}, files: files, selfSigned: tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: private}, subscribers: map[chan []byte]bool{}}, nil
 }
@@ -74,7 +78,7 @@ func (l *links) serverTLS(*tls.ClientHelloInfo) (c *tls.Config, err error) {
 	return c, nil
 }
 
-// clientTLS is as the member's own towards peers.
+// clientTLS returns the TLS configuration that the member itself uses to dial peers.
 func (l *links) clientTLS() (*tls.Config, error) {
 	if files := l.files(); !files.Empty() {
 		return files.ClientConfig()
@@ -82,7 +86,7 @@ func (l *links) clientTLS() (*tls.Config, error) {
 	return &tls.Config{InsecureSkipVerify: true}, nil
 }
 
-// serve sends reports to those who dial, until ctx ends.
+// serve accepts connections and sends reports on them until ctx is done.
 func (l *links) serve(ctx context.Context) error {
 	listener, err := l.quic.Listen(&tls.Config{GetConfigForClient: l.serverTLS}, quicConfig)
 	if err != nil {
@@ -97,7 +101,7 @@ func (l *links) serve(ctx context.Context) error {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("port for observers: %w", err)
+			return fmt.Errorf("accept on the sidecar port: %w", err)
 		}
 		wg.Go(func() { l.feed(ctx, conn) })
 	}
@@ -126,7 +130,7 @@ func (l *links) feed(ctx context.Context, conn *quic.Conn) {
 	delete(l.subscribers, newest)
 }
 
-// publish never blocks.
+// publish queues report for every subscriber, replacing any unsent report. It never blocks.
 func (l *links) publish(report []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -139,18 +143,18 @@ func (l *links) publish(report []byte) {
 	}
 }
 
-// explain says what the usual ends of a connection mean.
+// explain adds a hint for operators to common connection errors.
 func explain(err error) error {
 	if e, ok := errors.AsType[*quic.ApplicationError](err); ok && e.Remote {
-		return errors.New("it has closed the connection, as it does when it ends")
+		return errors.New("the remote sidecar closed the connection, probably because it exited")
 	}
 	if _, ok := errors.AsType[*quic.IdleTimeoutError](err); ok {
-		return fmt.Errorf("%w: does it run, and do the firewalls pass UDP on that port?", err)
+		return fmt.Errorf("%w: check that the sidecar is running and that firewalls allow UDP on its port", err)
 	}
 	return err
 }
 
-// receive dials an observer once, and hands over its reports until that fails.
+// receive dials a sidecar once and passes its reports to take until the connection or take fails.
 func (l *links) receive(ctx context.Context, address string, take func([]byte) error) error {
 	at, err := net.ResolveUDPAddr("udp", address)
 	if err != nil {

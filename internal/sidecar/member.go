@@ -30,32 +30,35 @@ import (
 )
 
 const (
-	// requestTimeout bounds a question to the member, maxAnswer the bytes of its metrics.
+	// requestTimeout bounds a request to the member. maxMetricsSize bounds its metrics page, in
+	// bytes.
 	requestTimeout = time.Second
 	maxMetricsSize = 16 << 20
-	// grpcWindow is that of gRPC, in bytes: its default.
+	// grpcWindow is gRPC's default flow-control window, in bytes.
 	grpcWindow = 64 << 10
-	// minClusterVersion is what a post says that its sender can work with.
+	// minClusterVersion is sent as X-Min-Cluster-Version with a campaign request.
 	minClusterVersion = "3.0.0"
 )
 
-// Access is how the member is asked, as a client. What is empty comes from its settings: the first of its client URLs, on
-// loopback if there is one, its CA, and its own certificate.
+// Access configures the sidecar's client connection to the member. Empty fields default to the
+// member's own settings: its client URL (preferably a loopback one), its CA and its server
+// certificate.
 type Access struct {
 	Endpoint string
-	// TLS has paths of this process.
+	// TLS holds paths in the sidecar's file system.
 	TLS            transport.TLSInfo
 	User, Password string
 }
 
-// member is the way to the member that is observed. Several goroutines may use it.
+// member is a client of the monitored member. It is safe for concurrent use.
 type member struct {
 	client  *clientv3.Client
 	web     *http.Client
 	metrics string
 }
 
-// newMember connects. pid is that of the member as it is now: its certificates are read again with each connection.
+// newMember connects to the member. pid returns the member's current process ID, through which the
+// certificates are read for each connection.
 func newMember(s Settings, a Access, pid func() int) (*member, error) {
 	if a.Endpoint != "" {
 		s = Settings{"listen-client-urls": a.Endpoint, "cert-file": s["cert-file"], "key-file": s["key-file"], "trusted-ca-file": s["trusted-ca-file"],
@@ -75,7 +78,7 @@ func newMember(s Settings, a Access, pid func() int) (*member, error) {
 	}
 	secure, err := config()
 	if err != nil {
-		return nil, fmt.Errorf("certificates to ask the member with: %w: name others with --cacert, --cert and --key", err)
+		return nil, fmt.Errorf("load the client certificates for the member: %w: specify others with --cacert, --cert and --key", err)
 	}
 	if secure.GetClientCertificate != nil {
 		secure.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
@@ -99,11 +102,11 @@ func newMember(s Settings, a Access, pid func() int) (*member, error) {
 		Endpoints: []string{endpoint.String()}, TLS: secure, Username: a.User, Password: a.Password, DialTimeout: requestTimeout, Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{
 			grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: requestTimeout}),
-			grpc.WithStaticStreamWindowSize(grpcWindow), // else a ping follows each answer, to measure the path
+			grpc.WithStaticStreamWindowSize(grpcWindow), // avoids a bandwidth-estimation ping after each response
 		},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("ask the member at %s: %w", endpoint, err)
+		return nil, fmt.Errorf("connect to the member at %s: %w", endpoint, err)
 	}
 	return &member{client, &http.Client{Transport: web, Timeout: requestTimeout}, pages.JoinPath("metrics").String()}, nil
 }
@@ -118,12 +121,12 @@ func (m *member) status(ctx context.Context) (*etcdserverpb.StatusResponse, erro
 	defer cancel()
 	s, err := etcdserverpb.NewMaintenanceClient(m.client.ActiveConnection()).Status(ctx, new(etcdserverpb.StatusRequest))
 	if err != nil {
-		return nil, fmt.Errorf("ask the member at %s: %w", m.client.Endpoints()[0], err)
+		return nil, fmt.Errorf("get the status of the member at %s: %w", m.client.Endpoints()[0], err)
 	}
 	return s, nil
 }
 
-// members are those that the member has applied; it asks no other one.
+// members returns the member's local view of the membership, without a linearizable read.
 func (m *member) members(ctx context.Context) ([]*etcdserverpb.Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -136,7 +139,8 @@ var (
 	modeOn   = regexp.MustCompile(`\nraftdv_election_mode\{.*mode="on".*\} (\d)`)
 )
 
-// arbitrates reports whether the member has fast elections of its own, as etcd-dv has once no voter is stock.
+// arbitrates reports whether the member runs fast elections itself, which etcd-dv does once no
+// voter is stock etcd.
 func (m *member) arbitrates(ctx context.Context) (bool, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.metrics, nil)
 	if err != nil {
@@ -158,10 +162,11 @@ func (m *member) arbitrates(ctx context.Context) (bool, error) {
 	return string(value[1]) == "1", nil
 }
 
-var errTermChanged = errors.New("the member has another term or leader by now")
+var errTermChanged = errors.New("the member's term or leader has changed")
 
-// requestCampaign has the member campaign, if it still shows the term and the leader of was. Raft ignores a post of an earlier term.
-// Nothing in it names a URL: etcd would add that as a remote member.
+// requestCampaign makes the member campaign if it still reports the term and leader in was. Raft
+// ignores a request from an earlier term. The request carries no peer URLs, because etcd would
+// register them as a remote member.
 func (m *member) requestCampaign(ctx context.Context, peerURL string, secure *tls.Config, was status) error {
 	now, err := m.status(ctx)
 	if err != nil {
@@ -192,7 +197,7 @@ func (m *member) requestCampaign(ctx context.Context, peerURL string, secure *tl
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusNoContent {
 		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
-		return fmt.Errorf("%s answers %s: %s", req.URL, resp.Status, strings.TrimSpace(string(why)))
+		return fmt.Errorf("%s returned %s: %s", req.URL, resp.Status, strings.TrimSpace(string(why)))
 	}
 	return nil
 }

@@ -17,22 +17,23 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// remoteSidecar is the observer of another member.
+// A remoteSidecar identifies the sidecar of another member.
 type remoteSidecar struct {
 	id            fabric.MemberID
 	name, address string
 }
 
-// followMembers keeps a link to the observer of each other member. It puts the observer on standby while the member does not need it.
+// followMembers maintains a link to the sidecar of every other member. It puts this sidecar on
+// standby while the member runs fast elections itself.
 func (r *runner) followMembers(ctx context.Context) error {
 	linked := map[remoteSidecar]context.CancelFunc{}
 	stockPid, standby, wasIdle, warned := 0, false, "", false
 	for {
-		if list, err := r.member.members(ctx); err == nil { // the status says why not
-			r.warn("not all members can be observed", r.setMembers(ctx, list, linked))
+		if list, err := r.member.members(ctx); err == nil { // pollStatus logs why the member is unreachable
+			r.warn("some members cannot be monitored", r.setMembers(ctx, list, linked))
 		}
 		on, pid := false, r.pidNow()
-		if pid != stockPid { // metrics are much work for a member, and a process of stock etcd stays one
+		if pid != stockPid { // scraping metrics is expensive, so a stock etcd process is scraped only once
 			var err error
 			if on, err = r.member.arbitrates(ctx); errors.Is(err, errStock) {
 				stockPid = pid
@@ -47,10 +48,10 @@ func (r *runner) followMembers(ctx context.Context) error {
 			}
 			wasIdle = why
 		})
-		r.warn("this observer would not help to replace a leader now", idle)
+		r.warn("this sidecar is not ready to take part in a failover", idle)
 		if warned = warned || idle != nil; warned && wasIdle == "" {
 			warned = false
-			r.Logger.Info("this observer is ready again")
+			r.Logger.Info("this sidecar is ready again")
 		}
 		switch {
 		case on && !standby:
@@ -104,7 +105,7 @@ func (r *runner) setMembers(ctx context.Context, list []*etcdserverpb.Member, li
 	return err
 }
 
-// address is where the observer of a member is.
+// address returns the UDP address of the sidecar of m.
 func (r *runner) address(m *etcdserverpb.Member) (string, error) {
 	if len(m.PeerURLs) > 0 {
 		if u, err := url.Parse(m.PeerURLs[0]); err == nil {
@@ -113,11 +114,11 @@ func (r *runner) address(m *etcdserverpb.Member) (string, error) {
 			}
 		}
 	}
-	return "", fmt.Errorf("member %x has the peer URLs %q, and the first has to have a host and a port", m.ID, m.PeerURLs)
+	return "", fmt.Errorf("member %x has the peer URLs %q, but the first must have a host and a port", m.ID, m.PeerURLs)
 }
 
 func (r *runner) receiveFrom(ctx context.Context, from remoteSidecar) {
-	trouble := fmt.Sprintf("the observer of %s at UDP %s is not heard", cmp.Or(from.name, from.id.String()), from.address)
+	trouble := fmt.Sprintf("no reports from the sidecar of %s at UDP %s", cmp.Or(from.name, from.id.String()), from.address)
 	defer r.warn(trouble, nil)
 	for {
 		heard := false
@@ -129,7 +130,7 @@ func (r *runner) receiveFrom(ctx context.Context, from remoteSidecar) {
 			if err == nil && !heard {
 				heard = true
 				r.warn(trouble, nil)
-				r.Logger.Info("another observer is heard", zap.String("name", from.name), zap.String("udp", from.address))
+				r.Logger.Info("connected to another sidecar", zap.String("name", from.name), zap.String("udp", from.address))
 			}
 			return err
 		})

@@ -2,7 +2,7 @@ package sidecar
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// What became of a post.
+// These are the values of the result label of a campaign request.
 const (
 	resultSent        = "sent"
 	resultDryRun      = "dry-run"
@@ -15,12 +15,12 @@ func metric(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	metricReady     = metric("ready", "1 if the observer would take part in replacing a lost leader now.")
-	metricStandby   = metric("standby", "1 if the observer is not needed, because the member has fast elections of its own.")
-	metricReachable = metric("peers_reachable", "Observers of other members whose reports arrive.")
-	metricDisk      = metric("disk_monitoring", "1 if a disk that hangs can be seen, which needs eBPF.")
-	metricLost      = metric("leaders_lost_total", "Times that the observer found its member's leader lost.")
-	metricRequests  = metric("campaign_requests_total", "Times that a majority wanted this member to campaign, by what came of it.", "result")
+	metricReady     = metric("ready", "1 if the sidecar is ready to take part in replacing a failed leader.")
+	metricStandby   = metric("standby", "1 if the sidecar is on standby because the member runs fast elections itself.")
+	metricReachable = metric("peers_reachable", "Number of other sidecars whose reports are being received.")
+	metricDisk      = metric("disk_monitoring", "1 if disk stalls can be detected, which requires eBPF.")
+	metricLost      = metric("leaders_lost_total", "Number of leader failures that the sidecar detected.")
+	metricRequests  = metric("campaign_requests_total", "Number of times that a majority selected this member to campaign, by result.", "result")
 )
 
 func (r *runner) collect(c chan<- prometheus.Metric) {

@@ -12,40 +12,43 @@ import (
 )
 
 const (
-	// reportInterval is how often an observer reports at least. A report counts for three of them.
+	// reportInterval is the maximum time between two reports. A report is valid for reportTTL.
 	reportInterval = 100 * time.Millisecond
 	reportTTL      = 3 * reportInterval
-	// pollInterval is how often the member is asked for its status, and askOften how often while its leader is lost. An answer
-	// counts for three times askEvery.
+	// pollInterval is how often the member's status is polled, and fastPollInterval applies while
+	// its leader is considered failed. A status is valid for statusTTL.
 	pollInterval     = 250 * time.Millisecond
 	fastPollInterval = 10 * time.Millisecond
 	statusTTL        = 3 * pollInterval
-	// attemptTimeout is how long an endorsement binds. It is generous, as there is no second one. A loop is late after half of it.
+	// attemptTimeout is how long an endorsement is binding. It is generous because there is no
+	// second attempt. The event loop counts as delayed if it misses its deadline by lateAfter.
 	attemptTimeout = 100 * time.Millisecond
 	lateAfter      = attemptTimeout / 2
-	// The pause between two endorsements is doubled maxDoublings times at most. After calmPauses of them without one it is an
-	// election timeout again.
+	// The pause between two endorsements doubles at most maxDoublings times. It is reset to one
+	// election timeout after pauseResetFactor pauses without an endorsement.
 	maxDoublings     = 6
 	pauseResetFactor = 4
-	// defaultElectionTimeout is etcd's default election timeout. A longer one is a request for patience.
+	// defaultElectionTimeout is etcd's default. A longer timeout indicates that the operator wants
+	// stalls to be tolerated.
 	defaultElectionTimeout = time.Second
 )
 
-// identity is what never changes for an observer.
+// identity holds the parameters that are fixed for the lifetime of a sidecar.
 type identity struct {
 	cluster  uint64
 	self     fabric.MemberID
-	election time.Duration // etcd's timeout
+	election time.Duration // etcd's election timeout
 	// suspectAfter is Config.SuspectAfter.
 	suspectAfter time.Duration
 }
 
-// exitOnly reports whether a leader that is stopped or waits for its disk is left to raft's timers.
+// exitOnly reports whether only a process exit counts as a leader failure. A stopped process or a
+// stalled disk is then left to raft's timers.
 func (id *identity) exitOnly() bool {
 	return id.suspectAfter >= id.election || id.suspectAfter == 0 && id.election > defaultElectionTimeout
 }
 
-// status is what a member answered. asked is when the question went out.
+// status is the member's response to a status request that was sent at the time asked.
 type status struct {
 	asked  time.Duration
 	term   uint64
@@ -53,17 +56,19 @@ type status struct {
 	commit uint64
 }
 
-// output is what an observer wants done.
+// output lists the actions that the runner must perform.
 type output struct {
-	report []byte // for all others; nil: none
-	poll   bool   // the member for its status
-	// campaign is the status for which the member is to campaign; term 0: none.
+	report []byte // report to publish, or nil
+	poll   bool   // request the member's status
+	// campaign is the status on which a campaign request is based. Its term is 0 if there is no
+	// request.
 	campaign status
-	// lost is why the leader has just been found lost, if it has.
+	// lost is the leader's health if this input revealed a leader failure.
 	lost health
 }
 
-// core decides when its member is told to campaign. It is not for concurrent use. Times are those of one clock, from 0.
+// core decides when the local member is asked to campaign. It is not safe for concurrent use. All
+// times are readings of one monotonic clock that starts at 0.
 type core struct {
 	identity
 	incarnation, version uint64
@@ -73,32 +78,33 @@ type core struct {
 	out                  output
 	deadline             time.Duration
 
-	process       health        // as the kernel shows it
-	processAt     time.Duration // since when
-	slowUntil     time.Duration // an election timeout after its last slow sync ended
+	process       health        // health of the process according to the kernel
+	processAt     time.Duration // when process was last set
+	slowUntil     time.Duration // one election timeout after the last slow sync ended
 	status        status
-	commits       bool          // the commit index has risen between the last two answers
-	answered      time.Duration // when status came; 0: never
+	commits       bool          // the commit index increased between the last two responses
+	answered      time.Duration // when status was received; 0 if never
 	pollAt        time.Duration
 	highestCommit uint64
-	leaderTerm    uint64 // the last term of which the arbiter knows the leader
-	standby       bool   // the member's own transport arbitrates
+	leaderTerm    uint64 // last term whose leader was reported to the arbiter
+	standby       bool   // the member runs fast elections itself
 
-	lostAt     time.Duration   // since when the leader is lost; 0: it is not
-	down       fabric.MemberID // of whom the arbiter was told so
+	lostAt     time.Duration   // when the leader's failure was detected; 0 if it has not failed
+	down       fabric.MemberID // member that was reported to the arbiter as down
 	lateUntil  time.Duration
 	endorsedAt time.Duration
-	pause      time.Duration // 0: it has not endorsed yet
+	pause      time.Duration // 0 before the first endorsement
 	reported   report
 	reportedAt time.Duration
 }
 
 type peer struct {
-	report // the newest, without its sections
+	report // the latest report, without its sections
 	at     time.Duration
 }
 
-// newCore takes no part for an election timeout: an earlier process may just have endorsed somebody.
+// newCore returns a core that abstains for one election timeout, because the previous sidecar
+// process may just have endorsed a candidate.
 func newCore(id identity, incarnation uint64) (*core, error) {
 	a, err := election.New(election.Config{
 		Self: id.self, Beat: reportInterval, IdleBeat: reportInterval, SuspectAfter: reportTTL,
@@ -111,12 +117,13 @@ func newCore(id identity, incarnation uint64) (*core, error) {
 	return &core{identity: id, incarnation: incarnation, arbiter: a, peers: map[fabric.MemberID]*peer{}, process: healthy, lateUntil: id.election}, nil
 }
 
-// input is the frame of all inputs: change is one of the methods below, or nothing if only time has passed.
+// input applies one event and returns the resulting actions. change calls one of the methods below,
+// or does nothing if only time has passed.
 func (o *core) input(now time.Duration, change func()) output {
 	if now > o.deadline+lateAfter {
 		o.lateUntil = now + o.election
 	}
-	o.evaluate(now) // the arbiter must not act on what was true before
+	o.evaluate(now) // keep the arbiter from acting on expired state
 	change()
 	o.evaluate(now)
 	o.arbiter.Advance(now)
@@ -145,14 +152,15 @@ func (o *core) setProcess(now time.Duration, h health) {
 	o.process, o.processAt = h, now
 }
 
-// setStatus tells the arbiter what it would have seen of raft. The commit index stands in for the end of the log,
-// which no follower shows: it is highest where the leader's last append has arrived.
+// setStatus translates the member's status into the raft events that the arbiter expects. Followers
+// do not expose their last log index, so the commit index is used instead. It is highest on the
+// members that received the leader's last append.
 func (o *core) setStatus(now time.Duration, s status) {
 	if s.term != o.status.term || s.leader != o.status.leader {
 		o.lostAt = 0
 	}
 	if o.process == exited && s.asked > o.processAt {
-		o.process = unknown // another one answers, which was not found yet
+		o.process = unknown // a new process is responding but has not been found yet
 	}
 	o.commits = s.commit > o.status.commit
 	o.status, o.answered, o.highestCommit = s, now, max(o.highestCommit, s.commit)
@@ -177,7 +185,7 @@ func (o *core) handleReport(now time.Duration, r report) error {
 	switch {
 	case p == nil, r.row.Incarnation == p.row.Incarnation && r.row.Version <= p.row.Version:
 		return nil
-	case r.row.Incarnation != p.row.Incarnation: // whichever is higher: a clock may have been set back
+	case r.row.Incarnation != p.row.Incarnation: // any change counts, because the clock may have been set back
 		o.arbiter.Restarted(r.row.Owner)
 	}
 	if r.term > max(o.status.term, p.term) {
@@ -185,13 +193,15 @@ func (o *core) handleReport(now time.Duration, r report) error {
 	}
 	p.report, p.at, p.row.Sections = r, now, nil
 	if o.evaluate(now); r.row.Owner == o.down {
-		return nil // its observer lives, and it does not
+		return nil // the sidecar is alive, but its member is down
 	}
 	return o.arbiter.Row(now, &r.row)
 }
 
-// health is what the others are told. While the whole machine stood still, so did a sync. And while the member commits,
-// a sync that hangs is not that of its log. That takes a fresh answer: one whose disk hangs may give no more.
+// health returns the health to report to other sidecars. A stall is not reported after this sidecar
+// was delayed, because the whole machine may have been paused. A stalled sync is also ignored while
+// the member commits, because it cannot be a sync of the log. That requires a recent status, since
+// a member with a stalled disk may stop responding.
 func (o *core) health(now time.Duration) health {
 	h := o.process
 	if (h == diskStalled || h == diskSlow) && o.commits && now < o.answered+2*pollInterval {
@@ -210,7 +220,8 @@ func (o *core) health(now time.Duration) health {
 	return unknown
 }
 
-// leaderHealth is what the leader's observer says, if it says so now and of the member's term (S3).
+// leaderHealth returns the health reported by the leader's sidecar, or unknown if that report has
+// expired or is for another term (invariant S3).
 func (o *core) leaderHealth(now time.Duration) health {
 	if p := o.peers[o.status.leader]; p != nil && now < p.at+reportTTL && p.term == o.status.term {
 		return p.health
@@ -218,29 +229,31 @@ func (o *core) leaderHealth(now time.Duration) health {
 	return unknown
 }
 
-// abstainReason says why this observer would take no part in an election; "" if it would.
+// abstainReason returns why this sidecar would not take part in an election, or "" if it would.
 func (o *core) abstainReason(now time.Duration) string {
 	switch h := o.health(now); {
 	case o.standby:
 		return "the member has fast elections of its own"
 	case !slices.Contains(o.voters, o.self):
-		return "the member does not vote"
+		return "the member is not a voter"
 	case h != healthy:
 		return "the member " + h.String()
 	case now < o.slowUntil && o.leaderHealth(now) == diskStalled: // disks that stalled together do not recover at the same instant
-		return "the member's disk has just been slow too"
+		return "the member's disk was also slow recently"
 	case o.status.commit < o.highestCommit:
-		return "the member's commit index has fallen"
+		return "the member's commit index has decreased"
 	case now < o.lateUntil:
-		return "it has just started, or ran late"
-	case now < o.endorsedAt+o.pause && now >= o.endorsedAt+attemptTimeout: // so that no other one uses up its endorsement alone
-		return "it pauses"
+		return "the sidecar has just started or was delayed"
+	case now < o.endorsedAt+o.pause && now >= o.endorsedAt+attemptTimeout:
+		// abstain openly, so that other sidecars do not waste their endorsements
+		return "the sidecar is pausing after an endorsement"
 	}
 	return ""
 }
 
-// evaluate lets the arbiter endorse only while the leader is lost, and the member has answered since that it still follows it (S1).
-// Whatever else the arbiter suspects leads to nothing.
+// evaluate lets the arbiter endorse only while the leader has failed and the member has since
+// confirmed that it still follows that leader (invariant S1). The arbiter's other suspicions have
+// no effect.
 func (o *core) evaluate(now time.Duration) {
 	switch why := o.leaderHealth(now); {
 	case !why.lost():
@@ -252,7 +265,7 @@ func (o *core) evaluate(now time.Duration) {
 	if o.lostAt != 0 && o.status.asked >= o.lostAt {
 		down = o.status.leader
 	} else if abstain == "" {
-		abstain = "no leader is lost"
+		abstain = "the leader has not failed"
 	}
 	o.arbiter.Withhold(now < o.endorsedAt+o.pause)
 	o.arbiter.Abstain(now, abstain)
@@ -268,7 +281,8 @@ func (o *core) evaluate(now time.Duration) {
 	}
 }
 
-// collect takes what the arbiter has done. It comes between any two calls that could make it endorse (S2).
+// collect processes the arbiter's output. It must run between any two calls that could make the
+// arbiter endorse (invariant S2).
 func (o *core) collect(now time.Duration) {
 	out := o.arbiter.Take()
 	if slices.ContainsFunc(out.Events, func(e election.Event) bool { return e.Kind == election.EventEndorsed }) {

@@ -15,19 +15,19 @@ const (
 	timeout = time.Second
 )
 
-// world is observers in virtual time, beside members that are nothing but a status.
+// A world simulates sidecars in virtual time. Each member is modeled only by its status.
 type world struct {
 	*testing.T
 	rng    *rand.Rand
 	now    time.Duration
-	events []event // by time
-	hosts  []*host // by id; 0 is nobody
-	// Reports take up to delay, and the share loss of them is lost.
+	events []event // sorted by time
+	hosts  []*host // indexed by member ID; index 0 is unused
+	// Reports are delayed by up to delay, and lost with probability loss.
 	delay    time.Duration
 	loss     float64
 	learners []fabric.MemberID
 	posts    []post
-	// plant is called before each input.
+	// plant is called before each input to inject a bug.
 	plant func(*core)
 }
 
@@ -37,13 +37,13 @@ type event struct {
 }
 
 type host struct {
-	o           *core // nil: there is none
+	o           *core // nil if no sidecar is running
 	began       time.Duration
-	pausedUntil time.Duration // the observer does not run
-	alarm       int           // only the newest one rings
+	pausedUntil time.Duration // the sidecar is not scheduled until then
+	alarm       int           // timer generation; only the latest timer fires
 	status      status
 	health      health
-	mute        bool // the member does not answer
+	mute        bool // the member does not respond
 }
 
 type post struct {
@@ -52,7 +52,7 @@ type post struct {
 	status
 }
 
-// newWorld has member 1 lead term 5, for long enough.
+// newWorld returns a world in which member 1 leads term 5 and all sidecars are ready.
 func newWorld(t *testing.T, seed uint64, members int, learners ...fabric.MemberID) *world {
 	w := &world{T: t, rng: rand.New(rand.NewPCG(seed, 0)), hosts: make([]*host, members+1), delay: ms, learners: learners, plant: func(*core) {}}
 	for id := range w.all {
@@ -140,7 +140,7 @@ func (w *world) input(id fabric.MemberID, change func(*core, time.Duration) erro
 				w.Fatal(err)
 			}
 			w.after(time.Duration(w.rng.Int64N(int64(w.delay))), func() {
-				if h.o == o { // its connections end with it
+				if h.o == o { // reports in flight are lost when the sender exits
 					w.input(to, func(o *core, now time.Duration) error { return o.handleReport(now, r) })
 				}
 			})
@@ -153,7 +153,7 @@ func (w *world) set(id fabric.MemberID, h health) {
 	w.input(id, func(o *core, now time.Duration) error { o.setProcess(now, h); return nil })
 }
 
-// elect has all members follow one in the next term.
+// elect makes all members follow leader in the next term.
 func (w *world) elect(leader fabric.MemberID) {
 	for id := range w.all {
 		s := &w.hosts[id].status
@@ -161,7 +161,8 @@ func (w *world) elect(leader fabric.MemberID) {
 	}
 }
 
-// TestCampaignIsRequestedOnlyAfterConfirmedLeaderFailure holds S1 and S3 to S5. Each case in which nobody is differs by one thing from one in which somebody is.
+// This test checks invariants S1 and S3 to S5. Each case without a campaign request differs in one
+// condition from a case with one.
 func TestCampaignIsRequestedOnlyAfterConfirmedLeaderFailure(t *testing.T) {
 	commit := func(id fabric.MemberID, index uint64) func(*world) {
 		return func(w *world) { w.hosts[id].status.commit = index; w.run(timeout) }
@@ -187,46 +188,46 @@ func TestCampaignIsRequestedOnlyAfterConfirmedLeaderFailure(t *testing.T) {
 		steps    []func(*world)
 		want     fabric.MemberID
 	}{
-		{"the leader ends", 3, nil, []func(*world){set(1, exited)}, 2},
-		{"it is stopped", 5, nil, []func(*world){set(1, stopped)}, 2},
-		{"its disk hangs", 3, nil, []func(*world){set(1, diskStalled)}, 2},
-		{"its disk hangs under load, and it answers no more", 3, nil, []func(*world){busy, func(w *world) {
+		{"leader exits", 3, nil, []func(*world){set(1, exited)}, 2},
+		{"leader is stopped", 5, nil, []func(*world){set(1, stopped)}, 2},
+		{"leader's disk stalls", 3, nil, []func(*world){set(1, diskStalled)}, 2},
+		{"leader's disk stalls under load and it stops responding", 3, nil, []func(*world){busy, func(w *world) {
 			w.hosts[1].mute = true
 			w.run(2 * pollInterval)
 		}, set(1, diskStalled)}, 2},
-		{"the longest log wins", 5, nil, []func(*world){commit(4, 101), set(1, exited)}, 4},
-		{"also if that is new", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.commit++ }, set(1, exited)}, 3},
-		{"but no learner", 4, []fabric.MemberID{4}, []func(*world){commit(4, 101), set(1, exited)}, 2},
-		{"nor a member whose index fell", 5, nil, []func(*world){commit(4, 200), commit(4, 101), set(1, exited)}, 2},
-		{"nor one without an observer", 5, nil, []func(*world){func(w *world) { w.hosts[2].o = nil; w.run(timeout) }, set(1, exited)}, 3},
-		{"nor one whose disk is slow", 5, nil, []func(*world){set(2, diskSlow), set(1, diskStalled)}, 3},
-		{"all disks hang", 3, nil, []func(*world){set(2, diskSlow), set(3, diskSlow), set(1, diskStalled)}, 0},
+		{"highest commit index wins", 5, nil, []func(*world){commit(4, 101), set(1, exited)}, 4},
+		{"commit index that just increased wins", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.commit++ }, set(1, exited)}, 3},
+		{"learner is not chosen", 4, []fabric.MemberID{4}, []func(*world){commit(4, 101), set(1, exited)}, 2},
+		{"member whose commit index decreased is not chosen", 5, nil, []func(*world){commit(4, 200), commit(4, 101), set(1, exited)}, 2},
+		{"member without a sidecar is not chosen", 5, nil, []func(*world){func(w *world) { w.hosts[2].o = nil; w.run(timeout) }, set(1, exited)}, 3},
+		{"member with a slow disk is not chosen", 5, nil, []func(*world){set(2, diskSlow), set(1, diskStalled)}, 3},
+		{"all disks stall", 3, nil, []func(*world){set(2, diskSlow), set(3, diskSlow), set(1, diskStalled)}, 0},
 		{"the followers' disks recover first", 3, nil, []func(*world){set(2, diskStalled), set(3, diskStalled), set(1, diskStalled), set(2, healthy), set(3, healthy)}, 0},
 		{"the leader's disk is only slow", 3, nil, []func(*world){set(1, diskSlow)}, 0},
-		{"with a raised timeout the leader ends", 3, nil, []func(*world){timers(5*timeout, 0), set(1, exited)}, 2},
-		{"with a raised timeout it is stopped", 3, nil, []func(*world){timers(5*timeout, 0), set(1, stopped)}, 0},
-		{"with a raised timeout its disk hangs", 3, nil, []func(*world){timers(5*timeout, 0), set(1, diskStalled)}, 0},
-		{"it is stopped for less than suspect-after", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped)}, 0},
-		{"it is stopped for longer", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped), func(w *world) { w.run(timeout + reportInterval) }}, 2},
-		{"a follower ends", 3, nil, []func(*world){set(2, exited)}, 0},
-		{"a sync hangs while the leader commits", 3, nil, []func(*world){busy, set(1, diskStalled)}, 0},
-		{"its next process is not found, and leads", 3, nil, []func(*world){func(w *world) {
+		{"leader exits with a raised timeout", 3, nil, []func(*world){timers(5*timeout, 0), set(1, exited)}, 2},
+		{"leader is stopped with a raised timeout", 3, nil, []func(*world){timers(5*timeout, 0), set(1, stopped)}, 0},
+		{"leader's disk stalls with a raised timeout", 3, nil, []func(*world){timers(5*timeout, 0), set(1, diskStalled)}, 0},
+		{"leader is stopped for less than suspect-after", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped)}, 0},
+		{"leader is stopped for longer than suspect-after", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped), func(w *world) { w.run(timeout + reportInterval) }}, 2},
+		{"follower exits", 3, nil, []func(*world){set(2, exited)}, 0},
+		{"sync stalls while the leader commits", 3, nil, []func(*world){busy, set(1, diskStalled)}, 0},
+		{"restarted member leads before its process is found", 3, nil, []func(*world){func(w *world) {
 			w.elect(2)
 			w.set(1, exited)
 			w.run(timeout)
 			w.hosts[1].health = healthy
 			w.elect(1)
 		}}, 0},
-		{"the leader does not answer its observer", 3, nil, []func(*world){set(1, unknown)}, 0},
-		{"the leader's observer ends", 3, nil, []func(*world){func(w *world) { w.hosts[1].o = nil }}, 0},
-		{"it starts again, and cannot ask", 3, nil, []func(*world){set(1, unknown), func(w *world) { w.start(1) }}, 0},
-		{"the leader hands over, and ends", 3, nil, []func(*world){func(w *world) { w.elect(3) }, set(1, exited)}, 0},
-		{"raft has begun to elect", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.leader = 0 }, set(1, exited)}, 0},
+		{"leader does not respond to its sidecar", 3, nil, []func(*world){set(1, unknown)}, 0},
+		{"leader's sidecar exits", 3, nil, []func(*world){func(w *world) { w.hosts[1].o = nil }}, 0},
+		{"leader's sidecar restarts and cannot reach the leader", 3, nil, []func(*world){set(1, unknown), func(w *world) { w.start(1) }}, 0},
+		{"leader exits after a leadership transfer", 3, nil, []func(*world){func(w *world) { w.elect(3) }, set(1, exited)}, 0},
+		{"raft has already started an election", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.leader = 0 }, set(1, exited)}, 0},
 		{"no majority is left", 3, nil, []func(*world){set(3, exited), set(1, exited)}, 0},
-		{"an observer was late", 3, nil, []func(*world){func(w *world) { w.hosts[3].pausedUntil = w.now + 3*reportInterval; w.run(4 * reportInterval) }, set(1, exited)}, 0},
-		{"the leader's was, and so sees an old sync", 3, nil, []func(*world){func(w *world) { w.hosts[1].pausedUntil = w.now + timeout }, set(1, diskStalled),
+		{"follower's sidecar was delayed", 3, nil, []func(*world){func(w *world) { w.hosts[3].pausedUntil = w.now + 3*reportInterval; w.run(4 * reportInterval) }, set(1, exited)}, 0},
+		{"leader's sidecar was delayed and sees an old sync", 3, nil, []func(*world){func(w *world) { w.hosts[1].pausedUntil = w.now + timeout }, set(1, diskStalled),
 			func(w *world) { w.run(timeout + reportInterval) }, set(1, healthy)}, 0},
-		{"an observer has just started", 3, nil, []func(*world){func(w *world) { w.start(3) }, set(1, exited)}, 0},
+		{"sidecar has just started", 3, nil, []func(*world){func(w *world) { w.start(3) }, set(1, exited)}, 0},
 		{"a member has fast elections of its own", 3, nil, []func(*world){func(w *world) { w.hosts[3].o.standby = true }, set(1, exited)}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -240,13 +241,14 @@ func TestCampaignIsRequestedOnlyAfterConfirmedLeaderFailure(t *testing.T) {
 				return
 			}
 			if len(w.posts) != 1 || w.posts[0].to != c.want || w.posts[0].term != 5 || w.posts[0].leader != 1 || w.posts[0].at > struck+10*ms {
-				t.Errorf("posts after %v: %+v, want one to %d", struck, w.posts, c.want)
+				t.Errorf("campaign requests after the fault at %v = %+v, want one to member %d", struck, w.posts, c.want)
 			}
 		})
 	}
 }
 
-// TestPauseDoublesOnRepeatedFailuresAndResets: while each new leader is lost at once, posts come ever more seldom; after a calm the next one comes at once.
+// While every new leader fails immediately, the time between campaign requests doubles. After a
+// quiet period the next request is immediate again.
 func TestPauseDoublesOnRepeatedFailuresAndResets(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	next := func() time.Duration {
@@ -263,19 +265,20 @@ func TestPauseDoublesOnRepeatedFailuresAndResets(t *testing.T) {
 	}
 	for i, want := range []time.Duration{0, timeout, 2 * timeout, 4 * timeout} {
 		if got := next(); got < want-reportInterval || got > want+timeout/2 {
-			t.Errorf("post %d after %v, want %v", i+1, got, want)
+			t.Errorf("campaign request %d came after %v, want %v", i+1, got, want)
 		}
 	}
 	if w.run(pauseResetFactor * 8 * timeout); next() > timeout/2 || next() > timeout*3/2 {
-		t.Error("the pause stays long")
+		t.Error("the pause was not reset after a quiet period")
 	}
 }
 
-// storm breaks members, observers and reports at random, and returns the first breach of S1, S2 or S3.
+// storm injects random faults into members, sidecars and reports. It returns the number of campaign
+// requests, or the first violation of S1, S2 or S3.
 func storm(t *testing.T, seed uint64, plant func(*core)) (posts int, err error) {
 	w := newWorld(t, seed, 3+int(seed%3)*2)
 	w.plant, w.delay, w.loss = plant, time.Duration(1+w.rng.IntN(60))*ms, w.rng.Float64()*0.4
-	lost := map[uint64]bool{} // the leader of a term was
+	lost := map[uint64]bool{} // terms whose leader has failed
 	for range 60 {
 		id, leader := fabric.MemberID(1+w.rng.IntN(len(w.hosts)-1)), w.hosts[1].status.leader
 		switch w.rng.IntN(8) {
@@ -296,12 +299,12 @@ func storm(t *testing.T, seed uint64, plant func(*core)) (posts int, err error) 
 		w.run(time.Duration(w.rng.IntN(900)) * ms)
 	}
 	for i, p := range w.posts {
-		// An endorsement is given up to an attempt and the delay of its report before the post.
+		// An endorsement may precede the request by up to one attempt plus the report delay.
 		if i > 0 && p.at-w.posts[i-1].at < timeout-attemptTimeout-w.delay {
-			return 0, fmt.Errorf("two posts: %+v", w.posts[i-1:i+1])
+			return 0, fmt.Errorf("two campaign requests within one pause: %+v", w.posts[i-1:i+1])
 		}
 		if !lost[p.term] {
-			return 0, fmt.Errorf("the leader works: %+v", p)
+			return 0, fmt.Errorf("campaign request although the leader is healthy: %+v", p)
 		}
 	}
 	return len(w.posts), nil
@@ -318,14 +321,14 @@ func TestRandomFaultsPreserveInvariants(t *testing.T) {
 		}
 	}
 	if all < storms {
-		t.Errorf("%d posts show nothing", all)
+		t.Errorf("only %d campaign requests in all runs, too few to check the invariants", all)
 	}
 }
 
 func TestRandomFaultsDetectPlantedBugs(t *testing.T) {
 	for name, plant := range map[string]func(*core){
-		"there is no pause": func(o *core) { o.pause = 0 },
-		"a silent observer is a lost leader": func(o *core) {
+		"no pause between endorsements": func(o *core) { o.pause = 0 },
+		"silent sidecar counts as a failed leader": func(o *core) {
 			if p := o.peers[o.status.leader]; p != nil && o.reportedAt > p.at+reportInterval {
 				p.health, p.term, p.at = exited, o.status.term, o.reportedAt
 			}
@@ -336,7 +339,7 @@ func TestRandomFaultsDetectPlantedBugs(t *testing.T) {
 			_, err = storm(t, seed, plant)
 		}
 		if err == nil {
-			t.Errorf("not found: %s", name)
+			t.Errorf("planted bug was not detected: %s", name)
 		}
 	}
 }

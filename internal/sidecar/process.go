@@ -19,29 +19,31 @@ import (
 )
 
 const (
-	// leaderCheckInterval is how often the process of a leader is looked at, and lookSeldom any other. It is stopped when two looks say so.
+	// leaderCheckInterval is how often a leader's process is checked, and checkInterval applies to
+	// any other member. A process counts as stopped after two consecutive checks.
 	leaderCheckInterval = 25 * time.Millisecond
 	checkInterval       = 250 * time.Millisecond
-	// A sync is slow after 1/slowShare of the time after which it hangs. So if all disks stall
-	// together, the followers' observers know before the leader's does, although they look less often.
+	// A sync counts as slow after 1/slowShare of the stall threshold. If all disks stall together,
+	// the followers' sidecars therefore notice before the leader's does, although they check less
+	// often.
 	slowShare = 4
-	// tcpListen is the state of a socket in /proc/net/tcp.
+	// tcpListen is the state of a listening socket in /proc/net/tcp.
 	tcpListen = 10
 
-	processAccessHint = "the observer has to run as root or as etcd's user, in the host's namespaces of processes and of the network"
+	processAccessHint = "the sidecar must run as root or as etcd's user, in the host's PID and network namespaces"
 )
 
 func procFile(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
 func processes() (pids []int) {
-	all, _ := procfs.AllProcs() // without /proc there are none
+	all, _ := procfs.AllProcs() // the list is empty without /proc
 	for _, p := range all {
 		pids = append(pids, p.PID)
 	}
 	return pids
 }
 
-// Owner is the user who has started a process.
+// Owner returns the real user ID of a process.
 func Owner(pid int) (uid int, err error) {
 	p, err := procfs.NewProc(pid)
 	if err != nil {
@@ -54,14 +56,15 @@ func Owner(pid int) (uid int, err error) {
 	return int(status.UIDs[0]), nil
 }
 
-// listener finds the process of one of the owners that listens at an address. That is the member, whatever its program is called.
+// listener returns the process that listens at the address and belongs to one of owners. This
+// identifies the member regardless of the name of its binary.
 func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 	fs, err := procfs.NewFS("/proc/self")
 	if err != nil {
 		return 0, err
 	}
 	v4, _ := fs.NetTCP()
-	v6, _ := fs.NetTCP6() // a kernel may lack either
+	v6, _ := fs.NetTCP6() // the kernel may lack IPv4 or IPv6
 	var sockets []string
 	err = fmt.Errorf("nothing listens at %s", at)
 	for _, s := range append(v4, v6...) {
@@ -70,13 +73,14 @@ func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 		case slices.Contains(owners, int(s.UID)):
 			sockets = append(sockets, fmt.Sprintf("socket:[%d]", s.Inode))
 		default:
-			err = fmt.Errorf("user %d listens at %s: if that is etcd's, say so with --etcd-uid", s.UID, at)
+			err = fmt.Errorf("user %d listens at %s: if that is etcd's user, pass it with --etcd-uid", s.UID, at)
 		}
 	}
 	if sockets == nil {
 		return 0, err
 	}
-	for _, pid := range slices.Backward(processes()) { // it has mostly just started
+	// newest first, because the member has usually just started
+	for _, pid := range slices.Backward(processes()) {
 		p, err := procfs.NewProc(pid)
 		if err != nil {
 			continue
@@ -85,31 +89,31 @@ func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 			return pid, nil
 		}
 	}
-	return 0, fmt.Errorf("the process that listens at %s cannot be seen: %s", at, processAccessHint)
+	return 0, fmt.Errorf("cannot find the process that listens at %s: %s", at, processAccessHint)
 }
 
-// process is one run of the member.
+// process monitors one process of the member.
 type process struct {
 	pid    int
-	fd     *os.File       // readable when it has ended
-	exited chan struct{}  // closed then
-	stat   *os.File       // kept open: that is most of the cost of a look
-	syncs  *fsync.Watcher // nil: they cannot be seen here
+	fd     *os.File       // pidfd, which becomes readable when the process exits
+	exited chan struct{}  // closed when the process exits
+	stat   *os.File       // kept open, because opening is most of the cost of a check
+	syncs  *fsync.Watcher // nil if disk monitoring is unavailable
 }
 
-// openProcess leaves the waiting to Go's poller. While a thread waits in a system call of its own, the runtime
-// wakes hundreds of times a second to look after it.
+// openProcess starts monitoring pid. It waits for the exit through Go's network poller, because a
+// thread that blocks in a system call makes the runtime wake up hundreds of times a second.
 func openProcess(pid int) (*process, error) {
 	fd, err := openPidfd(pid)
 	if err != nil {
-		return nil, fmt.Errorf("watch process %d, which needs Linux 5.3: %w", pid, err)
+		return nil, fmt.Errorf("watch process %d (requires Linux 5.3): %w", pid, err)
 	}
 	p := &process{pid: pid, fd: os.NewFile(uintptr(fd), "pidfd"), exited: make(chan struct{})}
 	raw, err := p.fd.SyscallConn()
 	if err == nil {
 		p.stat, err = os.Open(procFile(pid, "stat"))
 	}
-	// Only a file that the poller has taken can have a deadline.
+	// Setting a deadline fails unless the file is registered with the poller.
 	if err = cmp.Or(err, p.fd.SetReadDeadline(time.Time{})); err != nil {
 		p.close()
 		return nil, fmt.Errorf("watch process %d: %w", pid, err)
@@ -130,7 +134,8 @@ func (p *process) close() {
 	}
 }
 
-// watch tells each change of the process's health, until it has ended or ctx has. A sync hangs after hang.
+// watch calls tell for each change of the process's health, until the process exits or ctx is done.
+// A sync that lasts for hang counts as stalled.
 func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bool, tell func(health)) {
 	var told, before health
 	for {
@@ -156,13 +161,13 @@ func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bo
 }
 
 func (p *process) check(hang time.Duration) health {
-	var head [128]byte // numbers only follow
+	var head [128]byte // only numeric fields follow the state
 	n, err := p.stat.ReadAt(head[:], 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return unknown
 	}
 	stat := head[:n]
-	// The state follows the name, which is in parentheses and may hold anything.
+	// The state follows the command name, which is in parentheses and may contain any character.
 	if i := bytes.LastIndexByte(stat, ')'); i >= 0 && bytes.HasPrefix(stat[i:], []byte(") T")) {
 		return stopped
 	}

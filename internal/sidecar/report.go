@@ -7,14 +7,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// health is what an observer knows of its member.
+// health is a sidecar's assessment of its member.
 type health uint8
 
 const (
-	unknown health = iota // the member does not answer, or the observer cannot trust what it sees
+	unknown health = iota // the member does not respond, or the sidecar's observations are unreliable
 	healthy
-	diskSlow // a sync lasts long enough that the member should not campaign, but not to replace it
-	// From here on a leader is lost.
+	diskSlow // a sync is slow enough to disqualify a candidate, but not to replace a leader
+	// The remaining values count as a leader failure.
 	exited
 	stopped
 	diskStalled
@@ -24,16 +24,16 @@ const (
 func (h health) lost() bool { return h >= exited }
 
 func (h health) String() string {
-	return [...]string{"does not answer", "works", "has a slow disk", "has ended", "is stopped", "waits for its disk"}[h]
+	return [...]string{"does not respond", "is healthy", "has a slow disk", "has exited", "is stopped", "has a stalled disk"}[h]
 }
 
-// A report is the one message of observers. Each replaces the one before.
+// A report is the only message between sidecars. Each report supersedes the previous one.
 //
 //	offset  size  field, little-endian
-//	     0     8  cluster id
-//	     8     8  the member's term when it answered last
+//	     0     8  cluster ID
+//	     8     8  term in the member's last status
 //	    16     1  health
-//	    17        a row (fabric.AppendRow) of the member, with the arbiter's section
+//	    17        the member's row (fabric.AppendRow) with the arbiter's section
 type report struct {
 	cluster, term uint64
 	health        health
@@ -47,14 +47,15 @@ func (r *report) append(b []byte) []byte {
 	return fabric.AppendRow(append(b, byte(r.health)), &r.row)
 }
 
-// parseReport takes only what is about the member whose observer was dialled.
+// parseReport decodes a report. It rejects a report about any member other than from in the given
+// cluster.
 func parseReport(b []byte, cluster uint64, from fabric.MemberID) (r report, err error) {
 	if len(b) < reportHead || health(b[16]) >= numHealths {
-		return r, fmt.Errorf("%d bytes are no report of an observer", len(b))
+		return r, fmt.Errorf("malformed sidecar report of %d bytes", len(b))
 	}
 	r.cluster, r.term, r.health = binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), health(b[16])
 	if r.row, err = fabric.ParseRow(b[reportHead:]); err == nil && (r.cluster != cluster || r.row.Owner != from) {
-		err = fmt.Errorf("there is the observer of member %s in cluster %x: give each cluster of a host a --port of its own", r.row.Owner, r.cluster)
+		err = fmt.Errorf("reached the sidecar of member %s in cluster %x: use a separate --port for each cluster on a host", r.row.Owner, r.cluster)
 	}
 	return r, err
 }

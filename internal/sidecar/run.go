@@ -25,69 +25,73 @@ import (
 )
 
 const (
-	// membersInterval is how often the member is asked who the others are, and whether it arbitrates itself.
+	// membersInterval is how often the member list and the member's election mode are polled.
 	membersInterval = 2 * time.Second
-	// restoredAfter so long with a leader in a term that was over, the cluster is another one. A member that starts shows old terms briefly.
+	// restoredAfter is how long the member must report a leader in an outdated term before the
+	// cluster is assumed to have been restored. A starting member reports old terms briefly.
 	restoredAfter = 30 * time.Second
-	// warnInterval bounds the warnings about one trouble that lasts.
+	// warnInterval is the minimum time between warnings about the same persistent problem.
 	warnInterval = time.Minute
-	// portOffset the peer port is that of observers. etcd-dv has datagrams on the peer port itself.
+	// portOffset is added to the peer port to get the default sidecar port. etcd-dv uses UDP on the
+	// peer port itself.
 	portOffset = 1
 )
 
-// waiting is the trouble of an observer without a member.
+// waiting is the warning and the not-ready reason until the member is found.
 const waiting = "waiting for the member"
 
-// LogCampaignRequested is the message of the log after each post.
-const LogCampaignRequested = "the member was told to campaign"
+// LogCampaignRequested is logged after each campaign request that was sent.
+const LogCampaignRequested = "asked the member to campaign"
 
-// Config says what an observer watches. Settings and Owners are required.
+// Config configures a sidecar. Settings and Owners are required.
 type Config struct {
 	Settings Settings
 	Access   Access
-	// Owners are the users that the member may run as. A process of anybody else is not taken for it, though it listens on its
-	// port: it could have the leader deposed, and name the files that the observer reads.
+	// Owners are the user IDs that the member may run as. A process of another user is ignored even
+	// if it listens on the peer port, because it could otherwise depose the leader and choose the
+	// files that the sidecar reads.
 	Owners []int
-	// Port is the UDP port of all observers. Default: one above each member's peer port.
+	// Port is the UDP port of all sidecars. The default is each member's peer port plus one.
 	Port int
-	// SuspectAfter is how long the member has to be stopped before it counts as lost. With the
-	// election timeout or more, only a member whose process has ended is lost. Default: as soon as
-	// it is seen, but the election timeout if that is above etcd's default of 1s.
+	// SuspectAfter is how long the member must be stopped before it counts as failed. If it is at
+	// least the election timeout, only a process exit counts. By default a stop counts immediately,
+	// unless the election timeout is above etcd's default of 1s.
 	SuspectAfter time.Duration
-	// DryRun: everything but the post, of which the log tells.
+	// DryRun logs campaign requests instead of sending them.
 	DryRun bool
-	// Logger, Metrics and Pages default to none. Pages gets StatePath.
+	// Logger, Metrics and Pages are optional. StatePath is registered on Pages.
 	Logger  *zap.Logger
 	Metrics prometheus.Registerer
 	Pages   *http.ServeMux
 }
 
-// runner drives an observer.
+// runner connects a core to the clock, the member and the network.
 type runner struct {
 	Config
 	began  time.Time
-	peerAt *net.TCPAddr // where the member listens
+	peerAt *net.TCPAddr // the member's peer listener
 	pid    atomic.Int64
 	leads  atomic.Bool
 	member *member
 	links  *links
 	group  *errgroup.Group
 
-	// What the observer wants, each for a goroutine of its own. One more waits at most.
+	// Each channel feeds one worker goroutine and buffers at most one request.
 	polls     chan struct{}
 	campaigns chan status
 	timer     *time.Timer
 
 	mu           sync.Mutex           // guards the fields below
-	core         *core                // nil until the member has answered
-	partialState State                // what o does not know
-	peerURL      string               // the member's own
-	warnedAt     map[string]time.Time // when the log has warned of each trouble last
+	core         *core                // nil until the member has responded
+	partialState State                // the parts of State that the core does not track
+	peerURL      string               // the local member's peer URL
+	warnedAt     map[string]time.Time // when each problem was last logged
 }
 
-// Run observes a member until ctx ends. It waits for a member that does not run or answer yet, and stays on standby while the
-// member has fast elections of its own, because a supervisor would only restart an observer that exits.
-// It fails if the settings cannot be used, or if another member or a restored one has taken the place of this one.
+// Run monitors a member until ctx is done. It waits for a member that is not running or responding
+// yet, and stays on standby while the member runs fast elections itself, because a supervisor would
+// only restart a sidecar that exits. Run fails if the settings are invalid, or if the member was
+// replaced by another or a restored one.
 func Run(ctx context.Context, cfg Config) error {
 	r := &runner{
 		Config: cfg, polls: make(chan struct{}, 1), campaigns: make(chan status, 1),
@@ -104,9 +108,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer r.links.close()
 	if r.links.files().Empty() {
-		r.Logger.Warn("the member has no peer certificate, so observers cannot authenticate each other: let only members reach this UDP port, even in a service mesh", zap.Stringer("udp", at))
+		r.Logger.Warn("the member has no peer certificate, so sidecars cannot authenticate each other: let only members reach this UDP port, even in a service mesh", zap.Stringer("udp", at))
 	}
-	if r.Metrics != nil { // before the member is met: an alert has to see that it never is
+	if r.Metrics != nil { // register early, so that an alert can fire if the member is never found
 		if err := r.Metrics.Register(prometheus.CollectorFunc(r.collect)); err != nil {
 			return err
 		}
@@ -125,7 +129,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	r.Logger.Info("observing", zap.String("name", r.Settings.get("name")), zap.Stringer("member", id.self), zap.String("cluster", strconv.FormatUint(id.cluster, 16)),
+	r.Logger.Info("monitoring the member", zap.String("name", r.Settings.get("name")), zap.Stringer("member", id.self), zap.String("cluster", strconv.FormatUint(id.cluster, 16)),
 		zap.Stringer("udp", at), zap.Duration("election-timeout", id.election), zap.Bool("dry-run", r.DryRun))
 	r.group, ctx = errgroup.WithContext(ctx)
 	for _, f := range []func(context.Context) error{r.links.serve, r.tick, r.watch, r.pollStatus, r.requestCampaigns, r.followMembers} {
@@ -134,7 +138,7 @@ func Run(ctx context.Context, cfg Config) error {
 	return r.group.Wait()
 }
 
-// parseSettings returns what the settings say, and where this observer listens.
+// parseSettings validates the settings and returns the sidecar's timeouts and listen address.
 func (r *runner) parseSettings() (id identity, at *net.UDPAddr, err error) {
 	var errs [3]error
 	if id.suspectAfter = r.SuspectAfter; r.SuspectAfter < 0 {
@@ -144,7 +148,7 @@ func (r *runner) parseSettings() (id identity, at *net.UDPAddr, err error) {
 	first, _, _ := strings.Cut(r.Settings.get("listen-peer-urls"), ",")
 	u, err := url.Parse(first)
 	if err != nil || u.Port() == "" {
-		errs[1] = fmt.Errorf("etcd's listen-peer-urls begin with %q, and no URL with a host and a port", first)
+		errs[1] = fmt.Errorf("etcd's listen-peer-urls begin with %q, which is not a URL with a host and a port", first)
 	} else {
 		r.peerAt, errs[1] = net.ResolveTCPAddr("tcp", u.Host)
 	}
@@ -152,17 +156,17 @@ func (r *runner) parseSettings() (id identity, at *net.UDPAddr, err error) {
 		return id, nil, err
 	}
 	if at = (&net.UDPAddr{IP: r.peerAt.IP, Port: cmp.Or(r.Port, r.peerAt.Port+portOffset)}); at.Port == r.peerAt.Port {
-		return id, nil, fmt.Errorf("--port=%d is the peer port, on which etcd-dv has datagrams: use another one", r.Port)
+		return id, nil, fmt.Errorf("--port=%d is the peer port, which etcd-dv uses for UDP: choose another port", r.Port)
 	}
 	if strings.Count(r.Settings.get("listen-peer-urls"), ",") > 0 {
-		at.IP = nil // k3s has loopback first
+		at.IP = nil // listen on all addresses, because k3s lists loopback first
 	}
 	return id, at, nil
 }
 
 func (r *runner) pidNow() int { return int(r.pid.Load()) }
 
-// await tries until it works, and says why it does not; false: ctx has ended.
+// await calls try until it succeeds, and logs the failures. It returns false if ctx is done first.
 func (r *runner) await(ctx context.Context, try func() error) bool {
 	for {
 		err := try()
@@ -184,7 +188,8 @@ func (r *runner) find() error {
 	return err
 }
 
-// connectMember finds the member, and asks who it is.
+// connectMember finds the member's process, connects to it, and stores its member and cluster IDs
+// in id.
 func (r *runner) connectMember(ctx context.Context, id *identity) (err error) {
 	if err := r.find(); err != nil {
 		return err
@@ -201,7 +206,8 @@ func (r *runner) connectMember(ctx context.Context, id *identity) (err error) {
 	return nil
 }
 
-// warn warns of a trouble when it begins, and again while it lasts; nil: it is over.
+// warn logs a problem when it first occurs and then once per warnInterval. A nil err marks the
+// problem as resolved.
 func (r *runner) warn(trouble string, err error) {
 	r.mu.Lock()
 	due := err != nil && time.Since(r.warnedAt[trouble]) >= warnInterval
@@ -227,7 +233,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 func (r *runner) now() time.Duration { return time.Since(r.began) }
 
-// input gives the observer something, and has done what it wants. Nothing here waits.
+// input applies change to the core and dispatches the resulting actions without blocking.
 func (r *runner) input(change func(o *core, now time.Duration)) {
 	r.mu.Lock()
 	now := r.now()
@@ -256,7 +262,7 @@ func offer[T any](c chan T, v T, wanted bool) {
 	}
 }
 
-// serve calls do for all that comes, until it fails or ctx ends.
+// serve calls do for each value received from c, until do fails or ctx is done.
 func serve[T any](ctx context.Context, c <-chan T, do func(T) error) error {
 	for {
 		select {
@@ -274,7 +280,7 @@ func (r *runner) tick(ctx context.Context) error {
 	return serve(ctx, r.timer.C, func(time.Time) error { r.input(func(*core, time.Duration) {}); return nil })
 }
 
-// watch follows the member from process to process.
+// watch monitors the member's process, and finds the new process after each restart.
 func (r *runner) watch(ctx context.Context) error {
 	for {
 		var p *process
@@ -288,14 +294,14 @@ func (r *runner) watch(ctx context.Context) error {
 		}
 		var err error
 		p.syncs, err = fsync.Watch(p.pid)
-		r.warn("a disk that hangs will not be seen", err)
+		r.warn("disk monitoring is unavailable", err)
 		r.updateState(func(s *State) {
 			if s.DiskMonitoring, s.DiskMonitoringError = err == nil, ""; err != nil {
 				s.DiskMonitoringError = err.Error()
 			}
 		})
 		p.watch(ctx, r.core.election/2, r.leads.Load, func(h health) { r.input(func(o *core, now time.Duration) { o.setProcess(now, h) }) })
-		r.group.Go(func() error { p.close(); return nil }) // the kernel takes a second
+		r.group.Go(func() error { p.close(); return nil }) // detaching the eBPF programs takes about a second
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -303,22 +309,22 @@ func (r *runner) watch(ctx context.Context) error {
 }
 
 func (r *runner) pollStatus(ctx context.Context) error {
-	var term uint64          // the highest one
-	var termAt time.Duration // when it was shown last, or no leader was
+	var term uint64          // highest term seen
+	var termAt time.Duration // last time that the member did not report a leader in an older term
 	return serve(ctx, r.polls, func(struct{}) error {
 		asked := r.now()
 		s, err := r.member.status(ctx)
-		if r.warn("the member does not answer", err); err != nil {
+		if r.warn("the member does not respond", err); err != nil {
 			termAt = asked
 			return nil
 		}
 		if s.RaftTerm >= term || s.Leader == 0 {
 			term, termAt = max(term, s.RaftTerm), asked
 		} else if asked-termAt > restoredAfter {
-			return fmt.Errorf("the term has fallen from %d to %d, as after a restore: start the observer again", term, s.RaftTerm)
+			return fmt.Errorf("the term decreased from %d to %d, probably after a restore: restart the sidecar", term, s.RaftTerm)
 		}
 		if s.Header.ClusterId != r.core.cluster || fabric.MemberID(s.Header.MemberId) != r.core.self {
-			return fmt.Errorf("member %x of cluster %x has taken the place of %s: start the observer again", s.Header.MemberId, s.Header.ClusterId, r.core.self)
+			return fmt.Errorf("member %x of cluster %x has replaced member %s: restart the sidecar", s.Header.MemberId, s.Header.ClusterId, r.core.self)
 		}
 		r.input(func(o *core, now time.Duration) {
 			o.setStatus(now, status{asked, s.RaftTerm, fabric.MemberID(s.Leader), s.RaftIndex})
@@ -332,10 +338,10 @@ func (r *runner) requestCampaigns(ctx context.Context) error {
 		lg := r.Logger.With(zap.Stringer("leader", was.leader), zap.Uint64("term", was.term))
 		if r.DryRun {
 			r.updateState(func(s *State) { s.CampaignRequests.DryRun++ })
-			lg.Info("dry run: the member would be told to campaign now")
+			lg.Info("dry run: would ask the member to campaign")
 			return nil
 		}
-		// Others count on it for no longer.
+		// The endorsements have expired after this deadline.
 		ctx, cancel := context.WithDeadline(ctx, r.began.Add(was.asked+2*attemptTimeout))
 		defer cancel()
 		r.mu.Lock()
@@ -353,7 +359,7 @@ func (r *runner) requestCampaigns(ctx context.Context) error {
 			r.updateState(func(s *State) { s.CampaignRequests.Unnecessary++ })
 		default:
 			r.updateState(func(s *State) { s.CampaignRequests.Failed++ })
-			lg.Warn("the member could not be told to campaign: raft's own timers decide", zap.Error(err))
+			lg.Warn("campaign request failed; falling back to raft's election timeout", zap.Error(err))
 		}
 		return nil
 	})

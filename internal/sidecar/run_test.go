@@ -9,7 +9,8 @@ import (
 	logs "go.uber.org/zap/zaptest/observer"
 )
 
-// A service mesh does not cover the observers' UDP port, so the operator must learn when nothing authenticates it.
+// A service mesh does not protect the sidecars' UDP port, so the operator must be warned if it is
+// unauthenticated.
 func TestRunWarnsWithoutPeerCertificate(t *testing.T) {
 	for cert, want := range map[string]int{"": 1, "/etc/etcd/peer.crt": 0} {
 		free, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})

@@ -18,10 +18,12 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
-// Settings are etcd's, by the names of its flags. Paths are as its process sees them.
+// Settings maps the names of etcd's flags to their values. Paths are in the file system of the etcd
+// process.
 type Settings map[string]string
 
-// defaults are etcd's, for all flags that matter here. None of them is a switch.
+// defaults holds etcd's default for each flag that the sidecar reads. None of these flags is
+// boolean.
 var defaults = Settings{
 	"name": "default", "config-file": "", "election-timeout": "1000",
 	"listen-peer-urls": "http://localhost:2380", "listen-client-urls": "http://localhost:2379", "listen-client-http-urls": "", "listen-metrics-urls": "",
@@ -32,8 +34,8 @@ var defaults = Settings{
 
 func (s Settings) get(name string) string { return cmp.Or(s[name], defaults[name]) }
 
-// FromFlags reads etcd's command line and its environment. As in etcd, a configuration file takes the place of
-// both; within says where a path of etcd's is for this process, and may be nil.
+// FromFlags parses etcd's command line and environment. As in etcd, a configuration file overrides
+// both. within translates a path of the etcd process into a path of this process, and may be nil.
 func FromFlags(args, env []string, within func(string) string) (Settings, error) {
 	s := Settings{}
 	for _, variable := range env {
@@ -77,7 +79,7 @@ func readYAML(path string, v any) error {
 	return err
 }
 
-// fromConfig reads a file as --config-file takes it. k3s and RKE2 write one.
+// fromConfig reads a file in the format of etcd's --config-file, as k3s and RKE2 write it.
 func fromConfig(path string) (Settings, error) {
 	var file map[string]any
 	if err := readYAML(path, &file); err != nil {
@@ -104,7 +106,8 @@ func fromConfig(path string) (Settings, error) {
 	return s, nil
 }
 
-// FromManifest reads the static pod of kubeadm or RKE2. A configuration file that it names has to be at the same path here.
+// FromManifest reads the settings from the static pod manifest of kubeadm or RKE2. If the manifest
+// refers to a configuration file, that file must be visible at the same path.
 func FromManifest(path string) (Settings, error) {
 	var pod struct {
 		Spec struct {
@@ -127,10 +130,10 @@ func FromManifest(path string) (Settings, error) {
 			return FromFlags(slices.Concat(c.Command, c.Args), env, nil)
 		}
 	}
-	return nil, fmt.Errorf("%s has no container etcd: name the manifest of etcd's static pod, or use --from-pid", path)
+	return nil, fmt.Errorf("%s has no container named etcd: specify the manifest of etcd's static pod, or use --from-pid", path)
 }
 
-// FromPid reads the settings of a process of etcd.
+// FromPid reads the settings of a running etcd process.
 func FromPid(pid int) (Settings, error) {
 	args, err := os.ReadFile(procFile(pid, "cmdline"))
 	env, err2 := os.ReadFile(procFile(pid, "environ"))
@@ -140,7 +143,8 @@ func FromPid(pid int) (Settings, error) {
 	return FromFlags(strings.Split(string(args), "\x00"), strings.Split(string(env), "\x00"), func(path string) string { return inProcess(pid, path) })
 }
 
-// Find reads the settings of the only etcd that the owners run on this host. If there are several, the error lists them.
+// Find reads the settings of the only etcd process on this host that belongs to one of owners. If
+// there are several, the error lists them.
 func Find(owners []int) (Settings, error) {
 	var found []Settings
 	var list strings.Builder
@@ -162,22 +166,23 @@ func Find(owners []int) (Settings, error) {
 	}
 	switch len(found) {
 	case 0:
-		return nil, fmt.Errorf("no process of the users %v is called etcd: name its user with --etcd-uid, or the member with --from-manifest, --from-pid, or its flags after --", owners)
+		return nil, fmt.Errorf("no etcd process found for the users %v: specify its user with --etcd-uid, or the member with --from-manifest, --from-pid, or its flags after --", owners)
 	case 1:
 		return found[0], nil
 	}
-	return nil, fmt.Errorf("this host has %d members: name one%s", len(found), &list)
+	return nil, fmt.Errorf("this host runs %d members; select one:%s", len(found), &list)
 }
 
 func (s Settings) timer(name string) (time.Duration, error) {
 	ms, err := strconv.ParseUint(s.get(name), 10, 31)
 	if err != nil || ms == 0 {
-		return 0, fmt.Errorf("etcd's %s is %q, and no number of milliseconds", name, s.get(name))
+		return 0, fmt.Errorf("etcd's %s is %q, which is not a positive number of milliseconds", name, s.get(name))
 	}
 	return time.Duration(ms) * time.Millisecond, nil
 }
 
-// url returns one of the first of these settings that has any: on loopback if one is, which all addresses of a host include.
+// url returns a URL from the first nonempty setting among names. It prefers a loopback URL, and
+// treats a wildcard address as loopback.
 func (s Settings) url(names ...string) (*url.URL, error) {
 	var list string
 	for _, name := range names {
@@ -200,7 +205,7 @@ func (s Settings) url(names ...string) (*url.URL, error) {
 	return best, nil
 }
 
-// peerTLS has the files of the member's peer certificate, as this process finds them.
+// peerTLS returns the member's peer TLS settings, with paths that are valid in this process.
 func (s Settings) peerTLS(pid int) transport.TLSInfo {
 	file := func(name string) string { return inProcess(pid, s[name]) }
 	list := func(name string) []string { return strings.FieldsFunc(s[name], func(r rune) bool { return r == ',' }) }
@@ -211,7 +216,8 @@ func (s Settings) peerTLS(pid int) transport.TLSInfo {
 	}
 }
 
-// inProcess is where a path of a process is, also if that is in a container. "" stays.
+// inProcess translates a path of the process pid, which may run in a container, into a path of this
+// process. An empty path stays empty.
 func inProcess(pid int, path string) string {
 	switch {
 	case path == "":

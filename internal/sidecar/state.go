@@ -11,24 +11,25 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// StatePath is where an observer serves its [State], as JSON.
+// StatePath is the HTTP path at which a sidecar serves its [State] as JSON.
 const StatePath = "/debug/raftdv/sidecar"
 
-// State is what an observer knows. Ids are hexadecimal, and empty while it does not know them.
+// State is a snapshot of a sidecar's state. IDs are hexadecimal, and empty while unknown.
 type State struct {
 	Name    string `json:"name"`
 	Member  string `json:"member,omitempty"`
 	Cluster string `json:"cluster,omitempty"`
-	// Term and Leader are those of the member's last answer.
+	// Term and Leader are from the member's last status.
 	Term   uint64 `json:"term"`
 	Leader string `json:"leader,omitempty"`
-	// Ready: it would take part in replacing a lost leader now.
+	// Ready is true if the sidecar would take part in replacing a failed leader.
 	Ready          bool   `json:"ready"`
 	NotReadyReason string `json:"not_ready_reason,omitempty"`
 	DryRun         bool   `json:"dry_run"`
-	// Standby reports that the observer is not ready because the member has fast elections of its own.
+	// Standby is true if the sidecar is not ready because the member runs fast elections itself.
 	Standby bool `json:"standby"`
-	// Reachable and NotHeard are the other members, by whether reports of their observers arrive.
+	// Reachable lists the other members whose sidecars' reports are being received, and Unreachable
+	// lists the rest.
 	Reachable           []string         `json:"reachable"`
 	Unreachable         []string         `json:"unreachable"`
 	DiskMonitoring      bool             `json:"disk_monitoring"`
@@ -37,7 +38,7 @@ type State struct {
 	CampaignRequests    CampaignRequests `json:"campaign_requests"`
 }
 
-// CampaignRequests counts the times that a majority wanted the member to campaign, by what came of it.
+// CampaignRequests counts, by result, how often a majority selected the member to campaign.
 type CampaignRequests struct {
 	Sent        uint64 `json:"sent"`
 	DryRun      uint64 `json:"dry_run"`
@@ -45,7 +46,7 @@ type CampaignRequests struct {
 	Failed      uint64 `json:"failed"`
 }
 
-// updateState changes what the runner keeps of its state.
+// updateState modifies the runner's part of the state under its lock.
 func (r *runner) updateState(change func(*State)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -84,7 +85,8 @@ func (o *core) isReachable(now time.Duration, id fabric.MemberID) bool {
 	return p != nil && p.at != 0 && now < p.at+reportTTL
 }
 
-// whyNotReady is for people, and decides nothing. An observer that is cut off is willing, and of no use.
+// whyNotReady returns the reason that is shown to operators, and does not affect decisions. It
+// extends abstainReason to a sidecar that cannot reach a majority.
 func (o *core) whyNotReady(now time.Duration) string {
 	heard := 0
 	for _, id := range o.voters {
@@ -94,7 +96,7 @@ func (o *core) whyNotReady(now time.Duration) string {
 	}
 	why := o.abstainReason(now)
 	if why == "" && heard <= len(o.voters)/2 {
-		return "it hears too few other observers"
+		return "too few other sidecars are reachable"
 	}
 	return why
 }

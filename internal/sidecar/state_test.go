@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestReadyRequiresReachableMajority: an observer behind a firewall must not look well.
+// A sidecar that a firewall cuts off must not report that it is ready.
 func TestReadyRequiresReachableMajority(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	state := func(id fabric.MemberID) (s State) {
@@ -23,23 +23,23 @@ func TestReadyRequiresReachableMajority(t *testing.T) {
 	}
 	w.run(2 * timeout)
 	if s := state(2); !s.Ready || len(s.Reachable) != 2 || len(s.Unreachable) != 0 || s.Leader == "" || s.Term == 0 {
-		t.Errorf("with all others: %+v", s)
+		t.Errorf("state with both peers reachable = %+v, want ready", s)
 	}
 	w.hosts[3].o = nil
 	w.run(timeout)
 	if s := state(2); !s.Ready || fmt.Sprint(s.Reachable, s.Unreachable) != "[1] [3]" {
-		t.Errorf("with one other: %+v", s)
+		t.Errorf("state with one peer reachable = %+v, want ready", s)
 	}
 	w.loss = 1
 	w.run(timeout)
 	if s := state(2); s.Ready || !strings.Contains(s.NotReadyReason, "too few") {
-		t.Errorf("alone: %+v", s)
+		t.Errorf("state with no peer reachable = %+v, want not ready", s)
 	}
 }
 
 func TestExplainAddsHintsToConnectionErrors(t *testing.T) {
 	for err, want := range map[error]string{
-		&quic.ApplicationError{Remote: true}: "when it ends", &quic.IdleTimeoutError{}: "firewalls", errors.New("other"): "other",
+		&quic.ApplicationError{Remote: true}: "because it exited", &quic.IdleTimeoutError{}: "firewalls", errors.New("other"): "other",
 	} {
 		if got := explain(err); !strings.Contains(got.Error(), want) {
 			t.Errorf("%v: %v, want %q", err, got, want)
@@ -68,10 +68,10 @@ func TestWatchReportsStopResumeAndExit(t *testing.T) {
 		select {
 		case got := <-told:
 			if got != step.want {
-				t.Fatalf("after %v it %v, want that it %v", step.signal, got, step.want)
+				t.Fatalf("health after signal %v = %q, want %q", step.signal, got, step.want)
 			}
 		case <-time.After(time.Minute):
-			t.Fatalf("nothing after %v", step.signal)
+			t.Fatalf("no health change after signal %v", step.signal)
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// dvStopClients hands over leadership and stops the servers for clients. It consumes the servers
-// that Close would otherwise stop one after the other, each with a request timeout of its own.
+// dvStopClients transfers leadership and stops the client servers concurrently. It consumes the
+// servers that Close would otherwise stop sequentially, each with its own request timeout.
 func (e *Etcd) dvStopClients() {
 	if e.Server == nil {
 		return

@@ -24,7 +24,8 @@ func (s *EtcdServer) DVConsistentIndex() uint64 {
 // DVLog returns raft's log.
 func (s *EtcdServer) DVLog() raft.Storage { return s.r.raftStorage }
 
-// DVWithBackend calls f with the backend, which no snapshot replaces meanwhile.
+// DVWithBackend calls f with the backend, and keeps a snapshot from replacing the backend during
+// the call.
 func (s *EtcdServer) DVWithBackend(f func(backend.Backend)) {
 	s.bemu.RLock()
 	defer s.bemu.RUnlock()

@@ -27,14 +27,14 @@ func (s *EtcdServer) dvPropose(ctx context.Context, data []byte) error {
 	})
 }
 
-// dvProposeConfChange proposes a member change. If the change is lost and etcd would no longer
-// accept it, the caller that waits for it gets the reason.
+// dvProposeConfChange proposes a membership change. If the proposal is lost and etcd would no
+// longer accept the change, the waiting request fails with the reason.
 func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.ConfChangeI) error {
 	typ, data, err := raftpb.MarshalConfChange(change)
 	if err != nil {
 		return err
 	}
-	cc, _ := change.AsV1() // etcd makes no other kind.
+	cc, _ := change.AsV1() // etcd proposes only v1 changes.
 	return etcdhook.Propose(etcdhook.Retryable(ctx), s.r.transport, raftdv.Proposal{
 		Entry:   &raftpb.Entry{Type: typ.Enum(), Data: data},
 		Unbound: func(ctx context.Context) error { return s.r.ProposeConfChange(ctx, change) },
@@ -52,9 +52,9 @@ func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.Conf
 	})
 }
 
-// dvMayReconfigure repeats the checks that etcd made before it first proposed cc, after applying the
-// changes that were committed meanwhile. Those checks take a member that has just hung for active,
-// so a change of the voters must also pass a check of its own.
+// dvMayReconfigure repeats the checks that etcd made before it first proposed cc, after applying
+// the changes that were committed in the meantime. etcd's checks count a member that has just
+// stalled as active, so a change of the voters must also pass etcdhook.KeepsQuorum.
 func (s *EtcdServer) dvMayReconfigure(ctx context.Context, cc *raftpb.ConfChange) error {
 	err := s.dvReadNotify(ctx)
 	if err != nil || cc.GetType() == raftpb.ConfChangeUpdateNode {

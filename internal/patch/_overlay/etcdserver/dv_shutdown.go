@@ -15,7 +15,7 @@ type dvShutdown struct {
 	handOverFailed atomic.Bool
 }
 
-// DVDrain returns the Drain that ends the calls of this server's clients.
+// DVDrain returns the Drain that terminates this server's client calls.
 func (s *EtcdServer) DVDrain() *etcdhook.Drain { return &s.dvShutdown.drain }
 
 // DVHandOver transfers leadership if this member leads. It is called before the clients are drained,
@@ -30,7 +30,8 @@ func (s *EtcdServer) DVHandOver() error {
 	return err
 }
 
-// dvSuccessor chooses the member to hand over to. It falls back to etcd's choice if all are suspected.
+// dvSuccessor chooses the target of a leadership transfer. It falls back to etcd's choice if all
+// voters are suspected.
 func dvSuccessor(tr rafthttp.Transporter, voters []types.ID) (types.ID, bool) {
 	if id, ok := longestConnected(tr, etcdhook.Successors(tr, voters)); ok {
 		return id, true
