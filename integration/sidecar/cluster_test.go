@@ -30,7 +30,7 @@ const waitTimeout = time.Minute
 // protocol is the ALPN protocol name that sidecars use.
 const protocol = "raftdv-sidecar/1"
 
-// Values of the result label of the posts_total metric.
+// Values of the result label of the campaign_requests_total metric.
 const (
 	resultSent   = "sent"
 	resultDryRun = "dry-run"

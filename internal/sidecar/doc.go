@@ -1,21 +1,26 @@
-// Package sidecar gives stock etcd fast failover. An observer runs beside each member and watches it. Observers
-// tell each other what they see. When a majority agrees that the leader is lost, the observer of the member with
-// the most of the log posts raft's MsgTimeoutNow to that member, which campaigns at once. docs/operators/sidecar.md is for
-// operators, docs/decisions/0012-sidecar.md says why it is so.
+// Package sidecar provides fast failover for stock etcd. A sidecar runs next to each member,
+// monitors it, and exchanges reports with the other sidecars. When a majority agrees that the
+// leader has failed, the sidecar of the member with the highest commit index sends a campaign
+// request (raft's MsgTimeoutNow) to that member, which starts an election immediately. See
+// docs/operators/sidecar.md for usage and docs/decisions/0012-sidecar.md for the rationale.
 //
-// The rules are in observer.go, a state machine without goroutine, clock or I/O around an [election.Arbiter]. [Run] drives it with
-// what the process (process.go), the member (member.go, members.go) and the other observers (links.go) say. settings.go reads etcd's own
-// configuration. state.go and metrics.go show what it knows.
+// The decision logic in core.go is a state machine around an [election.Arbiter], without
+// goroutines, clocks or I/O. [Run] feeds it with the state of the member's process (process.go),
+// the member's responses (member.go, members.go) and the reports of other sidecars (links.go).
+// settings.go reads etcd's configuration, and state.go and metrics.go expose the sidecar's state.
 //
 // # Invariants
 //
-//   - S1: a post has the term of the lost leader, and goes to a member that has shown this term and this leader after the
-//     loss was known.
-//   - S2: an observer endorses once in a pause at most. A post takes endorsements of a majority, so a cluster has one post in a
-//     pause at most. The pause is an election timeout, and doubles while posts repeat.
-//   - S3: a leader counts as lost only while its own observer says so. That an observer is silent is no reason.
-//   - S4: a learner is never posted to, nor a member whose commit index has fallen.
-//   - S5: an observer whose loop was late takes no part for an election timeout.
+//   - S1: A campaign request carries the failed leader's term, and goes to a member that reported
+//     this term and leader after the failure was known.
+//   - S2: A sidecar endorses at most one candidate per pause. A campaign request needs the
+//     endorsements of a majority, so a cluster has at most one request per pause. The pause is one
+//     election timeout, and doubles while requests repeat.
+//   - S3: A leader counts as failed only while its own sidecar reports that. A silent sidecar does
+//     not indicate a failure.
+//   - S4: No campaign request goes to a learner or to a member whose commit index has decreased.
+//   - S5: A sidecar whose event loop was delayed abstains for an election timeout.
 //
-// Whatever an observer does, raft stays safe: a forced campaign is one that raft allows for.
+// Raft remains safe regardless of what a sidecar does, because raft permits a forced campaign at
+// any time.
 package sidecar
