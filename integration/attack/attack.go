@@ -10,41 +10,45 @@ import (
 	"github.com/raftdv/dv/internal/audit/byzantine"
 )
 
-// Config says what is attacked.
+// Config describes the cluster under attack.
 type Config struct {
-	// Members counts the liar too: 3 to 7.
+	// Members is the cluster size including the attacker, from 3 to 7.
 	Members int
-	// Liar, DV and Stock are programs: etcd-dv with the build tag byzantine, and what the honest members run. Without Liar attacks
-	// are only simulated; without Stock that is left out.
+	// Byzantine is the path of etcd-dv built with the tag byzantine. If it is empty, attacks are
+	// only simulated. DV and Stock are the paths of etcd-dv and stock etcd for the honest members.
+	// If Stock is empty, stock etcd is not tested.
 	Liar, DV, Stock string
-	// Hold: the honest members have --dv-exposed=quarantine.
+	// Quarantine runs the honest members with --dv-exposed=quarantine.
 	Hold bool
-	// Keep is a folder that gets evidence, with what it takes to verify it, in a folder for each attack. Default none.
+	// Keep, if not empty, is a directory in which the evidence of each attack is saved, along with
+	// the files needed to verify it.
 	Keep string
 }
 
-// A Result is what came of an attack.
+// A Result is the outcome of an attack.
 type Result struct {
 	Attack    *byzantine.Attack  `json:"attack"`
 	Members   int                `json:"members"`
 	Simulated *byzantine.Outcome `json:"simulated"`
-	// DV and Stock are nil if they were not run. Stock etcd knows no claims, and is left out where only those are false.
+	// DV and Stock are nil if they were not run. Stock etcd is skipped for attacks that only
+	// falsify signed statements, because it has none.
 	DV    *Trial `json:"dv,omitempty"`
 	Stock *Trial `json:"stock,omitempty"`
 }
 
-// A Trial is an attack on real processes.
+// A Trial is the outcome of an attack on real processes.
 type Trial struct {
 	byzantine.Outcome
-	// Harm is what clients can see of the lie, "" if nothing.
+	// Harm describes the observed damage to the cluster. It is empty if there was none.
 	Harm string `json:"harm,omitempty"`
-	// Crash is why an honest member has ended, "" if none has. It does not count in the Outcome then.
+	// Crash is the reason why an honest member exited, or empty if none did. An exited member is
+	// not counted in Outcome.
 	Crash string `json:"crash,omitempty"`
-	// Replaced: all honest members follow another leader in the end.
+	// Replaced reports whether all honest members follow a different leader at the end.
 	Replaced bool `json:"replaced"`
 }
 
-// Run makes one attack. Whether its result is what it should be, Check says.
+// Run performs one attack. Use Result.Check to verify the outcome.
 func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err error) {
 	if cfg.Members < 3 || cfg.Members > 7 {
 		return r, fmt.Errorf("%d members: use 3 to 7", cfg.Members)
@@ -64,7 +68,7 @@ func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err er
 	return r, nil
 }
 
-// Check returns an error unless the honest members found what they should.
+// Check returns an error unless the honest members reached the expected verdict.
 func (r *Result) Check() error {
 	check := func(where string, o *byzantine.Outcome) error {
 		if o.Is(r.Attack.Want) {
@@ -79,12 +83,12 @@ func (r *Result) Check() error {
 	return err
 }
 
-// Header begins the Markdown table that Result.Write adds a line to.
+// Header is the header of the Markdown table whose rows Result.Write prints.
 const Header = `| attack | the leader… | members | simulated | real processes | harm with etcd-dv | harm with stock etcd, which names nobody |
 | --- | --- | --- | --- | --- | --- | --- |
 `
 
-// Write prints a line of the table.
+// Write prints r as one row of the table.
 func (r *Result) Write(w io.Writer) {
 	found := "–"
 	if r.DV != nil {

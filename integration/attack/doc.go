@@ -1,4 +1,4 @@
-// Package attack has one member of a cluster lie, in each of the ways that package liar knows, and tells what comes of it: in the
-// simulator, among real processes of etcd-dv, and among those of stock etcd. Members run on loopback addresses of their own, each
-// with its certificate.
+// Package attack runs the Byzantine attacks of internal/audit/byzantine and reports their outcome
+// in the simulator, in a real etcd-dv cluster and in a stock etcd cluster. Each real member has its
+// own loopback address and certificate.
 package attack

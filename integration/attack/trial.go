@@ -22,30 +22,32 @@ import (
 )
 
 const (
-	// An attack is watched for leastWatch, and up to mostWatch while what should come of it has not. One that should be harmless is
-	// watched for quietWatch, which is longer than any suspicion takes.
+	// An attack is observed for at least minWatch, and for up to maxWatch until the expected
+	// verdict appears. An attack that should be harmless is observed for quietWatch, which is long
+	// enough for any suspicion to arise.
 	leastWatch = time.Second
 	quietWatch = 4 * time.Second
 	mostWatch  = 20 * time.Second
-	// lookEvery paces questions to the members, writeEvery the client. callTimeout bounds a call.
+	// pollInterval is the time between status queries, and writeEvery the time between client
+	// writes. callTimeout limits each call.
 	lookEvery   = 100 * time.Millisecond
 	writeEvery  = 10 * time.Millisecond
 	callTimeout = 5 * time.Second
-	// trialTimeout bounds all of a trial.
+	// trialTimeout limits a whole trial.
 	trialTimeout = 3 * time.Minute
 	prefix       = "attack/"
 )
 
-// trial is a cluster whose first member is the liar.
+// A trial is a running cluster whose first member is the attacker.
 type trial struct {
 	Trial
 	cluster *cluster.Cluster
 	stock   bool
 	clients []*clientv3.Client // one for each member
-	// The liar's id, and the term in which it was elected.
+	// id and term are the attacker's member ID and the term in which it was elected.
 	id, term uint64
 	began    time.Time
-	evidence string // a file
+	evidence string // path of an evidence file
 }
 
 func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Trial, error) {
@@ -58,7 +60,7 @@ func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Tri
 	defer c.Close()
 	t := &trial{cluster: c, stock: stock}
 	for _, m := range c.Members() {
-		defer m.Kill() // they would try to hand over
+		defer m.Kill() // a graceful stop would wait for a leadership transfer
 		cli, err := m.Client()
 		if err != nil {
 			return nil, err
@@ -67,7 +69,7 @@ func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Tri
 		t.clients = append(t.clients, cli)
 	}
 	if err := until(ctx, t.elect); err != nil {
-		return nil, fmt.Errorf("the liar does not lead: %w", err)
+		return nil, fmt.Errorf("make the attacker the leader: %w", err)
 	}
 	t.began = time.Now()
 	if err := syscall.Kill(c.Members()[0].Pid(), syscall.SIGUSR1); err != nil {
@@ -105,7 +107,7 @@ func clusterOf(cfg Config, a *byzantine.Attack, stock bool) cluster.Config {
 	return c
 }
 
-// until calls f until it succeeds, or ctx ends.
+// until calls f repeatedly until it succeeds or ctx is done.
 func until(ctx context.Context, f func(context.Context) error) error {
 	for tick := time.Tick(lookEvery); ; {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
@@ -125,7 +127,8 @@ func (t *trial) status(ctx context.Context, i int) (*clientv3.StatusResponse, er
 	return t.clients[i].Status(ctx, t.clients[i].Endpoints()[0])
 }
 
-// elect succeeds when the liar has led since the last call, and all follow it over their fabrics.
+// elect transfers leadership to the attacker. It returns nil once the attacker has been the leader
+// since the previous call and all etcd-dv members have enabled auditing.
 func (t *trial) elect(ctx context.Context) error {
 	before := t.term
 	for i, m := range t.cluster.Members() {
@@ -138,21 +141,21 @@ func (t *trial) elect(ctx context.Context) error {
 		}
 		if s.Leader != t.id {
 			if before = 0; s.Leader == s.Header.MemberId {
-				_, _ = t.clients[i].MoveLeader(ctx, t.id) // the next call shows
+				_, _ = t.clients[i].MoveLeader(ctx, t.id) // the next call checks the result
 			}
 		}
 		states, err := m.States(ctx)
 		if err != nil || !t.stock && (len(states) == 0 || !slices.Contains(states[0].ClusterFeatures, "audit")) {
-			return errors.Join(err, fmt.Errorf("%s does not know yet that all members sign", m.Name))
+			return errors.Join(err, fmt.Errorf("%s has not enabled auditing yet", m.Name))
 		}
 	}
 	if t.term != before {
-		return errors.New("the leader changes")
+		return errors.New("leadership is not stable yet")
 	}
 	return nil
 }
 
-// write writes through the liar, and returns the keys that were acknowledged.
+// write puts keys through the attacker until ctx is done, and returns the acknowledged keys.
 func (t *trial) write(ctx context.Context) (acked []string) {
 	for i, tick := 0, time.Tick(writeEvery); ctx.Err() == nil; i++ {
 		key := fmt.Sprint(prefix, i)
@@ -164,13 +167,14 @@ func (t *trial) write(ctx context.Context) (acked []string) {
 	return acked
 }
 
-// watch asks the honest members what they have found, and who leads. It succeeds when it has seen enough.
+// watch collects the findings and the current leader from the honest members. It returns nil when
+// the observation is complete.
 func (t *trial) watch(ctx context.Context, want audit.Verdict, hold bool) error {
 	t.Outcome, t.Replaced = byzantine.Outcome{Honest: len(t.clients) - 1}, true
 	for i, m := range t.cluster.Members()[1:] {
 		if m.Pid() == 0 {
 			t.Honest--
-			t.Crash = cmp.Or(panicked.FindString(m.LogTail()), "no reason in the end of its log")
+			t.Crash = cmp.Or(panicked.FindString(m.LogTail()), "no cause found in its log")
 			continue
 		}
 		s, err := t.status(ctx, i+1)
@@ -191,7 +195,7 @@ func (t *trial) watch(ctx context.Context, want audit.Verdict, hold bool) error 
 		enough = mostWatch
 	}
 	if time.Since(t.began) < enough {
-		return errors.New("the attack goes on")
+		return errors.New("still observing the attack")
 	}
 	return nil
 }
@@ -208,14 +212,15 @@ func (t *trial) reports(ctx context.Context, m *cluster.Member) error {
 	return err
 }
 
-// Lines of raft's log. The API shows a term only when an entry of it is applied.
+// Patterns for raft's log. The log is needed because the API shows a term only after one of its
+// entries has been applied.
 var (
 	elected  = regexp.MustCompile(`became leader at term (\d+)`)
 	panicked = regexp.MustCompile(`panic: [^\n.]*`)
 	followed = regexp.MustCompile(`received a MsgHeartbeat message with higher term from \w+ \[term: (\d+)\]`)
 )
 
-// readLogs looks for terms with two leaders, or with one that was not elected.
+// readLogs searches the logs for terms that have two leaders or an unelected leader.
 func (t *trial) readLogs() error {
 	var logs []byte
 	for _, m := range t.cluster.Members() {
@@ -239,7 +244,7 @@ func (t *trial) readLogs() error {
 	return nil
 }
 
-// readBack looks for acknowledged writes that an honest member has with another value.
+// readBack checks whether an honest member stores a different value for an acknowledged write.
 func (t *trial) readBack(ctx context.Context, acked []string) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -264,7 +269,7 @@ func (t *trial) readBack(ctx context.Context, acked []string) error {
 	return nil
 }
 
-// keep copies the evidence, the authority's certificate and the member list.
+// keep saves the evidence, the CA certificate and the member list in dir.
 func (t *trial) keep(ctx context.Context, dir string) error {
 	list, err := t.clients[1].MemberList(ctx, clientv3.WithSerializable())
 	if err != nil {

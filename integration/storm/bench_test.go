@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// BenchmarkTrials runs trials of the experiment that is shipped, of all its cells in
-// turn; trials/s is of one processor.
+// BenchmarkTrials runs trials from across the cells of the example experiments on one CPU.
 func BenchmarkTrials(b *testing.B) {
 	for _, name := range []string{"three-rounds", "three-rounds-ablated"} {
 		b.Run(name, func(b *testing.B) {
@@ -20,7 +19,7 @@ func BenchmarkTrials(b *testing.B) {
 				b.Fatal(err)
 			}
 			b.ReportAllocs()
-			// Trials of neighbouring numbers differ in seeds alone.
+			// Use a large stride, because consecutive trials differ only in their seed.
 			step := s.Trials()/101 | 1
 			i := uint64(0)
 			elections := 0.0

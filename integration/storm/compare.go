@@ -13,23 +13,24 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A Comparison is of the trials that two runs have in common: of the same seed and the
-// same cell. The transport does not count if each run has one only, and those are two.
+// A Comparison compares the trials of two runs that have the same cell and seed. If each run uses a
+// single transport and the two differ, the transport is ignored when trials are paired.
 type Comparison struct {
-	// A and B are the names of the runs, with the transport where those differ.
+	// A and B are the names of the runs, including the transports if those differ.
 	A string `json:"a"`
 	B string `json:"b"`
-	// Pairs of trials, AlsoA and AlsoB those that only one of the runs has.
+	// Pairs is the number of paired trials. OnlyA and OnlyB count the unpaired trials of each run.
 	Pairs   uint64   `json:"pairs"`
 	AlsoA   uint64   `json:"only_a"`
 	AlsoB   uint64   `json:"only_b"`
 	Effects []Effect `json:"effects"`
 }
 
-// WriteJSON writes it for programs; what there is none of is null.
+// WriteJSON writes c as JSON. Missing values are null.
 func (c *Comparison) WriteJSON(w io.Writer) error { return json.NewEncoder(w).Encode(c) }
 
-// An Effect is what B does to a metric, over all pairs that have it in both runs.
+// An Effect is the change in one metric from A to B, over the pairs in which both trials have that
+// metric.
 type Effect struct {
 	Metric string `json:"metric"`
 	Unit   string `json:"unit"`
@@ -37,16 +38,17 @@ type Effect struct {
 	// A and B are the medians.
 	A measure.Interval `json:"a"`
 	B measure.Interval `json:"b"`
-	// Difference is the median of b-a, Ratio that of b/a, over the pairs in which a
-	// is not 0. An interval that holds 0, or 1, is no effect that was shown.
+	// Difference is the median of b-a. Ratio is the median of b/a over the pairs in which a is not
+	// 0. The effect is not significant if the interval contains 0 or 1, respectively.
 	Difference measure.Interval `json:"difference"`
 	Ratio      measure.Interval `json:"ratio"`
-	// More and Less count pairs in which b is more, or less, than a.
+	// More and Less count the pairs in which b is greater or less than a.
 	More uint64 `json:"more"`
 	Less uint64 `json:"less"`
 }
 
-// Compare compares the runs in two folders. It keeps the results of the first.
+// Compare compares the runs in two directories, restricted to the cells that match where. It holds
+// the results of the first run in memory.
 func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	a, _, errA := Load(dirA)
 	b, _, errB := Load(dirB)
@@ -54,7 +56,7 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 		return nil, err
 	}
 	if a.Real != b.Real {
-		return nil, fmt.Errorf("one of %s and %s is of real processes: simulated and real time do not compare", dirA, dirB)
+		return nil, fmt.Errorf("only one of %s and %s used real processes: cannot compare simulated and wall-clock time", dirA, dirB)
 	}
 	c := &Comparison{A: a.Name, B: b.Name}
 	transportA, transportB := a.only("transport"), b.only("transport")
@@ -66,7 +68,7 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 		c.A, c.B = filepath.Clean(dirA), filepath.Clean(dirB)
 	}
 	if a.WarmUp != b.WarmUp || a.Duration != b.Duration || a.Rate != b.Rate || a.Size != b.Size {
-		return nil, fmt.Errorf("%s and %s have other times or another workload: what they measured does not compare", dirA, dirB)
+		return nil, fmt.Errorf("cannot compare %s and %s: different durations or workloads", dirA, dirB)
 	}
 	key := func(s *Spec, i uint64) string {
 		cell, seed := s.trial(i)
@@ -100,7 +102,7 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	}
 	c.AlsoA = uint64(len(first))
 	if c.Pairs == 0 {
-		return nil, fmt.Errorf("%s and %s have no trial in common: of the same cell, but for the transport if each has one, and the same seed", dirA, dirB)
+		return nil, fmt.Errorf("%s and %s have no trial in common: trials must have the same seed and cell, except for the transport of single-transport runs", dirA, dirB)
 	}
 	for m := range metrics {
 		if p := &pairs[m]; len(p.difference) > 0 {
@@ -110,7 +112,7 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	return c, nil
 }
 
-// paired is what is known of a metric in both runs.
+// paired accumulates the values of one metric in both runs.
 type paired struct {
 	a, b, difference, ratio measure.Values
 	more, less              uint64
@@ -132,7 +134,7 @@ func (p *paired) add(a, b float64) {
 	}
 }
 
-// only is the value that all cells have of a dimension, "" if they differ.
+// only returns the value of a dimension if it is the same in all cells, and "" otherwise.
 func (s *Spec) only(dimension string) string {
 	v := s.Cells[0].Value(dimension)
 	for i := range s.Cells {
@@ -143,9 +145,9 @@ func (s *Spec) only(dimension string) string {
 	return v
 }
 
-// Write writes it for people.
+// Write prints c as a human-readable table.
 func (c *Comparison) Write(w io.Writer) error {
-	fmt.Fprintf(w, "A: %s\nB: %s\n%d pairs of trials of the same cell and seed; %d of A and %d of B have no other\n\n", c.A, c.B, c.Pairs, c.AlsoA, c.AlsoB)
+	fmt.Fprintf(w, "A: %s\nB: %s\n%d pairs of trials with the same cell and seed; %d trials of A and %d of B are unpaired\n\n", c.A, c.B, c.Pairs, c.AlsoA, c.AlsoB)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprint(t, "metric\tpairs\tA, median\tB, median\tB-A, median (95%)\tB/A, median (95%)\tB more\tB less\t\n")
 	for _, e := range c.Effects {

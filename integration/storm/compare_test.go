@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// storedRun is a run whose results f makes.
+// storedRun stores a run whose results are produced by f, and returns its directory.
 func storedRun(t *testing.T, name, text string, f func(c *Cell, seed uint64, values []float64)) string {
 	t.Helper()
 	s, err := Parse(name+".yaml", []byte(text))
@@ -39,8 +39,8 @@ func specOf(name, transport, more string) string {
 	return fmt.Sprintf("name: %s\nclaim: x\nmatrix: {transport: %s, members: [3, 5]}\nseeds: {count: 40}\nexpect: [failed.sum = 0]\n%s", name, transport, more)
 }
 
-// TestCompare: pairs of the same seed, of two transports, with what is the same, what
-// differs, and what only one has.
+// The runs use different transports. One metric is equal in both, one differs, and one exists in
+// only one run.
 func TestCompare(t *testing.T) {
 	a := storedRun(t, "a", specOf("a", "stock", ""), func(c *Cell, seed uint64, v []float64) {
 		v[metricIndex("unavailable")] = 1000 + float64(seed)
@@ -50,7 +50,7 @@ func TestCompare(t *testing.T) {
 		v[metricIndex("unavailable")] = (1000 + float64(seed)) / 10
 		v[metricIndex("rounds")] = float64(seed % 2)
 		if seed == 1 {
-			v[metricIndex("time_to_leader")] = 5 // the other run has none
+			v[metricIndex("time_to_leader")] = 5 // missing from the other run
 		}
 	})
 	c, err := Compare(a, b, nil)
@@ -71,7 +71,7 @@ func TestCompare(t *testing.T) {
 				t.Errorf("%+v", e)
 			}
 		case "time_to_leader":
-			t.Errorf("no pair has it: %+v", e)
+			t.Errorf("got an effect for a metric that no pair has: %+v", e)
 		}
 	}
 	var out bytes.Buffer
@@ -101,9 +101,9 @@ func TestCompare(t *testing.T) {
 		t.Errorf("%+v, %v", c, err)
 	}
 	for name, dir := range map[string]string{
-		"other times":        storedRun(t, "times", specOf("times", "dv", "duration: 7s\n"), func(*Cell, uint64, []float64) {}),
-		"no trial in common": storedRun(t, "seeds", strings.Replace(specOf("seeds", "dv", ""), "count: 40", "count: 40, first: 1000", 1), func(*Cell, uint64, []float64) {}),
-		"no folder of a run": t.TempDir(),
+		"different durations": storedRun(t, "times", specOf("times", "dv", "duration: 7s\n"), func(*Cell, uint64, []float64) {}),
+		"no trial in common":  storedRun(t, "seeds", strings.Replace(specOf("seeds", "dv", ""), "count: 40", "count: 40, first: 1000", 1), func(*Cell, uint64, []float64) {}),
+		"not a run directory": t.TempDir(),
 	} {
 		if _, err := Compare(a, dir, nil); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: %v", name, err)
@@ -138,7 +138,7 @@ func TestDraw(t *testing.T) {
 		wellFormed(t, f.Metric, b)
 		for _, want := range []string{"stock", "dv", "unavailable by transport"} {
 			if !bytes.Contains(b, []byte(want)) {
-				t.Errorf("%+v: no %q", f, want)
+				t.Errorf("plot of %+v does not contain %q", f, want)
 			}
 		}
 		if got := bytes.Contains(b, []byte(">3<")); f.Over != "" && !got {
@@ -146,12 +146,12 @@ func TestDraw(t *testing.T) {
 		}
 	}
 	if _, err := sum.Draw(Figure{Metric: "rounds", By: "members", Where: map[string]string{"transport": "stock"}}); !errors.Is(err, ErrNothingToDraw) {
-		t.Errorf("nothing: %v", err)
+		t.Errorf("Draw() without data = %v, want ErrNothingToDraw", err)
 	}
 	err = (&Figure{Metric: "speed", By: "colour", Over: "colour"}).Validate()
 	for _, want := range []string{`metric "speed"`, `dimension "colour"`, "two dimensions"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in %v", want, err)
+			t.Errorf("error does not contain %q: %v", want, err)
 		}
 	}
 }

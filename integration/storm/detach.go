@@ -5,5 +5,5 @@ import (
 	"syscall"
 )
 
-// detach keeps a terminal's Ctrl-C away from a worker: it is to finish its trial.
+// detach puts a worker in its own process group, so that it finishes its trial after Ctrl-C.
 func detach(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }

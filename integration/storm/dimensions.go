@@ -11,33 +11,33 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// A dimension is one thing that a matrix may vary. Values have one way to be written,
-// so that cells, files and seeds agree on them.
+// A dimension is a parameter that a matrix can vary. Each value has one canonical spelling, which
+// is used in cells and result files.
 type dimension struct {
 	name  string
-	usual string // of a spec that says nothing
+	usual string // used if the specification omits the dimension
 	about string
-	// one of:
-	names    func() []string // what is allowed
-	whole    *[2]int         // from, to
-	share    *[2]float64     // from, to
+	// Exactly one of the following fields is set.
+	names    func() []string // allowed names
+	whole    *[2]int         // inclusive integer range
+	share    *[2]float64     // inclusive floating-point range
 	duration *[2]time.Duration
 	yesNo    bool
 }
 
-// MaxMembers bounds the members of a cluster.
+// MaxMembers is the maximum cluster size.
 const MaxMembers = 101
 
-// dimensions in the order of columns.
+// dimensions lists all dimensions in column order.
 var dimensions = []dimension{
-	{name: "transport", usual: "dv", about: "what carries raft's messages, and what of it is left out", names: TransportNames},
+	{name: "transport", usual: "dv", about: "transport or ablation that carries raft's messages", names: TransportNames},
 	{name: "members", usual: "3", about: "voters", whole: &[2]int{1, MaxMembers}},
 	{name: "link", usual: "ethernet", about: "model of the network (docs/research/link-models.md)", names: linkNames},
-	{name: "fault", usual: "crash-leader", about: "what goes wrong", names: FaultNames},
-	{name: "crashes", usual: "1", about: "members that crash one after the other, the leader first, where the fault crashes several; those that would leave no majority do not", whole: &[2]int{0, MaxMembers / 2}},
-	{name: "loss", usual: "0", about: "share of packets that are lost", share: &[2]float64{0, 0.5}},
-	{name: "skew", usual: "0", about: "entries by which half of the followers lag when the fault strikes", whole: &[2]int{0, 1000}},
-	{name: "heartbeat", usual: "100ms", about: "raft's heartbeat interval, a tick", duration: &[2]time.Duration{time.Millisecond, time.Second}},
+	{name: "fault", usual: "crash-leader", about: "fault to inject", names: FaultNames},
+	{name: "crashes", usual: "1", about: "number of members that crash in turn, starting with the leader, for faults that crash several; a majority always survives", whole: &[2]int{0, MaxMembers / 2}},
+	{name: "loss", usual: "0", about: "packet loss probability", share: &[2]float64{0, 0.5}},
+	{name: "skew", usual: "0", about: "number of entries by which a minority of followers lags when the fault is injected", whole: &[2]int{0, 1000}},
+	{name: "heartbeat", usual: "100ms", about: "raft's heartbeat interval, which is one tick", duration: &[2]time.Duration{time.Millisecond, time.Second}},
 	{name: "election", usual: "1s", about: "raft's election timeout, a multiple of the heartbeat interval. The arbiter keeps its short threshold, as with `--dv-suspect-after=50ms`", duration: &[2]time.Duration{5 * time.Millisecond, 10 * time.Second}},
 	{name: "prevote", usual: "true", about: "raft's PreVote", yesNo: true},
 	{name: "checkquorum", usual: "true", about: "raft's CheckQuorum", yesNo: true},
@@ -61,23 +61,23 @@ func dimensionIndex(name string) int {
 	return slices.IndexFunc(dimensions, func(d dimension) bool { return d.name == name })
 }
 
-// allowed says what values there are.
+// allowed describes the valid values of d.
 func (d *dimension) allowed() string {
 	switch {
 	case d.names != nil:
 		return "any of " + strings.Join(d.names(), ", ")
 	case d.whole != nil:
-		return fmt.Sprintf("a whole number from %d to %d", d.whole[0], d.whole[1])
+		return fmt.Sprintf("an integer from %d to %d", d.whole[0], d.whole[1])
 	case d.share != nil:
 		return fmt.Sprintf("a number from %g to %g", d.share[0], d.share[1])
 	case d.duration != nil:
-		return fmt.Sprintf("a time from %v to %v, like 150ms", d.duration[0], d.duration[1])
+		return fmt.Sprintf("a duration from %v to %v, like 150ms", d.duration[0], d.duration[1])
 	default:
 		return "true or false"
 	}
 }
 
-// parse returns a value as it is written in results.
+// parse returns the canonical spelling of a value.
 func (d *dimension) parse(text string) (string, error) {
 	wrong := fmt.Errorf("%s: %q: use %s", d.name, text, d.allowed())
 	switch {

@@ -1,7 +1,7 @@
-// Package storm runs experiments on elections: a claim, a matrix of transports,
-// networks and faults, as many seeds as it takes, and what is expected of the results.
-// Everything that it reports follows from a specification and its seeds.
+// Package storm runs election experiments. A YAML specification states a claim, a matrix of
+// transports, networks and faults, a range of seeds, and expectations for the results. Simulated
+// results are determined entirely by the specification and its seeds. See docs/research/storm.md.
 //
-// parse.go reads specifications and says where they are wrong, dimensions.go lists what a
-// matrix may vary, matrix.go expands one, expect.go evaluates expectations.
+// parse.go parses and validates specifications, dimensions.go lists the parameters of a matrix,
+// matrix.go expands a matrix into cells, and expect.go implements expectations.
 package storm

@@ -11,30 +11,30 @@ import (
 
 const docFile = "../../docs/research/storm.md"
 
-// tables are those of docs/research/storm.md that follow from the code.
+// tables returns the generated tables of docs/research/storm.md.
 func tables() map[string]string {
 	var dims, transports, faults, measured strings.Builder
-	fmt.Fprint(&dims, "| dimension | values | default | |\n| --- | --- | --- | --- |\n")
+	fmt.Fprint(&dims, "| dimension | values | default | description |\n| --- | --- | --- | --- |\n")
 	for i := range dimensions {
 		d := &dimensions[i]
 		fmt.Fprintf(&dims, "| `%s` | %s | %s | %s |\n", d.name, strings.TrimPrefix(d.allowed(), "any of "), d.usual, d.about)
 	}
-	fmt.Fprint(&transports, "| transport | |\n| --- | --- |\n")
+	fmt.Fprint(&transports, "| transport | description |\n| --- | --- |\n")
 	for _, t := range Transports() {
 		fmt.Fprintf(&transports, "| `%s` | %s |\n", t.Name, t.About)
 	}
-	fmt.Fprint(&faults, "| fault | | from | members |\n| --- | --- | --- | --- |\n")
+	fmt.Fprint(&faults, "| fault | description | source | members |\n| --- | --- | --- | --- |\n")
 	for _, f := range Faults() {
-		fmt.Fprintf(&faults, "| `%s` | %s | %s | %d and more |\n", f.Name, f.About, f.Source, f.Least)
+		fmt.Fprintf(&faults, "| `%s` | %s | %s | %d or more |\n", f.Name, f.About, f.Source, f.Least)
 	}
-	fmt.Fprint(&measured, "| metric | unit | |\n| --- | --- | --- |\n")
+	fmt.Fprint(&measured, "| metric | unit | description |\n| --- | --- | --- |\n")
 	for i := range metrics {
 		fmt.Fprintf(&measured, "| `%s` | %s | %s |\n", metrics[i].name, metrics[i].unit, metrics[i].about)
 	}
 	return map[string]string{"dimensions": dims.String(), "transports": transports.String(), "faults": faults.String(), "metrics": measured.String()}
 }
 
-// TestDocs: the tables of the manual are those of the program.
+// The tables in the documentation must match the code.
 func TestDocs(t *testing.T) {
 	b, err := os.ReadFile(docFile)
 	if err != nil {
@@ -49,7 +49,7 @@ func TestDocs(t *testing.T) {
 			t.Fatalf("%s has no table of %s", docFile, name)
 		}
 		if got != want && !golden.Updating() {
-			t.Errorf("%s: the table of %s is another one: run go test -C integration ./storm -run TestDocs -update", docFile, name)
+			t.Errorf("%s: the table of %s is out of date: run go test -C integration ./storm -run TestDocs -update", docFile, name)
 		}
 		text = head + begin + want + end + tail
 	}

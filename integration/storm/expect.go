@@ -12,26 +12,26 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A metric is what a trial measures.
+// A metric is a quantity that a trial measures.
 type metric struct {
 	name, about string
-	unit        string // of values in results
-	time        bool   // may be written as a time in expectations, and is in milliseconds
+	unit        string // unit of the values in results
+	time        bool   // in milliseconds; expectations may use durations
 }
 
-// metrics in the order of columns.
+// metrics lists all metrics in column order.
 var metrics = []metric{
-	{name: "rounds", about: "campaigns, each a candidate in a term, whose request for votes reached somebody, of the worst election (protocol §6.4)", unit: "rounds"},
-	{name: "campaigns", about: "campaigns that were begun, whether they reached anybody or not, of the worst election", unit: "campaigns"},
-	{name: "elections", about: "elections that a leader came of", unit: "elections"},
-	{name: "terms", about: "by which the term rose", unit: "terms"},
-	{name: "split_votes", about: "rounds that no leader came of", unit: "rounds"},
-	{name: "time_to_leader", about: "from the fault to the next leader; none if there was no election", unit: "ms", time: true},
-	{name: "unavailable", about: "the longest time without an acknowledged write, from the fault on", unit: "ms", time: true},
-	{name: "ops", about: "acknowledged writes in a second, from the fault on", unit: "1/s"},
-	{name: "messages_per_op", about: "messages that rafts sent for each acknowledged write", unit: "messages"},
-	{name: "bytes_per_op", about: "bytes on the network for each acknowledged write: frames, rows and acknowledgements, without what packets add", unit: "B"},
-	{name: "failed", about: "1 if the trial broke an invariant while it ran, or nobody led in the end; else 0. What can only be seen when a network has come to rest is for raftdv-lab sim", unit: "trials"},
+	{name: "rounds", about: "highest number of campaigns in one election whose vote requests were delivered (protocol §6.4)", unit: "rounds"},
+	{name: "campaigns", about: "highest number of campaigns in one election, whether or not their vote requests were delivered", unit: "campaigns"},
+	{name: "elections", about: "elections that produced a leader", unit: "elections"},
+	{name: "terms", about: "increase of the term", unit: "terms"},
+	{name: "split_votes", about: "rounds that did not produce a leader", unit: "rounds"},
+	{name: "time_to_leader", about: "time from the fault to the next leader; absent if there was no election", unit: "ms", time: true},
+	{name: "unavailable", about: "longest time without an acknowledged write", unit: "ms", time: true},
+	{name: "ops", about: "acknowledged writes per second", unit: "1/s"},
+	{name: "messages_per_op", about: "raft messages per acknowledged write", unit: "messages"},
+	{name: "bytes_per_op", about: "network bytes per acknowledged write: frames, rows and acknowledgements, excluding packet headers", unit: "B"},
+	{name: "failed", about: "1 if the trial violated an invariant or ended without a leader, otherwise 0. Checks that need an idle cluster run only in raftdv-lab sim", unit: "trials"},
 }
 
 func metricNames() (names []string) {
@@ -45,16 +45,17 @@ func metricIndex(name string) int {
 	return slices.IndexFunc(metrics, func(m metric) bool { return m.name == name })
 }
 
-// An Expectation is one line of a specification's expect.
+// An Expectation is one entry of a specification's expect list.
 type Expectation struct {
 	Text   string
 	Metric string
 	Stat   string
 	Op     string // <=, <, >=, >, =, !=
-	// Value is what it is compared with; OfBaseline: that times the baseline's.
+	// Value is the right-hand side. If OfBaseline is set, Value is a factor that is applied to the
+	// baseline's statistic.
 	Value      float64
 	OfBaseline bool
-	// Where are the values that cells must have, by dimension.
+	// Where restricts the expectation to cells with these values, by dimension.
 	Where map[string]string
 }
 
@@ -63,15 +64,15 @@ var (
 	whereForm  = regexp.MustCompile(`^\s*([a-z]+)\s*=\s*(\S+)\s*$`)
 )
 
-// expectHelp is in every error about the form.
+// expectHelp is appended to every syntax error.
 const expectHelp = `write METRIC.STATISTIC <= VALUE, like "rounds.max <= 3", "unavailable.p99 < 0.5 * baseline" or "rounds.max <= 3 where transport = dv and members = 5"`
 
-// parseExpectation lists all faults of a line.
+// parseExpectation parses one expectation. The error lists all of its problems.
 func parseExpectation(text string) (e Expectation, err error) {
 	e = Expectation{Text: strings.TrimSpace(text), Where: map[string]string{}}
 	parts := expectForm.FindStringSubmatch(text)
 	if parts == nil {
-		return e, fmt.Errorf("%q is no expectation: %s", text, expectHelp)
+		return e, fmt.Errorf("invalid expectation %q: %s", text, expectHelp)
 	}
 	e.Metric, e.Stat, e.Op, e.OfBaseline = parts[1], parts[2], parts[3], parts[5] != ""
 	var errs []error
@@ -92,15 +93,15 @@ func parseExpectation(text string) (e Expectation, err error) {
 	return e, errors.Join(errs...)
 }
 
-// ParseWhere reads conditions on cells, "DIMENSION = VALUE and ...", and lists all that
-// is wrong with them.
+// ParseWhere parses cell conditions of the form "DIMENSION = VALUE and ...". The error lists all
+// problems.
 func ParseWhere(text string) (where map[string]string, err error) {
 	var errs []error
 	where = map[string]string{}
 	for _, w := range regexp.MustCompile(`\s+and\s+`).Split(text, -1) {
 		f := whereForm.FindStringSubmatch(w)
 		if f == nil {
-			errs = append(errs, fmt.Errorf("%q is no condition: write DIMENSION = VALUE, several with and between them", w))
+			errs = append(errs, fmt.Errorf("invalid condition %q: write DIMENSION = VALUE, and join several conditions with \"and\"", w))
 			continue
 		}
 		d := dimensionIndex(f[1])
@@ -112,7 +113,7 @@ func ParseWhere(text string) (where map[string]string, err error) {
 		if err != nil {
 			errs = append(errs, err)
 		} else if _, twice := where[f[1]]; twice {
-			errs = append(errs, fmt.Errorf("dimension %q is named twice, and no cell has two values of it", f[1]))
+			errs = append(errs, fmt.Errorf("dimension %q appears twice, but a cell has only one value for it", f[1]))
 		}
 		where[f[1]] = v
 	}
@@ -128,13 +129,13 @@ func expectValue(text string, timed bool) (float64, error) {
 	case err == nil && timed:
 		return float64(t) / float64(time.Millisecond), nil
 	case err == nil:
-		return 0, fmt.Errorf("value %q is a time: only metrics that are one are compared with it", text)
+		return 0, fmt.Errorf("value %q is a duration, but the comparison requires a number", text)
 	default:
-		return 0, fmt.Errorf("value %q is no number", text)
+		return 0, fmt.Errorf("value %q is not a number", text)
 	}
 }
 
-// matches reports whether a cell is among those that e is about.
+// matches reports whether e applies to cell c.
 func (e *Expectation) matches(c *Cell) bool { return c.Matches(e.Where) }
 
 // Matches reports whether a cell has all of these values.
@@ -147,7 +148,7 @@ func (c *Cell) Matches(where map[string]string) bool {
 	return true
 }
 
-// holds compares.
+// holds reports whether got and want satisfy e's operator.
 func (e *Expectation) holds(got, want float64) bool {
 	switch e.Op {
 	case "<=":

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Explain says what a specification is about, for people.
+// Explain prints a human-readable description of the specification.
 func (s *Spec) Explain(w io.Writer) error {
 	fmt.Fprintf(w, "%s: %s\n\n", s.Name, s.Claim)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -22,10 +22,10 @@ func (s *Spec) Explain(w io.Writer) error {
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\n", dimensions[d].name, strings.Join(values, ", "), dimensions[d].about)
 	}
-	fmt.Fprintf(t, "\ncells\t%d\tcombinations, but for what is excluded\n", len(s.Cells))
-	fmt.Fprintf(t, "seeds\t%d to %d\tof each cell\n", s.First, s.First+s.Seeds-1)
+	fmt.Fprintf(t, "\ncells\t%d\tcombinations after exclusions\n", len(s.Cells))
+	fmt.Fprintf(t, "seeds\t%d to %d\tfor each cell\n", s.First, s.First+s.Seeds-1)
 	fmt.Fprintf(t, "trials\t%d\t%v, then the fault, then %v, in %s\n", s.Trials(), s.WarmUp, s.Duration, s.clock())
-	fmt.Fprintf(t, "workload\t%d/s\twrites of %d bytes at members drawn at random\n", s.Rate, s.Size)
+	fmt.Fprintf(t, "workload\t%d/s\twrites of %d bytes to random members\n", s.Rate, s.Size)
 	if s.Baseline != "" {
 		fmt.Fprintf(t, "baseline\t%s\t%s\n", s.Baseline, transportOf(s.Baseline).About)
 	}
@@ -44,7 +44,7 @@ func (s *Spec) Explain(w io.Writer) error {
 	return nil
 }
 
-// used lists the values of a dimension, and what each is.
+// used prints the values of a dimension that the cells use, with their descriptions.
 func (s *Spec) used(w io.Writer, dimension, title string, about func(string) string) {
 	fmt.Fprintf(w, "\n%s\n", title)
 	var seen []string
@@ -56,14 +56,13 @@ func (s *Spec) used(w io.Writer, dimension, title string, about func(string) str
 	}
 }
 
-// Sample tries trials from all over the specification for a while, and says how long a
-// trial takes on average; at least one of each transport and size is among them if there
-// is time.
+// Sample runs trials that are spread evenly over the specification until budget has elapsed. It
+// returns their mean duration and their number.
 func (s *Spec) Sample(t Trier, budget time.Duration) (each time.Duration, tried int, err error) {
 	begun := time.Now()
 	const most = 256
 	for k := range uint64(most) {
-		// In the order of a sequence without gaps: 1/2, 1/4, 3/4, 1/8...
+		// Use the van der Corput sequence: 1/2, 1/4, 3/4, 1/8, ...
 		at, bit := 0.0, 0.5
 		for x := k + 1; x > 0; x >>= 1 {
 			at += float64(x&1) * bit

@@ -9,20 +9,20 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A Figure is a drawing of a run that its report does not have.
+// A Figure describes a custom plot of a run.
 type Figure struct {
-	// Metric is what is drawn, By the dimension whose values are compared.
+	// Metric is the plotted metric. By is the dimension whose values are compared.
 	Metric, By string
-	// Over is a second dimension: medians with their intervals are drawn for each of
-	// its values. "": distributions.
+	// Over is an optional second dimension. If it is set, the plot shows medians with confidence
+	// intervals for each of its values. Otherwise the plot shows distributions.
 	Over string
-	// Where are the cells that count; nil: all.
+	// Where selects the cells to plot. Nil selects all cells.
 	Where map[string]string
-	// Logarithmic is the axis of the metric.
+	// Logarithmic uses a logarithmic axis for the metric.
 	Logarithmic bool
 }
 
-// Validate lists what is wrong.
+// Validate returns an error that lists all invalid fields of f.
 func (f *Figure) Validate() error {
 	var errs []error
 	if metricIndex(f.Metric) < 0 {
@@ -39,10 +39,10 @@ func (f *Figure) Validate() error {
 	return errors.Join(errs...)
 }
 
-// ErrNothingToDraw: no trial of a figure's cells has its metric.
-var ErrNothingToDraw = errors.New("no trial of these cells has this metric")
+// ErrNothingToDraw is returned by Draw if no trial in the selected cells has the metric.
+var ErrNothingToDraw = errors.New("no trial in the selected cells has this metric")
 
-// Draw draws a figure as SVG.
+// Draw renders a figure as SVG.
 func (sum *Summary) Draw(f Figure) ([]byte, error) {
 	if err := f.Validate(); err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (sum *Summary) Draw(f Figure) ([]byte, error) {
 	return nil, ErrNothingToDraw
 }
 
-// values are those that cells have of a dimension, in the order of the matrix.
+// values returns the distinct values of a dimension in matrix order.
 func (s *Spec) values(dimension string) (all []string) {
 	for i := range s.Cells {
 		if v := s.Cells[i].Value(dimension); !slices.Contains(all, v) {

@@ -13,31 +13,30 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// Files of a run's folder, beside the results.
+// Metadata files in a run's directory.
 const (
 	specFile = "spec.yaml"
 	runFile  = "run.json"
 )
 
-// Meta says what a folder is of.
+// Meta describes the run that a directory holds.
 type Meta struct {
-	// Spec is the name of the specification's file, Trials how many it has.
+	// Spec is the file name of the specification, and Trials its total number of trials.
 	Spec   string `json:"spec"`
 	Trials uint64 `json:"trials"`
-	// Shard is the part that the folder has, I of N.
+	// Shard is the part of the run that the directory holds.
 	Shard Shard `json:"shard"`
-	// Real: with real processes, so many Seeds for each cell.
+	// Real is set if the run used real processes. Seeds is then the number of seeds per cell.
 	Real  bool   `json:"real,omitempty"`
 	Seeds uint64 `json:"seeds,omitempty"`
-	// CPU is the processor's name, of several machines all of them.
+	// CPU is the CPU model name. A merged run lists the models of all machines.
 	CPU string `json:"cpu,omitempty"`
 
 	measure.Origin
 }
 
-// Create begins a run in a folder, which it makes, or takes up one that is there: of the
-// same specification, shard and version, as results of different ones do not belong
-// together.
+// Create creates the directory for a run. If the directory already holds a run, Create returns an
+// error unless that run has the same specification, shard and version.
 func (s *Spec) Create(dir string, h Shard) error {
 	if h == (Shard{}) {
 		h = Shard{1, 1}
@@ -60,13 +59,13 @@ func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) erro
 		case err != nil:
 			return err
 		case string(text) != string(s.Text):
-			return fmt.Errorf("%s holds results of another specification: name another folder", dir)
+			return fmt.Errorf("%s holds results of another specification: use a different directory", dir)
 		case before.Real != meta.Real || before.Seeds != meta.Seeds:
-			return fmt.Errorf("%s holds results of %s: name another folder", dir, before.kind())
+			return fmt.Errorf("%s holds results of %s: use a different directory", dir, before.kind())
 		case before.Shard != h:
-			return fmt.Errorf("%s holds shard %d/%d: name another folder", dir, before.Shard.I, before.Shard.N)
+			return fmt.Errorf("%s holds shard %d/%d: use a different directory", dir, before.Shard.I, before.Shard.N)
 		case before.Version != meta.Version:
-			return fmt.Errorf("%s holds results of version %s, this is %s: name another folder", dir, before.Version, meta.Version)
+			return fmt.Errorf("%s holds results of version %s, this is %s: use a different directory", dir, before.Version, meta.Version)
 		}
 		return nil
 	}
@@ -90,7 +89,7 @@ func (m *Meta) kind() string {
 	return "the simulator"
 }
 
-// processor is its name, "" where the system does not say.
+// cpuModel returns the CPU model name, or "" if it is unknown.
 func processor() string {
 	text, _ := os.ReadFile("/proc/cpuinfo")
 	for line := range strings.Lines(string(text)) {
@@ -101,7 +100,7 @@ func processor() string {
 	return ""
 }
 
-// ReadMeta says what a folder is of.
+// ReadMeta reads the metadata of the run in dir.
 func ReadMeta(dir string) (m Meta, err error) {
 	b, err := os.ReadFile(filepath.Join(dir, runFile))
 	if err == nil {
@@ -112,11 +111,11 @@ func ReadMeta(dir string) (m Meta, err error) {
 	return m, err
 }
 
-// Load reads the specification of a folder.
+// Load reads the specification and metadata of the run in dir.
 func Load(dir string) (*Spec, Meta, error) {
 	m, err := ReadMeta(dir)
 	if err != nil {
-		return nil, m, fmt.Errorf("%s is no folder of a run: %w", dir, err)
+		return nil, m, fmt.Errorf("%s is not a run directory: %w", dir, err)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, specFile))
 	if err != nil {
@@ -129,8 +128,8 @@ func Load(dir string) (*Spec, Meta, error) {
 	return s, m, err
 }
 
-// MergeAll makes one run, in dir, of the shards in several folders, which have to be of one
-// specification and version. It keeps what those say of where they come from.
+// MergeAll merges the shards in the directories parts into one run in dir. The shards must have the
+// same specification and version. The merged run records the machines of all shards.
 func MergeAll(dir string, parts []string) (*Spec, error) {
 	if len(parts) == 0 {
 		return nil, errNoParts
@@ -143,7 +142,7 @@ func MergeAll(dir string, parts []string) (*Spec, error) {
 	for _, part := range parts[1:] {
 		o, n, err := Load(part)
 		if err == nil && (string(o.Text) != string(s.Text) || n.Version != m.Version || n.Real != m.Real || n.Seeds != m.Seeds) {
-			err = fmt.Errorf("%s and %s are of different specifications, seeds or versions, or only one is of real processes", parts[0], part)
+			err = fmt.Errorf("cannot merge %s and %s: they differ in specification, seeds, version or use of real processes", parts[0], part)
 		}
 		if err != nil {
 			return nil, err
@@ -162,5 +161,5 @@ func MergeAll(dir string, parts []string) (*Spec, error) {
 	return s, s.Merge(dir, parts)
 }
 
-// SpecPath is where a run's folder has its specification.
+// SpecPath returns the path of the specification in a run's directory.
 func SpecPath(dir string) string { return filepath.Join(dir, specFile) }

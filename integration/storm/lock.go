@@ -9,14 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockFile is locked while somebody writes results to a folder.
+// lockFile is locked while a process writes results to its directory.
 const lockFile = "lock"
 
-// ErrLocked: another process writes results there.
-var ErrLocked = errors.New("another process runs the same")
+// ErrLocked is returned if another process is writing results to the directory.
+var ErrLocked = errors.New("directory is in use by another process")
 
-// lock keeps other processes from a folder, also those of other machines where the file
-// system has such locks. It ends with the process.
+// lock takes an exclusive lock on dir. The lock also excludes other machines if the file system
+// supports that, and is released when the process exits.
 func lock(dir string) (unlock func(), err error) {
 	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
@@ -25,9 +25,9 @@ func lock(dir string) (unlock func(), err error) {
 	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	switch {
 	case errors.Is(err, unix.EWOULDBLOCK):
-		err = fmt.Errorf("%s: %w: wait for it, or name another folder", dir, ErrLocked)
+		err = fmt.Errorf("%s: %w: wait for it to finish, or use a different directory", dir, ErrLocked)
 	case errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EOPNOTSUPP):
-		err = nil // a file system without locks
+		err = nil // the file system does not support locks
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())

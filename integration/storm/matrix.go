@@ -12,11 +12,11 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// leastTicks of an election timeout: raft needs more than a heartbeat, etcd asks for five.
+// minElectionTicks is the minimum election timeout in heartbeats. Raft requires more than one, and
+// etcd requires five.
 const leastTicks = 5
 
-// matrix expands the matrix, but for what is excluded. The first dimension changes
-// slowest.
+// matrix expands the matrix into cells, omitting excluded ones. The first dimension varies slowest.
 func (p *parser) matrix(root *yaml.Node) {
 	_, m := entry(root, "matrix")
 	values := make([][]string, len(dimensions))
@@ -28,7 +28,7 @@ func (p *parser) matrix(root *yaml.Node) {
 			values[i] = p.values(v, join("matrix", d.name), d)
 		}
 		if size *= max(len(values[i]), 1); size > maxCells {
-			p.problem(m, "matrix", "it has more than %d cells: leave something out", maxCells)
+			p.problem(m, "matrix", "more than %d cells: remove some values", maxCells)
 			return
 		}
 	}
@@ -37,13 +37,13 @@ func (p *parser) matrix(root *yaml.Node) {
 		c := Cell{make([]string, len(dimensions))}
 		for d, rest := len(dimensions)-1, i; d >= 0; d-- {
 			if len(values[d]) == 0 {
-				return // which is a problem of its own
+				return // already reported by values
 			}
 			c.values[d] = values[d][rest%len(values[d])]
 			rest /= len(values[d])
 		}
 		taken := false
-		for k := range out { // all of them: each is to know that it is of use
+		for k := range out { // no early exit, so that every match is marked as used
 			taken = out[k].takes(&c) || taken
 		}
 		if !taken {
@@ -53,7 +53,7 @@ func (p *parser) matrix(root *yaml.Node) {
 	p.sound(root, m, out)
 }
 
-// values of a dimension, as results have them.
+// values returns the canonical values of a dimension.
 func (p *parser) values(v *yaml.Node, where string, d *dimension) (all []string) {
 	list := []*yaml.Node{v}
 	if v.Kind == yaml.SequenceNode {
@@ -68,8 +68,8 @@ func (p *parser) values(v *yaml.Node, where string, d *dimension) (all []string)
 		switch {
 		case err != nil:
 			p.problem(v, at, "%q: use %s", v.Value, d.allowed())
-		case slices.Contains(all, text): // 100ms and 0.1s
-			p.problem(v, at, "%q is there already", v.Value)
+		case slices.Contains(all, text): // for example, 100ms and 0.1s
+			p.problem(v, at, "duplicate value %q", v.Value)
 		default:
 			all = append(all, text)
 		}
@@ -77,8 +77,8 @@ func (p *parser) values(v *yaml.Node, where string, d *dimension) (all []string)
 	return all
 }
 
-// exclusion is an entry of exclude: for some dimensions, values that are left out
-// together. used: a cell of the matrix has them.
+// An exclusion is an entry of the exclude list. It matches cells that have one of the given values
+// in each of its dimensions. used is set once it has matched a cell.
 type exclusion struct {
 	values map[int][]string
 	used   *bool
@@ -111,15 +111,15 @@ func (p *parser) exclusions(root *yaml.Node) (all []exclusion) {
 	return all
 }
 
-// sound looks at what no value says alone.
+// checkCombinations validates the constraints that involve more than one value.
 func (p *parser) sound(root, m *yaml.Node, out []exclusion) {
 	_, list := entry(root, "exclude")
 	if len(p.spec.Cells) == 0 && len(p.problems) == 0 {
-		p.problem(m, "matrix", "nothing is left of it: exclude less")
+		p.problem(m, "matrix", "all cells are excluded: remove some exclusions")
 	}
 	for i := range out {
 		if !*out[i].used {
-			p.problem(list.Content[i], fmt.Sprintf("exclude[%d]", i), "no cell has these values: it excludes nothing")
+			p.problem(list.Content[i], fmt.Sprintf("exclude[%d]", i), "the exclusion matches no cell")
 		}
 	}
 	said := map[string]bool{}
@@ -138,18 +138,18 @@ func (p *parser) sound(root, m *yaml.Node, out []exclusion) {
 		c := &p.spec.Cells[i]
 		members, _ := strconv.Atoi(c.Value("members"))
 		if f := c.Value("fault"); strings.HasPrefix(f, "crash-at-") && c.int("crashes") < 2 {
-			say("crashes", f+" crashes somebody after the leader: use crashes of 2 and more, or exclude the combination")
+			say("crashes", f+" crashes a second member after the leader: set crashes to 2 or more, or exclude the combination")
 		}
 		if f := faultOf(c.Value("fault")); members < f.Least {
 			say("fault", fmt.Sprintf("%s needs %d members, and a cell has %d: exclude the combination", f.Name, f.Least, members))
 		}
 		if m, err := sim.ModelByName(c.Value("link")); err == nil && m.Medium.Lossless && c.float("loss") > 0 {
-			say("loss", fmt.Sprintf("%s on link %s, which loses nothing: exclude the combination", c.Value("loss"), m.Name))
+			say("loss", fmt.Sprintf("%s is invalid for the lossless link %s: exclude the combination", c.Value("loss"), m.Name))
 		}
 		beat, _ := time.ParseDuration(c.Value("heartbeat"))
 		election, _ := time.ParseDuration(c.Value("election"))
 		if election%beat != 0 || election < leastTicks*beat {
-			say("election", fmt.Sprintf("%v with a heartbeat of %v: it has to be a multiple of it, %d times as long at least; choose others or exclude the combination", election, beat, leastTicks))
+			say("election", fmt.Sprintf("%v with a heartbeat of %v: the election timeout must be a multiple of the heartbeat and at least %d times as long; change the values or exclude the combination", election, beat, leastTicks))
 		}
 	}
 }

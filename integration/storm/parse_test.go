@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/golden"
 )
 
-// TestBadSpecs: each says where it is wrong and what to do about it.
+// Each invalid specification must produce the position and advice in its golden file.
 func TestBadSpecs(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(files) < 20 {
@@ -73,7 +73,8 @@ func TestParse(t *testing.T) {
 		s.Duration != time.Minute || s.Rate != 20 || s.Size != 100 || s.Baseline != "stock" {
 		t.Errorf("%+v", s)
 	}
-	// 3 transports, 2 sizes, 3 of 4 faults with crashes, 2 losses, 2 timeouts, with PreVote; and without it one transport.
+	// There are 2 sizes, 3 combinations of fault and crashes, 2 losses and 2 timeouts. They apply
+	// to 3 transports with PreVote and to 1 without.
 	if want := (3 + 1) * 2 * 3 * 2 * 2; len(s.Cells) != want || s.Trials() != uint64(want)*50 {
 		t.Errorf("%d cells, want %d", len(s.Cells), want)
 	}
@@ -97,11 +98,11 @@ func TestParse(t *testing.T) {
 		}
 	}
 	if n != 2*2*3*2 {
-		t.Errorf("%d cells are of the first expectation's kind", n)
+		t.Errorf("first expectation matches %d cells, want 24", n)
 	}
 }
 
-// TestDefaults: what a specification does not say.
+// Omitted settings must take their default values.
 func TestDefaults(t *testing.T) {
 	s, err := Parse("small.yaml", []byte("name: small\nclaim: x\nmatrix: {}\nexpect: []\n"))
 	if err != nil {
@@ -125,11 +126,10 @@ func TestHolds(t *testing.T) {
 	}
 }
 
-// TestSchemaIsPublished: the file is what the program uses.
+// The published schema must match the one that Parse uses.
 func TestSchemaIsPublished(t *testing.T) { golden.Compare(t, "../../"+SchemaFile, string(Schema())) }
 
-// TestCatalog: faults say where they come from, and all that a dimension allows it
-// takes.
+// Every fault must cite a source, and every dimension must accept its default and all of its names.
 func TestCatalog(t *testing.T) {
 	for _, f := range Faults() {
 		if f.About == "" || f.Source == "" || f.Least < 1 {
@@ -139,7 +139,7 @@ func TestCatalog(t *testing.T) {
 	for i := range dimensions {
 		d := &dimensions[i]
 		if v, err := d.parse(d.usual); err != nil || v != d.usual {
-			t.Errorf("%s: the usual value %q is %q, %v", d.name, d.usual, v, err)
+			t.Errorf("%s: parse(%q) = %q, %v; want the default unchanged", d.name, d.usual, v, err)
 		}
 		if d.names == nil {
 			continue

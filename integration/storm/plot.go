@@ -6,19 +6,19 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A Plot is a drawing of a run, with the name of its file.
+// A Plot is a rendered plot of a run, with its file name.
 type Plot struct {
 	File, Title string
 	SVG         []byte
 }
 
-// axis is that of a metric. Times say which clock showed them.
+// axis returns the axis for a metric. The label of a time states whether it is simulated.
 func (s *Spec) axis(metric int) measure.Axis {
 	unit := metrics[metric].unit
 	return measure.Axis{Label: s.unit(metric), Whole: slices.Contains([]string{"rounds", "campaigns", "elections", "terms"}, unit)}
 }
 
-// curves are the distributions of a metric, one for each value of a dimension that has any.
+// curves returns the distribution of a metric for each value of dimension by that has data.
 func (sum *Summary) curves(metric int, by string, values []string, where map[string]string) (all []measure.Curve) {
 	for i, v := range values {
 		s, _ := sum.of(metric, func(c *Cell) bool { return c.Matches(where) && c.Value(by) == v })
@@ -29,7 +29,8 @@ func (sum *Summary) curves(metric int, by string, values []string, where map[str
 	return all
 }
 
-// groups are the medians of a metric, a group for each value of over with a bar for each of by.
+// groups returns the medians of a metric, with one group per value of over and one bar per value of
+// by.
 func (sum *Summary) groups(metric int, by string, values []string, over string, groups []string, where map[string]string) (all []measure.BarGroup) {
 	for _, name := range groups {
 		g := measure.BarGroup{Name: name}
@@ -46,7 +47,7 @@ func (sum *Summary) groups(metric int, by string, values []string, over string, 
 	return all
 }
 
-// Plots draws what the results come to.
+// Plots renders the standard plots of a report.
 func (sum *Summary) Plots() (all []Plot) {
 	for _, p := range []struct {
 		file, title, metric string

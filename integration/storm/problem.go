@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// A Problem is one thing that is wrong with a specification, and where.
+// A Problem is one error in a specification, with its position.
 type Problem struct {
 	Line, Column int
-	// Where is the place within the specification, like matrix.members[1]; "" is all
-	// of it.
+	// Where is the path within the specification, such as matrix.members[1]. It is empty for the
+	// whole document.
 	Where string
-	// What is wrong, and what is allowed.
+	// What describes the error and the allowed values.
 	What string
 }
 
-// SpecError lists all that is wrong with a specification.
+// A SpecError lists all problems in a specification.
 type SpecError struct {
 	File     string
 	Problems []Problem
@@ -34,7 +34,7 @@ func (e *SpecError) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// sorted by place; what is said twice of one place is said once.
+// sorted sorts problems by position and removes adjacent duplicates.
 func sorted(all []Problem) []Problem {
 	slices.SortStableFunc(all, func(a, b Problem) int {
 		if a.Line != b.Line {

@@ -12,11 +12,11 @@ import (
 	"github.com/raftdv/dv/integration/failover"
 )
 
-// Real processes. The same specification runs on etcd-dv and stock etcd, as far as that
-// is possible: what has no counterpart among processes is left out, and said. What they
-// measure took real time, and is never drawn or compared with simulated time.
+// This file runs a specification on real etcd-dv and stock etcd processes. Cells that real
+// processes cannot reproduce are omitted and reported. The results are in wall-clock time, and are
+// never plotted or compared together with simulated results.
 
-// realTransports are the arguments of the members that stand for a transport.
+// realTransports maps each supported transport to the binary and flags of its members.
 var realTransports = map[string]struct {
 	system string
 	args   []string
@@ -28,13 +28,14 @@ var realTransports = map[string]struct {
 	"dv-no-relays":  {failover.DV, []string{"--dv-relays=off"}},
 }
 
-// maxRealMembers bounds clusters of processes on one machine, maxReal a trial with them.
+// maxRealMembers limits the number of processes on one machine, and maxReal the duration of a
+// trial.
 const (
 	maxRealMembers = 9
 	maxReal        = 10 * time.Minute
 )
 
-// unreal says why a cell is not for real processes, by dimension; "": it is.
+// unsupportedReason returns why real processes cannot run cell c, or "" if they can.
 func (s *Spec) unreal(c *Cell) string {
 	switch {
 	case !slices.Contains(realNames(), c.Value("transport")):
@@ -52,9 +53,9 @@ func (s *Spec) unreal(c *Cell) string {
 	case s.Duration+s.WarmUp > maxReal:
 		return fmt.Sprintf("warm_up and duration of more than %v", maxReal)
 	case s.ofCell(c).Heartbeat%time.Millisecond != 0 || s.ofCell(c).Election%time.Millisecond != 0:
-		return fmt.Sprintf("timers that are no whole milliseconds (%s with heartbeat=%s election=%s)", c.Value("transport"), c.Value("heartbeat"), c.Value("election"))
+		return fmt.Sprintf("timers that are not whole milliseconds (%s with heartbeat=%s election=%s)", c.Value("transport"), c.Value("heartbeat"), c.Value("election"))
 	case !c.bool("checkquorum"):
-		return "checkquorum=false (etcd has it always)"
+		return "checkquorum=false (etcd always enables it)"
 	}
 	return ""
 }
@@ -68,12 +69,12 @@ func realNames() (names []string) {
 	return names
 }
 
-// ErrUnreal: nothing of a specification can be run with real processes.
-var ErrUnreal = errors.New("nothing of this can be run with real processes")
+// ErrNoRealCells is returned by ForReal if no cell can be run with real processes.
+var ErrUnreal = errors.New("no cell can be run with real processes")
 
-// ForReal makes s what real processes can run of it, with so many seeds for each cell; 0:
-// as many as it says. It returns what is left out. Links are what the machine has: of cells
-// that differ in their link alone the first stays.
+// ForReal restricts s to the cells that real processes can run, and returns descriptions of the
+// omitted settings. If seeds is not 0, it replaces the number of seeds per cell. Real trials use
+// the local network, so only the first of several cells that differ only in their link is kept.
 func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 	var cells []Cell
 	seen := map[string]bool{}
@@ -83,7 +84,7 @@ func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 		values := slices.Clone(c.values)
 		values[dimensionIndex("link")] = ""
 		if key := strings.Join(values, " "); why == "" && seen[key] {
-			why = "link=" + c.Value("link") + " (links are this machine's)"
+			why = "link=" + c.Value("link") + " (real trials use the local network)"
 		} else if why == "" {
 			seen[key] = true
 			cells = append(cells, *c)
@@ -93,10 +94,10 @@ func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 		}
 	}
 	if s.Size != defaultSize {
-		left = append(left, fmt.Sprintf("workload.size=%d (writes have some 30 bytes)", s.Size))
+		left = append(left, fmt.Sprintf("workload.size=%d (writes are about 30 bytes)", s.Size))
 	}
 	if len(cells) == 0 {
-		return left, fmt.Errorf("%w: left out are %s", ErrUnreal, strings.Join(left, ", "))
+		return left, fmt.Errorf("%w: unsupported settings: %s", ErrUnreal, strings.Join(left, ", "))
 	}
 	s.Cells, s.Real = cells, true
 	if seeds != 0 {
@@ -105,10 +106,10 @@ func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 	return left, nil
 }
 
-// RealTrier runs trials with real processes, one at a time.
+// RealRunner returns a Runner that runs trials with real processes. ForReal must have been called.
 func (s *Spec) RealTrier(ctx context.Context, programs failover.Programs) (Trier, error) {
 	if !s.Real {
-		return nil, errors.New("the specification was not made for real processes")
+		return nil, errors.New("ForReal was not called on the specification")
 	}
 	return &realTrier{ctx, s, programs}, nil
 }
@@ -121,7 +122,7 @@ type realTrier struct {
 
 func (t *realTrier) Close() error { return nil }
 
-// real is a trial as processes run it.
+// real returns the configuration of a trial with real processes.
 func (s *Spec) real(trial uint64, programs failover.Programs) failover.TrialConfig {
 	c, seed := s.trial(trial)
 	cfg := s.ofCell(c)
@@ -129,7 +130,7 @@ func (s *Spec) real(trial uint64, programs failover.Programs) failover.TrialConf
 	return cfg
 }
 
-// ofCell is what all trials of a cell have in common.
+// ofCell returns the configuration that all trials of a cell share.
 func (s *Spec) ofCell(c *Cell) failover.TrialConfig {
 	transport := realTransports[c.Value("transport")]
 	cfg := failover.TrialConfig{
@@ -153,7 +154,7 @@ func (t *realTrier) Try(trial uint64) (Result, error) {
 	case errors.Is(err, failover.ErrUnavailable):
 		return Result{}, fmt.Errorf("%w: %w", ErrCannot, err)
 	}
-	// A trial that went wrong is a result: it may be what the experiment is about.
+	// A failed trial is a valid result, because the experiment may be looking for failures.
 	return failed(trial, err.Error()), nil
 }
 
@@ -162,7 +163,7 @@ func (s *Spec) realResult(trial uint64, r *failover.TrialResult) Result {
 	set := func(name string, v float64) { res.Values[metricIndex(name)] = v }
 	set("failed", 0)
 	if !r.Led {
-		res.Failure = "nobody leads in the end"
+		res.Failure = "no leader at the end of the trial"
 		set("failed", 1)
 	}
 	set("elections", float64(r.Elections))
@@ -176,17 +177,17 @@ func (s *Spec) realResult(trial uint64, r *failover.TrialResult) Result {
 	return res
 }
 
-// realMetrics are what trials with real processes measure.
+// realMetrics lists the metrics that trials with real processes measure.
 var realMetrics = []string{"elections", "terms", "time_to_leader", "unavailable", "ops", "failed"}
 
-// RealTrial is about how long a trial with real processes takes: beside what the
-// specification says a cluster starts, settles, and settles again.
+// RealTrial estimates the duration of a trial with real processes, including the time for the
+// cluster to start and settle.
 func (s *Spec) RealTrial() time.Duration { return s.WarmUp + s.Duration + 12*time.Second }
 
 // Measures reports whether trials of the specification measure a metric.
 func (s *Spec) Measures(metric string) bool { return !s.Real || slices.Contains(realMetrics, metric) }
 
-// unit is that of a metric on an axis: times say which clock showed them.
+// unit returns the axis label for a metric. The label of a time includes the kind of clock.
 func (s *Spec) unit(metric int) string {
 	if !metrics[metric].time {
 		return metrics[metric].unit
@@ -194,7 +195,7 @@ func (s *Spec) unit(metric int) string {
 	return metrics[metric].unit + ", " + s.clock()
 }
 
-// clock says which time the trials take.
+// clock describes whether the trials use simulated or wall-clock time.
 func (s *Spec) clock() string {
 	if s.Real {
 		return "wall-clock time, real processes"

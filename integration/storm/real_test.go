@@ -23,7 +23,7 @@ duration: 2s
 expect: [rounds.max <= 3, unavailable.p50 <= 3s]
 `
 
-// TestForReal: what has no counterpart among processes is left out, and said.
+// ForReal must omit and report the cells that real processes cannot run.
 func TestForReal(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(realSpec))
 	if err != nil {
@@ -33,13 +33,14 @@ func TestForReal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// stock, stock-lan and dv, 3 members; crash-leader with one crash, chained with both numbers of crashes.
+	// The remaining cells are stock, stock-lan and dv with 3 members, each with crash-leader (one
+	// crash) and chained (one or two crashes).
 	if len(s.Cells) != 9 || s.Trials() != 18 || !s.Real {
 		t.Errorf("%d cells, %d trials", len(s.Cells), s.Trials())
 	}
-	for _, want := range []string{"transport=dv-no-row-acks", "members=11 (at most 9)", "link=wan (links are this machine's)", "fault=slow-disk", "crashes=2", "loss=0.01"} {
+	for _, want := range []string{"transport=dv-no-row-acks", "members=11 (at most 9)", "link=wan (real trials use the local network)", "fault=slow-disk", "crashes=2", "loss=0.01"} {
 		if !slices.Contains(left, want) {
-			t.Errorf("%q is not in %q", want, left)
+			t.Errorf("%q is missing from the omitted settings %q", want, left)
 		}
 	}
 	for i := range s.Cells {
@@ -63,18 +64,18 @@ func TestForReal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := s.ForReal(0); !errors.Is(err, ErrUnreal) || !strings.Contains(err.Error(), "fault=slow-disk") {
-		t.Errorf("nothing is left: %v", err)
+		t.Errorf("ForReal() with only unsupported cells = %v, want ErrNoRealCells", err)
 	}
-	// Faults have one name in both worlds.
+	// Every fault for real processes must have the same name in the simulator.
 	for _, f := range failover.TrialFaults() {
 		if !slices.Contains(simulate.LabFaults(), f) || !slices.Contains(FaultNames(), f) {
-			t.Errorf("fault %q is of processes only", f)
+			t.Errorf("fault %q exists only for real processes", f)
 		}
 	}
 }
 
-// TestRealRun: a folder says that it is of processes, does not mix with simulated
-// results, and what processes do not measure is neither right nor wrong.
+// A run with real processes must be marked as such and never be mixed with simulated results. An
+// expectation that it cannot measure must not affect the outcome.
 func TestRealRun(t *testing.T) {
 	parse := func() *Spec {
 		s, err := Parse("r.yaml", []byte(realSpec))
@@ -109,31 +110,31 @@ func TestRealRun(t *testing.T) {
 		t.Error(text)
 	}
 	if sum.Verdicts = sum.Verdicts[:1]; sum.Measured() {
-		t.Error("rounds were measured")
+		t.Error("Measured() = true, but real processes do not measure rounds")
 	}
 	for _, p := range sum.Plots() {
 		if p.File != "rounds.svg" && !strings.Contains(string(p.SVG), "wall-clock") {
-			t.Errorf("%s does not say whose time it shows", p.File)
+			t.Errorf("%s is not labeled as wall-clock time", p.File)
 		}
 	}
-	if err := loaded.Replay(t.Output(), dir, 0, false); err == nil || !strings.Contains(err.Error(), "do not repeat") {
-		t.Errorf("replay: %v", err)
+	if err := loaded.Replay(t.Output(), dir, 0, false); err == nil || !strings.Contains(err.Error(), "cannot be replayed") {
+		t.Errorf("Replay() = %v, want an error", err)
 	}
 	simulated := parse()
 	if err := simulated.Create(dir, Shard{}); err == nil || !strings.Contains(err.Error(), "real processes, with 2 seeds") {
-		t.Errorf("mixed: %v", err)
+		t.Errorf("Create() of a simulated run in the same directory = %v, want an error", err)
 	}
 	other := filepath.Join(t.TempDir(), "simulated")
 	if err := simulated.Create(other, Shard{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Compare(dir, other, nil); err == nil || !strings.Contains(err.Error(), "do not compare") {
-		t.Errorf("compared: %v", err)
+	if _, err := Compare(dir, other, nil); err == nil || !strings.Contains(err.Error(), "cannot compare") {
+		t.Errorf("Compare() of real and simulated runs = %v, want an error", err)
 	}
 }
 
-// TestTriersThatCannot: a run ends when its trials cannot be run at all, and loses no
-// result when it is interrupted during one.
+// A run must stop at ErrUnavailable, and must keep its finished results if it is interrupted during
+// a trial.
 func TestTriersThatCannot(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(realSpec))
 	if err != nil {
@@ -143,7 +144,7 @@ func TestTriersThatCannot(t *testing.T) {
 	never := func(uint64) (Result, error) { return Result{}, fmt.Errorf("%w: no root", ErrCannot) }
 	err = s.Run(t.Context(), RunConfig{Dir: t.TempDir(), New: func() (Trier, error) { made++; return tryFunc(never), nil }})
 	if !errors.Is(err, ErrCannot) || made != 1 {
-		t.Errorf("%v, %d triers", err, made)
+		t.Errorf("Run() = %v after %d runners, want ErrUnavailable after 1", err, made)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	dir := t.TempDir()

@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// wellFormed reads all of an SVG, as a browser would.
+// wellFormed fails the test unless b is well-formed XML.
 func wellFormed(t *testing.T, name string, b []byte) {
 	t.Helper()
 	d := xml.NewDecoder(bytes.NewReader(b))
@@ -28,7 +28,7 @@ func wellFormed(t *testing.T, name string, b []byte) {
 	}
 }
 
-// TestReport: everything that a run's folder has in the end.
+// Report must write the plots, the HTML page, results.json and the replay commands.
 func TestReport(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(`
 name: r
@@ -48,7 +48,7 @@ expect:
 		t.Fatal(err)
 	}
 	if err := s.Create(dir, Shard{}); err != nil {
-		t.Errorf("again: %v", err)
+		t.Errorf("second Create() = %v, want nil", err)
 	}
 	try := func(i uint64) (Result, error) {
 		r := failed(i, "")
@@ -87,24 +87,24 @@ expect:
 		wellFormed(t, name, b)
 		for _, want := range []string{"stock", "dv", "prefers-color-scheme:dark"} {
 			if !bytes.Contains(b, []byte(want)) {
-				t.Errorf("%s has no %q", name, want)
+				t.Errorf("%s does not contain %q", name, want)
 			}
 		}
 		for _, n := range regexp.MustCompile(`NaN|Inf`).FindAll(b, -1) {
-			t.Errorf("%s has %s", name, n)
+			t.Errorf("%s contains %s", name, n)
 		}
 	}
 	if !bytes.Contains(read("rounds.svg"), []byte(">three<")) {
-		t.Error("no line at three rounds")
+		t.Error("rounds.svg has no marker at three rounds")
 	}
 	page := string(read(ReportFile))
 	for _, want := range []string{"A &lt;claim&gt; &amp; more", "VIOLATED", "holds", "<svg", "trial 4", "chained", "@media print"} {
 		if !strings.Contains(page, want) {
-			t.Errorf("no %q in the report", want)
+			t.Errorf("report does not contain %q", want)
 		}
 	}
 	if strings.Contains(page, "http://") && strings.Count(page, "http://") != strings.Count(page, "http://www.w3.org/2000/svg") || strings.Contains(page, "<script") {
-		t.Error("the report needs something from elsewhere")
+		t.Error("report uses scripts or external resources")
 	}
 	var out struct {
 		Trials   uint64
@@ -116,7 +116,7 @@ expect:
 		t.Errorf("%+v, %v", out, err)
 	}
 	if n := strings.Count(string(read("REPLAY")), "raftdv-lab storm replay "); n != 80 {
-		t.Errorf("%d commands", n)
+		t.Errorf("REPLAY has %d commands, want 80", n)
 	}
 	for what, c := range map[string]struct {
 		change func(*Spec)

@@ -9,33 +9,33 @@ import (
 	"strings"
 )
 
-// A Result is what a trial measured.
+// A Result holds the measurements of one trial.
 type Result struct {
-	// Trial numbers it: trial i has the i/Seeds-th cell, and seed First+i%Seeds.
+	// Trial is the trial number. Trial i uses cell i/Seeds and seed First+i%Seeds.
 	Trial uint64
-	// Values of the metrics, in the order of Metrics; NaN where there is none.
+	// Values holds the metrics in the order of Metrics. A missing value is NaN.
 	Values []float64
-	// Failure says what was wrong, in one line; "" if nothing was.
+	// Failure describes in one line why the trial failed. It is empty on success.
 	Failure string
 }
 
-// Metrics are the names of what trials measure, in the order of columns.
+// Metrics returns the names of all metrics in column order.
 func Metrics() []string { return metricNames() }
 
-// cell and seed of a trial.
+// trial returns the cell and seed of trial i.
 func (s *Spec) trial(i uint64) (c *Cell, seed uint64) {
 	return &s.Cells[i/s.Seeds], s.First + i%s.Seeds
 }
 
-// header is the first row of results.
+// header returns the header row of the results file.
 func header() []string {
 	h := append([]string{"trial", "seed"}, dimensionNames()...)
 	h = append(h, metricNames()...)
 	return append(h, "failure")
 }
 
-// row is how a result is written: what follows from the specification is there for
-// who reads the file, and checked by who reads it again.
+// row returns the CSV fields of a result. The seed and cell follow from the specification, but are
+// included for readers and verified by parseRow.
 func (s *Spec) row(r *Result) []string {
 	c, seed := s.trial(r.Trial)
 	row := append([]string{strconv.FormatUint(r.Trial, 10), strconv.FormatUint(seed, 10)}, c.values...)
@@ -49,10 +49,10 @@ func (s *Spec) row(r *Result) []string {
 	return append(row, r.Failure)
 }
 
-// errRow: a line that is none of this specification's results.
-var errRow = errors.New("no result of this specification")
+// errRow indicates a line that is not a result of this specification.
+var errRow = errors.New("result does not match the specification")
 
-// parseRow reads a row.
+// parseRow parses and verifies a row of the results file.
 func (s *Spec) parseRow(row []string) (r Result, err error) {
 	first := 2 + len(dimensions)
 	if len(row) != first+len(metrics)+1 {
@@ -79,11 +79,11 @@ func (s *Spec) parseRow(row []string) (r Result, err error) {
 	return r, nil
 }
 
-// line is a row as CSV, with its end.
+// line encodes a row as CSV, including the newline.
 func line(row []string) string {
 	var b strings.Builder
 	w := csv.NewWriter(&b)
-	_ = w.Write(row) // to memory
+	_ = w.Write(row) // writes to memory cannot fail
 	w.Flush()
 	return b.String()
 }

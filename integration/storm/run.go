@@ -11,53 +11,54 @@ import (
 	"time"
 )
 
-// A Trier runs trials one after the other. It is not for concurrent use: each worker
-// of a run has its own.
+// A Runner runs trials sequentially. It is not safe for concurrent use, so each worker has its own.
 type Trier interface {
-	// Try runs a trial to its end. An error is about the trier, not the trial: another
-	// one is made, and the trial tried again, once. After ErrCannot none is made.
+	// Try runs one trial to completion. An error means that the Runner is broken, not that the
+	// trial failed. The trial is then retried once on a new Runner, unless the error is
+	// ErrUnavailable.
 	Try(trial uint64) (Result, error)
 	Close() error
 }
 
-// RunConfig says how a specification is run.
+// RunConfig configures Spec.Run.
 type RunConfig struct {
-	// Dir is an existing folder for the results; a run that was interrupted there goes
-	// on.
+	// Dir is an existing directory for the results. An interrupted run in it is resumed.
 	Dir string
-	// Shard is the part to run. Default all.
+	// Shard is the part to run. The default is all trials.
 	Shard Shard
-	// Jobs is how many trials run at a time. Default 1.
+	// Jobs is the number of concurrent trials. The default is 1.
 	Jobs int
-	// New makes a trier.
+	// New creates a Runner.
 	New func() (Trier, error)
-	// Progress is told after each trial, one call at a time. Default nobody.
+	// Progress, if not nil, is called after each trial. Calls are serialized.
 	Progress func(Progress)
 }
 
-// Progress is how far a run is.
+// Progress describes the progress of a run.
 type Progress struct {
-	// Done of Total trials have results, Before of them from earlier, Failed in this
-	// run.
+	// Done is the number of trials with results, out of Total. Before counts results from earlier
+	// invocations, and Failed the failures in this one.
 	Done, Total, Before, Failed uint64
-	// Elapsed in this run, and Left as it looks; 0: not known yet.
+	// Elapsed is the duration of this invocation. Left is the estimated remaining time, or zero if
+	// unknown.
 	Elapsed, Left time.Duration
 }
 
-// maxJobs bounds RunConfig.Jobs: each is a process.
+// maxJobs is the maximum of RunConfig.Jobs. Each job is a process.
 const maxJobs = 1024
 
-// ErrCannot: trials of this kind cannot be run here at all.
-var ErrCannot = errors.New("trials cannot be run here")
+// ErrUnavailable is returned if this machine cannot run the trials at all.
+var ErrCannot = errors.New("trials cannot be run on this machine")
 
-// ErrInterrupted: the context ended before the run did. What is done is kept.
+// ErrInterrupted is returned if the context is canceled before the run completes. Finished results
+// are kept.
 var ErrInterrupted = errors.New("interrupted")
 
-// Validate lists what is wrong.
+// Validate returns an error that lists all invalid fields of c.
 func (c *RunConfig) Validate() error {
 	var errs []error
 	if i, err := os.Stat(c.Dir); err != nil || !i.IsDir() {
-		errs = append(errs, fmt.Errorf("%q is no folder", c.Dir))
+		errs = append(errs, fmt.Errorf("%q is not a directory", c.Dir))
 	}
 	if c.Jobs < 0 || c.Jobs > maxJobs {
 		errs = append(errs, fmt.Errorf("%d jobs: use 1 to %d", c.Jobs, maxJobs))
@@ -68,8 +69,8 @@ func (c *RunConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Run runs the trials that have no results yet. When ctx ends it waits for those that
-// are under way.
+// Run runs the trials that have no results yet. If ctx is canceled, Run waits for the trials in
+// progress.
 func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -104,7 +105,7 @@ func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 	return err
 }
 
-// running is a run.
+// running is the state that the workers of a run share.
 type running struct {
 	ctx   context.Context
 	cfg   RunConfig
@@ -112,12 +113,12 @@ type running struct {
 
 	mu       sync.Mutex // guards the fields below
 	st       *store
-	cursor   uint64 // trials below have been taken
-	err      error  // ends the run
+	cursor   uint64 // all earlier trials have been assigned
+	err      error  // stops the run if not nil
 	progress Progress
 }
 
-// take returns the next trial to run; false: there is none.
+// take returns the next trial to run, or false if there is none.
 func (r *running) take() (trial uint64, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -153,7 +154,7 @@ func (r *running) fail(err error) {
 	r.err = errors.Join(r.err, err)
 }
 
-// work runs trials until there are none.
+// work runs trials until none are left.
 func (r *running) work() {
 	var trier Trier
 	defer func() {
@@ -180,10 +181,10 @@ func (r *running) work() {
 			if res, err = trier.Try(i); err == nil {
 				break
 			}
-			_ = trier.Close() // it is broken: err says more
+			_ = trier.Close() // err is more informative than the error from Close
 			trier = nil
 			if r.ctx.Err() != nil {
-				return // that is why
+				return // the error was caused by the cancellation
 			}
 			if errors.Is(err, ErrCannot) {
 				r.fail(err)
@@ -199,7 +200,7 @@ func (r *running) work() {
 	}
 }
 
-// failed is the result of a trial that has none.
+// failed returns the result for a trial that produced no measurements.
 func failed(trial uint64, why string) Result {
 	r := Result{Trial: trial, Failure: why}
 	for i := range metrics {

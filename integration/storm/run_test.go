@@ -16,10 +16,10 @@ import (
 	"time"
 )
 
-// dice are trials whose results follow from their numbers, and that take turns in being
-// slow.
+// randomRunner is a Runner whose results are a pseudorandom function of the trial number. If slow
+// is set, some trials are delayed.
 type dice struct {
-	broken func(trial uint64) bool // the trier breaks
+	broken func(trial uint64) bool // selects the trials that return an error
 	slow   bool
 }
 
@@ -31,7 +31,7 @@ func (d *dice) Try(trial uint64) (r Result, err error) {
 		time.Sleep(time.Duration(wait) * time.Microsecond)
 	}
 	if d.broken != nil && d.broken(trial) {
-		return r, errors.New("the trier\nis broken")
+		return r, errors.New("the runner\nis broken")
 	}
 	for i := range metrics {
 		v := float64(rng.IntN(1000)) / 8
@@ -66,9 +66,8 @@ func results(t *testing.T, dir string) []byte {
 	return b
 }
 
-// TestSameResults: a run of many jobs, one that was interrupted again and again, one
-// that was killed at any byte, and one in four shards have the same results as one from
-// beginning to end.
+// Parallel, repeatedly interrupted, killed and sharded runs must produce the same results file as a
+// sequential run.
 func TestSameResults(t *testing.T) {
 	s := smallSpec(t)
 	whole := t.TempDir()
@@ -77,14 +76,14 @@ func TestSameResults(t *testing.T) {
 	}
 	want := results(t, whole)
 	if n := uint64(bytes.Count(want, []byte{'\n'})); n != s.Trials()+1 {
-		t.Fatalf("%d lines of %d trials", n, s.Trials())
+		t.Fatalf("results file has %d lines for %d trials", n, s.Trials())
 	}
 	same := func(t *testing.T, dir string) {
 		t.Helper()
 		if !bytes.Equal(results(t, dir), want) {
-			t.Error("the results are others")
+			t.Error("results differ from those of the sequential run")
 		}
-		if all, err := os.ReadDir(dir); err != nil || len(all) != 2 { // with the lock
+		if all, err := os.ReadDir(dir); err != nil || len(all) != 2 { // the results and the lock file
 			t.Errorf("%v, %v", all, err)
 		}
 	}
@@ -115,7 +114,7 @@ func TestSameResults(t *testing.T) {
 			cancel()
 		}
 		if tries != s.Trials() {
-			t.Errorf("%d of %d trials were run: what was done is done", tries, s.Trials())
+			t.Errorf("ran %d trials, want %d without repeats", tries, s.Trials())
 		}
 		same(t, dir)
 	})
@@ -131,7 +130,7 @@ func TestSameResults(t *testing.T) {
 				}
 			}})
 			cancel()
-			// As they came, and the last was being written.
+			// Simulate a kill: the lines are unsorted and the file ends at a random byte.
 			lines := bytes.SplitAfter(results(t, dir), []byte{'\n'})
 			rng.Shuffle(len(lines)-2, func(i, j int) { lines[1+i], lines[1+j] = lines[1+j], lines[1+i] })
 			text := bytes.Join(lines, nil)
@@ -154,7 +153,7 @@ func TestSameResults(t *testing.T) {
 				t.Fatal(err)
 			}
 			if n := uint64(bytes.Count(results(t, dir), []byte{'\n'})) - 1; n != total {
-				t.Errorf("shard %d has %d trials and says %d", i+1, n, total)
+				t.Errorf("shard %d has %d results but reports a total of %d", i+1, n, total)
 			}
 		}
 		merged := t.TempDir()
@@ -170,8 +169,8 @@ func TestSameResults(t *testing.T) {
 	})
 }
 
-// TestBrokenTrier: a trial whose trier breaks is tried again, then it has failed; the
-// others go on.
+// A trial whose runner fails must be retried once and then recorded as failed, without affecting
+// other trials.
 func TestBrokenTrier(t *testing.T) {
 	s := smallSpec(t)
 	dir := t.TempDir()
@@ -192,20 +191,21 @@ func TestBrokenTrier(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if made != 2+3 && made != 2+2 { // the last may be the last trial of its worker
-		t.Errorf("%d triers", made)
+	if made != 2+3 && made != 2+2 { // the failing trial may be the last of its worker
+		t.Errorf("created %d runners, want 4 or 5", made)
 	}
 	rows := strings.Split(string(results(t, dir)), "\n")
-	if strings.Contains(rows[11], "broken") || !strings.HasSuffix(rows[21], ",,,,,,,,,,,1,the trier is broken") {
+	if strings.Contains(rows[11], "broken") || !strings.HasSuffix(rows[21], ",,,,,,,,,,,1,the runner is broken") {
 		t.Errorf("%s\n%s", rows[11], rows[21])
 	}
-	wrong := errors.New("no trier")
+	wrong := errors.New("cannot create runner")
 	if err := s.Run(t.Context(), RunConfig{Dir: t.TempDir(), New: func() (Trier, error) { return nil, wrong }}); !errors.Is(err, wrong) {
 		t.Errorf("%v", err)
 	}
 }
 
-// TestStoreRefuses: a folder of something else stays as it is.
+// Run must reject a directory with results of another specification or shard, and leave it
+// unchanged.
 func TestStoreRefuses(t *testing.T) {
 	s := smallSpec(t)
 	dir := t.TempDir()
@@ -224,7 +224,7 @@ func TestStoreRefuses(t *testing.T) {
 		"spec":  func() error { return other.Run(t.Context(), RunConfig{Dir: dir}) },
 		"shard": func() error { return s.Run(t.Context(), RunConfig{Dir: dir, Shard: Shard{2, 3}}) },
 	} {
-		if err := run(); !errors.Is(err, errRow) || !strings.Contains(err.Error(), "name another folder") {
+		if err := run(); !errors.Is(err, errRow) || !strings.Contains(err.Error(), "use a different directory") {
 			t.Errorf("%s: %v", what, err)
 		}
 		if !bytes.Equal(results(t, dir), before) {
@@ -233,9 +233,9 @@ func TestStoreRefuses(t *testing.T) {
 	}
 	bad := RunConfig{Dir: filepath.Join(dir, "no"), Jobs: -1, Shard: Shard{5, 4}}
 	err = s.Run(t.Context(), bad)
-	for _, want := range []string{"no folder", "-1 jobs", "shard 5/4"} {
+	for _, want := range []string{"not a directory", "-1 jobs", "shard 5/4"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in %v", want, err)
+			t.Errorf("error does not contain %q: %v", want, err)
 		}
 	}
 }
@@ -247,7 +247,7 @@ func TestShards(t *testing.T) {
 			h := Shard{i, n}
 			for k, c := h.next(0), uint64(0); k < 100; k = h.next(k + 1) {
 				if seen[k] || h.count(k) != c {
-					t.Fatalf("%v: trial %d comes twice, or is not the %d-th but the %d-th", h, k, c, h.count(k))
+					t.Fatalf("%v: trial %d is a duplicate or has the wrong position: want %d, count() = %d", h, k, c, h.count(k))
 				}
 				seen[k] = true
 				c++

@@ -2,14 +2,14 @@ package storm
 
 import "encoding/json"
 
-// SchemaFile is where the schema is published, from the module's root.
+// SchemaFile is the path of the published schema, relative to the repository root.
 const SchemaFile = "docs/examples/storm.schema.json"
 
-// Schema is the JSON schema of specifications (draft 2020-12), which Parse applies.
+// Schema returns the JSON schema (draft 2020-12) that Parse validates specifications against.
 func Schema() []byte {
 	b, err := json.MarshalIndent(schema(), "", "  ")
 	if err != nil {
-		panic(err) // of maps and strings
+		panic(err) // maps and strings always marshal
 	}
 	return append(b, '\n')
 }
@@ -30,16 +30,16 @@ func schema() object {
 		return object{"type": "integer", "minimum": from, "maximum": to, "description": about}
 	}
 	properties := object{
-		"name":     object{"type": "string", "pattern": `^[a-z0-9][a-z0-9-]{0,63}$`, "description": "A word for files and titles: small letters, digits and hyphens."},
-		"claim":    object{"type": "string", "minLength": 1, "description": "What the experiment is about, in a sentence or two."},
-		"matrix":   object{"type": "object", "properties": matrix, "additionalProperties": false, "description": "What is varied: one value or a list for each dimension. Every combination is a cell."},
-		"exclude":  object{"type": "array", "items": object{"type": "object", "properties": exclude, "additionalProperties": false, "minProperties": 1}, "description": "Cells that are left out: those with all these values."},
-		"seeds":    object{"type": "object", "properties": object{"first": whole("The first seed. Default 1.", 0, 1<<53), "count": whole("How many trials each cell has. Default 100.", 1, maxSeeds)}, "additionalProperties": false, "description": "The trials of each cell."},
+		"name":     object{"type": "string", "pattern": `^[a-z0-9][a-z0-9-]{0,63}$`, "description": "Name used in file names and titles: lowercase letters, digits and hyphens."},
+		"claim":    object{"type": "string", "minLength": 1, "description": "The claim that the experiment tests, in a sentence or two."},
+		"matrix":   object{"type": "object", "properties": matrix, "additionalProperties": false, "description": "One value or a list of values for each dimension. Every combination is a cell."},
+		"exclude":  object{"type": "array", "items": object{"type": "object", "properties": exclude, "additionalProperties": false, "minProperties": 1}, "description": "Combinations to omit. A cell is omitted if it matches all values of an entry."},
+		"seeds":    object{"type": "object", "properties": object{"first": whole("The first seed. Default 1.", 0, 1<<53), "count": whole("Number of trials per cell. Default 100.", 1, maxSeeds)}, "additionalProperties": false, "description": "The seeds of each cell."},
 		"warm_up":  timeSchema("Simulated time before the fault. Default 2s."),
-		"duration": timeSchema("Simulated time from the fault on. Default 5s."),
-		"workload": object{"type": "object", "properties": object{"rate": whole("Writes that clients begin in a second. Default 100.", 1, maxRate), "size": whole("Bytes of each. Default 64.", 1, maxSize)}, "additionalProperties": false, "description": "What clients do."},
-		"baseline": object{"type": "string", "enum": TransportNames(), "description": "The transport that others are compared with; it has to be in the matrix."},
-		"expect":   object{"type": "array", "maxItems": maxExpect, "items": object{"type": "string"}, "description": "What has to hold of the results: METRIC.STATISTIC <= VALUE, with \"* baseline\" and \"where DIMENSION = VALUE and ...\" behind it if need be. It decides the exit status."},
+		"duration": timeSchema("Simulated time after the fault. Default 5s."),
+		"workload": object{"type": "object", "properties": object{"rate": whole("Writes per second. Default 100.", 1, maxRate), "size": whole("Size of each write in bytes. Default 64.", 1, maxSize)}, "additionalProperties": false, "description": "The client workload."},
+		"baseline": object{"type": "string", "enum": TransportNames(), "description": "The transport that others are compared with. It must be in the matrix."},
+		"expect":   object{"type": "array", "maxItems": maxExpect, "items": object{"type": "string"}, "description": "Conditions on the results, which determine the exit status: METRIC.STATISTIC <= VALUE, optionally followed by \"* baseline\" and \"where DIMENSION = VALUE and ...\"."},
 	}
 	return object{
 		"$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -52,7 +52,7 @@ func oneOrMore(one object) object {
 	return object{"oneOf": []any{one, object{"type": "array", "items": one, "minItems": 1, "uniqueItems": true}}}
 }
 
-// timePattern is what Go's time.ParseDuration takes, without sign.
+// timePattern matches the unsigned durations that time.ParseDuration accepts.
 const timePattern = `^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$`
 
 func timeSchema(about string) object {

@@ -5,34 +5,33 @@ import (
 	"time"
 )
 
-// A Spec is an experiment. Parse makes one.
+// A Spec is the specification of an experiment. Use Parse to create one.
 type Spec struct {
-	// Name is a word for files and titles; Claim what the experiment is about.
+	// Name is used in file names and titles. Claim states what the experiment tests.
 	Name, Claim string
-	// Cells are what the matrix holds, but for what is excluded, in its order.
+	// Cells lists the combinations of the matrix in order, without the excluded ones.
 	Cells []Cell
-	// First and Seeds: each cell has the trials with seeds First to First+Seeds-1.
+	// Each cell has one trial for each seed from First to First+Seeds-1.
 	First, Seeds uint64
-	// WarmUp is how long a trial goes on before the fault strikes, Duration for how
-	// long after it; both in simulated
-	// time, or in that of the clock on the wall if Real.
+	// WarmUp is the time before the fault and Duration the time after it. Both are simulated time,
+	// or wall-clock time if Real is set.
 	WarmUp, Duration time.Duration
-	// Rate is how many writes clients begin in a second, Size the bytes of each.
+	// Rate is the number of writes per second, and Size the size of each write in bytes.
 	Rate, Size int
-	// Baseline is the transport that others are compared with, "" if none.
+	// Baseline is the transport that others are compared with. It may be empty.
 	Baseline string
-	// Expect decides the exit status.
+	// Expect lists the expectations, which determine the exit status.
 	Expect []Expectation
 
-	// Real: the trials are run with real processes, see ForReal.
+	// Real is set by ForReal if the trials use real processes.
 	Real bool
 
-	// Text is the specification as it was read, and File its name.
+	// Text is the source of the specification, and File its file name.
 	Text []byte
 	File string
 }
 
-// Defaults of a specification, and the bounds of its settings.
+// Defaults and limits for the settings of a specification.
 const (
 	defaultSeeds    = 100
 	maxSeeds        = 10_000_000
@@ -48,19 +47,19 @@ const (
 	maxExpect       = 1000
 )
 
-// Trials is how many the whole experiment has.
+// Trials returns the total number of trials.
 func (s *Spec) Trials() uint64 { return uint64(len(s.Cells)) * s.Seeds }
 
 // A Cell is one combination of values, in the order of the dimensions.
 type Cell struct{ values []string }
 
-// Value is that of a dimension, by its name.
+// Value returns the cell's value for the named dimension.
 func (c *Cell) Value(dimension string) string { return c.values[dimensionIndex(dimension)] }
 
-// Values are all, in the order of Dimensions.
+// Values returns the cell's values in the order of Dimensions.
 func (c *Cell) Values() []string { return c.values }
 
-// String names the dimensions that differ from their usual values.
+// String lists the transport and the dimensions that differ from their defaults.
 func (c *Cell) String() string {
 	text := ""
 	for i, v := range c.values {
@@ -74,5 +73,5 @@ func (c *Cell) String() string {
 	return text
 }
 
-// Dimensions are the names of what a matrix may vary, in the order of columns.
+// Dimensions returns the names of all dimensions in column order.
 func Dimensions() []string { return dimensionNames() }

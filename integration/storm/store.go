@@ -14,11 +14,11 @@ import (
 	"github.com/raftdv/dv/integration/journal"
 )
 
-// resultsFile has a line for each trial: as they come while a run goes on, in their order
-// when it has ended.
+// resultsFile has one line per trial. Lines are appended in completion order, and sorted by trial
+// when the run stops.
 const resultsFile = "results.csv"
 
-// store writes results. It is not for concurrent use.
+// A store writes results. It is not safe for concurrent use.
 type store struct {
 	spec    *Spec
 	shard   Shard
@@ -28,31 +28,31 @@ type store struct {
 	added   bool
 }
 
-// A Shard is a part of a run: every N-th trial, beginning with the I-th; I is from 1.
+// A Shard selects every Nth trial of a run, starting with the Ith. I counts from 1.
 type Shard struct{ I, N int }
 
-// next is the first trial of the shard from i on.
+// next returns the first trial of the shard that is at least i.
 func (h Shard) next(i uint64) uint64 {
 	n, first := uint64(h.N), uint64(h.I-1)
 	return i + (n+first-i%n)%n
 }
 
-// count is how many of the first n trials are of the shard.
+// count returns how many of the first n trials belong to the shard.
 func (h Shard) count(n uint64) uint64 { return (n + uint64(h.N) - uint64(h.I)) / uint64(h.N) }
 
-// openStore continues what is in a folder, or begins it. What was being written when a run was
-// killed is cut off.
+// openStore opens or creates the results file in dir. A partial last line from a killed run is
+// truncated.
 func openStore(s *Spec, h Shard, dir string) (_ *store, err error) {
 	st := &store{spec: s, shard: h, path: filepath.Join(dir, resultsFile), lines: map[uint64]string{}}
 	st.journal, err = journal.OpenLines(st.path, []byte(line(header())), checkHeader, s.visitor(func(r *Result) error {
 		if h.next(r.Trial) != r.Trial || st.done(r.Trial) {
-			return fmt.Errorf("%w: trial %d is of another shard, or there twice", errRow, r.Trial)
+			return fmt.Errorf("%w: trial %d belongs to another shard or appears twice", errRow, r.Trial)
 		}
 		st.lines[r.Trial] = line(s.row(r))
 		return nil
 	}))
 	if _, failedIO := errors.AsType[*os.PathError](err); err != nil && !failedIO {
-		err = fmt.Errorf("%w: it is of another specification, shard or version: name another folder", err)
+		err = fmt.Errorf("%w: the file is from another specification, shard or version: use a different directory", err)
 	}
 	return st, err
 }
@@ -60,10 +60,10 @@ func openStore(s *Spec, h Shard, dir string) (_ *store, err error) {
 // done reports whether a trial has a result.
 func (st *store) done(i uint64) bool { return st.lines[i] != "" }
 
-// add takes a result.
+// add appends a result.
 func (st *store) add(r *Result) error {
 	if st.done(r.Trial) || st.shard.next(r.Trial) != r.Trial {
-		return fmt.Errorf("trial %d was not asked for", r.Trial)
+		return fmt.Errorf("unexpected result for trial %d", r.Trial)
 	}
 	text := line(st.spec.row(r))
 	if err := st.journal.AddLine([]byte(text)); err != nil {
@@ -76,7 +76,7 @@ func (st *store) add(r *Result) error {
 // complete reports whether all trials have results.
 func (st *store) complete() bool { return uint64(len(st.lines)) == st.shard.count(st.spec.Trials()) }
 
-// close brings the results in order.
+// close closes the results file and sorts it by trial.
 func (st *store) close() error {
 	err := st.journal.Close()
 	if err == nil && st.added {
@@ -85,7 +85,7 @@ func (st *store) close() error {
 	return err
 }
 
-// writeResults replaces the file by lines in the order of trials.
+// writeResults atomically replaces the file with the given lines, sorted by trial.
 func writeResults(name string, lines map[uint64]string) error {
 	all := []string{line(header())}
 	for _, i := range slices.Sorted(maps.Keys(lines)) {
@@ -100,7 +100,7 @@ func writeResults(name string, lines map[uint64]string) error {
 // checkHeader returns an error unless text is the header line that this version writes.
 func checkHeader(text []byte) error {
 	if string(text) != line(header()) {
-		return fmt.Errorf("%w: its columns are others", errRow)
+		return fmt.Errorf("%w: unexpected columns", errRow)
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (s *Spec) parseLine(text []byte) (r Result, err error) {
 	return s.parseRow(row)
 }
 
-// each calls f for the results in a folder whose cells match.
+// each calls f for every result in dir whose cell matches where.
 func (s *Spec) each(dir string, where map[string]string, f func(*Result)) error {
 	in, err := os.Open(filepath.Join(dir, resultsFile))
 	if err != nil {
@@ -143,10 +143,10 @@ func (s *Spec) each(dir string, where map[string]string, f func(*Result)) error 
 	return nil
 }
 
-var errNoParts = errors.New("there is nothing to merge: name the folders of the shards")
+var errNoParts = errors.New("nothing to merge: specify the directories of the shards")
 
-// Merge makes one run of the shards of a run, each in a folder of its own. All have to be
-// there, and complete; else nothing is left but what was there.
+// Merge combines the results in the directories shards into dir. It writes no results unless every
+// trial is present exactly once.
 func (s *Spec) Merge(dir string, shards []string) error {
 	if len(shards) == 0 {
 		return errNoParts
@@ -158,14 +158,14 @@ func (s *Spec) Merge(dir string, shards []string) error {
 	defer unlock()
 	whole := filepath.Join(dir, resultsFile)
 	if _, err := os.Stat(whole); err == nil {
-		return fmt.Errorf("%s is there: name another folder, or remove it", whole)
+		return fmt.Errorf("%s already exists: remove it, or use a different directory", whole)
 	}
 	lines := map[uint64]string{}
 	var errs []error
 	for _, shard := range shards {
 		errs = append(errs, s.each(shard, nil, func(r *Result) {
 			if lines[r.Trial] != "" {
-				errs = append(errs, fmt.Errorf("trial %d is in more than one of %s: name each shard once", r.Trial, strings.Join(shards, ", ")))
+				errs = append(errs, fmt.Errorf("trial %d is in more than one of %s: specify each shard once", r.Trial, strings.Join(shards, ", ")))
 			}
 			lines[r.Trial] = line(s.row(r))
 		}))
@@ -175,7 +175,7 @@ func (s *Spec) Merge(dir string, shards []string) error {
 	}
 	for i := range s.Trials() {
 		if lines[i] == "" {
-			return fmt.Errorf("trial %d is in none of %s: a shard is missing or not complete", i, strings.Join(shards, ", "))
+			return fmt.Errorf("trial %d is in none of %s: a shard is missing or incomplete", i, strings.Join(shards, ", "))
 		}
 	}
 	return writeResults(whole, lines)

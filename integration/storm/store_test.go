@@ -16,7 +16,7 @@ func storeSpec(t *testing.T) *Spec {
 	return s
 }
 
-// TestRefusedFolder: a folder that is refused loses nothing.
+// openStore must not modify a results file that it rejects.
 func TestRefusedFolder(t *testing.T) {
 	s := storeSpec(t)
 	for name, text := range map[string]string{"other columns": "trial,seed\n", "other results": line(header()) + "1,2,3\n"} {
@@ -26,10 +26,10 @@ func TestRefusedFolder(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := openStore(s, Shard{1, 1}, dir); err == nil {
-			t.Errorf("%s: it was not refused", name)
+			t.Errorf("%s: openStore() succeeded, want an error", name)
 		}
 		if b, err := os.ReadFile(file); err != nil || string(b) != text {
-			t.Errorf("%s: it holds %q, %v", name, b, err)
+			t.Errorf("%s: file changed to %q, error %v", name, b, err)
 		}
 	}
 }
@@ -49,7 +49,7 @@ func TestFailedWriteIsNotRecorded(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := add(1); err == nil || st.done(1) {
-		t.Errorf("a write that failed: %v", err)
+		t.Errorf("add() after the journal was closed = %v, want an error and no recorded result", err)
 	}
 	again, err := openStore(s, Shard{1, 1}, dir)
 	if err != nil {
@@ -63,7 +63,7 @@ func TestFailedWriteIsNotRecorded(t *testing.T) {
 	}
 }
 
-// TestLocked: one process at a time writes to a folder.
+// Only one process at a time may write to a directory.
 func TestLocked(t *testing.T) {
 	s, dir := storeSpec(t), t.TempDir()
 	try := func(i uint64) (Result, error) { return failed(i, ""), nil }
@@ -75,10 +75,10 @@ func TestLocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := run(); !errors.Is(err, ErrLocked) {
-		t.Errorf("locked: %v", err)
+		t.Errorf("Run() on a locked directory = %v, want ErrLocked", err)
 	}
 	unlock()
 	if err := run(); err != nil {
-		t.Errorf("unlocked: %v", err)
+		t.Errorf("Run() after unlocking = %v, want nil", err)
 	}
 }

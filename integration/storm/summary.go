@@ -15,33 +15,32 @@ import (
 	"github.com/raftdv/dv/integration/simulate"
 )
 
-// A Summary is what the results of a run come to.
+// A Summary holds the aggregated results of a run.
 type Summary struct {
 	Spec *Spec
-	// Trials that have results; Failed of them.
+	// Trials is the number of trials with results, and Failed the number of those that failed.
 	Trials, Failed uint64
-	// Verdicts of the expectations, in their order.
+	// Verdicts has one element for each expectation, in order.
 	Verdicts []Verdict
 	cells    [][]measure.Values // by cell and metric
 }
 
-// A Verdict says whether an expectation holds.
+// A Verdict is the evaluation of an expectation.
 type Verdict struct {
 	Expectation
-	// Got is the statistic, Want what it was compared with.
+	// Got is the measured statistic, and Want the value that it was compared with.
 	Got, Want float64
 	Holds     bool
-	// Unmeasured: trials with real processes do not measure it.
+	// Unmeasured is set if trials with real processes cannot evaluate the expectation.
 	Unmeasured bool
-	// Cells and Trials that it is about.
+	// Cells and Trials count the data that the expectation applies to.
 	Cells  int
 	Trials uint64
-	// Example is a trial that broke an expectation of each trial (max, min), if it did;
-	// -1 if there is none.
+	// Example is a trial that violates an expectation on max or min, or -1 if there is none.
 	Example int64
 }
 
-// Summarize reads the results in a folder. partial: not all trials are there.
+// Summarize reads and evaluates the results in dir. partial is true if some trials are missing.
 func (s *Spec) Summarize(dir string) (sum *Summary, partial bool, err error) {
 	sum = &Summary{Spec: s, cells: make([][]measure.Values, len(s.Cells))}
 	for i := range sum.cells {
@@ -71,7 +70,7 @@ func (s *Spec) Summarize(dir string) (sum *Summary, partial bool, err error) {
 	return sum, sum.Trials < s.Trials(), nil
 }
 
-// example is the trial with the greatest, or least, value.
+// An example is the trial with the highest or lowest value of a metric.
 type example struct {
 	trial int64
 	value float64
@@ -88,7 +87,7 @@ func (x *example) look(s *Spec, e *Expectation, r *Result) {
 	}
 }
 
-// of is what the cells that match know of a metric together.
+// of returns the values of a metric in all matching cells, and the number of those cells.
 func (sum *Summary) of(metric int, matches func(*Cell) bool) (all measure.Values, cells int) {
 	for i := range sum.cells {
 		if matches(&sum.Spec.Cells[i]) {
@@ -110,7 +109,8 @@ func (sum *Summary) judge(e *Expectation, worst *example) Verdict {
 		base, _ := sum.of(m, where.matches)
 		v.Want = e.Value * base.Stat(e.Stat)
 	}
-	// What is not there holds of nothing: NaN compares with nothing but by !=.
+	// A missing value satisfies no expectation. NaN needs an explicit check because NaN != x is
+	// true.
 	v.Unmeasured = !sum.Spec.Measures(e.Metric) || sum.Spec.Real && cells == 0
 	v.Holds = !math.IsNaN(v.Got) && !math.IsNaN(v.Want) && e.holds(v.Got, v.Want)
 	if !v.Holds && worst.found {
@@ -119,17 +119,17 @@ func (sum *Summary) judge(e *Expectation, worst *example) Verdict {
 	return v
 }
 
-// Holds reports whether all expectations do that were measured.
+// Holds reports whether all measured expectations hold.
 func (sum *Summary) Holds() bool {
 	return !slices.ContainsFunc(sum.Verdicts, func(v Verdict) bool { return !v.Holds && !v.Unmeasured })
 }
 
-// Measured reports whether any expectation was, or there is none.
+// Measured reports whether at least one expectation was measured, or there are no expectations.
 func (sum *Summary) Measured() bool {
 	return len(sum.Verdicts) == 0 || slices.ContainsFunc(sum.Verdicts, func(v Verdict) bool { return !v.Unmeasured })
 }
 
-// Word is what a verdict comes to.
+// Word returns "holds", "VIOLATED" or "not measured".
 func (v *Verdict) Word() string {
 	switch {
 	case v.Unmeasured:
@@ -140,10 +140,10 @@ func (v *Verdict) Word() string {
 	return "VIOLATED"
 }
 
-// String is one line of a verdict.
+// String formats the verdict as one line.
 func (v *Verdict) String() string {
 	if v.Unmeasured {
-		return fmt.Sprintf("%-8s  %s: real processes do not show it", v.Word(), v.Text)
+		return fmt.Sprintf("%-8s  %s: unavailable with real processes", v.Word(), v.Text)
 	}
 	text := fmt.Sprintf("%-8s  %s: %s of %d trials in %d cells", v.Word(), v.Text, measure.Format(v.Got), v.Trials, v.Cells)
 	if v.OfBaseline {
@@ -155,14 +155,14 @@ func (v *Verdict) String() string {
 	return text
 }
 
-// Write writes the verdicts, and a table of the cells by transport.
+// Write prints the verdicts and a table of results by transport.
 func (sum *Summary) Write(w io.Writer) error {
 	fmt.Fprintf(w, "%s: %d trials, %d failed\n\n", sum.Spec.Name, sum.Trials, sum.Failed)
 	for i := range sum.Verdicts {
 		fmt.Fprintf(w, "%s\n", sum.Verdicts[i].String())
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(t, "\ntransport\ttrials\tfailed\trounds, most\tsplit votes\ttime to leader, median\t95%\tp99\tunavailable, median\t95%\tp99\twrites/s\tmessages per write\t\n")
+	fmt.Fprint(t, "\ntransport\ttrials\tfailed\trounds, max\tsplit votes\ttime to leader, median\t95%\tp99\tunavailable, median\t95%\tp99\twrites/s\tmessages per write\t\n")
 	for _, name := range TransportNames() {
 		of := func(metric string) measure.Values {
 			all, _ := sum.of(metricIndex(metric), func(c *Cell) bool { return c.Value("transport") == name })
@@ -180,17 +180,17 @@ func (sum *Summary) Write(w io.Writer) error {
 	return t.Flush()
 }
 
-// spread is a median with its interval, and the 99th percentile.
+// spread formats the median, its confidence interval and the 99th percentile.
 func spread(s measure.Values) string {
 	m := s.Median()
 	return fmt.Sprintf("%s\t%s-%s\t%s", measure.Format(m.Median), measure.Format(m.Lo), measure.Format(m.Hi), measure.Format(s.Stat("p99")))
 }
 
-// Replay runs a trial again and compares it with what the folder has. With trace it
-// says first what happened when, in simulated time.
+// Replay reruns a trial and compares its result with the one stored in dir. If trace is set, it
+// first prints the trial's events with their simulated times.
 func (s *Spec) Replay(w io.Writer, dir string, trial uint64, trace bool) error {
 	if s.Real {
-		return errors.New("trials with real processes cannot be run again as they were: processes do not repeat what they did")
+		return errors.New("trials with real processes are not deterministic and cannot be replayed")
 	}
 	var tell func(at time.Duration, what string)
 	if trace {
@@ -215,11 +215,11 @@ func (s *Spec) Replay(w io.Writer, dir string, trial uint64, trace bool) error {
 	case err != nil:
 		return err
 	case before == "":
-		fmt.Fprintln(w, "the folder has no result of it")
+		fmt.Fprintln(w, "no stored result for this trial")
 	case before != line(row):
-		return fmt.Errorf("the folder has another result: %s", strings.TrimSpace(before))
+		return fmt.Errorf("the stored result differs: %s", strings.TrimSpace(before))
 	default:
-		fmt.Fprintln(w, "as in the folder")
+		fmt.Fprintln(w, "matches the stored result")
 	}
 	return nil
 }

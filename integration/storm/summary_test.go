@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestVerdicts: what holds and what does not, and which trial shows it.
+// Each verdict must state whether its expectation holds, and name a violating trial where possible.
 func TestVerdicts(t *testing.T) {
 	s, err := Parse("v.yaml", []byte(`
 name: v
@@ -78,7 +78,7 @@ expect:
 		}
 	}})
 	if sum, partial, err := s.Summarize(short); err != nil || !partial || sum.Trials < 7 || sum.Trials >= 200 {
-		t.Errorf("of a part: %+v, %v, %v", sum, partial, err)
+		t.Errorf("Summarize() of an interrupted run = %+v, %v, %v; want a partial summary", sum, partial, err)
 	}
 }
 

@@ -10,10 +10,10 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// lanFactor is by how much stock-lan divides raft's timers.
+// lanFactor is the factor by which stock-lan shortens raft's timers.
 const lanFactor = 10
 
-// simulated is a trial as the simulator runs it.
+// simulated returns the simulator configuration for a trial.
 func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 	c, seed := s.trial(trial)
 	t := transportOf(c.Value("transport"))
@@ -36,7 +36,7 @@ func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 	return cfg, lab, nil
 }
 
-// Values that the parser has looked at.
+// These accessors ignore errors because the parser has validated the values.
 func (c *Cell) int(name string) int       { n, _ := strconv.Atoi(c.Value(name)); return n }
 func (c *Cell) float(name string) float64 { x, _ := strconv.ParseFloat(c.Value(name), 64); return x }
 func (c *Cell) bool(name string) bool     { return c.Value(name) == "true" }
@@ -45,13 +45,13 @@ func (c *Cell) time(name string) time.Duration {
 	return d
 }
 
-// Simulate runs a trial in this process; one at a time, as raft draws from a source
-// that the process has once.
+// Simulate runs a trial in this process. Concurrent calls are serialized because raft uses a
+// process-wide random source.
 func (s *Spec) Simulate(trial uint64) (Result, error) {
 	return s.simulate(trial, nil)
 }
 
-// simulate tells trace, if any, what happens when.
+// simulate runs a trial and reports its events to trace, which may be nil.
 func (s *Spec) simulate(trial uint64, trace func(at time.Duration, what string)) (Result, error) {
 	cfg, lab, err := s.simulated(trial)
 	if err != nil {
@@ -72,7 +72,7 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 	case len(r.Failures) > 0:
 		res.Failure, failed = r.Failures[0].Check+": "+r.Failures[0].Message, 1
 	case !r.HasLeader:
-		res.Failure, failed = "nobody leads in the end", 1
+		res.Failure, failed = "no leader at the end of the trial", 1
 	}
 	ms := func(d time.Duration) float64 {
 		if d < 0 {

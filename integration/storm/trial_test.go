@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/simulate"
 )
 
-// TestMain is a worker when it is told to be one.
+// TestMain runs as a worker process if STORM_WORKER is set.
 func TestMain(m *testing.M) {
 	if os.Getenv("STORM_WORKER") == "" {
 		os.Exit(m.Run())
@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// TestFaultsAreSimulated: all that the catalog has, and no others.
+// The catalog and the simulator must have the same set of faults.
 func TestFaultsAreSimulated(t *testing.T) {
 	names := FaultNames()
 	slices.Sort(names)
@@ -52,8 +52,8 @@ expect:
   - time_to_leader.p50 < 0.2 * baseline where transport = dv
 `
 
-// TestWorkers: trials in processes of their own have the results of those in this one,
-// whatever the transport.
+// For every transport, trials in worker processes must give the same results as trials in this
+// process.
 func TestWorkers(t *testing.T) {
 	s, err := Parse("elections.yaml", []byte(elections))
 	if err != nil {
@@ -85,7 +85,7 @@ func TestWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	for row := range strings.SplitSeq(string(results(t, here)), "\n") {
-		if strings.Contains(row, ",1,nobody leads") && !strings.Contains(row, "dv-no-retransmission") {
+		if strings.Contains(row, ",1,no leader") && !strings.Contains(row, "dv-no-retransmission") {
 			t.Error(row)
 		}
 	}
@@ -98,7 +98,7 @@ func TestWorkers(t *testing.T) {
 	if err := s.Run(t.Context(), RunConfig{Dir: broken, New: process("STORM_BREAKS=1")}); err != nil {
 		t.Fatal(err)
 	}
-	if n := strings.Count(string(results(t, broken)), "process broke: exit status 1: something broke"); uint64(n) != s.Trials() {
-		t.Errorf("%d of %d trials say what broke", n, s.Trials())
+	if n := strings.Count(string(results(t, broken)), "worker process failed: exit status 1: something broke"); uint64(n) != s.Trials() {
+		t.Errorf("%d of %d trials report the worker's error", n, s.Trials())
 	}
 }

@@ -13,15 +13,15 @@ import (
 	"time"
 )
 
-// Work answers each number of a trial that comes on r with its result, a line of CSV, on
-// w. It is what worker processes do.
+// Work is the main loop of a worker process. It reads trial numbers from r and writes each result
+// to w as a line of CSV.
 func (s *Spec) Work(r io.Reader, w io.Writer) error {
 	debug.SetGCPercent(workerGC)
 	debug.SetMemoryLimit(min(workerMemory, debug.SetMemoryLimit(-1)))
 	for in := bufio.NewScanner(r); in.Scan(); {
 		trial, err := strconv.ParseUint(in.Text(), 10, 64)
 		if err != nil || trial >= s.Trials() {
-			return fmt.Errorf("trial %q of %d", in.Text(), s.Trials())
+			return fmt.Errorf("invalid trial %q: the specification has %d trials", in.Text(), s.Trials())
 		}
 		res, err := s.Simulate(trial)
 		if err != nil {
@@ -35,15 +35,15 @@ func (s *Spec) Work(r io.Reader, w io.Writer) error {
 	return nil
 }
 
-// A trial needs little memory, and most of it until its end: garbage is looked for when
-// there is workerGC percent of that, or when a worker holds workerMemory bytes.
+// A trial needs little memory and keeps most of it until it ends, so workers collect garbage
+// rarely. workerGC is the value of GOGC, and workerMemory the memory limit in bytes.
 const (
 	workerGC     = 1600
 	workerMemory = 256 << 20
 )
 
-// worker is a process that runs trials: the source that raft draws from is one for each
-// process, and a trial that breaks everything breaks it alone.
+// A worker is a Runner that runs trials in a child process. Separate processes allow parallel
+// trials despite raft's process-wide random source, and isolate crashes.
 type worker struct {
 	spec *Spec
 	cmd  *exec.Cmd
@@ -52,14 +52,14 @@ type worker struct {
 	errs bytes.Buffer
 }
 
-// trialLimit bounds a trial, in the time of the clock on the wall: a process that takes
-// longer is killed, and the trial has failed if another one does as well.
+// trialLimit is the wall-clock limit for a trial. A worker that exceeds it is killed, and the trial
+// fails if its retry exceeds the limit too.
 const trialLimit = 30 * time.Minute
 
-// maxComplaint bounds what is told of a worker's last words.
+// maxStderr limits how much of a failed worker's standard error is reported.
 const maxComplaint = 500
 
-// NewWorker starts a process that works as Work does.
+// NewWorker starts cmd, which must call Work on its standard input and output.
 func (s *Spec) NewWorker(cmd *exec.Cmd) (Trier, error) {
 	w := &worker{spec: s, cmd: cmd}
 	cmd.Stderr = &w.errs
@@ -92,16 +92,16 @@ func (w *worker) Try(trial uint64) (r Result, err error) {
 	return w.spec.parseLine(text)
 }
 
-// broken says what the process said in the end.
+// broken waits for the process to exit and returns an error that includes its standard error.
 func (w *worker) broken(err error) error {
 	if exit := w.Close(); exit != nil {
 		err = exit
 	}
 	said := strings.TrimSpace(w.errs.String())
-	return fmt.Errorf("the trial's process broke: %w: %s", err, said[:min(len(said), maxComplaint)])
+	return fmt.Errorf("worker process failed: %w: %s", err, said[:min(len(said), maxComplaint)])
 }
 
-// Close ends the process.
+// Close closes the worker's input and waits for the process to exit.
 func (w *worker) Close() error {
 	if w.cmd.ProcessState != nil {
 		return nil

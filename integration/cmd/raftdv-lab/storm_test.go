@@ -266,8 +266,8 @@ func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 		{[]string{"storm", "--schema"}, 0, []string{`"$schema"`, "crash-leader"}},
 		{[]string{"storm", spec, "--explain"}, 0, []string{"cells", "12", "crash-leader: the leader's machine crashes", satisfiedExpectation}},
 		{[]string{"storm", spec, "--dry-run"}, 0, []string{"4 cells, 12 trials"}},
-		{[]string{"storm", "replay", run, "7"}, 0, []string{"as in the folder", "messages_per_op"}},
-		{[]string{"storm", "replay", run, "7", "--trace"}, 0, []string{"as in the folder", "s  none\n", " leads term "}},
+		{[]string{"storm", "replay", run, "7"}, 0, []string{"matches the stored result", "messages_per_op"}},
+		{[]string{"storm", "replay", run, "7", "--trace"}, 0, []string{"matches the stored result", "s  none\n", " leads term "}},
 		{[]string{"storm", "replay", run, "12"}, 1, []string{"has trials 0 to 11"}},
 		{[]string{"storm", "report", run}, 0, []string{"report.html"}},
 		{[]string{"storm", "plot", run, "--metric=unavailable", "--by=transport", "--over=fault"}, 0, []string{"<svg", "crash-leader"}},
@@ -275,7 +275,7 @@ func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 		{[]string{"storm", "plot", run, "--where=transport"}, 2, []string{"--where", "DIMENSION = VALUE"}},
 		{[]string{"storm", "compare", run, run}, 0, []string{"12 pairs", "unavailable (ms)"}},
 		{[]string{"storm", "compare", run, run, "--json"}, 0, []string{`"effects"`}},
-		{[]string{"storm", "compare", run, dir}, 3, []string{"no folder of a run"}},
+		{[]string{"storm", "compare", run, dir}, 3, []string{"not a run directory"}},
 	} {
 		e := clitest.RunMain(t, dir, c.args...)
 		for _, want := range c.want {
@@ -303,7 +303,7 @@ func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(run, "results.csv"), []byte(strings.Join(lines, "\n")), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if e := clitest.RunMain(t, dir, "storm", "replay", run, "7"); e.Code != 1 || !strings.Contains(e.Stderr, "another result") {
+	if e := clitest.RunMain(t, dir, "storm", "replay", run, "7"); e.Code != 1 || !strings.Contains(e.Stderr, "stored result differs") {
 		t.Errorf("unexpected outcome of storm: %+v", e)
 	}
 }
