@@ -176,6 +176,9 @@ var plants = []plant{
 	})},
 	{checkV2, "a member stops persisting view votes", 3, onViews(func(cfg *Config) {
 		cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return unsavedVotes{e, n} }
+		// After a restart of all members, each needs a new timestamp reservation before it can send.
+		cfg.Duration = 20 * time.Second
+		cfg.hooks.schedule = func([]Fault) []Fault { return []Fault{{0, "power-loss", 6 * time.Second, time.Second}} }
 	})},
 	{checkLive, "all members stop sending", 3, func(cfg *Config) {
 		cfg.hooks.port = func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return mutedPort{p, c} }
@@ -230,7 +233,7 @@ func (k neverReleases) Take() engine.Output {
 	return out
 }
 
-// unsavedVotes is an engine that makes member 2 stop persisting view votes after 20 seconds.
+// unsavedVotes is an engine that makes member 2 stop persisting view votes after 5 seconds.
 type unsavedVotes struct {
 	memberEngine
 	n *node
@@ -238,7 +241,7 @@ type unsavedVotes struct {
 
 func (a unsavedVotes) Take() engine.Output {
 	out := a.memberEngine.Take()
-	if a.n.m.id == 2 && a.n.c.net.Now() > 20*time.Second {
+	if a.n.m.id == 2 && a.n.c.net.Now() > 5*time.Second {
 		out.Save = nil
 	}
 	return out

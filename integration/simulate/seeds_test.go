@@ -7,6 +7,7 @@ import (
 )
 
 // These seeds failed in the past. Each is restricted to the faults that its failure needed.
+// The seeds that need ordered delivery are slower and are in seeds_long_test.go.
 func TestSeedsThatFailed(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		// Simulator bug: a discarded campaign was not reported by a separate event.
@@ -14,16 +15,6 @@ func TestSeedsThatFailed(t *testing.T) {
 		// Simulator bug: a delayed row of an exited process arrived after peers had forwarded a row
 		// of its successor.
 		"row of a previous incarnation": {Seed: 250036, Members: 7, Only: []int{0, 1, 2, 4, 5, 15}},
-		// Simulator bug: a member acknowledged a frame in the first row of a view before the
-		// checkers had recorded it.
-		"frame received before its view": {Seed: 250212, Only: []int{1, 3, 5, 7, 9, 10, 14, 15}},
-		// Violation of B1: all members that decided a view had restarted, and did not know the
-		// barrier of the member that they excluded.
-		"forgotten promises, a pause":      {Seed: 200041, Only: []int{3, 5, 15}},
-		"forgotten promises, one link":     {Seed: 200050, Only: []int{4, 10, 14, 15}},
-		"forgotten promises, two faults":   {Seed: 200172, Only: []int{5, 7}},
-		"forgotten promises, a split":      {Seed: 200217, Only: []int{1, 2, 3}},
-		"forgotten promises, five members": {Seed: 200227, Members: 5, Only: []int{8, 9, 11, 15}},
 		// Checker bug: a rolled-back member received a later leader's entries before it had queried
 		// any peer.
 		"recovered before detection": {Seed: 201404, Rollbacks: 2, EarlyCommit: true, Audit: true, Only: []int{4, 14, 30, 31}},

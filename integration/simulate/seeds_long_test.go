@@ -1,0 +1,33 @@
+//go:build long
+
+package simulate
+
+import (
+	"testing"
+
+	"github.com/raftdv/dv/internal/election"
+)
+
+// These seeds failed checks of views in the past, so they must run with ordered delivery.
+func TestOrderedSeedsThatFailed(t *testing.T) {
+	for name, cfg := range map[string]Config{
+		// Simulator bug: a member acknowledged a frame in the first row of a view before the
+		// checkers had recorded it.
+		"frame received before its view": {Seed: 250212, Only: []int{1, 3, 5, 7, 9, 10, 14, 15}},
+		// Violation of B1: all members that decided a view had restarted, and did not know the
+		// barrier of the member that they excluded.
+		"forgotten promises, a pause":      {Seed: 200041, Only: []int{3, 5, 15}},
+		"forgotten promises, one link":     {Seed: 200050, Only: []int{4, 10, 14, 15}},
+		"forgotten promises, two faults":   {Seed: 200172, Only: []int{5, 7}},
+		"forgotten promises, a split":      {Seed: 200217, Only: []int{1, 2, 3}},
+		"forgotten promises, five members": {Seed: 200227, Members: 5, Only: []int{8, 9, 11, 15}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg.Elections, cfg.Failovers = election.On, 2
+			cfg.Relays, cfg.Ordered = true, true
+			if r := run(t, cfg); r.Failed() {
+				t.Errorf("checks failed: %v", r.Failures)
+			}
+		})
+	}
+}
