@@ -17,9 +17,9 @@ type Config struct {
 	// Byzantine is the path of etcd-dv built with the tag byzantine. If it is empty, attacks are
 	// only simulated. DV and Stock are the paths of etcd-dv and stock etcd for the honest members.
 	// If Stock is empty, stock etcd is not tested.
-	Liar, DV, Stock string
+	Byzantine, DV, Stock string
 	// Quarantine runs the honest members with --dv-exposed=quarantine.
-	Hold bool
+	Quarantine bool
 	// Keep, if not empty, is a directory in which the evidence of each attack is saved, along with
 	// the files needed to verify it.
 	Keep string
@@ -54,7 +54,7 @@ func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err er
 		return r, fmt.Errorf("%d members: use 3 to 7", cfg.Members)
 	}
 	r = Result{Attack: a, Members: cfg.Members}
-	if r.Simulated, err = simulate.Attack(a, cfg.Members, 2); err != nil || cfg.Liar == "" {
+	if r.Simulated, err = simulate.Attack(a, cfg.Members, 2); err != nil || cfg.Byzantine == "" {
 		return r, err
 	}
 	if r.DV, err = try(ctx, cfg, a, false); err != nil {

@@ -25,14 +25,14 @@ const (
 	// An attack is observed for at least minWatch, and for up to maxWatch until the expected
 	// verdict appears. An attack that should be harmless is observed for quietWatch, which is long
 	// enough for any suspicion to arise.
-	leastWatch = time.Second
+	minWatch   = time.Second
 	quietWatch = 4 * time.Second
-	mostWatch  = 20 * time.Second
+	maxWatch   = 20 * time.Second
 	// pollInterval is the time between status queries, and writeEvery the time between client
 	// writes. callTimeout limits each call.
-	lookEvery   = 100 * time.Millisecond
-	writeEvery  = 10 * time.Millisecond
-	callTimeout = 5 * time.Second
+	pollInterval = 100 * time.Millisecond
+	writeEvery   = 10 * time.Millisecond
+	callTimeout  = 5 * time.Second
 	// trialTimeout limits a whole trial.
 	trialTimeout = 3 * time.Minute
 	prefix       = "attack/"
@@ -79,7 +79,7 @@ func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Tri
 	var wg sync.WaitGroup
 	var acked []string
 	wg.Go(func() { acked = t.write(writing) })
-	err = until(ctx, func(ctx context.Context) error { return t.watch(ctx, a.Want, cfg.Hold) })
+	err = until(ctx, func(ctx context.Context) error { return t.watch(ctx, a.Want, cfg.Quarantine) })
 	stop()
 	wg.Wait()
 	if err == nil {
@@ -95,12 +95,12 @@ func clusterOf(cfg Config, a *byzantine.Attack, stock bool) cluster.Config {
 	c := cluster.Config{Binary: cfg.DV, Size: cfg.Members, TLS: true, Env: map[string]string{byzantine.Env: a.Name}}
 	if stock {
 		c.Binary = cfg.Stock
-	} else if cfg.Hold {
+	} else if cfg.Quarantine {
 		c.Args = []string{"--dv-exposed=quarantine"}
 	}
 	c.Place = func(i int, _ string) (p cluster.Place, _ error) {
 		if p.Host = fmt.Sprintf("127.0.0.%d", 11+i); i == 0 {
-			p.Binary = cfg.Liar
+			p.Binary = cfg.Byzantine
 		}
 		return p, nil
 	}
@@ -109,7 +109,7 @@ func clusterOf(cfg Config, a *byzantine.Attack, stock bool) cluster.Config {
 
 // until calls f repeatedly until it succeeds or ctx is done.
 func until(ctx context.Context, f func(context.Context) error) error {
-	for tick := time.Tick(lookEvery); ; {
+	for tick := time.Tick(pollInterval); ; {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		err := f(call)
 		if cancel(); err == nil {
@@ -186,13 +186,13 @@ func (t *trial) watch(ctx context.Context, want audit.Verdict, hold bool) error 
 			return err
 		}
 	}
-	enough := leastWatch
+	enough := minWatch
 	switch {
 	case t.stock:
 	case want == "":
 		enough = quietWatch
 	case !t.Is(want) || hold && want == audit.Exposed && !t.Replaced:
-		enough = mostWatch
+		enough = maxWatch
 	}
 	if time.Since(t.began) < enough {
 		return errors.New("still observing the attack")

@@ -38,7 +38,7 @@ func TransportNames() (names []string) {
 type Fault struct {
 	Name, About, Source string
 	// MinMembers is the smallest cluster that the fault applies to.
-	Least int
+	MinMembers int
 }
 
 // Faults returns all faults.

@@ -21,8 +21,8 @@ type Comparison struct {
 	B string `json:"b"`
 	// Pairs is the number of paired trials. OnlyA and OnlyB count the unpaired trials of each run.
 	Pairs   uint64   `json:"pairs"`
-	AlsoA   uint64   `json:"only_a"`
-	AlsoB   uint64   `json:"only_b"`
+	OnlyA   uint64   `json:"only_a"`
+	OnlyB   uint64   `json:"only_b"`
 	Effects []Effect `json:"effects"`
 }
 
@@ -88,7 +88,7 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 		k := key(b, r.Trial)
 		values, ok := first[k]
 		if !ok {
-			c.AlsoB++
+			c.OnlyB++
 			return
 		}
 		delete(first, k)
@@ -100,7 +100,7 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.AlsoA = uint64(len(first))
+	c.OnlyA = uint64(len(first))
 	if c.Pairs == 0 {
 		return nil, fmt.Errorf("%s and %s have no trial in common: trials must have the same seed and cell, except for the transport of single-transport runs", dirA, dirB)
 	}
@@ -147,7 +147,7 @@ func (s *Spec) only(dimension string) string {
 
 // Write prints c as a human-readable table.
 func (c *Comparison) Write(w io.Writer) error {
-	fmt.Fprintf(w, "A: %s\nB: %s\n%d pairs of trials with the same cell and seed; %d trials of A and %d of B are unpaired\n\n", c.A, c.B, c.Pairs, c.AlsoA, c.AlsoB)
+	fmt.Fprintf(w, "A: %s\nB: %s\n%d pairs of trials with the same cell and seed; %d trials of A and %d of B are unpaired\n\n", c.A, c.B, c.Pairs, c.OnlyA, c.OnlyB)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprint(t, "metric\tpairs\tA, median\tB, median\tB-A, median (95%)\tB/A, median (95%)\tB more\tB less\t\n")
 	for _, e := range c.Effects {

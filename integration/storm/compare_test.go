@@ -29,7 +29,7 @@ func storedRun(t *testing.T, name, text string, f func(c *Cell, seed uint64, val
 		f(c, seed, r.Values)
 		return r, nil
 	}
-	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Trier, error) { return tryFunc(try), nil }}); err != nil {
+	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(try), nil }}); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -41,7 +41,7 @@ func specOf(name, transport, more string) string {
 
 // The runs use different transports. One metric is equal in both, one differs, and one exists in
 // only one run.
-func TestCompare(t *testing.T) {
+func TestComparePairsTrialsBySeed(t *testing.T) {
 	a := storedRun(t, "a", specOf("a", "stock", ""), func(c *Cell, seed uint64, v []float64) {
 		v[metricIndex("unavailable")] = 1000 + float64(seed)
 		v[metricIndex("rounds")] = float64(seed % 2)
@@ -57,7 +57,7 @@ func TestCompare(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Pairs != 80 || c.AlsoA != 0 || c.AlsoB != 0 || c.A != "a, stock" || c.B != "b, dv" {
+	if c.Pairs != 80 || c.OnlyA != 0 || c.OnlyB != 0 || c.A != "a, stock" || c.B != "b, dv" {
 		t.Errorf("%+v", c)
 	}
 	for _, e := range c.Effects {
@@ -97,7 +97,7 @@ func TestCompare(t *testing.T) {
 		t.Errorf("%+v, %v", c, err)
 	}
 	other := storedRun(t, "other", specOf("other", "[stock, dv]", ""), func(*Cell, uint64, []float64) {})
-	if c, err := Compare(a, other, nil); err != nil || c.Pairs != 80 || c.AlsoB != 80 {
+	if c, err := Compare(a, other, nil); err != nil || c.Pairs != 80 || c.OnlyB != 80 {
 		t.Errorf("%+v, %v", c, err)
 	}
 	for name, dir := range map[string]string{
@@ -111,7 +111,7 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-func TestDraw(t *testing.T) {
+func TestDrawRendersFigures(t *testing.T) {
 	dir := storedRun(t, "d", specOf("d", "[stock, dv]", ""), func(c *Cell, seed uint64, v []float64) {
 		v[metricIndex("unavailable")] = 100 + float64(seed)
 		if c.Value("transport") == "dv" {

@@ -17,7 +17,7 @@ func tables() map[string]string {
 	fmt.Fprint(&dims, "| dimension | values | default | description |\n| --- | --- | --- | --- |\n")
 	for i := range dimensions {
 		d := &dimensions[i]
-		fmt.Fprintf(&dims, "| `%s` | %s | %s | %s |\n", d.name, strings.TrimPrefix(d.allowed(), "any of "), d.usual, d.about)
+		fmt.Fprintf(&dims, "| `%s` | %s | %s | %s |\n", d.name, strings.TrimPrefix(d.allowed(), "any of "), d.defaultValue, d.about)
 	}
 	fmt.Fprint(&transports, "| transport | description |\n| --- | --- |\n")
 	for _, t := range Transports() {
@@ -25,7 +25,7 @@ func tables() map[string]string {
 	}
 	fmt.Fprint(&faults, "| fault | description | source | members |\n| --- | --- | --- | --- |\n")
 	for _, f := range Faults() {
-		fmt.Fprintf(&faults, "| `%s` | %s | %s | %d or more |\n", f.Name, f.About, f.Source, f.Least)
+		fmt.Fprintf(&faults, "| `%s` | %s | %s | %d or more |\n", f.Name, f.About, f.Source, f.MinMembers)
 	}
 	fmt.Fprint(&measured, "| metric | unit | description |\n| --- | --- | --- |\n")
 	for i := range metrics {
@@ -35,7 +35,7 @@ func tables() map[string]string {
 }
 
 // The tables in the documentation must match the code.
-func TestDocs(t *testing.T) {
+func TestDocsTablesMatchCode(t *testing.T) {
 	b, err := os.ReadFile(docFile)
 	if err != nil {
 		t.Fatal(err)

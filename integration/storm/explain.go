@@ -58,7 +58,7 @@ func (s *Spec) used(w io.Writer, dimension, title string, about func(string) str
 
 // Sample runs trials that are spread evenly over the specification until budget has elapsed. It
 // returns their mean duration and their number.
-func (s *Spec) Sample(t Trier, budget time.Duration) (each time.Duration, tried int, err error) {
+func (s *Spec) Sample(t Runner, budget time.Duration) (each time.Duration, tried int, err error) {
 	begun := time.Now()
 	const most = 256
 	for k := range uint64(most) {

@@ -14,7 +14,7 @@ import (
 
 // minElectionTicks is the minimum election timeout in heartbeats. Raft requires more than one, and
 // etcd requires five.
-const leastTicks = 5
+const minElectionTicks = 5
 
 // matrix expands the matrix into cells, omitting excluded ones. The first dimension varies slowest.
 func (p *parser) matrix(root *yaml.Node) {
@@ -23,7 +23,7 @@ func (p *parser) matrix(root *yaml.Node) {
 	size := 1
 	for i := range dimensions {
 		d := &dimensions[i]
-		values[i] = []string{d.usual}
+		values[i] = []string{d.defaultValue}
 		if _, v := entry(m, d.name); v != nil {
 			values[i] = p.values(v, join("matrix", d.name), d)
 		}
@@ -44,13 +44,13 @@ func (p *parser) matrix(root *yaml.Node) {
 		}
 		taken := false
 		for k := range out { // no early exit, so that every match is marked as used
-			taken = out[k].takes(&c) || taken
+			taken = out[k].matches(&c) || taken
 		}
 		if !taken {
 			p.spec.Cells = append(p.spec.Cells, c)
 		}
 	}
-	p.sound(root, m, out)
+	p.checkCombinations(root, m, out)
 }
 
 // values returns the canonical values of a dimension.
@@ -84,7 +84,7 @@ type exclusion struct {
 	used   *bool
 }
 
-func (x *exclusion) takes(c *Cell) bool {
+func (x *exclusion) matches(c *Cell) bool {
 	for d, values := range x.values {
 		if !slices.Contains(values, c.values[d]) {
 			return false
@@ -112,7 +112,7 @@ func (p *parser) exclusions(root *yaml.Node) (all []exclusion) {
 }
 
 // checkCombinations validates the constraints that involve more than one value.
-func (p *parser) sound(root, m *yaml.Node, out []exclusion) {
+func (p *parser) checkCombinations(root, m *yaml.Node, out []exclusion) {
 	_, list := entry(root, "exclude")
 	if len(p.spec.Cells) == 0 && len(p.problems) == 0 {
 		p.problem(m, "matrix", "all cells are excluded: remove some exclusions")
@@ -140,16 +140,16 @@ func (p *parser) sound(root, m *yaml.Node, out []exclusion) {
 		if f := c.Value("fault"); strings.HasPrefix(f, "crash-at-") && c.int("crashes") < 2 {
 			say("crashes", f+" crashes a second member after the leader: set crashes to 2 or more, or exclude the combination")
 		}
-		if f := faultOf(c.Value("fault")); members < f.Least {
-			say("fault", fmt.Sprintf("%s needs %d members, and a cell has %d: exclude the combination", f.Name, f.Least, members))
+		if f := faultOf(c.Value("fault")); members < f.MinMembers {
+			say("fault", fmt.Sprintf("%s needs %d members, and a cell has %d: exclude the combination", f.Name, f.MinMembers, members))
 		}
 		if m, err := sim.ModelByName(c.Value("link")); err == nil && m.Medium.Lossless && c.float("loss") > 0 {
 			say("loss", fmt.Sprintf("%s is invalid for the lossless link %s: exclude the combination", c.Value("loss"), m.Name))
 		}
 		beat, _ := time.ParseDuration(c.Value("heartbeat"))
 		election, _ := time.ParseDuration(c.Value("election"))
-		if election%beat != 0 || election < leastTicks*beat {
-			say("election", fmt.Sprintf("%v with a heartbeat of %v: the election timeout must be a multiple of the heartbeat and at least %d times as long; change the values or exclude the combination", election, beat, leastTicks))
+		if election%beat != 0 || election < minElectionTicks*beat {
+			say("election", fmt.Sprintf("%v with a heartbeat of %v: the election timeout must be a multiple of the heartbeat and at least %d times as long; change the values or exclude the combination", election, beat, minElectionTicks))
 		}
 	}
 }

@@ -26,7 +26,7 @@ func Parse(file string, text []byte) (*Spec, error) {
 	p := &parser{file: file, spec: &Spec{Text: text, File: file}}
 	if len(text) > maxSpec {
 		p.problem(nil, "", "specification has %d bytes, the maximum is %d", len(text), maxSpec)
-	} else if root := p.read(text); root != nil && p.fits(root) {
+	} else if root := p.read(text); root != nil && p.validate(root) {
 		p.fill(root)
 	}
 	if len(p.problems) > 0 {
@@ -83,7 +83,7 @@ func (p *parser) read(text []byte) *yaml.Node {
 		p.problem(root, "", "specification must be a mapping with name, claim, matrix and expect")
 		return nil
 	}
-	if p.tidy(root, ""); len(p.problems) > 0 {
+	if p.checkPlain(root, ""); len(p.problems) > 0 {
 		return nil
 	}
 	return root
@@ -91,7 +91,7 @@ func (p *parser) read(text []byte) *yaml.Node {
 
 // checkPlain rejects YAML features that could mislead a reader: duplicate keys, anchors, aliases
 // and tags.
-func (p *parser) tidy(n *yaml.Node, where string) {
+func (p *parser) checkPlain(n *yaml.Node, where string) {
 	switch {
 	case n.Kind == yaml.AliasNode, n.Anchor != "":
 		p.problem(n, where, "anchors and aliases (& and *) are not allowed: write out the value")
@@ -99,7 +99,7 @@ func (p *parser) tidy(n *yaml.Node, where string) {
 		p.problem(n, where, "tags (%s) are not allowed: write the plain value", n.Tag)
 	case n.Kind == yaml.SequenceNode:
 		for i, c := range n.Content {
-			p.tidy(c, fmt.Sprintf("%s[%d]", where, i))
+			p.checkPlain(c, fmt.Sprintf("%s[%d]", where, i))
 		}
 	case n.Kind == yaml.MappingNode:
 		seen := map[string]int{}
@@ -109,7 +109,7 @@ func (p *parser) tidy(n *yaml.Node, where string) {
 				p.problem(k, join(where, k.Value), "duplicate key, first defined in line %d", first)
 			}
 			seen[k.Value] = k.Line
-			p.tidy(n.Content[i+1], join(where, k.Value))
+			p.checkPlain(n.Content[i+1], join(where, k.Value))
 		}
 	}
 }
@@ -134,7 +134,7 @@ var compiled = func() *jsonschema.Schema {
 }()
 
 // validate reports whether the document conforms to the schema.
-func (p *parser) fits(root *yaml.Node) bool {
+func (p *parser) validate(root *yaml.Node) bool {
 	var v any
 	if err := root.Decode(&v); err != nil {
 		p.malformed(err.Error())
@@ -151,18 +151,18 @@ func (p *parser) fits(root *yaml.Node) bool {
 		return false
 	}
 	if e, wrong := errors.AsType[*jsonschema.ValidationError](compiled.Validate(inst)); wrong {
-		p.misfit(root, e)
+		p.schemaError(root, e)
 	}
 	return len(p.problems) == 0
 }
 
 // schemaError records a schema violation as a problem at its position in the file.
-func (p *parser) misfit(root *yaml.Node, e *jsonschema.ValidationError) {
+func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 	n, where := locate(root, e.InstanceLocation)
 	switch k := e.ErrorKind.(type) {
 	case *kind.OneOf: // a dimension takes a value or a list of values
 		if d := dimensionIndex(last(e.InstanceLocation)); d >= 0 {
-			p.dimensionMisfit(n, where, &dimensions[d])
+			p.dimensionError(n, where, &dimensions[d])
 			return
 		}
 	case *kind.AdditionalProperties:
@@ -212,12 +212,12 @@ func (p *parser) misfit(root *yaml.Node, e *jsonschema.ValidationError) {
 		p.problem(n, where, "%v", e)
 	}
 	for _, c := range e.Causes {
-		p.misfit(root, c)
+		p.schemaError(root, c)
 	}
 }
 
 // dimensionError records a problem for each invalid value of a dimension.
-func (p *parser) dimensionMisfit(n *yaml.Node, where string, d *dimension) {
+func (p *parser) dimensionError(n *yaml.Node, where string, d *dimension) {
 	values := []*yaml.Node{n}
 	if n.Kind == yaml.SequenceNode {
 		values = n.Content
@@ -234,7 +234,7 @@ func (p *parser) dimensionMisfit(n *yaml.Node, where string, d *dimension) {
 		}
 		_, err := d.parse(v.Value)
 		switch {
-		case v.Kind != yaml.ScalarNode, err != nil, !d.written(v):
+		case v.Kind != yaml.ScalarNode, err != nil, !d.hasType(v):
 			p.problem(v, at, "%s: use %s", quoted(v), d.allowed())
 		case seen[v.Value]:
 			p.problem(v, at, "duplicate value %s", quoted(v))
@@ -244,13 +244,13 @@ func (p *parser) dimensionMisfit(n *yaml.Node, where string, d *dimension) {
 }
 
 // hasType reports whether v has the YAML type that the dimension requires.
-func (d *dimension) written(v *yaml.Node) bool {
+func (d *dimension) hasType(v *yaml.Node) bool {
 	switch {
-	case d.whole != nil:
+	case d.intRange != nil:
 		return v.Tag == "!!int"
-	case d.share != nil:
+	case d.floatRange != nil:
 		return v.Tag == "!!int" || v.Tag == "!!float"
-	case d.yesNo:
+	case d.isBool:
 		return v.Tag == "!!bool"
 	default:
 		return v.Tag == "!!str"

@@ -13,7 +13,7 @@ import (
 )
 
 // Each invalid specification must produce the position and advice in its golden file.
-func TestBadSpecs(t *testing.T) {
+func TestParseReportsInvalidSpecs(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(files) < 20 {
 		t.Fatalf("%d bad specifications, %v", len(files), err)
@@ -64,7 +64,7 @@ expect:
   - ops.mean >= 0.9 * baseline where fault = crash-leader
 `
 
-func TestParse(t *testing.T) {
+func TestParseReadsAllFields(t *testing.T) {
 	s, err := Parse("whole.yaml", []byte(whole))
 	if err != nil {
 		t.Fatal(err)
@@ -103,7 +103,7 @@ func TestParse(t *testing.T) {
 }
 
 // Omitted settings must take their default values.
-func TestDefaults(t *testing.T) {
+func TestParseAppliesDefaults(t *testing.T) {
 	s, err := Parse("small.yaml", []byte("name: small\nclaim: x\nmatrix: {}\nexpect: []\n"))
 	if err != nil {
 		t.Fatal(err)
@@ -114,7 +114,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func TestHolds(t *testing.T) {
+func TestExpectationOperatorsCompareValues(t *testing.T) {
 	for _, c := range []struct {
 		op                  string
 		below, equal, above bool
@@ -130,16 +130,16 @@ func TestHolds(t *testing.T) {
 func TestSchemaIsPublished(t *testing.T) { golden.Compare(t, "../../"+SchemaFile, string(Schema())) }
 
 // Every fault must cite a source, and every dimension must accept its default and all of its names.
-func TestCatalog(t *testing.T) {
+func TestCatalogIsConsistent(t *testing.T) {
 	for _, f := range Faults() {
-		if f.About == "" || f.Source == "" || f.Least < 1 {
+		if f.About == "" || f.Source == "" || f.MinMembers < 1 {
 			t.Errorf("%+v", f)
 		}
 	}
 	for i := range dimensions {
 		d := &dimensions[i]
-		if v, err := d.parse(d.usual); err != nil || v != d.usual {
-			t.Errorf("%s: parse(%q) = %q, %v; want the default unchanged", d.name, d.usual, v, err)
+		if v, err := d.parse(d.defaultValue); err != nil || v != d.defaultValue {
+			t.Errorf("%s: parse(%q) = %q, %v; want the default unchanged", d.name, d.defaultValue, v, err)
 		}
 		if d.names == nil {
 			continue

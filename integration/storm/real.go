@@ -36,7 +36,7 @@ const (
 )
 
 // unsupportedReason returns why real processes cannot run cell c, or "" if they can.
-func (s *Spec) unreal(c *Cell) string {
+func (s *Spec) unsupportedReason(c *Cell) string {
 	switch {
 	case !slices.Contains(realNames(), c.Value("transport")):
 		return "transport=" + c.Value("transport")
@@ -70,7 +70,7 @@ func realNames() (names []string) {
 }
 
 // ErrNoRealCells is returned by ForReal if no cell can be run with real processes.
-var ErrUnreal = errors.New("no cell can be run with real processes")
+var ErrNoRealCells = errors.New("no cell can be run with real processes")
 
 // ForReal restricts s to the cells that real processes can run, and returns descriptions of the
 // omitted settings. If seeds is not 0, it replaces the number of seeds per cell. Real trials use
@@ -80,7 +80,7 @@ func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 	seen := map[string]bool{}
 	for i := range s.Cells {
 		c := &s.Cells[i]
-		why := s.unreal(c)
+		why := s.unsupportedReason(c)
 		values := slices.Clone(c.values)
 		values[dimensionIndex("link")] = ""
 		if key := strings.Join(values, " "); why == "" && seen[key] {
@@ -97,7 +97,7 @@ func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 		left = append(left, fmt.Sprintf("workload.size=%d (writes are about 30 bytes)", s.Size))
 	}
 	if len(cells) == 0 {
-		return left, fmt.Errorf("%w: unsupported settings: %s", ErrUnreal, strings.Join(left, ", "))
+		return left, fmt.Errorf("%w: unsupported settings: %s", ErrNoRealCells, strings.Join(left, ", "))
 	}
 	s.Cells, s.Real = cells, true
 	if seeds != 0 {
@@ -107,20 +107,20 @@ func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 }
 
 // RealRunner returns a Runner that runs trials with real processes. ForReal must have been called.
-func (s *Spec) RealTrier(ctx context.Context, programs failover.Programs) (Trier, error) {
+func (s *Spec) RealRunner(ctx context.Context, programs failover.Programs) (Runner, error) {
 	if !s.Real {
 		return nil, errors.New("ForReal was not called on the specification")
 	}
-	return &realTrier{ctx, s, programs}, nil
+	return &realRunner{ctx, s, programs}, nil
 }
 
-type realTrier struct {
+type realRunner struct {
 	ctx      context.Context
 	spec     *Spec
 	programs failover.Programs
 }
 
-func (t *realTrier) Close() error { return nil }
+func (t *realRunner) Close() error { return nil }
 
 // real returns the configuration of a trial with real processes.
 func (s *Spec) real(trial uint64, programs failover.Programs) failover.TrialConfig {
@@ -144,7 +144,7 @@ func (s *Spec) ofCell(c *Cell) failover.TrialConfig {
 	return cfg
 }
 
-func (t *realTrier) Try(trial uint64) (Result, error) {
+func (t *realRunner) Try(trial uint64) (Result, error) {
 	r, err := failover.RunTrial(t.ctx, t.spec.real(trial, t.programs))
 	switch {
 	case err == nil:
@@ -152,7 +152,7 @@ func (t *realTrier) Try(trial uint64) (Result, error) {
 	case t.ctx.Err() != nil:
 		return Result{}, ErrInterrupted
 	case errors.Is(err, failover.ErrUnavailable):
-		return Result{}, fmt.Errorf("%w: %w", ErrCannot, err)
+		return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	// A failed trial is a valid result, because the experiment may be looking for failures.
 	return failed(trial, err.Error()), nil

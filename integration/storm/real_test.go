@@ -24,7 +24,7 @@ expect: [rounds.max <= 3, unavailable.p50 <= 3s]
 `
 
 // ForReal must omit and report the cells that real processes cannot run.
-func TestForReal(t *testing.T) {
+func TestForRealOmitsUnsupportedCells(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(realSpec))
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestForReal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.ForReal(0); !errors.Is(err, ErrUnreal) || !strings.Contains(err.Error(), "fault=slow-disk") {
+	if _, err := s.ForReal(0); !errors.Is(err, ErrNoRealCells) || !strings.Contains(err.Error(), "fault=slow-disk") {
 		t.Errorf("ForReal() with only unsupported cells = %v, want ErrNoRealCells", err)
 	}
 	// Every fault for real processes must have the same name in the simulator.
@@ -76,7 +76,7 @@ func TestForReal(t *testing.T) {
 
 // A run with real processes must be marked as such and never be mixed with simulated results. An
 // expectation that it cannot measure must not affect the outcome.
-func TestRealRun(t *testing.T) {
+func TestRealResultsAreKeptApartFromSimulated(t *testing.T) {
 	parse := func() *Spec {
 		s, err := Parse("r.yaml", []byte(realSpec))
 		if err != nil {
@@ -95,7 +95,7 @@ func TestRealRun(t *testing.T) {
 	try := func(i uint64) (Result, error) {
 		return s.realResult(i, &failover.TrialResult{Elections: 1, Terms: 1, TimeToLeader: time.Second, Unavailable: 2 * time.Second, Acked: 100, Led: i != 3}), nil
 	}
-	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Trier, error) { return tryFunc(try), nil }}); err != nil {
+	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(try), nil }}); err != nil {
 		t.Fatal(err)
 	}
 	loaded, meta, err := Load(dir)
@@ -135,15 +135,15 @@ func TestRealRun(t *testing.T) {
 
 // A run must stop at ErrUnavailable, and must keep its finished results if it is interrupted during
 // a trial.
-func TestTriersThatCannot(t *testing.T) {
+func TestRunStopsWhenUnavailableOrInterrupted(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(realSpec))
 	if err != nil {
 		t.Fatal(err)
 	}
 	made := 0
-	never := func(uint64) (Result, error) { return Result{}, fmt.Errorf("%w: no root", ErrCannot) }
-	err = s.Run(t.Context(), RunConfig{Dir: t.TempDir(), New: func() (Trier, error) { made++; return tryFunc(never), nil }})
-	if !errors.Is(err, ErrCannot) || made != 1 {
+	never := func(uint64) (Result, error) { return Result{}, fmt.Errorf("%w: no root", ErrUnavailable) }
+	err = s.Run(t.Context(), RunConfig{Dir: t.TempDir(), New: func() (Runner, error) { made++; return tryFunc(never), nil }})
+	if !errors.Is(err, ErrUnavailable) || made != 1 {
 		t.Errorf("Run() = %v after %d runners, want ErrUnavailable after 1", err, made)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -155,7 +155,7 @@ func TestTriersThatCannot(t *testing.T) {
 		}
 		return failed(i, "x"), nil
 	}
-	if err := s.Run(ctx, RunConfig{Dir: dir, New: func() (Trier, error) { return tryFunc(stopped), nil }}); !errors.Is(err, ErrInterrupted) {
+	if err := s.Run(ctx, RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(stopped), nil }}); !errors.Is(err, ErrInterrupted) {
 		t.Error(err)
 	}
 	if sum, partial, err := s.Summarize(dir); err != nil || !partial || sum.Trials != 2 {

@@ -29,7 +29,7 @@ func wellFormed(t *testing.T, name string, b []byte) {
 }
 
 // Report must write the plots, the HTML page, results.json and the replay commands.
-func TestReport(t *testing.T) {
+func TestReportWritesAllFiles(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(`
 name: r
 claim: A <claim> & more
@@ -61,7 +61,7 @@ expect:
 		r.Values[metricIndex("failed")] = 0
 		return r, nil
 	}
-	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Trier, error) { return tryFunc(try), nil }}); err != nil {
+	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(try), nil }}); err != nil {
 		t.Fatal(err)
 	}
 	loaded, meta, err := Load(dir)

@@ -12,7 +12,7 @@ import (
 )
 
 // A Runner runs trials sequentially. It is not safe for concurrent use, so each worker has its own.
-type Trier interface {
+type Runner interface {
 	// Try runs one trial to completion. An error means that the Runner is broken, not that the
 	// trial failed. The trial is then retried once on a new Runner, unless the error is
 	// ErrUnavailable.
@@ -29,7 +29,7 @@ type RunConfig struct {
 	// Jobs is the number of concurrent trials. The default is 1.
 	Jobs int
 	// New creates a Runner.
-	New func() (Trier, error)
+	New func() (Runner, error)
 	// Progress, if not nil, is called after each trial. Calls are serialized.
 	Progress func(Progress)
 }
@@ -48,7 +48,7 @@ type Progress struct {
 const maxJobs = 1024
 
 // ErrUnavailable is returned if this machine cannot run the trials at all.
-var ErrCannot = errors.New("trials cannot be run on this machine")
+var ErrUnavailable = errors.New("trials cannot be run on this machine")
 
 // ErrInterrupted is returned if the context is canceled before the run completes. Finished results
 // are kept.
@@ -156,10 +156,10 @@ func (r *running) fail(err error) {
 
 // work runs trials until none are left.
 func (r *running) work() {
-	var trier Trier
+	var runner Runner
 	defer func() {
-		if trier != nil {
-			if err := trier.Close(); err != nil {
+		if runner != nil {
+			if err := runner.Close(); err != nil {
 				r.fail(err)
 			}
 		}
@@ -172,21 +172,21 @@ func (r *running) work() {
 		var res Result
 		var err error
 		for range 2 {
-			if trier == nil {
-				if trier, err = r.cfg.New(); err != nil {
+			if runner == nil {
+				if runner, err = r.cfg.New(); err != nil {
 					r.fail(err)
 					return
 				}
 			}
-			if res, err = trier.Try(i); err == nil {
+			if res, err = runner.Try(i); err == nil {
 				break
 			}
-			_ = trier.Close() // err is more informative than the error from Close
-			trier = nil
+			_ = runner.Close() // err is more informative than the error from Close
+			runner = nil
 			if r.ctx.Err() != nil {
 				return // the error was caused by the cancellation
 			}
-			if errors.Is(err, ErrCannot) {
+			if errors.Is(err, ErrUnavailable) {
 				r.fail(err)
 				return
 			}

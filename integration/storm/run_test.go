@@ -18,12 +18,12 @@ import (
 
 // randomRunner is a Runner whose results are a pseudorandom function of the trial number. If slow
 // is set, some trials are delayed.
-type dice struct {
+type randomRunner struct {
 	broken func(trial uint64) bool // selects the trials that return an error
 	slow   bool
 }
 
-func (d *dice) Try(trial uint64) (r Result, err error) {
+func (d *randomRunner) Try(trial uint64) (r Result, err error) {
 	h := fnv.New64a()
 	fmt.Fprint(h, trial)
 	rng := rand.New(rand.NewPCG(h.Sum64(), 1))
@@ -46,7 +46,7 @@ func (d *dice) Try(trial uint64) (r Result, err error) {
 	return r, nil
 }
 
-func (d *dice) Close() error { return nil }
+func (d *randomRunner) Close() error { return nil }
 
 func smallSpec(t *testing.T) *Spec {
 	t.Helper()
@@ -68,10 +68,10 @@ func results(t *testing.T, dir string) []byte {
 
 // Parallel, repeatedly interrupted, killed and sharded runs must produce the same results file as a
 // sequential run.
-func TestSameResults(t *testing.T) {
+func TestResultsDoNotDependOnScheduling(t *testing.T) {
 	s := smallSpec(t)
 	whole := t.TempDir()
-	if err := s.Run(t.Context(), RunConfig{Dir: whole, New: func() (Trier, error) { return &dice{}, nil }}); err != nil {
+	if err := s.Run(t.Context(), RunConfig{Dir: whole, New: func() (Runner, error) { return &randomRunner{}, nil }}); err != nil {
 		t.Fatal(err)
 	}
 	want := results(t, whole)
@@ -87,7 +87,7 @@ func TestSameResults(t *testing.T) {
 			t.Errorf("%v, %v", all, err)
 		}
 	}
-	slow := func() (Trier, error) { return &dice{slow: true}, nil }
+	slow := func() (Runner, error) { return &randomRunner{slow: true}, nil }
 	t.Run("jobs", func(t *testing.T) {
 		dir := t.TempDir()
 		if err := s.Run(t.Context(), RunConfig{Dir: dir, Jobs: 8, New: slow}); err != nil {
@@ -171,17 +171,17 @@ func TestSameResults(t *testing.T) {
 
 // A trial whose runner fails must be retried once and then recorded as failed, without affecting
 // other trials.
-func TestBrokenTrier(t *testing.T) {
+func TestRunRetriesTrialOnceAfterRunnerError(t *testing.T) {
 	s := smallSpec(t)
 	dir := t.TempDir()
 	var mu sync.Mutex
 	once := map[uint64]int{}
 	made := 0
-	err := s.Run(t.Context(), RunConfig{Dir: dir, Jobs: 2, New: func() (Trier, error) {
+	err := s.Run(t.Context(), RunConfig{Dir: dir, Jobs: 2, New: func() (Runner, error) {
 		mu.Lock()
 		made++
 		mu.Unlock()
-		return &dice{broken: func(i uint64) bool {
+		return &randomRunner{broken: func(i uint64) bool {
 			mu.Lock()
 			defer mu.Unlock()
 			once[i]++
@@ -199,18 +199,18 @@ func TestBrokenTrier(t *testing.T) {
 		t.Errorf("%s\n%s", rows[11], rows[21])
 	}
 	wrong := errors.New("cannot create runner")
-	if err := s.Run(t.Context(), RunConfig{Dir: t.TempDir(), New: func() (Trier, error) { return nil, wrong }}); !errors.Is(err, wrong) {
+	if err := s.Run(t.Context(), RunConfig{Dir: t.TempDir(), New: func() (Runner, error) { return nil, wrong }}); !errors.Is(err, wrong) {
 		t.Errorf("%v", err)
 	}
 }
 
 // Run must reject a directory with results of another specification or shard, and leave it
 // unchanged.
-func TestStoreRefuses(t *testing.T) {
+func TestRunRejectsForeignResults(t *testing.T) {
 	s := smallSpec(t)
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
-	_ = s.Run(ctx, RunConfig{Dir: dir, New: func() (Trier, error) { return &dice{}, nil }, Progress: func(p Progress) {
+	_ = s.Run(ctx, RunConfig{Dir: dir, New: func() (Runner, error) { return &randomRunner{}, nil }, Progress: func(p Progress) {
 		if p.Done == 10 {
 			cancel()
 		}
@@ -240,7 +240,7 @@ func TestStoreRefuses(t *testing.T) {
 	}
 }
 
-func TestShards(t *testing.T) {
+func TestShardsPartitionTrials(t *testing.T) {
 	for n := 1; n < 6; n++ {
 		seen := map[uint64]bool{}
 		for i := 1; i <= n; i++ {

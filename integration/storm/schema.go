@@ -23,7 +23,7 @@ func schema() object {
 		one := d.schema()
 		exclude[d.name] = oneOrMore(one)
 		many := oneOrMore(one)
-		many["description"] = d.about + ". Default " + d.usual + "."
+		many["description"] = d.about + ". Default " + d.defaultValue + "."
 		matrix[d.name] = many
 	}
 	whole := func(about string, from, to int) object {
@@ -63,10 +63,10 @@ func (d *dimension) schema() object {
 	switch {
 	case d.names != nil:
 		return object{"type": "string", "enum": d.names()}
-	case d.whole != nil:
-		return object{"type": "integer", "minimum": d.whole[0], "maximum": d.whole[1]}
-	case d.share != nil:
-		return object{"type": "number", "minimum": d.share[0], "maximum": d.share[1]}
+	case d.intRange != nil:
+		return object{"type": "integer", "minimum": d.intRange[0], "maximum": d.intRange[1]}
+	case d.floatRange != nil:
+		return object{"type": "number", "minimum": d.floatRange[0], "maximum": d.floatRange[1]}
 	case d.duration != nil:
 		return object{"type": "string", "pattern": timePattern}
 	default:

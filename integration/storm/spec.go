@@ -63,7 +63,7 @@ func (c *Cell) Values() []string { return c.values }
 func (c *Cell) String() string {
 	text := ""
 	for i, v := range c.values {
-		if v != dimensions[i].usual || i == 0 {
+		if v != dimensions[i].defaultValue || i == 0 {
 			if text != "" {
 				text += " "
 			}

@@ -17,7 +17,7 @@ func storeSpec(t *testing.T) *Spec {
 }
 
 // openStore must not modify a results file that it rejects.
-func TestRefusedFolder(t *testing.T) {
+func TestRejectedResultsFileIsUnchanged(t *testing.T) {
 	s := storeSpec(t)
 	for name, text := range map[string]string{"other columns": "trial,seed\n", "other results": line(header()) + "1,2,3\n"} {
 		dir := t.TempDir()
@@ -64,11 +64,11 @@ func TestFailedWriteIsNotRecorded(t *testing.T) {
 }
 
 // Only one process at a time may write to a directory.
-func TestLocked(t *testing.T) {
+func TestRunRejectsLockedDirectory(t *testing.T) {
 	s, dir := storeSpec(t), t.TempDir()
 	try := func(i uint64) (Result, error) { return failed(i, ""), nil }
 	run := func() error {
-		return s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Trier, error) { return tryFunc(try), nil }})
+		return s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(try), nil }})
 	}
 	unlock, err := lock(dir)
 	if err != nil {

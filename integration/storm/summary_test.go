@@ -8,7 +8,7 @@ import (
 )
 
 // Each verdict must state whether its expectation holds, and name a violating trial where possible.
-func TestVerdicts(t *testing.T) {
+func TestSummarizeEvaluatesExpectations(t *testing.T) {
 	s, err := Parse("v.yaml", []byte(`
 name: v
 claim: x
@@ -41,7 +41,7 @@ expect:
 		}
 		return r, nil
 	}
-	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Trier, error) { return tryFunc(try), nil }}); err != nil {
+	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(try), nil }}); err != nil {
 		t.Fatal(err)
 	}
 	sum, partial, err := s.Summarize(dir)
@@ -72,7 +72,7 @@ expect:
 		}
 		return try(i)
 	}
-	_ = s.Run(ctx, RunConfig{Dir: short, New: func() (Trier, error) { return tryFunc(slowly), nil }, Progress: func(p Progress) {
+	_ = s.Run(ctx, RunConfig{Dir: short, New: func() (Runner, error) { return tryFunc(slowly), nil }, Progress: func(p Progress) {
 		if p.Done == 7 {
 			cancel()
 		}

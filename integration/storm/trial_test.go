@@ -54,21 +54,21 @@ expect:
 
 // For every transport, trials in worker processes must give the same results as trials in this
 // process.
-func TestWorkers(t *testing.T) {
+func TestWorkersMatchInProcessResults(t *testing.T) {
 	s, err := Parse("elections.yaml", []byte(elections))
 	if err != nil {
 		t.Fatal(err)
 	}
 	here, there := t.TempDir(), t.TempDir()
-	if err := s.Run(t.Context(), RunConfig{Dir: here, New: func() (Trier, error) { return tryFunc(s.Simulate), nil }}); err != nil {
+	if err := s.Run(t.Context(), RunConfig{Dir: here, New: func() (Runner, error) { return tryFunc(s.Simulate), nil }}); err != nil {
 		t.Fatal(err)
 	}
 	me, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	process := func(env ...string) func() (Trier, error) {
-		return func() (Trier, error) {
+	process := func(env ...string) func() (Runner, error) {
+		return func() (Runner, error) {
 			cmd := exec.Command(me)
 			cmd.Env = append(append(os.Environ(), "STORM_WORKER="+elections), env...)
 			return s.NewWorker(cmd)

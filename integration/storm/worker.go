@@ -57,10 +57,10 @@ type worker struct {
 const trialLimit = 30 * time.Minute
 
 // maxStderr limits how much of a failed worker's standard error is reported.
-const maxComplaint = 500
+const maxStderr = 500
 
 // NewWorker starts cmd, which must call Work on its standard input and output.
-func (s *Spec) NewWorker(cmd *exec.Cmd) (Trier, error) {
+func (s *Spec) NewWorker(cmd *exec.Cmd) (Runner, error) {
 	w := &worker{spec: s, cmd: cmd}
 	cmd.Stderr = &w.errs
 	detach(cmd)
@@ -98,7 +98,7 @@ func (w *worker) broken(err error) error {
 		err = exit
 	}
 	said := strings.TrimSpace(w.errs.String())
-	return fmt.Errorf("worker process failed: %w: %s", err, said[:min(len(said), maxComplaint)])
+	return fmt.Errorf("worker process failed: %w: %s", err, said[:min(len(said), maxStderr)])
 }
 
 // Close closes the worker's input and waits for the process to exit.

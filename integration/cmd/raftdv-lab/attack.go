@@ -45,10 +45,10 @@ Without arguments, all of the following attacks run. In each, the leader:
 	f := cmd.Flags()
 	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes, from 3 to 7")
 	f.BoolVar(&o.simulated, "simulated", false, "run only the simulator")
-	f.BoolVar(&o.Hold, "quarantine", false, "make the honest etcd-dv members quarantine an exposed member")
+	f.BoolVar(&o.Quarantine, "quarantine", false, "make the honest etcd-dv members quarantine an exposed member")
 	f.StringVar(&o.Keep, "keep", "", "directory in which to save the evidence, the CA certificate and the member list")
 	f.BoolVar(&o.asJSON, "json", false, "print a JSON object for each attack, with times in nanoseconds")
-	f.StringVar(&o.Liar, "byzantine", "", "path of etcd-dv-byzantine (default: next to this binary)")
+	f.StringVar(&o.Byzantine, "byzantine", "", "path of etcd-dv-byzantine (default: next to this binary)")
 	f.StringVar(&o.DV, "dv", "", "path of etcd-dv (default: next to this binary)")
 	f.StringVar(&o.Stock, "stock", "", "path of stock etcd, or empty to skip it (default: next to this binary)")
 	return cmd
@@ -90,7 +90,7 @@ func (o *attackOptions) run(cmd *cobra.Command, names []string) error {
 
 func (o *attackOptions) findBinaries(cmd *cobra.Command) error {
 	if o.simulated {
-		o.Liar = ""
+		o.Byzantine = ""
 		return nil
 	}
 	var errs []error
@@ -102,7 +102,7 @@ func (o *attackOptions) findBinaries(cmd *cobra.Command) error {
 			errs = append(errs, fmt.Errorf("%s not found next to this binary: build it with make %s, or pass its path with --%s", name, target, flag))
 		}
 	}
-	find(&o.Liar, "byzantine", "etcd-dv-byzantine", "byzantine")
+	find(&o.Byzantine, "byzantine", "etcd-dv-byzantine", "byzantine")
 	find(&o.DV, "dv", "etcd-dv", "build")
 	find(&o.Stock, "stock", "etcd", "stock")
 	return errors.Join(errs...)

@@ -167,13 +167,13 @@ func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec) error {
 }
 
 // realWorkers returns a constructor for workers that run trials on real processes.
-func (o *stormOptions) realWorkers(cmd *cobra.Command, s *storm.Spec) (func() (storm.Trier, error), error) {
+func (o *stormOptions) realWorkers(cmd *cobra.Command, s *storm.Spec) (func() (storm.Runner, error), error) {
 	p := failover.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
 	if err := findBinaries(cmd.Context(), &p); err != nil {
 		return nil, err
 	}
 	p.Progress = nil // the progress bar replaces these messages
-	return func() (storm.Trier, error) { return s.RealTrier(cmd.Context(), p) }, nil
+	return func() (storm.Runner, error) { return s.RealRunner(cmd.Context(), p) }, nil
 }
 
 // readSpec reads and parses a specification. Its errors carry the exit code exitBadSpec.
@@ -247,8 +247,8 @@ func scheduledShard(env func(string) string) (int, error) {
 }
 
 // stormWorkers returns a constructor for workers that run trials in child processes of this binary.
-func stormWorkers(s *storm.Spec, spec string) func() (storm.Trier, error) {
-	return func() (storm.Trier, error) {
+func stormWorkers(s *storm.Spec, spec string) func() (storm.Runner, error) {
+	return func() (storm.Runner, error) {
 		self, err := os.Executable()
 		if err != nil {
 			return nil, err

@@ -41,7 +41,7 @@ func (s *Spec) Create(dir string, h Shard) error {
 	if h == (Shard{}) {
 		h = Shard{1, 1}
 	}
-	return s.create(dir, h, measure.Here(), processor())
+	return s.create(dir, h, measure.Here(), cpuModel())
 }
 
 func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) error {
@@ -90,7 +90,7 @@ func (m *Meta) kind() string {
 }
 
 // cpuModel returns the CPU model name, or "" if it is unknown.
-func processor() string {
+func cpuModel() string {
 	text, _ := os.ReadFile("/proc/cpuinfo")
 	for line := range strings.Lines(string(text)) {
 		if name, value, _ := strings.Cut(line, ":"); strings.TrimSpace(name) == "model name" {
