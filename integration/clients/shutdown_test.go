@@ -284,7 +284,7 @@ func (c *testCluster) metrics(ctx context.Context, m *cluster.Member) string {
 }
 
 // The backup is not read, which keeps the leader from exiting until the client is closed.
-func TestLeaderHandsOverBeforeItWaitsForClients(t *testing.T) {
+func TestLeaderTransfersLeadershipBeforeDrainingClients(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{})
 	leader, followers := c.roles()
@@ -307,7 +307,7 @@ func TestLeaderHandsOverBeforeItWaitsForClients(t *testing.T) {
 }
 
 // etcd hands over to the follower that has been connected for longest, which here is the one that hangs.
-func TestLeaderHandsOverToAMemberThatResponds(t *testing.T) {
+func TestLeaderTransfersLeadershipToResponsiveMember(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{})
 	leader, followers := c.roles()

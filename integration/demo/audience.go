@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// invitation is how long somebody at a terminal has to open the page before the leader is killed.
-	invitation = 20 * time.Second
-	// scene is how long a state is left alone while the page is open, so that one can see it.
-	scene = 4 * time.Second
+	// dashboardWait is how long somebody at a terminal has to open the page before the leader is killed.
+	dashboardWait = 20 * time.Second
+	// scenePause is how long a state is left alone while the page is open, so that one can see it.
+	scenePause = 4 * time.Second
 	// While the page is open pulseKey is written every pulseEvery, so that there is a latency to show.
 	pulseKey     = "pulse"
 	pulseEvery   = 50 * time.Millisecond
@@ -60,13 +60,13 @@ func (r *run) show(ctx context.Context) (err error) {
 	return nil
 }
 
-// invite gives somebody at a terminal the time to open the page.
-func (r *run) invite(ctx context.Context) error {
+// waitForViewer gives somebody at a terminal the time to open the page.
+func (r *run) waitForViewer(ctx context.Context) error {
 	if r.enter != nil && !r.page.Watched() {
-		r.out.step("open %s to see the leader die (waiting %v for that; Enter goes on at once)", r.page.URL(), invitation)
+		r.out.step("open %s to see the leader die (waiting %v for that; Enter goes on at once)", r.page.URL(), dashboardWait)
 		t := time.NewTicker(pulseEvery)
 		defer t.Stop()
-		for end := time.Now().Add(invitation); !r.page.Watched() && time.Now().Before(end); {
+		for end := time.Now().Add(dashboardWait); !r.page.Watched() && time.Now().Before(end); {
 			select {
 			case <-t.C:
 			case <-r.enter:
@@ -83,7 +83,7 @@ func (r *run) invite(ctx context.Context) error {
 func (r *run) linger(ctx context.Context) error {
 	if r.page.Watched() {
 		select {
-		case <-time.After(scene):
+		case <-time.After(scenePause):
 		case <-ctx.Done():
 		}
 	}
@@ -107,14 +107,14 @@ func (r *run) stay(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if err := each(ctx, r.revive, r.killLeader, r.linger, r.restart); err != nil && ctx.Err() == nil {
+		if err := each(ctx, r.restartKilled, r.killLeader, r.linger, r.restart); err != nil && ctx.Err() == nil {
 			r.out.step("that failed: %v", err)
 		}
 	}
 }
 
-// revive starts the members that were killed by hand.
-func (r *run) revive(ctx context.Context) (err error) {
+// restartKilled starts the members that were killed by hand.
+func (r *run) restartKilled(ctx context.Context) (err error) {
 	for _, m := range r.cluster.Members() {
 		if m.Pid() == 0 {
 			err = errors.Join(err, m.Start())

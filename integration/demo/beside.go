@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// Beside shows on w how long stock etcd takes no writes when its leader fails, with observers and without. tool is raftdv, and
+// Sidecar shows on w how long stock etcd takes no writes when its leader fails, with observers and without. tool is raftdv, and
 // deadline is that of the sequential clients' requests. It fails if a write is lost. What needs root is left out without it, which it says.
-func Beside(ctx context.Context, stock, tool string, members int, deadline time.Duration, w io.Writer) error {
+func Sidecar(ctx context.Context, stock, tool string, members int, deadline time.Duration, w io.Writer) error {
 	if stock == "" {
 		return errors.New("there is no stock etcd to observe: build it with make stock, or name one with --stock")
 	}

@@ -22,7 +22,7 @@ func (l lines) Write(p []byte) (int, error) {
 }
 
 // Somebody at a terminal opens the page, sees the leader die, and presses Enter to see it again.
-func TestBrowserSeesTheDemo(t *testing.T) {
+func TestBrowserShowsDemoFailover(t *testing.T) {
 	p := browser.Start(t)
 	keys, keyboard := io.Pipe()
 	defer keyboard.Close()

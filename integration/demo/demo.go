@@ -124,7 +124,7 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	defer r.close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	if err := each(ctx, r.start, r.show, r.write, r.compareOrder, r.invite, r.killLeader, r.linger, r.restart, r.check, r.compareOrder, r.compare); err != nil {
+	if err := each(ctx, r.start, r.show, r.write, r.compareOrder, r.waitForViewer, r.killLeader, r.linger, r.restart, r.check, r.compareOrder, r.compare); err != nil {
 		return err
 	}
 	r.summary(ctx)

@@ -32,7 +32,7 @@ func stock(t *testing.T) string {
 	return bin
 }
 
-func TestRun(t *testing.T) {
+func TestRunPrintsEachStep(t *testing.T) {
 	for name, tc := range map[string]struct {
 		cfg    Config
 		routes []string
@@ -62,7 +62,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-func TestStayEndsWithTheContext(t *testing.T) {
+func TestStayReturnsWhenCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	out := &watcher{on: "stays up until", do: cancel}
@@ -106,7 +106,7 @@ func (w *watcher) Write(p []byte) (int, error) {
 	return w.Builder.Write(p)
 }
 
-func TestValidate(t *testing.T) {
+func TestConfigReportsAllErrors(t *testing.T) {
 	if err := (Config{}).Validate(); err != nil {
 		t.Error(err)
 	}

@@ -16,9 +16,9 @@ import (
 
 const (
 	defaultCut = 10 * time.Second
-	// writable is for how many percent of the time a cluster that can be written to is:
+	// minAvailablePercent is for how many percent of the time a cluster that can be written to is:
 	// the rest is what members need to notice.
-	writable = 90
+	minAvailablePercent = 90
 	// maxChanges of leader while links are cut.
 	maxChanges = 1
 )
@@ -33,8 +33,8 @@ type LinksConfig struct {
 	Duration time.Duration
 }
 
-// linkStories are the scenarios that Links shows, and how it tells them.
-var linkStories = []struct{ scenario, what string }{
+// linkDemos are the scenarios that Links shows, and how it tells them.
+var linkDemos = []struct{ scenario, what string }{
 	{"leader-follower", "three members; the link of the leader and a follower is cut, both ways"},
 	{"chain-of-four", "four members; all links are cut but those of a chain, in which the leader is second"},
 }
@@ -55,7 +55,7 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 		systems = systems[:1]
 	}
 	var errs []error
-	for _, story := range linkStories {
+	for _, story := range linkDemos {
 		out.step("%s", story.what)
 		partition := failover.PartitionConfig{
 			Programs:  failover.Programs{Stock: cfg.Stock, DV: cfg.Binary, DVArgs: cfg.Args},
@@ -63,7 +63,7 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 			During: func(ctx context.Context, system string, members []*cluster.Member) {
 				if system == failover.DV {
 					out.detail("etcd-dv, half-way:")
-					for _, l := range detours(ctx, members) {
+					for _, l := range indirectRoutes(ctx, members) {
 						out.detail("  %s", l)
 					}
 				}
@@ -74,12 +74,12 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 				out.step("SKIPPED: %s", r.Skipped)
 				return
 			}
-			out.detail("etcd-dv: %s", tell(r.Ours))
+			out.detail("etcd-dv: %s", describePartition(r.Ours))
 			if len(systems) > 1 {
-				out.detail("stock:   %s", tell(r.Base))
+				out.detail("stock:   %s", describePartition(r.Base))
 			}
-			if r.Ours["available_percent"] < writable {
-				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv could be written to for %.0f%% of the time, want %d%%", failover.ErrMissed, story.scenario, r.Ours["available_percent"], writable))
+			if r.Ours["available_percent"] < minAvailablePercent {
+				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv could be written to for %.0f%% of the time, want %d%%", failover.ErrMissed, story.scenario, r.Ours["available_percent"], minAvailablePercent))
 			}
 			if r.Ours["changes_max"] > maxChanges {
 				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv changed its leader %.0f times, want at most %d", failover.ErrMissed, story.scenario, r.Ours["changes_max"], maxChanges))
@@ -92,13 +92,13 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 	return errors.Join(errs...)
 }
 
-func tell(n measure.Numbers) string {
+func describePartition(n measure.Numbers) string {
 	return fmt.Sprintf("somebody could write for %.0f%% of the time, a member for %.0f%% on average; the longest gap was %.0f ms; changes of leader: %.0f; all %.0f acknowledged writes read back",
 		n["available_percent"], n["reach_percent"], n["longest_gap_ms"], n["changes_max"], n["writes"])
 }
 
-// detours returns who reaches whom by way of others, a line each.
-func detours(ctx context.Context, members []*cluster.Member) (lines []string) {
+// indirectRoutes returns who reaches whom by way of others, a line each.
+func indirectRoutes(ctx context.Context, members []*cluster.Member) (lines []string) {
 	lines, _ = eachPeer(ctx, members, func(from, to string, p *raftdv.PeerState, name func(string) string) string {
 		switch {
 		case p.Direct:

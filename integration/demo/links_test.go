@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// TestLinks: links are cut indeed, and members that lost each other have others
+// TestLinksShowsRelayedRoutes: links are cut indeed, and members that lost each other have others
 // between them. How long somebody could write is a goal, which a busy machine may miss.
-func TestLinks(t *testing.T) {
+func TestLinksShowsRelayedRoutes(t *testing.T) {
 	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second}, &out)
@@ -30,9 +30,9 @@ func TestLinks(t *testing.T) {
 	t.Logf("%v\n%s", err, out.String())
 }
 
-// TestLinksWithoutRelays is the control: nobody is between members that were told to
+// TestLinksShowsCutOffPeersWithoutRelays is the control: nobody is between members that were told to
 // pass on nothing.
-func TestLinksWithoutRelays(t *testing.T) {
+func TestLinksShowsCutOffPeersWithoutRelays(t *testing.T) {
 	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second, Args: []string{"--dv-relays=off"}}, &out)

@@ -55,11 +55,11 @@ func (r *run) summary(ctx context.Context) {
 	for _, l := range settledRoutes(ctx, r.cluster.Members()) {
 		r.out.say("    %s", l)
 	}
-	r.byHand()
+	r.printManualCommands()
 }
 
-// byHand prints commands that work while the cluster is up.
-func (r *run) byHand() {
+// printManualCommands prints commands that work while the cluster is up.
+func (r *run) printManualCommands() {
 	if !r.cfg.Stay {
 		r.out.say("\nTo go on by hand keep the cluster: %s demo --stay", r.cfg.Lab)
 		return

@@ -111,8 +111,8 @@ func (s *site) restartMember(n *node) {
 
 func (n *node) clientURL() string { return "https://" + n.address() + ":2379" }
 
-// askMember calls f with a new client of the node's member.
-func (n *node) askMember(f func(context.Context, *clientv3.Client) error) error {
+// withClient calls f with a new client of the node's member.
+func (n *node) withClient(f func(context.Context, *clientv3.Client) error) error {
 	config, err := transport.TLSInfo{
 		CertFile: n.path(pki + "/etcd/healthcheck-client.crt"), KeyFile: n.path(pki + "/etcd/healthcheck-client.key"),
 		TrustedCAFile: n.path(pki + "/etcd/ca.crt"),
@@ -140,7 +140,7 @@ func (n *node) askMember(f func(context.Context, *clientv3.Client) error) error 
 func (n *node) awaitMember() {
 	n.t.Helper()
 	n.await(etcd, func() error {
-		return n.askMember(func(ctx context.Context, c *clientv3.Client) error {
+		return n.withClient(func(ctx context.Context, c *clientv3.Client) error {
 			_, err := c.Get(ctx, "health")
 			return err
 		})
@@ -148,7 +148,7 @@ func (n *node) awaitMember() {
 }
 
 func (n *node) memberStatus() (status *clientv3.StatusResponse, err error) {
-	err = n.askMember(func(ctx context.Context, c *clientv3.Client) error {
+	err = n.withClient(func(ctx context.Context, c *clientv3.Client) error {
 		status, err = c.Status(ctx, n.clientURL())
 		return err
 	})

@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	// patience bounds every wait for a condition, and pollEvery paces it.
-	patience  = 2 * time.Minute
-	pollEvery = 100 * time.Millisecond
+	// waitTimeout bounds every wait for a condition, and pollEvery paces it.
+	waitTimeout = 2 * time.Minute
+	pollEvery   = 100 * time.Millisecond
 	// gracePeriod is how long a kubelet waits between SIGTERM and SIGKILL.
 	gracePeriod = 30 * time.Second
 	// tailBytes of a log are shown when a process exits unexpectedly.
@@ -82,7 +82,7 @@ func (n *node) dial(ctx context.Context, address string) (net.Conn, error) {
 
 // run runs a command in the node's network namespace and returns its output.
 func (n *node) run(command ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(n.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(n.t.Context(), waitTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + n.namespace, "--"}, command...)...).CombinedOutput()
 	if err != nil {
@@ -218,7 +218,7 @@ func poll(limit time.Duration, try func() error) error {
 
 func eventually(t *testing.T, what string, try func() error) {
 	t.Helper()
-	if err := poll(patience, try); err != nil {
-		t.Fatalf("waited %v until %s: %v", patience, what, err)
+	if err := poll(waitTimeout, try); err != nil {
+		t.Fatalf("waited %v until %s: %v", waitTimeout, what, err)
 	}
 }

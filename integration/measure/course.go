@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	courseWidth  = 1100
-	courseHeight = 340
-	courseRight  = 130 // legend
-	// courseDot is the size of a point. Of those that fall on one place one is drawn.
-	courseDot = 2
+	timelineWidth  = 1100
+	timelineHeight = 340
+	timelineRight  = 130 // legend
+	// timelineDot is the size of a point. Of those that fall on one place one is drawn.
+	timelineDot = 2
 )
 
 // A Point is a value at a time in seconds.
@@ -41,10 +41,10 @@ func Course(title string, seconds float64, y Axis, series []Series, bands []Band
 			low, high = min(low, p.Value), max(high, p.Value)
 		}
 	}
-	const bottom, right = courseHeight - plotBottom, courseWidth - courseRight
+	const bottom, right = timelineHeight - plotBottom, timelineWidth - timelineRight
 	across, up := newAxis(0, seconds, Axis{Label: "seconds"}, plotLeft, right), newAxis(low, high, y, bottom, plotTop)
 	var b strings.Builder
-	open(&b, title, "", courseWidth, courseHeight)
+	open(&b, title, "", timelineWidth, timelineHeight)
 	for _, t := range up.ticks {
 		fmt.Fprintf(&b, `<path class="grid" d="M%d %.1fH%d"/><text class="faint" x="%d" y="%.1f" text-anchor="end">%s</text>`, plotLeft, up.at(t), right, plotLeft-8, up.at(t)+4, Format(t))
 	}
@@ -72,7 +72,7 @@ func (s *Series) draw(b *strings.Builder, across, up *axis) {
 	drawn := map[[2]int]bool{}
 	for i, p := range s.Points {
 		x, y := across.at(p.Time), up.at(p.Value)
-		switch place := [2]int{int(x / courseDot), int(y / courseDot)}; {
+		switch place := [2]int{int(x / timelineDot), int(y / timelineDot)}; {
 		case s.Joined && i > 0:
 			fmt.Fprintf(b, "L%.1f %.1f", x, y)
 		case !drawn[place]:

@@ -42,8 +42,8 @@ func someResults() []Result {
 	return results
 }
 
-// TestResult: what both systems come to, and the ratios of the pairs.
-func TestResult(t *testing.T) {
+// TestResultFormatsTableCSVAndJSON: what both systems come to, and the ratios of the pairs.
+func TestResultFormatsTableCSVAndJSON(t *testing.T) {
 	results := someResults()
 	r := results[0]
 	if r.Pairs != 6 || r.Ours["p50_ms"] != 3.5 || r.Base["max_ms"] != 12 || r.Ratio["p50_ms"] != (Interval{0.5, 0.5, 0.5}) || len(r.Ratio) != 2 {
@@ -204,9 +204,9 @@ func checkPlot(svg, table string, want int) error {
 	return nil
 }
 
-// TestPlots: there is one for each metric with ratios, and it says what the table says. The
+// TestPlotsMatchTable: there is one for each metric with ratios, and it says what the table says. The
 // controls: pictures that do not fit are seen.
-func TestPlots(t *testing.T) {
+func TestPlotsMatchTable(t *testing.T) {
 	results, dir := someResults(), filepath.Join(t.TempDir(), "new", "folder")
 	names, err := SavePlots(dir, results)
 	if err != nil || !slices.Equal(names, []string{filepath.Join(dir, "etcd-puts_per_s.svg"), filepath.Join(dir, "etcd-p50_ms.svg")}) {
@@ -252,8 +252,8 @@ func TestPlots(t *testing.T) {
 	}
 }
 
-// TestAxis: whatever was measured has its place, and some ticks.
-func TestAxis(t *testing.T) {
+// TestAxisCoversRange: whatever was measured has its place, and some ticks.
+func TestAxisCoversRange(t *testing.T) {
 	for _, c := range []struct {
 		low, high float64
 		x         Axis

@@ -12,8 +12,8 @@ import (
 	"github.com/raftdv/dv/integration/guard"
 )
 
-// TestInTurn: both systems take turns in being first, and an error ends it and says where.
-func TestInTurn(t *testing.T) {
+// TestInTurnAlternatesOrder: both systems take turns in being first, and an error ends it and says where.
+func TestInTurnAlternatesOrder(t *testing.T) {
 	systems := []string{"stock", "dv"}
 	var got []string
 	note := func(trial int, system string) error {
@@ -35,9 +35,9 @@ func TestInTurn(t *testing.T) {
 	}
 }
 
-// TestEach: one that fails is named, with what it had measured, and the others are made; only
+// TestEachContinuesAfterFailure: one that fails is named, with what it had measured, and the others are made; only
 // what cannot be had here is no error.
-func TestEach(t *testing.T) {
+func TestEachContinuesAfterFailure(t *testing.T) {
 	failure := errors.New("it lost something")
 	var got, said []string
 	run := Run{

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestStatistics(t *testing.T) {
+func TestStatComputesEachStatistic(t *testing.T) {
 	values := Values{5, 1, 4, 2, 3}
 	for name, want := range map[string]float64{"min": 1, "mean": 3, "p50": 3, "p90": 4.6, "max": 5, "sum": 15, "count": 5} {
 		if got := values.Stat(name); math.Abs(got-want) > 1e-12 {
@@ -26,8 +26,8 @@ func TestStatistics(t *testing.T) {
 	}
 }
 
-// TestMedianInterval: as that of many resamples.
-func TestMedianInterval(t *testing.T) {
+// TestMedianIntervalMatchesBootstrap: as that of many resamples.
+func TestMedianIntervalMatchesBootstrap(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	for _, n := range []int{1, 2, 5, 6, 31, 100, 499, 500, 3000} {
 		values := make(Values, n)
@@ -63,7 +63,7 @@ func TestMedianInterval(t *testing.T) {
 
 // Of many comparisons of equals about 95% must hold 1, of many with a true
 // difference of several times the noise none may.
-func TestIntervalCovers(t *testing.T) {
+func TestIntervalCoversTrueRatio(t *testing.T) {
 	const trials, pairs = 400, 10
 	rng := rand.New(rand.NewPCG(5, 6))
 	ratios := func(mean float64) (v Values) {
@@ -89,7 +89,7 @@ func TestIntervalCovers(t *testing.T) {
 	}
 }
 
-func TestFormat(t *testing.T) {
+func TestFormatRoundsToFourDigits(t *testing.T) {
 	for x, want := range map[float64]string{
 		0: "0", 123456: "123500", 0.00123456: "0.001235", 1: "1", -9.87654: "-9.877", 0.3: "0.3", 1.2000000000000002: "1.2", 5e-05: "5e-05", 2e12: "2e+12",
 	} {

@@ -24,15 +24,15 @@ const binary = "./etcd-dv-verbs"
 // Timers are long: an emulated processor is slow.
 var timers = []string{"--heartbeat-interval=500", "--election-timeout=5000", "--snapshot-count=100", "--snapshot-catchup-entries=10"}
 
-// book holds what was acknowledged.
-type book struct {
+// writeLog holds what was acknowledged.
+type writeLog struct {
 	t   *testing.T
 	cli *clientv3.Client
 	n   int
 }
 
 // write writes until so many more writes were acknowledged.
-func (b *book) write(n int) {
+func (b *writeLog) write(n int) {
 	b.t.Helper()
 	for until := b.n + n; b.n < until; {
 		ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
@@ -49,8 +49,8 @@ func (b *book) write(n int) {
 	}
 }
 
-// read reads all of it back, from one member.
-func (b *book) read(m *cluster.Member) {
+// verify reads all of it back, from one member.
+func (b *writeLog) verify(m *cluster.Member) {
 	b.t.Helper()
 	cli, err := m.Client()
 	if err != nil {
@@ -73,8 +73,8 @@ func (b *book) read(m *cluster.Member) {
 	}
 }
 
-// by waits until a member reaches all others by a fabric.
-func (b *book) by(m *cluster.Member, fabric string) {
+// awaitFabric waits until a member reaches all others by a fabric.
+func (b *writeLog) awaitFabric(m *cluster.Member, fabric string) {
 	b.t.Helper()
 	var peers []raftdv.PeerState
 	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
@@ -117,9 +117,9 @@ func TestEtcd(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cli.Close()
-	b := &book{t: t, cli: cli}
+	b := &writeLog{t: t, cli: cli}
 	for _, m := range c.Members() {
-		b.by(m, raftdv.FabricVerbs)
+		b.awaitFabric(m, raftdv.FabricVerbs)
 	}
 	b.write(50)
 
@@ -135,22 +135,22 @@ func TestEtcd(t *testing.T) {
 	if err := leader.Restart(t.Context()); err != nil {
 		t.Fatalf("%v: %s", err, leader.LogTail())
 	}
-	b.by(leader, raftdv.FabricVerbs)
-	b.read(leader)
+	b.awaitFabric(leader, raftdv.FabricVerbs)
+	b.verify(leader)
 
 	for _, fault := range [][2]string{
 		{"ip link set host1 down", "ip link set host1 up"},
 		{"rdma link delete rxe1", "rdma link add rxe1 type rxe netdev host1"},
 	} {
 		run(t, fault[0])
-		b.by(c.Members()[0], raftdv.FabricStream)
+		b.awaitFabric(c.Members()[0], raftdv.FabricStream)
 		b.write(20)
 		run(t, fault[1])
-		b.by(c.Members()[0], raftdv.FabricVerbs)
+		b.awaitFabric(c.Members()[0], raftdv.FabricVerbs)
 		b.write(20)
 	}
 	for _, m := range c.Members() {
-		b.read(m)
+		b.verify(m)
 		if log, err := os.ReadFile(m.LogPath()); err != nil || strings.Contains(string(log), "panic") {
 			t.Errorf("%s: %v: %s", m.Name, err, m.LogTail())
 		}

@@ -45,8 +45,8 @@ func compare(with, without times) (ratio float64, text string) {
 		a, b, ratio, median(with.sender), median(without.sender))
 }
 
-// TestPromisesAhead: the others deliver a single sender's message when it arrives, not after each other's answers.
-func TestPromisesAhead(t *testing.T) {
+// TestLookaheadReducesDeliveryLatency: the others deliver a single sender's message when it arrives, not after each other's answers.
+func TestLookaheadReducesDeliveryLatency(t *testing.T) {
 	network, err := netns.NewEmulated(t.Context(), members)
 	if errors.Is(err, guard.ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.TUN()...)

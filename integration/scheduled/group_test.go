@@ -21,8 +21,8 @@ import (
 
 const (
 	members = 3
-	// patience bounds the life of a group.
-	patience = 2 * time.Minute
+	// groupTimeout bounds the life of a group.
+	groupTimeout = 2 * time.Minute
 	// Pauses between messages are drawn from this range, so that they keep step with no beat or cycle.
 	minPause, maxPause = 5 * time.Millisecond, 20 * time.Millisecond
 )
@@ -44,7 +44,7 @@ type group struct {
 func open(t *testing.T, endpoint ordered.EndpointConfig, listen func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error)) *group {
 	t.Helper()
 	g := &group{t: t}
-	g.ctx, g.cancel = context.WithTimeout(t.Context(), patience)
+	g.ctx, g.cancel = context.WithTimeout(t.Context(), groupTimeout)
 	t.Cleanup(g.close)
 	voters := []fabric.MemberID{1, 2, 3}
 	var ports [members]*udp.Port

@@ -45,8 +45,8 @@ const (
 	captureBuffer = 64 << 20
 )
 
-// TestWindows: marked datagrams leave in their member's window, and others do not keep to it.
-func TestWindows(t *testing.T) {
+// TestMarkedDatagramsLeaveInTheirWindow: marked datagrams leave in their member's window, and others do not keep to it.
+func TestMarkedDatagramsLeaveInTheirWindow(t *testing.T) {
 	if os.Getenv(guestEnv) == "" {
 		runInGuest(t)
 		return

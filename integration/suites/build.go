@@ -31,7 +31,7 @@ const keepBuilds = 48 * time.Hour
 
 // A set is everything that the tests of one package run for one kind. It
 // never changes: a build that comes later makes another.
-type set struct {
+type buildSet struct {
 	key  string // of the contents and the settings that reach them
 	dir  string // for -bin-dir; test programs with the server in them need none
 	test string // the test program
@@ -40,41 +40,41 @@ type set struct {
 // A builder builds each program once. The caller holds the workspace's lock.
 type builder struct {
 	*workspace
-	say  func(format string, args ...any)
+	logf func(format string, args ...any)
 	kept map[string]string // from what the go command wrote to the copy of it
-	sets map[string]set
+	sets map[string]buildSet
 }
 
 func newBuilder(w *workspace, say func(string, ...any)) *builder {
-	return &builder{workspace: w, say: say, kept: map[string]string{}, sets: map[string]set{}}
+	return &builder{workspace: w, logf: say, kept: map[string]string{}, sets: map[string]buildSet{}}
 }
 
 // set builds and returns what a package's tests need for a kind.
-func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (set, error) {
+func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (buildSet, error) {
 	id := s.name + "\x00" + pkg + "\x00" + string(k)
 	if have, ok := b.sets[id]; ok {
 		return have, nil
 	}
 	test, err := b.testProgram(ctx, s, pkg, k)
 	if err != nil {
-		return set{}, err
+		return buildSet{}, err
 	}
-	made := set{test: test}
+	made := buildSet{test: test}
 	parts := []string{b.identity(test)}
 	server := test
 	if !s.linked {
 		programs, err := b.programs(ctx, s, k)
 		if err != nil {
-			return set{}, err
+			return buildSet{}, err
 		}
 		server = programs[progEtcd]
 		if made.dir, err = b.binDir(programs); err != nil {
-			return set{}, err
+			return buildSet{}, err
 		}
 		parts = append(parts, b.identity(made.dir))
 	}
 	if err := checkKind(server, k); err != nil {
-		return set{}, err
+		return buildSet{}, err
 	}
 	made.key = digest(append(append(parts, s.env...), dvSettings(k)...))
 	b.sets[id] = made
@@ -209,7 +209,7 @@ func (b *builder) build(ctx context.Context, out, from string, args []string) (s
 		return path, nil
 	}
 	if _, err := os.Stat(out); err != nil {
-		b.say("building %s (a first build compiles all of etcd: some minutes)", filepath.Base(out))
+		b.logf("building %s (a first build compiles all of etcd: some minutes)", filepath.Base(out))
 	}
 	if err := os.MkdirAll(filepath.Dir(out), 0o755); err != nil {
 		return "", err

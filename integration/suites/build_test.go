@@ -9,7 +9,7 @@ import (
 )
 
 // An edit that no longer fits must not be left out in silence.
-func TestOverlay(t *testing.T) {
+func TestOverlayAppliesEditsAndRejectsStaleOnes(t *testing.T) {
 	b := &builder{workspace: &workspace{dir: t.TempDir(), tests: t.TempDir()}}
 	from := filepath.Join(b.tests, "x.go")
 	if err := os.WriteFile(from, []byte("a(true); a(true)"), 0o644); err != nil {

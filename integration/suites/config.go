@@ -55,9 +55,9 @@ const (
 // A shard is part i of n, counted from 1.
 type shard struct{ i, n int }
 
-// takes says whether the shard has the k-th test. Every test is in exactly
+// includes says whether the shard has the k-th test. Every test is in exactly
 // one of n shards.
-func (s shard) takes(k int) bool { return s.n <= 1 || k%s.n == s.i-1 }
+func (s shard) includes(k int) bool { return s.n <= 1 || k%s.n == s.i-1 }
 
 func parseShard(text string) (shard, error) {
 	if text == "" {

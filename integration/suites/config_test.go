@@ -30,7 +30,7 @@ func TestConfigDefaults(t *testing.T) {
 	}
 }
 
-func TestConfigFaultsAllAtOnce(t *testing.T) {
+func TestConfigReportsAllErrors(t *testing.T) {
 	_, err := parseConfig([]string{
 		"--suite", "e2e,nosuch", "--binary", "mine", "--shard", "3/2", "--only", "(", "--jobs", "0",
 		"--reruns", "0", "--runs", "-1", "--limit", "-1s", "--list", "--report", "more",
@@ -50,7 +50,7 @@ func TestConfigFaultsAllAtOnce(t *testing.T) {
 	}
 }
 
-func TestSuiteNames(t *testing.T) {
+func TestParseSuitesSelectsSuites(t *testing.T) {
 	for text, want := range map[string]int{"": len(catalog) - 2, "all": len(catalog), "e2e,integration": 2, "robustness": 1} {
 		got, err := parseSuites(text, "")
 		if err != nil || len(got) != want {
@@ -63,8 +63,8 @@ func TestSuiteNames(t *testing.T) {
 	}
 }
 
-// TestShards: the parts of any number of shards are a partition, and even.
-func TestShards(t *testing.T) {
+// TestShardsPartitionTestsEvenly: the parts of any number of shards are a partition, and even.
+func TestShardsPartitionTestsEvenly(t *testing.T) {
 	s := &suite{name: "s", pkgs: []string{"s"}}
 	var tests []test
 	for i := range 101 {
@@ -111,7 +111,7 @@ func TestIDsAreUnique(t *testing.T) {
 	}
 }
 
-func TestPresetMustExist(t *testing.T) {
+func TestPresetRejectsMissingTest(t *testing.T) {
 	var tests []test
 	for name, names := range smoke {
 		if s := suiteByName(name); s == nil {
@@ -134,9 +134,9 @@ func TestPresetMustExist(t *testing.T) {
 	}
 }
 
-// TestRobustnessRuns: the runs meet every pair of fault and traffic, and
+// TestRobustnessRunsCoverAllVariants: the runs meet every pair of fault and traffic, and
 // every case.
-func TestRobustnessRuns(t *testing.T) {
+func TestRobustnessRunsCoverAllVariants(t *testing.T) {
 	s := suiteByName("robustness")
 	pairs, names := map[string]bool{}, map[string]bool{}
 	variants := len(robustnessFaults)*len(robustnessTraffic) + len(robustnessCases)
@@ -161,9 +161,9 @@ func TestRobustnessRuns(t *testing.T) {
 	}
 }
 
-// TestFailpointChoice: every fault that a run names is one that the file
+// TestInjectedFileSupportsEveryFault: every fault that a run names is one that the file
 // added to the test module knows.
-func TestFailpointChoice(t *testing.T) {
+func TestInjectedFileSupportsEveryFault(t *testing.T) {
 	for _, f := range robustnessFaults {
 		if !strings.Contains(string(failpointChoice), `"`+f+`":`) {
 			t.Errorf("the added file does not know %q", f)
@@ -174,7 +174,7 @@ func TestFailpointChoice(t *testing.T) {
 	}
 }
 
-func TestStore(t *testing.T) {
+func TestStoreSurvivesTruncatedLine(t *testing.T) {
 	st, err := openStore(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -210,9 +210,9 @@ func TestStore(t *testing.T) {
 	}
 }
 
-// TestKeep: a kept program does not change when its source does, and equal
+// TestKeepStoresBinariesByContent: a kept program does not change when its source does, and equal
 // programs are one.
-func TestKeep(t *testing.T) {
+func TestKeepStoresBinariesByContent(t *testing.T) {
 	dir := t.TempDir()
 	b := newBuilder(&workspace{dir: dir}, t.Logf)
 	out := filepath.Join(dir, "prog")
@@ -257,9 +257,9 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-// TestCheckKind: a program that has our transport is no stock, and one that
+// TestCheckKindDetectsWrongBinary: a program that has our transport is no stock, and one that
 // has not is no dv.
-func TestCheckKind(t *testing.T) {
+func TestCheckKindDetectsWrongBinary(t *testing.T) {
 	for text, is := range map[string]kind{"xx" + hookSymbol + "yy": dv, "anything else": stock} {
 		path := filepath.Join(t.TempDir(), "etcd")
 		if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
@@ -273,7 +273,7 @@ func TestCheckKind(t *testing.T) {
 	}
 }
 
-func TestDVSettings(t *testing.T) {
+func TestDVSettingsApplyOnlyToDV(t *testing.T) {
 	t.Setenv("ETCD_DV_MODE", "off")
 	if got := dvSettings(dv); !slices.Equal(got, []string{"ETCD_DV_MODE=off"}) {
 		t.Errorf("dv gets %q", got)
@@ -283,7 +283,7 @@ func TestDVSettings(t *testing.T) {
 	}
 }
 
-func TestCopyTree(t *testing.T) {
+func TestCopyTreeFiltersFilesAndKeepsLinks(t *testing.T) {
 	src, dst := t.TempDir(), filepath.Join(t.TempDir(), "copy")
 	os.MkdirAll(filepath.Join(src, "a", "b"), 0o555)
 	os.WriteFile(filepath.Join(src, "x.go"), []byte("go"), 0o444)

@@ -53,16 +53,16 @@ type command struct {
 
 // run returns how the program ended. Nothing of it is left. An error means
 // that it was not run, or not to its end because ctx ended.
-func (l *launcher) run(ctx context.Context, c command) (ending, error) {
+func (l *launcher) run(ctx context.Context, c command) (exitReport, error) {
 	lifeR, lifeW, err := os.Pipe()
 	if err != nil {
-		return ending{}, err
+		return exitReport{}, err
 	}
 	defer lifeW.Close()
 	reportR, reportW, err := os.Pipe()
 	if err != nil {
 		lifeR.Close()
-		return ending{}, err
+		return exitReport{}, err
 	}
 	defer reportR.Close()
 	cmd := exec.CommandContext(ctx, l.self, c.argv...)
@@ -80,9 +80,9 @@ func (l *launcher) run(ctx context.Context, c command) (ending, error) {
 	lifeR.Close()
 	reportW.Close()
 	if err != nil {
-		return ending{}, err
+		return exitReport{}, err
 	}
-	var e ending
+	var e exitReport
 	derr := json.NewDecoder(reportR).Decode(&e)
 	err = cmd.Wait()
 	switch {

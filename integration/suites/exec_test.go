@@ -37,9 +37,9 @@ func readPid(t *testing.T, path string) int {
 	return pid
 }
 
-// TestOrphans: a test leaves a process in a session of its own, and a child
+// TestShimKillsOrphans: a test leaves a process in a session of its own, and a child
 // of that. Both are reported or killed; none is left.
-func TestOrphans(t *testing.T) {
+func TestShimKillsOrphans(t *testing.T) {
 	b := newBench(t, "TestOrphan")
 	b.cfg.kinds = []kind{stock}
 	status, table := b.execute(t.Context())
@@ -60,9 +60,9 @@ func TestOrphans(t *testing.T) {
 	}
 }
 
-// TestToolIsGone: when the tool dies, however it dies, the kernel closes the
+// TestShimKillsTestWhenToolExits: when the tool dies, however it dies, the kernel closes the
 // lifeline and the shim ends everything.
-func TestToolIsGone(t *testing.T) {
+func TestShimKillsTestWhenToolExits(t *testing.T) {
 	for name, end := range map[string]func(cmd *exec.Cmd, lifeline *os.File){
 		"lifeline": func(_ *exec.Cmd, lifeline *os.File) { lifeline.Close() },
 		"SIGTERM":  func(cmd *exec.Cmd, _ *os.File) { cmd.Process.Signal(unix.SIGTERM) },
@@ -94,7 +94,7 @@ func TestToolIsGone(t *testing.T) {
 				t.Fatal("nothing to end")
 			}
 			end(cmd, lifeW)
-			var e ending
+			var e exitReport
 			if err := json.NewDecoder(reportR).Decode(&e); err != nil {
 				t.Fatal(err)
 			}
@@ -109,8 +109,8 @@ func TestToolIsGone(t *testing.T) {
 	}
 }
 
-// TestShimLimit: a program that ignores its own limit is killed.
-func TestShimLimit(t *testing.T) {
+// TestShimEnforcesTimeLimit: a program that ignores its own limit is killed.
+func TestShimEnforcesTimeLimit(t *testing.T) {
 	l, err := newLauncher(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -127,7 +127,7 @@ func TestShimLimit(t *testing.T) {
 	}
 }
 
-func TestShimFaults(t *testing.T) {
+func TestLauncherReportsStartErrors(t *testing.T) {
 	l, err := newLauncher(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +142,7 @@ func TestShimFaults(t *testing.T) {
 	}
 }
 
-func TestExitCodes(t *testing.T) {
+func TestLauncherReportsExitCode(t *testing.T) {
 	l, err := newLauncher(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-func TestNetwork(t *testing.T) {
+func TestNamespaceHasAddressAndRejectsDNS(t *testing.T) {
 	b := newBench(t, "TestNetwork")
 	if !b.launcher.isolated {
 		testenv.SkipOrFail(t, "tests run in the machine's own network", testenv.NetNS())
@@ -176,14 +176,14 @@ func TestNetwork(t *testing.T) {
 	}
 }
 
-func TestNameservers(t *testing.T) {
+func TestNameserversReturnsRemoteIPv4Servers(t *testing.T) {
 	got := nameservers("# nameserver 1.1.1.1\nsearch x\nnameserver 10.0.0.53\nnameserver  10.0.0.53 \nnameserver 127.0.0.53\nnameserver fe80::1\nnameserver\nnameserver 9.9.9.9")
 	if fmt.Sprint(got) != "[10.0.0.53 9.9.9.9]" {
 		t.Errorf("name servers %v", got)
 	}
 }
 
-func TestCleanEnv(t *testing.T) {
+func TestCleanEnvDropsEtcdVariables(t *testing.T) {
 	for _, name := range []string{"ETCD_NAME", "ETCDCTL_API", "ETCD_DV_MODE", "RAFTDV_X", "TMPDIR", "E2E_TEST_MINIMAL"} {
 		t.Setenv(name, t.TempDir())
 	}

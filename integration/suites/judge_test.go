@@ -15,7 +15,7 @@ func hist(letters string) history {
 	return newHistory(all)
 }
 
-func TestCompare(t *testing.T) {
+func TestCompareReturnsExpectedVerdict(t *testing.T) {
 	for _, c := range []struct {
 		stock, dv string
 		want      verdict
@@ -52,7 +52,7 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-func TestAlone(t *testing.T) {
+func TestJudgeSingleKindReturnsExpectedVerdict(t *testing.T) {
 	for _, c := range []struct {
 		kind kind
 		runs string
@@ -61,14 +61,14 @@ func TestAlone(t *testing.T) {
 		{dv, "", notRun}, {dv, "p", same}, {dv, "s", same}, {dv, "f", unresolved},
 		{dv, "fppp", flaky}, {dv, "ffff", unmatched}, {dv, "fppf", unmatched}, {stock, "ffff", stockFails},
 	} {
-		if got := alone(c.kind, hist(c.runs), 3); got != c.want {
+		if got := judgeSingleKind(c.kind, hist(c.runs), 3); got != c.want {
 			t.Errorf("%s %q: %q, want %q", c.kind, c.runs, got, c.want)
 		}
 	}
 }
 
-// TestHistory: reruns belong to the first run before them.
-func TestHistory(t *testing.T) {
+// TestHistoryKeepsLatestAttempt: reruns belong to the first run before them.
+func TestHistoryKeepsLatestAttempt(t *testing.T) {
 	h := newHistory([]result{
 		{Rerun: 1, Outcome: passed},
 		{Outcome: failed, Seconds: 1}, {Rerun: 1, Outcome: failed},
@@ -84,7 +84,7 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-func TestSkipsCompared(t *testing.T) {
+func TestCompareSkipsDetectsExtraSkips(t *testing.T) {
 	s := result{Outcome: passed, Skips: []string{"T/a"}}
 	for _, c := range []struct {
 		skips []string
@@ -107,7 +107,7 @@ const output = `some log
 	"    a_test.go:12: it broke\n" +
 	"\x16--- FAIL: TestA (2.00s)\n"
 
-func TestReadOutput(t *testing.T) {
+func TestReadOutputParsesResults(t *testing.T) {
 	got := readOutput([]byte(output), "TestA")
 	if got.top != failed || got.passes != 1 || !slices.Equal(got.skips, []string{"TestA/two"}) || !slices.Equal(got.fails, []string{"TestA/three"}) {
 		t.Errorf("tally %+v", got)
@@ -120,28 +120,28 @@ func TestReadOutput(t *testing.T) {
 	}
 }
 
-func TestJudgeRun(t *testing.T) {
+func TestJudgeRunCombinesExitStatusAndOutput(t *testing.T) {
 	within := test{suite: &suite{linked: true}, run: "^T$"}
 	apart := test{suite: &suite{}, run: "^T$"}
 	sub := test{suite: &suite{}, run: "^T$/^a$"}
 	for _, c := range []struct {
 		name string
-		e    ending
+		e    exitReport
 		t    tally
 		test test
 		want outcome
 	}{
-		{"pass", ending{}, tally{top: passed}, within, passed},
-		{"skip", ending{}, tally{top: skipped}, within, skipped},
-		{"fail", ending{Exit: 1}, tally{top: failed}, within, failed},
-		{"crash", ending{Exit: 2}, tally{}, within, failed},
-		{"exit 0 without a word", ending{}, tally{}, within, failed},
-		{"too slow", ending{TimedOut: true}, tally{top: passed}, within, failed},
-		{"leak of a server within", ending{Exit: 1}, tally{top: passed}, within, failed},
-		{"leak of the program alone", ending{Exit: 1}, tally{top: passed}, apart, passed},
-		{"skip, then a crash", ending{Exit: 1}, tally{top: skipped}, apart, failed},
-		{"subtest", ending{}, tally{top: passed, passes: 1}, sub, passed},
-		{"no such subtest", ending{}, tally{top: passed}, sub, failed},
+		{"pass", exitReport{}, tally{top: passed}, within, passed},
+		{"skip", exitReport{}, tally{top: skipped}, within, skipped},
+		{"fail", exitReport{Exit: 1}, tally{top: failed}, within, failed},
+		{"crash", exitReport{Exit: 2}, tally{}, within, failed},
+		{"exit 0 without a word", exitReport{}, tally{}, within, failed},
+		{"too slow", exitReport{TimedOut: true}, tally{top: passed}, within, failed},
+		{"leak of a server within", exitReport{Exit: 1}, tally{top: passed}, within, failed},
+		{"leak of the program alone", exitReport{Exit: 1}, tally{top: passed}, apart, passed},
+		{"skip, then a crash", exitReport{Exit: 1}, tally{top: skipped}, apart, failed},
+		{"subtest", exitReport{}, tally{top: passed, passes: 1}, sub, passed},
+		{"no such subtest", exitReport{}, tally{top: passed}, sub, failed},
 	} {
 		if got, _ := judgeRun(c.e, c.t, c.test); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
@@ -149,7 +149,7 @@ func TestJudgeRun(t *testing.T) {
 	}
 }
 
-func TestGroups(t *testing.T) {
+func TestSummaryCountsRunsByGroup(t *testing.T) {
 	tests := robustnessRuns(suiteByName("robustness"), config{runs: 23})
 	runs := map[string]string{tests[0].name: "ffff", tests[22].name: ""}
 	sum := summarize(tests, func(one test, k kind) history {
@@ -173,7 +173,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-func TestSummaryTable(t *testing.T) {
+func TestSummaryTableCountsOutcomes(t *testing.T) {
 	s := &suite{name: "s", pkgs: []string{"s"}}
 	runs := map[string][2]string{"A": {"p", "p"}, "B": {"s", "s"}, "C": {"p", "ffff"}, "D": {"p", ""}}
 	var tests []test

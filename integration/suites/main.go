@@ -45,7 +45,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "suites:\n%v\n", err)
 		return exitUsage
 	}
-	t := &tool{cfg: cfg, stdout: stdout, say: measure.Progress(stderr)}
+	t := &tool{cfg: cfg, stdout: stdout, logf: measure.Progress(stderr)}
 	status, err := t.run(ctx)
 	if err != nil {
 		fmt.Fprintln(stderr, "suites:", err)
@@ -57,13 +57,13 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 type tool struct {
 	cfg      config
 	stdout   io.Writer
-	say      func(string, ...any)
+	logf     func(string, ...any)
 	builder  *builder
 	launcher *launcher
 
 	tests []test
 	tree  string // of etcd's test module
-	sets  func(test, kind) (set, error)
+	sets  func(test, kind) (buildSet, error)
 }
 
 func (t *tool) run(ctx context.Context) (int, error) {
@@ -97,10 +97,10 @@ func (t *tool) prepare(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
-	t.builder = newBuilder(w, t.say)
+	t.builder = newBuilder(w, t.logf)
 	t.builder.removeOld()
 	t.tree = w.tests
-	t.sets = func(one test, k kind) (set, error) { return t.builder.set(ctx, one.suite, one.pkg, k) }
+	t.sets = func(one test, k kind) (buildSet, error) { return t.builder.set(ctx, one.suite, one.pkg, k) }
 	var tests []test
 	for _, name := range t.cfg.suites {
 		found, err := t.suiteTests(ctx, suiteByName(name))
@@ -119,9 +119,9 @@ func (t *tool) prepare(ctx context.Context) error {
 	return nil
 }
 
-// known are the kinds whose results count. When dv alone is to run it is
+// comparedKinds are the kinds whose results count. When dv alone is to run it is
 // compared with what stock did earlier, which is kept under stock's build.
-func (t *tool) known() []kind {
+func (t *tool) comparedKinds() []kind {
 	if slices.Contains(t.cfg.kinds, dv) {
 		return bothKinds
 	}
@@ -131,7 +131,7 @@ func (t *tool) known() []kind {
 // suiteTests builds a suite and lists its tests.
 func (t *tool) suiteTests(ctx context.Context, s *suite) ([]test, error) {
 	for _, pkg := range s.pkgs {
-		for _, k := range t.known() {
+		for _, k := range t.comparedKinds() {
 			if _, err := t.builder.set(ctx, s, pkg, k); err != nil {
 				return nil, err
 			}
@@ -220,7 +220,7 @@ func choose(tests []test, cfg config) []test {
 		if cfg.only != nil && !cfg.only.MatchString(t.id()) {
 			continue
 		}
-		if cfg.shard.takes(k) {
+		if cfg.shard.includes(k) {
 			chosen = append(chosen, t)
 		}
 		k++
@@ -241,9 +241,9 @@ func (t *tool) execute(ctx context.Context) (int, error) {
 	defer os.RemoveAll(scratch)
 	r := &runner{
 		cfg: t.cfg, store: st, launcher: t.launcher, sets: t.sets,
-		tree: t.tree, scratch: scratch, say: t.say,
+		tree: t.tree, scratch: scratch, logf: t.logf,
 	}
-	if err := r.load(t.tests, t.known()); err != nil {
+	if err := r.load(t.tests, t.comparedKinds()); err != nil {
 		return exitUsage, err
 	}
 	if t.cfg.action == actionRun {

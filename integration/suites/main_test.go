@@ -81,12 +81,12 @@ func newBench(t *testing.T, names ...string) *bench {
 		launcher: l, tree: filepath.Join(dir, "tree"), stdout: &bytes.Buffer{},
 	}
 	var mu sync.Mutex
-	b.say = func(format string, args ...any) {
+	b.logf = func(format string, args ...any) {
 		mu.Lock()
 		defer mu.Unlock()
 		b.lines = append(b.lines, fmt.Sprintf(format, args...))
 	}
-	b.sets = func(_ test, k kind) (set, error) { return set{key: b.keys[k], test: path}, nil }
+	b.sets = func(_ test, k kind) (buildSet, error) { return buildSet{key: b.keys[k], test: path}, nil }
 	for _, n := range names {
 		b.tests = append(b.tests, test{suite: b.suite, pkg: "fake", name: n, run: "^" + n + "$", env: []string{"FAKE_DIR=" + dir}})
 	}
@@ -143,12 +143,12 @@ func (b *bench) wantStatus(got, want int, table string) {
 	}
 }
 
-// TestExitStatus plants one fault at a time.
-func TestExitStatus(t *testing.T) {
+// TestExitStatusReflectsVerdict plants one fault at a time.
+func TestExitStatusReflectsVerdict(t *testing.T) {
 	for _, c := range []struct {
 		name, test, env string
 		want            int
-		say             string
+		logf            string
 	}{
 		{"all well", "TestPass", "", exitOK, ""},
 		{"skips with both", "TestSkip", "", exitOK, ""},
@@ -169,14 +169,14 @@ func TestExitStatus(t *testing.T) {
 			}
 			status, table := b.execute(t.Context())
 			b.wantStatus(status, c.want, table)
-			if !strings.Contains(table, c.say) {
-				t.Errorf("the table does not say %q:\n%s", c.say, table)
+			if !strings.Contains(table, c.logf) {
+				t.Errorf("the table does not say %q:\n%s", c.logf, table)
 			}
 		})
 	}
 }
 
-func TestReruns(t *testing.T) {
+func TestFailedTestsAreRerunWithBothKinds(t *testing.T) {
 	b := newBench(t, "TestDVFails", "TestPass", "TestFlaky")
 	status, table := b.execute(t.Context())
 	b.wantStatus(status, exitWorse, table)
@@ -191,9 +191,9 @@ func TestReruns(t *testing.T) {
 	)
 }
 
-// TestResume: what passed is not run again, what failed is, and a new build
+// TestResumeSkipsSettledTests: what passed is not run again, what failed is, and a new build
 // is run anew.
-func TestResume(t *testing.T) {
+func TestResumeSkipsSettledTests(t *testing.T) {
 	b := newBench(t, "TestPass", "TestSkip", "TestDVFails", "TestFlaky")
 	status, table := b.execute(t.Context())
 	b.wantStatus(status, exitWorse, table)
@@ -222,9 +222,9 @@ func TestResume(t *testing.T) {
 	b.wantRuns("stock pass fake.TestPass", "dv pass fake.TestPass")
 }
 
-// TestFoldersAreFresh: what a test leaves where it runs is not there for the
+// TestEachTestGetsCleanDirectory: what a test leaves where it runs is not there for the
 // next one.
-func TestFoldersAreFresh(t *testing.T) {
+func TestEachTestGetsCleanDirectory(t *testing.T) {
 	b := newBench(t, "TestLeaves")
 	b.cfg.jobs = 1
 	status, table := b.execute(t.Context())
@@ -232,9 +232,9 @@ func TestFoldersAreFresh(t *testing.T) {
 	b.wantRuns("stock pass fake.TestLeaves", "dv pass fake.TestLeaves")
 }
 
-// TestOneKind: without stock nobody can say whose fault a failure is; with
+// TestSingleKindIsComparedWithStoredResults: without stock nobody can say whose fault a failure is; with
 // what stock did earlier they can.
-func TestOneKind(t *testing.T) {
+func TestSingleKindIsComparedWithStoredResults(t *testing.T) {
 	b := newBench(t, "TestDVFails")
 	b.cfg.kinds = []kind{dv}
 	status, table := b.execute(t.Context())
@@ -255,7 +255,7 @@ func TestOneKind(t *testing.T) {
 	}
 }
 
-func TestTimeout(t *testing.T) {
+func TestHangingTestTimesOut(t *testing.T) {
 	b := newBench(t, "TestHang")
 	b.cfg.testTimeout, b.cfg.reruns = 300*time.Millisecond, 1
 	status, table := b.execute(t.Context())
@@ -265,9 +265,9 @@ func TestTimeout(t *testing.T) {
 	}
 }
 
-// TestInterrupt ends a run in the middle: what was done is kept, nothing is
+// TestInterruptKeepsCompletedResults ends a run in the middle: what was done is kept, nothing is
 // left running.
-func TestInterrupt(t *testing.T) {
+func TestInterruptKeepsCompletedResults(t *testing.T) {
 	b := newBench(t, "TestPass", "TestHang")
 	b.cfg.kinds, b.cfg.jobs = []kind{stock}, 1
 	ctx, cancel := context.WithCancel(t.Context())
@@ -286,7 +286,7 @@ func TestInterrupt(t *testing.T) {
 	b.wantRuns()
 }
 
-func TestLimit(t *testing.T) {
+func TestLimitEndsRunAsIncomplete(t *testing.T) {
 	b := newBench(t, "TestHang", "TestPass")
 	b.cfg.kinds, b.cfg.jobs, b.cfg.limit = []kind{dv}, 1, 300*time.Millisecond
 	status, table := b.execute(t.Context())

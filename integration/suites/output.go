@@ -82,7 +82,7 @@ func problem(text []byte) string {
 // failed where the server is part of the program. Elsewhere it counts as
 // passed: that check is meant for the end of a whole package, when processes
 // that earlier tests told to stop have had the time.
-func judgeRun(e ending, t tally, one test) (outcome, string) {
+func judgeRun(e exitReport, t tally, one test) (outcome, string) {
 	linked := one.suite.linked
 	switch {
 	case e.TimedOut:

@@ -92,7 +92,7 @@ func (r *row) addGroup(name string, h history, reruns int) {
 func (sum *summary) note(r *row, t test, s, d history, kinds []kind, reruns int) {
 	v := compare(s, d, reruns)
 	if v == notRun && len(kinds) == 1 {
-		v = alone(kinds[0], map[kind]history{stock: s, dv: d}[kinds[0]], reruns)
+		v = judgeSingleKind(kinds[0], map[kind]history{stock: s, dv: d}[kinds[0]], reruns)
 	}
 	r.verdicts[v]++
 	if v.bad() {
@@ -107,9 +107,9 @@ func (sum *summary) note(r *row, t test, s, d history, kinds []kind, reruns int)
 	}
 }
 
-// alone judges a test of which only one kind was asked for and the other is
+// judgeSingleKind judges a test of which only one kind was asked for and the other is
 // unknown: whether it is the transport's fault cannot be told.
-func alone(k kind, h history, reruns int) verdict {
+func judgeSingleKind(k kind, h history, reruns int) verdict {
 	switch {
 	case h.first == nil:
 		return notRun

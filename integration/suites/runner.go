@@ -16,10 +16,10 @@ type runner struct {
 	cfg      config
 	store    *store
 	launcher *launcher
-	sets     func(test, kind) (set, error)
+	sets     func(test, kind) (buildSet, error)
 	tree     string // of the test module
 	scratch  string // removed at the end; its path is short, as sockets lie below it
-	say      func(format string, args ...any)
+	logf     func(format string, args ...any)
 
 	mu    sync.Mutex
 	known map[string]history // by test and kind
@@ -194,7 +194,7 @@ func (r *runner) workDir(worker string) (string, error) {
 }
 
 // execute runs a test's process and reads its output.
-func (r *runner) execute(ctx context.Context, j job, s set, dir string) (result, error) {
+func (r *runner) execute(ctx context.Context, j job, s buildSet, dir string) (result, error) {
 	out, err := os.Create(filepath.Join(dir, "output"))
 	if err != nil {
 		return result{}, err
@@ -222,7 +222,7 @@ func (r *runner) execute(ctx context.Context, j job, s set, dir string) (result,
 	return res, err
 }
 
-func (r *runner) command(j job, s set, dir string, out *os.File) command {
+func (r *runner) command(j job, s buildSet, dir string, out *os.File) command {
 	limit := j.test.suite.timeout
 	if r.cfg.testTimeout > 0 {
 		limit = r.cfg.testTimeout
@@ -262,5 +262,5 @@ func (r *runner) remember(j job, res result) {
 	if j.rerun > 0 {
 		again = fmt.Sprintf(" (again, %d of %d)", j.rerun, r.cfg.reruns)
 	}
-	r.say("%d/%d %-5s %s %s%s %.1fs %s", r.done, r.total, j.kind, res.Outcome, res.Test, again, res.Seconds, res.Reason)
+	r.logf("%d/%d %-5s %s %s%s %.1fs %s", r.done, r.total, j.kind, res.Outcome, res.Test, again, res.Seconds, res.Reason)
 }

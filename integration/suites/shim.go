@@ -35,7 +35,7 @@ const (
 )
 
 // An ending is how a test's process ended. The shim reports it.
-type ending struct {
+type exitReport struct {
 	Exit     int      `json:"exit"`
 	TimedOut bool     `json:"timed_out,omitempty"`
 	Left     []string `json:"left,omitempty"` // programs that the test left running
@@ -44,7 +44,7 @@ type ending struct {
 
 // shim runs argv and returns when nothing is left of it.
 func shim(argv []string) int {
-	var e ending
+	var e exitReport
 	if err := runShim(argv, &e); err != nil {
 		e.Exit, e.Fault = exitShim, err.Error()
 	}
@@ -52,7 +52,7 @@ func shim(argv []string) int {
 	return e.Exit
 }
 
-func runShim(argv []string, e *ending) error {
+func runShim(argv []string, e *exitReport) error {
 	limit, err := time.ParseDuration(os.Getenv(shimEnv))
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func waitForEnd(limit time.Duration) (timedOut bool) {
 // reap waits for the main process and then for everything else, which it
 // kills. What dies hands its own children to us, so each end is followed by
 // another look.
-func reap(main int, e *ending) {
+func reap(main int, e *exitReport) {
 	ended := false
 	for {
 		var ws unix.WaitStatus

@@ -29,8 +29,8 @@ var libraryDirs = []string{"lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"}
 // modules are parts of the kernel that the guest loads, with those that they need.
 var modules = []string{"virtio_pci", "virtio_console", "veth", "bridge", "crc32_generic", "rdma_rxe", "rdma_ucm", "sch_prio", "sch_netem", "sch_taprio", "cls_u32"}
 
-// takeModules keeps the modules in a folder of their own, in the order in which they can be loaded.
-func (m machine) takeModules() error {
+// extractModules keeps the modules in a folder of their own, in the order in which they can be loaded.
+func (m machine) extractModules() error {
 	files := map[string]string{}
 	err := filepath.WalkDir(m.path("root/lib/modules"), func(p string, _ fs.DirEntry, err error) error {
 		if name, ok := strings.CutSuffix(filepath.Base(p), ".ko"); ok {
@@ -48,7 +48,7 @@ func (m machine) takeModules() error {
 			return nil
 		}
 		taken[name] = true
-		needed, err := moduleNeeds(files[name])
+		needed, err := moduleDependencies(files[name])
 		if err != nil {
 			return fmt.Errorf("the kernel's module %s: %w", name, err)
 		}
@@ -71,8 +71,8 @@ func (m machine) takeModules() error {
 	return nil
 }
 
-// moduleNeeds returns the modules that one says it needs.
-func moduleNeeds(file string) ([]string, error) {
+// moduleDependencies returns the modules that one says it needs.
+func moduleDependencies(file string) ([]string, error) {
 	f, err := elf.Open(file)
 	if err != nil {
 		return nil, err

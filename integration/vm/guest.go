@@ -24,14 +24,14 @@ func Guest() {
 	if os.Getpid() != 1 || os.Args[0] != "/init" {
 		return
 	}
-	if err := work(); err != nil {
+	if err := runGuestJob(); err != nil {
 		fmt.Fprintln(os.Stderr, err) // to the console
 	}
 	_ = unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF)
 }
 
-// work runs the job and answers. Whoever reads the answer finds the program's output complete.
-func work() error {
+// runGuestJob runs the job and answers. Whoever reads the answer finds the program's output complete.
+func runGuestJob() error {
 	if err := errors.Join(mount(), loadModules()); err != nil {
 		return err
 	}

@@ -37,8 +37,8 @@ func inShell(t *testing.T, c Config, commands string) (int, string) {
 	return status, out.String()
 }
 
-// TestRun: a program gets its files and variables; its exit status, what it says and what it leaves come back.
-func TestRun(t *testing.T) {
+// TestRunPassesInputsAndReturnsOutputs: a program gets its files and variables; its exit status, what it says and what it leaves come back.
+func TestRunPassesInputsAndReturnsOutputs(t *testing.T) {
 	dir := t.TempDir()
 	file, out := filepath.Join(dir, "file"), filepath.Join(dir, "out")
 	if err := os.WriteFile(file, []byte("from the host"), 0o644); err != nil {
@@ -54,8 +54,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestHosts: each host has an active RDMA device, and what they send to each other, by RDMA or not, crosses the bridge.
-func TestHosts(t *testing.T) {
+// TestHostTrafficCrossesBridge: each host has an active RDMA device, and what they send to each other, by RDMA or not, crosses the bridge.
+func TestHostTrafficCrossesBridge(t *testing.T) {
 	status, said := inShell(t, Config{Hosts: 2}, `
 cat /sys/class/infiniband/rxe?/ports/1/state
 sent() { cat /sys/class/net/port1/statistics/rx_bytes; }
@@ -71,8 +71,8 @@ c=$(sent)
 	}
 }
 
-// TestCounted: where time passes with instructions, a second of sleep takes a second, whatever else this machine does.
-func TestCounted(t *testing.T) {
+// TestCountedClockIgnoresHostLoad: where time passes with instructions, a second of sleep takes a second, whatever else this machine does.
+func TestCountedClockIgnoresHostLoad(t *testing.T) {
 	_, said := inShell(t, Config{Counted: true, Hosts: 1}, `
 now() { cut -d' ' -f1 /proc/uptime | tr -d .; }
 a=$(now); sleep 1; b=$(now)
@@ -82,23 +82,23 @@ echo $(((b - a) / 10))`)
 	}
 }
 
-// ender ends a run as soon as its program says something.
-type ender func()
+// cancelOnWrite ends a run as soon as its program says something.
+type cancelOnWrite func()
 
-func (e ender) Write(p []byte) (int, error) { e(); return len(p), nil }
+func (e cancelOnWrite) Write(p []byte) (int, error) { e(); return len(p), nil }
 
-// TestLimit: a program that does not end is ended, with its machine.
-func TestLimit(t *testing.T) {
+// TestCancelStopsMachine: a program that does not end is ended, with its machine.
+func TestCancelStopsMachine(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	late := errors.New("late")
-	_, err := run(t, ctx, Config{Program: "sh", Args: []string{"-c", "echo begin; sleep 1000000"}, Stdout: ender(func() { cancel(late) })})
+	_, err := run(t, ctx, Config{Program: "sh", Args: []string{"-c", "echo begin; sleep 1000000"}, Stdout: cancelOnWrite(func() { cancel(late) })})
 	if !errors.Is(err, late) {
 		t.Errorf("got %v, want %v", err, late)
 	}
 }
 
-// TestMemory: who needs more memory than there is hears it.
-func TestMemory(t *testing.T) {
+// TestOutOfMemoryIsReported: who needs more memory than there is hears it.
+func TestOutOfMemoryIsReported(t *testing.T) {
 	_, err := run(t, t.Context(), Config{Program: "tail", Args: []string{"/dev/zero"}, Memory: 400})
 	if err == nil || !strings.Contains(err.Error(), "Out of memory") {
 		t.Errorf("got %v", err)

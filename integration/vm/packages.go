@@ -73,7 +73,7 @@ func (m machine) build(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := errors.Join(m.takeKernel(ctx), m.takeModules()); err != nil {
+	if err := errors.Join(m.extractKernel(ctx), m.extractModules()); err != nil {
 		return fmt.Errorf("the packages are not as in Debian 12, for which this is written: %w", err)
 	}
 	// Most of it is no longer needed.
@@ -105,9 +105,9 @@ func (m machine) download(ctx context.Context) error {
 	return err
 }
 
-// takeKernel unpacks the kernel itself from its file, by the offsets in the header that Linux documents as its x86 boot
+// extractKernel unpacks the kernel itself from its file, by the offsets in the header that Linux documents as its x86 boot
 // protocol. QEMU starts it in no time, while an emulated processor would unpack it for ten seconds.
-func (m machine) takeKernel(ctx context.Context) error {
+func (m machine) extractKernel(ctx context.Context) error {
 	const sectors, payload = 0x1f1, 0x248
 	files, err := filepath.Glob(m.path("root/boot/vmlinuz-*"))
 	if err != nil || len(files) != 1 {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestConfig: all faults are said at once, and what is left out has its default.
-func TestConfig(t *testing.T) {
+// TestConfigReportsAllErrorsAndSetsDefaults: all faults are said at once, and what is left out has its default.
+func TestConfigReportsAllErrorsAndSetsDefaults(t *testing.T) {
 	err := (&Config{Hosts: 100, CPUs: 2, Memory: -1, Counted: true}).complete()
 	for _, field := range []string{"Program", "Hosts", "Memory", "CPUs"} {
 		if err == nil || !strings.Contains(err.Error(), field) {
@@ -23,8 +23,8 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// TestImage: an archive has each file once, behind the folders above it, and each begins at a multiple of four bytes.
-func TestImage(t *testing.T) {
+// TestImageWritesValidCPIOArchive: an archive has each file once, behind the folders above it, and each begins at a multiple of four bytes.
+func TestImageWritesValidCPIOArchive(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "odd"), []byte("odd"), 0o755); err != nil {
 		t.Fatal(err)

@@ -57,7 +57,7 @@ func newDemoCmd() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return demo.Beside(cmd.Context(), cfg.Stock, tool, cfg.Members, cfg.Deadline, cmd.OutOrStdout())
+				return demo.Sidecar(cmd.Context(), cfg.Stock, tool, cfg.Members, cfg.Deadline, cmd.OutOrStdout())
 			}
 			if links {
 				return demo.Links(cmd.Context(), demo.LinksConfig{Binary: cfg.Binary, Stock: cfg.Stock, Args: cfg.Args, Duration: cfg.Load}, cmd.OutOrStdout())

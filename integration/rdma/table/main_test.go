@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestTable(t *testing.T) {
+func TestTableSummarizesTestResults(t *testing.T) {
 	got := table("=== RUN   TestEtcd\n--- PASS: TestEtcd (1.00s)\n    --- FAIL: TestRaftGroup/sub (1.00s)\n--- FAIL: TestLinkRecoversAfterPortDown (1.00s)\n--- PASS: TestLinkRecoversAfterPortDown (1.00s)\n")
 	want := `| fabric | conformance | raft group | etcd | 1 % of packets lost | port down | card removed | member killed |
 | --- | --- | --- | --- | --- | --- | --- | --- |

@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/integration/vm"
 )
 
-// TestAll: each host of the virtual machine has a device, and programs find out what it can do.
-func TestAll(t *testing.T) {
+// TestAllReportsDeviceLimits: each host of the virtual machine has a device, and programs find out what it can do.
+func TestAllReportsDeviceLimits(t *testing.T) {
 	all, err := All()
 	if err != nil {
 		t.Fatal(err)

@@ -17,9 +17,9 @@ import (
 
 // Exit statuses of its own, those of timeout and of shells.
 const (
-	exitLimit   = 124
-	exitFailed  = 125
-	exitNotHere = 126
+	exitLimit       = 124
+	exitFailed      = 125
+	exitUnavailable = 126
 )
 
 func main() {
@@ -33,7 +33,7 @@ func main() {
 	}
 	switch {
 	case errors.Is(err, guard.ErrUnavailable):
-		status = exitNotHere
+		status = exitUnavailable
 	case errors.Is(err, context.DeadlineExceeded):
 		status = exitLimit
 	}
