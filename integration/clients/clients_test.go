@@ -34,7 +34,7 @@ type testCluster struct {
 	net *netns.Emulated // nil on loopback
 }
 
-// start starts a cluster on loopback, or where cfg.Place says.
+// start starts a cluster on loopback, unless cfg.Place is set.
 func start(t *testing.T, cfg cluster.Config) *testCluster {
 	t.Helper()
 	var err error
@@ -53,8 +53,8 @@ func start(t *testing.T, cfg cluster.Config) *testCluster {
 	return &testCluster{Cluster: c, t: t, ctx: ctx}
 }
 
-// startEmulated starts a cluster whose members are roundTrip apart. Clients reach every member
-// without delay, even if it is cut off from the others.
+// startEmulated starts a cluster with the given round-trip time between members. Clients reach
+// every member without delay, even if it is cut off from the others.
 func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testCluster {
 	t.Helper()
 	testenv.Require(t, testenv.TUN()...)
@@ -156,9 +156,8 @@ func (c *testCluster) awaitSuccessor(follower *cluster.Member, old uint64) {
 	})
 }
 
-// TestFollowersApplyAWriteAtTheSameTime writes through one follower and reads from the other. If
-// that one were a round trip behind, a client that moved there would be told that its auth token is
-// invalid, or that its revision is in the future.
+// The test writes through one follower and reads from the other. If the second follower lagged by a
+// round trip, a client that switched to it could get an invalid-token or future-revision error.
 func TestFollowersApplyAWriteAtTheSameTime(t *testing.T) {
 	const roundTrip, writes = 200 * time.Millisecond, 7
 	for name, args := range map[string][]string{"default": nil, "early commit": {"--dv-early-commit=on"}} {
@@ -183,7 +182,7 @@ func TestFollowersApplyAWriteAtTheSameTime(t *testing.T) {
 				t.Errorf("the other follower is behind by %v", lag)
 			}
 			if early := slices.Min(took) < 2*roundTrip; early != (args != nil) {
-				t.Errorf("writes took %v, with members %v apart", took, roundTrip)
+				t.Errorf("writes took %v with a round-trip time of %v", took, roundTrip)
 			}
 		})
 	}

@@ -79,7 +79,8 @@ func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 	old, other := c.client(leader), c.client(followers[0])
 	revoked, err := old.Grant(c.ctx, longTTL)
 	c.check(err)
-	_, err = old.KeepAliveOnce(c.ctx, revoked.ID) // The leader is confirmed when it is cut off.
+	// the leader has just confirmed its leadership when it is cut off
+	_, err = old.KeepAliveOnce(c.ctx, revoked.ID)
 	c.check(err)
 
 	c.isolate(leader, true)
@@ -89,7 +90,7 @@ func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 	_, err = other.Revoke(c.ctx, revoked.ID)
 	c.check(err)
 
-	// The old leader has no right answer until it is reconnected.
+	// The old leader cannot respond correctly until it is reconnected.
 	time.AfterFunc(300*time.Millisecond, func() { c.isolate(leader, false) })
 	results := make(chan error)
 	go func() {
@@ -107,11 +108,11 @@ func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 		t.Errorf("the renewal of a revoked lease returned %v", err)
 	}
 	if err := errors.Join(<-results, <-results); err != nil {
-		t.Errorf("the successor has granted the lease, but: %v", err)
+		t.Errorf("the old leader failed a request for a lease that its successor granted: %v", err)
 	}
 }
 
-// clientv3 opens its keep-alive stream again after this error, at the next endpoint.
+// After this error, clientv3 reopens its keep-alive stream at the next endpoint.
 func TestIsolatedLeaderEndsKeepAliveStreams(t *testing.T) {
 	t.Parallel()
 	c := startEmulated(t, 0)
@@ -151,7 +152,7 @@ func TestResumedLeaderRevokesNoLiveLease(t *testing.T) {
 	c.awaitExpiry(other, abandoned.ID) // By now the old leader's copies of both leases have expired.
 	c.check(leader.Resume())
 
-	// The lessor looks for expired leases twice a second, and one more lease takes longer to expire.
+	// Wait for another lease to expire, which takes longer than the lessor's 500 ms scan interval.
 	abandoned, err = other.Grant(c.ctx, 2)
 	c.check(err)
 	c.awaitExpiry(other, abandoned.ID)

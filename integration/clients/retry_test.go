@@ -21,13 +21,13 @@ import (
 // requestDeadline is below etcd's request timeout of 7 s, after which a lost request fails.
 const requestDeadline = 6 * time.Second
 
-// requests runs requests at the same time.
+// requests runs requests concurrently.
 type requests struct {
 	c  *testCluster
 	wg sync.WaitGroup
 }
 
-// expect starts a request that has to end with the error want, which may be nil.
+// expect starts a request that must return the error want, which may be nil.
 func (r *requests) expect(name string, want error, request func(ctx context.Context) error) {
 	r.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(r.c.ctx, requestDeadline)
@@ -52,8 +52,8 @@ func (c *testCluster) connected(m *cluster.Member) *clientv3.Client {
 	return cli
 }
 
-// expectWrittenOnce expects n keys with a prefix, each written once. It first writes through cli,
-// so that whatever that member still holds has reached the log.
+// expectWrittenOnce checks that there are n keys with the prefix, each written once. It first
+// writes through cli, so that any proposals still pending at that member have reached the log.
 func (c *testCluster) expectWrittenOnce(cli *clientv3.Client, prefix string, n int) {
 	c.t.Helper()
 	c.check(errorOf(cli.Put(c.ctx, "last", "v")))
@@ -69,7 +69,7 @@ func (c *testCluster) expectWrittenOnce(cli *clientv3.Client, prefix string, n i
 	}
 }
 
-// expectRetries expects that m has retried a proposal for a reason.
+// expectRetries checks that m has retried a proposal for the given reason.
 func (c *testCluster) expectRetries(m *cluster.Member, reason string) {
 	c.t.Helper()
 	for line := range strings.Lines(c.metrics(c.ctx, m)) {
@@ -77,7 +77,7 @@ func (c *testCluster) expectRetries(m *cluster.Member, reason string) {
 			return
 		}
 	}
-	c.t.Errorf("%s counts no retry with the reason %s", m.Name, reason)
+	c.t.Errorf("%s reports no retry with the reason %s", m.Name, reason)
 }
 
 // TestRequestsInFlightOutliveTheLeader sends one request of each kind while the leader is paused.
@@ -92,7 +92,7 @@ func TestRequestsInFlightOutliveTheLeader(t *testing.T) {
 	put, err := old.Put(c.ctx, "first", "v")
 	c.check(err)
 	clients := []*clientv3.Client{c.connected(followers[0]), c.connected(followers[1])}
-	// This client stands for those whose library repeats nothing.
+	// This raw connection represents clients whose library does not retry.
 	conn, err := grpc.NewClient(strings.TrimPrefix(clients[0].Endpoints()[0], "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	c.check(err)
 	defer conn.Close()
@@ -124,8 +124,8 @@ func TestRequestsInFlightOutliveTheLeader(t *testing.T) {
 	c.expectRetries(followers[0], "term_ended")
 }
 
-// TestWritesOutliveAnAbortedTransfer hands leadership to a member that hangs. Raft drops all
-// proposals until it gives up the transfer, and no later term begins.
+// The test transfers leadership to a paused member. Raft drops all proposals until it aborts the
+// transfer, and the term does not change.
 func TestWritesOutliveAnAbortedTransfer(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{Args: []string{"--dv-elections=off"}})
@@ -139,9 +139,10 @@ func TestWritesOutliveAnAbortedTransfer(t *testing.T) {
 	var move sync.WaitGroup
 	defer move.Wait()
 	defer cancel()
-	move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) }) // It ends when it is canceled.
+	// returns only when it is canceled
+	move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) })
 
-	// The writes go on until some have met the transfer.
+	// Keep writing until the transfer has delayed a write.
 	n := 0
 	for slowest := time.Duration(0); slowest < 500*time.Millisecond && !t.Failed(); n += 2 {
 		r, began := &requests{c: c}, time.Now()
@@ -163,13 +164,14 @@ func TestLostMemberChangeIsCheckedAgain(t *testing.T) {
 	cli := c.connected(followers[0])
 	other, err := followers[1].Status(c.ctx)
 	c.check(err)
-	// etcd changes members only when they have been connected for five seconds.
+	// etcd allows membership changes only after the members have been connected for five seconds.
 	c.await("a healthy cluster", func(ctx context.Context) bool {
 		states, err := followers[0].States(ctx)
 		return err == nil && time.Since(states[0].Started) > 7*time.Second
 	})
 	remove := func(id uint64) func(context.Context) error {
-		return func(ctx context.Context) error { // clientv3 would repeat a refused request.
+		// use the raw RPC, because clientv3 would retry a refused request
+		return func(ctx context.Context) error {
 			return rpctypes.Error(errorOf(pb.NewClusterClient(cli.ActiveConnection()).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})))
 		}
 	}

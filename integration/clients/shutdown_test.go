@@ -31,8 +31,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// requestTimeout is how long etcd, with its default timers, waits for the calls on a listener when it
-// shuts down. A member that takes less to exit has not waited for a call in vain.
+// requestTimeout is how long etcd, with its default timers, waits for open calls on a listener
+// during shutdown. A member that exits sooner has not run into this timeout.
 const requestTimeout = 7 * time.Second
 
 // terminate sends SIGTERM to m. The function that it returns waits for the member to exit, and
@@ -65,7 +65,7 @@ func (c *testCluster) awaitRefusal(m *cluster.Member) {
 // awaitKeys waits until there are n keys with the prefix.
 func (c *testCluster) awaitKeys(cli *clientv3.Client, prefix string, n int64) {
 	c.t.Helper()
-	c.await(fmt.Sprintf("%d keys below %s", n, prefix), func(ctx context.Context) bool {
+	c.await(fmt.Sprintf("%d keys with the prefix %s", n, prefix), func(ctx context.Context) bool {
 		resp, err := cli.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		return err == nil && resp.Count == n
 	})
@@ -106,7 +106,7 @@ func TestClientsResumeElsewhereWhenTheLeaderShutsDown(t *testing.T) {
 			acquired := make(chan [2]error, 1)
 			go func() { acquired <- acquire(cli, lease.ID) }()
 			c.awaitKeys(other, "queue/", 4)
-			cli.SetEndpoints(c.Endpoints()...) // The calls that are open stay at the leader.
+			cli.SetEndpoints(c.Endpoints()...) // calls that are already open stay on the leader
 
 			c.terminate(leader, requestTimeout)()
 
@@ -198,8 +198,9 @@ func TestShutdownEndsStreamsAndSilentConnectionsOnEveryListener(t *testing.T) {
 	}
 }
 
-// A write and an uncontended lock wait for the disk, and a backup waits for its reader, for longer
-// than the member waits before it ends streams and queued locks.
+// A write and an uncontended lock wait for the disk, and a backup waits for its reader. All three
+// must complete, although they outlast the point at which the member cancels streams and queued
+// locks.
 func TestShutdownFinishesSlowRequests(t *testing.T) {
 	const delay = 1500 * time.Millisecond
 	testenv.Require(t, testenv.Kernel(5, 8))
@@ -248,7 +249,7 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 			case resp := <-events:
 				c.check(resp.Err())
 			case <-time.After(requestTimeout):
-				t.Error("the watch was ended before it had delivered the last write")
+				t.Error("the watch did not deliver the last write before the shutdown")
 			}
 			data := make(chan []byte, 1)
 			time.AfterFunc(delay/2, func() {
@@ -267,7 +268,7 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 	}
 }
 
-// metrics returns the member's metrics, or nothing if it does not answer.
+// metrics returns the member's metrics, or an empty string if it does not respond.
 func (c *testCluster) metrics(ctx context.Context, m *cluster.Member) string {
 	client, err := m.HTTPClient()
 	c.check(err)
@@ -300,13 +301,13 @@ func TestLeaderTransfersLeadershipBeforeDrainingClients(t *testing.T) {
 	exited := c.terminate(leader, requestTimeout)
 	c.awaitSuccessor(followers[0], old.Leader)
 	if leader.Pid() == 0 {
-		t.Error("the member led until it exited")
+		t.Error("the member exited before it had transferred leadership")
 	}
 	cli.Close()
 	exited()
 }
 
-// etcd hands over to the follower that has been connected for longest, which here is the one that hangs.
+// Stock etcd transfers leadership to the longest-connected follower, which is paused in this test.
 func TestLeaderTransfersLeadershipToResponsiveMember(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{})
@@ -342,7 +343,8 @@ func TestLeaderWaitsOnlyOnceForASuccessorThatHangs(t *testing.T) {
 	c.terminate(leader, 2*requestTimeout)()
 }
 
-// The clients know all members, and each member has a watch. Whoever leads is restarted.
+// The clients use all endpoints, and each member has an open watch. The current leader is restarted
+// repeatedly.
 func TestRestartsOfLeadersFailNoRequest(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{TLS: true})

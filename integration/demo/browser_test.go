@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/integration/browser"
 )
 
-// lines hands over what the demo prints.
+// lines is an io.Writer that sends each write to the channel.
 type lines chan string
 
 func (l lines) Write(p []byte) (int, error) {
@@ -21,7 +21,8 @@ func (l lines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Somebody at a terminal opens the page, sees the leader die, and presses Enter to see it again.
+// This test acts as a user who opens the dashboard, watches the failover, and presses Enter to
+// repeat it.
 func TestBrowserShowsDemoFailover(t *testing.T) {
 	p := browser.Start(t)
 	keys, keyboard := io.Pipe()
@@ -45,7 +46,7 @@ func TestBrowserShowsDemoFailover(t *testing.T) {
 				return m[1]
 			}
 		}
-		t.Fatalf("it never said %s", pattern)
+		t.Fatalf("the demo printed nothing that matches %s", pattern)
 		return ""
 	}
 	p.Navigate(read(`open (http\S+) to see`))

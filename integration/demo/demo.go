@@ -17,15 +17,15 @@ import (
 
 const (
 	defaultLoad = 3 * time.Second
-	// minMembers can lose one and go on.
+	// minMembers is the smallest cluster that survives the loss of a member.
 	minMembers    = 3
 	verifyTimeout = time.Minute
 	writers       = 4
 )
 
-// Config says what to show. Binary is required.
+// Config configures Run. Binary is required.
 type Config struct {
-	// Binary is the etcd-dv or etcd to run.
+	// Binary is the path of the etcd-dv or etcd binary.
 	Binary string
 	// Members is the size of the cluster. Default 3.
 	Members int
@@ -34,25 +34,25 @@ type Config struct {
 	// Load is how long to write before and after the loss of the leader.
 	// Default 3s.
 	Load time.Duration
-	// Deadline is that of the requests of the sequential clients that run while the leader is
-	// killed. Default 10s.
+	// Deadline bounds each request of the sequential clients that run while the leader is killed.
+	// Default 10s.
 	Deadline time.Duration
-	// Args are given to every member.
+	// Args are additional arguments for every member.
 	Args []string
 	// Ordered runs the members with ordered delivery and compares their digests of the order.
 	Ordered bool
-	// Stock is the stock etcd whose leader is killed in the same way, to
-	// compare. Default none.
+	// Stock is the optional path of a stock etcd binary, whose failover is measured for comparison.
 	Stock string
-	// Lab, Tool and Etcdctl are how the reader calls these programs. Default: by
-	// their names, raftdv and etcdctl.
+	// Lab, Tool and Etcdctl are the command names to use in printed instructions. The defaults are
+	// raftdv-lab, raftdv and etcdctl.
 	Lab, Tool, Etcdctl string
-	// Stay keeps the cluster running after the check, until the context ends.
+	// Stay keeps the cluster running after the check, until the context is done.
 	Stay bool
 	// Listen is host:port of the dashboard. Default: a free port on loopback.
 	Listen string
-	// Keys is the keyboard of somebody who is given the time to open the dashboard, and can have
-	// the leader killed again while the cluster stays. Default: nobody is there.
+	// Keys is the keyboard input of an interactive user, or nil if there is none. If it is set, the
+	// demo waits for the user to open the dashboard, and with Stay it kills the leader again for
+	// each line of input.
 	Keys io.Reader
 }
 
@@ -81,12 +81,12 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate returns all faults at once.
+// Validate reports all errors in the configuration.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.Members < minMembers {
-		errs = append(errs, fmt.Errorf("%d members cannot lose one: use %d or more", c.Members, minMembers))
+		errs = append(errs, fmt.Errorf("%d members cannot tolerate a failure: use %d or more", c.Members, minMembers))
 	}
 	if c.Load < 0 {
 		errs = append(errs, fmt.Errorf("load of %v: use a positive duration", c.Load))
@@ -97,7 +97,7 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// A run is one demo from start to end.
+// A run holds the state of one demo.
 type run struct {
 	cfg     Config
 	out     *printer
@@ -108,12 +108,12 @@ type run struct {
 	enter   chan struct{} // nil without Config.Keys
 
 	recovery failover.Recovery
-	election *raftdv.LastElection // that followed, as the new leader tells it; nil if it tells nothing
-	stock    *failover.Recovery   // of stock etcd; nil if it was not measured
-	rate     float64              // acknowledged puts per second before that
+	election *raftdv.LastElection // as reported by the new leader; nil if it reports none
+	stock    *failover.Recovery   // recovery of stock etcd; nil if it was not measured
+	rate     float64              // acknowledged puts per second before the failover
 }
 
-// Run shows the demo on w. It returns nil if every acknowledged write was
+// Run runs the demo and prints its progress to w. It returns nil if every acknowledged write was
 // read back from every member.
 func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	cfg = cfg.withDefaults()
@@ -134,7 +134,7 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	return nil
 }
 
-// each takes steps until one fails.
+// each runs the steps in order and stops at the first error.
 func each(ctx context.Context, steps ...func(context.Context) error) error {
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -185,7 +185,7 @@ func (r *run) write(ctx context.Context) error {
 	return r.verifyAt(ctx, r.cluster.Members()...)
 }
 
-// verifyAt reads everything back through each of the members.
+// verifyAt reads all acknowledged writes back through each of the members.
 func (r *run) verifyAt(ctx context.Context, members ...*cluster.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
@@ -197,7 +197,7 @@ func (r *run) verifyAt(ctx context.Context, members ...*cluster.Member) error {
 		err = r.acked.Verify(ctx, cli)
 		cli.Close()
 		if err != nil {
-			return fmt.Errorf("through %s: %w", m.Name, err)
+			return fmt.Errorf("verify through %s: %w", m.Name, err)
 		}
 	}
 	r.out.detail("all %d acknowledged puts read back through %d members", r.acked.Writes(), len(members))
@@ -223,13 +223,13 @@ func (r *run) killLeader(ctx context.Context) (err error) {
 	return nil
 }
 
-// compare kills the leader of a stock cluster in the same way.
+// compare repeats the failover on a cluster of stock etcd.
 func (r *run) compare(ctx context.Context) error {
 	if r.cfg.Stock == "" {
 		r.out.step("no stock etcd to compare with (make stock builds one)")
 		return nil
 	}
-	r.out.step("the same with stock etcd: %d members of %s", r.cfg.Members, r.cfg.Stock)
+	r.out.step("repeating with stock etcd: %d members of %s", r.cfg.Members, r.cfg.Stock)
 	c, err := cluster.New(ctx, cluster.Config{Binary: r.cfg.Stock, Size: r.cfg.Members, TLS: r.cfg.TLS})
 	if err != nil {
 		return err

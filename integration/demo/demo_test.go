@@ -37,11 +37,11 @@ func TestRunPrintsEachStep(t *testing.T) {
 		cfg    Config
 		routes []string
 	}{
-		"clear":   {Config{Stock: stock(t)}, []string{"the same with stock etcd", "times as long", "election            1 round", "m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
-		"tls":     {Config{TLS: true}, []string{"m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
-		"ordered": {Config{Ordered: true}, []string{"all 3 members delivered the same messages in the same order"}},
-		"stream":  {Config{Args: []string{"--dv-fabrics=stream"}}, []string{"m1 -> m2: stream", "m3 -> m1: stream"}},
-		"off":     {Config{Args: []string{"--dv-mode=off"}}, []string{"m1 -> all peers: stock rafthttp", "m3 -> all peers: stock rafthttp"}},
+		"plaintext": {Config{Stock: stock(t)}, []string{"repeating with stock etcd", "times as long", "election            1 round", "m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
+		"tls":       {Config{TLS: true}, []string{"m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
+		"ordered":   {Config{Ordered: true}, []string{"all 3 members delivered the same messages in the same order"}},
+		"stream":    {Config{Args: []string{"--dv-fabrics=stream"}}, []string{"m1 -> m2: stream", "m3 -> m1: stream"}},
+		"off":       {Config{Args: []string{"--dv-mode=off"}}, []string{"m1 -> all peers: stock rafthttp", "m3 -> all peers: stock rafthttp"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
@@ -55,7 +55,7 @@ func TestRunPrintsEachStep(t *testing.T) {
 				"first put acknowledged", "requests failed, the slowest took", "  sequential clients  ", "is back", "none lost", "stopping all members",
 			}, tc.routes...) {
 				if !strings.Contains(out.String(), want) {
-					t.Errorf("no %q in:\n%s", want, out.String())
+					t.Errorf("output does not contain %q:\n%s", want, out.String())
 				}
 			}
 		})
@@ -68,16 +68,16 @@ func TestStayReturnsWhenCanceled(t *testing.T) {
 	out := &watcher{on: "stays up until", do: cancel}
 	err := Run(ctx, Config{Binary: etcdDV(t), Load: time.Second, Stay: true, Etcdctl: "/nowhere/etcdctl"}, out)
 	if err != nil || ctx.Err() == nil {
-		t.Errorf("ended with %v before Ctrl-C (%v)\n%s", err, ctx.Err(), out.String())
+		t.Errorf("Run() = %v with context error %v, want nil after cancellation\n%s", err, ctx.Err(), out.String())
 	}
 	for _, want := range []string{"export ETCDCTL_ENDPOINTS=http://127.0.0.1:", "etcdctl put greeting hello", "make etcdctl", "raftdv status --endpoints=$ETCDCTL_ENDPOINTS", "kill -9 "} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("no %q in:\n%s", want, out.String())
+			t.Errorf("output does not contain %q:\n%s", want, out.String())
 		}
 	}
 }
 
-// An interrupted run has checked nothing and must not look like a success.
+// An interrupted run has not verified the writes, so it must not report success.
 func TestInterruptedRunFails(t *testing.T) {
 	for _, at := range []string{"starting 3 members", "writing for", "kill -9 of the leader", "again, under load"} {
 		t.Run(at, func(t *testing.T) {
@@ -86,13 +86,13 @@ func TestInterruptedRunFails(t *testing.T) {
 			out := &watcher{on: at, do: cancel}
 			err := Run(ctx, Config{Binary: etcdDV(t), Load: 500 * time.Millisecond}, out)
 			if !errors.Is(err, context.Canceled) {
-				t.Errorf("got %v\n%s", err, out.String())
+				t.Errorf("Run() = %v, want context.Canceled\n%s", err, out.String())
 			}
 		})
 	}
 }
 
-// watcher calls do once when a line with on is written.
+// A watcher is an io.Writer that calls do when the written text contains the string on.
 type watcher struct {
 	strings.Builder
 	on string
@@ -111,9 +111,9 @@ func TestConfigReportsAllErrors(t *testing.T) {
 		t.Error(err)
 	}
 	err := Config{Members: 2, Load: -1, Deadline: -1}.Validate()
-	for _, want := range []string{"2 members cannot lose one", "load of -1ns", "deadline of -1ns"} {
+	for _, want := range []string{"2 members cannot tolerate a failure", "load of -1ns", "deadline of -1ns"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("no %q in: %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 }

@@ -1,6 +1,6 @@
-// Package demo shows a cluster at work and checks it: writes, reads, the loss
-// of the leader, its return, and that every acknowledged write is still there.
+// Package demo demonstrates a leader failover on a real cluster. It writes under load, kills and
+// restarts the leader, and verifies that no acknowledged write was lost.
 //
-// Run prints what it does as it goes and returns an error if anything that
-// was acknowledged is missing. Nothing is left behind, however it ends.
+// [Run] prints each step and returns an error if a write is missing. It always removes its
+// processes and files before it returns.
 package demo

@@ -16,33 +16,32 @@ import (
 
 const (
 	defaultCut = 10 * time.Second
-	// minAvailablePercent is for how many percent of the time a cluster that can be written to is:
-	// the rest is what members need to notice.
+	// minAvailablePercent is the required write availability. The margin allows for the time that
+	// members need to detect the cut.
 	minAvailablePercent = 90
-	// maxChanges of leader while links are cut.
+	// maxChanges is the number of leader changes allowed while links are cut.
 	maxChanges = 1
 )
 
-// LinksConfig says what Links shows. Binary is required.
+// LinksConfig configures Links. Binary is required.
 type LinksConfig struct {
-	// Binary is the etcd-dv, Stock the etcd to compare with, "" for none.
+	// Binary is the path of etcd-dv. Stock is the optional path of a stock etcd to compare with.
 	Binary, Stock string
-	// Args are given to every member of etcd-dv.
+	// Args are additional arguments for every etcd-dv member.
 	Args []string
-	// Duration of each cut. Default 10s.
+	// Duration is the length of each cut. Default 10s.
 	Duration time.Duration
 }
 
-// linkDemos are the scenarios that Links shows, and how it tells them.
+// linkDemos lists the partition scenarios that Links shows, with their descriptions.
 var linkDemos = []struct{ scenario, what string }{
-	{"leader-follower", "three members; the link of the leader and a follower is cut, both ways"},
-	{"chain-of-four", "four members; all links are cut but those of a chain, in which the leader is second"},
+	{"leader-follower", "three members; the link between the leader and a follower is cut in both directions"},
+	{"chain-of-four", "four members; all links are cut except a chain in which the leader is second"},
 }
 
-// Links shows on w what clusters still write while links between their members are
-// cut. It returns nil if etcd-dv could be written to all the time, with a change of
-// leader at most, and lost nothing; or if network namespaces cannot be had, which it
-// says.
+// Links prints to w how available clusters are while links between their members are cut. It
+// returns nil if etcd-dv stayed available, changed its leader at most once and lost no write. If
+// network namespaces are unavailable, it prints that it was skipped and returns nil.
 func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 	out := newPrinter(w)
 	if cfg.Duration == 0 {
@@ -51,7 +50,7 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 	systems := []string{failover.DV, failover.Stock}
 	if cfg.Stock == "" {
 		out.step("no stock etcd to compare with (make stock builds one)")
-		cfg.Stock = cfg.Binary // somebody has to be named
+		cfg.Stock = cfg.Binary // validation requires a path, although it is not used
 		systems = systems[:1]
 	}
 	var errs []error
@@ -62,7 +61,7 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 			Scenarios: []string{story.scenario}, Duration: cfg.Duration, Trials: 1, Systems: systems,
 			During: func(ctx context.Context, system string, members []*cluster.Member) {
 				if system == failover.DV {
-					out.detail("etcd-dv, half-way:")
+					out.detail("etcd-dv, halfway through:")
 					for _, l := range indirectRoutes(ctx, members) {
 						out.detail("  %s", l)
 					}
@@ -79,7 +78,7 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 				out.detail("stock:   %s", describePartition(r.Base))
 			}
 			if r.Ours["available_percent"] < minAvailablePercent {
-				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv could be written to for %.0f%% of the time, want %d%%", failover.ErrMissed, story.scenario, r.Ours["available_percent"], minAvailablePercent))
+				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv accepted writes for %.0f%% of the time, want %d%%", failover.ErrMissed, story.scenario, r.Ours["available_percent"], minAvailablePercent))
 			}
 			if r.Ours["changes_max"] > maxChanges {
 				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv changed its leader %.0f times, want at most %d", failover.ErrMissed, story.scenario, r.Ours["changes_max"], maxChanges))
@@ -93,18 +92,18 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 }
 
 func describePartition(n measure.Numbers) string {
-	return fmt.Sprintf("somebody could write for %.0f%% of the time, a member for %.0f%% on average; the longest gap was %.0f ms; changes of leader: %.0f; all %.0f acknowledged writes read back",
+	return fmt.Sprintf("the cluster accepted writes for %.0f%% of the time, the average member for %.0f%%; longest gap %.0f ms; leader changes: %.0f; all %.0f acknowledged writes read back",
 		n["available_percent"], n["reach_percent"], n["longest_gap_ms"], n["changes_max"], n["writes"])
 }
 
-// indirectRoutes returns who reaches whom by way of others, a line each.
+// indirectRoutes returns one line for each peer that a member does not reach directly.
 func indirectRoutes(ctx context.Context, members []*cluster.Member) (lines []string) {
 	lines, _ = eachPeer(ctx, members, func(from, to string, p *raftdv.PeerState, name func(string) string) string {
 		switch {
 		case p.Direct:
 			return ""
 		case p.Route == raftdv.FabricRelay:
-			return fmt.Sprintf("%s -> %s: by way of %s", from, to, name(p.Relay))
+			return fmt.Sprintf("%s -> %s: relayed through %s", from, to, name(p.Relay))
 		default:
 			return fmt.Sprintf("%s -> %s: cut off (%s)", from, to, p.Route)
 		}

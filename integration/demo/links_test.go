@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// TestLinksShowsRelayedRoutes: links are cut indeed, and members that lost each other have others
-// between them. How long somebody could write is a goal, which a busy machine may miss.
+// Members whose link is cut must use a relay. A missed availability goal is tolerated, because a
+// busy machine can cause it.
 func TestLinksShowsRelayedRoutes(t *testing.T) {
 	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
@@ -22,16 +22,15 @@ func TestLinksShowsRelayedRoutes(t *testing.T) {
 	if strings.Contains(out.String(), "SKIPPED") {
 		testenv.SkipOrFail(t, out.String(), testenv.Bridges()...)
 	}
-	for _, want := range []string{"no stock etcd", "three members", "a chain", "half-way", ": by way of m", "acknowledged writes read back"} {
+	for _, want := range []string{"no stock etcd", "three members", "a chain", "halfway", ": relayed through m", "acknowledged writes read back"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("no %q in:\n%s", want, out.String())
+			t.Errorf("output does not contain %q:\n%s", want, out.String())
 		}
 	}
 	t.Logf("%v\n%s", err, out.String())
 }
 
-// TestLinksShowsCutOffPeersWithoutRelays is the control: nobody is between members that were told to
-// pass on nothing.
+// This is the negative control. With relays disabled, the peers must be reported as cut off.
 func TestLinksShowsCutOffPeersWithoutRelays(t *testing.T) {
 	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
@@ -42,7 +41,7 @@ func TestLinksShowsCutOffPeersWithoutRelays(t *testing.T) {
 	if strings.Contains(out.String(), "SKIPPED") {
 		testenv.SkipOrFail(t, out.String(), testenv.Bridges()...)
 	}
-	if s := out.String(); strings.Contains(s, "by way of") || !strings.Contains(s, "cut off (") {
+	if s := out.String(); strings.Contains(s, "relayed through") || !strings.Contains(s, "cut off (") {
 		t.Errorf("%s", s)
 	}
 }

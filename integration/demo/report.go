@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/failover"
 )
 
-// A printer writes lines with the time since it was made.
+// A printer writes lines of output and prefixes each step with the elapsed time.
 type printer struct {
 	mu    sync.Mutex
 	w     io.Writer
@@ -58,16 +58,16 @@ func (r *run) summary(ctx context.Context) {
 	r.printManualCommands()
 }
 
-// printManualCommands prints commands that work while the cluster is up.
+// printManualCommands prints commands that the user can try while the cluster is running.
 func (r *run) printManualCommands() {
 	if !r.cfg.Stay {
-		r.out.say("\nTo go on by hand keep the cluster: %s demo --stay", r.cfg.Lab)
+		r.out.say("\nTo keep the cluster running and explore it: %s demo --stay", r.cfg.Lab)
 		return
 	}
 	flags := r.cluster.Flags()
 	var status strings.Builder
 	status.WriteString(r.cfg.Tool + " status")
-	r.out.say("\nTo go on by hand")
+	r.out.say("\nCommands to try")
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
 		r.out.say("  export ETCDCTL_%s=%s", strings.ToUpper(name), flags[name])
 		status.WriteString(fmt.Sprintf(" --%s=$ETCDCTL_%s", name, strings.ToUpper(name)))
@@ -75,7 +75,7 @@ func (r *run) printManualCommands() {
 	ctl, err := exec.LookPath(r.cfg.Etcdctl)
 	if err != nil {
 		ctl = r.cfg.Etcdctl
-		r.out.say("  # %s is not there: make etcdctl builds it", ctl)
+		r.out.say("  # %s was not found: build it with make etcdctl", ctl)
 	}
 	for _, c := range []string{"endpoint status -w table", "put greeting hello", "get greeting", "get " + failover.Prefix + " --prefix --limit 5", "check perf"} {
 		r.out.say("  %s %s", ctl, c)

@@ -13,8 +13,8 @@ import (
 const (
 	stockRoute = "stock rafthttp"
 
-	// A member that came back is on rafthttp until its fabrics are up; the
-	// summary waits for that, but not for ever.
+	// A restarted member uses rafthttp until its fabrics are connected. The summary waits up to
+	// settleTimeout for that.
 	fallbackRoute = "rafthttp"
 	settleEvery   = 100 * time.Millisecond
 	settleTimeout = 10 * time.Second
@@ -25,10 +25,10 @@ func describe(e *raftdv.LastElection) string {
 	if e.Rounds == 1 {
 		noun = "round"
 	}
-	return fmt.Sprintf("%d %s, %.1fms after the last sign of the leader (%s) it began, %.1fms later there was a leader", e.Rounds, noun, e.Detection, e.Reason, e.Duration)
+	return fmt.Sprintf("%d %s; started %.1fms after the last contact with the leader (%s) and took %.1fms", e.Rounds, noun, e.Detection, e.Reason, e.Duration)
 }
 
-// lastElection asks a member for its last election, nil if it tells of none.
+// lastElection returns the last election that m reports, or nil if there is none.
 func lastElection(ctx context.Context, m *cluster.Member) *raftdv.LastElection {
 	states, err := m.States(ctx)
 	if err != nil || len(states) != 1 || states[0].Elections == nil {
@@ -37,8 +37,8 @@ func lastElection(ctx context.Context, m *cluster.Member) *raftdv.LastElection {
 	return states[0].Elections.Last
 }
 
-// settledRoutes returns the routes when none falls back to rafthttp any more, or
-// as they are after settleTimeout.
+// settledRoutes waits up to settleTimeout until no route falls back to rafthttp, and returns the
+// routes.
 func settledRoutes(ctx context.Context, members []*cluster.Member) []string {
 	t := time.NewTicker(settleEvery)
 	defer t.Stop()
@@ -51,9 +51,8 @@ func settledRoutes(ctx context.Context, members []*cluster.Member) []string {
 	}
 }
 
-// routes returns which fabric the messages of each member take to each of its
-// peers, one line each, and whether that is likely to stay. A member that
-// shows no transport runs on rafthttp.
+// routes returns one line per member and peer that names the fabric in use, and reports whether the
+// routes have settled. A member without transport state uses rafthttp.
 func routes(ctx context.Context, members []*cluster.Member) (lines []string, settled bool) {
 	settled = true
 	lines, complete := eachPeer(ctx, members, func(from, to string, p *raftdv.PeerState, _ func(string) string) string {
@@ -63,8 +62,8 @@ func routes(ctx context.Context, members []*cluster.Member) (lines []string, set
 	return lines, settled && complete
 }
 
-// eachPeer asks all members for their peers, and returns what line makes of each, by
-// the members' names; complete: all have answered.
+// eachPeer queries all members and formats each of their peers with line. complete reports whether
+// every member responded.
 func eachPeer(ctx context.Context, members []*cluster.Member, line func(from, to string, p *raftdv.PeerState, name func(id string) string) string) (lines []string, complete bool) {
 	states, names := map[*cluster.Member][]raftdv.State{}, map[string]string{}
 	complete = true

@@ -49,7 +49,7 @@ type site struct {
 	dvImage string
 }
 
-// requirePrograms skips the test unless it can make nodes and finds the programs.
+// requirePrograms skips the test unless it can create nodes and the programs are installed.
 func requirePrograms(t *testing.T, programs ...string) {
 	t.Helper()
 	testenv.Require(t, append(testenv.Bridges(), testenv.Programs(append(programs, "kubeadm", apiServer)...)...)...)
@@ -62,8 +62,8 @@ func build(t *testing.T, p cluster.Program) string {
 	return path
 }
 
-// newSite makes size nodes and starts etcd on the first three. stockBinary
-// stands for the image that kubeadm chooses by default.
+// newSite creates size nodes and starts etcd on the first three. stockBinary is run in place of
+// kubeadm's default etcd image.
 func newSite(t *testing.T, size int, stockBinary string) *site {
 	example, err := os.ReadFile(repository + "/docs/examples/kubernetes/static-pod.yaml")
 	must(t, err)
@@ -168,7 +168,7 @@ func (s *site) leader() (leader *node) {
 	return leader
 }
 
-// leaderLast returns the members in the order of a rolling change.
+// leaderLast returns the members in the order of a rolling restart, which ends with the leader.
 func (s *site) leaderLast() []*node {
 	leader := s.leader()
 	return append(slices.DeleteFunc(slices.Clone(s.members), func(n *node) bool { return n == leader }), leader)

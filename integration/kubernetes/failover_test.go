@@ -33,14 +33,14 @@ const (
 	maxFault = 20 * time.Second
 )
 
-// A fault is something that happens to the leader.
+// A fault is a failure that can be injected into the leader and healed.
 type fault struct {
 	name         string
 	inject, heal func(*site, *node) error
 }
 
-// faults are injected in this order. Kills come last, because a restarted
-// member has forgotten whatever the swap from stock etcd left in its memory.
+// faults are injected in this order. Kills come last, because a restart would discard any in-memory
+// state left over from the swap from stock etcd.
 var faults = []fault{
 	{
 		"leader paused",
@@ -216,7 +216,7 @@ func roleOf(s *server, victim *node) role {
 func (e *experiment) trial(system string, f fault) {
 	victim := e.leader()
 	tallyOf := func(r role) *tally { return e.results.tally(row{e.topology, f.name, r}, system) }
-	tallyOf(survivor) // the first row of each fault
+	tallyOf(survivor) // create this row first, so that it leads the fault's rows in the table
 	begin := time.Now()
 	must(e.t, f.inject(e.site, victim))
 	var unrecovered []role

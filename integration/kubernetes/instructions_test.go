@@ -109,15 +109,15 @@ func (s *site) awaitStorageVersion(want string) {
 	}
 }
 
-// checkOldManifestFails puts a 3.6 manifest back without a downgrade, and then
-// recovers the member as the page says.
+// checkOldManifestFails restores a 3.6 manifest without a downgrade, checks that etcd refuses to
+// start, and recovers the member as documented.
 func (s *site) checkOldManifestFails(n *node, old []byte) {
 	current := n.read(manifestPath(etcd))
 	n.write(manifestPath(etcd), old)
 	s.restartMember(n)
 	eventually(s.t, "etcd "+previousEtcd+" refuses the data of 3.7", func() error {
 		if n.processes[etcd].Running() {
-			return errors.New("it is running")
+			return errors.New("etcd is still running")
 		}
 		return nil
 	})

@@ -24,12 +24,12 @@ import (
 )
 
 const (
-	// waitTimeout bounds every wait for a condition, and pollEvery paces it.
+	// waitTimeout bounds every wait for a condition, and pollEvery is the polling interval.
 	waitTimeout = 2 * time.Minute
 	pollEvery   = 100 * time.Millisecond
 	// gracePeriod is how long a kubelet waits between SIGTERM and SIGKILL.
 	gracePeriod = 30 * time.Second
-	// tailBytes of a log are shown when a process exits unexpectedly.
+	// tailBytes is how much of a log is shown when a process exits unexpectedly.
 	tailBytes = 4 << 10
 
 	pki        = "/etc/kubernetes/pki"
@@ -46,11 +46,11 @@ const (
 	haproxy           = "haproxy"
 )
 
-// A node is a network namespace and a directory that stands for its file system.
+// A node is a network namespace and a directory that serves as its root file system.
 type node struct {
 	t         *testing.T
 	name      string
-	index     int    // in the network
+	index     int    // index in the netns.Network
 	namespace string // path of the network namespace
 	root      string
 	processes map[string]*cluster.Process // the latest run of each component

@@ -24,7 +24,7 @@ const (
 	dv    = "etcd-dv"
 )
 
-// A role says how an event affects an API server.
+// A role describes how an event affects an API server.
 type role string
 
 const (
@@ -63,10 +63,10 @@ func (t *tally) record(took time.Duration, err error) {
 	}
 }
 
-// check returns an error if t is worse than etcd-dv promises for the role.
+// check returns an error if t violates etcd-dv's guarantees for the role.
 func (t *tally) check(r role) error {
 	if r == direct || r == stranded {
-		return nil // no peer transport can help these
+		return nil // no peer transport can help these API servers
 	}
 	var errs []error
 	if t.requests == 0 {
@@ -117,7 +117,7 @@ func (r *report) tally(w row, system string) *tally {
 	return r.tallies[c]
 }
 
-// check returns every promise that system broke in a topology.
+// check returns an error for each guarantee that system violated in a topology.
 func (r *report) check(topology, system string) error {
 	var errs []error
 	for _, w := range r.rows {

@@ -10,30 +10,32 @@ import (
 const (
 	timelineWidth  = 1100
 	timelineHeight = 340
-	timelineRight  = 130 // legend
-	// timelineDot is the size of a point. Of those that fall on one place one is drawn.
+	timelineRight  = 130 // right margin, which holds the legend
+	// timelineDot is the size of a point in pixels. Only one of several overlapping points is
+	// drawn.
 	timelineDot = 2
 )
 
 // A Point is a value at a time in seconds.
 type Point struct{ Time, Value float64 }
 
-// A Series is what was measured over time.
+// A Series is a named time series.
 type Series struct {
 	Name   string
-	Colour int // from 0
+	Colour int // zero-based index into the palette
 	Points []Point
-	// Joined points are a line.
+	// Joined connects the points with a line.
 	Joined bool
 }
 
-// A Band is a stretch of time in which something happened, in seconds.
+// A Band is a highlighted time interval, in seconds.
 type Band struct {
 	Name     string
 	From, To float64
 }
 
-// Course draws series over the first seconds of a run, with the bands shaded behind them.
+// Course returns an SVG plot of time series from 0 to the given number of seconds, with the bands
+// shaded in the background.
 func Course(title string, seconds float64, y Axis, series []Series, bands []Band) []byte {
 	low, high := math.Inf(1), math.Inf(-1)
 	for _, s := range series {

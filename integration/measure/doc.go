@@ -1,8 +1,7 @@
-// Package measure has what all measurements share: statistics, results with their
-// tables, JSON and plots, and the order in which two systems are measured.
+// Package measure provides the statistics, result formats and plots that all benchmarks share.
 //
-// Nothing is judged by absolute numbers: machines differ, and one machine differs from
-// minute to minute. Both systems are measured in turn, in one run; each pair of
-// neighbours gives a ratio, and what is reported is the median of the ratios with its 95%
-// interval. The system that goes first changes with each pair, so that a drift helps neither.
+// Benchmarks report ratios and not absolute numbers, because performance varies between machines
+// and over time. The two systems are measured alternately in one run, and each pair of consecutive
+// measurements yields a ratio. The result is the median ratio with its 95% confidence interval. The
+// system that goes first changes with each pair, so that drift favors neither.
 package measure

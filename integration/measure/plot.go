@@ -12,13 +12,13 @@ import (
 	"unicode/utf8"
 )
 
-// Plots are drawn as SVG, by themselves readable on light and on dark ground: colours
-// are classes, which the style at the head of each gives a value for either. A plotting
-// library (gonum's was looked at) brings fonts and other formats into the program, and has no
-// pictures that follow a reader's light or dark.
+// Plots are self-contained SVG files that adapt to light and dark themes. Colors are CSS classes,
+// which the embedded style sheet defines for both themes. A plotting library such as gonum/plot
+// would add fonts and other formats to the binary, and could not follow the reader's theme.
 
-// plotStyle: colours that people who confuse red and green tell apart (Okabe and Ito,
-// Color Universal Design, 2008); darker on white, lighter on black.
+// plotStyle uses a palette that is safe for red-green color blindness (Okabe and Ito, Color
+// Universal Design, 2008), with darker shades for the light theme and lighter ones for the dark
+// theme.
 const plotStyle = `
 svg{font:13px system-ui,sans-serif;background:#fff}
 text{fill:#222}.faint{fill:#666}.axis{stroke:#888;fill:none}.grid{stroke:#e4e4e4;fill:none}.mark{stroke:#222;stroke-dasharray:5 4;fill:none}
@@ -35,36 +35,37 @@ const (
 	plotWidth  = 760
 	plotHeight = 380
 	plotLeft   = 64
-	plotRight  = 190 // legend
+	plotRight  = 190 // right margin, which holds the legend
 	plotTop    = 44
 	plotBottom = 52
-	plotLetter = 7.4 // a wide one's width
+	plotLetter = 7.4 // width of a wide character
 	barHeight  = 16
-	barGap     = 12  // between groups
-	barSpace   = 440 // for the bars
-	barValue   = 180 // for the number beside a bar
-	colours    = 7   // that plotStyle has
+	barGap     = 12  // vertical space between groups
+	barSpace   = 440 // width of the bar area
+	barValue   = 180 // width reserved for the value next to a bar
+	colours    = 7   // number of colors in plotStyle
 )
 
 // A Curve is a distribution in a plot.
 type Curve struct {
 	Name   string
-	Colour int // from 0
+	Colour int // zero-based index into the palette
 	Values Values
 }
 
-// An Axis is what is measured, with its unit.
+// An Axis describes a plot axis. Its Label should include the unit.
 type Axis struct {
 	Label       string
 	Logarithmic bool
-	// Whole: ticks are whole numbers.
+	// Whole restricts the ticks to integers.
 	Whole bool
-	// Mark is where a line is drawn, with MarkText beside it; none without a text.
+	// Mark is the position of a reference line that is labeled with MarkText. No line is drawn if
+	// MarkText is empty.
 	Mark     float64
 	MarkText string
 }
 
-// Distributions draws for each x the share of values that are not above it.
+// Distributions returns an SVG plot of the cumulative distribution function of each curve.
 func Distributions(title string, x Axis, curves []Curve) []byte {
 	low, high := math.Inf(1), math.Inf(-1)
 	for _, c := range curves {
@@ -83,7 +84,7 @@ func Distributions(title string, x Axis, curves []Curve) []byte {
 		sorted := slices.Sorted(slices.Values(c.Values))
 		fmt.Fprintf(&b, `<path class="line s%d"%s d="M%.1f %.1f`, c.Colour%colours, dash(i), a.at(sorted[0]), y(0))
 		for k, last := range sorted {
-			// A step for each place on the paper, not for each value.
+			// Values that map to the same position are drawn as one step.
 			if k+1 == len(sorted) || math.Round(10*a.at(last)) != math.Round(10*a.at(sorted[k+1])) {
 				fmt.Fprintf(&b, `H%.1fV%.1f`, a.at(last), y(float64(k+1)/float64(len(sorted))))
 			}
@@ -96,7 +97,7 @@ func Distributions(title string, x Axis, curves []Curve) []byte {
 	return []byte(b.String())
 }
 
-// dash is how the i-th curve is drawn: one that lies on another one does not hide it.
+// dash returns the dash pattern of the i'th curve, so that overlapping curves remain visible.
 func dash(i int) string {
 	if i == 0 {
 		return ""
@@ -104,20 +105,21 @@ func dash(i int) string {
 	return fmt.Sprintf(` stroke-dasharray="%s"`, [...]string{"9 4", "3 3", "9 3 3 3"}[(i-1)%3])
 }
 
-// A Bar is a median with its interval.
+// A Bar is a median with its confidence interval.
 type Bar struct {
 	Name   string
-	Colour int // from 0
+	Colour int // zero-based index into the palette
 	Interval
 }
 
-// A BarGroup is what is compared.
+// A BarGroup is a set of bars that are compared with each other.
 type BarGroup struct {
 	Name string
 	Bars []Bar
 }
 
-// Bars draws medians with their 95% intervals, group by group; note is written below them.
+// Bars returns an SVG bar chart of medians with their 95% confidence intervals. note is printed
+// below the chart.
 func Bars(title, note string, x Axis, groups []BarGroup) []byte {
 	height, low, high, label := plotTop+plotBottom, math.Inf(1), math.Inf(-1), 0
 	for _, g := range groups {
@@ -168,7 +170,7 @@ func open(b *strings.Builder, title, note string, width, height int) {
 	}
 }
 
-// axis maps values to places.
+// axis maps values to pixel coordinates.
 type axis struct {
 	Axis
 	low, high float64
@@ -176,17 +178,17 @@ type axis struct {
 	ticks     []float64
 }
 
-// newAxis spans low to high and the mark.
+// newAxis returns an axis that covers the range from low to high and the mark.
 func newAxis(low, high float64, x Axis, from, to int) *axis {
-	least := 0.0 // between two ticks
+	least := 0.0 // minimum distance between ticks
 	if x.Whole {
 		least = 1
 	}
 	if x.MarkText != "" {
-		low, high = min(low, x.Mark), max(high, x.Mark+least) // what lies on the line is seen beside it
+		low, high = min(low, x.Mark), max(high, x.Mark+least) // leave space for values that fall on the mark
 	}
 	a := &axis{Axis: x, from: float64(from), to: float64(to)}
-	if math.IsInf(low, 0) || math.IsInf(high, 0) { // there is nothing
+	if math.IsInf(low, 0) || math.IsInf(high, 0) { // there are no values
 		low, high = 0, 1
 	}
 	a.Logarithmic = x.Logarithmic && low > 0
@@ -202,7 +204,7 @@ func newAxis(low, high float64, x Axis, from, to int) *axis {
 		high = low + 1
 	}
 	step := math.Pow(10, math.Floor(math.Log10(max(high-low, 1e-9)/4)))
-	for _, k := range []float64{5, 2} { // the largest step that leaves four ticks
+	for _, k := range []float64{5, 2} { // pick the largest step that leaves at least four ticks
 		if (high-low)/(k*step) >= 4 {
 			step *= k
 			break
@@ -237,11 +239,11 @@ func (a *axis) draw(b *strings.Builder, top, bottom int) {
 	}
 }
 
-// SavePlots draws the ratios of results into dir, which is made if it is not there, one
-// file for each metric that has any, and returns their names.
+// SavePlots writes one SVG file to dir for each metric that has ratios, and returns the file names.
+// It creates dir if necessary.
 func SavePlots(dir string, results []Result) (names []string, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("folder for the plots: %w", err)
+		return nil, fmt.Errorf("create plot directory: %w", err)
 	}
 	drawn := map[string]bool{}
 	var errs []error
@@ -270,9 +272,9 @@ func plotOf(m Metric, results []Result) []byte {
 			all.Bars, of = append(all.Bars, Bar{r.Name, 0, i}), r
 		}
 	}
-	better := "more is better"
+	better := "higher is better"
 	if m.Less {
-		better = "less is better"
+		better = "lower is better"
 	}
 	label := fmt.Sprintf("ratio, median of %d pairs with its 95%% interval; %s", of.Pairs, better)
 	return Bars(fmt.Sprintf("%s, %s ÷ %s", m.Title, of.Systems[0], of.Systems[1]), "raftdv "+of.Version+"; "+of.Machine, Axis{Label: label, Mark: 1, MarkText: "equal"}, []BarGroup{all})

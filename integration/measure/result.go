@@ -14,16 +14,16 @@ import (
 	"github.com/raftdv/dv/internal/version"
 )
 
-// A Metric is a number that a result has of both systems.
+// A Metric describes a value that a Result reports for both systems.
 type Metric struct {
-	// Name has the unit at its end. It is the same in JSON, tables and names of files.
+	// Name identifies the metric in JSON, tables and file names. It ends with the unit.
 	Name string
-	// Of is what is summed up, by its name in Numbers; default Name. Stat says how, one of
-	// Statistics; default p50.
+	// Of is the key in Numbers to aggregate, and defaults to Name. Stat is the aggregation, one of
+	// Statistics, and defaults to p50.
 	Of, Stat string
-	// Title is that of the plot of the ratios; "": there are none.
+	// Title is the title of the plot of the ratios. If it is empty, no ratios are computed.
 	Title string
-	// Less: a ratio below 1 is the better one.
+	// Less means that lower values are better.
 	Less bool
 }
 
@@ -34,16 +34,16 @@ func (m Metric) of() string {
 	return m.Of
 }
 
-// Numbers are what one measurement gave, or what several come to, by name.
+// Numbers holds the named values of one measurement, or of an aggregate of several.
 type Numbers map[string]float64
 
-// A System is one of the two that are compared, with what each measurement gave.
+// A System holds the measurements of one of the two compared systems.
 type System struct {
 	Name  string
 	Pairs []Numbers
 }
 
-// values are those of one number, as far as measurements have it.
+// values returns the named value from each measurement that has it.
 func (s *System) values(name string) (v Values) {
 	for _, n := range s.Pairs {
 		if x, ok := n[name]; ok {
@@ -55,21 +55,23 @@ func (s *System) values(name string) (v Values) {
 
 // A Result is one comparison.
 type Result struct {
-	Bench string `json:"bench"` // the command that made it
-	Name  string `json:"name"`  // what was compared, for people
-	// Setting says the same for programs, by the names of flags.
+	Bench string `json:"bench"` // command that produced the result
+	Name  string `json:"name"`  // human-readable description of the comparison
+	// Setting holds the parameters of the comparison, keyed by flag name.
 	Setting map[string]any `json:"setting,omitempty"`
-	// Skipped says why it was not measured.
+	// Skipped, if not empty, is the reason why the comparison was not run.
 	Skipped string `json:"skipped,omitempty"`
-	// Pairs of measurements.
+	// Pairs is the number of pairs of measurements.
 	Pairs int `json:"pairs"`
-	// Fabrics carried etcd-dv's messages.
+	// Fabrics lists the fabrics that carried etcd-dv's messages.
 	Fabrics string `json:"fabrics,omitempty"`
-	// Ours and Base are the numbers of both systems, whose names are in Systems.
+	// Systems names the system under test and the baseline. Ours and Base hold their aggregated
+	// metrics.
 	Systems [2]string `json:"systems"`
 	Ours    Numbers   `json:"ours"`
 	Base    Numbers   `json:"base"`
-	// Ratio is ours by base: medians over the pairs, with their 95% intervals.
+	// Ratio holds, per metric, the median of the pairwise ratios of Ours to Base with its 95%
+	// confidence interval.
 	Ratio map[string]Interval `json:"ratio"`
 
 	Origin
@@ -77,7 +79,7 @@ type Result struct {
 	all     [2]*System
 }
 
-// Compare sums up what two systems gave.
+// Compare aggregates the measurements of both systems and stores the metrics and ratios in r.
 func (r *Result) Compare(metrics []Metric, ours, base *System) {
 	r.metrics, r.all, r.Systems, r.Pairs, r.Origin = metrics, [2]*System{ours, base}, [2]string{ours.Name, base.Name}, min(len(ours.Pairs), len(base.Pairs)), Here()
 	r.Ours, r.Base, r.Ratio = Numbers{}, Numbers{}, map[string]Interval{}
@@ -109,7 +111,7 @@ func (r *Result) Compare(metrics []Metric, ours, base *System) {
 	}
 }
 
-// Write writes results for people: of each both systems, and their ratios.
+// Write prints results as a table, with one row for each system and one for their ratios.
 func Write(w io.Writer, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	var header []Metric
@@ -148,8 +150,7 @@ func Write(w io.Writer, results []Result) error {
 	return t.Flush()
 }
 
-// WriteCSV writes a line for each measurement of a system, with the names of the columns before
-// them if it is the first result.
+// WriteCSV writes one CSV record per measurement. If first is true, it writes a header first.
 func (r *Result) WriteCSV(w io.Writer, first bool) error {
 	out := csv.NewWriter(w)
 	var columns []string
@@ -163,7 +164,7 @@ func (r *Result) WriteCSV(w io.Writer, first bool) error {
 	}
 	for _, s := range r.all {
 		if s == nil {
-			continue // skipped
+			continue // the comparison was skipped
 		}
 		for i, n := range s.Pairs {
 			row := []string{r.Name, s.Name, strconv.Itoa(i + 1)}
@@ -188,16 +189,15 @@ func (r *Result) ratio(metric string) string {
 	return ""
 }
 
-// Origin says where a result comes from.
+// Origin identifies the build and the machine that produced a result.
 type Origin struct {
-	// Version of the module that the program was built from, with the commit if
-	// it is no release.
+	// Version is the module version of the binary. It includes the commit for unreleased builds.
 	Version string `json:"version"`
-	// Machine: processors, system, Go.
+	// Machine describes the CPU count, architecture, operating system and Go version.
 	Machine string `json:"machine"`
 }
 
-// Here is the origin of what this program measures on this machine.
+// Here returns the Origin of this binary on this machine.
 func Here() Origin {
 	system := runtime.GOOS
 	var u unix.Utsname
@@ -210,7 +210,7 @@ func Here() Origin {
 	}
 }
 
-// Medians are those of each number of several measurements.
+// Medians returns the median of each named value across the measurements.
 func Medians(all []Numbers) Numbers {
 	s, sum := System{Pairs: all}, Numbers{}
 	for name := range all[0] {

@@ -42,7 +42,6 @@ func someResults() []Result {
 	return results
 }
 
-// TestResultFormatsTableCSVAndJSON: what both systems come to, and the ratios of the pairs.
 func TestResultFormatsTableCSVAndJSON(t *testing.T) {
 	results := someResults()
 	r := results[0]
@@ -67,7 +66,7 @@ func TestResultFormatsTableCSVAndJSON(t *testing.T) {
 		t.Errorf("%s", lines.String())
 	}
 	if err := r.WriteCSV(brokenWriter{}, true); err == nil {
-		t.Error("a file that cannot be written is no error")
+		t.Error("WriteCSV() to a broken writer = nil, want an error")
 	}
 	if _, err := json.Marshal(results); err != nil {
 		t.Error(err)
@@ -78,11 +77,11 @@ type brokenWriter struct{}
 
 func (brokenWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
-// A picture is what a reader of an SVG file finds in it.
+// A picture holds the elements parsed from an SVG plot.
 type picture struct {
 	width, height   float64
 	texts           []placed
-	bars, whiskers  [][2]float64 // from, to
+	bars, whiskers  [][2]float64 // start and end x coordinates
 	ticks           map[float64]float64
 	labels, numbers []string
 }
@@ -92,7 +91,7 @@ type placed struct {
 	x, y         float64
 }
 
-// read fails if the text is not well-formed.
+// read parses an SVG plot. It fails if the XML is not well-formed.
 func read(svg string) (p picture, err error) {
 	p.ticks = map[float64]float64{}
 	d := xml.NewDecoder(strings.NewReader(svg))
@@ -146,7 +145,7 @@ func read(svg string) (p picture, err error) {
 	return p, nil
 }
 
-// at is what a place on a linear axis means, by its labels alone.
+// at converts an x coordinate on a linear axis to a value, using only the tick labels.
 func (p *picture) at(x float64) float64 {
 	low, high := math.Inf(1), math.Inf(-1)
 	for t := range p.ticks {
@@ -155,9 +154,8 @@ func (p *picture) at(x float64) float64 {
 	return low + (x-p.ticks[low])/(p.ticks[high]-p.ticks[low])*(high-low)
 }
 
-// checkPlot compares a picture with the table of the same results: a bar for each of want
-// comparisons, at the place that the numbers beside it say, which the table has as well; and no
-// text is cut or lies on another one.
+// checkPlot checks a plot against the table of the same results. The plot must have want bars, each
+// bar must match its label and the table, and no text may be clipped or overlap other text.
 func checkPlot(svg, table string, want int) error {
 	p, err := read(svg)
 	if err != nil {
@@ -168,7 +166,7 @@ func checkPlot(svg, table string, want int) error {
 	}
 	for i, text := range p.numbers {
 		if !strings.Contains(table, text) {
-			return fmt.Errorf("row %d: the table does not have %s", i, text)
+			return fmt.Errorf("row %d: the table does not contain %s", i, text)
 		}
 		var median, lo, hi float64
 		if _, err := fmt.Sscanf(text, "%f (%f–%f)", &median, &lo, &hi); err != nil {
@@ -176,14 +174,14 @@ func checkPlot(svg, table string, want int) error {
 		}
 		for what, is := range map[string][2]float64{"bar": {p.at(p.bars[i][1]), median}, "lower end": {p.at(p.whiskers[i][0]), lo}, "upper end": {p.at(p.whiskers[i][1]), hi}} {
 			if math.Abs(is[0]-is[1]) > 0.01 {
-				return fmt.Errorf("row %d: the %s is at %.3f, beside it stands %s", i, what, is[0], text)
+				return fmt.Errorf("row %d: the %s is at %.3f, but its label is %s", i, what, is[0], text)
 			}
 		}
 	}
 	type box struct{ left, right, y float64 }
 	var boxes []box
 	for _, t := range p.texts {
-		w := 6.6 * float64(len([]rune(t.text))) // as wide as half of the height
+		w := 6.6 * float64(len([]rune(t.text))) // a character is about half as wide as it is high
 		b := box{t.x, t.x + w, t.y}
 		switch t.anchor {
 		case "end":
@@ -192,11 +190,11 @@ func checkPlot(svg, table string, want int) error {
 			b.left, b.right = t.x-w/2, t.x+w/2
 		}
 		if b.left < 0 || b.right > p.width || b.y < 10 || b.y > p.height-4 {
-			return fmt.Errorf("%q is cut: %v in %v × %v", t.text, b, p.width, p.height)
+			return fmt.Errorf("%q is clipped: %v in %v × %v", t.text, b, p.width, p.height)
 		}
 		for i, o := range boxes {
 			if math.Abs(o.y-b.y) < 13 && o.left < b.right && b.left < o.right {
-				return fmt.Errorf("%q lies on %q", t.text, p.texts[i].text)
+				return fmt.Errorf("%q overlaps %q", t.text, p.texts[i].text)
 			}
 		}
 		boxes = append(boxes, b)
@@ -204,8 +202,8 @@ func checkPlot(svg, table string, want int) error {
 	return nil
 }
 
-// TestPlotsMatchTable: there is one for each metric with ratios, and it says what the table says. The
-// controls: pictures that do not fit are seen.
+// Each metric with ratios must have a plot that matches the table. As a negative control, checkPlot
+// must reject corrupted plots.
 func TestPlotsMatchTable(t *testing.T) {
 	results, dir := someResults(), filepath.Join(t.TempDir(), "new", "folder")
 	names, err := SavePlots(dir, results)
@@ -228,19 +226,19 @@ func TestPlotsMatchTable(t *testing.T) {
 		}
 		for _, want := range []string{"dv ÷ stock", "median of 6 pairs", results[0].Machine, results[0].Version, "prefers-color-scheme:dark"} {
 			if !strings.Contains(good, want) {
-				t.Errorf("%s: nothing of %q", name, want)
+				t.Errorf("%s does not contain %q", name, want)
 			}
 		}
 	}
 	for old, c := range map[string]struct{ now, want string }{
-		">0.5 (":               {">0.51 (", "the table does not have 0.51"},
+		">0.5 (":               {">0.51 (", "the table does not contain 0.51"},
 		"<rect":                {"<ellipse", "2 bars"},
 		` width="`:             {` width="9`, "the bar is at"},
 		`class="whisker" d="M`: {`class="whisker" d="M1`, "the lower end is at"},
 		"</svg>":               {"", "not well-formed"},
-		">1 members":           {">" + strings.Repeat("long ", 20), "is cut"},
-		">equal<":              {">" + strings.Repeat("equal ", 60) + "<", "is cut"},
-		">0.4<":                {">" + strings.Repeat("x", 30) + "<", "lies on"},
+		">1 members":           {">" + strings.Repeat("long ", 20), "is clipped"},
+		">equal<":              {">" + strings.Repeat("equal ", 60) + "<", "is clipped"},
+		">0.4<":                {">" + strings.Repeat("x", 30) + "<", "overlaps"},
 	} {
 		changed := strings.Replace(good, old, c.now, 1)
 		if err := checkPlot(changed, table.String(), 3); changed == good || err == nil || !strings.Contains(err.Error(), c.want) {
@@ -248,16 +246,15 @@ func TestPlotsMatchTable(t *testing.T) {
 		}
 	}
 	if _, err := SavePlots(names[0], results); err == nil {
-		t.Error("a file was taken for a folder")
+		t.Error("SavePlots() succeeded although the directory is a file")
 	}
 }
 
-// TestAxisCoversRange: whatever was measured has its place, and some ticks.
 func TestAxisCoversRange(t *testing.T) {
 	for _, c := range []struct {
 		low, high float64
 		x         Axis
-		ticks     int // at least
+		ticks     int // minimum number of ticks
 	}{
 		{0, 1, Axis{}, 3}, {1, 3, Axis{}, 4}, {0, 0, Axis{}, 2}, {0.3, 9000, Axis{Logarithmic: true}, 5}, {5, 5, Axis{Logarithmic: true}, 2},
 		{math.Inf(1), math.Inf(-1), Axis{}, 2}, {900, 1234, Axis{}, 3}, {0.2, 0.4, Axis{Mark: 1, MarkText: "equal"}, 4},
@@ -268,6 +265,6 @@ func TestAxisCoversRange(t *testing.T) {
 		}
 	}
 	if a := newAxis(1, 3, Axis{Whole: true}, 0, 100); !slices.Equal(a.ticks, []float64{0, 1, 2, 3}) {
-		t.Errorf("ticks of what is counted: %v", a.ticks)
+		t.Errorf("ticks of an integer axis = %v, want [0 1 2 3]", a.ticks)
 	}
 }

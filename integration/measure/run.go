@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/integration/guard"
 )
 
-// InTurn calls one for each system of each trial. Every second trial begins with the
-// other system, so that what the machine does meanwhile falls on both.
+// InTurn calls the function one for each trial and system. It reverses the order of the systems in
+// every other trial, so that changes in background load affect them equally.
 func InTurn[S any](trials int, systems []S, one func(trial int, system S) error) error {
 	for i := range trials {
 		order := slices.Clone(systems)
@@ -30,18 +30,18 @@ func InTurn[S any](trials int, systems []S, one func(trial int, system S) error)
 	return nil
 }
 
-// A Run makes comparisons.
+// A Run holds the callbacks and the time estimate for a series of comparisons.
 type Run struct {
-	// Progress is told what is going on.
+	// Progress receives progress messages.
 	Progress func(format string, args ...any)
-	// Estimate is about how long all of it takes, 0 if that is not known.
+	// Estimate is the approximate total running time, or 0 if unknown.
 	Estimate time.Duration
 	// Report is called for each result as soon as it is known.
 	Report func(Result)
 }
 
-// Each makes one comparison, or several, for each cell. One that fails does not keep the
-// others from being made, and the error names all that did; what cannot be had here is
+// Each calls the function one for each cell and reports the results. It continues after a failure,
+// and returns the errors of all failed cells. A cell that fails with guard.ErrUnavailable is
 // reported as skipped.
 func Each[C any](ctx context.Context, r Run, cells []C, one func(C) ([]Result, error)) error {
 	var errs []error
@@ -74,7 +74,8 @@ func Each[C any](ctx context.Context, r Run, cells []C, one func(C) ([]Result, e
 	return errors.Join(errs...)
 }
 
-// Progress writes lines with the time since the start. It may be used by several goroutines.
+// Progress returns a function that writes messages to w, prefixed with the elapsed time. The
+// function is safe for concurrent use.
 func Progress(w io.Writer) func(format string, args ...any) {
 	var mu sync.Mutex
 	begin := time.Now()

@@ -12,7 +12,8 @@ import (
 	"github.com/raftdv/dv/integration/guard"
 )
 
-// TestInTurnAlternatesOrder: both systems take turns in being first, and an error ends it and says where.
+// The systems must alternate in going first. An error must stop the loop and name the trial and the
+// system.
 func TestInTurnAlternatesOrder(t *testing.T) {
 	systems := []string{"stock", "dv"}
 	var got []string
@@ -35,8 +36,8 @@ func TestInTurnAlternatesOrder(t *testing.T) {
 	}
 }
 
-// TestEachContinuesAfterFailure: one that fails is named, with what it had measured, and the others are made; only
-// what cannot be had here is no error.
+// A failed cell must report its partial results and must not stop the other cells. An unavailable
+// cell must be skipped without an error.
 func TestEachContinuesAfterFailure(t *testing.T) {
 	failure := errors.New("it lost something")
 	var got, said []string
@@ -67,6 +68,6 @@ func TestEachContinuesAfterFailure(t *testing.T) {
 	done := 0
 	err = Each(ctx, run, []string{"a", "b"}, func(string) ([]Result, error) { done++; cancel(enough); return nil, nil })
 	if !errors.Is(err, enough) || done != 1 {
-		t.Errorf("interrupted: %v after %d", err, done)
+		t.Errorf("Each() = %v after %d cells, want the cancellation cause after 1", err, done)
 	}
 }

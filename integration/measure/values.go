@@ -9,16 +9,17 @@ import (
 	"time"
 )
 
-// Values are what was measured of one thing, in any order.
+// Values is an unordered sample of one quantity.
 type Values []float64
 
-// quantiles are the statistics that are places among sorted values.
+// quantiles maps the names of order statistics to their quantiles.
 var quantiles = map[string]float64{"min": 0, "p50": 0.5, "p90": 0.9, "p99": 0.99, "p999": 0.999, "max": 1}
 
-// Statistics are the names that Stat takes.
+// Statistics lists the names that Stat accepts.
 var Statistics = []string{"min", "mean", "p50", "p90", "p99", "p999", "max", "sum", "count"}
 
-// Stat is one of Statistics; NaN if there are no values and it needs some.
+// Stat computes the named statistic, which must be one of Statistics. For an empty sample, all
+// statistics except sum and count are NaN.
 func (v Values) Stat(name string) float64 {
 	sum := 0.0
 	for _, x := range v {
@@ -53,9 +54,9 @@ type Interval struct {
 	Hi     float64 `json:"hi"`
 }
 
-// Median is NaN if there are no values. No resamples are drawn: the chance that the median
-// of one is at most the k-th of n values is that of a binomial distribution, which is what
-// ever more resamples would come to.
+// Median returns the median with its 95% bootstrap interval, or NaNs for an empty sample. It does
+// not resample. The probability that a resample's median is at most the k'th of n values follows a
+// binomial distribution, so the interval is computed directly.
 func (v Values) Median() Interval {
 	if len(v) == 0 {
 		return Interval{math.NaN(), math.NaN(), math.NaN()}
@@ -66,16 +67,17 @@ func (v Values) Median() Interval {
 }
 
 const (
-	// tail is the chance below the lower bound of an interval, tailWidth that in
-	// standard deviations of the normal distribution.
+	// tail is the probability below the interval's lower bound. tailWidth is the corresponding
+	// z-score.
 	tail      = 0.025
 	tailWidth = 1.959963984540054
-	// manyValues: from so many on the binomial distribution is as good as normal.
+	// manyValues is the sample size from which the normal approximation of the binomial
+	// distribution is used.
 	manyValues = 500
 )
 
-// lowRank is the least k for which the median of a resample of n values is at most the k-th
-// with a chance of tail at least.
+// lowRank returns the smallest k such that the median of a resample of n values is at most the k'th
+// value with a probability of at least tail.
 func lowRank(n int) int {
 	if n >= manyValues {
 		return int(math.Ceil(float64(n)/2 - tailWidth*math.Sqrt(float64(n))/2))
@@ -83,7 +85,7 @@ func lowRank(n int) int {
 	logFactorial := func(x int) float64 { v, _ := math.Lgamma(float64(x) + 1); return v }
 	for k := 1; k < n; k++ {
 		p, chance := float64(k)/float64(n), 0.0
-		for i := (n + 1) / 2; i <= n; i++ { // so many of n draws are among the first k
+		for i := (n + 1) / 2; i <= n; i++ { // exactly i of the n draws are among the first k values
 			chance += math.Exp(logFactorial(n) - logFactorial(i) - logFactorial(n-i) + float64(i)*math.Log(p) + float64(n-i)*math.Log1p(-p))
 		}
 		if chance >= tail {
@@ -103,7 +105,7 @@ func (i Interval) String() string {
 	return fmt.Sprintf("%s (%s–%s)", Format(i.Median), Format(i.Lo), Format(i.Hi))
 }
 
-// MarshalJSON writes null where there is no median or bound.
+// MarshalJSON encodes the interval, or null if the median or a bound is not finite.
 func (i Interval) MarshalJSON() ([]byte, error) {
 	type plain Interval
 	if !finite(i.Median) || !finite(i.Lo) || !finite(i.Hi) {
@@ -114,13 +116,13 @@ func (i Interval) MarshalJSON() ([]byte, error) {
 
 func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }
 
-// Round keeps four digits: more would only look exact.
+// Round rounds x to four significant digits, because more would overstate the precision.
 func Round(x float64) float64 {
 	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(x, 'g', 4, 64), 64)
 	return rounded
 }
 
-// Format writes a number with four digits at most.
+// Format formats x with at most four significant digits.
 func Format(x float64) string {
 	if math.IsNaN(x) {
 		return "none"
@@ -131,5 +133,5 @@ func Format(x float64) string {
 	return strconv.FormatFloat(Round(x), 'f', -1, 64)
 }
 
-// Millis is a time in milliseconds.
+// Millis converts d to milliseconds.
 func Millis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

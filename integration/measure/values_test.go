@@ -16,17 +16,16 @@ func TestStatComputesEachStatistic(t *testing.T) {
 		}
 	}
 	if got := (Values{1, 2}).Stat("p50"); got != 1.5 {
-		t.Errorf("median of two: %v", got)
+		t.Errorf("median of 1 and 2 = %v, want 1.5", got)
 	}
 	for _, name := range Statistics {
 		got := Values(nil).Stat(name)
 		if counted := name == "sum" || name == "count"; counted && got != 0 || !counted && !math.IsNaN(got) {
-			t.Errorf("%s of nothing: %v", name, got)
+			t.Errorf("unexpected %s of an empty sample: %v", name, got)
 		}
 	}
 }
 
-// TestMedianIntervalMatchesBootstrap: as that of many resamples.
 func TestMedianIntervalMatchesBootstrap(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	for _, n := range []int{1, 2, 5, 6, 31, 100, 499, 500, 3000} {
@@ -45,7 +44,7 @@ func TestMedianIntervalMatchesBootstrap(t *testing.T) {
 		slices.Sort(medians)
 		got := values.Median()
 		slices.Sort(values)
-		// Of the values, not of what they are: how many lie between the two bounds.
+		// Compare the bounds by rank, counting the values that lie between them.
 		apart := func(a, b float64) int {
 			i, _ := slices.BinarySearch(values, min(a, b))
 			j, _ := slices.BinarySearch(values, max(a, b))
@@ -57,12 +56,12 @@ func TestMedianIntervalMatchesBootstrap(t *testing.T) {
 		}
 	}
 	if i := Values(nil).Median(); !math.IsNaN(i.Median) || i.String() != "" {
-		t.Errorf("of nothing: %v", i)
+		t.Errorf("Median() of an empty sample = %v, want NaN", i)
 	}
 }
 
-// Of many comparisons of equals about 95% must hold 1, of many with a true
-// difference of several times the noise none may.
+// For equal systems, about 95% of the intervals must contain 1. If the true difference is several
+// times the noise, almost none may.
 func TestIntervalCoversTrueRatio(t *testing.T) {
 	const trials, pairs = 400, 10
 	rng := rand.New(rand.NewPCG(5, 6))
@@ -82,10 +81,10 @@ func TestIntervalCoversTrueRatio(t *testing.T) {
 		}
 	}
 	if same < trials*90/100 || same == trials {
-		t.Errorf("%d of %d comparisons of equals hold 1", same, trials)
+		t.Errorf("%d of %d intervals for equal systems contain 1, want about 95%%", same, trials)
 	}
 	if apart < trials*99/100 {
-		t.Errorf("%d of %d comparisons see a factor of three", apart, trials)
+		t.Errorf("only %d of %d intervals detect a factor of three", apart, trials)
 	}
 }
 
@@ -98,7 +97,7 @@ func TestFormatRoundsToFourDigits(t *testing.T) {
 		}
 	}
 	if Format(math.NaN()) != "none" || !math.IsInf(Round(math.Inf(1)), 1) {
-		t.Error("what is no number is written as one")
+		t.Error("NaN or infinity was turned into a finite number")
 	}
 	if b, err := json.Marshal([]Interval{{1.23456, 1, 2}, {math.NaN(), 1, 2}}); err != nil || string(b) != `[{"median":1.235,"lo":1,"hi":2},null]` {
 		t.Errorf("%s, %v", b, err)

@@ -1,3 +1,3 @@
-// Package rdma tests etcd-dv on RDMA devices: three members, each on a device of its own. The tests have the build tag verbs, and
-// run where such devices are: make test-rdma starts a virtual machine that has them.
+// Package rdma tests etcd-dv with three members, each on its own RDMA device. The tests require the
+// build tag verbs and a machine with such devices. make test-rdma runs them in a virtual machine.
 package rdma

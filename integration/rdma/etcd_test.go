@@ -18,20 +18,20 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// binary is the program in the folder that the test runs in.
+// binary is the path of the server, relative to the test's working directory.
 const binary = "./etcd-dv-verbs"
 
-// Timers are long: an emulated processor is slow.
+// timers sets long timeouts, because the emulated CPU is slow, and makes snapshots frequent.
 var timers = []string{"--heartbeat-interval=500", "--election-timeout=5000", "--snapshot-count=100", "--snapshot-catchup-entries=10"}
 
-// writeLog holds what was acknowledged.
+// A writeLog writes consecutively numbered keys and counts the acknowledged ones.
 type writeLog struct {
 	t   *testing.T
 	cli *clientv3.Client
 	n   int
 }
 
-// write writes until so many more writes were acknowledged.
+// write retries until n more writes have been acknowledged.
 func (b *writeLog) write(n int) {
 	b.t.Helper()
 	for until := b.n + n; b.n < until; {
@@ -39,7 +39,7 @@ func (b *writeLog) write(n int) {
 		_, err := b.cli.Put(ctx, fmt.Sprintf("key-%05d", b.n), fmt.Sprint(b.n))
 		cancel()
 		if err != nil {
-			b.t.Logf("write %d: %v; again", b.n, err)
+			b.t.Logf("write %d: %v; retrying", b.n, err)
 			if b.t.Context().Err() != nil {
 				b.t.FailNow()
 			}
@@ -49,7 +49,7 @@ func (b *writeLog) write(n int) {
 	}
 }
 
-// verify reads all of it back, from one member.
+// verify reads all acknowledged writes back from one member.
 func (b *writeLog) verify(m *cluster.Member) {
 	b.t.Helper()
 	cli, err := m.Client()
@@ -73,21 +73,21 @@ func (b *writeLog) verify(m *cluster.Member) {
 	}
 }
 
-// awaitFabric waits until a member reaches all others by a fabric.
+// awaitFabric waits until m reaches all of its peers over the given fabric.
 func (b *writeLog) awaitFabric(m *cluster.Member, fabric string) {
 	b.t.Helper()
 	var peers []raftdv.PeerState
 	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		states, err := m.States(b.t.Context())
 		if err != nil || len(states) == 0 {
-			continue // it has just begun
+			continue // the member is still starting
 		}
 		peers = states[0].Peers
 		if len(peers) == 2 && !slices.ContainsFunc(peers, func(p raftdv.PeerState) bool { return p.Route != fabric }) {
 			return
 		}
 	}
-	b.t.Fatalf("%s does not come to use %s: %+v", m.Name, fabric, peers)
+	b.t.Fatalf("%s did not switch to %s: %+v", m.Name, fabric, peers)
 }
 
 func run(t *testing.T, command string) {
@@ -97,10 +97,11 @@ func run(t *testing.T, command string) {
 	}
 }
 
-// TestEtcd has three members elect, write, lose their leader, come back with a snapshot, and lose a port and a device and get them back, without losing a write.
+// TestEtcd checks that no write is lost when the leader is killed and catches up from a snapshot,
+// and when a port and a device fail and recover.
 func TestEtcd(t *testing.T) {
 	if _, err := os.Stat(binary); err != nil {
-		t.Fatalf("%v: make test-rdma puts it there", err)
+		t.Fatalf("%v: run this test with make test-rdma, which provides the binary", err)
 	}
 	c, err := cluster.New(t.Context(), cluster.Config{
 		Binary: binary, Args: append(timers, "--dv-fabrics=verbs,stream"), StartTimeout: 5 * time.Minute,
@@ -131,7 +132,7 @@ func TestEtcd(t *testing.T) {
 	begin := time.Now()
 	b.write(1)
 	t.Logf("%s was killed: the next write was acknowledged after %v", leader.Name, time.Since(begin))
-	b.write(200) // it needs a snapshot then
+	b.write(200) // enough that the old leader needs a snapshot
 	if err := leader.Restart(t.Context()); err != nil {
 		t.Fatalf("%v: %s", err, leader.LogTail())
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// TestRaftGroup: three members, each on a device of its own, apply the same entries, and every one that was acknowledged once.
+// TestRaftGroup checks that three members on separate devices apply the same entries, and each
+// acknowledged entry exactly once.
 func TestRaftGroup(t *testing.T) {
 	cfg := bench.DefaultRaft()
 	cfg.Ports, cfg.Members, cfg.InFlight, cfg.Scheme = []string{raftdv.FabricVerbs}, []int{3}, []int{8}, bench.BothSchemes

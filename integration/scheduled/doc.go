@@ -1,4 +1,5 @@
-// Package scheduled has the tests of docs/research/time-triggered.md that need a kernel: that marked datagrams leave in the windows
-// which taprio gives them, and that promises ahead shorten delivery between members that are apart. make test-long PKG=./integration/scheduled runs
-// them, the first in a virtual machine, the second as root.
+// Package scheduled contains the tests for docs/research/time-triggered.md that need a real kernel.
+// One checks in a virtual machine that marked datagrams leave within their taprio windows. The
+// other needs root, and checks that lookahead reduces the delivery latency between distant members.
+// Run them with make test-long PKG=./integration/scheduled.
 package scheduled

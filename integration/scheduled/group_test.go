@@ -21,9 +21,10 @@ import (
 
 const (
 	members = 3
-	// groupTimeout bounds the life of a group.
+	// groupTimeout bounds the lifetime of a group.
 	groupTimeout = 2 * time.Minute
-	// Pauses between messages are drawn from this range, so that they keep step with no beat or cycle.
+	// The pauses between messages are drawn from this range, so that they do not synchronize with
+	// heartbeats or taprio cycles.
 	minPause, maxPause = 5 * time.Millisecond, 20 * time.Millisecond
 )
 
@@ -32,7 +33,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// A group is all members, numbered from 0, on udp ports.
+// A group holds all members of an ordered group on UDP ports, indexed from 0.
 type group struct {
 	t       *testing.T
 	ctx     context.Context
@@ -40,7 +41,8 @@ type group struct {
 	members [members]*ordered.Group
 }
 
-// open returns a group whose members are all in one view. Its caller closes it. listen opens a member's port.
+// open returns a group whose members have all joined one view. The caller must close it. listen
+// opens a member's port.
 func open(t *testing.T, endpoint ordered.EndpointConfig, listen func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error)) *group {
 	t.Helper()
 	g := &group{t: t}
@@ -96,7 +98,8 @@ func (g *group) close() {
 	}
 }
 
-// send pauses, has a member send a small agreed message, and returns how long it took until each member received it.
+// send pauses, sends a small message with agreed delivery from one member, and returns each
+// member's delivery latency.
 func (g *group) send(from int) (took [members]time.Duration) {
 	g.t.Helper()
 	time.Sleep(minPause + rand.N(maxPause-minPause))

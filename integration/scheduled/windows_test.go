@@ -28,24 +28,27 @@ const (
 	// Member i has the i-th window of each cycle.
 	window = time.Millisecond
 	cycle  = members * window
-	// priority is the one that taprio maps to class 1.
+	// priority is the socket priority that taprio maps to traffic class 1.
 	priority = 3
-	// Class 1 may leave in the first window after the base time. Class 0 may always leave: chance alone puts a third of it there.
+	// Class 1 may be sent only in the first window after the base time. Class 0 may be sent at any
+	// time, so a third of it falls into that window by chance.
 	taprio = "qdisc replace dev host%d root taprio num_tc 2 map 0 0 0 1 0 0 0 0 0 0 0 0 0 0 0 0 queues 1@0 1@1 " +
 		"base-time %d sched-entry S 03 %d sched-entry S 01 %d clockid CLOCK_TAI"
 
 	messages = 600
-	// Shares of datagrams inside their windows.
+	// Bounds on the fraction of marked and unmarked datagrams that leave within their windows.
 	minMarked, maxUnmarked = 0.99, 0.5
 
-	// guestEnv is set in the virtual machine, whose life guestLimit bounds.
+	// guestEnv is set inside the virtual machine. guestLimit bounds the machine's lifetime.
 	guestEnv   = "RAFTDV_SCHEDULED_GUEST"
 	guestLimit = 10 * time.Minute
-	// captureBuffer holds all that a member sends, in bytes.
+	// captureBuffer is the size in bytes of the capture socket's buffer, which must hold all
+	// traffic of one member.
 	captureBuffer = 64 << 20
 )
 
-// TestMarkedDatagramsLeaveInTheirWindow: marked datagrams leave in their member's window, and others do not keep to it.
+// Marked datagrams must leave in their member's window. Unmarked datagrams are the negative
+// control.
 func TestMarkedDatagramsLeaveInTheirWindow(t *testing.T) {
 	if os.Getenv(guestEnv) == "" {
 		runInGuest(t)
@@ -59,14 +62,14 @@ func TestMarkedDatagramsLeaveInTheirWindow(t *testing.T) {
 		}
 	}
 	if share := shareInside(t, priority); share < minMarked {
-		t.Errorf("with the mark the share is %.4f, want at least %v", share, minMarked)
+		t.Errorf("the fraction of marked datagrams in their window is %.4f, want at least %v", share, minMarked)
 	}
 	if share := shareInside(t, 0); share >= maxUnmarked {
-		t.Errorf("without the mark the share is %.4f, want under %v", share, maxUnmarked)
+		t.Errorf("the fraction of unmarked datagrams in their window is %.4f, want under %v", share, maxUnmarked)
 	}
 }
 
-// runInGuest runs the test in a machine whose time does not depend on how busy this one is.
+// runInGuest reruns the test in a virtual machine whose clock does not depend on the host's load.
 func runInGuest(t *testing.T) {
 	self, err := os.Executable()
 	check(t, err)
@@ -86,7 +89,8 @@ func runInGuest(t *testing.T) {
 	}
 }
 
-// shareInside has members send in turns, and returns the share of all their datagrams that left in their windows.
+// shareInside sends messages from each member in turn, and returns the fraction of all datagrams
+// that left within their sender's window.
 func shareInside(t *testing.T, priority int) float64 {
 	var captures [members]int
 	for i := range captures {
@@ -119,7 +123,7 @@ func shareInside(t *testing.T, priority int) float64 {
 	return share
 }
 
-// capture returns a socket that keeps what passes the far end of a cable, with the kernel's timestamps.
+// capture returns a packet socket that records the traffic on a bridge port with kernel timestamps.
 func capture(t *testing.T, device string) int {
 	end, err := net.InterfaceByName(device)
 	check(t, err)
@@ -135,9 +139,10 @@ func networkOrder(v uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, v))
 }
 
-// departures returns when datagrams came out of the cable, on taprio's clock.
+// departures returns the times, on taprio's clock, at which the captured UDP datagrams left the
+// member.
 func departures(t *testing.T, capture int) (all []time.Duration) {
-	const protocol = 9 // where IPv4's header names it
+	const protocol = 9 // offset of the protocol field in an IPv4 header
 	stats, err := unix.GetsockoptTpacketStats(capture, unix.SOL_PACKET, unix.PACKET_STATISTICS)
 	check(t, err)
 	if stats.Drops > 0 {

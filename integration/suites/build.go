@@ -18,7 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/toolchain"
 )
 
-// The programs that tests of real processes run, as the tests call them.
+// Names under which the end-to-end tests expect to find their binaries.
 const (
 	progEtcd        = "etcd"
 	progEtcdctl     = "etcdctl"
@@ -26,22 +26,22 @@ const (
 	progLastRelease = "etcd-last-release"
 )
 
-// keepBuilds is how long a build that nobody uses is kept.
+// keepBuilds is how long an unused build is kept.
 const keepBuilds = 48 * time.Hour
 
-// A set is everything that the tests of one package run for one kind. It
-// never changes: a build that comes later makes another.
+// A buildSet holds the binaries that the tests of one package run for one kind. It is immutable,
+// and a later build creates a new set.
 type buildSet struct {
-	key  string // of the contents and the settings that reach them
-	dir  string // for -bin-dir; test programs with the server in them need none
-	test string // the test program
+	key  string // hash of the binaries and their settings
+	dir  string // value of -bin-dir; empty if the server is linked into the test binary
+	test string // path of the test binary
 }
 
-// A builder builds each program once. The caller holds the workspace's lock.
+// A builder builds each binary once. The caller must hold the workspace's lock.
 type builder struct {
 	*workspace
 	logf func(format string, args ...any)
-	kept map[string]string // from what the go command wrote to the copy of it
+	kept map[string]string // maps a build output to its copy in the store
 	sets map[string]buildSet
 }
 
@@ -49,7 +49,7 @@ func newBuilder(w *workspace, say func(string, ...any)) *builder {
 	return &builder{workspace: w, logf: say, kept: map[string]string{}, sets: map[string]buildSet{}}
 }
 
-// set builds and returns what a package's tests need for a kind.
+// set builds and returns the binaries that a package's tests need for a kind.
 func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (buildSet, error) {
 	id := s.name + "\x00" + pkg + "\x00" + string(k)
 	if have, ok := b.sets[id]; ok {
@@ -81,22 +81,23 @@ func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (buildS
 	return made, nil
 }
 
-// hookSymbol is in every program whose server has our transport.
+// hookSymbol occurs in every binary that links the dv transport.
 const hookSymbol = "github.com/raftdv/dv/raftdv/etcdhook.New"
 
-// checkKind makes sure that two different things are compared.
+// checkKind verifies that a binary contains the dv transport exactly if k is dv, so that the
+// comparison is meaningful.
 func checkKind(program string, k kind) error {
 	text, err := os.ReadFile(program)
 	if err != nil {
 		return err
 	}
 	if hooked := bytes.Contains(text, []byte(hookSymbol)); hooked != (k == dv) {
-		return fmt.Errorf("%s was built as %s, but has our transport: %v", filepath.Base(program), k, hooked)
+		return fmt.Errorf("%s was built as %s, but the presence of the dv transport is %v", filepath.Base(program), k, hooked)
 	}
 	return nil
 }
 
-// testProgram builds a package's tests. One that has no server in it serves
+// testProgram builds a package's test binary. A binary that does not link the server is shared by
 // both kinds.
 func (b *builder) testProgram(ctx context.Context, s *suite, pkg string, k kind) (string, error) {
 	sub, mod := "any", stock
@@ -118,8 +119,8 @@ func (b *builder) testProgram(ctx context.Context, s *suite, pkg string, k kind)
 	return b.build(ctx, out, b.root, append(args, "-o", out, testsModule+"/"+pkg))
 }
 
-// overlay writes the suite's edits of the test module, and what the go command
-// has to know of them.
+// overlay applies the suite's edits to copies of the affected files, and returns the path of a file
+// for the go command's -overlay flag.
 func (b *builder) overlay(s *suite) (string, error) {
 	dir := filepath.Join(b.dir, "overlay-"+s.name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -128,12 +129,12 @@ func (b *builder) overlay(s *suite) (string, error) {
 	replace := map[string]string{}
 	for i, e := range s.edits {
 		from := filepath.Join(b.tests, filepath.FromSlash(e.file))
-		text, err := os.ReadFile(cmp.Or(replace[from], from)) // it may have an edit already
+		text, err := os.ReadFile(cmp.Or(replace[from], from)) // an earlier edit may have changed the same file
 		if err != nil {
 			return "", err
 		}
 		if !bytes.Contains(text, []byte(e.old)) {
-			return "", fmt.Errorf("%s has no %q any more: correct the edits of suite %s", e.file, e.old, s.name)
+			return "", fmt.Errorf("%s no longer contains %q: update the edits of suite %s", e.file, e.old, s.name)
 		}
 		to := filepath.Join(dir, fmt.Sprintf("%d-%s", i, path.Base(e.file)))
 		if err := os.WriteFile(to, bytes.ReplaceAll(text, []byte(e.old), []byte(e.new)), 0o644); err != nil {
@@ -149,7 +150,7 @@ func (b *builder) overlay(s *suite) (string, error) {
 	return file, os.WriteFile(file, text, 0o644)
 }
 
-// programs returns, by the names that tests use, what they run.
+// programs builds the binaries that end-to-end tests run, and returns their paths by name.
 func (b *builder) programs(ctx context.Context, s *suite, k kind) (map[string]string, error) {
 	server := serverModule
 	if k == dv {
@@ -182,8 +183,8 @@ func (b *builder) programs(ctx context.Context, s *suite, k kind) (map[string]st
 	return have, err
 }
 
-// lastRelease builds the previous minor version in a module of its own, which
-// holds its own dependencies.
+// lastRelease builds the previous minor version of etcd in a separate module, so that it uses its
+// own dependencies.
 func (b *builder) lastRelease(ctx context.Context) (string, error) {
 	mod := filepath.Join(b.dir, "last-"+lastRelease)
 	if _, err := os.Stat(filepath.Join(mod, "go.sum")); err != nil {
@@ -202,14 +203,14 @@ func (b *builder) lastRelease(ctx context.Context) (string, error) {
 	return b.build(ctx, out, mod, []string{"build", "-trimpath", "-buildvcs=false", "-o", out, serverModule})
 }
 
-// build runs the go command, which does nothing for what is up to date, and
-// returns a copy of the result that later builds leave alone.
+// build runs the go command, which skips up-to-date targets, and returns a copy of the output that
+// later builds do not overwrite.
 func (b *builder) build(ctx context.Context, out, from string, args []string) (string, error) {
 	if path, ok := b.kept[out]; ok {
 		return path, nil
 	}
 	if _, err := os.Stat(out); err != nil {
-		b.logf("building %s (a first build compiles all of etcd: some minutes)", filepath.Base(out))
+		b.logf("building %s (the first build compiles all of etcd and takes a few minutes)", filepath.Base(out))
 	}
 	if err := os.MkdirAll(filepath.Dir(out), 0o755); err != nil {
 		return "", err
@@ -222,12 +223,12 @@ func (b *builder) build(ctx context.Context, out, from string, args []string) (s
 	return path, err
 }
 
-// identity says what a kept program is, wherever the workspace lies.
+// identity returns a name for a stored binary that does not depend on the workspace's location.
 func (b *builder) identity(path string) string { return strings.TrimPrefix(path, b.storeDir()) }
 
 func (b *builder) storeDir() string { return filepath.Join(b.dir, "store") }
 
-// keep copies a program into a folder that is named by its contents.
+// keep copies a binary into a directory that is named after its hash.
 func (b *builder) keep(out string) (string, error) {
 	sum, err := fileHash(out)
 	if err != nil {
@@ -260,7 +261,7 @@ func (b *builder) keep(out string) (string, error) {
 	return path, os.Rename(into, dir)
 }
 
-// binDir makes a folder that holds programs under the names that tests use.
+// binDir creates a directory that contains the binaries under the names that tests expect.
 func (b *builder) binDir(programs map[string]string) (string, error) {
 	var parts []string
 	for _, name := range []string{progEtcd, progEtcdctl, progEtcdutl, progLastRelease} {
@@ -287,7 +288,7 @@ func (b *builder) binDir(programs map[string]string) (string, error) {
 	return dir, os.Rename(into, dir)
 }
 
-// removeOld removes builds that were not used for a while.
+// removeOld removes builds that have not been used for keepBuilds.
 func (b *builder) removeOld() {
 	entries, _ := os.ReadDir(b.storeDir())
 	for _, e := range entries {
@@ -298,7 +299,7 @@ func (b *builder) removeOld() {
 	}
 }
 
-// touch marks a folder as used. It fails if there is none.
+// touch marks a directory as recently used. It fails if the directory does not exist.
 func touch(dir string) error {
 	now := time.Now()
 	return os.Chtimes(dir, now, now)
@@ -317,7 +318,7 @@ func fileHash(path string) (string, error) {
 	return hex.EncodeToString(h.Sum(nil))[:keyLength], nil
 }
 
-// keyLength hex digits name a build.
+// keyLength is the number of hex digits in a build's key.
 const keyLength = 16
 
 func digest(parts []string) string {
@@ -330,7 +331,7 @@ func digest(parts []string) string {
 
 const dvEnvPrefix = "ETCD_DV_"
 
-// dvSettings are the variables that configure the transport. Stock gets none.
+// dvSettings returns the ETCD_DV_* variables of this process for dv, and nil for stock etcd.
 func dvSettings(k kind) []string {
 	if k == stock {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// An edit that no longer fits must not be left out in silence.
+// An edit that no longer applies must be an error, and must not be skipped silently.
 func TestOverlayAppliesEditsAndRejectsStaleOnes(t *testing.T) {
 	b := &builder{workspace: &workspace{dir: t.TempDir(), tests: t.TempDir()}}
 	from := filepath.Join(b.tests, "x.go")
@@ -30,10 +30,10 @@ func TestOverlayAppliesEditsAndRejectsStaleOnes(t *testing.T) {
 	if got, _ := os.ReadFile(o.Replace[from]); string(got) != "a(false); a(false)" {
 		t.Errorf("%s: %q", text, got)
 	}
-	if _, err := b.overlay(&suite{name: "s", edits: []edit{{"x.go", "b(true)", ""}}}); err == nil || !strings.Contains(err.Error(), "x.go has no") {
-		t.Errorf("an edit that does not fit: %v", err)
+	if _, err := b.overlay(&suite{name: "s", edits: []edit{{"x.go", "b(true)", ""}}}); err == nil || !strings.Contains(err.Error(), "x.go no longer contains") {
+		t.Errorf("overlay() with a stale edit = %v, want an error that names the file", err)
 	}
 	if _, err := b.overlay(&suite{name: "s", edits: []edit{{"y.go", "b", ""}}}); err == nil {
-		t.Error("a file that is not there was edited")
+		t.Error("overlay() succeeded for a missing file")
 	}
 }

@@ -16,31 +16,30 @@ const (
 
 var bothKinds = []kind{stock, dv}
 
-// A suite is a set of packages of etcd's test module that are built and run
-// in one way.
+// A suite is a set of packages of etcd's test module that are built and run in the same way.
 type suite struct {
 	name  string
 	about string
-	// pkgs are folders of the test module. The first gives the suite its name.
+	// pkgs lists directories of the test module. The first is the suite's main package.
 	pkgs []string
 	tags string
 	env  []string
-	// linked: the server is part of the test program, which is then built once
-	// for each kind. Otherwise the tests run the programs of a folder.
+	// linked is set if the server is linked into the test binary, which is then built once per
+	// kind. Otherwise the tests run separate binaries from a directory.
 	linked bool
-	// lastRelease: the folder of programs has the previous minor version too.
+	// lastRelease is set if the tests also need a binary of the previous minor version.
 	lastRelease bool
-	// optional suites run only when they are named.
+	// optional is set if the suite runs only when it is requested by name.
 	optional bool
-	// edits of the test module that hold for this suite alone.
+	// edits lists changes to the test module that apply only to this suite.
 	edits []edit
 	// timeout bounds each test.
 	timeout time.Duration
-	// tests is nil where every test of the packages is run as it is.
+	// tests generates the tests to run. If it is nil, all tests of the packages are run.
 	tests func(*suite, config) []test
 }
 
-// An edit replaces a text wherever it stands in a file of the test module.
+// An edit replaces every occurrence of a string in a file of the test module.
 type edit struct{ file, old, new string }
 
 const (
@@ -49,18 +48,17 @@ const (
 	robustnessTimeout = 10 * time.Minute
 )
 
-// minimalEnv selects the smaller of the two matrices that package common has
-// for real processes.
+// minimalEnv selects the smaller of the two end-to-end test matrices in package common.
 const minimalEnv = "E2E_TEST_MINIMAL=true"
 
 // catalog lists all suites in the order in which they run.
 var catalog = []*suite{
 	{
-		name: "integration", about: "clusters within one process",
+		name: "integration", about: "in-process clusters",
 		pkgs: []string{"integration"}, linked: true, timeout: linkedTimeout,
 	},
 	{
-		name: "clientv3", about: "the client against clusters within one process",
+		name: "clientv3", about: "the client against in-process clusters",
 		pkgs: []string{
 			"integration/clientv3", "integration/clientv3/concurrency", "integration/clientv3/connectivity",
 			"integration/clientv3/examples", "integration/clientv3/experimental/recipes", "integration/clientv3/lease",
@@ -70,24 +68,24 @@ var catalog = []*suite{
 	},
 	{
 		name: "other", about: "embedding, snapshots and the gRPC proxy",
-		// integration/v2store is left out: it links no server.
+		// integration/v2store is omitted because it does not link the server.
 		pkgs:   []string{"integration/embed", "integration/snapshot", "integration/proxy/grpcproxy"},
 		linked: true, timeout: linkedTimeout,
 	},
 	{
-		name: "common-integration", about: "the shared tests, within one process",
+		name: "common-integration", about: "the common tests on in-process clusters",
 		pkgs: []string{"common"}, tags: "integration", linked: true, timeout: linkedTimeout,
 	},
 	{
-		name: "common-e2e", about: "the shared tests, real processes, the small matrix",
+		name: "common-e2e", about: "the common tests on real processes, with the small matrix",
 		pkgs: []string{"common"}, tags: "e2e", env: []string{minimalEnv}, lastRelease: true, timeout: processTimeout,
 	},
 	{
-		name: "e2e", about: "real processes",
+		name: "e2e", about: "end-to-end tests on real processes",
 		pkgs: []string{"e2e"}, tags: "e2e", lastRelease: true, timeout: processTimeout,
 	},
 	{
-		name: "common-e2e-full", about: "the shared tests, real processes, with automatic TLS and mixed versions",
+		name: "common-e2e-full", about: "the common tests on real processes, with automatic TLS and mixed versions",
 		pkgs: []string{"common"}, tags: "e2e", lastRelease: true, optional: true, timeout: processTimeout,
 	},
 	{
@@ -105,7 +103,7 @@ func suiteByName(name string) *suite {
 	return nil
 }
 
-// label names a package of the suite in test names.
+// label returns the prefix that identifies a package of the suite in test IDs.
 func (s *suite) label(pkg string) string {
 	if pkg == s.pkgs[0] && s.name != "other" {
 		return s.name
@@ -113,7 +111,7 @@ func (s *suite) label(pkg string) string {
 	return s.name + "/" + path.Base(pkg)
 }
 
-// program is the file name of a package's test program.
+// program returns the file name of a package's test binary.
 func (s *suite) program(pkg string) string {
 	name := strings.ReplaceAll(pkg, "/", "_")
 	if s.tags != "" {
@@ -126,16 +124,15 @@ func (s *suite) program(pkg string) string {
 // by retrying. They run with --dv-retry=off.
 var expectsLeaderChanged = map[string]bool{"TestDropReadUnderNetworkPartition": true}
 
-// A test is the unit that is run, in a process of its own, and that results
-// are kept of.
+// A test is the unit of execution. Each runs in its own process and has its own stored results.
 type test struct {
 	suite *suite
 	pkg   string
 	name  string
-	run   string   // for -test.run
-	group string   // of tests that are counted together besides
-	env   []string // besides the suite's
+	run   string   // value of -test.run
+	group string   // optional group for additional counts in the summary
+	env   []string // added to the suite's environment
 }
 
-// id is unique among all tests.
+// id returns a name that is unique among all tests.
 func (t test) id() string { return t.suite.label(t.pkg) + "." + t.name }

@@ -21,11 +21,11 @@ const (
 	maxJobs       = 64
 )
 
-// config is what the command line asks for.
+// config holds the parsed command line.
 type config struct {
-	root   string // folder of the main module
-	build  string // for what is generated and built
-	cache  string // for results
+	root   string // directory of the main module
+	build  string // directory for generated files and binaries
+	cache  string // directory for results
 	suites []string
 	preset string
 	kinds  []kind
@@ -33,8 +33,8 @@ type config struct {
 	shard  shard
 
 	jobs        int
-	testTimeout time.Duration // 0: the suite's
-	limit       time.Duration // 0: none
+	testTimeout time.Duration // 0 means the suite's default
+	limit       time.Duration // 0 means no limit
 	reruns      int
 	runs        int
 	pinned      bool
@@ -43,7 +43,7 @@ type config struct {
 	action action
 }
 
-// An action is what to do besides, or instead of, running.
+// An action selects whether to run the tests, list them, or report stored results.
 type action int
 
 const (
@@ -55,8 +55,8 @@ const (
 // A shard is part i of n, counted from 1.
 type shard struct{ i, n int }
 
-// includes says whether the shard has the k-th test. Every test is in exactly
-// one of n shards.
+// includes reports whether the shard contains the k'th test. Every test is in exactly one of the n
+// shards.
 func (s shard) includes(k int) bool { return s.n <= 1 || k%s.n == s.i-1 }
 
 func parseShard(text string) (shard, error) {
@@ -67,12 +67,12 @@ func parseShard(text string) (shard, error) {
 	i, err1 := strconv.Atoi(a)
 	n, err2 := strconv.Atoi(b)
 	if !ok || err1 != nil || err2 != nil || i < 1 || n < 1 || i > n {
-		return shard{}, fmt.Errorf("--shard=%q: write i/n with 1 <= i <= n, like 1/4", text)
+		return shard{}, fmt.Errorf("invalid --shard=%q: use i/n with 1 <= i <= n, such as 1/4", text)
 	}
 	return shard{i, n}, nil
 }
 
-// A commandLine holds what is written as text and checked afterwards.
+// A commandLine holds the raw flag values that need further parsing.
 type commandLine struct {
 	suites, binary, only, shard string
 	list, report                bool
@@ -84,26 +84,26 @@ func (c *config) flags(out io.Writer) (*flag.FlagSet, *commandLine) {
 	fs.SetOutput(out)
 	fs.Usage = func() { usage(out, fs) }
 	fs.StringVar(&c.root, "root", "..", "root directory of the repository")
-	fs.StringVar(&c.build, "build", "", "folder for what is generated and built (default ROOT/.build/suites)")
-	fs.StringVar(&c.cache, "cache", os.Getenv(cacheEnv), "folder for results (default raftdv-suites in the user's cache folder; also "+cacheEnv+")")
-	fs.StringVar(&cl.suites, "suite", "", "comma separated suites, or all (default: all that are not optional)")
-	fs.StringVar(&c.preset, "preset", "", "smoke: the tests that say most about the transport in a few minutes")
+	fs.StringVar(&c.build, "build", "", "directory for generated files and binaries (default ROOT/.build/suites)")
+	fs.StringVar(&c.cache, "cache", os.Getenv(cacheEnv), "directory for results (default raftdv-suites in the user's cache directory; also "+cacheEnv+")")
+	fs.StringVar(&cl.suites, "suite", "", "comma-separated list of suites, or all (default: all that are not optional)")
+	fs.StringVar(&c.preset, "preset", "", "smoke: run only the tests most relevant to the transport, in a few minutes")
 	fs.StringVar(&cl.binary, "binary", "both", "stock, dv or both")
-	fs.StringVar(&cl.only, "only", "", "regexp: only tests whose name, as --list prints it, matches")
-	fs.StringVar(&cl.shard, "shard", "", "i/n: only the i-th of n parts")
-	fs.IntVar(&c.jobs, "jobs", 1, "tests at a time; more than 1 needs network namespaces")
-	fs.DurationVar(&c.testTimeout, "test-timeout", 0, "limit of each test (default: the suite's)")
-	fs.DurationVar(&c.limit, "limit", 0, "end after this long, with what was done (default: no limit)")
-	fs.IntVar(&c.reruns, "reruns", defaultReruns, "how often a test that failed is run again, alone, on both binaries")
-	fs.IntVar(&c.runs, "runs", defaultRuns, "how many runs the robustness suite has")
-	fs.BoolVar(&c.pinned, "pinned", false, "clients of the robustness suite talk to two members only")
-	fs.BoolVar(&c.fresh, "fresh", false, "run everything, whatever results there are")
-	fs.BoolVar(&cl.list, "list", false, "print the selected tests and run none")
-	fs.BoolVar(&cl.report, "report", false, "print the table of the results there are and run none")
+	fs.StringVar(&cl.only, "only", "", "run only tests whose name, as printed by --list, matches this regular expression")
+	fs.StringVar(&cl.shard, "shard", "", "i/n: run only the i-th of n shards")
+	fs.IntVar(&c.jobs, "jobs", 1, "number of tests to run in parallel; more than 1 needs network namespaces")
+	fs.DurationVar(&c.testTimeout, "test-timeout", 0, "timeout of each test (default: the suite's timeout)")
+	fs.DurationVar(&c.limit, "limit", 0, "stop after this long and report the results so far (default: no limit)")
+	fs.IntVar(&c.reruns, "reruns", defaultReruns, "how often a failed test is rerun in isolation on both binaries")
+	fs.IntVar(&c.runs, "runs", defaultRuns, "number of runs of the robustness suite")
+	fs.BoolVar(&c.pinned, "pinned", false, "connect the clients of the robustness suite to only two members")
+	fs.BoolVar(&c.fresh, "fresh", false, "rerun all tests, ignoring stored results")
+	fs.BoolVar(&cl.list, "list", false, "list the selected tests without running them")
+	fs.BoolVar(&cl.report, "report", false, "print the table of stored results without running any test")
 	return fs, &cl
 }
 
-// parseConfig returns all faults of the arguments at once, or flag.ErrHelp.
+// parseConfig parses the arguments. It returns all errors in them, or flag.ErrHelp.
 func parseConfig(args []string, out io.Writer) (c config, err error) {
 	fs, cl := c.flags(out)
 	if err := fs.Parse(args); err != nil {
@@ -159,7 +159,7 @@ func parseKinds(text string) ([]kind, error) {
 func oneAction(list, report bool) (action, error) {
 	switch {
 	case list && report:
-		return actionRun, errors.New("--list and --report exclude each other: give one")
+		return actionRun, errors.New("--list and --report are mutually exclusive")
 	case list:
 		return actionList, nil
 	case report:
@@ -168,7 +168,7 @@ func oneAction(list, report bool) (action, error) {
 	return actionRun, nil
 }
 
-// parseSuites returns names in the order of the catalog.
+// parseSuites returns the names of the selected suites in catalog order.
 func parseSuites(text, preset string) ([]string, error) {
 	if preset != "" {
 		return presetSuites(text, preset)
@@ -177,7 +177,7 @@ func parseSuites(text, preset string) ([]string, error) {
 	asked := strings.Split(text, ",")
 	for _, name := range asked {
 		if text != "" && name != "all" && suiteByName(name) == nil {
-			errs = append(errs, fmt.Errorf("--suite: there is no %q: see --help", name))
+			errs = append(errs, fmt.Errorf("--suite: unknown suite %q: see --help", name))
 		}
 	}
 	var names []string
@@ -191,10 +191,10 @@ func parseSuites(text, preset string) ([]string, error) {
 
 func presetSuites(text, preset string) ([]string, error) {
 	if preset != "smoke" {
-		return nil, fmt.Errorf("--preset=%q is unknown: the only one is smoke", preset)
+		return nil, fmt.Errorf("unknown --preset=%q: the only preset is smoke", preset)
 	}
 	if text != "" {
-		return nil, errors.New("--preset and --suite exclude each other: give one")
+		return nil, errors.New("--preset and --suite are mutually exclusive")
 	}
 	var names []string
 	for _, s := range catalog {
@@ -222,7 +222,7 @@ func (c *config) bounds() error {
 	return errors.Join(errs...)
 }
 
-// locate makes all folders absolute.
+// locate applies the default directories and makes all paths absolute.
 func (c *config) locate() (err error) {
 	if c.root, err = filepath.Abs(c.root); err != nil {
 		return err
@@ -233,7 +233,7 @@ func (c *config) locate() (err error) {
 	if c.cache == "" {
 		dir, err := os.UserCacheDir()
 		if err != nil {
-			return fmt.Errorf("there is no folder for results: %w: say --cache", err)
+			return fmt.Errorf("find a directory for results: %w: specify one with --cache", err)
 		}
 		c.cache = filepath.Join(dir, "raftdv-suites")
 	}

@@ -19,14 +19,14 @@ func TestConfigDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.build != "/m/.build/suites" || c.cache != "/cache/raftdv-suites" || !slices.Equal(c.kinds, bothKinds) || c.reruns != 3 || c.runs != 40 {
-		t.Errorf("defaults %+v", c)
+		t.Errorf("unexpected defaults: %+v", c)
 	}
 	if slices.Contains(c.suites, "robustness") || !slices.Contains(c.suites, "e2e") {
-		t.Errorf("suites %q", c.suites)
+		t.Errorf("default suites = %q, want e2e but not robustness", c.suites)
 	}
 	t.Setenv(cacheEnv, "/elsewhere")
 	if c, _ := parseConfig(nil, io.Discard); c.cache != "/elsewhere" {
-		t.Errorf("cache %q", c.cache)
+		t.Errorf("cache = %q, want /elsewhere", c.cache)
 	}
 }
 
@@ -38,14 +38,14 @@ func TestConfigReportsAllErrors(t *testing.T) {
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, part := range []string{"nosuch", "--binary", "--shard", "--only", "--jobs", "--reruns", "--runs", "--limit", "exclude each other", `"more"`} {
+	for _, part := range []string{"nosuch", "--binary", "--shard", "--only", "--jobs", "--reruns", "--runs", "--limit", "mutually exclusive", `"more"`} {
 		if !strings.Contains(err.Error(), part) {
-			t.Errorf("says nothing of %s:\n%v", part, err)
+			t.Errorf("the error does not mention %s:\n%v", part, err)
 		}
 	}
 	for _, args := range [][]string{{"--preset", "big"}, {"--preset", "smoke", "--suite", "e2e"}} {
 		if _, err := parseConfig(args, io.Discard); err == nil {
-			t.Errorf("%q accepted", args)
+			t.Errorf("invalid arguments %q were accepted", args)
 		}
 	}
 }
@@ -63,7 +63,6 @@ func TestParseSuitesSelectsSuites(t *testing.T) {
 	}
 }
 
-// TestShardsPartitionTestsEvenly: the parts of any number of shards are a partition, and even.
 func TestShardsPartitionTestsEvenly(t *testing.T) {
 	s := &suite{name: "s", pkgs: []string{"s"}}
 	var tests []test
@@ -87,13 +86,13 @@ func TestShardsPartitionTestsEvenly(t *testing.T) {
 		}
 		for _, one := range tests {
 			if seen[one.id()] != 1 {
-				t.Errorf("%d shards: %s is in %d", n, one.id(), seen[one.id()])
+				t.Errorf("with %d shards, %s is in %d of them, want 1", n, one.id(), seen[one.id()])
 			}
 		}
 	}
 	for _, bad := range []string{"0/2", "3/2", "1", "a/b", "1/0", "-1/2"} {
 		if _, err := parseShard(bad); err == nil {
-			t.Errorf("%q accepted", bad)
+			t.Errorf("invalid shard %q was accepted", bad)
 		}
 	}
 }
@@ -104,7 +103,7 @@ func TestIDsAreUnique(t *testing.T) {
 		for _, pkg := range s.pkgs {
 			id := test{suite: s, pkg: pkg, name: "TestX"}.id()
 			if seen[id] {
-				t.Errorf("%s twice", id)
+				t.Errorf("duplicate test ID %s", id)
 			}
 			seen[id] = true
 		}
@@ -130,12 +129,11 @@ func TestPresetRejectsMissingTest(t *testing.T) {
 	}
 	gone := tests[0]
 	if err := presetExists("smoke", tests[1:]); err == nil || !strings.Contains(err.Error(), gone.name) {
-		t.Errorf("%v: does not name %s", err, gone.name)
+		t.Errorf("presetExists() = %v, want an error that names %s", err, gone.name)
 	}
 }
 
-// TestRobustnessRunsCoverAllVariants: the runs meet every pair of fault and traffic, and
-// every case.
+// The runs must cover every combination of fault and traffic profile, and every regression case.
 func TestRobustnessRunsCoverAllVariants(t *testing.T) {
 	s := suiteByName("robustness")
 	pairs, names := map[string]bool{}, map[string]bool{}
@@ -149,28 +147,27 @@ func TestRobustnessRunsCoverAllVariants(t *testing.T) {
 	}
 	for _, r := range robustnessRuns(s, config{runs: 40, pinned: true}) {
 		if !slices.Contains(r.env, pinnedEnv+"=1") || names[r.id()] {
-			t.Errorf("%s with %q: its clients are at all members, or its results are those of another run", r.id(), r.env)
+			t.Errorf("pinned run %s with environment %q is not pinned, or has the ID of an unpinned run", r.id(), r.env)
 		}
 	}
-	// More runs are added to those that there are.
+	// Increasing the number of runs must not change the earlier ones.
 	a, b := robustnessRuns(s, config{runs: 5}), robustnessRuns(s, config{runs: 50})
 	for i := range a {
 		if a[i].id() != b[i].id() {
-			t.Errorf("run %d is %s of 5 and %s of 50", i, a[i].id(), b[i].id())
+			t.Errorf("run %d is %s with 5 runs but %s with 50", i, a[i].id(), b[i].id())
 		}
 	}
 }
 
-// TestInjectedFileSupportsEveryFault: every fault that a run names is one that the file
-// added to the test module knows.
+// The file that is added to the test module must support every fault that a run can select.
 func TestInjectedFileSupportsEveryFault(t *testing.T) {
 	for _, f := range robustnessFaults {
 		if !strings.Contains(string(failpointChoice), `"`+f+`":`) {
-			t.Errorf("the added file does not know %q", f)
+			t.Errorf("the injected file does not support the fault %q", f)
 		}
 	}
 	if !strings.Contains(string(failpointChoice), `"`+failpointEnv+`"`) {
-		t.Errorf("the added file does not read %s", failpointEnv)
+		t.Errorf("the injected file does not read %s", failpointEnv)
 	}
 }
 
@@ -186,7 +183,7 @@ func TestStoreSurvivesTruncatedLine(t *testing.T) {
 	if err := st.add(want[0]); err != nil {
 		t.Fatal(err)
 	}
-	// A write that was cut off costs that line and no other.
+	// A truncated write must lose only its own line.
 	f, err := os.OpenFile(st.path("s", "k"), os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -210,8 +207,8 @@ func TestStoreSurvivesTruncatedLine(t *testing.T) {
 	}
 }
 
-// TestKeepStoresBinariesByContent: a kept program does not change when its source does, and equal
-// programs are one.
+// A stored binary must not change when its source file does, and identical binaries must share one
+// copy.
 func TestKeepStoresBinariesByContent(t *testing.T) {
 	dir := t.TempDir()
 	b := newBuilder(&workspace{dir: dir}, t.Logf)
@@ -229,10 +226,10 @@ func TestKeepStoresBinariesByContent(t *testing.T) {
 	}
 	one, two, again := keep("one"), keep("two"), keep("one")
 	if one == two || one != again {
-		t.Errorf("kept as %s, %s, %s", one, two, again)
+		t.Errorf("stored as %s, %s and %s, want only the first and last to be equal", one, two, again)
 	}
 	if text, _ := os.ReadFile(one); string(text) != "one" {
-		t.Errorf("%s holds %q", one, text)
+		t.Errorf("%s contains %q, want \"one\"", one, text)
 	}
 	a, err := b.binDir(map[string]string{progEtcd: one})
 	if err != nil {
@@ -240,25 +237,23 @@ func TestKeepStoresBinariesByContent(t *testing.T) {
 	}
 	other, err := b.binDir(map[string]string{progEtcd: two})
 	if err != nil || a == other {
-		t.Errorf("two folders: %s and %s, %v", a, other, err)
+		t.Errorf("binDir() returned %s and %s (error %v), want different directories", a, other, err)
 	}
 	if text, _ := os.ReadFile(filepath.Join(a, progEtcd)); string(text) != "one" {
-		t.Errorf("etcd of %s holds %q", a, text)
+		t.Errorf("etcd in %s contains %q, want \"one\"", a, text)
 	}
 	b.removeOld()
 	if !exists(one) || !exists(a) {
-		t.Error("what is in use was removed")
+		t.Error("removeOld() removed a recently used build")
 	}
 	old := time.Now().Add(-keepBuilds - time.Minute)
 	os.Chtimes(filepath.Dir(two), old, old)
 	b.removeOld()
 	if exists(two) || !exists(one) {
-		t.Error("only what nobody used should be removed")
+		t.Error("removeOld() did not remove exactly the unused build")
 	}
 }
 
-// TestCheckKindDetectsWrongBinary: a program that has our transport is no stock, and one that
-// has not is no dv.
 func TestCheckKindDetectsWrongBinary(t *testing.T) {
 	for text, is := range map[string]kind{"xx" + hookSymbol + "yy": dv, "anything else": stock} {
 		path := filepath.Join(t.TempDir(), "etcd")
@@ -267,7 +262,7 @@ func TestCheckKindDetectsWrongBinary(t *testing.T) {
 		}
 		for _, k := range bothKinds {
 			if err := checkKind(path, k); (err == nil) != (k == is) {
-				t.Errorf("a program of %s taken for %s: %v", is, k, err)
+				t.Errorf("checkKind() of a %s binary as %s = %v", is, k, err)
 			}
 		}
 	}
@@ -276,10 +271,10 @@ func TestCheckKindDetectsWrongBinary(t *testing.T) {
 func TestDVSettingsApplyOnlyToDV(t *testing.T) {
 	t.Setenv("ETCD_DV_MODE", "off")
 	if got := dvSettings(dv); !slices.Equal(got, []string{"ETCD_DV_MODE=off"}) {
-		t.Errorf("dv gets %q", got)
+		t.Errorf("dvSettings(dv) = %q, want ETCD_DV_MODE=off", got)
 	}
 	if got := dvSettings(stock); got != nil {
-		t.Errorf("stock gets %q", got)
+		t.Errorf("dvSettings(stock) = %q, want nil", got)
 	}
 }
 
@@ -294,12 +289,12 @@ func TestCopyTreeFiltersFilesAndKeepsLinks(t *testing.T) {
 	}
 	text, err := os.ReadFile(filepath.Join(dst, "link"))
 	if err != nil || string(text) != "crt" {
-		t.Errorf("link leads to %q, %v", text, err)
+		t.Errorf("reading through the link returned %q, %v", text, err)
 	}
 	if exists(filepath.Join(dst, "x.go")) || !exists(filepath.Join(dst, "a", "b")) {
 		t.Error("the wrong files were copied")
 	}
 	if err := os.WriteFile(filepath.Join(dst, "a", "new"), nil, 0o644); err != nil {
-		t.Errorf("the copy cannot be changed: %v", err)
+		t.Errorf("the copy is not writable: %v", err)
 	}
 }

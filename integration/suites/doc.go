@@ -1,64 +1,57 @@
-// Suites runs etcd's own tests against stock etcd and against etcd-dv, and
-// compares.
+// Suites runs etcd's own tests against stock etcd and etcd-dv, and compares the results.
 //
-//	go run -C integration ./suites                        # all, both binaries: two hours the first time
-//	go run -C integration ./suites --preset smoke         # a few minutes
+//	go run -C integration ./suites                  # all suites on both binaries; two hours the first time
+//	go run -C integration ./suites --preset smoke   # a few minutes
 //	go run -C integration ./suites --suite e2e --only 'TestMemberReplace|TestCtlV3Member'
-//	go run -C integration ./suites --shard 1/4            # one of four machines, or of four days
+//	go run -C integration ./suites --shard 1/4      # a quarter of the tests
 //	go run -C integration ./suites --suite robustness --binary dv --runs 40
 //	go run -C integration ./suites --list; … --report; … --help
 //
-// # What it runs
+// # Building
 //
-// The modules tests, etcdctl and etcdutl come from the module proxy at the
-// version of the server in go.mod. The test module is copied to an ignored
-// folder (ROOT/.build/suites) and adapted there: one file that needs an
-// unpublished module is dropped, links to the certificates are restored, and
-// the robustness tests learn to take their fault from a variable. Suites
-// whose server runs within the test program are built twice, once with the
-// released server and once with the server of internal/patch; the others are
-// built once and are given a folder with etcd, etcdctl, etcdutl and the
-// previous minor version. Both kinds are built from the same dependencies,
-// without paths and revisions: equal code is an equal program, wherever it
-// was checked out.
+// The modules tests, etcdctl and etcdutl are downloaded at the version of the server in go.mod. The
+// test module is copied to ROOT/.build/suites and adapted there. One file that needs an unpublished
+// module is removed, symbolic links to the certificates are restored, and the robustness tests are
+// changed to read their fault from an environment variable.
 //
-// Every test has a process of its own, in a network namespace of its own
-// where the machine allows it (as root, or by user namespaces), so that fixed
-// ports never meet, nothing leaves the machine, and the tests that look for
-// the host's address find one. ETCD_DV_* variables of the caller reach dv and
-// nothing else of the kind reaches anything.
+// Suites that link the server into the test binary are built twice, with the released server and
+// with the one that internal/patch produces. The other suites are built once, and run against a
+// directory that contains etcd, etcdctl, etcdutl and the previous minor version. Both kinds are
+// built from the same dependencies and without paths or VCS information, so the same code yields
+// the same binary in every checkout.
+//
+// Each test runs in its own process and, as root or with user namespaces, in its own network
+// namespace. Fixed ports therefore never conflict, no traffic leaves the machine, and tests that
+// look for the host's address find one. The caller's ETCD_DV_* variables are passed to etcd-dv, and
+// all other etcd variables are removed.
 //
 // # Results
 //
-// Results are JSON lines in the user's cache folder (--cache,
-// RAFTDV_SUITES_CACHE), by suite and by a key over everything that the test
-// runs: programs and settings. What passed or was skipped under a key is not
-// run again, so that an interrupted run goes on where it was, a second
-// checkout reuses what stock did in the first, and a change of the transport
-// runs dv anew. Programs that a run uses are copied first: building
-// meanwhile does no harm. Logs of failures are kept in the same folder.
+// Results are stored as JSON lines in the user's cache directory (see --cache and
+// RAFTDV_SUITES_CACHE), by suite and by a hash of the test's binaries and settings. A test that
+// passed or was skipped under the same hash is not run again. An interrupted run therefore resumes,
+// a second checkout reuses the results of stock etcd, and a change to the transport reruns only
+// etcd-dv. Binaries are copied before they are used, so it is safe to rebuild during a run. The
+// logs of failed tests are kept in the same directory.
 //
 // # Verdicts
 //
-// What fails with one binary is run again alone, three times, with both. A
-// test is worse with dv when it then fails at least once with dv and never
-// with stock, or always with dv and not always with stock. It is also worse
-// when dv skips it, or a subtest, that stock runs. Exit status 1 says that
-// something is worse, 3 that some tests were not run, 2 that nothing could be
-// run.
+// A test that fails with either binary is rerun three times in isolation with both. It counts as
+// worse with etcd-dv if the reruns fail at least once with etcd-dv and never with stock etcd, or
+// always with etcd-dv and not always with stock etcd. It also counts as worse if etcd-dv skips a
+// test or subtest that stock etcd runs. The exit status is 1 if any test is worse, 2 if nothing
+// could be run, and 3 if some tests were not run.
 //
-// A robustness run that ends in "linearization: Timeout" has no verdict, and
-// counts as failed. etcd's checker tries out where each write without an answer
-// may have taken effect. It can take more than its five minutes if a dozen of
-// them overlap, or if lost transactions delete keys that others deleted too: it
-// takes those for written. The history and the members' logs are kept in the
-// folder of the results.
+// A robustness run that ends with "linearization: Timeout" is inconclusive and counts as failed.
+// etcd's checker tries every point at which an unanswered write may have taken effect. That can
+// exceed its limit of five minutes if a dozen such writes overlap, or if lost transactions delete
+// keys that others deleted too, because it then assumes that they were applied. The history and the
+// members' logs are kept in the results directory.
 //
 // # Processes
 //
-// Servers under test have sessions of their own, so that a process group does
-// not find them. Each test therefore runs below a small reaper, this program
-// again, that inherits every orphan, kills by process id what a test leaves
-// and what is too slow, and ends everything when this program dies, however
-// it dies.
+// etcd's tests start each server in its own session, so killing a process group does not reach the
+// servers. Each test therefore runs under a shim, which is this binary acting as a subreaper. The
+// shim kills leftover processes and tests that time out, and kills everything if the main process
+// exits for any reason.
 package main

@@ -17,14 +17,14 @@ import (
 const (
 	// shimGrace is how long the shim has to clean up before it is killed.
 	shimGrace = 20 * time.Second
-	// dumpGrace lets a test that is too slow print its goroutines.
+	// dumpGrace gives a test that has timed out the time to dump its goroutines.
 	dumpGrace = 15 * time.Second
 )
 
-// A launcher runs programs below a shim, each in a network namespace of its
-// own where the machine allows it.
+// A launcher runs commands under a shim, each in its own network namespace if the machine allows
+// it.
 type launcher struct {
-	self     string // this program
+	self     string // path of this binary
 	isolated bool
 }
 
@@ -42,17 +42,17 @@ func newLauncher(ctx context.Context) (*launcher, error) {
 	return l, nil
 }
 
-// A command is what to run, where, and for how long at most.
+// A command describes a process to run and its time limit.
 type command struct {
 	argv  []string
 	dir   string
 	env   []string
 	limit time.Duration
-	log   *os.File // of both outputs
+	log   *os.File // receives stdout and stderr
 }
 
-// run returns how the program ended. Nothing of it is left. An error means
-// that it was not run, or not to its end because ctx ended.
+// run runs c, waits until all of its descendants have exited, and reports how it exited. It returns
+// an error if c could not be started or ctx is done.
 func (l *launcher) run(ctx context.Context, c command) (exitReport, error) {
 	lifeR, lifeW, err := os.Pipe()
 	if err != nil {
@@ -89,16 +89,16 @@ func (l *launcher) run(ctx context.Context, c command) (exitReport, error) {
 	case ctx.Err() != nil:
 		return e, context.Cause(ctx)
 	case derr != nil:
-		return e, fmt.Errorf("the shim reported nothing: %w", errors.Join(derr, err))
+		return e, fmt.Errorf("the shim sent no report: %w", errors.Join(derr, err))
 	case e.Fault != "":
 		return e, errors.New(e.Fault)
 	}
 	return e, nil
 }
 
-// attributes puts the shim into a process group, out of reach of a terminal's
-// Ctrl-C, and into namespaces. Without privileges a user namespace gives the
-// right to the others.
+// attributes puts the shim into its own process group, which shields it from Ctrl-C, and into a new
+// network namespace. An unprivileged user also gets a user namespace, which grants the right to
+// create the network namespace.
 func (l *launcher) attributes() *syscall.SysProcAttr {
 	a := &syscall.SysProcAttr{Setpgid: true}
 	if !l.isolated {
@@ -113,8 +113,8 @@ func (l *launcher) attributes() *syscall.SysProcAttr {
 	return a
 }
 
-// cleanEnv is this process's environment without what configures an etcd or
-// our own settings.
+// cleanEnv returns this process's environment without the variables that configure etcd, raftdv or
+// the tests.
 func cleanEnv() []string {
 	var env []string
 	for _, kv := range os.Environ() {

@@ -18,7 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// alive says whether a process of another program exists and has not ended.
+// alive reports whether a process exists and is not a zombie.
 func alive(pid int) bool {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !strings.Contains(string(text[strings.LastIndexByte(string(text), ')')+1:]), " Z ")
@@ -37,8 +37,8 @@ func readPid(t *testing.T, path string) int {
 	return pid
 }
 
-// TestShimKillsOrphans: a test leaves a process in a session of its own, and a child
-// of that. Both are reported or killed; none is left.
+// The test leaves behind a process in its own session, which has a child. The shim must report the
+// orphan and kill both.
 func TestShimKillsOrphans(t *testing.T) {
 	b := newBench(t, "TestOrphan")
 	b.cfg.kinds = []kind{stock}
@@ -60,8 +60,8 @@ func TestShimKillsOrphans(t *testing.T) {
 	}
 }
 
-// TestShimKillsTestWhenToolExits: when the tool dies, however it dies, the kernel closes the
-// lifeline and the shim ends everything.
+// If the main process dies, the kernel closes the lifeline pipe and the shim must kill all its
+// descendants.
 func TestShimKillsTestWhenToolExits(t *testing.T) {
 	for name, end := range map[string]func(cmd *exec.Cmd, lifeline *os.File){
 		"lifeline": func(_ *exec.Cmd, lifeline *os.File) { lifeline.Close() },
@@ -91,7 +91,7 @@ func TestShimKillsTestWhenToolExits(t *testing.T) {
 			waitFor(t, func() bool { return exists(filepath.Join(b.dir, "orphan")) })
 			main, child := readPid(t, filepath.Join(b.dir, "orphan")), readPid(t, filepath.Join(b.dir, "child"))
 			if !alive(main) || !alive(child) {
-				t.Fatal("nothing to end")
+				t.Fatal("the test or its child exited prematurely")
 			}
 			end(cmd, lifeW)
 			var e exitReport
@@ -100,16 +100,15 @@ func TestShimKillsTestWhenToolExits(t *testing.T) {
 			}
 			cmd.Wait()
 			if e.Exit != exitBySignal+int(unix.SIGKILL) || e.TimedOut {
-				t.Errorf("ending %+v, want killed", e)
+				t.Errorf("exit report = %+v, want killed by SIGKILL", e)
 			}
 			if alive(main) || alive(child) {
-				t.Error("the test or what it started is still running")
+				t.Error("the test or its child is still running")
 			}
 		})
 	}
 }
 
-// TestShimEnforcesTimeLimit: a program that ignores its own limit is killed.
 func TestShimEnforcesTimeLimit(t *testing.T) {
 	l, err := newLauncher(t.Context())
 	if err != nil {
@@ -120,7 +119,7 @@ func TestShimEnforcesTimeLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !e.TimedOut {
-		t.Errorf("ending %+v, want timed out", e)
+		t.Errorf("exit report = %+v, want a timeout", e)
 	}
 	if o, _ := judgeRun(e, tally{top: passed}, test{suite: &suite{}}); o != failed {
 		t.Errorf("outcome %s, want fail", o)
@@ -138,7 +137,7 @@ func TestLauncherReportsStartErrors(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := l.run(ctx, command{argv: []string{"/bin/true"}, limit: time.Minute}); err == nil {
-		t.Error("ran although the context had ended")
+		t.Error("run() succeeded with a canceled context")
 	}
 }
 
@@ -158,7 +157,7 @@ func TestLauncherReportsExitCode(t *testing.T) {
 func TestNamespaceHasAddressAndRejectsDNS(t *testing.T) {
 	b := newBench(t, "TestNetwork")
 	if !b.launcher.isolated {
-		testenv.SkipOrFail(t, "tests run in the machine's own network", testenv.NetNS())
+		testenv.SkipOrFail(t, "cannot create a network namespace", testenv.NetNS())
 	}
 	b.with("FAKE_ADDRESS=" + ownAddress.String())
 	b.cfg.kinds = []kind{stock}
@@ -179,7 +178,7 @@ func TestNamespaceHasAddressAndRejectsDNS(t *testing.T) {
 func TestNameserversReturnsRemoteIPv4Servers(t *testing.T) {
 	got := nameservers("# nameserver 1.1.1.1\nsearch x\nnameserver 10.0.0.53\nnameserver  10.0.0.53 \nnameserver 127.0.0.53\nnameserver fe80::1\nnameserver\nnameserver 9.9.9.9")
 	if fmt.Sprint(got) != "[10.0.0.53 9.9.9.9]" {
-		t.Errorf("name servers %v", got)
+		t.Errorf("nameservers() = %v, want [10.0.0.53 9.9.9.9]", got)
 	}
 }
 
@@ -195,7 +194,7 @@ func TestCleanEnvDropsEtcdVariables(t *testing.T) {
 	for _, kv := range env {
 		for _, gone := range []string{"ETCD", "RAFTDV", "TMPDIR", "E2E"} {
 			if strings.HasPrefix(kv, gone) {
-				t.Errorf("%s is still there", kv)
+				t.Errorf("%s was not removed", kv)
 			}
 		}
 	}

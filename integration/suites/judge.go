@@ -4,14 +4,14 @@ import (
 	"slices"
 )
 
-// A history is what is known of one test with one kind: the first run of the
-// latest attempt and the reruns that followed it.
+// A history holds the results of one test with one kind. It consists of the first run of the latest
+// attempt and the reruns that followed.
 type history struct {
 	first  *result
 	reruns []result
 }
 
-// newHistory takes results in the order in which they were stored.
+// newHistory builds a history from results in chronological order.
 func newHistory(results []result) history {
 	var h history
 	for _, r := range results {
@@ -34,13 +34,13 @@ func (h history) failures() (n int) {
 	return n
 }
 
-// resolved says whether a failure, if there was one, was looked at again.
+// resolved reports whether the first run did not fail, or all of its reruns have been completed.
 func (h history) resolved(reruns int) bool {
 	return h.first.Outcome != failed || len(h.reruns) >= reruns
 }
 
-// settled says whether the test need not be run again: it passed or was
-// skipped, or it passed each time that it was run alone.
+// settled reports whether the test needs no further runs, because it passed, was skipped, or passed
+// all of its reruns.
 func (h history) settled(reruns int) bool {
 	if h.first == nil {
 		return false
@@ -48,31 +48,30 @@ func (h history) settled(reruns int) bool {
 	return h.first.Outcome != failed || len(h.reruns) >= reruns && h.failures() == 0
 }
 
-// A verdict compares the two kinds.
+// A verdict is the outcome of comparing a test's results for the two kinds.
 type verdict string
 
 const (
 	same       verdict = "same"
-	notRun     verdict = "not run"               // with at least one kind
-	worse      verdict = "fails with dv only"    // or more often
-	skipsMore  verdict = "skips with dv only"    // as a whole or in part
+	notRun     verdict = "not run"               // at least one kind has no result
+	worse      verdict = "fails with dv only"    // or fails more often with dv
+	skipsMore  verdict = "skips with dv only"    // the test or one of its subtests
 	failsBoth  verdict = "fails with both"       //
-	flaky      verdict = "flaky"                 // passes when it runs alone
+	flaky      verdict = "flaky"                 // passes when it is rerun in isolation
 	stockOnly  verdict = "fails with stock only" //
 	unresolved verdict = "failed, not yet run again"
 	unmatched  verdict = "fails with dv; stock is not known"
 	stockFails verdict = "fails with stock; dv is not known"
 )
 
-// bad verdicts make the tool exit with 1.
+// bad reports whether the verdict makes the tool exit with status 1.
 func (v verdict) bad() bool { return v == worse || v == skipsMore || v == unresolved || v == unmatched }
 
-// compare judges by the reruns alone once something failed: the first run had
-// other tests before and beside it.
+// compare returns the verdict for a test's histories with stock etcd and with dv. After a failure,
+// only the reruns count, because other tests may have disturbed the first run.
 //
-// The rule is strict: a test that fails with dv in any rerun and with stock
-// in none is worse, and so is one that always fails with dv and not always
-// with stock.
+// The rule is strict. A test is worse if it fails in any rerun with dv and in none with stock etcd,
+// or if it always fails with dv but not always with stock etcd.
 func compare(s, d history, reruns int) verdict {
 	if s.first == nil || d.first == nil {
 		return notRun
@@ -97,7 +96,7 @@ func compare(s, d history, reruns int) verdict {
 	return flaky
 }
 
-// compareSkips finds what ran with stock and did not run with dv.
+// compareSkips checks whether dv skipped a test or subtest that stock etcd ran.
 func compareSkips(s, d result) verdict {
 	if s.Outcome == passed && d.Outcome == skipped {
 		return skipsMore

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// hist makes a history of letters: the first run, then reruns.
+// hist builds a history from one letter per run (p for pass, s for skip, f for fail). The first
+// letter is the first run, and the rest are reruns.
 func hist(letters string) history {
 	var all []result
 	for i, c := range letters {
@@ -41,7 +42,7 @@ func TestCompareReturnsExpectedVerdict(t *testing.T) {
 		{"pppp", "fppp", flaky, false},
 		{"ffpp", "pppp", flaky, false},
 		{"ffff", "pppp", stockOnly, false},
-		// Stock was not run again: its first run counts.
+		// If stock etcd was not rerun, its first run counts.
 		{"p", "ffff", worse, true},
 		{"p", "fppp", flaky, false},
 	} {
@@ -67,7 +68,7 @@ func TestJudgeSingleKindReturnsExpectedVerdict(t *testing.T) {
 	}
 }
 
-// TestHistoryKeepsLatestAttempt: reruns belong to the first run before them.
+// Reruns must be attributed to the preceding first run.
 func TestHistoryKeepsLatestAttempt(t *testing.T) {
 	h := newHistory([]result{
 		{Rerun: 1, Outcome: passed},
@@ -75,7 +76,7 @@ func TestHistoryKeepsLatestAttempt(t *testing.T) {
 		{Outcome: failed, Seconds: 2}, {Rerun: 1, Outcome: passed}, {Rerun: 2, Outcome: passed},
 	})
 	if h.first.Seconds != 2 || len(h.reruns) != 2 || h.failures() != 0 {
-		t.Errorf("history %+v", h)
+		t.Errorf("unexpected history: %+v", h)
 	}
 	for runs, want := range map[string]bool{"": false, "p": true, "s": true, "f": false, "fp": false, "fpp": true, "fpf": false} {
 		if got := hist(runs).settled(2); got != want {
@@ -110,13 +111,13 @@ const output = `some log
 func TestReadOutputParsesResults(t *testing.T) {
 	got := readOutput([]byte(output), "TestA")
 	if got.top != failed || got.passes != 1 || !slices.Equal(got.skips, []string{"TestA/two"}) || !slices.Equal(got.fails, []string{"TestA/three"}) {
-		t.Errorf("tally %+v", got)
+		t.Errorf("unexpected tally: %+v", got)
 	}
 	if got.problem != "a_test.go:12: it broke" {
-		t.Errorf("problem %q", got.problem)
+		t.Errorf("unexpected problem: %q", got.problem)
 	}
 	if got := readOutput([]byte(output), "TestB"); got.top != "" {
-		t.Errorf("a test that is not there: %+v", got)
+		t.Errorf("got %+v for a test that is not in the output", got)
 	}
 }
 
@@ -135,10 +136,10 @@ func TestJudgeRunCombinesExitStatusAndOutput(t *testing.T) {
 		{"skip", exitReport{}, tally{top: skipped}, within, skipped},
 		{"fail", exitReport{Exit: 1}, tally{top: failed}, within, failed},
 		{"crash", exitReport{Exit: 2}, tally{}, within, failed},
-		{"exit 0 without a word", exitReport{}, tally{}, within, failed},
-		{"too slow", exitReport{TimedOut: true}, tally{top: passed}, within, failed},
-		{"leak of a server within", exitReport{Exit: 1}, tally{top: passed}, within, failed},
-		{"leak of the program alone", exitReport{Exit: 1}, tally{top: passed}, apart, passed},
+		{"exit 0 without a result", exitReport{}, tally{}, within, failed},
+		{"timeout", exitReport{TimedOut: true}, tally{top: passed}, within, failed},
+		{"leak with a linked server", exitReport{Exit: 1}, tally{top: passed}, within, failed},
+		{"leak without a linked server", exitReport{Exit: 1}, tally{top: passed}, apart, passed},
 		{"skip, then a crash", exitReport{Exit: 1}, tally{top: skipped}, apart, failed},
 		{"subtest", exitReport{}, tally{top: passed, passes: 1}, sub, passed},
 		{"no such subtest", exitReport{}, tally{top: passed}, sub, failed},

@@ -22,9 +22,9 @@ import (
 // Exit statuses.
 const (
 	exitOK         = 0
-	exitWorse      = 1 // something fails with dv that passes with stock
-	exitUsage      = 2 // or nothing could be built or run
-	exitIncomplete = 3 // some tests were not run: a limit, an interrupt
+	exitWorse      = 1 // a test fails with dv but passes with stock etcd
+	exitUsage      = 2 // invalid arguments, or nothing could be built or run
+	exitIncomplete = 3 // some tests were not run because of --limit or an interrupt
 )
 
 func main() {
@@ -53,7 +53,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return status
 }
 
-// A tool is one invocation.
+// A tool holds the state of one invocation.
 type tool struct {
 	cfg      config
 	stdout   io.Writer
@@ -62,7 +62,7 @@ type tool struct {
 	launcher *launcher
 
 	tests []test
-	tree  string // of etcd's test module
+	tree  string // directory of etcd's test module
 	sets  func(test, kind) (buildSet, error)
 }
 
@@ -79,8 +79,8 @@ func (t *tool) run(ctx context.Context) (int, error) {
 	return t.execute(ctx)
 }
 
-// prepare builds everything and lists the tests. Another invocation in the
-// same folder waits meanwhile.
+// prepare builds all binaries and selects the tests. It locks the build directory against
+// concurrent invocations.
 func (t *tool) prepare(ctx context.Context) error {
 	w, err := openWorkspace(ctx, t.cfg.root, t.cfg.build)
 	if err != nil {
@@ -90,7 +90,7 @@ func (t *tool) prepare(ctx context.Context) error {
 		return err
 	}
 	if !t.launcher.isolated && t.cfg.jobs > 1 {
-		return errors.New("--jobs: without the right to make network namespaces tests would meet on fixed ports: use 1")
+		return errors.New("--jobs: parallel tests need network namespaces to avoid port conflicts, and this user cannot create them: use --jobs=1")
 	}
 	unlock, err := toolchain.Lock(filepath.Join(w.dir, "lock"))
 	if err != nil {
@@ -119,8 +119,8 @@ func (t *tool) prepare(ctx context.Context) error {
 	return nil
 }
 
-// comparedKinds are the kinds whose results count. When dv alone is to run it is
-// compared with what stock did earlier, which is kept under stock's build.
+// comparedKinds returns the kinds whose results are needed. If only dv is run, it is compared with
+// the stored results of stock etcd, whose key requires the stock build.
 func (t *tool) comparedKinds() []kind {
 	if slices.Contains(t.cfg.kinds, dv) {
 		return bothKinds
@@ -153,7 +153,7 @@ func (t *tool) suiteTests(ctx context.Context, s *suite) ([]test, error) {
 	return tests, nil
 }
 
-// list asks a test program for its tests.
+// list returns the names of the tests in a package's test binary.
 func (t *tool) list(ctx context.Context, s *suite, pkg string) ([]string, error) {
 	built, err := t.builder.set(ctx, s, pkg, t.cfg.kinds[0])
 	if err != nil {
@@ -188,8 +188,8 @@ func (t *tool) list(ctx context.Context, s *suite, pkg string) ([]string, error)
 	return names, nil
 }
 
-// presetExists fails when etcd no longer has a test that the preset names:
-// a preset must not shrink in silence.
+// presetExists returns an error if the preset names a test that etcd no longer has, so that the
+// preset cannot shrink unnoticed.
 func presetExists(preset string, tests []test) error {
 	if preset == "" {
 		return nil
@@ -202,7 +202,7 @@ func presetExists(preset string, tests []test) error {
 	for suite, names := range smoke {
 		for _, n := range names {
 			if !have[suite+"."+n] {
-				errs = append(errs, fmt.Errorf("--preset=%s: etcd has no %s in %s: correct smoke.go", preset, n, suite))
+				errs = append(errs, fmt.Errorf("--preset=%s: etcd has no test %s in suite %s: update smoke.go", preset, n, suite))
 			}
 		}
 	}
@@ -228,7 +228,7 @@ func choose(tests []test, cfg config) []test {
 	return chosen
 }
 
-// execute runs, or only reports, and prints the table.
+// execute runs the tests, unless only a report was requested, and prints the summary table.
 func (t *tool) execute(ctx context.Context) (int, error) {
 	st, err := openStore(t.cfg.cache)
 	if err != nil {

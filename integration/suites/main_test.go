@@ -44,14 +44,14 @@ var fakeProgram = sync.OnceValues(func() (string, error) {
 	return string(program), nil
 })
 
-// A bench runs tests of the fake program as the tool runs etcd's.
+// A bench runs the tests in testdata/fake in the same way as the tool runs etcd's tests.
 type bench struct {
 	*tool
 	t     *testing.T
-	dir   string // FAKE_DIR
+	dir   string // value of FAKE_DIR
 	keys  map[kind]string
 	suite *suite
-	lines []string // of progress
+	lines []string // progress messages
 }
 
 func newBench(t *testing.T, names ...string) *bench {
@@ -113,7 +113,7 @@ func (b *bench) execute(ctx context.Context) (status int, table string) {
 	return status, out.String()
 }
 
-// runs lists what was run, in no order: kind, test and outcome.
+// runs returns the sorted kind, outcome and name of each test that was run.
 func (b *bench) runs() []string {
 	var all []string
 	for _, line := range b.lines {
@@ -143,14 +143,14 @@ func (b *bench) wantStatus(got, want int, table string) {
 	}
 }
 
-// TestExitStatusReflectsVerdict plants one fault at a time.
+// Each case injects one fault.
 func TestExitStatusReflectsVerdict(t *testing.T) {
 	for _, c := range []struct {
 		name, test, env string
 		want            int
 		logf            string
 	}{
-		{"all well", "TestPass", "", exitOK, ""},
+		{"all pass", "TestPass", "", exitOK, ""},
 		{"skips with both", "TestSkip", "", exitOK, ""},
 		{"subtest skips with both", "TestSub", "", exitOK, "subtests skipped within tests that passed: stock 1, dv 1"},
 		{"subtest skips with dv", "TestSub", "FAKE_SKIP=1", exitWorse, string(skipsMore)},
@@ -170,7 +170,7 @@ func TestExitStatusReflectsVerdict(t *testing.T) {
 			status, table := b.execute(t.Context())
 			b.wantStatus(status, c.want, table)
 			if !strings.Contains(table, c.logf) {
-				t.Errorf("the table does not say %q:\n%s", c.logf, table)
+				t.Errorf("the table does not contain %q:\n%s", c.logf, table)
 			}
 		})
 	}
@@ -191,8 +191,7 @@ func TestFailedTestsAreRerunWithBothKinds(t *testing.T) {
 	)
 }
 
-// TestResumeSkipsSettledTests: what passed is not run again, what failed is, and a new build
-// is run anew.
+// Passed tests must not run again, but failed tests and tests of a new build must.
 func TestResumeSkipsSettledTests(t *testing.T) {
 	b := newBench(t, "TestPass", "TestSkip", "TestDVFails", "TestFlaky")
 	status, table := b.execute(t.Context())
@@ -222,8 +221,7 @@ func TestResumeSkipsSettledTests(t *testing.T) {
 	b.wantRuns("stock pass fake.TestPass", "dv pass fake.TestPass")
 }
 
-// TestEachTestGetsCleanDirectory: what a test leaves where it runs is not there for the
-// next one.
+// Files that a test leaves in its working directory must not be visible to the next test.
 func TestEachTestGetsCleanDirectory(t *testing.T) {
 	b := newBench(t, "TestLeaves")
 	b.cfg.jobs = 1
@@ -232,15 +230,15 @@ func TestEachTestGetsCleanDirectory(t *testing.T) {
 	b.wantRuns("stock pass fake.TestLeaves", "dv pass fake.TestLeaves")
 }
 
-// TestSingleKindIsComparedWithStoredResults: without stock nobody can say whose fault a failure is; with
-// what stock did earlier they can.
+// A failure with dv can be attributed to the transport only once there is a stored result for stock
+// etcd.
 func TestSingleKindIsComparedWithStoredResults(t *testing.T) {
 	b := newBench(t, "TestDVFails")
 	b.cfg.kinds = []kind{dv}
 	status, table := b.execute(t.Context())
 	b.wantStatus(status, exitWorse, table)
 	if !strings.Contains(table, string(unmatched)) {
-		t.Errorf("the table does not say that stock is unknown:\n%s", table)
+		t.Errorf("the table does not report that the stock result is missing:\n%s", table)
 	}
 
 	b.cfg.kinds = []kind{stock}
@@ -261,12 +259,11 @@ func TestHangingTestTimesOut(t *testing.T) {
 	status, table := b.execute(t.Context())
 	b.wantStatus(status, exitOK, table)
 	if !strings.Contains(table, string(failsBoth)) || !strings.Contains(table, "panic: test timed out") {
-		t.Errorf("the table does not tell of the limit:\n%s", table)
+		t.Errorf("the table does not report the timeout:\n%s", table)
 	}
 }
 
-// TestInterruptKeepsCompletedResults ends a run in the middle: what was done is kept, nothing is
-// left running.
+// After an interrupt, the completed results must be kept and no process may still be running.
 func TestInterruptKeepsCompletedResults(t *testing.T) {
 	b := newBench(t, "TestPass", "TestHang")
 	b.cfg.kinds, b.cfg.jobs = []kind{stock}, 1
@@ -299,12 +296,12 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// waitFor fails the test if cond does not come true for a minute.
+// waitFor fails the test if cond does not become true within a minute.
 func waitFor(t *testing.T, cond func() bool) {
 	deadline := time.Now().Add(time.Minute)
 	for !cond() {
 		if time.Now().After(deadline) {
-			t.Error("waited a minute in vain")
+			t.Error("timed out after a minute")
 			return
 		}
 		time.Sleep(5 * time.Millisecond)

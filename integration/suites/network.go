@@ -9,12 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ownAddress is the address of a test's network namespace that is no loopback
-// address; the default route leads to it. Tests that look for the machine's
-// own address find it; nothing leaves the namespace.
+// ownAddress is the non-loopback address of a test's network namespace, for tests that look up the
+// machine's own address. The default route points to the loopback device, so no traffic leaves the
+// namespace.
 var ownAddress = net.IPv4(10, 254, 254, 1)
 
-// bringUpNetwork sets up the namespace that the process is in.
+// bringUpNetwork configures the network namespace of this process.
 func bringUpNetwork() error {
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
@@ -35,9 +35,9 @@ func bringUpNetwork() error {
 	return refuse(nameservers(string(text)))
 }
 
-// refuse makes addresses unreachable. What the default route takes in vanishes
-// there, and a program that asks a name server would wait for seconds: curl
-// does for the IPv6 address of localhost where /etc/hosts has none.
+// refuse adds unreachable routes for the addresses. The default route drops packets silently, so
+// DNS queries would otherwise take seconds to time out. For example, curl queries the IPv6 address
+// of localhost if /etc/hosts has none.
 func refuse(addresses []net.IP) error {
 	for _, ip := range addresses {
 		one := &net.IPNet{IP: ip, Mask: net.CIDRMask(32, 32)}
@@ -48,8 +48,7 @@ func refuse(addresses []net.IP) error {
 	return nil
 }
 
-// nameservers returns the IPv4 name servers of a resolv.conf that are not on
-// the machine itself.
+// nameservers returns the remote IPv4 name servers in the contents of a resolv.conf file.
 func nameservers(conf string) []net.IP {
 	var all []net.IP
 	seen := map[string]bool{}

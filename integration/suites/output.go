@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// An outcome is what became of a test.
+// An outcome is the result of one run of a test.
 type outcome string
 
 const (
@@ -15,18 +15,17 @@ const (
 	failed  outcome = "fail"
 )
 
-// A tally is what a test program printed about one test and its subtests.
+// A tally summarizes the output of a test binary for one test and its subtests.
 type tally struct {
-	top     outcome // "" if the program says nothing of the test
-	passes  int     // subtests
+	top     outcome // empty if the output has no result for the test
+	passes  int     // number of subtests that passed
 	skips   []string
 	fails   []string
-	problem string // what looks like the reason
+	problem string // the line that most likely explains a failure
 }
 
-// With -test.v=test2json the testing package puts a control character before
-// what it writes itself, so that it is found after any unfinished line of a
-// server's log.
+// With -test.v=test2json, the testing package prefixes its own lines with a control character, so
+// they can be found even after an unterminated line of a server's log.
 var (
 	resultLine = regexp.MustCompile(`(?m)(?:^|\x16)[ \t]*--- (PASS|SKIP|FAIL): (\S+) \(`)
 	crashLine  = regexp.MustCompile(`(?m)^.*(?:panic: |fatal error: |WARNING: DATA RACE).*$`)
@@ -57,11 +56,11 @@ func readOutput(text []byte, name string) tally {
 	return t
 }
 
-// problemBytes of a line are shown.
+// problemBytes is the maximum length of a failure reason.
 const problemBytes = 200
 
-// problem finds a crash, or else the first failed assertion, or else the last
-// line that the test itself logged.
+// problem returns the first crash message, or else the first failed assertion, or else the last
+// line that the test logged.
 func problem(text []byte) string {
 	line := crashLine.Find(text)
 	if m := assertLine.FindSubmatch(text); line == nil && m != nil {
@@ -74,27 +73,25 @@ func problem(text []byte) string {
 	return words[:min(len(words), problemBytes)]
 }
 
-// judgeRun turns the end of a test's process and its output into a result.
-// Exit status 0 alone proves nothing: a pattern that matches no test exits
-// with 0 too.
+// judgeRun derives an outcome and a reason from a test's exit status and output. Exit status 0 is
+// not sufficient, because a pattern that matches no test also exits with 0.
 //
-// A test that passed and whose program then complains of goroutines counts as
-// failed where the server is part of the program. Elsewhere it counts as
-// passed: that check is meant for the end of a whole package, when processes
-// that earlier tests told to stop have had the time.
+// If a test passes but its binary then reports leaked goroutines, the test counts as failed only if
+// the server is linked into the binary. For the other suites, the leak check is designed to run
+// after a whole package, when the processes that earlier tests stopped have had time to exit.
 func judgeRun(e exitReport, t tally, one test) (outcome, string) {
 	linked := one.suite.linked
 	switch {
 	case e.TimedOut:
-		return failed, "took too long"
+		return failed, "timed out"
 	case e.Exit != 0 && t.top == passed && !linked:
-		return passed, "its program failed after the test had passed"
+		return passed, "the test binary failed after the test had passed"
 	case e.Exit != 0 && t.top == passed:
 		return failed, "passed, but its process failed (a leak?): " + t.problem
 	case e.Exit != 0:
 		return failed, t.problem
 	case t.top == "", t.top == passed && strings.Contains(one.run, "/") && t.passes == 0:
-		return failed, "the test program did not run it"
+		return failed, "the test binary did not run it"
 	}
 	return t.top, ""
 }

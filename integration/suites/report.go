@@ -9,12 +9,12 @@ import (
 	"text/tabwriter"
 )
 
-// A row is a suite's line of the table.
+// A row holds one suite's line of the summary table.
 type row struct {
 	suite    string
 	counts   map[kind]*counts
 	verdicts map[verdict]int
-	groups   map[string]*[2]int // of dv: passed, run
+	groups   map[string]*[2]int // number of tests passed and run with dv, by group
 }
 
 type counts struct {
@@ -23,14 +23,14 @@ type counts struct {
 	seconds          float64
 }
 
-// A finding is a test about which there is something to say.
+// A finding is a test whose verdict is reported individually.
 type finding struct {
 	test    string
 	verdict verdict
 	detail  string
 }
 
-// A summary is what is known of the selected tests.
+// A summary aggregates the results of the selected tests.
 type summary struct {
 	rows     []*row
 	findings []finding
@@ -38,8 +38,8 @@ type summary struct {
 	bad      int
 }
 
-// summarize counts. single is set where only one kind was asked for: the
-// other may then be missing.
+// summarize builds the summary of the tests. If only one kind was requested, results for the other
+// may be missing.
 func summarize(tests []test, known func(test, kind) history, kinds []kind, reruns int) *summary {
 	sum := &summary{}
 	rows := map[string]*row{}
@@ -107,8 +107,8 @@ func (sum *summary) note(r *row, t test, s, d history, kinds []kind, reruns int)
 	}
 }
 
-// judgeSingleKind judges a test of which only one kind was asked for and the other is
-// unknown: whether it is the transport's fault cannot be told.
+// judgeSingleKind returns the verdict for a test that has results for only one kind. A failure then
+// cannot be attributed to the transport.
 func judgeSingleKind(k kind, h history, reruns int) verdict {
 	switch {
 	case h.first == nil:
@@ -136,7 +136,7 @@ func detail(s, d history) string {
 		}
 		text := fmt.Sprintf("%s: %s", side.k, side.h.first.Outcome)
 		if n := len(side.h.reruns); n > 0 {
-			text += fmt.Sprintf(", alone %d of %d failed", side.h.failures(), n)
+			text += fmt.Sprintf(", %d of %d reruns failed", side.h.failures(), n)
 		}
 		if last := side.h.lastFailure(); last != nil {
 			text += fmt.Sprintf("\n      %s\n      %s", last.Reason, last.Log)
@@ -158,7 +158,7 @@ func (h history) lastFailure() *result {
 	return nil
 }
 
-// print writes the table and what is to be said of single tests.
+// print writes the summary table, followed by the findings.
 func (sum *summary) print(w io.Writer) {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(tw, "\tstock\t\t\tdv\t\t\tdv\tdv\tfails\t\tnot\tseconds\t")

@@ -3,28 +3,26 @@ package main
 import "fmt"
 
 const (
-	// failpointEnv tells the copied test module which fault to inject.
+	// failpointEnv selects the fault that the adapted robustness tests inject.
 	failpointEnv = "SUITES_FAILPOINT"
-	// pinnedEnv, if set, has its clients talk to two members only.
+	// pinnedEnv, if set, connects the robustness tests' clients to only two members.
 	pinnedEnv = "SUITES_PINNED"
 )
 
 var (
 	robustnessTraffic = []string{"EtcdHighTraffic", "EtcdTrafficDeleteLeases", "KubernetesHighTraffic", "KubernetesLowTraffic"}
 	robustnessFaults  = []string{"kill", "blackhole", "delay", "drop", "member-replace"}
-	// robustnessCases have a fault of their own: the loss of a process with
-	// frequent snapshots, and a black hole that lasts until the member needs a
-	// snapshot.
+	// robustnessCases are regression scenarios that define their own faults, such as killing a
+	// process under frequent snapshots, or blackholing a member until it needs a snapshot.
 	robustnessCases = []string{"Issue13766", "Issue15271", "Issue20221"}
 )
 
-// robustnessEdits: the faults that are injected here come from outside of the
-// server. Scenarios that ask for a server with built-in failpoints would be
-// skipped.
+// robustnessEdits adapts etcd's robustness tests. It disables gofail, because the faults used here
+// are external to the server, and scenarios that require built-in failpoints would be skipped.
 //
-// The proxy in front of a member puts its errors, refused dials among them, into a
-// channel for 16 that nobody reads. With the 17th it accepts nothing any more, and
-// stays like that when the member is replaced: that one can never join.
+// It also drains the error channel of the proxy in front of each member. The proxy sends errors
+// such as refused dials to a channel with a capacity of 16 that is never read. After the 17th error
+// it stops accepting connections, so a replacement member could never join.
 var robustnessEdits = []edit{
 	{"robustness/scenarios/scenarios.go", "e2e.WithGoFailEnabled(true)", "e2e.WithGoFailEnabled(false)"},
 	{"framework/e2e/etcd_process.go", `		case err := <-ep.proxy.Error():
@@ -47,8 +45,8 @@ var robustnessEdits = []edit{
 	{"robustness/traffic/traffic.go", "\tendpoints := clus.EndpointsGRPC()\n", "\tendpoints := clus.EndpointsGRPC()\n\tif os.Getenv(\"" + pinnedEnv + "\") != \"\" {\n\t\tendpoints = endpoints[:2]\n\t}\n"},
 }
 
-// robustnessRuns lists cfg.runs runs over all faults and kinds of traffic in
-// turn. Each run is random in everything else.
+// robustnessRuns returns cfg.runs runs that cycle through all faults and traffic profiles. All
+// other parameters of a run are random.
 func robustnessRuns(s *suite, cfg config) []test {
 	var runs []test
 	for i := range cfg.runs {
@@ -72,8 +70,8 @@ func robustnessRun(s *suite, i int) test {
 		t.run = "^TestRobustnessRegression$/^" + t.name + "$"
 		return t
 	}
-	// The numbers of faults and kinds of traffic have no common divisor, so
-	// that walking both at once meets every pair.
+	// The numbers of faults and traffic profiles are coprime, so advancing both together visits
+	// every pair.
 	fault := robustnessFaults[k%len(robustnessFaults)]
 	traffic := robustnessTraffic[k%len(robustnessTraffic)]
 	t.name, t.group = fault+"-"+traffic, fault

@@ -11,18 +11,18 @@ import (
 	"time"
 )
 
-// A runner runs tests and stores what became of them.
+// A runner runs tests and stores their results.
 type runner struct {
 	cfg      config
 	store    *store
 	launcher *launcher
 	sets     func(test, kind) (buildSet, error)
-	tree     string // of the test module
-	scratch  string // removed at the end; its path is short, as sockets lie below it
+	tree     string // directory of the test module
+	scratch  string // temporary directory; its path must be short because it holds Unix sockets
 	logf     func(format string, args ...any)
 
 	mu    sync.Mutex
-	known map[string]history // by test and kind
+	known map[string]history // keyed by jobKey
 	done  int
 	total int
 }
@@ -36,14 +36,14 @@ type job struct {
 
 func jobKey(t test, k kind) string { return string(k) + " " + t.id() }
 
-// history returns what is known of a test.
+// history returns the results so far of a test with one kind.
 func (r *runner) history(t test, k kind) history {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.known[jobKey(t, k)]
 }
 
-// load takes over the results of earlier invocations.
+// load reads the stored results of earlier invocations.
 func (r *runner) load(tests []test, kinds []kind) error {
 	r.known = map[string]history{}
 	files := map[string]map[string][]result{}
@@ -71,10 +71,10 @@ func (r *runner) load(tests []test, kinds []kind) error {
 	return nil
 }
 
-// errLimit ends a run whose time is up.
-var errLimit = errors.New("the limit of --limit has passed")
+// errLimit is the cancellation cause when --limit expires.
+var errLimit = errors.New("the time limit set by --limit has expired")
 
-// run runs what is not settled yet, then what failed, alone.
+// run runs all tests that are not settled yet, and then reruns the failed ones in isolation.
 func (r *runner) run(ctx context.Context, tests []test) error {
 	if r.cfg.limit > 0 {
 		var cancel context.CancelFunc
@@ -95,8 +95,8 @@ func (r *runner) run(ctx context.Context, tests []test) error {
 	return r.all(ctx, r.rerunJobs(tests), 1)
 }
 
-// rerunJobs lists what is to be run again alone: what failed with one kind,
-// with every kind that was asked for.
+// rerunJobs returns the reruns that are still needed. A test that failed with any kind is rerun
+// with every requested kind.
 func (r *runner) rerunJobs(tests []test) []job {
 	var jobs []job
 	for _, t := range tests {
@@ -119,8 +119,7 @@ func (r *runner) rerunJobs(tests []test) []job {
 	return jobs
 }
 
-// all runs jobs with some workers at a time. It returns when nothing runs
-// any more.
+// all runs the jobs on the given number of workers, and returns when all workers have stopped.
 func (r *runner) all(ctx context.Context, jobs []job, workers int) error {
 	r.done, r.total = 0, len(jobs)
 	queue := make(chan job)
@@ -154,7 +153,7 @@ feed:
 	return context.Cause(ctx)
 }
 
-// one runs a job in the worker's folder and stores the result.
+// one runs a job in the worker's directory and stores the result.
 func (r *runner) one(ctx context.Context, j job, worker string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -179,9 +178,9 @@ func (r *runner) one(ctx context.Context, j job, worker string) error {
 	return nil
 }
 
-// workDir makes a worker's folder for one test: a tree in which it finds its
-// fixtures, without the sources, and an empty folder for temporary files. Some
-// tests leave an etcd's data where they run, and others start one there.
+// workDir creates a clean directory for one test, with a copy of the fixtures and an empty
+// temporary directory. Tests cannot share one, because some leave etcd data in their working
+// directory and others start etcd there.
 func (r *runner) workDir(worker string) (string, error) {
 	dir := filepath.Join(r.scratch, worker)
 	if err := os.RemoveAll(dir); err != nil {
@@ -241,7 +240,7 @@ func (r *runner) command(j job, s buildSet, dir string, out *os.File) command {
 	}
 }
 
-// topName is the name of the test that a pattern like ^TestA$/^sub$ selects.
+// topName returns the top-level test name in a pattern such as ^TestA$/^sub$.
 func topName(pattern string) string {
 	top, _, _ := strings.Cut(pattern, "/")
 	return strings.Trim(top, "^$")

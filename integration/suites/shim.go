@@ -16,33 +16,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A test runs below a shim: this program again, as the reaper of everything
-// that the test starts. etcd's tests give each server a session of its own,
-// so that no process group and no closed terminal reaches all of them; but
-// orphans are handed to the shim, which kills them by process id.
+// Each test runs under a shim, which is this binary acting as the subreaper of all processes that
+// the test starts. etcd's tests put each server in its own session, so neither a process group
+// signal nor a hangup reaches all of them. Orphans are reparented to the shim, which kills them by
+// process ID.
 //
-// The shim ends what is below it when the test ends, when its limit has
-// passed, when it is told to (SIGTERM), and when the tool is gone, however it
-// went (end of file on lifelineFD).
+// The shim kills all its descendants when the test exits or times out, when it receives SIGTERM,
+// and when the main process exits for any reason, which it detects as EOF on lifelineFD.
 
 const (
-	shimEnv      = "RAFTDV_SUITES_SHIM" // the limit of the test
-	shimNetEnv   = "RAFTDV_SUITES_NET"  // set: bring up the network namespace
+	shimEnv      = "RAFTDV_SUITES_SHIM" // time limit of the test
+	shimNetEnv   = "RAFTDV_SUITES_NET"  // if set, the shim configures its network namespace
 	lifelineFD   = 3
 	reportFD     = 4
 	exitShim     = 125 // the shim itself failed
-	exitBySignal = 128 // plus the signal
+	exitBySignal = 128 // the signal number is added to this
 )
 
-// An ending is how a test's process ended. The shim reports it.
+// An exitReport describes how a test's process exited. The shim writes it to reportFD.
 type exitReport struct {
 	Exit     int      `json:"exit"`
 	TimedOut bool     `json:"timed_out,omitempty"`
-	Left     []string `json:"left,omitempty"` // programs that the test left running
+	Left     []string `json:"left,omitempty"` // names of processes that the test left running
 	Fault    string   `json:"fault,omitempty"`
 }
 
-// shim runs argv and returns when nothing is left of it.
+// shim runs argv and returns when it and all of its descendants have exited.
 func shim(argv []string) int {
 	var e exitReport
 	if err := runShim(argv, &e); err != nil {
@@ -65,7 +64,7 @@ func runShim(argv []string, e *exitReport) error {
 	os.Unsetenv(shimEnv)
 	os.Unsetenv(shimNetEnv)
 	if len(argv) == 0 {
-		return nil // asked only whether it works
+		return nil // the launcher is only probing whether the shim works
 	}
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return err
@@ -92,8 +91,8 @@ func runShim(argv []string, e *exitReport) error {
 	return nil
 }
 
-// waitForEnd returns when the test must end before it is done, and whether
-// its limit is the reason.
+// waitForEnd blocks until the test must be killed, and reports whether the reason is its time
+// limit.
 func waitForEnd(limit time.Duration) (timedOut bool) {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, unix.SIGTERM, unix.SIGINT, unix.SIGHUP)
@@ -113,9 +112,8 @@ func waitForEnd(limit time.Duration) (timedOut bool) {
 	return false
 }
 
-// reap waits for the main process and then for everything else, which it
-// kills. What dies hands its own children to us, so each end is followed by
-// another look.
+// reap waits for the main process, and then kills and reaps all remaining descendants. It rescans
+// after every exit, because the children of a dead process are reparented to the shim.
 func reap(main int, e *exitReport) {
 	ended := false
 	for {
@@ -125,7 +123,7 @@ func reap(main int, e *exitReport) {
 		case err == unix.EINTR:
 			continue
 		case err != nil:
-			return // ECHILD: nothing is left
+			return // ECHILD means that no children remain
 		}
 		if pid == main {
 			ended = true
@@ -147,7 +145,7 @@ func exitCode(ws unix.WaitStatus) int {
 	return ws.ExitStatus()
 }
 
-// children returns our child processes.
+// children returns the IDs of this process's children.
 func children() []int {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
@@ -164,13 +162,13 @@ func children() []int {
 	return pids
 }
 
-// parent returns the parent of a process that has not ended, or 0.
+// parent returns the parent ID of a live process, or 0 if the process has exited.
 func parent(pid int) int {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0
 	}
-	// The name, in parentheses, may hold anything.
+	// The command name is in parentheses and may contain any character.
 	_, rest, _ := strings.Cut(string(text[bytes.LastIndexByte(text, ')')+1:]), " ")
 	fields := strings.Fields(rest)
 	if len(fields) < 2 || fields[0] == "Z" {

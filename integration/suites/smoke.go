@@ -1,7 +1,7 @@
 package main
 
-// smoke lists, by suite, the tests of the smoke preset: those that say most
-// about the transport in a few minutes.
+// smoke lists the tests of the smoke preset by suite. They are the ones most relevant to the
+// transport, and take a few minutes in total.
 var smoke = map[string][]string{
 	"integration": {
 		"TestTLSClusterOf3", "TestNetworkPartition5MembersLeaderInMinority",

@@ -17,7 +17,7 @@ import (
 type result struct {
 	Time    time.Time `json:"time"`
 	Suite   string    `json:"suite"`
-	Test    string    `json:"test"` // its id
+	Test    string    `json:"test"` // the test's ID
 	Kind    kind      `json:"kind"`
 	Key     string    `json:"key"`
 	Rerun   int       `json:"rerun,omitempty"` // counted from 1; 0 is the first run
@@ -36,7 +36,7 @@ type store struct{ dir string }
 
 func openStore(dir string) (*store, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "logs"), 0o755); err != nil {
-		return nil, fmt.Errorf("folder for results: %w: say --cache", err)
+		return nil, fmt.Errorf("create results directory: %w: specify another one with --cache", err)
 	}
 	return &store{dir}, nil
 }
@@ -81,7 +81,7 @@ func (s *store) load(suite, key string) (map[string][]result, error) {
 	return all, err
 }
 
-// logPath is where the output of a failed run is kept.
+// logPath returns the file that keeps the output of a failed run.
 func (s *store) logPath(r result) string {
 	name := strings.NewReplacer("/", "_", " ", "_").Replace(r.Test)
 	return filepath.Join(s.dir, "logs", fmt.Sprintf("%s-%s-%s-%s.log", name, r.Kind, r.Key, r.Time.UTC().Format("0102T150405.000")))

@@ -20,25 +20,24 @@ const (
 	etcdModule   = "go.etcd.io/etcd/"
 	serverModule = etcdModule + "server/v3"
 	testsModule  = etcdModule + "tests/v3"
-	// lastRelease is the previous minor version: mixed-version tests run it.
+	// lastRelease is the previous minor version of etcd, which mixed-version tests run.
 	lastRelease = "v3.6.16"
 )
 
 //go:embed inject/failpoint.go.txt
 var failpointChoice []byte
 
-// A workspace is the folder in which everything is generated and built. None
-// of it is ever committed.
+// A workspace is the directory for all generated files and binaries. Its contents are never
+// committed.
 type workspace struct {
-	root    string // of the main module
+	root    string // directory of the main module
 	dir     string
-	version string // of the server in the main module's go.mod
+	version string // version of the etcd server in the main module's go.mod
 	tests   string // the copy of etcd's test module
 }
 
-// openWorkspace brings the test module at the server's version and the module
-// files for both kinds. It is idempotent; runs at the same time wait for each
-// other.
+// openWorkspace copies the test module at the server's version and writes the module files for both
+// kinds. It is idempotent, and a file lock serializes concurrent calls.
 func openWorkspace(ctx context.Context, root, dir string) (*workspace, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -67,8 +66,8 @@ func openWorkspace(ctx context.Context, root, dir string) (*workspace, error) {
 
 func (w *workspace) modFile(k kind) string { return filepath.Join(w.dir, string(k)+".mod") }
 
-// copyTests puts the test module where it can be changed. The copy appears by
-// a rename, when it is whole.
+// copyTests makes a writable, adapted copy of the test module. The complete copy is moved into
+// place atomically.
 func (w *workspace) copyTests(ctx context.Context) error {
 	src, err := w.download(ctx, testsModule+"@"+w.version)
 	if err != nil {
@@ -96,13 +95,12 @@ func (w *workspace) copyTests(ctx context.Context) error {
 	return os.Rename(tree, w.tests)
 }
 
-// copyFormat is raised when adapt changes.
+// copyFormat must be incremented whenever adapt changes.
 const copyFormat = 1
 
-// adapt changes what does not build or run outside of etcd's repository.
+// adapt fixes the parts of the test module that do not build or run outside etcd's repository.
 func (w *workspace) adapt(ctx context.Context, tree string) error {
-	// One file uses the module cache/v3, which the module proxy does not have;
-	// another build environment needs a toolkit of its own.
+	// cache_test.go needs the unpublished module cache/v3, and antithesis needs its own SDK.
 	for _, gone := range []string{"integration/cache_test.go", "antithesis"} {
 		if err := os.RemoveAll(filepath.Join(tree, gone)); err != nil {
 			return err
@@ -117,8 +115,8 @@ func (w *workspace) adapt(ctx context.Context, tree string) error {
 	return os.WriteFile(filepath.Join(tree, "robustness", "failpoint", "choice_suites.go"), failpointChoice, 0o644)
 }
 
-// linkFixtures restores the symbolic links of the repository, which modules
-// cannot hold: tests look for ../fixtures from wherever they run.
+// linkFixtures restores the repository's symbolic links, which Go modules cannot contain. Tests
+// look for ../fixtures relative to their own directory.
 func linkFixtures(tree string) error {
 	for _, dir := range []string{"integration", "integration/clientv3", "integration/clientv3/experimental", "integration/proxy"} {
 		up := strings.Repeat("../", strings.Count(dir, "/")+1)
@@ -129,11 +127,11 @@ func linkFixtures(tree string) error {
 	return nil
 }
 
-// writeModFile has internal/patch write the module file of a kind. That of
-// stock names the released server again, so that both kinds are built from
-// the same dependencies and differ in nothing but the server.
+// writeModFile runs internal/patch to write the module file for a kind. The file for stock etcd
+// replaces the patched server with the released one, so both kinds have the same dependencies and
+// differ only in the server.
 func (w *workspace) writeModFile(ctx context.Context, k kind) error {
-	// A relative path keeps the folder of the checkout out of the programs.
+	// A relative path keeps the location of the checkout out of the binaries.
 	tests, err := filepath.Rel(w.root, w.tests)
 	if err != nil || strings.HasPrefix(tests, "..") {
 		tests = w.tests
@@ -154,7 +152,7 @@ func (w *workspace) writeModFile(ctx context.Context, k kind) error {
 	return err
 }
 
-// A module is what go mod download reports.
+// A module is the JSON output of go mod download.
 type module struct{ Dir, Sum, Error string }
 
 func (w *workspace) download(ctx context.Context, path string) (m module, err error) {
@@ -165,8 +163,8 @@ func (w *workspace) download(ctx context.Context, path string) (m module, err er
 	return m, err
 }
 
-// copyTree copies the files of src that take accepts, all folders and all
-// links. The copy is writable.
+// copyTree copies all directories and symbolic links in src, and the files that take accepts. The
+// copy is writable.
 func copyTree(dst, src string, take func(path string) bool) error {
 	return filepath.WalkDir(src, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

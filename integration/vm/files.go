@@ -12,24 +12,27 @@ import (
 	"strings"
 )
 
-// guestFiles are what the guest has of the packages, with the libraries that they need.
+// guestFiles lists the files from the packages that are copied into the guest, together with their
+// shared libraries.
 var guestFiles = []string{
-	// busybox has an ip, an unshare and a shell of its own, which can less, or prefer each other.
+	// busybox has its own ip, unshare and shell, but they lack features or call each other in
+	// preference to the real commands.
 	"bin/busybox", "bin/dash", "usr/bin/unshare", "usr/bin/nsenter", "bin/ip", "sbin/tc",
 	"usr/bin/rdma", "usr/bin/ibv_devinfo", "usr/bin/ibv_rc_pingpong",
-	// Libraries that programs load while they run.
+	// These libraries are loaded with dlopen.
 	"usr/lib/x86_64-linux-gnu/libibverbs.so.1", "usr/lib/x86_64-linux-gnu/librdmacm.so.1", "lib/x86_64-linux-gnu/libgcc_s.so.1",
-	// How libibverbs finds what speaks to soft-RoCE.
+	// These files provide the soft-RoCE driver for libibverbs.
 	"etc/libibverbs.d/rxe.driver", "usr/lib/x86_64-linux-gnu/libibverbs/librxe-rdmav34.so",
 }
 
-// libraryDirs are where the packages have their libraries.
+// libraryDirs lists the directories in which the packages install shared libraries.
 var libraryDirs = []string{"lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"}
 
-// modules are parts of the kernel that the guest loads, with those that they need.
+// modules lists the kernel modules that the guest loads, together with their dependencies.
 var modules = []string{"virtio_pci", "virtio_console", "veth", "bridge", "crc32_generic", "rdma_rxe", "rdma_ucm", "sch_prio", "sch_netem", "sch_taprio", "cls_u32"}
 
-// extractModules keeps the modules in a folder of their own, in the order in which they can be loaded.
+// extractModules moves the required kernel modules to a separate directory, with file names that
+// sort in load order.
 func (m machine) extractModules() error {
 	files := map[string]string{}
 	err := filepath.WalkDir(m.path("root/lib/modules"), func(p string, _ fs.DirEntry, err error) error {
@@ -50,7 +53,7 @@ func (m machine) extractModules() error {
 		taken[name] = true
 		needed, err := moduleDependencies(files[name])
 		if err != nil {
-			return fmt.Errorf("the kernel's module %s: %w", name, err)
+			return fmt.Errorf("kernel module %s: %w", name, err)
 		}
 		for _, n := range needed {
 			if err := take(n); err != nil {
@@ -71,7 +74,7 @@ func (m machine) extractModules() error {
 	return nil
 }
 
-// moduleDependencies returns the modules that one says it needs.
+// moduleDependencies returns the dependencies that a kernel module declares.
 func moduleDependencies(file string) ([]string, error) {
 	f, err := elf.Open(file)
 	if err != nil {
@@ -90,8 +93,8 @@ func moduleDependencies(file string) ([]string, error) {
 	return nil, nil
 }
 
-// addFiles puts what the guest has of the packages into its image. The folder usr is the root again, and so each file has one
-// place, whatever its package calls it.
+// addFiles copies guestFiles and the kernel modules into the image. /usr is a symbolic link to /,
+// so each file has a single location regardless of its path in the package.
 func (m machine) addFiles(to *image) error {
 	errs := []error{to.link("usr", "."), to.link("sbin", "bin"), to.link("lib64", "lib/x86_64-linux-gnu"), to.link("bin/sh", "dash")}
 	for _, name := range guestFiles {
@@ -108,11 +111,11 @@ func guestName(name string) string {
 	return name
 }
 
-// addLibraries adds the libraries that a program or a library needs, and those that these need.
+// addLibraries adds the shared libraries that file depends on, recursively.
 func (m machine) addLibraries(to *image, file string) error {
 	f, err := elf.Open(file)
 	if err != nil {
-		return nil // a script, or settings; who copies it says if it is not there
+		return nil // not an ELF file; if it is missing, copying it reports the error
 	}
 	defer f.Close()
 	names, err := f.ImportedLibraries()

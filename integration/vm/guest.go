@@ -18,19 +18,20 @@ import (
 // guestTimeout bounds how long the guest waits for one of its devices.
 const guestTimeout = 30 * time.Second
 
-// Guest does the work of a guest's first process, if this is one, and does not return then. A program that calls Run calls it
-// before anything else.
+// Guest runs the guest's init process and never returns, if this process is that init. Otherwise it
+// returns immediately. A binary that calls Run must call Guest before anything else.
 func Guest() {
 	if os.Getpid() != 1 || os.Args[0] != "/init" {
 		return
 	}
 	if err := runGuestJob(); err != nil {
-		fmt.Fprintln(os.Stderr, err) // to the console
+		fmt.Fprintln(os.Stderr, err) // stderr is the console
 	}
 	_ = unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF)
 }
 
-// runGuestJob runs the job and answers. Whoever reads the answer finds the program's output complete.
+// runGuestJob runs the job and reports its result to the host. The result is written last, so the
+// program's output is complete when the host reads it.
 func runGuestJob() error {
 	if err := errors.Join(mount(), loadModules()); err != nil {
 		return err
@@ -64,7 +65,7 @@ func runGuestJob() error {
 	return json.NewEncoder(ports[2]).Encode(r)
 }
 
-// mount makes what programs expect of Linux.
+// mount mounts the standard Linux file systems.
 func mount() error {
 	errs := []error{os.MkdirAll("/files", 0o755)}
 	for _, m := range []struct{ at, kind, options string }{
@@ -73,7 +74,7 @@ func mount() error {
 	} {
 		errs = append(errs, os.MkdirAll(m.at, 0o755), unix.Mount(m.kind, m.at, m.kind, 0, m.options))
 	}
-	// Who runs out of memory shall hear so, and not wonder who killed a process.
+	// Panic on out-of-memory, so that the cause is reported and no process is killed silently.
 	errs = append(errs, os.WriteFile("/proc/sys/vm/panic_on_oom", []byte("1"), 0o644))
 	return errors.Join(append(errs, os.Symlink("/proc/self/fd", "/dev/fd"))...)
 }
@@ -93,7 +94,7 @@ func loadModules() error {
 	return err
 }
 
-// run makes the hosts, runs the program and returns its status.
+// run creates the hosts, runs the program and returns its exit status.
 func (j job) run(stdout, stderr *os.File) (int, error) {
 	os.Setenv("PATH", "/bin")
 	os.Setenv("HOME", "/tmp")
@@ -112,7 +113,8 @@ func (j job) run(stdout, stderr *os.File) (int, error) {
 	return cmd.ProcessState.ExitCode(), nil
 }
 
-// busybox gives its programs their names. Those that are there already stay.
+// busybox creates a symbolic link for each busybox command, unless a command with that name already
+// exists.
 func busybox() error {
 	names, err := output(exec.Command("busybox", "--list"))
 	for name := range strings.FieldsSeq(string(names)) {
@@ -123,7 +125,7 @@ func busybox() error {
 	return err
 }
 
-// await tries until it works, or guestTimeout has passed.
+// await calls try until it succeeds or guestTimeout expires.
 func await(what string, try func() error) error {
 	for begin := time.Now(); ; time.Sleep(time.Millisecond) {
 		err := try()

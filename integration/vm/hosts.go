@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// The hosts share a network namespace, as soft-RoCE knows only the first one. Linux would deliver what one host sends to
-// another without a device. So its table of own addresses comes after those of the hosts: what comes from a host's address
-// finds that one address there, and all others behind the host's cable.
+// The hosts share one network namespace, because soft-RoCE supports only the initial one. Linux
+// would normally deliver traffic between them locally, bypassing the devices. To prevent that, each
+// host has a routing table that takes precedence over the local table. In it only the host's own
+// address is local, and all other addresses are routed through its device.
 const (
 	bridge = `
 link set lo up
@@ -30,14 +31,15 @@ route add multicast 224.0.0.0/4 dev host%[1]d table %[2]d
 rule add pref 10 iif lo from 10.8.0.%[1]d lookup %[2]d
 `
 	rdma = "link add rxe%[1]d type rxe netdev host%[1]d\n"
-	// firstTable is the first of the hosts' routing tables.
+	// firstTable is the base of the hosts' routing table numbers.
 	firstTable = 100
 )
 
-// settings let hosts take packets that come from their own machine, and answer for no address but their own.
+// settings are sysctls that let hosts accept packets from local addresses, and answer ARP only for
+// their own address.
 var settings = map[string]string{"accept_local": "1", "rp_filter": "0", "arp_ignore": "1", "arp_announce": "2"}
 
-// makeHosts makes hosts 1 to n, and waits until their RDMA devices are ready.
+// makeHosts creates hosts 1 to n and waits until their RDMA devices are active.
 func makeHosts(n int) error {
 	for name, value := range settings {
 		for _, devices := range []string{"all", "default"} {
@@ -59,7 +61,7 @@ func makeHosts(n int) error {
 		err := await(name, func() error {
 			state, err := os.ReadFile(name)
 			if err == nil && !strings.Contains(string(state), "ACTIVE") {
-				err = fmt.Errorf("its state is %s", state)
+				err = fmt.Errorf("port state is %s", state)
 			}
 			return err
 		})
@@ -70,7 +72,7 @@ func makeHosts(n int) error {
 	return nil
 }
 
-// batch lets one process of ip or rdma carry out many commands.
+// batch runs several commands in one ip or rdma process.
 func batch(program, commands string) error {
 	cmd := exec.Command(program, "--batch", "-")
 	cmd.Stdin = strings.NewReader(commands)

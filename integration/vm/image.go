@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// An image is the guest's file system, an archive that the kernel unpacks into memory: cpio's format newc.
+// An image writes the guest's initramfs, which is a cpio archive in the newc format.
 type image struct {
 	w       *bufio.Writer
 	written map[string]bool
@@ -19,14 +19,14 @@ type image struct {
 
 func newImage(w io.Writer) *image { return &image{bufio.NewWriter(w), map[string]bool{".": true}} }
 
-// Types of files, as Linux writes them into a mode.
+// File type bits of a Linux file mode.
 const (
 	regular   = 0o100000
 	directory = 0o040000
 	symlink   = 0o120000
 )
 
-// add writes a file and the folders above it. What is there already stays.
+// add writes a file and its parent directories. It skips entries that have already been written.
 func (m *image) add(name string, mode, size int64, r io.Reader) error {
 	if m.written[name] {
 		return nil
@@ -35,7 +35,8 @@ func (m *image) add(name string, mode, size int64, r io.Reader) error {
 	if err := m.add(path.Dir(name), directory|0o755, 0, nil); err != nil {
 		return err
 	}
-	// Inode, mode, user, group, links, time, size, devices, length of the name, checksum.
+	// The fields are inode, mode, uid, gid, link count, mtime, size, four device numbers, name
+	// length and checksum.
 	_, _ = m.w.WriteString("070701")
 	for _, field := range []int64{0, mode, 0, 0, 1, 0, size, 0, 0, 0, 0, int64(len(name)) + 1, 0} {
 		fmt.Fprintf(m.w, "%08x", field)
@@ -44,13 +45,14 @@ func (m *image) add(name string, mode, size int64, r io.Reader) error {
 	_ = m.pad(110 + int64(len(name)) + 1)
 	if r != nil {
 		if n, err := io.Copy(m.w, r); err != nil || n != size {
-			return fmt.Errorf("%s: %d bytes of %d: %w", name, n, size, err)
+			return fmt.Errorf("%s: copied %d of %d bytes: %w", name, n, size, err)
 		}
 	}
 	return m.pad(size)
 }
 
-// pad fills up to a multiple of four bytes. The writer keeps its first error.
+// pad aligns the output to four bytes after n bytes were written. It also returns any earlier write
+// error, which the bufio.Writer retains.
 func (m *image) pad(n int64) error {
 	_, err := m.w.WriteString("\x00\x00\x00"[:-n&3])
 	return err
@@ -64,7 +66,7 @@ func (m *image) link(name, to string) error {
 	return m.add(name, symlink|0o777, int64(len(to)), strings.NewReader(to))
 }
 
-// copy adds a file or a folder of the host.
+// copy adds a file or directory tree from the host.
 func (m *image) copy(name, from string) error {
 	return filepath.WalkDir(from, func(p string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
@@ -87,7 +89,7 @@ func (m *image) copy(name, from string) error {
 	})
 }
 
-// close ends the archive.
+// close writes the archive's trailer and flushes it.
 func (m *image) close() error {
 	if err := m.add("TRAILER!!!", 0, 0, nil); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// run is Run. It skips the test if there can be no machine here.
+// run calls Run, and skips the test if no virtual machine can be built on this host.
 func run(t *testing.T, ctx context.Context, c Config) (int, error) {
 	t.Helper()
 	status, err := Run(ctx, c)
@@ -25,7 +25,7 @@ func run(t *testing.T, ctx context.Context, c Config) (int, error) {
 	return status, err
 }
 
-// inShell runs a shell's commands, and returns their exit status and what they print.
+// inShell runs a shell script in the guest and returns its exit status and output.
 func inShell(t *testing.T, c Config, commands string) (int, string) {
 	t.Helper()
 	var out bytes.Buffer
@@ -37,7 +37,8 @@ func inShell(t *testing.T, c Config, commands string) (int, string) {
 	return status, out.String()
 }
 
-// TestRunPassesInputsAndReturnsOutputs: a program gets its files and variables; its exit status, what it says and what it leaves come back.
+// The program must receive its files and environment. Its exit status, output and /out must be
+// returned.
 func TestRunPassesInputsAndReturnsOutputs(t *testing.T) {
 	dir := t.TempDir()
 	file, out := filepath.Join(dir, "file"), filepath.Join(dir, "out")
@@ -47,14 +48,15 @@ func TestRunPassesInputsAndReturnsOutputs(t *testing.T) {
 	status, said := inShell(t, Config{Env: []string{"WORD=a b"}, Files: []string{file}, Out: out, Hosts: 1},
 		`echo "$WORD"; mkdir /out/dir; cp file /out/dir/; exit 3`)
 	if status != 3 || said != "a b\n" {
-		t.Errorf("status %d, said %q", status, said)
+		t.Errorf("got status %d and output %q, want 3 and \"a b\\n\"", status, said)
 	}
 	if back, err := os.ReadFile(filepath.Join(out, "dir", "file")); string(back) != "from the host" {
-		t.Errorf("came back: %q, %v", back, err)
+		t.Errorf("the returned file contains %q (error %v)", back, err)
 	}
 }
 
-// TestHostTrafficCrossesBridge: each host has an active RDMA device, and what they send to each other, by RDMA or not, crosses the bridge.
+// Each host must have an active RDMA device, and both RDMA and IP traffic between hosts must cross
+// the bridge.
 func TestHostTrafficCrossesBridge(t *testing.T) {
 	status, said := inShell(t, Config{Hosts: 2}, `
 cat /sys/class/infiniband/rxe?/ports/1/state
@@ -67,27 +69,27 @@ ping -c 1 -s 1000 -I 10.8.0.1 10.8.0.2 >&2
 c=$(sent)
 [ $((b - a)) -gt 100000 ] && [ $((c - b)) -gt 1000 ]`)
 	if status != 0 || strings.Count(said, "ACTIVE") != 2 {
-		t.Errorf("status %d, said %q", status, said)
+		t.Errorf("got status %d and output %q, want 0 and two active devices", status, said)
 	}
 }
 
-// TestCountedClockIgnoresHostLoad: where time passes with instructions, a second of sleep takes a second, whatever else this machine does.
+// With an instruction-counted clock, a one-second sleep must take one second regardless of the
+// host's load.
 func TestCountedClockIgnoresHostLoad(t *testing.T) {
 	_, said := inShell(t, Config{Counted: true, Hosts: 1}, `
 now() { cut -d' ' -f1 /proc/uptime | tr -d .; }
 a=$(now); sleep 1; b=$(now)
 echo $(((b - a) / 10))`)
 	if said != "10\n" {
-		t.Errorf("it took %q tenths of a second", said)
+		t.Errorf("the sleep took %q tenths of a second, want 10", said)
 	}
 }
 
-// cancelOnWrite ends a run as soon as its program says something.
+// cancelOnWrite is an io.Writer that calls itself on every write.
 type cancelOnWrite func()
 
 func (e cancelOnWrite) Write(p []byte) (int, error) { e(); return len(p), nil }
 
-// TestCancelStopsMachine: a program that does not end is ended, with its machine.
 func TestCancelStopsMachine(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	late := errors.New("late")
@@ -97,10 +99,9 @@ func TestCancelStopsMachine(t *testing.T) {
 	}
 }
 
-// TestOutOfMemoryIsReported: who needs more memory than there is hears it.
 func TestOutOfMemoryIsReported(t *testing.T) {
 	_, err := run(t, t.Context(), Config{Program: "tail", Args: []string{"/dev/zero"}, Memory: 400})
 	if err == nil || !strings.Contains(err.Error(), "Out of memory") {
-		t.Errorf("got %v", err)
+		t.Errorf("Run() = %v, want an out-of-memory error", err)
 	}
 }

@@ -15,18 +15,18 @@ import (
 	"github.com/raftdv/dv/internal/toolchain"
 )
 
-// packages are what the machine is made of. apt adds what they need.
+// packages lists the Debian packages that the machine is built from. apt adds their dependencies.
 var packages = []string{
 	"qemu-system-x86", "linux-image-amd64", "xz-utils",
 	"busybox-static", "dash", "util-linux", "iproute2", "ibverbs-utils", "ibverbs-providers", "librdmacm1", "libibverbs-dev",
 }
 
-// A machine is a folder with the packages and what was made of them.
+// A machine is a directory that contains the unpacked packages, the kernel and its modules.
 type machine struct{ dir string }
 
 func (m machine) path(name string) string { return filepath.Join(m.dir, name) }
 
-// open returns the machine in the module's build folder, and makes it if it is not there.
+// open returns the machine in the repository's build directory, and builds it if necessary.
 func open(ctx context.Context) (machine, error) {
 	root, err := toolchain.RepositoryRoot(ctx)
 	if err != nil {
@@ -41,20 +41,20 @@ func open(ctx context.Context) (machine, error) {
 		return machine{}, err
 	}
 	defer unlock()
-	// Written last: what was interrupted, or is made of other things, is made anew.
+	// The recipe is written last, so an interrupted or outdated build is redone.
 	recipe := fmt.Sprintln(packages, modules)
 	if made, _ := os.ReadFile(m.path("recipe")); string(made) == recipe {
 		return m, nil
 	}
 	if err := m.build(ctx); err != nil {
-		return machine{}, fmt.Errorf("make a virtual machine: %w", err)
+		return machine{}, fmt.Errorf("build virtual machine: %w", err)
 	}
 	return m, os.WriteFile(m.path("recipe"), []byte(recipe), 0o644)
 }
 
 func (m machine) build(ctx context.Context) error {
 	if runtime.GOARCH != "amd64" {
-		return fmt.Errorf("it %w: it needs an x86-64 processor, not %s", guard.ErrUnavailable, runtime.GOARCH)
+		return fmt.Errorf("emulation %w: it needs an x86-64 CPU, not %s", guard.ErrUnavailable, runtime.GOARCH)
 	}
 	if err := errors.Join(os.RemoveAll(m.dir), os.MkdirAll(m.path("apt"), 0o755)); err != nil {
 		return err
@@ -74,9 +74,9 @@ func (m machine) build(ctx context.Context) error {
 		}
 	}
 	if err := errors.Join(m.extractKernel(ctx), m.extractModules()); err != nil {
-		return fmt.Errorf("the packages are not as in Debian 12, for which this is written: %w", err)
+		return fmt.Errorf("the packages do not have the expected Debian 12 layout: %w", err)
 	}
-	// Most of it is no longer needed.
+	// Remove the files that are no longer needed.
 	for _, name := range []string{"apt", "root/boot", "root/lib/modules", "root/usr/share/doc", "root/usr/share/locale"} {
 		if err := os.RemoveAll(m.path(name)); err != nil {
 			return err
@@ -85,7 +85,8 @@ func (m machine) build(ctx context.Context) error {
 	return nil
 }
 
-// download lets apt believe that nothing is installed, and keep all that it writes in a folder of the user.
+// download fetches the packages with a private, empty apt state, so that apt downloads all
+// dependencies and does not need root.
 func (m machine) download(ctx context.Context) error {
 	dir := m.path("apt")
 	if err := os.WriteFile(filepath.Join(dir, "status"), nil, 0o644); err != nil {
@@ -94,7 +95,7 @@ func (m machine) download(ctx context.Context) error {
 	options := []string{
 		"-qq", "-o", "Dir::State=" + dir, "-o", "Dir::State::status=" + dir + "/status", "-o", "Dir::Cache=" + dir,
 		"-o", "APT::Update::Error-Mode=any",
-		// Root would download as another user, who may not write here.
+		// As root, apt would otherwise download as a user that cannot write to this directory.
 		"-o", "APT::Sandbox::User=root",
 	}
 	if _, err := output(exec.CommandContext(ctx, "apt-get", append(options, "update")...)); err != nil {
@@ -105,20 +106,21 @@ func (m machine) download(ctx context.Context) error {
 	return err
 }
 
-// extractKernel unpacks the kernel itself from its file, by the offsets in the header that Linux documents as its x86 boot
-// protocol. QEMU starts it in no time, while an emulated processor would unpack it for ten seconds.
+// extractKernel decompresses the kernel from its bzImage, using the header offsets of the Linux x86
+// boot protocol. QEMU boots the uncompressed kernel immediately, whereas the emulated CPU would
+// need ten seconds to decompress it.
 func (m machine) extractKernel(ctx context.Context) error {
 	const sectors, payload = 0x1f1, 0x248
 	files, err := filepath.Glob(m.path("root/boot/vmlinuz-*"))
 	if err != nil || len(files) != 1 {
-		return fmt.Errorf("want one kernel, there are %q", files)
+		return fmt.Errorf("want exactly one kernel, found %q", files)
 	}
 	b, err := os.ReadFile(files[0])
 	if err != nil {
 		return err
 	}
 	begin := (int(b[sectors])+1)*512 + int(binary.LittleEndian.Uint32(b[payload:]))
-	// Behind the packed kernel stands its size, in four bytes.
+	// The last four bytes of the payload hold the uncompressed size.
 	end := begin + int(binary.LittleEndian.Uint32(b[payload+4:])) - 4
 	packed := m.path("kernel.xz")
 	if err := os.WriteFile(packed, b[begin:end], 0o644); err != nil {
@@ -128,7 +130,8 @@ func (m machine) extractKernel(ctx context.Context) error {
 	return err
 }
 
-// command runs a program of the packages, with their libraries and loader: the host's may be others.
+// command returns a command that runs a binary from the packages with their own loader and
+// libraries, because the host's may be incompatible.
 func (m machine) command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	libraries := make([]string, len(libraryDirs))
 	for i, dir := range libraryDirs {
@@ -140,7 +143,7 @@ func (m machine) command(ctx context.Context, name string, args ...string) *exec
 	return cmd
 }
 
-// output runs a command. Its error has what the command says.
+// output runs cmd and returns its standard output. The error includes its standard error.
 func output(cmd *exec.Cmd) ([]byte, error) {
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
@@ -152,7 +155,8 @@ func output(cmd *exec.Cmd) ([]byte, error) {
 	return out, nil
 }
 
-// CFlags are CGO_CFLAGS for programs that use libibverbs: the go command's own, and where the headers are.
+// CFlags returns CGO_CFLAGS for code that uses libibverbs. They consist of the go command's
+// defaults and the include directory.
 func CFlags(ctx context.Context) (string, error) {
 	m, err := open(ctx)
 	if err != nil {

@@ -20,47 +20,50 @@ const (
 	DefaultHosts  = 3
 	DefaultCPUs   = 2
 	DefaultMemory = 1024
-	// maxHosts is what the addresses of the guest have room for.
+	// maxHosts is limited by the guest's addressing scheme.
 	maxHosts = 99
 )
 
-// Config says what runs, and in which machine.
+// Config describes the program to run and the virtual machine to run it in.
 type Config struct {
-	// Program is a file, if there is a slash in its name, and else a program of the guest.
+	// Program is a local file if its name contains a slash, and otherwise a command in the guest.
 	Program string
 	Args    []string
-	// Env has entries like NAME=value.
+	// Env holds additional environment variables in the form NAME=value.
 	Env []string
-	// Files are files and folders that the program finds in its working folder.
+	// Files lists files and directories to copy into the program's working directory.
 	Files []string
-	// Out is a folder for what the program leaves in /out; "" drops it.
+	// Out is the local directory that receives the contents of the guest's /out. If it is empty,
+	// they are discarded.
 	Out string
-	// Hosts is the number of hosts; 0 is DefaultHosts.
+	// Hosts is the number of hosts. Zero means DefaultHosts.
 	Hosts int
-	// CPUs is the number of processors; 0 is DefaultCPUs.
+	// CPUs is the number of CPUs. Zero means DefaultCPUs.
 	CPUs int
-	// Memory in megabytes, also for files; 0 is DefaultMemory.
+	// Memory is the memory size in megabytes, which includes the file system. Zero means
+	// DefaultMemory.
 	Memory int
-	// Counted makes time pass with the instructions of a single processor. Then it does not matter how busy the host is, and
-	// two runs have the same times, but for what the program and the kernel draw at random.
+	// Counted derives the guest's clock from the instruction count of a single CPU. Timings then do
+	// not depend on the host's load, and are reproducible except for randomness in the program and
+	// the kernel.
 	Counted bool
-	// Stdout and Stderr get what the program says; nil drops it.
+	// Stdout and Stderr receive the program's output. If they are nil, it is discarded.
 	Stdout, Stderr io.Writer
 }
 
 func (c *Config) complete() error {
 	var errs []error
 	if c.Program == "" {
-		errs = append(errs, errors.New("Program: say what to run"))
+		errs = append(errs, errors.New("Program is required"))
 	}
 	if c.Hosts < 0 || c.Hosts > maxHosts {
-		errs = append(errs, fmt.Errorf("Hosts: %d: use 1 to %d", c.Hosts, maxHosts))
+		errs = append(errs, fmt.Errorf("invalid Hosts %d: use 1 to %d", c.Hosts, maxHosts))
 	}
 	if c.CPUs < 0 || c.Memory < 0 {
 		errs = append(errs, errors.New("CPUs and Memory cannot be negative"))
 	}
 	if c.Counted && c.CPUs > 1 {
-		errs = append(errs, errors.New("CPUs: time that is counted in instructions needs a single one"))
+		errs = append(errs, errors.New("CPUs must be 1 if Counted is set"))
 	}
 	if c.Counted {
 		c.CPUs = 1
@@ -76,22 +79,23 @@ func (c *Config) complete() error {
 	return errors.Join(errs...)
 }
 
-// A job is what the guest's first process is told.
+// A job is the input of the guest's init process.
 type job struct {
 	Args  []string
 	Env   []string
 	Hosts int
-	Out   bool // whether somebody wants what is in /out
+	Out   bool // whether to send the contents of /out back
 }
 
-// A result is what it answers.
+// A result is the outcome of a job.
 type result struct {
 	Exit  int
-	Error string // why the program was not run
+	Error string // set if the program could not be run
 }
 
-// Run runs a program in a machine of its own and returns its exit status, or 128 and the signal that ended it. An error
-// says that it did not run to its end. The machine ends with ctx, and with this process.
+// Run runs a program in a new virtual machine and returns its exit status, or 128 plus the number
+// of the signal that killed it. It returns an error if the program did not run to completion. The
+// machine is stopped when ctx is done or this process exits.
 func Run(ctx context.Context, c Config) (status int, err error) {
 	if err := c.complete(); err != nil {
 		return 0, err
@@ -114,10 +118,10 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 	if err == nil && len(answer) > 0 {
 		err = json.Unmarshal(answer, &r)
 	} else if ctx.Err() != nil {
-		err = fmt.Errorf("it was ended: %w", context.Cause(ctx))
+		err = fmt.Errorf("interrupted: %w", context.Cause(ctx))
 	} else {
 		console, _ := os.ReadFile(filepath.Join(dir, "console"))
-		err = errors.Join(errors.New("the machine died"), stopped, errors.New(string(console)))
+		err = errors.Join(errors.New("the virtual machine crashed"), stopped, errors.New(string(console)))
 	}
 	if r.Error != "" {
 		err = errors.New(r.Error)
@@ -131,7 +135,7 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 	return r.Exit, err
 }
 
-// writeImage makes the guest's file system, with this program as its first process.
+// writeImage creates the guest's initramfs, with this binary as its init process.
 func (m machine) writeImage(name string, c Config) error {
 	f, err := os.Create(name)
 	if err != nil {
@@ -157,8 +161,8 @@ func (m machine) writeImage(name string, c Config) error {
 	return errors.Join(append(errs, err, to.text("job", string(text)), to.text("etc/hosts", "127.0.0.1 localhost\n"), to.close())...)
 }
 
-// boot runs the machine to its end. What programs of the guest write goes through ports of virtio: serial lines, emulated,
-// pass 300 KB a second.
+// boot runs the machine until it exits. The guest's output goes through virtio ports, because an
+// emulated serial line carries only 300 KB/s.
 func (m machine) boot(ctx context.Context, dir string, c Config) error {
 	clock := []string{"-accel", "tcg,thread=multi"}
 	if c.Counted {
@@ -174,9 +178,11 @@ func (m machine) boot(ctx context.Context, dir string, c Config) error {
 			"-device", fmt.Sprintf("virtserialport,nr=%d,chardev=port%[1]d", i+1))
 	}
 	cmd := m.command(ctx, "qemu-system-x86_64", args...)
-	// QEMU opens them by name, which works for pipes: hidden in a struct a file is none.
+	// QEMU reopens these by path, which works for pipes. Wrapping the writers makes os/exec use
+	// pipes even for files.
 	cmd.Stdout, cmd.Stderr = struct{ io.Writer }{orDiscard(c.Stdout)}, struct{ io.Writer }{orDiscard(c.Stderr)}
-	// The kernel delivers the parent's death by thread: this one stays until the machine has ended.
+	// The kernel sends the parent-death signal when the starting thread exits, so keep this thread
+	// until QEMU has exited.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -190,5 +196,6 @@ func orDiscard(w io.Writer) io.Writer {
 	return w
 }
 
-// kernelOptions: a panic ends the machine, and its clock is the processor's counter, without doubts about an emulated one.
+// kernelOptions make a panic stop the machine, and make the kernel trust the emulated TSC as its
+// clock.
 const kernelOptions = "console=ttyS0 loglevel=4 panic=-1 mitigations=off tsc=reliable no_timer_check"

@@ -9,12 +9,11 @@ import (
 	"testing"
 )
 
-// TestConfigReportsAllErrorsAndSetsDefaults: all faults are said at once, and what is left out has its default.
 func TestConfigReportsAllErrorsAndSetsDefaults(t *testing.T) {
 	err := (&Config{Hosts: 100, CPUs: 2, Memory: -1, Counted: true}).complete()
 	for _, field := range []string{"Program", "Hosts", "Memory", "CPUs"} {
 		if err == nil || !strings.Contains(err.Error(), field) {
-			t.Errorf("%v: nothing about %s", err, field)
+			t.Errorf("error %v does not mention %s", err, field)
 		}
 	}
 	c := Config{Program: "true", Counted: true}
@@ -23,7 +22,7 @@ func TestConfigReportsAllErrorsAndSetsDefaults(t *testing.T) {
 	}
 }
 
-// TestImageWritesValidCPIOArchive: an archive has each file once, behind the folders above it, and each begins at a multiple of four bytes.
+// The archive must contain each file once, after its parent directories, and aligned to four bytes.
 func TestImageWritesValidCPIOArchive(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "odd"), []byte("odd"), 0o755); err != nil {

@@ -1,4 +1,5 @@
-// Command table writes the table of docs/operators/rdma.md: how the tests of the last make test-rdma ended.
+// Command table updates the table in docs/operators/rdma.md with the test results of the last make
+// test-rdma.
 //
 //	go run -C integration ./rdma/table ../.build/rdma.log ../docs/operators/rdma.md
 package main

@@ -10,7 +10,7 @@ import (
 
 const begin, end = "<!-- rdma-table -->\n", "<!-- /rdma-table -->"
 
-// columns are what is asked of a fabric, and the tests that show it.
+// columns lists each column's heading and the test that determines its value.
 var columns = [][2]string{
 	{"conformance", "TestDeviceConformance"}, {"raft group", "TestRaftGroup"}, {"etcd", "TestEtcd"},
 	{"1 % of packets lost", "TestDeviceLoss"}, {"port down", "TestLinkRecoversAfterPortDown"}, {"card removed", "TestLinkRecoversAfterDeviceRemoval"}, {"member killed", "TestKilledPeerCorruptsAndLeaksNothing"},
@@ -36,18 +36,18 @@ func write(log, document string) error {
 	head, rest, ok1 := strings.Cut(string(text), begin)
 	_, tail, ok2 := strings.Cut(rest, end)
 	if !ok1 || !ok2 {
-		return fmt.Errorf("%s has no %s and %s", document, strings.TrimSpace(begin), end)
+		return fmt.Errorf("%s lacks the markers %s and %s", document, strings.TrimSpace(begin), end)
 	}
 	return os.WriteFile(document, []byte(head+begin+table(string(said))+end+tail), 0o644)
 }
 
 var result = regexp.MustCompile(`(?m)^--- (PASS|FAIL|SKIP): (\w+)`)
 
-// table makes it of what go test -v has said.
+// table builds the Markdown table from the output of go test -v.
 func table(said string) string {
 	ended := map[string]string{}
 	for _, m := range result.FindAllStringSubmatch(said, -1) {
-		if ended[m[2]] != "FAIL" { // several packages may have a test of that name
+		if ended[m[2]] != "FAIL" { // several packages may have a test with this name, and any failure counts
 			ended[m[2]] = m[1]
 		}
 	}

@@ -8,7 +8,7 @@ package devices
 #include <errno.h>
 #include <infiniband/verbs.h>
 
-// Library functions, by their names.
+// LOAD resolves a libibverbs function by name.
 #define LOAD(name) __typeof__(name) *do_##name = (__typeof__(name) *)dlsym(library, #name)
 
 static void *library;
@@ -20,7 +20,7 @@ static struct ibv_device **list(int *n) {
 	return do_ibv_get_device_list(n);
 }
 
-// inline_data returns the most bytes that a work request can carry itself.
+// inline_data returns the maximum size of inline data in a work request.
 static int inline_data(struct ibv_context *c) {
 	LOAD(ibv_alloc_pd); LOAD(ibv_dealloc_pd); LOAD(ibv_create_cq); LOAD(ibv_destroy_cq); LOAD(ibv_create_qp); LOAD(ibv_destroy_qp);
 	struct ibv_pd *pd = do_ibv_alloc_pd(c);
@@ -62,12 +62,13 @@ import (
 	"unsafe"
 )
 
-// A Device is an RDMA device, with the most that a program may ask of it.
+// A Device describes an RDMA device and its limits.
 type Device struct {
 	Name string
-	// Inline is how many bytes a work request can carry itself.
+	// Inline is the maximum number of bytes of inline data in a work request.
 	Inline int
-	// Requests of a queue pair, pieces of memory of a request, and entries of a completion queue.
+	// Requests, Pieces and Completions are the maximum numbers of work requests per queue pair,
+	// scatter/gather entries per request, and entries per completion queue.
 	Requests, Pieces, Completions int
 }
 
@@ -76,7 +77,7 @@ func All() ([]Device, error) {
 	var n C.int
 	list := C.list(&n)
 	if list == nil {
-		return nil, errors.New("there is no libibverbs.so.1: install libibverbs1")
+		return nil, errors.New("cannot load libibverbs.so.1: install libibverbs1")
 	}
 	var all []Device
 	for _, d := range unsafe.Slice(list, n) {

@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/integration/vm"
 )
 
-// TestAllReportsDeviceLimits: each host of the virtual machine has a device, and programs find out what it can do.
+// Each host of the virtual machine must have a device with nonzero limits.
 func TestAllReportsDeviceLimits(t *testing.T) {
 	all, err := All()
 	if err != nil {
@@ -20,7 +20,7 @@ func TestAllReportsDeviceLimits(t *testing.T) {
 	for _, d := range all {
 		t.Logf("%+v", d)
 		if d.Inline <= 0 || d.Requests <= 0 || d.Pieces <= 0 || d.Completions <= 0 {
-			t.Errorf("%s can do nothing", d.Name)
+			t.Errorf("device %s reports a limit of zero", d.Name)
 		}
 	}
 }

@@ -1,3 +1,3 @@
-// Package devices says what the RDMA devices of this machine can do. It has the build tag verbs, and asks libibverbs, which
-// it loads when it runs.
+// Package devices reports the limits of this machine's RDMA devices. It requires the build tag
+// verbs, and loads libibverbs at run time.
 package devices

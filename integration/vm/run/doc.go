@@ -1,8 +1,10 @@
-// Command run runs a program in a virtual machine with RDMA devices: package vm says what that is.
+// Command run runs a program in a virtual machine with RDMA devices. See package vm for a
+// description of the machine.
 //
-//	run [-hosts N] [-cpus N] [-memory MB] [-limit DURATION] [-counted] [-env NAME=VALUE] [-file FILE] [-out FOLDER] PROGRAM [ARGUMENT ...]
+//	run [-hosts N] [-cpus N] [-memory MB] [-limit DURATION] [-counted] [-env NAME=VALUE] [-file FILE] [-out DIR] PROGRAM [ARGUMENT ...]
 //	run -cflags
 //
-// It ends with the program's exit status, with 124 after the limit, and with 126 if there can be no such machine here. Its
-// other errors are 125. A folder testdata beside it goes with the program, as go test -exec needs it.
+// It exits with the program's exit status, with 124 if the time limit expires, with 126 if the
+// machine cannot be built on this host, and with 125 for other errors. A testdata directory in the
+// working directory is copied into the guest, as go test -exec requires.
 package main

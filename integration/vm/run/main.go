@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/integration/vm"
 )
 
-// Exit statuses of its own, those of timeout and of shells.
+// The command's own exit statuses follow the conventions of timeout(1) and the shell.
 const (
 	exitLimit       = 124
 	exitFailed      = 125
@@ -42,18 +42,18 @@ func main() {
 
 func run(ctx context.Context) (int, error) {
 	c := vm.Config{Stdout: os.Stdout, Stderr: os.Stderr}
-	flag.IntVar(&c.Hosts, "hosts", vm.DefaultHosts, "hosts, each with an RDMA device")
-	flag.IntVar(&c.CPUs, "cpus", 0, "processors (default 2, 1 with -counted)")
-	flag.IntVar(&c.Memory, "memory", vm.DefaultMemory, "megabytes of memory, also for files")
-	flag.BoolVar(&c.Counted, "counted", false, "time passes with instructions, however busy this machine is")
-	flag.StringVar(&c.Out, "out", "", "folder for what the program leaves in /out")
+	flag.IntVar(&c.Hosts, "hosts", vm.DefaultHosts, "number of hosts, each with an RDMA device")
+	flag.IntVar(&c.CPUs, "cpus", 0, "number of CPUs (default 2, or 1 with -counted)")
+	flag.IntVar(&c.Memory, "memory", vm.DefaultMemory, "memory in megabytes, including the file system")
+	flag.BoolVar(&c.Counted, "counted", false, "derive the guest's clock from the instruction count, so that host load has no effect")
+	flag.StringVar(&c.Out, "out", "", "directory that receives the contents of the guest's /out")
 	list := func(to *[]string) func(string) error {
 		return func(s string) error { *to = append(*to, s); return nil }
 	}
 	flag.Func("env", "NAME=VALUE for the program; may be repeated", list(&c.Env))
-	flag.Func("file", "file or folder that the program finds in its working folder; may be repeated", list(&c.Files))
-	limit := flag.Duration("limit", 10*time.Minute, "how long all of it may take")
-	cflags := flag.Bool("cflags", false, "print CGO_CFLAGS for programs that use verbs, and run nothing")
+	flag.Func("file", "file or directory to copy into the program's working directory; may be repeated", list(&c.Files))
+	limit := flag.Duration("limit", 10*time.Minute, "time limit for the whole run")
+	cflags := flag.Bool("cflags", false, "print CGO_CFLAGS for code that uses verbs, and exit")
 	flag.Parse()
 	if *cflags {
 		flags, err := vm.CFlags(ctx)

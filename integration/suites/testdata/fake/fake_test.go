@@ -1,5 +1,5 @@
 // Package fake has tests that pass, fail, hang and leave processes behind, for
-// the tests of the tool that runs tests.
+// testing the suites command.
 package fake
 
 import (
@@ -16,11 +16,11 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// withDV: settings of the transport reach dv alone.
+// withDV reports whether this is a dv run, which alone receives ETCD_DV_* variables.
 var withDV = os.Getenv("ETCD_DV_FAKE") != ""
 
 func TestMain(m *testing.M) {
-	os.Unsetenv("RAFTDV_HAS") // the machine has no planted wants
+	os.Unsetenv("RAFTDV_HAS") // the injected requirements must count as optional
 	code := m.Run()
 	if os.Getenv("FAKE_LEAK") != "" {
 		fmt.Println("leaked")
@@ -46,7 +46,7 @@ func TestSub(t *testing.T) {
 
 func TestSkip(t *testing.T) { lacks(t, "what this machine has not") }
 
-// lacks skips a test for a planted want.
+// lacks skips the test because of an injected, unmet requirement.
 func lacks(t *testing.T, what string) {
 	testenv.Require(t, testenv.Requirement{Name: what, Probe: func() error { return errors.New("planted") }})
 }
@@ -117,7 +117,7 @@ func started(t *testing.T, name string) {
 	}
 }
 
-// TestNameserver needs the name servers of the machine to be refused at once.
+// TestNameserver checks that the name servers of the host are unreachable without a delay.
 func TestNameserver(t *testing.T) {
 	conn, err := net.Dial("udp", net.JoinHostPort(os.Getenv("FAKE_ADDRESS"), "53"))
 	if !errors.Is(err, syscall.EHOSTUNREACH) {
@@ -125,7 +125,7 @@ func TestNameserver(t *testing.T) {
 	}
 }
 
-// TestNetwork needs an address that is not loopback, and a way out.
+// TestNetwork checks that there is a non-loopback address and a default route.
 func TestNetwork(t *testing.T) {
 	conn, err := net.Dial("udp", "192.0.2.1:9")
 	if err != nil {
@@ -148,7 +148,7 @@ func TestNetwork(t *testing.T) {
 	c.Close()
 }
 
-// TestLeaves leaves a file where it runs, and fails if there is one.
+// TestLeaves creates a file in its working directory, and fails if the file already exists.
 func TestLeaves(t *testing.T) {
 	const name = "default.etcd"
 	if _, err := os.Stat(name); err == nil {

@@ -21,12 +21,13 @@ const (
 	roundTrip = 4 * time.Millisecond
 	pairs     = 5
 	warmUp    = time.Second
-	measured  = 100 // messages of a run
-	// maxRatio bounds the time with promises ahead by the time without. Half a round trip against a whole one is 0.5.
+	measured  = 100 // messages measured per run
+	// maxRatio bounds the ratio of the latency with lookahead to the latency without it. The ideal
+	// is 0.5, or half a round trip against a full one.
 	maxRatio = 0.7
 )
 
-// times are from Send until Receive returns.
+// times holds latencies from the call of Send until Receive returns.
 type times struct{ others, sender []time.Duration }
 
 func (t *times) add(more times) {
@@ -37,15 +38,16 @@ func median(all []time.Duration) time.Duration {
 	return slices.Sorted(slices.Values(all))[len(all)/2].Round(time.Microsecond)
 }
 
-// compare returns the ratio of the others' medians, and all medians as text.
+// compare returns the ratio of the receivers' median latencies, and a description of all medians.
 func compare(with, without times) (ratio float64, text string) {
 	a, b := median(with.others), median(without.others)
 	ratio = float64(a) / float64(b)
-	return ratio, fmt.Sprintf("the others %v with promises ahead, %v without, ratio %.2f; the sender %v and %v",
+	return ratio, fmt.Sprintf("receivers: %v with lookahead, %v without, ratio %.2f; sender: %v and %v",
 		a, b, ratio, median(with.sender), median(without.sender))
 }
 
-// TestLookaheadReducesDeliveryLatency: the others deliver a single sender's message when it arrives, not after each other's answers.
+// With lookahead, receivers must deliver a single sender's message on arrival, without waiting for
+// each other's responses.
 func TestLookaheadReducesDeliveryLatency(t *testing.T) {
 	network, err := netns.NewEmulated(t.Context(), members)
 	if errors.Is(err, guard.ErrUnavailable) {
@@ -75,7 +77,7 @@ func TestLookaheadReducesDeliveryLatency(t *testing.T) {
 	})
 }
 
-// measure has the first member of a new group send.
+// measure opens a new group and returns the latencies of messages from its first member.
 func measure(t *testing.T, network *netns.Emulated, ahead bool) (all times) {
 	g := open(t, ordered.EndpointConfig{DisableLookahead: !ahead}, func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error) {
 		cfg.Listen = netns.Host(i) + ":0"

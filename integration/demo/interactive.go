@@ -11,17 +11,20 @@ import (
 )
 
 const (
-	// dashboardWait is how long somebody at a terminal has to open the page before the leader is killed.
+	// dashboardWait is how long an interactive user has to open the dashboard before the leader is
+	// killed.
 	dashboardWait = 20 * time.Second
-	// scenePause is how long a state is left alone while the page is open, so that one can see it.
+	// scenePause is how long the demo pauses after a step while the dashboard is open, so that the
+	// viewer can follow it.
 	scenePause = 4 * time.Second
-	// While the page is open pulseKey is written every pulseEvery, so that there is a latency to show.
+	// While the dashboard is open, pulseKey is written every pulseEvery so that it has a latency to
+	// show.
 	pulseKey     = "pulse"
 	pulseEvery   = 50 * time.Millisecond
 	pulseTimeout = time.Second
 )
 
-// show serves the dashboard, and listens to the keyboard.
+// show starts the dashboard and begins reading the keyboard.
 func (r *run) show(ctx context.Context) (err error) {
 	flags := r.cluster.Flags()
 	cfg := adminclient.Config{Endpoints: r.cluster.Endpoints()}
@@ -41,14 +44,14 @@ func (r *run) show(ctx context.Context) (err error) {
 		for ; ctx.Err() == nil; <-t.C {
 			if r.page.Watched() {
 				put, cancel := context.WithTimeout(ctx, pulseTimeout)
-				_, _ = cli.Put(put, pulseKey, "") // the page shows those that fail
+				_, _ = cli.Put(put, pulseKey, "") // the dashboard shows failed writes
 				cancel()
 			}
 		}
 	})
 	if r.cfg.Keys != nil {
 		r.enter = make(chan struct{}, 1)
-		go func() { // a read of a terminal cannot be ended, so nobody waits for this
+		go func() { // never joined, because a read from a terminal cannot be interrupted
 			for lines := bufio.NewScanner(r.cfg.Keys); lines.Scan(); {
 				select {
 				case r.enter <- struct{}{}:
@@ -60,10 +63,10 @@ func (r *run) show(ctx context.Context) (err error) {
 	return nil
 }
 
-// waitForViewer gives somebody at a terminal the time to open the page.
+// waitForViewer gives an interactive user time to open the dashboard.
 func (r *run) waitForViewer(ctx context.Context) error {
 	if r.enter != nil && !r.page.Watched() {
-		r.out.step("open %s to see the leader die (waiting %v for that; Enter goes on at once)", r.page.URL(), dashboardWait)
+		r.out.step("open %s to see the failover (waiting up to %v; press Enter to continue now)", r.page.URL(), dashboardWait)
 		t := time.NewTicker(pulseEvery)
 		defer t.Stop()
 		for end := time.Now().Add(dashboardWait); !r.page.Watched() && time.Now().Before(end); {
@@ -79,7 +82,7 @@ func (r *run) waitForViewer(ctx context.Context) error {
 	return r.linger(ctx)
 }
 
-// linger waits for a scene if the page is open.
+// linger waits for scenePause if the dashboard is open.
 func (r *run) linger(ctx context.Context) error {
 	if r.page.Watched() {
 		select {
@@ -90,14 +93,14 @@ func (r *run) linger(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// stay kills the leader again for each Enter, until ctx ends.
+// stay kills the leader again whenever the user presses Enter, until ctx is done.
 func (r *run) stay(ctx context.Context) {
 	r.out.say("\nThe dashboard is at %s", r.page.URL())
 	if r.enter != nil {
-		r.out.say("Enter kills the leader again.")
+		r.out.say("Press Enter to kill the leader again.")
 	}
 	select {
-	case <-r.enter: // of somebody who was impatient before
+	case <-r.enter: // discard an earlier key press
 	default:
 	}
 	r.out.say("The cluster stays up until Ctrl-C.")
@@ -108,12 +111,12 @@ func (r *run) stay(ctx context.Context) {
 			return
 		}
 		if err := each(ctx, r.restartKilled, r.killLeader, r.linger, r.restart); err != nil && ctx.Err() == nil {
-			r.out.step("that failed: %v", err)
+			r.out.step("failover failed: %v", err)
 		}
 	}
 }
 
-// restartKilled starts the members that were killed by hand.
+// restartKilled restarts any members that the user killed manually.
 func (r *run) restartKilled(ctx context.Context) (err error) {
 	for _, m := range r.cluster.Members() {
 		if m.Pid() == 0 {
