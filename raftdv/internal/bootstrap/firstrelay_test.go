@@ -34,7 +34,7 @@ func TestFirstRelayReturnsFirstSuccess(t *testing.T) {
 		asked   int
 		errs    string
 	}{
-		{"nobody", nil, 0, 0, 0, "nobody"},
+		{"no relays", nil, 0, 0, 0, errNoRelay.Error()},
 		{"first relay succeeds", []answer{{time.Millisecond, nil}, {0, nil}}, 1, time.Millisecond, 1, ""},
 		{"first relay fails", []answer{{time.Millisecond, no}, {time.Millisecond, nil}}, 2, 2 * time.Millisecond, 2, ""},
 		{"first relay hangs", []answer{{never, nil}, {time.Millisecond, nil}}, 2, relayAfter + time.Millisecond, 2, ""},
