@@ -14,23 +14,23 @@ import (
 func instances(ls ...Instance) []Instance { return ls }
 
 // sampleViews are a view and several that may follow it.
-func sampleViews() (former *View, next map[string]*View) {
+func sampleViews() (previous *View, next map[string]*View) {
 	cfg := Config{Epoch: 3, Voters: []fabric.MemberID{1, 2, 5}, Learners: []fabric.MemberID{9}}
 	a, b, e := Instance{1, 0xa, 1}, Instance{2, 0xb, 7}, Instance{5, math.MaxUint64, 1}
-	former = &View{Origin: 2, Number: 6, PreviousHash: 0x1234, Config: cfg, Members: instances(a, b, e), Since: []uint64{3, 6, 1}, Cuts: []uint64{1, 2}, Floor: fabric.Timestamp{Time: 5, Logical: 2}}
+	previous = &View{Origin: 2, Number: 6, PreviousHash: 0x1234, Config: cfg, Members: instances(a, b, e), Since: []uint64{3, 6, 1}, Cuts: []uint64{1, 2}, Floor: fabric.Timestamp{Time: 5, Logical: 2}}
 	like := func(members []Instance, cfg Config) *View {
-		v := &View{Origin: 2, Number: 7, PreviousHash: former.hash(), Config: cfg, Members: members, Cuts: []uint64{7, 1 << 40, 0}, Floor: fabric.Timestamp{Time: -4, Logical: math.MaxUint32}}
+		v := &View{Origin: 2, Number: 7, PreviousHash: previous.hash(), Config: cfg, Members: members, Cuts: []uint64{7, 1 << 40, 0}, Floor: fabric.Timestamp{Time: -4, Logical: math.MaxUint32}}
 		for _, l := range members {
 			since := v.Number
-			if i, _ := former.rankOf(l.Member); former.contains(l) {
-				since = former.Since[i]
+			if i, _ := previous.rankOf(l.Member); previous.contains(l) {
+				since = previous.Since[i]
 			}
 			v.Since = append(v.Since, since)
 		}
 		return v
 	}
 	joint := Config{Epoch: 4, Voters: []fabric.MemberID{2, 7}, Outgoing: []fabric.MemberID{1, 2, 5}}
-	return former, map[string]*View{
+	return previous, map[string]*View{
 		"one leaves":            like(instances(a, e), cfg),
 		"one comes back":        like(instances(a, Instance{2, 0xc, 1}, e), cfg),
 		"nobody stays":          like(instances(Instance{1, 0xe, 1}, Instance{5, 0xf, 2}), cfg),
@@ -39,8 +39,8 @@ func sampleViews() (former *View, next map[string]*View) {
 }
 
 func TestViewRoundTrip(t *testing.T) {
-	former, next := sampleViews()
-	next["first"] = &View{Origin: 3, Config: former.Config}
+	previous, next := sampleViews()
+	next["first"] = &View{Origin: 3, Config: previous.Config}
 	for name, v := range next {
 		b := AppendView(nil, v)
 		got, err := ParseView(b)
@@ -58,15 +58,15 @@ func TestViewRoundTrip(t *testing.T) {
 		if name == "first" {
 			continue
 		}
-		value := appendValue(nil, v, former)
-		if got, err := parseValue(value, former); err != nil || !reflect.DeepEqual(got, v) {
+		value := appendValue(nil, v, previous)
+		if got, err := parseValue(value, previous); err != nil || !reflect.DeepEqual(got, v) {
 			t.Errorf("%s as a difference: %+v, %v, want %+v", name, got, err, v)
 		}
 		if len(value) >= len(b) {
 			t.Errorf("%s: %d bytes as a difference, %d in full", name, len(value), len(b))
 		}
 		for n := range value {
-			if _, err := parseValue(value[:n], former); !errors.Is(err, ErrView) {
+			if _, err := parseValue(value[:n], previous); !errors.Is(err, ErrView) {
 				t.Errorf("%s as a difference: %d of %d bytes: %v", name, n, len(value), err)
 			}
 		}
@@ -75,8 +75,8 @@ func TestViewRoundTrip(t *testing.T) {
 
 // TestViewHashCoversEveryField: views that differ in anything have different hashes.
 func TestViewHashCoversEveryField(t *testing.T) {
-	former, next := sampleViews()
-	seen := map[uint64]string{former.hash(): "former"}
+	previous, next := sampleViews()
+	seen := map[uint64]string{previous.hash(): "former"}
 	change := func(name string, f func(*View)) {
 		c := *next["one leaves"]
 		f(&c)
@@ -146,14 +146,14 @@ func manyIDs(n int) (ids []fabric.MemberID) {
 // also if all members join at once.
 func TestLargestSectionFitsInRow(t *testing.T) {
 	cfg := Config{Epoch: 1, Voters: manyIDs(MaxMembers)}
-	former := &View{Config: cfg}
-	next := &View{Number: 1, PreviousHash: former.hash(), Config: cfg, Floor: fabric.Timestamp{Time: math.MaxInt64, Logical: math.MaxUint32}}
+	previous := &View{Config: cfg}
+	next := &View{Number: 1, PreviousHash: previous.hash(), Config: cfg, Floor: fabric.Timestamp{Time: math.MaxInt64, Logical: math.MaxUint32}}
 	counts := make([]uint64, MaxMembers)
 	for i, id := range cfg.Voters {
 		next.Members, next.Since = append(next.Members, Instance{id, math.MaxUint64, 127}), append(next.Since, 1)
 		counts[i] = 1 << 34
 	}
-	joins := section{view: former.ID(), generation: 1, flags: flagValue, accepted: ballot{1, 1}, promised: ballot{1, 1}, value: appendValue(nil, next, former)}
+	joins := section{view: previous.ID(), generation: 1, flags: flagValue, accepted: ballot{1, 1}, promised: ballot{1, 1}, value: appendValue(nil, next, previous)}
 	after := &View{Number: 2, PreviousHash: next.hash(), Config: cfg, Members: next.Members, Since: next.Since, Cuts: counts}
 	stays := section{view: next.ID(), generation: 1, flags: flagMember | flagValue | flagLeads, accepted: ballot{2, 1}, promised: ballot{2, 1},
 		received: counts, value: appendValue(nil, after, next)}

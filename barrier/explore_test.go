@@ -296,8 +296,8 @@ func (n *node) hash() (k key) {
 }
 
 var (
-	deep       = flag.Bool("deep", false, "TestExplore visits all of its budgets, in hours")
-	mostStates = flag.Int("states", 20_000_000, "states of one budget after which TestExplore gives up on it")
+	deep      = flag.Bool("deep", false, "TestExplore visits all of its budgets, in hours")
+	maxStates = flag.Int("states", 20_000_000, "states of one budget after which TestExplore gives up on it")
 )
 
 // Budgets of TestExplore. Two members get through everything that they can do in seconds, and meet
@@ -317,25 +317,25 @@ var budgets = []struct {
 	{3, budget{frames: 2, ballots: 1}},
 }
 
-func ready(members int, b budget) *world {
+func exploreStart(members int, b budget) *world {
 	w := newWorld(members, budget{})
 	w.settle()
 	w.budget = b
 	return w
 }
 
-// TestExplore visits everything that can happen to a few members, one budget at a time.
-func TestExplore(t *testing.T) {
+// TestExplorationFindsNoViolation visits everything that can happen to a few members, one budget at a time.
+func TestExplorationFindsNoViolation(t *testing.T) {
 	for _, b := range budgets {
 		if b.members > 2 && !*deep {
 			continue
 		}
-		e, path, err := explore(ready(b.members, b.budget), *mostStates)
+		e, path, err := explore(exploreStart(b.members, b.budget), *maxStates)
 		if err != nil {
 			t.Fatalf("%+v: %v after %q", b, err, path)
 		}
 		how := "all"
-		if e.states == *mostStates {
+		if e.states == *maxStates {
 			how = "the first"
 		}
 		t.Logf("%d members, %d frames, %d ballots, %d crashes: %s %d states, %d actions, at most %d deep, up to view %d",
@@ -357,7 +357,7 @@ func TestExplorationDetectsPlantedBugs(t *testing.T) {
 		{"shares its ballots with another", 3, budget{ballots: 2}},
 	} {
 		b := plantedBugs[slices.IndexFunc(plantedBugs, func(b plantedBug) bool { return b.name == c.bug })]
-		w := ready(c.members, c.budget)
+		w := exploreStart(c.members, c.budget)
 		w.tamper = b.plant
 		_, path, err := explore(w, 300_000)
 		if !errors.Is(err, b.want) {

@@ -7,8 +7,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// hearing sets whom each member of a group hears, and gives all members all rows.
-func hearing(t *testing.T, heard ...[]fabric.MemberID) *world {
+// worldWithLinks sets whom each member of a group hears, and gives all members all rows.
+func worldWithLinks(t *testing.T, heard ...[]fabric.MemberID) *world {
 	w := settledWorld(t, len(heard))
 	for i, ids := range heard {
 		w.nodes[i].core.SetHears(ids)
@@ -19,7 +19,7 @@ func hearing(t *testing.T, heard ...[]fabric.MemberID) *world {
 	return w
 }
 
-func TestFindRelays(t *testing.T) {
+func TestRelaysListsUsableMembersNearestFirst(t *testing.T) {
 	type ids = []fabric.MemberID
 	for name, c := range map[string]struct {
 		hears []ids
@@ -41,14 +41,14 @@ func TestFindRelays(t *testing.T) {
 		"nor to oneself":                 {[]ids{{2, 3}, {1, 3}, {1, 2}}, 0, 1, nil},
 		"though the direct link is well": {[]ids{{2, 3}, {1, 3}, {1, 2}}, 0, 2, ids{3}},
 	} {
-		if got := hearing(t, c.hears...).nodes[c.of].core.Relays(c.to); !slices.Equal(got, c.want) {
+		if got := worldWithLinks(t, c.hears...).nodes[c.of].core.Relays(c.to); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}
 }
 
-func TestLinked(t *testing.T) {
-	w := hearing(t, []fabric.MemberID{2, 3}, []fabric.MemberID{3}, []fabric.MemberID{1, 2})
+func TestLinkedRequiresBothDirections(t *testing.T) {
+	w := worldWithLinks(t, []fabric.MemberID{2, 3}, []fabric.MemberID{3}, []fabric.MemberID{1, 2})
 	a := w.nodes[memberA].core
 	if a.Linked(2) || !a.Linked(3) || a.Linked(9) {
 		t.Errorf("linked with 2, which is deaf: %v; with 3: %v; with nobody: %v", a.Linked(2), a.Linked(3), a.Linked(9))

@@ -115,8 +115,8 @@ func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section
 	pool = append(pool, honest)
 	for range r.IntN(4) {
 		corruptRow(r, s, pool)
-		lied, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
-		_ = to.Row(from.self.Member, from.self.Incarnation, &lied)
+		forged, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
+		_ = to.Row(from.self.Member, from.self.Incarnation, &forged)
 		queryAll(to)
 	}
 	if r.IntN(10) > 0 {

@@ -130,9 +130,9 @@ func (w *replacingWorld) run(r *rand.Rand) {
 	}
 }
 
-// TestFirstView: members that come one after the other, in place of others, get a view when all of
+// TestViewFormsAfterRollingReplacement: members that come one after the other, in place of others, get a view when all of
 // them are there. So do those that are left when the others are gone.
-func TestFirstView(t *testing.T) {
+func TestViewFormsAfterRollingReplacement(t *testing.T) {
 	origins, ends := 0, 0
 	for _, n := range []int{3, 5} {
 		for seed := *firstWorld; seed < *firstWorld+10*uint64(*worlds); seed++ {

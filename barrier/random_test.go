@@ -194,10 +194,10 @@ var (
 	firstWorld = flag.Uint64("world", 1, "seed of the first of them")
 )
 
-// TestRandomWorlds: the invariants hold, whatever happens.
-func TestRandomWorlds(t *testing.T) {
+// TestRandomSchedulesKeepInvariants: the invariants hold, whatever happens.
+func TestRandomSchedulesKeepInvariants(t *testing.T) {
 	for _, n := range []int{3, 4, 5, 7} {
-		views, all, letters := uint64(0), 0, 0
+		views, all, frames := uint64(0), 0, 0
 		for seed := *firstWorld; seed < *firstWorld+uint64(*worlds); seed++ {
 			r := rand.New(rand.NewPCG(seed, uint64(n)))
 			w := newWorld(n, budget{})
@@ -213,9 +213,9 @@ func TestRandomWorlds(t *testing.T) {
 				views = max(views, v.Number)
 			}
 			for _, e := range w.check.ends {
-				letters += len(e.delivered)
+				frames += len(e.delivered)
 			}
 		}
-		t.Logf("%d members, %d worlds: %d views, up to %d in one; %d frames of views that ended", n, *worlds, all, views, letters)
+		t.Logf("%d members, %d worlds: %d views, up to %d in one; %d frames of views that ended", n, *worlds, all, views, frames)
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// spread forwards what each member sends until nothing changes. hops[j][i] is the number of links
+// simulateForwarding forwards what each member sends until nothing changes. hops[j][i] is the number of links
 // from j to i, -1 if nothing arrived; times is how often it arrived.
-func spread(hears []set, relays func(int, []set) []treeEdge) (hops [][]int, times [][]int) {
+func simulateForwarding(hears []set, relays func(int, []set) []treeEdge) (hops [][]int, times [][]int) {
 	n := len(hears)
 	hops, times = make([][]int, n), make([][]int, n)
 	for j := range n {
@@ -53,9 +53,9 @@ func row(heard ...int) (s set) {
 	return s
 }
 
-// TestRelays: in the partitions of the literature everybody gets what everybody sends, exactly
+// TestForwardingCoversPartialPartitions: in the partitions of the literature everybody gets what everybody sends, exactly
 // once, as long as links lead there.
-func TestRelays(t *testing.T) {
+func TestForwardingCoversPartialPartitions(t *testing.T) {
 	for name, c := range map[string]struct {
 		hears []set
 		most  int // hops
@@ -70,7 +70,7 @@ func TestRelays(t *testing.T) {
 		"two bridges, the first one":    {[]set{row(2, 3), row(2, 3), row(0, 1, 3), row(0, 1, 2)}, 2},
 		"hears nobody, and is heard by": {[]set{row(), row(0, 2), row(0, 1)}, 2},
 	} {
-		hops, times := spread(c.hears, treeEdges)
+		hops, times := simulateForwarding(c.hears, treeEdges)
 		most := 0
 		for j := range c.hears {
 			near := distances(j, c.hears)
@@ -90,11 +90,11 @@ func TestRelays(t *testing.T) {
 	}
 }
 
-// TestRelaysEverywhere: whoever hears whom, everybody that can be reached gets everything once,
+// TestForwardingDeliversOnceOverShortestPath: whoever hears whom, everybody that can be reached gets everything once,
 // over the fewest links.
-func TestRelaysEverywhere(t *testing.T) {
+func TestForwardingDeliversOnceOverShortestPath(t *testing.T) {
 	check := func(hears []set) bool {
-		hops, times := spread(hears, treeEdges)
+		hops, times := simulateForwarding(hears, treeEdges)
 		for j := range hears {
 			near := distances(j, hears)
 			for i := range hears {
@@ -137,8 +137,8 @@ func TestRelaysEverywhere(t *testing.T) {
 	t.Logf("%d graphs", all)
 }
 
-// TestCoreRelays: a member forwards what the rows that it has make its part.
-func TestCoreRelays(t *testing.T) {
+// TestCoreDerivesForwardingFromRows: a member forwards what the rows that it has make its part.
+func TestCoreDerivesForwardingFromRows(t *testing.T) {
 	w := settledWorld(t, 4)
 	heard := [][]fabric.MemberID{{2}, {1, 3}, {2, 4, 3, 99}, {3}} // a chain
 	for i, ids := range heard {
@@ -158,8 +158,8 @@ func TestCoreRelays(t *testing.T) {
 	}
 }
 
-// TestRelayBugs: rules that were not chosen, and what they break.
-func TestRelayBugs(t *testing.T) {
+// TestRejectedForwardingRulesFail: rules that were not chosen, and what they break.
+func TestRejectedForwardingRulesFail(t *testing.T) {
 	chain := []set{row(1), row(0, 2), row(1, 3), row(2)}
 	neighbours := func(me int, hears []set) (relays []treeEdge) { // the first common neighbour only
 		for of := range hears {
@@ -171,7 +171,7 @@ func TestRelayBugs(t *testing.T) {
 		}
 		return relays
 	}
-	if hops, _ := spread(chain, neighbours); hops[0][3] >= 0 {
+	if hops, _ := simulateForwarding(chain, neighbours); hops[0][3] >= 0 {
 		t.Error("relays of neighbours only reach the end of a chain")
 	}
 	flood := func(me int, hears []set) (relays []treeEdge) {
@@ -184,7 +184,7 @@ func TestRelayBugs(t *testing.T) {
 		}
 		return relays
 	}
-	_, times := spread([]set{row(1, 2, 3), row(0, 2, 3), row(0, 1, 3), row(0, 1, 2)}, flood)
+	_, times := simulateForwarding([]set{row(1, 2, 3), row(0, 2, 3), row(0, 1, 3), row(0, 1, 2)}, flood)
 	if times[0][1] < 2 {
 		t.Error("flooding sends nothing twice")
 	}

@@ -12,7 +12,7 @@ import (
 
 // inventView has a member tell another one of a view that nobody decided, with content that may stop
 // it for good: the last number, a configuration of its own, instances that do not exist.
-func (w *replacingWorld) inventView(r *rand.Rand, liar, to int) {
+func (w *replacingWorld) inventView(r *rand.Rand, byzantine, to int) {
 	c := w.nodes[to].core
 	pick := func(n uint64) uint64 { return [...]uint64{n, n, n + 1, n + maxMissedViews, math.MaxUint64}[r.IntN(5)] }
 	v := &View{Origin: c.viewID.Origin, Number: pick(c.viewID.Number + 1), PreviousHash: c.viewID.Hash, Config: c.config, Cuts: make([]uint64, len(c.view.Members)), Floor: c.view.Floor}
@@ -21,7 +21,7 @@ func (w *replacingWorld) inventView(r *rand.Rand, liar, to int) {
 		v.Origin = min(pick(v.Origin), v.Config.Epoch)
 	}
 	if r.IntN(3) == 0 {
-		v.Config.Voters = []fabric.MemberID{fabric.MemberID(liar + 1)}
+		v.Config.Voters = []fabric.MemberID{fabric.MemberID(byzantine + 1)}
 	}
 	if r.IntN(3) == 0 {
 		v.PreviousHash++
@@ -45,17 +45,17 @@ func (w *replacingWorld) inventView(r *rand.Rand, liar, to int) {
 
 // votesFalsely has a member show another one a row that may be wrong in everything that it says of
 // views.
-func (w *replacingWorld) votesFalsely(r *rand.Rand, liar, to int) {
-	from := w.nodes[liar].core
-	raw, _ := fabric.FindSection([]byte(w.nodes[liar].row), fabric.SectionBarrier)
+func (w *replacingWorld) votesFalsely(r *rand.Rand, byzantine, to int) {
+	from := w.nodes[byzantine].core
+	raw, _ := fabric.FindSection([]byte(w.nodes[byzantine].row), fabric.SectionBarrier)
 	s, honest := &section{}, &section{}
 	if err := errors.Join(s.parse(&raw), honest.parse(&raw)); err != nil {
 		panic(err)
 	}
 	corruptRow(r, s, []*section{honest})
 	s.sent, s.promise, s.barrier, s.highest, s.received = honest.sent, honest.promise, honest.barrier, honest.highest, honest.received
-	lied, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
-	_ = w.nodes[to].core.Row(from.self.Member, from.self.Incarnation, &lied)
+	forged, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
+	_ = w.nodes[to].core.Row(from.self.Member, from.self.Incarnation, &forged)
 	w.drive(to)
 }
 
@@ -82,28 +82,28 @@ func TestViewsRecoverAfterByzantineMemberIsRemoved(t *testing.T) {
 				c.suspects = []fabric.MemberID{c.self.Member} // as the detector does where no majority is heard
 			}
 		}
-		liar := r.IntN(n)
+		byzantine := r.IntN(n)
 		for range r.IntN(600) {
 			w.step(r, 0)
 			switch to := r.IntN(n); {
-			case to == liar:
+			case to == byzantine:
 			case r.IntN(4) == 0:
-				w.inventView(r, liar, to)
+				w.inventView(r, byzantine, to)
 			default:
-				w.votesFalsely(r, liar, to)
+				w.votesFalsely(r, byzantine, to)
 			}
 		}
-		before := w.nodes[(liar+1)%n].core.viewID
+		before := w.nodes[(byzantine+1)%n].core.viewID
 		for i, n := range w.nodes {
-			if i != liar && n.core.viewID != before {
+			if i != byzantine && n.core.viewID != before {
 				misled++
 				break
 			}
 		}
-		w.configs = grow(w.configs, Config{Epoch: w.configs[len(w.configs)-1].Epoch + 1, Voters: withoutMember(w.configs[0].Voters, fabric.MemberID(liar+1))})
-		w.gone, w.err = 1<<liar, nil
+		w.configs = grow(w.configs, Config{Epoch: w.configs[len(w.configs)-1].Epoch + 1, Voters: withoutMember(w.configs[0].Voters, fabric.MemberID(byzantine+1))})
+		w.gone, w.err = 1<<byzantine, nil
 		if w.settle(); errors.Is(w.err, errV2) {
-			t.Fatalf("seed %d, %d members, %d has lied: %v", seed, n, liar+1, w.err)
+			t.Fatalf("seed %d, %d members, %d has lied: %v", seed, n, byzantine+1, w.err)
 		}
 	}
 	t.Logf("in %d of %d groups the others were apart", misled, *worlds/2)

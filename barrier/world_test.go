@@ -228,16 +228,16 @@ func (w *world) installed(n *node, in Installed) {
 				w.recordDelivery(n, l)
 			}
 		}
-		former := ViewID{id.Origin, id.Number - 1, in.View.PreviousHash}
-		k := slices.IndexFunc(w.check.ends, func(e viewEnd) bool { return e.view == former && e.next == id })
+		previous := ViewID{id.Origin, id.Number - 1, in.View.PreviousHash}
+		k := slices.IndexFunc(w.check.ends, func(e viewEnd) bool { return e.view == previous && e.next == id })
 		if k < 0 {
-			w.check.ends = grow(w.check.ends, viewEnd{former, id, n.delivered, n.view.Config.majority(func(m fabric.MemberID) bool {
+			w.check.ends = grow(w.check.ends, viewEnd{previous, id, n.delivered, n.view.Config.majority(func(m fabric.MemberID) bool {
 				k, ok := in.View.rankOf(m)
 				return ok && in.View.Since[k] < id.Number
 			})})
 			w.checkOwn()
 		} else if was := w.check.ends[k].delivered; !slices.Equal(was, n.delivered) {
-			w.fail(errO1, "in %v: %v\nand %v", former, was, n.delivered)
+			w.fail(errO1, "in %v: %v\nand %v", previous, was, n.delivered)
 		}
 	}
 	if in.Member && in.View.Floor.Before(n.since) {

@@ -390,7 +390,7 @@ func TestNoRelayWithoutCommonFabrics(t *testing.T) {
 				return
 			}
 			eventually(t, "the members have a direct link", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
-			for end := time.Now().Add(2 * (reach.First + settleTime)); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+			for end := time.Now().Add(2 * (reach.StartupRelayDelay + settleTime)); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 				if route, back := a.dv.peer(b.id).routeName(), b.dv.peer(a.id).routeName(); route == FabricRelay || back == FabricRelay {
 					t.Fatalf("routes = %s and %s although no link is cut, want no relay", route, back)
 				}

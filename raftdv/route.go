@@ -163,10 +163,10 @@ func (rt *router) sample(p *peer, port int, l *fabric.LinkStats) {
 		return
 	}
 	s := engine.Sample{
-		Span:  now.at - last.at,
-		RTT:   now.RTT,
-		Sent:  now.DatagramsSent - last.DatagramsSent,
-		Again: now.Retransmissions - last.Retransmissions,
+		Span:          now.at - last.at,
+		RTT:           now.RTT,
+		Sent:          now.DatagramsSent - last.DatagramsSent,
+		Retransmitted: now.Retransmissions - last.Retransmissions,
 	}
 	for i := range now.Lane {
 		s.Frames += now.Lane[i].Acked - last.Lane[i].Acked

@@ -315,8 +315,8 @@ func (e *Engine) observe(s *Activity) {
 	p.reach.Acked(s.Acked)
 	owes := s.UnackedSince != 0 && s.Route == p.route && p.features.Rows
 	p.ackOverdue = owes && e.now.Mono-s.UnackedSince > ackOverdueAfter
-	if owes && e.now.Mono-s.UnackedSince >= reach.Silence {
-		e.updateRoute(p, CauseSilence, func(now time.Duration) { p.reach.Owes(now, s.UnackedSince, s.AckedElsewhere) })
+	if owes && e.now.Mono-s.UnackedSince >= reach.AckTimeout {
+		e.updateRoute(p, CauseSilence, func(now time.Duration) { p.reach.CheckAckTimeout(now, s.UnackedSince, s.AckedElsewhere) })
 	}
 }
 

@@ -189,7 +189,7 @@ func isElectionMessage(m *raftpb.Message) bool {
 func (e *Engine) setLink(p *peer, l link) {
 	if l != p.link {
 		p.link = l
-		p.reach.Heard(e.now.Mono+1, l.direct, l.detour)
+		p.reach.SetConnectivity(e.now.Mono+1, l.direct, l.detour)
 		e.out.Links = append(e.out.Links, p.id)
 		e.advancePeer(p)
 	}

@@ -124,7 +124,7 @@ func (e *Engine) endpointFor(p *peer) *ordered.Endpoint {
 
 // updateOrderLink tells the ordering endpoint when p becomes reachable or unreachable.
 func (e *Engine) updateOrderLink(p *peer) {
-	up := p.features.Ordered && (p.reach.Reached(false) || p.reach.Reached(true))
+	up := p.features.Ordered && (p.reach.Reachable(false) || p.reach.Reachable(true))
 	if o := e.order.endpoint; o != nil && up != p.orderUp {
 		p.orderUp = up
 		o.Link(e.now, p.id, up)
@@ -218,7 +218,7 @@ func (e *Engine) splitOrder(s *ordered.Send) (out []Delivery, ticket uint64, los
 	for _, to := range s.To {
 		port := None
 		if p := e.peer(to); p != nil && !p.paused && p.route != None {
-			port = p.reach.For(len(s.Body))
+			port = p.reach.RouteFor(len(s.Body))
 		}
 		if port == None {
 			lost = append(lost, to)

@@ -91,11 +91,11 @@ func TestPeerIsReachableWhileAnyPortIsUp(t *testing.T) {
 func TestLinkOfReaddedPeerIsReported(t *testing.T) {
 	for _, same := range []bool{true, false} {
 		e := newTestEngine(t, 1, withLinks, 2)
-		e.peer(2).reach.Heard(e.at, true, false)
+		e.peer(2).reach.SetConnectivity(e.at, true, false)
 		e.RemovePeer(e.now(), 2)
 		e.Take()
 		e.AddPeer(e.now(), 2, same)
-		if e.peer(2).reach.Knew() != same {
+		if e.peer(2).reach.EverLinked() != same {
 			t.Errorf("same URLs = %v, but Knew() = %v", same, !same)
 		}
 		e.pass(time.Second)

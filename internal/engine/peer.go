@@ -100,7 +100,7 @@ func (e *Engine) AddPeer(now ordered.Instant, id fabric.MemberID, same bool) {
 	if i := slices.IndexFunc(e.former, func(f formerPeer) bool { return f.id == id }); i >= 0 {
 		p.authenticated, p.former, p.history = e.former[i].authenticated, e.former[i].incarnation, e.former[i].history
 		if same {
-			p.reach.Know(e.former[i].knew)
+			p.reach.SetEverLinked(e.former[i].knew)
 		}
 		e.former = slices.Delete(e.former, i, i+1)
 	}
@@ -121,7 +121,7 @@ func (e *Engine) RemovePeer(now ordered.Instant, id fabric.MemberID) {
 	if len(e.former) >= maxFormer {
 		e.former = slices.Delete(e.former, 0, 1)
 	}
-	e.former = append(e.former, formerPeer{id, p.reach.Knew(), max(p.incarnation, p.former), p.authenticated, p.history})
+	e.former = append(e.former, formerPeer{id, p.reach.EverLinked(), max(p.incarnation, p.former), p.authenticated, p.history})
 	e.rows.forget(id)
 	e.proposals.forget(p)
 	e.linkPeersChanged()
@@ -154,7 +154,7 @@ func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64
 		if incarnation > p.incarnation {
 			p.audit = auditPeer{}
 			if p.incarnation = incarnation; incarnation != p.former {
-				p.reach.Met()
+				p.reach.Restarted()
 			}
 		}
 		e.updateOrderLink(p)
@@ -239,7 +239,7 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 	}
 	relay := e.cfg.Ports[port].Relay
 	was := p.reach.IsUp(port)
-	e.updateRoute(p, CauseLink, func(now time.Duration) { p.reach.Link(now, port, up) })
+	e.updateRoute(p, CauseLink, func(now time.Duration) { p.reach.SetLink(now, port, up) })
 	if was == up {
 		return
 	}
@@ -250,7 +250,7 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 	if t := e.links; t != nil && !relay {
 		if up {
 			t.detector.Up(e.now.Mono, id)
-		} else if !p.reach.Reached(false) {
+		} else if !p.reach.Reachable(false) {
 			t.detector.Down(e.now.Mono, id)
 		}
 		e.advanceLinks()
@@ -268,9 +268,9 @@ func (e *Engine) Sample(now ordered.Instant, id fabric.MemberID, port int, s Sam
 
 // updateRoute passes an input to p.reach and switches to the resulting route if it has changed.
 func (e *Engine) updateRoute(p *peer, why Cause, input func(now time.Duration)) {
-	apart := p.reach.Apart()
+	apart := p.reach.NeedsRelay()
 	input(e.now.Mono + 1) // Add 1 because package reach treats time 0 as never.
-	if p.reach.Apart() != apart {
+	if p.reach.NeedsRelay() != apart {
 		e.out.Links = append(e.out.Links, p.id)
 	}
 	next := p.reach.Route()
@@ -338,7 +338,7 @@ func (e *Engine) Reach(id fabric.MemberID) (r Reach, ok bool) {
 	if p == nil {
 		return r, false
 	}
-	r = Reach{Route: p.route, Apart: p.reach.Apart()}
+	r = Reach{Route: p.route, Apart: p.reach.NeedsRelay()}
 	r.Direct, r.Since = p.reach.Direct()
 	for i := range e.cfg.Ports {
 		r.Up = append(r.Up, p.reach.IsUp(i))
@@ -351,7 +351,7 @@ func (e *Engine) Reach(id fabric.MemberID) (r Reach, ok bool) {
 // the next port that accepts the size, or None.
 func (e *Engine) PortFor(id fabric.MemberID, size int) int {
 	if p := e.peer(id); p != nil && p.route != None {
-		return p.reach.For(size)
+		return p.reach.RouteFor(size)
 	}
 	return None
 }
@@ -359,7 +359,7 @@ func (e *Engine) PortFor(id fabric.MemberID, size int) int {
 // AnswerPort is like PortFor, but returns any port whose link is up, even if the peer has no route.
 func (e *Engine) AnswerPort(id fabric.MemberID, size int) int {
 	if p := e.peer(id); p != nil {
-		return p.reach.Any(size)
+		return p.reach.AnyRouteFor(size)
 	}
 	return None
 }
@@ -367,7 +367,7 @@ func (e *Engine) AnswerPort(id fabric.MemberID, size int) int {
 // BulkPort returns the port for a snapshot frame of the given size, or None.
 func (e *Engine) BulkPort(now ordered.Instant, id fabric.MemberID, size int) int {
 	if p := e.peer(id); p != nil {
-		return p.reach.Bulk(now.Mono+1, size)
+		return p.reach.BulkRoute(now.Mono+1, size)
 	}
 	return None
 }

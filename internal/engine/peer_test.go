@@ -6,18 +6,18 @@ import "testing"
 // then fails, a relay is used at once and not after the longer delay for first contact.
 func TestReaddedPeerStaysKnownUntilItRestarts(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
-	e.peer(2).reach.Know(true) // The direct link has worked before.
+	e.peer(2).reach.SetEverLinked(true) // The direct link has worked before.
 	for _, met := range []bool{false, true} {
 		e.RemovePeer(e.now(), 2)
 		e.AddPeer(e.now(), 2, true)
 		if met {
 			e.Met(e.now(), 2, 1, Features{})
 		}
-		if !e.peer(2).reach.Knew() {
+		if !e.peer(2).reach.EverLinked() {
 			t.Errorf("handshake repeated = %v: Knew() = false, want true", met)
 		}
 	}
-	if e.Met(e.now(), 2, 2, Features{}); e.peer(2).reach.Knew() {
+	if e.Met(e.now(), 2, 2, Features{}); e.peer(2).reach.EverLinked() {
 		t.Error("Knew() = true for a new incarnation")
 	}
 }

@@ -289,7 +289,7 @@ func (e *Engine) resend(it *proposal) bool {
 		return false
 	}
 	size, _ := wire.MaxSize(it.m)
-	if f.By = p.reach.For(size); f.By == None {
+	if f.By = p.reach.RouteFor(size); f.By == None {
 		return false
 	}
 	f.Ticket, f.Proposal = q.track(it), it.header(e)

@@ -97,7 +97,7 @@ func (e *Engine) rowToAll() {
 		}
 		r.promptOn(p.route, p.id)
 		switch {
-		case p.route == None || e.cfg.Ports[p.route].Relay || p.reach.Apart():
+		case p.route == None || e.cfg.Ports[p.route].Relay || p.reach.NeedsRelay():
 			// Probe the direct link, so that both members notice when it works.
 			r.promptOn(e.directPort(p), p.id)
 		case p.ackOverdue, p.rowPort != p.route && p.movedAt != 0 && e.now.Mono-p.movedAt < settleTime:
@@ -119,7 +119,7 @@ func (e *Engine) rowToAll() {
 // would suggest a link that messages cannot use. If the route would be rafthttp, which carries no
 // rows, the stream port substitutes for it, because both depend only on the peer's URL.
 func (e *Engine) directPort(p *peer) int {
-	if i := p.reach.Without(); i != None {
+	if i := p.reach.DirectRoute(); i != None {
 		return i
 	}
 	if e.cfg.Rafthttp && p.reach.IsUp(e.stream) {

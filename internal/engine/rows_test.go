@@ -101,7 +101,7 @@ func TestBroadcastRowUsesRouteAndStream(t *testing.T) {
 func TestRowsProbeOnlyPreferredDirectPortDuringPartition(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	p := e.peer(2)
-	p.reach.Heard(e.at, false, true)
+	p.reach.SetConnectivity(e.at, false, true)
 	e.advancePeer(p)
 	e.pass(2 * settleTime)
 	if r, _ := e.Reach(2); !r.Apart {

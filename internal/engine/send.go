@@ -169,7 +169,7 @@ func (e *Engine) buildFrame(p *peer, m *raftpb.Message, f *Frame) bool {
 	}
 	f.M, f.Shareable = m, entries
 	if p.route != None {
-		f.By = p.reach.For(size)
+		f.By = p.reach.RouteFor(size)
 	}
 	if f.By == None {
 		return true

@@ -6,24 +6,24 @@ import "time"
 const None = -1
 
 const (
-	// After is how long a third member must have heard both this one and a peer, which
+	// RelayDelay is how long a third member must have heard both this one and a peer, which
 	// do not hear each other, before the peer is reached by relays. A machine that
 	// stands still for a moment loses all its links at once, and has no way to anybody;
 	// a link that is cut leaves others as they are.
-	After = 40 * time.Millisecond
-	// First is the same for a peer whose process was never heard: members start one
+	RelayDelay = 40 * time.Millisecond
+	// StartupRelayDelay is the same for a peer whose process was never heard: members start one
 	// after the other, and their links come up so.
-	First = time.Second
-	// Settle is how long members have to hear each other before the direct way is taken
+	StartupRelayDelay = time.Second
+	// SettleTime is how long members have to hear each other before the direct way is taken
 	// again.
-	Settle = 200 * time.Millisecond
-	// Longest bounds what late links make of After.
-	Longest = 2 * time.Second
-	// Calm is after how long without a late link half of that is forgotten.
-	Calm = 30 * time.Second
-	// BulkRest is how long a peer gets snapshots by datagrams after the stream lost one's
+	SettleTime = 200 * time.Millisecond
+	// MaxRelayDelay bounds what late links make of After.
+	MaxRelayDelay = 2 * time.Second
+	// LatenessHalfLife is after how long without a late link half of that is forgotten.
+	LatenessHalfLife = 30 * time.Second
+	// BulkBackoff is how long a peer gets snapshots by datagrams after the stream lost one's
 	// frames: a way that takes small segments and no large ones looks well otherwise.
-	BulkRest = time.Minute
+	BulkBackoff = time.Minute
 )
 
 // Fabric is what has to be known of one.
@@ -41,38 +41,38 @@ type Fabric struct {
 // Peer is how one peer is reached. The order of fabrics is that of preference. Times are
 // those of one clock, and do not fall. The zero value has no fabrics.
 type Peer struct {
-	fabrics []Fabric
-	up      []bool
-	used    int // what messages go by, plus 1; 0: nothing
-	apart   bool
-	trial   trial
+	fabrics      []Fabric
+	up           []bool
+	routePlusOne int // what messages go by, plus 1; 0: nothing
+	useRelay     bool
+	trial        trial
 
 	// What views say of the link with the peer.
-	known    bool
-	direct   bool          // the two hear each other
-	detour   bool          // they do not, and somebody hears both
-	directAt time.Duration // when direct changed last
-	detourAt time.Duration
-	met      bool          // they heard each other once, in this life of the peer
-	fell     bool          // a fabric has gone down since detour
-	sign     time.Duration // when the peer acknowledged something since then first; 0: it did not
-	late     time.Duration // the longest detour of a link that was not cut
-	lateAt   time.Duration // when it did, or was halved
+	known        bool
+	direct       bool          // the two hear each other
+	detour       bool          // they do not, and somebody hears both
+	directAt     time.Duration // when direct changed last
+	detourAt     time.Duration
+	everLinked   bool          // they heard each other once, in this life of the peer
+	linkWentDown bool          // a fabric has gone down since detour
+	firstAckAt   time.Duration // when the peer acknowledged something since then first; 0: it did not
+	lateness     time.Duration // the longest detour of a link that was not cut
+	latenessAt   time.Duration // when it did, or was halved
 
-	ackedAt  time.Duration // when the link last worked both ways
-	shortest time.Duration // round trip
-	queued   time.Duration // of the last round trip, what was spent in queues
-	bulkLost time.Duration // until then snapshots go as messages do
+	ackedAt          time.Duration // when the link last worked both ways
+	minRTT           time.Duration // round trip
+	queueDelay       time.Duration // of the last round trip, what was spent in queues
+	bulkBackoffUntil time.Duration // until then snapshots go as messages do
 }
 
 // New returns a peer that no fabric reaches yet.
 func New(fabrics []Fabric) Peer { return Peer{fabrics: fabrics, up: make([]bool, len(fabrics))} }
 
 // Route is what messages go by, or None.
-func (p *Peer) Route() int { return p.used - 1 }
+func (p *Peer) Route() int { return p.routePlusOne - 1 }
 
-// Apart reports whether the peer is to be reached by relays.
-func (p *Peer) Apart() bool { return p.apart }
+// NeedsRelay reports whether the peer is to be reached by relays.
+func (p *Peer) NeedsRelay() bool { return p.useRelay }
 
 // Direct reports whether the two members hear each other, as far as views know, and
 // since when that is so.
@@ -81,8 +81,8 @@ func (p *Peer) Direct() (direct bool, since time.Duration) { return p.direct, p.
 // IsUp reports whether a fabric reaches the peer.
 func (p *Peer) IsUp(fabric int) bool { return p.up[fabric] }
 
-// Reached reports whether any fabric reaches the peer, by relays or without.
-func (p *Peer) Reached(relay bool) bool {
+// Reachable reports whether any fabric reaches the peer, by relays or without.
+func (p *Peer) Reachable(relay bool) bool {
 	for i, up := range p.up {
 		if up && p.fabrics[i].Relay == relay {
 			return true
@@ -91,38 +91,38 @@ func (p *Peer) Reached(relay bool) bool {
 	return false
 }
 
-// Link takes a port's word on whether it reaches the peer.
-func (p *Peer) Link(now time.Duration, fabric int, up bool) {
+// SetLink takes a port's word on whether it reaches the peer.
+func (p *Peer) SetLink(now time.Duration, fabric int, up bool) {
 	if p.up[fabric] && !up && !p.fabrics[fabric].Relay {
-		p.fell = true
+		p.linkWentDown = true
 	}
 	p.up[fabric] = up
 	p.choose(now)
 }
 
-// Met: the peer has another process, which was not heard yet.
-func (p *Peer) Met() { p.met = false }
+// Restarted: the peer has another process, which was not heard yet.
+func (p *Peer) Restarted() { p.everLinked = false }
 
-// Knew reports whether the peer's process was heard, and Know says so: it outlives a peer
+// EverLinked reports whether the peer's process was heard, and Know says so: it outlives a peer
 // that is removed and added again.
-func (p *Peer) Knew() bool { return p.met }
+func (p *Peer) EverLinked() bool { return p.everLinked }
 
-// Know is told what Knew said.
-func (p *Peer) Know(met bool) { p.met = met }
+// SetEverLinked is told what Knew said.
+func (p *Peer) SetEverLinked(met bool) { p.everLinked = met }
 
-// Heard takes what views know of the link. direct: the two members hear each other;
+// SetConnectivity takes what views know of the link. direct: the two members hear each other;
 // detour: they do not, and somebody hears both. Advance draws the conclusions.
-func (p *Peer) Heard(now time.Duration, direct, detour bool) {
+func (p *Peer) SetConnectivity(now time.Duration, direct, detour bool) {
 	if !p.known || p.direct != direct {
 		p.directAt = now
 	}
 	if !p.known || p.detour != detour {
-		if by := now - p.detourAt; p.detour && direct && !p.fell && p.sign != 0 && p.sign-p.detourAt < by/2 {
-			p.wasLate(now, by)
+		if by := now - p.detourAt; p.detour && direct && !p.linkWentDown && p.firstAckAt != 0 && p.firstAckAt-p.detourAt < by/2 {
+			p.recordLateness(now, by)
 		}
-		p.detourAt, p.fell, p.sign = now, false, 0
+		p.detourAt, p.linkWentDown, p.firstAckAt = now, false, 0
 	}
-	p.known, p.direct, p.detour, p.met = true, direct, detour, p.met || direct
+	p.known, p.direct, p.detour, p.everLinked = true, direct, detour, p.everLinked || direct
 }
 
 // Acked is told when the peer last acknowledged something that this member has sent by a
@@ -130,23 +130,23 @@ func (p *Peer) Heard(now time.Duration, direct, detour bool) {
 // use all the same: the two may have no fabric in common.
 func (p *Peer) Acked(at time.Duration) {
 	p.ackedAt = max(p.ackedAt, at)
-	if p.detour && p.sign == 0 && at > p.detourAt {
-		p.sign = at
+	if p.detour && p.firstAckAt == 0 && at > p.detourAt {
+		p.firstAckAt = at
 	}
 }
 
-func (p *Peer) wasLate(now, by time.Duration) {
-	if by >= p.late {
-		p.late, p.lateAt = min(by, Longest/2), now
+func (p *Peer) recordLateness(now, by time.Duration) {
+	if by >= p.lateness {
+		p.lateness, p.latenessAt = min(by, MaxRelayDelay/2), now
 	}
 }
 
-// patience is how long a detour has to exist before it is taken.
-func (p *Peer) patience() time.Duration {
-	if !p.met {
-		return First
+// relayDelay is how long a detour has to exist before it is taken.
+func (p *Peer) relayDelay() time.Duration {
+	if !p.everLinked {
+		return StartupRelayDelay
 	}
-	return min(After+2*p.late+queueFactor*p.queued, Longest)
+	return min(RelayDelay+2*p.lateness+queueFactor*p.queueDelay, MaxRelayDelay)
 }
 
 // queueFactor: so many times as long as packets queue on the way, silence says nothing.
@@ -154,24 +154,24 @@ const queueFactor = 4
 
 // Advance lets time pass, and returns when it has to be called again at the latest, or 0.
 func (p *Peer) Advance(now time.Duration) (next time.Duration) {
-	for p.late > 0 && now-p.lateAt >= Calm {
-		p.late, p.lateAt = p.late/2, p.lateAt+Calm
-		if p.late < After {
-			p.late = 0
+	for p.lateness > 0 && now-p.latenessAt >= LatenessHalfLife {
+		p.lateness, p.latenessAt = p.lateness/2, p.latenessAt+LatenessHalfLife
+		if p.lateness < RelayDelay {
+			p.lateness = 0
 		}
 	}
 	switch {
-	case p.direct && p.apart:
-		next = p.directAt + Settle
-	case p.detour && !p.apart:
-		next = min(max(p.detourAt, p.ackedAt), p.detourAt+Longest) + p.patience()
+	case p.direct && p.useRelay:
+		next = p.directAt + SettleTime
+	case p.detour && !p.useRelay:
+		next = min(max(p.detourAt, p.ackedAt), p.detourAt+MaxRelayDelay) + p.relayDelay()
 	default:
 		return 0
 	}
 	if now < next {
 		return next
 	}
-	p.apart = !p.apart
+	p.useRelay = !p.useRelay
 	p.choose(now)
 	return 0
 }
@@ -180,18 +180,18 @@ func (p *Peer) Advance(now time.Duration) (next time.Duration) {
 func (p *Peer) choose(now time.Duration) {
 	route := None
 	for i, f := range p.fabrics {
-		if p.up[i] && !f.Unlisted && (route == None || p.apart && f.Relay) {
+		if p.up[i] && !f.Unlisted && (route == None || p.useRelay && f.Relay) {
 			route = i
 		}
 	}
 	if route != None && !p.fabrics[route].Relay {
 		route = p.trial.prefer(now, p, route)
 	}
-	p.used = route + 1
+	p.routePlusOne = route + 1
 }
 
-// after is the first fabric behind another one that is up, listed and no relay.
-func (p *Peer) after(fabric int) int {
+// nextDirect is the first fabric behind another one that is up, listed and no relay.
+func (p *Peer) nextDirect(fabric int) int {
 	for i := fabric + 1; i < len(p.fabrics); i++ {
 		if f := &p.fabrics[i]; p.up[i] && !f.Unlisted && !f.Relay {
 			return i
@@ -200,27 +200,27 @@ func (p *Peer) after(fabric int) int {
 	return None
 }
 
-// Without is what the route would be if there were no relays.
-func (p *Peer) Without() int { return p.after(None) }
+// DirectRoute is what the route would be if there were no relays.
+func (p *Peer) DirectRoute() int { return p.nextDirect(None) }
 
-// For is what carries a frame of a size: the route, or else the next fabric that can.
-func (p *Peer) For(size int) int {
+// RouteFor is what carries a frame of a size: the route, or else the next fabric that can.
+func (p *Peer) RouteFor(size int) int {
 	route := p.Route()
 	if route == None || size <= p.fabrics[route].MaxFrame {
 		return route
 	}
-	return p.any(route+1, size)
+	return p.firstThatFits(route+1, size)
 }
 
-// Any is what carries a frame of a size, listed or not.
-func (p *Peer) Any(size int) int {
-	if i := p.For(size); i != None {
+// AnyRouteFor is what carries a frame of a size, listed or not.
+func (p *Peer) AnyRouteFor(size int) int {
+	if i := p.RouteFor(size); i != None {
 		return i
 	}
-	return p.any(0, size)
+	return p.firstThatFits(0, size)
 }
 
-func (p *Peer) any(from, size int) int {
+func (p *Peer) firstThatFits(from, size int) int {
 	for i := from; i < len(p.fabrics); i++ {
 		if p.up[i] && size <= p.fabrics[i].MaxFrame {
 			return i
@@ -229,12 +229,12 @@ func (p *Peer) any(from, size int) int {
 	return None
 }
 
-// Bulk is what carries a snapshot's frame of a size: the kernel keeps a stream going while
+// BulkRoute is what carries a snapshot's frame of a size: the kernel keeps a stream going while
 // members wait for a processor; datagrams wait for acknowledgements that the peer has to
 // find the time for, after as many as its socket takes.
-func (p *Peer) Bulk(now time.Duration, size int) int {
-	i := p.For(size)
-	if i == None || !p.fabrics[i].Datagrams || now < p.bulkLost {
+func (p *Peer) BulkRoute(now time.Duration, size int) int {
+	i := p.RouteFor(size)
+	if i == None || !p.fabrics[i].Datagrams || now < p.bulkBackoffUntil {
 		return i
 	}
 	for s, f := range p.fabrics {
@@ -246,4 +246,4 @@ func (p *Peer) Bulk(now time.Duration, size int) int {
 }
 
 // BulkLost notes that the stream lost a frame of a snapshot.
-func (p *Peer) BulkLost(now time.Duration) { p.bulkLost = now + BulkRest }
+func (p *Peer) BulkLost(now time.Duration) { p.bulkBackoffUntil = now + BulkBackoff }

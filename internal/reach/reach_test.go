@@ -15,9 +15,9 @@ const ms, second = time.Millisecond, time.Second
 
 func newPeer() *Peer {
 	p := New([]Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}})
-	p.Link(0, stream, true)
-	p.Link(0, udp, true)
-	p.Heard(0, true, false)
+	p.SetLink(0, stream, true)
+	p.SetLink(0, udp, true)
+	p.SetConnectivity(0, true, false)
 	return &p
 }
 
@@ -29,23 +29,23 @@ type step struct {
 }
 
 func down(fabric int) func(*Peer, time.Duration) {
-	return func(p *Peer, now time.Duration) { p.Link(now, fabric, false) }
+	return func(p *Peer, now time.Duration) { p.SetLink(now, fabric, false) }
 }
 
 func up(fabric int) func(*Peer, time.Duration) {
-	return func(p *Peer, now time.Duration) { p.Link(now, fabric, true) }
+	return func(p *Peer, now time.Duration) { p.SetLink(now, fabric, true) }
 }
 
-func heard(p *Peer, now time.Duration) { p.Heard(now, true, false) }
+func heard(p *Peer, now time.Duration) { p.SetConnectivity(now, true, false) }
 
 // cut: the two do not hear each other, and a third member hears both.
-func cut(p *Peer, now time.Duration) { p.Heard(now, false, true) }
+func cut(p *Peer, now time.Duration) { p.SetConnectivity(now, false, true) }
 
 func acked(p *Peer, now time.Duration) { p.Acked(now) }
 
 func wait(*Peer, time.Duration) {}
 
-func TestPath(t *testing.T) {
+func TestRouteFollowsLinkState(t *testing.T) {
 	for name, steps := range map[string][]step{
 		"the first that is up": {
 			{1 * second, down(udp), stream}, {2 * second, down(stream), None}, {3 * second, up(relay), relay}, {4 * second, up(stream), stream}, {5 * second, up(udp), udp},
@@ -59,7 +59,7 @@ func TestPath(t *testing.T) {
 			{9000 * ms, cut, udp}, {9040 * ms, wait, relay}, // as soon as the first time: it was cut, not late
 		},
 		"a third member hears one of the two no more": {
-			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1030 * ms, func(p *Peer, now time.Duration) { p.Heard(now, false, false) }, udp}, {2000 * ms, wait, udp},
+			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1030 * ms, func(p *Peer, now time.Duration) { p.SetConnectivity(now, false, false) }, udp}, {2000 * ms, wait, udp},
 		},
 		"a link is late": {
 			{0, up(relay), udp},
@@ -86,7 +86,7 @@ func TestPath(t *testing.T) {
 			{1000 * ms, cut, udp}, {1439 * ms, wait, udp}, {1440 * ms, wait, relay},
 		},
 		"a process that was never heard": {
-			{0, func(p *Peer, _ time.Duration) { p.Met() }, udp}, {0, up(relay), udp},
+			{0, func(p *Peer, _ time.Duration) { p.Restarted() }, udp}, {0, up(relay), udp},
 			{1000 * ms, cut, udp}, {1999 * ms, wait, udp}, {2000 * ms, wait, relay},
 		},
 	} {
@@ -104,19 +104,19 @@ func TestPath(t *testing.T) {
 	}
 }
 
-// work is what a fabric achieves.
-type work struct {
-	frames uint64 // in a second
-	again  uint64 // of 100 datagrams
+// performance is what a fabric achieves.
+type performance struct {
+	frames      uint64 // in a second
+	lossPercent uint64 // of 100 datagrams
 }
 
 // run samples a peer four times a second, and returns for how long it used the stream.
-func run(p *Peer, from, until time.Duration, by [2]work) (onStream time.Duration, changes int) {
+func run(p *Peer, from, until time.Duration, by [2]performance) (onStream time.Duration, changes int) {
 	const every = 250 * ms
 	for now := from; now < until; now += every {
 		route := p.Route()
 		w := by[route]
-		p.Sample(now, route, Sample{Span: every, Frames: w.frames / 4, RTT: ms, Sent: 100, Again: w.again})
+		p.Sample(now, route, Sample{Span: every, Frames: w.frames / 4, RTT: ms, Sent: 100, Retransmitted: w.lossPercent})
 		if route == stream {
 			onStream += every
 		}
@@ -127,23 +127,23 @@ func run(p *Peer, from, until time.Duration, by [2]work) (onStream time.Duration
 	return onStream, changes
 }
 
-var policed = [2]work{{400, 41}, {700, 0}}
+var policed = [2]performance{{400, 41}, {700, 0}}
 
 // A fabric is left only for one that works better.
-func TestTrial(t *testing.T) {
+func TestFabricIsReplacedOnlyByFasterOne(t *testing.T) {
 	const long = 10 * 60 * second
 	for _, c := range []struct {
 		name        string
-		by          [2]work
+		by          [2]performance
 		least, most float64 // share of the time on the stream
 		changes     int
 	}{
-		{"all is well", [2]work{{4000, 0}, {8000, 0}}, 0, 0, 0},
-		{"idle", [2]work{{0, 0}, {0, 0}}, 0, 0, 0},
-		{"a tenth is lost, and streams suffer", [2]work{{2000, 10}, {400, 0}}, 0.001, 0.02, 20},
+		{"all is well", [2]performance{{4000, 0}, {8000, 0}}, 0, 0, 0},
+		{"idle", [2]performance{{0, 0}, {0, 0}}, 0, 0, 0},
+		{"a tenth is lost, and streams suffer", [2]performance{{2000, 10}, {400, 0}}, 0.001, 0.02, 20},
 		{"datagrams are policed", policed, 0.9, 0.995, 20},
-		{"a slow link", [2]work{{8, 2}, {8, 0}}, 0, 0, 0},
-		{"a slow link that loses", [2]work{{8, 10}, {8, 0}}, 0.001, 0.05, 20},
+		{"a slow link", [2]performance{{8, 2}, {8, 0}}, 0, 0, 0},
+		{"a slow link that loses", [2]performance{{8, 10}, {8, 0}}, 0.001, 0.05, 20},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			on, changes := run(newPeer(), 0, long, c.by)
@@ -155,14 +155,14 @@ func TestTrial(t *testing.T) {
 }
 
 // The more datagrams are lost, the sooner another fabric is tried.
-func TestTrialBegins(t *testing.T) {
+func TestHigherLossStartsTrialSooner(t *testing.T) {
 	for _, c := range []struct {
 		again       uint64 // of 100 datagrams
 		least, most time.Duration
-	}{{7, 1500 * ms, 2 * second}, {12, second, 1250 * ms}, {40, Still, 500 * ms}, {100, Still, 500 * ms}} {
+	}{{7, 1500 * ms, 2 * second}, {12, second, 1250 * ms}, {40, MinLossTolerance, 500 * ms}, {100, MinLossTolerance, 500 * ms}} {
 		p, now := newPeer(), second
 		for ; p.Route() == udp && now < 10*second; now += 50 * ms {
-			p.Sample(now, udp, Sample{Span: 50 * ms, Frames: 20, RTT: ms, Sent: 100, Again: c.again})
+			p.Sample(now, udp, Sample{Span: 50 * ms, Frames: 20, RTT: ms, Sent: 100, Retransmitted: c.again})
 		}
 		if took := now - second; took < c.least || took > c.most {
 			t.Errorf("%d %% are lost: tried after %v, want %v to %v", c.again, took, c.least, c.most)
@@ -171,13 +171,13 @@ func TestTrialBegins(t *testing.T) {
 }
 
 // What was policed and is no more is used again within the time that it was left for.
-func TestTrialEnds(t *testing.T) {
+func TestPreferredFabricIsRestoredAfterLossEnds(t *testing.T) {
 	p := newPeer()
 	run(p, 0, 60*second, policed)
-	if on, _ := run(p, 60*second, 1000*second, [2]work{{4000, 0}, {4000, 0}}); on > 90*second || p.Route() != udp {
+	if on, _ := run(p, 60*second, 1000*second, [2]performance{{4000, 0}, {4000, 0}}); on > 90*second || p.Route() != udp {
 		t.Errorf("%v on the stream after the limit was gone; path %d", on, p.Route())
 	}
-	p.Link(1000*second, stream, false)
+	p.SetLink(1000*second, stream, false)
 	run(p, 1000*second, 1010*second, policed)
 	if p.Route() != udp {
 		t.Error("left for a fabric that is down")
@@ -186,7 +186,7 @@ func TestTrialEnds(t *testing.T) {
 
 // Datagrams begin to vanish: the stream carries on long before the port calls the link down,
 // and no earlier than a probe timeout or two.
-func TestOwes(t *testing.T) {
+func TestOverdueAckSwitchesToWorkingFabric(t *testing.T) {
 	for _, c := range []struct {
 		name              string
 		rtt, owes, stream time.Duration // how long ago it began to owe, and the stream acked
@@ -200,48 +200,48 @@ func TestOwes(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			p := newPeer()
 			p.Sample(second, udp, Sample{Span: second, Frames: 100, Sent: 100, RTT: c.rtt})
-			p.Owes(2*second, 2*second-c.owes, 2*second-c.stream)
+			p.CheckAckTimeout(2*second, 2*second-c.owes, 2*second-c.stream)
 			if p.Route() != c.route {
 				t.Errorf("path %d, want %d", p.Route(), c.route)
 			}
-			p.Sample(2*second+Probation, p.Route(), Sample{Span: Probation, Frames: 100, Sent: 100})
+			p.Sample(2*second+TrialDuration, p.Route(), Sample{Span: TrialDuration, Frames: 100, Sent: 100})
 			if p.Route() != c.route {
 				t.Errorf("path %d after a while, want %d", p.Route(), c.route)
 			}
-			if p.Sample(2*second+Rest, p.Route(), Sample{Span: second, Frames: 100, Sent: 100}); p.Route() != udp {
+			if p.Sample(2*second+TrialBackoff, p.Route(), Sample{Span: second, Frames: 100, Sent: 100}); p.Route() != udp {
 				t.Errorf("path %d long afterwards", p.Route())
 			}
 		})
 	}
 }
 
-func TestLargeFrames(t *testing.T) {
+func TestLargeFramesAndSnapshotsUseStream(t *testing.T) {
 	p := newPeer()
 	const large = 8 << 20
-	if p.For(100) != udp || p.For(large) != stream || p.For(64<<20) != None || p.Any(large) != stream {
+	if p.RouteFor(100) != udp || p.RouteFor(large) != stream || p.RouteFor(64<<20) != None || p.AnyRouteFor(large) != stream {
 		t.Error("a frame that the path does not take goes by the next fabric that does")
 	}
-	if p.Bulk(0, 1000) != stream {
+	if p.BulkRoute(0, 1000) != stream {
 		t.Error("snapshots go by the stream")
 	}
 	p.BulkLost(second)
-	if p.Bulk(2*second, 1000) != udp || p.Bulk(2*second+BulkRest, 1000) != stream {
+	if p.BulkRoute(2*second, 1000) != udp || p.BulkRoute(2*second+BulkBackoff, 1000) != stream {
 		t.Error("a stream that lost a snapshot's frame is left alone for a while")
 	}
-	p.Link(0, stream, false)
-	if p.Bulk(0, 1000) != udp || p.For(large) != None {
+	p.SetLink(0, stream, false)
+	if p.BulkRoute(0, 1000) != udp || p.RouteFor(large) != None {
 		t.Error("the stream is down")
 	}
 }
 
 // The control stream is there without being listed: it takes what nothing else does.
-func TestUnlisted(t *testing.T) {
+func TestUnlistedFabricIsOnlyLastResort(t *testing.T) {
 	p := New([]Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, Unlisted: true, MaxFrame: 32 << 20}})
-	if p.Link(0, stream, true); p.Route() != None || p.Without() != None || p.Any(100) != stream {
+	if p.SetLink(0, stream, true); p.Route() != None || p.DirectRoute() != None || p.AnyRouteFor(100) != stream {
 		t.Errorf("path %d", p.Route())
 	}
-	p.Link(0, udp, true)
-	if p.Route() != udp || p.For(8<<20) != stream || p.Bulk(0, 100) != udp {
+	p.SetLink(0, udp, true)
+	if p.Route() != udp || p.RouteFor(8<<20) != stream || p.BulkRoute(0, 100) != udp {
 		t.Errorf("path %d", p.Route())
 	}
 	if on, _ := run(&p, 0, 60*second, policed); on > 0 {
