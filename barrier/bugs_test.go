@@ -10,20 +10,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A plantedBug changes a member after every input, or what drives it. The check for it has to catch
-// it.
+// A plantedBug corrupts a member's state after every input, or changes the simulated environment.
+// The checker must report the violation in want.
 type plantedBug struct {
 	name       string
 	want       error
 	members    int
 	plant      func(*world, *node)
-	losesDisks bool // are lost
+	losesDisks bool // whether a crash erases the member's disk
 	crashes    int
 }
 
 var plantedBugs = []plantedBug{
-	{name: "restarts with an empty disk and votes", want: errV1, members: 3, losesDisks: true, crashes: 4},
-	{name: "shares its ballots with another", want: errV1, members: 3, plant: func(_ *world, n *node) {
+	{name: "votes after losing its disk", want: errV1, members: 3, losesDisks: true, crashes: 4},
+	{name: "reuses another member's ballot", want: errV1, members: 3, plant: func(_ *world, n *node) {
 		if c := n.core; c.leading {
 			c.votes.promised.owner = 1
 			if c.savedVotes.promised.round == c.votes.promised.round {
@@ -31,7 +31,7 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "installs what all that stay agree on, without a vote", want: errV1, members: 5, plant: func(_ *world, n *node) {
+	{name: "installs a view without a vote", want: errV1, members: 5, plant: func(_ *world, n *node) {
 		c := n.core
 		if cut, whole := c.computeCut(); c.leading && c.rank >= 0 && cut != nil && whole {
 			if v := c.nextView(cut); v != nil {
@@ -39,7 +39,7 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "proposes its own value though another one was accepted", want: errV1, members: 3, plant: func(_ *world, n *node) {
+	{name: "ignores a previously accepted value", want: errV1, members: 3, plant: func(_ *world, n *node) {
 		c := n.core
 		if c.leading && c.votes.accepted != c.votes.promised {
 			c.votes.accepted, c.votes.value = ballot{}, nil
@@ -52,7 +52,7 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "accepts below what it promised", want: errV1, members: 3, plant: func(_ *world, n *node) {
+	{name: "accepts a ballot below its promise", want: errV1, members: 3, plant: func(_ *world, n *node) {
 		c := n.core
 		for _, p := range c.peers {
 			if r := c.rowOf(p.id); !c.leading && r != nil && p.value != nil && c.votes.promised.above(r.accepted) && r.accepted.above(c.votes.accepted) {
@@ -61,9 +61,9 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "takes frames of one that is left out", want: errO1, members: 3, plant: func(_ *world, n *node) { n.core.everExcluded = 0 }},
-	{name: "stamps on while the view changes", want: errO1, members: 3, plant: func(_ *world, n *node) { n.core.wedged = false }},
-	{name: "takes a promise for more than was sent before it", want: errB2, members: 3, plant: func(_ *world, n *node) {
+	{name: "admits frames of an excluded member", want: errO1, members: 3, plant: func(_ *world, n *node) { n.core.everExcluded = 0 }},
+	{name: "sends during a view change", want: errO1, members: 3, plant: func(_ *world, n *node) { n.core.wedged = false }},
+	{name: "counts a promise before earlier frames arrive", want: errB2, members: 3, plant: func(_ *world, n *node) {
 		for _, p := range n.core.peers {
 			if p.row != nil && p.row.sent > 0 {
 				r := *p.row
@@ -72,13 +72,13 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "begins views at no floor", want: errB1, members: 3, plant: func(_ *world, n *node) {
+	{name: "proposes a zero floor", want: errB1, members: 3, plant: func(_ *world, n *node) {
 		if v := n.core.votes.value; v != nil {
 			v.Floor = fabric.Timestamp{}
 			n.core.votes.value = v
 		}
 	}},
-	{name: "makes floors of clocks, below what was promised ahead", want: errB1, members: 3, plant: func(w *world, n *node) {
+	{name: "ignores lookahead when computing the floor", want: errB1, members: 3, plant: func(w *world, n *node) {
 		if c := n.core; c.leading && c.votes.value != nil && c.savedVotes.value != c.votes.value {
 			latest := slices.MaxFunc(w.nodes, func(a, b *node) int { return cmp.Compare(a.time, b.time) })
 			floor := maxTimestamp(c.view.Floor, fabric.Timestamp{Time: latest.time})
@@ -90,13 +90,13 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "takes silence for a promise", want: errB2, members: 3, plant: func(_ *world, n *node) {
+	{name: "treats silence as a promise", want: errB2, members: 3, plant: func(_ *world, n *node) {
 		for i := range n.core.streams {
 			s := &n.core.streams[i]
 			s.barrier = maxTimestamp(s.barrier, fabric.Timestamp{Time: n.time})
 		}
 	}},
-	{name: "delivers own frames that nobody has taken", want: errO4, members: 3, crashes: 2, plant: func(_ *world, n *node) {
+	{name: "delivers its own frames before a majority has them", want: errO4, members: 3, crashes: 2, plant: func(_ *world, n *node) {
 		c := n.core
 		for _, p := range c.peers {
 			if r := c.currentRow(p); r != nil && c.rank >= 0 && !c.wedged && r.is(flagMember) && !r.is(flagWedged) {
@@ -107,8 +107,8 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "forgets what it promised when it restarts", want: errB1, members: 3, crashes: 6, plant: func(_ *world, n *node) { n.core.priorReservation = 0 }},
-	{name: "takes what it has for what all have", want: errO3, members: 3, plant: func(_ *world, n *node) {
+	{name: "forgets its reservation on restart", want: errB1, members: 3, crashes: 6, plant: func(_ *world, n *node) { n.core.priorReservation = 0 }},
+	{name: "treats the local barrier as safe", want: errO3, members: 3, plant: func(_ *world, n *node) {
 		for _, p := range n.core.peers {
 			if p.row != nil {
 				r := *p.row
@@ -117,15 +117,15 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "takes frames twice", want: errO2, members: 3, plant: func(_ *world, n *node) {
+	{name: "delivers frames twice", want: errO2, members: 3, plant: func(_ *world, n *node) {
 		if len(n.delivered) > 0 && len(n.held) == 0 {
 			n.held = append(n.held, n.delivered[len(n.delivered)-1])
 		}
 	}},
-	{name: "waits for those whom it leaves out", want: errV2, members: 3, crashes: 4, plant: func(_ *world, n *node) { n.core.excluded = 0 }},
+	{name: "waits for excluded members", want: errV2, members: 3, crashes: 4, plant: func(_ *world, n *node) { n.core.excluded = 0 }},
 }
 
-// TestCheckersDetectPlantedBugs: every check can fail.
+// This negative control shows that the check for every invariant can fail.
 func TestCheckersDetectPlantedBugs(t *testing.T) {
 	const most = 4000
 	for _, b := range plantedBugs {
@@ -142,10 +142,10 @@ func TestCheckersDetectPlantedBugs(t *testing.T) {
 					return
 				}
 				if w.err != nil && seed < 5 {
-					t.Logf("seed %d: another fault: %v", seed, w.err)
+					t.Logf("seed %d: different violation: %v", seed, w.err)
 				}
 			}
-			t.Errorf("not caught as %v in %d worlds", b.want, most)
+			t.Errorf("violation %q was not detected in %d schedules", b.want, most)
 		})
 	}
 }

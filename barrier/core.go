@@ -10,116 +10,123 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Settings of a Core.
+// Settings configures a Core.
 type Settings struct {
-	// Self is this member. Incarnation is its process's, which is never used again.
+	// Self is this member's ID, and Incarnation identifies its current process. Neither may be
+	// zero, and the incarnation must be higher than those of the member's earlier processes.
 	Self        fabric.MemberID
 	Incarnation uint64
 	// Config is this member's configuration. The first view is formed by members that have the same
-	// one.
+	// configuration.
 	Config Config
-	// ExternalConfig: the configuration is decided outside of this package, as by Raft. A member
-	// that knows no view then moves on to the newest configuration; members that were added one
-	// after the other find each other that way.
+	// ExternalConfig indicates that the configuration is decided outside this package, for example
+	// by Raft. A member without a usable view then starts over from the newest configuration, which
+	// lets members that were added one at a time form a view.
 	//
-	// Do not set it for a group whose state is kept in the agreed order alone: if all that decided
-	// the first view are removed before anybody else hears of it, the others start again from
-	// nothing. See ViewID.Replaces.
+	// Do not set it for a group whose state exists only in the agreed order. If all members that
+	// decided the first view are removed before any other member learns of it, the others start
+	// again with empty state. See ViewID.Replaces.
 	ExternalConfig bool
-	// NewMember: this member never ran before. Without it, a member that has no saved state may
-	// have voted earlier, so it does not vote until a view contains it.
+	// NewMember indicates that this member has never run before. If it is false, a member without
+	// saved state is assumed to have lost its votes, and does not vote until a view contains it.
 	NewMember bool
-	// Now is the fabric's clock at the start of the process. With 0 the member knows no time until
-	// it is told one.
+	// Now is the fabric's clock, in nanoseconds, at the start of the process. If it is zero, the
+	// Core has no time until a later call provides one.
 	Now int64
 }
 
-// Output is what is to be done, in the order of the fields.
+// Output is the work that the caller must do, in the order of the fields.
 type Output struct {
-	// Save is the whole state to write to stable storage; call Saved afterwards. Nil: nothing new.
+	// Save is the complete state to write to stable storage, or nil if nothing has to be written.
+	// Call Saved when the write is durable.
 	Save []byte
-	// Installed lists the new views, in order.
+	// Installed lists the newly installed views, oldest first.
 	Installed []Installed
-	// Publish: the row has news that other members wait for.
+	// Publish is true if the row has changed in a way that other members are waiting for.
 	Publish bool
 }
 
-// Installed says that a view is in force. View number 0 means that there is no view.
+// Installed reports that a view has taken effect. View number 0 means that there is no view.
 type Installed struct {
 	View *View
-	// Stayed: this instance is a member of this view and of the one before. It delivers the frames
-	// up to View.Cuts, in their order, before anything of this view, and drops the frames beyond.
+	// Stayed is true if this instance is a member of both this view and the previous one. The
+	// caller must deliver the frames up to View.Cuts, in order, before any frame of this view, and
+	// must drop the frames beyond the cuts.
 	Stayed bool
-	// Member: this instance is a member of the view. If Stayed is false it joined with this view,
-	// and misses what it had not delivered of earlier ones.
+	// Member is true if this instance is a member of the view. If Stayed is false, the instance
+	// joined with this view and never delivers the outstanding frames of earlier views.
 	Member bool
 }
 
-// Core is one member's state machine. It is not safe for concurrent use. The package comment says
-// what its caller has to do.
+// Core is one member's state machine. It is not safe for concurrent use. See the package
+// documentation for the responsibilities of the caller.
 type Core struct {
-	self           Instance
-	votesLost      bool   // earlier votes may be lost with the disk: it does not vote
-	returned       bool   // it had abandoned this view and came back; it may have voted here, so it does not vote until the next view
+	self Instance
+	// votesLost is true if earlier votes may have been lost with the disk. The member must not
+	// vote.
+	votesLost bool
+	// returned is true if the member abandoned this view and came back to it. It may have voted
+	// here before, so it does not vote until the next view.
+	returned       bool
 	externalConfig bool   // see Settings.ExternalConfig
-	abandoned      ViewID // the newest view that it gave up, see restartViews
-	initialVotes   votes  // votes in the last view 0 that it was in, to which it may return
-	config         Config // newest configuration that this member was told
+	abandoned      ViewID // newest view that this member abandoned; see restartViews
+	initialVotes   votes  // votes cast in the latest view 0, kept in case the member returns to it
+	config         Config // newest configuration known to this member
 	peers          []*peer
-	peerIDs        []fabric.MemberID // ids of peers
-	configIDs      []fabric.MemberID // of the view's configuration, sorted; masks in rows are over them
+	peerIDs        []fabric.MemberID // IDs of the elements of peers
+	configIDs      []fabric.MemberID // sorted IDs of the view's configuration, which index the masks in rows
 	view           *View
 	viewID         ViewID
-	rank           int // this instance's index in view.Members, -1 if it is no member
+	rank           int // index of this instance in view.Members, or -1 if it is not a member
 
-	// Streams of agreed frames. streams and memberPeers are indexed by rank in the view.
-	clock            fabric.Timestamp // hybrid logical clock: the latest stamp that was given, seen or promised
+	// State of the agreed frames in this view. streams and memberPeers are indexed by rank.
+	clock            fabric.Timestamp // hybrid logical clock: the latest timestamp assigned, seen or promised
 	sent             uint64
 	promise          fabric.Timestamp
 	wedged           bool
 	streams          []stream
-	memberPeers      []*peer // nil for this member
+	memberPeers      []*peer // nil at this member's own rank
 	barrier          fabric.Timestamp
 	now              int64 // latest reading of the fabric's clock
-	reservedUntil    int64 // as saved, see lease.go
-	priorReservation int64 // earlier processes of this member promised nothing later
-	farAhead         int64 // see leaseUntil
+	reservedUntil    int64 // end of the saved reservation; see reservation.go
+	priorReservation int64 // upper bound on the promises of this member's earlier processes
+	farAhead         int64 // see reservationFor
 
-	// View change.
+	// State of the view change.
 	votes         votes
-	savedVotes    votes // votes on stable storage, which rows may show
+	savedVotes    votes // votes on stable storage; only these are published
 	saving        *saving
 	unsaved       bool
-	excluded      set      // whom the promised ballot leaves out
-	everExcluded  set      // whom any promised ballot of this view left out
-	cut           []uint64 // of the promised ballot, nil while it has none
-	leading       bool     // this process owns the promised ballot
-	nextConfig    Config   // of the ballot that is led here
+	excluded      set      // members excluded by the promised ballot
+	everExcluded  set      // members excluded by any ballot promised in this view
+	cut           []uint64 // cut of the promised ballot, or nil if not yet known
+	leading       bool     // whether this process owns the promised ballot
+	nextConfig    Config   // configuration proposed by this member's ballot
 	suspects      []fabric.MemberID
 	hears         []fabric.MemberID
 	heartbeat     uint32
 	progress      uint64    // see Progress
 	revision      uint64    // see Revision
 	peersRevision uint64    // see PeersRevision
-	forwards      []Forward // cache of Forwards, as of revision forwardsAt
+	forwards      []Forward // cached result of Forwards at revision forwardsAt
 	forwardsAt    uint64
-	partlyCut     bool                // likewise, of PartlyCut
-	relayCache    [][]fabric.MemberID // cache of Relays by index in configIDs, as of revision relaysAt
-	relaysCached  set                 // which of relayCache are valid
+	partlyCut     bool                // cached result of PartlyCut at revision forwardsAt
+	relayCache    [][]fabric.MemberID // cached results of Relays at revision relaysAt, indexed like configIDs
+	relaysCached  set                 // valid elements of relayCache
 	relaysAt      uint64
 	output        Output
-	lastTaken     section // the row's section at the last Take
+	lastTaken     section // the row section as of the last call to Take
 	scratch       section
 }
 
-// stream is what is known of one member's agreed frames in this view.
+// stream tracks one member's agreed frames in the current view.
 type stream struct {
-	received      uint64           // number of frames that are here, without a gap
-	lastTimestamp fabric.Timestamp // of the last of them
-	barrier       fabric.Timestamp // everything of this member stamped at or before it is here
+	received      uint64           // number of consecutive frames admitted
+	lastTimestamp fabric.Timestamp // timestamp of the last admitted frame
+	barrier       fabric.Timestamp // all of the member's frames up to this timestamp have been admitted
 }
 
-// votes is a Paxos acceptor's state: its votes on the successor of the view named here.
+// votes is the state of a Paxos acceptor that is voting on the successor of view.
 type votes struct {
 	view     ViewID
 	promised ballot
@@ -127,26 +134,28 @@ type votes struct {
 	value    *View
 }
 
-// Errors of rows and frames. The first three mean that the sender broke the protocol.
+// Errors returned for rows and frames. The first three indicate a protocol violation by the sender.
 var (
-	// ErrUnknownMember: the sender is in no configuration that is known here.
+	// ErrUnknownMember is returned for a sender that is not in any known configuration.
 	ErrUnknownMember = errors.New("barrier: unknown member")
-	// ErrRow: a row contradicts the one before it.
-	ErrRow = errors.New("barrier: row does not follow the one before")
-	// ErrTimestamp: an agreed frame breaks its sender's promise.
-	ErrTimestamp = errors.New("barrier: stamp breaks a promise")
-	// ErrNotMember: this instance is no member of a view, and cannot send.
+	// ErrRow is returned for a row that contradicts the sender's previous row or the current view.
+	ErrRow = errors.New("barrier: inconsistent row")
+	// ErrTimestamp is returned for an agreed frame whose timestamp violates its sender's promise.
+	ErrTimestamp = errors.New("barrier: timestamp violates a promise")
+	// ErrNotMember is returned when this instance cannot send because it is not a member of a view.
 	ErrNotMember = errors.New("barrier: not a member of a view")
-	// ErrWedged: the view is changing, or this member's disk is far behind (see lease.go). Send
-	// again when that is over.
-	ErrWedged = errors.New("barrier: the view is changing, or the disk is behind")
+	// ErrWedged is returned when sending is temporarily blocked, because the view is changing or
+	// the timestamp reservation has not been saved in time. The caller should retry when CanSend
+	// reports true.
+	ErrWedged = errors.New("barrier: sending is blocked by a view change or a slow disk")
 )
 
-// New returns the core of a process that has just started. saved is the last Output.Save of an
-// earlier process, nil if there is none.
+// New returns the Core for a process that has just started. saved is the last Output.Save that an
+// earlier process wrote, or nil if there is none. The error wraps ErrConfig for invalid settings,
+// and ErrState or ErrView for invalid saved state.
 func New(s Settings, saved []byte) (*Core, error) {
 	if s.Self == 0 || s.Incarnation == 0 {
-		return nil, fmt.Errorf("%w: self %v, incarnation %x: neither may be 0", ErrConfig, s.Self, s.Incarnation)
+		return nil, fmt.Errorf("%w: member ID %v and incarnation %x must both be nonzero", ErrConfig, s.Self, s.Incarnation)
 	}
 	if err := s.Config.validate(); err != nil {
 		return nil, err
@@ -173,33 +182,36 @@ func New(s Settings, saved []byte) (*Core, error) {
 	return c, nil
 }
 
-// Self is this instance.
+// Self returns the current instance of this member.
 func (c *Core) Self() Instance { return c.self }
 
-// View is the newest known view; member says whether this instance belongs to it. Do not modify it.
+// View returns the newest known view and reports whether this instance is a member of it. The
+// caller must not modify the view.
 func (c *Core) View() (v *View, member bool) { return c.view, c.rank >= 0 }
 
-// ViewID names that view.
+// ViewID returns the ID of the newest known view.
 func (c *Core) ViewID() ViewID { return c.viewID }
 
-// Wedged reports whether the view is changing: nothing can be stamped until the next one.
+// Wedged reports whether this member is taking part in a view change. A wedged member cannot send
+// agreed frames until the next view.
 func (c *Core) Wedged() bool { return c.wedged }
 
-// Take returns what is to be done since the last call.
+// Take returns the work that has accumulated since the previous call.
 func (c *Core) Take() Output {
 	out := c.output
 	c.output = Output{}
 	section := &c.scratch
 	c.fillSection(section)
-	// Own frames already tell others their stamps; only a promise beyond them is news.
+	// Peers learn the timestamps of this member's frames from the frames, so only a later promise
+	// needs to be published.
 	promises := c.rank >= 0 && section.promise != c.lastTaken.promise && c.streams[c.rank].lastTimestamp.Before(section.promise)
 	out.Publish = out.Publish || promises || section.hasNews(&c.lastTaken)
 	c.lastTaken, c.scratch = c.scratch, c.lastTaken
 	return out
 }
 
-// SetConfig says which configuration this member has applied. One that is older than the view's has
-// no effect.
+// SetConfig records the configuration that this member has applied. It has no effect unless the
+// epoch is higher than that of the newest known configuration. The error wraps ErrConfig.
 func (c *Core) SetConfig(cfg Config) error {
 	if err := cfg.validate(); err != nil {
 		return err
@@ -212,26 +224,27 @@ func (c *Core) SetConfig(cfg Config) error {
 	return nil
 }
 
-// SetSuspects says whom this member suspects, by its own observation.
+// SetSuspects sets the members that the local failure detector suspects.
 func (c *Core) SetSuspects(ids []fabric.MemberID) {
 	c.suspects = slices.Clone(ids)
 	c.revision++
 	c.step()
 }
 
-// SetHeartbeat says how often this member publishes its row at least. Rows tell it with microsecond
-// precision.
+// SetHeartbeat sets the maximum interval at which this member promises to publish its row. The row
+// announces the interval with microsecond precision.
 func (c *Core) SetHeartbeat(every time.Duration) {
 	c.heartbeat = uint32(min(every/time.Microsecond, math.MaxUint32))
 }
 
-// SetHears says whom this member hears directly. Relays are chosen by that.
+// SetHears sets the members from which this member receives without a relay. The Core uses the list
+// to choose relays.
 func (c *Core) SetHears(ids []fabric.MemberID) {
 	c.hears = slices.Clone(ids)
 	c.revision++
 }
 
-// mask is the set of those ids that are in the view's configuration.
+// mask converts ids to a set, ignoring members that are not in the view's configuration.
 func (c *Core) mask(ids []fabric.MemberID) (s set) {
 	for _, id := range ids {
 		if i := c.configIndex(id); i >= 0 {
@@ -241,14 +254,16 @@ func (c *Core) mask(ids []fabric.MemberID) (s set) {
 	return s
 }
 
-// enterView starts a view. stays: this instance was a member of the one before, too.
+// enterView resets the per-view state for v. stays is true if this instance is a member of both v
+// and the previous view.
 func (c *Core) enterView(v *View, stays bool) {
 	previous := c.view
 	if previous != nil && c.viewID.Number == 0 {
 		c.initialVotes = c.votes
 	}
 	id := v.ID()
-	if previous != nil && (v.PreviousHash != c.viewID.Hash || !id.Follows(c.viewID)) { // the number may follow without the hash, and the other way round
+	// Both checks are needed, because the number can match without the hash and vice versa.
+	if previous != nil && (v.PreviousHash != c.viewID.Hash || !id.Follows(c.viewID)) {
 		previous = nil
 	}
 	c.view, c.viewID, c.configIDs = v, id, v.Config.ids()
@@ -279,7 +294,7 @@ func (c *Core) enterView(v *View, stays bool) {
 	c.promise, c.wedged = maxTimestamp(c.promise, v.Floor), false
 	if c.rank >= 0 {
 		c.barrier = v.Floor
-	} else { // a floor of another origin may be lower; see nextView
+	} else { // The floor of a view with another origin may be lower. See nextView.
 		c.barrier = maxTimestamp(c.barrier, v.Floor)
 	}
 	c.raisePromise()
@@ -293,8 +308,8 @@ func (c *Core) enterView(v *View, stays bool) {
 	c.output.Publish = true
 }
 
-// adopt enters a view that was decided. This instance ends if the view leaves it out, or if it
-// missed a view in between; the process goes on as the next one.
+// adopt enters a decided view. If the view excludes this instance, or the member has missed a view
+// in between, the process continues as a new instance.
 func (c *Core) adopt(v *View) {
 	wasMember := c.rank >= 0
 	follows := v.ID().Follows(c.viewID)
@@ -302,7 +317,8 @@ func (c *Core) adopt(v *View) {
 	if wasMember && !stays || v.contains(c.self) && !follows {
 		c.self.Generation++
 	}
-	if v.Origin != c.viewID.Origin && c.initialVotes.view.Origin == math.MaxUint64 { // earlier instances can have known any view of another origin
+	// Earlier instances may have voted in any view of another origin.
+	if v.Origin != c.viewID.Origin && c.initialVotes.view.Origin == math.MaxUint64 {
 		c.votesLost = true
 	}
 	c.unsaved = true
@@ -317,7 +333,7 @@ func (c *Core) install(v *View, stays bool) {
 	c.output.Installed = append(c.output.Installed, Installed{View: v, Stayed: stays, Member: c.rank >= 0})
 }
 
-// hasFrames reports whether all frames up to the cuts are here.
+// hasFrames reports whether this member has admitted all frames up to cuts.
 func (c *Core) hasFrames(cuts []uint64) bool {
 	for i := range c.streams {
 		if c.streams[i].received < cuts[i] {
@@ -327,7 +343,8 @@ func (c *Core) hasFrames(cuts []uint64) bool {
 	return true
 }
 
-// configIndex is a member's bit in masks, -1 if it has none.
+// configIndex returns the member's bit position in masks, or -1 if it is not in the view's
+// configuration.
 func (c *Core) configIndex(id fabric.MemberID) int {
 	if i, ok := slices.BinarySearch(c.configIDs, id); ok {
 		return i
@@ -335,14 +352,14 @@ func (c *Core) configIndex(id fabric.MemberID) int {
 	return -1
 }
 
-// AppendSection appends this package's section of the row, header included.
+// AppendSection appends this package's row section, including its header, to dst.
 func (c *Core) AppendSection(dst []byte) []byte {
 	c.fillSection(&c.scratch)
 	return c.scratch.append(dst)
 }
 
-// fillSection writes the current state into s and reuses its slices. s.cut is the exception: it is
-// shared with the core, which replaces it and never modifies it.
+// fillSection writes the current state into s, reusing its slices. The exception is s.cut, which
+// aliases c.cut. That is safe because the Core replaces c.cut and never modifies it.
 func (c *Core) fillSection(s *section) {
 	*s = section{
 		view: c.viewID, generation: c.self.Generation, sent: c.sent, promise: c.promise,
@@ -365,7 +382,7 @@ func (c *Core) fillSection(s *section) {
 		s.promised, s.accepted = d.promised, d.accepted
 		if c.leading && d.promised == c.votes.promised {
 			s.flags, s.excluded = s.flags|flagLeads, c.excluded
-			if c.cut != nil && d.accepted != d.promised { // an accepted value contains the cut
+			if c.cut != nil && d.accepted != d.promised { // An accepted value already contains the cut.
 				s.flags, s.cut = s.flags|flagCut, c.cut
 			}
 		}

@@ -10,24 +10,25 @@ import (
 	"github.com/raftdv/dv/internal/suspect"
 )
 
-// DetectorConfig are a detector's settings. Zero stands for the default.
+// DetectorConfig configures a Detector. Zero fields take their default values.
 type DetectorConfig struct {
-	// SuspectAfter is the least silence after which a member is suspected. Default 60ms.
+	// SuspectAfter is the minimum time without a heartbeat after which a member is suspected. The
+	// timeout grows when heartbeats are observed to be late. The default is 60ms.
 	SuspectAfter time.Duration
-	// MaxSuspectAfter bounds the suspect-after that results from observed delays. It also applies
-	// to members that announce no beat, and to those never heard. Default 1s, at least
-	// SuspectAfter.
+	// MaxSuspectAfter is the upper limit of the adaptive timeout. It is also the timeout for
+	// members that announce no heartbeat interval or have never been heard from. The default is 1s
+	// or SuspectAfter, whichever is longer.
 	MaxSuspectAfter time.Duration
-	// RelayWait is how long a member that a port called down is not suspected while others hear it.
-	// Default two thirds of SuspectAfter.
+	// RelayWait is how long suspicion is deferred for a member whose link is down while other
+	// members still receive from it. The default is two thirds of SuspectAfter.
 	RelayWait time.Duration
-	// Grace is how long signs of life are ignored after a port called a member down: they may have
-	// been under way. Default 20ms.
+	// Grace is how long heartbeats are ignored after a port reports a member down, because they may
+	// have been in flight already. The default is 20ms.
 	Grace time.Duration
 }
 
-// ErrDetector: invalid settings of a detector.
-var ErrDetector = errors.New("barrier: bad settings of the detector")
+// ErrDetector is returned for an invalid DetectorConfig.
+var ErrDetector = errors.New("barrier: invalid detector configuration")
 
 func (c DetectorConfig) withDefaults() DetectorConfig {
 	def := func(v *time.Duration, d time.Duration) {
@@ -42,7 +43,8 @@ func (c DetectorConfig) withDefaults() DetectorConfig {
 	return c
 }
 
-// Validate returns all faults of the settings, after defaults are filled in.
+// Validate applies the defaults and returns an error that lists every invalid field. The error
+// wraps ErrDetector.
 func (c DetectorConfig) Validate() error {
 	c = c.withDefaults()
 	var errs []error
@@ -51,7 +53,7 @@ func (c DetectorConfig) Validate() error {
 		v    time.Duration
 	}{{"SuspectAfter", c.SuspectAfter}, {"MaxSuspectAfter", c.MaxSuspectAfter}, {"RelayWait", c.RelayWait}, {"Grace", c.Grace}} {
 		if d.v < 0 {
-			errs = append(errs, fmt.Errorf("%w: %s is %v: want a positive time", ErrDetector, d.name, d.v))
+			errs = append(errs, fmt.Errorf("%w: %s is %v: must not be negative", ErrDetector, d.name, d.v))
 		}
 	}
 	if c.MaxSuspectAfter < c.SuspectAfter {
@@ -64,12 +66,12 @@ func (c *DetectorConfig) limits() suspect.Limits {
 	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter}
 }
 
-// Detector is a failure detector: it suspects members that are silent, by this member's own
-// observation alone. It has no clock of its own: every input comes with its time, which must not
-// fall.
+// Detector is a failure detector that suspects members from which this member has not received
+// anything for too long. It does not read a clock. The caller passes the time with each input, and
+// that time must not decrease. A Detector is not safe for concurrent use.
 //
-// Suspicion by silence is a guess. It is eventually right if delays are bounded by what was
-// observed, or by MaxSuspectAfter; V2 needs no more than that.
+// A suspicion can be wrong. The detector is eventually accurate if delays are bounded by those
+// observed so far or by MaxSuspectAfter, which is all that invariant V2 requires.
 type Detector struct {
 	cfg             DetectorConfig
 	self            fabric.MemberID
@@ -83,15 +85,16 @@ type Detector struct {
 	changes         uint64
 }
 
-// monitor is what is known of one member and of the direct link with it.
+// monitor tracks the liveness of one member and of the direct link to it.
 type monitor struct {
 	suspect.Monitor
-	heartbeat     time.Duration // intended pause between signs of life, 0: unknown
-	lastDirect    time.Duration // last sign of life that came by no relay
-	heardDirectly bool          // lastDirect is valid
+	heartbeat     time.Duration // announced heartbeat interval, or zero if unknown
+	lastDirect    time.Duration // time of the last heartbeat that was not relayed
+	heardDirectly bool          // whether lastDirect is valid
 }
 
-// NewDetector returns a detector that starts at time now.
+// NewDetector returns a detector with which self monitors members, starting at time now. The error
+// wraps ErrDetector.
 func NewDetector(cfg DetectorConfig, self fabric.MemberID, members Config, now time.Duration) (*Detector, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -103,8 +106,8 @@ func NewDetector(cfg DetectorConfig, self fabric.MemberID, members Config, now t
 	return d, nil
 }
 
-// SetMembers says whom to watch: all members of the configuration, and others. Members that stay
-// keep their history.
+// SetMembers replaces the monitored members with those of the configuration plus others. Members
+// that were already monitored keep their history.
 func (d *Detector) SetMembers(now time.Duration, members Config, others ...fabric.MemberID) {
 	d.advanceTo(now)
 	d.changes++
@@ -129,14 +132,15 @@ func (d *Detector) monitor(id fabric.MemberID) *monitor {
 	return nil
 }
 
-// advanceTo starts an input. If the caller's loop stood still, this member could not hear anybody,
-// so nobody is suspected for that time. Links that were cut before that stay cut.
+// advanceTo moves the clock forward at the start of each input. If the caller's event loop has
+// stalled, this member could not receive heartbeats, so the stall does not count against any peer.
+// Direct links that had already failed remain failed.
 func (d *Detector) advanceTo(now time.Duration) {
 	now = max(now, d.now)
 	if now-d.deadline > d.cfg.SuspectAfter/2 {
 		for i := range d.monitors {
 			m := &d.monitors[i]
-			if d.hears(m) { // as of d.now, the time of the last input
+			if d.hears(m) { // d.now is still the time of the previous input.
 				m.lastDirect = now
 			}
 			m.Last = now
@@ -147,8 +151,8 @@ func (d *Detector) advanceTo(now time.Duration) {
 	d.now = now
 }
 
-// Heard records a sign of life: a row or frame that is newer than all before. direct: it came from
-// the member itself, not through a relay.
+// Heard records a heartbeat from a member. Any row or frame that is newer than all earlier ones
+// counts as a heartbeat. direct is true if it did not pass through a relay.
 func (d *Detector) Heard(now time.Duration, id fabric.MemberID, direct bool) {
 	d.advanceTo(now)
 	m := d.monitor(id)
@@ -166,8 +170,8 @@ func (d *Detector) Heard(now time.Duration, id fabric.MemberID, direct bool) {
 	}
 }
 
-// Pending says that something of this member waits here to be processed, so it is not silent. It
-// does not prove a direct link, as it may have come through a relay.
+// Pending records that input from a member is queued locally, so the member must not be considered
+// silent. It does not establish a direct link, because the input may have been relayed.
 func (d *Detector) Pending(now time.Duration, id fabric.MemberID) {
 	d.advanceTo(now)
 	if m := d.monitor(id); m != nil && !m.Down {
@@ -178,7 +182,7 @@ func (d *Detector) Pending(now time.Duration, id fabric.MemberID) {
 	}
 }
 
-// SetHeartbeat says how often a member intends to give a sign of life; 0: it does not say.
+// SetHeartbeat records the heartbeat interval that a member has announced. Zero means unknown.
 func (d *Detector) SetHeartbeat(id fabric.MemberID, every time.Duration) {
 	if m := d.monitor(id); m != nil && m.heartbeat != every {
 		m.heartbeat = every
@@ -187,7 +191,8 @@ func (d *Detector) SetHeartbeat(id fabric.MemberID, every time.Duration) {
 	}
 }
 
-// Down says that a port lost a member. It is suspected at once.
+// Down records that a port has lost its link to a member. The member is suspected immediately,
+// unless RelayWait applies (see Suspects).
 func (d *Detector) Down(now time.Duration, id fabric.MemberID) {
 	d.advanceTo(now)
 	if m := d.monitor(id); m != nil && !m.Down {
@@ -196,7 +201,7 @@ func (d *Detector) Down(now time.Duration, id fabric.MemberID) {
 	}
 }
 
-// Up says that a port reaches a member again.
+// Up records that a port has restored its link to a member.
 func (d *Detector) Up(now time.Duration, id fabric.MemberID) {
 	d.advanceTo(now)
 	if m := d.monitor(id); m != nil {
@@ -208,7 +213,7 @@ func (d *Detector) Up(now time.Duration, id fabric.MemberID) {
 	}
 }
 
-// Advance lets time pass. Call it no later than Deadline.
+// Advance updates the suspicions for the current time. Call it no later than Deadline.
 func (d *Detector) Advance(now time.Duration) {
 	d.advanceTo(now)
 	for i, id := range d.ids {
@@ -220,11 +225,11 @@ func (d *Detector) Advance(now time.Duration) {
 	d.deadline = d.nextDeadline()
 }
 
-// Deadline is when Advance has to be called at the latest.
+// Deadline returns the time by which Advance must be called.
 func (d *Detector) Deadline() time.Duration { return d.deadline }
 
-// nextDeadline is when the next silence may become too long. It is never further away than half of
-// the shortest suspect-after, so that a loop that stood still is noticed.
+// nextDeadline returns the earliest time at which a member can time out. It is at most half the
+// shortest timeout away, so that a stall of the event loop is detected.
 func (d *Detector) nextDeadline() time.Duration {
 	at := d.now + d.cfg.MaxSuspectAfter/2
 	for i, id := range d.ids {
@@ -235,17 +240,18 @@ func (d *Detector) nextDeadline() time.Duration {
 	return at
 }
 
-// Changes rises when the result of Suspects changes, and when that of Hears does, unless only time
-// has passed.
+// Changes returns a counter that increases when the result of Suspects or Hears changes, except for
+// changes caused only by the passage of time.
 func (d *Detector) Changes() uint64 { return d.changes }
 
-// Suspects lists whom this member suspects. A member that hears no majority of the voters suspects
-// only itself: the fault may be its own, and it knows nothing of the others.
+// Suspects returns the members that this member suspects. A member that cannot hear a majority of
+// the voters suspects only itself, because the fault is probably local.
 //
-// hears says whether a member's row shows that it hears another one directly. A member that a port
-// called down, but that somebody still hears who is not suspected, may have lost only this one link. It is not suspected
-// for RelayWait, so that relaying can begin. What follows from that depends on no earlier answer: else
-// members could change their minds, and each other's, without end.
+// hears reports whether the row of member shows that it receives directly from id. If a member's
+// link is down but an unsuspected member still receives from it, only that one link may have
+// failed. Suspicion is then deferred for RelayWait so that relaying can start. The result does not
+// depend on earlier results, because members could otherwise make each other's suspicions oscillate
+// forever.
 func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []fabric.MemberID) {
 	for i, id := range d.ids {
 		if m := &d.monitors[i]; id != d.self && (m.Down || m.Silent) {
@@ -257,7 +263,7 @@ func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []
 		if m.Down && !m.Silent && d.now-m.DownAt < d.cfg.RelayWait && slices.ContainsFunc(d.ids, func(by fabric.MemberID) bool {
 			return by != d.self && !slices.Contains(ids, by) && hears(by, id)
 		}) {
-			ids, i = slices.Delete(ids, i, i+1), -1 // it may hear others
+			ids, i = slices.Delete(ids, i, i+1), -1 // Start over, because this member may vouch for others.
 		}
 	}
 	if !d.config.majority(func(id fabric.MemberID) bool { return !slices.Contains(ids, id) }) {
@@ -266,10 +272,10 @@ func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []
 	return ids
 }
 
-// Hears lists whom this member hears directly: those whose own signs of life come in time. The
-// limit is a third of suspect-after, or one and a half beats, so that relaying begins before
-// suspicion. It is never above SuspectAfter (unless beats are that rare), however late a member has
-// been: relays have to be there soon when a leader is suspected.
+// Hears returns the members whose heartbeats arrive directly and on time. The limit is a third of
+// the member's timeout, so that relaying starts before suspicion. It is capped at SuspectAfter
+// however late the member has been, because relays must be ready soon after a leader is suspected.
+// It is never below one and a half heartbeat intervals.
 func (d *Detector) Hears() (ids []fabric.MemberID) {
 	for i, id := range d.ids {
 		if id != d.self && d.hears(&d.monitors[i]) {
@@ -283,7 +289,7 @@ func (d *Detector) hears(m *monitor) bool {
 	return m.heardDirectly && !m.Down && d.now-m.lastDirect < max(min(m.SuspectAfter/3, d.cfg.SuspectAfter), m.heartbeat+m.heartbeat/2)
 }
 
-// SuspectAfter is the limit in force for a member, 0 if it is not watched.
+// SuspectAfter returns the current timeout for a member, or zero if the member is not monitored.
 func (d *Detector) SuspectAfter(id fabric.MemberID) time.Duration {
 	if m := d.monitor(id); m != nil {
 		return m.SuspectAfter
@@ -291,6 +297,6 @@ func (d *Detector) SuspectAfter(id fabric.MemberID) time.Duration {
 	return 0
 }
 
-// Counts returns the number of false suspicions by silence, and how often the caller's loop stood
-// still for too long.
+// Counts returns the number of timeouts that turned out to be false suspicions, and the number of
+// stalls of the caller's event loop.
 func (d *Detector) Counts() (falsely, late uint64) { return d.falseSuspicions, d.lateWakeups }

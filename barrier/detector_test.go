@@ -12,12 +12,12 @@ import (
 
 const ms = time.Millisecond
 
-// watcher is member 1's detector in a group of n. heardBy says whom others hear.
+// watcher wraps the detector of member 1 with a simulated clock.
 type watcher struct {
 	*Detector
 	t     *testing.T
 	now   time.Duration
-	hears func(member, id fabric.MemberID) bool // as their rows say
+	hears func(member, id fabric.MemberID) bool // the direct links reported in other members' rows
 }
 
 func newWatcher(t *testing.T, n int, cfg DetectorConfig) *watcher {
@@ -32,7 +32,8 @@ func newWatcher(t *testing.T, n int, cfg DetectorConfig) *watcher {
 	return &watcher{d, t, 0, func(_, _ fabric.MemberID) bool { return false }}
 }
 
-// heartbeats lets time pass, in steps of one beat, in which those members are heard.
+// heartbeats advances the clock by length in steps of beat, and records a heartbeat from each of
+// ids at every step.
 func (w *watcher) heartbeats(length, beat time.Duration, ids ...fabric.MemberID) {
 	for end := w.now + length; w.now < end; {
 		w.now += beat
@@ -47,15 +48,14 @@ func (w *watcher) heartbeats(length, beat time.Duration, ids ...fabric.MemberID)
 func (w *watcher) wantSuspects(want ...fabric.MemberID) {
 	w.t.Helper()
 	if got := w.Suspects(w.hears); !slices.Equal(got, want) {
-		w.t.Errorf("at %v: suspects %v, want %v", w.now, got, want)
+		w.t.Errorf("at %v: Suspects() = %v, want %v", w.now, got, want)
 	}
 }
 
-// TestDetectorSuspectsSilentMember: a member that is silent for longer than suspect-after is suspected, and not before.
-// A sign of life ends that.
+// A member is suspected once its timeout expires, and no earlier. A heartbeat clears the suspicion.
 func TestDetectorSuspectsSilentMember(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.wantSuspects() // nobody has been heard yet
+	w.wantSuspects() // No heartbeat has arrived yet.
 	w.heartbeats(100*ms, 10*ms, 2, 3)
 	w.wantSuspects()
 	w.heartbeats(50*ms, 10*ms, 2)
@@ -68,14 +68,14 @@ func TestDetectorSuspectsSilentMember(t *testing.T) {
 		t.Errorf("%d false suspicions, want 1", falsely)
 	}
 	if got := w.SuspectAfter(3); got < 120*ms {
-		t.Errorf("suspect-after is %v after a false suspicion, want it at least doubled", got)
+		t.Errorf("timeout after a false suspicion = %v, want it at least doubled", got)
 	}
 	if got := w.SuspectAfter(2); got != 60*ms {
-		t.Errorf("suspect-after of another one is %v", got)
+		t.Errorf("timeout of the unaffected member = %v, want 60ms", got)
 	}
 }
 
-// TestDetectorSuspectsMemberThatNeverResponded: a member that was never heard is suspected after MaxSuspectAfter.
+// The timeout for a member that never responded is MaxSuspectAfter.
 func TestDetectorSuspectsMemberThatNeverResponded(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(990*ms, 10*ms, 2)
@@ -84,7 +84,7 @@ func TestDetectorSuspectsMemberThatNeverResponded(t *testing.T) {
 	w.wantSuspects(3)
 }
 
-// TestDetectorWaitsForThreeMissedHeartbeats: a member that announces rare beats is suspected after three of them.
+// A member that announces a long heartbeat interval is suspected only after three intervals.
 func TestDetectorWaitsForThreeMissedHeartbeats(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(time.Second, 100*ms, 2, 3)
@@ -96,23 +96,22 @@ func TestDetectorWaitsForThreeMissedHeartbeats(t *testing.T) {
 	w.wantSuspects(3)
 }
 
-// TestDetectorAdaptsTimeoutToObservedDelays: suspect-after grows if signs of life come late now and then.
+// The timeout must grow for a member whose heartbeats are occasionally late.
 func TestDetectorAdaptsTimeoutToObservedDelays(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	for range 200 {
 		w.heartbeats(190*ms, 10*ms, 2, 3)
-		w.heartbeats(30*ms, 10*ms, 2) // 3 stutters
+		w.heartbeats(30*ms, 10*ms, 2) // Member 3 misses some heartbeats.
 	}
 	if got := w.SuspectAfter(3); got < 150*ms || got > time.Second {
-		t.Errorf("suspect-after is %v where 20 to 30 ms are usual", got)
+		t.Errorf("timeout = %v for a member that is often 20 to 30ms late, want 150ms to 1s", got)
 	}
 	if got := w.SuspectAfter(2); got > 100*ms {
-		t.Errorf("suspect-after is %v where nothing is late", got)
+		t.Errorf("timeout = %v for a punctual member, want at most 100ms", got)
 	}
 }
 
-// TestDetectorSuspectsNobodyAfterLocalStall: if the loop ran late by more than half of suspect-after, timers start again and
-// nobody is suspected.
+// If the event loop stalls for more than half the timeout, all timers restart.
 func TestDetectorSuspectsNobodyAfterLocalStall(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3)
@@ -120,13 +119,12 @@ func TestDetectorSuspectsNobodyAfterLocalStall(t *testing.T) {
 	w.Advance(w.now)
 	w.wantSuspects()
 	if _, late := w.Counts(); late != 1 {
-		t.Errorf("the loop was late %d times, want 1", late)
+		t.Errorf("counted %d stalls, want 1", late)
 	}
 	w.heartbeats(70*ms, 10*ms, 2)
 	w.wantSuspects(3)
 }
 
-// TestDetectorSuspectsItselfWithoutMajority: a member that hears no majority suspects itself, not the others.
 func TestDetectorSuspectsItselfWithoutMajority(t *testing.T) {
 	w := newWatcher(t, 5, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3, 4, 5)
@@ -138,8 +136,8 @@ func TestDetectorSuspectsItselfWithoutMajority(t *testing.T) {
 	w.wantSuspects(3, 4)
 }
 
-// TestDetectorSuspectsMemberWhoseLinkIsDown: when a port calls a member down it is suspected at once, whatever was under way. If
-// others still hear it, it gets the time that relaying needs.
+// A member whose link goes down is suspected immediately, despite heartbeats in flight. If another
+// member still receives from it, suspicion is deferred so that relaying can start.
 func TestDetectorSuspectsMemberWhoseLinkIsDown(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3)
@@ -154,7 +152,7 @@ func TestDetectorSuspectsMemberWhoseLinkIsDown(t *testing.T) {
 	w.Down(w.now, 3)
 	w.wantSuspects()
 	if hears := w.Hears(); slices.Contains(hears, 3) {
-		t.Errorf("hears %v directly", hears)
+		t.Errorf("Hears() = %v, want it not to contain member 3", hears)
 	}
 	w.heartbeats(30*ms, 10*ms, 2)
 	w.wantSuspects()
@@ -164,8 +162,8 @@ func TestDetectorSuspectsMemberWhoseLinkIsDown(t *testing.T) {
 	w.wantSuspects()
 }
 
-// TestDetectorFollowsChainsOfIndirectLinks: who is down is heard by somebody that is down, too, and is heard itself. The answer does not
-// depend on whom one begins with, nor on the last answer.
+// A member whose link is down is not suspected if a chain of links connects it to a healthy member.
+// The result must not depend on the order of evaluation or on earlier results.
 func TestDetectorFollowsChainsOfIndirectLinks(t *testing.T) {
 	w := newWatcher(t, 5, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3, 4, 5)
@@ -175,13 +173,13 @@ func TestDetectorFollowsChainsOfIndirectLinks(t *testing.T) {
 		w.Down(w.now, id)
 	}
 	w.wantSuspects()
-	delete(chain, [2]fabric.MemberID{5, 3}) // 3 and 4 may hear each other: that tells nothing
+	// Members 3 and 4 now hear only each other, so neither can vouch for the other.
+	delete(chain, [2]fabric.MemberID{5, 3})
 	chain[[2]fabric.MemberID{4, 3}] = true
 	w.wantSuspects(3, 4)
 }
 
-// TestDetectorAcceptsRelayedHeartbeats: a member that is heard only through a relay is not suspected, but not heard
-// directly either.
+// A member whose heartbeats arrive only through a relay is not suspected, but has no direct link.
 func TestDetectorAcceptsRelayedHeartbeats(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3)
@@ -191,11 +189,10 @@ func TestDetectorAcceptsRelayedHeartbeats(t *testing.T) {
 	}
 	w.wantSuspects()
 	if hears := w.Hears(); !slices.Equal(hears, []fabric.MemberID{2}) {
-		t.Errorf("hears %v", hears)
+		t.Errorf("Hears() = %v, want only member 2", hears)
 	}
 }
 
-// TestDetectorDoesNotSuspectMemberWithPendingInput: a member whose frame waits here to be processed is not silent.
 func TestDetectorDoesNotSuspectMemberWithPendingInput(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3)
@@ -205,14 +202,12 @@ func TestDetectorDoesNotSuspectMemberWithPendingInput(t *testing.T) {
 	}
 	w.wantSuspects()
 	if hears := w.Hears(); !slices.Equal(hears, []fabric.MemberID{2, 3}) {
-		t.Errorf("hears %v", hears)
+		t.Errorf("Hears() = %v, want members 2 and 3", hears)
 	}
 	w.heartbeats(70*ms, 10*ms, 2)
 	w.wantSuspects(3)
 }
 
-// TestPendingRelayedInputDoesNotImplyDirectLink: a frame that came through a relay and waits here says nothing of the direct
-// link.
 func TestPendingRelayedInputDoesNotImplyDirectLink(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3)
@@ -225,22 +220,21 @@ func TestPendingRelayedInputDoesNotImplyDirectLink(t *testing.T) {
 		w.Pending(w.now, 3)
 		w.wantSuspects()
 		if hears := w.Hears(); !slices.Equal(hears, []fabric.MemberID{2}) {
-			t.Fatalf("hears %v", hears)
+			t.Fatalf("Hears() = %v, want only member 2", hears)
 		}
 	}
 }
 
-// TestDetectorFollowsConfigurationChange: members of another configuration are watched from then on.
 func TestDetectorFollowsConfigurationChange(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3)
 	w.SetMembers(w.now, Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 7}})
 	w.heartbeats(100*ms, 10*ms, 2)
-	w.wantSuspects() // 3 is not watched, 7 has time to start
+	w.wantSuspects() // Member 3 is no longer monitored, and member 7 is given time to start.
 	w.heartbeats(time.Second, 10*ms, 2)
 	w.wantSuspects(7)
 	if w.SuspectAfter(3) != 0 || w.SuspectAfter(2) != 60*ms {
-		t.Errorf("suspect-after of a stranger is %v, of a member %v", w.SuspectAfter(3), w.SuspectAfter(2))
+		t.Errorf("timeouts of the removed and the remaining member = %v and %v, want 0 and 60ms", w.SuspectAfter(3), w.SuspectAfter(2))
 	}
 }
 
@@ -248,31 +242,30 @@ func TestDetectorConfigReportsAllErrors(t *testing.T) {
 	err := DetectorConfig{SuspectAfter: -1, MaxSuspectAfter: -2, RelayWait: -1, Grace: -1}.Validate()
 	for _, want := range []string{"SuspectAfter is", "MaxSuspectAfter is", "RelayWait", "Grace", "below"} {
 		if !errors.Is(err, ErrDetector) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in: %v", want, err)
+			t.Errorf("error does not mention %q: %v", want, err)
 		}
 	}
 	if _, err := NewDetector(DetectorConfig{Grace: -1}, 1, Config{}, 0); err == nil {
-		t.Error("bad settings are taken")
+		t.Error("NewDetector accepted an invalid configuration")
 	}
 }
 
-// TestLocalStallDoesNotRestoreBrokenLink: after a loop stood still nobody is suspected, but members that were not
-// heard directly before still are not.
+// A local stall restarts the timers, but must not make a failed direct link appear healthy.
 func TestLocalStallDoesNotRestoreBrokenLink(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3)
-	for range 20 { // the link with 2 is cut, others pass on what it says
+	for range 20 { // The link to member 2 is down, and its heartbeats are relayed.
 		w.now += 10 * ms
 		w.Heard(w.now, 2, false)
 		w.Heard(w.now, 3, true)
 		w.Advance(w.now)
 	}
 	if got := w.Hears(); !slices.Equal(got, []fabric.MemberID{3}) {
-		t.Fatalf("hears %v, want 3 alone", got)
+		t.Fatalf("Hears() = %v, want only member 3", got)
 	}
 	w.now += time.Second
 	w.Advance(w.now)
 	if got := w.Hears(); !slices.Equal(got, []fabric.MemberID{3}) {
-		t.Errorf("hears %v after it stood still, want 3 alone", got)
+		t.Errorf("Hears() = %v after the stall, want only member 3", got)
 	}
 }

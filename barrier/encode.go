@@ -9,15 +9,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The encoding of a view, little-endian. Ids and incarnations have 8 bytes, other numbers are
-// uvarints:
+// appendView appends the encoding of v. Fields with a size in parentheses are little-endian, and
+// all other numbers are uvarints:
 //
-//	origin, number, hash of the view before (8), floor: time (8), logical
-//	epoch, then voters, outgoing voters and learners: a count and the ids each
-//	members: a count, then for each id, incarnation, generation, and the view since which it is a member
-//	cuts: a count, then one for each member of the view before
+//	origin, number, hash of the previous view (8)
+//	floor: time (8), logical counter
+//	epoch
+//	voters, outgoing voters, learners: for each list, a count and the IDs (8)
+//	members: a count, then for each member its ID (8), incarnation (8), generation and Since
+//	cuts: a count, then one number for each member of the previous view
 //
-// Each view has exactly one encoding. Its hash is the first 8 bytes of the encoding's SHA-256.
+// Each view has exactly one encoding. Its hash is the first 8 bytes of the SHA-256 of that
+// encoding.
 func appendView(dst []byte, v *View) []byte {
 	le := binary.LittleEndian
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, v.Origin), v.Number)
@@ -58,15 +61,16 @@ func (v *View) hash() uint64 {
 	return binary.LittleEndian.Uint64(sum[:])
 }
 
-// AppendView appends a view's encoding.
+// AppendView appends the encoding of v to dst.
 func AppendView(dst []byte, v *View) []byte { return appendView(dst, v) }
 
-// ParseView decodes a view. b must contain nothing else.
+// ParseView decodes and validates a view encoded by AppendView. b must contain nothing else. The
+// error wraps ErrView.
 func ParseView(b []byte) (*View, error) {
 	r := reader{b: b}
 	v := r.view()
 	if r.bad || len(r.b) > 0 {
-		return nil, fmt.Errorf("%w: %d bytes", ErrView, len(b))
+		return nil, fmt.Errorf("%w: cannot decode %d bytes", ErrView, len(b))
 	}
 	if err := v.validate(); err != nil {
 		return nil, err
@@ -74,8 +78,8 @@ func ParseView(b []byte) (*View, error) {
 	return v, nil
 }
 
-// validate returns an error if no honest member can have proposed the view. It does not look at the
-// view before.
+// validate returns an error if a correct member could not have proposed v. It does not compare v
+// with the previous view.
 func (v *View) validate() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: view %d: %s", ErrView, v.Number, fmt.Sprintf(format, args...))
@@ -84,19 +88,19 @@ func (v *View) validate() error {
 		return bad("%v", err)
 	}
 	if c := v.Config.sorted(); !slices.Equal(c.Voters, v.Config.Voters) || !slices.Equal(c.Outgoing, v.Config.Outgoing) || !slices.Equal(c.Learners, v.Config.Learners) {
-		return bad("ids of its configuration are not sorted")
+		return bad("configuration IDs are not sorted")
 	}
 	if v.Origin > v.Config.Epoch {
-		return bad("its origin is epoch %d, later than its configuration, epoch %d", v.Origin, v.Config.Epoch)
+		return bad("origin epoch %d is later than configuration epoch %d", v.Origin, v.Config.Epoch)
 	}
 	if v.Number == 0 {
 		if len(v.Members) > 0 || len(v.Cuts) > 0 || v.PreviousHash != 0 || !v.Floor.IsZero() || v.Origin != v.Config.Epoch {
-			return bad("view 0 may only have a configuration")
+			return bad("view 0 must contain only a configuration")
 		}
 		return nil
 	}
 	if len(v.Since) != len(v.Members) {
-		return bad("%d members, but Since has %d", len(v.Members), len(v.Since))
+		return bad("%d members, but Since has %d elements", len(v.Members), len(v.Since))
 	}
 	for i, m := range v.Members {
 		switch {
@@ -105,18 +109,19 @@ func (v *View) validate() error {
 		case i > 0 && v.Members[i-1].Member >= m.Member:
 			return bad("members are not sorted: %v after %v", m, v.Members[i-1])
 		case !v.Config.isVoter(m.Member):
-			return bad("%v is no voter", m)
+			return bad("%v is not a voter", m)
 		case m.Generation == 0:
 			return bad("%v has no generation", m)
 		}
 	}
 	if !v.Config.majority(func(id fabric.MemberID) bool { _, ok := v.rankOf(id); return ok }) {
-		return bad("its %d members are no majority of its voters", len(v.Members))
+		return bad("%d members are not a majority of the voters", len(v.Members))
 	}
 	return nil
 }
 
-// reader takes values off bytes. After a fault bad is set, and all values are 0.
+// reader decodes values from a byte slice. After an error, bad is set and the values are
+// meaningless.
 type reader struct {
 	b   []byte
 	bad bool
@@ -132,7 +137,7 @@ func (r *reader) u64() uint64 {
 	return v
 }
 
-// uvarint refuses encodings that are not the shortest.
+// uvarint reads a uvarint, and rejects any encoding other than the shortest.
 func (r *reader) uvarint() uint64 {
 	v, n := binary.Uvarint(r.b)
 	if n <= 0 || n > 1 && r.b[n-1] == 0 {
@@ -151,7 +156,7 @@ func (r *reader) u32() uint32 {
 	return uint32(v)
 }
 
-// count reads the length of a list that has at most one element for each member.
+// count reads the length of a list, which must not exceed MaxMembers.
 func (r *reader) count() int {
 	n := r.uvarint()
 	if n > MaxMembers {
@@ -171,7 +176,7 @@ func (r *reader) ids() (ids []fabric.MemberID) {
 	return ids
 }
 
-// counts appends to dst.
+// counts reads a list of uvarints and appends them to dst.
 func (r *reader) counts(dst []uint64) []uint64 {
 	for range r.count() {
 		dst = append(dst, r.uvarint())

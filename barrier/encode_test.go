@@ -13,7 +13,7 @@ import (
 
 func instances(ls ...Instance) []Instance { return ls }
 
-// sampleViews are a view and several that may follow it.
+// sampleViews returns a view and several possible successors.
 func sampleViews() (previous *View, next map[string]*View) {
 	cfg := Config{Epoch: 3, Voters: []fabric.MemberID{1, 2, 5}, Learners: []fabric.MemberID{9}}
 	a, b, e := Instance{1, 0xa, 1}, Instance{2, 0xb, 7}, Instance{5, math.MaxUint64, 1}
@@ -31,10 +31,10 @@ func sampleViews() (previous *View, next map[string]*View) {
 	}
 	joint := Config{Epoch: 4, Voters: []fabric.MemberID{2, 7}, Outgoing: []fabric.MemberID{1, 2, 5}}
 	return previous, map[string]*View{
-		"one leaves":            like(instances(a, e), cfg),
-		"one comes back":        like(instances(a, Instance{2, 0xc, 1}, e), cfg),
-		"nobody stays":          like(instances(Instance{1, 0xe, 1}, Instance{5, 0xf, 2}), cfg),
-		"another configuration": like(instances(a, b, e, Instance{7, 1, 1}), joint),
+		"member leaves":         like(instances(a, e), cfg),
+		"member restarts":       like(instances(a, Instance{2, 0xc, 1}, e), cfg),
+		"all instances are new": like(instances(Instance{1, 0xe, 1}, Instance{5, 0xf, 2}), cfg),
+		"configuration changes": like(instances(a, b, e, Instance{7, 1, 1}), joint),
 	}
 }
 
@@ -45,43 +45,42 @@ func TestViewRoundTrip(t *testing.T) {
 		b := AppendView(nil, v)
 		got, err := ParseView(b)
 		if err != nil || !reflect.DeepEqual(got, v) || got.ID() != v.ID() {
-			t.Errorf("%s: %+v, %v, want %+v", name, got, err, v)
+			t.Errorf("%s: ParseView() = %+v, %v, want %+v", name, got, err, v)
 		}
 		for n := range b {
 			if _, err := ParseView(b[:n]); !errors.Is(err, ErrView) {
-				t.Errorf("%s: %d of %d bytes: %v", name, n, len(b), err)
+				t.Errorf("%s: parsing %d of %d bytes returned %v, want ErrView", name, n, len(b), err)
 			}
 		}
 		if _, err := ParseView(append(bytes.Clone(b), 0)); !errors.Is(err, ErrView) {
-			t.Errorf("%s with a byte more: %v", name, err)
+			t.Errorf("%s: parsing with a trailing byte returned %v, want ErrView", name, err)
 		}
 		if name == "first" {
 			continue
 		}
 		value := appendValue(nil, v, previous)
 		if got, err := parseValue(value, previous); err != nil || !reflect.DeepEqual(got, v) {
-			t.Errorf("%s as a difference: %+v, %v, want %+v", name, got, err, v)
+			t.Errorf("%s: parseValue() = %+v, %v, want %+v", name, got, err, v)
 		}
 		if len(value) >= len(b) {
-			t.Errorf("%s: %d bytes as a difference, %d in full", name, len(value), len(b))
+			t.Errorf("%s: the difference takes %d bytes, want less than the full encoding's %d", name, len(value), len(b))
 		}
 		for n := range value {
 			if _, err := parseValue(value[:n], previous); !errors.Is(err, ErrView) {
-				t.Errorf("%s as a difference: %d of %d bytes: %v", name, n, len(value), err)
+				t.Errorf("%s: parseValue of %d of %d bytes returned %v, want ErrView", name, n, len(value), err)
 			}
 		}
 	}
 }
 
-// TestViewHashCoversEveryField: views that differ in anything have different hashes.
 func TestViewHashCoversEveryField(t *testing.T) {
 	previous, next := sampleViews()
 	seen := map[uint64]string{previous.hash(): "former"}
 	change := func(name string, f func(*View)) {
-		c := *next["one leaves"]
+		c := *next["member leaves"]
 		f(&c)
 		if was, ok := seen[c.hash()]; ok {
-			t.Errorf("%s has the hash of %s", name, was)
+			t.Errorf("changing %s gives the same hash as %s", name, was)
 		}
 		seen[c.hash()] = name
 	}
@@ -98,7 +97,7 @@ func TestViewHashCoversEveryField(t *testing.T) {
 	change("floor", func(v *View) { v.Floor.Logical-- })
 }
 
-// setMembers gives a view other members.
+// setMembers replaces the members of v.
 func setMembers(v *View, members ...Instance) {
 	v.Members, v.Since = members, nil
 	for range members {
@@ -106,31 +105,31 @@ func setMembers(v *View, members ...Instance) {
 	}
 }
 
-// TestInvalidViewsAreRejected: views that no honest member proposes are refused with a reason.
+// Each invalid view must be rejected with an error that names the reason.
 func TestInvalidViewsAreRejected(t *testing.T) {
 	for want, f := range map[string]func(*View){
-		"no voters":                     func(v *View) { v.Config.Voters = nil },
-		"ids of its configuration":      func(v *View) { v.Config.Voters = []fabric.MemberID{2, 1, 5} },
-		"member id 0":                   func(v *View) { v.Config.Voters = []fabric.MemberID{0, 1, 5} },
-		"not sorted":                    func(v *View) { setMembers(v, v.Members[1], v.Members[0]) },
-		"is no voter":                   func(v *View) { setMembers(v, append(instances(v.Members...), Instance{9, 1, 1})...) },
-		"no generation":                 func(v *View) { setMembers(v, v.Members[0], Instance{5, 1, 0}) },
-		"no majority":                   func(v *View) { setMembers(v, v.Members[0]) },
-		"view 0 may only":               func(v *View) { v.Number = 0 },
-		"its origin is epoch":           func(v *View) { v.Origin = 4 },
-		"members, at most":              func(v *View) { v.Config.Voters = manyIDs(MaxMembers + 1) },
-		"members are no majority of it": func(v *View) { setMembers(v) },
-		"since view 0":                  func(v *View) { v.Since[1] = 0 },
-		"since view 8":                  func(v *View) { v.Since[0] = 8 },
+		"no voters":                        func(v *View) { v.Config.Voters = nil },
+		"configuration IDs are not sorted": func(v *View) { v.Config.Voters = []fabric.MemberID{2, 1, 5} },
+		"member ID 0":                      func(v *View) { v.Config.Voters = []fabric.MemberID{0, 1, 5} },
+		"not sorted":                       func(v *View) { setMembers(v, v.Members[1], v.Members[0]) },
+		"is not a voter":                   func(v *View) { setMembers(v, append(instances(v.Members...), Instance{9, 1, 1})...) },
+		"no generation":                    func(v *View) { setMembers(v, v.Members[0], Instance{5, 1, 0}) },
+		"1 members are not a majority":     func(v *View) { setMembers(v, v.Members[0]) },
+		"view 0 must contain only":         func(v *View) { v.Number = 0 },
+		"origin epoch 4 is later":          func(v *View) { v.Origin = 4 },
+		"members exceed the limit":         func(v *View) { v.Config.Voters = manyIDs(MaxMembers + 1) },
+		"0 members are not a majority":     func(v *View) { setMembers(v) },
+		"since view 0":                     func(v *View) { v.Since[1] = 0 },
+		"since view 8":                     func(v *View) { v.Since[0] = 8 },
 	} {
 		_, next := sampleViews()
-		v := next["one leaves"]
+		v := next["member leaves"]
 		f(v)
 		if err := v.validate(); !errors.Is(err, ErrView) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("validate() = %v, want ErrView containing %q", err, want)
 		}
 		if _, err := ParseView(AppendView(nil, v)); err == nil {
-			t.Errorf("%s: it is parsed", want)
+			t.Errorf("%s: ParseView accepted the view", want)
 		}
 	}
 }
@@ -142,8 +141,8 @@ func manyIDs(n int) (ids []fabric.MemberID) {
 	return ids
 }
 
-// TestLargestSectionFitsInRow: in the largest group the section fits a row beside those of raft and the arbiter,
-// also if all members join at once.
+// In a group of the maximum size, the section must fit in a row together with the raft and election
+// sections, even if all members join at once.
 func TestLargestSectionFitsInRow(t *testing.T) {
 	cfg := Config{Epoch: 1, Voters: manyIDs(MaxMembers)}
 	previous := &View{Config: cfg}
@@ -158,7 +157,8 @@ func TestLargestSectionFitsInRow(t *testing.T) {
 	stays := section{view: next.ID(), generation: 1, flags: flagMember | flagValue | flagLeads, accepted: ballot{2, 1}, promised: ballot{2, 1},
 		received: counts, value: appendValue(nil, after, next)}
 	cuts := section{view: next.ID(), generation: 1, flags: flagMember | flagCut | flagLeads, promised: ballot{2, 1}, received: counts, cut: counts}
-	// One more comes, by way of a joint configuration, and an older value meets a newer cut.
+	// A member is added through a joint configuration, and the row holds both an older value and a
+	// newer cut.
 	few := Config{Epoch: 1, Voters: cfg.Voters[1:]}
 	was := &View{Number: 1, Config: few, Members: next.Members[1:], Since: next.Since[1:]}
 	more := &View{Number: 2, PreviousHash: was.hash(), Config: Config{Epoch: 2, Voters: cfg.Voters, Outgoing: few.Voters}, Members: next.Members, Since: next.Since, Floor: next.Floor}
@@ -168,9 +168,9 @@ func TestLargestSectionFitsInRow(t *testing.T) {
 	grows := section{view: was.ID(), generation: 1, flags: flagMember | flagValue | flagCut | flagLeads, accepted: ballot{1, 1}, promised: ballot{2, 1},
 		received: more.Cuts, cut: more.Cuts, value: appendValue(nil, more, was)}
 	for name, s := range map[string]section{"all join": joins, "all stay": stays, "cut": cuts, "grows": grows} {
-		const others = 64 + 8 + 112 + 8*MaxMembers // raft's section, and the arbiter's
+		const others = 64 + 8 + 112 + 8*MaxMembers // the raft and election sections
 		if n := len(s.append(nil)); n+others > fabric.MaxRowSections {
-			t.Errorf("%s: %d bytes, %d are left in a row", name, n, fabric.MaxRowSections-others)
+			t.Errorf("%s: the section takes %d bytes, but only %d are available", name, n, fabric.MaxRowSections-others)
 		}
 	}
 }
@@ -184,37 +184,36 @@ func TestSectionRoundTrip(t *testing.T) {
 	b := s.append(nil)
 	raw, ok := fabric.FindSection(b, fabric.SectionBarrier)
 	if !ok {
-		t.Fatal("no section")
+		t.Fatal("the row has no barrier section")
 	}
 	got, err := parseSection(&raw)
 	if err != nil || !reflect.DeepEqual(*got, s) {
-		t.Errorf("%+v, %v\nwant %+v", got, err, s)
+		t.Errorf("parseSection() = %+v, %v\nwant %+v", got, err, s)
 	}
 	for n := range raw.Value[:sectionFixedLen+4] {
 		cut := raw
 		cut.Value = raw.Value[:n]
 		if _, err := parseSection(&cut); err == nil {
-			t.Errorf("%d bytes are taken", n)
+			t.Errorf("parseSection accepted a section truncated to %d bytes", n)
 		}
 	}
 	for name, f := range map[string]func(*section){
-		"no generation":           func(s *section) { s.generation = 0 },
-		"accepted above promised": func(s *section) { s.accepted.round = 9 },
-		"a value of no ballot":    func(s *section) { s.accepted = ballot{} },
-		"an unknown flag":         func(s *section) { s.flags |= 1 << 20 },
-		"out, and does not lead":  func(s *section) { s.flags &^= flagLeads },
-		"received, and no member": func(s *section) { s.flags &^= flagMember },
+		"no generation":                    func(s *section) { s.generation = 0 },
+		"accepted above promised":          func(s *section) { s.accepted.round = 9 },
+		"value without an accepted ballot": func(s *section) { s.accepted = ballot{} },
+		"an unknown flag":                  func(s *section) { s.flags |= 1 << 20 },
+		"exclusions without leading":       func(s *section) { s.flags &^= flagLeads },
+		"received list from a non-member":  func(s *section) { s.flags &^= flagMember },
 	} {
 		bad := s
 		f(&bad)
 		raw, _ := fabric.FindSection(bad.append(nil), fabric.SectionBarrier)
 		if _, err := parseSection(&raw); err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: parseSection accepted the section", name)
 		}
 	}
 }
 
-// TestRowsThatRegressAreRejected: rows that no honest instance can publish after another one.
 func TestRowsThatRegressAreRejected(t *testing.T) {
 	old := section{view: ViewID{2, 3, 9}, generation: 1, flags: flagMember | flagWedged, sent: 3, promise: fabric.Timestamp{Time: 5}, barrier: fabric.Timestamp{Time: 4},
 		promised: ballot{2, 2}, accepted: ballot{2, 1}, received: []uint64{3, 3}}
@@ -222,28 +221,27 @@ func TestRowsThatRegressAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, f := range map[string]func(*section){
-		"view falls":               func(s *section) { s.view.Number = 2 },
-		"2.3-00000000 to 2.3-000":  func(s *section) { s.view.Hash = 1 << 40 },
-		"view falls from 2.3":      func(s *section) { s.view.Origin, s.view.Number = 1, 4 },
-		"sent falls":               func(s *section) { s.sent = 2 },
-		"promise falls":            func(s *section) { s.promise.Time = 4 },
-		"barrier falls":            func(s *section) { s.barrier.Time = 3 },
-		"promised ballot falls":    func(s *section) { s.promised = ballot{1, 9} },
-		"accepted ballot falls":    func(s *section) { s.accepted = ballot{} },
-		"no longer wedged":         func(s *section) { s.flags = flagMember },
-		"while wedged":             func(s *section) { s.sent = 4 },
-		"received falls":           func(s *section) { s.received = []uint64{3, 2} },
-		"received lists 2 members": func(s *section) { s.received = nil },
+		"view decreased":            func(s *section) { s.view.Number = 2 },
+		"2.3-00000000 to 2.3-000":   func(s *section) { s.view.Hash = 1 << 40 },
+		"view decreased from 2.3":   func(s *section) { s.view.Origin, s.view.Number = 1, 4 },
+		"sent decreased":            func(s *section) { s.sent = 2 },
+		"promise decreased":         func(s *section) { s.promise.Time = 4 },
+		"barrier decreased":         func(s *section) { s.barrier.Time = 3 },
+		"promised ballot decreased": func(s *section) { s.promised = ballot{1, 9} },
+		"accepted ballot decreased": func(s *section) { s.accepted = ballot{} },
+		"no longer wedged":          func(s *section) { s.flags = flagMember },
+		"while wedged":              func(s *section) { s.sent = 4 },
+		"received decreased":        func(s *section) { s.received = []uint64{3, 2} },
+		"list changed from 2 to 0":  func(s *section) { s.received = nil },
 	} {
 		s := old
 		f(&s)
 		if err := s.checkAfter(&old); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("checkAfter() = %v, want an error containing %q", err, want)
 		}
 	}
 }
 
-// TestSavedStateIsRestoredAndCorruptionDetected: a saved state is read back; a damaged one is refused.
 func TestSavedStateIsRestoredAndCorruptionDetected(t *testing.T) {
 	w := settledWorld(t, 3)
 	olderValue(t, w)
@@ -254,35 +252,33 @@ func TestSavedStateIsRestoredAndCorruptionDetected(t *testing.T) {
 	}
 	was, err := parseState(disk)
 	if err != nil || was.votesLost || c.viewID != was.view.ID() || c.savedVotes.promised != was.votes.promised || c.savedVotes.accepted != was.votes.accepted {
-		t.Errorf("%+v, want %+v; %v", c.savedVotes, was, err)
+		t.Errorf("restored votes are %+v, want those in %+v (error: %v)", c.savedVotes, was, err)
 	}
 	for n := range disk {
 		bad := bytes.Clone(disk)
 		bad[n] ^= 4
 		if _, err := New(Settings{Self: 3, Incarnation: 77, Config: w.configs[0]}, bad); !errors.Is(err, ErrState) {
-			t.Errorf("byte %d of %d is damaged: %v", n, len(disk), err)
+			t.Errorf("New with byte %d of %d corrupted returned %v, want ErrState", n, len(disk), err)
 		}
 		if _, err := New(Settings{Self: 3, Incarnation: 77, Config: w.configs[0]}, disk[:n]); !errors.Is(err, ErrState) {
-			t.Errorf("%d of %d bytes: %v", n, len(disk), err)
+			t.Errorf("New with %d of %d bytes returned %v, want ErrState", n, len(disk), err)
 		}
 	}
 }
 
-// TestMemberWithLostDiskDoesNotVoteUntilItRejoins: a member that ran before and has lost its disk does not vote until a view contains
-// it.
 func TestMemberWithLostDiskDoesNotVoteUntilItRejoins(t *testing.T) {
 	w := settledWorld(t, 3)
 	w.nodes[memberC].disk = nil
 	w.crash(memberC, true)
 	c := w.nodes[memberC].core
 	if c.mayVote() || c.propose(0) {
-		t.Error("it votes")
+		t.Error("the member votes after losing its disk")
 	}
 	if w.settle(); w.err != nil {
 		t.Fatal(w.err)
 	}
 	if c := w.nodes[memberC].core; c.rank < 0 || !c.mayVote() {
-		t.Errorf("%v at %d, votes: %v", c.self, c.rank, c.mayVote())
+		t.Errorf("%v has rank %d and mayVote() = %v, want a voting member of the view", c.self, c.rank, c.mayVote())
 	}
 }
 
@@ -301,7 +297,7 @@ func FuzzSection(f *testing.F) {
 		}
 		again, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
 		if !bytes.Equal(again.Value, b) {
-			t.Errorf("%x is read as %+v, which is %x", b, s, again.Value)
+			t.Errorf("%x decoded as %+v, which re-encodes as %x", b, s, again.Value)
 		}
 		if s.is(flagValue) {
 			_, _ = parseValue(s.value, w.nodes[0].core.view)
@@ -314,11 +310,11 @@ func FuzzSection(f *testing.F) {
 	})
 }
 
-// TestImpossibleRowsAreRejected: rows that parse, and would do harm, are refused.
+// These rows are well formed, but accepting them would harm the group.
 func TestImpossibleRowsAreRejected(t *testing.T) {
 	for name, change := range map[string]func(*section){
-		"a cut of nobody":             func(s *section) { s.flags, s.promised = s.flags|flagLeads|flagCut, ballot{1, 3} },
-		"a round after which is none": func(s *section) { s.flags, s.promised = s.flags|flagLeads, ballot{math.MaxUint32, 3} },
+		"empty cut":     func(s *section) { s.flags, s.promised = s.flags|flagLeads|flagCut, ballot{1, 3} },
+		"maximum round": func(s *section) { s.flags, s.promised = s.flags|flagLeads, ballot{math.MaxUint32, 3} },
 	} {
 		w := settledWorld(t, 3)
 		raw, _ := fabric.FindSection([]byte(w.nodes[memberC].row), fabric.SectionBarrier)
@@ -340,11 +336,10 @@ func TestImpossibleRowsAreRejected(t *testing.T) {
 func parseSection(raw *fabric.Section) (*section, error) {
 	s := &section{}
 	err := s.parse(raw)
-	s.raw = nil // scratch
+	s.raw = nil // Callers compare only the decoded fields.
 	return s, err
 }
 
-// TestParseClearsReusedSection: a section that is parsed into used memory keeps nothing of what was there.
 func TestParseClearsReusedSection(t *testing.T) {
 	first := &section{generation: 1, flags: flagMember | flagLeads | flagCut | flagValue, promised: ballot{1, 1}, accepted: ballot{1, 1}, received: []uint64{1, 2, 3}, cut: []uint64{4, 5, 6}, value: []byte("value"), excluded: 1}
 	second := &section{generation: 2, flags: flagMember, received: []uint64{7}}
@@ -354,9 +349,9 @@ func TestParseClearsReusedSection(t *testing.T) {
 		if err := s.parse(&raw); err != nil {
 			t.Fatal(err)
 		}
-		clear(raw.Value) // it is the caller's
+		clear(raw.Value) // The section must not alias the input.
 		if !bytes.Equal(s.append(nil), want.append(nil)) {
-			t.Errorf("%+v, want %+v", s, *want)
+			t.Errorf("parsed %+v, want %+v", s, *want)
 		}
 	}
 }

@@ -13,10 +13,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Exploration is exhaustive within a budget: it tries all orders of all actions from a view that
-// all members have installed. Two things are abstracted. Time: ballots begin at any moment, and
-// leave out anybody. Rows that are overtaken on their way: a read sees the owner's newest.
-// TestRandomWorlds has both.
+// explored holds the statistics of an exploration.
+//
+// Exploration is exhaustive within a budget. Starting from a view that all members have installed,
+// it tries every order of every action. It makes two abstractions. There is no time, so a ballot
+// may start at any moment and exclude any members. Rows are never delayed in flight, so a read
+// always sees the owner's newest row. TestRandomSchedulesKeepInvariants covers both cases.
 type explored struct {
 	states, actions int
 	deepest         int
@@ -25,8 +27,8 @@ type explored struct {
 
 type key [16]byte
 
-// explore visits every state that can be reached from w, at most so many. It returns the first
-// fault and the actions that lead to it.
+// explore visits the states reachable from w, up to the limit most. It returns the first violation
+// and the actions that led to it.
 func explore(w *world, most int) (explored, []string, error) {
 	type point struct {
 		w    *world
@@ -36,7 +38,8 @@ func explore(w *world, most int) (explored, []string, error) {
 	e, all := explored{}, actions(len(w.nodes))
 	seen := map[key]bool{w.key(): true}
 	stack := []point{{w, nil, 0}}
-	r := rand.New(rand.NewPCG(4, 1)) // in any order: those that come last are followed first
+	// Shuffle the actions, because the search would otherwise always follow the last one first.
+	r := rand.New(rand.NewPCG(4, 1))
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
@@ -83,7 +86,8 @@ func (p *path) list() (names []string) {
 	return names
 }
 
-// action is possible where can says so; do may still find that it is not.
+// action is one step of the exploration. can is a cheap precondition, and do may still report that
+// the step is impossible.
 type action struct {
 	name string
 	can  func(*world) bool
@@ -95,7 +99,7 @@ func actions(n int) (all []action) {
 	id := func(i int) string { return string(rune('A' + i)) }
 	for i := range n {
 		add("saved "+id(i), func(w *world) bool { return w.nodes[i].pending != nil }, func(w *world) bool { return w.saved(i) })
-		add("stamp "+id(i), func(w *world) bool { c := w.nodes[i].core; return w.budget.frames > 0 && c.rank >= 0 && !c.wedged },
+		add("send "+id(i), func(w *world) bool { c := w.nodes[i].core; return w.budget.frames > 0 && c.rank >= 0 && !c.wedged },
 			func(w *world) bool { return w.send(i) })
 		for out := range set(1 << n) {
 			if out.has(i) {
@@ -112,7 +116,7 @@ func actions(n int) (all []action) {
 		}
 		crashes := func(w *world) bool { return w.budget.crashes > 0 }
 		add("crash "+id(i), crashes, func(w *world) bool { return w.crash(i, false) })
-		add("crash, all lost "+id(i), crashes, func(w *world) bool { return w.crash(i, true) })
+		add("crash and lose traffic "+id(i), crashes, func(w *world) bool { return w.crash(i, true) })
 		for j := range n {
 			if i == j {
 				continue
@@ -124,14 +128,15 @@ func actions(n int) (all []action) {
 				func(w *world) bool { return w.learn(i, j) })
 			add("forward "+id(i)+id(j), func(w *world) bool {
 				l, ok := w.lacks(i, j)
-				return ok && !slices.Contains(w.frames[w.pair(int(l.from.Member-1), j)], l) // otherwise it comes anyway
+				// Otherwise the frame is already in flight.
+				return ok && !slices.Contains(w.frames[w.pair(int(l.from.Member-1), j)], l)
 			}, func(w *world) bool { return w.forward(i, j) })
 		}
 	}
 	return all
 }
 
-// clone copies a world. What is never modified is shared; nodes are copied when they change.
+// clone copies a world. Immutable data is shared, and nodes are copied on write.
 func (w *world) clone() *world {
 	v := *w
 	v.shared = true
@@ -165,7 +170,7 @@ func (s *section) clone() *section {
 	return &t
 }
 
-// key identifies everything that a world's future depends on.
+// key returns a hash of all state that can affect the world's future.
 func (w *world) key() (k key) {
 	var e enc
 	e.num(w.incarnations, uint64(w.budget.frames), uint64(w.budget.ballots), uint64(w.budget.crashes))
@@ -178,7 +183,7 @@ func (w *world) key() (k key) {
 			e.frames(w.frames[w.pair(i, j)])
 		}
 	}
-	// What was seen in another order is the same.
+	// Sum the hashes of the checker's history, so that its order does not affect the key.
 	var sum uint64
 	for _, v := range w.check.views {
 		sum += v.Hash
@@ -296,12 +301,12 @@ func (n *node) hash() (k key) {
 }
 
 var (
-	deep      = flag.Bool("deep", false, "TestExplore visits all of its budgets, in hours")
-	maxStates = flag.Int("states", 20_000_000, "states of one budget after which TestExplore gives up on it")
+	deep      = flag.Bool("deep", false, "explore all budgets, including those with three members (takes hours)")
+	maxStates = flag.Int("states", 20_000_000, "maximum number of states to explore for each budget")
 )
 
-// Budgets of TestExplore. Two members get through everything that they can do in seconds, and meet
-// most planted bugs there.
+// budgets lists the explorations to run. Those with two members finish in seconds and detect most
+// planted bugs.
 var budgets = []struct {
 	members int
 	budget
@@ -324,7 +329,8 @@ func exploreStart(members int, b budget) *world {
 	return w
 }
 
-// TestExplorationFindsNoViolation visits everything that can happen to a few members, one budget at a time.
+// TestExplorationFindsNoViolation checks the invariants in every state that a small group can reach
+// within each budget.
 func TestExplorationFindsNoViolation(t *testing.T) {
 	for _, b := range budgets {
 		if b.members > 2 && !*deep {
@@ -343,25 +349,25 @@ func TestExplorationFindsNoViolation(t *testing.T) {
 	}
 }
 
-// TestExplorationDetectsPlantedBugs: exploration finds the faults that it is there for.
+// This negative control shows that exploration can find violations.
 func TestExplorationDetectsPlantedBugs(t *testing.T) {
 	for _, c := range []struct {
 		bug     string
 		members int
 		budget
 	}{
-		{"takes a promise for more than was sent before it", 2, budget{frames: 1, ballots: 1}},
-		{"begins views at no floor", 2, budget{frames: 1, ballots: 1}},
-		{"takes frames twice", 2, budget{frames: 1, ballots: 1}},
-		{"takes what it has for what all have", 2, budget{frames: 2, ballots: 1}},
-		{"shares its ballots with another", 3, budget{ballots: 2}},
+		{"counts a promise before earlier frames arrive", 2, budget{frames: 1, ballots: 1}},
+		{"proposes a zero floor", 2, budget{frames: 1, ballots: 1}},
+		{"delivers frames twice", 2, budget{frames: 1, ballots: 1}},
+		{"treats the local barrier as safe", 2, budget{frames: 2, ballots: 1}},
+		{"reuses another member's ballot", 3, budget{ballots: 2}},
 	} {
 		b := plantedBugs[slices.IndexFunc(plantedBugs, func(b plantedBug) bool { return b.name == c.bug })]
 		w := exploreStart(c.members, c.budget)
 		w.tamper = b.plant
 		_, path, err := explore(w, 300_000)
 		if !errors.Is(err, b.want) {
-			t.Errorf("%s: %v, want %v", c.bug, err, b.want)
+			t.Errorf("%s: explore() returned %v, want %v", c.bug, err, b.want)
 		}
 		t.Logf("%s: %v after %q", c.bug, err, path)
 	}

@@ -7,7 +7,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// worldWithLinks sets whom each member of a group hears, and gives all members all rows.
+// worldWithLinks returns a settled world in which member i hears the members in heard[i], and all
+// members have exchanged their rows.
 func worldWithLinks(t *testing.T, heard ...[]fabric.MemberID) *world {
 	w := settledWorld(t, len(heard))
 	for i, ids := range heard {
@@ -27,22 +28,22 @@ func TestRelaysListsUsableMembersNearestFirst(t *testing.T) {
 		to    fabric.MemberID
 		want  ids
 	}{
-		"to a neighbour's neighbour":     {[]ids{{2}, {1, 3}, {2, 4}, {3}}, 0, 3, ids{2}},
-		"to the end of a chain":          {[]ids{{2}, {1, 3}, {2, 4}, {3}}, 0, 4, ids{2}},
-		"on the way there":               {[]ids{{2}, {1, 3}, {2, 4}, {3}}, 1, 4, ids{3}},
-		"nearest first":                  {[]ids{{2, 3}, {1, 5}, {1, 4}, {3, 5}, {2, 4}}, 0, 4, ids{3, 2}},
-		"not by a link that is one way":  {[]ids{{2, 3}, {1}, {1, 2}}, 0, 2, nil},
-		"round a link that is one way":   {[]ids{{2, 3}, {3}, {1, 2}}, 0, 2, ids{3}},
-		"not back by oneself":            {[]ids{{2, 3}, {1}, {1}}, 1, 3, ids{1}},
-		"though its own row is old":      {[]ids{{3}, {}, {1, 2}}, 0, 2, ids{3}},
-		"not if it is heard to be deaf":  {[]ids{{2, 3}, {1}, {1, 2}}, 0, 2, nil},
-		"not to who is gone":             {[]ids{{2}, {1}, {}}, 0, 3, nil},
-		"nor to a stranger":              {[]ids{{2, 3}, {1, 3}, {1, 2}}, 0, 9, nil},
-		"nor to oneself":                 {[]ids{{2, 3}, {1, 3}, {1, 2}}, 0, 1, nil},
-		"though the direct link is well": {[]ids{{2, 3}, {1, 3}, {1, 2}}, 0, 2, ids{3}},
+		"two hops":                              {[]ids{{2}, {1, 3}, {2, 4}, {3}}, 0, 3, ids{2}},
+		"end of a chain":                        {[]ids{{2}, {1, 3}, {2, 4}, {3}}, 0, 4, ids{2}},
+		"from the middle of a chain":            {[]ids{{2}, {1, 3}, {2, 4}, {3}}, 1, 4, ids{3}},
+		"nearest first":                         {[]ids{{2, 3}, {1, 5}, {1, 4}, {3, 5}, {2, 4}}, 0, 4, ids{3, 2}},
+		"relay with a one-way link is not used": {[]ids{{2, 3}, {1}, {1, 2}}, 0, 2, nil},
+		"one-way link to the target is avoided": {[]ids{{2, 3}, {3}, {1, 2}}, 0, 2, ids{3}},
+		"through the hub":                       {[]ids{{2, 3}, {1}, {1}}, 1, 3, ids{1}},
+		"stale row of the target is ignored":    {[]ids{{3}, {}, {1, 2}}, 0, 2, ids{3}},
+		"current row of the target counts":      {[]ids{{2, 3}, {1}, {1, 2}}, 0, 2, nil},
+		"dead target":                           {[]ids{{2}, {1}, {}}, 0, 3, nil},
+		"unknown target":                        {[]ids{{2, 3}, {1, 3}, {1, 2}}, 0, 9, nil},
+		"self":                                  {[]ids{{2, 3}, {1, 3}, {1, 2}}, 0, 1, nil},
+		"healthy direct link":                   {[]ids{{2, 3}, {1, 3}, {1, 2}}, 0, 2, ids{3}},
 	} {
 		if got := worldWithLinks(t, c.hears...).nodes[c.of].core.Relays(c.to); !slices.Equal(got, c.want) {
-			t.Errorf("%s: %v, want %v", name, got, c.want)
+			t.Errorf("%s: Relays() = %v, want %v", name, got, c.want)
 		}
 	}
 }
@@ -51,14 +52,14 @@ func TestLinkedRequiresBothDirections(t *testing.T) {
 	w := worldWithLinks(t, []fabric.MemberID{2, 3}, []fabric.MemberID{3}, []fabric.MemberID{1, 2})
 	a := w.nodes[memberA].core
 	if a.Linked(2) || !a.Linked(3) || a.Linked(9) {
-		t.Errorf("linked with 2, which is deaf: %v; with 3: %v; with nobody: %v", a.Linked(2), a.Linked(3), a.Linked(9))
+		t.Errorf("Linked() = %v for a one-way link, %v for a two-way link and %v for an unknown member; want false, true, false", a.Linked(2), a.Linked(3), a.Linked(9))
 	}
 	if b := w.nodes[memberB].core; b.Linked(1) {
-		t.Error("linked with a member that is not heard")
+		t.Error("Linked() = true for a member that is not heard")
 	}
 }
 
-// TestUnorderedTimestampsShareTheLogicalClock: frames without an order get stamps between those of agreed frames.
+// Timestamps of unordered and agreed frames must form a single increasing sequence.
 func TestUnorderedTimestampsShareTheLogicalClock(t *testing.T) {
 	w := settledWorld(t, 3)
 	a := w.nodes[memberA].core
@@ -67,18 +68,18 @@ func TestUnorderedTimestampsShareTheLogicalClock(t *testing.T) {
 	second := NextTimestamp(first)
 	third := NextTimestamp(second)
 	if !before.Before(first) || !first.Before(second) || !second.Before(third) {
-		t.Errorf("%v, then %v, %v, %v", before, first, second, third)
+		t.Errorf("timestamps %v, %v, %v, %v are not increasing", before, first, second, third)
 	}
 	_, s, err := a.AssignTimestamp(1)
 	if err != nil || !third.Before(s) {
-		t.Errorf("an agreed frame after that: %v, %v", s, err)
+		t.Errorf("AssignTimestamp() = %v, %v, want a timestamp after the unordered ones", s, err)
 	}
 	far := fabric.Timestamp{Time: s.Time + 1000, Logical: 7}
 	a.ObserveTimestamp(far)
 	if got := a.UnorderedTimestamps(1, 1); !far.Before(got) {
-		t.Errorf("after %v was seen: %v", far, got)
+		t.Errorf("after observing %v, got timestamp %v, want a later one", far, got)
 	}
 	if got := a.UnorderedTimestamps(far.Time+5, 1); got != (fabric.Timestamp{Time: far.Time + 5}) {
-		t.Errorf("later: %v", got)
+		t.Errorf("after the clock advanced, got timestamp %v, want the clock's reading", got)
 	}
 }

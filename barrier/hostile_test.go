@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// corruptRow changes a section to something that others might say.
+// corruptRow randomly modifies s, sometimes with plausible values taken from the sections in pool.
 func corruptRow(r *rand.Rand, s *section, pool []*section) {
 	o := pool[r.IntN(len(pool))]
 	u := func() uint64 {
@@ -77,7 +77,7 @@ func corruptRow(r *rand.Rand, s *section, pool []*section) {
 	}
 }
 
-// queryAll calls everything that a driver may ask a core.
+// queryAll calls every query method of c, to check that none of them panics.
 func queryAll(c *Core) {
 	c.WantsChange()
 	c.Ballot()
@@ -104,7 +104,8 @@ func queryAll(c *Core) {
 	c.AppendSection(nil)
 }
 
-// sendCorruptRows gives j a row that i did not publish, and now and then a view that nobody decided.
+// sendCorruptRows passes corrupted versions of member i's row to member j, and occasionally a view
+// that was never decided. It returns the uncorrupted section.
 func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section) *section {
 	from, to := w.nodes[i].core, w.nodes[j].core
 	raw, _ := fabric.FindSection([]byte(w.nodes[i].row), fabric.SectionBarrier)
@@ -135,7 +136,6 @@ func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section
 	return honest
 }
 
-// TestCorruptRowsDoNotCausePanics: whatever a peer says, nobody panics.
 func TestCorruptRowsDoNotCausePanics(t *testing.T) {
 	seed := uint64(0)
 	defer func() { t.Logf("the last seed is %d", seed) }()
@@ -143,7 +143,8 @@ func TestCorruptRowsDoNotCausePanics(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 77))
 		w := newReplacingWorld(3 + int(seed%3))
 		w.budget = budget{ballots: 1000, crashes: 2, frames: 20}
-		w.tamper = func(*world, *node) { w.err = nil } // what false rows break is not checked
+		// Ignore invariant violations, which corrupt rows can cause.
+		w.tamper = func(*world, *node) { w.err = nil }
 		var pool []*section
 		for w.live < len(w.nodes) {
 			voters := w.configs[len(w.configs)-1].Voters

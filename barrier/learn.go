@@ -7,18 +7,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A peer says that a view was decided. It is believed only if the others' rows allow it: a decision
-// takes a majority of the voters, each of which keeps what it accepted on disk and shows it, or
-// shows a later view. So one lying member cannot lead others into a view of its own making while
-// they hear anybody else. What it can do while they do not is undone when it is removed.
+// When a peer reports that a view was decided, this member believes it only if the other members'
+// rows are consistent with the report. A decision requires a majority of the voters, and each of
+// those publishes either the value that it accepted or a later view. A single Byzantine member
+// therefore cannot make others adopt a fabricated view while they can hear from another member. If
+// it does mislead an isolated member, that member recovers once the Byzantine member is removed.
 
-// maxMissedViews bounds how many views a member may have missed. Honest groups need centuries for
-// so many; a number near the highest possible one would leave none for later views.
+// maxMissedViews limits how far ahead of the current view a reported view may be. A correct group
+// would need centuries to get that far, and a view number near the maximum would leave no numbers
+// for later views.
 const maxMissedViews = 1 << 32
 
-// Learn takes a view that a peer says was decided. A view that is not confirmed by other rows yet
-// is ignored; the peer sends it again while this member is behind. An error means that the view
-// cannot have been decided.
+// Learn processes a view that a peer reports as decided. It ignores a view that the other members'
+// rows do not confirm yet, and the peer is expected to resend the view while this member is behind.
+// An error wraps ErrView and means that the view cannot have been decided.
 func (c *Core) Learn(v *View) error {
 	if err := v.validate(); err != nil {
 		return err
@@ -30,18 +32,18 @@ func (c *Core) Learn(v *View) error {
 	next := c.viewID.Number > 0 && id.Follows(c.viewID)
 	switch {
 	case v.Number == 0:
-		return fmt.Errorf("%w: %v is said to be decided, but is only a configuration", ErrView, id)
+		return fmt.Errorf("%w: %v was reported as decided, but view 0 is never decided", ErrView, id)
 	case missed > maxMissedViews:
-		return fmt.Errorf("%w: %v is said to be decided, too far ahead of %v here", ErrView, id, c.viewID)
+		return fmt.Errorf("%w: %v was reported as decided, but is too far ahead of the local view %v", ErrView, id, c.viewID)
 	case v.Origin == c.viewID.Origin && v.Number == c.viewID.Number && id != c.viewID:
-		return fmt.Errorf("%w: %v is said to be decided, but %v was", ErrView, id, c.viewID)
+		return fmt.Errorf("%w: %v was reported as decided, but conflicts with the decided view %v", ErrView, id, c.viewID)
 	case next && v.PreviousHash == c.viewID.Hash && len(v.Cuts) != len(c.view.Members):
 		return fmt.Errorf("%w: %v does not follow %v: %d cuts for %d members", ErrView, id, c.viewID, len(v.Cuts), len(c.view.Members))
 	case !id.Replaces(c.viewID):
 		return nil
 	case !id.Replaces(c.abandoned):
-		// This member abandoned that view, and may have voted there. Those that stayed can do
-		// without its vote.
+		// This member abandoned the view and may have voted in it. It returns without a vote, and
+		// only if a majority of the voters is there to make progress without it.
 		if c.knowsConfig(&v.Config) && v.Config.majority(func(m fabric.MemberID) bool { return c.hasReached(m, id) }) {
 			c.adopt(v)
 			c.returned = true
@@ -51,14 +53,15 @@ func (c *Core) Learn(v *View) error {
 		c.adopt(v)
 		c.step()
 	case next && v.PreviousHash != c.viewID.Hash:
-		return fmt.Errorf("%w: %v does not follow %v: it names %x as the view before", ErrView, id, c.viewID, v.PreviousHash)
+		return fmt.Errorf("%w: %v does not follow %v: its previous hash is %x", ErrView, id, c.viewID, v.PreviousHash)
 	}
 	return nil
 }
 
-// mayBeDecided reports whether rows allow that a view was decided: by the voters of this member's
-// view, or, where these have been replaced, because most other voters of the newest configuration
-// are in it. Silent members count as being in favour.
+// mayBeDecided reports whether the known rows are consistent with v having been decided. Either a
+// majority of the current view's voters may have voted for a successor, or a majority of the other
+// voters of the newest configuration has reached v. The second case covers voters that have been
+// replaced. Silent members count in favor of v.
 func (c *Core) mayBeDecided(v *View) bool {
 	if !c.knowsConfig(&v.Config) {
 		return false
@@ -74,8 +77,8 @@ func withoutMember(ids []fabric.MemberID, id fabric.MemberID) []fabric.MemberID 
 	return slices.DeleteFunc(slices.Clone(ids), func(m fabric.MemberID) bool { return m == id })
 }
 
-// mayHaveLeft reports whether a voter of this view may have voted for another one, or is in a later
-// one.
+// mayHaveLeft reports whether a voter of this view may have accepted a successor or moved to a
+// later view.
 func (c *Core) mayHaveLeft(m fabric.MemberID) bool {
 	if m == c.self.Member {
 		return c.votesLost || c.votes.value != nil
@@ -84,8 +87,8 @@ func (c *Core) mayHaveLeft(m fabric.MemberID) bool {
 	return c.isSilent(m) || p != nil && p.row != nil && (p.row.view.Replaces(c.viewID) || p.row.view == c.viewID && p.value != nil)
 }
 
-// deniesView reports whether a voter is heard, is in an older view than this one, and has not voted
-// for this one.
+// deniesView reports whether a responsive voter is in an older view and has not voted for the
+// current view.
 func (c *Core) deniesView(m fabric.MemberID) bool {
 	p := c.peer(m)
 	return !c.isSilent(m) && p != nil && p.row != nil && c.viewID.Replaces(p.row.view) && !(c.viewID.Follows(p.row.view) && p.row.is(flagValue))
@@ -97,16 +100,16 @@ func (c *Core) hasReached(m fabric.MemberID, v ViewID) bool {
 	return p != nil && p.row != nil && (p.row.view == v || p.row.view.Replaces(v))
 }
 
-// isSilent reports whether another member is suspected here, so that nothing is known of what it
-// would say. A member that hears no majority suspects itself and nobody else; then everybody that
-// it does not hear is silent. It has to believe those that it hears, since others are reached only
-// by relays, which need a view.
+// isSilent reports whether m is another member that is suspected locally, so that its current state
+// is unknown. A member that cannot hear a majority suspects only itself, and then treats every
+// member that it does not hear directly as silent. It must trust the members that it does hear,
+// because it can reach the rest only through relays, which require a view.
 func (c *Core) isSilent(m fabric.MemberID) bool {
 	return m != c.self.Member && (slices.Contains(c.suspects, m) || slices.Contains(c.suspects, c.self.Member) && !slices.Contains(c.hears, m))
 }
 
-// knowsConfig reports whether this configuration can exist. With ExternalConfig a view whose
-// configuration is newer than this member's waits until that one is applied here.
+// knowsConfig reports whether cfg is acceptable in a view. With ExternalConfig, a configuration
+// newer than this member's is not acceptable until this member has applied it.
 func (c *Core) knowsConfig(cfg *Config) bool {
 	return !c.externalConfig || cfg.Epoch < c.config.Epoch || sameConfig(cfg, &c.config)
 }

@@ -6,20 +6,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Promises have to outlive the process that made them. When all that decide a view have restarted,
-// its floor still has to be above every barrier that the members it leaves out may have passed
-// (B1). So a member promises and stamps nothing beyond its lease: a reading of the fabric's clock
-// that is on stable storage. The lease is renewed long before it ends. If the disk is slower than
-// that, promises and stamps wait. docs/decisions/0004-views.md has the argument.
+// Promises must outlive the process that made them. Even if all members that decide a view have
+// restarted, the view's floor must be above every barrier that an excluded member may have passed
+// (invariant B1). A member therefore never promises or assigns a timestamp beyond its reservation,
+// which is a time on the fabric's clock that it has written to stable storage. The reservation is
+// renewed long before it runs out. If the disk is too slow for that, promises and new frames wait.
+// See docs/decisions/0004-views.md for the proof.
 
-// ReservationLength is how far ahead of the clock a lease reaches. Disk pauses of up to half of it go
-// unnoticed. When all members restart, stamps may jump ahead by all of it.
+// ReservationLength is how far ahead of the clock a member reserves timestamps on stable storage.
+// Disk stalls of up to half this time have no effect. When all members restart, timestamps may jump
+// ahead by this much.
 const ReservationLength = time.Minute
 
 const reservationNanos = int64(ReservationLength)
 
-// readClock takes a reading of the fabric's clock and returns what this member may use of it: a
-// member of the view does not get beyond its lease.
+// readClock records a reading of the fabric's clock and returns it. For a member of the view, the
+// result is capped at the end of the reservation.
 func (c *Core) readClock(now int64) int64 {
 	c.now = max(c.now, now)
 	if c.rank >= 0 {
@@ -28,40 +30,45 @@ func (c *Core) readClock(now int64) int64 {
 	return now
 }
 
-// SetNow takes a reading of the fabric's clock when nothing is stamped. Waits for this member's
-// disk are timed by it.
+// SetNow records a reading of the fabric's clock without assigning a timestamp. DiskStalled
+// measures time by these readings.
 func (c *Core) SetNow(now int64) { c.now = max(c.now, now) }
 
-// CanSend reports whether an agreed frame can be stamped now: this instance is a member of the
-// view, the view is not changing, and the lease covers the next stamp and the present.
+// CanSend reports whether AssignTimestamp would succeed. That requires this instance to be a member
+// of a view that is not changing, and the reservation to cover both the current time and the next
+// timestamp.
 func (c *Core) CanSend() bool {
 	return c.rank >= 0 && !c.wedged && max(c.now, tick(c.clock, 0).Time) <= c.reservedUntil
 }
 
-// DiskStalled reports whether the disk has not answered for half a lease. Such a member holds up
-// all others, so it should suspect itself until that is over.
+// DiskStalled reports whether a write to stable storage has been pending for half of
+// ReservationLength. A member in that state blocks all others, so the caller should make it suspect
+// itself until the write completes.
 func (c *Core) DiskStalled() bool {
 	return c.saving != nil && c.now-c.saving.since >= reservationNanos/2
 }
 
-// PriorReservation is the latest time that an earlier process of this member can have promised; 0: there
-// was none. The clock may have been set back since. If the group went on without that process, and
-// did not get so far, it is the group's time: the rest was that process's clock alone.
+// PriorReservation returns the latest time that an earlier process of this member may have
+// promised, or zero if there was no such process. It can be later than the current time if the
+// clock has been set back. If the group continued without that process and did not reach that time,
+// the result is the group's time instead, because the excess came only from that process's clock.
 func (c *Core) PriorReservation() int64 { return min(c.priorReservation, c.highestTimestamp().Time) }
 
-// needsReservation reports whether this member needs a lease: it is in the view, or in the next one that
-// it has accepted. Others do without, so that a wrong clock leaves no trace on their disks.
+// needsReservation reports whether this instance is a member of the current view or of a successor
+// that it has accepted. Other instances reserve nothing, so that a wrong clock is not recorded on
+// their disks.
 func (c *Core) needsReservation() bool {
 	return c.rank >= 0 || c.votes.value != nil && c.votes.value.contains(c.self)
 }
 
-// reservationDue reports whether the lease has to be renewed: half of it is over, or somebody's clock is
-// that far ahead of this one.
+// reservationDue reports whether the reservation must be renewed, because half of it has elapsed or
+// another member's timestamps have passed it.
 func (c *Core) reservationDue() bool {
 	return c.rank >= 0 && (c.reservedUntil < c.reservationFor(reservationNanos/2) || c.reservedUntil < c.clock.Time)
 }
 
-// nextReservation is the lease to save next. It also covers the floor of an accepted view.
+// nextReservation returns the reservation to save next, which also covers the floor of an accepted
+// view.
 func (c *Core) nextReservation() int64 {
 	if !c.needsReservation() {
 		return c.reservedUntil
@@ -73,13 +80,14 @@ func (c *Core) nextReservation() int64 {
 	return n
 }
 
-// reservationFor is the lease that covers the given time to come, in nanoseconds.
+// reservationFor returns a reservation that covers the next ahead nanoseconds.
 //
-// Stamps may be far ahead of this member's clock for two reasons: another clock is ahead, or a
-// lease outlived its owner and set the floor. In the second case they do not advance by themselves.
-// So the first time that they are above the view's floor the lease covers just them (farAhead), and
-// only if they rise further also the time after them. Otherwise each restart of the whole group
-// would push them further ahead.
+// Timestamps can be far ahead of the local clock either because another member's clock is ahead, or
+// because the reservation of a restarted member set the floor. In the second case they do not keep
+// advancing. The first time that such timestamps exceed the view's floor, the reservation therefore
+// covers only their current value, which is recorded in farAhead. It extends beyond them only if
+// they advance further. Otherwise every restart of the whole group would push timestamps further
+// ahead.
 func (c *Core) reservationFor(ahead int64) int64 {
 	n := c.now + ahead
 	if c.farAhead > c.view.Floor.Time && c.clock.Time > c.farAhead {
@@ -88,9 +96,9 @@ func (c *Core) reservationFor(ahead int64) int64 {
 	return n
 }
 
-// highestTimestamp is this member's part in the next view's floor: its stamps and promises. If an
-// earlier instance was a member of the view, it includes what that one's process may have promised,
-// of which only the lease is left.
+// highestTimestamp returns this member's contribution to the next view's floor, which is its
+// highest timestamp or promise. If an earlier instance was a member of the view, the result also
+// covers that instance's promises by including the prior reservation.
 func (c *Core) highestTimestamp() fabric.Timestamp {
 	if _, was := c.view.rankOf(c.self.Member); c.rank >= 0 || !was || c.priorReservation == 0 {
 		return c.clock
@@ -98,13 +106,14 @@ func (c *Core) highestTimestamp() fabric.Timestamp {
 	return maxTimestamp(c.clock, fabric.Timestamp{Time: c.priorReservation + 1})
 }
 
-// nextFloor is the floor of the next view. It must not be below any barrier that anybody can have
-// passed in this one, and nobody passes more than each member of the view has promised. So it is
-// enough to have one instance that is a member and has promised the ballot, since it promises
-// nothing more here.
+// nextFloor returns the floor of the next view, which must not be below any barrier passed in this
+// view. No barrier can exceed the promise of any member of the view. It is therefore enough that
+// one member of the view has promised the ballot, because that member is wedged and its promise is
+// final.
 //
-// If all members have restarted there is none, and the leases count: a majority of the voters has
-// promised the ballot, and a majority were members, so somebody was both and still has its lease.
+// If all members have restarted, there is no such instance and the reservations are used instead. A
+// majority of the voters has promised the ballot and a majority were members, so at least one voter
+// is in both sets and still has its reservation.
 func (c *Core) nextFloor() fabric.Timestamp {
 	alive := c.rank >= 0
 	members, others := maxTimestamp(c.view.Floor, c.clock), c.highestTimestamp()

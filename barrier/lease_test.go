@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// restartAt starts a member again, whose clock shows now.
+// restartAt restarts member i with its clock set to now.
 func (w *world) restartAt(i int, now time.Duration) {
 	for j := range w.nodes {
 		w.rows[w.pair(j, i)], w.seen[w.pair(j, i)], w.seen[w.pair(i, j)], w.rows[w.pair(i, j)] = nil, "", "", nil
@@ -22,15 +22,16 @@ func (w *world) restartAt(i int, now time.Duration) {
 	w.drive(i)
 }
 
-// TestPromiseSurvivesRestart: a process that has just started answers for what earlier ones promised ahead, whatever its clock says.
-// Otherwise a view could be made of their votes whose floor is below a barrier that was passed (B1).
+// A restarted process must honor the lookahead promises of its predecessors, whatever its clock
+// reads. Otherwise its vote could decide a view whose floor is below a barrier that was already
+// passed (invariant B1).
 func TestPromiseSurvivesRestart(t *testing.T) {
 	w := settledWorld(t, 3)
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
 		_ = w.publish(b, a) && w.read(b, a)
 	}
-	// View 2 is {A, B}; C votes.
+	// Decide view 2, which contains A and B. C remains a voter.
 	w.propose(memberA, 1<<memberC)
 	for range 6 {
 		w.saved(memberA)
@@ -43,7 +44,7 @@ func TestPromiseSurvivesRestart(t *testing.T) {
 	if v, _ := w.nodes[memberC].core.View(); v.Number != 2 || len(v.Members) != 2 {
 		t.Fatalf("%+v", v)
 	}
-	// A and B pass barriers at an hour and a second.
+	// A and B pass a barrier at one hour and one second.
 	for k := range 4 {
 		for _, i := range []int{memberA, memberB} {
 			w.nodes[i].time = int64(time.Hour) + int64(k)
@@ -53,17 +54,17 @@ func TestPromiseSurvivesRestart(t *testing.T) {
 		both(memberA, memberB)
 	}
 
-	// B is cut off. A starts again, and votes.
+	// B is partitioned away. A restarts and votes.
 	w.restartAt(memberA, time.Hour+time.Millisecond)
 	w.wait(memberA, 5*time.Millisecond)
 	both(memberA, memberC)
 	w.propose(memberC, 1<<memberA|1<<memberB)
 	w.saved(memberC)
 	_ = w.publish(memberC, memberA) && w.read(memberC, memberA)
-	w.saved(memberA) // its promise; it starts again before it says so
+	w.saved(memberA) // A saves its ballot promise, and restarts before publishing it.
 	w.restartAt(memberA, time.Hour+7*time.Millisecond)
 	if w.nodes[memberA].core.savedVotes.promised == (ballot{}) {
-		t.Fatal("there is no promise")
+		t.Fatal("A lost its ballot promise in the restart")
 	}
 	for range 12 {
 		both(memberA, memberC)
@@ -75,6 +76,6 @@ func TestPromiseSurvivesRestart(t *testing.T) {
 		t.Fatal(w.err)
 	}
 	if passed := w.nodes[memberB].core.Barrier(); v.Number != 3 || passed.Time < int64(time.Hour+time.Second) || v.Floor.Before(passed) {
-		t.Errorf("view %d begins at %v, and %v was passed", v.Number, v.Floor, passed)
+		t.Errorf("view %d has floor %v, want view 3 with a floor of at least the passed barrier %v", v.Number, v.Floor, passed)
 	}
 }

@@ -7,21 +7,23 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// View 0 is a configuration and nothing else, and its voters decide the first view. That is not
-// enough in two cases:
+// View 0 consists only of a configuration, whose voters decide the first view. A single view 0 is
+// not enough in two cases:
 //
-//   - Members replace, one after the other, those of a group that knew no views. Each of them
-//     starts with another configuration, so with another view 0, and no majority of any of them
-//     might ever meet.
-//   - A majority of those that have to decide the next view has been removed and stopped.
+//   - The members of a group that did not use views are replaced one at a time. Each new member
+//     starts with a different configuration, and so with a different view 0, and no view 0 may ever
+//     gather a majority.
+//   - A majority of the voters that must decide the next view has been removed and stopped.
 //
-// With Settings.ExternalConfig a member then moves on to the view 0 of its newest configuration.
-// Views that began there replace those of older origins (ViewID.Replaces). V1 still holds: nobody
-// votes in two view 0 of one configuration, and nobody returns to a view that it abandoned.
+// With Settings.ExternalConfig, a member then moves to the view 0 of its newest configuration.
+// Views that descend from it replace those of older origins (see ViewID.Replaces). Invariant V1
+// still holds, because each configuration has only one view 0 and a member never votes again in a
+// view that it has abandoned.
 
-// restartViews moves on to the view 0 of the newest configuration if this member can do nothing
-// better. A process that has just started may have an older configuration than the process before
-// it. It does not go back to that one's view 0, so as not to forget votes in a newer one.
+// restartViews moves to the view 0 of the newest configuration if this member has no view or its
+// view has lost its quorum, and reports whether it did. A restarted process may have an older
+// configuration than its predecessor. It does not move to the view 0 of that older configuration,
+// because it would forget its votes in the newer one.
 func (c *Core) restartViews() bool {
 	if !c.externalConfig || c.config.Epoch <= c.view.Config.Epoch || c.config.Epoch < c.initialVotes.view.Origin || c.viewID.Number > 0 && !c.quorumLost() {
 		return false
@@ -31,31 +33,34 @@ func (c *Core) restartViews() bool {
 	}
 	c.self.Generation++
 	c.unsaved, c.savedVotes = true, votes{}
-	if s := c.saving; s != nil { // if it comes back before that write ends, it would show these votes and then take them back
+	// Drop the votes of the pending write. If the member returned to the view before the write
+	// completed, it would publish them and then retract them.
+	if s := c.saving; s != nil {
 		c.saving = &saving{reservedUntil: s.reservedUntil, since: s.since}
 	}
 	c.install(initialView(c.config), false)
 	return true
 }
 
-// regainVote lets a member that lost its disk vote again, once a view contains its new instance: no
-// earlier instance can have voted on the successor of that view. It can have voted in any view 0,
-// though, so this member never moves to one again.
+// regainVote lets a member that lost its disk vote again once a view contains its new instance,
+// because no earlier instance can have voted on that view's successor. An earlier instance may have
+// voted in any view 0, however, so this member never moves to a view 0 again.
 func (c *Core) regainVote() {
 	if c.votesLost {
 		c.votesLost, c.initialVotes = false, votes{view: ViewID{Origin: math.MaxUint64}}
 	}
 }
 
-// isFork reports whether v is another view with this one's number: a member that lied led some
-// there.
+// isFork reports whether v is a different view with the same origin and number as the current view.
+// Only a Byzantine member can cause such a fork.
 func (c *Core) isFork(v ViewID) bool {
 	return v.Origin == c.viewID.Origin && v.Number == c.viewID.Number && v != c.viewID
 }
 
-// quorumLost reports whether the next view can never be decided, because too many voters are gone:
-// of the view's configuration, of an accepted value's, or of the newest one. Gone are those that
-// have abandoned this view; of the first two also those that are silent and no voters any more.
+// quorumLost reports whether the next view can never be decided, because the view's configuration,
+// the configuration of an accepted value, or the newest configuration has lost its majority. A
+// voter is lost if it has abandoned, forked from or denies this view. For the first two
+// configurations, a voter is also lost if it has been removed and is suspected.
 func (c *Core) quorumLost() bool {
 	stays := func(id fabric.MemberID) bool {
 		p := c.peer(id)

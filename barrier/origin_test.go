@@ -9,12 +9,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// replacingWorld is a group whose members are replaced one after the other: members without views (ids
-// from 100 on, which are no nodes), or nodes.
+// replacingWorld is a group whose members are replaced one at a time. Its initial members have IDs
+// above 100, do not take part in views, and are not simulated as nodes.
 type replacingWorld struct {
 	*world
-	live  int   // nodes that have started
-	first []int // index in configs with which each has started
+	live  int   // number of nodes that have started
+	first []int // for each node, the index in configs of its first configuration
 }
 
 func newReplacingWorld(n int) *replacingWorld {
@@ -27,8 +27,8 @@ func newReplacingWorld(n int) *replacingWorld {
 	return &replacingWorld{world: w, first: make([]int, n)}
 }
 
-// replace has the group replace a voter by the next node, or now and then by one that it removed
-// before, in one step or in two.
+// replace replaces the voter old with a new node, or occasionally with a previously removed one. It
+// uses either one or two configuration changes.
 func (w *replacingWorld) replace(r *rand.Rand, old fabric.MemberID) {
 	c := w.configs[len(w.configs)-1]
 	voters := slices.DeleteFunc(slices.Clone(c.Voters), func(id fabric.MemberID) bool { return id == old })
@@ -55,7 +55,8 @@ func (w *replacingWorld) replace(r *rand.Rand, old fabric.MemberID) {
 	w.start(w.live - 1)
 }
 
-// suspectRandomly has a member notice which members are gone, or wrongly take some of the others for gone.
+// suspectRandomly makes member i suspect the members that are gone, and sometimes live members as
+// well.
 func (w *replacingWorld) suspectRandomly(r *rand.Rand, i int) {
 	if r.IntN(2) == 0 {
 		w.suspectGone(i)
@@ -71,7 +72,7 @@ func (w *replacingWorld) suspectRandomly(r *rand.Rand, i int) {
 	w.drive(i)
 }
 
-// step does something to two of those that run.
+// step performs a random action on one or two running nodes.
 func (w *replacingWorld) step(r *rand.Rand, slow set) {
 	i, j := r.IntN(w.live), r.IntN(w.live)
 	if w.gone.has(i) || w.gone.has(j) || (slow.has(i) || slow.has(j)) && r.IntN(50) > 0 {
@@ -95,7 +96,8 @@ func (w *replacingWorld) step(r *rand.Rand, slow set) {
 	case x < 97:
 		w.pause(r, i)
 	case x < 98:
-		if n := w.nodes[i]; w.budget.crashes > 0 && r.IntN(2) == 0 { // it applies again what came after its snapshot
+		// After the restart, the member replays configurations from an older snapshot.
+		if n := w.nodes[i]; w.budget.crashes > 0 && r.IntN(2) == 0 {
 			n.applied = w.first[i] + r.IntN(n.applied-w.first[i]+1)
 		}
 		w.crash(i, r.IntN(2) == 0)
@@ -108,7 +110,7 @@ func (w *replacingWorld) step(r *rand.Rand, slow set) {
 	}
 }
 
-// run replaces voters until all are nodes, and goes on while views are made.
+// run replaces voters until all nodes have started, with random actions in between.
 func (w *replacingWorld) run(r *rand.Rand) {
 	w.budget = budget{ballots: 1000, crashes: r.IntN(4), frames: 20}
 	slow := set(0)
@@ -117,7 +119,7 @@ func (w *replacingWorld) run(r *rand.Rand) {
 	}
 	for w.live < len(w.nodes) && w.err == nil {
 		voters := w.configs[len(w.configs)-1].Voters
-		old := voters[len(voters)-1] // one without views, as long as there is any
+		old := voters[len(voters)-1] // Replace the members that do not take part in views first.
 		if old < 100 {
 			old = voters[r.IntN(len(voters))]
 		}
@@ -130,8 +132,8 @@ func (w *replacingWorld) run(r *rand.Rand) {
 	}
 }
 
-// TestViewFormsAfterRollingReplacement: members that come one after the other, in place of others, get a view when all of
-// them are there. So do those that are left when the others are gone.
+// Members that replace others one at a time must eventually share a view, even after the removed
+// members have stopped.
 func TestViewFormsAfterRollingReplacement(t *testing.T) {
 	origins, ends := 0, 0
 	for _, n := range []int{3, 5} {
@@ -155,11 +157,12 @@ func TestViewFormsAfterRollingReplacement(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d groups: %d first views; %d members have left one that was at its end", 20**worlds, origins, ends)
+	t.Logf("%d groups: %d first views were decided, and %d members abandoned a view", 20**worlds, origins, ends)
 }
 
-// TestReturnToAbandonedViewHidesUnsavedVote: in this group a member abandons a view and comes back to it while its vote there is being written. Its row
-// must not show that vote, which it has no more. The world panics at a row that contradicts the one before.
+// With this seed, a member abandons a view and returns to it while its vote is still being written.
+// Its row must not contain that vote, which it has discarded. The world panics if a row contradicts
+// its predecessor.
 func TestReturnToAbandonedViewHidesUnsavedVote(t *testing.T) {
 	w := newReplacingWorld(5)
 	w.run(rand.New(rand.NewPCG(3074, 5)))
@@ -168,15 +171,15 @@ func TestReturnToAbandonedViewHidesUnsavedVote(t *testing.T) {
 	}
 }
 
-// TestMemberReplacementDetectsPlantedBugs: each rule that keeps such groups right is needed.
+// This negative control shows that each rule for replacing members is needed.
 func TestMemberReplacementDetectsPlantedBugs(t *testing.T) {
 	for _, b := range []struct {
 		name  string
 		how   error
 		plant func(*Core)
 	}{
-		{"stays in the view 0 that it began with", errV2, func(c *Core) { c.externalConfig = false }},
-		{"takes no care of barriers from other views", errB1, func(c *Core) {
+		{"never leaves its initial view 0", errV2, func(c *Core) { c.externalConfig = false }},
+		{"ignores the barriers of joining members", errB1, func(c *Core) {
 			for _, p := range c.peers {
 				if p.row != nil && !p.row.is(flagMember) {
 					p.row.barrier = fabric.Timestamp{}
@@ -196,18 +199,19 @@ func TestMemberReplacementDetectsPlantedBugs(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("not caught as %v", b.how)
+			t.Errorf("violation %q was not detected", b.how)
 		})
 	}
 }
 
-// forceView tells a member that a view was decided, without anybody there to confirm it.
+// forceView makes c adopt v without confirmation from other members' rows.
 func (c *Core) forceView(v *View) {
 	c.adopt(v)
 	c.step()
 }
 
-// acceptUnnoticed has A propose a view that B and C accept. Nobody knows yet: A has not read it.
+// acceptUnnoticed makes A propose a view that B and C accept. No member knows that the view is
+// decided, because A has not read their rows yet.
 func acceptUnnoticed(t *testing.T, w *world, out set) {
 	t.Helper()
 	w.propose(memberA, out)
@@ -219,12 +223,13 @@ func acceptUnnoticed(t *testing.T, w *world, out set) {
 		w.saved(i)
 		w.publish(i, memberA)
 		if c := w.nodes[i].core; c.savedVotes.accepted == (ballot{}) || c.viewID != w.nodes[memberA].core.viewID {
-			t.Fatalf("%v has accepted %v in %v", c.self, c.savedVotes.accepted, c.viewID)
+			t.Fatalf("%v has accepted ballot %v in view %v, want it to have accepted A's proposal", c.self, c.savedVotes.accepted, c.viewID)
 		}
 	}
 }
 
-// decideRival has D propose another view to C and E. Then A reads what B and C accepted.
+// decideRival makes D propose a competing view to C and E, and then lets A read the earlier votes
+// of B and C. It returns the first invariant violation.
 func decideRival(t *testing.T, w *world, out set) error {
 	t.Helper()
 	const memberD, memberE = 3, 4
@@ -240,13 +245,14 @@ func decideRival(t *testing.T, w *world, out set) error {
 	w.read(memberB, memberA)
 	w.read(memberC, memberA)
 	if c := w.nodes[memberA].core; w.err == nil && c.viewID.Number == 0 {
-		t.Fatalf("A is in %v", c.viewID)
+		t.Fatalf("A is still in view %v, want a decided view", c.viewID)
 	}
 	return w.err
 }
 
-// returnToViewZero is a schedule in which C votes on the first view of a configuration, learns of an older
-// group, finds that this one's view can have no successor, and is asked again.
+// returnToViewZero runs a schedule in which C votes on the first view of a configuration, adopts a
+// view of an older origin, abandons that view because it has lost its quorum, and is asked to vote
+// on the first view again.
 func returnToViewZero(t *testing.T, forgets bool) error {
 	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
@@ -260,12 +266,12 @@ func returnToViewZero(t *testing.T, forgets bool) error {
 	c := w.nodes[memberC].core
 	older := &View{Origin: 1, Number: 1, PreviousHash: initialView(w.configs[0]).hash(), Config: w.configs[0], Members: instances(Instance{104, 9, 1}), Since: []uint64{1}}
 	if c.forceView(older); c.viewID != older.ID() {
-		t.Fatalf("C is in %v", c.viewID)
+		t.Fatalf("C is in view %v, want the view of the older origin", c.viewID)
 	}
 	w.drive(memberC)
 	w.saved(memberC)
 	if w.suspectGone(memberC); c.viewID.Number != 0 {
-		t.Fatalf("C is in %v", c.viewID)
+		t.Fatalf("C is in view %v, want view 0", c.viewID)
 	}
 	if forgets {
 		c.votes, c.initialVotes, c.saving = votes{view: c.viewID}, votes{}, nil
@@ -273,8 +279,8 @@ func returnToViewZero(t *testing.T, forgets bool) error {
 	return decideRival(t, w, 0)
 }
 
-// returnAfterRestart is comesBack with a restart in between, after which C applies the newest
-// configurations again, one by one. It must not vote in an older view 0 meanwhile.
+// returnAfterRestart is like returnToViewZero, but C restarts and replays its configurations one by
+// one. It must not enter an older view 0 during the replay.
 func returnAfterRestart(t *testing.T, forgets bool) error {
 	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 3}}, {Epoch: 3, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
@@ -299,13 +305,13 @@ func returnAfterRestart(t *testing.T, forgets bool) error {
 	w.apply(memberC)
 	w.saved(memberC)
 	if c := w.nodes[memberC].core; c.viewID != initialView(w.configs[2]).ID() {
-		t.Fatalf("C is in %v", c.viewID)
+		t.Fatalf("C is in view %v, want view 0 of the newest configuration", c.viewID)
 	}
 	return decideRival(t, w, 0)
 }
 
-// returnAfterDiskLoss is a schedule in which C loses its disk, becomes a member of an older group, and finds
-// that this one's view can have no successor. It knows nothing of the view 0 in which it voted.
+// returnAfterDiskLoss runs a schedule in which C loses its disk and joins a view of an older
+// origin, which then loses its quorum. C has no record of the view 0 in which it voted.
 func returnAfterDiskLoss(t *testing.T, forgets bool) error {
 	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{103, 104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
@@ -324,11 +330,11 @@ func returnAfterDiskLoss(t *testing.T, forgets bool) error {
 	joined := &View{Origin: 1, Number: 3, PreviousHash: older.hash(), Config: cfg, Members: instances(c.self, Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{3, 1, 1}, Cuts: []uint64{0, 0}}
 	for _, v := range []*View{older, joined} {
 		if c.forceView(v); c.viewID != v.ID() {
-			t.Fatalf("C is in %v", c.viewID)
+			t.Fatalf("C is in view %v, want the forced view", c.viewID)
 		}
 	}
 	if w.drive(memberC); c.rank < 0 || c.votesLost {
-		t.Fatalf("C is no member of %v, or does not vote there", c.viewID)
+		t.Fatalf("C is not a voting member of view %v", c.viewID)
 	}
 	if forgets {
 		c.initialVotes = votes{}
@@ -336,13 +342,13 @@ func returnAfterDiskLoss(t *testing.T, forgets bool) error {
 	w.suspectGone(memberC)
 	w.saved(memberC)
 	if (c.viewID.Number == 0) != forgets {
-		t.Fatalf("C is in %v", c.viewID)
+		t.Fatalf("C is in view %v, want view 0 if and only if the bug is injected", c.viewID)
 	}
 	return decideRival(t, w, 0)
 }
 
-// abandonView has C abandon a view whose successor is decided: C's newest configuration has none of its
-// other members, and C takes them for dead.
+// abandonView makes C abandon a view whose successor has been decided. C's newest configuration
+// contains none of the view's other members, and C suspects all of them.
 func abandonView(t *testing.T) (*world, *Core) {
 	t.Helper()
 	w := settledWorld(t, 5)
@@ -353,13 +359,13 @@ func abandonView(t *testing.T) (*world, *Core) {
 	w.apply(memberC)
 	c.SetSuspects([]fabric.MemberID{1, 2, 4, 5})
 	if w.drive(memberC); c.viewID.Number != 0 {
-		t.Fatalf("C is in %v", c.viewID)
+		t.Fatalf("C is in view %v, want view 0", c.viewID)
 	}
 	w.saved(memberC)
 	return w, c
 }
 
-// relearnAbandonedView is a schedule in which C hears again of a view that it abandoned.
+// relearnAbandonedView runs a schedule in which a peer reports the view that C has abandoned.
 func relearnAbandonedView(t *testing.T, forgets bool) error {
 	w, c := abandonView(t)
 	c.SetSuspects([]fabric.MemberID{1, 2, 4, 5, 104, 105})
@@ -370,7 +376,8 @@ func relearnAbandonedView(t *testing.T, forgets bool) error {
 	return decideRival(t, w, 1<<memberA|1<<memberB|1<<memberC)
 }
 
-// rejoinAbandonedView is a schedule in which C hears of that view from most of its voters, and goes back to it.
+// rejoinAbandonedView runs a schedule in which C returns to the view that it abandoned, because a
+// majority of the voters is still in it.
 func rejoinAbandonedView(t *testing.T, forgets bool) error {
 	w, c := abandonView(t)
 	w.configs = grow(w.configs, Config{Epoch: 3, Voters: []fabric.MemberID{2, 3, 4, 5}})
@@ -379,30 +386,31 @@ func rejoinAbandonedView(t *testing.T, forgets bool) error {
 	w.readRows(memberC, memberB, 3, 4)
 	w.learn(3, memberC)
 	if c.viewID != w.nodes[3].core.viewID || !c.returned {
-		t.Fatalf("C is in %v, and votes", c.viewID)
+		t.Fatalf("C is in view %v, want it back in the abandoned view without a vote", c.viewID)
 	}
 	c.returned = !forgets
 	w.saved(memberC)
 	return decideRival(t, w, 1<<memberA|1<<memberB|1<<memberC)
 }
 
-// TestReturningMemberDoesNotVoteTwice: V1 where members change between views of different origins.
+// Invariant V1 must hold when members move between views of different origins. Each schedule must
+// violate V1 if the member forgets its votes.
 func TestReturningMemberDoesNotVoteTwice(t *testing.T) {
 	for name, play := range map[string]func(*testing.T, bool) error{
-		"to a view 0": returnToViewZero, "to a view 0, with an older configuration on the way": returnAfterRestart, "to a view 0, without its disk": returnAfterDiskLoss,
-		"to a view that it gave up": relearnAbandonedView, "to the others in a view that it gave up": rejoinAbandonedView,
+		"view 0": returnToViewZero, "view 0 after replaying an older configuration": returnAfterRestart, "view 0 after losing its disk": returnAfterDiskLoss,
+		"abandoned view reported by one peer": relearnAbandonedView, "abandoned view confirmed by a majority": rejoinAbandonedView,
 	} {
 		if err := play(t, false); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		if err := play(t, true); !errors.Is(err, errV1) {
-			t.Errorf("%s, and has forgotten its votes: %v", name, err)
+			t.Errorf("%s, with forgotten votes: got %v, want a violation of V1", name, err)
 		}
 	}
 }
 
-// TestVoterFollowsPeerThatAbandonedView: one of two voters takes removed members for gone, and abandons the view, while
-// they run on. The other voter cannot go on there alone, and follows.
+// One of two remaining voters wrongly suspects the removed members and abandons the view. The other
+// voter cannot make progress alone and must abandon it too.
 func TestVoterFollowsPeerThatAbandonedView(t *testing.T) {
 	w := settledWorld(t, 5)
 	for _, n := range w.nodes {
@@ -413,15 +421,15 @@ func TestVoterFollowsPeerThatAbandonedView(t *testing.T) {
 	c := w.nodes[memberA].core
 	c.SetSuspects([]fabric.MemberID{3, 4, 5})
 	if w.drive(memberA); c.viewID.Number != 0 {
-		t.Fatalf("A is in %v", c.viewID)
+		t.Fatalf("A is in view %v, want view 0", c.viewID)
 	}
 	if w.settle(); w.err != nil {
 		t.Error(w.err)
 	}
 }
 
-// TestViewWithoutQuorumIsAbandonedImmediately: a member that hears of a view that already has no possible successor moves on at
-// once. Nobody is left whose row would make it look again.
+// A member that adopts a view without a quorum must abandon it immediately, because no peer is left
+// whose row would trigger another check.
 func TestViewWithoutQuorumIsAbandonedImmediately(t *testing.T) {
 	w := settledWorld(t, 3)
 	c := w.nodes[memberA].core
@@ -429,30 +437,30 @@ func TestViewWithoutQuorumIsAbandonedImmediately(t *testing.T) {
 	older := *c.view
 	c.SetSuspects([]fabric.MemberID{2, 3})
 	if err := c.SetConfig(Config{Epoch: 2, Voters: []fabric.MemberID{1}}); err != nil || c.viewID.Number != 0 {
-		t.Fatalf("A is in %v: %v", c.viewID, err)
+		t.Fatalf("A is in view %v with error %v, want view 0", c.viewID, err)
 	}
 	next := &View{Origin: 1, Number: 2, PreviousHash: older.hash(), Config: older.Config, Members: older.Members[1:], Since: []uint64{1, 1}, Cuts: []uint64{0, 0, 0}}
 	if c.forceView(next); c.abandoned != next.ID() || c.viewID != initialView(c.config).ID() {
-		t.Errorf("A is in %v, and has left %v", c.viewID, c.abandoned)
+		t.Errorf("A is in view %v and abandoned %v, want it to have abandoned the forced view for view 0", c.viewID, c.abandoned)
 	}
 }
 
-// TestUnrelatedViewIsNotTreatedAsSuccessor: a view of another origin that names this one as its predecessor does
-// not decide what belongs to this one.
+// A view whose origin or number does not follow the current view is not its successor, even if its
+// PreviousHash matches.
 func TestUnrelatedViewIsNotTreatedAsSuccessor(t *testing.T) {
 	w := settledWorld(t, 3)
 	c := w.nodes[memberA].core
 	for _, id := range []ViewID{{Origin: 1, Number: 5}, {Origin: 2, Number: 2}} {
 		v := &View{Origin: id.Origin, Number: id.Number, PreviousHash: c.viewID.Hash, Config: Config{Epoch: 2, Voters: c.config.Voters}, Members: c.view.Members, Since: []uint64{1, 1, 1}}
 		if c.forceView(v); c.viewID != v.ID() || c.rank >= 0 {
-			t.Errorf("A is in %v at %d", c.viewID, c.rank)
+			t.Errorf("A is in view %v with rank %d, want the forced view with rank -1", c.viewID, c.rank)
 		}
 	}
 }
 
-// TestMemberWithLostDiskDoesNotVoteInOtherOrigin: C accepts the second view of a group, loses its disk, and becomes a member of
-// an older group, where it votes from then on. It still must not vote in the newer one, whose views
-// its earlier instance can have known.
+// C accepts the second view of a group, loses its disk, and regains its vote by joining a view of
+// an older origin. It must still not vote in views of the newer origin, where its earlier instance
+// may have voted.
 func TestMemberWithLostDiskDoesNotVoteInOtherOrigin(t *testing.T) {
 	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{103, 104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
@@ -465,33 +473,33 @@ func TestMemberWithLostDiskDoesNotVoteInOtherOrigin(t *testing.T) {
 		t.Fatal(w.err)
 	}
 	w.budget = budget{ballots: 10, crashes: 1}
-	acceptUnnoticed(t, w, 1<<3|1<<4) // B and C accept A's view 2.2, which is decided by that
+	acceptUnnoticed(t, w, 1<<3|1<<4) // B and C accept A's view 2.2, which decides it.
 	w.nodes[memberC].disk = nil
 	w.crash(memberC, false)
 	c := w.nodes[memberC].core
 	if c.mayVote() {
-		t.Fatal("C votes without its disk")
+		t.Fatal("C votes after losing its disk")
 	}
-	// The older group has not heard of the newer one, and takes C in.
+	// The older group does not know about the newer one, and admits C.
 	cfg := Config{Epoch: 1, Voters: []fabric.MemberID{3, 103, 104}}
 	older := &View{Origin: 1, Number: 2, Config: cfg, Members: instances(Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{1, 1}}
 	joined := &View{Origin: 1, Number: 3, PreviousHash: older.hash(), Config: cfg, Members: instances(c.self, Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{3, 1, 1}, Cuts: []uint64{0, 0}}
 	for _, v := range []*View{older, joined} {
 		if c.forceView(v); c.viewID != v.ID() {
-			t.Fatalf("C is in %v", c.viewID)
+			t.Fatalf("C is in view %v, want the forced view", c.viewID)
 		}
 	}
 	w.drive(memberC)
 	w.saved(memberC)
-	// D tells it of the newer group's view, of which it is no member any more.
+	// D reports the newer group's view, which does not contain C's current instance.
 	w.readRows(memberC, memberA, memberB, 3, 4)
 	w.learn(3, memberC)
 	w.saved(memberC)
 	if c.viewID != w.nodes[3].core.viewID || c.rank >= 0 {
-		t.Fatalf("C is in %v at %d", c.viewID, c.rank)
+		t.Fatalf("C is in view %v with rank %d, want D's view with rank -1", c.viewID, c.rank)
 	}
 	if c.mayVote() {
-		t.Errorf("C votes in %v", c.viewID)
+		t.Errorf("C votes in view %v, where it may have voted before", c.viewID)
 	}
 	if err := decideRival(t, w, 1<<memberA|1<<memberB|1<<memberC); err != nil {
 		t.Fatal(err)

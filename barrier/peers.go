@@ -8,24 +8,26 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// peer is what is known of another member.
+// peer holds this member's knowledge of another member.
 type peer struct {
 	id       fabric.MemberID
 	instance Instance
-	row      *section // newest one, nil: none yet
-	spare    *section // memory for the next row, or nil
-	value    *View    // of row, parsed; nil if it has none, or shows another view
+	row      *section // newest row, or nil if there is none
+	spare    *section // storage to reuse for the next row, or nil
+	value    *View    // accepted value in row, or nil if row has none or is for another view
 	progress uint64   // see PeerProgress
 }
 
-// HasRow reports whether a peer's section equals the newest one that is known, byte by byte. Row
-// would change nothing then.
+// HasRow reports whether raw is byte for byte equal to the peer's newest known section, in which
+// case calling Row would have no effect.
 func (c *Core) HasRow(from fabric.MemberID, incarnation uint64, raw *fabric.Section) bool {
 	p := c.peer(from)
 	return p != nil && p.row != nil && p.instance.Incarnation == incarnation && raw.Version == sectionVersion && bytes.Equal(p.row.raw, raw.Value)
 }
 
-// Row takes the section of a peer's newest row. It is copied.
+// Row processes this package's section of a peer's newest row, and keeps no reference to raw. It
+// ignores rows of older instances. It returns an error if the peer is unknown or the section is
+// malformed or inconsistent.
 func (c *Core) Row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
 	p := c.peer(from)
 	if p == nil {
@@ -67,7 +69,8 @@ func (c *Core) Row(from fabric.MemberID, incarnation uint64, raw *fabric.Section
 	return nil
 }
 
-// ForgetRow drops a peer's row: the next one is of another process, even if its incarnation is lower.
+// ForgetRow discards a peer's row, so that its next row is accepted even if it has a lower
+// incarnation.
 func (c *Core) ForgetRow(id fabric.MemberID) {
 	if p := c.peer(id); p != nil {
 		p.instance, p.row, p.value = Instance{}, nil, nil
@@ -75,8 +78,8 @@ func (c *Core) ForgetRow(id fabric.MemberID) {
 	}
 }
 
-// checkRow validates a row against the view and parses its value. It does nothing while the row
-// shows another view.
+// checkRow validates a peer's row against the current view and parses its accepted value. It does
+// nothing if the row is for another view.
 func (c *Core) checkRow(p *peer) (err error) {
 	if p.row == nil || p.row.view != c.viewID {
 		return nil
@@ -85,13 +88,13 @@ func (c *Core) checkRow(p *peer) (err error) {
 		return fmt.Errorf("%w: %v: lists of length %d and %d in a view with %d members", ErrRow, p.instance, n, len(p.row.cut), len(c.view.Members))
 	}
 	if known := c.highestRound(p); p.row.promised.round > known && p.row.promised.round-known > maxRoundSkip {
-		return fmt.Errorf("%w: %v: round %d is too far above the others, at %d", ErrRow, p.instance, p.row.promised.round, known)
+		return fmt.Errorf("%w: %v: round %d is too far above the highest other round, %d", ErrRow, p.instance, p.row.promised.round, known)
 	}
 	if p.row.is(flagMember) != c.view.contains(p.instance) {
-		return fmt.Errorf("%w: %v claims membership of %v: %v, which is wrong", ErrRow, p.instance, c.viewID, p.row.is(flagMember))
+		return fmt.Errorf("%w: %v: incorrect membership flag for view %v: %v", ErrRow, p.instance, c.viewID, p.row.is(flagMember))
 	}
 	if p.row.is(flagMember) != (len(p.row.received) > 0) {
-		return fmt.Errorf("%w: %v: a member's row has to say what it received", ErrRow, p.instance)
+		return fmt.Errorf("%w: %v: the row of a view member must list the frames received", ErrRow, p.instance)
 	}
 	if p.value == nil && p.row.is(flagValue) {
 		p.value, err = parseValue(p.row.value, c.view)
@@ -108,8 +111,8 @@ func (c *Core) peer(id fabric.MemberID) *peer {
 	return nil
 }
 
-// updatePeers keeps a peer for each other member of three configurations: the view's, this member's
-// newest one, and that of the view that it has accepted. All of them take part in decisions.
+// updatePeers keeps one peer for every other member of the view's configuration, the newest
+// configuration, and the configuration of the accepted value. All three take part in decisions.
 func (c *Core) updatePeers() {
 	was := c.peers
 	c.peers, c.peerIDs = nil, nil
@@ -137,8 +140,8 @@ func (c *Core) updatePeers() {
 	c.peersRevision++
 }
 
-// memberRow is the newest row of the i-th member of the view, nil if it is of another instance or
-// another view.
+// memberRow returns the newest row of the i-th member of the view, or nil if that row is from
+// another instance or for another view.
 func (c *Core) memberRow(i int) *section {
 	if p := c.memberPeers[i]; p != nil && p.row != nil && p.instance == c.view.Members[i] && p.row.view == c.viewID {
 		return p.row
@@ -146,7 +149,7 @@ func (c *Core) memberRow(i int) *section {
 	return nil
 }
 
-// rowOf is a peer's newest row, nil if it shows another view.
+// rowOf returns the newest row of the member id, or nil if there is none for the current view.
 func (c *Core) rowOf(id fabric.MemberID) *section {
 	if p := c.peer(id); p != nil {
 		return c.currentRow(p)
@@ -154,7 +157,7 @@ func (c *Core) rowOf(id fabric.MemberID) *section {
 	return nil
 }
 
-// currentRow is p's newest row, nil if it shows another view.
+// currentRow returns the newest row of p, or nil if there is none for the current view.
 func (c *Core) currentRow(p *peer) *section {
 	if p.row != nil && p.row.view == c.viewID {
 		return p.row

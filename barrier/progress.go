@@ -7,19 +7,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Questions of callers that watch whether the group makes progress, and who prevents it.
+// This file contains the queries with which a caller monitors whether the group is making progress,
+// and finds the members that block it.
 
-// Progress counts the visible steps of the view change, ballots of others included. While it rises
-// the change goes on.
+// Progress returns a counter of the observed steps of the view change, including those of other
+// members' ballots. As long as it increases, the view change has not stalled.
 func (c *Core) Progress() uint64 { return c.progress }
 
-// Revision rises whenever the answers of WantsChange, Ballot, KnowsView, Hears, Forwards or
-// Relays may have changed.
+// Revision returns a counter that increases whenever the result of WantsChange, Ballot, KnowsView,
+// Hears, Forwards or Relays may have changed.
 func (c *Core) Revision() uint64 { return c.revision }
 
-// PeerProgress counts the rows in which a member showed that it received further frames, or
-// something new of its view or votes. What it sends and promises does not count: a member that
-// receives nothing can do that for ever.
+// PeerProgress returns the number of rows in which a member reported new received frames, or a
+// change to its view or votes. Sending and promising do not count, because a member that receives
+// nothing can keep doing both.
 func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 	if p := c.peer(id); p != nil {
 		return p.progress
@@ -27,7 +28,8 @@ func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 	return 0
 }
 
-// PeerHeartbeat is how often a member publishes its row at least, as it says itself; 0: unknown.
+// PeerHeartbeat returns the heartbeat interval that a member announces in its row, or zero if it is
+// unknown.
 func (c *Core) PeerHeartbeat(id fabric.MemberID) time.Duration {
 	if p := c.peer(id); p != nil && p.row != nil {
 		return time.Duration(p.row.heartbeat) * time.Microsecond
@@ -35,25 +37,27 @@ func (c *Core) PeerHeartbeat(id fabric.MemberID) time.Duration {
 	return 0
 }
 
-// KnowsView reports whether a member's row shows the view that is known here.
+// KnowsView reports whether a member's row shows the current view. It is always true for this
+// member.
 func (c *Core) KnowsView(id fabric.MemberID) bool {
 	return id == c.self.Member || c.rowOf(id) != nil
 }
 
-// Behind reports whether a member's row shows an older view than the one known here. If that lasts
-// longer than rows need to tell it, send it the view (AppendView).
+// Behind reports whether a member's row shows an older view than the current one. If that lasts
+// longer than an exchange of rows, the caller should send it the view (see AppendView and Learn).
 func (c *Core) Behind(id fabric.MemberID) bool {
 	p := c.peer(id)
 	return p != nil && p.row != nil && c.viewID.Replaces(p.row.view)
 }
 
-// Hears reports whether a member says that it hears another one directly.
+// Hears reports whether the row of member shows that it receives directly from id.
 func (c *Core) Hears(member, id fabric.MemberID) bool {
 	p := c.peer(member)
 	return p != nil && p.row != nil && p.row.view == c.viewID && p.row.hears.has(c.configIndex(id))
 }
 
-// Ballot returns the owner of the highest known ballot of the view; on is false if there is none.
+// Ballot returns the owner of the highest known ballot in the current view. on is false if there is
+// no ballot.
 func (c *Core) Ballot() (owner fabric.MemberID, on bool) {
 	b := c.highestBallot()
 	return b.owner, b != ballot{}
@@ -69,8 +73,8 @@ func (c *Core) highestBallot() ballot {
 	return best
 }
 
-// Voters are the voters of the newest known configuration, both halves of a joint one. The next
-// view is made of them.
+// Voters returns the voters of the newest known configuration, including both halves of a joint
+// configuration. The members of the next view are chosen from them.
 func (c *Core) Voters() (ids []fabric.MemberID) {
 	cfg := c.newestConfig()
 	for _, id := range cfg.ids() {
@@ -81,22 +85,24 @@ func (c *Core) Voters() (ids []fabric.MemberID) {
 	return ids
 }
 
-// Peers are all other members of the view's configuration and of the newest one: the members that
-// the newest one leaves out are needed until a view with it is in force. Do not modify the list.
+// Peers returns all other members of the view's configuration, of the newest configuration and of
+// an accepted view. Removed members remain in the list until a view without them is installed. The
+// caller must not modify the list.
 func (c *Core) Peers() []fabric.MemberID { return c.peerIDs }
 
-// PeersRevision rises when Peers or Config change.
+// PeersRevision returns a counter that increases when the result of Peers or Config changes.
 func (c *Core) PeersRevision() uint64 { return c.peersRevision }
 
-// Config is the newest known configuration.
+// Config returns a copy of the newest known configuration.
 func (c *Core) Config() Config { return c.newestConfig().sorted() }
 
-// Blocks reports whether others wait for a member: for its promise, for it to receive frames that
-// are here, or for its vote in a ballot. A member that is heard and blocks for long is stuck.
+// Blocks reports whether the group is waiting for a member to make a promise, to receive frames
+// that this member has, or to vote in a ballot. A member that keeps sending heartbeats but blocks
+// for a long time is stuck.
 func (c *Core) Blocks(id fabric.MemberID) bool { return c.blocks(id, c.rowOf(id), c.highestBallot()) }
 
-// Lags reports whether another member's row shows fewer frames of the k-th member of the view than
-// are here, and how many it shows.
+// Lags reports whether the member id has received fewer frames from the k-th member of the view
+// than this member has. If so, it also returns the count from that member's row.
 func (c *Core) Lags(id fabric.MemberID, k int) (received uint64, lags bool) {
 	i, member := c.view.rankOf(id)
 	if !member || c.rank < 0 || c.wedged {
@@ -109,7 +115,7 @@ func (c *Core) Lags(id fabric.MemberID, k int) (received uint64, lags bool) {
 	return r.received[k], true
 }
 
-// AnyBlocks reports whether Blocks is true of any peer.
+// AnyBlocks reports whether Blocks is true for any peer.
 func (c *Core) AnyBlocks() bool {
 	best := c.highestBallot()
 	return slices.ContainsFunc(c.peers, func(p *peer) bool { return c.blocks(p.id, c.currentRow(p), best) })
@@ -136,7 +142,7 @@ func (c *Core) blocks(id fabric.MemberID, r *section, best ballot) bool {
 	return false
 }
 
-// lacksCut reports whether a member's row lacks frames of the cut.
+// lacksCut reports whether r shows that its owner is missing frames of the cut.
 func (c *Core) lacksCut(r *section) bool {
 	for k, n := range r.received {
 		if n < c.cut[k] {
@@ -146,8 +152,8 @@ func (c *Core) lacksCut(r *section) bool {
 	return false
 }
 
-// MissingFromCut is how many frames of the promised ballot's cut a member's row lacks. known is
-// false if there is no cut, or if the member has not promised the ballot.
+// MissingFromCut returns the number of frames in the promised ballot's cut that a member has not
+// received. known is false if there is no cut yet or the member has not promised the ballot.
 func (c *Core) MissingFromCut(id fabric.MemberID) (lacks uint64, known bool) {
 	r := c.rowOf(id)
 	if c.cut == nil || r == nil || !r.is(flagMember) || r.promised != c.votes.promised {
@@ -159,7 +165,7 @@ func (c *Core) MissingFromCut(id fabric.MemberID) (lacks uint64, known bool) {
 	return lacks, true
 }
 
-// isProposed reports whether anybody has accepted a value in that ballot.
+// isProposed reports whether any member is known to have accepted a value in ballot b.
 func (c *Core) isProposed(b ballot) bool {
 	return c.votes.accepted == b || slices.ContainsFunc(c.peers, func(p *peer) bool {
 		r := c.currentRow(p)
@@ -167,8 +173,8 @@ func (c *Core) isProposed(b ballot) bool {
 	})
 }
 
-// showsProgress reports whether the owner of s has received further frames since old, or has news
-// of its view or votes.
+// showsProgress reports whether the owner of s has received more frames, or changed its view or
+// votes, since old.
 func (s *section) showsProgress(old *section) bool {
 	return s.showsViewChange(old) || !slices.Equal(s.received, old.received)
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// walk does random actions. In every other world it picks possible ones. In the others it picks
-// any, so most of them have no effect, and frames and rows stay under way for long.
+// walk performs random actions. One seed in four uses walkWeighted, which looks for actions that
+// are possible. The others use walkUniform, in which most actions have no effect, so that frames
+// and rows stay in flight for a long time.
 func (w *world) walk(r *rand.Rand, seed uint64) {
 	if seed%4 > 0 {
 		w.walkUniform(r, 300*len(w.nodes))
@@ -53,8 +54,8 @@ func (w *world) walkUniform(r *rand.Rand, steps int) {
 	}
 }
 
-// walkWeighted draws how often each kind of action happens, and which pairs of members are slow. Worlds
-// that are all alike find the same faults.
+// walkWeighted randomizes the frequency of each kind of action and the set of slow links, because
+// schedules drawn from a single distribution tend to find the same bugs.
 func (w *world) walkWeighted(r *rand.Rand, steps int) {
 	n := len(w.nodes)
 	kinds := []func(i, j int) bool{
@@ -95,7 +96,8 @@ func (w *world) walkWeighted(r *rand.Rand, steps int) {
 	}
 }
 
-// pause lets time pass: mostly little, now and then more than a lease. Clocks are also set back. Most promises reach ahead.
+// pause advances member i's clock, usually by a little and occasionally by more than
+// ReservationLength, and sometimes sets it back. It then makes a promise, usually with lookahead.
 func (w *world) pause(r *rand.Rand, i int) bool {
 	d := time.Duration(r.Int64N(reservationNanos >> (4 * r.IntN(6)) * 2))
 	if r.IntN(16) == 0 {
@@ -104,7 +106,7 @@ func (w *world) pause(r *rand.Rand, i int) bool {
 	return w.promise(i, d, time.Duration(r.IntN(3))*MaxLookahead*2/3)
 }
 
-// disturb does what a walk does rarely.
+// disturb performs one of the rare actions: a configuration change, a proposal or a crash.
 func (w *world) disturb(r *rand.Rand, i int) {
 	switch x := r.IntN(11); {
 	case x == 10:
@@ -118,7 +120,8 @@ func (w *world) disturb(r *rand.Rand, i int) {
 	}
 }
 
-// settle lets everything arrive, and members propose in turns, until nothing changes any more (V2).
+// settle delivers all traffic and lets members propose in turn until the group is stable. It
+// reports a violation of V2 if that does not happen.
 func (w *world) settle() {
 	w.budget.ballots, w.budget.frames, w.budget.crashes = 1000, 0, 0
 	for turn := range 20 * len(w.nodes) {
@@ -134,7 +137,7 @@ func (w *world) settle() {
 	w.fail(errV2, "%v", w.describe())
 }
 
-// stepAll does each possible action once.
+// stepAll performs each possible action once, and reports whether any had an effect.
 func (w *world) stepAll() (any bool) {
 	for i := range w.nodes {
 		if w.gone.has(i) {
@@ -155,7 +158,8 @@ func (w *world) stepAll() (any bool) {
 	return any
 }
 
-// settled reports whether all voters are members of one view and have the same frames.
+// settled reports whether all voters are members of the same view and have delivered the same
+// frames.
 func (w *world) settled() bool {
 	cfg := w.configs[len(w.configs)-1]
 	var first *node
@@ -184,17 +188,16 @@ func (w *world) settled() bool {
 func (w *world) describe() (s []string) {
 	for _, n := range w.nodes {
 		c := n.core
-		s = append(s, fmt.Sprintf("%v in %v at %d, wedged %v, promised %v, accepted %v, out %b, %d late, %d held, %d told", c.self, c.viewID, c.rank, c.wedged, c.votes.promised, c.votes.accepted, c.excluded, len(n.parked), len(n.held), len(n.delivered)))
+		s = append(s, fmt.Sprintf("%v in view %v with rank %d, wedged %v, promised %v, accepted %v, excluded %b, %d parked, %d held, %d delivered", c.self, c.viewID, c.rank, c.wedged, c.votes.promised, c.votes.accepted, c.excluded, len(n.parked), len(n.held), len(n.delivered)))
 	}
 	return s
 }
 
 var (
-	worlds     = flag.Int("worlds", 400, "random worlds of each size in TestRandomWorlds")
-	firstWorld = flag.Uint64("world", 1, "seed of the first of them")
+	worlds     = flag.Int("worlds", 400, "number of random schedules for each group size")
+	firstWorld = flag.Uint64("world", 1, "seed of the first random schedule")
 )
 
-// TestRandomSchedulesKeepInvariants: the invariants hold, whatever happens.
 func TestRandomSchedulesKeepInvariants(t *testing.T) {
 	for _, n := range []int{3, 4, 5, 7} {
 		views, all, frames := uint64(0), 0, 0
@@ -216,6 +219,6 @@ func TestRandomSchedulesKeepInvariants(t *testing.T) {
 				frames += len(e.delivered)
 			}
 		}
-		t.Logf("%d members, %d worlds: %d views, up to %d in one; %d frames of views that ended", n, *worlds, all, views, frames)
+		t.Logf("%d members, %d schedules: %d views, highest number %d; %d frames delivered in completed views", n, *worlds, all, views, frames)
 	}
 }

@@ -8,21 +8,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// treeEdge says that what origin sends is forwarded to to. Both are indexes among the sorted ids of
-// the configuration.
+// treeEdge means that traffic from the member origin is forwarded to the member to. Both are
+// indexes into the sorted IDs of the configuration.
 type treeEdge struct{ origin, to int }
 
-// treeEdges lists what the me-th member forwards. hears[i] says whom the i-th member hears
-// directly, as its newest row shows (0 if there is none).
+// treeEdges returns the traffic that the member with index me must forward. hears[i] is the set of
+// members from which member i receives directly according to its newest row, or empty if there is
+// no row.
 //
-// What a member j sends spreads along a tree. A member i that does not hear j itself gets j's rows
-// and frames from one member: of those that it hears, the one nearest to j, and of several the
-// first. Once all members have the same rows, everybody that can be reached from j gets what j
-// sends from exactly one member, over the fewest hops possible, with at most n-2 relays. Until then
-// something may arrive twice or not at all; versions and sequence numbers tell.
+// The traffic of each member j spreads along a tree. A member i that does not hear j directly
+// receives j's rows and frames from the neighbor that is closest to j, with ties going to the
+// lowest index. Once all members have the same rows, every member reachable from j receives its
+// traffic exactly once, over a shortest path of at most n-2 relays. Until then traffic may be
+// duplicated or lost, which row versions and sequence numbers reveal.
 //
-// This needs only the rows of members on the way. Each row says whom its owner hears, and nothing
-// of distances: those would outlive the links that they count.
+// The computation needs only the rows of the members on the path. Rows list neighbors instead of
+// distances, because published distances would outlive the links that they were computed from.
 func treeEdges(me int, hears []set) (edges []treeEdge) {
 	n := len(hears)
 	for origin := range n {
@@ -31,7 +32,7 @@ func treeEdges(me int, hears []set) (edges []treeEdge) {
 		}
 		hops := distances(origin, hears)
 		if hops[me] < 1 {
-			continue // it does not come here
+			continue // The origin's traffic does not reach this member.
 		}
 		for to := range n {
 			if to != me && to != origin && !hears[to].has(origin) && forwarderOf(to, hears, hops) == me {
@@ -42,7 +43,7 @@ func treeEdges(me int, hears []set) (edges []treeEdge) {
 	return edges
 }
 
-// forwarderOf is the member that forwards to member to, -1 if there is none.
+// forwarderOf returns the member that forwards to the member to, or -1 if there is none.
 func forwarderOf(to int, hears []set, hops []int) int {
 	best := -1
 	for k := range hears {
@@ -53,7 +54,7 @@ func forwarderOf(to int, hears []set, hops []int) int {
 	return best
 }
 
-// distances are the hops from a member to each other one, -1 where no links lead there.
+// distances returns the number of hops from origin to each member, or -1 for unreachable members.
 func distances(origin int, hears []set) []int {
 	d := make([]int, len(hears))
 	for i := range d {
@@ -81,7 +82,9 @@ func distances(origin int, hears []set) []int {
 	}
 }
 
-// Forwards lists whose rows and frames this member forwards to whom; see treeEdges.
+// Forwards returns the rows and frames that this member must forward, as pairs of origin and
+// destination. Each member's traffic is forwarded along a shortest-path tree. The caller must not
+// modify the result.
 func (c *Core) Forwards() []Forward {
 	if c.forwardsAt != c.revision {
 		c.forwards, c.forwardsAt, c.partlyCut = nil, c.revision, false
@@ -95,11 +98,11 @@ func (c *Core) Forwards() []Forward {
 	return c.forwards
 }
 
-// Forward says that what Origin sends is forwarded to To.
+// Forward means that traffic from Origin is forwarded to To.
 type Forward struct{ Origin, To fabric.MemberID }
 
-// Linked reports whether this member and another one hear each other directly. If there is no row
-// of the other one in this view, being heard is taken for granted.
+// Linked reports whether this member and id receive directly from each other. If there is no row of
+// id for the current view, it assumes that id receives from this member.
 func (c *Core) Linked(id fabric.MemberID) bool {
 	if !slices.Contains(c.hears, id) {
 		return false
@@ -108,12 +111,13 @@ func (c *Core) Linked(id fabric.MemberID) bool {
 	return me < 0 || r == nil || r.hears.has(me)
 }
 
-// Relays lists the members through which another one can be reached, the nearest to it first. These
-// are members linked with this one from which links lead there without coming back here. Do not
-// modify the list.
+// Relays returns the members through which the member to can be reached, closest to it first. Each
+// is linked with this member and has a path to the destination that does not pass through this
+// member. The caller must not modify the list.
 //
-// The row of a member that is not heard may be old, so it does not contradict what others say of
-// their links with it. Whoever is asked to forward to it knows better.
+// The row of a member that is not heard directly may be stale, so it cannot contradict what other
+// members report about their links with it. The relay that is asked to forward has more recent
+// information.
 func (c *Core) Relays(to fabric.MemberID) []fabric.MemberID {
 	me, end := c.configIndex(c.self.Member), c.configIndex(to)
 	if me < 0 || end < 0 || me == end {
@@ -155,15 +159,16 @@ func (c *Core) findRelays(me, end int) (relays []fabric.MemberID) {
 	return relays
 }
 
-// PartlyCut reports whether some links are missing: two members do not hear each other, and others
-// hear both. Then a row that changes the result of Forwards has to be sent to all members that can
-// be reached, by everybody once, since trees made of older rows may not lead everywhere.
+// PartlyCut reports whether there is a partial partition, in which two members that are otherwise
+// connected do not hear each other. In that case every member must flood a row that changes the
+// result of Forwards to all reachable members once, because trees built from older rows may not
+// reach everyone.
 func (c *Core) PartlyCut() bool {
 	c.Forwards()
 	return c.partlyCut
 }
 
-// ownEdges is what this member forwards.
+// ownEdges returns the tree edges that this member forwards.
 func (c *Core) ownEdges() []treeEdge {
 	me := c.configIndex(c.self.Member)
 	if me < 0 {
@@ -172,7 +177,7 @@ func (c *Core) ownEdges() []treeEdge {
 	return treeEdges(me, c.links(me))
 }
 
-// links says for each member whom it hears and is heard by.
+// links returns, for each member, the set of members with which it has a link in both directions.
 func (c *Core) links(me int) []set {
 	hears := make([]set, len(c.configIDs))
 	for i, id := range c.configIDs {
@@ -184,7 +189,7 @@ func (c *Core) links(me int) []set {
 	}
 	for i := range hears {
 		for j := range hears {
-			if hears[i].has(j) && !hears[j].has(i) { // acks could not come back: the link is of no use
+			if hears[i].has(j) && !hears[j].has(i) { // A one-way link is useless because acks cannot return.
 				hears[i] &^= 1 << j
 			}
 		}
@@ -192,7 +197,8 @@ func (c *Core) links(me int) []set {
 	return hears
 }
 
-// anyLinkMissing reports whether two members that are heard by anybody do not hear each other.
+// anyLinkMissing reports whether two members that each have some link are not linked with each
+// other.
 func anyLinkMissing(hears []set) bool {
 	heard := set(0)
 	for _, h := range hears {

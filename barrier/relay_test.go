@@ -8,8 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// simulateForwarding forwards what each member sends until nothing changes. hops[j][i] is the number of links
-// from j to i, -1 if nothing arrived; times is how often it arrived.
+// simulateForwarding applies a forwarding rule until nothing changes. hops[j][i] is the number of
+// links over which j's traffic reached i, or -1 if it did not arrive. times[j][i] is the number of
+// copies that arrived.
 func simulateForwarding(hears []set, relays func(int, []set) []treeEdge) (hops [][]int, times [][]int) {
 	n := len(hears)
 	hops, times = make([][]int, n), make([][]int, n)
@@ -53,22 +54,22 @@ func row(heard ...int) (s set) {
 	return s
 }
 
-// TestForwardingCoversPartialPartitions: in the partitions of the literature everybody gets what everybody sends, exactly
-// once, as long as links lead there.
+// In well-known partial partitions, every member must receive each reachable member's traffic
+// exactly once.
 func TestForwardingCoversPartialPartitions(t *testing.T) {
 	for name, c := range map[string]struct {
 		hears []set
-		most  int // hops
+		most  int // length of the longest path
 	}{
-		"all hear all":                  {[]set{row(1, 2), row(0, 2), row(0, 1)}, 1},
-		"one link is cut":               {[]set{row(2), row(2), row(0, 1)}, 2},
-		"one direction of it is cut":    {[]set{row(1, 2), row(2), row(0, 1)}, 2},
-		"chain of four":                 {[]set{row(1), row(0, 2), row(1, 3), row(2)}, 3},
-		"hub of five":                   {[]set{row(1, 2, 3, 4), row(0), row(0), row(0), row(0)}, 2},
-		"two and two by a bridge":       {[]set{row(1, 4), row(0, 4), row(3, 4), row(2, 4), row(0, 1, 2, 3)}, 2},
-		"a ring that hears one way":     {[]set{row(3), row(0), row(1), row(2)}, 3},
-		"two bridges, the first one":    {[]set{row(2, 3), row(2, 3), row(0, 1, 3), row(0, 1, 2)}, 2},
-		"hears nobody, and is heard by": {[]set{row(), row(0, 2), row(0, 1)}, 2},
+		"fully connected":                {[]set{row(1, 2), row(0, 2), row(0, 1)}, 1},
+		"one link is cut":                {[]set{row(2), row(2), row(0, 1)}, 2},
+		"one direction of a link is cut": {[]set{row(1, 2), row(2), row(0, 1)}, 2},
+		"chain of four":                  {[]set{row(1), row(0, 2), row(1, 3), row(2)}, 3},
+		"hub of five":                    {[]set{row(1, 2, 3, 4), row(0), row(0), row(0), row(0)}, 2},
+		"two pairs joined by a bridge":   {[]set{row(1, 4), row(0, 4), row(3, 4), row(2, 4), row(0, 1, 2, 3)}, 2},
+		"one-way ring":                   {[]set{row(3), row(0), row(1), row(2)}, 3},
+		"two possible bridges":           {[]set{row(2, 3), row(2, 3), row(0, 1, 3), row(0, 1, 2)}, 2},
+		"member that can only send":      {[]set{row(), row(0, 2), row(0, 1)}, 2},
 	} {
 		hops, times := simulateForwarding(c.hears, treeEdges)
 		most := 0
@@ -77,10 +78,10 @@ func TestForwardingCoversPartialPartitions(t *testing.T) {
 			for i := range c.hears {
 				most = max(most, hops[j][i])
 				if hops[j][i] != near[i] {
-					t.Errorf("%s: from %d to %d over %d links, the shortest way is %d", name, j, i, hops[j][i], near[i])
+					t.Errorf("%s: traffic from %d to %d took %d hops, want %d", name, j, i, hops[j][i], near[i])
 				}
 				if want := min(1, max(0, near[i])); times[j][i] != want {
-					t.Errorf("%s: what %d sends comes to %d %d times, want %d", name, j, i, times[j][i], want)
+					t.Errorf("%s: traffic from %d reached %d %d times, want %d", name, j, i, times[j][i], want)
 				}
 			}
 		}
@@ -90,8 +91,7 @@ func TestForwardingCoversPartialPartitions(t *testing.T) {
 	}
 }
 
-// TestForwardingDeliversOnceOverShortestPath: whoever hears whom, everybody that can be reached gets everything once,
-// over the fewest links.
+// This test covers every directed graph of four members, and random graphs of up to MaxMembers.
 func TestForwardingDeliversOnceOverShortestPath(t *testing.T) {
 	check := func(hears []set) bool {
 		hops, times := simulateForwarding(hears, treeEdges)
@@ -106,7 +106,7 @@ func TestForwardingDeliversOnceOverShortestPath(t *testing.T) {
 		return true
 	}
 	all := 0
-	for x := range uint64(1 << 12) { // each pair of four members, in each direction
+	for x := range uint64(1 << 12) { // One bit for each ordered pair of four members.
 		hears, bit := make([]set, 4), 0
 		for i := range hears {
 			for j := range hears {
@@ -137,7 +137,6 @@ func TestForwardingDeliversOnceOverShortestPath(t *testing.T) {
 	t.Logf("%d graphs", all)
 }
 
-// TestCoreDerivesForwardingFromRows: a member forwards what the rows that it has make its part.
 func TestCoreDerivesForwardingFromRows(t *testing.T) {
 	w := settledWorld(t, 4)
 	heard := [][]fabric.MemberID{{2}, {1, 3}, {2, 4, 3, 99}, {3}} // a chain
@@ -149,19 +148,19 @@ func TestCoreDerivesForwardingFromRows(t *testing.T) {
 	}
 	for i, want := range [][]treeEdge{nil, {{0, 2}, {2, 0}, {3, 0}}, {{0, 3}, {1, 3}, {3, 1}}, nil} {
 		if got := w.nodes[i].core.ownEdges(); !slices.Equal(got, want) {
-			t.Errorf("%c passes on %v, want %v", 'A'+i, got, want)
+			t.Errorf("%c forwards %v, want %v", 'A'+i, got, want)
 		}
 	}
-	_ = w.nodes[memberB].core.Row(1, w.nodes[memberA].core.self.Incarnation+50, &fabric.Section{}) // is refused
+	_ = w.nodes[memberB].core.Row(1, w.nodes[memberA].core.self.Incarnation+50, &fabric.Section{}) // This row is rejected.
 	if got := w.nodes[memberB].core.ownEdges(); len(got) != 3 {
-		t.Errorf("after a bad row: %v", got)
+		t.Errorf("after a malformed row, B forwards %v, want the same 3 edges", got)
 	}
 }
 
-// TestRejectedForwardingRulesFail: rules that were not chosen, and what they break.
+// This negative control shows how two simpler forwarding rules fail.
 func TestRejectedForwardingRulesFail(t *testing.T) {
 	chain := []set{row(1), row(0, 2), row(1, 3), row(2)}
-	neighbours := func(me int, hears []set) (relays []treeEdge) { // the first common neighbour only
+	neighbours := func(me int, hears []set) (relays []treeEdge) { // Forward only the traffic of direct neighbors.
 		for of := range hears {
 			for to := range hears {
 				if of != me && to != me && of != to && hears[me].has(of) && hears[to].has(me) && !hears[to].has(of) {
@@ -172,7 +171,7 @@ func TestRejectedForwardingRulesFail(t *testing.T) {
 		return relays
 	}
 	if hops, _ := simulateForwarding(chain, neighbours); hops[0][3] >= 0 {
-		t.Error("relays of neighbours only reach the end of a chain")
+		t.Error("forwarding only for neighbors unexpectedly reached the end of the chain")
 	}
 	flood := func(me int, hears []set) (relays []treeEdge) {
 		for of := range hears {
@@ -186,6 +185,6 @@ func TestRejectedForwardingRulesFail(t *testing.T) {
 	}
 	_, times := simulateForwarding([]set{row(1, 2, 3), row(0, 2, 3), row(0, 1, 3), row(0, 1, 2)}, flood)
 	if times[0][1] < 2 {
-		t.Error("flooding sends nothing twice")
+		t.Error("flooding unexpectedly produced no duplicates")
 	}
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// inventView has a member tell another one of a view that nobody decided, with content that may stop
-// it for good: the last number, a configuration of its own, instances that do not exist.
+// inventView makes the Byzantine member report a view that was never decided. The view has contents
+// that could block the receiver forever, such as the maximum view number, a fabricated
+// configuration or nonexistent instances.
 func (w *replacingWorld) inventView(r *rand.Rand, byzantine, to int) {
 	c := w.nodes[to].core
 	pick := func(n uint64) uint64 { return [...]uint64{n, n, n + 1, n + maxMissedViews, math.MaxUint64}[r.IntN(5)] }
@@ -43,8 +44,8 @@ func (w *replacingWorld) inventView(r *rand.Rand, byzantine, to int) {
 	w.drive(to)
 }
 
-// votesFalsely has a member show another one a row that may be wrong in everything that it says of
-// views.
+// votesFalsely makes the Byzantine member send a row in which any field related to view changes may
+// be false.
 func (w *replacingWorld) votesFalsely(r *rand.Rand, byzantine, to int) {
 	from := w.nodes[byzantine].core
 	raw, _ := fabric.FindSection([]byte(w.nodes[byzantine].row), fabric.SectionBarrier)
@@ -59,8 +60,8 @@ func (w *replacingWorld) votesFalsely(r *rand.Rand, byzantine, to int) {
 	w.drive(to)
 }
 
-// TestViewsRecoverAfterByzantineMemberIsRemoved: whatever a member says, and whomever the others hear meanwhile, they get a
-// view again once it has been removed.
+// Once a Byzantine member is removed, the others must agree on a view again, whatever it sent and
+// however they were partitioned.
 func TestViewsRecoverAfterByzantineMemberIsRemoved(t *testing.T) {
 	misled := 0
 	for seed := range uint64(*worlds) / 2 {
@@ -76,10 +77,11 @@ func TestViewsRecoverAfterByzantineMemberIsRemoved(t *testing.T) {
 		}
 		w.budget = budget{ballots: 1000, crashes: 2, frames: 10}
 		w.tamper = func(_ *world, n *node) {
-			w.err = nil // what it breaks before that is not checked
+			w.err = nil // Ignore invariant violations, which the Byzantine member can cause.
 			if c := n.core; !c.config.majority(func(id fabric.MemberID) bool { return !slices.Contains(c.suspects, id) }) {
 				c.hears = slices.DeleteFunc(c.config.ids(), func(id fabric.MemberID) bool { return slices.Contains(c.suspects, id) })
-				c.suspects = []fabric.MemberID{c.self.Member} // as the detector does where no majority is heard
+				// The Detector does the same when it hears no majority.
+				c.suspects = []fabric.MemberID{c.self.Member}
 			}
 		}
 		byzantine := r.IntN(n)
@@ -103,8 +105,8 @@ func TestViewsRecoverAfterByzantineMemberIsRemoved(t *testing.T) {
 		w.configs = grow(w.configs, Config{Epoch: w.configs[len(w.configs)-1].Epoch + 1, Voters: withoutMember(w.configs[0].Voters, fabric.MemberID(byzantine+1))})
 		w.gone, w.err = 1<<byzantine, nil
 		if w.settle(); errors.Is(w.err, errV2) {
-			t.Fatalf("seed %d, %d members, %d has lied: %v", seed, n, byzantine+1, w.err)
+			t.Fatalf("seed %d, %d members, Byzantine member %d: %v", seed, n, byzantine+1, w.err)
 		}
 	}
-	t.Logf("in %d of %d groups the others were apart", misled, *worlds/2)
+	t.Logf("in %d of %d groups, the correct members were in different views before the removal", misled, *worlds/2)
 }

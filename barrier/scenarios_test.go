@@ -9,14 +9,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The members of the scenarios.
+// Node indexes of the members A, B and C in the scenarios.
 const (
 	memberA = iota
 	memberB
 	memberC
 )
 
-// settledWorld is a world whose members are all in view 1, with nothing under way.
+// settledWorld returns a world in which all members are in view 1 and no traffic is in flight.
 func settledWorld(t *testing.T, n int) *world {
 	t.Helper()
 	w := newWorld(n, budget{})
@@ -28,27 +28,29 @@ func settledWorld(t *testing.T, n int) *world {
 	return w
 }
 
-// saveAndPublish has others read a member's newest row.
+// saveAndPublish completes the pending writes of the member from and delivers its newest row to the
+// members in to.
 func (w *world) saveAndPublish(t *testing.T, from int, to ...int) {
 	t.Helper()
 	for w.saved(from) {
 	}
 	for _, i := range to {
 		if !w.publish(from, i) || !w.read(from, i) {
-			t.Fatalf("%c has nothing to tell %c", 'A'+from, 'A'+i)
+			t.Fatalf("%c has no new row for %c", 'A'+from, 'A'+i)
 		}
 	}
 }
 
-// olderValue is a schedule in which a value of ballot 1, which only its owner accepted, is decided
-// in ballot 3. Meanwhile a member has taken frames for ballot 2 that are beyond ballot 1's cut.
+// olderValue runs a schedule in which the value of ballot 1, accepted only by its owner, is decided
+// in ballot 3. In between, a member admits a frame for ballot 2 that is beyond the cut of ballot 1.
 //
-//	A  proposes {A, B} without C's frame f; B promised that
-//	B  proposes without A: C promises, and shows f; B takes f
-//	A  proposes again: C promises; A's first value is the one to propose, C accepts it
-//	B  learns of it, and stays: without f
+//  1. A proposes the view {A, B} without C's frame f, and B promises the ballot.
+//  2. B starts a ballot that excludes A. C promises it and reports f, and B admits f.
+//  3. A starts another ballot, which C promises. A must propose its first value again, and C
+//     accepts it.
+//  4. B learns the decision and stays in the view. It must not deliver f.
 func olderValue(t *testing.T, w *world) {
-	w.send(memberC) // f
+	w.send(memberC) // This is frame f.
 	w.send(memberA)
 	for _, to := range []int{memberB, memberC} {
 		w.arrive(memberA, to)
@@ -77,14 +79,14 @@ func olderValue(t *testing.T, w *world) {
 	w.learn(memberA, memberB)
 }
 
-// readRows has a member read the rows of others.
+// readRows delivers the newest rows of the members in from to the member to.
 func (w *world) readRows(to int, from ...int) {
 	for _, i := range from {
 		_ = w.publish(i, to) && w.read(i, to)
 	}
 }
 
-// TestReproposedValueKeepsDeliveryConsistent: O1 when Paxos proposes an older value again.
+// Invariant O1 must hold when Paxos proposes an older value again.
 func TestReproposedValueKeepsDeliveryConsistent(t *testing.T) {
 	w := settledWorld(t, 3)
 	olderValue(t, w)
@@ -94,7 +96,7 @@ func TestReproposedValueKeepsDeliveryConsistent(t *testing.T) {
 	for _, i := range []int{memberA, memberB} {
 		n := w.nodes[i]
 		if v, member := n.core.View(); v.Number != 2 || !member || len(v.Members) != 2 || v.Cuts[memberC] != 0 {
-			t.Errorf("%c is in %+v", 'A'+i, v)
+			t.Errorf("%c is in view %+v, want view 2 with A and B and without C's frame", 'A'+i, v)
 		}
 	}
 	if _, member := w.nodes[memberC].core.View(); member {
@@ -105,28 +107,29 @@ func TestReproposedValueKeepsDeliveryConsistent(t *testing.T) {
 	}
 }
 
-// TestReproposedValueDetectsPlantedBugs: the bugs that olderValue catches.
+// This negative control lists the bugs that the olderValue schedule detects.
 func TestReproposedValueDetectsPlantedBugs(t *testing.T) {
 	for name, plant := range map[string]func(*world, *node){
-		"takes frames again of one that an earlier ballot left out": func(_ *world, n *node) { n.core.everExcluded = n.core.excluded },
-		"delivers what it took for the sake of a cut": func(_ *world, n *node) {
+		"admits frames of a member that an earlier ballot excluded": func(_ *world, n *node) { n.core.everExcluded = n.core.excluded },
+		"delivers frames that were admitted only for a cut": func(_ *world, n *node) {
 			for i := range n.core.streams {
 				l := &n.core.streams[i]
 				l.barrier = maxTimestamp(l.barrier, l.lastTimestamp)
 			}
 			n.core.raiseBarrier()
 		},
-		"delivers all that it has when a view ends": nil,
+		"delivers frames beyond the cut": nil,
 	} {
 		w := settledWorld(t, 3)
 		w.tamper, w.deliversBeyondCut = plant, plant == nil
 		if olderValue(t, w); !errors.Is(w.err, errO1) {
-			t.Errorf("%s: %v, want a breach of O1", name, w.err)
+			t.Errorf("%s: got %v, want a violation of O1", name, w.err)
 		}
 	}
 }
 
-// TestRowsOfWedgedMembersDoNotCountTowardMajority: in olderValue, C must not deliver f because B shows it. B has taken it for the ballot that fails.
+// In olderValue, B admits f only for a ballot that fails. If C counted B's row toward a majority
+// and delivered f, it would violate O4.
 func TestRowsOfWedgedMembersDoNotCountTowardMajority(t *testing.T) {
 	w := settledWorld(t, 3)
 	w.tamper = func(_ *world, n *node) {
@@ -139,12 +142,12 @@ func TestRowsOfWedgedMembersDoNotCountTowardMajority(t *testing.T) {
 		}
 	}
 	if olderValue(t, w); !errors.Is(w.err, errO4) {
-		t.Errorf("%v, want a breach of O4", w.err)
+		t.Errorf("got %v, want a violation of O4", w.err)
 	}
 }
 
-// lostVote is a schedule in which B crashes right after its vote for A's view has decided it. B and
-// C then make a view without hearing from A. save is what B does before it shows a vote.
+// lostVote runs a schedule in which B crashes right after its vote has decided A's view. B and C
+// then decide a view without hearing from A. save is called before a member publishes a vote.
 func lostVote(t *testing.T, w *world, save func(int) bool) {
 	show := func(from, to int) {
 		save(from)
@@ -156,7 +159,7 @@ func lostVote(t *testing.T, w *world, save func(int) bool) {
 	w.saveAndPublish(t, memberA, memberB)
 	show(memberB, memberA)
 	if v, _ := w.nodes[memberA].core.View(); v.Number != 2 {
-		t.Fatalf("A is in view %d", v.Number)
+		t.Fatalf("A is in view %d, want 2", v.Number)
 	}
 	w.crash(memberB, true)
 	w.saveAndPublish(t, memberB, memberC)
@@ -169,26 +172,27 @@ func lostVote(t *testing.T, w *world, save func(int) bool) {
 		w.saved(memberC)
 	}
 	if v, _ := w.nodes[memberC].core.View(); v.Number != 2 {
-		t.Fatalf("C is in view %d", v.Number)
+		t.Fatalf("C is in view %d, want 2", v.Number)
 	}
 }
 
-// TestVoteIsPublishedOnlyAfterItIsSaved: a vote is shown only when it is saved (V1).
+// Publishing a vote before it is saved would violate invariant V1.
 func TestVoteIsPublishedOnlyAfterItIsSaved(t *testing.T) {
 	w := settledWorld(t, 3)
 	lostVote(t, w, w.saved)
 	if w.err != nil || w.nodes[memberA].core.viewID != w.nodes[memberC].core.viewID {
-		t.Errorf("%v; A is in %v, C in %v", w.err, w.nodes[memberA].core.viewID, w.nodes[memberC].core.viewID)
+		t.Errorf("error %v, A in view %v, C in view %v; want no error and the same view", w.err, w.nodes[memberA].core.viewID, w.nodes[memberC].core.viewID)
 	}
 	w = settledWorld(t, 3)
 	w.tamper = func(_ *world, n *node) { n.core.savedVotes = n.core.votes }
 	if lostVote(t, w, func(int) bool { return false }); !errors.Is(w.err, errV1) {
-		t.Errorf("it is shown before: %v, want a breach of V1", w.err)
+		t.Errorf("with votes published before they are saved: got %v, want a violation of V1", w.err)
 	}
 }
 
-// restartWithoutA is a schedule in which A, cut off, has passed what B and C promised. They restart, and
-// make a view without it. saves: leases are on disk in time.
+// restartWithoutA runs a schedule in which A passes a barrier based on the promises of B and C, and
+// is then partitioned away. B and C restart and decide a view without A. saves determines whether
+// reservations reach the disk in time.
 func restartWithoutA(t *testing.T, w *world, saves bool) {
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
@@ -205,7 +209,7 @@ func restartWithoutA(t *testing.T, w *world, saves bool) {
 		both(memberA, memberC)
 	}
 	if w.nodes[memberA].core.Barrier().Time == 0 {
-		t.Fatal("A has passed nothing")
+		t.Fatal("A's barrier did not advance")
 	}
 	w.crash(memberB, true)
 	w.crash(memberC, true)
@@ -217,16 +221,16 @@ func restartWithoutA(t *testing.T, w *world, saves bool) {
 		w.saved(memberC)
 	}
 	if v, member := w.nodes[memberC].core.View(); v.Number != 2 || !member || len(v.Members) != 2 {
-		t.Fatalf("C is in %+v", v)
+		t.Fatalf("C is in view %+v, want view 2 with B and C", v)
 	}
 }
 
-// TestFloorCoversPromisesMadeBeforeRestart: a view's floor is above every barrier that was passed, although nobody who makes
-// the view knows of it (B1).
+// A view's floor must be above every barrier that was passed, even if none of the members that
+// decide the view knows about that barrier (invariant B1).
 func TestFloorCoversPromisesMadeBeforeRestart(t *testing.T) {
 	bugs := map[bool]func(*world, *node){
 		true: func(_ *world, n *node) { n.core.priorReservation = 0 },
-		false: func(_ *world, n *node) { // it promises what is not saved yet
+		false: func(_ *world, n *node) { // Promise beyond the saved reservation.
 			if c := n.core; c.saving != nil && c.rank >= 0 {
 				c.reservedUntil = max(c.reservedUntil, c.now+1)
 				c.raisePromise()
@@ -237,18 +241,18 @@ func TestFloorCoversPromisesMadeBeforeRestart(t *testing.T) {
 		w := settledWorld(t, 3)
 		restartWithoutA(t, w, saves)
 		if w.settle(); w.err != nil {
-			t.Errorf("disks in time: %v: %v", saves, w.err)
+			t.Errorf("reservations saved in time = %v: %v", saves, w.err)
 		}
 		w = settledWorld(t, 3)
 		w.tamper = bug
 		if restartWithoutA(t, w, saves); !errors.Is(w.err, errB1) {
-			t.Errorf("disks in time: %v: with the bug: %v, want a breach of B1", saves, w.err)
+			t.Errorf("reservations saved in time = %v: with the planted bug, got %v, want a violation of B1", saves, w.err)
 		}
 	}
 }
 
-// TestRestartsDoNotAccumulateTimestampDrift: however often all but one restart, stamps are at most one lease ahead of
-// all clocks.
+// Repeatedly restarting all members but one must not push timestamps further and further ahead of
+// the clocks.
 func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 	w := settledWorld(t, 3)
 	for i := range w.nodes {
@@ -258,7 +262,7 @@ func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 	w.settle()
 	for round := range 12 {
 		w.budget = budget{frames: 100, ballots: 100, crashes: 100}
-		off := round % 3 // is cut off meanwhile
+		off := round % 3 // This member is partitioned away during the round.
 		a, b := (off+1)%3, (off+2)%3
 		w.crash(a, true)
 		w.crash(b, true)
@@ -275,7 +279,8 @@ func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 		for range 8 {
 			both()
 		}
-		w.mutable(off).core.ObserveTimestamp(w.mutable(a).core.UnorderedTimestamps(w.nodes[a].time, 1)) // a frame without order comes before the view
+		// An unordered frame arrives before the new view does.
+		w.mutable(off).core.ObserveTimestamp(w.mutable(a).core.UnorderedTimestamps(w.nodes[a].time, 1))
 		w.drive(off)
 		w.drive(a)
 		w.wait(off, 0)
@@ -289,7 +294,6 @@ func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 	}
 }
 
-// TestConfigChangeNeedsOldAndNewMajority: a value with another configuration is decided by a majority of both.
 func TestConfigChangeNeedsOldAndNewMajority(t *testing.T) {
 	w := settledWorld(t, 3)
 	c := w.nodes[memberA].core
@@ -308,20 +312,20 @@ func TestConfigChangeNeedsOldAndNewMajority(t *testing.T) {
 	}
 	for _, ids := range [][]fabric.MemberID{{2, 3}, {4, 5}, {3, 4}, {2, 4}} {
 		if accepts(ids...) {
-			t.Errorf("%v decide it", ids)
+			t.Errorf("votes of %v decided the view without both majorities", ids)
 		}
 	}
 	if !accepts(2, 3, 4, 5) {
-		t.Error("all but one do not decide it")
+		t.Error("votes of all other members did not decide the view")
 	}
 	c.savedVotes = votes{view: c.viewID, promised: b, accepted: b, value: v}
 	if accepts(2) || accepts(4) || !accepts(2, 4) {
-		t.Error("with its own accept it needs one more of each")
+		t.Error("the local vote plus one voter of each configuration should be necessary and sufficient")
 	}
 }
 
-// TestNonVotingNewMemberDoesNotBlockViewsForever: a configuration whose new voter does not vote does not stop the group for good.
-// The group grows when that voter has saved something, or goes on when the change is taken back.
+// The group must recover when the new voter starts voting, or when the configuration change is
+// reverted.
 func TestNonVotingNewMemberDoesNotBlockViewsForever(t *testing.T) {
 	decide := func(w *world, voters ...fabric.MemberID) {
 		w.configs = grow(w.configs, Config{Epoch: uint64(len(w.configs) + 1), Voters: voters})
@@ -350,25 +354,25 @@ func TestNonVotingNewMemberDoesNotBlockViewsForever(t *testing.T) {
 	w.crash(memberA, true)
 	decide(w, 1, 2)
 	if decide(w, 1, 2, 3); w.err != nil {
-		t.Errorf("taken back: %v", w.err)
+		t.Errorf("after reverting the configuration: %v", w.err)
 	}
 }
 
-// TestMemberThatMissedFramesRejoinsAsNewInstance: a member that hears of a view whose frames it lacks goes on as another
+// A member that learns of a view without having all frames up to its cuts must continue as a new
 // instance.
 func TestMemberThatMissedFramesRejoinsAsNewInstance(t *testing.T) {
-	for what, cuts := range map[string][]uint64{"lacks a frame": {0, 1, 0}, "has all": {0, 0, 0}} {
+	for what, cuts := range map[string][]uint64{"lacks a frame": {0, 1, 0}, "has all frames": {0, 0, 0}} {
 		w := settledWorld(t, 3)
 		c := w.nodes[memberA].core
 		was := c.self
 		v := &View{Origin: 1, Number: 2, PreviousHash: c.viewID.Hash, Config: c.view.Config, Members: slices.Clone(c.view.Members), Since: c.view.Since, Cuts: cuts, Floor: fabric.Timestamp{Time: 1}}
 		for name, change := range map[string]func(*View){
-			"cuts of another view": func(v *View) { v.Cuts = []uint64{0} },
-			"another former view":  func(v *View) { v.PreviousHash++ },
-			"no majority":          func(v *View) { setMembers(v) },
-			"older than itself":    func(v *View) { v.Since = []uint64{1, 3, 1} },
-			"since when is it":     func(v *View) { v.Since = []uint64{1, 1} },
-			"another view 1":       func(v *View) { v.Number = 1 },
+			"wrong number of cuts":           func(v *View) { v.Cuts = []uint64{0} },
+			"wrong previous hash":            func(v *View) { v.PreviousHash++ },
+			"no majority":                    func(v *View) { setMembers(v) },
+			"member joined in a future view": func(v *View) { v.Since = []uint64{1, 3, 1} },
+			"Since is too short":             func(v *View) { v.Since = []uint64{1, 1} },
+			"conflicting view 1":             func(v *View) { v.Number = 1 },
 		} {
 			bad := *v
 			change(&bad)
@@ -377,15 +381,15 @@ func TestMemberThatMissedFramesRejoinsAsNewInstance(t *testing.T) {
 			}
 		}
 		if err := c.Learn(v); err != nil || c.viewID == v.ID() {
-			t.Fatalf("A believes it though B and C do not show it: %v", err)
+			t.Fatalf("A should ignore a view that the rows of B and C do not confirm (error: %v)", err)
 		}
 		c.SetSuspects([]fabric.MemberID{2, 3})
 		if err := c.Learn(v); err != nil {
 			t.Fatal(err)
 		}
 		in := c.Take().Installed
-		if stays := what == "has all"; len(in) != 1 || in[0].Stayed != stays || in[0].Member != stays || (c.self == was) != stays {
-			t.Errorf("%s: %+v, then %v", what, in, c.self)
+		if stays := what == "has all frames"; len(in) != 1 || in[0].Stayed != stays || in[0].Member != stays || (c.self == was) != stays {
+			t.Errorf("%s: unexpected result: installed %+v as instance %v", what, in, c.self)
 		}
 	}
 }

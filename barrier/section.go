@@ -10,43 +10,46 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Section fabric.SectionBarrier, version 1: what a member says of views and of its stream of agreed
-// frames. Masks are over the sorted ids of the view's configuration, lists over the members of the
-// view in its order. All numbers are little-endian. The last column says how a field may change
-// within one incarnation.
+// The row section fabric.SectionBarrier holds a member's view state and the state of its agreed
+// frames. Masks are indexed by the sorted IDs of the view's configuration, and lists by rank in the
+// view. Integers are little-endian. This is the layout of version 1, with the changes that are
+// allowed within one incarnation:
 //
-//	offset  size  field                  changes
-//	     0     8  view: number           as ViewID.Replaces says
-//	     8     8  view: hash             only when the number rises
-//	    16     4  generation             rises
-//	    20     4  flags                  1: member of the view, never set again within it
-//	                                     2: wedged, until the next view
-//	                                     4: a cut follows
-//	                                     8: a value follows
-//	                                     16: leads the ballot that it promised
-//	                                     32: abandoned a view for this view 0; or came back to this view, and has no vote
-//	    24     8  sent                   rises within a generation; fixed while wedged
-//	    32     8  promise: time          likewise
-//	    40     4  promise: logical
-//	    44     4  promised: round        the ballot rises within a view
-//	    48     8  promised: owner
-//	    56     4  accepted: round        likewise; never above the promised one
-//	    60     4  barrier: logical
-//	    64     8  accepted: owner
-//	    72     8  barrier: time          rises within a generation
-//	    80     8  highest: time          any; of a member at least every stamp that it took part in, of others at least
-//	                                     every promise of their earlier instances; see EqualButClock
-//	    88     4  highest: logical
-//	    92     4  beat                   any; the row is published at least so often, in microseconds; 0: unknown
-//	    96     8  hears                  any; mask of the members heard directly
-//	   104     8  suspects               any; mask
-//	   112     8  excluded               mask of the members that the owner's ballot leaves out; 0 without flag 16
-//	   120     8  view: origin           as ViewID.Replaces says
-//	   128        received: a count and as many uvarints, each of which rises within a view; empty without flag 1
-//	              cut, with flag 4: likewise
-//	              value, with flag 8: what was accepted, as the difference to the view (see appendValue)
+//	offset  size  field             allowed changes
+//	     0     8  view number       as defined by ViewID.Replaces
+//	     8     8  view hash         only when the view is replaced
+//	    16     4  generation        increases
+//	    20     4  flags             see below
+//	    24     8  sent              increases within a generation; fixed while wedged
+//	    32     8  promise time      increases within a generation; fixed while wedged
+//	    40     4  promise logical
+//	    44     4  promised round    the ballot increases within a view
+//	    48     8  promised owner
+//	    56     4  accepted round    the ballot increases within a view, up to the promised one
+//	    60     4  barrier logical
+//	    64     8  accepted owner
+//	    72     8  barrier time      increases within a generation
+//	    80     8  highest time      any; see highestTimestamp and EqualExceptClock
+//	    88     4  highest logical
+//	    92     4  heartbeat         any; interval in microseconds, or zero if unknown
+//	    96     8  hears             any; mask of the members heard directly
+//	   104     8  suspects          any; mask
+//	   112     8  excluded          mask of the members that the owner's ballot excludes
+//	   120     8  view origin       as defined by ViewID.Replaces
+//	   128     -  received          a count and that many uvarints; each increases within a view
+//	  next     -  cut               same encoding as received
+//	  next     -  value             the accepted view, encoded by appendValue
 //
-// A later version appends fields.
+// The flags are:
+//
+//	 1  member of the view; if clear, it stays clear in this view and received is empty
+//	 2  wedged; stays set until the next view
+//	 4  cut is present
+//	 8  value is present
+//	16  leads the promised ballot; if clear, excluded is zero
+//	32  abandoned a view for this view 0, or returned to this view without a vote
+//
+// Later versions may append fields.
 const (
 	sectionVersion  = 1
 	sectionFixedLen = 128
@@ -62,7 +65,7 @@ const (
 	knownFlags = 1<<iota - 1
 )
 
-// ballot is a Paxos ballot number. Its owner never uses it again, also after a restart.
+// ballot is a Paxos ballot number. Its owner never reuses it, even after a restart.
 type ballot struct {
 	round uint32
 	owner fabric.MemberID
@@ -72,12 +75,12 @@ func (b ballot) above(o ballot) bool {
 	return b.round > o.round || b.round == o.round && b.owner > o.owner
 }
 
-// set is a set of members: bit i stands for the i-th id of the configuration.
+// set is a bit set of members. Bit i represents the i-th ID of the configuration.
 type set uint64
 
 func (s set) has(i int) bool { return i >= 0 && s>>i&1 != 0 }
 
-// section is the decoded form.
+// section is the decoded form of the row section.
 type section struct {
 	view       ViewID
 	generation uint32
@@ -95,7 +98,7 @@ type section struct {
 	received   []uint64
 	cut        []uint64
 	value      []byte
-	raw        []byte // of a parsed section; value points into it
+	raw        []byte // copy of the parsed bytes, which value aliases
 }
 
 func (s *section) is(flag uint32) bool { return s.flags&flag != 0 }
@@ -131,13 +134,13 @@ func (s *section) append(dst []byte) []byte {
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionBarrier, Version: sectionVersion, Value: v})
 }
 
-// parse decodes raw into s. It reuses the memory of s and keeps no reference to raw. After an error
-// s may only be parsed into again.
+// parse decodes raw into s. It reuses the memory of s and keeps no reference to raw. After an
+// error, the contents of s are undefined until the next successful parse.
 func (s *section) parse(raw *fabric.Section) error {
 	s.raw = append(s.raw[:0], raw.Value...)
 	b, le := s.raw, binary.LittleEndian
 	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
-		return fmt.Errorf("barrier: section of version %d with %d bytes", raw.Version, len(b))
+		return fmt.Errorf("barrier: invalid section: version %d with %d bytes", raw.Version, len(b))
 	}
 	stamp := func(time, logical int) fabric.Timestamp {
 		return fabric.Timestamp{Time: int64(le.Uint64(b[time:])), Logical: le.Uint32(b[logical:])}
@@ -162,23 +165,23 @@ func (s *section) parse(raw *fabric.Section) error {
 		r.bad = true
 	}
 	if r.bad {
-		return fmt.Errorf("barrier: section of version %d with %d bytes: malformed lists", raw.Version, len(b))
+		return fmt.Errorf("barrier: invalid section: version %d with %d bytes has malformed lists", raw.Version, len(b))
 	}
 	if raw.Version == sectionVersion && s.flags&^knownFlags != 0 {
-		return fmt.Errorf("barrier: section with reserved flags set: %#x", s.flags)
+		return fmt.Errorf("barrier: invalid section: reserved bits are set in flags %#x", s.flags)
 	}
 	return s.validate()
 }
 
-// LatestTimestamp returns the latest time that a section contains, so that callers can refuse rows that
-// are ahead of their clocks.
+// LatestTimestamp returns the latest time in a section, so that callers can reject rows that are
+// too far ahead of their own clock. It returns an error if the section is too short.
 func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 	b, le := raw.Value, binary.LittleEndian
 	if len(b) < sectionFixedLen {
-		return fabric.Timestamp{}, fmt.Errorf("barrier: section of version %d with %d bytes", raw.Version, len(b))
+		return fabric.Timestamp{}, fmt.Errorf("barrier: invalid section: version %d with %d bytes", raw.Version, len(b))
 	}
 	high := max(int64(le.Uint64(b[32:])), int64(le.Uint64(b[72:])), int64(le.Uint64(b[80:])))
-	if flags := le.Uint32(b[20:]); flags&flagValue != 0 { // the floor of the accepted value
+	if flags := le.Uint32(b[20:]); flags&flagValue != 0 { // Include the floor of the accepted value.
 		r := reader{b: b[sectionFixedLen:]}
 		r.counts(nil)
 		if flags&flagCut != 0 {
@@ -190,7 +193,8 @@ func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 	return fabric.Timestamp{Time: high}, nil
 }
 
-// SectionView is the view that the section's owner is in; false if the section is too short.
+// SectionView returns the view that the section's owner is in. It returns false if the section is
+// too short.
 func SectionView(raw *fabric.Section) (ViewID, bool) {
 	if len(raw.Value) < sectionFixedLen {
 		return ViewID{}, false
@@ -206,30 +210,31 @@ func viewOf(b []byte) ViewID {
 func (s *section) validate() error {
 	switch {
 	case s.generation == 0:
-		return fmt.Errorf("barrier: section with generation 0")
+		return fmt.Errorf("barrier: invalid section: generation is 0")
 	case s.accepted.above(s.promised):
-		return fmt.Errorf("barrier: accepted ballot %v is above the promised one, %v", s.accepted, s.promised)
+		return fmt.Errorf("barrier: accepted ballot %v is above promised ballot %v", s.accepted, s.promised)
 	case s.is(flagValue) != (s.accepted != ballot{}):
-		return fmt.Errorf("barrier: accepted ballot %v and flags %#x disagree about a value", s.accepted, s.flags)
+		return fmt.Errorf("barrier: accepted ballot %v is inconsistent with the value flag in %#x", s.accepted, s.flags)
 	case !s.is(flagLeads) && (s.excluded != 0 || s.is(flagCut)):
-		return fmt.Errorf("barrier: only the leader of a ballot may exclude members or show a cut, flags %#x", s.flags)
+		return fmt.Errorf("barrier: only the leader of a ballot may exclude members or publish a cut, but flags are %#x", s.flags)
 	case !s.is(flagMember) && len(s.received) > 0:
-		return fmt.Errorf("barrier: not a member, but received frames of %d members", len(s.received))
+		return fmt.Errorf("barrier: row of a non-member lists frames received from %d members", len(s.received))
 	}
 	return nil
 }
 
-// hasNews reports whether s says something new that others wait for, promises aside.
+// hasNews reports whether s differs from old in a way that other members are waiting for. It does
+// not consider the promise.
 func (s *section) hasNews(old *section) bool {
 	return s.view != old.view || s.generation != old.generation || s.flags != old.flags ||
 		s.promised != old.promised || s.accepted != old.accepted || s.hears != old.hears || s.suspects != old.suspects ||
 		s.is(flagWedged) && !slices.Equal(s.received, old.received) || !slices.Equal(s.cut, old.cut) || s.heartbeat != old.heartbeat
 }
 
-// EqualExceptClock reports whether two sections, headers included, are equal but for the field
-// highest, which may have advanced by less than by. It is safe to publish the older one again: the
-// floor of a view is computed from sections that promise its ballot, and the first of those differs
-// in more than highest.
+// EqualExceptClock reports whether two encoded sections, including their headers, differ at most in
+// the highest timestamp, and that timestamp has advanced by less than by. If so, it is safe to
+// republish the older section. A view's floor is computed only from sections that promise its
+// ballot, and the first such section differs from its predecessor in other fields too.
 func EqualExceptClock(section, before []byte, by time.Duration) bool {
 	const from, to = fabric.SectionHeaderLen + 80, fabric.SectionHeaderLen + 92
 	if len(section) != len(before) || len(section) < to || !bytes.Equal(section[to:], before[to:]) || !bytes.Equal(section[:from], before[:from]) {
@@ -239,9 +244,9 @@ func EqualExceptClock(section, before []byte, by time.Duration) bool {
 	return int64(le.Uint64(section[from:])-le.Uint64(before[from:])) < int64(by)
 }
 
-// checkAfter returns an error if an honest instance cannot have published s after old.
+// checkAfter returns an error if a correct instance could not have published s after old.
 func (s *section) checkAfter(old *section) error {
-	falls := func(what string, s, old any) error { return fmt.Errorf("%s falls from %v to %v", what, old, s) }
+	falls := func(what string, s, old any) error { return fmt.Errorf("%s decreased from %v to %v", what, old, s) }
 	switch {
 	case s.view != old.view && !s.view.Replaces(old.view):
 		return falls("view", s.view, old.view)
@@ -258,11 +263,11 @@ func (s *section) checkAfter(old *section) error {
 	case old.accepted.above(s.accepted):
 		return falls("accepted ballot", s.accepted, old.accepted)
 	case old.is(flagWedged) && !s.is(flagWedged):
-		return fmt.Errorf("no longer wedged within the view")
+		return fmt.Errorf("no longer wedged, but still in the same view")
 	case old.is(flagWedged) && (s.sent != old.sent || s.promise != old.promise):
-		return fmt.Errorf("stamps frames while wedged")
+		return fmt.Errorf("sent frames or raised its promise while wedged")
 	case len(s.received) != len(old.received):
-		return fmt.Errorf("received lists %d members, then %d", len(old.received), len(s.received))
+		return fmt.Errorf("length of the received list changed from %d to %d", len(old.received), len(s.received))
 	}
 	for i := range s.received {
 		if s.received[i] < old.received[i] {
@@ -274,15 +279,16 @@ func (s *section) checkAfter(old *section) error {
 
 const valueSameConfig = 1
 
-// appendValue appends v as the difference to the view before it, so that it fits a row:
+// appendValue appends v, encoded as a difference from the previous view so that it fits in a row:
 //
-//	flags (1 byte): 1: same configuration
-//	floor
-//	the configuration if it changes: epoch; a count and as many new ids; then masks (8 bytes each) of the voters,
-//	  outgoing voters and learners, over the sorted ids of both configurations
-//	members: a mask (8 bytes) over the ids of its configuration; for each member 0 if its instance stays,
-//	  otherwise 1, incarnation (8 bytes), generation
-//	cuts: one for each member of the view before
+//  1. Flags (1 byte). Bit 0 means that the configuration is unchanged.
+//  2. The floor.
+//  3. The configuration, if it has changed: the epoch, a count and that many added IDs, and then
+//     masks (8 bytes each) of the voters, outgoing voters and learners, indexed by the sorted IDs
+//     of both configurations.
+//  4. The members: a mask (8 bytes) indexed by the IDs of the new configuration. Then for each
+//     member either 0 if its instance stays, or 1, the incarnation (8 bytes) and the generation.
+//  5. One cut for each member of the previous view.
 func appendValue(dst []byte, v, previous *View) []byte {
 	le := binary.LittleEndian
 	flags := byte(0)
@@ -330,8 +336,8 @@ func appendValue(dst []byte, v, previous *View) []byte {
 	return dst
 }
 
-// parseValue is the inverse of appendValue. It ignores bytes at the end, which a later version may
-// append.
+// parseValue is the inverse of appendValue. It ignores trailing bytes, which a later version may
+// add.
 func parseValue(b []byte, previous *View) (*View, error) {
 	r := reader{b: b}
 	v := &View{Origin: previous.Origin, Number: previous.Number + 1, PreviousHash: previous.hash(), Config: previous.Config}
@@ -359,7 +365,7 @@ func parseValue(b []byte, previous *View) (*View, error) {
 		if r.uvarint() == 0 {
 			j, ok := previous.rankOf(id)
 			if !ok {
-				return nil, fmt.Errorf("%w: view %d: %v is said to stay, but was no member", ErrView, v.Number, id)
+				return nil, fmt.Errorf("%w: view %d: %v is marked as staying, but was not a member", ErrView, v.Number, id)
 			}
 			m = previous.Members[j]
 			v.Since = append(v.Since, previous.Since[j])
@@ -373,7 +379,7 @@ func parseValue(b []byte, previous *View) (*View, error) {
 		v.Cuts = append(v.Cuts, r.uvarint())
 	}
 	if r.bad {
-		return nil, fmt.Errorf("%w: view %d: value of %d bytes", ErrView, v.Number, len(b))
+		return nil, fmt.Errorf("%w: view %d: cannot decode value of %d bytes", ErrView, v.Number, len(b))
 	}
 	return v, v.validate()
 }

@@ -10,21 +10,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// ErrState: the saved state is damaged, or not of this package.
-var ErrState = errors.New("barrier: saved state is damaged")
+// ErrState is returned for saved state that is corrupt or was not written by this package.
+var ErrState = errors.New("barrier: saved state is corrupt")
 
-// The saved state, all of it checked by the CRC-32C at its end:
+// stateMagic begins the saved state, which has this layout:
 //
-//	"dVb", version (1 byte)
-//	flags (1 byte): 1: this member does not vote; 2: it does not vote in this view
-//	the view in full
-//	promised and accepted ballot, then the accepted value in full if there is one
-//	the last view 0 that it was in, and its ballots and value likewise
-//	the view that it abandoned
-//	the lease (8 bytes)
+//	"dVb" and a version (1 byte)
+//	flags (1 byte): bit 0 is votesLost, bit 1 is returned
+//	the current view, encoded in full
+//	the promised and accepted ballots, and the accepted value in full if there is one
+//	the ID of the latest view 0, followed by its ballots and value in the same form
+//	the ID of the abandoned view
+//	the end of the reservation (8 bytes)
+//	the CRC-32C of all of the above (4 bytes)
 const stateMagic = "dVb\x02"
 
-// state is what is saved; see the fields of Core.
+// state is the part of a Core that is written to stable storage. See Core for the fields.
 type state struct {
 	view          *View
 	votes         votes
@@ -37,8 +38,8 @@ type state struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// InitialState is the state that a new member has to save before it starts for the first time. It
-// proves later that the member had not voted before.
+// InitialState returns the state that a new member should save before it starts for the first time.
+// Passing it to New later proves that the member has not lost any votes. The error wraps ErrConfig.
 func InitialState(s Settings) ([]byte, error) {
 	if err := s.Config.validate(); err != nil {
 		return nil, err
@@ -46,14 +47,15 @@ func InitialState(s Settings) ([]byte, error) {
 	return appendState(&state{view: initialView(s.Config.sorted())}), nil
 }
 
-// saving is the state that is being written.
+// saving describes a write to stable storage that is in progress.
 type saving struct {
 	votes         votes
 	reservedUntil int64
-	since         int64 // when the write began, by the fabric's clock
+	since         int64 // start of the write on the fabric's clock
 }
 
-// save asks the caller to write the state, one write at a time.
+// save asks the caller to write the state if that is needed. At most one write is in progress at a
+// time.
 func (c *Core) save() {
 	if !c.unsaved && !c.reservationDue() || c.saving != nil {
 		return
@@ -95,7 +97,7 @@ func appendVotes(b []byte, v *votes) []byte {
 	return b
 }
 
-// Saved says that the last Output.Save is on stable storage.
+// Saved records that the last Output.Save is on stable storage.
 func (c *Core) Saved() {
 	if c.saving == nil {
 		return

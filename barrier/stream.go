@@ -9,21 +9,23 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Verdict says what happened to an agreed frame.
+// Verdict is the result of passing an agreed frame to Core.Frame.
 type Verdict uint8
 
 const (
-	// Admitted: the frame counts, and is delivered when the barrier has passed it.
+	// Admitted means that the caller must keep the frame and deliver it once the barrier reaches
+	// its timestamp.
 	Admitted Verdict = iota
-	// Parked: the frame may be taken later. Offer it again after each input until it is taken or
-	// dropped.
+	// Parked means that the frame cannot be admitted yet. The caller must retry it after each input
+	// until it is admitted or dropped.
 	Parked
-	// Dropped: the frame is never delivered here.
+	// Dropped means that the caller must discard the frame.
 	Dropped
 )
 
-// AssignTimestamp numbers and stamps an agreed frame of this member. now is the fabric's clock. The frame
-// counts as sent, so the caller has to send it.
+// AssignTimestamp returns the sequence number and timestamp for this member's next agreed frame.
+// now is the fabric's clock in nanoseconds. On success the frame counts as sent, so the caller must
+// send it. The error is ErrNotMember or ErrWedged.
 func (c *Core) AssignTimestamp(now int64) (seq uint64, s fabric.Timestamp, err error) {
 	if c.rank < 0 {
 		return 0, s, ErrNotMember
@@ -52,8 +54,8 @@ func tick(last fabric.Timestamp, now int64) fabric.Timestamp {
 	return fabric.Timestamp{Time: last.Time, Logical: last.Logical + 1}
 }
 
-// Frame takes the agreed frame with number seq that an instance sent in a view. Offer the frames of
-// one instance in their order.
+// Frame processes the agreed frame with sequence number seq and timestamp s that the instance from
+// sent in view. The caller must pass each instance's frames in order. An error wraps ErrTimestamp.
 func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp) (Verdict, error) {
 	switch {
 	case view.Replaces(c.viewID):
@@ -69,7 +71,7 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 	case seq != sender.received+1 || !c.mayAdmit(i, seq):
 		return Parked, nil
 	case !sender.barrier.Before(s) || !sender.lastTimestamp.Before(s):
-		return Dropped, fmt.Errorf("%w: frame %d of %v is stamped %v, but later than %v was promised", ErrTimestamp, seq, from, s, maxTimestamp(sender.barrier, sender.lastTimestamp))
+		return Dropped, fmt.Errorf("%w: frame %d of %v has timestamp %v, but must be later than %v", ErrTimestamp, seq, from, s, maxTimestamp(sender.barrier, sender.lastTimestamp))
 	}
 	sender.received, sender.lastTimestamp = seq, s
 	if !c.isFrozen(i) {
@@ -81,22 +83,23 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 	return Admitted, nil
 }
 
-// isFrozen reports whether the barrier of the i-th member stands still, because a ballot left that
-// member out. Frames taken of it later may turn out to be beyond the cut, so they are not delivered
-// before the next view is decided.
+// isFrozen reports whether a promised ballot has excluded the i-th member, which freezes that
+// member's barrier. Frames admitted from it afterwards may turn out to be beyond the cut, so they
+// are not delivered until the next view is decided.
 func (c *Core) isFrozen(i int) bool {
 	return c.everExcluded != 0 && c.everExcluded.has(c.configIndex(c.view.Members[i].Member))
 }
 
-// mayAdmit reports whether a frame of the i-th member may still be taken in this view. Of a member
-// that a ballot left out only frames up to the cut are taken.
+// mayAdmit reports whether frame seq of the i-th member may still be admitted in this view. Frames
+// of an excluded member are admitted only up to the cut.
 func (c *Core) mayAdmit(i int, seq uint64) bool {
 	return !c.isFrozen(i) || c.cut != nil && seq <= c.cut[i]
 }
 
-// UnorderedTimestamps returns stamps for n frames outside of the agreed order: the first one; the others
-// follow by NextStamp. So everything that a member sends has a place among its agreed frames. now
-// is the fabric's clock.
+// UnorderedTimestamps allocates timestamps for n frames that are not part of the agreed order, and
+// returns the first. NextTimestamp returns the following ones. These timestamps come from the same
+// logical clock as those of agreed frames, so the two are comparable. now is the fabric's clock in
+// nanoseconds.
 func (c *Core) UnorderedTimestamps(now int64, n int) fabric.Timestamp {
 	first := tick(c.clock, c.readClock(now))
 	c.clock = first
@@ -106,19 +109,18 @@ func (c *Core) UnorderedTimestamps(now int64, n int) fabric.Timestamp {
 	return first
 }
 
-// NextTimestamp returns the stamp after s, of those that StampUnordered gave.
+// NextTimestamp returns the timestamp that follows s in a range allocated by UnorderedTimestamps.
 func NextTimestamp(s fabric.Timestamp) fabric.Timestamp { return tick(s, s.Time) }
 
-// ObserveTimestamp takes the stamp of a received frame outside of the agreed order. Everything stamped
-// from now on is later.
+// ObserveTimestamp advances the logical clock to the timestamp of a received frame that is not part
+// of the agreed order. All timestamps assigned afterwards are later than s.
 func (c *Core) ObserveTimestamp(s fabric.Timestamp) {
 	if c.clock = maxTimestamp(c.clock, s); c.rank >= 0 && c.clock.Time > c.reservedUntil {
 		c.save()
 	}
 }
 
-// raisePromise promises that all further frames are stamped after the clock, but no more than the
-// lease covers.
+// raisePromise raises this member's promise to the logical clock, but not beyond the reservation.
 func (c *Core) raisePromise() {
 	if c.rank >= 0 && !c.wedged {
 		p := c.clock
@@ -130,13 +132,17 @@ func (c *Core) raisePromise() {
 	}
 }
 
-// MaxLookahead bounds how far beyond its clock a member promises. Leases cover that much without being renewed early.
+// MaxLookahead limits how far a promise may be ahead of the clock. A reservation covers this much
+// without being renewed early.
 const MaxLookahead = ReservationLength / 4
 
-// Promise renews the promise: all further frames are stamped after now, the fabric's clock, plus ahead. Frames of
-// others up to there need not wait for this member; its own are stamped that much later.
+// Promise guarantees that this member's future frames will have timestamps later than now plus
+// ahead, where now is the fabric's clock in nanoseconds. Other members' frames up to that time then
+// do not have to wait for this member, but this member's own frames get correspondingly later
+// timestamps. The promise is limited by MaxLookahead and by the saved reservation.
 //
-// The logical clock moves there. So whatever covers stamps, as floors and leases do, covers this promise too.
+// Promise advances the logical clock to the promised time, so floors and reservations cover
+// promises just as they cover timestamps.
 func (c *Core) Promise(now int64, ahead time.Duration) {
 	until := min(c.readClock(now)+int64(min(ahead, MaxLookahead)), c.reservedUntil)
 	if c.rank >= 0 && !c.wedged && until > c.clock.Time {
@@ -147,7 +153,7 @@ func (c *Core) Promise(now int64, ahead time.Duration) {
 	c.save()
 }
 
-// SentLast reports whether the latest frame of this view, as far as known here, is this member's.
+// SentLast reports whether this member sent the latest known frame of the view.
 func (c *Core) SentLast() bool {
 	if c.rank < 0 {
 		return false
@@ -156,7 +162,8 @@ func (c *Core) SentLast() bool {
 	return own != c.view.Floor && !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastTimestamp) })
 }
 
-// SlowestMember is the member whose promise is furthest from a stamp, 0 if the barrier has passed that.
+// SlowestMember returns the member whose promise is furthest behind s, or zero if all promises have
+// reached s.
 func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
 	for i := range c.streams {
 		if b := c.streams[i].barrier; b.Before(s) {
@@ -166,8 +173,10 @@ func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
 	return id
 }
 
-// AtMajority reports whether a majority of the voters has taken this member's frame with number seq. Then it is within the cut if
-// a majority stays (O4). Rows of wedged members do not count: these may have taken it for a ballot that fails.
+// AtMajority reports whether a majority of the voters has admitted this member's frame seq. Such a
+// frame is within the cut if a majority stays for the next view (invariant O4). Rows of wedged
+// members do not count, because those members may have admitted the frame for a ballot that later
+// fails.
 func (c *Core) AtMajority(seq uint64) bool {
 	return c.rank >= 0 && c.view.Config.majority(func(id fabric.MemberID) bool {
 		i, member := c.view.rankOf(id)
@@ -179,12 +188,13 @@ func (c *Core) AtMajority(seq uint64) bool {
 	})
 }
 
-// Barrier is the stamp up to which all agreed frames of the view are here. They may be delivered in
-// the order of their stamps; ties go by member id. It never falls while the instance lasts.
+// Barrier returns the timestamp up to which this member has all agreed frames of the view. Those
+// frames may be delivered in timestamp order, with ties broken by member ID. The barrier never
+// decreases during the lifetime of an instance.
 func (c *Core) Barrier() fabric.Timestamp { return c.barrier }
 
-// Safe is the barrier that all members of the view have passed, as far as their rows show: all
-// members have all frames stamped at or before it.
+// Safe returns the lowest barrier of all members of the view, according to their rows. Every member
+// has all frames with timestamps at or before it.
 func (c *Core) Safe() fabric.Timestamp {
 	if c.rank < 0 {
 		return fabric.Timestamp{}
@@ -205,18 +215,19 @@ func (c *Core) Safe() fabric.Timestamp {
 	return safe
 }
 
-// Received is how many agreed frames of the i-th member of the view are here.
+// Received returns the number of agreed frames admitted from the i-th member of the view.
 func (c *Core) Received(i int) uint64 { return c.streams[i].received }
 
-// Lacks reports whether a member's row shows that it lacks a frame of another one. Both members are
-// given by their index in the view.
+// Lacks reports whether the row of member does not show that it has received frame seq from origin.
+// Both member and origin are indexes into View.Members.
 func (c *Core) Lacks(member, origin int, seq uint64) bool {
 	r := c.memberRow(member)
 	return r == nil || r.received[origin] < seq
 }
 
-// Stable is how many frames of the i-th member of the view all members have, as far as their rows
-// show. Those need not be kept.
+// Stable returns the number of frames from the i-th member of the view that all members have
+// received, according to their rows. The caller no longer needs to keep those frames for
+// retransmission.
 func (c *Core) Stable(i int) uint64 {
 	if c.rank < 0 {
 		return 0
@@ -236,7 +247,8 @@ func (c *Core) Stable(i int) uint64 {
 }
 
 // raiseBarrier recomputes the barrier. Each member contributes the promise in its row if all frames
-// are here that it had sent by then, otherwise the stamp of its last frame that is here.
+// that it had sent by then have been admitted, and otherwise the timestamp of its last admitted
+// frame.
 func (c *Core) raiseBarrier() {
 	if c.rank < 0 || len(c.streams) == 0 {
 		return
@@ -254,16 +266,16 @@ func (c *Core) raiseBarrier() {
 	c.barrier = maxTimestamp(c.barrier, least)
 }
 
-// Repair says that member To lacks frames that this one has to send: numbers First to Last of the
-// member with index Origin in the view.
+// Repair asks the caller to send frames First through Last, inclusive, to the member To. Origin is
+// the index in the view of the member that originally sent them.
 type Repair struct {
 	To          fabric.MemberID
 	Origin      int
 	First, Last uint64
 }
 
-// Repairs lists the frames that this member has to send to others: those that it forwards, and
-// those that are missing for a cut.
+// Repairs returns the frames that this member must send to others, either as a relay or to complete
+// a cut.
 func (c *Core) Repairs() []Repair {
 	if c.rank < 0 {
 		return nil
@@ -271,7 +283,7 @@ func (c *Core) Repairs() []Repair {
 	return append(c.forwardRepairs(), c.cutRepairs()...)
 }
 
-// forwardRepairs lists what members lack that hear the sender only through this member.
+// forwardRepairs returns the frames missing at members for which this member is the relay.
 func (c *Core) forwardRepairs() (repairs []Repair) {
 	for _, p := range c.Forwards() {
 		origin, member := c.view.rankOf(p.Origin)
@@ -286,8 +298,8 @@ func (c *Core) forwardRepairs() (repairs []Repair) {
 	return repairs
 }
 
-// cutRepairs lists what members lack of the cut, as far as this member is the one to send it; see
-// isRepairer.
+// cutRepairs returns the frames of the cut that other members lack and that this member is
+// responsible for sending. See isRepairer.
 func (c *Core) cutRepairs() (repairs []Repair) {
 	if c.cut == nil {
 		return nil
@@ -307,9 +319,10 @@ func (c *Core) cutRepairs() (repairs []Repair) {
 	return repairs
 }
 
-// isRepairer reports whether this member is the one that sends missing frames of another one to a
-// member that hears those in hears. It is the frames' own sender if it can, otherwise the first
-// member of the view that has them. Members that are heard directly come before others.
+// isRepairer reports whether this member is responsible for sending origin's frames up to upTo to a
+// member whose direct neighbors are hears. The original sender is responsible if it can send them,
+// and otherwise the first member of the view that has them. Direct neighbors take precedence over
+// other members.
 func (c *Core) isRepairer(origin int, upTo uint64, hears set) bool {
 	if origin == c.rank {
 		return true
@@ -324,7 +337,7 @@ func (c *Core) isRepairer(origin int, upTo uint64, hears set) bool {
 	}
 	before := c.rank
 	if !hears.has(c.configIndex(c.self.Member)) {
-		before = len(c.view.Members) // any that is heard is better
+		before = len(c.view.Members) // Any direct neighbor takes precedence over this member.
 	}
 	for i := range before {
 		if i != c.rank && canSend(i) {

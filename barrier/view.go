@@ -9,41 +9,43 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// MaxMembers bounds the members of a configuration: the masks and lists of a row have no more room.
+// MaxMembers is the maximum number of members in a configuration. A larger configuration would not
+// fit in a row.
 const MaxMembers = 32
 
-// Instance is one continuous membership of a member. A member that restarts, or that a view left
-// out, comes back as another instance; views consist of instances.
+// Instance is one uninterrupted membership of a member. A member that restarts or is excluded from
+// a view rejoins as a new instance. Views consist of instances.
 type Instance struct {
 	Member fabric.MemberID
-	// Incarnation is its process's, and is never used again.
+	// Incarnation identifies the member's process and is never reused.
 	Incarnation uint64
-	// Generation counts the instances of one process, from 1.
+	// Generation numbers the instances of one process, starting at 1.
 	Generation uint32
 }
 
-// String returns member/incarnation.generation.
+// String formats the instance as member/incarnation.generation.
 func (i Instance) String() string {
 	return fmt.Sprintf("%v/%x.%d", i.Member, i.Incarnation, i.Generation)
 }
 
-// newer reports whether i came after o; both are of one member.
+// newer reports whether i is a later instance than o of the same member.
 func (i Instance) newer(o Instance) bool {
 	return i.Incarnation > o.Incarnation || i.Incarnation == o.Incarnation && i.Generation > o.Generation
 }
 
-// Config says who votes on the next view.
+// Config lists the members of a group and determines which of them vote on the next view.
 type Config struct {
-	// Epoch rises with each change, and is the same at all members for the same configuration.
+	// Epoch increases with each configuration change. All members must use the same epoch for the
+	// same configuration.
 	Epoch uint64
-	// Voters are the voters of the configuration in force, or the incoming half of a joint one.
-	// Outgoing are the voters of a joint configuration's other half.
+	// Voters lists the voters, or the incoming voters of a joint configuration. Outgoing lists the
+	// outgoing voters of a joint configuration, and is empty otherwise.
 	Voters, Outgoing []fabric.MemberID
-	// Learners do not vote, and are in no view.
+	// Learners lists members that neither vote nor belong to views.
 	Learners []fabric.MemberID
 }
 
-// ids is the sorted union of all; masks in rows are over it.
+// ids returns the sorted IDs of all voters and learners. Masks in rows are indexed by this list.
 func (c *Config) ids() []fabric.MemberID {
 	ids := slices.Concat(c.Voters, c.Outgoing, c.Learners)
 	slices.Sort(ids)
@@ -54,8 +56,8 @@ func (c *Config) isVoter(id fabric.MemberID) bool {
 	return slices.Contains(c.Voters, id) || slices.Contains(c.Outgoing, id)
 }
 
-// majority reports whether in holds for a majority of the voters, in a joint configuration for a
-// majority of each half.
+// majority reports whether in is true for a majority of the voters. A joint configuration requires
+// a majority of each half.
 func (c *Config) majority(in func(fabric.MemberID) bool) bool {
 	half := func(ids []fabric.MemberID) bool {
 		n := 0
@@ -69,7 +71,7 @@ func (c *Config) majority(in func(fabric.MemberID) bool) bool {
 	return half(c.Voters) && (len(c.Outgoing) == 0 || half(c.Outgoing))
 }
 
-// sorted is a copy with sorted ids, each once.
+// sorted returns a copy of c whose lists are sorted and free of duplicates.
 func (c *Config) sorted() Config {
 	set := func(ids []fabric.MemberID) []fabric.MemberID {
 		ids = slices.Clone(ids)
@@ -79,12 +81,13 @@ func (c *Config) sorted() Config {
 	return Config{c.Epoch, set(c.Voters), set(c.Outgoing), set(c.Learners)}
 }
 
-// Errors of configurations and views.
+// Errors returned for configurations and views.
 var (
-	// ErrConfig: the configuration has no voters, too many members, or member 0.
-	ErrConfig = errors.New("barrier: bad configuration")
-	// ErrView: the view is malformed, or cannot have been decided.
-	ErrView = errors.New("barrier: malformed view")
+	// ErrConfig is returned for a configuration that has no voters, has more than MaxMembers
+	// members, or contains member ID 0.
+	ErrConfig = errors.New("barrier: invalid configuration")
+	// ErrView is returned for a view that is malformed or cannot have been decided.
+	ErrView = errors.New("barrier: invalid view")
 )
 
 func (c *Config) validate() error {
@@ -92,67 +95,68 @@ func (c *Config) validate() error {
 		return fmt.Errorf("%w: epoch %d has no voters", ErrConfig, c.Epoch)
 	}
 	if n := len(c.ids()); n > MaxMembers {
-		return fmt.Errorf("%w: %d members, at most %d", ErrConfig, n, MaxMembers)
+		return fmt.Errorf("%w: %d members exceed the limit of %d", ErrConfig, n, MaxMembers)
 	}
 	if slices.Contains(c.ids(), 0) {
-		return fmt.Errorf("%w: member id 0", ErrConfig)
+		return fmt.Errorf("%w: member ID 0 is not allowed", ErrConfig)
 	}
 	return nil
 }
 
-// ViewID names a view: origin, number, and hash of the view's encoding. Rows of different views are
-// never combined.
+// ViewID identifies a view by its origin, its number and the hash of its encoding. Rows with
+// different view IDs are never combined.
 type ViewID struct{ Origin, Number, Hash uint64 }
 
-// String returns origin.number-hash, with the first 8 digits of the hash.
+// String formats the ID as origin.number-hash, using the first 8 hexadecimal digits of the hash.
 func (v ViewID) String() string { return fmt.Sprintf("%d.%d-%08x", v.Origin, v.Number, v.Hash>>32) }
 
-// Replaces reports whether v, a decided view, is newer than o: whoever is in o moves on to v. Views
-// of one origin are ordered by their numbers; those of a newer origin replace all older ones.
+// Replaces reports whether v is a decided view that supersedes o, so that a member in o moves to v.
+// Views of the same origin are ordered by number, and views of a newer origin supersede all views
+// of older origins.
 func (v ViewID) Replaces(o ViewID) bool {
 	return v.Number > 0 && (o.Number == 0 || v.Origin > o.Origin || v.Origin == o.Origin && v.Number > o.Number)
 }
 
-// Follows reports whether v is the direct successor of o: of the same origin, with the next number.
+// Follows reports whether v has the same origin as o and the next number.
 func (v ViewID) Follows(o ViewID) bool { return v.Origin == o.Origin && v.Number == o.Number+1 }
 
-// View is a numbered set of instances. It ends the view before it: all instances that are members
-// of both deliver exactly the agreed frames up to Cuts in the earlier one.
+// View is a numbered set of instances. It also determines how the previous view ends: every
+// instance that is a member of both delivers exactly the previous view's agreed frames up to Cuts.
 type View struct {
-	// Origin is the epoch of the configuration that decided the first view of this sequence. All
-	// later views inherit it; a view 0 has its own epoch.
+	// Origin is the epoch of the configuration that decided the first view in this sequence. Later
+	// views inherit it. The origin of a view 0 is the epoch of its own configuration.
 	Origin uint64
 	Number uint64
-	// PreviousHash is the hash of the view before.
+	// PreviousHash is the hash of the previous view.
 	PreviousHash uint64
 	Config       Config
-	// Members are sorted by member id. Each is a voter of Config, and they are a majority of its
-	// voters. View 0, the one before the first, has none.
+	// Members is sorted by member ID. All members are voters of Config, and together they form a
+	// majority. View 0, which precedes the first view, has no members.
 	Members []Instance
-	// Since says for each of Members the number of the view in which the instance joined. Those
-	// with the lowest number know the most. One that equals Number is new, and knows nothing that
-	// was delivered before.
+	// Since holds, for each element of Members, the number of the view in which the instance
+	// joined. Instances with the lowest number have the longest history. An instance whose entry
+	// equals Number is new, and has not seen any frame delivered in earlier views.
 	Since []uint64
-	// Cuts says, for each member of the view before, how many of its agreed frames belong to that
-	// view.
+	// Cuts holds, for each member of the previous view, the number of its agreed frames that belong
+	// to that view.
 	Cuts []uint64
-	// Floor is a lower bound: all stamps of this view are above it, and no stamp of the view before
-	// is.
+	// Floor separates the two views. All timestamps of this view are above it, and no timestamp of
+	// the previous view is.
 	Floor fabric.Timestamp
 }
 
-// ID names the view.
+// ID returns the ID of the view.
 func (v *View) ID() ViewID { return ViewID{v.Origin, v.Number, v.hash()} }
 
-// initialView is view 0: a configuration without members.
+// initialView returns the view 0 of c, which has no members.
 func initialView(c Config) *View { return &View{Origin: c.Epoch, Config: c} }
 
-// rankOf is the index in Members of a member, whatever its instance.
+// rankOf returns the index in Members of the member id, regardless of its instance.
 func (v *View) rankOf(id fabric.MemberID) (int, bool) {
 	return slices.BinarySearchFunc(v.Members, id, func(m Instance, id fabric.MemberID) int { return cmp.Compare(m.Member, id) })
 }
 
-// contains reports whether this very instance belongs to the view.
+// contains reports whether exactly the instance m is a member of the view.
 func (v *View) contains(m Instance) bool {
 	k, ok := v.rankOf(m.Member)
 	return ok && v.Members[k] == m

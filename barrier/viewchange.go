@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// step does everything that the last input made possible.
+// step advances the protocol until no rule applies. It runs after every input.
 func (c *Core) step() {
 	for c.restartViews() || c.learnFromRows() || c.promiseHighest() || c.lead() || c.accept() || c.decide() {
 	}
@@ -16,20 +16,22 @@ func (c *Core) step() {
 }
 
 // mayVote reports whether this member may act as an acceptor. A voter of the view's configuration
-// may not while its earlier votes could be lost (V1). For a voter of only the next configuration
-// lost votes do not matter, as V1 rests on the voters of the view's.
+// must not vote if it may have lost earlier votes (invariant V1). Lost votes do not matter for a
+// member that is a voter only in the next configuration, because V1 depends only on the voters of
+// the current one.
 func (c *Core) mayVote() bool {
 	votesHere := c.view.Config.isVoter(c.self.Member)
 	return !((c.votesLost || c.returned) && votesHere) && (votesHere || c.config.isVoter(c.self.Member) || c.votesOnProposal())
 }
 
-// votesOnProposal reports whether somebody has accepted a view in whose configuration this member
-// votes, although it is no longer a voter of its own configuration.
+// votesOnProposal reports whether a peer has accepted a view in which this member is a voter. This
+// member must then vote even if its newest configuration no longer lists it as a voter.
 func (c *Core) votesOnProposal() bool {
 	return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.value != nil && p.value.Config.isVoter(c.self.Member) })
 }
 
-// learnFromRows adopts the next view if a row shows it to be decided and its value is known.
+// learnFromRows adopts the next view if a peer's row shows that it was decided and this member
+// knows its contents.
 func (c *Core) learnFromRows() bool {
 	for _, p := range c.peers {
 		if p.row == nil || !p.row.view.Follows(c.viewID) {
@@ -45,7 +47,7 @@ func (c *Core) learnFromRows() bool {
 	return false
 }
 
-// proposals are all known values for the next view.
+// proposals returns all known accepted values for the next view.
 func (c *Core) proposals() (all []*View) {
 	if c.votes.value != nil {
 		all = append(all, c.votes.value)
@@ -58,8 +60,8 @@ func (c *Core) proposals() (all []*View) {
 	return all
 }
 
-// promiseHighest promises the highest ballot that any row leads in this view. Only the leader's own
-// row says whom the ballot leaves out.
+// promiseHighest promises the highest ballot that a peer is leading in this view. It considers only
+// the leaders' own rows, because only those list the excluded members.
 func (c *Core) promiseHighest() bool {
 	if !c.mayVote() {
 		return false
@@ -89,9 +91,9 @@ func (c *Core) promiseTo(b ballot, excluded set) {
 	}
 }
 
-// WantsChange reports whether the view should change, and whom the next one should leave out:
-// members that a majority of the voters suspects, instances that have ended, and members that are
-// no voters any more.
+// WantsChange reports whether the view should change, and returns the members to exclude from the
+// next one. Those are members that a majority of the voters suspects, instances that have ended,
+// and members that are no longer voters.
 func (c *Core) WantsChange() (exclude []fabric.MemberID, change bool) {
 	if !c.mayVote() {
 		return nil, false
@@ -113,7 +115,7 @@ func (c *Core) WantsChange() (exclude []fabric.MemberID, change bool) {
 	return exclude, change || c.votes.promised != ballot{}
 }
 
-// newestConfig is the configuration that the next view shall have.
+// newestConfig returns the configuration that the next view should have.
 func (c *Core) newestConfig() *Config {
 	if c.config.Epoch > c.view.Config.Epoch {
 		return &c.config
@@ -121,8 +123,7 @@ func (c *Core) newestConfig() *Config {
 	return &c.view.Config
 }
 
-// suspected reports whether a majority of the voters suspects a member, each by its own
-// observation, or whether the member suspects itself.
+// suspected reports whether a member is suspected by a majority of the voters or by itself.
 func (c *Core) suspected(id fabric.MemberID) bool {
 	i := c.configIndex(id)
 	if r := c.rowOf(id); i >= 0 && (id == c.self.Member && slices.Contains(c.suspects, id) || r != nil && r.suspects.has(i)) {
@@ -137,8 +138,8 @@ func (c *Core) suspected(id fabric.MemberID) bool {
 	})
 }
 
-// joiner returns the instance of a member that could join the next view. A suspected one cannot:
-// the view after that would leave it out at once.
+// joiner returns the instance of a member and reports whether it can join the next view. A
+// suspected member cannot join, because it would immediately be excluded again.
 func (c *Core) joiner(id fabric.MemberID) (Instance, bool) {
 	if id == c.self.Member {
 		return c.self, c.rank < 0 && !c.suspected(id)
@@ -150,8 +151,8 @@ func (c *Core) joiner(id fabric.MemberID) (Instance, bool) {
 	return p.instance, true
 }
 
-// Propose starts a ballot for the next view if WantsChange says so. It reports whether it did; a
-// member that may not vote does not.
+// Propose starts a ballot for the next view if WantsChange reports true and this member is allowed
+// to vote in the current view. It reports whether it started one.
 func (c *Core) Propose() bool {
 	exclude, change := c.WantsChange()
 	if !change {
@@ -180,11 +181,13 @@ func (c *Core) propose(exclude set) bool {
 	return true
 }
 
-// maxRoundSkip bounds how far the round in a member's row may be above all others in a view, so
-// that one wrong row cannot use up the 32-bit rounds. Honest members need days to get so far.
+// maxRoundSkip limits how far the round in one row may exceed all other rounds in the view, so that
+// a single faulty row cannot exhaust the 32-bit rounds. Correct members would need days to get that
+// far.
 const maxRoundSkip = 1 << 20
 
-// highestRound is the highest round that any member has promised, not counting except (may be nil).
+// highestRound returns the highest round that any member other than except has promised. except may
+// be nil.
 func (c *Core) highestRound(except *peer) uint32 {
 	round := c.votes.promised.round
 	for _, p := range c.peers {
@@ -195,7 +198,7 @@ func (c *Core) highestRound(except *peer) uint32 {
 	return round
 }
 
-// promisedBy reports whether a member has promised the ballot that is led here.
+// promisedBy reports whether a member has durably promised the same ballot as this member.
 func (c *Core) promisedBy(id fabric.MemberID) bool {
 	if id == c.self.Member {
 		return c.savedVotes.view == c.viewID && c.savedVotes.promised == c.votes.promised
@@ -204,12 +207,12 @@ func (c *Core) promisedBy(id fabric.MemberID) bool {
 	return r != nil && r.promised == c.votes.promised
 }
 
-// lead drives this member's own ballot. Once a majority of the voters has promised it:
+// lead drives this member's own ballot once a majority of the voters has promised it:
 //
-//   - If one of them had accepted a value, that value may be decided already. The one of the
-//     highest ballot is proposed again.
-//   - Otherwise all members that stay first have to hold the same frames. Then a new view is
-//     proposed.
+//   - If one of those voters has accepted a value, that value may already be decided, so lead
+//     proposes the value with the highest ballot again.
+//   - Otherwise it waits until all remaining members have the same frames, and then proposes a new
+//     view.
 func (c *Core) lead() bool {
 	if !c.leading || c.votes.accepted == c.votes.promised || !c.promisedBy(c.self.Member) || !c.view.Config.majority(c.promisedBy) {
 		return false
@@ -231,7 +234,8 @@ func (c *Core) lead() bool {
 		c.cut = cut
 		return true
 	}
-	// Without a majority of the next voters the value could neither be decided nor taken back.
+	// Without a majority of the next configuration's voters, the value could be neither decided nor
+	// withdrawn.
 	if !c.nextConfig.majority(c.promisedBy) {
 		return false
 	}
@@ -244,8 +248,8 @@ func (c *Core) lead() bool {
 	return true
 }
 
-// highestAccepted is the value accepted in the highest ballot by any of those that promised this
-// one, nil if there is none.
+// highestAccepted returns the value with the highest ballot among the voters that promised this
+// member's ballot, or nil if none has accepted a value.
 func (c *Core) highestAccepted() *View {
 	best, v := c.votes.accepted, c.votes.value
 	for _, p := range c.peers {
@@ -259,9 +263,9 @@ func (c *Core) highestAccepted() *View {
 	return v
 }
 
-// computeCut returns, for each member of the view, the most frames that any member that stays has.
-// It is nil while some of those have not promised the ballot. complete: all that stay have all of
-// these frames.
+// computeCut returns, for each member of the view, the highest number of its frames that any
+// remaining member has received. The cut is nil until all remaining members have promised the
+// ballot. complete is true if all of them have received the whole cut.
 func (c *Core) computeCut() (cut []uint64, complete bool) {
 	var rows []*section
 	for _, m := range c.view.Members {
@@ -293,8 +297,8 @@ func (c *Core) computeCut() (cut []uint64, complete bool) {
 	return cut, true
 }
 
-// nextView makes the next view of the members that stay and those that wait to join. It is nil if
-// they are no majority of its voters.
+// nextView builds the next view from the remaining members and those waiting to join. It returns
+// nil if they do not form a majority of the next configuration's voters.
 func (c *Core) nextView(cut []uint64) *View {
 	v := &View{Origin: c.viewID.Origin, Number: c.viewID.Number + 1, PreviousHash: c.viewID.Hash, Config: c.nextConfig, Cuts: cut, Floor: c.nextFloor()}
 	for _, id := range c.nextConfig.ids() {
@@ -314,8 +318,8 @@ func (c *Core) nextView(cut []uint64) *View {
 	return v
 }
 
-// barrierOf is the barrier that a joining member has passed. It has none in this view, but may come
-// from views of another origin.
+// barrierOf returns the barrier that a joining member has passed. The member has no barrier in this
+// view, but may have one from a view of another origin.
 func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	if id == c.self.Member {
 		return c.barrier
@@ -323,8 +327,9 @@ func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	return c.rowOf(id).barrier
 }
 
-// accept takes over the cut and the value of the promised ballot from any row that shows them. A
-// value can be accepted at once: it was proposed only after all members that stay had its frames.
+// accept copies the cut or the value of the promised ballot from any row that contains it. A value
+// can be accepted immediately, because it is proposed only after all remaining members have its
+// frames.
 func (c *Core) accept() bool {
 	if c.votes.accepted == c.votes.promised || c.leading {
 		return false
@@ -354,8 +359,8 @@ func (c *Core) acceptValue(v *View) {
 	c.revision++
 }
 
-// decide adopts the next view if it is decided: accepted in one ballot by a majority of the voters
-// of this view's configuration and of its own.
+// decide adopts the next view if majorities of both the current and the new configuration have
+// accepted it in the same ballot.
 func (c *Core) decide() bool {
 	for _, p := range c.peers {
 		if r := c.currentRow(p); r != nil && p.value != nil && c.knowsConfig(&p.value.Config) && c.chosen(r.accepted, p.value) {

@@ -9,19 +9,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Faults that the checks find, by invariant.
+// The invariant violations that the checker reports.
 var (
-	errV1 = errors.New("V1: two values for one view number")
-	errV2 = errors.New("V2: views do not settle")
-	errO1 = errors.New("O1: two members delivered other frames in a view that both stayed in")
-	errO2 = errors.New("O2: delivered what was not sent, or twice")
-	errO3 = errors.New("O3: safe, and not at every member of the view")
-	errO4 = errors.New("O4: delivered by its sender, and not by a majority that stayed")
-	errB1 = errors.New("B1: the barrier falls")
-	errB2 = errors.New("B2: delivered behind the barrier")
+	errV1 = errors.New("V1: two different views have the same number")
+	errV2 = errors.New("V2: view changes did not stop")
+	errO1 = errors.New("O1: two surviving members delivered different frames in a view")
+	errO2 = errors.New("O2: a frame was delivered twice or was never sent")
+	errO3 = errors.New("O3: a safe frame is missing at a member of the view")
+	errO4 = errors.New("O4: a frame delivered by its sender was not delivered by the surviving majority")
+	errB1 = errors.New("B1: the barrier decreased")
+	errB2 = errors.New("B2: a frame was delivered behind the barrier")
 )
 
-// testFrame is an agreed frame. Its content is its name.
+// testFrame is an agreed frame without a payload.
 type testFrame struct {
 	from  Instance
 	view  ViewID
@@ -29,7 +29,7 @@ type testFrame struct {
 	stamp fabric.Timestamp
 }
 
-// less is the order of delivery within a view.
+// less reports whether l is delivered before o within a view.
 func (l testFrame) less(o testFrame) bool {
 	if l.stamp != o.stamp {
 		return l.stamp.Before(o.stamp)
@@ -37,86 +37,86 @@ func (l testFrame) less(o testFrame) bool {
 	return l.from.Member < o.from.Member
 }
 
-// wireRow is a row on its way.
+// wireRow is a row in flight.
 type wireRow struct {
 	incarnation uint64
 	section     []byte
 }
 
-// node is a member with its driver: the frames that it keeps, and its disk.
+// node is a Core together with the state that its caller keeps, such as frames and stable storage.
 type node struct {
 	core      *Core
 	disk      []byte
-	applied   int    // of world.configs
-	view      *View  // that it has installed
-	pending   []byte // is being written
+	applied   int    // index in world.configs of the applied configuration
+	view      *View  // last installed view
+	pending   []byte // state that is being written to disk
 	held      []testFrame
-	parked    []testFrame // of a view that is not known yet, or not to be taken now
+	parked    []testFrame // frames that the Core cannot admit yet
 	since     fabric.Timestamp
-	time      int64       // of the fabric, as this member's clock has it
-	delivered []testFrame // delivered since it installed its view
-	kept      []testFrame // all frames of the view that it took or sent
-	row       string      // as it would be published
-	key       key         // stands for all of it; made when it is asked for
+	time      int64       // this member's reading of the fabric's clock
+	delivered []testFrame // frames delivered in the current view
+	kept      []testFrame // frames admitted or sent in the current view
+	row       string      // current encoded row
+	key       key         // cached hash of the node, or zero if not computed
 }
 
-// world is a set of members and everything between them: rows, of which the newest counts, and
-// frames in order. Everything that happens is an action.
+// world simulates a group and its network. Each directed link carries only the newest row, and
+// carries frames in order. The world changes only through explicit actions.
 type world struct {
 	nodes        []*node
-	rows         []*wireRow // of each pair, see pair; nil: none on its way
-	seen         []string   // what was sent last
+	rows         []*wireRow // row in flight on each link, or nil; indexed by pair
+	seen         []string   // last row sent on each link
 	frames       [][]testFrame
-	shared       bool // nodes are another world's too
+	shared       bool // whether nodes are shared with another world
 	incarnations uint64
-	// configs are the group's configurations, one after the other. Members apply them at their own
+	// configs is the sequence of the group's configurations. Each member applies them at its own
 	// pace.
 	configs []Config
-	// What is left of each.
+	// budget is the remaining number of each kind of action.
 	budget            budget
 	check             checker
 	tamper            func(*world, *node)
 	losesDisks        bool
-	deliversBeyondCut bool // what is behind the cut, too
+	deliversBeyondCut bool // planted bug: deliver frames beyond the cut
 	externalConfig    bool // Settings.ExternalConfig
-	gone              set  // nodes that were removed and have ended; the others learn it by their silence
+	gone              set  // nodes that were removed and have stopped
 	err               error
 }
 
 type budget struct{ frames, ballots, crashes, configs int }
 
-// checker is what the whole world has seen so far. It only grows. Its slices are copied when they
-// change, as worlds share them.
+// checker records the global history against which invariants are checked. Its slices are copied on
+// write, because cloned worlds share them.
 type checker struct {
-	views []ViewID // that were installed
+	views []ViewID // views installed by any member
 	ends  []viewEnd
 	sent  []testFrame
 	taken []holding
-	own   []testFrame // that their senders have delivered
-	// floors has all views that were installed, by number.
+	own   []testFrame // frames delivered by their own sender
+	// floors has an element for every installed view, oldest first.
 	floors []viewFloor
 }
 
-// viewFloor is a view's floor, and the greatest barrier that any member has passed in it.
+// viewFloor holds a view's floor and the highest barrier that any member has passed in the view.
 type viewFloor struct {
 	view          ViewID
 	floor, passed fabric.Timestamp
 }
 
-// viewEnd is everything that a view delivered, at members that went on to the next.
+// viewEnd records the frames that the surviving members delivered in a completed view.
 type viewEnd struct {
 	view, next ViewID
 	delivered  []testFrame
-	majority   bool // of the voters stayed
+	majority   bool // whether a majority of the voters survived
 }
 
-// holding is what an instance has of what was sent: bit i is the i-th frame.
+// holding records which frames an instance has admitted. Bit i of has represents checker.sent[i].
 type holding struct {
 	instance Instance
 	has      uint64
 }
 
-// without is s without its k-th element.
+// without returns a copy of s without its k-th element.
 func without[T any](s []T, k int) []T { return slices.Concat(s[:k], s[k+1:]) }
 
 func grow[T any](s []T, v T) []T { return append(slices.Clip(s), v) }
@@ -161,7 +161,7 @@ func (w *world) pair(from, to int) int { return from*len(w.nodes) + to }
 
 func (w *world) start(i int) {
 	w.incarnations++
-	n := w.nodes[i] // the process that was there is not changed
+	n := w.nodes[i] // The old node may be shared with another world, so it is not modified.
 	core, err := New(Settings{Self: fabric.MemberID(i + 1), Incarnation: w.incarnations, Config: w.configs[n.applied], ExternalConfig: w.externalConfig, NewMember: n.disk == nil && (w.losesDisks || w.incarnations <= uint64(len(w.nodes)))}, n.disk)
 	if err != nil {
 		panic(err)
@@ -170,7 +170,7 @@ func (w *world) start(i int) {
 	w.drive(i)
 }
 
-// drive does what a driver has to do after each input to a member.
+// drive performs the caller's duties after an input to member i, and checks the invariants.
 func (w *world) drive(i int) {
 	n := w.nodes[i]
 	if w.tamper != nil {
@@ -192,7 +192,7 @@ func (w *world) drive(i int) {
 	n.row, n.key = string(n.core.AppendSection(nil)), key{}
 }
 
-// mutable returns a copy of a node that may be modified.
+// mutable returns node i, copying it first if it is shared with another world.
 func (w *world) mutable(i int) *node {
 	if w.shared {
 		n := *w.nodes[i]
@@ -248,8 +248,8 @@ func (w *world) installed(n *node, in Installed) {
 	n.held, n.delivered, n.kept = nil, nil, nil
 }
 
-// checkFloors checks B1 for all members at once: nobody passes a barrier in a view that is above the
-// floor of a later one of the same origin. floor is zero if the view is installed already.
+// checkFloors checks invariant B1 across all members. No member may pass a barrier above the floor
+// of a later view of the same origin. floor is ignored if the view is already recorded.
 func (w *world) checkFloors(id ViewID, floor, barrier fabric.Timestamp) {
 	k := slices.IndexFunc(w.check.floors, func(f viewFloor) bool { return !id.Replaces(f.view) })
 	if k < 0 {
@@ -264,13 +264,13 @@ func (w *world) checkFloors(id ViewID, floor, barrier fabric.Timestamp) {
 	for i, f := range w.check.floors {
 		for _, next := range w.check.floors[i+1:] {
 			if next.view.Origin == f.view.Origin && next.floor.Before(f.passed) {
-				w.fail(errB1, "%v begins at %v, in %v somebody passed %v", next.view, next.floor, f.view, f.passed)
+				w.fail(errB1, "view %v has floor %v, but in view %v a member passed barrier %v", next.view, next.floor, f.view, f.passed)
 			}
 		}
 	}
 }
 
-// offer gives the core what it could not take before.
+// offer retries the node's parked frames.
 func (w *world) offer(n *node) {
 	for again := true; again; {
 		again = false
@@ -335,12 +335,12 @@ func (w *world) deliver(n *node, upTo fabric.Timestamp) {
 	}
 }
 
-// checkOwn checks O4.
+// checkOwn checks invariant O4.
 func (w *world) checkOwn() {
 	for _, e := range w.check.ends {
 		for _, l := range w.check.own {
 			if e.majority && l.view == e.view && !slices.Contains(e.delivered, l) {
-				w.fail(errO4, "%v, and %v follows", l, e.next)
+				w.fail(errO4, "frame %v, next view %v", l, e.next)
 			}
 		}
 	}
@@ -368,13 +368,13 @@ func (w *world) checkSafe(n *node) {
 		}
 		for _, m := range v.Members {
 			if !w.check.holds(m, k) {
-				w.fail(errO3, "%v: %v is safe up to %v, and not at %v", n.core.Self(), l, safe, m)
+				w.fail(errO3, "%v: frame %v is at or before the safe barrier %v, but is missing at %v", n.core.Self(), l, safe, m)
 			}
 		}
 	}
 }
 
-// The actions. Each reports whether it was possible.
+// The following methods are the world's actions. Each reports whether it was possible.
 
 func (w *world) publish(from, to int) bool {
 	s := w.nodes[from].row
@@ -424,10 +424,10 @@ func (w *world) send(i int) bool {
 	return true
 }
 
-// wait lets time pass on a member's clock, or sets it back.
+// wait advances member i's clock by d, which may be negative.
 func (w *world) wait(i int, d time.Duration) bool { return w.promise(i, d, 0) }
 
-// promise is wait, with a promise that reaches ahead.
+// promise is like wait, but also makes a promise with the given lookahead.
 func (w *world) promise(i int, d, ahead time.Duration) bool {
 	n := w.mutable(i)
 	n.time = max(0, n.time+int64(d))
@@ -448,7 +448,7 @@ func (w *world) arrive(from, to int) bool {
 	return true
 }
 
-// forward sends a member the frames of a third one that it lacks.
+// forward copies one missing frame from the member from to the member to.
 func (w *world) forward(from, to int) bool {
 	l, ok := w.lacks(from, to)
 	if !ok {
@@ -460,7 +460,7 @@ func (w *world) forward(from, to int) bool {
 	return true
 }
 
-// lacks is a frame that one member has and another one could take.
+// lacks returns a frame that the member from has and the member to could admit next.
 func (w *world) lacks(from, to int) (l testFrame, ok bool) {
 	a, b := w.nodes[from], w.nodes[to]
 	if from == to || a.core.viewID != b.core.viewID || b.core.rank < 0 {
@@ -495,7 +495,7 @@ func (w *world) propose(i int, out set) bool {
 	return true
 }
 
-// proposeIfWanted proposes as a driver would.
+// proposeIfWanted calls Core.Propose, as a real caller would.
 func (w *world) proposeIfWanted(i int) bool {
 	if w.budget.ballots == 0 || !w.mutable(i).core.Propose() {
 		return false
@@ -517,8 +517,8 @@ func (w *world) learn(from, to int) bool {
 	return true
 }
 
-// configure has the group decide on another configuration: one voter more or less, or both through
-// a joint one.
+// configure appends a configuration that adds or removes the voter id. Depending on kind, a removed
+// voter becomes a learner or leaves through a joint configuration.
 func (w *world) configure(kind int, id fabric.MemberID) bool {
 	if w.budget.configs == 0 {
 		return false
@@ -526,7 +526,7 @@ func (w *world) configure(kind int, id fabric.MemberID) bool {
 	c := w.configs[len(w.configs)-1]
 	next := Config{Epoch: c.Epoch + 1, Voters: slices.Clone(c.Voters)}
 	switch k := slices.Index(c.Voters, id); {
-	case len(c.Outgoing) > 0: // leaves the joint one
+	case len(c.Outgoing) > 0: // Leave the joint configuration.
 	case k >= 0 && len(c.Voters) > 1:
 		next.Voters = without(c.Voters, k)
 		if kind == 0 {
@@ -551,14 +551,16 @@ func (w *world) apply(i int) bool {
 	if err := n.core.SetConfig(w.configs[n.applied]); err != nil {
 		panic(err)
 	}
-	for j := range w.nodes { // rows of who was unknown before come again with the next beat
+	// Resend all rows, as heartbeats would, because rows of unknown members were dropped.
+	for j := range w.nodes {
 		w.seen[w.pair(j, i)] = ""
 	}
 	w.drive(i)
 	return true
 }
 
-// suspectGone has a member suspect those that are gone, or that never take part in views.
+// suspectGone makes member i suspect the members that have stopped or that never take part in
+// views.
 func (w *world) suspectGone(i int) bool {
 	var ids []fabric.MemberID
 	for j := range w.nodes {
@@ -579,8 +581,8 @@ func (w *world) suspectGone(i int) bool {
 	return true
 }
 
-// crash loses what is not on disk, and the frames on their way to the member. Those from it may
-// still arrive, unless lose is set.
+// crash restarts member i, which loses its unsaved state and the traffic in flight to it. Traffic
+// in flight from it may still arrive, unless lose is set.
 func (w *world) crash(i int, lose bool) bool {
 	if w.budget.crashes == 0 {
 		return false

@@ -1,23 +1,23 @@
-// Package reach decides by which fabric a member reaches a peer: what its messages go
-// by, what carries a frame that is too large for that, or a snapshot, and when to go by
-// way of other members.
+// Package reach chooses the fabric over which a member sends to a peer. It selects the route for
+// ordinary messages, oversized frames and snapshots, and decides when to use relays.
 //
-// A [Peer] is a pure state machine: no goroutine, clock, lock or I/O. The transport tells
-// it what the fabrics and the views say, each time with the time, and does what it says.
+// A [Peer] is a pure state machine without goroutines, clocks, locks or I/O. The caller reports
+// link events and measurements together with the current time, and then reads the resulting route.
+// A [Graph] finds the members that can act as relays.
 //
 // # Rules
 //
-//  1. A fabric is up or down: its port says so. Messages go by the first one that is
-//     up, in the order of preference.
-//  2. Two members that do not hear each other while a third hears both go by way of that
-//     one, and leave it when they have heard each other for [Settle].
-//  3. A link that is only late is not cut. What the peer acknowledges shows that it is not.
-//     The next silence may then last twice as long as that one before rule 2 holds, and
-//     longer while packets spend time in queues on the way.
-//  4. A fabric that works badly is left for one that works better, and for no other. Where
-//     many datagrams have to be sent again the next fabric is tried for a moment, and keeps
-//     the messages if it carries a quarter more of them. Where nothing is acked while the
-//     next fabric acks, that is taken at once. What was left is tried again, ever more
-//     seldom. A fabric that is slow, or idle, is not left for that.
-//  5. Snapshots go by the stream, if it is up, where messages go by datagrams.
+//  1. Each fabric is up or down, as reported by its port. Messages use the first fabric that is up,
+//     in order of preference.
+//  2. If two members cannot hear each other but a third member hears both, they communicate through
+//     a relay. They return to the direct link once it has worked for [SettleTime].
+//  3. A slow link is not a failed link. If the peer's acknowledgments show that a silence was only
+//     a delay, the wait before rule 2 applies grows by twice that silence. It also grows with the
+//     queueing delay on the path.
+//  4. A fabric that performs badly is replaced only by one that performs better. If many datagrams
+//     are retransmitted, the next fabric is tried briefly and is kept if it carries at least 25%
+//     more frames. If a fabric stops acknowledging while the next one still does, the route
+//     switches immediately. The preferred fabric is retried with exponential backoff. Being slow or
+//     idle is not a reason to replace a fabric.
+//  5. If messages use datagrams, snapshots use the stream fabric whenever it is up.
 package reach

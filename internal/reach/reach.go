@@ -2,86 +2,88 @@ package reach
 
 import "time"
 
-// None is the index of no fabric.
+// None is the fabric index that means that there is no route.
 const None = -1
 
 const (
-	// RelayDelay is how long a third member must have heard both this one and a peer, which
-	// do not hear each other, before the peer is reached by relays. A machine that
-	// stands still for a moment loses all its links at once, and has no way to anybody;
-	// a link that is cut leaves others as they are.
+	// RelayDelay is how long a third member must hear both this member and a peer, while they do
+	// not hear each other, before relays are used. The third member distinguishes a failed link
+	// from a stalled machine, which loses all its links at once.
 	RelayDelay = 40 * time.Millisecond
-	// StartupRelayDelay is the same for a peer whose process was never heard: members start one
-	// after the other, and their links come up so.
+	// StartupRelayDelay replaces RelayDelay for a peer whose current process has never been linked
+	// with this member. It is longer because members start, and their links come up, at different
+	// times.
 	StartupRelayDelay = time.Second
-	// SettleTime is how long members have to hear each other before the direct way is taken
-	// again.
+	// SettleTime is how long two members must hear each other before they stop using relays.
 	SettleTime = 200 * time.Millisecond
-	// MaxRelayDelay bounds what late links make of After.
+	// MaxRelayDelay limits how far a slow link can extend RelayDelay.
 	MaxRelayDelay = 2 * time.Second
-	// LatenessHalfLife is after how long without a late link half of that is forgotten.
+	// LatenessHalfLife is the interval at which a link's recorded lateness is halved.
 	LatenessHalfLife = 30 * time.Second
-	// BulkBackoff is how long a peer gets snapshots by datagrams after the stream lost one's
-	// frames: a way that takes small segments and no large ones looks well otherwise.
+	// BulkBackoff is how long snapshots use datagrams after the stream has lost a snapshot frame. A
+	// path that passes small segments but drops large ones would otherwise look healthy.
 	BulkBackoff = time.Minute
 )
 
-// Fabric is what has to be known of one.
+// Fabric describes the properties of a fabric that affect routing.
 type Fabric struct {
-	// Unlisted: it carries only what nothing else takes.
+	// Unlisted marks a fabric that is used only for frames that no other fabric can carry.
 	Unlisted bool
-	// Relay: it goes by relays.
+	// Relay marks a fabric that sends through other members.
 	Relay bool
-	// Stream: the control stream, Datagrams: frames travel in datagrams.
+	// Stream marks the fabric that uses the control stream, and Datagrams marks a fabric that sends
+	// frames as datagrams.
 	Stream, Datagrams bool
-	// MaxFrame is the largest frame in bytes.
+	// MaxFrame is the maximum frame size in bytes.
 	MaxFrame int
 }
 
-// Peer is how one peer is reached. The order of fabrics is that of preference. Times are
-// those of one clock, and do not fall. The zero value has no fabrics.
+// Peer holds the routing state for one peer. Fabrics are identified by their index in the list
+// passed to New. All times must come from the same monotonic clock. The zero value has no fabrics.
+// A Peer is not safe for concurrent use.
 type Peer struct {
 	fabrics      []Fabric
 	up           []bool
-	routePlusOne int // what messages go by, plus 1; 0: nothing
+	routePlusOne int // current route plus 1, so that the zero value means None
 	useRelay     bool
 	trial        trial
 
-	// What views say of the link with the peer.
+	// Connectivity as last reported to SetConnectivity, and the history of the link.
 	known        bool
-	direct       bool          // the two hear each other
-	detour       bool          // they do not, and somebody hears both
-	directAt     time.Duration // when direct changed last
+	direct       bool          // the two members hear each other
+	detour       bool          // they do not, but a third member hears both
+	directAt     time.Duration // when direct last changed
 	detourAt     time.Duration
-	everLinked   bool          // they heard each other once, in this life of the peer
-	linkWentDown bool          // a fabric has gone down since detour
-	firstAckAt   time.Duration // when the peer acknowledged something since then first; 0: it did not
-	lateness     time.Duration // the longest detour of a link that was not cut
-	latenessAt   time.Duration // when it did, or was halved
+	everLinked   bool          // the peer's current process has been linked with this member
+	linkWentDown bool          // a direct fabric has gone down since detourAt
+	firstAckAt   time.Duration // time of the first ack since detourAt, or zero
+	lateness     time.Duration // longest silence that turned out to be only a delay
+	latenessAt   time.Duration // when lateness was last set or halved
 
-	ackedAt          time.Duration // when the link last worked both ways
-	minRTT           time.Duration // round trip
-	queueDelay       time.Duration // of the last round trip, what was spent in queues
-	bulkBackoffUntil time.Duration // until then snapshots go as messages do
+	ackedAt          time.Duration // when the link last worked in both directions
+	minRTT           time.Duration // shortest round-trip time observed
+	queueDelay       time.Duration // latest round-trip time minus minRTT
+	bulkBackoffUntil time.Duration // snapshots follow the ordinary route until this time
 }
 
-// New returns a peer that no fabric reaches yet.
+// New returns a Peer whose fabrics are all down. fabrics is in order of preference.
 func New(fabrics []Fabric) Peer { return Peer{fabrics: fabrics, up: make([]bool, len(fabrics))} }
 
-// Route is what messages go by, or None.
+// Route returns the fabric for ordinary messages, or None.
 func (p *Peer) Route() int { return p.routePlusOne - 1 }
 
-// NeedsRelay reports whether the peer is to be reached by relays.
+// NeedsRelay reports whether the peer should be reached through relays.
 func (p *Peer) NeedsRelay() bool { return p.useRelay }
 
-// Direct reports whether the two members hear each other, as far as views know, and
-// since when that is so.
+// Direct reports whether the two members hear each other, according to SetConnectivity, and when
+// that last changed.
 func (p *Peer) Direct() (direct bool, since time.Duration) { return p.direct, p.directAt }
 
-// IsUp reports whether a fabric reaches the peer.
+// IsUp reports whether the given fabric has a link to the peer.
 func (p *Peer) IsUp(fabric int) bool { return p.up[fabric] }
 
-// Reachable reports whether any fabric reaches the peer, by relays or without.
+// Reachable reports whether any relay fabric (if relay is true) or any direct fabric (if it is
+// false) has a link to the peer.
 func (p *Peer) Reachable(relay bool) bool {
 	for i, up := range p.up {
 		if up && p.fabrics[i].Relay == relay {
@@ -91,7 +93,7 @@ func (p *Peer) Reachable(relay bool) bool {
 	return false
 }
 
-// SetLink takes a port's word on whether it reaches the peer.
+// SetLink records that a fabric's link to the peer went up or down, and updates the route.
 func (p *Peer) SetLink(now time.Duration, fabric int, up bool) {
 	if p.up[fabric] && !up && !p.fabrics[fabric].Relay {
 		p.linkWentDown = true
@@ -100,18 +102,19 @@ func (p *Peer) SetLink(now time.Duration, fabric int, up bool) {
 	p.choose(now)
 }
 
-// Restarted: the peer has another process, which was not heard yet.
+// Restarted records that the peer has a new process, which has not been linked with this member
+// yet.
 func (p *Peer) Restarted() { p.everLinked = false }
 
-// EverLinked reports whether the peer's process was heard, and Know says so: it outlives a peer
-// that is removed and added again.
+// EverLinked reports whether the peer's current process has ever been linked with this member.
 func (p *Peer) EverLinked() bool { return p.everLinked }
 
-// SetEverLinked is told what Knew said.
+// SetEverLinked restores the result of EverLinked for a peer that was removed and added again.
 func (p *Peer) SetEverLinked(met bool) { p.everLinked = met }
 
-// SetConnectivity takes what views know of the link. direct: the two members hear each other;
-// detour: they do not, and somebody hears both. Advance draws the conclusions.
+// SetConnectivity records the connectivity that the members' rows report. direct is true if the two
+// members hear each other. detour is true if they do not, but a third member hears both. The route
+// changes at a later call to Advance.
 func (p *Peer) SetConnectivity(now time.Duration, direct, detour bool) {
 	if !p.known || p.direct != direct {
 		p.directAt = now
@@ -125,9 +128,9 @@ func (p *Peer) SetConnectivity(now time.Duration, direct, detour bool) {
 	p.known, p.direct, p.detour, p.everLinked = true, direct, detour, p.everLinked || direct
 }
 
-// Acked is told when the peer last acknowledged something that this member has sent by a
-// fabric that is no relay: a link that moves is not cut, only late. After Longest it is of no
-// use all the same: the two may have no fabric in common.
+// Acked records when the peer last acknowledged a frame sent over a direct fabric. Acks show that
+// the link is slow instead of broken, so they postpone the use of relays. They postpone it by at
+// most MaxRelayDelay, because the two members may have no usable fabric in common.
 func (p *Peer) Acked(at time.Duration) {
 	p.ackedAt = max(p.ackedAt, at)
 	if p.detour && p.firstAckAt == 0 && at > p.detourAt {
@@ -141,7 +144,7 @@ func (p *Peer) recordLateness(now, by time.Duration) {
 	}
 }
 
-// relayDelay is how long a detour has to exist before it is taken.
+// relayDelay returns how long a detour must be available before it is used.
 func (p *Peer) relayDelay() time.Duration {
 	if !p.everLinked {
 		return StartupRelayDelay
@@ -149,10 +152,11 @@ func (p *Peer) relayDelay() time.Duration {
 	return min(RelayDelay+2*p.lateness+queueFactor*p.queueDelay, MaxRelayDelay)
 }
 
-// queueFactor: so many times as long as packets queue on the way, silence says nothing.
+// queueFactor is the multiple of the measured queueing delay that is added to timeouts.
 const queueFactor = 4
 
-// Advance lets time pass, and returns when it has to be called again at the latest, or 0.
+// Advance switches to or from relays if the corresponding delay has elapsed. It returns the time by
+// which it must be called again, or zero if no switch is pending.
 func (p *Peer) Advance(now time.Duration) (next time.Duration) {
 	for p.lateness > 0 && now-p.latenessAt >= LatenessHalfLife {
 		p.lateness, p.latenessAt = p.lateness/2, p.latenessAt+LatenessHalfLife
@@ -176,7 +180,7 @@ func (p *Peer) Advance(now time.Duration) (next time.Duration) {
 	return 0
 }
 
-// choose finds the route anew.
+// choose recomputes the route.
 func (p *Peer) choose(now time.Duration) {
 	route := None
 	for i, f := range p.fabrics {
@@ -190,7 +194,7 @@ func (p *Peer) choose(now time.Duration) {
 	p.routePlusOne = route + 1
 }
 
-// nextDirect is the first fabric behind another one that is up, listed and no relay.
+// nextDirect returns the first listed direct fabric after the given one that is up, or None.
 func (p *Peer) nextDirect(fabric int) int {
 	for i := fabric + 1; i < len(p.fabrics); i++ {
 		if f := &p.fabrics[i]; p.up[i] && !f.Unlisted && !f.Relay {
@@ -200,10 +204,11 @@ func (p *Peer) nextDirect(fabric int) int {
 	return None
 }
 
-// DirectRoute is what the route would be if there were no relays.
+// DirectRoute returns the most preferred listed fabric that is up and is not a relay, or None.
 func (p *Peer) DirectRoute() int { return p.nextDirect(None) }
 
-// RouteFor is what carries a frame of a size: the route, or else the next fabric that can.
+// RouteFor returns the fabric for a frame of size bytes. That is the current route if the frame
+// fits, and otherwise the next fabric that is up and can carry it, or None.
 func (p *Peer) RouteFor(size int) int {
 	route := p.Route()
 	if route == None || size <= p.fabrics[route].MaxFrame {
@@ -212,7 +217,8 @@ func (p *Peer) RouteFor(size int) int {
 	return p.firstThatFits(route+1, size)
 }
 
-// AnyRouteFor is what carries a frame of a size, listed or not.
+// AnyRouteFor is like RouteFor, but falls back to any fabric that is up and can carry the frame,
+// even if there is no current route.
 func (p *Peer) AnyRouteFor(size int) int {
 	if i := p.RouteFor(size); i != None {
 		return i
@@ -229,9 +235,9 @@ func (p *Peer) firstThatFits(from, size int) int {
 	return None
 }
 
-// BulkRoute is what carries a snapshot's frame of a size: the kernel keeps a stream going while
-// members wait for a processor; datagrams wait for acknowledgements that the peer has to
-// find the time for, after as many as its socket takes.
+// BulkRoute returns the fabric for a snapshot frame of size bytes. It prefers the stream to
+// datagrams because the kernel keeps a stream flowing while the processes wait for CPU time.
+// Datagrams stop after one socket buffer until the peer's process runs and acknowledges them.
 func (p *Peer) BulkRoute(now time.Duration, size int) int {
 	i := p.RouteFor(size)
 	if i == None || !p.fabrics[i].Datagrams || now < p.bulkBackoffUntil {
@@ -245,5 +251,5 @@ func (p *Peer) BulkRoute(now time.Duration, size int) int {
 	return i
 }
 
-// BulkLost notes that the stream lost a frame of a snapshot.
+// BulkLost records that the stream has lost a snapshot frame. See BulkBackoff.
 func (p *Peer) BulkLost(now time.Duration) { p.bulkBackoffUntil = now + BulkBackoff }

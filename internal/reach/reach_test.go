@@ -21,7 +21,7 @@ func newPeer() *Peer {
 	return &p
 }
 
-// step is something that happens, and the route after it.
+// step is an event and the route expected after it.
 type step struct {
 	at    time.Duration
 	do    func(p *Peer, now time.Duration)
@@ -38,7 +38,7 @@ func up(fabric int) func(*Peer, time.Duration) {
 
 func heard(p *Peer, now time.Duration) { p.SetConnectivity(now, true, false) }
 
-// cut: the two do not hear each other, and a third member hears both.
+// cut reports that the two members do not hear each other, but a third member hears both.
 func cut(p *Peer, now time.Duration) { p.SetConnectivity(now, false, true) }
 
 func acked(p *Peer, now time.Duration) { p.Acked(now) }
@@ -47,45 +47,48 @@ func wait(*Peer, time.Duration) {}
 
 func TestRouteFollowsLinkState(t *testing.T) {
 	for name, steps := range map[string][]step{
-		"the first that is up": {
+		"first fabric that is up is used": {
 			{1 * second, down(udp), stream}, {2 * second, down(stream), None}, {3 * second, up(relay), relay}, {4 * second, up(stream), stream}, {5 * second, up(udp), udp},
 		},
-		"a link is cut": {
+		"failed link is relayed": {
 			{0, up(relay), udp},
 			{1000 * ms, cut, udp}, {1039 * ms, wait, udp}, {1040 * ms, wait, relay},
 			{3000 * ms, down(udp), relay}, {3000 * ms, down(stream), relay},
 			{5000 * ms, up(stream), relay}, {5000 * ms, up(udp), relay},
 			{5100 * ms, heard, relay}, {5299 * ms, wait, relay}, {5300 * ms, wait, udp},
-			{9000 * ms, cut, udp}, {9040 * ms, wait, relay}, // as soon as the first time: it was cut, not late
+			// The delay has not grown, because the link had failed and was not just slow.
+			{9000 * ms, cut, udp}, {9040 * ms, wait, relay},
 		},
-		"a third member hears one of the two no more": {
+		"detour disappears before it is used": {
 			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1030 * ms, func(p *Peer, now time.Duration) { p.SetConnectivity(now, false, false) }, udp}, {2000 * ms, wait, udp},
 		},
-		"a link is late": {
+		"slow link extends the relay delay": {
 			{0, up(relay), udp},
 			{1000 * ms, cut, udp}, {1010 * ms, acked, udp}, {1050 * ms, wait, relay}, {1300 * ms, heard, relay}, {1500 * ms, wait, udp},
-			{2000 * ms, cut, udp}, {2639 * ms, wait, udp}, {2640 * ms, wait, relay}, // 40 ms and twice the 300 ms
+			// RelayDelay plus twice the earlier silence of 300ms.
+			{2000 * ms, cut, udp}, {2639 * ms, wait, udp}, {2640 * ms, wait, relay},
 			{2700 * ms, heard, relay}, {2900 * ms, wait, udp},
-			{6 * 60 * second, wait, udp}, {6 * 60 * second, cut, udp}, {6*60*second + 40*ms, wait, relay}, // all was well for minutes
+			// The delay is back to normal after several healthy minutes.
+			{6 * 60 * second, wait, udp}, {6 * 60 * second, cut, udp}, {6*60*second + 40*ms, wait, relay},
 		},
-		"a link is cut for a moment, again and again": {
+		"flapping link does not extend the relay delay": {
 			{0, up(relay), udp},
 			{1000 * ms, cut, udp}, {1040 * ms, wait, relay}, {1290 * ms, acked, relay}, {1300 * ms, heard, relay}, {1500 * ms, wait, udp},
 			{1600 * ms, cut, udp}, {1640 * ms, wait, relay},
 		},
-		"a link is late, and acks come": {
+		"acks postpone relaying": {
 			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1030 * ms, acked, udp}, {1069 * ms, acked, udp}, {1108 * ms, wait, udp}, {1109 * ms, wait, relay},
 		},
-		"acks come and nothing else": {
+		"acks postpone relaying by a limited time": {
 			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1010 * ms, func(p *Peer, _ time.Duration) { p.Acked(3500 * ms) }, udp}, {3039 * ms, wait, udp}, {3040 * ms, wait, relay},
 		},
-		"packets queue for 100 ms": {
+		"queueing delay extends the relay delay": {
 			{0, up(relay), udp},
 			{500 * ms, func(p *Peer, now time.Duration) { p.Sample(now, udp, Sample{RTT: 10 * ms}) }, udp},
 			{750 * ms, func(p *Peer, now time.Duration) { p.Sample(now, udp, Sample{RTT: 110 * ms}) }, udp},
 			{1000 * ms, cut, udp}, {1439 * ms, wait, udp}, {1440 * ms, wait, relay},
 		},
-		"a process that was never heard": {
+		"new process gets the startup delay": {
 			{0, func(p *Peer, _ time.Duration) { p.Restarted() }, udp}, {0, up(relay), udp},
 			{1000 * ms, cut, udp}, {1999 * ms, wait, udp}, {2000 * ms, wait, relay},
 		},
@@ -94,23 +97,24 @@ func TestRouteFollowsLinkState(t *testing.T) {
 			p := newPeer()
 			for _, s := range steps {
 				if next := p.Advance(s.at); next != 0 && next <= s.at {
-					t.Errorf("at %v: due again at %v", s.at, next)
+					t.Errorf("Advance(%v) = %v, want zero or a later time", s.at, next)
 				}
 				if s.do(p, s.at); p.Route() != s.route {
-					t.Fatalf("at %v the path is %d, want %d", s.at, p.Route(), s.route)
+					t.Fatalf("at %v: Route() = %d, want %d", s.at, p.Route(), s.route)
 				}
 			}
 		})
 	}
 }
 
-// performance is what a fabric achieves.
+// performance describes the simulated behavior of a fabric.
 type performance struct {
-	frames      uint64 // in a second
-	lossPercent uint64 // of 100 datagrams
+	frames      uint64 // frames acknowledged per second
+	lossPercent uint64 // percentage of datagrams retransmitted
 }
 
-// run samples a peer four times a second, and returns for how long it used the stream.
+// run feeds p four samples per second. It returns the time spent on the stream and the number of
+// route changes.
 func run(p *Peer, from, until time.Duration, by [2]performance) (onStream time.Duration, changes int) {
 	const every = 250 * ms
 	for now := from; now < until; now += every {
@@ -129,35 +133,33 @@ func run(p *Peer, from, until time.Duration, by [2]performance) (onStream time.D
 
 var policed = [2]performance{{400, 41}, {700, 0}}
 
-// A fabric is left only for one that works better.
 func TestFabricIsReplacedOnlyByFasterOne(t *testing.T) {
 	const long = 10 * 60 * second
 	for _, c := range []struct {
 		name        string
 		by          [2]performance
-		least, most float64 // share of the time on the stream
+		least, most float64 // expected fraction of the time on the stream
 		changes     int
 	}{
-		{"all is well", [2]performance{{4000, 0}, {8000, 0}}, 0, 0, 0},
+		{"healthy link", [2]performance{{4000, 0}, {8000, 0}}, 0, 0, 0},
 		{"idle", [2]performance{{0, 0}, {0, 0}}, 0, 0, 0},
-		{"a tenth is lost, and streams suffer", [2]performance{{2000, 10}, {400, 0}}, 0.001, 0.02, 20},
-		{"datagrams are policed", policed, 0.9, 0.995, 20},
+		{"10% loss that slows the stream more", [2]performance{{2000, 10}, {400, 0}}, 0.001, 0.02, 20},
+		{"datagrams are rate-limited", policed, 0.9, 0.995, 20},
 		{"a slow link", [2]performance{{8, 2}, {8, 0}}, 0, 0, 0},
-		{"a slow link that loses", [2]performance{{8, 10}, {8, 0}}, 0.001, 0.05, 20},
+		{"a slow and lossy link", [2]performance{{8, 10}, {8, 0}}, 0.001, 0.05, 20},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			on, changes := run(newPeer(), 0, long, c.by)
 			if share := on.Seconds() / long.Seconds(); share < c.least || share > c.most || changes > c.changes {
-				t.Errorf("%.1f %% of the time on the stream, %d changes", 100*share, changes)
+				t.Errorf("spent %.1f%% of the time on the stream with %d route changes, which is outside the expected range", 100*share, changes)
 			}
 		})
 	}
 }
 
-// The more datagrams are lost, the sooner another fabric is tried.
 func TestHigherLossStartsTrialSooner(t *testing.T) {
 	for _, c := range []struct {
-		again       uint64 // of 100 datagrams
+		again       uint64 // percentage of datagrams retransmitted
 		least, most time.Duration
 	}{{7, 1500 * ms, 2 * second}, {12, second, 1250 * ms}, {40, MinLossTolerance, 500 * ms}, {100, MinLossTolerance, 500 * ms}} {
 		p, now := newPeer(), second
@@ -165,51 +167,54 @@ func TestHigherLossStartsTrialSooner(t *testing.T) {
 			p.Sample(now, udp, Sample{Span: 50 * ms, Frames: 20, RTT: ms, Sent: 100, Retransmitted: c.again})
 		}
 		if took := now - second; took < c.least || took > c.most {
-			t.Errorf("%d %% are lost: tried after %v, want %v to %v", c.again, took, c.least, c.most)
+			t.Errorf("with %d%% loss, the trial started after %v, want %v to %v", c.again, took, c.least, c.most)
 		}
 	}
 }
 
-// What was policed and is no more is used again within the time that it was left for.
+// Once datagrams are no longer rate-limited, the route must return to them within the current
+// backoff.
 func TestPreferredFabricIsRestoredAfterLossEnds(t *testing.T) {
 	p := newPeer()
 	run(p, 0, 60*second, policed)
 	if on, _ := run(p, 60*second, 1000*second, [2]performance{{4000, 0}, {4000, 0}}); on > 90*second || p.Route() != udp {
-		t.Errorf("%v on the stream after the limit was gone; path %d", on, p.Route())
+		t.Errorf("spent %v on the stream after the limit was lifted and ended on route %d, want at most 90s and UDP", on, p.Route())
 	}
 	p.SetLink(1000*second, stream, false)
 	run(p, 1000*second, 1010*second, policed)
 	if p.Route() != udp {
-		t.Error("left for a fabric that is down")
+		t.Error("the route switched to a fabric that is down")
 	}
 }
 
-// Datagrams begin to vanish: the stream carries on long before the port calls the link down,
-// and no earlier than a probe timeout or two.
+// When datagrams are dropped, the route must switch to the stream long before the port reports the
+// link down, but not before a retransmission has had a chance to succeed.
 func TestOverdueAckSwitchesToWorkingFabric(t *testing.T) {
 	for _, c := range []struct {
-		name              string
-		rtt, owes, stream time.Duration // how long ago it began to owe, and the stream acked
+		name string
+		// owes and stream are the ages of the oldest unacknowledged datagram and of the last stream
+		// ack
+		rtt, owes, stream time.Duration
 		route             int
 	}{
-		{"a moment", ms, 50 * ms, ms, udp},
-		{"too long", ms, 90 * ms, ms, stream},
-		{"everything is silent", ms, 90 * ms, 91 * ms, udp},
-		{"far away", 50 * ms, 90 * ms, ms, udp},
+		{"ack not yet overdue", ms, 50 * ms, ms, udp},
+		{"ack overdue", ms, 90 * ms, ms, stream},
+		{"all fabrics are silent", ms, 90 * ms, 91 * ms, udp},
+		{"long round-trip time", 50 * ms, 90 * ms, ms, udp},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newPeer()
 			p.Sample(second, udp, Sample{Span: second, Frames: 100, Sent: 100, RTT: c.rtt})
 			p.CheckAckTimeout(2*second, 2*second-c.owes, 2*second-c.stream)
 			if p.Route() != c.route {
-				t.Errorf("path %d, want %d", p.Route(), c.route)
+				t.Errorf("Route() = %d, want %d", p.Route(), c.route)
 			}
 			p.Sample(2*second+TrialDuration, p.Route(), Sample{Span: TrialDuration, Frames: 100, Sent: 100})
 			if p.Route() != c.route {
-				t.Errorf("path %d after a while, want %d", p.Route(), c.route)
+				t.Errorf("Route() = %d after the trial, want %d", p.Route(), c.route)
 			}
 			if p.Sample(2*second+TrialBackoff, p.Route(), Sample{Span: second, Frames: 100, Sent: 100}); p.Route() != udp {
-				t.Errorf("path %d long afterwards", p.Route())
+				t.Errorf("Route() = %d after the backoff, want UDP", p.Route())
 			}
 		})
 	}
@@ -219,32 +224,33 @@ func TestLargeFramesAndSnapshotsUseStream(t *testing.T) {
 	p := newPeer()
 	const large = 8 << 20
 	if p.RouteFor(100) != udp || p.RouteFor(large) != stream || p.RouteFor(64<<20) != None || p.AnyRouteFor(large) != stream {
-		t.Error("a frame that the path does not take goes by the next fabric that does")
+		t.Error("a frame that is too large for the route should use the next fabric that can carry it")
 	}
 	if p.BulkRoute(0, 1000) != stream {
-		t.Error("snapshots go by the stream")
+		t.Error("snapshots should use the stream")
 	}
 	p.BulkLost(second)
 	if p.BulkRoute(2*second, 1000) != udp || p.BulkRoute(2*second+BulkBackoff, 1000) != stream {
-		t.Error("a stream that lost a snapshot's frame is left alone for a while")
+		t.Error("snapshots should avoid the stream for BulkBackoff after it loses a frame")
 	}
 	p.SetLink(0, stream, false)
 	if p.BulkRoute(0, 1000) != udp || p.RouteFor(large) != None {
-		t.Error("the stream is down")
+		t.Error("with the stream down, snapshots should use UDP and large frames should have no route")
 	}
 }
 
-// The control stream is there without being listed: it takes what nothing else does.
+// The control stream exists even if it is not listed as a fabric. It must then carry only frames
+// that no other fabric can.
 func TestUnlistedFabricIsOnlyLastResort(t *testing.T) {
 	p := New([]Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, Unlisted: true, MaxFrame: 32 << 20}})
 	if p.SetLink(0, stream, true); p.Route() != None || p.DirectRoute() != None || p.AnyRouteFor(100) != stream {
-		t.Errorf("path %d", p.Route())
+		t.Errorf("with only the unlisted stream up: Route() = %d, want None and the stream only as a last resort", p.Route())
 	}
 	p.SetLink(0, udp, true)
 	if p.Route() != udp || p.RouteFor(8<<20) != stream || p.BulkRoute(0, 100) != udp {
-		t.Errorf("path %d", p.Route())
+		t.Errorf("with UDP up: Route() = %d, want UDP for everything except oversized frames", p.Route())
 	}
 	if on, _ := run(&p, 0, 60*second, policed); on > 0 {
-		t.Error("a fabric that is not listed was tried")
+		t.Error("the unlisted fabric was used in a trial")
 	}
 }

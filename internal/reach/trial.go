@@ -6,52 +6,57 @@ import (
 )
 
 const (
-	// LossThreshold: one datagram in so many is sent again on a fabric that may work badly.
+	// LossThreshold defines a lossy fabric as one that retransmits more than one in LossThreshold
+	// datagrams.
 	LossThreshold = 16
-	// LossTolerance is for how long it does so before another one is tried: less by as much as more
-	// datagrams are lost, but Still at least, which is enough for a fabric that was left for that
-	// before. Probation is for how long the other one is tried; it is over after Early if it is a
-	// failure.
+	// LossTolerance is how long a fabric may be lossy before the next fabric is tried. The time
+	// shrinks in proportion to the loss rate, down to MinLossTolerance. The minimum also applies
+	// right after returning from a fabric that performed better.
+	//
+	// TrialDuration is how long the next fabric is measured. A trial that achieves less than half
+	// the original throughput ends after TrialAbortAfter.
 	LossTolerance    = 2 * time.Second
 	MinLossTolerance = 400 * time.Millisecond
 	TrialDuration    = 1500 * time.Millisecond
 	TrialAbortAfter  = 400 * time.Millisecond
-	// TrialBackoff is how long a fabric is left alone after a trial, the first time; that doubles
-	// up to RestMost.
+	// TrialBackoff is how long the route stays on the better fabric before the comparison is
+	// repeated. It doubles with each trial, up to MaxTrialBackoff.
 	TrialBackoff    = 5 * time.Second
 	MaxTrialBackoff = 5 * time.Minute
-	// AckTimeout is how long, besides round trips, a fabric may owe an ack while the next one
-	// acks.
+	// AckTimeout is how long an ack may be outstanding on the current route while another fabric is
+	// being acknowledged. A multiple of the round-trip time is added to it.
 	AckTimeout = 80 * time.Millisecond
 )
 
-// Sample is what a fabric did for a peer in the time since the sample before.
+// Sample holds the measurements of one fabric's link to a peer over the interval Span.
 type Sample struct {
 	Span   time.Duration
-	Frames uint64 // that were acked
-	// Sent and Again are datagrams, and those of them that were sent once more.
+	Frames uint64 // frames acknowledged
+	// Sent is the number of datagrams sent, and Retransmitted is how many of them were
+	// retransmissions.
 	Sent, Retransmitted uint64
-	// RTT is the round trip of the link alone; 0: unknown.
+	// RTT is the round-trip time of the link, or zero if unknown.
 	RTT time.Duration
 }
 
-// trial compares fabrics by how many frames they carry for the same raft: who waits for
-// acks sends more of them where they come sooner.
+// trial compares two fabrics by the rate of acknowledged frames under the same raft workload. The
+// rate is meaningful because a sender that waits for acks sends more frames when the acks arrive
+// sooner.
 type trial struct {
-	lossySince    time.Duration // since when the preferred fabric loses much; 0: it does not
-	sent          uint64        // datagrams meanwhile, and
-	retransmitted uint64        // those that were sent once more
-	preferred     throughput    // of it meanwhile
-	active        bool          // another fabric is used instead,
-	proven        bool          // and was better
+	lossySince    time.Duration // when the preferred fabric became lossy, or zero
+	sent          uint64        // datagrams sent since lossySince
+	retransmitted uint64        // datagrams retransmitted since lossySince
+	preferred     throughput    // throughput of the preferred fabric since lossySince
+	active        bool          // the alternative fabric is in use
+	proven        bool          // the alternative fabric performed better
 	began         time.Duration
 	alternative   throughput
 	backoff       time.Duration
-	notBefore     time.Duration // no trial before
-	justReturned  bool          // the other fabric was better until a moment ago
+	notBefore     time.Duration // earliest start of the next trial
+	justReturned  bool          // the route has just returned from an alternative that performed better
 }
 
-// throughput is frames in a time.
+// throughput is a number of frames acknowledged over an interval.
 type throughput struct {
 	frames uint64
 	span   time.Duration
@@ -62,7 +67,7 @@ func (v *throughput) add(s *Sample) {
 	v.span += s.Span
 }
 
-// percentOf compares v with w.
+// percentOf returns the rate of v as a percentage of the rate of w.
 func (v throughput) percentOf(w throughput) float64 {
 	if w.frames == 0 {
 		return 1000
@@ -70,7 +75,8 @@ func (v throughput) percentOf(w throughput) float64 {
 	return 100 * (float64(v.frames) / max(v.span.Seconds(), 1e-9)) / (float64(w.frames) / max(w.span.Seconds(), 1e-9))
 }
 
-// Sample takes what the route has done. It may change the route.
+// Sample records a measurement of a fabric, and may change the route. Only the round-trip time is
+// used from a fabric that is not the current route.
 func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 	if s.RTT > 0 {
 		p.minRTT = min(cmp.Or(p.minRTT, s.RTT), s.RTT)
@@ -81,7 +87,7 @@ func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 	}
 	t := &p.trial
 	switch {
-	case t.proven: // until its time is over
+	case t.proven: // Keep the alternative until the backoff expires.
 	case t.active:
 		t.alternative.add(&s)
 		better := t.alternative.percentOf(t.preferred)
@@ -93,7 +99,8 @@ func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 		}
 	case s.Frames == 0 || s.Retransmitted*LossThreshold <= s.Sent:
 		t.lossySince, t.preferred, t.justReturned = 0, throughput{}, t.justReturned && s.Frames == 0
-		if now-t.began >= 2*t.backoff+TrialDuration { // it has worked well for as long again
+		// The fabric has been healthy for a whole backoff period, so reset the backoff.
+		if now-t.began >= 2*t.backoff+TrialDuration {
 			t.backoff = 0
 		}
 	default:
@@ -108,7 +115,8 @@ func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 	p.choose(now)
 }
 
-// lossTolerance is for how long the preferred fabric may lose as much as it does.
+// lossTolerance returns how long the preferred fabric may stay at its current loss rate before a
+// trial starts.
 func (t *trial) lossTolerance() time.Duration {
 	if t.justReturned {
 		return MinLossTolerance
@@ -116,9 +124,10 @@ func (t *trial) lossTolerance() time.Duration {
 	return max(time.Duration(float64(LossTolerance)*float64(t.sent)/float64(t.retransmitted*LossThreshold)), MinLossTolerance)
 }
 
-// CheckAckTimeout is told since when the route owes an ack, and when any other direct fabric acked last. A
-// fabric that is silent while another one works is left at once: its port takes its time to
-// find it down, as all may be silent for a moment.
+// CheckAckTimeout switches to the next fabric if the current route has stopped acknowledging while
+// another fabric still works. since is when the route began waiting for an ack, and other is the
+// time of the latest ack on any other direct fabric. This reacts faster than the port, which must
+// tolerate a brief stall of all fabrics before it reports a link down.
 func (p *Peer) CheckAckTimeout(now, since, other time.Duration) {
 	t := &p.trial
 	if route := p.Route(); route == None || p.fabrics[route].Relay || t.active || p.nextDirect(route) == None ||
@@ -135,12 +144,12 @@ func (t *trial) begin(now time.Duration) {
 	t.backoff = min(max(2*t.backoff, TrialBackoff), MaxTrialBackoff)
 }
 
-// end goes back to the preferred fabric.
+// end finishes the trial and returns to the preferred fabric.
 func (t *trial) end(now time.Duration) {
 	t.active, t.proven, t.lossySince, t.preferred, t.notBefore, t.justReturned = false, false, 0, throughput{}, now+t.backoff, false
 }
 
-// prefer is the fabric to use instead of the preferred one, or that.
+// prefer returns the alternative fabric during a trial, and preferred otherwise.
 func (t *trial) prefer(now time.Duration, p *Peer, preferred int) int {
 	if !t.active {
 		return preferred
@@ -149,7 +158,8 @@ func (t *trial) prefer(now time.Duration, p *Peer, preferred int) int {
 	if other == None || now-t.began >= t.backoff {
 		proven := t.proven
 		t.end(now)
-		t.notBefore, t.justReturned = 0, proven // if it still works badly it is left again, for longer
+		// If the preferred fabric is still lossy, a new trial starts soon, with a longer backoff.
+		t.notBefore, t.justReturned = 0, proven
 		return preferred
 	}
 	return other
