@@ -110,7 +110,7 @@ func (p *Peer) Restarted() { p.everLinked = false }
 func (p *Peer) EverLinked() bool { return p.everLinked }
 
 // SetEverLinked restores the result of EverLinked for a peer that was removed and added again.
-func (p *Peer) SetEverLinked(met bool) { p.everLinked = met }
+func (p *Peer) SetEverLinked(linked bool) { p.everLinked = linked }
 
 // SetConnectivity records the connectivity that the members' rows report. direct is true if the two
 // members hear each other. detour is true if they do not, but a third member hears both. The route
