@@ -24,11 +24,15 @@ func lan(t *testing.T) *cluster {
 	return c
 }
 
-// pass advances time by d and discards any errors that the checkers record meanwhile, such as
-// rejected frames.
+// pass advances time by d. From then on, members may reject timestamps because of clock skew. Any
+// other error that the checkers have recorded is a violated invariant, and pass panics.
 func (c *cluster) pass(d time.Duration) {
-	for end := c.net.Now() + d; c.net.Now() < end; c.net.Advance(time.Millisecond) {
-		c.err = nil
+	c.clocksJump = true
+	for end := c.net.Now() + d; c.net.Now() < end; {
+		c.net.Advance(time.Millisecond)
+	}
+	if c.err != nil {
+		panic(c.err)
 	}
 }
 
