@@ -239,7 +239,7 @@ var knownReasons = map[election.EventKind][]string{
 	election.EventNominated: {"own term", "raised term"},
 	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
 	election.EventHeldBack:  {"election", "leader", "disruptive"},
-	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "slow disk", "term too far", "rolled back", "rollback check"},
+	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "slow disk", "term too far", "rolled back", "rollback check", "database not verified"},
 }
 
 // An ElectionEvent reports a step in an election, or a suspicion that may lead to one. Event.Peer

@@ -27,6 +27,6 @@ func printVersion(w io.Writer) {
 	if verbs.Supported {
 		fmt.Fprintln(w, "raftdv RDMA: yes")
 	} else {
-		fmt.Fprintln(w, "raftdv RDMA: no (take etcd-dv-verbs)")
+		fmt.Fprintln(w, "raftdv RDMA: no (use etcd-dv-verbs)")
 	}
 }

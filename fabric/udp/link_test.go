@@ -108,18 +108,18 @@ func TestPacketTranscriptsMatchGolden(t *testing.T) {
 	}
 	t.Run("up", func(t *testing.T) {
 		tr, a, b := start()
-		tr.note("Two members that were given a session. The first datagram of b gets lost.\n")
+		tr.note("Members a and b share a session. The first datagram from b is lost.\n")
 		b.out.dead = true
 		tr.watch(a)
 		tr.watch(b)
 		tr.s.run(ms / 2)
 		b.out.dead = false
 		tr.s.run(100 * ms)
-		tr.note("\na sends a frame; b has nothing to say for 20 ms.\n")
+		tr.note("\nMember a sends a frame. Member b has no data to send, so it acknowledges after 20 ms.\n")
 		a.send(fabric.LaneAppend, 256, 72)
 		a.step()
 		tr.s.run(200 * ms)
-		tr.note("\nOtherwise the answer carries the ack.\n")
+		tr.note("\nIf b has a response to send, the response carries the ack.\n")
 		a.send(fabric.LaneControl, 256, 0)
 		a.step()
 		tr.s.at(tr.s.now+ms+1, func() { b.send(fabric.LaneControl, 256, 0); b.step() })
@@ -131,7 +131,7 @@ func TestPacketTranscriptsMatchGolden(t *testing.T) {
 		tr.s.run(300 * ms)
 		tr.watch(a)
 		tr.watch(b)
-		tr.note("The second of five datagrams is lost: its bytes go again in a new one, when three later ones are acknowledged.\n")
+		tr.note("The second of five datagrams is lost. Its data is retransmitted in a new datagram once three later ones are acknowledged.\n")
 		lost := false
 		tr.drop = func(from *simNode, line string) bool {
 			drop := !lost && from == a && strings.Contains(line, "append 1132+")
@@ -150,7 +150,7 @@ func TestPacketTranscriptsMatchGolden(t *testing.T) {
 		tr.s.run(300 * ms)
 		tr.watch(a)
 		tr.watch(b)
-		tr.note("Nothing of a arrives until its frames have timed out. Then b learns what it will never see.\n")
+		tr.note("All datagrams from a are lost until its frames time out. Member b is then told which frames are missing.\n")
 		a.l.cfg.ticketTimeout = 60 * ms
 		a.out.dead = true
 		for range 2 {
@@ -186,29 +186,29 @@ func TestCorkTranscriptMatchesGolden(t *testing.T) {
 		a.send(lane, 100, 0)
 		a.step()
 	}
-	tr.note("Frames that come one by one leave one by one.\n")
+	tr.note("Frames that are sent one at a time are transmitted immediately.\n")
 	one(fabric.LaneAppend)
 	one(fabric.LaneAppend)
 	tr.s.run(350 * ms)
-	tr.note("\nTen at once, and then nothing for a while, are what raft sends for the proposals of some clients: what follows does not wait either.\n")
+	tr.note("\nA single burst of ten frames, as raft sends for a few concurrent proposals, does not delay the next frame.\n")
 	batch()
 	tr.s.run(tr.s.now + ms)
 	one(fabric.LaneAppend)
 	tr.s.run(400 * ms)
-	tr.note("\nTen and ten more show that a hands over faster than datagrams leave: what follows leaves together when they are acknowledged.\n")
+	tr.note("\nTwo consecutive bursts show that frames arrive faster than they are sent, so later frames are batched until the next ack.\n")
 	batch()
 	batch()
 	one(fabric.LaneAppend)
 	tr.s.run(tr.s.now + ms)
 	one(fabric.LaneAppend)
 	tr.s.run(450 * ms)
-	tr.note("\nThe control lane does not wait, and takes along what does.\n")
+	tr.note("\nA frame on the control lane is sent immediately, together with the waiting frames.\n")
 	batch()
 	batch()
 	one(fabric.LaneAppend)
 	one(fabric.LaneControl)
 	tr.s.run(500 * ms)
-	tr.note("\nEnough company is enough.\n")
+	tr.note("\nA full batch is sent without waiting for the ack.\n")
 	batch()
 	batch()
 	for range 2 * corkMaxBytes / 1000 {
@@ -216,7 +216,7 @@ func TestCorkTranscriptMatchesGolden(t *testing.T) {
 		a.step()
 	}
 	tr.s.run(550 * ms)
-	tr.note("\nThe acknowledgement is lost: the wait ends by itself.\n")
+	tr.note("\nIf the ack is lost, a timer ends the wait.\n")
 	tr.drop = func(from *simNode, _ string) bool { return from == b }
 	batch()
 	batch()

@@ -55,7 +55,7 @@ func TestVersionExtendsEtcdOutput(t *testing.T) {
 	if !ok || ours.code != 0 {
 		t.Errorf("--version does not begin with etcd's output\netcd:\n%s\netcd-dv (exit code %d):\n%s", stock.stdout, ours.code, ours.stdout)
 	}
-	if !strings.Contains(rest, "raftdv Version: ") || !strings.Contains(rest, "raftdv Hook: etcd server v3.") || !strings.Contains(rest, "raftdv RDMA: no (take etcd-dv-verbs)") {
+	if !strings.Contains(rest, "raftdv Version: ") || !strings.Contains(rest, "raftdv Hook: etcd server v3.") || !strings.Contains(rest, "raftdv RDMA: no (use etcd-dv-verbs)") {
 		t.Errorf("unexpected raftdv lines in --version: %q", rest)
 	}
 }

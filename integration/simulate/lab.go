@@ -43,7 +43,7 @@ type Lab struct {
 type LabResult struct {
 	Elections int // elections that produced a leader
 	// Rounds is the highest number of campaigns in one election whose vote requests were delivered
-	// (protocol §6.4). Campaigns also counts campaigns whose requests were not delivered. Both
+	//. Campaigns also counts campaigns whose requests were not delivered. Both
 	// include an election that is unfinished at the end of the trial.
 	Rounds, Campaigns int
 	SplitVotes        int // rounds that did not produce a leader

@@ -3,7 +3,7 @@ package simulate
 import "go.etcd.io/raft/v3/raftpb"
 
 // rounds counts elections. A round is a distinct (term, candidate) whose MsgVote
-// was delivered (protocol §6.4); an election ends with a leader of a new term.
+// was delivered; an election ends with a leader of a new term.
 type rounds struct {
 	asked map[ballot]bool
 	term  uint64 // highest term that had a leader

@@ -21,7 +21,7 @@ type metric struct {
 
 // metrics lists all metrics in column order.
 var metrics = []metric{
-	{name: "rounds", about: "highest number of campaigns in one election whose vote requests were delivered (protocol §6.4)", unit: "rounds"},
+	{name: "rounds", about: "highest number of campaigns in one election whose vote requests were delivered", unit: "rounds"},
 	{name: "campaigns", about: "highest number of campaigns in one election, whether or not their vote requests were delivered", unit: "campaigns"},
 	{name: "elections", about: "elections that produced a leader", unit: "elections"},
 	{name: "terms", about: "increase of the term", unit: "terms"},
