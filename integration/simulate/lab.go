@@ -42,8 +42,8 @@ type Lab struct {
 // A LabResult holds the measurements of a trial, counted from the injection of the fault.
 type LabResult struct {
 	Elections int // elections that produced a leader
-	// Rounds is the highest number of campaigns in one election whose vote requests were delivered
-	//. Campaigns also counts campaigns whose requests were not delivered. Both
+	// Rounds is the highest number of campaigns in one election whose vote requests were delivered.
+	// Campaigns also counts campaigns whose requests were not delivered. Both
 	// include an election that is unfinished at the end of the trial.
 	Rounds, Campaigns int
 	SplitVotes        int // rounds that did not produce a leader
