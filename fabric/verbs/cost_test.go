@@ -16,7 +16,7 @@ import (
 )
 
 func TestNoRaceDeliveryAllocations(t *testing.T) {
-	h, batch := settlerOn(t, openMember, meetingPlace), frames(8)
+	h, batch := newAckWaiter(t, openMember, readerAddress), frames(8)
 	if n := testing.AllocsPerRun(300, func() { h.send(t, batch) }); n > 1 {
 		t.Errorf("got %v allocations for %d frames, want at most 1", n, len(batch))
 	}
@@ -28,12 +28,12 @@ func TestNoRaceDeliveryAllocations(t *testing.T) {
 func BenchmarkFrame(b *testing.B) {
 	for _, n := range []int{1, 8, 32} {
 		b.Run(fmt.Sprintf("shm/batch=%d", n), func(b *testing.B) { frameCost(b, openShm, filepath.Join(b.TempDir(), "d"), n) })
-		b.Run(fmt.Sprintf("verbs/batch=%d", n), func(b *testing.B) { frameCost(b, openMember, meetingPlace, n) })
+		b.Run(fmt.Sprintf("verbs/batch=%d", n), func(b *testing.B) { frameCost(b, openMember, readerAddress, n) })
 	}
 }
 
 func frameCost(b *testing.B, open fabrictest.Opener, place string, n int) {
-	h, batch := settlerOn(b, open, place), frames(n)
+	h, batch := newAckWaiter(b, open, place), frames(n)
 	var before, after syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &before)
 	b.ReportAllocs()
