@@ -69,7 +69,8 @@ func (n *node) audit(in *audit.Input) {
 	})
 }
 
-// found checks A2: no honest member is exposed.
+// found records an auditor's finding and checks that no honest member is ever declared Byzantine
+// (invariant A2).
 func (n *node) found(f *audit.Finding) {
 	n.c.trace("%s finds: %s: %s", n.m.id, f.Verdict, f.Text)
 	a := n.c.cfg.attack
@@ -92,7 +93,7 @@ type attackRun struct {
 }
 
 // excuses reports whether a failure of check is ignored. Raft guarantees nothing once the attack
-// has begun, so only A2 must still hold.
+// has begun, so the only check that still applies is that no honest member is accused (A2).
 func (a *attackRun) excuses(check string) bool { return a != nil && a.began != 0 && check != checkA2 }
 
 // Attack simulates a cluster whose leader performs the given attack while clients write, and

@@ -33,8 +33,9 @@ func attack(t *testing.T, name string, cfg Config, then func(*cluster)) *byzanti
 	return o
 }
 
-// Every attack must receive its expected verdict (A1) without an honest member being accused (A2).
-func TestAttacks(t *testing.T) {
+// The auditors must reach the expected verdict on every attack (invariant A1) without accusing an
+// honest member (A2).
+func TestByzantineAttacksReceiveExpectedVerdicts(t *testing.T) {
 	for i, a := range byzantine.Attacks {
 		for _, members := range testMembers {
 			o := attack(t, a.Name, Config{Seed: *firstSeed + uint64(i), Members: members}, nil)
@@ -58,7 +59,7 @@ func (u withoutAuditSummary) Audited(now ordered.Instant, out *audit.Output) {
 	u.memberEngine.Audited(now, out)
 }
 
-func TestAttacksPlanted(t *testing.T) {
+func TestAttacksSucceedWhenAuditorIsBroken(t *testing.T) {
 	cfg := Config{Members: 3}
 	cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return withoutAuditSummary{e, n} }
 	if o := attack(t, "two-logs", cfg, nil); o.Is(audit.Exposed) {
@@ -71,8 +72,9 @@ func TestAttacksPlanted(t *testing.T) {
 	}
 }
 
-// False suspicions would teach operators to ignore real ones.
-func TestNoSuspicionWithoutFaults(t *testing.T) {
+// Auditors must suspect no member in a run without faults, because false suspicions would teach
+// operators to ignore real ones.
+func TestAuditorsSuspectNoMemberWithoutFaults(t *testing.T) {
 	for seed := range uint64(4) {
 		r := run(t, Config{Seed: seed, Members: 3, Elections: election.On, Relays: true, Audit: true, EarlyCommit: true, Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
 		if r.Failed() || len(r.Suspicions) > 0 {
@@ -81,9 +83,10 @@ func TestNoSuspicionWithoutFaults(t *testing.T) {
 	}
 }
 
-// An exposed leader is replaced if a majority quarantines it, and is not reelected while that
-// majority is alive. The quarantine is lifted when the cluster needs the member for a quorum.
-func TestExposedLeaderIsQuarantinedByMajority(t *testing.T) {
+// A leader that is proven to be Byzantine is replaced if a majority quarantines it, and is not
+// reelected while that majority is alive. The quarantine is lifted when the cluster needs the
+// member for a quorum.
+func TestProvenByzantineLeaderIsQuarantinedByMajority(t *testing.T) {
 	works := func(c *cluster, when string) {
 		t.Helper()
 		before := c.report.Acked

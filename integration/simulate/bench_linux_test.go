@@ -36,8 +36,8 @@ func benchmarkRun(b *testing.B, mode election.Mode, members int) {
 }
 
 // BenchmarkElection measures an election that is triggered by a closed connection, from the crash
-// of the leader until its replacement. The cost includes all arbiters, raft nodes, disks and
-// checks.
+// of the leader until its replacement. The cost includes the election state machines, raft nodes
+// and disks of all members, and the checks.
 func BenchmarkElection(b *testing.B) {
 	defer debug.SetGCPercent(debug.SetGCPercent(200))
 	for _, members := range testMembers {

@@ -29,28 +29,29 @@ const (
 	checkVotes    = "raft: one vote per term"
 	checkLinear   = "linearizable"
 	checkLive     = "live"
-	// checkElections fails if an arbiter rejects the input from an honest member.
+	// checkElections fails if a member's election state machine rejects input from an honest
+	// member.
 	checkElections = "elections"
 )
 
 // checks holds the invariant checkers of a run and forwards events to them.
 type checks struct {
 	c            *cluster
-	ledger       ledger // F1, F2, F3
+	ledger       ledger // frame order, ticket resolution and queue limits (F1 to F3)
 	rows         emittedAcks
 	leaders      leaderCheck
 	logs         logCheck
 	commits      commitCheck
 	votes        voteCheck
 	rounds       rounds
-	elections    electionCheck    // E1
-	holds        heldCheck        // E3
-	endorsements endorsementCheck // E4
-	orders       orderCheck       // B1 to V2
-	early        earlyCheck       // C1 to Q1
-	confirms     confirmCheck     // L1
-	once         onceCheck        // X1
-	disks        diskCheck        // D1 to D7
+	elections    electionCheck    // bound on the rounds of an election (E1)
+	holds        heldCheck        // bound on how long messages are held (E3)
+	endorsements endorsementCheck // one nominee per election attempt (E4)
+	orders       orderCheck       // barriers, total order and views (B1 to V2)
+	early        earlyCheck       // early commit and quorum reads (C1 to Q1)
+	confirms     confirmCheck     // no stale leader is confirmed (L1)
+	once         onceCheck        // no put is committed twice (X1)
+	disks        diskCheck        // detection of disk rollbacks and recovery (D1 to D7)
 	queue        int              // queue limit of the ports, in bytes
 }
 
@@ -126,10 +127,10 @@ func (k *checks) sent(n *node, m *raftpb.Message) {
 	k.disks.sent(n, m)
 }
 
-// published records that a member published a row.
+// published records that a member published its state row to its peers.
 func (k *checks) published(n *node, row *fabric.Row) { k.endorsements.published(n, row) }
 
-// fromRow records that a raft message was reconstructed from a row.
+// fromRow records that a raft acknowledgement was reconstructed from a peer's state row.
 func (k *checks) fromRow(n *node, m *raftpb.Message) { k.rows.made(n, m) }
 
 // stored records that a write was appended to raft's log.

@@ -62,7 +62,7 @@ func (k *commitCheck) durable(n *node, e *raftpb.Entry) {
 // applied checks that members that applied the same entries have the same state.
 func (k *commitCheck) applied(n *node, index uint64) {
 	if index > k.last() {
-		return // already reported by committed
+		return // commitCheck.committed has already reported this index
 	}
 	k.compare(n, index)
 }

@@ -14,7 +14,8 @@ import (
 // Names of the checks for views and ordered delivery.
 
 const (
-	// checkOrder fails if an endpoint reports a fault of an honest member.
+	// checkOrder fails if the ordered-delivery layer reports a protocol violation by an honest
+	// member.
 	checkOrder = "order"
 	checkB1    = "B1"
 	checkB2    = "B2"
@@ -38,13 +39,15 @@ type orderCheck struct {
 	floors []viewFloor
 }
 
-// A viewFloor is the floor of a view and the highest barrier that any member passed in that view.
+// A viewFloor holds the timestamp at which a view starts (its floor) and the highest delivery
+// barrier that any member reached in that view.
 type viewFloor struct {
 	viewNumber
 	floor, passed fabric.Timestamp
 }
 
-// A viewNumber must identify exactly one view (V1).
+// A viewNumber is the position of a view in the sequence of views. All members must install the
+// same view at each position (invariant V1).
 type viewNumber struct{ origin, number uint64 }
 
 func (v viewNumber) compare(o viewNumber) int {
@@ -76,7 +79,7 @@ type betweenRecord struct {
 	count  int
 }
 
-// An orderRecord is the observed state of one incarnation.
+// An orderRecord is what the checker has observed of ordered delivery in one process.
 type orderRecord struct {
 	view      barrier.ViewID
 	members   []barrier.Instance
@@ -108,7 +111,9 @@ func (k *orderCheck) sent(n *node, s *ordered.Send) {
 	k.frames[key] = agreedRecord{s.Class, s.Body, s.Timestamp}
 }
 
-// acted checks B1 and B2 after an endpoint has processed an input.
+// acted is called after the ordered-delivery layer has processed an input. It checks that the
+// delivery barrier never decreases (invariant B1) and that no frame is accepted with a timestamp
+// that the barrier has already passed (B2).
 func (k *orderCheck) acted(n *node) {
 	b := n.eng.Endpoint().Barrier()
 	r := &n.seen
@@ -150,8 +155,9 @@ func (k *orderCheck) acted(n *node) {
 	}
 }
 
-// passes checks B1 across all members of one origin, including members that have restarted since.
-// The floor of a view must not be below any barrier that was passed in an earlier view.
+// passes checks that the delivery barrier never decreases from one view to the next, across all
+// members and restarts (invariant B1). A view must not start below any barrier that a member
+// reached in an earlier view.
 func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.Timestamp) {
 	number := viewNumber{v.Origin, v.Number}
 	at, known := slices.BinarySearchFunc(k.floors, number, func(f viewFloor, v viewNumber) int { return f.compare(v) })
@@ -209,7 +215,8 @@ func (k *orderCheck) event(n *node, e *ordered.Event) {
 	k.c.report.Delivered++
 }
 
-// safe checks O3: all members of the view have received a frame that is delivered as safe.
+// safe checks that all members of the view have received a frame that is delivered as safe
+// (invariant O3).
 func (k *orderCheck) safe(n *node, e *ordered.Event) {
 	r := &n.seen
 	of := slices.Index(r.members, e.From)
@@ -244,7 +251,7 @@ func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 	}
 }
 
-// settled checks V2: at the end of a run, all live voters are in the same view.
+// settled checks that all live voters are in the same view at the end of a run (invariant V2).
 func (k *orderCheck) settled() {
 	leader := k.c.leader()
 	if leader == nil || leader.node.eng.Endpoint() == nil {

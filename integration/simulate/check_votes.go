@@ -19,7 +19,7 @@ func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	candidate := m.GetTo()
 	switch m.GetType() {
 	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow:
-		return // the term of these messages may never begin
+		return // these messages may carry a term that no member ever enters
 	case raftpb.MsgVote:
 		candidate = m.GetFrom()
 		n.c.report.VotesAsked++

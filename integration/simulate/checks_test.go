@@ -39,8 +39,9 @@ func resolution(b *node, f fabric.Frame, err error) *fabric.Resolution {
 	return &fabric.Resolution{To: b.m.id, Ticket: f.Stream, Lane: f.Lane, Err: err}
 }
 
-// Each violation of F1 to F3 must be reported under the name of its invariant.
-func TestLedgerReportsViolations(t *testing.T) {
+// Each violation of frame order (F1), delivery reports (F2) or queue limits (F3) must be reported
+// under the name of its invariant.
+func TestFrameCheckerReportsDeliveryViolations(t *testing.T) {
 	const lane = fabric.LaneAppend
 	for _, tc := range []struct {
 		name, want string
@@ -174,9 +175,9 @@ func mustFail(t *testing.T, c *cluster, want string) {
 	t.Errorf("no failure contains %q; failures: %v", want, c.report.Failures)
 }
 
-// The ledger must accept a frame that arrives after being reported lost, a new session after a
-// restart, and a gap in either session.
-func TestLedgerAcceptsValidBehavior(t *testing.T) {
+// The frame checker must accept a frame that arrives after being reported lost, frame numbers that
+// start again after a restart, and a gap before or after that restart.
+func TestFrameCheckerAcceptsValidDeliveries(t *testing.T) {
 	const lane = fabric.LaneControl
 	c, a, b := idleCluster(t)
 	l := &c.checks.ledger
@@ -218,7 +219,8 @@ func message(typ raftpb.MessageType, from, to, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: typ.Enum(), From: new(from), To: new(to), Term: new(term)}
 }
 
-// The checks for raft safety, D2 and R1 must report violations in hand-written event sequences.
+// The checks for raft safety, for votes after a disk rollback (D2) and for acknowledgements in
+// state rows (R1) must report violations in hand-written event sequences.
 func TestRaftChecksReportViolations(t *testing.T) {
 	grant := func(to, term uint64) *raftpb.Message { return message(raftpb.MsgVoteResp, 1, to, term) }
 	for _, tc := range []struct {

@@ -32,7 +32,7 @@ type call struct {
 	over       bool
 	rejected   bool   // rejected immediately, so it had no effect
 	minIndex   uint64 // for a get, the highest index of a previously acknowledged put
-	isReadBack bool   // a read-back of the same client's put; the client does not wait for it
+	isReadBack bool   // the call reads back a put of the same client, which does not wait for the result
 }
 
 const (

@@ -24,11 +24,11 @@ type cluster struct {
 
 	hash       uint64 // digest of all applied entries
 	streams    uint64 // number of frames sent directly
-	relayed    uint64 // counter for relayed frames, whose tickets use a separate range
+	relayed    uint64 // number of frames sent through relays, offset by 1<<63 to keep tickets unique
 	linkFaults []*linkFault
 	cut        map[[2]*member]int // number of active cuts for each directed link
 	failover   *failover          // most recent failover
-	trial      *labTrial          // nil unless started by RunLab
+	trial      *labTrial          // state of the single-fault experiment; nil unless started by RunLab
 	ongoing    map[string]int     // number of active faults of each kind
 	// faultsPausedUntil suppresses new faults so that a restarted member can query its peers.
 	faultsPausedUntil time.Duration
@@ -50,7 +50,7 @@ type member struct {
 	skew   float64           // relative rate error of the clock
 	// clockAt is the member's clock reading at simulated time clockFrom, when skew last changed.
 	clockAt, clockFrom time.Duration
-	upClock            time.Duration // the member's clock reading at up
+	upClock            time.Duration // the member's clock reading at its last start or resume
 	joining            bool          // whether an operator is still adding the member
 	removed            bool          // whether the member was permanently removed
 	died               time.Duration // time of the last crash
@@ -279,7 +279,8 @@ func (c *cluster) exercised() {
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")
 	}
-	// otherwise the only member with early commit may always be the leader
+	// Early commits are required only if all members have the feature. Otherwise the only member
+	// that has it may be the leader throughout, and only followers commit early.
 	if c.cfg.EarlyCommit && c.cfg.Members > 1 && (r.QuorumReads == 0 || r.EarlyCommits == 0 && c.members[0].usesEarlyCommit()) {
 		c.fail("exercised", "%d early commits and %d quorum reads, want at least one of each", r.EarlyCommits, r.QuorumReads)
 	}

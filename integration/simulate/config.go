@@ -29,7 +29,7 @@ const (
 const (
 	// maxMembers is the maximum initial cluster size. More members may join during a run.
 	maxMembers = 31
-	// maxLabMembers is the maximum cluster size in a trial, where membership is fixed.
+	// maxLabMembers is the maximum cluster size for RunLab, where membership is fixed.
 	maxLabMembers = 101
 	// maxSimulated limits a run that does not reach Config.Proposals.
 	maxSimulated    = 10 * time.Minute
@@ -37,7 +37,8 @@ const (
 	// queueBytes is the queue limit of a port. It holds two MsgApps of the maximum size.
 	queueBytes = 2 * maxFrame
 	maxFrame   = maxSizePerMsg + 64<<10
-	// ticketTimeout is how long a ticket may stay unresolved while its lane makes no progress.
+	// ticketTimeout is how long a sent frame may stay unacknowledged, while its lane makes no
+	// progress, before it is reported as lost.
 	ticketTimeout = 2 * time.Second
 )
 
@@ -59,23 +60,24 @@ type Config struct {
 	// Only restricts the schedule to the faults with these numbers. Nil selects all faults, and an
 	// empty slice selects none.
 	Only []int
-	// Elections is the mode of the members' arbiters. The default is off, which leaves elections to
-	// raft.
+	// Elections is the mode of coordinated elections on all members. The default is off, which
+	// leaves elections to raft.
 	Elections election.Mode
 	// Relays lets members reach each other through other members where links are cut. The default
 	// is false.
 	Relays bool
-	// Ordered makes members run views and send raft's messages with ordered delivery. The default
-	// is false.
+	// Ordered makes members maintain group membership views and send raft's messages with totally
+	// ordered delivery. The default is false.
 	Ordered bool
 	// EarlyCommit enables early commit and quorum reads. In a quarter of the seeds it also gives
 	// the links wide-area delays. The default is false.
 	EarlyCommit bool
-	// Leases makes leaders request confirmations and marks some entries as fenced, as etcd's leases
-	// do. The default is false.
+	// Leases simulates the needs of etcd's leases: leaders regularly confirm their leadership, and
+	// some entries wait until no earlier leader can be confirmed. The default is false.
 	Leases bool
-	// Retries makes members bind puts to a term and retry those that are lost. In a quarter of the
-	// seeds the first member does not take part, like a stock member. Default false.
+	// Retries makes members restrict each proposed put to one term, and retry the puts that are
+	// lost. In a quarter of the seeds the first member does not take part, like a stock etcd
+	// member. The default is false.
 	Retries bool
 	// Failovers is the number of additional faults that crash the leader and then nominees during
 	// the following election. Half of them occur before any other fault. The default is 0.
@@ -104,13 +106,13 @@ type hooks struct {
 	persist        func(m *member, w *write)
 	apply          func(m *member, index uint64, cmd *command)
 	sendBeforeSync func(m *member) bool // send responses before the write is durable
-	staleReads     func(m *member) bool // serve reads without confirmation
+	staleReads     func(m *member) bool // serve reads from local state without ReadIndex
 	network        func(*sim.Config)
 	schedule       func([]Fault) []Fault
 	orderEvent     func(n *node, e *ordered.Event) bool // alters an ordering event before it is checked; false hides it
 	barrier        func(n *node, s fabric.Timestamp) fabric.Timestamp
 	direct         func(m *member) bool // a starting member runs without ordered delivery despite Config.Ordered
-	beforeFault    func(c *cluster)     // called just before a trial's fault is injected
+	beforeFault    func(c *cluster)     // called just before RunLab injects its fault
 	size           int                  // entry size in bytes
 	mute           map[string]bool      // checks to ignore because they would catch the bug first
 }

@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// TestRelaysFormWithoutViews checks each kind of partial partition. The bound is one and a half idle
-// heartbeats, plus the delay before a relay is requested and the time to connect it.
-func TestRelaysFormWithoutViews(t *testing.T) {
+// Members must route around each kind of partial partition through relays, even without ordered
+// delivery. The time limit is one and a half idle heartbeat intervals, plus the delay before a
+// relay is requested and the time to connect it.
+func TestRelaysBypassPartialPartitionsWithoutOrderedDelivery(t *testing.T) {
 	const bound = 450 * time.Millisecond
 	for name, keep := range map[string]func(a, b int) bool{
 		"one link": func(a, b int) bool { return a != 0 || b != 1 },
@@ -37,9 +38,9 @@ func TestRelaysFormWithoutViews(t *testing.T) {
 	}
 }
 
-// TestDeliveryModeChangesInRollingRestart switches ordered delivery off and on again. The members
-// keep the votes that they stored in the first ordered period.
-func TestDeliveryModeChangesInRollingRestart(t *testing.T) {
+// TestRollingRestartSwitchesOrderedDeliveryOffAndOn switches ordered delivery off and on again. The members
+// keep the membership state that they stored while it was first on.
+func TestRollingRestartSwitchesOrderedDeliveryOffAndOn(t *testing.T) {
 	direct := false
 	cfg := Config{Seed: 2, Members: 3, Relays: true, Ordered: true}
 	cfg.hooks.direct = func(*member) bool { return direct }

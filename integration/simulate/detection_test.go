@@ -89,7 +89,8 @@ var leaderFaults = []struct {
 	{"cannot receive", func(r *stallRun) func() { return r.cutLeader(false, true) }},
 }
 
-// histories are disturbances after which detection must be fast again.
+// histories are disturbances that precede the loss of the leader. After each of them, the loss must
+// still be detected quickly.
 var histories = []struct {
 	name string
 	rest time.Duration // between the end of the disturbance and the loss of the leader
@@ -97,7 +98,8 @@ var histories = []struct {
 }{
 	{"nothing", 0, func(*stallRun) {}},
 	{"a mixed cluster", 200 * time.Millisecond, func(r *stallRun) {
-		r.setElections(election.Off) // as with a stock voter, only raft's heartbeats are regular
+		// as when a voter runs stock etcd, raft's heartbeats are the only regular traffic
+		r.setElections(election.Off)
 		r.during(25*time.Second, func() { r.setElections(election.On) })
 	}},
 	{"short pauses of every member", 4 * time.Second, func(r *stallRun) {
@@ -132,7 +134,8 @@ var histories = []struct {
 	}},
 }
 
-// timeToReplace returns how long it takes until a member other than the first leads a later term.
+// timeToReplace returns how long it takes until a member other than the original leader leads a
+// later term.
 func (r *stallRun) timeToReplace() time.Duration {
 	began := r.net.Now()
 	for r.net.Now() < began+5*time.Second && !slices.ContainsFunc(r.ordered[1:], func(m *member) bool { return m.node.leads && m.node.term > r.term }) {
@@ -141,11 +144,11 @@ func (r *stallRun) timeToReplace() time.Duration {
 	return r.net.Now() - began
 }
 
-func TestLostLeaderIsReplacedQuicklyAfterAnyHistory(t *testing.T) {
+func TestLostLeaderIsReplacedQuicklyAfterEarlierDisturbances(t *testing.T) {
 	for i, history := range histories {
 		for j, fault := range leaderFaults {
 			if silent := len(leaderFaults) - 1; i > 0 && j < silent && j != i%silent {
-				continue // these faults look alike to followers, so test only one per history
+				continue // followers cannot tell these faults apart, so test only one after each disturbance
 			}
 			members := 3 + 2*(i%2)
 			t.Run(fmt.Sprintf("%s/%s/members=%d", history.name, fault.name, members), func(t *testing.T) {
@@ -168,7 +171,7 @@ func TestLostLeaderIsReplacedQuicklyAfterAnyHistory(t *testing.T) {
 }
 
 // A leader that receives no responses for a while has not necessarily lost its incoming links.
-func TestUnansweredLeaderThatCanReceiveIsKept(t *testing.T) {
+func TestLeaderIsKeptWhenFollowersRespondSlowly(t *testing.T) {
 	for name, fault := range map[string]func(*stallRun){
 		"all followers pause": func(r *stallRun) {
 			for _, m := range r.ordered[1:] {
@@ -216,7 +219,8 @@ func TestPeriodicPausesStopCausingElections(t *testing.T) {
 	}
 }
 
-// A member in its warm-up must not hold back elections for longer than raft would.
+// A member that has just started, and does not yet use fast failure detection, must not delay
+// elections for longer than raft would.
 func TestLeaderOfNewClusterIsReplacedWithinElectionTimeout(t *testing.T) {
 	r := newDetectionRun(t, 0, 3)
 	r.during(100*time.Millisecond, r.faults().crash(r.members...))

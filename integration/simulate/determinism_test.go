@@ -9,7 +9,7 @@ import (
 )
 
 // The same seed must produce an identical run, and different seeds different runs.
-func TestSameSeedSameHash(t *testing.T) {
+func TestSameSeedProducesSameRunHash(t *testing.T) {
 	hashes := map[uint64]uint64{}
 	for _, members := range []int{3, 5} {
 		for seed := uint64(1); seed <= 4; seed++ {
@@ -54,7 +54,7 @@ func TestHashDetectsNondeterminism(t *testing.T) {
 }
 
 // Omitting faults with Config.Only must not change the remaining faults.
-func TestOnlyLeavesRemainingFaultsUnchanged(t *testing.T) {
+func TestOmittingFaultsLeavesRemainingFaultsUnchanged(t *testing.T) {
 	full := run(t, Config{Seed: 3, Duration: 30 * time.Second, Proposals: 1, MinFaults: -1})
 	part := run(t, Config{Seed: 3, Duration: 30 * time.Second, Proposals: 1, Only: []int{1, 4}})
 	want := []Fault{full.Schedule[1], full.Schedule[4]}

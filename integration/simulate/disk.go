@@ -17,7 +17,8 @@ import (
 type disk struct {
 	memory []byte                     // the engine's record of its peers' log positions
 	terms  map[fabric.MemberID]uint64 // node.terms when memory was written; read-only
-	// highest peer positions that any incarnation had seen by then; read-only
+	// heard holds the highest log positions of peers that any incarnation had seen when the memory
+	// field was written. It is read-only.
 	heard map[fabric.MemberID]wire.LogPosition
 
 	hard     *raftpb.HardState
@@ -28,7 +29,8 @@ type disk struct {
 	// sequentially (see wal.Save and wal.SaveSnapshot).
 	unsynced *raftpb.HardState
 	pending  *write // write in progress
-	// votes is the durable view state. pendingVotes is the view state that is being written.
+	// votes is the durable state of the group membership protocol (its votes on views).
+	// pendingVotes is the state that is being written.
 	votes, pendingVotes []byte
 
 	latency    time.Duration // mean duration of a sync

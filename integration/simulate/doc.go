@@ -4,8 +4,8 @@
 // randomness from its seed, so the same [Config] produces the same [Report.Hash].
 //
 // [Run] simulates one seed and checks the invariants. [Shrink] minimizes the fault schedule of a
-// failing seed. [Suite] runs many seeds and can be resumed. [RunLab] runs a single trial for
-// package storm.
+// failing seed. [Suite] runs many seeds and can be resumed. [RunLab] measures the effect of a
+// single fault, for the election experiments of package storm.
 //
 // # Layout
 //

@@ -99,10 +99,11 @@ type driverState struct {
 	attacker  *byzantine.Member // nil for an honest member
 }
 
-// A ticket maps the ticket of a frame to the engine's ticket. Every frame in a run has a unique
-// ticket so that the checkers can identify it.
+// A ticket records what the simulator needs when a frame is acknowledged or lost. The simulator
+// replaces the engine's ticket number with one that is unique in the run, so that the checkers can
+// identify the frame.
 type ticket struct {
-	of       uint64 // the engine's ticket
+	of       uint64 // the ticket number that the engine assigned
 	snapshot bool
 }
 
@@ -113,12 +114,13 @@ type heldMessage struct {
 	timeoutFactor int64         // timeoutFactor at arrival
 }
 
-// Timers for arbiters and views. Odd seeds use the slow values, which produce fewer rows and
-// therefore simulate faster.
+// Timers for coordinated elections and membership views. Odd seeds use the slow values, which
+// produce less heartbeat traffic and therefore simulate faster.
 const (
 	electionHold           = 100 * time.Millisecond
 	electionAttemptTimeout = 20 * time.Millisecond
-	// electionWindow is how long the attempts of a member's previous incarnation may remain active.
+	// electionWindow is how long election attempts from before a member's restart may remain
+	// active.
 	electionWindow = 5 * electionAttemptTimeout
 	slowSuspicion  = 240 * time.Millisecond
 	slowBeat       = 20 * time.Millisecond
@@ -208,8 +210,8 @@ func (n *node) instant() ordered.Instant {
 	return ordered.Instant{Mono: now, Clock: fabric.Time{Nanos: int64(now) + int64(n.m.rank)*int64(time.Second), Logical: true}}
 }
 
-// reconfigured passes the applied raft configuration to the engine. In ordered mode it also starts
-// views once there is a configuration.
+// reconfigured passes the applied raft configuration to the engine. With ordered delivery it also
+// starts the group membership protocol once there is a configuration.
 func (n *node) reconfigured() {
 	conf := n.conf
 	if conf == nil && n.c.cfg.Rollbacks > 0 { // a joining member fetches the member list from its peers
@@ -306,7 +308,7 @@ func (n *node) settle() {
 	}
 }
 
-// act processes the engine's pending output and publishes the row.
+// act processes the engine's pending output and publishes the member's state row.
 func (n *node) act() {
 	n.take()
 	if n.eng.HasBroadcast() {
@@ -382,7 +384,8 @@ func (n *node) take() {
 		}
 	}
 	for _, f := range out.Faults {
-		n.c.fail(checkOrder, "%s: %s: %v", n.m.id, f.Member, f.Err) // all members are honest
+		// all members are honest, so any reported fault is a bug
+		n.c.fail(checkOrder, "%s: %s: %v", n.m.id, f.Member, f.Err)
 	}
 	for _, id := range out.Links {
 		n.relay(id)

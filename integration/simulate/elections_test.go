@@ -16,8 +16,8 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// clusterWithArbiters returns a cluster with arbiters whose time the test advances. A test can have
-// only one cluster, because it owns rand.Reader until the test ends.
+// clusterWithArbiters returns a cluster with coordinated elections whose time the test advances. A
+// test can have only one cluster, because the cluster replaces rand.Reader until the test ends.
 func clusterWithArbiters(t *testing.T, cfg Config) *cluster {
 	cfg.Elections = election.On
 	return clusterOf(t, cfg)
@@ -60,8 +60,8 @@ func TestFirstElectionTakesOneRound(t *testing.T) {
 }
 
 // Failover takes a few milliseconds if the connection is closed, and little more than SuspectAfter
-// if the leader goes silent. Without arbiters it takes raft's election timeout.
-func TestArbitersFailOverQuickly(t *testing.T) {
+// if the leader goes silent. Without coordinated elections it takes raft's election timeout.
+func TestCoordinatedElectionsFailOverQuickly(t *testing.T) {
 	for _, tc := range []struct {
 		name        string
 		mode        election.Mode
@@ -89,8 +89,9 @@ func TestArbitersFailOverQuickly(t *testing.T) {
 	}
 }
 
-// Arbiters in observe mode publish endorsements but must not hold messages.
-func TestObserveModeHoldsNoMessages(t *testing.T) {
+// In observe mode, the election state machines publish their endorsements but must not delay any
+// raft message.
+func TestObserveOnlyElectionModeDelaysNoMessages(t *testing.T) {
 	r := run(t, Config{Seed: 4, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.Observe})
 	if r.Failed() || r.Held != 0 || r.Endorsements == 0 || r.Elections == 0 {
 		t.Errorf("%d held, %d endorsements, %d elections: %v", r.Held, r.Endorsements, r.Elections, r.Failures)
@@ -101,8 +102,8 @@ func TestObserveModeHoldsNoMessages(t *testing.T) {
 	}
 }
 
-// Runs with arbiters must be deterministic too.
-func TestSameSeedSameElections(t *testing.T) {
+// Runs with coordinated elections must be deterministic too.
+func TestCoordinatedElectionsAreDeterministicPerSeed(t *testing.T) {
 	cfg := Config{Seed: 3, Members: 5, Duration: 15 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.On, Failovers: 2}
 	a, b := run(t, cfg), run(t, cfg)
 	if a.Hash != b.Hash || a.Endorsements != b.Endorsements || a.Held != b.Held {
@@ -115,7 +116,7 @@ func TestSameSeedSameElections(t *testing.T) {
 }
 
 // Failovers are appended to the schedule without changing the regular faults.
-func TestFailoversDoNotChangeRegularSchedule(t *testing.T) {
+func TestAddingFailoversLeavesOtherScheduledFaultsUnchanged(t *testing.T) {
 	c := clusterWithArbiters(t, Config{Seed: 5})
 	plain := c.schedule(time.Minute)
 	c.cfg.Failovers = 4
@@ -158,8 +159,9 @@ func TestMajorityAliveHandlesJointConfiguration(t *testing.T) {
 	}
 }
 
-// The test covers which elections count as inside E1's assumption and which count as outside.
-func TestElectionCheckClassifiesElections(t *testing.T) {
+// The bound on election rounds applies only while a timing assumption holds. The test covers which
+// elections the checker holds to the bound and which it exempts.
+func TestRoundBoundIsCheckedOnlyUnderTimingAssumption(t *testing.T) {
 	vote := func(from, term uint64) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: &from, Term: &term}
 	}
@@ -258,8 +260,9 @@ func TestLateVoteRequestCountsAsRound(t *testing.T) {
 	}
 }
 
-// The test covers which pairs of endorsements violate E4.
-func TestEndorsementCheckReportsSecondNominee(t *testing.T) {
+// The test covers which pairs of endorsements violate the rule of one nominee per election attempt
+// (invariant E4).
+func TestCheckerReportsTwoEndorsementsInOneElectionAttempt(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
 		again           uint64        // incarnation of the second endorsement
@@ -299,9 +302,9 @@ func TestEndorsementCheckReportsSecondNominee(t *testing.T) {
 	}
 }
 
-// Hold time is measured on the member's own clock, from Receive until the message is released, and
-// only while the member runs.
-func TestHeldCheckReportsOverdueMessages(t *testing.T) {
+// The time for which a message is held back is measured on the member's own clock, from Receive
+// until the message is released, and only while the member runs.
+func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	c.checks.holds.limit = electionHold
 	a.eng = holdEverything{a.eng}
@@ -339,8 +342,9 @@ func TestHeldCheckReportsOverdueMessages(t *testing.T) {
 	}
 }
 
-// The limit for a message is the value of Hold at its arrival.
-func TestHeldCheckUsesLimitAtArrival(t *testing.T) {
+// A held message is checked against the hold limit that was in effect when it arrived, even if the
+// limit changes later.
+func TestCheckerUsesHoldLimitInEffectAtMessageArrival(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	c.checks.holds.limit = electionHold
 	a.eng = holdEverything{a.eng}
@@ -368,8 +372,9 @@ type holdEverything struct{ memberEngine }
 
 func (holdEverything) Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool { return false }
 
-// A violation of raft safety is also a violation of E2 if arbiters are active.
-func TestRaftViolationAlsoViolatesE2(t *testing.T) {
+// While coordinated elections are on, a violation of raft safety must also be reported as a
+// violation of invariant E2, which says that they preserve raft safety.
+func TestRaftSafetyViolationIsAlsoAttributedToCoordinatedElections(t *testing.T) {
 	for _, mode := range []election.Mode{election.Off, election.Observe, election.On} {
 		for _, check := range []string{checkLeader, checkLinear, "F1"} {
 			t.Run(fmt.Sprint(mode, " ", check), func(t *testing.T) {
@@ -408,7 +413,8 @@ func TestMemberClockFollowsSkew(t *testing.T) {
 	}
 }
 
-// The engine must be woken once, at its latest deadline on the member's own clock.
+// The engine must be woken exactly once, at the deadline that it set last, measured on the member's
+// own clock.
 func TestEngineIsWokenAtDeadline(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	w := &waker{memberEngine: a.eng, n: a}
@@ -441,8 +447,8 @@ func (w *waker) Deadline() time.Duration { return w.due }
 
 func (w *waker) Advance(now ordered.Instant) { w.at, w.due = append(w.at, now.Mono), math.MaxInt64 }
 
-// A message that the arbiter discards, immediately or after holding it, must no longer count as
-// held.
+// A message that the election state machine discards, immediately or after holding it, must no
+// longer count as held.
 func TestDiscardedMessageIsNoLongerHeld(t *testing.T) {
 	c := clusterWithArbiters(t, Config{Seed: 2, Members: 5})
 	c.net.Advance(time.Second)

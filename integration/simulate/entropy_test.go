@@ -9,7 +9,7 @@ import (
 )
 
 // rand.Reader must be deterministic during a run and be restored afterwards.
-func TestSeedEntropyReplacesAndRestoresReader(t *testing.T) {
+func TestSeedEntropyReplacesAndRestoresCryptoRandReader(t *testing.T) {
 	was := rand.Reader
 	draw := func(seed uint64) (ns []int64) {
 		defer seedEntropy(stream(seed, streamRaft))()

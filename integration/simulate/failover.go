@@ -14,8 +14,8 @@ import (
 const maxFailovers = 16
 
 const (
-	// Early failovers start in the calmFailovers interval after firstFailover, by which time the
-	// cluster has a leader. A failover lasts between minDowntime and maxDowntime.
+	// Failovers that precede the regular schedule start at most calmFailovers after firstFailover,
+	// by which time the cluster has a leader. A failover lasts between minDowntime and maxDowntime.
 	firstFailover = 2 * time.Second
 	calmFailovers = 300 * time.Millisecond
 	minDowntime   = 20 * time.Millisecond
@@ -94,7 +94,7 @@ func (f *failover) maybeCrashNominee(n *node, e *election.Event) {
 	})
 }
 
-// electionEvent processes an event of n's arbiter.
+// electionEvent processes an event from the election state machine of n.
 func (c *cluster) electionEvent(n *node, e election.Event) {
 	if c.cfg.Trace != nil {
 		c.trace("%s: %v of %s in term %d, attempt %d %s", n.m.id, e.Kind, e.Member, e.Term, e.Attempt, e.Reason)

@@ -83,8 +83,9 @@ func (d *disk) position() (s wire.LogPosition) {
 	return s
 }
 
-// lacks reports whether position is shows a rollback from position was: either its term is lower,
-// or it lacks entries that the leader of the same term wrote.
+// lacks reports whether the current log position (is) lies behind an earlier one (was) in a way
+// that only a rollback explains. Either its term is lower, or it lacks entries that the leader of
+// the same term wrote.
 func lacks(is, was wire.LogPosition) bool {
 	return is.Term < was.Term || is.Term == was.Term && was.LastTerm == was.Term && is.Before(was)
 }
@@ -100,7 +101,8 @@ type rollback struct {
 // rollBack crashes a member and later restarts it with the disk that choose returns.
 func (s *injection) rollBack(choose func(*member, *injection) disk) func() {
 	m := s.leaderOrAnyone()
-	// its witnesses must stay alive until it restarts
+	// While a rolled-back member is down, the peers that remember its lost state must stay alive,
+	// so no further rollback may begin.
 	awaited := func(o *member) bool { return !o.removed && o.dead && o.rollback != nil }
 	if m == nil || m.rollback != nil || !isVoter(m.node.conf, uint64(m.id)) || slices.ContainsFunc(s.c.members, awaited) {
 		return nil
@@ -123,7 +125,8 @@ func (s *injection) restartRolledBack(m *member, choose func(*member, *injection
 	case m.removed || !m.dead:
 		return
 	case m.rollback != nil && (!s.c.isRemembered(m) || s.c.disturbed()) && tries < 2*enough, s.c.unsafeToRollBack(m) && tries < enough:
-		// no peer has recorded the rollback yet, or faults keep overlapping
+		// Delay the restart until a running peer can detect the rollback and no other fault is
+		// active. If waiting does not suffice, suppress new faults.
 		if m.rollback != nil && (len(m.reportedBy) == 0 || tries >= enough) {
 			s.c.faultsPausedUntil = s.c.net.Now() + recoveryGrace
 		}
@@ -179,8 +182,9 @@ func (c *cluster) disturbed() bool {
 	return false
 }
 
-// inView reports whether the member's process is in a view of the newest configuration. Until then
-// it may have no vote on the next view.
+// inView reports whether the member belongs to a membership view that reflects the newest raft
+// configuration. Until then it may have no vote on the next view. Without ordered delivery, inView
+// is always true.
 func (m *member) inView() bool {
 	if !m.node.ordered {
 		return true
@@ -193,14 +197,15 @@ func (m *member) inView() bool {
 	return in && v.Config.Epoch == 1+m.node.state.confs
 }
 
-// canDetect reports whether a running peer knows that m was beyond the given position.
+// canDetect reports whether a running peer has seen m at a later log position than the given one.
 func (c *cluster) canDetect(m *member, is wire.LogPosition) bool {
 	return slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id])
 	})
 }
 
-// recordRollback informs the checkers that m restarts at the earlier position has.
+// recordRollback informs the checkers that m restarts with its log rolled back to the given
+// position.
 func (c *cluster) recordRollback(m *member, has wire.LogPosition) {
 	m.rollback = &rollback{previous: m.disk.position(), current: has, at: c.net.Now()}
 	c.trace("%s is rolled back from %v to %v", m.id, m.rollback.previous, has)

@@ -84,8 +84,8 @@ func degrees(ms []*member, heard map[[2]fabric.MemberID]bool) map[int]int {
 	return d
 }
 
-// Each partition of five members must have the topology that its source describes, and all links
-// must recover afterwards.
+// Each kind of partition of five members must have the topology described in the literature, and
+// all links must recover afterwards.
 func TestPartitionsHaveExpectedTopology(t *testing.T) {
 	for _, c := range []struct {
 		kind  string
@@ -197,7 +197,8 @@ func TestEveryFaultKindHasAnEffect(t *testing.T) {
 	if quiet.Failed() || quiet.Elections != 1 || quiet.Lost+quiet.Refused+quiet.Restarts > 20 {
 		t.Fatalf("without faults: %+v", quiet)
 	}
-	// A fault that did nothing would change none of these numbers.
+	// Negative control: an event that does nothing must leave the message and write counts
+	// unchanged.
 	cfg := calm
 	cfg.hooks.port = func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port {
 		c.net.At(5*time.Second, func() {})
@@ -283,7 +284,7 @@ func TestOverlappingFaultsAccumulate(t *testing.T) {
 
 // All faults must end before the final fault-free period, and every kind must be drawn for some
 // seed.
-func TestScheduleEndsInTimeAndCoversAllKinds(t *testing.T) {
+func TestFaultScheduleEndsInTimeAndCoversAllFaultKinds(t *testing.T) {
 	drawn := map[string]bool{}
 	for seed := range uint64(200) {
 		c := &cluster{cfg: Config{Seed: seed}}

@@ -92,8 +92,9 @@ func (n *node) assignTicket(port int, o *fabric.Outgoing, t ticket) {
 	n.tickets[o.Ticket] = t
 }
 
-// ticket looks up a frame that was refused, lost or acknowledged at one destination. Entries with
-// an engine ticket are kept because the frame may have other destinations.
+// ticket looks up the record of a frame that was refused, lost or acknowledged at one destination.
+// Records of frames that the engine tracks are not deleted, because the frame may have other
+// destinations.
 func (n *node) ticket(number uint64) ticket {
 	t := n.tickets[number]
 	if t.of == 0 || t.snapshot {
@@ -133,7 +134,7 @@ func (n *node) snapshotEnds(to fabric.MemberID, arrived bool) {
 	})
 }
 
-// publish sends the member's row to the peers that need it.
+// publish sends the member's state row to the peers that need it.
 func (n *node) publish() {
 	for {
 		row, port, to, ok := n.eng.NextRow(n.instant())
@@ -147,9 +148,9 @@ func (n *node) publish() {
 	}
 }
 
-// patchAgreed is the first byte of the patch of an ordered frame. The patch carries fields that
-// normally go in the frame header, because the simulator uses the header to identify frames for the
-// checkers.
+// patchAgreed marks a totally ordered frame. It is the first byte of the frame's per-destination
+// prefix (its patch). The prefix carries fields that normally go in the frame header, because the
+// simulator uses the header to identify frames for the checkers.
 const patchAgreed = 0xa0
 
 func agreedPatch(s *ordered.Send) []byte {
@@ -168,7 +169,7 @@ func agreedFrame(f *fabric.Frame) *fabric.Frame {
 	return own
 }
 
-// agreed sends an ordered frame.
+// agreed sends a frame for totally ordered delivery.
 func (n *node) agreed(a *engine.Action) {
 	n.c.checks.orders.sent(n, a.Order)
 	for _, d := range a.Deliveries {
@@ -209,7 +210,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 		}
 		m, h, err := n.decoders[rank].Receive(f, from, n.m.id)
 		if err != nil {
-			n.c.fail("codec", "%s: %v", n.m.id, err) // all members are honest
+			n.c.fail("codec", "%s: %v", n.m.id, err) // all members are honest, so a decoding error is a bug
 			return
 		}
 		n.receive(from, m, h)
@@ -218,7 +219,8 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 	n.settle()
 }
 
-// receive passes on a decoded message. h is the header of a numbered proposal.
+// receive passes a decoded message to the engine and raft. h is set if the message is a forwarded
+// proposal that carries a sequence number for deduplication.
 func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
 	switch {
 	case h.Returned:
@@ -290,9 +292,9 @@ func (n *node) takeRow(row *fabric.Row, port int) {
 	n.heard(row)
 	msgs, err := n.eng.Row(n.instant(), row, port, n.rowMsgs[:0])
 	if errors.Is(err, election.ErrRow) {
-		n.c.fail(checkElections, "%s: %v", n.m.id, err) // all members are honest
+		n.c.fail(checkElections, "%s: %v", n.m.id, err) // all members are honest, so an invalid row is a bug
 	} else if err != nil && row.Incarnation == n.c.member(row.Owner).node.inc {
-		// a row of an older incarnation may just be late
+		// Errors are tolerated for rows from before the sender's restart, which may just be late.
 		n.c.fail("R1", "%s: %v", n.m.id, err)
 	}
 	n.take()

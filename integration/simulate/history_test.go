@@ -59,7 +59,7 @@ func TestLinearizabilityCheckClassifiesHistories(t *testing.T) {
 
 // The history must omit irrelevant operations, so that the check stays fast with hundreds of
 // timed-out puts.
-func TestHistoryOmitsIrrelevantCalls(t *testing.T) {
+func TestLinearizabilityHistoryOmitsUnobservedTimedOutCalls(t *testing.T) {
 	var steps []step
 	for i := range int64(400) {
 		steps = append(steps, step{1 + i, 0, true, uint64(1000 + i), 0})
@@ -96,7 +96,7 @@ func TestCallCompletesOnlyOnce(t *testing.T) {
 	}
 }
 
-func TestStateRoundTrip(t *testing.T) {
+func TestStateMachineEncodingRoundTrips(t *testing.T) {
 	var a, b state
 	if a.digest() != b.digest() || a.digest() == 0 {
 		t.Error("equal states have different digests, or a digest is zero")

@@ -29,7 +29,7 @@ func run(t testing.TB, cfg Config) *Report {
 	return r
 }
 
-// invariants lists the IDs that TestInvariants reports on. Each ID is the name of a check or the
+// invariants lists the IDs that TestInvariantsHoldAndInjectedBugsAreCaught reports on. Each ID is the name of a check or the
 // prefix of several.
 var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
 
@@ -84,9 +84,9 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 	return "", false
 }
 
-// TestInvariants runs seeds that must satisfy every invariant, and planted bugs that must each
+// TestInvariantsHoldAndInjectedBugsAreCaught runs seeds that must satisfy every invariant, and planted bugs that must each
 // violate one. It prints one summary line per invariant.
-func TestInvariants(t *testing.T) {
+func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 	mode, err := election.ParseMode(*elections)
 	if err != nil {
 		t.Fatal(err)

@@ -24,7 +24,8 @@ type Lab struct {
 	// Heartbeat.
 	Heartbeat, Election  time.Duration
 	PreVote, CheckQuorum bool
-	// RowAcks sends acknowledgements in rows. Retransmit enables retransmission of lost packets.
+	// RowAcks sends raft's acknowledgements in the members' state rows instead of messages.
+	// Retransmit enables retransmission of lost packets.
 	RowAcks, Retransmit bool
 	// Fault is one of LabFaults. Crashes limits the number of crashed members for faults that crash
 	// several.
@@ -39,7 +40,7 @@ type Lab struct {
 	Rate, Size int
 }
 
-// A LabResult holds the measurements of a trial, counted from the injection of the fault.
+// A LabResult holds the measurements of one RunLab call, counted from the injection of the fault.
 type LabResult struct {
 	Elections int // elections that produced a leader
 	// Rounds is the highest number of campaigns in one election whose vote requests were delivered.
@@ -78,9 +79,10 @@ func (l *Lab) Validate() error {
 	return errors.Join(errs...)
 }
 
-// RunLab runs one trial. It uses the fields Seed, Members, Elections, Relays, Ordered and Trace of
-// cfg, and measures cfg.Duration from the injection of the fault. As in the transport, arbiters,
-// relays and views are disabled in clusters that exceed their size limits.
+// RunLab simulates a cluster with the single fault that lab describes and measures its effect. It
+// uses the fields Seed, Members, Elections, Relays, Ordered and Trace of cfg, and measures
+// cfg.Duration from the injection of the fault. As in the transport, coordinated elections, relays
+// and ordered delivery are disabled in clusters that exceed their size limits.
 func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 	if err := lab.Validate(); err != nil {
 		return nil, err
@@ -122,7 +124,7 @@ func (c *Config) ticks() int {
 func (c *Config) preVote() bool     { return c.lab == nil || c.lab.PreVote }
 func (c *Config) checkQuorum() bool { return c.lab == nil || c.lab.CheckQuorum }
 
-// network returns the network configuration of a trial.
+// network returns the configuration of the simulated network for the experiment.
 func (l *Lab) network(seed uint64) sim.Config {
 	cfg := sim.Config{Seed: seed, MaxFrame: maxFrame, QueueBytes: queueBytes, TicketTimeout: ticketTimeout}
 	l.Link.Apply(&cfg)
@@ -133,7 +135,7 @@ func (l *Lab) network(seed uint64) sim.Config {
 	return cfg
 }
 
-// A labTrial is the state of a running trial.
+// A labTrial is the state of one RunLab call.
 type labTrial struct {
 	Lab
 	c      *cluster
@@ -168,7 +170,7 @@ func (t *labTrial) run() {
 	t.finish()
 }
 
-// begin makes one member campaign early, because a trial does not measure the first election.
+// begin makes one member campaign early to save time, because the first election is not measured.
 func (t *labTrial) begin() {
 	n := t.c.members[t.rng.IntN(len(t.c.members))].node
 	t.c.net.After(firstCampaign, func() {
@@ -260,7 +262,7 @@ func (t *labTrial) inject() {
 	f := labFaults[t.Fault]
 	t.victims = max(t.Crashes-1, 0)
 	c.trace("%s", t.Fault)
-	c.checks.elections.violate(t.Fault) // E1 is checked by Run only
+	c.checks.elections.violate(t.Fault) // only Run checks the bound on election rounds
 	f(&injection{Fault{Kind: t.Fault, At: t.at, For: c.cfg.Duration}, c, t.rng}, t)
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// A labPhase is a point in an election at which a participant can be crashed. Without an arbiter,
-// the endorsement and nomination phases map to raft's pre-vote, or to its campaign if PreVote is
-// off.
+// A labPhase is a point in an election at which a participant can be crashed. Without coordinated
+// elections, the endorsement and nomination phases map to raft's pre-vote, or to its campaign if
+// PreVote is off.
 type labPhase int
 
 const (
@@ -30,7 +30,7 @@ const (
 // may or may not have been sent.
 const soonAfter = time.Millisecond
 
-// labFaults maps fault names to their implementations. A fault lasts until the end of the trial
+// labFaults maps fault names to their implementations. A fault lasts until the end of the run
 // unless documented otherwise.
 var labFaults = map[string]func(s *injection, t *labTrial){
 	"none":                     func(*injection, *labTrial) {},
@@ -55,7 +55,7 @@ var labFaults = map[string]func(s *injection, t *labTrial){
 	"asymmetric-delay":         asymmetricDelay,
 }
 
-// LabFaults returns the sorted names of the faults that a trial can inject.
+// LabFaults returns the sorted names of the faults that RunLab can inject.
 func LabFaults() (names []string) {
 	for name := range labFaults {
 		names = append(names, name)
@@ -70,7 +70,7 @@ func (t *labTrial) crashes(s *injection, phase labPhase) {
 	if t.Crashes > 0 {
 		s.crash(s.leaderOr())
 	} else {
-		s.pause(s.leaderOr()) // an election still needs the loss of the leader
+		s.pause(s.leaderOr()) // no crash is allowed, so pause the leader to force an election
 	}
 }
 
@@ -117,7 +117,7 @@ func (t *labTrial) majorityWithout(n *node) bool {
 	return lives
 }
 
-// electionEvent maps an arbiter event to an election phase.
+// electionEvent maps an event from the election state machine to an election phase.
 func (t *labTrial) electionEvent(n *node, e *election.Event) {
 	switch {
 	case e.Kind == election.EventSuspected:
@@ -137,7 +137,8 @@ func (s *injection) restart(m *member) {
 	}
 }
 
-// simultaneousStartName names the fault after which all members tick in phase.
+// simultaneousStartName names the fault that restarts all members at once, so that their raft ticks
+// coincide.
 const simultaneousStartName = "simultaneous-start"
 
 // simultaneousStart crashes all members and restarts them at the same instant.

@@ -32,8 +32,9 @@ func runLab(t testing.TB, seed uint64, members int, dv bool, lab Lab) *LabResult
 	return r
 }
 
-// Every fault must run deterministically and without violations, with both stock and dv members.
-func TestLabFaultsAreSafeAndDeterministic(t *testing.T) {
+// Every fault must run deterministically and without violations, both with stock raft and with this
+// project's features enabled.
+func TestRunLabIsSafeAndDeterministicForEveryFault(t *testing.T) {
 	for _, fault := range LabFaults() {
 		for _, dv := range []bool{false, true} {
 			for seed := uint64(1); seed <= 2; seed++ {
@@ -77,7 +78,7 @@ func BenchmarkLab(b *testing.B) {
 }
 
 // A minority of followers must lag by Skew entries when the fault is injected.
-func TestLabSkewMakesMinorityLag(t *testing.T) {
+func TestLogSkewSettingMakesMinorityOfFollowersLag(t *testing.T) {
 	for _, skew := range []int{0, 30} {
 		for seed := range uint64(3) {
 			l := labOf(t, "crash-leader")
@@ -113,7 +114,7 @@ func TestLabSkewMakesMinorityLag(t *testing.T) {
 }
 
 // The configured number of members must crash, but never so many that no majority remains.
-func TestLabCrashesLeaveMajority(t *testing.T) {
+func TestInjectedCrashesLeaveMajorityAlive(t *testing.T) {
 	for _, fault := range []string{"crash-at-suspicion", "crash-at-endorsement", "crash-at-nomination", "crash-at-campaign", "crash-at-victory"} {
 		for members, want := range map[int]int{3: 1, 5: 2, 7: 3} {
 			for _, dv := range []bool{false, true} {
@@ -142,8 +143,8 @@ func TestLabCrashesLeaveMajority(t *testing.T) {
 	}
 }
 
-// Each setting of a trial must move the results in the expected direction.
-func TestLabSettingsAffectResults(t *testing.T) {
+// Each field of Lab must move the measurements in the expected direction.
+func TestExperimentSettingsAffectMeasurements(t *testing.T) {
 	sum := func(fault string, edit func(*Lab)) (total LabResult) {
 		for seed := range uint64(8) {
 			l := labOf(t, fault)
@@ -178,8 +179,8 @@ func TestLabSettingsAffectResults(t *testing.T) {
 	}
 }
 
-// A cluster that is too large for arbiters must fall back to raft's elections.
-func TestLabRunsLargeClusters(t *testing.T) {
+// A cluster that is too large for coordinated elections must fall back to raft's elections.
+func TestRunLabFallsBackToRaftElectionsInLargeClusters(t *testing.T) {
 	l := labOf(t, "crash-leader")
 	l.Rate, l.WarmUp = 5, 300*time.Millisecond
 	r, err := RunLab(Config{Seed: 1, Members: 35, Duration: 3 * time.Second, Elections: election.On, Relays: true}, l)
@@ -192,7 +193,7 @@ func TestLabRunsLargeClusters(t *testing.T) {
 }
 
 // Each fault must have the effect that its name describes.
-func TestLabFaultsHaveExpectedEffects(t *testing.T) {
+func TestExperimentFaultsHaveExpectedEffects(t *testing.T) {
 	total := func(fault string, dv bool, edit func(*Lab)) (sum LabResult) {
 		for seed := range uint64(3) {
 			l := labOf(t, fault)
@@ -231,7 +232,8 @@ func TestLabFaultsHaveExpectedEffects(t *testing.T) {
 	if r := total("asymmetric-delay", false, func(l *Lab) { l.Heartbeat, l.Election = 10*time.Millisecond, 50*time.Millisecond }); r.Acked == 0 || r.Bytes == 0 {
 		t.Errorf("%+v", r)
 	}
-	// dv sends acks in rows, which must be included in the byte count.
+	// With dv enabled, acknowledgements travel in state rows, which must be included in the byte
+	// count.
 	if r := total("none", true, keep); r.Bytes < calm.Bytes/2 {
 		t.Errorf("dv has %d bytes on the network, stock %d", r.Bytes, calm.Bytes)
 	}

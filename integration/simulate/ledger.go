@@ -10,7 +10,7 @@ import (
 
 // A ledger records every frame that a port accepted, indexed by stream sequence. That sequence is
 // unique within a run, and ports do not interpret it. The ledger sits between the nodes and their
-// ports, so it checks F1 to F3 for the ports and any decorators around them.
+// ports, where it checks frame order, delivery reports and queue limits (invariants F1 to F3).
 type ledger struct {
 	c *cluster
 	// frames[start[s]:start[s+1]] are the records for stream sequence s, one per destination.
@@ -44,13 +44,13 @@ const (
 
 // laneState is the state of one lane from one member to another.
 type laneState struct {
-	fromInc, toInc uint64 // session as seen by the sender
+	fromInc, toInc uint64 // incarnations of both ends, as seen by the sender
 	accepted       uint64 // number of accepted frames, which is also the last link sequence
 	openBytes      int
 	ackedBytes     int           // acknowledged but not yet delivered
 	moved          time.Duration // time of the last acknowledgement
 
-	inFrom, inTo uint64 // session as seen by the receiver; inFrom is zero if unknown
+	inFrom, inTo uint64 // incarnations of both ends, as seen by the receiver; inFrom is zero if unknown
 	expected     uint64
 }
 
@@ -181,7 +181,7 @@ func (w *watchedHandler) Resolve(settled []fabric.Resolution) {
 	w.n.Resolve(settled)
 }
 
-// Link resets the frame numbering when a session between new incarnations begins.
+// Link resets the frame numbering when a link comes up after either end has restarted.
 func (w *watchedHandler) Link(peer fabric.MemberID, s fabric.LinkState) {
 	if s.Up {
 		l, to := &w.n.c.checks.ledger, w.n.c.member(peer)

@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// confirmPlants break the confirmation of leaders.
+// confirmPlants are injected bugs that let a deposed leader be confirmed as the current one.
 var confirmPlants = []plant{
 	{checkL1, "fenced entries do not wait for promises", 3, onLeases(func(e memberEngine) memberEngine { return unfenced{e} })},
 	{checkL1, "a confirmation outlasts its promises", 3, onLeases(func(e memberEngine) memberEngine { return overconfident{e} })},

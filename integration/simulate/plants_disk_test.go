@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// diskPlants break the detection of and recovery from disk rollbacks.
+// diskPlants are injected bugs in the detection of disk rollbacks and the recovery from them.
 var diskPlants = []plant{
 	{checkD1, "a row overstates the log position", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
 	{checkD1, "a rolled-back member does not announce it", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// earlyPlants break early commit and quorum reads.
+// earlyPlants are injected bugs in early commit and quorum reads.
 var earlyPlants = []plant{
 	{checkC1, "a row overstates the durable index", 3, onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
 		if s.Disk.Term != 0 {
@@ -83,7 +83,7 @@ func (l wrongEarlySection) NextRow(now ordered.Instant) (row fabric.Row, port in
 	return row, port, to, ok
 }
 
-// overstatedApplied is an engine that receives too high an applied index.
+// overstatedApplied is an engine that is given an applied index that is too high.
 type overstatedApplied struct{ memberEngine }
 
 func (a overstatedApplied) Configured(now ordered.Instant, m election.Members) {

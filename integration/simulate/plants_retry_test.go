@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// retryPlants break the retry of proposals.
+// retryPlants are injected bugs in the retry of proposals.
 var retryPlants = []plant{
 	{checkX1, "attempts are not bound to a term", 3, onRetries(func(e memberEngine) memberEngine { return unbound{e} })},
 	{checkX1, "the proposer overlooks committed attempts", 3, onRetries(func(e memberEngine) memberEngine { return ignoresCommitted{e} })},
@@ -38,7 +38,8 @@ func onRetries(wrap func(memberEngine) memberEngine) func(cfg *Config) {
 	}
 }
 
-// unbound removes the term from an attempt before raft sees it.
+// unbound is an engine that removes the term from a forwarded proposal, so that raft accepts the
+// proposal in any term.
 type unbound struct{ memberEngine }
 
 func (u unbound) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {

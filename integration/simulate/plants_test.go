@@ -176,7 +176,8 @@ var plants = []plant{
 	})},
 	{checkV2, "a member stops persisting view votes", 3, onViews(func(cfg *Config) {
 		cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return unsavedVotes{e, n} }
-		// After a restart of all members, each needs a new timestamp reservation before it can send.
+		// After all members restart, each must persist a new range of timestamps before it can
+		// send, which exposes the bug.
 		cfg.Duration = 20 * time.Second
 		cfg.hooks.schedule = func([]Fault) []Fault { return []Fault{{0, "power-loss", 6 * time.Second, time.Second}} }
 	})},
@@ -190,7 +191,8 @@ func onEngine(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Config)
 	return func(cfg *Config) { cfg.hooks.engine = wrap }
 }
 
-// onElections wraps the engine in runs with arbiters and extra failovers.
+// onElections injects a bug by wrapping the engine, in runs with coordinated elections and extra
+// failovers.
 func onElections(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Config) {
 	return func(cfg *Config) { cfg.Elections, cfg.hooks.engine, cfg.Failovers = election.On, wrap, 6 }
 }
@@ -247,14 +249,15 @@ func (a unsavedVotes) Take() engine.Output {
 	return out
 }
 
-// altered returns the engine's next row with a writable copy of its sections.
+// altered returns the engine's next state row with a writable copy of its sections.
 func altered(e memberEngine, now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = e.NextRow(now)
 	row.Sections = bytes.Clone(row.Sections)
 	return row, port, to, ok
 }
 
-// doubleEndorser is an engine that makes member 3 endorse itself in every other row.
+// doubleEndorser is an engine that makes member 3 endorse itself as the nominee in every second
+// state row that it publishes.
 type doubleEndorser struct {
 	memberEngine
 	id   fabric.MemberID

@@ -107,7 +107,8 @@ func (c *cluster) hasRelayPath(from, to *member) bool {
 	return false
 }
 
-// pass schedules arrive at the other end, after everything that was sent earlier.
+// pass calls arrive at the receiving end after the relay's delay, and after everything that was
+// sent earlier has arrived.
 func (e *relayEnd) pass(arrive func()) {
 	c := e.n.c
 	e.arrival = max(e.arrival, c.net.Now()+2*c.base.Delay)

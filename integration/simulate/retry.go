@@ -9,7 +9,7 @@ import (
 
 const checkX1 = "X1"
 
-// retries reports whether a member binds and retries proposals.
+// retries reports whether a member restricts each proposal to one term and retries lost proposals.
 func (m *member) retries() bool {
 	return m.c.cfg.Retries && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
 }
@@ -29,8 +29,8 @@ type proposal struct {
 	entry *raftpb.Entry
 }
 
-// attempt makes one attempt to commit a put, as raftdv.Transport.Propose does. It returns false if
-// raft refuses a put that is not bound to a term.
+// attempt makes one attempt to commit a put, as raftdv.Transport.Propose does. If the engine does
+// not handle the put, it goes directly to raft, and attempt returns false if raft refuses it.
 func (n *node) attempt(p *proposal) bool {
 	own, frames, bound := n.eng.Propose(n.instant(), p.entry, n.m.clock()+callTimeout, p, nil)
 	if !bound {
@@ -43,8 +43,9 @@ func (n *node) attempt(p *proposal) bool {
 	return true
 }
 
-// offerAttempt passes a peer's attempt to raft. As in the transport, a member that was paused first
-// processes its other pending input, so raft may have moved to a later term by then.
+// offerAttempt passes a proposal that a peer forwarded for one specific term to raft. As in the
+// transport, a member that was paused first processes its other pending input, so raft may have
+// moved to a later term by then.
 func (n *node) offerAttempt(from fabric.MemberID, m *raftpb.Message) {
 	wait := n.eng.CaughtUp(n.instant()) - n.m.clock()
 	if wait <= 0 {
@@ -57,8 +58,8 @@ func (n *node) offerAttempt(from fabric.MemberID, m *raftpb.Message) {
 	})
 }
 
-// retry makes another attempt until the call's timeout. It does so even if the call has completed,
-// because an application may be slow to cancel its context.
+// retry proposes a lost put again unless the call's timeout has passed. It does so even if the call
+// has completed, because an application may be slow to cancel its context.
 func (n *node) retry(lost engine.LostAttempt) {
 	p, pause := lost.Tag.(*proposal), engine.RetryPause
 	switch lost.Reason {
@@ -78,7 +79,8 @@ func (n *node) retry(lost engine.LostAttempt) {
 	})
 }
 
-// onceCheck checks X1: no put is committed twice. It holds the index of each put, by its number.
+// onceCheck checks that no put is committed twice (invariant X1). It maps the number of each put to
+// its log index.
 type onceCheck map[uint64]uint64
 
 func (k onceCheck) applied(n *node, number, index uint64) {

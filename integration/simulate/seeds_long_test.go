@@ -8,14 +8,14 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// These seeds failed checks of views in the past, so they must run with ordered delivery.
-func TestOrderedSeedsThatFailed(t *testing.T) {
+// These seeds once failed the checks of membership views, so they run with ordered delivery.
+func TestPreviouslyFailingSeedsPassWithOrderedDelivery(t *testing.T) {
 	for name, cfg := range map[string]Config{
-		// Simulator bug: a member acknowledged a frame in the first row of a view before the
-		// checkers had recorded it.
+		// Simulator bug: in its first state row of a new view, a member acknowledged a frame that
+		// the checkers had not yet recorded.
 		"frame received before its view": {Seed: 250212, Only: []int{1, 3, 5, 7, 9, 10, 14, 15}},
-		// Violation of B1: all members that decided a view had restarted, and did not know the
-		// barrier of the member that they excluded.
+		// The delivery barrier moved backwards (invariant B1). All members that decided on a view
+		// had restarted, and did not know how far the barrier of the excluded member had advanced.
 		"forgotten promises, a pause":      {Seed: 200041, Only: []int{3, 5, 15}},
 		"forgotten promises, one link":     {Seed: 200050, Only: []int{4, 10, 14, 15}},
 		"forgotten promises, two faults":   {Seed: 200172, Only: []int{5, 7}},

@@ -86,7 +86,7 @@ func TestShrinkKeepsMinimalSchedule(t *testing.T) {
 	}
 }
 
-func TestReplayCommand(t *testing.T) {
+func TestReportIncludesCommandToReplayRun(t *testing.T) {
 	for _, c := range []struct {
 		only []int
 		want string

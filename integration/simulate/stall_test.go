@@ -15,12 +15,13 @@ import (
 // stallSeeds is how many seeds each scenario of this file runs with.
 const stallSeeds = 4
 
-// A stallRun is a cluster under load whose members are ordered with the leader first.
+// A stallRun is a cluster under client load. Its field ordered lists the members with the leader
+// first.
 type stallRun struct {
 	*cluster
 	t       *testing.T
 	ordered []*member
-	term    uint64 // before the fault
+	term    uint64 // the leader's term before the fault
 }
 
 // newStallRun starts a cluster that has had a leader for a few seconds.
@@ -34,7 +35,8 @@ func newStallRun(t *testing.T, cfg Config) *stallRun {
 	return &stallRun{c, t, append([]*member{l}, followers...), l.node.rn.BasicStatus().GetTerm()}
 }
 
-// freeze blocks the disk of the i-th member between two times from now.
+// freeze blocks the disk of the i-th member during the given interval, which is relative to the
+// current time.
 func (r *stallRun) freeze(i int, from, until time.Duration) {
 	end := r.net.Now() + until
 	r.net.After(from, func() { r.ordered[i].disk.stallUntil = end })
@@ -60,19 +62,19 @@ func (r *stallRun) newTerms(d time.Duration) (n uint64) {
 	return n
 }
 
-// replaced reports whether a member other than the first one leads.
+// replaced reports whether a member other than the original leader now leads.
 func (r *stallRun) replaced() bool { return r.leader() != nil && r.leader() != r.ordered[0] }
 
 func forStallSeeds(t *testing.T, name string, members int, f func(t *testing.T, cfg Config)) {
 	for i := range uint64(stallSeeds) {
-		seed := 2 * i // odd seeds use slow suspicion
+		seed := 2 * i // odd seeds would use the slow failure detection timers
 		t.Run(fmt.Sprintf("%s/members=%d/seed=%d", name, members, seed), func(t *testing.T) {
 			f(t, Config{Seed: seed, Members: members, Elections: election.On})
 		})
 	}
 }
 
-func TestStalledMajorityKeepsItsLeader(t *testing.T) {
+func TestLeaderIsKeptWhenMajorityOfDisksStall(t *testing.T) {
 	const ms, thaw = time.Millisecond, 3 * time.Second
 	followers := func(from, until time.Duration) func(*stallRun) {
 		return func(r *stallRun) {
@@ -155,8 +157,8 @@ func TestCrashWithStalledDisksCostsOneTerm(t *testing.T) {
 	}
 }
 
-// withElectionTimeout sets raft's election timeout to 5 s, and sets LeaderTimeout on the first
-// members to the given values. The remaining members rely on raft's timers.
+// withElectionTimeout sets raft's election timeout to 5 s, and sets the LeaderTimeout of member i+1
+// to leaderTimeouts[i]. The remaining members rely on raft's timers.
 func withElectionTimeout(cfg Config, leaderTimeouts ...time.Duration) Config {
 	const timeout = 5 * time.Second
 	cfg.hooks.raft = func(c *raft.Config) { c.ElectionTick = int(timeout / raftTick) }
@@ -170,14 +172,15 @@ func withElectionTimeout(cfg Config, leaderTimeouts ...time.Duration) Config {
 	return cfg
 }
 
-func TestLeaderTimeoutDelaysOnlySilenceAndStalls(t *testing.T) {
+func TestLeaderTimeoutDelaysFailoverAfterPauseOrStallButNotCrash(t *testing.T) {
 	const ms = time.Millisecond
 	pause := func(r *stallRun) { r.pauseLeader(time.Minute) }
 	for _, tc := range []struct {
 		name           string
 		leaderTimeouts []time.Duration
 		fault          func(*stallRun)
-		kept, replaced time.Duration // after the fault
+		// times after the fault at which the leader must still lead and must have been replaced
+		kept, replaced time.Duration
 	}{
 		{"pause", nil, pause, 4800 * ms, 10200 * ms},
 		{"stall", nil, func(r *stallRun) { r.freeze(0, 0, time.Minute) }, 4800 * ms, 10500 * ms},
@@ -199,8 +202,9 @@ func TestLeaderTimeoutDelaysOnlySilenceAndStalls(t *testing.T) {
 	}
 }
 
-// raft draws its timeout from one to two election timeouts. The arbiter must not round that down.
-func TestPatientArbiterWaitsForRaftsTimer(t *testing.T) {
+// Raft draws its timeout at random from one to two election timeouts. If LeaderTimeout equals the
+// election timeout, a coordinated election must not start before raft's own timer fires.
+func TestLongLeaderTimeoutWaitsForRaftElectionTimer(t *testing.T) {
 	forStallSeeds(t, "pause", 3, func(t *testing.T, cfg Config) {
 		r := newStallRun(t, withElectionTimeout(cfg))
 		r.pauseLeader(time.Minute)

@@ -125,7 +125,7 @@ func TestSuiteRejectsResultsWithOtherSettings(t *testing.T) {
 
 // Summarize must produce the same table as the original runs, and must not modify the file even if
 // its last line is truncated.
-func TestSummarizeMatchesOriginalRuns(t *testing.T) {
+func TestSummaryOfResultsFileMatchesOriginalRuns(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
 	s.Config.Elections, s.Config.Failovers = election.On, 1

@@ -44,9 +44,10 @@ func (c *syntheticSender) later() {
 	})
 }
 
-// send broadcasts one frame with agreed or safe delivery. It does nothing if the node has no view.
+// send broadcasts one totally ordered frame with agreed or safe delivery. It does nothing if the
+// node is not in a membership view.
 func (c *syntheticSender) send() {
-	if c.n.eng.Endpoint() == nil { // views have not started yet
+	if c.n.eng.Endpoint() == nil { // the group membership protocol has not started yet
 		return
 	}
 	class := fabric.ClassAgreed

@@ -8,7 +8,7 @@ import (
 )
 
 // The rollback checks are waived for a member only if no remaining member can detect its rollback.
-func TestWasLastWitnessConsidersPersistedState(t *testing.T) {
+func TestPeerThatPersistedLogPositionCanStillDetectRollback(t *testing.T) {
 	const forgot = fabric.MemberID(1)
 	had := map[fabric.MemberID]wire.LogPosition{forgot: {Term: 2}}
 	unaware := func() *member { return &member{node: &node{}} }

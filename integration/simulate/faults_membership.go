@@ -19,7 +19,7 @@ func membership(s *injection) func() {
 	}
 	voters := l.node.conf.GetVoters()
 	old := s.c.member(fabric.MemberID(voters[s.rng.IntN(len(voters))]))
-	if old.joining { // the operator that adds old would conflict with its removal
+	if old.joining { // old is still being added, and removing it now would conflict with that
 		return nil
 	}
 	fresh := s.c.addMember()
@@ -54,7 +54,8 @@ type replacement struct {
 	tries      int
 }
 
-// membersChange is the reason why E1's assumption does not hold during a membership change.
+// membersChange is the reason recorded for exempting an election during a membership change from
+// the bound on rounds.
 const membersChange = "membership change"
 
 const (

@@ -88,13 +88,14 @@ func chained(s *injection) func() {
 	return s.cut(between(s.shuffled(), func(a, b int) bool { return !(a == 0 && b == 1) }))
 }
 
-// quorumLoss cuts all links except those of one follower, the hub.
+// quorumLoss cuts all links except those of one follower, so that only this follower (the hub)
+// still reaches a quorum.
 func quorumLoss(s *injection) func() {
 	return s.cut(between(s.shuffled(), func(a, b int) bool { return a == 1 || b == 1 }))
 }
 
-// constrained first isolates the hub so that its log falls behind. It then behaves like quorumLoss,
-// except that the leader is fully isolated.
+// constrained first isolates one follower so that its log falls behind. It then isolates the leader
+// and leaves the other members connected only to that follower.
 func constrained(s *injection) func() {
 	ms := s.shuffled()
 	behind := between(ms, func(a, b int) bool { return a != 1 && b != 1 })
@@ -102,7 +103,7 @@ func constrained(s *injection) func() {
 	return s.stages(behind, star, star)
 }
 
-// rotatingHub is like quorumLoss, but each member is the hub in turn.
+// rotatingHub cuts all links except those of one member, the hub. Each member is the hub in turn.
 func rotatingHub(s *injection) func() {
 	ms := s.shuffled()
 	var stages [][][2]*member

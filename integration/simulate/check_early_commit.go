@@ -47,9 +47,9 @@ func (k *earlyCheck) stepped(n *node, m *raftpb.Message) {
 	}
 }
 
-// committed checks C1 and C2 for an early commit. The entry must be from the leader's term and be
-// on the disks of the leader, of n and of a majority, and no unapplied entry up to it may change
-// the configuration.
+// committed checks an entry that follower n considers committed before the leader has announced it.
+// The entry must be from the leader's term and be on the disks of the leader, of n and of a
+// majority (invariant C1). No unapplied entry up to it may change the configuration (C2).
 func (k *earlyCheck) committed(n *node, m *raftpb.Message) {
 	index, voters, holders := m.GetCommit(), n.conf.GetVoters(), 0
 	holds := func(id uint64) bool { return n.c.member(fabric.MemberID(id)).holds(index, m.GetTerm()) }

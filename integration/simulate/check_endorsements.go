@@ -7,8 +7,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This file checks E4: a member endorses at most one nominee per attempt, even across restarts. A
-// restarted member endorses nobody until the attempts of its previous incarnation are over.
+// This file checks that a member endorses at most one nominee per election attempt, even across
+// restarts (invariant E4). A restarted member endorses nobody until the attempts of its previous
+// incarnation are over.
 
 // Offsets of the endorsement in the election section of a row (see internal/election/section.go).
 const (
@@ -17,9 +18,10 @@ const (
 	endorsedNominee = 40
 )
 
-// endorsementCheck checks E4 on the rows that members publish.
+// endorsementCheck checks in the published state rows that a member endorses at most one nominee
+// per election attempt (invariant E4).
 type endorsementCheck struct {
-	window time.Duration // how long attempts of a previous incarnation may remain active
+	window time.Duration // how long election attempts from before a restart may remain active
 	seen   map[attempt]endorsement
 }
 
@@ -29,8 +31,8 @@ type attempt struct {
 	number uint32
 }
 
-// An endorsement is a member's nominee in one attempt, with the local time of its first
-// publication.
+// An endorsement is the candidate that a member supports in one election attempt, with the local
+// time at which the member first published it.
 type endorsement struct {
 	nominee fabric.MemberID
 	inc     uint64

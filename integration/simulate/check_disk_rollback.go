@@ -33,8 +33,9 @@ func (k *diskCheck) restarted(m *member) {
 		if m.node != n || m.dead {
 			return
 		}
-		// An earlier incarnation recovered by receiving an entry from a later leader, and exited
-		// before its rollback query reached any peer.
+		// Before this restart, the member already recovered by receiving an entry from a later
+		// leader. That process exited before it asked any peer about a rollback, so there is
+		// nothing left to report.
 		if len(m.reportedBy) == 0 && start.LastTerm > b.previous.Term {
 			k.c.trace("%s had %v and recovered to %v before any peer detected the rollback", m.id, b.previous, start)
 			m.rollback = nil
@@ -70,8 +71,9 @@ func (k *diskCheck) event(n *node, e *engine.RollbackEvent) {
 	}
 }
 
-// leaderTransfer checks D7: leadership transfers are rate-limited, and never target a member that
-// was rolled back or is still querying its peers.
+// leaderTransfer checks a leadership transfer that serves to recover a rolled-back member. Such
+// transfers must be rate-limited, and must never target a member that was rolled back or is still
+// querying its peers (invariant D7).
 func (k *diskCheck) leaderTransfer(n *node, e *engine.RollbackEvent) {
 	k.c.report.LeaderTransfers++
 	b, now, next := k.c.member(e.Member).rollback, k.c.net.Now(), k.c.member(e.Other)
@@ -87,9 +89,9 @@ func (k *diskCheck) leaderTransfer(n *node, e *engine.RollbackEvent) {
 	b.transferredAt = now
 }
 
-// sent checks D2 for an outgoing message. A rolled-back member must not vote or acknowledge in a
-// term that it lost, and may vote in later terms only after it has received rows from all other
-// voters.
+// sent checks an outgoing message of a rolled-back member. The member must not vote or acknowledge
+// in a term that it has forgotten, and may vote in later terms only after it has received state
+// rows from all other voters (invariant D2).
 func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	b := n.m.rollback
 	if b == nil {
@@ -110,8 +112,8 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	}
 }
 
-// stepped checks D4 for a message that is passed to raft. The commit index of a heartbeat must not
-// exceed the prefix that the leader's log and the local log have in common.
+// stepped checks a message that is passed to raft. The commit index of a heartbeat must not exceed
+// the prefix that the leader's log and the local log have in common (invariant D4).
 func (k *diskCheck) stepped(n *node, m *raftpb.Message) {
 	from := fabric.MemberID(m.GetFrom())
 	if wire.ShowsTerm(m) {

@@ -11,23 +11,26 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// This file checks E1: under the timing assumption of docs/research/elections.md, an election takes
-// at most one round plus one for each nominee that failed. Whether the assumption held is derived
-// from the injected faults and from the latency of frames and syncs.
+// This file checks that an election takes at most one round plus one for each nominee that failed
+// (invariant E1). The bound applies only under the timing assumption of docs/research/elections.md.
+// Whether that assumption held is derived from the injected faults and from the latency of frames
+// and syncs.
 
-// The arbiter's default AttemptTimeout of 20 ms allows for three frames and two syncs of these
-// durations.
+// A frame or disk sync that takes longer than these limits violates the timing assumption. The
+// default timeout of an election attempt, 20 ms, allows for three such frames and two such syncs.
 const (
 	slowFrame = 2 * time.Millisecond
 	slowSync  = 7 * time.Millisecond
 	// aftermath is how long a fault is assumed to have effects after it ends, while links
 	// reconnect, packets are retransmitted and suspicions are cleared.
 	aftermath = 2 * time.Second
-	// abandoned is the idle time after which an election that has had no round is discarded.
+	// abandoned is the idle time after which the record of an election without any vote request is
+	// discarded.
 	abandoned = time.Second
 )
 
-// harmless lists the faults that the assumption allows as long as a majority is alive.
+// harmless lists the faults that do not violate the timing assumption of elections, as long as a
+// majority is alive.
 var harmless = []string{"crash", "crash-leader", "power-loss", "transfer", "failover"}
 
 // An electionRecord describes one election, from its first event until a leader is elected,
@@ -40,16 +43,17 @@ type electionRecord struct {
 	rounds     int
 	nominees   []*member // members that were endorsed or campaigned
 	failed     int
-	outside    string // why the assumption did not hold; empty if it held
+	outside    string // why the timing assumption did not hold; empty if it held
 	reported   bool
 }
 
-// electionCheck checks E1.
+// electionCheck checks that an election takes at most one round plus one per failed nominee
+// (invariant E1).
 type electionCheck struct {
 	c             *cluster
 	asked         map[ballot]bool
 	now, last     *electionRecord // current or next election, and the previous one
-	violations    map[string]int  // conditions that currently violate the assumption
+	violations    map[string]int  // conditions that currently violate the timing assumption
 	violatedUntil time.Duration
 	why           string // reason for violatedUntil
 }
@@ -60,7 +64,8 @@ func (k *electionCheck) init(c *cluster) {
 	k.now = &electionRecord{begun: -1, after: firstTerm}
 }
 
-// violate marks the assumption as violated until restore is called with the same reason.
+// violate marks the timing assumption of elections as violated until restore is called with the
+// same reason.
 func (k *electionCheck) violate(why string) { k.violations[why]++ }
 
 func (k *electionCheck) restore(why string, aftermath time.Duration) {
@@ -83,14 +88,15 @@ func (k *electionCheck) faultEnds(kind string) {
 	}
 }
 
-// violateUntil marks the assumption as violated until the given time.
+// violateUntil marks the timing assumption of elections as violated until the given time.
 func (k *electionCheck) violateUntil(why string, until time.Duration) {
 	if until > k.violatedUntil {
 		k.violatedUntil, k.why = until, why
 	}
 }
 
-// touch opens an election or keeps the current one open.
+// touch records election activity now and returns the record of the current election, which it
+// starts if necessary.
 func (k *electionCheck) touch() *electionRecord {
 	p, now := k.now, k.c.net.Now()
 	if p.begun < 0 || p.rounds == 0 && now > p.seen+abandoned {
@@ -138,7 +144,7 @@ func (k *electionCheck) stepped(m *raftpb.Message) {
 	}
 }
 
-// event records an event of an arbiter.
+// event records an event from a member's election state machine.
 func (k *electionCheck) event(e *election.Event) {
 	switch e.Kind {
 	case election.EventStarted:
@@ -154,7 +160,8 @@ func (k *electionCheck) event(e *election.Event) {
 	}
 }
 
-// elected closes the current election.
+// elected completes the record of the current election, which n has won, and checks its number of
+// rounds.
 func (k *electionCheck) elected(n *node) {
 	if n.term <= k.now.after {
 		return
@@ -177,8 +184,8 @@ func (k *electionCheck) elected(n *node) {
 	k.judge(p)
 }
 
-// violation returns why the assumption did not hold at some time since begun, or "" if it held
-// throughout.
+// violation returns why the timing assumption of elections did not hold at some time since begun,
+// or "" if it held throughout.
 func (k *electionCheck) violation(begun time.Duration) string {
 	switch {
 	case len(k.violations) == 1:
@@ -216,8 +223,8 @@ func (k *electionCheck) settled(p *electionRecord) {
 	r.OutsideWhy[p.outside]++
 }
 
-// checkMajority updates the assumption that a majority of the voters is alive. It must be called
-// whenever that may have changed.
+// checkMajority records whether a majority of the voters is alive, which the bound on election
+// rounds assumes. It must be called whenever that may have changed.
 func (k *electionCheck) checkMajority() {
 	const why = "no majority alive"
 	dead := !k.c.majorityAlive()

@@ -11,22 +11,26 @@ import (
 const (
 	checkL1 = "L1"
 
-	// fencedEvery makes every so many entries fenced, as lease grants and revocations are in etcd.
+	// fencedEvery selects the entries that count as fenced: those whose index is a multiple of it.
+	// A fenced entry must wait until no earlier leader can still be confirmed, like lease grants
+	// and revocations in etcd.
 	fencedEvery = 4
-	// confirmEvery is the interval at which a member that considers itself the leader requests a
-	// confirmation.
+	// confirmEvery is the interval at which a member that considers itself the leader asks its
+	// engine to confirm that it still is.
 	confirmEvery = 10 * time.Millisecond
-	// longestPromise is the maximum duration of a promise on the slowest clock.
+	// longestPromise bounds how long a follower's promise to the current leader can last on the
+	// slowest clock.
 	longestPromise = 4 * electionTicks * raftTick
 )
 
-// confirmCheck checks L1: while a leader is confirmed, no fenced entry of a later term is committed
-// and no leader of a later term has been confirmed.
+// confirmCheck checks that a deposed leader is never confirmed as the current one (invariant L1).
+// While a leader is confirmed, no entry of a later term for which isFenced is true may be
+// committed, and no leader of a later term may have been confirmed.
 type confirmCheck struct {
-	fenced    uint64 // the latest term of a committed fenced entry
+	fenced    uint64 // the latest term of a committed entry for which isFenced is true
 	confirmed uint64 // the latest term whose leader was confirmed
-	// excusedUntil is the time at which the assumptions of L1 hold again after a restart or clock
-	// drift.
+	// excusedUntil is the time until which violations are ignored, because a restart or clock drift
+	// has broken the assumptions of leader confirmation.
 	excusedUntil time.Duration
 }
 
@@ -44,7 +48,8 @@ func (n *node) fence(entries []*raftpb.Entry) (wait time.Duration) {
 	return time.Duration(float64(wait) / n.m.pace())
 }
 
-// confirm requests a confirmation, as a lease renewal would, and checks the result.
+// confirm asks the engine whether this member is still the leader, as a lease renewal would, and
+// checks the answer.
 func (n *node) confirm() {
 	n.sim.After(confirmEvery, n.confirm)
 	k, now := &n.c.checks.confirms, n.c.net.Now()
@@ -69,7 +74,8 @@ func (n *node) confirm() {
 	k.confirmed = max(k.confirmed, n.term)
 }
 
-// started suspends the check until the promises of the member's previous incarnation have expired.
+// started suspends the check for one election timeout, because a restarted member has forgotten the
+// promises that it made to the leader.
 func (k *confirmCheck) started(n *node) {
 	k.excusedUntil = max(k.excusedUntil, n.c.net.Now()+electionTicks*raftTick)
 }

@@ -2,8 +2,8 @@ package simulate
 
 import "github.com/raftdv/dv/fabric"
 
-// delivered checks F1: for each sender, receiver and lane, the delivered frames are a prefix of the
-// sent frames, in order and without duplicates, except for reported gaps.
+// delivered checks that for each sender, receiver and lane, the delivered frames are a prefix of
+// the sent frames, in order and without duplicates, except for reported gaps (invariant F1).
 
 func (l *ledger) delivered(n *node, from fabric.MemberID, f *fabric.Frame) {
 	p := l.find(f.Stream, n.m)
@@ -40,9 +40,9 @@ func (l *ledger) delivered(n *node, from fabric.MemberID, f *fabric.Frame) {
 	}
 }
 
-// session starts a new session if either side has a new incarnation. A gap does not identify its
-// incarnation, so if the frame after a gap belongs to another incarnation, that frame starts the
-// session.
+// session restarts the expected frame numbering if the sender or the receiver has restarted. A gap
+// report does not name the sender's incarnation, so after a gap the next frame determines whether
+// the sender has restarted.
 func (l *ledger) session(b *laneState, n *node, fromInc, link uint64) {
 	switch {
 	case b.inTo != n.inc || b.inFrom != 0 && fromInc > b.inFrom || b.inFrom == 0 && link == 1:

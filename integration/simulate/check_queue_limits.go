@@ -1,9 +1,9 @@
 package simulate
 
-// bounded checks the sender's half of F3, which requires that queues stay within their configured
-// limits. For each destination and lane, the limit applies to unresolved bytes at the sender and to
-// acknowledged but undelivered bytes at the receiver. The receiver may hold one more frame to fill
-// a gap.
+// bounded checks that a sender's queue stays within its configured limit (invariant F3). For each
+// destination and lane, the limit applies to unacknowledged bytes at the sender and, in
+// ledger.held, to acknowledged but undelivered bytes at the receiver. The receiver may hold one
+// more frame to fill a gap.
 
 func (l *ledger) bounded(p *sentFrame, b *laneState) {
 	if limit := l.c.checks.queue; b.openBytes > limit {

@@ -6,8 +6,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file checks R1: every message reconstructed from a row equals a message that the raft node
-// of the row's owner emitted to the same recipient.
+// This file checks raft acknowledgements that travel in state rows instead of messages. Every
+// message reconstructed from a row must equal a message that the publisher's raft node emitted to
+// the same recipient (invariant R1).
 
 // emittedAcks records all acknowledgements that raft emitted, whether or not they were sent in a
 // row.

@@ -2,14 +2,17 @@ package simulate
 
 import "time"
 
-// This file checks E3: a message for raft is held no longer than the value of Hold at its arrival.
-// By then it must have been passed to raft or reported as discarded. Time is measured on the
-// member's own clock, and its timers do not fire while it is paused or down.
+// This file checks that the election state machine delays an incoming raft message for no longer
+// than the hold limit in effect when the message arrived (invariant E3). By then the message must
+// have been passed to raft or reported as discarded. Time is measured on the member's own clock,
+// and the member's timers do not fire while it is paused or down.
 
-// timeoutFactor returns the factor by which the arbiter currently scales AttemptTimeout and Hold.
+// timeoutFactor returns the factor by which the election state machine currently scales its attempt
+// timeout and its limit for holding messages.
 func (n *node) timeoutFactor() int64 { return max(1, int64(n.attemptTimeout/electionAttemptTimeout)) }
 
-// heldCheck checks E3. A zero limit disables the check.
+// heldCheck checks that no raft message is held back for longer than limit (invariant E3). A zero
+// limit disables the check.
 type heldCheck struct{ limit time.Duration }
 
 // overdue reports whether h has been held for too long. It allows a small margin because a timer

@@ -6,11 +6,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This file checks F2: every ticket resolves exactly once and in bounded time, as acknowledged or
-// lost. An acknowledged frame is in the receiver's memory.
+// This file checks that the ticket (the delivery receipt) of every sent frame resolves exactly once
+// and in bounded time, as acknowledged or lost (invariant F2). An acknowledged frame must be in the
+// receiver's memory.
 
-// resolveSlack is how far a ticket may exceed its deadline. A port only notices expiry when its
-// timer fires, and it may know that frames after a lost one have arrived.
+// resolveSlack is how long after its deadline the outcome of a frame may be reported. A port only
+// notices expiry when its timer fires, and it may know that frames after a lost one have arrived.
 const resolveSlack = time.Second
 
 func (l *ledger) resolved(n *node, r *fabric.Resolution) {
@@ -40,8 +41,8 @@ func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 	}
 }
 
-// overdue reports whether the ticket of p should have resolved. The deadline is extended while the
-// lane makes progress and while the sender is not running.
+// overdue reports whether frame p should by now have been reported as acknowledged or lost. The
+// deadline is extended while the lane makes progress and while the sender is not running.
 func (l *ledger) overdue(p *sentFrame) bool {
 	moved := l.lanesOf(p.from, p.to)[p.lane].moved
 	return l.c.net.Now() > fabric.ExpiryTime(max(p.at, p.from.up), moved, ticketTimeout)+resolveSlack
@@ -68,9 +69,9 @@ func (l *ledger) look() {
 	}
 }
 
-// end checks the remaining frames after the cluster has sent nothing but raft heartbeats for longer
-// than the ticket timeout. If a sender restarted, its new session allows the receiver to drop
-// undelivered frames.
+// end checks at the end of a run that every acknowledged frame was delivered. By then the cluster
+// has sent nothing but raft heartbeats for longer than the ticket timeout. Frames of a sender that
+// has restarted are exempt, because the receiver may drop them.
 func (l *ledger) end() {
 	l.look()
 	for i := range l.frames {
