@@ -59,7 +59,7 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 		Audit:       m.Features&bootstrap.FeatureAudit != 0,
 		Ordered:     m.Features&bootstrap.FeatureOrdered != 0,
 	}
-	h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Met(now, p.member, m.Incarnation, can) })
+	h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Handshake(now, p.member, m.Incarnation, can) })
 	if was != p.isStock() {
 		h.membership.refreshSoon()
 	}
@@ -161,7 +161,7 @@ func (h *controlHandler) Link() bootstrap.Link {
 	p := h.peer
 	r := h.driver.reach(p)
 	return bootstrap.Link{
-		NeedsRelay: r.Apart,
+		NeedsRelay: r.NeedsRelay,
 		Direct:     r.Direct,
 		For:        time.Since(h.started) - r.Since,
 		Relayed:    r.Up[h.ports.relay().index],

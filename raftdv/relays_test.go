@@ -195,7 +195,7 @@ func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
 	for id, us := range urls {
 		a.tr.AddPeer(id, us)
 	}
-	eventually(t, "a detects that it has no direct link to b", func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart })
+	eventually(t, "a detects that it has no direct link to b", func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).NeedsRelay })
 	w.await(t, a, b, FabricRelay)
 	w.await(t, b, a, FabricRelay)
 	reaches(t, a, b)
@@ -335,7 +335,7 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 	w := startProxied(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	const relayKept = 2 * time.Second // measured from the relay request
-	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart }
+	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).NeedsRelay }
 	testenv.RetryTiming(t, maxSchedulingDelay, func() (wrong []string) {
 		incarnation++
 		a.dv.control(b.id).setProcess(bootstrap.Process{Incarnation: incarnation, Newest: incarnation, Features: bootstrap.AllFeatures})

@@ -107,7 +107,7 @@ var (
 )
 
 // routeCauses holds the reasons for route changes that are not caused by a port's error.
-var routeCauses = map[engine.Cause]error{engine.CauseApart: errNoDirectLink, engine.CauseLosses: errLosses, engine.CauseSilence: errNoAcks}
+var routeCauses = map[engine.Cause]error{engine.CauseConnectivity: errNoDirectLink, engine.CauseLosses: errLosses, engine.CauseSilence: errNoAcks}
 
 func fallbackReason(why error) metrics.FallbackReason {
 	switch {

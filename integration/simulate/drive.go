@@ -46,7 +46,7 @@ type memberEngine interface {
 	Link(ordered.Instant, fabric.MemberID, int, bool)
 	Observe(ordered.Instant, []engine.Activity)
 	Lost(ordered.Instant, *engine.Frame)
-	Met(ordered.Instant, fabric.MemberID, uint64, engine.Features)
+	Handshake(ordered.Instant, fabric.MemberID, uint64, engine.Features)
 	HasBroadcast() bool
 	Next(ordered.Instant) (engine.Action, bool)
 	NextRow(ordered.Instant) (fabric.Row, int, []fabric.MemberID, bool)

@@ -322,7 +322,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Met(n.instant(), peer, state.Incarnation, engine.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).usesEarlyCommit(), EarlyCommit: n.c.member(peer).usesEarlyCommit(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Rollbacks > 0, Audit: n.c.cfg.Audit, Ordered: n.c.member(peer).node.ordered})
+		n.eng.Handshake(n.instant(), peer, state.Incarnation, engine.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).usesEarlyCommit(), EarlyCommit: n.c.member(peer).usesEarlyCommit(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Rollbacks > 0, Audit: n.c.cfg.Audit, Ordered: n.c.member(peer).node.ordered})
 		n.eng.Authenticated(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)

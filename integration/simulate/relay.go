@@ -37,7 +37,7 @@ type relayPort struct {
 func (n *node) relay(peer fabric.MemberID) {
 	r, ok := n.eng.Reach(peer)
 	m := n.c.member(peer)
-	if !ok || !r.Apart || m == nil || m.dead || n.relays.ends[m.node] != nil {
+	if !ok || !r.NeedsRelay || m == nil || m.dead || n.relays.ends[m.node] != nil {
 		return
 	}
 	a, b := &relayEnd{n: n, to: m.node}, &relayEnd{n: m.node, to: n}
@@ -48,7 +48,7 @@ func (n *node) relay(peer fabric.MemberID) {
 // wanted reports whether this end needs the connection or needed it within relayLinger.
 func (e *relayEnd) wanted() bool {
 	now := e.n.c.net.Now()
-	if r, _ := e.n.eng.Reach(e.to.m.id); r.Apart {
+	if r, _ := e.n.eng.Reach(e.to.m.id); r.NeedsRelay {
 		e.needed = now
 	}
 	return now-e.needed < relayLinger

@@ -36,7 +36,7 @@ type auditPeer struct {
 	heardAt  time.Duration
 	summary  []byte
 	leads    uint64
-	endorsed [2]uint64 // term and attempt of the last recorded endorsement
+	endorsed [2]uint64 // term and election round in which the peer was last recorded as backing a candidate
 	queued   int       // bytes of the peer's packets in the next batch
 }
 
@@ -44,21 +44,22 @@ const (
 	// auditEvery is the minimum interval between auditor runs that are triggered by input from
 	// peers.
 	auditEvery = 10 * time.Millisecond
-	// summaryEvery is the interval at which the row is sent to all peers just to publish the audit
-	// summary. The election arbiter, if enabled, sends the row more often.
+	// summaryEvery is the interval at which this member's row (its published state) is sent to all
+	// peers just to distribute the audit summary. The election state machine, if enabled, sends the
+	// row more often.
 	summaryEvery = 200 * time.Millisecond
-	// maxFactBytes limits the facts queued for the auditor, and maxPacketBytes limits the queued
-	// packets of one peer. Each item counts as its data plus auditOverhead. Items beyond the limit
-	// are dropped, which may cause a member to be suspected.
+	// maxFactBytes limits the size of the observations that are queued for the auditor, and
+	// maxPacketBytes limits the queued audit packets of one peer. Each item counts as its data plus
+	// auditOverhead. Items beyond the limit are dropped, which may cause a member to be suspected.
 	maxFactBytes   = 256 << 20
 	maxPacketBytes = 8 * audit.MaxMessage
 	auditOverhead  = 256
-	// auditTicket is the ticket of audit packets. It matches no ordered frame, so the outcome of
-	// sending a packet is ignored.
+	// auditTicket is the ID under which audit packets are sent. It matches no tracked frame, so the
+	// engine ignores whether such a packet was acknowledged or lost.
 	auditTicket = orderTicket
 )
 
-// note queues a fact for the auditor.
+// note queues an observed action of a member, such as a vote, for the auditor.
 func (e *Engine) note(f audit.Fact) {
 	if a := e.audit; a != nil && a.size < maxFactBytes {
 		a.in.Facts, a.size = append(a.in.Facts, f), a.size+auditOverhead+len(f.Data)
@@ -111,8 +112,8 @@ func (e *Engine) noteDelivered(events []ordered.Event) {
 	}
 }
 
-// noteRow records the audit summary and endorsement in a peer's row. The arbiter must have
-// processed the row already.
+// noteRow records, for the audit, the summary that a peer has published in its row and the
+// candidate that it backs. The election arbiter must have processed the row already.
 func (e *Engine) noteRow(p *peer, row *fabric.Row) {
 	if !p.features.Audit || row.Incarnation != p.incarnation || !p.reader.IsNewest(row) {
 		return
@@ -127,7 +128,8 @@ func (e *Engine) noteRow(p *peer, row *fabric.Row) {
 	}
 	term, attempt, nominee := e.arbiter.Endorsement(p.id)
 	if now := [2]uint64{term, uint64(attempt)}; nominee != 0 && now != p.audit.endorsed {
-		// Skip old endorsements, which stay in a row indefinitely.
+		// Skip endorsements of a candidate from past terms, which a peer keeps publishing
+		// indefinitely.
 		if p.audit.endorsed = now; term >= e.audit.term && e.audit.term != 0 {
 			e.note(audit.Fact{Kind: audit.Endorsement, Member: p.id, Term: term, Number: uint64(attempt), Choice: nominee})
 		}
@@ -154,7 +156,7 @@ func (a *auditState) due() time.Duration {
 	return a.at
 }
 
-// advanceAudit emits the next batch if it is due.
+// advanceAudit passes the next batch of input to the auditor if the batch is due.
 func (e *Engine) advanceAudit() {
 	a := e.audit
 	if e.now.Mono < a.due() {
@@ -182,8 +184,8 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 		e.broadcast = true
 	}
 	for _, packet := range out.Packets {
-		// Like snapshots, packets avoid datagram ports, whose rate the network may limit and which
-		// raft needs.
+		// Like snapshots, audit packets avoid datagram transports such as UDP, because the network
+		// may limit their rate and raft needs that capacity.
 		if port := e.BulkPort(e.now, packet.Peer, len(packet.Body)+fabric.MaxPatch); port != None {
 			o := wire.AuditFrame(packet.Peer, packet.Body)
 			o.Ticket = auditTicket
@@ -200,8 +202,9 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	}
 }
 
-// isQuarantined reports whether a member is excluded from elections and ordered delivery. The
-// arbiter and the view protocol receive no input from such a member and treat it as dead.
+// isQuarantined reports whether the audit has found a member to be Byzantine and has excluded it
+// from elections and ordered delivery. The election arbiter and the membership view protocol
+// receive no input from such a member and treat it as dead.
 func (e *Engine) isQuarantined(id fabric.MemberID) bool {
 	return e.audit != nil && slices.Contains(e.audit.quarantined, id)
 }
@@ -212,7 +215,9 @@ func (e *Engine) allowedInQuarantine(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		return m.GetTerm() <= e.audit.term
-	case raftpb.MsgProp: // A configuration change could remove the members that quarantine the sender.
+	case raftpb.MsgProp:
+		// Allow only normal entries, because a configuration change could remove the members that
+		// quarantine the sender.
 		return !slices.ContainsFunc(m.Entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 	}
 	return m.GetType() == raftpb.MsgReadIndex

@@ -13,16 +13,16 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// early holds the state of early commit and quorum reads.
+// earlyState holds the state of early commit and quorum reads.
 //
-// With early commit, a follower determines from its peers' rows that a majority has stored an entry
-// of the leader's term, half a round trip before the leader could announce the commit. A client may
-// then know of a write that the leader does not yet consider committed. The leader therefore
-// remembers the highest index that it has offered for early commit, called the floor, and delays
-// linearizable responses until the floor is committed.
+// With early commit, a follower determines from its peers' published state (their rows) that a
+// majority has stored an entry of the leader's term, half a round trip before the leader could
+// announce the commit. A client may then know of a write that the leader does not yet consider
+// committed. The leader therefore remembers the highest index that it has allowed followers to
+// commit early, called the floor, and delays linearizable responses until the floor is committed.
 //
 // See docs/decisions/0009-early-commit.md for the rules and their rationale.
-type early struct {
+type earlyState struct {
 	timeout time.Duration // raft's election timeout
 
 	// sentTerm is the highest term in raft's outgoing messages, excluding pre-votes, and leads is
@@ -39,13 +39,16 @@ type early struct {
 	voters  []fabric.MemberID
 	applied uint64
 
-	waitingUntil time.Duration // until when a client of this member counts as waiting
+	// time until which a client is assumed to be waiting for this member, after its last request
+	waitingUntil time.Duration
 	announcedAt  time.Duration // when waiting clients were last announced to peers, or 0 if never
 	floor        floor
-	remoteReads  []remoteRead      // read index requests of peers that raft has not answered yet
-	answers      []*raftpb.Message // read index responses that are delayed until the floor is committed
-	questions    questions
-	counts       ServeCounts
+	remoteReads  []remoteRead // read index requests of peers that raft has not answered yet
+	// read index responses that are delayed until the leader has committed all that followers may
+	// have committed early
+	answers   []*raftpb.Message
+	questions questions
+	counts    ServeCounts
 
 	own   wire.EarlyCommitSection
 	ends  []uint64
@@ -83,10 +86,12 @@ type source struct {
 	at     time.Duration
 }
 
-// floor is the highest index that this member, as the leader of term, has offered for early commit.
+// floor is the highest index that followers may have committed without waiting for this member, the
+// leader of term. The leader's linearizable responses must reflect at least that index.
 type floor struct{ term, index uint64 }
 
-// remoteRead is a peer's pending read index request and the floor at the time of its arrival.
+// remoteRead is a peer's pending read index request, with the highest index that followers may have
+// committed early when the request arrived.
 type remoteRead struct {
 	by      fabric.MemberID
 	context []byte
@@ -99,16 +104,16 @@ type inFlightEntry struct {
 	size  int
 }
 
-// earlyPeer holds the latest early commit section of a peer.
+// earlyPeer holds the data for early commit and quorum reads that a peer has last published.
 type earlyPeer struct {
 	section      wire.EarlyCommitSection
 	incarnation  uint64        // incarnation that published section
-	waitingUntil time.Duration // until when a client of the peer counts as waiting
+	waitingUntil time.Duration // time until which a client is assumed to be waiting for the peer
 }
 
 const (
-	// waitingPeriod is how long a member counts as having a waiting client after a request. Rows
-	// are sent to it without delay during that time.
+	// waitingPeriod is how long after a client's request a member is assumed to have a waiting
+	// client. During that time its peers send it their log positions without delay.
 	waitingPeriod = time.Second
 	// maxHeldAnswers limits the number of delayed read index responses. A peer whose response is
 	// dropped repeats its request.
@@ -201,18 +206,20 @@ func (e *Engine) Floor() uint64 {
 	return 0
 }
 
-// isCurrent reports whether this process has stored an entry of sentTerm. Its log is then a prefix
-// of the leader's and contains everything that was committed in earlier terms, even if the member
-// had lost its disk.
+// isCurrent reports whether this process has stored an entry of its current term, sentTerm. Its log
+// is then a prefix of the leader's and contains everything that was committed in earlier terms,
+// even if the member had lost its disk.
 //
 // The member's role in that term must also be known. Otherwise a new leader that has stored an
-// entry but sent nothing would publish its log position without raising the floor.
-func (y *early) isCurrent() bool {
+// entry but sent nothing would publish its log position, without recording that followers may now
+// commit up to it.
+func (y *earlyState) isCurrent() bool {
 	return y.disk.Term != 0 && y.disk.Term == y.sentTerm && (y.leads == y.sentTerm || y.accepted.term == y.sentTerm)
 }
 
-// committable returns the highest index that followers may commit early.
-func (y *early) committable() uint64 {
+// committable returns the highest index that followers may commit without waiting for the leader's
+// announcement.
+func (y *earlyState) committable() uint64 {
 	if y.disk.Term != y.leads {
 		return 0
 	}
@@ -230,13 +237,14 @@ func (y *early) committable() uint64 {
 }
 
 // dropCommitted removes the entries up to the committed index from inFlight.
-func (y *early) dropCommitted(index uint64) {
+func (y *earlyState) dropCommitted(index uint64) {
 	for len(y.inFlight) > 0 && y.inFlight[0].index <= index {
 		y.inFlight = y.inFlight[1:]
 	}
 }
 
-// sentEarly records raft's outgoing messages before any of them is sent.
+// sentEarly updates the early commit state from raft's outgoing messages, before any of them is
+// sent.
 func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 	y := e.early
 	before := y.accepted
@@ -260,7 +268,8 @@ func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 		y.sentTerm = max(y.sentTerm, term)
 	}
 	y.dropCommitted(y.commit)
-	// With three voters, a follower and the leader already form a majority.
+	// With more than three voters, other followers need this ack to determine that an entry is
+	// committed. With three, a follower and the leader already form a majority.
 	if y.accepted != before && len(y.voters) > 3 {
 		e.promptWaiting()
 	}
@@ -269,7 +278,7 @@ func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 }
 
 // outgoing returns the message to send in place of m, or nil if m is dropped or delayed.
-func (y *early) outgoing(m *raftpb.Message) *raftpb.Message {
+func (y *earlyState) outgoing(m *raftpb.Message) *raftpb.Message {
 	switch m.GetType() {
 	case raftpb.MsgHeartbeatResp:
 		if string(m.Context) == earlyContext {
@@ -292,9 +301,10 @@ func (y *early) outgoing(m *raftpb.Message) *raftpb.Message {
 	return m
 }
 
-// floorOf returns the floor at the time when the request that m answers arrived. The read need not
-// observe entries that were committed early after that.
-func (y *early) floorOf(m *raftpb.Message) (index uint64) {
+// floorOf returns the highest index that followers may have committed early at the time when the
+// read request that m answers arrived. The read need not observe entries that were committed after
+// that.
+func (y *earlyState) floorOf(m *raftpb.Message) (index uint64) {
 	index = y.floor.index
 	y.remoteReads = slices.DeleteFunc(y.remoteReads, func(a remoteRead) bool {
 		is := uint64(a.by) == m.GetTo() && bytes.Equal(a.context, readContext(m))
@@ -331,7 +341,7 @@ func (e *Engine) releaseAnswers() {
 }
 
 // toRaft records a message that is being passed to raft.
-func (y *early) toRaft(now time.Duration, m *raftpb.Message) {
+func (y *earlyState) toRaft(now time.Duration, m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgReadIndex:
 		if len(y.remoteReads) == maxHeldAnswers {
@@ -352,7 +362,7 @@ func (y *early) toRaft(now time.Duration, m *raftpb.Message) {
 
 // hearsLeader reports whether raft has received a message from the leader of the current term
 // within the last quarter of an election timeout.
-func (y *early) hearsLeader(now time.Duration) bool {
+func (y *earlyState) hearsLeader(now time.Duration) bool {
 	return y.source.term >= y.sentTerm && now-y.source.at <= y.timeout/4
 }
 
@@ -426,7 +436,8 @@ func (e *Engine) promptVoters() {
 	}
 }
 
-// promptWaiting sends the row to all members if a client of any of them may be waiting for a commit.
+// promptWaiting schedules this member's row, with its log position, for all members if a client of
+// any of them may be waiting for a commit.
 func (e *Engine) promptWaiting() {
 	waits := e.now.Mono < e.early.waitingUntil || slices.ContainsFunc(e.peers, func(p *peer) bool { return e.now.Mono < p.early.waitingUntil && !p.paused })
 	if waits && e.allCommitEarly() {
@@ -438,13 +449,14 @@ func (e *Engine) promptWaiting() {
 // commit enabled. If only some had, the others would fall a round trip behind them.
 func (e *Engine) allCommitEarly() bool {
 	return e.cfg.EarlyCommit && !slices.ContainsFunc(e.peers, func(p *peer) bool {
-		return p.met && !p.features.EarlyCommit && slices.Contains(e.early.voters, p.id)
+		return p.featuresKnown && !p.features.EarlyCommit && slices.Contains(e.early.voters, p.id)
 	})
 }
 
 // appendEarly appends the early commit section to the row sections in dst if any member has a
-// waiting client. On the leader it also raises the floor, because a port eventually delivers a row
-// to all members, not only to the intended ones.
+// waiting client. On the leader it also records the index that followers may now commit (the
+// floor). It does so whoever the row is addressed to, because a port eventually delivers a row to
+// all members.
 func (e *Engine) appendEarly(dst []byte, limit int) []byte {
 	y, s := e.early, &e.early.own
 	s.ClientWaiting, s.PeerReads = e.now.Mono < y.waitingUntil, s.PeerReads[:0]

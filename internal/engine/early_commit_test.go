@@ -89,7 +89,7 @@ func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 	for _, o := range c.voters {
 		if uint64(o) != id {
 			n.meet(o)
-			n.Met(n.now(), o, 1, Features{Rows: true, Elections: true, Proposals: true, QuorumReads: true, EarlyCommit: true})
+			n.Handshake(n.now(), o, 1, Features{Rows: true, Elections: true, Proposals: true, QuorumReads: true, EarlyCommit: true})
 		}
 	}
 	// The configuration never changes in these tests.
@@ -162,7 +162,7 @@ func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 				moved = true
 				to.Receive(to.now(), fabric.MemberID(m.GetFrom()), m)
 				_ = to.rn.Step(m)
-				c.work(to) // Process the message now, so that pass sees the current log.
+				c.work(to) // Process the message now, so that the filter function pass sees the current log.
 			}
 		}
 		if !moved && len(c.wire) == 0 {
@@ -268,7 +268,7 @@ func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
 		c := newEarlyCluster(t, 3)
 		l := c.lead(1, all)
 		c.run(all)
-		l.Met(l.now(), 3, 1, tc.third)
+		l.Handshake(l.now(), 3, 1, tc.third)
 		l.Engine.early.waitingUntil, l.peer(3).early.waitingUntil = 0, 0 // Only member 2 has clients.
 		c.put(l, "x")
 		c.work(l)
@@ -338,8 +338,8 @@ func TestEntryOfEarlierTermIsNotCommittedEarly(t *testing.T) {
 	}
 }
 
-// ahead returns a cluster of three in which the follower f has applied the entry at index early,
-// while the leader l does not yet consider it committed.
+// ahead returns a cluster of three in which the follower f has committed and applied the entry at
+// index, while the leader l does not yet consider it committed.
 func ahead(t *testing.T) (c *earlyCluster, l, f *earlyNode, index uint64) {
 	c = newEarlyCluster(t, 3)
 	l, f = c.lead(1, all), c.nodes[2]
@@ -355,7 +355,7 @@ func ahead(t *testing.T) (c *earlyCluster, l, f *earlyNode, index uint64) {
 
 // The leader is deposed in the same Ready in which raft confirms a read. The read index is below a
 // write that a follower has already acknowledged to its client.
-func TestDeposedLeaderReadRespectsFloor(t *testing.T) {
+func TestReadAtDeposedLeaderWaitsForEntriesCommittedByFollowers(t *testing.T) {
 	c, l, _, index := ahead(t)
 	r := l.BeginRead(l.now(), true)
 	if s := l.ReadStep(l.now(), &r, l.applied); !s.AskRaft {
@@ -394,9 +394,9 @@ func TestDeposedLeaderReadRespectsFloor(t *testing.T) {
 	}
 }
 
-// The leader must delay a read index response until its floor is committed, and must drop the
-// response in a later term.
-func TestReadIndexResponseWaitsForFloor(t *testing.T) {
+// The leader must delay a read index response until it has itself committed all entries that
+// followers may have committed early (its floor). It must drop the response in a later term.
+func TestReadIndexResponseWaitsForEntriesCommittedByFollowers(t *testing.T) {
 	for name, replaced := range map[string]bool{"floor is committed": false, "leader is replaced": true} {
 		t.Run(name, func(t *testing.T) {
 			c, l, f, index := ahead(t)
@@ -474,8 +474,8 @@ func TestQuorumReadIgnoresMemberThatLostItsDisk(t *testing.T) {
 	}
 }
 
-// Synthetic heartbeats must not keep a silent leader in office. Early commit must resume when the
-// leader sends again.
+// The heartbeats that the engine generates to announce early commits to raft must not keep a silent
+// leader in office. Early commit must resume when the leader sends again.
 func TestNoEarlyCommitWhileLeaderIsSilent(t *testing.T) {
 	c := newEarlyCluster(t, 3)
 	l, f := c.lead(1, all), c.nodes[2]
@@ -584,8 +584,9 @@ func entryOf6(index uint64, size int) *raftpb.Entry {
 }
 
 // Some applications store entries before sending them, even on the leader. A new leader must not
-// publish its log position until the engine knows its role and can raise the floor.
-func TestNewLeaderOffersEarlyCommitOnlyAfterSending(t *testing.T) {
+// publish its log position until the engine knows that it is the leader, and so can record which
+// entries followers may commit early.
+func TestNewLeaderAllowsEarlyCommitOnlyAfterSendingAnAppend(t *testing.T) {
 	p := newFollower(t)
 	p.markWaiting()
 	p.send(inTerm6(raftpb.MsgVote, 0))
@@ -628,7 +629,8 @@ func TestLargeEntryIsNotCommittedEarly(t *testing.T) {
 	if s := p.early(); s.Committable != 13 || p.Floor() != 13 {
 		t.Errorf("after the large entry was committed, the leader published %+v with floor %d, want 13", s, p.Floor())
 	}
-	// A peer's read waits only for the floor at the time of its arrival.
+	// A peer's read waits only for the entries that were offered for early commit when the read
+	// arrived.
 	for _, want := range []uint64{11, 0} {
 		answer := inTerm6(raftpb.MsgReadIndexResp, 0)
 		answer.To, answer.Entries = new(uint64(3)), read.Entries
@@ -640,7 +642,7 @@ func TestLargeEntryIsNotCommittedEarly(t *testing.T) {
 
 // A leader whose peers were removed sends no messages that carry its commit index. It must still
 // stop tracking old entries.
-func TestSoleLeaderStopsTrackingAppliedEntries(t *testing.T) {
+func TestLeaderWithoutPeersStopsTrackingAppliedEntries(t *testing.T) {
 	p := newFollower(t)
 	p.send(inTerm6(raftpb.MsgApp, 0))
 	for index := uint64(11); index < 100; index++ {

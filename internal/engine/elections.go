@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// takeArbiter moves the arbiter's pending output into the engine's output.
+// takeArbiter moves the pending output of the election state machine into the engine's output.
 func (e *Engine) takeArbiter() {
 	out := e.arbiter.Take()
 	e.out.Elections = append(e.out.Elections, out.Events...)
@@ -119,7 +119,8 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 	if e.isTrusted() {
 		e.wait.heard(e.now.Mono, m)
 	}
-	// Messages from unknown senders bypass the arbiter, because the application may reject them.
+	// Messages from unknown senders bypass the election state machine, because the application may
+	// reject them.
 	return p == nil || e.receive(from, m)
 }
 
@@ -147,8 +148,8 @@ type wait struct {
 	// for. Proposals are delayed while it is false, but not beyond until.
 	known bool
 	until time.Duration
-	// leader is the leader that knows this member's log position but may not be reachable over a
-	// fabric yet.
+	// leader is the leader that knows this member's log position. It may so far be reachable only
+	// through rafthttp.
 	leader fabric.MemberID
 	// caughtUp is the time by which this member will have processed the input that arrived during a
 	// stall.
@@ -158,8 +159,8 @@ type wait struct {
 // maxFirstAppend is the longest time for which a new process delays its proposals.
 const maxFirstAppend = time.Minute
 
-// maxFirstLink is the longest time for which proposals wait for a fabric to the leader, once the
-// leader knows the log position.
+// maxFirstLink is the longest time for which a new process delays its proposals to wait for a
+// connection to the leader other than rafthttp, once the leader knows its log position.
 const maxFirstLink = 500 * time.Millisecond
 
 // A leader whose process stalls, for example during a VM migration or for lack of CPU, is replaced
@@ -225,7 +226,7 @@ func (e *Engine) MayPropose() bool {
 	w := &e.wait
 	if !w.known && w.leader != 0 {
 		p := e.peer(w.leader)
-		w.known = p == nil || p.route != None || p.met && !p.features.Proposals
+		w.known = p == nil || p.route != None || p.featuresKnown && !p.features.Proposals
 	}
 	w.known = w.known || e.now.Mono >= w.until
 	return w.known
@@ -236,7 +237,8 @@ func (e *Engine) MayPropose() bool {
 // to wait.
 func (e *Engine) CaughtUp(now ordered.Instant) time.Duration {
 	e.begin(now)
-	// Without peers, this member cannot have been replaced.
+	// There is no need to wait if there are no peers, because no other member can have become the
+	// leader.
 	if e.arbiter == nil || len(e.peers) == 0 || e.wait.caughtUp <= e.now.Mono {
 		return 0
 	}

@@ -58,15 +58,15 @@ func TestFirstProposalWaitsUntilLeaderKnowsLog(t *testing.T) {
 
 // A proposal that is posted over rafthttp during the handshake may be refused, and the member would
 // then serve no client for seven seconds.
-func TestFirstProposalWaitsForAFabricToTheLeader(t *testing.T) {
+func TestFirstProposalWaitsForConnectionToLeader(t *testing.T) {
 	for name, end := range map[string]func(e *testEngine){
 		"a fabric comes up":          func(e *testEngine) { e.Link(e.now(), 2, stream, true) },
-		"the leader runs stock etcd": func(e *testEngine) { e.Met(e.now(), 2, 0, Features{}) },
+		"the leader runs stock etcd": func(e *testEngine) { e.Handshake(e.now(), 2, 0, Features{}) },
 		"no fabric comes up":         func(e *testEngine) { e.pass(maxFirstLink); e.Advance(e.now()) },
 	} {
 		e := newTestEngine(t, 1, arbitrated)
 		e.AddPeer(e.now(), 2, false)
-		e.Met(e.now(), 2, 1, Features{Proposals: true})
+		e.Handshake(e.now(), 2, 1, Features{Proposals: true})
 		e.send(message(raftpb.MsgAppResp, 1, 2, 7))
 		if e.MayPropose() {
 			t.Errorf("%s: MayPropose() = true during the handshake", name)
@@ -77,8 +77,8 @@ func TestFirstProposalWaitsForAFabricToTheLeader(t *testing.T) {
 	}
 }
 
-// The only voter has no leader to wait for. An engine without an arbiter does not wait either,
-// because it does not know the voters.
+// The only voter has no leader to wait for. An engine without the election state machine does not
+// wait either, because it does not know the voters.
 func TestSoleVoterProposesImmediately(t *testing.T) {
 	for name, c := range map[string]struct {
 		voters []fabric.MemberID

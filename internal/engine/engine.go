@@ -23,19 +23,21 @@ type Config struct {
 	Incarnation uint64
 	// Ports lists this member's ports in order of preference. One of them must be the stream port.
 	Ports []Port
-	// Rafthttp is true if raft messages can fall back to rafthttp when no port reaches a peer.
-	// Rafthttp carries no rows.
+	// Rafthttp is true if raft messages can fall back to etcd's own HTTP transport when no port
+	// reaches a peer. That transport carries only raft messages, not the state that members publish
+	// in rows.
 	Rafthttp bool
 	// Elections configures the election arbiter. If it is nil, raft runs its elections unassisted.
 	Elections *election.Config
-	// Links enables the link table, which relays require (links.go).
+	// Links enables the table of which members can reach each other directly. It is required for
+	// relaying traffic through other members (links.go).
 	Links *LinkConfig
 	// Order holds the settings of views and ordered delivery, except for the list of members. They
 	// are used only after BeginViews.
 	Order ordered.EndpointConfig
-	// WarmUp is the warm-up period after a member's start, and sets election.Config.WarmUp. Members
-	// that start together are busy, and have not yet measured the delays from which failure
-	// detection derives its timeouts.
+	// WarmUp is the period after a member's start during which failure detection is more tolerant,
+	// and sets election.Config.WarmUp. Members that start together are busy, and have not yet
+	// measured the delays from which failure detection derives its timeouts.
 	WarmUp time.Duration
 	// ElectionTimeout is raft's election timeout. A nonzero value enables disk rollback detection
 	// (rollback.go), and the caller must then call Position and Stored.
@@ -46,17 +48,19 @@ type Config struct {
 	Recover bool
 	// RaftTimeout is raft's election timeout. It is required by QuorumReads, EarlyCommit and Confirm.
 	RaftTimeout time.Duration
-	// QuorumReads makes this member ask a majority for the index of its clients' reads (reads.go).
+	// QuorumReads makes this member ask a majority for the index of its clients' reads (quorum_reads.go).
 	// The caller must call Stored and Configured.
 	QuorumReads bool
 	// EarlyCommit lets followers determine on their own which entries are committed
-	// (early_commit.go). The caller must call Stored and Configured, and must respect Floor.
+	// (early_commit.go). The caller must call Stored and Configured, and must delay responses that
+	// have to be current until the index that Floor returns is applied.
 	EarlyCommit bool
-	// Confirm makes this member take part in confirmations of the leader (confirm.go). The caller
+	// Confirm makes this member take part in confirmations of the leader (leader_confirmation.go). The caller
 	// must call Stored, Configured and Fence.
 	Confirm bool
-	// ProposalID returns the ID of an entry, or 0 if it has none. If it is set, proposals can be bound
-	// to a term and retried (attempts.go), and the caller must call Ready and Stepped.
+	// ProposalID returns the ID of an entry, or 0 if it has none. If it is set, a proposal can be
+	// restricted to one term and retried when it is lost (write_retry.go), and the caller must call
+	// Ready and Stepped.
 	ProposalID func(*raftpb.Entry) uint64
 	// Audit makes members sign statements about their actions and check those of their peers
 	// (audit.go). The caller must call Stored, Configured, AuditFrame and Audited.
@@ -78,13 +82,13 @@ type Engine struct {
 	merge     wire.Merger
 	streams   [fabric.ClassSafe + 1]uint64 // last stream sequence number of each class
 	rows      rows
-	arbiter   *election.Arbiter // nil if Config.Elections is nil
-	arbiterAt time.Duration     // the arbiter's deadline after its last input
+	arbiter   *election.Arbiter // election state machine, or nil if Config.Elections is nil
+	arbiterAt time.Duration     // when the election state machine's next timer is due, as of its last input
 	wait      wait
 	links     *linkTable // nil if relays are not used
 	order     order
 	proposals proposals
-	early     *early      // nil if early commit and quorum reads are disabled
+	early     *earlyState // nil if early commit and quorum reads are disabled
 	rollback  *rollback   // nil if rollback detection is disabled
 	audit     *auditState // nil if the audit is disabled
 	confirm   *confirmer  // nil if leader confirmation is disabled
@@ -96,14 +100,15 @@ type Engine struct {
 
 	out       Output
 	actions   []Action // pending port actions, oldest first
-	broadcast bool     // the row must be sent to all peers
+	broadcast bool     // this member's row (its published state) must be sent to all peers
 }
 
 // Output holds the work that the engine requests from its caller, other than calls to ports. The
 // caller may execute it after further inputs, but must keep the order in which Take returned it.
 type Output struct {
-	// Save holds this member's view votes. The caller must write them to stable storage and then
-	// call Saved. A later value replaces one that has not been written yet.
+	// Save holds this member's votes on membership views, which ordered delivery uses. The caller
+	// must write them to stable storage and then call Saved. A later value replaces one that has
+	// not been written yet.
 	Save []byte
 	// PeerPositions holds the log positions of the peers, to be written to stable storage. A later
 	// value replaces an earlier one, and the write needs no confirmation.
@@ -118,8 +123,8 @@ type Output struct {
 	// Raft lists messages to pass to raft, in order and before the message that Receive has
 	// admitted.
 	Raft []ToRaft
-	// Read is the result of a quorum read, or zero if there is none. It also answers all earlier
-	// questions.
+	// Read is the result of a quorum read, or zero if there is none. It also applies to all quorum
+	// reads that began earlier.
 	Read ReadIndex
 	// Confirm is set when the result of Engine.Confirm may have changed.
 	Confirm bool
@@ -160,7 +165,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	e.order.init()
 	e.wait.until = now.Mono + maxFirstAppend
 	if cfg.QuorumReads || cfg.EarlyCommit {
-		e.early = &early{timeout: cfg.RaftTimeout}
+		e.early = &earlyState{timeout: cfg.RaftTimeout}
 	}
 	if cfg.Confirm {
 		e.confirm = new(confirmer)
@@ -178,7 +183,8 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		}
 	}
 	if cfg.Elections == nil {
-		e.wait.known = true // Without an arbiter the voters are unknown, so proposals are not delayed.
+		// Without the election state machine the voters are unknown, so proposals are not delayed.
+		e.wait.known = true
 		return e, nil
 	}
 	elections := *cfg.Elections
@@ -236,8 +242,8 @@ func (e *Engine) Deadline() time.Duration {
 	return due
 }
 
-// Activity holds the ports' observations of a peer. Its times use the monotonic clock of the
-// inputs, and 0 means never.
+// Activity describes when the ports last received data and acks from a peer. Its times use the
+// monotonic clock of the engine's inputs, and 0 means never.
 type Activity struct {
 	Peer fabric.MemberID
 	// Heard is when data last arrived from the peer, even if it was only part of a frame.
@@ -300,7 +306,8 @@ func (e *Engine) observe(s *Activity) {
 	if p == nil {
 		return
 	}
-	// The activity matters only to detectors whose deadline has passed.
+	// If the peer has sent data recently, notify the failure detectors whose deadline has passed,
+	// so that they do not suspect it.
 	if s.Heard != 0 && e.now.Mono-s.Heard < SuspectAfter/2 && !e.isQuarantined(p.id) {
 		if e.arbiter != nil && e.now.Mono >= e.arbiter.Deadline() {
 			e.arbiter.Receiving(e.now.Mono, p.id)
@@ -320,16 +327,17 @@ func (e *Engine) observe(s *Activity) {
 	}
 }
 
-// SuspectAfter is the shortest silence after which a member suspects a peer. Of a failover budget
-// of 60 ms, it leaves 10 ms for the election and the first write.
+// SuspectAfter is the shortest silence after which a member suspects that a peer has failed.
+// Failover should take at most 60 ms, so this leaves 10 ms for the election and the first write.
 const SuspectAfter = 50 * time.Millisecond
 
-// ackOverdueAfter is how long an ack may be outstanding before the row is also sent over the stream
-// port. The peer would otherwise soon suspect this member.
+// ackOverdueAfter is how long an ack from a peer may be outstanding before this member also sends
+// its row, which serves as a heartbeat, over the stream (TCP) port. The peer would otherwise soon
+// suspect that this member has failed.
 const ackOverdueAfter = SuspectAfter / 2
 
-// Arbiter returns the election arbiter, or nil if there is none. The caller may only query it,
-// because all inputs must go through the engine.
+// Arbiter returns the election state machine, or nil if there is none. The caller may only query
+// it, because all inputs must go through the engine.
 func (e *Engine) Arbiter() *election.Arbiter { return e.arbiter }
 
 // Endpoint returns the endpoint for views and ordered delivery, or nil if there is none. The caller
@@ -355,7 +363,8 @@ func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	}
 }
 
-// barrier returns the barrier state of the ordering endpoint, or nil if there is none.
+// barrier returns the state machine that decides when ordered messages can be delivered, or nil if
+// ordered delivery is not in use.
 func (e *Engine) barrier() *barrier.Core {
 	if e.order.endpoint == nil {
 		return nil

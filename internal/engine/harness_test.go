@@ -58,7 +58,7 @@ func newTestEngine(t *testing.T, self fabric.MemberID, change func(*Config), pee
 // meet adds a peer that is connected over udp and stream.
 func (p *testEngine) meet(id fabric.MemberID) {
 	p.AddPeer(p.now(), id, false)
-	p.Met(p.now(), id, 1, Features{Rows: true, Elections: true, Proposals: true, Ordered: true})
+	p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Proposals: true, Ordered: true})
 	p.Authenticated(id, 1)
 	p.Link(p.now(), id, stream, true)
 	p.Link(p.now(), id, udp, true)
@@ -135,7 +135,7 @@ func (p *testEngine) beginViews(voters ...fabric.MemberID) {
 	}
 }
 
-// arbitrated enables the election arbiter in c.
+// arbitrated enables the election state machine (election.Arbiter) in c.
 func arbitrated(c *Config) {
 	c.Elections = &election.Config{Self: c.Self, SuspectAfter: SuspectAfter, PreVote: true, CheckQuorum: true}
 }

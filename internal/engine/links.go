@@ -23,9 +23,9 @@ import (
 type LinkConfig struct {
 	// SuspectAfter is the shortest silence after which a peer is suspected.
 	SuspectAfter time.Duration
-	// Heartbeat is the longest interval between two rows shortly after a sign of a failure, and
-	// IdleHeartbeat is the longest interval at other times. A peer's link counts as down after
-	// about one and a half of the peer's intervals without a row.
+	// Heartbeat is the longest interval between two transmissions of a member's row shortly after a
+	// sign of a failure, and IdleHeartbeat is the longest interval at other times. A peer's link
+	// counts as down when no row has arrived for about one and a half of the peer's intervals.
 	Heartbeat, IdleHeartbeat time.Duration
 }
 
@@ -53,7 +53,7 @@ type linkTable struct {
 
 	activeAt    time.Duration // time of the last sign of a failure
 	publishedAt time.Duration // when the row last went to all peers
-	checkAt     time.Duration // when own.Hears is next recomputed
+	checkAt     time.Duration // when the list of directly heard peers, own.Hears, is next recomputed
 }
 
 // peerLinks is a peer's entry in the link table.
@@ -61,16 +61,16 @@ type peerLinks struct {
 	wire.Links        // from the peer's newest row
 	value      []byte // the encoding of Links, or nil if the peer has not published any
 
-	incarnation   uint64 // of the newest row
-	version       uint64 // of the newest row
-	directVersion uint64 // of the newest row that did not come through a relay
+	incarnation   uint64 // the peer's incarnation in its newest row
+	version       uint64 // version of the peer's newest row
+	directVersion uint64 // version of the newest row that did not come through a relay
 }
 
 // link is the state of the direct link to a peer.
 type link struct {
-	known  bool
-	direct bool // the link works in both directions without a relay
-	detour bool // the direct link is down, but a path through other members exists
+	known     bool
+	direct    bool // the link works in both directions without a relay
+	relayable bool // the direct link is down, but a path through other members exists
 }
 
 func newLinkTable(cfg LinkConfig, self fabric.MemberID, now time.Duration) (*linkTable, error) {
@@ -115,8 +115,9 @@ func (e *Engine) linksDue() time.Duration {
 	}
 }
 
-// advanceLinks updates this member's entry, requests a row if the entry has changed or a heartbeat
-// is due, and passes changes of the table on to the routes.
+// advanceLinks updates this member's entry in the link table, schedules its row to be sent if the
+// entry has changed or a heartbeat is due, and updates the routes to peers if the table has
+// changed.
 func (e *Engine) advanceLinks() {
 	t, now := e.links, e.now.Mono
 	if t == nil {
@@ -152,7 +153,7 @@ func (e *Engine) advanceLinks() {
 	g, self := e.linkGraph(), len(e.peers)
 	for i, p := range e.peers {
 		direct := g.Linked(self, i)
-		e.setLink(p, link{known: true, direct: direct, detour: !direct && len(g.Relays(self, i)) > 0})
+		e.setLink(p, link{known: true, direct: direct, relayable: !direct && len(g.Relays(self, i)) > 0})
 	}
 }
 
@@ -189,7 +190,7 @@ func isElectionMessage(m *raftpb.Message) bool {
 func (e *Engine) setLink(p *peer, l link) {
 	if l != p.link {
 		p.link = l
-		p.reach.SetConnectivity(e.now.Mono+1, l.direct, l.detour)
+		p.reach.SetConnectivity(e.now.Mono+1, l.direct, l.relayable)
 		e.out.Links = append(e.out.Links, p.id)
 		e.advancePeer(p)
 	}
@@ -241,7 +242,9 @@ func (e *Engine) rowLinks(p *peer, row *fabric.Row, direct bool) error {
 		if !direct || l.directVersion > 0 {
 			return nil
 		}
-		e.forgetLinks(p) // Only relayed rows had the higher incarnation.
+		// The higher incarnation was seen only through a relay, so trust the row that arrived
+		// directly.
+		e.forgetLinks(p)
 	}
 	if row.Incarnation != l.incarnation {
 		l.incarnation, l.version, l.directVersion = row.Incarnation, 0, 0
@@ -264,7 +267,9 @@ func (e *Engine) rowLinks(p *peer, row *fabric.Row, direct bool) error {
 	if err != nil {
 		return err
 	}
-	if links.Heartbeat < l.Heartbeat { // The peer has seen a sign of a failure that may affect all links.
+	// The peer has shortened its heartbeat interval because it suspects a failure. That failure may
+	// affect all links, so do the same.
+	if links.Heartbeat < l.Heartbeat {
 		t.activeAt = e.now.Mono
 	}
 	l.Links, l.value = links, append(l.value[:0], s.Value...)

@@ -30,7 +30,7 @@ type order struct {
 	// by reason.
 	sent     uint64
 	notSent  map[string]uint64
-	deferred *views // arguments of BeginViews, kept until the rollback query has ended
+	deferred *views // arguments of BeginViews, kept until the startup check for a disk rollback has ended
 	skewed   uint64 // number of peer timestamps that were too far ahead of the local clock
 	// unconfirmed holds the ordered proposals that may not have been delivered yet, oldest first.
 	unconfirmed []orderedProposal
@@ -50,14 +50,16 @@ type flight struct {
 	left int
 }
 
-// The two high bits of a ticket encode the kind of frame. The caller's own tickets, such as those
-// of snapshots, have neither bit set.
+// A ticket is the ID under which a port reports a frame as acknowledged or lost. Its two high bits
+// encode the kind of frame. The caller's own tickets, such as those of snapshots, have neither bit
+// set.
 const (
 	orderTicket    = 1 << 63
 	proposalTicket = 1 << 62
-	// appendTicket is shared by all large appends, because only their number matters.
+	// appendTicket is the frame ID of all large appends. They can share one ID because the engine
+	// only counts how many are in flight.
 	appendTicket = orderTicket | proposalTicket
-	// MaxTicket is the highest ticket that the caller may use.
+	// MaxTicket is the highest ID that the caller may give to a frame of its own.
 	MaxTicket = proposalTicket - 1
 )
 
@@ -69,8 +71,9 @@ type views struct {
 	saved []byte
 }
 
-// BeginViews makes this member take part in views, as soon as its startup rollback query has ended.
-// saved is the last value of Output.Save that was written to stable storage.
+// BeginViews makes this member take part in membership views and ordered delivery, as soon as its
+// startup check for a disk rollback has ended. saved is the last value of Output.Save that was
+// written to stable storage.
 func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byte) error {
 	e.begin(now)
 	e.order.deferred = &views{cfg, saved}
@@ -88,7 +91,9 @@ func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
 	if ec.Settings.Config = e.order.deferred.cfg; e.rollback != nil && e.rollback.everRolledBack {
 		ec.Settings.NewMember, saved = false, nil
 	}
-	ec.DisableLookahead = true // Raft messages are answered at once, so every member is about to send.
+	// Members need not promise to stay silent for a while, because raft messages are answered at
+	// once and so every member is always about to send.
+	ec.DisableLookahead = true
 	return ordered.NewEndpoint(ec, saved, e.now)
 }
 
@@ -176,8 +181,8 @@ func (e *Engine) takeOrder() {
 	}
 }
 
-// confirmProposals settles the ordered proposals that all members have delivered, and schedules
-// those that may be lost to be resent directly. The receiver discards duplicates.
+// confirmProposals stops tracking the ordered proposals that all members have delivered, and
+// schedules those that may be lost to be resent directly. The receiver discards duplicates.
 //
 // A proposal may be lost when the view changes, because its sender or receiver can be excluded. It
 // may also be lost while the link between the two is down, because frames that a third member has
@@ -208,8 +213,8 @@ func (e *Engine) confirmProposals(events []ordered.Event) {
 	}
 }
 
-// splitOrder assigns a ticket to an ordered frame and groups its destinations by port. lost lists
-// the destinations that no port reaches.
+// splitOrder assigns an ID (ticket) to an ordered frame and groups its destinations by port. lost
+// lists the destinations that no port reaches.
 func (e *Engine) splitOrder(s *ordered.Send) (out []Delivery, ticket uint64, lost []fabric.MemberID) {
 	e.order.ticket++
 	ticket = e.order.ticket | orderTicket
@@ -234,7 +239,8 @@ func (e *Engine) splitOrder(s *ordered.Send) (out []Delivery, ticket uint64, los
 	return out, ticket, lost
 }
 
-// AgreedFrame processes a frame of class agreed or safe, and retains its body.
+// AgreedFrame processes a received frame that must be delivered in total order (fabric.ClassAgreed
+// or fabric.ClassSafe). It retains the frame's body.
 func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabric.Frame) {
 	e.begin(now)
 	if o := e.endpointFor(e.peer(from)); o != nil {
@@ -244,8 +250,8 @@ func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabri
 	}
 }
 
-// heardEvery is the minimum interval at which a peer's frames are recorded as signs of life. Its
-// rows are recorded as well.
+// heardEvery limits how often the arrival of frames from a peer is reported to the failure
+// detectors. The arrival of the peer's rows is reported separately.
 const heardEvery = 2 * time.Millisecond
 
 // Heard records that frames have arrived from a peer, which is a sign of life. latest is the
@@ -324,7 +330,8 @@ func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 	}
 	seq, err := e.sendAgreed(fabric.ClassAgreed, wire.AppendOrdered(nil, m, header))
 	if err != nil {
-		e.proposals.settled(ticket, false) // The caller sends the proposal under a new number.
+		// Stop tracking this copy. The caller sends the proposal directly, under a new number.
+		e.proposals.settled(ticket, false)
 		return bypass(notSentReason(err))
 	}
 	if ticket != 0 {
@@ -335,8 +342,9 @@ func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 	return true
 }
 
-// SendAgreed queues a frame of class agreed or safe for the next Advance, and retains body. It must
-// not be called while Endpoint returns nil.
+// SendAgreed queues a frame for delivery in total order (fabric.ClassAgreed or fabric.ClassSafe),
+// and retains body. The next Advance sends it. SendAgreed must not be called while Endpoint returns
+// nil.
 func (e *Engine) SendAgreed(now ordered.Instant, class fabric.Class, body []byte) error {
 	e.begin(now)
 	_, err := e.sendAgreed(class, body)

@@ -23,7 +23,7 @@ func outsiderRow(t *testing.T) *fabric.Row {
 // member 2.
 func (p *testEngine) sendsView(row *fabric.Row, port int) (told bool) {
 	p.t.Helper()
-	p.pass(time.Minute) // Views are sent to outsiders at a limited rate.
+	p.pass(time.Minute) // Wait, because the view is sent to members outside of it at a limited rate.
 	p.resent()
 	if _, err := p.Row(p.now(), row, port, nil); err != nil {
 		p.t.Fatal(err)
@@ -56,11 +56,11 @@ func (p *testEngine) inView() {
 }
 
 // A peer whose relay link came up before BeginViews must still receive the view.
-func TestPeerRelayedBeforeViewsBeginReceivesView(t *testing.T) {
+func TestPeerConnectedThroughRelayAtStartupReceivesMembershipView(t *testing.T) {
 	for _, reached := range []bool{false, true} {
 		e := newTestEngine(t, 1, nil)
 		e.AddPeer(e.now(), 2, false)
-		e.Met(e.now(), 2, 1, Features{Ordered: true})
+		e.Handshake(e.now(), 2, 1, Features{Ordered: true})
 		e.Link(e.now(), 2, relay, reached)
 		e.inView()
 		if got := e.sendsView(outsiderRow(t), relay); got != reached {
@@ -73,7 +73,7 @@ func TestPeerRelayedBeforeViewsBeginReceivesView(t *testing.T) {
 func TestPeerIsReachableWhileAnyPortIsUp(t *testing.T) {
 	e := newTestEngine(t, 1, nil)
 	e.AddPeer(e.now(), 2, false)
-	e.Met(e.now(), 2, 1, Features{Ordered: true})
+	e.Handshake(e.now(), 2, 1, Features{Ordered: true})
 	e.inView()
 	row, up := outsiderRow(t), [2]bool{}
 	for i := range 64 {
@@ -88,7 +88,7 @@ func TestPeerIsReachableWhileAnyPortIsUp(t *testing.T) {
 
 // The link of a peer that is added again must be reported even if it has not changed. If the peer's
 // URLs are the same, the engine must remember that the link has worked before.
-func TestLinkOfReaddedPeerIsReported(t *testing.T) {
+func TestLinkStateIsReportedAgainAfterPeerIsRemovedAndAdded(t *testing.T) {
 	for _, same := range []bool{true, false} {
 		e := newTestEngine(t, 1, withLinks, 2)
 		e.peer(2).reach.SetConnectivity(e.at, true, false)
@@ -105,7 +105,7 @@ func TestLinkOfReaddedPeerIsReported(t *testing.T) {
 	}
 }
 
-func TestIdleEngineHasFewDeadlines(t *testing.T) {
+func TestIdleEngineNeedsFewTimerWakeups(t *testing.T) {
 	e := newTestEngine(t, 1, func(c *Config) { arbitrated(c); withLinks(c) }, 2, 3)
 	e.beginViews(1, 2, 3)
 	e.elect(1, 2, 3)

@@ -13,13 +13,15 @@ import (
 
 // Features lists the optional features that a peer's transport supports.
 type Features struct {
-	// Rows means that the peer accepts raft acks in rows, and Elections that it reads the election
-	// section of rows. Proposals means that it deduplicates resent proposals.
+	// Rows means that the peer accepts raft acks as part of this member's published state (its
+	// row), and Elections that it reads the election section of that row. Proposals means that it
+	// deduplicates resent proposals.
 	Rows, Elections, Proposals bool
 	// QuorumReads, EarlyCommit and Confirms mean that the peer has enabled the corresponding option
 	// of Config.
 	QuorumReads, EarlyCommit, Confirms bool
-	// Attempts means that the peer accepts proposals that are bound to a term (attempts.go).
+	// Attempts means that the peer accepts proposals that are restricted to one term, so that they
+	// can be retried safely (write_retry.go).
 	Attempts bool
 	// Rollback means that the peer remembers the log positions of other members (rollback.go).
 	Rollback bool
@@ -47,13 +49,13 @@ type peer struct {
 	paused      bool
 
 	reach      reach.Peer
-	next       time.Duration // deadline of reach, or 0 if there is none
+	next       time.Duration // when reach.Advance must next be called, or 0 if never
 	route      int
 	movedAt    time.Duration // when route last changed, or 0 if never
 	rowPort    int           // equals route once a row has arrived over the current route
 	ackOverdue bool          // an ack on route has been outstanding for ackOverdueAfter
 	links      peerLinks
-	link       link // as last reported to reach
+	link       link // state of the direct link, as last passed to the field reach
 	orderUp    bool // the ordering endpoint was told that the peer is reachable
 
 	reader        *wire.RowReader
@@ -69,10 +71,10 @@ type peer struct {
 	audit     auditPeer
 	promise   wire.Confirmation // the peer's latest promise to this member
 
-	met     bool // features is known
-	absent  bool // no process answers at the peer's URL
-	answer  *answer
-	history *peerHistory
+	featuresKnown bool // a handshake has taken place, so features is valid
+	absent        bool // no process answers at the peer's URL
+	answer        *answer
+	history       *peerHistory
 }
 
 // reportEvery is the minimum interval between reports to raft that a peer is unreachable. One
@@ -86,7 +88,7 @@ const maxFormer = 64
 // removes all its peers and adds them again, although they have not restarted.
 type formerPeer struct {
 	id            fabric.MemberID
-	knew          bool // result of reach.Peer.Knew
+	knew          bool // whether a direct link to the peer had ever worked (reach.Peer.EverLinked)
 	incarnation   uint64
 	authenticated *incarnations
 	history       *peerHistory
@@ -145,12 +147,12 @@ func (e *Engine) peer(id fabric.MemberID) *peer {
 	return nil
 }
 
-// Met records the incarnation and features from a peer's handshake. It must be called before the
-// first frame of that incarnation is processed.
-func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64, can Features) {
+// Handshake records the incarnation and features from a peer's handshake. It must be called before
+// the first frame of that incarnation is processed.
+func (e *Engine) Handshake(now ordered.Instant, id fabric.MemberID, incarnation uint64, can Features) {
 	e.begin(now)
 	if p := e.peer(id); p != nil {
-		p.features, p.met, p.absent = can, true, false
+		p.features, p.featuresKnown, p.absent = can, true, false
 		if incarnation > p.incarnation {
 			p.audit = auditPeer{}
 			if p.incarnation = incarnation; incarnation != p.former {
@@ -179,7 +181,8 @@ func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation 
 	}
 	p.incarnation, p.reader = incarnation, wire.NewRowReader(e.cfg.Self, id)
 	p.audit = auditPeer{}
-	// These values may have come from an impostor.
+	// Forget the peer's recorded log position, which may have come from an impostor that used a
+	// higher incarnation.
 	p.history.position, p.history.termBound = wire.LogPosition{}, 0
 	if e.arbiter != nil {
 		e.arbiter.Restarted(id)
@@ -220,10 +223,11 @@ type Cause uint8
 const (
 	// CauseLink means that a port reported its link to the peer as up or down.
 	CauseLink Cause = iota
-	// CauseApart means that the link table shows that the direct link to the peer has failed or
-	// recovered.
-	CauseApart
-	// CauseLosses means that the ports were compared because many datagrams were lost.
+	// CauseConnectivity means that the link table shows that the direct link to the peer has failed
+	// or recovered.
+	CauseConnectivity
+	// CauseLosses means that many datagrams were lost, and a comparison of the ports' statistics
+	// favored another port.
 	CauseLosses
 	// CauseSilence means that the peer stopped acknowledging on the route while another port still
 	// works.
@@ -268,9 +272,9 @@ func (e *Engine) Sample(now ordered.Instant, id fabric.MemberID, port int, s Sam
 
 // updateRoute passes an input to p.reach and switches to the resulting route if it has changed.
 func (e *Engine) updateRoute(p *peer, why Cause, input func(now time.Duration)) {
-	apart := p.reach.NeedsRelay()
+	neededRelay := p.reach.NeedsRelay()
 	input(e.now.Mono + 1) // Add 1 because package reach treats time 0 as never.
-	if p.reach.NeedsRelay() != apart {
+	if p.reach.NeedsRelay() != neededRelay {
 		e.out.Links = append(e.out.Links, p.id)
 	}
 	next := p.reach.Route()
@@ -282,7 +286,9 @@ func (e *Engine) updateRoute(p *peer, why Cause, input func(now time.Duration)) 
 	p.appends.lost()
 	e.repeatAck(p)
 	if next != None {
-		if e.rollback != nil { // Either member may have just started and be waiting for a rollback answer.
+		// Send the row at once, because either member may have just started and be waiting to learn
+		// whether its disk was rolled back.
+		if e.rollback != nil {
 			e.rows.promptOn(next, p.id)
 		}
 		e.proposals.routeChanged(p)
@@ -294,7 +300,7 @@ func (e *Engine) updateRoute(p *peer, why Cause, input func(now time.Duration)) 
 }
 
 func (e *Engine) advancePeer(p *peer) {
-	e.updateRoute(p, CauseApart, func(now time.Duration) { p.next = p.reach.Advance(now) })
+	e.updateRoute(p, CauseConnectivity, func(now time.Duration) { p.next = p.reach.Advance(now) })
 	if p.lost {
 		e.unreachable(p)
 	}
@@ -324,10 +330,10 @@ type Reach struct {
 	Route int
 	// Up reports for each port whether its link to the peer is up.
 	Up []bool
-	// Apart is true if the peer should be reached through a relay. Direct is true if the direct
-	// link works in both directions, and Since is when that last changed.
-	Apart, Direct bool
-	Since         time.Duration
+	// NeedsRelay is true if the peer should be reached through a relay. Direct is true if the
+	// direct link works in both directions, and Since is when that last changed.
+	NeedsRelay, Direct bool
+	Since              time.Duration
 	// Relays lists the members that can relay to the peer, those closest to it first.
 	Relays []fabric.MemberID
 }
@@ -338,7 +344,7 @@ func (e *Engine) Reach(id fabric.MemberID) (r Reach, ok bool) {
 	if p == nil {
 		return r, false
 	}
-	r = Reach{Route: p.route, Apart: p.reach.NeedsRelay()}
+	r = Reach{Route: p.route, NeedsRelay: p.reach.NeedsRelay()}
 	r.Direct, r.Since = p.reach.Direct()
 	for i := range e.cfg.Ports {
 		r.Up = append(r.Up, p.reach.IsUp(i))

@@ -4,20 +4,20 @@ import "testing"
 
 // A peer that is removed and added again without restarting must still count as known. If its link
 // then fails, a relay is used at once and not after the longer delay for first contact.
-func TestReaddedPeerStaysKnownUntilItRestarts(t *testing.T) {
+func TestPastConnectionToRemovedPeerIsRememberedUntilPeerRestarts(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	e.peer(2).reach.SetEverLinked(true) // The direct link has worked before.
 	for _, met := range []bool{false, true} {
 		e.RemovePeer(e.now(), 2)
 		e.AddPeer(e.now(), 2, true)
 		if met {
-			e.Met(e.now(), 2, 1, Features{})
+			e.Handshake(e.now(), 2, 1, Features{})
 		}
 		if !e.peer(2).reach.EverLinked() {
 			t.Errorf("handshake repeated = %v: Knew() = false, want true", met)
 		}
 	}
-	if e.Met(e.now(), 2, 2, Features{}); e.peer(2).reach.EverLinked() {
+	if e.Handshake(e.now(), 2, 2, Features{}); e.peer(2).reach.EverLinked() {
 		t.Error("Knew() = true for a new incarnation")
 	}
 }

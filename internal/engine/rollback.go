@@ -27,7 +27,8 @@ import (
 type rollback struct {
 	position wire.LogPosition // current log position of this member
 
-	// The following fields describe the startup query and its result.
+	// The following fields describe the query with which a starting member asks its peers whether
+	// its disk was rolled back, and the result.
 	began          time.Duration
 	querying       bool // the member is still waiting for its peers' answers
 	start          wire.LogPosition
@@ -48,8 +49,8 @@ type rollback struct {
 	// unverified is true while the application has not verified its state machine. See
 	// SetUnverified.
 	unverified bool
-	// fatal is the first heartbeat that would have made raft panic, and fatalReported is true once
-	// RollbackFatal was emitted for it.
+	// fatal describes the first heartbeat whose commit index was beyond this member's log, which
+	// would have made raft panic. fatalReported is true once RollbackFatal was emitted for it.
 	fatal         accepted
 	fatalReported bool
 
@@ -93,7 +94,8 @@ func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
 // RolledBack reports whether this process is known to have started from a rolled-back disk.
 func (e *Engine) RolledBack() bool { return e.rollback != nil && e.rollback.everRolledBack }
 
-// otherVoters returns the peers to query, or nil if the configuration is not known yet.
+// otherVoters returns the voters other than this member, or nil if the configuration is not known
+// yet.
 func (e *Engine) otherVoters() []fabric.MemberID {
 	if e.arbiter != nil {
 		return e.voters
@@ -105,14 +107,16 @@ func (e *Engine) otherVoters() []fabric.MemberID {
 	return ids
 }
 
-// isStock reports whether the peer lacks rollback detection, as stock etcd does, and so cannot
-// answer the query.
-func (p *peer) isStock() bool { return p.met && !p.features.Rollback }
+// isStock reports whether the peer lacks disk rollback detection, as unmodified etcd does, and so
+// cannot answer this member's startup query.
+func (p *peer) isStock() bool { return p.featuresKnown && !p.features.Rollback }
 
-// hasAnswered reports whether the peer has answered the query or is unable to.
+// hasAnswered reports whether the peer has answered this member's startup query about a disk
+// rollback, or is unable to.
 func (p *peer) hasAnswered() bool { return p.answer != nil || p.isStock() }
 
-// answer holds a peer's own position and configuration epoch at the time of its first answer.
+// answer holds a peer's log position and configuration epoch at the time when it first answered
+// this member's startup query.
 type answer struct {
 	position wire.LogPosition
 	epoch    uint64
@@ -123,7 +127,8 @@ func (e *Engine) takeAnswer(p *peer, a *wire.RollbackAnswer, own wire.LogPositio
 	d := e.rollback
 	p.answer = &answer{own, epoch}
 	d.termBound = max(d.termBound, own.Term, a.Previous.Term, a.FenceTerm)
-	// A member with an entry above the bound has already recovered.
+	// A nonzero FenceTerm means that the peer considers this member rolled back. Ignore that if the
+	// member has since stored an entry of a later term, and so has recovered.
 	if a.FenceTerm != 0 && (d.querying || d.position.LastTerm <= a.FenceTerm) {
 		e.markRolledBack(a.Previous)
 	}
@@ -147,7 +152,7 @@ func (e *Engine) reportOwnRollback() {
 	e.abstain()
 }
 
-// abstain tells the arbiter whether this member must stay out of elections, and why.
+// abstain tells the election state machine whether this member must stay out of elections, and why.
 func (e *Engine) abstain() {
 	if e.arbiter == nil || !e.cfg.Recover {
 		return
@@ -165,8 +170,8 @@ func (e *Engine) abstain() {
 	e.takeArbiter()
 }
 
-// updateRollback ends the query and the recovery when their conditions are met, and reports a fatal
-// heartbeat.
+// updateRollback ends the startup query and the recovery from a rollback when their conditions are
+// met. It also reports a heartbeat that would have made raft panic.
 func (e *Engine) updateRollback() {
 	d := e.rollback
 	if d == nil {
@@ -236,7 +241,8 @@ func (e *Engine) advanceRollback() {
 	}
 }
 
-// allAnswered reports whether every other voter has answered the query, cannot answer, or is down.
+// allAnswered reports whether every other voter has answered the startup query about a disk
+// rollback, cannot answer, or is down.
 func (e *Engine) allAnswered() bool {
 	voters := e.otherVoters()
 	return voters != nil && !slices.ContainsFunc(voters, func(id fabric.MemberID) bool {
@@ -245,7 +251,8 @@ func (e *Engine) allAnswered() bool {
 	})
 }
 
-// isQuerying reports whether the query is still running or a reachable peer has not answered yet.
+// isQuerying reports whether the startup query about a disk rollback is still running, or a
+// reachable peer has not answered it yet.
 func (e *Engine) isQuerying() bool {
 	return e.rollback.querying || slices.ContainsFunc(e.peers, func(p *peer) bool { return p.route != None && !p.hasAnswered() })
 }
@@ -314,7 +321,9 @@ func (e *Engine) maySend(m *raftpb.Message) bool {
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 		return !d.querying
 	}
-	return true // Other messages commit to nothing. A pre-vote also lets raft learn the cluster's term.
+	// Other messages are neither acks nor votes, so they are safe to send. A pre-vote also lets
+	// raft learn the cluster's term.
+	return true
 }
 
 // mayPromiseTo reports whether a member that is not rolled back may send acks and votes to p.
@@ -389,7 +398,8 @@ func (e *Engine) admitsVoteRequest(m *raftpb.Message) bool {
 	case m.GetTerm() > d.termBound:
 		return e.mayVote(m)
 	case m.GetType() == raftpb.MsgPreVote && p != nil:
-		// Reject with the bound as the term, or the candidate would never get past that term.
+		// This member may already have voted in terms up to termBound. Reject the pre-vote with
+		// that term, so that the candidate advances past it.
 		e.sendOwn(p, &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: m.To, To: m.From, Term: new(d.termBound), Reject: new(true)})
 	}
 	return false
@@ -410,7 +420,8 @@ func (e *Engine) mayVote(m *raftpb.Message) bool {
 		p := e.peer(id)
 		switch {
 		case p != nil && p.isStock() && uint64(id) == m.GetFrom():
-			// The vote request itself shows the stock candidate's log.
+			// The candidate runs stock etcd and cannot answer the query, but its vote request shows
+			// its log position.
 		case p == nil || p.isStock() || p.answer == nil:
 			missing = append(missing, id)
 		case e.epoch != 0 && p.answer.epoch > e.epoch:

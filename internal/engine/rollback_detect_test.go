@@ -20,7 +20,7 @@ func newDetectingEngine(t *testing.T, start wire.LogPosition) *testEngine {
 	p.Position(start.Term, start.LastTerm, start.LastIndex)
 	for _, id := range []fabric.MemberID{1, 2} {
 		p.meet(id)
-		p.Met(p.now(), id, 1, Features{Rows: true, Elections: true, Rollback: true})
+		p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Rollback: true})
 	}
 	p.elect(1, 2, 3)
 	p.Take()
@@ -38,14 +38,15 @@ func commitUpTo(term, commit uint64) *raftpb.Message {
 	return newMessage(raftpb.MsgHeartbeat, 1, 3, term, func(m *raftpb.Message) { m.Commit = &commit })
 }
 
-func TestDetectWithholdsNothing(t *testing.T) {
+func TestRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
 	p := newDetectingEngine(t, after)
 	check := func(when string) {
 		t.Helper()
 		if p.send(accept(1, 5, 38)) == nil || p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) == nil || !p.admits(vote(1, 7, 5, 139)) {
 			t.Errorf("%s, a message was withheld", when)
 		}
-		// The arbiter abstains after every restart, regardless of rollbacks.
+		// The election state machine abstains with the reason "restarted" after every restart,
+		// regardless of rollbacks.
 		if why := p.Arbiter().State().Abstains; why != "" && why != "restarted" {
 			t.Errorf("%s, the member abstains from elections: %s", when, why)
 		}
@@ -66,7 +67,7 @@ func TestDetectWithholdsNothing(t *testing.T) {
 	}
 }
 
-func TestDetectStopsOnlyWhereRaftWouldPanic(t *testing.T) {
+func TestRollbackDetectionStopsMemberOnlyIfRaftWouldPanic(t *testing.T) {
 	p := newDetectingEngine(t, after)
 	if !p.delivers(commitUpTo(5, 38)) {
 		t.Error("a heartbeat whose commit index is within the log was withheld")
@@ -83,7 +84,7 @@ func TestDetectStopsOnlyWhereRaftWouldPanic(t *testing.T) {
 	}
 }
 
-func TestDetectingLeaderReportsRollbackWithoutHandover(t *testing.T) {
+func TestLeaderReportsRollbackButKeepsLeadershipIfRecoveryIsOff(t *testing.T) {
 	p := newDetectingEngine(t, before)
 	p.receiveAnswer(1, before, before)
 	p.receiveAnswer(2, before, before)
@@ -105,7 +106,7 @@ func TestDetectingLeaderReportsRollbackWithoutHandover(t *testing.T) {
 	}
 }
 
-func TestUnverifiedMemberDoesNotLead(t *testing.T) {
+func TestMemberWithUnverifiedDatabaseDoesNotCampaign(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.receiveAnswer(2, before, before)
@@ -127,7 +128,7 @@ func TestUnverifiedMemberDoesNotLead(t *testing.T) {
 
 // A data directory from before a cluster restore holds peer positions that make all restored peers
 // look rolled back.
-func TestUnverifiedMemberAccusesNoPeer(t *testing.T) {
+func TestMemberWithUnverifiedDatabaseReportsNoPeerAsRolledBack(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.peer(1).history.past = before
 	p.peer(1).history.incarnation = 1

@@ -22,13 +22,15 @@ type peerHistory struct {
 	incarnation uint64
 	position    wire.LogPosition
 	termBound   uint64
-	// past and pastBound are the highest position and term bound of all earlier incarnations.
+	// past and pastBound are the highest values of position and termBound among the peer's earlier
+	// incarnations.
 	past      wire.LogPosition
 	pastBound uint64
 
-	section      wire.RollbackSection // the peer's latest row section, without its answers
-	reported     uint64               // last incarnation for which RollbackDetected was emitted
-	rolledBack   bool                 // RollbackRecovered has not been emitted for that incarnation yet
+	// the latest rollback section that the peer published, without its answers to other members
+	section      wire.RollbackSection
+	reported     uint64 // last incarnation for which RollbackDetected was emitted
+	rolledBack   bool   // RollbackRecovered has not been emitted for that incarnation yet
 	reportedAt   time.Duration
 	answerAt     time.Duration // when the peer's query was last answered
 	reportedStay uint64        // last incarnation for which RollbackNoSuccessor was emitted
@@ -59,9 +61,10 @@ func isRollback(past, start wire.LogPosition) bool {
 	return start.Term < past.Term || start.Term == past.Term && past.LastTerm == past.Term && start.Before(past)
 }
 
-// checkStart sets termBound if the querying incarnation started from a rolled-back disk. The result
-// is kept here because that incarnation may exit before it receives the answer. A rollback of an
-// earlier incarnation stays in effect until the peer has an entry from a leader above the bound.
+// checkStart sets termBound if the peer's new incarnation started from a rolled-back disk. The
+// result is kept here because that incarnation may exit before it receives the answer. A rollback
+// of an earlier incarnation stays in effect until the peer has an entry of a term above that
+// incarnation's termBound.
 func (r *peerHistory) checkStart(start wire.LogPosition, known uint64) {
 	if isRollback(r.past, start) || r.pastBound != 0 && start.LastTerm <= r.pastBound {
 		r.termBound = max(known, r.past.Term, r.pastBound)
@@ -75,7 +78,8 @@ func (e *Engine) noteMessageTerm(from fabric.MemberID, m *raftpb.Message) {
 	if p == nil || uint64(from) != m.GetFrom() || !wire.ShowsTerm(m) {
 		return
 	}
-	// No leadership transfer could get past such a term.
+	// Ignore an implausibly high term, because no leadership transfer could advance the cluster
+	// past it.
 	if m.GetTerm() >= e.rollback.position.Term+election.MaxTermLift {
 		return
 	}
@@ -178,8 +182,9 @@ func (e *Engine) buildRollbackSection() {
 	}
 }
 
-// noteLeader records that term has a leader. A change of leader starts the transfer cooldown of all
-// rolled-back peers, because it may have been made for them.
+// noteLeader records that term has a leader. After a change of leader, no further leadership
+// transfer is made for currently rolled-back peers for a while, because the change may already have
+// been such a transfer.
 func (e *Engine) noteLeader(term uint64) {
 	d := e.rollback
 	if term <= d.led {
@@ -193,10 +198,11 @@ func (e *Engine) noteLeader(term uint64) {
 	d.led = term
 }
 
-// observeStockLeader processes a message from a leader that cannot answer the query. The leader's
-// first message counts as its answer, and the commit index of its heartbeats shows how much this
-// member had acknowledged. A leader that succeeds one that was heard after the restart must have
-// been elected after the restart. observeStockLeader must be called before noteLeader.
+// observeStockLeader processes a message from a leader that runs stock etcd and so cannot answer
+// the startup query about a disk rollback. The leader's first message counts as its answer, and the
+// commit index of its heartbeats shows how much this member had acknowledged. If this process has
+// already heard from an earlier leader, the new one must have been elected after the restart.
+// observeStockLeader must be called before noteLeader.
 func (e *Engine) observeStockLeader(m *raftpb.Message) {
 	d, p := e.rollback, e.peer(fabric.MemberID(m.GetFrom()))
 	if p == nil || !p.isStock() || m.GetTerm() < d.position.Term {
@@ -230,8 +236,8 @@ func (e *Engine) reportNoHandover(m *raftpb.Message) {
 	}
 }
 
-// handOver starts a leadership transfer if this member is the leader and the peer back needs a new
-// leader to recover.
+// handOver starts a leadership transfer if this member is the leader and the given peer, whose disk
+// was rolled back, needs a new leader to recover.
 func (e *Engine) handOver(back *peer) {
 	d, r := e.rollback, back.history
 	if !e.cfg.Recover || d.leads == 0 || d.leads != d.position.Term || !e.isTrusted() || r.section.FenceTerm < d.leads || e.now.Mono < r.cooldownUntil || e.isQuarantined(back.id) {
@@ -298,7 +304,8 @@ func (e *Engine) toSuccessor(m *raftpb.Message) *raftpb.Message {
 }
 
 // acceptHandover reports whether the MsgTimeoutNow m comes from the leader of a current term. If
-// so, it starts the transfer cooldown of the peers that m lists.
+// so, it suppresses further leadership transfers for a while for the rolled-back peers that m
+// lists.
 func (e *Engine) acceptHandover(m *raftpb.Message) bool {
 	if len(m.Context) < 8 {
 		return true
@@ -314,8 +321,8 @@ func (e *Engine) acceptHandover(m *raftpb.Message) bool {
 	return true
 }
 
-// Absent records that no process answers at a peer's URL, so the startup query does not wait for
-// that peer.
+// Absent records that no process answers at a peer's URL, so that the startup check for a disk
+// rollback does not wait for that peer.
 func (e *Engine) Absent(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
 	if p := e.peer(id); p != nil {

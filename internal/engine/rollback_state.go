@@ -20,7 +20,8 @@ type RollbackEvent struct {
 	Other fabric.MemberID
 	// Lacks is the number of committed entries that Other lacks. It is set for RollbackNoSuccessor.
 	Lacks uint64
-	// Missing lists the voters that have not answered the query. It is set for RollbackWaiting.
+	// Missing lists the voters that have not answered the member's startup query. It is set for
+	// RollbackWaiting.
 	Missing []fabric.MemberID
 	// Took is the duration of the recovery. It is set for RollbackRecovered.
 	Took time.Duration

@@ -44,7 +44,7 @@ func newRecoveringEngine(t *testing.T, start wire.LogPosition, peers ...fabric.M
 	p.Position(start.Term, start.LastTerm, start.LastIndex)
 	for _, id := range peers {
 		p.meet(id)
-		p.Met(p.now(), id, 1, Features{Rows: true, Elections: true, Rollback: true})
+		p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Rollback: true})
 	}
 	p.elect(append(peers, 3)...)
 	p.Take()
@@ -97,7 +97,7 @@ var (
 
 // A starting member must not acknowledge or vote until all peers have answered. If it lost nothing,
 // it then behaves normally.
-func TestStartingMemberWaitsForAnswersBeforeAckingOrVoting(t *testing.T) {
+func TestStartingMemberFinishesRollbackCheckBeforeAckingOrVoting(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	rows, _ := p.published()
 	var s wire.RollbackSection
@@ -117,16 +117,17 @@ func TestStartingMemberWaitsForAnswersBeforeAckingOrVoting(t *testing.T) {
 	}
 }
 
-// The query must not wait for a peer that is down, and must wait at most an election timeout for a
-// silent one. A peer that connects late gets no vote until it has answered.
-func TestWaitForAnswersIsBounded(t *testing.T) {
+// The startup check for a disk rollback must not wait for a peer that is down, and must wait at
+// most an election timeout for a silent one. A peer that connects late gets no vote until it has
+// answered.
+func TestStartupRollbackCheckWaitsAtMostOneElectionTimeout(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.Absent(p.now(), 2)
 	if p.send(accept(1, 5, 139)) == nil {
 		t.Error("the member waits for a peer that is down")
 	}
-	p.Met(p.now(), 2, 2, Features{Rows: true, Elections: true, Rollback: true})
+	p.Handshake(p.now(), 2, 2, Features{Rows: true, Elections: true, Rollback: true})
 	if p.delivers(vote(2, 6, 5, 139)) {
 		t.Error("the member votes for a peer that has not answered")
 	}
@@ -188,9 +189,9 @@ func TestRolledBackMemberDoesNotVoteTwiceInTerm(t *testing.T) {
 }
 
 // A rolled-back member may vote only after all voters have answered, and only for a candidate that
-// is as up to date as they are. It rejects a pre-vote at or below the term bound, and the rejection
-// carries the bound.
-func TestUnrecoveredMemberVotesOnlyAfterAllVotersAnswer(t *testing.T) {
+// is as up to date as they are. It rejects a pre-vote for any term in which it may already have
+// voted, and the rejection carries the highest such term.
+func TestRolledBackMemberVotesOnlyAfterAllVotersReportTheirLogs(t *testing.T) {
 	p := newRecoveringEngine(t, after, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.pass(2 * electionTimeout)
@@ -259,7 +260,7 @@ func TestRolledBackMemberDoesNotVoteWithoutConfiguration(t *testing.T) {
 		c.ElectionTimeout, c.Recover = electionTimeout, true
 	}, 1)
 	p.Position(0, 0, 0)
-	p.Met(p.now(), 1, 1, Features{Rows: true, Elections: true, Rollback: true})
+	p.Handshake(p.now(), 1, 1, Features{Rows: true, Elections: true, Rollback: true})
 	p.receiveAnswer(1, before, before)
 	if p.pass(2 * electionTimeout); p.delivers(vote(1, 6, 5, 139)) {
 		t.Error("the member votes although unknown voters may not have answered")
@@ -320,7 +321,7 @@ func TestHeartbeatCommitIsLimitedToSharedLog(t *testing.T) {
 
 // The leader must transfer leadership only once, and only to a voter that has all committed entries
 // and is neither querying nor rolled back.
-func TestLeaderHandsOverOnceToUpToDateVoter(t *testing.T) {
+func TestLeaderTransfersLeadershipOnceAfterPeerRollback(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2, 4)
 	for _, id := range []fabric.MemberID{1, 2, 4} {
 		p.receiveAnswer(id, before, before)
@@ -353,7 +354,7 @@ func TestLeaderHandsOverOnceToUpToDateVoter(t *testing.T) {
 }
 
 // If no other voter has all committed entries, the leader must keep its role and report that once.
-func TestLeaderReportsMissingSuccessorOnce(t *testing.T) {
+func TestLeaderReportsOnceThatNoVoterCanTakeOverLeadership(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.receiveAnswer(2, before, before)
@@ -371,12 +372,12 @@ func TestLeaderReportsMissingSuccessorOnce(t *testing.T) {
 	}
 }
 
-// A stock leader cannot answer the query, but the commit index of its heartbeats reveals the
-// member's previous position.
+// A leader that runs stock etcd cannot answer the startup query, but the commit index of its
+// heartbeats reveals how long the member's log was before the rollback.
 func TestRollbackIsDetectedFromStockLeaderHeartbeats(t *testing.T) {
 	p := newRecoveringEngine(t, after, 1, 2)
 	for _, id := range []fabric.MemberID{1, 2} {
-		p.Met(p.now(), id, 0, Features{})
+		p.Handshake(p.now(), id, 0, Features{})
 	}
 	beat := func(term, commit uint64) *raftpb.Message {
 		return newMessage(raftpb.MsgHeartbeat, 1, 3, term, func(m *raftpb.Message) { m.Commit = &commit })
@@ -397,7 +398,7 @@ func TestRollbackIsDetectedFromStockLeaderHeartbeats(t *testing.T) {
 	}
 }
 
-func TestPeerPositionsSurviveRestart(t *testing.T) {
+func TestSavedLogPositionsOfPeersSurviveRestart(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveRollbackRow(1, 1, wire.RollbackSection{Position: before})
 	saved := p.PeerPositions()
@@ -425,13 +426,13 @@ func TestPeerPositionsSurviveRestart(t *testing.T) {
 
 // A message that arrives before the first row of a new incarnation must not be attributed to the
 // previous incarnation.
-func TestMessageBeforeFirstRowCausesNoFalseRollback(t *testing.T) {
+func TestEarlyMessageFromRestartedPeerIsNotMistakenForRollback(t *testing.T) {
 	for _, former := range []bool{false, true} {
 		p := newRecoveringEngine(t, before, 1, 2)
 		version := uint64(1)
 		if former {
 			p.receiveRollbackRow(1, version, wire.RollbackSection{Position: before, Start: before})
-			p.Met(p.now(), 1, 2, Features{Rows: true, Elections: true, Rollback: true})
+			p.Handshake(p.now(), 1, 2, Features{Rows: true, Elections: true, Rollback: true})
 		}
 		p.delivers(vote(1, 6, 5, 139))
 		sections := (&wire.RollbackSection{Querying: true, Start: before, Position: wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
@@ -447,7 +448,7 @@ func TestMessageBeforeFirstRowCausesNoFalseRollback(t *testing.T) {
 // One leadership transfer must be enough for a member that has forgotten terms far above the
 // cluster's. The raised term of MsgTimeoutNow must not be recorded as the leader's own, or the
 // leader would appear rolled back at its next start.
-func TestHandoverSkipsForgottenTerms(t *testing.T) {
+func TestLeadershipTransferSkipsTermsLostByRolledBackPeer(t *testing.T) {
 	for bar, want := range map[uint64]uint64{0: 6, 6: 6, 900: 900, 1 << 60: 5 + election.MaxTermLift} {
 		p := newRecoveringEngine(t, before, 1, 2)
 		p.receiveAnswer(1, before, before)
@@ -464,10 +465,11 @@ func TestHandoverSkipsForgottenTerms(t *testing.T) {
 	}
 }
 
-// The raised term of MsgTimeoutNow must not clear the leader's early commit floor.
-func TestHandoverKeepsFloor(t *testing.T) {
+// A leadership transfer for a rolled-back peer puts a higher term into MsgTimeoutNow. That must not
+// make the leader forget which entries followers may have committed early.
+func TestLeadershipTransferKeepsRecordOfEarlyCommits(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
-	p.Engine.early = &early{timeout: electionTimeout, sentTerm: 6, leads: 6, floor: floor{6, 150}}
+	p.Engine.early = &earlyState{timeout: electionTimeout, sentTerm: 6, leads: 6, floor: floor{6, 150}}
 	p.receiveRollbackRow(1, 2, wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 900, Previous: before, Start: after})
 	if p.send(newMessage(raftpb.MsgTimeoutNow, 3, 2, 6, nil)); p.Floor() != 150 {
 		t.Errorf("Floor() = %d, want 150", p.Floor())
@@ -476,7 +478,7 @@ func TestHandoverKeepsFloor(t *testing.T) {
 
 // A successor must not transfer leadership again at once, even if it has not received a row from
 // the rolled-back member before.
-func TestSuccessorInheritsHandoverCooldown(t *testing.T) {
+func TestNewLeaderDoesNotRepeatLeadershipTransferForSameRollback(t *testing.T) {
 	back := wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 6, Previous: before, Start: after}
 	old := newRecoveringEngine(t, before, 1, 2)
 	old.receiveRollbackRow(1, 1, back)

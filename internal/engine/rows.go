@@ -12,7 +12,8 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// rows holds the content of this member's row and the peers to which it must be sent.
+// rows holds the content of this member's row, which is the state that it publishes to its peers,
+// and the peers to which the row must be sent.
 type rows struct {
 	writer  *wire.RowWriter
 	version uint64
@@ -62,7 +63,7 @@ func (r *rows) due() time.Duration {
 	return r.lateAt
 }
 
-// advance moves the peers in late to prompt once lateAt has passed.
+// advance schedules the delayed transmissions of the row to be sent now, once lateAt has passed.
 func (r *rows) advance(now time.Duration) {
 	if r.lateAt == 0 || now < r.lateAt {
 		return
@@ -83,9 +84,9 @@ func (r *rows) forget(id fabric.MemberID) {
 	}
 }
 
-// settleTime is how long after a route change the row is also sent over the stream port, unless the
-// peer's row arrives over the new route first. The peer may not accept data on the new route and
-// would then suspect this member.
+// settleTime is how long after a route change this member's row is also sent over the stream (TCP)
+// port, unless the peer's row arrives over the new route first. The peer may not accept data on the
+// new route and would then suspect that this member has failed.
 const settleTime = time.Second
 
 // rowToAll schedules the row for all peers that a port reaches.
@@ -178,8 +179,8 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	if e.arbiter != nil {
 		before := len(r.sections)
 		r.sections = e.arbiter.AppendSection(r.sections)
-		// The row can overflow when 32 members are reconfigured. Elections take priority over
-		// views.
+		// The row can exceed its size limit while a cluster of 32 members is reconfigured. Drop the
+		// section for ordered delivery then, because elections matter more.
 		if len(r.sections)+e.rollbackSectionLen() > limit {
 			r.sections = append(r.sections[:raft], r.sections[before:]...)
 		}

@@ -50,7 +50,7 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 		t.Error("no repeated ack was delivered")
 	}
 	accept(10)
-	accept(11) // This row also covers the delayed repeat.
+	accept(11) // The row that carries this ack makes the delayed repeat of ack 10 unnecessary.
 	if n := published(); n != 1 || last != 11 {
 		t.Errorf("published %d rows with last index %d, want 1 and 11", n, last)
 	}
@@ -61,7 +61,7 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 
 // A broadcast must go to all reachable peers that support elections. After a route change it must
 // also use the stream port, until the peer's row arrives over the new route.
-func TestBroadcastRowUsesRouteAndStream(t *testing.T) {
+func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
 	e.pass(2 * settleTime)
 	prompts := func() map[int][]fabric.MemberID {
@@ -90,7 +90,7 @@ func TestBroadcastRowUsesRouteAndStream(t *testing.T) {
 	is("member 2 has responded only over the stream", prompts(), both, second)
 	answer(udp)
 	is("member 2 has responded over the new route", prompts(), both, nil)
-	e.Met(e.now(), 2, 1, Features{Rows: true})
+	e.Handshake(e.now(), 2, 1, Features{Rows: true})
 	is("member 2 does not support elections", prompts(), []fabric.MemberID{3}, nil)
 	e.Pause(3, true)
 	is("member 3 is paused", prompts(), nil, nil)
@@ -98,13 +98,13 @@ func TestBroadcastRowUsesRouteAndStream(t *testing.T) {
 
 // Rows that probe for the end of a partition must use only the port that would become the route.
 // Otherwise a working stream would repeatedly make a blocked udp link appear recovered.
-func TestRowsProbeOnlyPreferredDirectPortDuringPartition(t *testing.T) {
+func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	p := e.peer(2)
 	p.reach.SetConnectivity(e.at, false, true)
 	e.advancePeer(p)
 	e.pass(2 * settleTime)
-	if r, _ := e.Reach(2); !r.Apart {
+	if r, _ := e.Reach(2); !r.NeedsRelay {
 		t.Fatal("Reach.Apart = false, want true")
 	}
 	e.broadcast = true
@@ -139,7 +139,7 @@ func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
 
 // A peer with an overdue ack must also get the row over the stream port. That must stop when the
 // route changes, even if the new port does not report outstanding acks.
-func TestRowAlsoUsesStreamWhileAckIsOverdue(t *testing.T) {
+func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	e.pass(2 * settleTime)
 	byStream := func(s Activity) bool {

@@ -15,8 +15,9 @@ const (
 	// NoCarrier means that no port can carry the message. The caller sends it over rafthttp if that
 	// is allowed, and otherwise calls Lost.
 	NoCarrier = None
-	// ByRow and ByOrder mean that the engine has already put the message into the row or sent it
-	// with ordered delivery.
+	// ByRow and ByOrder mean that the caller has nothing to send, because the engine has already
+	// encoded the message in this member's published state (its row) or sent it with ordered
+	// delivery.
 	ByRow   = -2
 	ByOrder = -3
 	// ByTransfer means that the message is a snapshot, which the caller transfers itself.
@@ -97,7 +98,8 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	if e.confirm != nil {
 		e.confirm.sent(msgs)
 	}
-	// Filter only now, because the arbiter must learn raft's term even from withheld messages.
+	// Filter only now, because the election state machine must learn raft's term even from withheld
+	// messages.
 	if e.rollback != nil {
 		msgs = e.filterOutgoing(msgs)
 	}
@@ -137,7 +139,8 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 	switch {
 	case p.paused:
-	case e.isQuarantined(p.id) && m.GetType() == raftpb.MsgTimeoutNow: // A quarantined peer would get no votes.
+	case e.isQuarantined(p.id) && m.GetType() == raftpb.MsgTimeoutNow:
+		// Do not transfer leadership to a quarantined peer, which would get no votes.
 	case m.GetType() == raftpb.MsgSnap:
 		dst = append(dst, Frame{To: p.id, By: ByTransfer, M: m})
 	case e.sendOrdered(p, m):
@@ -221,7 +224,8 @@ func (e *Engine) MarkSent(frames []Frame) {
 }
 
 // Refused records that a port rejected a frame. full is true if the reason was a full queue.
-// Refused returns true if raft need not be notified, because a frame in flight will reveal the gap.
+// Refused returns true if raft need not be notified, because an earlier append is still in flight
+// and the follower will later report the missing entries.
 func (e *Engine) Refused(now ordered.Instant, f *Frame, full bool) (known bool) {
 	e.begin(now)
 	if f.Proposal.Number != 0 {

@@ -99,7 +99,7 @@ func TestLostProposalIsResent(t *testing.T) {
 	for name, ends := range map[string]func(e *testEngine, f *Frame){
 		"acknowledged": func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
 		"peer restarted": func(e *testEngine, f *Frame) {
-			e.Met(e.now(), 2, 2, Features{Proposals: true})
+			e.Handshake(e.now(), 2, 2, Features{Proposals: true})
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
 		"proposal expired": func(e *testEngine, f *Frame) {
@@ -149,7 +149,7 @@ func TestProposalIsNotResentToUnknownIncarnation(t *testing.T) {
 		t.Errorf("a proposal for an unknown incarnation is tracked: %+v", f)
 	}
 	e = newTestEngine(t, 1, nil, 2)
-	e.Met(e.now(), 2, 1, Features{Rows: true})
+	e.Handshake(e.now(), 2, 1, Features{Rows: true})
 	if f := e.propose("x"); f.Ticket != 0 || f.Proposal.Number != 0 {
 		t.Errorf("a proposal for a peer without deduplication is tracked: %+v", f)
 	}
@@ -226,7 +226,7 @@ func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
 }
 
 // Thousands of proposals for a peer whose queue is full must not keep this member busy.
-func TestResendsToFullPeerAreRateLimited(t *testing.T) {
+func TestResendsToPeerWithFullQueueAreRateLimited(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	for i := range maxProposals {
 		f := e.send(proposal12(fmt.Sprint(i)))
@@ -256,7 +256,7 @@ func TestResendsToFullPeerAreRateLimited(t *testing.T) {
 }
 
 // A proposal that the peer returns must be resent after a delay and under a new number.
-func TestReturnedProposalIsResentAfterDelay(t *testing.T) {
+func TestProposalSentBackByPeerIsResentAfterDelay(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	f := e.propose("x")
 	e.Settled(e.now(), 2, f.Ticket, false)

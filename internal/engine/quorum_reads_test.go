@@ -19,7 +19,7 @@ func newFollower(t *testing.T) *testEngine {
 		cfg.Incarnation, cfg.RaftTimeout, cfg.QuorumReads, cfg.EarlyCommit = 7, time.Second, true, true
 	}, 2, 3)
 	for _, id := range []fabric.MemberID{2, 3} {
-		p.Met(p.now(), id, 1, Features{Rows: true, QuorumReads: true, EarlyCommit: true})
+		p.Handshake(p.now(), id, 1, Features{Rows: true, QuorumReads: true, EarlyCommit: true})
 	}
 	p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1, 2, 3}, Applied: 10})
 	p.Stored(p.now(), nil, []*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(10))}})
@@ -52,8 +52,8 @@ func (p *testEngine) read(want uint64) Read {
 	return r
 }
 
-// A read must wait for a question that no peer can have answered before the read began.
-func TestQuorumReadUsesQuestionAskedAfterItBegan(t *testing.T) {
+// A read must wait for a quorum request that no peer can have answered before the read began.
+func TestQuorumReadUsesOnlyRequestsSentAfterItBegan(t *testing.T) {
 	p := newFollower(t)
 	disk := wire.DiskLog{Term: 5, First: 2, Index: 12}
 	p.read(1)
@@ -68,7 +68,7 @@ func TestQuorumReadUsesQuestionAskedAfterItBegan(t *testing.T) {
 	if r := p.receiveEarlyRow(2, 2, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 1}}}); r != (ReadIndex{1, 12}) {
 		t.Errorf("quorum answer = %+v, want question 1 and index 12", r)
 	}
-	// The round-trip time is now known, so questions are paced.
+	// The round-trip time is now known, so quorum requests are rate-limited.
 	p.read(2)
 	p.published()
 	p.read(3)
@@ -80,8 +80,8 @@ func TestQuorumReadUsesQuestionAskedAfterItBegan(t *testing.T) {
 	if _, to := p.published(); len(to[udp]) != 2 {
 		t.Error("the next question was not sent after the pacing interval")
 	}
-	// An answer to a later question also answers the earlier ones. The result is the highest index
-	// within the majority that has the lowest indexes.
+	// An answer to a later quorum request also answers the earlier ones. Of all majorities, the one
+	// with the lowest log indexes is chosen, and the result is its highest index.
 	disk.Index = 30
 	p.receiveEarlyRow(3, 1, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 2}}})
 	disk.Index = 20
@@ -125,9 +125,9 @@ func TestQuorumReadIgnoresUnsafeAnswers(t *testing.T) {
 	}
 }
 
-// A question must be answered at once, and the answer must leave the row when the reader no longer
-// waits.
-func TestQuestionIsAnsweredImmediately(t *testing.T) {
+// A peer's quorum read request must be answered at once, and the answer must no longer be published
+// once the peer has stopped waiting.
+func TestQuorumReadRequestIsAnsweredImmediately(t *testing.T) {
 	p := newFollower(t)
 	p.receiveEarlyRow(3, 1, wire.EarlyCommitSection{ClientWaiting: true, ReadSeq: 4})
 	rows, to := p.published()
@@ -148,7 +148,7 @@ func TestQuestionIsAnsweredImmediately(t *testing.T) {
 
 // A read asks a majority first and raft later, and completes when the index of either answer is
 // applied.
-func TestReadCompletesWithFirstAppliedIndex(t *testing.T) {
+func TestReadCompletesOnceQuorumIndexOrRaftReadIndexIsApplied(t *testing.T) {
 	p := newFollower(t)
 	r := p.read(1)
 	s := p.ReadStep(p.now(), &r, 10)
@@ -220,7 +220,7 @@ func TestReadFallsBackToRaft(t *testing.T) {
 
 // With five voters a follower needs a third member's ack to commit early, so acks must go to
 // waiting followers at once.
-func TestAckIsSentToWaitingFollowerOnlyInLargeClusters(t *testing.T) {
+func TestFollowersSendAcksToEachOtherOnlyWithMoreThanThreeVoters(t *testing.T) {
 	for name, voters := range map[string][]fabric.MemberID{"three": {1, 2, 3}, "five": {1, 2, 3, 4, 5}} {
 		t.Run(name, func(t *testing.T) {
 			p := newFollower(t)
@@ -262,7 +262,7 @@ func TestLateAnswerDoesNotInflateRoundTripEstimate(t *testing.T) {
 			}
 			ask()
 			answer(10 * time.Minute)
-			// Two reads overlap, so the second question is delayed by pacing.
+			// Two reads overlap, so the second quorum request is delayed by the rate limit.
 			ask()
 			p.published()
 			ask()
@@ -274,9 +274,9 @@ func TestLateAnswerDoesNotInflateRoundTripEstimate(t *testing.T) {
 	}
 }
 
-// Pacing applies only between questions in flight. When all are answered, the next one must be sent
-// at once.
-func TestNextQuestionIsNotDelayedWhenNoneIsOpen(t *testing.T) {
+// The rate limit on quorum requests applies only while one is in flight. When all are answered, the
+// next one must be sent at once.
+func TestQuorumReadRequestIsNotDelayedWhenNoneIsInFlight(t *testing.T) {
 	p := newFollower(t)
 	answer := func(question uint64) {
 		p.receiveEarlyRow(2, question, wire.EarlyCommitSection{Disk: wire.DiskLog{Term: 5, First: 2, Index: 10}, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: question}}})

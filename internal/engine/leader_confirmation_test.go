@@ -38,7 +38,7 @@ func newConfirmNet(t *testing.T, size int, delay time.Duration) *confirmNet {
 		for _, other := range voters {
 			if other != id {
 				p.meet(other)
-				p.Met(p.now(), other, 1, Features{Rows: true, Confirms: true})
+				p.Handshake(p.now(), other, 1, Features{Rows: true, Confirms: true})
 			}
 		}
 		p.Configured(p.now(), election.Members{Voters: voters})
@@ -101,14 +101,16 @@ func (n *confirmNet) await(id fabric.MemberID, fresh bool) time.Duration {
 	return n.now() - since
 }
 
-func TestOnlyTheFirstConfirmationTakesARoundTrip(t *testing.T) {
+func TestOnlyFirstLeadershipConfirmationTakesARoundTrip(t *testing.T) {
 	for _, roundTrip := range []time.Duration{2 * ms, 100 * ms, 400 * ms, 800 * ms} {
 		n := newConfirmNet(t, 5, roundTrip/2)
-		n.cut[4], n.cut[5] = true, true // Dead peers must not matter.
+		// Two of the five voters are unreachable, which must not delay the confirmation.
+		n.cut[4], n.cut[5] = true, true
 		if took := n.await(1, false); took < roundTrip || took > roundTrip+3*ms {
 			t.Errorf("round trip %v: the first confirmation took %v, want one round trip", roundTrip, took)
 		}
-		for end := n.now() + roundTrip + 10*requestEvery; n.now() < end; { // The promises adapt to the round trip.
+		// Give the duration of the voters' promises time to adapt to the round-trip time.
+		for end := n.now() + roundTrip + 10*requestEvery; n.now() < end; {
 			n.step()
 		}
 		for end := n.now() + 3*time.Second; n.now() < end; n.step() {
@@ -122,7 +124,7 @@ func TestOnlyTheFirstConfirmationTakesARoundTrip(t *testing.T) {
 	}
 }
 
-func TestSuccessorWaitsUntilTheConfirmationHasEnded(t *testing.T) {
+func TestNewLeaderWaitsUntilOldLeadersConfirmationExpires(t *testing.T) {
 	n := newConfirmNet(t, 3, ms)
 	n.await(1, false)
 	n.cut[1] = true
@@ -153,10 +155,10 @@ func TestSuccessorWaitsUntilTheConfirmationHasEnded(t *testing.T) {
 	}
 }
 
-func TestLeaderThatResumesIsNotConfirmedByOldPromises(t *testing.T) {
+func TestStalledLeaderIsNotConfirmedByExpiredAnswers(t *testing.T) {
 	n := newConfirmNet(t, 3, 10*ms)
 	n.confirmed(1)
-	for range 15 { // Run until the promises are in flight.
+	for range 15 { // Run until the voters' answers are in flight to the leader.
 		n.step()
 	}
 	for _, p := range n.members {
@@ -170,10 +172,10 @@ func TestLeaderThatResumesIsNotConfirmedByOldPromises(t *testing.T) {
 	}
 }
 
-func TestPausedVoterDoesNotLengthenPromises(t *testing.T) {
+func TestPausedVoterDoesNotLengthenLeadershipConfirmations(t *testing.T) {
 	n := newConfirmNet(t, 3, ms)
 	n.await(1, false)
-	n.delay = time.Second // Rows wait for a second, and then all arrive at once.
+	n.delay = time.Second // Simulate a pause: all traffic is held for a second and then arrives at once.
 	for range 1000 {
 		n.step()
 	}
@@ -189,11 +191,11 @@ func TestPausedVoterDoesNotLengthenPromises(t *testing.T) {
 	}
 }
 
-func TestConfirmResultDependsOnConfiguration(t *testing.T) {
+func TestLeadershipConfirmationDependsOnVoterConfiguration(t *testing.T) {
 	three := []fabric.MemberID{1, 2, 3}
 	for name, tc := range map[string]struct {
 		members election.Members
-		stock   fabric.MemberID // a peer that makes no promises
+		stock   fabric.MemberID // a peer that runs stock etcd and so never confirms a leader
 		want    ConfirmResult
 	}{
 		"a single voter":                                {members: election.Members{Voters: three[:1]}, stock: 2, want: Confirmed},
@@ -208,7 +210,7 @@ func TestConfirmResultDependsOnConfiguration(t *testing.T) {
 		n.cut[4], n.cut[5] = true, true
 		n.await(1, false)
 		p := n.members[1]
-		p.Met(p.now(), tc.stock, 1, Features{})
+		p.Handshake(p.now(), tc.stock, 1, Features{})
 		p.Configured(p.now(), tc.members)
 		if got := p.Confirm(p.now(), p.at, false); got != tc.want {
 			t.Errorf("%s: Confirm() = %d, want %d", name, got, tc.want)
@@ -216,7 +218,7 @@ func TestConfirmResultDependsOnConfiguration(t *testing.T) {
 	}
 }
 
-func TestLeaderOfTwoVotersNeedsNoPromise(t *testing.T) {
+func TestLeaderOfTwoVotersIsConfirmedWithoutAskingFollower(t *testing.T) {
 	n := newConfirmNet(t, 2, ms)
 	n.cut[2] = true
 	p := n.members[1]
@@ -235,7 +237,7 @@ func TestLeaderOfTwoVotersNeedsNoPromise(t *testing.T) {
 	}
 }
 
-func TestIdleLeaderStopsAskingForPromises(t *testing.T) {
+func TestIdleLeaderStopsRequestingLeadershipConfirmations(t *testing.T) {
 	n := newConfirmNet(t, 3, ms)
 	n.await(1, false)
 	for end := n.now() + requestFor + time.Second; n.now() < end; {

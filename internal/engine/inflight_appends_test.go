@@ -112,7 +112,8 @@ func newSlowGroup(t *testing.T, link *slowLink, entries, size int) *slowGroup {
 	return g
 }
 
-// lead processes the leader's Readys. Messages to member 3 are dropped unless there is true.
+// lead processes the leader's Readys. Messages to member 3 are delivered only if the parameter
+// there is set.
 func (g *slowGroup) lead(there bool) {
 	for g.leader.HasReady() {
 		rd := g.leader.Ready()
@@ -125,7 +126,7 @@ func (g *slowGroup) lead(there bool) {
 				g.answer(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: m.To, To: m.From, Term: m.Term, Context: m.Context})
 			case m.GetTo() == 3 && there && m.GetType() == raftpb.MsgApp:
 				g.link.send(m)
-			case m.GetTo() == 3 && there: // Control frames bypass the queue.
+			case m.GetTo() == 3 && there: // Messages other than appends bypass the slow queue.
 				_ = g.third.Step(proto.CloneOf(m))
 			}
 		}
@@ -268,7 +269,9 @@ func TestEntriesInFlightAreNotResent(t *testing.T) {
 		})
 	}
 	a := new(appends)
-	a.settled() // This frame was sent before the peer was removed and added again.
+	// This completes a frame that was never counted, as happens if it was sent before the peer was
+	// removed and added again.
+	a.settled()
 	for range 2 {
 		if m := a.next(appendOf(3, 10, 20)); m == nil {
 			t.Error("entries were withheld although none are in flight")

@@ -69,13 +69,14 @@ func (a *appends) sent() {
 // only causes duplicates, whereas one that is too high would withhold entries forever.
 func (a *appends) settled() { a.open = max(a.open-1, 0) }
 
-// lost forgets the range in flight, so that raft may resend from any index.
+// lost forgets which entries are in flight to the follower, so that raft may resend from any index.
 func (a *appends) lost() {
 	a.term = 0
 }
 
-// refused records that a full queue rejected the entries after index. It reports whether a frame in
-// flight will reveal the gap, in which case raft need not be notified.
+// refused records that a full send queue rejected the entries after index. It reports whether an
+// earlier append is still in flight. In that case raft need not be notified, because the follower
+// will later reject an append and so reveal the missing entries.
 func (a *appends) refused(index uint64, large bool) (known bool) {
 	if large {
 		a.settled()

@@ -17,36 +17,36 @@ import (
 // A question is a sequence number in the row. Peers answer by echoing the number in their own rows,
 // next to their last index.
 type questions struct {
-	last     uint64 // newest question, which new reads may join until a row has carried it
+	last     uint64 // number of the newest quorum request; new reads may share it until it has been sent
 	carried  bool
-	at       time.Duration // when the newest question was asked
-	nextAt   time.Duration // when the next question is due, or 0 if no read waits for it
-	answered uint64        // newest question that a majority has answered
+	at       time.Duration // when the newest quorum request was made
+	nextAt   time.Duration // when the next quorum request is due, or 0 if no read waits for it
+	answered uint64        // number of the newest quorum request that a majority has answered
 
 	roundTrip time.Duration // smoothed time until an answer, at most maxQuorumWait
-	timed     uint64        // question whose round trip is being measured, or 0
+	timed     uint64        // number of the quorum request whose round trip is being measured, or 0
 	timedAt   time.Duration
 }
 
-// heardAnswer is the newest question that a member has answered, and the member's last index at
-// that time.
+// heardAnswer is the newest quorum read request that a member has answered, and the member's last
+// log index at that time.
 type heardAnswer struct{ question, index uint64 }
 
 const (
-	// questionsAtOnce is the maximum number of questions per round trip.
+	// questionsAtOnce is the maximum number of quorum read requests that are sent per round trip.
 	questionsAtOnce = 8
 	// A majority may answer with an index that is never committed, because a new leader may
 	// truncate the log. A read therefore also asks raft after two round trips, limited to the range
 	// from minQuorumWait to maxQuorumWait.
 	minQuorumWait = 2 * time.Millisecond
 	maxQuorumWait = 250 * time.Millisecond
-	// floorPollInterval is the interval at which a read checks whether the floor that it waits for
-	// still applies.
+	// floorPollInterval is the interval at which a read that waits for entries that followers may
+	// have committed early checks whether a new leader has made that wait obsolete.
 	floorPollInterval = 10 * time.Millisecond
 )
 
-// ReadIndex is a majority's answer to a question. Reads that wait for Question or an earlier
-// question can be served once Index is applied.
+// ReadIndex is a majority's answer to the quorum read request with the number Question. Reads that
+// wait for that request or an earlier one can be served once Index is applied.
 type ReadIndex struct{ Question, Index uint64 }
 
 // Read is the state of one linearizable read at this member. The caller calls Engine.ReadStep until
@@ -116,8 +116,8 @@ func (e *Engine) ReadStep(now ordered.Instant, r *Read, applied uint64) (s ReadS
 		}
 		return ReadStep{Done: true}
 	}
-	// A later leader may have truncated the log below the floor, and its read index covers all
-	// commits. Ask again.
+	// The read waits for entries that followers may have committed early, but a later leader may
+	// have truncated them. Ask raft again, because the new leader's read index covers all commits.
 	if r.answered && needs > r.index && y.sentTerm > r.floor.term {
 		r.asked, r.answered = false, false
 	}
@@ -140,9 +140,10 @@ func (e *Engine) ReadStep(now ordered.Instant, r *Read, applied uint64) (s ReadS
 	return s
 }
 
-// ask returns the question that a new read must wait for, and starts one if necessary. It returns 0
-// if no majority could answer or the leader is silent. A majority could answer without a leader,
-// but clients and health checks use reads to test whether the cluster works.
+// ask returns the number of the quorum request that a new read must wait for, and starts a request
+// if necessary. It returns 0 if no majority could answer or the leader is silent. A majority could
+// answer without a leader, but clients and health checks use reads to test whether the cluster
+// works.
 func (e *Engine) ask() uint64 {
 	y, q := e.early, &e.early.questions
 	if !y.hearsLeader(e.now.Mono) {
@@ -182,8 +183,8 @@ func (e *Engine) askNext() {
 	e.promptVoters()
 }
 
-// answerReads emits a ReadIndex if a majority has answered a question. An answer counts only if
-// this member has applied all configuration changes that the answering member has stored.
+// answerReads emits a ReadIndex if a majority has answered a quorum read request. An answer counts
+// only if this member has applied all configuration changes that the answering member has stored.
 func (e *Engine) answerReads() {
 	y, q := e.early, &e.early.questions
 	if q.last == q.answered || len(y.voters) == 0 {
@@ -224,7 +225,8 @@ func (e *Engine) answerReads() {
 		}
 		q.roundTrip += (took - q.roundTrip) / 8
 	}
-	if q.nextAt != 0 && question == q.last { // No question is in flight, so the next one need not be paced.
+	// No quorum request is in flight, so send the next one without waiting for the rate limit.
+	if q.nextAt != 0 && question == q.last {
 		e.askNext()
 	}
 }

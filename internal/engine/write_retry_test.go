@@ -11,7 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// In these tests the ID of an entry is its only byte, and it is also the tag of its attempts.
+// entryWithID returns an entry whose only data byte is its ID. The tests also pass that ID as the
+// tag to Propose.
 func entryWithID(id byte, term uint64) *raftpb.Entry {
 	return &raftpb.Entry{Term: &term, Data: []byte{id}}
 }
@@ -24,7 +25,7 @@ func newAttemptEngine(t *testing.T, self fabric.MemberID) *testEngine {
 		c.ProposalID = func(e *raftpb.Entry) uint64 { return uint64(e.Data[0]) }
 	}, peers...)
 	for _, id := range peers {
-		p.Met(p.now(), id, 1, Features{Proposals: true, Attempts: true})
+		p.Handshake(p.now(), id, 1, Features{Proposals: true, Attempts: true})
 	}
 	p.follows(1, 5)
 	return p
@@ -64,7 +65,7 @@ func (p *testEngine) expectLost(when string, want ...LostAttempt) {
 	}
 }
 
-func TestAttemptIsLostOnlyWhenALaterTermCommitsWithoutIt(t *testing.T) {
+func TestProposalIsReportedLostOnlyWhenALaterTermCommitsWithoutIt(t *testing.T) {
 	p := newAttemptEngine(t, 2)
 	if m := p.attempt(1); m.GetTo() != 1 || m.GetTerm() != 5 {
 		t.Fatalf("the attempt is %v, want one for member 1 in term 5", m)
@@ -79,7 +80,7 @@ func TestAttemptIsLostOnlyWhenALaterTermCommitsWithoutIt(t *testing.T) {
 	p.expectLost("after the new leader commits its first entry", LostAttempt{byte(3), RetryTermEnded})
 }
 
-func TestAttemptThatMayBeInASnapshotIsNeverReported(t *testing.T) {
+func TestProposalThatMayBeInASnapshotIsNeverReportedLost(t *testing.T) {
 	p := newAttemptEngine(t, 2)
 	p.attempt(1)
 	p.follows(3, 6)
@@ -89,7 +90,7 @@ func TestAttemptThatMayBeInASnapshotIsNeverReported(t *testing.T) {
 	p.expectLost("after a snapshot of term 5", LostAttempt{byte(2), RetryTermEnded})
 }
 
-func TestAttemptWaitsWhileRaftHasNoLeader(t *testing.T) {
+func TestProposalIsHeldWhileRaftHasNoLeader(t *testing.T) {
 	p := newAttemptEngine(t, 2)
 	p.follows(raft.None, 5)
 	if m := p.attempt(1); m != nil {
@@ -105,7 +106,7 @@ func TestAttemptWaitsWhileRaftHasNoLeader(t *testing.T) {
 	p.expectLost("after the same leader has returned", LostAttempt{byte(1), RetryNotSent})
 }
 
-func TestExpiredAttemptIsForgotten(t *testing.T) {
+func TestExpiredProposalIsNotReportedLost(t *testing.T) {
 	p := newAttemptEngine(t, 2)
 	p.attempt(1)
 	p.at += 8 * time.Second
@@ -114,15 +115,15 @@ func TestExpiredAttemptIsForgotten(t *testing.T) {
 	p.expectLost("after the deadline")
 }
 
-func TestProposalIsNotBoundForAStockLeader(t *testing.T) {
+func TestProposalIsNotRetryableIfLeaderRunsStockEtcd(t *testing.T) {
 	p := newAttemptEngine(t, 2)
-	p.Met(p.now(), 1, 2, Features{})
+	p.Handshake(p.now(), 1, 2, Features{})
 	if _, frames, bound := p.Propose(p.now(), entryWithID(1, 0), time.Hour, nil, nil); bound || len(frames) > 0 {
 		t.Errorf("Propose() returned bound = %v and frames %v, want false and none", bound, frames)
 	}
 }
 
-func TestAttemptForARemovedLeaderWaitsForItsSuccessor(t *testing.T) {
+func TestProposalForRemovedLeaderIsReportedLostInNextTerm(t *testing.T) {
 	p := newAttemptEngine(t, 2)
 	p.RemovePeer(p.now(), 1)
 	p.attempt(1)
@@ -130,7 +131,7 @@ func TestAttemptForARemovedLeaderWaitsForItsSuccessor(t *testing.T) {
 	p.expectLost("after the next term has begun", LostAttempt{byte(1), RetryTermEnded})
 }
 
-func TestRaftGetsOnlyAttemptsOfATermThatItHasLed(t *testing.T) {
+func TestRetryableProposalIsAcceptedOnlyByLeaderOfItsTerm(t *testing.T) {
 	leader, follower := newAttemptEngine(t, 1), newAttemptEngine(t, 3)
 	for term, want := range map[uint64]bool{4: false, 5: true, 6: false} {
 		if got := leader.Receive(leader.now(), 2, attemptMessage(2, 1, term, 1, entryWithID(1, 0))); got != want {
@@ -150,7 +151,7 @@ func TestRaftGetsOnlyAttemptsOfATermThatItHasLed(t *testing.T) {
 	}
 }
 
-func TestLeaderReportsADropOnlyWhenItIsCertain(t *testing.T) {
+func TestLeaderReportsDroppedProposalOnlyWhenCertain(t *testing.T) {
 	for name, c := range map[string]struct {
 		then     func(leader *testEngine, m *raftpb.Message)
 		reported bool
@@ -191,7 +192,7 @@ func TestLeaderReportsADropOnlyWhenItIsCertain(t *testing.T) {
 	}
 }
 
-func TestRepeatedReportDoesNotEndALaterAttempt(t *testing.T) {
+func TestDuplicateDropReportDoesNotAffectRetriedProposal(t *testing.T) {
 	p := newAttemptEngine(t, 2)
 	first := p.attempt(1)
 	p.Returned(p.now(), 1, first, time.Hour)

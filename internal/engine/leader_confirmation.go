@@ -16,39 +16,42 @@ import (
 // confirmer lets a majority confirm that this member is the leader, without involving the disk or
 // the raft loop.
 //
-// The leader puts a request into its row, and each voter in the same term answers with a promise.
-// While a promise lasts, the voter writes no fenced entry of a later term (see Engine.Fence) and
-// makes no promise to a later leader. This gives invariant L1: while a leader is confirmed, no
-// fenced entry of a later term is committed and no later leader is confirmed. See
+// The leader publishes a request in its row, and each voter in the same term answers with a
+// time-limited promise. While a promise lasts, the voter makes no promise to a later leader and
+// writes no fenced entry of a later term. Fenced entries are those that the application passes to
+// Engine.Fence, such as lease revocations. So while a leader is confirmed, no fenced entry of a
+// later term is committed and no later leader is confirmed (invariant L1). See
 // docs/decisions/0014-leases.md for the argument.
 type confirmer struct {
-	// term is the latest term in which raft has sent a message or is about to write a fenced
-	// entry. Received messages do not count, because raft may ignore them. leads is the latest
-	// term in which raft has led.
+	// term is the latest term in which raft has sent a message or for which Engine.Fence was
+	// called. Received messages do not count, because raft may ignore them. leads is the latest
+	// term in which this member was the leader.
 	term, leads uint64
 	// voters holds both halves of the raft configuration. The second is empty unless the
 	// configuration is joint.
 	voters [2][]fabric.MemberID
-	stock  bool // some voter publishes no rows, for example because it runs stock etcd
+	stock  bool // some voter cannot confirm a leader, for example because it runs stock etcd
 	// voters reflects the log up to index applied. changed is the index of the last configuration
 	// change that this process has stored.
 	applied, changed uint64
 
-	request     wire.Confirmation // the latest request of this member
+	request     wire.Confirmation // this member's latest request to be confirmed as the leader
 	wantedUntil time.Duration     // when the leader stops repeating its request
 	answered    time.Duration     // the time of the latest request that a majority has answered
 	roundTrip   time.Duration     // how long the majority took to answer that request
-	allowance   time.Duration     // round-trip time that the latest request allows for
+	allowance   time.Duration     // round-trip time by which the promises of the latest request are extended
 
-	promise       wire.Confirmation // the latest promise of this member, possibly to itself
+	promise       wire.Confirmation // this member's latest promise to support a leader, which may be itself
 	promisedUntil time.Duration     // when the promises for promise.Term end
 }
 
 const (
-	// minPromise is the duration of a promise on a network without delay. On such a network it is
-	// also the longest time for which fenced entries wait after the leader's last request.
+	// minPromise is how long a voter promises to support the current leader on a network without
+	// delay. On such a network it is also the longest time for which Engine.Fence delays a new
+	// leader's entries after the old leader's last request.
 	minPromise = 100 * time.Millisecond
-	// requestEvery is the interval between requests. One promise may be lost without a gap.
+	// requestEvery is the interval at which the leader asks the voters to confirm its leadership.
+	// It is short enough that the leader stays confirmed if one answer is lost.
 	requestEvery = 40 * time.Millisecond
 	// requestFor is how long the leader repeats its request after it last needed a confirmation.
 	// It covers the renewals of a lease of up to 30 s.
@@ -56,9 +59,10 @@ const (
 	// maxDriftShare bounds clock drift: the clock rates of two members may differ by
 	// 1/maxDriftShare.
 	maxDriftShare = 16
-	// allowanceStep bounds how fast promises grow: from one request to the next, the round trip
-	// that they allow for at most doubles, plus this step. A voter that resumes after a pause
-	// answers old requests, and that must not result in a long promise.
+	// allowanceStep limits how fast the duration of a voter's promise to the leader grows. That
+	// duration includes the round-trip time, which may at most double, plus this step, from one
+	// request to the next. A voter that resumes after a pause answers old requests, and that must
+	// not result in a long promise.
 	allowanceStep = 5 * time.Millisecond
 )
 
@@ -75,10 +79,11 @@ const (
 	ConfirmUnavailable
 )
 
-// Confirm reports whether this member was confirmed as leader at some moment at or after since.
+// Confirm returns whether a majority has confirmed this member as the leader at some moment at or
+// after since, or that confirmation is unavailable.
 //
 // If fresh is set, only a request that was made at or after since counts. That takes a round trip,
-// and proves that no entry of a later term, fenced or not, was committed before since.
+// and proves that no entry at all of a later term was committed before since.
 func (e *Engine) Confirm(now ordered.Instant, since time.Duration, fresh bool) ConfirmResult {
 	e.begin(now)
 	if !e.CanConfirm() {
@@ -107,10 +112,10 @@ func (e *Engine) Confirm(now ordered.Instant, since time.Duration, fresh bool) C
 	return ConfirmPending
 }
 
-// CanConfirm reports whether this member can expect confirmations. It returns false if a voter is
-// known not to take part, or if some voter is reachable only through rafthttp and no fabric reaches
-// a majority. It returns true for a member that is merely partitioned, which must wait because it
-// may have been replaced.
+// CanConfirm reports whether the voters are able to confirm this member's leadership. It returns
+// false if a voter is known not to take part, or if some voter is reachable only through rafthttp
+// and the other transports do not reach a majority. It returns true for a member that is merely
+// partitioned, which must wait because it may have been replaced.
 func (e *Engine) CanConfirm() bool {
 	c := e.confirm
 	if c == nil || len(c.voters[0]) == 0 {
@@ -120,7 +125,7 @@ func (e *Engine) CanConfirm() bool {
 	for _, p := range e.peers {
 		switch {
 		case !c.votes(p.id):
-		case p.met && !p.features.Confirms:
+		case p.featuresKnown && !p.features.Confirms:
 			return false
 		case p.route != None:
 			reached++
@@ -129,8 +134,9 @@ func (e *Engine) CanConfirm() bool {
 	return !c.stock || reached > len(c.voters[0])/2
 }
 
-// Fence must be called before a fenced entry of the given term is written to the log or sent. It
-// returns the time until which the caller must delay both, which may be in the past.
+// Fence must be called before writing or sending an entry of the given term that must not be
+// committed while an earlier leader is still confirmed, such as a lease revocation. It returns the
+// time until which the caller must delay both, which may be in the past.
 func (e *Engine) Fence(now ordered.Instant, term uint64) time.Duration {
 	e.begin(now)
 	c := e.confirm
@@ -145,7 +151,8 @@ func (e *Engine) Fence(now ordered.Instant, term uint64) time.Duration {
 }
 
 // isIndispensable reports whether this member is the leader of a cluster of one or two voters. No
-// successor can then be elected without its vote, so it needs no promises.
+// successor can then be elected without its vote, so the other voter need not confirm its
+// leadership.
 func (c *confirmer) isIndispensable(self fabric.MemberID) bool {
 	if c.changed > c.applied || len(c.voters[1]) > 0 || !c.votes(self) {
 		return false
@@ -167,8 +174,9 @@ func (c *confirmer) votes(id fabric.MemberID) bool {
 	return slices.Contains(c.voters[0], id) || slices.Contains(c.voters[1], id)
 }
 
-// byMajority returns the greatest value that the promises of a majority reach, in each half of the
-// configuration. The result is negative if no majority has promised in this leader's term.
+// byMajority applies value to each voter's latest promise to this leader, and returns the greatest
+// result that a majority reaches, in both halves of a joint configuration. The result is negative
+// if no majority has promised in this leader's term.
 func (e *Engine) byMajority(value func(promise *wire.Confirmation) time.Duration) time.Duration {
 	c, least := e.confirm, time.Duration(math.MaxInt64)
 	for _, half := range c.voters {
@@ -209,7 +217,7 @@ func (c *confirmer) sent(msgs []*raftpb.Message) {
 	}
 }
 
-// requestDue returns when the leader has to make its next request.
+// requestDue returns when the leader must next ask the voters to confirm its leadership.
 func (e *Engine) requestDue() time.Duration {
 	c := e.confirm
 	switch {
@@ -221,7 +229,7 @@ func (e *Engine) requestDue() time.Duration {
 	return c.request.Time + min(requestEvery, c.request.Duration*requestEvery/minPromise)
 }
 
-// requestPromises makes a new request and sends it to the voters.
+// requestPromises asks the voters to confirm this member's leadership for a limited time.
 func (e *Engine) requestPromises() {
 	c := e.confirm
 	c.allowance = min(c.roundTrip, 2*c.allowance+allowanceStep)
@@ -234,7 +242,9 @@ func (e *Engine) requestPromises() {
 	}
 }
 
-// makePromise answers a request with a promise if that is safe, and reports whether it did.
+// makePromise promises to support the leader that made the request for a limited time, and reports
+// whether it did. It refuses if the request is for another term, or if a promise to an earlier
+// leader has not expired.
 func (e *Engine) makePromise(request wire.Confirmation) bool {
 	c := e.confirm
 	if request.Term != c.term || request.Term != c.promise.Term && e.now.Mono < c.promisedUntil {
@@ -245,7 +255,8 @@ func (e *Engine) makePromise(request wire.Confirmation) bool {
 	return true
 }
 
-// rowConfirmation processes the request or the promise in a peer's row.
+// rowConfirmation processes the leader confirmation section of a peer's row, which holds either a
+// leader's request or a voter's answer.
 func (e *Engine) rowConfirmation(p *peer, row *fabric.Row) error {
 	var s wire.Confirmation
 	if ok, err := s.Parse(row.Sections); !ok {
@@ -274,7 +285,8 @@ func (e *Engine) measureConfirmation() {
 	}
 }
 
-// confirmation returns the request or promise to publish in this member's row, or nil.
+// confirmation returns the leader confirmation section to publish in this member's row: its request
+// as the leader, its answer as a voter, or nil.
 func (e *Engine) confirmation() *wire.Confirmation {
 	switch c := e.confirm; {
 	case c == nil:

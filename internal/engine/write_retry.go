@@ -26,13 +26,15 @@ const (
 	// such as a transfer of leadership, usually lasts for a while.
 	RetryPause = 20 * time.Millisecond
 
-	// maxAttempts bounds the open attempts of a proposer, and those that a leader watches. Beyond
-	// that limit, a proposer leaves proposals unbound, and a leader does not report drops.
+	// maxAttempts limits the unresolved proposal attempts that a proposer tracks, and those that a
+	// leader checks for being dropped by raft. Beyond that limit, a proposer submits proposals in
+	// the ordinary way, without retries, and a leader does not report drops.
 	maxAttempts = 1 << 16
 	// sweepEvery is the interval at which expired attempts are discarded.
 	sweepEvery = time.Second
-	// readysToAppear is the number of Readys after which an entry that raft has appended must have
-	// been stored. The first may have been computed before raft took the proposal.
+	// readysToAppear is the number of raft Ready batches within which a proposal must show up in
+	// the log if raft has appended it. Two are needed because the first may have been computed
+	// before raft received the proposal.
 	readysToAppear = 2
 )
 
@@ -43,30 +45,33 @@ const (
 	// RetryNotSent means that the proposal was not sent, because raft had no leader. It is
 	// reported when raft has one, or when the attempt has expired.
 	RetryNotSent RetryReason = iota
-	// RetryTermEnded means that an entry of a later term is committed, and the attempt is not.
+	// RetryTermEnded means that the proposal was restricted to one term, and an entry of a later
+	// term was committed without the proposal having been committed.
 	RetryTermEnded
 	// RetryDropped means that the leader's raft has dropped the attempt. The caller should wait for
 	// RetryPause before it proposes again.
 	RetryDropped
 )
 
-// A LostAttempt is an attempt that is not committed and never will be.
+// A LostAttempt is one try to commit a proposal that has certainly failed: it is not committed and
+// never will be.
 type LostAttempt struct {
 	// Tag is the value that was passed to Propose.
 	Tag    any
 	Reason RetryReason
 }
 
-// An attempt is the proposer's record of an unresolved attempt. Its term is 0 while it waits for a
-// leader.
+// An attempt is the proposer's record of one try to commit a proposal, whose outcome is not known
+// yet. term is the only term in which the proposal may be appended, or 0 while there is no leader
+// to send it to.
 type attempt struct {
 	term, serial uint64
 	until        time.Duration
 	tag          any
 }
 
-// A watchedAttempt is an attempt that the leader has passed to raft and has not yet seen in its
-// log.
+// A watchedAttempt is a proposal that the leader has passed to raft and has not yet seen in its
+// log. The leader tracks it in order to notify the proposer if raft drops it.
 type watchedAttempt struct {
 	from   fabric.MemberID
 	serial uint64
@@ -74,7 +79,8 @@ type watchedAttempt struct {
 	due    uint64        // number of the Ready by which the entry must appear, or 0 until raft has taken it
 }
 
-// attempts holds a member's attempt state for both roles, proposer and leader.
+// attempts holds the state for retrying lost proposals: the proposals that this member has made,
+// and those that it has received as the leader.
 type attempts struct {
 	// leader and term are raft's leader and term as of the last Ready. leader is 0 if there is
 	// none.
@@ -89,7 +95,7 @@ type attempts struct {
 	// led is the latest term in which this process has led. It may be ahead of term, because a
 	// leader sends its messages before it has stored their Ready.
 	led      uint64
-	watched  map[uint64]*watchedAttempt          // keyed by entry ID, all bound to the term led
+	watched  map[uint64]*watchedAttempt          // keyed by entry ID; all were proposed for the term in the field led
 	stepping map[*raftpb.Message]*watchedAttempt // attempts for which Stepped has not been called yet
 	readys   uint64
 }
@@ -98,7 +104,8 @@ func newAttempts() *attempts {
 	return &attempts{open: map[uint64]attempt{}, watched: map[uint64]*watchedAttempt{}, stepping: map[*raftpb.Message]*watchedAttempt{}}
 }
 
-// IsAttempt reports whether m is a proposal that is bound to a term.
+// IsAttempt reports whether m is a retryable proposal, which may be appended only in the term that
+// it carries.
 func IsAttempt(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgProp && m.GetTerm() != 0 }
 
 // sent updates a.led if the outgoing raft message m shows that this member is the leader.
@@ -115,9 +122,10 @@ func (a *attempts) leads(term uint64) {
 	}
 }
 
-// Propose begins an attempt to commit entry, which must not be modified afterwards. If the attempt
-// turns out to be lost before the deadline until, Output.Lost reports it with tag. While raft has
-// no leader nothing is sent, and the attempt is reported as soon as a leader is known.
+// Propose begins an attempt to commit entry, which must not be modified afterwards. An attempt is a
+// proposal that may be appended only in the current term, so that its loss can be detected. If the
+// attempt turns out to be lost before the deadline until, Output.Lost reports it with tag. While
+// raft has no leader nothing is sent, and the attempt is reported as soon as a leader is known.
 //
 // If this member is the leader, Propose returns the message to pass to raft, after which the caller
 // must call Stepped. Otherwise Propose appends the frame for the leader, if any, to dst, and the
@@ -156,8 +164,9 @@ func (e *Engine) Propose(now ordered.Instant, entry *raftpb.Entry, until time.Du
 	return nil, dst, true
 }
 
-// takesAttempts reports whether attempts can be bound to the term of a leader. That includes a
-// leader that was removed from the cluster: nothing is sent to it, and its term is about to end.
+// takesAttempts reports whether proposals for leader can be restricted to its term, and so be
+// retried safely. That is also true for a leader that was removed from the cluster, because nothing
+// is sent to it and its term is about to end.
 func (e *Engine) takesAttempts(leader fabric.MemberID) bool {
 	if p := e.peer(leader); p != nil {
 		return p.features.Attempts
@@ -172,9 +181,9 @@ func attemptMessage(from, to fabric.MemberID, term, serial uint64, entry *raftpb
 	}
 }
 
-// receiveAttempt reports whether a peer's attempt may be passed to raft. The attempt's term must be
-// one in which this member has led, because raft would adopt a higher term, and would panic if it
-// had to forward a proposal that carries its own term.
+// receiveAttempt reports whether a peer's proposal that is restricted to one term may be passed to
+// raft. This member must have been the leader in that term, because raft would adopt a higher term,
+// and would panic if it had to forward a proposal that carries its own term.
 func (e *Engine) receiveAttempt(from fabric.MemberID, m *raftpb.Message) bool {
 	a := e.attempts
 	if a == nil || a.led != m.GetTerm() || len(m.Entries) != 1 || e.isQuarantined(from) && !e.allowedInQuarantine(m) {
@@ -231,12 +240,15 @@ func (e *Engine) Ready(now ordered.Instant, rd *raft.Ready) {
 	}
 }
 
-// findDropped reports the attempts that this leader's raft has taken and has not appended (rule P2
-// of decision 0015).
+// findDropped finds the proposals that this leader has passed to raft but that raft did not append,
+// and notifies their proposers that they can retry (rule P2 in
+// docs/decisions/0015-proposal-retry.md).
 func (e *Engine) findDropped(rd *raft.Ready) {
 	a := e.attempts
 	a.readys++
-	if a.term > a.led { // An entry may have been appended, sent and truncated.
+	// This member is no longer the leader. An entry that is missing from its log may have been
+	// appended, sent and then truncated, so it must not be reported as dropped.
+	if a.term > a.led {
 		clear(a.watched)
 	}
 	if len(a.watched) == 0 {
@@ -263,7 +275,7 @@ func (e *Engine) findDropped(rd *raft.Ready) {
 	}
 }
 
-// attemptDropped handles the leader's report that raft did not append an attempt of this member.
+// attemptDropped handles the leader's report that raft did not append a proposal of this member.
 func (e *Engine) attemptDropped(m *raftpb.Message) {
 	a := e.attempts
 	if a == nil {
@@ -276,13 +288,16 @@ func (e *Engine) attemptDropped(m *raftpb.Message) {
 	}
 }
 
-// findLost closes the attempts that are committed, and reports the others as lost if an entry of a
-// later term is committed (rule P1 of decision 0015). It also reports those that were never sent,
-// when there is a leader or, if sweep is set, when they have expired.
+// findLost stops tracking the proposal attempts that are committed, and reports the others as lost
+// if an entry of a later term is committed (rule P1 in docs/decisions/0015-proposal-retry.md). It
+// also reports the attempts that were never sent for lack of a leader, once there is a leader or,
+// if sweep is set, once they have expired.
 func (e *Engine) findLost(rd *raft.Ready, sweep bool) {
 	a := e.attempts
 	before := a.committedTerm
-	if s := rd.Snapshot.GetMetadata(); s.GetIndex() != 0 { // These attempts may be inside the snapshot.
+	// Proposals up to the snapshot's term may be committed inside the snapshot, so they must never
+	// be reported as lost.
+	if s := rd.Snapshot.GetMetadata(); s.GetIndex() != 0 {
 		a.committedTerm = max(a.committedTerm, s.GetTerm())
 		maps.DeleteFunc(a.open, func(_ uint64, at attempt) bool { return at.term != 0 && at.term <= s.GetTerm() })
 	}

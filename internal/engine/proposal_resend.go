@@ -67,10 +67,13 @@ func (q *proposals) init() { q.sent, q.next = map[uint64]*proposal{}, math.MaxIn
 
 func (q *proposals) due() time.Duration { return q.next }
 
-// keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy.
-// The ticket is 0 if m cannot be tracked, in which case it is sent once and without a number.
+// keep tracks m so that it is resent if lost, and returns the frame ID (ticket) and header of its
+// first copy. The ticket is 0 if m cannot be tracked, in which case it is sent once and without a
+// deduplication number.
 func (q *proposals) keep(e *Engine, p *peer, m *raftpb.Message) (ticket uint64, first wire.ProposalHeader) {
-	if p.incarnation == 0 || !p.features.Proposals { // A later copy must carry the receiver's incarnation.
+	// A resent copy could not be deduplicated, because the peer's incarnation is unknown or the
+	// peer lacks the feature.
+	if p.incarnation == 0 || !p.features.Proposals {
 		return 0, first
 	}
 	it := &proposal{p: p, m: m, incarnation: p.incarnation, until: e.now.Mono + resendFor, size: wire.EntriesSize(m)}
@@ -100,7 +103,8 @@ func (q *proposals) admits(it *proposal) bool {
 
 func (q *proposals) isFull() bool { return len(q.sent)+len(q.retry) >= maxProposals }
 
-// track registers a new copy of a proposal and returns its ticket.
+// track registers a new copy of a proposal as in flight and returns the ID under which its outcome
+// will be reported.
 func (q *proposals) track(it *proposal) (ticket uint64) {
 	q.last++
 	ticket = q.last | proposalTicket
@@ -144,8 +148,8 @@ func (e *Engine) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeade
 }
 
 // Returned handles a proposal that a peer has sent back without passing it to raft. The proposal is
-// resent under a new number after a delay, which keeps it from bouncing at network speed. A
-// returned attempt is reported in Output.Lost instead.
+// resent under a new number after a delay, which keeps it from bouncing at network speed. If
+// IsAttempt is true for m, it is reported in Output.Lost instead, and the caller retries it.
 func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.Message, until time.Duration) {
 	e.begin(now)
 	q, p := &e.proposals, e.peer(from)
