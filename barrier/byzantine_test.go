@@ -80,7 +80,8 @@ func TestViewsRecoverAfterByzantineMemberIsRemoved(t *testing.T) {
 			w.err = nil // Ignore invariant violations, which the Byzantine member can cause.
 			if c := n.core; !c.config.majority(func(id fabric.MemberID) bool { return !slices.Contains(c.suspects, id) }) {
 				c.hears = slices.DeleteFunc(c.config.ids(), func(id fabric.MemberID) bool { return slices.Contains(c.suspects, id) })
-				// The Detector does the same when it hears no majority.
+				// A member that hears no majority suspects only itself, as it would with the real
+				// Detector.
 				c.suspects = []fabric.MemberID{c.self.Member}
 			}
 		}

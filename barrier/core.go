@@ -42,7 +42,8 @@ type Output struct {
 	Save []byte
 	// Installed lists the newly installed views, oldest first.
 	Installed []Installed
-	// Publish is true if the row has changed in a way that other members are waiting for.
+	// Publish is true if the row (the state that this member broadcasts) has changed in a way that
+	// other members are waiting for.
 	Publish bool
 }
 
@@ -50,8 +51,8 @@ type Output struct {
 type Installed struct {
 	View *View
 	// Stayed is true if this instance is a member of both this view and the previous one. The
-	// caller must deliver the frames up to View.Cuts, in order, before any frame of this view, and
-	// must drop the frames beyond the cuts.
+	// caller must then deliver the previous view's frames up to the per-sender counts in View.Cuts,
+	// in order, before any frame of this view, and must drop the remaining ones.
 	Stayed bool
 	// Member is true if this instance is a member of the view. If Stayed is false, the instance
 	// joined with this view and never delivers the outstanding frames of earlier views.
@@ -70,16 +71,18 @@ type Core struct {
 	returned       bool
 	externalConfig bool   // see Settings.ExternalConfig
 	abandoned      ViewID // newest view that this member abandoned; see restartViews
-	initialVotes   votes  // votes cast in the latest view 0, kept in case the member returns to it
-	config         Config // newest configuration known to this member
-	peers          []*peer
-	peerIDs        []fabric.MemberID // IDs of the elements of peers
-	configIDs      []fabric.MemberID // sorted IDs of the view's configuration, which index the masks in rows
-	view           *View
-	viewID         ViewID
-	rank           int // index of this instance in view.Members, or -1 if it is not a member
+	// votes cast on the group's first view, kept in case the member has to vote on that view again
+	initialVotes votes
+	config       Config // newest configuration known to this member
+	peers        []*peer
+	peerIDs      []fabric.MemberID // IDs of the elements of peers
+	configIDs    []fabric.MemberID // sorted IDs of the view's configuration, which index the masks in rows
+	view         *View
+	viewID       ViewID
+	rank         int // index of this instance in view.Members, or -1 if it is not a member
 
-	// State of the agreed frames in this view. streams and memberPeers are indexed by rank.
+	// State of the totally ordered frames in this view. streams and memberPeers are indexed like
+	// view.Members.
 	clock            fabric.Timestamp // hybrid logical clock: the latest timestamp assigned, seen or promised
 	sent             uint64
 	promise          fabric.Timestamp
@@ -88,20 +91,22 @@ type Core struct {
 	memberPeers      []*peer // nil at this member's own rank
 	barrier          fabric.Timestamp
 	now              int64 // latest reading of the fabric's clock
-	reservedUntil    int64 // end of the saved reservation; see reservation.go
+	reservedUntil    int64 // time up to which this member may promise or assign timestamps; see reservation.go
 	priorReservation int64 // upper bound on the promises of this member's earlier processes
-	farAhead         int64 // see reservationFor
+	farAhead         int64 // logical clock reading when it was first found far ahead of real time; see reservationFor
 
 	// State of the view change.
-	votes         votes
-	savedVotes    votes // votes on stable storage; only these are published
-	saving        *saving
-	unsaved       bool
-	excluded      set      // members excluded by the promised ballot
-	everExcluded  set      // members excluded by any ballot promised in this view
-	cut           []uint64 // cut of the promised ballot, or nil if not yet known
-	leading       bool     // whether this process owns the promised ballot
-	nextConfig    Config   // configuration proposed by this member's ballot
+	votes        votes
+	savedVotes   votes // votes on stable storage; only these are published
+	saving       *saving
+	unsaved      bool
+	excluded     set // members that the promised Paxos ballot excludes from the next view
+	everExcluded set // members excluded by any ballot promised in this view
+	// number of frames per member with which the promised ballot ends this view, or nil if not yet
+	// known
+	cut           []uint64
+	leading       bool   // whether this process owns the promised ballot
+	nextConfig    Config // configuration proposed by this member's ballot
 	suspects      []fabric.MemberID
 	hears         []fabric.MemberID
 	heartbeat     uint32
@@ -119,7 +124,7 @@ type Core struct {
 	scratch       section
 }
 
-// stream tracks one member's agreed frames in the current view.
+// stream tracks the totally ordered frames that one member has sent in the current view.
 type stream struct {
 	received      uint64           // number of consecutive frames admitted
 	lastTimestamp fabric.Timestamp // timestamp of the last admitted frame
@@ -140,13 +145,14 @@ var (
 	ErrUnknownMember = errors.New("barrier: unknown member")
 	// ErrRow is returned for a row that contradicts the sender's previous row or the current view.
 	ErrRow = errors.New("barrier: inconsistent row")
-	// ErrTimestamp is returned for an agreed frame whose timestamp violates its sender's promise.
+	// ErrTimestamp is returned for a frame whose timestamp is not later than the bound that its
+	// sender had promised to stay above.
 	ErrTimestamp = errors.New("barrier: timestamp violates a promise")
 	// ErrNotMember is returned when this instance cannot send because it is not a member of a view.
 	ErrNotMember = errors.New("barrier: not a member of a view")
 	// ErrWedged is returned when sending is temporarily blocked, because the view is changing or
-	// the timestamp reservation has not been saved in time. The caller should retry when CanSend
-	// reports true.
+	// the upper bound on this member's timestamps has not been renewed on disk in time. The caller
+	// should retry when CanSend reports true.
 	ErrWedged = errors.New("barrier: sending is blocked by a view change or a slow disk")
 )
 
@@ -202,8 +208,8 @@ func (c *Core) Take() Output {
 	c.output = Output{}
 	section := &c.scratch
 	c.fillSection(section)
-	// Peers learn the timestamps of this member's frames from the frames, so only a later promise
-	// needs to be published.
+	// A peer that receives a frame knows that the sender's future timestamps will be later. The row
+	// therefore needs to be published only if the promise goes beyond the last frame sent.
 	promises := c.rank >= 0 && section.promise != c.lastTaken.promise && c.streams[c.rank].lastTimestamp.Before(section.promise)
 	out.Publish = out.Publish || promises || section.hasNews(&c.lastTaken)
 	c.lastTaken, c.scratch = c.scratch, c.lastTaken
@@ -237,8 +243,8 @@ func (c *Core) SetHeartbeat(every time.Duration) {
 	c.heartbeat = uint32(min(every/time.Microsecond, math.MaxUint32))
 }
 
-// SetHears sets the members from which this member receives without a relay. The Core uses the list
-// to choose relays.
+// SetHears sets the members from which this member receives traffic directly. The Core uses the
+// list to choose relays for members that have no direct link.
 func (c *Core) SetHears(ids []fabric.MemberID) {
 	c.hears = slices.Clone(ids)
 	c.revision++
@@ -294,7 +300,9 @@ func (c *Core) enterView(v *View, stays bool) {
 	c.promise, c.wedged = maxTimestamp(c.promise, v.Floor), false
 	if c.rank >= 0 {
 		c.barrier = v.Floor
-	} else { // The floor of a view with another origin may be lower. See nextView.
+	} else {
+		// A non-member keeps its barrier, because a view that descends from a different initial
+		// configuration may start at a lower timestamp. See nextView.
 		c.barrier = maxTimestamp(c.barrier, v.Floor)
 	}
 	c.raisePromise()
@@ -317,7 +325,8 @@ func (c *Core) adopt(v *View) {
 	if wasMember && !stays || v.contains(c.self) && !follows {
 		c.self.Generation++
 	}
-	// Earlier instances may have voted in any view of another origin.
+	// A member that once lost its disk cannot know whether it has voted in views that descend from
+	// a different initial configuration, so it stops voting again.
 	if v.Origin != c.viewID.Origin && c.initialVotes.view.Origin == math.MaxUint64 {
 		c.votesLost = true
 	}
@@ -333,7 +342,8 @@ func (c *Core) install(v *View, stays bool) {
 	c.output.Installed = append(c.output.Installed, Installed{View: v, Stayed: stays, Member: c.rank >= 0})
 }
 
-// hasFrames reports whether this member has admitted all frames up to cuts.
+// hasFrames reports whether this member has admitted at least cuts[i] frames from the i-th member
+// of the view, for every i.
 func (c *Core) hasFrames(cuts []uint64) bool {
 	for i := range c.streams {
 		if c.streams[i].received < cuts[i] {
@@ -382,7 +392,9 @@ func (c *Core) fillSection(s *section) {
 		s.promised, s.accepted = d.promised, d.accepted
 		if c.leading && d.promised == c.votes.promised {
 			s.flags, s.excluded = s.flags|flagLeads, c.excluded
-			if c.cut != nil && d.accepted != d.promised { // An accepted value already contains the cut.
+			// The final frame counts (the cut) are published separately only until a value is
+			// accepted, because the value contains them.
+			if c.cut != nil && d.accepted != d.promised {
 				s.flags, s.cut = s.flags|flagCut, c.cut
 			}
 		}

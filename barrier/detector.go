@@ -71,7 +71,8 @@ func (c *DetectorConfig) limits() suspect.Limits {
 // that time must not decrease. A Detector is not safe for concurrent use.
 //
 // A suspicion can be wrong. The detector is eventually accurate if delays are bounded by those
-// observed so far or by MaxSuspectAfter, which is all that invariant V2 requires.
+// observed so far or by MaxSuspectAfter, which is enough for view changes to stop eventually
+// (invariant V2).
 type Detector struct {
 	cfg             DetectorConfig
 	self            fabric.MemberID
@@ -263,7 +264,9 @@ func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []
 		if m.Down && !m.Silent && d.now-m.DownAt < d.cfg.RelayWait && slices.ContainsFunc(d.ids, func(by fabric.MemberID) bool {
 			return by != d.self && !slices.Contains(ids, by) && hears(by, id)
 		}) {
-			ids, i = slices.Delete(ids, i, i+1), -1 // Start over, because this member may vouch for others.
+			// Rescan the list, because the member that was just cleared may receive from other
+			// suspects, which clears them too.
+			ids, i = slices.Delete(ids, i, i+1), -1
 		}
 	}
 	if !d.config.majority(func(id fabric.MemberID) bool { return !slices.Contains(ids, id) }) {

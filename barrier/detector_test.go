@@ -32,8 +32,8 @@ func newWatcher(t *testing.T, n int, cfg DetectorConfig) *watcher {
 	return &watcher{d, t, 0, func(_, _ fabric.MemberID) bool { return false }}
 }
 
-// heartbeats advances the clock by length in steps of beat, and records a heartbeat from each of
-// ids at every step.
+// heartbeats advances the clock by length, and records a heartbeat from each of ids once per
+// interval beat.
 func (w *watcher) heartbeats(length, beat time.Duration, ids ...fabric.MemberID) {
 	for end := w.now + length; w.now < end; {
 		w.now += beat
@@ -164,7 +164,7 @@ func TestDetectorSuspectsMemberWhoseLinkIsDown(t *testing.T) {
 
 // A member whose link is down is not suspected if a chain of links connects it to a healthy member.
 // The result must not depend on the order of evaluation or on earlier results.
-func TestDetectorFollowsChainsOfIndirectLinks(t *testing.T) {
+func TestDetectorDoesNotSuspectMemberReachableThroughOthers(t *testing.T) {
 	w := newWatcher(t, 5, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3, 4, 5)
 	chain := map[[2]fabric.MemberID]bool{{2, 5}: true, {5, 3}: true, {3, 4}: true}
@@ -173,7 +173,8 @@ func TestDetectorFollowsChainsOfIndirectLinks(t *testing.T) {
 		w.Down(w.now, id)
 	}
 	w.wantSuspects()
-	// Members 3 and 4 now hear only each other, so neither can vouch for the other.
+	// Members 3 and 4 now receive only from each other, which must not clear the suspicion of
+	// either.
 	delete(chain, [2]fabric.MemberID{5, 3})
 	chain[[2]fabric.MemberID{4, 3}] = true
 	w.wantSuspects(3, 4)

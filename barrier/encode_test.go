@@ -143,7 +143,7 @@ func manyIDs(n int) (ids []fabric.MemberID) {
 
 // In a group of the maximum size, the section must fit in a row together with the raft and election
 // sections, even if all members join at once.
-func TestLargestSectionFitsInRow(t *testing.T) {
+func TestEncodedStateOfLargestGroupFitsRowSizeLimit(t *testing.T) {
 	cfg := Config{Epoch: 1, Voters: manyIDs(MaxMembers)}
 	previous := &View{Config: cfg}
 	next := &View{Number: 1, PreviousHash: previous.hash(), Config: cfg, Floor: fabric.Timestamp{Time: math.MaxInt64, Logical: math.MaxUint32}}
@@ -157,8 +157,8 @@ func TestLargestSectionFitsInRow(t *testing.T) {
 	stays := section{view: next.ID(), generation: 1, flags: flagMember | flagValue | flagLeads, accepted: ballot{2, 1}, promised: ballot{2, 1},
 		received: counts, value: appendValue(nil, after, next)}
 	cuts := section{view: next.ID(), generation: 1, flags: flagMember | flagCut | flagLeads, promised: ballot{2, 1}, received: counts, cut: counts}
-	// A member is added through a joint configuration, and the row holds both an older value and a
-	// newer cut.
+	// Another large case: a member is added through a joint configuration, and the row holds both
+	// the view accepted in an older ballot and the frame counts of a newer ballot.
 	few := Config{Epoch: 1, Voters: cfg.Voters[1:]}
 	was := &View{Number: 1, Config: few, Members: next.Members[1:], Since: next.Since[1:]}
 	more := &View{Number: 2, PreviousHash: was.hash(), Config: Config{Epoch: 2, Voters: cfg.Voters, Outgoing: few.Voters}, Members: next.Members, Since: next.Since, Floor: next.Floor}
@@ -214,7 +214,7 @@ func TestSectionRoundTrip(t *testing.T) {
 	}
 }
 
-func TestRowsThatRegressAreRejected(t *testing.T) {
+func TestPeerStateThatMovesBackwardsIsRejected(t *testing.T) {
 	old := section{view: ViewID{2, 3, 9}, generation: 1, flags: flagMember | flagWedged, sent: 3, promise: fabric.Timestamp{Time: 5}, barrier: fabric.Timestamp{Time: 4},
 		promised: ballot{2, 2}, accepted: ballot{2, 1}, received: []uint64{3, 3}}
 	if err := old.checkAfter(&old); err != nil {
@@ -311,7 +311,7 @@ func FuzzSection(f *testing.F) {
 }
 
 // These rows are well formed, but accepting them would harm the group.
-func TestImpossibleRowsAreRejected(t *testing.T) {
+func TestWellFormedButImpossiblePeerStateIsRejected(t *testing.T) {
 	for name, change := range map[string]func(*section){
 		"empty cut":     func(s *section) { s.flags, s.promised = s.flags|flagLeads|flagCut, ballot{1, 3} },
 		"maximum round": func(s *section) { s.flags, s.promised = s.flags|flagLeads, ballot{math.MaxUint32, 3} },

@@ -15,10 +15,11 @@ import (
 
 // explored holds the statistics of an exploration.
 //
-// Exploration is exhaustive within a budget. Starting from a view that all members have installed,
-// it tries every order of every action. It makes two abstractions. There is no time, so a ballot
-// may start at any moment and exclude any members. Rows are never delayed in flight, so a read
-// always sees the owner's newest row. TestRandomSchedulesKeepInvariants covers both cases.
+// An exploration is an exhaustive search of the state space, with a limited number of frames,
+// ballots and crashes. Starting from a view that all members have installed, it tries every order
+// of every action. It makes two abstractions. There is no time, so a ballot may start at any moment
+// and exclude any members. Rows are never delayed in flight, so a read always sees the owner's
+// newest row. TestRandomSchedulesKeepInvariants covers both cases.
 type explored struct {
 	states, actions int
 	deepest         int
@@ -128,7 +129,7 @@ func actions(n int) (all []action) {
 				func(w *world) bool { return w.learn(i, j) })
 			add("forward "+id(i)+id(j), func(w *world) bool {
 				l, ok := w.lacks(i, j)
-				// Otherwise the frame is already in flight.
+				// Do not forward a frame that is already in flight from its original sender.
 				return ok && !slices.Contains(w.frames[w.pair(int(l.from.Member-1), j)], l)
 			}, func(w *world) bool { return w.forward(i, j) })
 		}
@@ -305,8 +306,8 @@ var (
 	maxStates = flag.Int("states", 20_000_000, "maximum number of states to explore for each budget")
 )
 
-// budgets lists the explorations to run. Those with two members finish in seconds and detect most
-// planted bugs.
+// budgets lists the group sizes and action limits for the exhaustive search. The searches with two
+// members finish in seconds and detect most planted bugs.
 var budgets = []struct {
 	members int
 	budget
@@ -330,7 +331,7 @@ func exploreStart(members int, b budget) *world {
 }
 
 // TestExplorationFindsNoViolation checks the invariants in every state that a small group can reach
-// within each budget.
+// with a limited number of frames, ballots and crashes.
 func TestExplorationFindsNoViolation(t *testing.T) {
 	for _, b := range budgets {
 		if b.members > 2 && !*deep {
@@ -349,8 +350,8 @@ func TestExplorationFindsNoViolation(t *testing.T) {
 	}
 }
 
-// This negative control shows that exploration can find violations.
-func TestExplorationDetectsPlantedBugs(t *testing.T) {
+// This negative control shows that the exhaustive search of the state space finds injected bugs.
+func TestExhaustiveSearchDetectsPlantedBugs(t *testing.T) {
 	for _, c := range []struct {
 		bug     string
 		members int

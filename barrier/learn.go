@@ -42,8 +42,9 @@ func (c *Core) Learn(v *View) error {
 	case !id.Replaces(c.viewID):
 		return nil
 	case !id.Replaces(c.abandoned):
-		// This member abandoned the view and may have voted in it. It returns without a vote, and
-		// only if a majority of the voters is there to make progress without it.
+		// This member abandoned the reported view earlier and may have voted in it. It may return
+		// only as a non-voter, and only if a majority of the voters is in that view and can make
+		// progress without it.
 		if c.knowsConfig(&v.Config) && v.Config.majority(func(m fabric.MemberID) bool { return c.hasReached(m, id) }) {
 			c.adopt(v)
 			c.returned = true

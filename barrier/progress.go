@@ -18,9 +18,9 @@ func (c *Core) Progress() uint64 { return c.progress }
 // Hears, Forwards or Relays may have changed.
 func (c *Core) Revision() uint64 { return c.revision }
 
-// PeerProgress returns the number of rows in which a member reported new received frames, or a
-// change to its view or votes. Sending and promising do not count, because a member that receives
-// nothing can keep doing both.
+// PeerProgress returns how many of a member's rows have reported newly received frames, or a change
+// to its view or votes. Sending frames and advancing its timestamp do not count as progress,
+// because a member that receives nothing can keep doing both.
 func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 	if p := c.peer(id); p != nil {
 		return p.progress
@@ -96,9 +96,9 @@ func (c *Core) PeersRevision() uint64 { return c.peersRevision }
 // Config returns a copy of the newest known configuration.
 func (c *Core) Config() Config { return c.newestConfig().sorted() }
 
-// Blocks reports whether the group is waiting for a member to make a promise, to receive frames
-// that this member has, or to vote in a ballot. A member that keeps sending heartbeats but blocks
-// for a long time is stuck.
+// Blocks reports whether the group is waiting for a member to advance its promised timestamp, to
+// receive frames that this member has, or to vote in a ballot. A member that keeps sending
+// heartbeats but blocks for a long time is stuck.
 func (c *Core) Blocks(id fabric.MemberID) bool { return c.blocks(id, c.rowOf(id), c.highestBallot()) }
 
 // Lags reports whether the member id has received fewer frames from the k-th member of the view
@@ -142,7 +142,8 @@ func (c *Core) blocks(id fabric.MemberID, r *section, best ballot) bool {
 	return false
 }
 
-// lacksCut reports whether r shows that its owner is missing frames of the cut.
+// lacksCut reports whether the member that published r is missing any of the frames that must be
+// delivered before the view ends (the cut).
 func (c *Core) lacksCut(r *section) bool {
 	for k, n := range r.received {
 		if n < c.cut[k] {
@@ -152,8 +153,9 @@ func (c *Core) lacksCut(r *section) bool {
 	return false
 }
 
-// MissingFromCut returns the number of frames in the promised ballot's cut that a member has not
-// received. known is false if there is no cut yet or the member has not promised the ballot.
+// MissingFromCut returns how many frames a member still has to receive before the current view can
+// end. known is false if the ballot has not yet fixed the view's final frames (the cut), or the
+// member has not promised the ballot.
 func (c *Core) MissingFromCut(id fabric.MemberID) (lacks uint64, known bool) {
 	r := c.rowOf(id)
 	if c.cut == nil || r == nil || !r.is(flagMember) || r.promised != c.votes.promised {

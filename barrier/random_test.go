@@ -97,7 +97,8 @@ func (w *world) walkWeighted(r *rand.Rand, steps int) {
 }
 
 // pause advances member i's clock, usually by a little and occasionally by more than
-// ReservationLength, and sometimes sets it back. It then makes a promise, usually with lookahead.
+// ReservationLength, and sometimes sets it back. It then calls Core.Promise, usually for a time
+// ahead of that clock.
 func (w *world) pause(r *rand.Rand, i int) bool {
 	d := time.Duration(r.Int64N(reservationNanos >> (4 * r.IntN(6)) * 2))
 	if r.IntN(16) == 0 {
@@ -121,7 +122,7 @@ func (w *world) disturb(r *rand.Rand, i int) {
 }
 
 // settle delivers all traffic and lets members propose in turn until the group is stable. It
-// reports a violation of V2 if that does not happen.
+// reports a violation if view changes do not stop (invariant V2).
 func (w *world) settle() {
 	w.budget.ballots, w.budget.frames, w.budget.crashes = 1000, 0, 0
 	for turn := range 20 * len(w.nodes) {

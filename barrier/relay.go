@@ -168,7 +168,7 @@ func (c *Core) PartlyCut() bool {
 	return c.partlyCut
 }
 
-// ownEdges returns the tree edges that this member forwards.
+// ownEdges returns the (origin, destination) pairs for which this member is the relay.
 func (c *Core) ownEdges() []treeEdge {
 	me := c.configIndex(c.self.Member)
 	if me < 0 {

@@ -7,8 +7,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// worldWithLinks returns a settled world in which member i hears the members in heard[i], and all
-// members have exchanged their rows.
+// worldWithLinks returns a simulated group with a stable view, in which member i receives directly
+// from the members in heard[i] and all members have exchanged their rows.
 func worldWithLinks(t *testing.T, heard ...[]fabric.MemberID) *world {
 	w := settledWorld(t, len(heard))
 	for i, ids := range heard {
@@ -20,7 +20,7 @@ func worldWithLinks(t *testing.T, heard ...[]fabric.MemberID) *world {
 	return w
 }
 
-func TestRelaysListsUsableMembersNearestFirst(t *testing.T) {
+func TestRelaysAreListedNearestToDestinationFirst(t *testing.T) {
 	type ids = []fabric.MemberID
 	for name, c := range map[string]struct {
 		hears []ids
@@ -48,7 +48,7 @@ func TestRelaysListsUsableMembersNearestFirst(t *testing.T) {
 	}
 }
 
-func TestLinkedRequiresBothDirections(t *testing.T) {
+func TestMembersAreLinkedOnlyIfTrafficFlowsBothWays(t *testing.T) {
 	w := worldWithLinks(t, []fabric.MemberID{2, 3}, []fabric.MemberID{3}, []fabric.MemberID{1, 2})
 	a := w.nodes[memberA].core
 	if a.Linked(2) || !a.Linked(3) || a.Linked(9) {
@@ -60,7 +60,7 @@ func TestLinkedRequiresBothDirections(t *testing.T) {
 }
 
 // Timestamps of unordered and agreed frames must form a single increasing sequence.
-func TestUnorderedTimestampsShareTheLogicalClock(t *testing.T) {
+func TestOrderedAndUnorderedFramesShareOneLogicalClock(t *testing.T) {
 	w := settledWorld(t, 3)
 	a := w.nodes[memberA].core
 	before := a.clock

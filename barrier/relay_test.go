@@ -137,9 +137,9 @@ func TestForwardingDeliversOnceOverShortestPath(t *testing.T) {
 	t.Logf("%d graphs", all)
 }
 
-func TestCoreDerivesForwardingFromRows(t *testing.T) {
+func TestForwardingRoutesAreDerivedFromReportedLinks(t *testing.T) {
 	w := settledWorld(t, 4)
-	heard := [][]fabric.MemberID{{2}, {1, 3}, {2, 4, 3, 99}, {3}} // a chain
+	heard := [][]fabric.MemberID{{2}, {1, 3}, {2, 4, 3, 99}, {3}} // The members form the chain 1-2-3-4.
 	for i, ids := range heard {
 		w.nodes[i].core.SetHears(ids)
 		w.drive(i)
@@ -158,7 +158,7 @@ func TestCoreDerivesForwardingFromRows(t *testing.T) {
 }
 
 // This negative control shows how two simpler forwarding rules fail.
-func TestRejectedForwardingRulesFail(t *testing.T) {
+func TestSimplerForwardingRulesLoseOrDuplicateTraffic(t *testing.T) {
 	chain := []set{row(1), row(0, 2), row(1, 3), row(2)}
 	neighbours := func(me int, hears []set) (relays []treeEdge) { // Forward only the traffic of direct neighbors.
 		for of := range hears {

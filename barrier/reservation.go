@@ -6,8 +6,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Promises must outlive the process that made them. Even if all members that decide a view have
-// restarted, the view's floor must be above every barrier that an excluded member may have passed
+// A member's promise is a timestamp that all its future frames will exceed. Promises must outlive
+// the process that made them. Even if all members that decide a view have restarted, the view's
+// timestamps must start above every timestamp up to which an excluded member may have delivered
 // (invariant B1). A member therefore never promises or assigns a timestamp beyond its reservation,
 // which is a time on the fabric's clock that it has written to stable storage. The reservation is
 // renewed long before it runs out. If the disk is too slow for that, promises and new frames wait.
@@ -21,7 +22,7 @@ const ReservationLength = time.Minute
 const reservationNanos = int64(ReservationLength)
 
 // readClock records a reading of the fabric's clock and returns it. For a member of the view, the
-// result is capped at the end of the reservation.
+// result is capped at the highest time that the member has reserved on disk.
 func (c *Core) readClock(now int64) int64 {
 	c.now = max(c.now, now)
 	if c.rank >= 0 {
@@ -48,27 +49,28 @@ func (c *Core) DiskStalled() bool {
 	return c.saving != nil && c.now-c.saving.since >= reservationNanos/2
 }
 
-// PriorReservation returns the latest time that an earlier process of this member may have
-// promised, or zero if there was no such process. It can be later than the current time if the
-// clock has been set back. If the group continued without that process and did not reach that time,
-// the result is the group's time instead, because the excess came only from that process's clock.
+// PriorReservation returns the latest timestamp that an earlier process of this member may have
+// used or promised, or zero if there was no such process. It can be later than the current time if
+// the clock has been set back. If the group continued without that process and did not reach that
+// time, the result is the group's time instead, because the excess came only from that process's
+// clock.
 func (c *Core) PriorReservation() int64 { return min(c.priorReservation, c.highestTimestamp().Time) }
 
-// needsReservation reports whether this instance is a member of the current view or of a successor
-// that it has accepted. Other instances reserve nothing, so that a wrong clock is not recorded on
-// their disks.
+// needsReservation reports whether this instance must reserve timestamps on disk, which is the case
+// if it is a member of the current view or of a successor that it has accepted. Other instances
+// reserve nothing, so that a wrong clock is not recorded on their disks.
 func (c *Core) needsReservation() bool {
 	return c.rank >= 0 || c.votes.value != nil && c.votes.value.contains(c.self)
 }
 
-// reservationDue reports whether the reservation must be renewed, because half of it has elapsed or
-// another member's timestamps have passed it.
+// reservationDue reports whether the range of timestamps reserved on disk must be extended, because
+// half of it has elapsed or another member's timestamps have passed its end.
 func (c *Core) reservationDue() bool {
 	return c.rank >= 0 && (c.reservedUntil < c.reservationFor(reservationNanos/2) || c.reservedUntil < c.clock.Time)
 }
 
-// nextReservation returns the reservation to save next, which also covers the floor of an accepted
-// view.
+// nextReservation returns the time up to which the next disk write reserves timestamps. It is at
+// least the starting timestamp (Floor) of any view that this member has accepted.
 func (c *Core) nextReservation() int64 {
 	if !c.needsReservation() {
 		return c.reservedUntil
@@ -80,14 +82,15 @@ func (c *Core) nextReservation() int64 {
 	return n
 }
 
-// reservationFor returns a reservation that covers the next ahead nanoseconds.
+// reservationFor returns the time up to which timestamps must be reserved on disk to last for the
+// next ahead nanoseconds.
 //
-// Timestamps can be far ahead of the local clock either because another member's clock is ahead, or
-// because the reservation of a restarted member set the floor. In the second case they do not keep
-// advancing. The first time that such timestamps exceed the view's floor, the reservation therefore
-// covers only their current value, which is recorded in farAhead. It extends beyond them only if
-// they advance further. Otherwise every restart of the whole group would push timestamps further
-// ahead.
+// Timestamps can be far ahead of the local clock for two reasons. Another member's clock may be
+// ahead, in which case they keep advancing. Or the view may have started at the end of a restarted
+// member's reservation, in which case they stand still until real time catches up. The first time
+// that such timestamps are seen in a view, only their current value is reserved and recorded in
+// farAhead. More is reserved only if they advance further. Otherwise every restart of the whole
+// group would push timestamps further ahead.
 func (c *Core) reservationFor(ahead int64) int64 {
 	n := c.now + ahead
 	if c.farAhead > c.view.Floor.Time && c.clock.Time > c.farAhead {
@@ -96,9 +99,9 @@ func (c *Core) reservationFor(ahead int64) int64 {
 	return n
 }
 
-// highestTimestamp returns this member's contribution to the next view's floor, which is its
-// highest timestamp or promise. If an earlier instance was a member of the view, the result also
-// covers that instance's promises by including the prior reservation.
+// highestTimestamp returns the highest timestamp that this member has used, seen or promised, above
+// which the next view must start. If an earlier instance of this member belonged to the view, the
+// result also covers all timestamps that the earlier instance had reserved on disk.
 func (c *Core) highestTimestamp() fabric.Timestamp {
 	if _, was := c.view.rankOf(c.self.Member); c.rank >= 0 || !was || c.priorReservation == 0 {
 		return c.clock
@@ -106,14 +109,14 @@ func (c *Core) highestTimestamp() fabric.Timestamp {
 	return maxTimestamp(c.clock, fabric.Timestamp{Time: c.priorReservation + 1})
 }
 
-// nextFloor returns the floor of the next view, which must not be below any barrier passed in this
-// view. No barrier can exceed the promise of any member of the view. It is therefore enough that
-// one member of the view has promised the ballot, because that member is wedged and its promise is
-// final.
+// nextFloor returns the timestamp at which the next view starts (its floor). It must not be below
+// any timestamp up to which a member has delivered in this view. No member can deliver beyond the
+// timestamp promised by any other member. It is therefore enough that one member of the view has
+// joined the ballot, because that member has stopped sending and its promised timestamp is final.
 //
-// If all members have restarted, there is no such instance and the reservations are used instead. A
-// majority of the voters has promised the ballot and a majority were members, so at least one voter
-// is in both sets and still has its reservation.
+// If all members have restarted, there is no such instance, and the timestamps that they reserved
+// on disk are used instead. A majority of the voters has joined the ballot and a majority were
+// members, so at least one voter is in both sets and still has its reservation.
 func (c *Core) nextFloor() fabric.Timestamp {
 	alive := c.rank >= 0
 	members, others := maxTimestamp(c.view.Floor, c.clock), c.highestTimestamp()

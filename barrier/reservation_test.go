@@ -22,10 +22,10 @@ func (w *world) restartAt(i int, now time.Duration) {
 	w.drive(i)
 }
 
-// A restarted process must honor the lookahead promises of its predecessors, whatever its clock
-// reads. Otherwise its vote could decide a view whose floor is below a barrier that was already
-// passed (invariant B1).
-func TestPromiseSurvivesRestart(t *testing.T) {
+// If a process promised not to send before some future time, its successor must honor that after a
+// restart, whatever its clock reads. Otherwise its vote could decide a view that starts below a
+// timestamp up to which a member has already delivered (invariant B1).
+func TestPromisedTimestampIsHonoredAfterRestart(t *testing.T) {
 	w := settledWorld(t, 3)
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
@@ -44,7 +44,7 @@ func TestPromiseSurvivesRestart(t *testing.T) {
 	if v, _ := w.nodes[memberC].core.View(); v.Number != 2 || len(v.Members) != 2 {
 		t.Fatalf("%+v", v)
 	}
-	// A and B pass a barrier at one hour and one second.
+	// Advance the barrier of A and B to the time 1h1s.
 	for k := range 4 {
 		for _, i := range []int{memberA, memberB} {
 			w.nodes[i].time = int64(time.Hour) + int64(k)

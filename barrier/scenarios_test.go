@@ -16,7 +16,8 @@ const (
 	memberC
 )
 
-// settledWorld returns a world in which all members are in view 1 and no traffic is in flight.
+// settledWorld returns a simulated group in which all members are in view 1 and no traffic is in
+// flight.
 func settledWorld(t *testing.T, n int) *world {
 	t.Helper()
 	w := newWorld(n, budget{})
@@ -42,7 +43,8 @@ func (w *world) saveAndPublish(t *testing.T, from int, to ...int) {
 }
 
 // olderValue runs a schedule in which the value of ballot 1, accepted only by its owner, is decided
-// in ballot 3. In between, a member admits a frame for ballot 2 that is beyond the cut of ballot 1.
+// in ballot 3. In between, a member admits a frame for ballot 2 that ballot 1 leaves out of the
+// view.
 //
 //  1. A proposes the view {A, B} without C's frame f, and B promises the ballot.
 //  2. B starts a ballot that excludes A. C promises it and reports f, and B admits f.
@@ -86,7 +88,8 @@ func (w *world) readRows(to int, from ...int) {
 	}
 }
 
-// Invariant O1 must hold when Paxos proposes an older value again.
+// Members that continue into the next view must deliver the same frames (invariant O1), even when
+// Paxos proposes an older value again.
 func TestReproposedValueKeepsDeliveryConsistent(t *testing.T) {
 	w := settledWorld(t, 3)
 	olderValue(t, w)
@@ -108,7 +111,7 @@ func TestReproposedValueKeepsDeliveryConsistent(t *testing.T) {
 }
 
 // This negative control lists the bugs that the olderValue schedule detects.
-func TestReproposedValueDetectsPlantedBugs(t *testing.T) {
+func TestPaxosReproposalScheduleDetectsPlantedBugs(t *testing.T) {
 	for name, plant := range map[string]func(*world, *node){
 		"admits frames of a member that an earlier ballot excluded": func(_ *world, n *node) { n.core.everExcluded = n.core.excluded },
 		"delivers frames that were admitted only for a cut": func(_ *world, n *node) {
@@ -128,9 +131,10 @@ func TestReproposedValueDetectsPlantedBugs(t *testing.T) {
 	}
 }
 
-// In olderValue, B admits f only for a ballot that fails. If C counted B's row toward a majority
-// and delivered f, it would violate O4.
-func TestRowsOfWedgedMembersDoNotCountTowardMajority(t *testing.T) {
+// In the olderValue schedule, B admits C's frame only for a ballot that fails. If C counted B
+// toward a majority, it would deliver a frame that the surviving majority never delivers (invariant
+// O4).
+func TestAcksSentDuringViewChangeDoNotCountTowardMajority(t *testing.T) {
 	w := settledWorld(t, 3)
 	w.tamper = func(_ *world, n *node) {
 		for _, p := range n.core.peers {
@@ -176,7 +180,8 @@ func lostVote(t *testing.T, w *world, save func(int) bool) {
 	}
 }
 
-// Publishing a vote before it is saved would violate invariant V1.
+// If a vote were published before it is saved, a crash could lead to two different views with the
+// same number (invariant V1).
 func TestVoteIsPublishedOnlyAfterItIsSaved(t *testing.T) {
 	w := settledWorld(t, 3)
 	lostVote(t, w, w.saved)
@@ -190,9 +195,9 @@ func TestVoteIsPublishedOnlyAfterItIsSaved(t *testing.T) {
 	}
 }
 
-// restartWithoutA runs a schedule in which A passes a barrier based on the promises of B and C, and
-// is then partitioned away. B and C restart and decide a view without A. saves determines whether
-// reservations reach the disk in time.
+// restartWithoutA runs a schedule in which A advances its barrier to timestamps promised by B and
+// C, and is then partitioned away. B and C restart and decide a view without A. saves determines
+// whether the members' timestamp reservations reach the disk in time.
 func restartWithoutA(t *testing.T, w *world, saves bool) {
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
@@ -225,12 +230,13 @@ func restartWithoutA(t *testing.T, w *world, saves bool) {
 	}
 }
 
-// A view's floor must be above every barrier that was passed, even if none of the members that
-// decide the view knows about that barrier (invariant B1).
-func TestFloorCoversPromisesMadeBeforeRestart(t *testing.T) {
+// A new view must start above every timestamp up to which any member has delivered, even if none of
+// the members that decide the view knows that timestamp (invariant B1).
+func TestNewViewStartsAboveTimestampsPromisedBeforeRestart(t *testing.T) {
 	bugs := map[bool]func(*world, *node){
 		true: func(_ *world, n *node) { n.core.priorReservation = 0 },
-		false: func(_ *world, n *node) { // Promise beyond the saved reservation.
+		// The injected bug promises timestamps that are not yet reserved on disk.
+		false: func(_ *world, n *node) {
 			if c := n.core; c.saving != nil && c.rank >= 0 {
 				c.reservedUntil = max(c.reservedUntil, c.now+1)
 				c.raisePromise()
@@ -279,7 +285,8 @@ func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 		for range 8 {
 			both()
 		}
-		// An unordered frame arrives before the new view does.
+		// The partitioned member receives an unordered frame, with a timestamp of the new view,
+		// before it learns of that view.
 		w.mutable(off).core.ObserveTimestamp(w.mutable(a).core.UnorderedTimestamps(w.nodes[a].time, 1))
 		w.drive(off)
 		w.drive(a)
@@ -358,8 +365,8 @@ func TestNonVotingNewMemberDoesNotBlockViewsForever(t *testing.T) {
 	}
 }
 
-// A member that learns of a view without having all frames up to its cuts must continue as a new
-// instance.
+// A member that learns of a new view while it lacks some frames of the old one must leave and
+// rejoin as a new instance.
 func TestMemberThatMissedFramesRejoinsAsNewInstance(t *testing.T) {
 	for what, cuts := range map[string][]uint64{"lacks a frame": {0, 1, 0}, "has all frames": {0, 0, 0}} {
 		w := settledWorld(t, 3)

@@ -181,7 +181,8 @@ func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 		return fabric.Timestamp{}, fmt.Errorf("barrier: invalid section: version %d with %d bytes", raw.Version, len(b))
 	}
 	high := max(int64(le.Uint64(b[32:])), int64(le.Uint64(b[72:])), int64(le.Uint64(b[80:])))
-	if flags := le.Uint32(b[20:]); flags&flagValue != 0 { // Include the floor of the accepted value.
+	// The accepted view's starting timestamp (Floor) counts as well.
+	if flags := le.Uint32(b[20:]); flags&flagValue != 0 {
 		r := reader{b: b[sectionFixedLen:]}
 		r.counts(nil)
 		if flags&flagCut != 0 {
@@ -223,8 +224,8 @@ func (s *section) validate() error {
 	return nil
 }
 
-// hasNews reports whether s differs from old in a way that other members are waiting for. It does
-// not consider the promise.
+// hasNews reports whether s differs from old in a way that other members are waiting for. It
+// ignores the promised timestamp, which Take checks separately.
 func (s *section) hasNews(old *section) bool {
 	return s.view != old.view || s.generation != old.generation || s.flags != old.flags ||
 		s.promised != old.promised || s.accepted != old.accepted || s.hears != old.hears || s.suspects != old.suspects ||
@@ -232,9 +233,9 @@ func (s *section) hasNews(old *section) bool {
 }
 
 // EqualExceptClock reports whether two encoded sections, including their headers, differ at most in
-// the highest timestamp, and that timestamp has advanced by less than by. If so, it is safe to
-// republish the older section. A view's floor is computed only from sections that promise its
-// ballot, and the first such section differs from its predecessor in other fields too.
+// the highest timestamp, and that timestamp has advanced by less than the duration by. If so, it is
+// safe to republish the older section. The highest timestamp is read only from sections that
+// promise a ballot, and the first such section differs from its predecessor in other fields too.
 func EqualExceptClock(section, before []byte, by time.Duration) bool {
 	const from, to = fabric.SectionHeaderLen + 80, fabric.SectionHeaderLen + 92
 	if len(section) != len(before) || len(section) < to || !bytes.Equal(section[to:], before[to:]) || !bytes.Equal(section[:from], before[:from]) {

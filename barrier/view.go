@@ -123,8 +123,9 @@ func (v ViewID) Follows(o ViewID) bool { return v.Origin == o.Origin && v.Number
 // View is a numbered set of instances. It also determines how the previous view ends: every
 // instance that is a member of both delivers exactly the previous view's agreed frames up to Cuts.
 type View struct {
-	// Origin is the epoch of the configuration that decided the first view in this sequence. Later
-	// views inherit it. The origin of a view 0 is the epoch of its own configuration.
+	// Origin identifies the sequence of views that this view belongs to. It is the epoch of the
+	// configuration whose voters decided the first view of the sequence, and later views inherit
+	// it.
 	Origin uint64
 	Number uint64
 	// PreviousHash is the hash of the previous view.
@@ -140,15 +141,16 @@ type View struct {
 	// Cuts holds, for each member of the previous view, the number of its agreed frames that belong
 	// to that view.
 	Cuts []uint64
-	// Floor separates the two views. All timestamps of this view are above it, and no timestamp of
-	// the previous view is.
+	// Floor is the timestamp that separates this view from the previous one. All timestamps of this
+	// view are above it, and no timestamp of the previous view is.
 	Floor fabric.Timestamp
 }
 
 // ID returns the ID of the view.
 func (v *View) ID() ViewID { return ViewID{v.Origin, v.Number, v.hash()} }
 
-// initialView returns the view 0 of c, which has no members.
+// initialView returns view 0 of c, the memberless placeholder in which the voters of c decide their
+// first view.
 func initialView(c Config) *View { return &View{Origin: c.Epoch, Config: c} }
 
 // rankOf returns the index in Members of the member id, regardless of its instance.

@@ -15,10 +15,10 @@ func (c *Core) step() {
 	c.save()
 }
 
-// mayVote reports whether this member may act as an acceptor. A voter of the view's configuration
-// must not vote if it may have lost earlier votes (invariant V1). Lost votes do not matter for a
-// member that is a voter only in the next configuration, because V1 depends only on the voters of
-// the current one.
+// mayVote reports whether this member may act as a Paxos acceptor. A voter of the view's
+// configuration must not vote if it may have lost earlier votes, because two different successors
+// could then be decided (invariant V1). Lost votes do not matter for a member that is a voter only
+// in the next configuration, because uniqueness depends only on the voters of the current one.
 func (c *Core) mayVote() bool {
 	votesHere := c.view.Config.isVoter(c.self.Member)
 	return !((c.votesLost || c.returned) && votesHere) && (votesHere || c.config.isVoter(c.self.Member) || c.votesOnProposal())
@@ -60,8 +60,9 @@ func (c *Core) proposals() (all []*View) {
 	return all
 }
 
-// promiseHighest promises the highest ballot that a peer is leading in this view. It considers only
-// the leaders' own rows, because only those list the excluded members.
+// promiseHighest makes a Paxos promise for the highest ballot that a peer is leading in this view,
+// and reports whether it did. It considers only the rows of ballot leaders, because only those list
+// the members to exclude.
 func (c *Core) promiseHighest() bool {
 	if !c.mayVote() {
 		return false
@@ -263,9 +264,10 @@ func (c *Core) highestAccepted() *View {
 	return v
 }
 
-// computeCut returns, for each member of the view, the highest number of its frames that any
-// remaining member has received. The cut is nil until all remaining members have promised the
-// ballot. complete is true if all of them have received the whole cut.
+// computeCut returns the cut, which is the number of frames of each member that belong to the
+// ending view. It is the highest number that any remaining member has received. The cut is nil
+// until all remaining members have promised the ballot. complete is true if all of them have
+// received all of those frames.
 func (c *Core) computeCut() (cut []uint64, complete bool) {
 	var rows []*section
 	for _, m := range c.view.Members {
@@ -318,8 +320,9 @@ func (c *Core) nextView(cut []uint64) *View {
 	return v
 }
 
-// barrierOf returns the barrier that a joining member has passed. The member has no barrier in this
-// view, but may have one from a view of another origin.
+// barrierOf returns the timestamp up to which a joining member has already delivered. The member
+// has delivered nothing in this view, but may have in a view that descends from a different initial
+// configuration.
 func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	if id == c.self.Member {
 		return c.barrier
@@ -327,9 +330,9 @@ func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	return c.rowOf(id).barrier
 }
 
-// accept copies the cut or the value of the promised ballot from any row that contains it. A value
-// can be accepted immediately, because it is proposed only after all remaining members have its
-// frames.
+// accept copies the final frame counts (the cut) or the proposed view of the promised ballot from
+// any row that contains them, and reports whether it did. A view can be accepted immediately,
+// because it is proposed only after all remaining members have its frames.
 func (c *Core) accept() bool {
 	if c.votes.accepted == c.votes.promised || c.leading {
 		return false

@@ -21,7 +21,7 @@ var (
 	errB2 = errors.New("B2: a frame was delivered behind the barrier")
 )
 
-// testFrame is an agreed frame without a payload.
+// testFrame is a totally ordered frame without a payload.
 type testFrame struct {
 	from  Instance
 	view  ViewID
@@ -37,7 +37,7 @@ func (l testFrame) less(o testFrame) bool {
 	return l.from.Member < o.from.Member
 }
 
-// wireRow is a row in flight.
+// wireRow is an encoded row that is in flight on a simulated link.
 type wireRow struct {
 	incarnation uint64
 	section     []byte
@@ -97,7 +97,8 @@ type checker struct {
 	floors []viewFloor
 }
 
-// viewFloor holds a view's floor and the highest barrier that any member has passed in the view.
+// viewFloor holds a view's starting timestamp, and the highest timestamp up to which any member has
+// delivered in the view.
 type viewFloor struct {
 	view          ViewID
 	floor, passed fabric.Timestamp
@@ -170,7 +171,8 @@ func (w *world) start(i int) {
 	w.drive(i)
 }
 
-// drive performs the caller's duties after an input to member i, and checks the invariants.
+// drive processes the output of member i's Core after an input, as a real caller would, and checks
+// the invariants.
 func (w *world) drive(i int) {
 	n := w.nodes[i]
 	if w.tamper != nil {
@@ -248,8 +250,9 @@ func (w *world) installed(n *node, in Installed) {
 	n.held, n.delivered, n.kept = nil, nil, nil
 }
 
-// checkFloors checks invariant B1 across all members. No member may pass a barrier above the floor
-// of a later view of the same origin. floor is ignored if the view is already recorded.
+// checkFloors checks that barriers never decrease across views and members (invariant B1). No
+// member's barrier may exceed the starting timestamp (floor) of a later view in the same sequence.
+// floor is ignored if the view is already recorded.
 func (w *world) checkFloors(id ViewID, floor, barrier fabric.Timestamp) {
 	k := slices.IndexFunc(w.check.floors, func(f viewFloor) bool { return !id.Replaces(f.view) })
 	if k < 0 {
@@ -270,7 +273,7 @@ func (w *world) checkFloors(id ViewID, floor, barrier fabric.Timestamp) {
 	}
 }
 
-// offer retries the node's parked frames.
+// offer passes the frames that the node's Core could not admit earlier to the Core again.
 func (w *world) offer(n *node) {
 	for again := true; again; {
 		again = false
@@ -335,7 +338,8 @@ func (w *world) deliver(n *node, upTo fabric.Timestamp) {
 	}
 }
 
-// checkOwn checks invariant O4.
+// checkOwn checks that a frame that its own sender delivered was also delivered by the members that
+// continued into the next view, if they are a majority (invariant O4).
 func (w *world) checkOwn() {
 	for _, e := range w.check.ends {
 		for _, l := range w.check.own {
@@ -427,7 +431,8 @@ func (w *world) send(i int) bool {
 // wait advances member i's clock by d, which may be negative.
 func (w *world) wait(i int, d time.Duration) bool { return w.promise(i, d, 0) }
 
-// promise is like wait, but also makes a promise with the given lookahead.
+// promise is like wait, but member i also promises not to use timestamps up to its clock plus
+// ahead.
 func (w *world) promise(i int, d, ahead time.Duration) bool {
 	n := w.mutable(i)
 	n.time = max(0, n.time+int64(d))
@@ -559,8 +564,8 @@ func (w *world) apply(i int) bool {
 	return true
 }
 
-// suspectGone makes member i suspect the members that have stopped or that never take part in
-// views.
+// suspectGone makes member i suspect the members that have stopped or that do not run the view
+// protocol.
 func (w *world) suspectGone(i int) bool {
 	var ids []fabric.MemberID
 	for j := range w.nodes {

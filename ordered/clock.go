@@ -22,8 +22,8 @@ import (
 
 // clock converts Instant.Mono to the fabric's time.
 type clock struct {
-	// largest observed difference between the fabric's clock and Mono, or the offset adopted from
-	// other members
+	// offset is added to Mono to obtain the fabric's time. It is the largest difference observed
+	// between the two clocks, or was adopted from other members.
 	offset   int64
 	followAt time.Duration // earliest time at which the other members' time may be adopted again
 }

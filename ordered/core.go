@@ -69,8 +69,8 @@ type coreOutput struct {
 	Events  []Event
 	Sends   []Send
 	Publish bool
-	// PublishTo lists the members whose frames were admitted. They must be sent the row even if
-	// Publish is false.
+	// PublishTo lists the members whose frames were just accepted. They must be sent this member's
+	// row, which acknowledges the frames, even if Publish is false.
 	PublishTo []fabric.MemberID
 	// Faults lists the members whose frames were dropped for violating the protocol.
 	Faults []Fault
@@ -97,8 +97,9 @@ type Event struct {
 	Safe bool
 	// Relayed reports that another member forwarded the message, so From is not authenticated.
 	Relayed bool
-	// WaitedFor is the member whose promise was furthest behind Timestamp when the message arrived.
-	// It is 0 if all promises already covered the timestamp.
+	// WaitedFor is the member that delayed delivery the most, because the timestamp that it had
+	// promised to stay above was furthest behind Timestamp when the message arrived. It is 0 if no
+	// member delayed the message.
 	WaitedFor fabric.MemberID
 
 	// View is set for a view change. Unless View.Stayed is true, the local instance may have missed
@@ -126,11 +127,11 @@ type core struct {
 	otherMembers  []fabric.MemberID // empty unless the local instance belongs to the view
 	streams       []stream          // indexed by rank
 	parked        []parkedQueue     // frames of the next view, and frames that cannot be admitted yet
-	full          bool              // see setFull
-	safePublished fabric.Timestamp  // receipt of all safe frames up to this timestamp has been published
+	full          bool              // whether the application's event queue is full; see setFull
+	safePublished fabric.Timestamp  // the published row acknowledges all safe-delivery frames up to this timestamp
 	output        coreOutput
-	// repairedUpTo[i*len(streams)+j] is the sequence number of the last frame of member i that was
-	// sent to member j to complete a cut.
+	// repairedUpTo[i*len(streams)+j] is the sequence number of the last frame of member i that the
+	// local member has passed on to member j because j lacked it.
 	repairedUpTo []uint64
 }
 
@@ -257,8 +258,8 @@ func (c *core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 }
 
 // setFull records whether the application's event queue is full. While it is, no frames are
-// admitted or sent, which keeps memory bounded (F3). The other members wait, and exclude the local
-// member if the condition persists.
+// admitted or sent, which keeps memory bounded (invariant F3). The other members wait, and exclude
+// the local member if the condition persists.
 func (c *core) setFull(full bool) {
 	if c.full != full {
 		c.full = full
@@ -312,7 +313,8 @@ func (c *core) propose() bool {
 	return ok
 }
 
-// promise renews the local member's promise. See barrier.Core.Promise.
+// promise guarantees that future local frames will have timestamps later than now plus ahead. See
+// barrier.Core.Promise.
 func (c *core) promise(now int64, ahead time.Duration) {
 	c.barrier.Promise(now, ahead)
 	c.advance()
@@ -361,8 +363,8 @@ func (c *core) resend(to fabric.MemberID, origin, most int) (upTo uint64) {
 	return upTo
 }
 
-// repair retransmits the frames that the local member must supply to the given member to complete a
-// cut.
+// repair retransmits the frames that the given member lacks and that the local member is
+// responsible for supplying, for example so that a view change can complete.
 func (c *core) repair(to fabric.MemberID) {
 	if i, member := c.memberRank(to); member {
 		for origin := range c.streams {

@@ -8,9 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// advance makes all progress that the last input enabled. It collects the barrier's output,
-// installs views, offers parked frames to the barrier, delivers messages, and sends frames that
-// other members lack.
+// advance makes all progress that the last input enabled. It collects the output of barrier.Core,
+// installs views, retries the frames that could not be admitted earlier, delivers messages, and
+// sends frames that other members lack.
 func (c *core) advance() {
 	for {
 		o := c.barrier.Take()
@@ -39,7 +39,7 @@ func less(a, b *message) bool {
 }
 
 // nextDeliverable returns the stream with the earliest undelivered frame, or nil if there is none.
-// If cuts is not nil, frames beyond the cuts are ignored.
+// If cuts is not nil, frames of stream i with sequence numbers above cuts[i] are ignored.
 func (c *core) nextDeliverable(cuts []uint64) (best *stream) {
 	for i := range c.streams {
 		s := &c.streams[i]
@@ -53,9 +53,10 @@ func (c *core) nextDeliverable(cuts []uint64) (best *stream) {
 	return best
 }
 
-// deliver delivers frames up to the barrier. It stops at a safe frame until all members have
-// received it. It also stops at a local frame until a majority has received it, because promises
-// may predate the frame and so do not prove receipt.
+// deliver delivers frames up to the barrier, the timestamp up to which the order is final. It stops
+// at a frame of class safe until all members have received it. It also stops at a frame sent by the
+// local member until a majority has received it, because the barrier can pass a frame that no other
+// member has seen.
 func (c *core) deliver() {
 	if c.rank < 0 {
 		return
@@ -71,7 +72,8 @@ func (c *core) deliver() {
 			return
 		}
 		if m.class == fabric.ClassSafe && c.safePublished.Before(m.timestamp) {
-			// the other members are waiting for this acknowledgement
+			// Publish the row now, because the other members cannot deliver this frame until they
+			// see that it has arrived here.
 			c.safePublished, c.output.Publish = upTo, true
 		}
 		if m.class == fabric.ClassSafe && safe.Before(m.timestamp) || s == &c.streams[c.rank] && !c.barrier.AtMajority(m.seq) {
@@ -133,7 +135,7 @@ func (c *core) install(in *barrier.Installed) {
 		}
 	}
 	c.parked = slices.DeleteFunc(c.parked, func(q parkedQueue) bool { return !c.expects(q.from, q.view) })
-	if isEvent { // a configuration change before the first view is not reported
+	if isEvent { // A configuration change before the first view is not reported.
 		c.output.Events = append(c.output.Events, Event{View: in})
 	}
 }

@@ -42,17 +42,19 @@ type Endpoint struct {
 
 	peers []*peer
 	// links that the port reports as up, including links to non-members, which may join later
-	up              map[fabric.MemberID]bool
-	relayed         map[fabric.MemberID]bool // peers that are reachable through relays, including non-members
-	proposer        proposer
-	suspects        []fabric.MemberID
-	hears           []fabric.MemberID
-	random          *rand.Rand
-	activeAt        time.Duration // time of the last activity that requires the fast heartbeat
-	heartbeat       time.Duration // current heartbeat interval
-	publishedAt     time.Duration
-	promisedAt      time.Duration // when the promise was last renewed
-	sendsUntil      time.Duration // one Heartbeat after the last local frame was sent
+	up          map[fabric.MemberID]bool
+	relayed     map[fabric.MemberID]bool // peers that are reachable through relays, including non-members
+	proposer    proposer
+	suspects    []fabric.MemberID
+	hears       []fabric.MemberID
+	random      *rand.Rand
+	activeAt    time.Duration // time of the last activity that requires the fast heartbeat
+	heartbeat   time.Duration // current heartbeat interval
+	publishedAt time.Duration
+	promisedAt  time.Duration // when the local member last advanced its promised timestamp
+	// time until which the local member counts as an active sender: one Heartbeat after its last
+	// frame
+	sendsUntil      time.Duration
 	faults          []Fault
 	stallsCheckedAt time.Duration
 	retryAt         time.Duration // time of the next retransmission, or 0 if none is pending
@@ -72,7 +74,8 @@ type Actions struct {
 	Events  []Event
 	Sends   []Send
 	Publish bool
-	// PublishTo lists the members that are waiting for the row because their frames were admitted.
+	// PublishTo lists the members that are waiting for this member's row, because it acknowledges
+	// frames that they sent.
 	PublishTo []fabric.MemberID
 	// Faults lists protocol violations. The offending members are suspected.
 	Faults []Fault
@@ -185,7 +188,9 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 		if !direct || p.directVersion > 0 {
 			return false, nil // delayed row of an earlier incarnation
 		}
-		e.Restarted(p.id) // the higher incarnation appeared only in relayed rows, which can be forged
+		// The higher incarnation was seen only in relayed rows, which can be forged, so trust this
+		// directly received row instead.
+		e.Restarted(p.id)
 	}
 	if row.Incarnation > p.incarnation {
 		p.directVersion = 0
@@ -289,8 +294,8 @@ func (e *Endpoint) ObserveTimestamp(now Instant, s fabric.Timestamp) error {
 	return err
 }
 
-// Published records that the caller has just published the row on its own initiative, which
-// postpones the next heartbeat.
+// Published records that the caller has just published the row without being asked to by
+// Actions.Publish. This postpones the next heartbeat.
 func (e *Endpoint) Published(now Instant) {
 	e.setNow(now)
 	e.publishedAt = e.now.Mono
@@ -353,7 +358,8 @@ func (e *Endpoint) Take(now Instant) Actions {
 	}
 	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.heartbeat, PublishTo: o.PublishTo, Faults: e.faults}
 	for _, id := range a.PublishTo {
-		// without a direct link to id, other members must forward the row
+		// If id does not receive from this member directly, publish to all, so that another member
+		// can forward the row.
 		a.Publish = a.Publish || !e.core.barrier.Hears(id, e.cfg.Self)
 	}
 	e.faults = nil
@@ -376,7 +382,8 @@ func (e *Endpoint) updateSuspects() {
 	e.detectorChanges, e.revision, e.suspectsDueAt = e.detector.Changes(), b.Revision(), e.now.Mono+e.cfg.Heartbeat
 	suspects := e.detector.Suspects(b.Hears)
 	if _, member := b.View(); e.core.full && !member || b.DiskStalled() {
-		// a member that cannot admit frames or make promises must stay out of the view
+		// A member with a full event queue or a stalled disk would block the group, so it suspects
+		// itself to stay out of the view.
 		suspects = []fabric.MemberID{e.cfg.Self}
 	}
 	if !e.isIsolated(suspects) {
@@ -422,8 +429,9 @@ func (e *Endpoint) resend() {
 	}
 }
 
-// sendViews sends the current view to members that have lagged behind for longer than rows take to
-// announce it. The senders wait in proportion to their rank, so that they take turns.
+// sendViews sends the current view to members that are still in an older one after a heartbeat
+// interval. Each sender waits in proportion to its position in the view, so that they do not all
+// send at once.
 func (e *Endpoint) sendViews() {
 	v, member := e.core.barrier.View()
 	rank := slices.IndexFunc(v.Members, func(m barrier.Instance) bool { return m.Member == e.cfg.Self })
@@ -443,7 +451,8 @@ func (e *Endpoint) sendViews() {
 	}
 }
 
-// updateHeartbeat selects the heartbeat interval, and renews the promise when it is due.
+// updateHeartbeat selects the fast or the idle heartbeat interval, and advances the local member's
+// promised timestamp once per interval.
 func (e *Endpoint) updateHeartbeat() {
 	beat := e.cfg.IdleHeartbeat
 	if e.now.Mono-e.activeAt < e.cfg.IdleAfter {
@@ -456,7 +465,9 @@ func (e *Endpoint) updateHeartbeat() {
 		e.publishedAt = e.now.Mono - beat
 	}
 	since := e.publishedAt
-	if !e.cfg.DisableLookahead { // lookahead must be renewed even if the row is often published for other reasons
+	// Promises for future times must be renewed on schedule, even if the row is often published for
+	// other reasons.
+	if !e.cfg.DisableLookahead {
 		since = min(since, e.promisedAt)
 	}
 	if e.now.Mono >= since+e.heartbeat {
@@ -465,13 +476,14 @@ func (e *Endpoint) updateHeartbeat() {
 	}
 }
 
-// lookaheadHeartbeats is the lookahead in units of IdleHeartbeat. One interval lasts until the next
-// renewal, and the rest covers network delay and clock skew.
+// lookaheadHeartbeats is how far ahead of its clock an idle member promises not to send, in units
+// of IdleHeartbeat. One interval lasts until the next renewal, and the rest covers network delay
+// and clock skew.
 const lookaheadHeartbeats = 3
 
-// lookahead returns how far beyond its clock the local member promises. It returns 0 if the member
-// is likely to send next. Otherwise its next frame would be timestamped as late as the other
-// members' promises, and would have to wait for their responses.
+// lookahead returns how far beyond its clock the local member promises not to send. It returns 0 if
+// the member is likely to send next, because its next frame would otherwise get a timestamp as late
+// as the other members' promises, and would have to wait for their responses.
 func (e *Endpoint) lookahead() time.Duration {
 	if e.cfg.DisableLookahead || e.now.Mono < e.sendsUntil || e.core.barrier.SentLast() {
 		return 0

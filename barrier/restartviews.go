@@ -15,15 +15,16 @@ import (
 //     gather a majority.
 //   - A majority of the voters that must decide the next view has been removed and stopped.
 //
-// With Settings.ExternalConfig, a member then moves to the view 0 of its newest configuration.
-// Views that descend from it replace those of older origins (see ViewID.Replaces). Invariant V1
-// still holds, because each configuration has only one view 0 and a member never votes again in a
-// view that it has abandoned.
+// With Settings.ExternalConfig, a member then moves to the view 0 of its newest configuration. The
+// epoch of that configuration is the origin of all views that descend from it, and they replace the
+// views of older origins (see ViewID.Replaces). At most one view is still decided for each origin
+// and number (invariant V1), because each configuration has only one view 0 and a member never
+// votes again in a view that it has abandoned.
 
-// restartViews moves to the view 0 of the newest configuration if this member has no view or its
-// view has lost its quorum, and reports whether it did. A restarted process may have an older
-// configuration than its predecessor. It does not move to the view 0 of that older configuration,
-// because it would forget its votes in the newer one.
+// restartViews starts a new sequence of views from the newest configuration (its memberless view 0)
+// if this member has no view or its view has lost its quorum, and reports whether it did. A
+// restarted process may have an older configuration than its predecessor. It does not start from
+// that older configuration, because it would forget its votes in the newer one.
 func (c *Core) restartViews() bool {
 	if !c.externalConfig || c.config.Epoch <= c.view.Config.Epoch || c.config.Epoch < c.initialVotes.view.Origin || c.viewID.Number > 0 && !c.quorumLost() {
 		return false
@@ -44,7 +45,8 @@ func (c *Core) restartViews() bool {
 
 // regainVote lets a member that lost its disk vote again once a view contains its new instance,
 // because no earlier instance can have voted on that view's successor. An earlier instance may have
-// voted in any view 0, however, so this member never moves to a view 0 again.
+// voted on the first view of any configuration, however, so this member never takes part in
+// deciding a first view again.
 func (c *Core) regainVote() {
 	if c.votesLost {
 		c.votesLost, c.initialVotes = false, votes{view: ViewID{Origin: math.MaxUint64}}
@@ -58,9 +60,10 @@ func (c *Core) isFork(v ViewID) bool {
 }
 
 // quorumLost reports whether the next view can never be decided, because the view's configuration,
-// the configuration of an accepted value, or the newest configuration has lost its majority. A
-// voter is lost if it has abandoned, forked from or denies this view. For the first two
-// configurations, a voter is also lost if it has been removed and is suspected.
+// the configuration of an accepted proposal, or the newest configuration has lost its majority. A
+// voter is lost if it has abandoned this view, is in a conflicting view, or is in an older view and
+// never voted for this one. For the first two configurations, a voter is also lost if it has been
+// removed and is suspected.
 func (c *Core) quorumLost() bool {
 	stays := func(id fabric.MemberID) bool {
 		p := c.peer(id)

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// replacingWorld is a group whose members are replaced one at a time. Its initial members have IDs
-// above 100, do not take part in views, and are not simulated as nodes.
+// replacingWorld simulates a group whose members are replaced one at a time. Its initial members
+// have IDs above 100, do not run the view protocol, and are not simulated as nodes.
 type replacingWorld struct {
 	*world
 	live  int   // number of nodes that have started
@@ -55,8 +55,8 @@ func (w *replacingWorld) replace(r *rand.Rand, old fabric.MemberID) {
 	w.start(w.live - 1)
 }
 
-// suspectRandomly makes member i suspect the members that are gone, and sometimes live members as
-// well.
+// suspectRandomly makes member i suspect the members that were removed and have stopped, and
+// sometimes live members as well.
 func (w *replacingWorld) suspectRandomly(r *rand.Rand, i int) {
 	if r.IntN(2) == 0 {
 		w.suspectGone(i)
@@ -119,7 +119,7 @@ func (w *replacingWorld) run(r *rand.Rand) {
 	}
 	for w.live < len(w.nodes) && w.err == nil {
 		voters := w.configs[len(w.configs)-1].Voters
-		old := voters[len(voters)-1] // Replace the members that do not take part in views first.
+		old := voters[len(voters)-1] // Replace the initial members (IDs above 100) first.
 		if old < 100 {
 			old = voters[r.IntN(len(voters))]
 		}
@@ -161,9 +161,9 @@ func TestViewFormsAfterRollingReplacement(t *testing.T) {
 }
 
 // With this seed, a member abandons a view and returns to it while its vote is still being written.
-// Its row must not contain that vote, which it has discarded. The world panics if a row contradicts
-// its predecessor.
-func TestReturnToAbandonedViewHidesUnsavedVote(t *testing.T) {
+// Its row must not contain that vote, which it has discarded. The simulation panics if a member's
+// row contradicts its previous row.
+func TestMemberReturningToAbandonedViewDoesNotPublishUnsavedVote(t *testing.T) {
 	w := newReplacingWorld(5)
 	w.run(rand.New(rand.NewPCG(3074, 5)))
 	if w.settle(); w.err != nil {
@@ -172,7 +172,7 @@ func TestReturnToAbandonedViewHidesUnsavedVote(t *testing.T) {
 }
 
 // This negative control shows that each rule for replacing members is needed.
-func TestMemberReplacementDetectsPlantedBugs(t *testing.T) {
+func TestRollingReplacementSimulationDetectsPlantedBugs(t *testing.T) {
 	for _, b := range []struct {
 		name  string
 		how   error
@@ -251,8 +251,8 @@ func decideRival(t *testing.T, w *world, out set) error {
 }
 
 // returnToViewZero runs a schedule in which C votes on the first view of a configuration, adopts a
-// view of an older origin, abandons that view because it has lost its quorum, and is asked to vote
-// on the first view again.
+// view that descends from an older configuration, abandons that view because it has lost its
+// quorum, and is asked to vote on the first view again.
 func returnToViewZero(t *testing.T, forgets bool) error {
 	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
@@ -280,7 +280,8 @@ func returnToViewZero(t *testing.T, forgets bool) error {
 }
 
 // returnAfterRestart is like returnToViewZero, but C restarts and replays its configurations one by
-// one. It must not enter an older view 0 during the replay.
+// one. During the replay it must not start over from an older configuration, which would erase its
+// vote.
 func returnAfterRestart(t *testing.T, forgets bool) error {
 	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 3}}, {Epoch: 3, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
@@ -310,8 +311,9 @@ func returnAfterRestart(t *testing.T, forgets bool) error {
 	return decideRival(t, w, 0)
 }
 
-// returnAfterDiskLoss runs a schedule in which C loses its disk and joins a view of an older
-// origin, which then loses its quorum. C has no record of the view 0 in which it voted.
+// returnAfterDiskLoss runs a schedule in which C votes on a first view, loses its disk, and joins a
+// view that descends from an older configuration. That view then loses its quorum. C has no record
+// of its earlier vote.
 func returnAfterDiskLoss(t *testing.T, forgets bool) error {
 	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{103, 104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
@@ -393,9 +395,10 @@ func rejoinAbandonedView(t *testing.T, forgets bool) error {
 	return decideRival(t, w, 1<<memberA|1<<memberB|1<<memberC)
 }
 
-// Invariant V1 must hold when members move between views of different origins. Each schedule must
-// violate V1 if the member forgets its votes.
-func TestReturningMemberDoesNotVoteTwice(t *testing.T) {
+// Two different views with the same number must never be decided (invariant V1), even if a member
+// leaves a view and later returns to it. As a negative control, each schedule must violate this if
+// the member forgets its votes.
+func TestMemberReturningToEarlierViewDoesNotVoteTwice(t *testing.T) {
 	for name, play := range map[string]func(*testing.T, bool) error{
 		"view 0": returnToViewZero, "view 0 after replaying an older configuration": returnAfterRestart, "view 0 after losing its disk": returnAfterDiskLoss,
 		"abandoned view reported by one peer": relearnAbandonedView, "abandoned view confirmed by a majority": rejoinAbandonedView,
@@ -411,7 +414,7 @@ func TestReturningMemberDoesNotVoteTwice(t *testing.T) {
 
 // One of two remaining voters wrongly suspects the removed members and abandons the view. The other
 // voter cannot make progress alone and must abandon it too.
-func TestVoterFollowsPeerThatAbandonedView(t *testing.T) {
+func TestVoterAbandonsViewAfterOnlyOtherVoterDoes(t *testing.T) {
 	w := settledWorld(t, 5)
 	for _, n := range w.nodes {
 		n.core.externalConfig = true
@@ -458,10 +461,10 @@ func TestUnrelatedViewIsNotTreatedAsSuccessor(t *testing.T) {
 	}
 }
 
-// C accepts the second view of a group, loses its disk, and regains its vote by joining a view of
-// an older origin. It must still not vote in views of the newer origin, where its earlier instance
-// may have voted.
-func TestMemberWithLostDiskDoesNotVoteInOtherOrigin(t *testing.T) {
+// C accepts the second view of a group, loses its disk, and regains its vote by joining a view that
+// descends from an older configuration. It must still not vote in the views of the first group,
+// where it may have voted before losing the disk.
+func TestMemberWithLostDiskDoesNotVoteInViewsItMayHaveVotedIn(t *testing.T) {
 	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{103, 104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
 	for i, n := range w.nodes {
@@ -480,7 +483,8 @@ func TestMemberWithLostDiskDoesNotVoteInOtherOrigin(t *testing.T) {
 	if c.mayVote() {
 		t.Fatal("C votes after losing its disk")
 	}
-	// The older group does not know about the newer one, and admits C.
+	// The members of the older configuration do not know about the newer one, and add C to their
+	// view.
 	cfg := Config{Epoch: 1, Voters: []fabric.MemberID{3, 103, 104}}
 	older := &View{Origin: 1, Number: 2, Config: cfg, Members: instances(Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{1, 1}}
 	joined := &View{Origin: 1, Number: 3, PreviousHash: older.hash(), Config: cfg, Members: instances(c.self, Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{3, 1, 1}, Cuts: []uint64{0, 0}}

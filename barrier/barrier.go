@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Verdict is the result of passing an agreed frame to Core.Frame.
+// Verdict is the result of passing a totally ordered frame to Core.Frame.
 type Verdict uint8
 
 const (
@@ -83,15 +83,16 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 	return Admitted, nil
 }
 
-// isFrozen reports whether a promised ballot has excluded the i-th member, which freezes that
-// member's barrier. Frames admitted from it afterwards may turn out to be beyond the cut, so they
-// are not delivered until the next view is decided.
+// isFrozen reports whether any ballot that this member promised excludes the i-th member from the
+// next view. That member's barrier then stops advancing. Frames admitted from it afterwards may
+// turn out not to belong to this view, so they are not delivered until the next view is decided.
 func (c *Core) isFrozen(i int) bool {
 	return c.everExcluded != 0 && c.everExcluded.has(c.configIndex(c.view.Members[i].Member))
 }
 
-// mayAdmit reports whether frame seq of the i-th member may still be admitted in this view. Frames
-// of an excluded member are admitted only up to the cut.
+// mayAdmit reports whether frame seq of the i-th member may still be admitted in this view. If that
+// member is being excluded, its frames are admitted only up to the final count that the ballot has
+// fixed (the cut).
 func (c *Core) mayAdmit(i int, seq uint64) bool {
 	return !c.isFrozen(i) || c.cut != nil && seq <= c.cut[i]
 }
@@ -120,7 +121,8 @@ func (c *Core) ObserveTimestamp(s fabric.Timestamp) {
 	}
 }
 
-// raisePromise raises this member's promise to the logical clock, but not beyond the reservation.
+// raisePromise advances the timestamp that this member's future frames are guaranteed to exceed. It
+// follows the logical clock, but not beyond the time reserved on disk.
 func (c *Core) raisePromise() {
 	if c.rank >= 0 && !c.wedged {
 		p := c.clock
@@ -132,17 +134,17 @@ func (c *Core) raisePromise() {
 	}
 }
 
-// MaxLookahead limits how far a promise may be ahead of the clock. A reservation covers this much
-// without being renewed early.
+// MaxLookahead limits how far ahead of the clock a member may promise not to send. The timestamps
+// reserved on disk always cover this much without being renewed early.
 const MaxLookahead = ReservationLength / 4
 
 // Promise guarantees that this member's future frames will have timestamps later than now plus
 // ahead, where now is the fabric's clock in nanoseconds. Other members' frames up to that time then
 // do not have to wait for this member, but this member's own frames get correspondingly later
-// timestamps. The promise is limited by MaxLookahead and by the saved reservation.
+// timestamps. The promise is limited by MaxLookahead and by the time reserved on disk.
 //
-// Promise advances the logical clock to the promised time, so floors and reservations cover
-// promises just as they cover timestamps.
+// Promise advances the logical clock to the promised time, so later views and restarted processes
+// start above a promise just as they start above an assigned timestamp.
 func (c *Core) Promise(now int64, ahead time.Duration) {
 	until := min(c.readClock(now)+int64(min(ahead, MaxLookahead)), c.reservedUntil)
 	if c.rank >= 0 && !c.wedged && until > c.clock.Time {
@@ -162,8 +164,8 @@ func (c *Core) SentLast() bool {
 	return own != c.view.Floor && !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastTimestamp) })
 }
 
-// SlowestMember returns the member whose promise is furthest behind s, or zero if all promises have
-// reached s.
+// SlowestMember returns the member that holds back delivery of timestamp s the most, because its
+// promised timestamp is the lowest. It returns zero if all members have promised at least s.
 func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
 	for i := range c.streams {
 		if b := c.streams[i].barrier; b.Before(s) {
@@ -173,10 +175,10 @@ func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
 	return id
 }
 
-// AtMajority reports whether a majority of the voters has admitted this member's frame seq. Such a
-// frame is within the cut if a majority stays for the next view (invariant O4). Rows of wedged
-// members do not count, because those members may have admitted the frame for a ballot that later
-// fails.
+// AtMajority reports whether a majority of the voters has admitted this member's frame seq. If a
+// majority then continues into the next view, all of its members deliver the frame (invariant O4).
+// Members that are in a view change do not count, because they may have admitted the frame for a
+// ballot that later fails.
 func (c *Core) AtMajority(seq uint64) bool {
 	return c.rank >= 0 && c.view.Config.majority(func(id fabric.MemberID) bool {
 		i, member := c.view.rankOf(id)
@@ -246,7 +248,8 @@ func (c *Core) Stable(i int) uint64 {
 	return n
 }
 
-// raiseBarrier recomputes the barrier. Each member contributes the promise in its row if all frames
+// raiseBarrier recomputes the barrier, the timestamp up to which frames can be delivered. It is the
+// minimum over all members. Each member contributes the timestamp promised in its row if all frames
 // that it had sent by then have been admitted, and otherwise the timestamp of its last admitted
 // frame.
 func (c *Core) raiseBarrier() {
@@ -274,8 +277,8 @@ type Repair struct {
 	First, Last uint64
 }
 
-// Repairs returns the frames that this member must send to others, either as a relay or to complete
-// a cut.
+// Repairs returns the frames that this member must send to others, either as a relay or so that all
+// members have the same frames when the view ends.
 func (c *Core) Repairs() []Repair {
 	if c.rank < 0 {
 		return nil
@@ -298,8 +301,8 @@ func (c *Core) forwardRepairs() (repairs []Repair) {
 	return repairs
 }
 
-// cutRepairs returns the frames of the cut that other members lack and that this member is
-// responsible for sending. See isRepairer.
+// cutRepairs returns the frames that other members need before the view can end and that this
+// member is responsible for sending. See isRepairer.
 func (c *Core) cutRepairs() (repairs []Repair) {
 	if c.cut == nil {
 		return nil
@@ -337,7 +340,9 @@ func (c *Core) isRepairer(origin int, upTo uint64, hears set) bool {
 	}
 	before := c.rank
 	if !hears.has(c.configIndex(c.self.Member)) {
-		before = len(c.view.Members) // Any direct neighbor takes precedence over this member.
+		// This member has no direct link to the receiver, so any member that has one takes
+		// precedence.
+		before = len(c.view.Members)
 	}
 	for i := range before {
 		if i != c.rank && canSend(i) {
