@@ -53,8 +53,8 @@ func BenchmarkParseFrame(b *testing.B) {
 	}
 }
 
-// Decoding, and encoding into a buffer with enough capacity, must not allocate for any set of
-// sections.
+// Decoding, and encoding into a buffer with enough capacity, must not allocate, whichever optional
+// header sections a frame has.
 func TestCodecDoesNotAllocate(t *testing.T) {
 	none := func(name string, f func()) {
 		t.Helper()

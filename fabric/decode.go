@@ -7,8 +7,8 @@ import (
 )
 
 // FrameLen returns the length of the frame at the start of b without decoding the frame. It returns
-// [ErrShort] if b does not hold the 32-byte prelude, and [ErrTooLarge] if the body is longer than
-// maxBody bytes.
+// [ErrShort] if b does not hold the fixed 32-byte part of the header, and [ErrTooLarge] if the body
+// is longer than maxBody bytes.
 func FrameLen(b []byte, maxBody int) (int, error) {
 	if len(b) < preludeLen {
 		return 0, ErrShort
@@ -49,7 +49,9 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 		Has: Sections(le.Uint32(b[8:])), BodyLen: le.Uint32(b[12:]), Link: le.Uint64(b[16:]), Stream: le.Uint64(b[24:]),
 	}}
 	crcAt := 0
-	if f.Has&^knownSections == 0 { // unknown sections have unknown lengths
+	// Skip this if a section is unknown, because its length is unknown too. checkHeader then
+	// rejects the frame.
+	if f.Has&^knownSections == 0 {
 		if crcAt, err = parseSections(b[:head], f); err != nil {
 			return b, err
 		}
@@ -64,8 +66,8 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 	return b[n:], nil
 }
 
-// parseSections decodes the part of a header that follows the prelude. It returns the offset of the
-// checksum, or 0 if the frame has none.
+// parseSections decodes the optional sections that follow the fixed 32-byte part of a header. It
+// returns the offset of the checksum, or 0 if the frame has none.
 func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 	le, patch := binary.LittleEndian, 0
 	if f.Has == 0 && len(header) == preludeLen {

@@ -30,7 +30,8 @@ func rawFrame(has fabric.Sections, sections ...byte) []byte {
 	return append(append(b, sections...), "body"...)
 }
 
-// patchSection returns a padded patch section that holds n copies of x.
+// patchSection returns a padded header section whose per-destination payload (patch) is n copies of
+// x.
 func patchSection(n int, x byte) []byte {
 	b := binary.LittleEndian.AppendUint16(nil, uint16(n))
 	b = append(b, bytes.Repeat([]byte{x}, n)...)

@@ -18,8 +18,8 @@ func FrameSize(h *Header, patch, body []byte) int {
 	return headerSize(sectionsOf(h, patch), len(patch)) + len(body)
 }
 
-// sectionsOf returns h.Has with HasPatch set only if patch is not empty. The bit in h may be stale,
-// because callers reuse the headers of other frames.
+// sectionsOf returns h.Has with HasPatch set only if patch, the per-destination payload, is not
+// empty. The bit in h may be stale, because callers reuse the headers of other frames.
 func sectionsOf(h *Header, patch []byte) Sections {
 	if len(patch) > 0 {
 		return h.Has | HasPatch

@@ -10,10 +10,10 @@ import (
 
 // These errors explain why a frame or row was refused or lost. Test for them with errors.Is.
 var (
-	// ErrLost is wrapped by the error of every ticket that resolves as lost.
+	// ErrLost is wrapped by the error that [Handler.Resolve] reports for every lost frame.
 	ErrLost = errors.New("frame lost")
 	// ErrNoCredit means that the destination's flow-control window or the sender's queue is full.
-	// Retry after some tickets have resolved.
+	// Retry after some outstanding frames have been acked or lost.
 	ErrNoCredit = errors.New("no flow-control credit for the destination")
 	// ErrUnknownPeer means that the destination is not a peer of the port.
 	ErrUnknownPeer = errors.New("unknown peer")
@@ -23,7 +23,7 @@ var (
 	ErrTooLarge = errors.New("too large for this port")
 	// ErrClosed means that the port has been closed.
 	ErrClosed = errors.New("port is closed")
-	// ErrTimeout means that a frame was not acknowledged within the ticket timeout.
+	// ErrTimeout means that a frame was not acknowledged within Capabilities.TicketTimeout.
 	ErrTimeout = errors.New("no ack within the ticket timeout")
 	// ErrStaleRow means that a row's version is not greater than the last one published.
 	ErrStaleRow = errors.New("row version did not increase")

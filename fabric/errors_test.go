@@ -69,7 +69,7 @@ func TestCheckOutgoingRejectsInvalidFrames(t *testing.T) {
 }
 
 // A frame that passes CheckOutgoing can be encoded for each of its destinations.
-func TestValidOutgoingCanBeEncoded(t *testing.T) {
+func TestFrameAcceptedByCheckOutgoingCanBeEncoded(t *testing.T) {
 	o := fabric.Outgoing{To: to(1, 2), Patch: [][]byte{make([]byte, fabric.MaxPatch), nil}, Lane: fabric.Lanes - 1, Class: fabric.ClassSafe, Kind: fabric.KindTrailer}
 	if err := fabric.CheckOutgoing(&o, &caps); err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func TestValidOutgoingCanBeEncoded(t *testing.T) {
 	}
 }
 
-func TestVoidBodyReturnsCopy(t *testing.T) {
+func TestModifyingVoidBodyResultDoesNotAffectLaterCalls(t *testing.T) {
 	fabric.VoidBody()[0] = 9
 	if fabric.VoidBody()[0] != 1 {
 		t.Error("modifying the result of VoidBody changed later results")
@@ -115,7 +115,7 @@ func TestSendErrorWrapsAndListsReasons(t *testing.T) {
 	}
 }
 
-func TestLostWrapsReason(t *testing.T) {
+func TestLostFrameErrorWrapsItsReason(t *testing.T) {
 	reason := fmt.Errorf("connection reset: %w", fabric.ErrLinkDown)
 	err := fabric.Lost(reason)
 	for _, want := range []error{fabric.ErrLost, reason, fabric.ErrLinkDown} {
@@ -137,7 +137,7 @@ func TestLostWrapsReason(t *testing.T) {
 	}
 }
 
-func TestStringMethodsAndIsZero(t *testing.T) {
+func TestIDsLanesAndClassesFormatAndOnlyZeroTimestampIsZero(t *testing.T) {
 	for got, want := range map[string]string{
 		fabric.MemberID(0x8e9e05c52164694d).String(): "8e9e05c52164694d",
 		fabric.LaneControl.String():                  "control", fabric.LaneAppend.String(): "append", fabric.LaneBulk.String(): "bulk",

@@ -2,12 +2,14 @@ package fabric
 
 import "time"
 
-// MaxTimeoutFactor limits the lifetime of a ticket to this many ticket timeouts, even if its lane
-// keeps making progress (F2).
+// MaxTimeoutFactor limits how long a frame may wait for its ack, in multiples of
+// Capabilities.TicketTimeout, even if its lane keeps making progress. Every frame is therefore
+// reported as acked or lost within a bounded time (invariant F2).
 const MaxTimeoutFactor = 30
 
-// ExpiryCutoff returns the latest accept time for which a frame has expired at time now. The
-// progress argument is when the receiver last acknowledged data on the frame's lane.
+// ExpiryCutoff returns a cutoff time: the unacknowledged frames that Send accepted at or before it
+// have expired at time now. The progress argument is when the receiver last acknowledged data on
+// the frames' lane.
 //
 // If the lane has made no progress for timeout, every frame that is at least timeout old has
 // expired. Otherwise frames expire only after [MaxTimeoutFactor] timeouts. All times are

@@ -63,15 +63,16 @@ func (c Class) String() string {
 // implementation has its own API for connecting to peers.
 type Port interface {
 	// Send queues a batch of frames without blocking. It returns nil if every frame was accepted
-	// for every destination. Otherwise it returns a *SendError that lists the refusals. The tickets
-	// of accepted frames are resolved later through [Handler.Resolve], and those of refused frames
-	// are not. After Close, Send refuses the whole batch with ErrClosed.
+	// for every destination. Otherwise it returns a *SendError that lists the refusals.
+	// [Handler.Resolve] later reports whether each accepted frame was acked or lost. It is not
+	// called for refused frames. After Close, Send refuses the whole batch with ErrClosed.
 	Send(batch []Outgoing) error
 
-	// Publish replaces the caller's row at all peers. The row is sent immediately to the members in
-	// prompt, in that order, and to all others within the port's row interval. Publish returns
-	// ErrStaleRow if the version is not greater than the last one published, and ErrTooLarge if the
-	// row exceeds Capabilities.MaxRow.
+	// Publish replaces the caller's row, the small state record that is replicated to all peers.
+	// The row is sent immediately to the members listed in the prompt argument, in that order, and
+	// to all others within the port's row interval. Publish returns ErrStaleRow if the version is
+	// not greater than the last one published, and ErrTooLarge if the row exceeds
+	// Capabilities.MaxRow.
 	Publish(row Row, prompt []MemberID) error
 
 	// Capabilities returns the port's limits and features.
@@ -81,7 +82,7 @@ type Port interface {
 	// forward when the host's clock is set forward (see [LocalClock]).
 	Now() Time
 
-	// Close resolves all outstanding tickets as lost with ErrClosed, waits for running handler
+	// Close reports all unacknowledged frames as lost with ErrClosed, waits for running handler
 	// calls, and stops the port. No handler method is called after Close returns. Later calls of
 	// Close have no effect.
 	Close() error
@@ -157,7 +158,8 @@ type Gap struct {
 	Count uint64
 }
 
-// Resolution is the outcome of one ticket at one destination.
+// Resolution reports whether one sent frame, identified by Ticket, was acked by one destination or
+// was lost.
 type Resolution struct {
 	To     MemberID
 	Ticket uint64
@@ -193,7 +195,8 @@ type Time struct {
 type Capabilities struct {
 	// Name is the fabric's name in configuration and metrics, such as "udp" or "stream".
 	Name string
-	// MaxFrame is the maximum size of a frame's patch plus body, in bytes.
+	// MaxFrame is the maximum size of a frame's body plus its per-destination payload (Patch), in
+	// bytes.
 	MaxFrame int
 	// MaxRow is the maximum size of a row's sections, in bytes.
 	MaxRow int
@@ -267,7 +270,7 @@ type LinkStats struct {
 // LaneStats holds the statistics of one lane of a link.
 type LaneStats struct {
 	Sent, Delivered uint64 // counted in frames
-	Acked, Lost     uint64 // counted in tickets
+	Acked, Lost     uint64 // frames that were acknowledged, and frames that were reported as lost
 	NoCredit        uint64 // frames refused with ErrNoCredit
 	Queued          int    // frames accepted but not yet acked
 	QueuedBytes     int

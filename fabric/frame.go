@@ -39,7 +39,7 @@ const (
 
 	// MaxPatch is the maximum size of a per-destination payload, in bytes.
 	MaxPatch = 1024
-	// MaxHeader is the maximum size of the prelude plus sections, in bytes.
+	// MaxHeader is the maximum size of a frame header, including its optional sections, in bytes.
 	MaxHeader = 8192
 	// MaxBody is the maximum size of a body, in bytes. A port may have a lower limit.
 	MaxBody = 512 << 20

@@ -48,7 +48,7 @@ func checkRoundTrip(f fabric.Frame) error {
 	return nil
 }
 
-func TestFrameRoundTripsWithEverySectionSet(t *testing.T) {
+func TestFrameRoundTripsWithEveryCombinationOfOptionalHeaders(t *testing.T) {
 	for has := range allSections + 1 {
 		if has&^allSections != 0 {
 			continue
@@ -86,8 +86,8 @@ func TestFrameRoundTripsAtSizeLimits(t *testing.T) {
 }
 
 // A header reused from a received frame still has HasPatch set, which the encoder must ignore if
-// there is no patch.
-func TestAppendFrameClearsStalePatchBit(t *testing.T) {
+// the new frame has no per-destination payload.
+func TestAppendFrameClearsHasPatchFlagIfPayloadIsAbsent(t *testing.T) {
 	f := mustParse(t, encode(new(sample(allSections))))
 	f.Patch = nil
 	b := encode(&f)

@@ -194,7 +194,8 @@ func TestEncodingMatchesGoldenFiles(t *testing.T) {
 	}
 }
 
-// This is the negative control for the check functions of the captures.
+// This negative control shows that the comparison with the golden files fails if any single byte of
+// an encoding changes.
 func TestGoldenChecksDetectEveryChangedByte(t *testing.T) {
 	for _, c := range captures() {
 		for i := range c.bytes {

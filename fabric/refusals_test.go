@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRefusalsCollectsEachRefusalOnce(t *testing.T) {
+func TestEachRefusedFrameAndDestinationIsReportedOnce(t *testing.T) {
 	caps := Capabilities{MaxFrame: 10}
 	batch := []Outgoing{
 		{To: []MemberID{1, 2}, Ticket: 7, Class: ClassFIFO, Lane: LaneAppend, Body: []byte("fits")},

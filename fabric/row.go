@@ -35,16 +35,19 @@ const (
 	SectionRaft = 1
 	// SectionElection holds a raft member's election state.
 	SectionElection = 3
-	// SectionBarrier holds a member's view and barrier promise.
+	// SectionBarrier holds a member's membership view and the lower bound on its future timestamps.
+	// See package barrier.
 	SectionBarrier = 2
-	// SectionEarlyCommit holds the position of a raft member's durable log, for early commit.
+	// SectionEarlyCommit holds the position of a raft member's durable log, from which followers
+	// learn of commits without waiting for the leader.
 	SectionEarlyCommit = 4
 	// SectionRollback holds a raft member's progress and what it remembers of its peers' earlier
 	// incarnations. It is used to detect disk rollbacks.
 	SectionRollback = 5
 	// SectionAudit holds a summary of the signed statements that a raft member has stored.
 	SectionAudit = 6
-	// SectionLinks lists the members that a raft member hears without a relay.
+	// SectionLinks lists the members from which a raft member receives traffic directly, without a
+	// relay.
 	SectionLinks = 7
 	// SectionConfirmation holds a leader's request to confirm its leadership, or a voter's
 	// response.

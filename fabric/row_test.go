@@ -73,7 +73,7 @@ func malformedSections() map[string][]byte {
 	}
 }
 
-func TestMalformedSectionsAreRejected(t *testing.T) {
+func TestTruncatedOrUnsortedRowSectionsAreRejected(t *testing.T) {
 	all := func(fabric.Section) bool { return true }
 	for name, b := range malformedSections() {
 		if err := fabric.RangeSections(b, all); !errors.Is(err, fabric.ErrMalformed) {

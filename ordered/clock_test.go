@@ -74,7 +74,7 @@ func TestNewMemberDoesNotTrustSingleFastClock(t *testing.T) {
 // Two of four voters have fast clocks when a fifth voter is added. Every majority of the old
 // configuration includes one of the two, so their time must be adopted even though they are a
 // minority of the new configuration.
-func TestClockMajorityCoversOldConfiguration(t *testing.T) {
+func TestTimeOfFastClocksIsAdoptedIfOldConfigurationNeedsThem(t *testing.T) {
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, 5, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
 	c.epoch = 1
@@ -96,9 +96,9 @@ func TestClockMajorityCoversOldConfiguration(t *testing.T) {
 	}
 }
 
-// A received view whose floor is far in the future must not advance the logical clocks, whatever
-// the timestamp of the frame that carries it.
-func TestReceivedViewWithFutureFloorIsRejected(t *testing.T) {
+// A received view whose starting timestamp (Floor) is far in the future must not advance the
+// logical clocks, whatever the timestamp of the frame that carries it.
+func TestReceivedViewWithFarFutureTimestampIsRejected(t *testing.T) {
 	const far = 1000 * time.Hour
 	for name, stamped := range map[string]time.Duration{"timestamp equals the floor": far, "current timestamp": 0} {
 		c := lan(t)
@@ -119,7 +119,8 @@ func TestReceivedViewWithFutureFloorIsRejected(t *testing.T) {
 	}
 }
 
-// floorRaisingPort rewrites published rows so that proposed views have a floor far in the future.
+// floorRaisingPort rewrites published rows so that proposed views have a starting timestamp (Floor)
+// far in the future.
 type floorRaisingPort struct {
 	fabric.Port
 	proposed *int
@@ -149,8 +150,9 @@ func (r floorRaisingPort) Publish(row fabric.Row, prompt []fabric.MemberID) erro
 	return r.Port.Publish(row, prompt)
 }
 
-// A proposed view whose floor is far in the future must not advance the logical clocks.
-func TestProposedViewWithFutureFloorIsRejected(t *testing.T) {
+// A proposed view whose starting timestamp (Floor) is far in the future must not advance the
+// logical clocks.
+func TestProposedViewWithFarFutureTimestampIsRejected(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
 	proposed := 0

@@ -40,8 +40,8 @@ type node struct {
 	passed  fabric.Timestamp // highest value that deliveredUpTo has returned
 }
 
-// world is a set of cores on a network that is FIFO for each pair of members. The network may lose
-// frames, and then notifies the sender.
+// world simulates a group of cores on a network that is FIFO for each pair of members. The network
+// may lose frames, and then notifies the sender.
 type world struct {
 	nodes        []*node
 	links        [][]Send // indexed by from*n + to
@@ -126,7 +126,8 @@ func (w *world) act(i int) {
 	w.watch(n)
 }
 
-// watch checks that a member respects its window, and records the frames that it has received.
+// watch checks that a member has no more frames in flight than its window allows, and records the
+// frames that it has received.
 func (w *world) watch(n *node) {
 	if w.unchecked {
 		return
@@ -218,7 +219,8 @@ func majorityStays(v, next *barrier.View) bool {
 	return 2*stay > len(v.Config.Voters) && len(v.Config.Outgoing) == 0
 }
 
-// checkOwn checks O4 for messages that their own senders delivered in the given view.
+// checkOwn checks that messages that their own senders delivered in the given view were also
+// delivered by the majority that continued into the next view (invariant O4).
 func (w *world) checkOwn(id barrier.ViewID, bodies ...string) {
 	for _, body := range bodies {
 		if kept := w.kept[id]; kept != nil && !slices.Contains(kept, body) {
@@ -568,10 +570,10 @@ func (w *world) saveAndPublish(from int, to ...int) {
 	}
 }
 
-// A member admits frames for a ballot that is later superseded, and the cut of the decided view
-// omits them. Those frames must not be delivered. olderValue in package barrier has a diagram
-// of the schedule.
-func TestFramesBeyondCutAreNotDelivered(t *testing.T) {
+// A member accepts frames for a view-change ballot that is later superseded, and the decided view
+// leaves them out. Those frames must not be delivered. olderValue in package barrier lists the
+// steps of the schedule.
+func TestFramesLeftOutByViewChangeAreNotDelivered(t *testing.T) {
 	const a, b, c = 0, 1, 2
 	w := newWorld(3)
 	w.settle()
@@ -669,12 +671,12 @@ func TestOnlyOneMemberRetransmitsMissingFrame(t *testing.T) {
 	}
 }
 
-// A protocol violation is reported even if the frame was parked before the barrier examined it.
-func TestViolationInParkedFrameIsReported(t *testing.T) {
+// A protocol violation is reported even if the frame was queued on arrival and examined only later.
+func TestProtocolViolationInQueuedFrameIsReported(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
 	c := w.nodes[0].core
-	// the zero timestamp is not above the view's floor
+	// This frame is invalid, because its zero timestamp is not later than the start of the view.
 	if err := c.park(2, message{from: c.view.Members[1], view: c.viewID, seq: 1, class: fabric.ClassAgreed}); err != nil {
 		t.Fatal(err)
 	}
@@ -684,8 +686,9 @@ func TestViolationInParkedFrameIsReported(t *testing.T) {
 	}
 }
 
-// Duplicates of frames that have already arrived do not count toward the limit on parked frames.
-func TestDuplicatesDoNotCountTowardParkingLimit(t *testing.T) {
+// Duplicates of frames that have already arrived do not count toward the limit on frames queued
+// behind a missing one.
+func TestDuplicatesDoNotCountTowardReorderBufferLimit(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	c := w.nodes[1].core
@@ -710,7 +713,7 @@ func TestDuplicatesDoNotCountTowardParkingLimit(t *testing.T) {
 }
 
 // A member accepts as many frames as a peer's window allows, regardless of its own window.
-func TestMembersMayUseDifferentWindows(t *testing.T) {
+func TestMembersMayUseDifferentSendWindowSizes(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	w.window = 3 * window
@@ -732,8 +735,9 @@ func TestMembersMayUseDifferentWindows(t *testing.T) {
 	}
 }
 
-// Like the sender's window, parked frames are bounded by size as well as by count.
-func TestParkedBytesAreBounded(t *testing.T) {
+// Frames that are queued behind a missing one are bounded by size as well as by count, like the
+// sender's window.
+func TestReorderBufferIsBoundedInBytes(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	c := w.nodes[1].core
@@ -748,9 +752,10 @@ func TestParkedBytesAreBounded(t *testing.T) {
 	}
 }
 
-// Frames with forged origins must not use up the parked queues that honest members need. A member's
-// own frames use at most one queue, however many incarnations they claim.
-func TestForgedInstancesCannotExhaustParkedQueues(t *testing.T) {
+// Frames with forged senders must not use up the limited number of queues for early frames, which
+// honest members need. A member's own frames use at most one queue, however many incarnations they
+// claim.
+func TestForgedSendersCannotExhaustReorderBuffers(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
 	c := w.nodes[0].core
@@ -779,8 +784,8 @@ func TestForgedInstancesCannotExhaustParkedQueues(t *testing.T) {
 	}
 }
 
-// A restarted member parks frames of the view that follows its saved view.
-func TestRestartedMemberParksFramesOfNextView(t *testing.T) {
+// A restarted member keeps frames that arrive early for the view after its saved view.
+func TestRestartedMemberBuffersFramesOfNextView(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	w.crash(1)

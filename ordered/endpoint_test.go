@@ -52,7 +52,7 @@ func TestTimestampBeyondMaxClockSkewIsRejected(t *testing.T) {
 }
 
 // When several voters want a view change, only the first live voter proposes it.
-func TestProposersTakeTurns(t *testing.T) {
+func TestOnlyFirstLiveVoterProposesViewChange(t *testing.T) {
 	for _, first := range []int{0, 1} {
 		c := settled(t, 5, EndpointConfig{})
 		c.net.Kill(5)
@@ -112,7 +112,7 @@ func TestNewVoterWaitsWithoutSpinning(t *testing.T) {
 
 // An idle member publishes its row at the idle heartbeat, and returns to the fast heartbeat as soon
 // as a message is sent.
-func TestIdleMemberPublishesLessOften(t *testing.T) {
+func TestIdleMemberSendsHeartbeatsLessOften(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	published := func(length time.Duration) uint64 {
 		was := c.members[2].driver.version
@@ -295,7 +295,7 @@ func TestSuspectedMemberCannotRejoin(t *testing.T) {
 
 // With ExternalConfig, the last remaining member forms a view on its own after all others have been
 // removed and are unresponsive. New members can then join it.
-func TestViewsRestartAfterQuorumIsRemoved(t *testing.T) {
+func TestLastMemberFormsNewViewAfterMajorityIsRemoved(t *testing.T) {
 	for _, follow := range []bool{true, false} {
 		cfg := EndpointConfig{}
 		cfg.Settings.ExternalConfig = follow

@@ -67,7 +67,7 @@ func TestMemberThatForwardsAMalformedFrameIsBlamed(t *testing.T) {
 	}
 }
 
-func TestInvalidForwardedRowIsRejectedWithReason(t *testing.T) {
+func TestInvalidForwardedPeerStateIsRejectedWithReason(t *testing.T) {
 	own := fabric.AppendRow([]byte{flagRow}, &fabric.Row{Owner: 2, Incarnation: 1, Version: 1})
 	for want, body := range map[string][]byte{"forwarded its own row": own, "row forwarded by 2": own[:2]} {
 		_, err := parseForwardedRow(2, &fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed}, Body: body})

@@ -30,7 +30,8 @@ type GroupConfig struct {
 	Dir string
 	// NewMember declares that the member has never run before if Dir contains no votes. Otherwise
 	// such a member is assumed to have lost its disk, and does not vote until a view contains it.
-	// Setting NewMember after losing Dir lets the member vote twice, which can violate V1.
+	// Setting NewMember after losing Dir lets the member vote twice, so that two different views
+	// with the same number can be decided (invariant V1).
 	NewMember bool
 	// Attach opens the port, which must pass its input to h. It is required. The group closes the
 	// port. Peers may be connected before or after Attach returns.
@@ -98,12 +99,13 @@ type Group struct {
 	loop    loop
 
 	// These fields are owned by the goroutine that is processing inputs.
-	endpoint      *Endpoint
-	driver        *portDriver
-	tickets       map[ownFrame]*Ticket // pending agreed and safe frames
-	directTickets map[uint64]*Ticket   // pending FIFO and unordered frames, by port ticket
-	streams       [2]uint64            // last sequence numbers of unordered and fifo frames
-	full          bool                 // the endpoint was notified that the event queue is full
+	endpoint *Endpoint
+	driver   *portDriver
+	tickets  map[ownFrame]*Ticket // outstanding sends of totally ordered (agreed or safe) messages
+	// outstanding sends of FIFO and unordered messages, keyed by the ID given to the port
+	directTickets map[uint64]*Ticket
+	streams       [2]uint64 // last sequence numbers of unordered and fifo frames
+	full          bool      // the endpoint was notified that the event queue is full
 
 	events  eventQueue
 	saves   chan []byte // view state waiting to be written; capacity 1
@@ -115,7 +117,7 @@ type Group struct {
 	state   GroupState
 }
 
-// ownFrame identifies an agreed or safe frame of this process.
+// ownFrame identifies a totally ordered frame that this process has sent.
 type ownFrame struct {
 	generation uint32
 	seq        uint64
@@ -133,13 +135,14 @@ type GroupState struct {
 	Changing bool
 	// Suspects lists the members that the local member suspects of having failed.
 	Suspects []fabric.MemberID
-	// Delivered counts agreed and safe messages, Views counts installed views, Exclusions counts
-	// how often the local member was excluded from a view, and Faults counts protocol violations by
-	// peers.
+	// Delivered counts totally ordered (agreed and safe) messages, Views counts installed views,
+	// Exclusions counts how often the local member was excluded from a view, and Faults counts
+	// protocol violations by peers.
 	Delivered, Views, Exclusions, Faults uint64
-	// Waited counts the delivered messages that had to wait for a promise, by the voter whose
-	// promise was furthest behind. A voter with a high count has a slow clock or a poor link, or
-	// sends many messages itself.
+	// Waited counts the messages whose delivery had to wait until some voter confirmed that it
+	// would send nothing with an earlier timestamp. It is keyed by the voter that was furthest
+	// behind. A voter with a high count has a slow clock or a poor link, or sends many messages
+	// itself.
 	Waited map[fabric.MemberID]uint64
 	// LastFault is the latest protocol violation. SaveError is the error of the latest write of the
 	// view state, or nil if the write succeeded.

@@ -400,7 +400,7 @@ func TestGroupExcludesSlowReaderUntilItCatchesUp(t *testing.T) {
 }
 
 // A member that never calls Receive is excluded and is not readmitted.
-func TestGroupKeepsMemberOutThatNeverReceives(t *testing.T) {
+func TestGroupDoesNotReadmitMemberThatNeverCallsReceive(t *testing.T) {
 	gs, _ := startBusyGroup(t, 100*time.Millisecond)
 	waitForView(t, gs[0], 2)
 	was := gs[0].State().Views
@@ -545,14 +545,14 @@ func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 }
 
 // Exclusions counts only views that the member had belonged to and then left.
-func TestGroupStateCountsExclusions(t *testing.T) {
+func TestGroupStateCountsHowOftenMemberWasExcluded(t *testing.T) {
 	out, joins, stays := Event{View: &barrier.Installed{}}, Event{View: &barrier.Installed{Member: true}}, Event{View: &barrier.Installed{Member: true, Stayed: true}}
 	var s GroupState
 	for i, c := range []struct {
 		events []Event
 		left   uint64
 	}{
-		{[]Event{out, out}, 0}, // a learner
+		{[]Event{out, out}, 0}, // views that do not contain the member, as a learner would see them
 		{[]Event{joins, {}, stays}, 0},
 		{[]Event{out}, 1},
 		{[]Event{out, joins}, 1},
@@ -663,7 +663,7 @@ func TestGroupLoggerMayCallState(t *testing.T) {
 }
 
 // A sender can identify its own messages by comparing Ticket.ID with the delivered event.
-func TestGroupTicketIDMatchesEvent(t *testing.T) {
+func TestGroupSendResultIdentifiesDeliveredMessage(t *testing.T) {
 	p := newTestGroups(t, "mesh", 1)
 	g := p.openAll()[0]
 	waitForView(t, g, 1)
@@ -721,8 +721,8 @@ func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
 }
 
 // The group keeps working when members are closed and reopened with the same directories, one at a
-// time or all at once. Every ticket completes.
-func TestGroupSettlesTicketsAcrossRestarts(t *testing.T) {
+// time or all at once. Every send eventually succeeds or fails.
+func TestGroupCompletesEverySendAcrossRestarts(t *testing.T) {
 	p := newTestGroups(t, "udp", 3)
 	gs := p.openAll()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)

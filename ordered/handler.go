@@ -46,8 +46,8 @@ func (l *loop) waitNotFull(from fabric.MemberID) {
 	}
 }
 
-// Gap implements fabric.Handler. It does nothing, because the sender learns of losses from its
-// tickets.
+// Gap implements fabric.Handler. It does nothing, because the port also reports each loss to the
+// sender, which handles it.
 func (h handler) Gap(fabric.MemberID, fabric.Gap) {}
 
 // Row implements fabric.Handler.

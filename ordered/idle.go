@@ -6,9 +6,10 @@ import (
 	"github.com/raftdv/dv/barrier"
 )
 
-// Rows are published for many reasons, in a raft cluster thousands of times per second. Usually
-// only the clock has advanced since the previous row. In that case the identical section is
-// published again, so that receivers can skip it after a byte comparison.
+// A member publishes its row (the state that it shares with its peers) for many reasons, in a raft
+// cluster thousands of times per second. Usually only the clock has advanced since the previous
+// row. In that case this package's section of the row is published again unchanged, so that
+// receivers can skip it after a byte comparison.
 
 // repeatSectionFor is how long a section may be reused while only the clock advances.
 const repeatSectionFor = 25 * time.Millisecond

@@ -9,9 +9,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// While only the clock advances, the same section is published for a limited time, and receivers
-// that already have it stay idle.
-func TestSectionIsReusedWhileOnlyClockAdvances(t *testing.T) {
+// While only its clock advances, a member republishes identical state for a limited time, and
+// receivers that already have that state do no work.
+func TestPublishedStateIsUnchangedWhileOnlyClockAdvances(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{DisableLookahead: true})
 	c.pass(3 * time.Second)
 	a, b := c.members[0].driver.endpoint, c.members[1].driver.endpoint

@@ -30,8 +30,8 @@ type timed struct {
 	waited               map[fabric.MemberID]int
 }
 
-// newTimed returns a cluster in its first view. The members' clocks are spread over the interval
-// apart, in random order.
+// newTimed returns a cluster in its first view. The members' clocks are offset from each other by
+// up to the duration apart, in random order.
 func newTimed(t *testing.T, n int, seed uint64, apart time.Duration, cfg EndpointConfig) *timed {
 	t.Helper()
 	c := &timed{cluster: newCluster(t, n, sim.Config{Seed: seed, Faults: sim.Faults{Delay: oneWay}}, cfg), r: rand.New(rand.NewPCG(seed, 7))}
@@ -79,11 +79,11 @@ func (c *timed) sendFor(length, pause time.Duration, senders int) {
 	c.net.Advance(10 * oneWay)
 }
 
-// After one second with a single sender, the other members deliver after one network delay, at any
-// send rate. With several senders or without lookahead, delivery takes at most two delays, as it
-// always does at the sender. A member that sends while another message is in flight may have to
-// deliver its own message first. That requires a majority to receive it, which adds less than one
-// delay.
+// With lookahead, idle members promise in advance not to use upcoming timestamps. After one second
+// with a single sender, the other members therefore deliver after one network delay, at any send
+// rate. With several senders or without lookahead, delivery takes at most two delays, as it always
+// does at the sender. A member that sends while another message is in flight may have to deliver
+// its own message first. That requires a majority to receive it, which adds less than one delay.
 func TestLookaheadDeliversAfterOneNetworkDelay(t *testing.T) {
 	for _, n := range []int{3, 5, 9} {
 		for _, v := range []struct {
@@ -122,9 +122,9 @@ func TestLookaheadDeliversAfterOneNetworkDelay(t *testing.T) {
 	}
 }
 
-// A clock that lags by more than the lookahead costs a round trip, and Event.WaitedFor identifies
-// its member.
-func TestSlowClockCostsRoundTripAndIsReported(t *testing.T) {
+// If a member's clock lags so far that its advance promises do not cover the sender's timestamps,
+// delivery takes a round trip, and Event.WaitedFor identifies that member.
+func TestSlowClockDelaysDeliveryByRoundTripAndIsReported(t *testing.T) {
 	c := newTimed(t, 3, 1, 0, EndpointConfig{})
 	c.net.SetClock(3, startTime-time.Minute, 0)
 	c.sendFor(time.Second, 20*time.Millisecond, 1)
@@ -135,9 +135,10 @@ func TestSlowClockCostsRoundTripAndIsReported(t *testing.T) {
 	}
 }
 
-// Lookahead is relative to the clock and not to other promises, so it does not grow with changing
-// senders or repeated view changes.
-func TestLookaheadDoesNotAccumulate(t *testing.T) {
+// Members promise timestamps a fixed time ahead of their own clocks, not ahead of each other's
+// promises. Timestamps therefore do not drift further ahead with changing senders or repeated view
+// changes.
+func TestTimestampsDoNotDriftAheadAcrossViewChanges(t *testing.T) {
 	c := newTimed(t, 3, 1, 0, EndpointConfig{})
 	for range 10 {
 		c.sendFor(200*time.Millisecond, 20*time.Millisecond, 3)
@@ -152,8 +153,8 @@ func TestLookaheadDoesNotAccumulate(t *testing.T) {
 	}
 }
 
-// The promise of an idle member outlasts the time needed to suspect it, so messages wait only for
-// the view change.
+// An idle member has promised not to send for longer than it takes to suspect it. If it fails,
+// messages therefore wait only for the view change and not for the failure detector.
 func TestLookaheadShortensPauseWhenIdleMemberFails(t *testing.T) {
 	longest := func(off bool) time.Duration {
 		c := newTimed(t, 3, 1, 0, EndpointConfig{DisableLookahead: off})
@@ -229,8 +230,8 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 }
 
 // On every fabric, WaitDelivered returns for a message's timestamp once the message has been
-// received, and also returns for a time at which no message was sent. Without lookahead,
-// GroupState.Waited counts the wait.
+// received, and also returns for a time at which no message was sent. With DisableLookahead, the
+// message must wait for the other member, which GroupState.Waited counts.
 func TestGroupWaitDeliveredReturnsAfterReceive(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {

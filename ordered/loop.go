@@ -155,7 +155,7 @@ func (l *loop) background() {
 		case <-l.handover:
 		case <-l.g.stop:
 			select {
-			case <-l.handover: // a handover was still pending when the group closed
+			case <-l.handover: // Work was passed to this goroutine just before the group closed, so finish it.
 			default:
 				return
 			}
@@ -299,7 +299,9 @@ func (g *Group) act(now Instant, a *Actions) {
 	g.updateState(a)
 }
 
-// settleTickets completes the tickets whose outcome the event determines.
+// settleTickets completes the outstanding sends whose outcome the event determines. A send succeeds
+// when its message is delivered locally, and fails with ErrUncertain when the member is excluded
+// from the view.
 func (g *Group) settleTickets(e *Event) {
 	self := g.endpoint.core.barrier.Self()
 	switch {
@@ -342,7 +344,7 @@ func (g *Group) updateState(a *Actions) {
 		}
 	}
 	if changed {
-		g.log.Info("view", "number", v.Number, "members", v.Members, "member", member, "changing", changing)
+		g.log.Info("view or local membership changed", "number", v.Number, "members", v.Members, "member", member, "changing", changing)
 		g.loop.notifyChanged()
 	}
 }

@@ -22,7 +22,7 @@ const (
 	recoveryTime = 45 * time.Second
 )
 
-// mix is a cluster that injects the faults that TestStorms lacks: frames dropped after their
+// mix is a cluster that injects the faults that TestRandomFaultsKeepInvariants lacks: frames dropped after their
 // acknowledgement, full event queues, and unsynchronized clocks that jump. A fault lasts until a
 // later event undoes it.
 type mix struct {
@@ -194,8 +194,9 @@ func (x *mix) changeVoters(*member) {
 	}
 }
 
-// TestMixes is like TestStorms and uses the same flags, but injects the faults of mix.
-func TestMixes(t *testing.T) {
+// This test is like TestRandomFaultsKeepInvariants and uses the same flags, but drops acknowledged
+// frames, fills event queues and makes clocks jump.
+func TestDropsFullQueuesAndClockJumpsKeepInvariants(t *testing.T) {
 	for _, n := range []int{2, 3, 4, 5, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			var sum struct{ views, delivered, lost, configs, dropped, ahead int }

@@ -6,9 +6,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A portDriver connects an endpoint to a port. It assigns row versions and ticket numbers, and maps
-// tickets back to frames. Groups use it with real ports and tests use it with simulated ones. It is
-// not safe for concurrent use.
+// A portDriver connects an endpoint to a network port. It assigns a version to each published row
+// and an ID (ticket) to each frame sent, and maps the port's acks and losses back to frames. Groups
+// use it with real ports and tests use it with simulated ones. It is not safe for concurrent use.
 type portDriver struct {
 	endpoint    *Endpoint
 	port        fabric.Port
@@ -20,7 +20,8 @@ type portDriver struct {
 	sections    []byte
 	batch       []fabric.Outgoing
 	publishTo   []fabric.MemberID
-	// at most one per pair of peers; entries for former peers are pruned when a new entry is added
+	// rowForwards holds the forwarding state for each pair of origin and destination. Entries for
+	// former peers are pruned when a new entry is added.
 	rowForwards []*rowForward
 }
 
@@ -103,7 +104,8 @@ func (s *portDriver) frame(now Instant, from fabric.MemberID, f *fabric.Frame) e
 	return s.takeRow(now, from, row, false)
 }
 
-// settle processes the outcome of a ticket for one destination.
+// settle processes the port's report that the frame with the given ticket was acknowledged by one
+// destination, or was lost.
 func (s *portDriver) settle(now Instant, to fabric.MemberID, ticket uint64, lost bool) {
 	f := s.pending[ticket]
 	if f == nil {

@@ -10,15 +10,15 @@ import (
 
 // proposer decides when the local member proposes a new view. Voters take turns in ID order,
 // ProposeStagger apart. If a ballot makes no progress, they retry with exponential backoff.
-// Concurrent ballots preempt each other, so eventually one must run undisturbed for long enough to
-// finish (V2).
+// Concurrent ballots preempt each other, so the backoff is needed for one of them to finish
+// eventually (invariant V2).
 type proposer struct {
 	wanted      bool              // a view change is needed
 	view        barrier.ViewID    // the view to be replaced
 	excluded    []fabric.MemberID // members to exclude from the next view
 	wantedSince time.Duration     // when the change first became necessary
-	revision    uint64            // the barrier's Revision at the last check
-	progress    uint64            // the barrier's Progress at the last check
+	revision    uint64            // barrier.Core.Revision at the last check
+	progress    uint64            // barrier.Core.Progress at the last check
 	progressAt  time.Duration     // when a ballot last made progress
 	attempts    int               // ballots started locally in this view, capped at maxBackoff
 	jitter      float64           // random fraction of the timeout that is added for this attempt, in [0, 1)

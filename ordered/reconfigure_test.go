@@ -260,7 +260,7 @@ func TestViewsConvergeAfterRandomReconfigurations(t *testing.T) {
 
 // This negative control shows that some reconfigurations leave the group without a view unless
 // ExternalConfig lets views restart.
-func TestReconfigurationStallsWithoutExternalConfig(t *testing.T) {
+func TestSomeReconfigurationsLeaveNoViewUnlessExternalConfigIsSet(t *testing.T) {
 	for seed := range uint64(60) {
 		c := newReconfiguringCluster(expectedFailure{t}, 5, seed, false)
 		c.run(10 * time.Second)

@@ -58,8 +58,8 @@ func (s *portDriver) sendNext(r *rowForward) {
 	}
 }
 
-// rowSettled reports whether ticket belongs to a forwarded row, and if so sends the next pending
-// row.
+// rowSettled handles the ack or loss of a forwarded row by sending the next pending one. It reports
+// false if ticket does not identify a forwarded row.
 func (s *portDriver) rowSettled(ticket uint64) bool {
 	for _, r := range s.rowForwards {
 		if r.ticket == ticket {

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// These tests check that timestamp reservations (see package barrier) neither stall a group nor
-// keep a member out of it for long.
+// Members reserve ranges of timestamps on disk before using them (see package barrier). These tests
+// check that this neither stalls a group nor keeps a member out of it for long.
 
 // lan returns a cluster of three members with unsynchronized clocks that has installed its first
 // view.
@@ -179,7 +179,8 @@ func TestMemberWithSlowClockAdoptsGroupTime(t *testing.T) {
 	}
 }
 
-// A member stays in the view when its clock jumps forward, even beyond its timestamp reservation.
+// A member stays in the view when its clock jumps forward, even beyond the timestamps that it has
+// reserved on disk.
 func TestMemberStaysInViewWhenClockJumpsForward(t *testing.T) {
 	c := lan(t)
 	id, number := c.members[0].core.viewID, uint64(0)

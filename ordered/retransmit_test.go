@@ -22,9 +22,9 @@ func (c *cluster) waiting() (frames int) {
 	return frames
 }
 
-// Member 3 crashes, and only member 1 has its last frames. Member 2 needs them for the cut, but
-// becomes unreachable before it receives them. The memory of member 1 must stay bounded while it
-// waits for a majority.
+// Member 3 crashes, and only member 1 has its last frames. Member 2 needs them to complete the view
+// change, but becomes unreachable before it receives them. The memory of member 1 must stay bounded
+// while it waits for a majority.
 func TestStalledViewChangeUsesBoundedMemory(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
@@ -68,9 +68,9 @@ func bridged(t *testing.T) *cluster {
 	return c
 }
 
-// In a bridged cluster, a frame of member 1 that member 2 forwards is acknowledged by member 3's
-// port and then dropped. It must be retransmitted, because all three live members are needed for a
-// majority.
+// Members 1 and 3 can communicate only through member 2. A frame of member 1 that member 2 forwards
+// is acknowledged by member 3's port and then dropped. It must be retransmitted, because all three
+// live members are needed for a majority.
 func TestDroppedRelayedFrameIsRetransmitted(t *testing.T) {
 	c := bridged(t)
 	number, dropped := uint64(0), 0
@@ -160,10 +160,10 @@ func TestRetransmissionsStopAfterLossEnds(t *testing.T) {
 	}
 }
 
-// One of five members crashes. A second member votes but never admits the frames that it needs for
-// the cut, as if its clock were behind. The other three form a majority and must continue without
-// both.
-func TestMemberThatNeverCompletesCutIsExcluded(t *testing.T) {
+// One of five members crashes. A second member votes but never accepts the frames that it needs to
+// complete the view change, as if its clock were behind. The other three form a majority and must
+// continue without both.
+func TestMemberThatBlocksViewChangeByLackingFramesIsExcluded(t *testing.T) {
 	for _, stall := range []time.Duration{time.Second, 15 * time.Second} {
 		medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 		c := newCluster(t, 5, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{StallAfter: stall})
@@ -181,10 +181,10 @@ func TestMemberThatNeverCompletesCutIsExcluded(t *testing.T) {
 	}
 }
 
-// In a bridged cluster, the relay (member 2) restarts. Its new incarnation does not belong to the
-// view, and member 3 needs a frame of member 1 for the cut. No member can be excluded, because a
-// majority requires all three.
-func TestViewChangeCompletesAfterOnlyRelayRestarts(t *testing.T) {
+// Members 1 and 3 can communicate only through member 2, which restarts. Its new incarnation does
+// not belong to the view, and member 3 needs a frame of member 1 to complete the view change. No
+// member can be excluded, because a majority requires all three.
+func TestViewChangeCompletesAfterTheOnlyRelayMemberRestarts(t *testing.T) {
 	for _, down := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond, time.Second} {
 		c := bridged(t)
 		c.pass(time.Second)

@@ -14,9 +14,9 @@ type EndpointConfig struct {
 	Settings
 	// Detector configures the failure detector.
 	Detector barrier.DetectorConfig
-	// Heartbeat is the maximum interval between row publications while the group is active. Each
-	// row shows that the member is alive and carries its promise. The default is 10ms, and the
-	// maximum is a third of Detector.SuspectAfter.
+	// Heartbeat is the maximum interval between publications of the member's state (its row) while
+	// the group is active. Each row shows that the member is alive and gives a lower bound for its
+	// future timestamps. The default is 10ms, and the maximum is a third of Detector.SuspectAfter.
 	Heartbeat time.Duration
 	// IdleHeartbeat replaces Heartbeat after IdleAfter without traffic. The default is 10 ×
 	// Heartbeat. A silent member is not suspected before it has missed three heartbeats.
@@ -41,9 +41,10 @@ type EndpointConfig struct {
 	JoinWait time.Duration
 	// RetryAfter is the delay before a rejected or lost frame is retransmitted. The default is 2ms.
 	RetryAfter time.Duration
-	// DisableLookahead prevents the member from promising beyond its clock, so that every message
-	// waits for the member's response. By default a member that is not sending promises three
-	// IdleHeartbeats ahead. The setting may differ between members. See docs/research/time-triggered.md.
+	// DisableLookahead makes every message wait for a response from this member. By default, a
+	// member that is not sending promises in advance that it will use no timestamp within the next
+	// three IdleHeartbeats, so that others can deliver without waiting for it. The setting may
+	// differ between members. See docs/research/time-triggered.md.
 	DisableLookahead bool
 	// MaxClockSkew is how far a received timestamp may be ahead of the local clock. Later
 	// timestamps are rejected, unless most other voters are that far ahead too, so that one faulty

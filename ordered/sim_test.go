@@ -292,7 +292,8 @@ func TestFirstViewContainsAllMembers(t *testing.T) {
 func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 	number := uint64(0)
 	c.epoch = 1
-	// sometimes there is a single sender, so that the other members use lookahead
+	// senders is sometimes reduced to one member, so that the idle members promise timestamps in
+	// advance.
 	senders := r.Perm(len(c.members))
 	for _, m := range c.members {
 		c.net.SetClock(m.id, startTime, 0)
@@ -304,7 +305,8 @@ func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 		if n := len(c.members); r.IntN(2000) == 0 && n > 3 {
 			c.configure(r.Perm(n)[:n-r.IntN(2)])
 		}
-		if r.IntN(500) == 0 { // make a clock drift and jump, by less or more than the lookahead
+		// Make a clock drift and jump, by less or more than idle members promise in advance.
+		if r.IntN(500) == 0 {
 			by := time.Duration((r.Float64() - 0.5) * float64(100*time.Millisecond<<r.IntN(6)))
 			c.net.SetClock(fabric.MemberID(1+r.IntN(len(c.members))), startTime+by, (r.Float64()-0.5)/100)
 		}
@@ -322,7 +324,7 @@ func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 	c.clear(r)
 }
 
-// clear ends a storm by restarting all crashed members and restoring all links.
+// clear ends the fault injection by restarting all crashed members and restoring all links.
 func (c *cluster) clear(r *rand.Rand) {
 	for _, id := range c.net.Heal() {
 		c.join(int(id - 1))

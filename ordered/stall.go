@@ -16,10 +16,10 @@ type stallState struct {
 	suspicions     int           // number of recent suspicions, each of which doubles the duration of the next
 	suspicionAt    time.Duration // when suspicions was last changed
 	view           barrier.ViewID
-	lags           []lag         // indexed by the sender's rank in view
-	missing        uint64        // number of frames that the peer lacks to complete a cut
+	lags           []lag         // how long the peer has lacked each sender's next frame; indexed by the sender's position in view
+	missing        uint64        // number of frames that the peer must still receive before the view change can complete
 	missingSince   time.Duration // when missing last changed, regardless of new ballots
-	repairedAt     time.Duration // when frames of a cut were last retransmitted
+	repairedAt     time.Duration // when those missing frames were last retransmitted
 }
 
 // A lag records how long a peer has been missing the next frame of one sender.
@@ -52,7 +52,7 @@ func (e *Endpoint) checkStalls() {
 	if now < e.stallsCheckedAt+e.stallCheckEvery() {
 		return
 	}
-	// the local process was paused, so the peers are not at fault
+	// If this check is very late, the local process was paused, and the peers are not at fault.
 	late := now > e.stallsCheckedAt+e.cfg.StallAfter/2
 	e.stallsCheckedAt = now
 	for _, p := range e.peers {
@@ -78,9 +78,9 @@ func (e *Endpoint) checkStalls() {
 	}
 }
 
-// lacksCutFor returns how long a peer has lacked the same frames of a cut. Votes do not count as
-// progress here. With a long StallAfter, new ballots start before it elapses, and a stalled peer
-// would vote in each of them.
+// lacksCutFor returns how long a peer has lacked the same frames that it needs before the view
+// change can complete. Votes do not count as progress here. With a long StallAfter, new ballots
+// start before it elapses, and a stalled peer would vote in each of them.
 func (e *Endpoint) lacksCutFor(p *peer, late bool) time.Duration {
 	s, b := &p.stall, e.core.barrier
 	missing, known := b.MissingFromCut(p.id)
@@ -102,12 +102,14 @@ func (e *Endpoint) lacksFrame(p *peer, late bool) (any bool) {
 	if s.view != e.core.viewID {
 		s.view, s.lags, late = e.core.viewID, make([]lag, len(e.core.streams)), true
 	}
-	// retransmit early, or the peer would be suspected before it receives anything
+	// If the peer has made no progress for half of StallAfter, retransmit now, before it is
+	// suspected.
 	idle := now-s.progressAt >= e.cfg.StallAfter/2
 	for k := range s.lags {
 		got, lags := e.core.barrier.Lags(p.id, k)
 		l := &s.lags[k]
-		// already suspected, but it still needs the frame if no view can form without it
+		// Do not suspect the peer again while it is suspected, but keep retransmitting, because no
+		// view may be able to form without it.
 		if s.suspectedUntil > now {
 			l.since = now
 		}
@@ -117,7 +119,9 @@ func (e *Endpoint) lacksFrame(p *peer, late bool) (any bool) {
 			*l = lag{received: got, since: now, resentAt: now}
 		case got != l.received:
 			l.received, l.since = got, now
-			if got == l.upTo && e.canResend(p) { // the peer has received only the retransmitted frames
+			// The peer has received the retransmitted frames and nothing after them, so retransmit
+			// twice as many.
+			if got == l.upTo && e.canResend(p) {
 				l.resentAt, l.resent = now, 2*l.resent
 				l.upTo = e.core.resend(p.id, k, l.resent)
 			}

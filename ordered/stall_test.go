@@ -106,7 +106,7 @@ func (d underreportingPort) Publish(row fabric.Row, prompt []fabric.MemberID) er
 }
 
 // A member that underreports the frames it has received must not force the other members to retain
-// all of its frames (F3).
+// all of its frames, because memory must stay bounded (invariant F3).
 func TestMemberThatUnderreportsReceivedFramesIsExcluded(t *testing.T) {
 	c := newCluster(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
 	if !c.until(2*time.Second, c.allInView) {
@@ -206,9 +206,9 @@ func TestSuspectedMemberStillGetsRetransmissions(t *testing.T) {
 }
 
 // Member 3 crashes, and only member 1 has its last frame. The copy that member 1 sends to member 2
-// for the cut is acknowledged and then dropped. Both members are needed for a view. With a long
-// StallAfter, new ballots start before the retransmission is due.
-func TestDroppedCutRepairIsRetransmitted(t *testing.T) {
+// to complete the view change is acknowledged and then dropped. Both members are needed for a view.
+// With a long StallAfter, new ballots start before the retransmission is due.
+func TestFrameDroppedDuringViewChangeIsRetransmitted(t *testing.T) {
 	for _, stall := range []time.Duration{0, time.Second, 5 * time.Second, 15 * time.Second, 30 * time.Second} { // 0 selects the default
 		medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 		c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{StallAfter: stall})

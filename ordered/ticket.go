@@ -18,7 +18,7 @@ var ErrUncertain = errors.New("ordered: member was excluded from the view; the m
 //
 //   - For an agreed message, it completes when the sender has delivered the message. The message's
 //     position is then final and a majority of the voters has it. Every member that stays in the
-//     view delivers it, even if the sender fails, provided that a majority stays (O4).
+//     view delivers it, even if the sender fails, provided that a majority stays (invariant O4).
 //   - For a safe message the same applies, and Safe reports whether all members of the view have
 //     the message.
 //   - For a FIFO or unordered message, it completes when the message has reached the memory of each

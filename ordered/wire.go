@@ -74,7 +74,9 @@ func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: view from %v: %w", ErrMalformed, from, err)
 	}
-	if v.Floor != f.Timestamp { // only the frame's timestamp was checked for clock skew
+	// The view's starting timestamp must equal the frame's, because only the latter was checked for
+	// clock skew.
+	if v.Floor != f.Timestamp {
 		return nil, fmt.Errorf("%w: view from %v has floor %v, but the frame's timestamp is %v", ErrMalformed, from, v.Floor, f.Timestamp)
 	}
 	return v, nil

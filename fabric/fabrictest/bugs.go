@@ -78,7 +78,9 @@ func (b *buggyHandler) Row(from fabric.MemberID, row fabric.Row) {
 }
 
 func (b *buggyHandler) Resolve(settled []fabric.Resolution) {
-	switch b.name { // These bugs strike in every call, because one or two calls may resolve all tickets.
+	// These bugs strike in every call instead of one in seven, because a test case may make only
+	// one or two Resolve calls in total.
+	switch b.name {
 	case "a ticket is forgotten":
 		return
 	case "a ticket resolves twice":

@@ -34,14 +34,15 @@ var churnCase = testCase{
 	name:     "churn",
 	contract: "handler calls for one peer are never concurrent; reconnecting does not reset sequence numbers; every ticket resolves",
 	members:  2,
-	// With these limits, tickets time out while a handler is slow, and the largest frames fill most
+	// With these limits, frames time out while a handler is slow, and the largest frames fill most
 	// of a queue.
 	opt: Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 80 << 10, MaxFrame: 50 << 10},
 }
 
-// RunChurn runs randomized scenarios in which two members exchange frames and rows while sessions
-// are replaced, gates are closed and handlers are slow. [Run] tests these conditions one at a time,
-// whereas RunChurn looks for races between them. The clusters of f must set Sessions.
+// RunChurn runs randomized scenarios in which two members exchange frames and rows while their
+// sessions are replaced, traffic is temporarily blocked and handlers are slow. [Run] tests these
+// conditions one at a time, whereas RunChurn looks for races between them. The clusters of f must
+// set Sessions.
 //
 // The seed determines the operations but not the goroutine schedule, so reproducing a failure may
 // take several runs (-run TestChurn/seed_2 -count 20).
@@ -68,7 +69,7 @@ type churn struct {
 }
 
 func newChurn(e *env, seed uint64) *churn {
-	e.faultsInjected = true // replacing a session loses its tickets
+	e.faultsInjected = true // replacing a session loses its unacknowledged frames
 	c := &churn{env: e, rng: rand.New(rand.NewPCG(seed, 0)), version: make(map[fabric.MemberID]uint64)}
 	c.slow.Store(true)
 	for _, id := range e.ids {
@@ -116,7 +117,7 @@ func (c *churn) step(at, to fabric.MemberID) {
 		c.mustPublish(at, c.version[at], one(to)[:c.rng.IntN(2)])
 	case x < 200:
 		c.pause(time.Millisecond)
-	case x < 201: // long enough for tickets and links to time out
+	case x < 201: // long enough for frames and links to time out
 		c.pause(400 * time.Millisecond)
 	default:
 		for range 1 + c.rng.IntN(8) {

@@ -112,8 +112,8 @@ func creditDead(e *env) {
 	}
 }
 
-// sendOversizedBatch sends four times the queue limit in a single Send, so that no ticket can
-// resolve in between.
+// sendOversizedBatch sends four times the queue limit in a single Send, so that no ack can free
+// queue space in between.
 func (e *env) sendOversizedBatch(from, to fabric.MemberID) (err error) {
 	const size = 1024
 	batch := slices.Repeat([]msg{{to: one(to), lane: fabric.LaneAppend, size: size, patch: -1}}, 4*e.opt.QueueBytes/size)

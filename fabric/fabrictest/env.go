@@ -17,7 +17,7 @@ type env struct {
 	opt            Options
 	ids            []fabric.MemberID
 	c              *Cluster
-	faultsInjected bool // if true, tickets may legitimately be lost
+	faultsInjected bool // if true, frames may legitimately be lost
 
 	closeOnce sync.Once
 	wake      chan struct{}
@@ -194,7 +194,7 @@ func (e *env) each(n int, f func(i int)) {
 	wg.Wait()
 }
 
-// ticketTime returns how long the suite waits for a ticket to resolve.
+// ticketTime returns how long the suite waits for a frame to be reported as acked or lost.
 func (e *env) ticketTime() time.Duration {
 	t := e.opt.TicketTimeout
 	for _, id := range e.ids {

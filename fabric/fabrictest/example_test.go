@@ -30,7 +30,7 @@ func ExampleProxies() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Fprint(out, "hello") // held back by the cut
+	fmt.Fprint(out, "hello") // held back by the proxy until Restore
 	out.Close()
 	proxies.Restore(1, 2)
 

@@ -15,8 +15,8 @@ type Factory struct {
 	// be called before New returns. Cluster.Close or tb.Cleanup must release everything that New
 	// creates.
 	New func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster
-	// Slack is added to TicketTimeout when the suite waits for tickets in real time. The default is
-	// 5s.
+	// Slack is added to TicketTimeout when the suite waits in real time for frames to be reported
+	// as acked or lost. The default is 5s.
 	Slack time.Duration
 	// Timeout limits the wait for events that have no deadline in the contract, such as a link
 	// coming up or a row arriving. The default is 15s.
@@ -28,16 +28,17 @@ type Factory struct {
 // Options holds the limits that a test case requires. A port may use lower limits, but not higher
 // ones.
 type Options struct {
-	// TicketTimeout is the ticket timeout that Capabilities should report.
+	// TicketTimeout is how long a frame may wait for its ack. The port's Capabilities should report
+	// this value.
 	TicketTimeout time.Duration
-	// QueueBytes limits, per peer and lane, both the frames that were accepted but not resolved and
-	// the frames that were received but not delivered. Every frame counts as at least 16 bytes,
-	// even if it is empty.
+	// QueueBytes limits, per peer and lane, both the frames that were sent but not yet acked or
+	// lost and the frames that were received but not delivered. Every frame counts as at least 16
+	// bytes, even if it is empty.
 	QueueBytes int
-	// MaxFrame is the maximum size of a frame's patch plus body, in bytes.
+	// MaxFrame is the maximum size of a frame's body plus its per-destination payload, in bytes.
 	MaxFrame int
-	// RowInterval is the maximum delay of a row for members that are not listed in the prompt
-	// argument of Publish.
+	// RowInterval is the maximum delay before a published row is sent to the members for which
+	// Publish did not request immediate delivery.
 	RowInterval time.Duration
 }
 

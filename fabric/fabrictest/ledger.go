@@ -21,14 +21,16 @@ type msg struct {
 	kind  fabric.Kind
 	stamp fabric.Timestamp
 	size  int // body length in bytes
-	// patch is the length of the first destination's patch. Later destinations get shorter patches
-	// with different contents. A negative value means no patches.
+	// patch is the length of the per-destination payload for the first destination. Later
+	// destinations get shorter payloads with different contents. A negative value means that there
+	// are none.
 	patch    int
 	strand   int // identifies the sending goroutine, whose frames must stay in order
 	noTicket bool
 }
 
-// unordered is the strand for frames that several goroutines send in no particular order.
+// unordered is the value of msg.strand for frames that several goroutines send, so that their order
+// is not checked.
 const unordered = -1
 
 // sentFrame is the suite's record of a frame. Its id travels as the stream sequence number, which
@@ -59,7 +61,7 @@ const (
 	lost
 )
 
-// pattern is the random data from which bodies and patches are sliced.
+// pattern is the random data from which all test payloads are sliced.
 var pattern = func() []byte {
 	rng, b := rand.NewPCG(1, 2), make([]byte, 0, 1<<20)
 	for len(b) < cap(b) {
@@ -77,8 +79,8 @@ func (s *sentFrame) body() []byte {
 	return cutPattern(s.id, s.size)
 }
 
-// patchFor returns the patch for destination i, which differs from the other patches in length and
-// content.
+// patchFor returns the per-destination payload for destination i, which differs from those of the
+// other destinations in length and content.
 func (s *sentFrame) patchFor(i int) []byte {
 	return cutPattern(s.id+1+uint64(i)*7, max(0, s.patch-i*13))
 }
@@ -98,7 +100,8 @@ func (s *sentFrame) ticket() uint64 {
 	return s.id ^ ticketBits
 }
 
-// ticketBits is XORed into tickets so that they differ from stream sequence numbers.
+// ticketBits is XORed into a frame's ID to form its Ticket, to catch ports that confuse the Ticket
+// and Stream fields.
 const ticketBits = 0x5a5a_0000_0000
 
 // frame returns the frame with the given id, or nil. The caller must hold env.mu.
@@ -118,8 +121,8 @@ func (s *sentFrame) to(id fabric.MemberID) *destination {
 	return nil
 }
 
-// recordFrames records msgs as offered. It must be called before Send, which may deliver them
-// immediately.
+// recordFrames adds msgs to the suite's record of sent frames. It must be called before Send, which
+// may deliver them immediately.
 func (e *env) recordFrames(from fabric.MemberID, msgs []msg) []*sentFrame {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -153,7 +156,7 @@ func (s *sentFrame) outgoing() fabric.Outgoing {
 }
 
 // send sends one batch and records any refusals. It then overwrites the buffers that it passed, to
-// catch ports that retain them (D1).
+// catch ports that retain them instead of copying (rule D1).
 func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
 	frames := e.recordFrames(from, msgs)
 	batch := make([]fabric.Outgoing, len(frames))
@@ -277,7 +280,7 @@ func (e *env) reasonOf(s *sentFrame, to fabric.MemberID) error {
 	return s.to(to).err
 }
 
-// resolved records and validates the resolution of one ticket.
+// resolved records and validates the port's report that one frame was acked or lost.
 func (e *env) resolved(m *member, r fabric.Resolution) {
 	if r.Ticket == 0 {
 		if r.Acked() {
@@ -323,13 +326,15 @@ func (e *env) count(want func(*sentFrame, *destination) bool) int {
 	return n
 }
 
-// pending reports whether a running sender is still waiting for the ticket of s at d.
+// pending reports whether the sender of s is running and is still waiting to learn whether s
+// reached d.
 func (e *env) pending(s *sentFrame, d *destination) bool {
 	m := e.members[s.from]
 	return d.state == offered && !s.noTicket && s.gen == m.gen && !m.stopped
 }
 
-// resolveAll waits until every ticket has resolved (F2).
+// resolveAll waits until every frame has been reported as acked or lost, which must happen in
+// bounded time (invariant F2).
 func (e *env) resolveAll() {
 	e.tb.Helper()
 	if !e.eventually(e.ticketTime(), func() bool { return e.count(e.pending) == 0 }) {
@@ -338,7 +343,7 @@ func (e *env) resolveAll() {
 }
 
 // awaitAckedDelivered waits until every acked frame has been delivered, unless its receiver has
-// stopped or its sender has crashed (F2).
+// stopped or its sender has crashed (invariant F2).
 func (e *env) awaitAckedDelivered() {
 	e.tb.Helper()
 	missing := func(s *sentFrame, d *destination) bool {
@@ -351,7 +356,7 @@ func (e *env) awaitAckedDelivered() {
 	}
 }
 
-// lossReasons summarizes the errors that the ports reported for lost tickets and failed links.
+// lossReasons summarizes the errors that the ports reported for lost frames and failed links.
 func (e *env) lossReasons() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -375,8 +380,8 @@ func (e *env) lossReasons() string {
 	return strings.Join(slices.Sorted(maps.Keys(why)), "; ")
 }
 
-// checkLosses checks that no ticket was lost and no unexpected gap was reported, unless the case
-// injected faults.
+// checkLosses checks that no frame was reported lost to its sender or missing to its receiver,
+// unless the case injected faults.
 func (e *env) checkLosses() {
 	if !e.faultsInjected {
 		n := e.count(func(_ *sentFrame, d *destination) bool { return d.state == lost })
@@ -398,7 +403,8 @@ func (e *env) checkLosses() {
 	}
 }
 
-// voids counts the KindVoid frames that the suite itself sent. The caller must hold env.mu.
+// voids counts the placeholder frames (KindVoid) that the suite itself sent, each of which the
+// receiver reports as a gap. The caller must hold env.mu.
 func (e *env) voids(from, to fabric.MemberID, lane fabric.Lane) (n uint64) {
 	for _, s := range e.sent {
 		if d := s.to(to); d != nil && s.kind == fabric.KindVoid && s.from == from && s.lane == lane && d.state != refused {

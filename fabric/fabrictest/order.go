@@ -64,7 +64,7 @@ func orderSizes(e *env) {
 		e.push(a, msg{to: one(b), lane: lane, size: largest - fabric.MaxPatch, patch: fabric.MaxPatch})
 	}
 	e.resolveAll()
-	e.awaitAckedDelivered() // acked frames use credit until they are delivered
+	e.awaitAckedDelivered() // acked frames occupy the receiver's flow-control window until they are delivered
 	// An idle link must have enough credit for the largest frame.
 	if _, err := e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, patch: -1}); err != nil {
 		e.violate("F3: an idle link refused a frame of Capabilities.MaxFrame bytes: %v", err)
@@ -139,7 +139,7 @@ func randomMsg(rng *rand.Rand, to []fabric.MemberID, largest int) msg {
 	return m
 }
 
-// drain waits until at most n tickets are pending.
+// drain waits until at most n frames have not yet been reported as acked or lost.
 func (e *env) drain(n int) {
 	if !e.eventually(e.ticketTime(), func() bool { return e.count(e.pending) <= n }) {
 		e.tb.Fatalf("%s: F2: %d tickets still pending after %v", e.f.Name, e.count(e.pending), e.ticketTime())
@@ -172,9 +172,10 @@ func orderFields(e *env) {
 	}
 }
 
-// Before orderLanes unblocks the receiver, it waits up to readTime for the receiving port to have
-// read everything sent, and requires readPolls positive checks. A frame that is still in a socket
-// buffer cannot overtake others, and a busy machine may pause between any two datagrams.
+// Before orderLanes unblocks the receiver, it waits up to readTime until the receiving port's
+// statistics have shown readPolls times that it has read everything sent. This is needed because a
+// frame that is still in a socket buffer cannot overtake others, and a busy machine may pause
+// between any two datagrams.
 const (
 	readTime  = 300 * time.Millisecond
 	readPolls = 20
@@ -220,8 +221,9 @@ func (e *env) hasRead(id, from fabric.MemberID) bool {
 	return e.stats(id)[from].BytesReceived >= e.stats(from)[id].BytesSent
 }
 
-// fillSends is the number of Send calls in which fill fills a queue. With one frame per call,
-// tickets would time out on a slow machine before the queue was full.
+// fillSends is the number of Send calls over which env.fill spreads the frames that fill a queue.
+// With one frame per call, the first frames would time out on a slow machine before the queue was
+// full.
 const fillSends = 16
 
 // fill sends frames of the given size to a stalled receiver until Send refuses one. It returns the

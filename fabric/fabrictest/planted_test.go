@@ -138,7 +138,7 @@ func (p *plantedBug) find(t *testing.T) {
 }
 
 // Every case needs a planted bug, to prove that the case can fail.
-func TestEveryCaseHasPlantedBug(t *testing.T) {
+func TestEveryConformanceCaseHasPlantedBugToDetect(t *testing.T) {
 	finds := map[string]bool{}
 	for _, p := range planted {
 		finds[p.name] = true

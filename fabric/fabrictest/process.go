@@ -30,8 +30,8 @@ const (
 	Reader = fabric.MemberID(2)
 )
 
-// writerEnv makes the test binary run as the writer process. Its value holds the incarnation and
-// the place.
+// writerEnv is the environment variable that makes the test binary run as the writer process. Its
+// value holds the incarnation and the directory or address to pass to the Opener.
 const writerEnv = "FABRICTEST_WRITER"
 
 // RunWriterProcess must be called at the start of TestMain. In a child process started by
@@ -79,7 +79,7 @@ func writerBody(dst []byte, n uint64, size int) []byte {
 	return dst
 }
 
-// writerSize returns the body size of frame n, which ranges from zero to several ring slots.
+// writerSize returns the body size of frame n, which ranges from zero to almost 30,000 bytes.
 func writerSize(n uint64) int {
 	switch n % 4 {
 	case 0:

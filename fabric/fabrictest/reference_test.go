@@ -256,7 +256,8 @@ func (p *refPort) loseAll(peer fabric.MemberID, why error) {
 	}
 }
 
-// settle returns a frame's credit to its lane and resolves its ticket.
+// settle returns a frame's flow-control credit to its lane and reports the frame as acked, or as
+// lost if err is not nil.
 func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, err error) {
 	q := &p.out[peer].lanes[lane]
 	if !p.n.is("credit leaks") {

@@ -48,8 +48,8 @@ var rowCases = []testCase{
 	},
 }
 
-// hugeRow is the base for row versions that encode a size. Version hugeRow+n has n bytes of
-// sections.
+// hugeRow lets a test choose the size of a row through its version number. A row with version
+// hugeRow+n has n bytes of sections.
 const hugeRow = 1 << 40
 
 func rowSections(incarnation, version uint64) []byte {

@@ -15,7 +15,7 @@ import (
 // testCase checks one statement of the port contract.
 type testCase struct {
 	name     string
-	contract string // the statement, which is logged with the case
+	contract string // the rule under test, which is logged with the case
 	members  int
 	opt      Options // overrides of defaultOptions
 	fn       func(*env)
@@ -28,7 +28,7 @@ var defaultOptions = Options{
 	RowInterval:   20 * time.Millisecond,
 }
 
-// shortTicket is for cases that wait for tickets to time out.
+// shortTicket sets a short ack timeout, for cases that wait for frames to time out.
 var shortTicket = Options{TicketTimeout: 500 * time.Millisecond}
 
 func (c *testCase) options() Options {

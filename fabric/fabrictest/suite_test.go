@@ -8,4 +8,4 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestReferencePortPassesSuite(t *testing.T) { Run(t, refFactory("")) }
+func TestReferencePortPassesConformanceSuite(t *testing.T) { Run(t, refFactory("")) }

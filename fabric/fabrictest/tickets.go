@@ -115,7 +115,7 @@ func ticketsStuck(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.stall(b, a)
 	for range 20 {
-		// the blocked member's own tickets must resolve too
+		// Frames that the blocked member sends must be reported as acked or lost too.
 		e.push(b, msg{to: one(c), lane: fabric.LaneAppend, size: 100, patch: -1})
 	}
 	e.faultsInjected = true
@@ -169,8 +169,8 @@ func ticketsLoss(e *env) {
 	}
 }
 
-// lossesLocked returns the number of frames whose tickets were lost, and how many of those were
-// delivered anyway.
+// lossesLocked returns the number of frames that were reported to the sender as lost, and how many
+// of those were delivered anyway.
 func (e *env) lossesLocked(from, to fabric.MemberID) (losses, late int) {
 	for _, s := range e.sent {
 		d := s.to(to)
@@ -252,7 +252,7 @@ var closeCases = []testCase{
 func closeUnderLoad(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.faultsInjected = true
-	e.stall(c, a) // keep some tickets outstanding
+	e.stall(c, a) // keep some frames unacknowledged
 	e.fill(a, c, fabric.LaneAppend, 1024)
 	var stop atomic.Bool
 	load := func(i int) {
@@ -273,8 +273,8 @@ func closeUnderLoad(e *env) {
 	e.checkResolvedAtClose(a)
 }
 
-// checkResolvedAtClose checks that a closed port has resolved all its tickets, and that every loss
-// wraps ErrClosed.
+// checkResolvedAtClose checks that a closed port has reported every frame as acked or lost, and
+// that every loss wraps ErrClosed.
 func (e *env) checkResolvedAtClose(id fabric.MemberID) {
 	mine := func(s *sentFrame) bool { return s.from == id && !s.noTicket }
 	if n := e.count(func(s *sentFrame, d *destination) bool { return mine(s) && d.state == offered }); n > 0 {

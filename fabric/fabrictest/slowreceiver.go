@@ -11,12 +11,12 @@ const (
 	// steadyFrame is the body size in bytes. It is small enough that a receiver may consume many
 	// frames before it sends an ack.
 	steadyFrame = 4000
-	// On a busy machine, a lane may make no progress for a whole ticket timeout through no fault of
+	// On a busy machine, a lane may make no progress for a whole ack timeout through no fault of
 	// the port. The case therefore runs up to steadyTries times, multiplying the timeout by
 	// steadyTimeoutFactor each time.
 	steadyTries, steadyTimeoutFactor = 3, 4
-	// The receiving port is expected to fill its buffer within 1/steadyFillDivisor of the ticket
-	// timeout.
+	// The receiving port is expected to fill its buffer within the ack timeout divided by
+	// steadyFillDivisor.
 	steadyFillDivisor = 8
 )
 
@@ -40,15 +40,15 @@ func ticketsSteady(e *env) {
 }
 
 // steady makes a receiver consume frames so slowly that the last frame of a full queue waits longer
-// than the ticket timeout. It returns the number of frames that timed out. No frame has to wait in
-// a port that accepts only as much as its receiver can buffer.
+// than the ack timeout. It returns the number of frames that timed out. A port that accepts only as
+// much as its receiver can buffer passes trivially, because no frame has to wait.
 func (e *env) steady() (losses int) {
 	a, b, timeout := e.ids[0], e.ids[1], e.port(e.ids[0]).Capabilities().TicketTimeout
 	resolved := func() bool { return e.count(e.pending) == 0 }
 	e.faultsInjected = true
 	e.stall(b, a)
 	e.fill(a, b, fabric.LaneAppend, steadyFrame)
-	// the receiver buffered all frames, so refill the sender's queue
+	// If the receiver's buffer absorbed and acked all frames, fill the sender's queue again.
 	if e.eventually(timeout/steadyFillDivisor, resolved) {
 		e.fill(a, b, fabric.LaneAppend, steadyFrame)
 	}

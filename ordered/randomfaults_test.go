@@ -13,14 +13,14 @@ import (
 )
 
 var (
-	storms    = flag.Int("storms", 1, "number of seeds per group size in TestStorms and TestMixes")
+	storms    = flag.Int("storms", 1, "number of seeds per group size in TestRandomFaultsKeepInvariants and TestDropsFullQueuesAndClockJumpsKeepInvariants")
 	stormSeed = flag.Uint64("storm", 1, "first seed of the randomized tests")
 )
 
-// TestStorms checks that random faults violate no invariant, and that the group recovers when they
+// TestRandomFaultsKeepInvariants checks that random faults violate no invariant, and that the group recovers when they
 // end. Use -storms to set the number of seeds and -storm to set the first one. A failure reports
 // its seed.
-func TestStorms(t *testing.T) {
+func TestRandomFaultsKeepInvariants(t *testing.T) {
 	for _, n := range []int{2, 3, 4, 5, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			var sum struct{ views, delivered, refused, kills, lost, configs int }
@@ -58,7 +58,7 @@ func stormOf(seed uint64, r *rand.Rand) sim.Config {
 }
 
 // Each planted bug must trigger the expected checker within a few seeds.
-func TestStormsDetectPlantedBugs(t *testing.T) {
+func TestRandomFaultSimulationDetectsPlantedBugs(t *testing.T) {
 	lossy := func(c *sim.Config) { c.TicketTimeout, c.Faults.Loss = 5*time.Millisecond, 0.5 }
 	for _, b := range []struct {
 		name  string

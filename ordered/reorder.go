@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A parkedQueue holds, in sequence order, the frames of one instance in one view that cannot be
-// admitted yet.
+// A parkedQueue holds, in sequence order, the frames of one sender in one view that arrived too
+// early to be accepted, for example before a missing frame or before the view itself.
 type parkedQueue struct {
 	from     barrier.Instance
 	view     barrier.ViewID
@@ -18,13 +18,13 @@ type parkedQueue struct {
 	bytes    int
 }
 
-// maxQueues bounds the number of parked queues. Each member needs one for the current view, and
-// each peer needs one for the next view.
+// maxQueues bounds the number of queues of frames that cannot be accepted yet. Each member needs
+// one for the current view, and each peer needs one for the next view.
 const maxQueues = 4 * barrier.MaxMembers
 
-// expects reports whether frames of the given instance and view can still be admitted, which is
-// true only for the current view and the next. An instance that misses a view ends, so frames of
-// later views are never addressed to it.
+// expects reports whether frames of the given sender and view can still be admitted, which is true
+// only for the current view and the next. A member that misses a view must rejoin as a new
+// instance, so it never needs frames of later views.
 func (c *core) expects(from barrier.Instance, view barrier.ViewID) bool {
 	if view != c.viewID {
 		return view.Follows(c.viewID)
@@ -33,10 +33,10 @@ func (c *core) expects(from barrier.Instance, view barrier.ViewID) bool {
 	return member && c.rank >= 0
 }
 
-// park stores a frame from a peer until the barrier admits or drops it. It enforces two limits that
-// an honest sender never exceeds: the maximum window per view, and one instance in the next view.
-// Forwarded frames of the next view are ignored, because members forward frames only to peers whose
-// rows show the same view.
+// park queues a frame from a peer until barrier.Core admits or drops it. It enforces two limits
+// that an honest sender never exceeds: at most a maximum window of frames per view, and frames of
+// only one incarnation in the next view. Forwarded frames of the next view are ignored, because
+// members forward frames only to peers that are known to be in the same view.
 func (c *core) park(via fabric.MemberID, m message) error {
 	if !c.expects(m.from, m.view) || m.view != c.viewID && (m.relayed || m.from.Member != via) {
 		return nil
@@ -69,7 +69,7 @@ func (c *core) park(via fabric.MemberID, m message) error {
 	return nil
 }
 
-// offer passes the parked frames of each instance to the barrier in sequence order. It reports
+// offer passes the queued frames of each sender to barrier.Core in sequence order. It reports
 // whether any frame was admitted or dropped.
 func (c *core) offer() (any bool) {
 	if c.full && !c.barrier.Wedged() {
@@ -77,7 +77,9 @@ func (c *core) offer() (any bool) {
 	}
 	for i := range c.parked {
 		q, n := &c.parked[i], 0
-		var line *stream // nil while a cut is being completed, when no limit applies
+		// the sender's stream, whose size limit applies; nil during a view change, when there is no
+		// limit
+		var line *stream
 		if k, ok := c.rankOf(q.from); ok && q.view == c.viewID && !c.barrier.Wedged() {
 			line = &c.streams[k]
 		}
