@@ -112,7 +112,8 @@ func (g *SyncGate) serve(listener *os.File) {
 	defer listener.Close()
 	conn, _ := listener.SyscallConn() // SyscallConn fails only for a nil file.
 	// A delayed reply may be sent after the listener was closed and its descriptor was reused.
-	// Control prevents that ioctl.
+	// conn.Control does not call the function on a closed file, so the ioctl never reaches the
+	// wrong descriptor.
 	ioctl := func(request uintptr, arg unsafe.Pointer) (ok bool) {
 		_ = conn.Control(func(fd uintptr) {
 			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, request, uintptr(arg))

@@ -13,23 +13,26 @@ import (
 const (
 	// minSessionTTL lets a session survive one renewal that runs into etcd's request timeout of 7 s.
 	minSessionTTL = 15 * time.Second
-	// toleratedWaves is the number of waves of failed requests that chance may add to either cluster. In a wave every
-	// client fails once. Clients fail together, for example when an outage ends just after their timeout instead of
-	// just before it, so single requests are not independent samples.
+	// toleratedWaves is how many more failed requests per client etcd-dv may have than stock etcd
+	// before the difference counts as a regression. Clients tend to fail all at once, for example
+	// when an outage ends just after their timeout instead of just before it, so single requests
+	// are not independent samples.
 	toleratedWaves = 2
-	// termsSignificance is the significance level of the test for excess terms. Reaching it takes 8
-	// terms against none, 11 against 1, or 18 against 5.
+	// termsSignificance is the significance level of the statistical test for whether etcd-dv
+	// starts more raft terms than stock etcd. Reaching it takes 8 terms against none, 11 against 1,
+	// or 18 against 5.
 	termsSignificance = 0.005
 	// allNemeses is the label of the sum over all faults of a test.
 	allNemeses = "all nemeses"
 )
 
-// sessionTTL returns the TTL of the cohorts' sessions. It is at least twice as long as any ordinary
-// fault, so that a correct cluster never loses a session by chance. Long-lasting faults exceed it.
+// sessionTTL returns the lease TTL of the client sessions that measure availability. It is at least
+// twice as long as any ordinary fault, so that a correct cluster never loses a session by chance.
+// Long-lasting faults exceed it.
 func (t *Test) sessionTTL() time.Duration { return max(minSessionTTL, longIntervals*t.Interval) }
 
-// Availability counts the requests and sessions of the ordinary clients during one fault, or summed
-// over several faults.
+// Availability counts the requests and lease sessions of clients that use clientv3 as applications
+// do, during one fault or summed over several faults.
 type Availability struct {
 	Requests int `json:"requests"`
 	Failed   int `json:"failed"`
@@ -47,7 +50,8 @@ func (a *Availability) add(b Availability) {
 	a.Terms += b.Terms
 }
 
-// measureAvailability counts the requests and sessions of each fault's cohort.
+// measureAvailability counts, for each fault, the total and the failed requests and sessions of the
+// clients that ran during it.
 func (r *Results) measureAvailability(ops []*history.Op) {
 	for _, op := range ops {
 		if op.Workload != workload.Availability || op.Value.Key < 1 || op.Value.Key > len(r.Faults) {
@@ -64,9 +68,9 @@ func (r *Results) measureAvailability(ops []*history.Op) {
 	}
 }
 
-// A tally sums the availability of both clusters over the faults of one nemesis, or of all nemeses.
-// It counts terms only for faults that need no election, or that force the same election in both
-// clusters.
+// A tally sums the availability of the etcd-dv and stock etcd clusters over the faults of one
+// nemesis, or of all nemeses. It counts raft terms only for faults that need no election, or that
+// force the same election in both clusters.
 type tally struct{ dv, stock Availability }
 
 // Assert compares the availability of etcd-dv with that of stock etcd under the same schedule. It

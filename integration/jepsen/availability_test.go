@@ -33,7 +33,7 @@ func trialResults(trials []trial) (test *Test, dv, stock *Results) {
 	return test, dv, stock
 }
 
-func TestAssertFindsRegressionsAndToleratesChance(t *testing.T) {
+func TestAvailabilityComparisonFindsRegressionsAndToleratesNoise(t *testing.T) {
 	type a = Availability
 	for _, c := range []struct {
 		name   string
@@ -66,7 +66,7 @@ func TestAssertFindsRegressionsAndToleratesChance(t *testing.T) {
 	}
 }
 
-func TestAssertIsUnknownUnlessBothClustersMeasuredEveryFault(t *testing.T) {
+func TestAvailabilityVerdictIsUnknownUnlessBothClustersMeasuredEveryFault(t *testing.T) {
 	for name, spoil := range map[string]func(*Results){
 		"the test ended early":     func(r *Results) { r.Faults = r.Faults[:1] },
 		"a fault was not healed":   func(r *Results) { r.Faults[1].Done = false },
@@ -131,7 +131,7 @@ func TestReplicasMustHaveTheSameRevisionAndHash(t *testing.T) {
 
 // A snapshot can be restored with the original IDs only while the cluster has its initial members
 // and its complete raft log.
-func TestPlanStartsWithSnapshotRestoreAndRepeatsEveryNemesis(t *testing.T) {
+func TestFaultScheduleStartsWithSnapshotRestoreAndRepeatsEveryNemesis(t *testing.T) {
 	for seed := range uint64(100) {
 		test := planned(t, 3, seed, Nemeses()...)
 		test.TimeLimit = 10 * time.Minute

@@ -54,8 +54,8 @@ type Outcome struct {
 	Recovered time.Duration `json:"recovered"`
 	// Observed lists the evidence that the fault took effect.
 	Observed []string `json:"observed"`
-	// Gap is the longest interval between two acknowledged writes that overlaps the fault. It
-	// includes the writes of probes.
+	// Gap is the longest interval between two acknowledged writes that overlaps the fault. The
+	// periodic writes that probe availability count too.
 	Gap time.Duration `json:"gap"`
 	// Done reports whether the fault took effect, was healed, and was followed by a successful read
 	// through every member.
@@ -66,8 +66,8 @@ type Outcome struct {
 
 func (o *Outcome) measured() bool { return o.Done && o.Availability.Sessions > 0 }
 
-// fromWorkload reports whether op belongs to one of the test's workloads, as opposed to the
-// nemesis, a probe or a cohort.
+// fromWorkload reports whether op belongs to one of the test's workloads, as opposed to the nemesis
+// or the clients that only measure availability.
 func fromWorkload(op *history.Op) bool {
 	return op.Process != history.Nemesis && op.Workload != workload.Probe && op.Workload != workload.Availability
 }
@@ -190,10 +190,10 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 	return c
 }
 
-// MeasureGaps sets BaselineGap and the Gap of each fault. The faults must have Begin and Recovered
-// set.
+// MeasureGaps computes the longest time without an acknowledged write during each fault (Gap) and
+// outside of all faults (BaselineGap). The faults must have Begin and Recovered set.
 func (r *Results) MeasureGaps(ops []*history.Op) {
-	// end is the start of the last probe, after which no more writes are attempted.
+	// end is the start of the last periodic probe write, after which no more writes are attempted.
 	acks, end := []time.Duration{0}, time.Duration(0)
 	for _, op := range ops {
 		if op.Type == history.OK && op.Value.Wrote {

@@ -47,10 +47,11 @@ type faultKind struct {
 type traits uint8
 
 const (
-	// hitsLeader marks a fault that affects the leader and spares some other member, so that an election can help.
+	// hitsLeader marks a fault that affects the leader but not all members, so that electing
+	// another leader can help.
 	hitsLeader traits = 1 << iota
-	// longLasting marks a fault that lasts longIntervals intervals longer than others, because its
-	// effect is visible only if it outlasts a session.
+	// longLasting marks a fault that lasts longIntervals times Test.Interval longer than others,
+	// because its effect is visible only if it outlasts the TTL of a client session.
 	longLasting
 	// runsFirst marks a fault that is injected once and before all others, because it needs the
 	// initial members and their complete raft log.
@@ -277,8 +278,8 @@ func fill(choose selector) injector {
 	}
 }
 
-// replace returns an injector that removes a member from the cluster. Healing adds a new member on
-// the same host.
+// replace returns an injector that removes a member from the cluster. Undoing the fault adds a new
+// member on the same host.
 func replace(choose selector) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		i := choose(order)[0]
@@ -295,8 +296,8 @@ func replace(choose selector) injector {
 	}
 }
 
-// swap returns an injector that stops a member gracefully and restarts it with the other transport.
-// Healing swaps it back.
+// swap returns an injector that stops a member gracefully and restarts it with the other binary
+// (stock etcd instead of etcd-dv, or the reverse). Undoing the fault restores the original binary.
 func swap(choose selector) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		m := l.hosts[choose(order)[0]].member

@@ -54,7 +54,9 @@ func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest
 		return nil
 	})
 	if errors.Is(err, errDiverged) {
-		return digests, nil // The difference is too persistent to be a race, so the checker must report it.
+		// The difference has outlasted all retries, so it is not a race. Return the digests so that
+		// the checker reports it.
+		return digests, nil
 	}
 	return digests, err
 }

@@ -135,11 +135,12 @@ type box struct {
 	Marked           bool
 }
 
-// scenes returns a scene for each anomaly, for the start of the test, and for the start of each
-// fault.
+// scenes returns the sections of the timeline page: one for each anomaly, one for the start of the
+// test, and one for the start of each fault.
 func scenes(r *Results, ops []*history.Op) (all []scene) {
 	left := timelineOps
-	// The sessions of a cohort all begin just before a fault, and would crowd out the operations around it.
+	// Omit client sessions. They all begin just before a fault, and would crowd out the other
+	// operations around it.
 	ops = history.Filter(ops, func(op *history.Op) bool { return op.F != workload.OpSession })
 	add := func(id, title string, before, after int, marked ...int) {
 		if left <= 0 {

@@ -143,14 +143,15 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 	})
 }
 
-// startCohort starts the ordinary clients for the next fault.
+// startCohort starts the group of clients that measures availability during the next fault.
 func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err error) {
 	cfg := workload.CohortConfig{Number: r.faultCount, User: authUser, Password: authPassword, SessionTTL: r.test.sessionTTL()}
 	for _, m := range r.cluster.Members() {
 		cfg.Endpoints = append(cfg.Endpoints, workload.Endpoint{Member: m.Name, URL: m.ClientURL})
 	}
 	err = retry(ctx, recoverTimeout, func(context.Context) (err error) {
-		cohort, err = r.load.StartCohort(ctx, cfg) // The cohort must outlive the context of a single attempt.
+		// The clients must outlive the context of a single attempt, so pass the outer context.
+		cohort, err = r.load.StartCohort(ctx, cfg)
 		return err
 	})
 	return cohort, err

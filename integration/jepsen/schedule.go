@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// longIntervals is the number of intervals by which a long fault outlasts an ordinary one.
+// longIntervals is how much longer a long-lasting fault is than an ordinary one, in multiples of
+// Test.Interval.
 const longIntervals = 3
 
 // A Fault is an entry of a schedule. The nemesis injects the fault and later heals it.
@@ -82,8 +83,8 @@ func (t *Test) has(trait traits) bool {
 	return slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.traits&trait != 0 })
 }
 
-// intervals returns the number of intervals that the schedule reserves for a fault and the pause
-// after it.
+// intervals returns the time that the schedule reserves for a fault and the pause after it, in
+// multiples of Test.Interval.
 func (k *faultKind) intervals() int {
 	if k.traits&longLasting != 0 {
 		return 2 + longIntervals
@@ -91,8 +92,8 @@ func (k *faultKind) intervals() int {
 	return 2
 }
 
-// IntervalsPerRound returns the number of intervals that each of the given nemeses needs to run
-// once, for any seed.
+// IntervalsPerRound returns the time that suffices to run each of the given nemeses once with any
+// seed, in multiples of Test.Interval.
 func IntervalsPerRound(nemeses []string) (intervals int) {
 	for _, name := range nemeses {
 		longest := 0

@@ -87,8 +87,8 @@ func (s Store) FindCompleted(t *Test) (Entry, bool) {
 
 func (t *Test) sameAs(o *Test) bool {
 	differs := func(transport string) bool {
-		// A test of stock etcd remains a valid baseline when etcd-dv is rebuilt, even though the
-		// swap nemesis runs etcd-dv in it.
+		// A test of stock etcd remains a valid baseline when etcd-dv is rebuilt, even if one of its
+		// faults temporarily restarts a member as etcd-dv.
 		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256 && (transport == Stock || t.Transport == DV)
 	}
 	return t.Command() == o.Command() && reflect.DeepEqual(t.Schedule, o.Schedule) && !slices.ContainsFunc(t.Transports(), differs)

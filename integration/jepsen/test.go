@@ -41,7 +41,8 @@ type Test struct {
 	Interval time.Duration `json:"nemesis_interval"`
 	// Ordered runs etcd-dv with ordered delivery. It has no effect on stock etcd.
 	Ordered bool `json:"ordered,omitempty"`
-	// Availability enables authentication, and runs a cohort of ordinary clients during each fault.
+	// Availability enables authentication, and runs additional clients during each fault that count
+	// failed requests and lost lease sessions.
 	Availability bool `json:"availability,omitempty"`
 	// Schedule is computed by Plan from the other fields. It does not depend on Transport.
 	Schedule []Fault `json:"schedule"`
@@ -67,7 +68,8 @@ func NewBinary(path string) (Binary, error) {
 	return Binary{path, fmt.Sprintf("%x", sum.Sum(nil))}, err
 }
 
-// Transports returns the transports whose binaries the test runs. The swap nemesis needs both.
+// Transports returns the transports whose binaries the test runs. The swap nemesis needs both,
+// because it restarts members with the other binary.
 func (t *Test) Transports() []string {
 	if slices.Contains(t.Nemeses, "swap") {
 		return []string{DV, Stock}

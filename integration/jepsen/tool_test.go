@@ -131,9 +131,9 @@ func TestSerializableReadsAreReportedAsStale(t *testing.T) {
 	}
 }
 
-// A swap to a binary with the same transport makes the verdict unknown, and a member that exits
-// unexpectedly is an anomaly.
-func TestWrongOrCrashingBinaryIsNotValid(t *testing.T) {
+// The verdict must be unknown if the binary given as stock etcd is really etcd-dv, and invalid if a
+// member exits unexpectedly.
+func TestWrongOrCrashingBinaryPreventsValidVerdict(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 	const short = " --workload register --rate 50 --nemesis-interval 0.5 --time-limit 1"
@@ -153,9 +153,10 @@ func TestWrongOrCrashingBinaryIsNotValid(t *testing.T) {
 	}
 }
 
-// Without pre-vote and with short timers, a partitioned follower starts one term after another.
-// Stock etcd runs once, and its result is reused as the baseline for the second binary.
-func TestAssertFailsOnNeedlessTermsAndPassesWithoutThem(t *testing.T) {
+// A member configured without pre-vote and with short timers starts one term after another while it
+// is partitioned, which --assert must report. The real etcd-dv must then pass against the same
+// stored run of stock etcd.
+func TestAssertFlagFailsOnlyWithUnnecessaryElections(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 	u.script("restless", "exec "+u.dir+`/etcd "$@" --pre-vote=false --heartbeat-interval=10 --election-timeout=100`)
@@ -170,7 +171,7 @@ func TestAssertFailsOnNeedlessTermsAndPassesWithoutThem(t *testing.T) {
 
 // The script corrupts the database of the first member that restarts, in keys that no workload
 // reads.
-func TestForkedMemberIsFoundAndReplaced(t *testing.T) {
+func TestMemberWithDivergedDataIsFoundAndReplaced(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 	u.script("forks", "[ -e $4/member/snap/db ] && mkdir "+u.dir+"/once && LC_ALL=C sed -i s/probe/probf/g $4/member/snap/db\n"+

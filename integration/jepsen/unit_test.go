@@ -31,7 +31,7 @@ func planned(t *testing.T, members int, seed uint64, nemeses ...string) *Test {
 	return test
 }
 
-func TestPlanIsDeterministicAndCoversEveryFault(t *testing.T) {
+func TestFaultScheduleIsDeterministicAndCoversEveryFault(t *testing.T) {
 	test := planned(t, 5, 1, Nemeses()...)
 	if !reflect.DeepEqual(test, planned(t, 5, 1, Nemeses()...)) || reflect.DeepEqual(test.Schedule, planned(t, 5, 2, Nemeses()...).Schedule) {
 		t.Error("the schedule is not determined by the seed")
@@ -52,7 +52,7 @@ func TestPlanIsDeterministicAndCoversEveryFault(t *testing.T) {
 	}
 }
 
-func TestRingGivesEachMemberADifferentMajority(t *testing.T) {
+func TestRingPartitionGivesEachMemberADifferentMajority(t *testing.T) {
 	for n := 5; n <= maxMembers; n++ {
 		order := make([]int, n)
 		for i := range order {
@@ -111,7 +111,7 @@ func TestNemesisCheckerReportsCrashesAndIncompleteFaults(t *testing.T) {
 	}
 }
 
-func TestMeasureGapsAttributesGapsToFaults(t *testing.T) {
+func TestWriteOutagesAreAttributedToOverlappingFaults(t *testing.T) {
 	r := Results{Faults: []Outcome{{Begin: 10, Recovered: 20}, {Begin: 50, Recovered: 60}}}
 	var ops []*history.Op
 	for _, end := range []time.Duration{2, 9, 18, 21, 29, 37, 45, 51} {
@@ -124,7 +124,7 @@ func TestMeasureGapsAttributesGapsToFaults(t *testing.T) {
 	}
 }
 
-func TestExceededLimitMakesVerdictUnknown(t *testing.T) {
+func TestExceededTimeOrMemoryLimitMakesVerdictUnknown(t *testing.T) {
 	runtime.GC() // The live heap is measured only by a garbage collection.
 	for want, limits := range map[string]Limits{"--check-time": {time.Millisecond, 1 << 40}, "--check-memory": {time.Hour, 1}} {
 		ctx, stop := limits.apply(t.Context())
@@ -137,7 +137,7 @@ func TestExceededLimitMakesVerdictUnknown(t *testing.T) {
 }
 
 // A test whose cluster never started has an empty history.
-func TestEmptyHistoryIsUnknown(t *testing.T) {
+func TestEmptyHistoryGivesUnknownVerdict(t *testing.T) {
 	dir, err := Store(t.TempDir()).Create(planned(t, 3, 1, "kill"), time.Now())
 	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, historyFile), nil, 0o600)); err != nil {
 		t.Fatal(err)

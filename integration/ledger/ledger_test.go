@@ -36,7 +36,7 @@ func oneMember(t *testing.T) *clientv3.Client {
 }
 
 // The test deletes and overwrites keys on a real member, including the keys at page boundaries.
-func TestVerifyCatchesLosses(t *testing.T) {
+func TestVerifyDetectsLostAcknowledgedWrites(t *testing.T) {
 	ctx, cli, l := t.Context(), oneMember(t), New("test/")
 	if err := l.Verify(ctx, cli); !errors.Is(err, ErrEmpty) {
 		t.Errorf("Verify() on an empty ledger = %v, want ErrEmpty", err)
@@ -90,7 +90,7 @@ func wantLost(t *testing.T, err error, want string) {
 
 // A failed read is neither a loss nor a success. A failed write must not be recorded, because it
 // may not have been applied.
-func TestFailedRequestsAreNeitherLossNorAcknowledgement(t *testing.T) {
+func TestFailedRequestsCountNeitherAsLostNorAsAcknowledgedWrites(t *testing.T) {
 	cli, l := oneMember(t), New("test/")
 	if _, err := l.Put(t.Context(), cli, "test/k", 1); err != nil {
 		t.Fatal(err)
@@ -106,7 +106,7 @@ func TestFailedRequestsAreNeitherLossNorAcknowledgement(t *testing.T) {
 }
 
 // Acknowledgements may be recorded in a different order than they arrived.
-func TestLedgerKeepsHighestNumber(t *testing.T) {
+func TestLedgerKeepsHighestAcknowledgedValuePerKey(t *testing.T) {
 	cli, l := oneMember(t), New("test/")
 	for _, n := range []uint64{2, 1} {
 		if _, err := l.Put(t.Context(), cli, "test/k", n); err != nil {

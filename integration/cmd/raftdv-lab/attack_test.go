@@ -17,7 +17,7 @@ import (
 
 // A real Byzantine leader sends conflicting logs to its followers. After the cluster has stopped,
 // an unprivileged user verifies the evidence.
-func TestAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
+func TestByzantineAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 	built := func(p cluster.Program) []byte {
 		path, err := cluster.Build(t.Context(), p)
 		if err != nil {

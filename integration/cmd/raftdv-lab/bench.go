@@ -121,7 +121,7 @@ func (o *benchOutput) flags(cmd *cobra.Command) {
 }
 
 // run runs a benchmark and writes its results, even if the benchmark fails partway. With --assert,
-// it also returns an error for each missed goal.
+// it also returns an error for each performance target that was missed.
 func (o *benchOutput) run(cmd *cobra.Command, run measurement) error {
 	// Check the output paths first, so that a typo does not waste a long run.
 	if o.svg != "" {

@@ -187,7 +187,7 @@ func TestFailedBenchPrintsPartialResults(t *testing.T) {
 			t.Errorf("error with a closed output = %v, want io.ErrClosedPipe", err)
 		}
 	}
-	// A missed goal is an error only with --assert.
+	// A missed performance target is an error only with --assert.
 	for _, check := range []bool{false, true} {
 		if err := run(io.Discard, benchOutput{check: check}, nil); errors.Is(err, failover.ErrMissed) != check || !check && err != nil {
 			t.Errorf("with assert=%v: unexpected error %v", check, err)

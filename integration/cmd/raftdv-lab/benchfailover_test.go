@@ -36,7 +36,8 @@ func TestBenchFailoverRejectsInvalidFlags(t *testing.T) {
 	}
 }
 
-// The test runs one trial on real processes with every output format enabled.
+// The test measures one failover of each system on real processes, with every output format
+// enabled.
 func TestBenchFailoverWritesJSONCSVAndSVG(t *testing.T) {
 	testenv.SkipIfShort(t, "starts clusters of processes")
 	var paths []string

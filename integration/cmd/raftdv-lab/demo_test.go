@@ -129,7 +129,7 @@ func TestDemoCleansUpOnSignals(t *testing.T) {
 	}
 }
 
-func TestDemoStayExitsCleanlyOnInterrupt(t *testing.T) {
+func TestDemoWithStayFlagExitsCleanlyOnInterrupt(t *testing.T) {
 	out, code := runDemo(t, func(cmd *exec.Cmd, line string) {
 		if strings.Contains(line, "stays up until") {
 			cmd.Process.Signal(os.Interrupt)

@@ -46,7 +46,7 @@ func TestSimHashDependsOnlyOnSeed(t *testing.T) {
 }
 
 // A run that is too short to inject enough faults fails. Its output includes a replay command and
-// the shrunk schedule.
+// the smallest fault schedule that still fails.
 func TestSimFailurePrintsReplayCommand(t *testing.T) {
 	out, err := runSim(t, "--seed", "5", "--duration", "11s", "--elections=off")
 	if err == nil || !strings.Contains(err.Error(), "1 of 1 runs failed") {
@@ -125,7 +125,7 @@ func TestSimTracePrintsLeaderChanges(t *testing.T) {
 	}
 }
 
-func TestOnlyFlagAcceptsFaultNumbers(t *testing.T) {
+func TestParseOnlyAcceptsListsOfFaultNumbers(t *testing.T) {
 	for s, want := range map[string][]int{"": nil, "none": {}, "3": {3}, "0, 7,12": {0, 7, 12}} {
 		got, err := parseOnly(s)
 		if err != nil || !slices.Equal(got, want) || (got == nil) != (want == nil) {

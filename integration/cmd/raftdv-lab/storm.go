@@ -166,7 +166,8 @@ func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec) error {
 	return nil
 }
 
-// realWorkers returns a constructor for workers that run trials on real processes.
+// realWorkers returns a constructor for workers that run the experiment on real etcd processes
+// instead of the simulator.
 func (o *stormOptions) realWorkers(cmd *cobra.Command, s *storm.Spec) (func() (storm.Runner, error), error) {
 	p := failover.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
 	if err := findBinaries(cmd.Context(), &p); err != nil {
@@ -246,7 +247,8 @@ func scheduledShard(env func(string) string) (int, error) {
 	return 0, fmt.Errorf("neither %s (Kubernetes Job with completionMode: Indexed) nor %s (Slurm array) is set: use i/n", index, task)
 }
 
-// stormWorkers returns a constructor for workers that run trials in child processes of this binary.
+// stormWorkers returns a constructor for workers that run the experiment's simulations in child
+// processes of this binary.
 func stormWorkers(s *storm.Spec, spec string) func() (storm.Runner, error) {
 	return func() (storm.Runner, error) {
 		self, err := os.Executable()
@@ -273,7 +275,7 @@ func newStormWorkerCmd() *cobra.Command {
 	}
 }
 
-// dryRunDuration is how long --dry-run samples trials.
+// dryRunDuration is how long --dry-run runs sample simulations to estimate the total running time.
 const dryRunDuration = 5 * time.Second
 
 func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, path string) error {

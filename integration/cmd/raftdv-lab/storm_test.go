@@ -15,7 +15,8 @@ import (
 	"github.com/raftdv/dv/internal/cli/clitest"
 )
 
-// stormSpec writes a specification with four cells and the given number of seeds.
+// stormSpec writes an experiment specification with four combinations of transport and fault, and
+// the given number of seeds.
 func stormSpec(t *testing.T, dir string, seeds int, expect string) string {
 	t.Helper()
 	text := fmt.Sprintf(`name: small
@@ -44,10 +45,11 @@ func stormResults(t *testing.T, dir string) string {
 	return string(b)
 }
 
-// satisfiedExpectation holds even in trials that last only half a second.
+// satisfiedExpectation is an expected result that holds even in simulations that last only half a
+// second.
 const satisfiedExpectation = "rounds.max <= 3 where transport = dv"
 
-func TestStormExitCodeReflectsOutcome(t *testing.T) {
+func TestStormCommandExitCodeReflectsExperimentOutcome(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct {
 		name, expect string
@@ -103,7 +105,7 @@ func awaitLines(t *testing.T, dir string, n int) {
 
 // A run that is killed and resumed, and a run that is split into four shards, produce the same
 // results.csv as an undisturbed run, byte for byte.
-func TestStormResumedAndShardedRunsGiveIdenticalResults(t *testing.T) {
+func TestResumedAndShardedExperimentsGiveIdenticalResults(t *testing.T) {
 	dir := t.TempDir()
 	spec := stormSpec(t, dir, 25, satisfiedExpectation)
 	at := func(name string) string { return filepath.Join(dir, name) }
@@ -149,7 +151,7 @@ func TestStormResumedAndShardedRunsGiveIdenticalResults(t *testing.T) {
 
 // The test runs the shards of the Slurm and Kubernetes examples as those schedulers would, and
 // merges them.
-func TestStormSchedulerExamplesProduceCompleteRun(t *testing.T) {
+func TestSlurmAndKubernetesExamplesRunCompleteExperiment(t *testing.T) {
 	dir := t.TempDir()
 	spec := stormSpec(t, dir, 5, satisfiedExpectation)
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+filepath.Join(dir, "whole")); e.Code != 0 {
@@ -252,7 +254,7 @@ func TestShardIsDerivedFromSchedulerEnvironment(t *testing.T) {
 	}
 }
 
-func TestStormSubcommandsInspectExistingRun(t *testing.T) {
+func TestStormSubcommandsInspectStoredExperimentResults(t *testing.T) {
 	dir := t.TempDir()
 	spec, run := stormSpec(t, dir, 3, satisfiedExpectation), filepath.Join(dir, "run")
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+run); e.Code != 0 {

@@ -15,7 +15,8 @@ import (
 	"github.com/raftdv/dv/internal/cli"
 )
 
-// This file contains the storm subcommands that operate on existing runs.
+// This file contains the subcommands of "raftdv-lab storm" that operate on the stored results of an
+// experiment.
 
 func newStormMergeCmd() *cobra.Command {
 	var dir string

@@ -63,8 +63,8 @@ type Op struct {
 	// Final marks the operations that run after all faults have been healed.
 	Final bool `json:"final,omitempty"`
 
-	// Begin and End are relative to the start of the history. For an Info operation, End is when
-	// the client stopped waiting.
+	// Begin and End are relative to the start of the history. If the outcome is unknown (Info), End
+	// is when the client stopped waiting.
 	Begin, End time.Duration `json:"-"`
 }
 
@@ -130,7 +130,8 @@ type Step struct {
 // An Event is a write that a watch has reported.
 type Event struct {
 	Revision int64 `json:"revision"`
-	// Key is set only in a change log.
+	// Key is set only for events that list all changes of a member, rather than those of one
+	// watched key.
 	Key   string `json:"key,omitempty"`
 	Value int    `json:"value"`
 }

@@ -23,8 +23,9 @@ import (
 // distantRTT is the round-trip time between members, which is typical of different regions.
 const distantRTT = 50 * time.Millisecond
 
-// Invariant T1 holds for distant members that commit early over udp, while leaders are killed and replaced.
-func TestDistantMembersCommitEarlySafely(t *testing.T) {
+// No acknowledged write is lost and the history is linearizable (invariant T1) when distant members
+// use early commit over UDP while leaders are killed and replaced.
+func TestDistantMembersStayLinearizableWithEarlyCommit(t *testing.T) {
 	testenv.Require(t, testenv.TUN()...)
 	dv := build(t, cluster.EtcdDV)
 	network, err := netns.NewEmulated(t.Context(), clusterSize)
@@ -98,7 +99,9 @@ func (s *loadedCluster) checkRenewalLatency(ctx context.Context) error {
 func (s *loadedCluster) checkSnapshots(ctx context.Context) error {
 	atLeader, atFollower := s.roleClients(ctx)
 	for range 5 {
-		lease, err := atFollower.Grant(ctx, leaseTTL) // A put would have to be recorded in the history.
+		// Use a lease as the change, because the checkers would reject a put that is not in the
+		// history.
+		lease, err := atFollower.Grant(ctx, leaseTTL)
 		if err != nil {
 			return err
 		}

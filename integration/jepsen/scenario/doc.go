@@ -17,6 +17,6 @@
 //
 //	go test -tags long -v -timeout 30m ./jepsen/scenario
 //
-// The flag -from names an older etcd-dv for TestRollingSwap. The flags -rounds and -results repeat
-// TestRollbacksUnderLoad and make it resumable.
+// The flag -from names an older etcd-dv for the rolling swap. The flags -rounds and -results repeat
+// the test of rollbacks under load and make it resumable.
 package scenario

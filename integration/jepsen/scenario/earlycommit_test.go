@@ -20,7 +20,8 @@ import (
 // leaseTTL is the TTL of the tests' leases in seconds. It is longer than any test.
 const leaseTTL = 1200
 
-// Invariant T1 holds while followers commit early and serve quorum reads.
+// No acknowledged write is lost and the history is linearizable (invariant T1) while followers
+// commit early and serve quorum reads.
 func TestEarlyCommitSurvivesLeaderChanges(t *testing.T) {
 	dv, stock := build(t, cluster.EtcdDV), build(t, cluster.Etcd)
 	s := startEarlyCommit(t, cluster.Config{Binary: dv}, time.Second/2)

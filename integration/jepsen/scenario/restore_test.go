@@ -162,7 +162,7 @@ func (s *restoreCluster) requireAgreement(members ...*cluster.Member) {
 	}
 }
 
-func TestRestoredFollowerExits(t *testing.T) {
+func TestFollowerRestoredFromOldSnapshotExits(t *testing.T) {
 	inBothModes(t, func(s *restoreCluster) {
 		s.restore(s.a, s.backup())
 		s.start(s.a)
@@ -204,7 +204,7 @@ func TestTwoRestoredMembersDoNotOutvoteTheThird(t *testing.T) {
 	})
 }
 
-func TestDirectoryLeftOverFromBeforeARestoreExits(t *testing.T) {
+func TestMemberWithDataFromBeforeClusterRestoreExits(t *testing.T) {
 	inBothModes(t, func(s *restoreCluster) {
 		db := s.backup()
 		s.leader.Kill()
@@ -231,7 +231,7 @@ func TestMemberRestoredFromAnotherSnapshotExits(t *testing.T) {
 }
 
 // The leader's snapshot replaces the restored database, so there is no reason to exit.
-func TestRestoredMemberContinuesAfterASnapshot(t *testing.T) {
+func TestRestoredMemberKeepsRunningIfLeaderSendsSnapshot(t *testing.T) {
 	inBothModes(t, func(s *restoreCluster) {
 		s.restore(s.a, s.backup())
 		s.must(write(s.ctx, s.leader, 120), s.c.MoveLeader(s.ctx, s.b))
@@ -240,7 +240,7 @@ func TestRestoredMemberContinuesAfterASnapshot(t *testing.T) {
 	}, "--snapshot-count=10", "--snapshot-catchup-entries=10")
 }
 
-func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
+func TestMemberRestoredFromBackupExitsWhenPeersRunStockEtcd(t *testing.T) {
 	stock := build(t, cluster.Etcd)
 	s := newRestoreCluster(t, "recover")
 	db := s.backup()

@@ -62,9 +62,10 @@ func awaitApplied(ctx context.Context, m *cluster.Member, n uint64) error {
 	return err
 }
 
-// Invariant T1 holds while disks are rolled back. In each round, every kind of rollback hits a random member, and
-// another member is killed during the recovery.
-func TestRollbacksUnderLoad(t *testing.T) {
+// No acknowledged write is lost and the history is linearizable (invariant T1) while disks are
+// rolled back. In each round, every kind of rollback hits a random member, and another member is
+// killed during the recovery.
+func TestRollbacksUnderLoadLoseNoAcknowledgedWrite(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)
 	results, passed := openResults(t, dv)
 	for ; passed < *rounds && !t.Failed(); passed++ {

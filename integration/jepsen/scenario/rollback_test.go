@@ -76,8 +76,9 @@ func TestRolledBackFollowerCatchesUp(t *testing.T) {
 	}
 }
 
-// A stock leader does not know that a rolled-back follower needs a new leader. The follower keeps running, and logs the
-// command that resolves the situation.
+// A rolled-back follower can only catch up under a new leader, but a leader that runs stock etcd
+// does not transfer leadership on its own. The follower must keep running and log the command that
+// resolves the situation.
 func TestRolledBackFollowerOfStockLeaderLogsRemedy(t *testing.T) {
 	dv, stock := build(t, cluster.EtcdDV), build(t, cluster.Etcd)
 	c := startRecovering(t, dv)

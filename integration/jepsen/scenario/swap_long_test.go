@@ -21,9 +21,10 @@ import (
 
 var fromBinary = flag.String("from", "", "absolute path of an older etcd-dv that TestRollingSwap uses in place of stock etcd")
 
-// Invariants T1 and T2 hold during a rolling swap: no acknowledged write is lost, the history is linearizable, and the
-// cluster keeps working while members are swapped in either direction.
-func TestRollingSwap(t *testing.T) {
+// The members are restarted one at a time from stock etcd to etcd-dv and back. No acknowledged
+// write may be lost, the history must be linearizable, and the cluster must keep working throughout
+// (invariants T1 and T2).
+func TestRollingSwapBetweenStockEtcdAndEtcdDVLosesNoWrite(t *testing.T) {
 	dv, old := build(t, cluster.EtcdDV), *fromBinary
 	if old == "" {
 		old = build(t, cluster.Etcd)
@@ -84,8 +85,9 @@ func transportEnv() map[string]string {
 	return env
 }
 
-// checkRoutes verifies that the swap exercised the transport. In the end all routes must use a fabric. A route to a
-// stock member must never use one, and some route to an older etcd-dv must have used one.
+// checkRoutes verifies that members actually used this project's transport (a fabric) rather than
+// only rafthttp. In the end every member must reach every peer over a fabric. A stock member must
+// never be reached over one, and an older etcd-dv must have been at least once.
 func checkRoutes(t *testing.T, routes []routeCounts) {
 	t.Helper()
 	if os.Getenv(etcdhook.FlagToEnv("dv-mode")) == string(etcdhook.ModeOff) {
@@ -106,7 +108,8 @@ func checkRoutes(t *testing.T, routes []routeCounts) {
 // allRoutes is the number of ordered pairs of members.
 const allRoutes = clusterSize * (clusterSize - 1)
 
-// routeCounts counts the routes from the members that run the current etcd-dv.
+// routeCounts counts how the members that run the current etcd-dv reach their peers: over a fabric
+// (this project's transport) or over rafthttp.
 type routeCounts struct {
 	// Routes to peers that run the current etcd-dv.
 	Fabric, Rafthttp int
@@ -114,7 +117,8 @@ type routeCounts struct {
 	FabricToOld, RafthttpToOld int
 }
 
-// routes counts the routes of all members that run the binary dv.
+// routes counts, over all members that run the binary dv, the peers that they reach over a fabric
+// and over rafthttp.
 func (s *loadedCluster) routes(dv string) routeCounts {
 	s.Helper()
 	var states []raftdv.State
@@ -150,7 +154,7 @@ func countRoutes(states []raftdv.State) (r routeCounts) {
 	return r
 }
 
-func TestCountRoutesClassifiesEachRoute(t *testing.T) {
+func TestCountRoutesClassifiesPeersByTransportAndBinary(t *testing.T) {
 	peer := func(id, route string) raftdv.PeerState { return raftdv.PeerState{Member: id, Route: route} }
 	got := countRoutes([]raftdv.State{
 		{Member: "a", Peers: []raftdv.PeerState{peer("b", "udp"), peer("c", "rafthttp"), peer("old", "rafthttp")}},

@@ -161,8 +161,8 @@ func (g *graph) addList(ops []*history.Op, key int) {
 		}
 	}
 	// For each position in the list, find the last known append before it and the first known
-	// append at or after it. An Info append has no known order unless some transaction read exactly
-	// the list that it wrote.
+	// append at or after it. An append with an unknown outcome has no known order unless some
+	// transaction read exactly the list that it wrote.
 	n := len(longest.list)
 	before, after := make([]*history.Op, n+1), make([]*history.Op, n+1)
 	for i, element := range longest.list {

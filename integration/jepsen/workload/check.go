@@ -55,7 +55,8 @@ type Result struct {
 	Counts    map[string]int `json:"counts,omitempty"`
 	Anomalies []Anomaly      `json:"anomalies,omitempty"`
 	// Visualization is porcupine's HTML page for the first key whose operations are not
-	// linearizable. If all are linearizable, it shows the key with the most Info operations.
+	// linearizable. If all are linearizable, it shows the key with the most operations of unknown
+	// outcome.
 	Visualization []byte `json:"-"`
 }
 
@@ -114,7 +115,8 @@ func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result
 		}
 	}
 	if cfg.ChangeLogs {
-		// The final reads of the workloads must not make up for a missing change log.
+		// Exclude the workloads' own final reads. Otherwise a member whose change log could not be
+		// read would still count as checked.
 		relevant := history.Filter(ops, func(op *history.Op) bool { return !op.Final || op.Workload == ChangeLog })
 		checkCoverage(cfg.Members, relevant, run(ChangeLog, checkChangeLogs, relevant))
 	}

@@ -27,7 +27,7 @@ func at(seconds float64, how history.Type, f string, v value) *history.Op {
 
 // The cases cover anomalies that are hard to provoke in a real etcd, and valid histories that
 // resemble an anomaly.
-func TestCheckersOnHandWrittenHistories(t *testing.T) {
+func TestCheckersClassifyHandWrittenHistoriesCorrectly(t *testing.T) {
 	wrote := func(revision int64, s ...history.Step) value { return value{Revision: revision, Wrote: true, Steps: s} }
 	one, two := []int{1}, []int{2}
 	grant := at(0, ok, "grant", value{TTL: 2})
@@ -87,7 +87,7 @@ func TestCheckersOnHandWrittenHistories(t *testing.T) {
 
 // The verdict is Unknown for a history that could not have revealed a bug, and for one whose check
 // was canceled.
-func TestInsufficientHistoryIsUnknown(t *testing.T) {
+func TestInsufficientHistoryGivesUnknownVerdict(t *testing.T) {
 	write, final := at(0, ok, "write", value{Value: 1, Revision: 2, Wrote: true}), at(1, ok, "read", value{Value: 1, Revision: 2})
 	unanswered := at(1, fail, "read", value{})
 	final.Final, unanswered.Final = true, true

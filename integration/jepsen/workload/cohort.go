@@ -20,8 +20,8 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// Availability is the workload name of a Cohort's operations. The Key of each operation is the
-// number of its cohort.
+// Availability is the workload name of the operations of a Cohort, the group of clients that
+// measures availability during one fault. The Key of each operation is the number of its Cohort.
 const Availability = "availability"
 
 // The operations of a Cohort. A session is recorded as a single operation, which is OK if the
@@ -34,7 +34,7 @@ const (
 )
 
 const (
-	// ClientsPerMember is the number of a cohort's clients that open their keep-alive stream to
+	// ClientsPerMember is the number of clients in a Cohort that open their keep-alive stream to
 	// each member.
 	ClientsPerMember = len(cohortRequests)
 	// sharedSessions is the number of sessions of each member's first client; the other clients have one. etcd serves
@@ -44,7 +44,8 @@ const (
 	requestDeadline = 10 * time.Second
 	// requestPause is the time between the end of a client's request and the start of its next one.
 	requestPause = 250 * time.Millisecond
-	// setupTimeout bounds the start of a cohort, and the revocation of its leases.
+	// setupTimeout bounds the time to connect the clients of a Cohort, and the time to revoke their
+	// leases.
 	setupTimeout = 15 * time.Second
 )
 
@@ -56,7 +57,7 @@ type Endpoint struct{ Member, URL string }
 
 // A CohortConfig describes a Cohort. Every field must be set.
 type CohortConfig struct {
-	// Number identifies the cohort in the history.
+	// Number identifies this group of clients in the history.
 	Number         int
 	Endpoints      []Endpoint
 	User, Password string
@@ -88,7 +89,8 @@ type session struct {
 	renewals <-chan *clientv3.LeaseKeepAliveResponse
 }
 
-// StartCohort connects a cohort to a healthy cluster and starts its requests. The caller must call Finish.
+// StartCohort connects a new group of clients to a healthy cluster and starts their requests. The
+// caller must call Finish.
 func (l *Load) StartCohort(ctx context.Context, cfg CohortConfig) (*Cohort, error) {
 	c := &Cohort{CohortConfig: cfg, load: l, stop: make(chan struct{})}
 	c.clients = make([]*cohortClient, len(cfg.Endpoints)*ClientsPerMember)
@@ -182,7 +184,7 @@ func (c *Cohort) recordMember(ctx context.Context, method string, req, reply any
 	return err
 }
 
-// repeat sends one request at a time until the cohort is stopped.
+// repeat sends requests of the kind f, one at a time, until Finish is called.
 func (c *Cohort) repeat(ctx context.Context, client *cohortClient, f string) {
 	for p := c.load.newProcess(); !closed(c.stop) && ctx.Err() == nil; pause(ctx, requestPause) {
 		op := history.Op{Process: p.number, Workload: Availability, F: f, Value: history.Value{Key: c.Number}}
@@ -213,8 +215,9 @@ func (c *cohortClient) send(ctx context.Context, op *history.Op) error {
 	return err
 }
 
-// hold records the fate of a session. The session has survived if it is renewed once more after the
-// cohort was stopped, which proves that both the client and the cluster still have the lease.
+// hold waits until a session has survived or expired, and records the outcome. The session has
+// survived if it is renewed once more after Finish was called, which proves that both the client
+// and the cluster still have the lease.
 func (c *Cohort) hold(s session) {
 	op := history.Op{Process: c.load.newProcess().number, Workload: Availability, F: OpSession, Value: history.Value{Key: c.Number, Lease: int64(s.Lease())}}
 	c.load.history.Do(&op, func() history.Type {

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-func TestCohortRecordsExactlyTheSessionThatWasRevoked(t *testing.T) {
+func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {
 	t.Parallel()
 	binary, err := cluster.Build(t.Context(), cluster.Etcd)
 	if err != nil {

@@ -15,16 +15,16 @@ import (
 // model accepts.
 type linearizabilityChecker struct {
 	*Result
-	// These fields describe the key that will be visualized. A key with a higher score has more
-	// Info operations.
+	// These fields describe the key that will be visualized. A key has a higher score if more of
+	// its operations have an unknown outcome.
 	model porcupine.Model
 	info  porcupine.LinearizationInfo
 	score int
 }
 
-// check verifies that the operations on one key are linearizable. Each operation must be OK, or an
-// Info operation that is known to have taken effect. The model receives the *history.Op as its
-// input.
+// check verifies that the operations on one key are linearizable. Each operation must have
+// succeeded, or have timed out (Info) and be known to have taken effect. The model receives the
+// *history.Op as its input.
 func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, model porcupine.Model) {
 	step := model.Step
 	model.Step = func(state, in, _ any) (bool, any) {

@@ -21,8 +21,8 @@ import (
 const (
 	// Timeout is how long a client waits for a response.
 	Timeout = time.Second
-	// finalTries bounds the attempts of a final operation, and finalPause is the time between two
-	// attempts.
+	// finalTries bounds the attempts of each read at the end of a test, and finalPause is the time
+	// between two attempts.
 	finalTries = 30
 	finalPause = 200 * time.Millisecond
 )
@@ -236,7 +236,7 @@ func (k *keys) each(op func(key int) history.Op) (ops []history.Op) {
 
 func read(key int) history.Op { return history.Op{F: "read", Value: history.Value{Key: key}} }
 
-// A process is a client together with its current process number.
+// A process is a client together with the ID under which it currently appears in the history.
 type process struct {
 	*Load
 	number history.Process
@@ -269,8 +269,9 @@ func (p *process) do(ctx context.Context, i int, op *history.Op, send func(conte
 	})
 }
 
-// outcome records err in op and returns the completion type. After an Info completion, the client
-// continues with a new process number.
+// outcome records err in op and returns the completion type. If the outcome is unknown (Info), the
+// client continues under a new process number, as in Jepsen, because the operation may still be
+// running.
 func (p *process) outcome(op *history.Op, err error) history.Type {
 	if err == nil {
 		if op.Value.Wrote {

@@ -287,7 +287,7 @@ func TestCheckersFindPlantedBugs(t *testing.T) {
 	}
 }
 
-func TestCorrectServerIsValidDespiteLostResponses(t *testing.T) {
+func TestCorrectServerPassesCheckersDespiteLostResponses(t *testing.T) {
 	t.Parallel()
 	results := runUntil(t, bug{request: loseResponse}, Names(), func(ops []*history.Op, results []Result) bool {
 		return !slices.ContainsFunc(results, func(r Result) bool {

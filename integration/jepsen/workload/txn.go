@@ -125,8 +125,8 @@ func checkTxn(ctx context.Context, ops []*history.Op, r *Result) {
 // A group holds the facts that reads have revealed about the transactions on one key group.
 type group struct {
 	seen map[int]int64 // the revision of each value that was read
-	// unseen is true if some Info write was never read. Such a write may have incremented a key's
-	// version, so versions cannot be compared.
+	// unseen is true if some write with an unknown outcome was never read. Such a write may have
+	// incremented a key's version, so versions cannot be compared.
 	unseen bool
 }
 
@@ -145,8 +145,8 @@ func newGroup(ops []*history.Op) *group {
 	return g
 }
 
-// revision returns the revision that the Info transaction op created. It returns zero if op is not
-// an Info operation or if no read has revealed the revision.
+// revision returns the revision that a transaction with an unknown outcome (Info) created. It
+// returns zero if the outcome of op is known or if no read has revealed the revision.
 func (g *group) revision(op *history.Op) int64 {
 	for _, s := range op.Value.Steps {
 		if revision := g.seen[s.Put]; op.Type == history.Info && revision != 0 {

@@ -38,8 +38,9 @@ func (w *watch) next(l *Load) history.Op {
 	return history.Op{F: "write", Value: history.Value{Value: l.nextValue()}}
 }
 
-// final requires every member to deliver an event. Watchers alone would not reveal a member that
-// delivers none, because they resume through other members.
+// final returns the operations that run through every member at the end of a test, including a
+// watch that must deliver an event. The background watchers alone would not reveal a member that
+// delivers no events, because they resume through other members.
 func (w *watch) final(*Load) []history.Op {
 	ops := []history.Op{read(0)}
 	if last := w.last.Load(); last > 0 {

@@ -10,9 +10,10 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 )
 
-// TestRetriesWithoutTermBindingAreCaught runs one schedule on etcd-dv, and on a build that retries
-// proposals without binding them to a term.
-func TestRetriesWithoutTermBindingAreCaught(t *testing.T) {
+// The test runs one fault schedule on etcd-dv, and on a faulty build that retries proposals without
+// restricting each attempt to one raft term. The checkers must find a write that the faulty build
+// applied twice.
+func TestCheckersCatchDuplicateWritesFromUnsafeProposalRetries(t *testing.T) {
 	u := newUser(t)
 	path, err := cluster.Build(t.Context(), cluster.Unbound)
 	if err == nil {
