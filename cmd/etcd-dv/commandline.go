@@ -17,7 +17,7 @@ const dvPrefix = "dv-"
 // A commandLine is the argument list, split into the --dv-* flags and the arguments for etcd.
 type commandLine struct {
 	etcdArgs   []string
-	subcommand bool // gateway and grpc-proxy have no peers
+	subcommand bool // true for the subcommands gateway and grpc-proxy, which have no peers
 	help       bool
 	version    bool
 	configFile string

@@ -28,7 +28,8 @@ func TestSettingsFromFlagsAndEnvironment(t *testing.T) {
 	}
 }
 
-// Neither source takes precedence, because either choice would surprise some users.
+// A setting that is given both as a flag and as a variable is an error, because either order of
+// precedence would surprise some users.
 func TestSettingsRejectFlagAndVariableTogether(t *testing.T) {
 	t.Setenv("ETCD_DV_MODE", "auto")
 	_, err := settings(parse([]string{"etcd-dv", "--dv-mode=off"}))

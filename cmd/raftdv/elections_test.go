@@ -76,7 +76,7 @@ func runElectionsCmd(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
-func TestElectionsContinuesAfterFailedEndpoint(t *testing.T) {
+func TestElectionsCommandContinuesAfterFailedEndpoint(t *testing.T) {
 	a, b, off := &authMember{members: []string{"a"}}, &authMember{members: []string{"b"}, requireAuth: true}, &authMember{}
 	stock := grpc.NewServer()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -45,7 +45,8 @@ only whether everything could be read, so alert on the raftdv_audit_exposed metr
 			if len(paths) == 0 {
 				return showAuditReports(cmd.Context(), cfg, cmd.OutOrStdout())
 			}
-			// If "verify" is mistyped, the exit code must not mean "not proven".
+			// A mistyped "verify" ends up here as a path. Report errors as undecided, so that
+			// scripts do not mistake the exit code for "not proven".
 			return undecided(listEvidence(paths, cmd.OutOrStdout()))
 		},
 	}
@@ -77,7 +78,8 @@ func showAuditReports(ctx context.Context, cfg adminclient.Config, w io.Writer) 
 	return errors.Join(errs...)
 }
 
-// auditText returns lines that list the exposed and suspected members. It returns nil if s is nil.
+// auditText returns lines that list the members that are proven or suspected to be Byzantine. It
+// returns nil if s is nil.
 func auditText(s *raftdv.AuditState, now time.Time) (lines []string) {
 	if s == nil {
 		return nil

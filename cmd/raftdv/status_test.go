@@ -30,7 +30,7 @@ func lanes(control, appends raftdv.LaneState) []raftdv.LaneState {
 	return []raftdv.LaneState{control, appends, {Lane: "bulk"}}
 }
 
-// healthy returns the state of a member that reaches all its peers over the preferred fabric.
+// healthy returns the state of a member that reaches all its peers over the preferred transport.
 func healthy() raftdv.State {
 	s := raftdv.State{
 		Member: "8e9e05c52164694d", Cluster: "cdf818194e3a8c32", Incarnation: 1772366400000, Started: started,

@@ -41,7 +41,7 @@ func TestStatusPrintsSidecarState(t *testing.T) {
 
 // A sidecar that cannot find its member reports that it is not ready, both in its status and in its
 // metrics.
-func TestSidecarWithoutMemberReportsNotReady(t *testing.T) {
+func TestSidecarThatCannotFindItsEtcdMemberReportsNotReady(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	udp, err2 := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil || err2 != nil {

@@ -154,8 +154,8 @@ func electionText(s *raftdv.State, now time.Time) (lines []string) {
 	return lines
 }
 
-// orderText returns lines that describe the member's view, the connections that it relays, and its
-// use of early commits and quorum reads.
+// orderText returns lines that describe the member's current group for ordered delivery (its view),
+// the connections that it relays, and its use of early commits and quorum reads.
 func orderText(s *raftdv.State) (lines []string) {
 	if o := s.Order; o != nil {
 		first := "delivery " + o.Delivery
@@ -264,8 +264,8 @@ func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
 	if p.Paused {
 		notes = append(notes, "paused: all messages to and from this peer are dropped")
 	}
-	// Fabrics are listed in order of preference, so only those before the current route need an
-	// explanation.
+	// Transports are listed in order of preference, so explain only why those that are preferred to
+	// the current one are not in use.
 	best := slices.IndexFunc(s.Fabrics, func(f raftdv.FabricState) bool { return f.Name == p.Route })
 	for i, f := range s.Fabrics {
 		if i == best || f.Name == raftdv.FabricRelay {

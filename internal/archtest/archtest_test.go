@@ -19,7 +19,7 @@ var rules = []rule{
 	{"Installable", Installable}, {"ImportDiagram", ImportDiagram}, {"PublicAPI", PublicAPI}, {"MessagePath", MessagePath}, {"Paths", Paths},
 }
 
-func TestRepositoryFollowsRules(t *testing.T) {
+func TestRepositoryPassesAllConventionChecks(t *testing.T) {
 	tree, err := Load(filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func load(t *testing.T, files map[string]string) Tree {
 	return tree
 }
 
-func TestValidTreePassesAllRules(t *testing.T) {
+func TestValidRepositoryPassesAllConventionChecks(t *testing.T) {
 	tree := load(t, validFiles())
 	for _, r := range rules {
 		if faults, err := r.check(tree); err != nil || len(faults) > 0 {
@@ -101,7 +101,7 @@ func TestValidTreePassesAllRules(t *testing.T) {
 }
 
 // Each case adds or replaces one file in the valid tree, and expects exactly one violation.
-func TestEachRuleDetectsItsViolation(t *testing.T) {
+func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 	for name, tc := range map[string]struct {
 		rule       func(Tree) ([]string, error)
 		file, text string

@@ -15,8 +15,8 @@ import (
 // architecture is the path of the architecture document.
 const architecture = "docs/contributing/architecture.md"
 
-// maxPathSteps is the maximum number of files in the documented path of a message from raft to a
-// port.
+// maxPathSteps is the maximum number of files that a message may pass through from raft to the
+// network, according to the architecture document.
 const maxPathSteps = 7
 
 var (

@@ -25,7 +25,7 @@ const (
 	tickInterval = 100 * time.Millisecond
 	// minLoginInterval is the minimum time between two logins.
 	minLoginInterval = 5 * time.Second
-	// viewerTimeout is how long the page counts as open after a browser last fetched the view.
+	// viewerTimeout is how long the page counts as open after a browser last fetched its data.
 	viewerTimeout = 3 * time.Second
 
 	// maxConnections bounds the number of concurrent HTTP connections; further clients wait.
@@ -60,7 +60,7 @@ type Dashboard struct {
 	mu         sync.Mutex // guards the fields below
 	model      *model
 	token      string
-	lastViewed time.Time // when a browser last fetched the view
+	lastViewed time.Time // when a browser last fetched the page's data
 }
 
 // Start starts serving the page and polling the members. Unreachable members are shown on the page
@@ -175,7 +175,7 @@ func (d *Dashboard) keepLoggedIn(ctx context.Context) {
 		case <-ctx.Done():
 		}
 		select {
-		case <-d.needLogin: // the pending signal may refer to the previous token
+		case <-d.needLogin: // Discard a pending login request, which may have been caused by the previous token.
 		default:
 		}
 	}

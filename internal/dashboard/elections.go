@@ -86,7 +86,8 @@ func (w *electionTracker) observe(e *raftdv.Event) *Election {
 	case election.EventLate.String(), election.EventAttemptTimeout.String():
 		return nil
 	case election.EventRound.String():
-		// A member can learn of the winner from a row before the vote requests arrive.
+		// Ignore events of an election that is already decided. They can arrive late, because a
+		// member may learn of the winner before the vote requests reach it.
 		if e.Election.Term <= w.leaderTerm {
 			return nil
 		}
@@ -101,7 +102,9 @@ func (w *electionTracker) observe(e *raftdv.Event) *Election {
 	switch {
 	case a.Detection+a.Duration > 0:
 		a.addSteps(events, e.Time)
-	case e.Peer != e.Member: // A member that starts also reports a leader that was elected long ago.
+	case e.Peer != e.Member:
+		// Ignore this event, because a member that starts also reports a leader that was elected long
+		// ago.
 		return nil
 	}
 	return a

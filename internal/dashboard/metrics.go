@@ -38,7 +38,7 @@ type metrics struct {
 type peerMetrics struct {
 	active     bool // can stay true for minutes while packets are being dropped
 	received   float64
-	idleRounds int // consecutive rounds in which nothing was received
+	idleRounds int // consecutive polling rounds in which nothing was received from the peer
 }
 
 // writes is a latency histogram of proposals.

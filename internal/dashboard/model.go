@@ -20,8 +20,8 @@ const (
 	// reportTTL is how long a report stays valid. Without it, a member that hangs would be shown as
 	// healthy until the request timed out.
 	reportTTL = 5 * PollInterval / 2
-	// maxIdleRounds is the number of rounds without traffic after which the link between a leader
-	// and a follower counts as cut.
+	// maxIdleRounds is the number of polling rounds without traffic after which the link between a
+	// leader and a follower is shown as broken.
 	maxIdleRounds = 2
 
 	// history is the length of the timeline. When any of the following limits is reached, the
@@ -60,7 +60,7 @@ type clusterState struct {
 	elections      []*Election // sorted by term
 	notes          []*note     // oldest first
 	current        sample
-	hasData        bool // some member has contributed to current
+	hasData        bool // some member has contributed metrics to the sample in the field current
 	samples        []sample
 }
 
@@ -140,7 +140,7 @@ func (m *model) report(r *report) {
 	}
 }
 
-// event processes an event from the member that w tracks.
+// event processes an event from the member whose elections w tracks.
 func (m *model) event(w *electionTracker, e *raftdv.Event) {
 	m.pollNow = m.pollNow || e.Route != nil || e.Activity != nil
 	if e.Election == nil {
@@ -287,7 +287,8 @@ func (m *model) setLeader(now time.Time) {
 			m.leader, term = idText(s.GetLeader()), s.GetRaftTerm()
 		}
 		if state := x.report.state; state != nil && state.Elections != nil && state.Elections.Last != nil {
-			// The member may no longer have the events of this election.
+			// Also record the member's summary of its last election, because it may no longer have
+			// the individual events.
 			m.recordElection(summarizeElection(state.Elections.Last))
 		}
 	}
@@ -352,8 +353,8 @@ var unreachableError = regexp.MustCompile(`timeout|timed out|deadline|connection
 
 func (x *member) receivesFrom(other *member) (heard, known bool) {
 	if p := x.peer(other); p != nil {
-		// rafthttp reports a peer as active long after its last packet. The attempts to dial a
-		// control stream detect a failure sooner.
+		// rafthttp reports a peer as active long after its last packet. A failure to open raftdv's
+		// own connection to the peer reveals an outage sooner.
 		lost := p.Route == rafthttp && (unreachableError.MatchString(p.DialError) || p.DialError == "" && !p.Authenticated)
 		return p.ActiveSince != nil && !p.Suspected && !lost, true
 	}

@@ -96,7 +96,7 @@ func describeView(v *View) string {
 	return strings.Join(all, " ")
 }
 
-func TestViewReflectsClusterState(t *testing.T) {
+func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 	const healthy = "leader follower follower"
 	for name, c := range map[string]struct {
 		do   func(*fixture)
@@ -186,14 +186,14 @@ func TestInsecureAdvertisedURLsAreNotPolled(t *testing.T) {
 	}
 }
 
-func TestElectionIsListedOnceWithTheBestReport(t *testing.T) {
+func TestElectionReportedBySeveralMembersIsListedOnceWithMostDetail(t *testing.T) {
 	s := newFixture()
 	play := func(member int, took float64, rounds ...int) {
 		w := new(electionTracker)
 		emit := func(ms, peer int, e raftdv.ElectionEvent) {
 			s.event(w, &raftdv.Event{Time: s.now.Add(time.Duration(ms) * time.Millisecond), Member: id(member), Peer: id(peer), Election: &e})
 		}
-		// the member starts and learns the current leader
+		// Simulate a member that starts and learns of the current leader.
 		emit(-900, 0, raftdv.ElectionEvent{Kind: "elected", Term: 2})
 		emit(-500, 0, raftdv.ElectionEvent{Kind: "suspected", Term: 2, Reason: "silence"})
 		emit(4, 0, raftdv.ElectionEvent{Kind: "round", Term: 2})
@@ -210,7 +210,7 @@ func TestElectionIsListedOnceWithTheBestReport(t *testing.T) {
 		t.Errorf("elections without events = %+v, want one unmeasured election from m0 to m2", all)
 	}
 	play(1, 15, 1, 2, 2)
-	play(2, 14, 2) // the winner missed one round
+	play(2, 14, 2) // The winner's report lacks one of the election's rounds.
 	all := s.runFor(tickInterval).currentView().Elections
 	want := []electionStep{{5, false, "election started: a majority suspects m0 in term 2"}, {7, true, "m1 campaigns for term 3"}, {8, true, "m2 campaigns for term 4"}, {20, false, "m2 becomes leader"}}
 	if len(all) != 1 || all[0].Rounds != 2 || all[0].Duration != 15 || all[0].Reporter != "m1" || !slices.Equal(all[0].Steps, want) {
@@ -220,7 +220,7 @@ func TestElectionIsListedOnceWithTheBestReport(t *testing.T) {
 
 // A member that sends oversized strings, floods of events or NaNs must not exhaust memory or break
 // the JSON encoding.
-func TestViewStaysBoundedWithHostileInput(t *testing.T) {
+func TestDashboardDataStaysBoundedWithHostileInput(t *testing.T) {
 	s := newFixture()
 	long, w := strings.Repeat("é", 1<<12), new(electionTracker)
 	s.peer(0, 1).Links = []raftdv.LinkState{{Fabric: "udp", RTT: math.NaN()}}
@@ -247,7 +247,7 @@ func TestViewStaysBoundedWithHostileInput(t *testing.T) {
 	}
 }
 
-func TestMetricsCountIdleRoundsPerPeer(t *testing.T) {
+func TestPollsWithoutTrafficAreCountedPerPeer(t *testing.T) {
 	page := func(a, b int) *metrics {
 		return parseMetrics(fmt.Appendf(nil, "%[1]s{From=\"a\"} %[2]d\n%[1]s{From=\"b\"} %[3]d\n%[4]s{Remote=\"b\"} 1\n%[5]s %[2]d\n", receivedMetric, a, b, activeMetric, failedMetric))
 	}
@@ -258,7 +258,7 @@ func TestMetricsCountIdleRoundsPerPeer(t *testing.T) {
 	}
 }
 
-func TestSamplesYieldRateAndLatency(t *testing.T) {
+func TestWriteRateAndLatencyAreComputedFromHistograms(t *testing.T) {
 	before := writes{millis: 10, failed: 1}
 	after := writes{millis: 310, failed: 3}
 	for i := range buckets {

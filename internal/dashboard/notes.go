@@ -19,14 +19,15 @@ const (
 	// are normal, because members are not polled at exactly the same time and a starting member
 	// needs a moment to connect.
 	minNoteDuration = 3 * PollInterval / 2
-	// auditRepeatInterval is slightly longer than the interval at which an auditor repeats a
-	// suspicion that still holds.
+	// auditRepeatInterval is slightly longer than the interval at which a member repeats its report
+	// that a peer is suspected of Byzantine behavior.
 	auditRepeatInterval = 90 * time.Second
 	// maxFindings bounds the number of problems that are tracked at the same time.
 	maxFindings = maxNotes / 2
 )
 
-// The kinds of notes. The page's scripts use the same names.
+// These are the kinds of problems and events that the page lists. The page's scripts use the same
+// names.
 const (
 	kindMember    = "member"
 	kindLink      = "link"
@@ -71,8 +72,8 @@ func (m *model) trimNotes() {
 	})
 }
 
-// track opens a note for each new problem and closes the notes of problems that are no longer
-// found.
+// track starts a history entry (a note) for each new problem, and ends the entries of problems that
+// are no longer found.
 func (m *model) track(found []note, now time.Time) {
 	found = found[:min(len(found), maxFindings)]
 	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
@@ -185,8 +186,8 @@ func describeLinkProblem(there, back link) string {
 	return ""
 }
 
-// reportedNotes returns the audit results and disk rollbacks that members report about each other.
-// Each note names its reporters, because a reporter may itself be Byzantine.
+// reportedNotes returns the Byzantine behavior and disk rollbacks that members report about each
+// other. Each note names its reporters, because a reporter may itself be Byzantine.
 func (m *model) reportedNotes(now time.Time) (all []note) {
 	by := map[string][]string{}
 	add := func(x *member, n note, ongoing bool) {

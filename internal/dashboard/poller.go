@@ -149,7 +149,7 @@ func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
 		r.server = serverStock
 		return false
 	}
-	if events = err == nil; !events { // learners refuse gRPC calls
+	if events = err == nil; !events { // Fall back to HTTP, because learners refuse gRPC calls.
 		if states, err = c.client.DebugStatus(ctx, c.endpoint); err != nil {
 			return false
 		}

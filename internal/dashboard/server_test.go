@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestServerChecksHostMethodAndWindow(t *testing.T) {
+func TestServerRejectsInvalidHostMethodOrTimeWindow(t *testing.T) {
 	d, err := Start(Config{Listen: "127.0.0.1:0", Client: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}, Hosts: []string{"etcd.example"}})
 	if err != nil {
 		t.Fatal(err)

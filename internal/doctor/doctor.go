@@ -28,7 +28,8 @@ type Finding struct {
 	Remedy string `json:"remedy,omitempty"`
 }
 
-// State describes how well a fabric works on this machine.
+// State describes how well a fabric (a network transport such as UDP or RDMA) works on this
+// machine.
 type State string
 
 // The states of a fabric. Limited means that the fabric works but a recommended probe did not pass.
@@ -64,7 +65,7 @@ type probe struct {
 	remedy      string // suggested if the answer is No
 }
 
-// A fabric lists the names of the probes that apply to it.
+// A fabric is a network transport, with the names of the probes that check its prerequisites.
 type fabric struct {
 	name                  string
 	required, recommended []string

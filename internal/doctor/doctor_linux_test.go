@@ -167,7 +167,7 @@ func TestEveryProbeReportsYesNoAndUnknown(t *testing.T) {
 	}
 }
 
-func TestVerdictFollowsRequiredAndRecommendedProbes(t *testing.T) {
+func TestTransportVerdictDependsOnRequiredAndRecommendedProbes(t *testing.T) {
 	built := []fabric{{name: "x", required: []string{udpSocket}, recommended: []string{udpGRO}}}
 	for name, c := range map[string]struct {
 		change func(*machine)
@@ -246,7 +246,7 @@ func TestEveryProbeExistsAndIsUsed(t *testing.T) {
 	}
 }
 
-// The other tests in this repository rely on these two fabrics.
+// The other tests in this repository rely on the TCP (stream) and UDP transports.
 func TestStreamAndUDPWorkOnThisMachine(t *testing.T) {
 	r := Run(t.Context())
 	if failing, unknown := r.Failing([]string{"stream", "udp"}); len(failing)+len(unknown) > 0 {

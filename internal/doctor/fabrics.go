@@ -17,7 +17,7 @@ const (
 	rdmaPort       = "rdma-port"
 	rdmaGID        = "rdma-gid"
 	lockedMem      = "locked-memory"
-	diskStallProbe = "disk-stall" // not needed by any fabric
+	diskStallProbe = "disk-stall" // needed only to detect a stalled disk, not by any network transport
 )
 
 // fabrics lists the required and recommended probes of each fabric.

@@ -26,7 +26,8 @@ func Write(file string, data []byte) (err error) {
 	next := file + tempSuffix
 	create := func() (*os.File, error) { return os.OpenFile(next, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) }
 	tmp, err := create()
-	if err != nil && os.Remove(next) == nil { // the old temporary file may belong to another user
+	// Remove the old temporary file and try again, because it may belong to another user.
+	if err != nil && os.Remove(next) == nil {
 		tmp, err = create()
 	}
 	if err != nil {
@@ -68,8 +69,8 @@ func Remove(file string) error {
 	return os.Remove(file)
 }
 
-// ClockIncarnation returns the incarnation number for a process that starts at now and has no
-// record of earlier incarnations.
+// ClockIncarnation returns the incarnation number, which distinguishes successive runs of a member,
+// for a process that starts at now and has no record of earlier runs.
 func ClockIncarnation(now time.Time) uint64 { return uint64(max(now.UnixMicro(), 1)) }
 
 // NextIncarnation returns an incarnation number greater than any that this member has used, and

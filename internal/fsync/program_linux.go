@@ -55,7 +55,7 @@ func program(when string, p *process, body asm.Instructions) *ebpf.ProgramSpec {
 		asm.LoadMem(asm.R0, asm.RFP, processAt, asm.Word),
 		asm.JNE.Imm(asm.R0, int32(p.innerID), "end"),
 	}, body...)
-	// Returning 0 would hide the event from other tracers.
+	// Return 1, because 0 would hide the event from other tracers.
 	all = append(all, asm.Mov.Imm(asm.R0, 1).WithSymbol("end"), asm.Return())
 	return &ebpf.ProgramSpec{Name: "raftdv_" + when, Type: ebpf.TracePoint, AttachTo: "sys_" + when + "_", Instructions: all, License: "Apache-2.0"}
 }

@@ -44,8 +44,8 @@ type Watcher struct {
 // not detected. Errors wrap [ErrUnavailable].
 func Watch(pid int) (*Watcher, error) { return watch(pid, calls) }
 
-// Probe reports whether [Watch] can work on this machine, by watching the calling process. It does
-// not check the permission to inspect other processes.
+// Probe returns nil if [Watch] can work on this machine, which it tests by watching the calling
+// process. It does not check the permission to inspect other processes.
 func Probe() error {
 	w, err := watch(os.Getpid(), calls[:1])
 	if err != nil {

@@ -208,7 +208,7 @@ func TestOldestReportsStalledWritesAndSyncs(t *testing.T) {
 	}
 }
 
-func TestOtherWaitsAreNotReported(t *testing.T) {
+func TestBlockingThatIsNotOnDiskIsNotReportedAsStall(t *testing.T) {
 	testenv.Require(t, append(tracing(), testenv.Disks()...)...)
 	t.Parallel()
 	d := newDisk(t, t.TempDir(), "16M")

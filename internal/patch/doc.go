@@ -17,7 +17,7 @@
 // prints the result.
 //
 // With --dv-mode=off the patched server executes the same statements as etcd does. The kinds of
-// edits in edit.go guarantee this, and TestHooksAreInertWhenOff checks it.
+// edits in edit.go guarantee this, and TestPatchedServerEqualsStockEtcdInModeOff checks it.
 //
 // # Caching
 //

@@ -11,8 +11,8 @@ import (
 // An edit is a kind of change to the syntax tree.
 //
 // The kinds are chosen so that a hook cannot change the server's behavior with --dv-mode=off.
-// Inserted statements are guarded by etcdhook.Enabled, redirected calls go through etcdhook.Hook, and
-// etcdhook.New returns the literal that it wraps.
+// Inserted statements are guarded by etcdhook.Enabled, redirected calls go through etcdhook.Hook,
+// and etcdhook.New returns the literal that it wraps.
 type edit interface {
 	// String describes the places that the edit looks for.
 	fmt.Stringer
@@ -102,7 +102,8 @@ func (e addField) match(n ast.Node, _ []ast.Node) []splice {
 	return nil
 }
 
-// A wrapLiteral passes the address of a composite literal to a call, in place of the %s.
+// A wrapLiteral wraps an expression &typ{...} in a function call. The expression takes the place of
+// %s in call.
 type wrapLiteral struct{ typ, call string }
 
 func (e wrapLiteral) String() string { return "literals &" + e.typ + "{...}" }

@@ -89,7 +89,7 @@ func TestConcurrentGenerateMakesOneCopy(t *testing.T) {
 }
 
 // If the key omitted an input, a stale copy would stay in use.
-func TestCopyKeyCoversEveryInput(t *testing.T) {
+func TestCacheKeyOfPatchedServerCoversEveryInput(t *testing.T) {
 	keys := map[string]bool{}
 	for _, m := range []module{{Version: "v1", Sum: "a"}, {Version: "v2", Sum: "a"}, {Version: "v1", Sum: "b"}} {
 		k, err := copyKey(m)
@@ -141,7 +141,7 @@ func TestModFileContainsReplacements(t *testing.T) {
 	}
 }
 
-func TestReplacementIsRelativeInsideModule(t *testing.T) {
+func TestReplaceDirectiveUsesRelativePathInsideModule(t *testing.T) {
 	for _, tc := range [][3]string{
 		{"/m", "/m/.build/server", "./.build/server"},
 		{"/m", "/other/server", "/other/server"},

@@ -16,7 +16,7 @@ type hook struct {
 	in string
 	// edit finds the places in the syntax tree and changes them.
 	edit edit
-	// places is how many places must be found, if that is not exactly one.
+	// places is the number of source locations that the edit must match. Zero means one.
 	places int
 }
 

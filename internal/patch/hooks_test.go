@@ -38,7 +38,7 @@ func copyServer(t *testing.T) (original, dir string) {
 	return mod.Dir, dir
 }
 
-func TestPatchRefusesAServerThatDiffers(t *testing.T) {
+func TestPatchFailsIfEtcdSourceDoesNotMatchHooks(t *testing.T) {
 	const server = "etcdserver/server.go"
 	for name, tc := range map[string]struct{ file, old, now, want string }{
 		"no literal":        {server, "tr := &rafthttp.Transport{", "tr := rafthttp.Transport{", "hook transport: found 0 literals"},
@@ -100,7 +100,7 @@ func TestDiffShowsHooksAndChanges(t *testing.T) {
 
 // The go command ignores the overlay, so no other check sees these files. An init function or a
 // variable's initializer would run with --dv-mode=off.
-func TestOverlayIsFormattedAndRunsNothingByItself(t *testing.T) {
+func TestOverlayFilesAreFormattedAndHaveNoInitializers(t *testing.T) {
 	files, err := parseTree("_overlay")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("parsed %d files: %v", len(files), err)
@@ -117,9 +117,10 @@ func TestOverlayIsFormattedAndRunsNothingByItself(t *testing.T) {
 	}
 }
 
-// TestHooksAreInertWhenOff evaluates the patched server for --dv-mode=off and expects etcd's own
-// syntax tree. TestOffDisablesEveryHook in package etcdhook checks the rules of that evaluation.
-func TestHooksAreInertWhenOff(t *testing.T) {
+// TestPatchedServerEqualsStockEtcdInModeOff simplifies the patched server's syntax tree under the assumption that
+// --dv-mode=off, and expects the result to equal etcd's own. TestModeOffDisablesEveryHook in package
+// etcdhook checks that the simplifications are valid.
+func TestPatchedServerEqualsStockEtcdInModeOff(t *testing.T) {
 	if changed := changedWhenOff(t, hooks); len(changed) > 0 {
 		t.Errorf("with --dv-mode=off these files differ from etcd's: %v", changed)
 	}
@@ -135,7 +136,7 @@ func (e unguarded) match(n ast.Node, _ []ast.Node) []splice {
 	return nil
 }
 
-func TestInertnessCheckCatchesAnUnguardedHook(t *testing.T) {
+func TestHookThatStaysActiveInModeOffIsDetected(t *testing.T) {
 	planted := hook{name: "planted", pkg: "etcdserver", in: "EtcdServer.ensureLeadership", edit: unguarded{redirect{call: "s.isActive"}}}
 	if changed := changedWhenOff(t, append(slices.Clone(hooks), planted)); !slices.Equal(changed, []string{"etcdserver/server.go"}) {
 		t.Errorf("got %v, want the file with the planted hook", changed)
@@ -170,7 +171,8 @@ func changedWhenOff(t *testing.T, hooks []hook) (changed []string) {
 	return changed
 }
 
-// flattenOff lists the nodes of a syntax tree, without positions, as they are with --dv-mode=off.
+// flattenOff lists the nodes of a syntax tree without their positions, leaving out the hooks that
+// do nothing with --dv-mode=off.
 func flattenOff(root ast.Node) (nodes []string) {
 	ast.Inspect(root, func(n ast.Node) bool {
 		switch n := n.(type) {

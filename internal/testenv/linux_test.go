@@ -64,7 +64,8 @@ func TestBusyTimeParsesProcStat(t *testing.T) {
 			t.Errorf("busyTime(%q) succeeded, want an error", bad)
 		}
 	}
-	// over so short an interval, one kernel tick would exceed the range without clamping
+	// The interval is so short that, without clamping, a single kernel tick would push the result
+	// above 1.
 	if share := watchOtherLoad()(); share < 0 || share > 1 {
 		t.Errorf("load of other processes = %v, want between 0 and 1", share)
 	}

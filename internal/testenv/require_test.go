@@ -53,7 +53,7 @@ func TestRequireSkipsWithNameOfMissingRequirement(t *testing.T) {
 	}
 }
 
-func TestDeclaredRequirementFailsInsteadOfSkipping(t *testing.T) {
+func TestMissingRequirementFailsTestIfMachineDeclaresIt(t *testing.T) {
 	for has, fails := range map[string]bool{"": false, "air": false, "air,cake": true, "all": true} {
 		t.Setenv(hasVar, has)
 		f := &fakeTB{}

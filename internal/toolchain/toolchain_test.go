@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestGoDisablesWorkspacesAndReportsStderr(t *testing.T) {
+func TestGoCommandRunsWithoutWorkspacesAndReportsStderr(t *testing.T) {
 	if out, err := Go(t.Context(), "", "env", "GOWORK"); err != nil || strings.TrimSpace(string(out)) != "off" {
 		t.Errorf("go env GOWORK = %q, %v; want off", out, err)
 	}

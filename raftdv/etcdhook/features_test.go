@@ -12,7 +12,8 @@ func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// These options tune a feature that another one enables.
+	// These options only tune a feature that another option enables, so the page need not list
+	// them.
 	tuning := []string{"listen-udp", "advertise-udp", priorityName, "heartbeat", "control-timeout"}
 	for _, o := range options {
 		want := "| `--" + o.flag() + "` |"

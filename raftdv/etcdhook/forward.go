@@ -49,8 +49,8 @@ func PeerRoundTripper(s Forwarder, tr any, direct http.RoundTripper) http.RoundT
 	return direct
 }
 
-// HandlePeerRequests makes h, the handler of the peer listeners, also serve the requests that
-// arrive on the route of raft's messages.
+// HandlePeerRequests makes h, the handler of the peer listeners, also serve the HTTP requests that
+// peers tunnel through the raftdv transport.
 func HandlePeerRequests(server any, h http.Handler) {
 	if s, ok := server.(interface{ PeerTransport() any }); ok {
 		if t, ok := s.PeerTransport().(requestTransport); ok {

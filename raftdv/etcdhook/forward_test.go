@@ -76,7 +76,7 @@ func TestStoppingServerDoesNotWaitForAPeerThatHangs(t *testing.T) {
 	})
 }
 
-func TestLeaderChangeEndsOnlyRequestsForTheLeader(t *testing.T) {
+func TestLeaderChangeCancelsOnlyRequestsAddressedToLeader(t *testing.T) {
 	for path, want := range map[string]error{
 		"/leases": servererrors.ErrLeaderChanged, "/leases/internal": servererrors.ErrLeaderChanged, "/members/promote/3": servererrors.ErrLeaderChanged,
 		"/members/hashkv": nil, "/version": nil, "/downgrade/enabled": nil,
@@ -109,7 +109,7 @@ func TestLeaderChangeEndsOnlyRequestsForTheLeader(t *testing.T) {
 	}
 }
 
-func TestWaitLeaderReturnsAtTheElection(t *testing.T) {
+func TestWaitLeaderReturnsAsSoonAsLeaderIsElected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newForwarder()
 		s.leader.Store(0)
@@ -135,7 +135,7 @@ func TestWaitLeaderReturnsAtTheElection(t *testing.T) {
 	})
 }
 
-func TestInterruptedPromotionReportsItsOutcome(t *testing.T) {
+func TestLearnerPromotionInterruptedByLeaderChangeReportsActualOutcome(t *testing.T) {
 	interrupted := servererrors.ErrLeaderChanged
 	for name, tc := range map[string]struct {
 		id            types.ID

@@ -26,7 +26,7 @@ type rangeStream struct{ grpc.ServerTransportStream }
 
 func (rangeStream) Method() string { return "/etcdserverpb.KV/Range" }
 
-func TestOnlyHealthChecksAlwaysAskTheLeader(t *testing.T) {
+func TestOnlyHealthChecksBypassQuorumReads(t *testing.T) {
 	overHTTP := context.WithValue(t.Context(), http.ServerContextKey, new(http.Server))
 	for _, tc := range []struct {
 		name string

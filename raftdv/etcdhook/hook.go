@@ -87,8 +87,8 @@ func Enabled() bool {
 	return *enabled.Load()
 }
 
-// Hook returns the function that the patched server calls in place of stock. That is hook if the
-// hooks are enabled, and stock itself otherwise.
+// Hook selects the function that the patched server calls. It returns the replacement hook if
+// raftdv is enabled, and etcd's original function stock otherwise.
 func Hook[F any](stock, hook F) F {
 	if Enabled() {
 		return hook
@@ -121,16 +121,19 @@ func New(cfg config.ServerConfig, stock *rafthttp.Transport) Transport {
 	return injectFaults(chooseTransport(s, cfg, stock), stock.ID)
 }
 
-// incarnationFile, in the member directory, keeps incarnation numbers increasing across restarts.
+// incarnationFile is the file in the member directory that stores the incarnation number, which
+// must increase with every restart.
 const incarnationFile = "dv-incarnation"
 
-// viewFile, in the member directory, stores the member's votes on views.
+// viewFile is the file in the member directory that stores the member's votes on membership views,
+// which ordered delivery uses.
 const viewFile = "dv-view"
 
 // peersFile, in the member directory, stores the last known log positions of the peers.
 const peersFile = "dv-peers"
 
-// evidenceDir, in the member directory, stores evidence of equivocation.
+// evidenceDir is the directory in the member directory that stores proof that a member has signed
+// conflicting statements.
 const evidenceDir = "dv-evidence"
 
 func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) Transport {
@@ -144,11 +147,12 @@ func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transp
 	return stock
 }
 
-// newTransport creates the transport that replaces stock. s must have its defaults filled in.
+// newTransport creates the transport that replaces etcd's rafthttp transport, stock. s must have
+// its defaults filled in.
 func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *raftdv.Transport {
 	mode, err := raftdv.ParseElectionMode(string(s.Elections))
 	if err != nil {
-		panic("raftdv: " + err.Error()) // settings were validated
+		panic("raftdv: " + err.Error()) // cannot happen, because the settings were validated
 	}
 	delivery, err := raftdv.ParseDelivery(s.Delivery)
 	if err != nil {

@@ -52,7 +52,7 @@ func reset(t *testing.T) {
 	})
 }
 
-func TestOffDisablesEveryHook(t *testing.T) {
+func TestModeOffDisablesEveryHook(t *testing.T) {
 	reset(t)
 	if !Enabled() || Hook("stock", "hook") != "hook" {
 		t.Error("the hooks are disabled by default")
@@ -156,7 +156,7 @@ func TestValidSettingsYieldValidTransportConfig(t *testing.T) {
 	}
 }
 
-func TestDebugIsServed(t *testing.T) {
+func TestHandleDebugServesTransportState(t *testing.T) {
 	mux := http.NewServeMux()
 	HandleDebug(mux, nil)
 	w := httptest.NewRecorder()
@@ -208,7 +208,7 @@ func TestInvalidEnvironmentFailsStart(t *testing.T) {
 	}
 }
 
-func TestHookedReturnsMarkedVersion(t *testing.T) {
+func TestHookedReturnsVersionPassedToMarkHooked(t *testing.T) {
 	reset(t)
 	if v, ok := Hooked(); ok {
 		t.Errorf("Hooked() = %q, true before MarkHooked", v)
@@ -230,7 +230,8 @@ func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
 		"http": insecure.NewCredentials(), "https": credentials.NewTLS(&tls.Config{InsecureSkipVerify: true}),
 	} {
 		t.Run(scheme, func(t *testing.T) {
-			l, err := transport.NewListenerWithOpts("127.0.0.1:0", scheme, transport.WithTLSInfo(&info)) // as etcd opens it
+			// Open the listener in the same way as etcd does.
+			l, err := transport.NewListenerWithOpts("127.0.0.1:0", scheme, transport.WithTLSInfo(&info))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -376,8 +377,9 @@ type printedCluster struct {
 func (p printedCluster) String() string       { return p.text }
 func (p printedCluster) Cluster() api.Cluster { return p }
 
-// The epoch is 0 (unknown) if the list of removed members cannot be parsed.
-func TestEpochIncreasesWithEveryMembershipChange(t *testing.T) {
+// The epoch is the version number of the cluster's configuration. It is 0 (unknown) if the list of
+// removed members cannot be parsed.
+func TestConfigurationEpochIncreasesWithEveryMembershipChange(t *testing.T) {
 	last := uint64(0)
 	for _, c := range []struct{ voters, learners, removed int }{
 		{1, 0, 0}, {2, 0, 0}, {2, 1, 0}, {3, 0, 0}, {2, 0, 1}, {2, 1, 1}, {2, 0, 2}, {3, 0, 2}, {4, 0, 2}, {3, 0, 3},
@@ -440,9 +442,9 @@ func TestMembersIncludeAllChangesUpToAppliedIndex(t *testing.T) {
 	}
 }
 
-// A joining member mistakes learners for voters until it has caught up, so it must not report an
-// epoch earlier.
-func TestJoiningMemberHasNoEpochUntilCaughtUp(t *testing.T) {
+// A joining member mistakes learners for voters until it has caught up, so it must not report a
+// configuration version (epoch) before then.
+func TestJoiningMemberReportsNoConfigurationEpochUntilCaughtUp(t *testing.T) {
 	urls, err := types.NewURLsMap("a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3")
 	if err != nil {
 		t.Fatal(err)
@@ -497,8 +499,9 @@ func (r fakeReadServer) Lead() uint64                     { return 1 }
 func (r fakeReadServer) AppliedIndex() uint64             { return 9 }
 func (r fakeReadServer) ApplyWait(uint64) <-chan struct{} { return nil }
 
-// Read returns the result of the server's own read for any transport, and Stored ignores rafthttp.
-func TestReadFallsBackToServerRead(t *testing.T) {
+// Read must return the result of etcd's own read if the transport cannot serve the read, and Stored
+// must do nothing with a rafthttp transport.
+func TestReadFallsBackToEtcdsOwnLinearizableRead(t *testing.T) {
 	stock := &rafthttp.Transport{}
 	own := errors.New("error from the server's read")
 	for _, server := range []any{"no server", fakeReadServer{}, fakeReadServer{stock}, fakeReadServer{&raftdv.Transport{ID: 1}}} {

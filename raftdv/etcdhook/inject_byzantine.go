@@ -21,8 +21,8 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/auditor"
 )
 
-// A byzantineTransport passes all outgoing raft messages through a Byzantine member, for raftdv-lab
-// attack.
+// A byzantineTransport lets a simulated malicious member tamper with all outgoing raft messages. It
+// is used by the command "raftdv-lab attack".
 type byzantineTransport struct {
 	*raftdv.Transport
 	mu   sync.Mutex // guards the field below

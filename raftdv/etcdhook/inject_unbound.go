@@ -12,8 +12,9 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// injectFaults plants a bug for the Jepsen checkers to find: proposals are retried without being bound
-// to a term, so a leader that resumes after a pause has them applied a second time.
+// injectFaults plants a bug for the Jepsen checkers to find. It removes the restriction that a
+// proposal is appended only in the term for which it was sent. A leader that resumes after a pause
+// can then append a proposal that was already retried, so the write is applied twice.
 func injectFaults(t Transport, _ types.ID) Transport {
 	if dv, ok := t.(*raftdv.Transport); ok {
 		dv.Raft = unbinding{dv.Raft}

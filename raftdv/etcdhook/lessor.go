@@ -57,8 +57,8 @@ type LeaseServer interface {
 //   - The leader may have been deposed without knowing it. Lessor therefore first has a majority
 //     confirm the leadership (invariant L1, docs/decisions/0014-leases.md).
 //   - A client may know of an entry that the leader has not applied, because a follower committed
-//     it early or a new leader committed it. Lessor therefore waits for the entries that could
-//     change the response (invariant C4).
+//     it without waiting for the leader, or a new leader committed it. Lessor therefore waits for
+//     the entries that could change the response (invariant C4).
 //
 // A Lessor is safe for concurrent use once Wrap has returned. Without Wrap, as in etcd's unit
 // tests, it adds no checks.
@@ -109,7 +109,8 @@ func (l *Lessor) recordChanges(entries []*raftpb.Entry) (fenced uint64) {
 	for len(l.changes) > 0 && l.changes[0].index <= applied {
 		l.changes = l.changes[1:]
 	}
-	for len(l.changes) > 0 && l.changes[len(l.changes)-1].index >= entries[0].GetIndex() { // overwritten by the new entries
+	// Drop the changes that the new entries overwrite.
+	for len(l.changes) > 0 && l.changes[len(l.changes)-1].index >= entries[0].GetIndex() {
 		l.changes = l.changes[:len(l.changes)-1]
 	}
 	for _, e := range entries {
@@ -248,7 +249,8 @@ func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
 	if err := l.MayPropose(ctx); err != nil || l.transport() == nil {
 		return err
 	}
-	// If this member was deposed and elected again since, the lease has been extended.
+	// If this member was deposed and elected again since it found the lease expired, etcd has
+	// extended the lease, which must then not be revoked.
 	if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
 		return errExtended
 	}
@@ -257,17 +259,17 @@ func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
 
 var errExtended = errors.New("the lease was extended by a change of leader")
 
-// Leases lists the leases, including grants and revocations that a follower has committed early. If
-// those are not applied within one second, Leases returns the local state, as stock etcd always
-// does.
+// Leases lists the leases. It first waits for the grants and revocations that a follower may have
+// committed before this leader did. If those are not applied within one second, Leases returns the
+// local state, as stock etcd always does.
 func (l *Lessor) Leases() []*lease.Lease {
 	l.await(context.Background(), min(l.floor(), l.lastChange(func(lease.LeaseID) bool { return true })))
 	return l.Lessor.Leases()
 }
 
 // awaitTimeToLive returns nil when this member may answer r as the leader. Any entry may attach a
-// key to a lease, so a request for the keys needs a fresh confirmation and waits until
-// Transport.Floor is applied.
+// key to a lease. A request for the keys therefore needs a leadership confirmation that starts
+// after the request, and waits until all entries that followers may have committed are applied.
 func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) error {
 	if l.transport() != nil && !l.leads() {
 		return lease.ErrNotPrimary
@@ -349,7 +351,8 @@ func (l *Lessor) Handler(next http.Handler) http.Handler {
 }
 
 // AwaitFloor waits for at most one second until the server has applied every entry that followers
-// may have committed early. The patched server calls it before it takes a snapshot.
+// may have committed without waiting for the leader. The patched server calls it before it takes a
+// snapshot.
 func (l *Lessor) AwaitFloor(ctx context.Context) { l.await(ctx, l.floor()) }
 
 func (l *Lessor) floor() uint64 {

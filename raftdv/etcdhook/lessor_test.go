@@ -39,7 +39,7 @@ type fakeLeader struct {
 
 	mixed, cutOff bool          // mixed: a voter runs stock etcd; cutOff: no majority responds
 	changed       chan struct{} // closed when the leader changes
-	fresh         bool          // the last confirmation was a fresh one
+	fresh         bool          // the argument fresh of the last call of ConfirmLeader
 	fenced        uint64        // the term of the last call of Fence
 	reads         atomic.Int64  // linearizable reads
 }
@@ -152,8 +152,9 @@ func timeToLive(t *testing.T, l *Lessor, keys ...[]byte) error {
 	return err
 }
 
-// Each response waits only for the entries that could change it (invariant C4).
-func TestLessorWaitsOnlyForRelevantEntries(t *testing.T) {
+// A response about leases must wait until the entries that could change it are applied (invariant
+// C4), but not for other entries.
+func TestLeaseRequestWaitsOnlyForEntriesThatAffectIt(t *testing.T) {
 	for name, tc := range map[string]struct {
 		log, overwrites    requests // log starts at index 1, overwrites at index 2
 		applied, floor     uint64
@@ -211,9 +212,9 @@ func TestLessorTimesOutOnUnappliedRevocation(t *testing.T) {
 	})
 }
 
-// The floor does not cover earlier terms, so a new leader must catch up before it responds. A
-// deposed leader rejects forwarded requests.
-func TestLessorWaitsForPromotionOfNewLeader(t *testing.T) {
+// A new leader must apply the entries of earlier terms before it responds, because it does not know
+// which of them followers have committed. A deposed leader rejects forwarded requests.
+func TestNewLeaderAnswersLeaseRequestsOnlyAfterCatchingUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeLeader{}
 		l := s.lessor()
@@ -240,7 +241,7 @@ func TestLessorWaitsForPromotionOfNewLeader(t *testing.T) {
 	})
 }
 
-func TestUnconfirmedLeaderAnswersNothingAboutLeases(t *testing.T) {
+func TestLeaderWithoutMajorityRejectsLeaseRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeLeader{cutOff: true, changed: make(chan struct{})}
 		l, begin := s.lessor(), time.Now()
@@ -269,7 +270,7 @@ func TestUnconfirmedLeaderAnswersNothingAboutLeases(t *testing.T) {
 	})
 }
 
-func TestWithAStockVoterOnlyExpiryWaitsForARead(t *testing.T) {
+func TestLeaseExpiryButNotRenewalUsesLinearizableReadIfVoterRunsStockEtcd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeLeader{mixed: true, cutOff: true}
 		l := s.lessor()
@@ -296,7 +297,7 @@ func (noRows) ConfirmLeader(ctx context.Context, _ bool) error {
 	return ctx.Err()
 }
 
-func TestLessorFallsBackToReadWhenConfirmationIsSlow(t *testing.T) {
+func TestLeaseRenewalFallsBackToLinearizableReadIfLeaderConfirmationIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, begin := new(Lessor), time.Now()
 		l.Wrap(&lease.FakeLessor{}, noRows{&fakeLeader{}})
@@ -333,7 +334,7 @@ type immortalLessor struct {
 func (*immortalLessor) Lookup(id lease.LeaseID) *lease.Lease { return lease.NewLease(id, 10) }
 func (e *immortalLessor) Renew(lease.LeaseID) (int64, error) { return e.renewals.Add(1), nil }
 
-func TestOnlyLeaseAndConfigurationChangesAreFenced(t *testing.T) {
+func TestOnlyLeaseAndConfigurationChangesWaitForOldLeaderToExpire(t *testing.T) {
 	s := &fakeLeader{}
 	l := s.lessor()
 	if store(t, l, 1, requests{put}); s.fenced != 0 {
@@ -374,7 +375,7 @@ func TestLessorChecksPermissionForReturnedKeys(t *testing.T) {
 	}
 }
 
-func TestLessorDropsAppliedChanges(t *testing.T) {
+func TestLessorForgetsLeaseChangesOnceApplied(t *testing.T) {
 	s := &fakeLeader{}
 	l := s.lessor()
 	for ; s.applied < 100; s.applied++ {

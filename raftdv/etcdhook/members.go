@@ -24,11 +24,13 @@ type clusterServer interface {
 func membersOf(server any, self types.ID) func() raftdv.Members {
 	c, ok := server.(clusterServer)
 	if !ok {
-		return func() (m raftdv.Members) { return m } // without voters, raft runs its own elections
+		// With no voters reported, the transport leaves elections to raft.
+		return func() (m raftdv.Members) { return m }
 	}
 	q := memberCache{self: self}
 	return func() raftdv.Members {
-		applied := c.AppliedIndex() // read first, so the members are at least as recent
+		// Read the index first, so that the member list is at least as recent as the index.
+		applied := c.AppliedIndex()
 		cluster := c.Cluster()
 		if cluster == nil {
 			return raftdv.Members{}
@@ -57,7 +59,8 @@ func knownURLs(server any, self types.ID, forced bool) func() types.URLs {
 	}
 }
 
-// A memberCache caches the membership, because computing the epoch is expensive.
+// A memberCache caches the membership, because computing its epoch (the configuration's version
+// number) is expensive.
 type memberCache struct {
 	self types.ID
 
@@ -96,7 +99,8 @@ func (q *memberCache) get(cluster api.Cluster) raftdv.Members {
 		}
 	}
 	removed, ok := countRemoved(cluster)
-	// After a concurrent membership change, the epoch stays unknown until the next call.
+	// Set the epoch, the configuration's version number, only if the membership did not change
+	// meanwhile. Otherwise it stays unknown until the next call.
 	if ok && applied && slices.Equal(now, memberRoles(cluster)) {
 		q.m.Epoch = epochOf(len(q.m.Voters), len(q.m.Learners), removed)
 	}

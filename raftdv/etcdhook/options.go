@@ -248,7 +248,8 @@ func (s *Settings) setFromFile(item yaml.MapItem, seen map[string]bool) error {
 	}
 	seen[name] = true
 	value, err := scalar(name, item.Value)
-	if err != nil && slices.ContainsFunc(options, func(o option) bool { return o.name == name }) { // setBy reports an unknown name
+	// An unknown name is left for setBy to report.
+	if err != nil && slices.ContainsFunc(options, func(o option) bool { return o.name == name }) {
 		return fmt.Errorf("%s: %w", full, err)
 	}
 	return s.setBy(func(o option) string { return fileKey + "." + o.name }, full, value)

@@ -27,11 +27,11 @@ var allSettingsByName = map[string]string{
 }
 
 // A field without an option could not be set by users, and the other tests would not notice.
-func TestEveryFieldHasAnOption(t *testing.T) {
+func TestEverySettingsFieldHasAFlag(t *testing.T) {
 	n := 0
 	for field, v := range reflect.ValueOf(allSettings).Fields() {
 		if !field.IsExported() {
-			continue // comes from etcd's own settings
+			continue // Unexported fields come from etcd's own settings.
 		}
 		n++
 		if v.IsZero() {
@@ -149,7 +149,7 @@ dv:
 	}
 }
 
-func TestFromConfigFileIsStrict(t *testing.T) {
+func TestFromConfigFileRejectsInvalidKeysAndValues(t *testing.T) {
 	for name, tc := range map[string]struct {
 		text string
 		want []string
@@ -205,7 +205,7 @@ func TestKubernetesServiceVariablesAreExplained(t *testing.T) {
 	}
 }
 
-func TestConfigFileNamesAMisplacedOrUnknownKey(t *testing.T) {
+func TestConfigFileErrorNamesMisplacedOrUnknownKey(t *testing.T) {
 	for text, want := range map[string]string{
 		"dv-rollback: recover":  "write it as rollback in the map dv",
 		"dv: {no-such-key: on}": "dv.no-such-key is unknown",

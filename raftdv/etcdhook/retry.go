@@ -23,7 +23,8 @@ const (
 	// the client.
 	maxReadAttempts = 8
 	// maxVacancy is how long after the loss of the leader a request that requires a leader waits
-	// for the next one. It covers an arbitrated election between distant members.
+	// for the next one. It is long enough for one of raftdv's fast elections between distant
+	// members.
 	maxVacancy = 250 * time.Millisecond
 )
 
@@ -129,7 +130,8 @@ func RetryRead(ctx context.Context, tr any, read func() error) error {
 	}
 }
 
-// A Vacancy records when the server lost its leader. The zero value is ready to use.
+// A Vacancy records when the server lost its leader, so that requests can wait briefly for the next
+// one. The zero value is ready to use.
 type Vacancy struct {
 	since atomic.Pointer[time.Time]
 }

@@ -119,7 +119,7 @@ func (s electingServer) Leader() types.ID {
 	}
 }
 
-func TestRequiredLeaderIsAwaitedOnlyJustAfterItsLoss(t *testing.T) {
+func TestRequestWaitsForNewLeaderOnlyShortlyAfterLeaderLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var v Vacancy
 		s, tr := electingServer{elected: make(chan struct{})}, &fakeRetrier{on: true}

@@ -27,19 +27,21 @@ const (
 	ModeOff Mode = "off"
 )
 
-// Liveness selects whether the udp, shm and verbs fabrics depend on the peer URL being reachable.
+// Liveness selects whether the UDP, shared memory and RDMA transports are used only while the peer
+// URL is reachable.
 type Liveness string
 
 const (
-	// LivenessPeerURL uses these fabrics only while the advertised peer URL responds, so blocking
-	// the peer URL isolates the member as it does in stock etcd.
+	// LivenessPeerURL uses the UDP, shared memory and RDMA transports only while the advertised
+	// peer URL responds, so blocking the peer URL isolates the member as it does in stock etcd.
 	LivenessPeerURL Liveness = "peer-url"
-	// LivenessFabric keeps using a fabric whose address was set explicitly, even if the peer URL is
-	// unreachable.
+	// LivenessFabric keeps using a transport whose address was set explicitly, even if the peer URL
+	// is unreachable.
 	LivenessFabric Liveness = "fabric"
 )
 
-// Elections selects whether elections are arbitrated. See [raftdv.ElectionMode] for the values.
+// Elections selects whether a majority agrees on one candidate before raft campaigns, which avoids
+// split votes. See [raftdv.ElectionMode] for the values.
 type Elections string
 
 const (
@@ -59,14 +61,16 @@ const (
 	SwitchOff Switch = "off"
 )
 
-// Exposed selects what happens to a member that is proven to have equivocated.
+// Exposed selects what happens to a member that is proven to have signed conflicting statements,
+// such as two votes in one term.
 type Exposed string
 
 const (
-	// ExposedReport reports the member in the log, the status and the metrics.
+	// ExposedReport reports a member that has signed conflicting statements in the log, the status
+	// and the metrics.
 	ExposedReport Exposed = "report"
-	// ExposedQuarantine also excludes the member from elections and views, as long as the other
-	// members form a majority.
+	// ExposedQuarantine reports the member and also excludes it from elections and ordered
+	// delivery, as long as the other members form a majority.
 	ExposedQuarantine Exposed = "quarantine"
 )
 
@@ -79,15 +83,15 @@ const (
 	maxControlTimeout     = time.Minute
 )
 
-// knownFabrics lists the valid fabric names, fastest first.
+// knownFabrics lists the valid names of fabrics (network transports such as udp), fastest first.
 var knownFabrics = raftdv.KnownFabrics()
 
 // Settings are the process-wide settings of the transport. A zero field selects its default.
 type Settings struct {
 	// Mode selects when rafthttp is replaced. The default is ModeAuto.
 	Mode Mode
-	// Fabrics lists the fabrics to use in order of preference. The default is udp and stream,
-	// preceded by shm if ShmDir is set.
+	// Fabrics lists the network transports to use in order of preference. The default is udp and
+	// stream, preceded by shm if ShmDir is set.
 	Fabrics []string
 	// ShmDir is the directory through which members on the same host set up shared memory. If it is
 	// empty, shared memory is not used.
@@ -103,9 +107,11 @@ type Settings struct {
 	AdvertiseUDP string
 	// UDPPriority is the socket priority (SO_PRIORITY) of the udp fabric. Zero leaves it unset.
 	UDPPriority int
-	// Liveness selects whether fabrics depend on the peer URL. The default is LivenessPeerURL.
+	// Liveness selects whether the UDP, shared memory and RDMA transports are used only while the
+	// peer URL is reachable. The default is LivenessPeerURL.
 	Liveness Liveness
-	// Elections selects whether elections are arbitrated. The default is ElectionsOn.
+	// Elections selects whether a majority agrees on one candidate before raft campaigns. The
+	// default is ElectionsOn.
 	Elections Elections
 	// SuspectAfter is the minimum time that the leader must be silent before it is suspected. The
 	// default depends on etcd's election timeout; see [raftdv.Config].
@@ -117,9 +123,11 @@ type Settings struct {
 	Relays Switch
 	// Retry makes the server retry requests that are lost in a leader change. The default is on.
 	Retry Switch
-	// QuorumReads sets raftdv.Config.QuorumReads. The default is on.
+	// QuorumReads lets a follower serve linearizable reads by asking a majority instead of the
+	// leader. The default is on.
 	QuorumReads Switch
-	// EarlyCommit sets raftdv.Config.EarlyCommit. The default is off.
+	// EarlyCommit lets a follower commit entries that a majority has stored without waiting for the
+	// leader's announcement. The default is off.
 	EarlyCommit Switch
 	// Rollback selects what happens to a member whose data directory was rolled back. The default
 	// is RollbackDetect.
@@ -127,9 +135,11 @@ type Settings struct {
 	// Audit makes members sign their votes and log digests and report equivocation. The default is
 	// on.
 	Audit Switch
-	// Exposed selects what happens to a member that equivocated. The default is ExposedReport.
+	// Exposed selects what happens to a member that is proven to have signed conflicting
+	// statements. The default is ExposedReport.
 	Exposed Exposed
-	// Heartbeat sets raftdv.Config.Heartbeat. The default is 10ms.
+	// Heartbeat is the transport's heartbeat interval shortly after a sign of a failure. The
+	// default is 10ms.
 	Heartbeat time.Duration
 	// ControlTimeout is how long a peer's control connection may be silent before udp, shm and
 	// verbs are suspended for that peer. The default is 1s.

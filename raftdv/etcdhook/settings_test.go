@@ -21,7 +21,7 @@ func TestZeroSettingsAreTheDefaults(t *testing.T) {
 	}
 }
 
-func TestDefaultsAreNotShared(t *testing.T) {
+func TestWithDefaultsReturnsIndependentSlices(t *testing.T) {
 	Settings{}.WithDefaults().Fabrics[0] = "x"
 	if got := (Settings{}).WithDefaults().Fabrics[0]; got != "udp" {
 		t.Errorf("first default fabric = %q after a caller modified its copy, want udp", got)

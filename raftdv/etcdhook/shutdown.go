@@ -137,7 +137,7 @@ func (d *Drain) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServ
 	ss = streamWithContext{ss, ctx}
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
 		renewals := &renewalStream{ServerStream: ss, drain: d}
-		defer renewals.finish() // It runs after cancel, so no renewal begins later.
+		defer renewals.finish() // Deferred first so that it runs after cancel, when no further renewal can begin.
 		ss = renewals
 	}
 	defer cancel()
@@ -235,7 +235,8 @@ func (d *Drain) lockKeys(store func() mvcc.WatchableKV, req lockRequest) (keys [
 		return nil, false
 	}
 	name := string(req.GetName())
-	result, err := store().Range(context.Background(), []byte(name+"/"), []byte(name+"0"), mvcc.RangeOptions{}) // '0' follows '/'.
+	// The range covers all keys with the prefix name+"/", because '0' follows '/' in ASCII.
+	result, err := store().Range(context.Background(), []byte(name+"/"), []byte(name+"0"), mvcc.RangeOptions{})
 	if err != nil {
 		return nil, false
 	}

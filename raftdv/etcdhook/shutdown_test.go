@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// A readyStream always has a request.
+// A readyStream is a gRPC stream on which a request is always ready to be received.
 type readyStream struct {
 	grpc.ServerStream
 	ctx context.Context
@@ -24,7 +24,7 @@ type readyStream struct {
 func (s readyStream) Context() context.Context { return s.ctx }
 func (readyStream) RecvMsg(any) error          { return nil }
 
-func TestDrainEndsAKeepAliveStreamAfterTheRunningRenewal(t *testing.T) {
+func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
 	const renewalTime = 2 * time.Second
 	synctest.Test(t, func(t *testing.T) {
 		var d Drain
@@ -43,7 +43,7 @@ func TestDrainEndsAKeepAliveStreamAfterTheRunningRenewal(t *testing.T) {
 		}
 		info := &grpc.StreamServerInfo{FullMethod: pb.Lease_LeaseKeepAlive_FullMethodName}
 		time.AfterFunc(renewalTime/2, func() { d.End(t.Context()) })
-		// The second stream is opened after End.
+		// The first stream is open when End is called, and the second is opened afterwards.
 		for i := range 2 {
 			if err := d.serveStream(nil, readyStream{ctx: t.Context()}, info, renew); !errors.Is(err, rpctypes.ErrGRPCStopped) || renewed != 1 {
 				t.Errorf("stream %d ended with %v after %d renewals, want %v after one", i, err, renewed, rpctypes.ErrGRPCStopped)
@@ -53,7 +53,7 @@ func TestDrainEndsAKeepAliveStreamAfterTheRunningRenewal(t *testing.T) {
 }
 
 // Without a quorum a call of Lock outlives the gRPC servers, and etcd closes its store meanwhile.
-func TestClosedDrainDoesNotReadTheStore(t *testing.T) {
+func TestLockCallDoesNotReadStoreAfterShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var d Drain
 		d.End(t.Context())
