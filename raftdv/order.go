@@ -208,7 +208,7 @@ func (od *orderer) handle(e *ordered.Event) (full bool) {
 func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 	v := installed.View
 	names := instanceNames(v.Members)
-	od.lg.Info("view", od.idField(), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
+	od.lg.Info("view changed", od.idField(), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
 		zap.Strings("members", names), zap.Bool("member", installed.Member), zap.Bool("stayed", installed.Stayed))
 	processEvents.add(Event{
 		Time:   at,

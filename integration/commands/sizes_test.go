@@ -62,6 +62,8 @@ var sizes = []size{
 	{of: "go run -C integration ./grafana", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "make test"},
 	{of: "go test -run Floor", by: "make test"},
+	{of: "go test ./ordered -run TestLookaheadDeliversAfterOneNetworkDelay", by: "make test"},
+	{of: "go test ./ordered -run TestLookaheadShortensPauseWhenIdleMemberFails", by: "make test"},
 	{of: "go test -kills", add: "-kills=10"},
 	{of: "go test -bench Growth", add: "-bench=Growth/ethernet/3$ -o=$other/", long: true},
 	{of: "go test -bench", add: "-benchtime=1x -count=1 -o=$other/ -outputdir=$other", long: true},

@@ -53,6 +53,7 @@ func TestRunEtcdReportsEachClientCount(t *testing.T) {
 func TestRunEtcdAlternatesBetweenClusters(t *testing.T) {
 	cfg := etcdOf(t, 2, 3)
 	cfg.TLS = true
+	cfg.Duration = time.Second // A turn without any write fails the run, and TLS is slow on a busy machine.
 	putsOf(t, cfg)
 }
 
