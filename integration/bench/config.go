@@ -31,14 +31,15 @@ const (
 // Config holds the settings that both benchmarks share. DefaultTransport and DefaultRaft return the
 // defaults.
 type Config struct {
-	// Ports lists the ports to compare with rafthttp. The function Ports returns the valid names.
+	// Ports names the transport configurations to compare with rafthttp. The function Ports returns
+	// the valid names.
 	Ports []string
 	// Members lists the group sizes to measure.
 	Members []int
 	// Size is the size of an entry in bytes.
 	Size int
-	// Scheme is the scheme of the peer URLs: HTTP, HTTPS or BothSchemes. The udp and verbs fabrics
-	// encrypt with either scheme.
+	// Scheme is the scheme of the peer URLs: HTTP, HTTPS or BothSchemes. The UDP and RDMA
+	// transports encrypt their traffic with either scheme.
 	Scheme string
 	// Pairs is the number of pairs of measurements from which each ratio is computed.
 	Pairs int
@@ -78,7 +79,7 @@ func (c *Config) validate(least, most int) (errs []error) {
 	return errs
 }
 
-// A cell is one combination of settings for which a port is compared with rafthttp.
+// A cell is one combination of benchmark settings for which a transport is compared with rafthttp.
 type cell struct {
 	port     port
 	members  int
@@ -118,8 +119,8 @@ func (c *Config) cells(inFlight ...int) (cells []cell) {
 	return cells
 }
 
-// each calls one for every cell and reports the results. It creates certificates for the cells that
-// use https.
+// each calls the function one for every combination of settings in cells, and reports the results.
+// It creates certificates if any combination uses https.
 func (c *Config) each(ctx context.Context, cells []cell, estimate time.Duration, report func(measure.Result), one func(cell, *transport.TLSInfo) (measure.Result, error)) error {
 	run := measure.Run{Progress: c.Progress, Estimate: estimate, Report: report}
 	return measure.Each(ctx, run, cells, func(cell cell) ([]measure.Result, error) {

@@ -14,8 +14,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// dvSystem returns the raftdv transport, configured with cfg and restricted to the fabric named
-// port.
+// dvSystem returns the raftdv transport, configured with cfg and restricted to one fabric (such as
+// udp or shm), whose name is given by port.
 func dvSystem(port string, cfg raftdv.Config) *system {
 	return &system{
 		name:     port,
@@ -26,7 +26,7 @@ func dvSystem(port string, cfg raftdv.Config) *system {
 			if port == raftdv.FabricShm {
 				cfg.ShmDir = p.dir
 			}
-			if port == raftdv.FabricVerbs { // Each member uses its own device if there are enough.
+			if port == raftdv.FabricVerbs { // Each member uses its own RDMA device if there are enough.
 				devices, _ := filepath.Glob("/sys/class/infiniband/*")
 				if len(devices) > 0 {
 					cfg.RDMA.Name = filepath.Base(devices[int(p.id)%len(devices)])
@@ -45,8 +45,8 @@ func dvSystem(port string, cfg raftdv.Config) *system {
 	}
 }
 
-// dvReady returns nil once the routes to all peers use the port, and the fallback rafthttp has
-// opened all its streams.
+// dvReady returns nil once m reaches all peers over the fabric named by port, and rafthttp, which
+// is the fallback, has opened all its streams.
 func dvReady(m *member, port string) error {
 	s := m.unwrapped().(*raftdv.Transport).State()
 	errs := []error{m.streams.complete(m.peers)}

@@ -19,8 +19,8 @@ const stepsPerClockRead = 16
 // A floodResult is the result of one throughput measurement.
 type floodResult struct {
 	perSecond float64
-	cpu       float64 // µs per delivery
-	allocs    float64 // allocations per delivery
+	cpu       float64 // CPU time in µs per delivered message
+	allocs    float64 // allocations per delivered message
 	sent      uint64  // messages, including the warm-up
 }
 
@@ -41,12 +41,12 @@ type flood struct {
 	wg     sync.WaitGroup
 }
 
-// A load describes the messages that a flood sends.
+// A load describes the messages that a throughput measurement sends.
 type load struct {
 	size   int
 	window uint64
-	// If acks is true, the followers' responses advance the window. Otherwise deliveries advance
-	// it.
+	// acks selects when an entry stops counting as in flight: when the follower's response reaches
+	// the leader if true, and when the entry reaches the follower if false.
 	acks bool
 }
 
@@ -209,7 +209,8 @@ func (f *flood) send(ctx context.Context, d time.Duration) (res floodResult, err
 	}
 }
 
-// step waits for space in the window, and sends one entry to all followers.
+// step waits until the number of entries in flight is below the limit, and sends one entry to all
+// followers.
 func (f *flood) step(ctx context.Context, factory *messageFactory) error {
 	if f.g.index-f.slowest() >= f.load.window {
 		if err := f.wait(ctx, f.g.index-f.load.window/2); err != nil {

@@ -54,7 +54,7 @@ type memberParams struct {
 	urls types.URLs
 	tls  transport.TLSInfo
 	raft rafthttp.Raft
-	// dir is empty unless the system needs it.
+	// dir is a directory that all members share. It is empty unless the transport needs one.
 	dir string
 }
 

@@ -12,8 +12,8 @@ const (
 	// minProposal is the size of a proposal's header, which holds the client ID and a sequence
 	// number.
 	minProposal = 16
-	// checkpointInterval is the number of entries between two checkpoints of a history. It
-	// determines how precisely a difference can be located.
+	// checkpointInterval is the number of entries between two saved hashes (checkpoints) of the
+	// applied log. It determines how precisely a difference between two members can be located.
 	checkpointInterval = 64
 	// maxCheckpoints bounds the number of checkpoints. The oldest ones are discarded first.
 	maxCheckpoints = 1 << 16

@@ -87,7 +87,7 @@ func TestHistoryRejectsInvalidEntries(t *testing.T) {
 }
 
 // A difference must still be located among the checkpoints that are retained.
-func TestHistoryBoundsItsCheckpoints(t *testing.T) {
+func TestAppliedLogHistoryKeepsBoundedNumberOfHashes(t *testing.T) {
 	a, b := newHistory(1, 32, 1), newHistory(1, 32, 1)
 	const n = (maxCheckpoints + 10) * checkpointInterval
 	e := &raftpb.Entry{Index: new(uint64(0))} // an empty entry, like that of a new leader
@@ -108,7 +108,7 @@ func TestHistoryBoundsItsCheckpoints(t *testing.T) {
 	}
 }
 
-func TestOutgoingKeepsLastAppRespAndRejectsSnapshots(t *testing.T) {
+func TestOutgoingMessageFilterKeepsLastMsgAppRespAndRejectsSnapshots(t *testing.T) {
 	msg := func(typ raftpb.MessageType, index uint64) *raftpb.Message {
 		return &raftpb.Message{Type: typ.Enum(), To: new(uint64(2)), Index: new(index)}
 	}

@@ -13,15 +13,15 @@ const (
 	term = 7
 	// minSize is the smallest entry that can hold its own index.
 	minSize = 8
-	// reuseDelay is the minimum number of steps between the delivery of a message to all followers
-	// and the reuse of its memory.
+	// reuseDelay is the minimum number of further entries that are sent between the delivery of a
+	// message to all followers and the reuse of its memory.
 	reuseDelay = 128
 )
 
-// A messageFactory creates the messages of a leader without allocating. It cycles through memory
-// for window+reuseDelay steps, on the assumption that a transport no longer references a message
-// that was delivered long ago. Nearly all allocations and CPU time of a measurement therefore
-// belong to the transport.
+// A messageFactory creates the messages of a leader without allocating. It reuses the memory of a
+// message after window+reuseDelay further entries, on the assumption that a transport no longer
+// references a message that was delivered long ago. Nearly all allocations and CPU time of a
+// measurement therefore belong to the transport.
 type messageFactory struct {
 	from    uint64
 	to      []uint64
@@ -31,7 +31,7 @@ type messageFactory struct {
 	next    int
 }
 
-// stepMemory holds everything that the messages of one step point to.
+// stepMemory holds everything that the messages from one call of messageFactory.step point to.
 type stepMemory struct {
 	msgs  []raftpb.Message // one for each follower
 	refs  []*raftpb.Entry  // a separate entry slice for each message, as in raft
@@ -40,7 +40,7 @@ type stepMemory struct {
 	fields
 }
 
-// fields holds the scalar values that the messages of one step point to.
+// fields holds the scalar values that the messages from one call of messageFactory.step point to.
 type fields struct {
 	typ                    raftpb.MessageType
 	etyp                   raftpb.EntryType
@@ -95,7 +95,7 @@ func newAppResp(from, to types.ID, index uint64) *raftpb.Message {
 }
 
 // entryIndex returns the index of the single entry in m. It returns an error if m does not look
-// like a message from step.
+// like a message that messageFactory.step created.
 func entryIndex(m *raftpb.Message, size int) (uint64, error) {
 	if m.GetType() != raftpb.MsgApp || m.GetTerm() != term || len(m.Entries) != 1 {
 		return 0, fmt.Errorf("received a message that was not sent: %v", m)

@@ -83,7 +83,7 @@ func plantedBugs() map[string]plantedBug {
 }
 
 // A faulty transport must fail the measurement instead of producing a result.
-func TestFloodDetectsFaultyTransport(t *testing.T) {
+func TestThroughputMeasurementDetectsFaultyTransport(t *testing.T) {
 	for name, tc := range plantedBugs() {
 		t.Run(name, func(t *testing.T) {
 			g := openTest(t, planted("transport that "+name, tc.change), 3)
@@ -108,7 +108,7 @@ func TestMeasurementsFailWhenNothingIsDelivered(t *testing.T) {
 	}
 }
 
-func TestPingpongDetectsWrongResponse(t *testing.T) {
+func TestRoundTripMeasurementDetectsWrongResponse(t *testing.T) {
 	g := openTest(t, planted("faulty", func(m []*raftpb.Message) []*raftpb.Message {
 		if m[0].GetType() == raftpb.MsgAppResp && m[0].GetIndex()%100 == 0 {
 			m[0].Index = new(m[0].GetIndex() - 1)

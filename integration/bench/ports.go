@@ -12,11 +12,12 @@ type port struct {
 	name string
 	// make returns a new system whose receivers busy-poll for spin, if they support polling.
 	make func(spin time.Duration) *system
-	// isDefault reports whether the port is part of the default configuration.
+	// isDefault reports whether this transport configuration is measured when the user selects
+	// none.
 	isDefault bool
 }
 
-// ports lists all ports in display order.
+// ports lists all transport configurations that can be measured, in display order.
 var ports = []port{
 	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), isDefault: true},
 	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), isDefault: true},
@@ -28,7 +29,7 @@ func dvPort(name string) func(time.Duration) *system {
 	return func(spin time.Duration) *system { return dvSystem(name, raftdv.Config{Spin: spin}) }
 }
 
-// findPort returns the port with the given name, and reports whether it exists.
+// findPort returns the transport configuration with the given name, and reports whether it exists.
 func findPort(name string) (port, bool) {
 	i := slices.IndexFunc(ports, func(p port) bool { return p.name == name })
 	if i < 0 {
@@ -37,7 +38,7 @@ func findPort(name string) (port, bool) {
 	return ports[i], true
 }
 
-// portNames returns the names of the ports for which pick returns true.
+// portNames returns the names of the transport configurations for which pick returns true.
 func portNames(pick func(port) bool) (names []string) {
 	for _, p := range ports {
 		if pick(p) {

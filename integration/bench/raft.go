@@ -12,12 +12,13 @@ import (
 )
 
 const (
-	// maxRepeats bounds how many measurements of one cell may be repeated because the leader
-	// changed.
+	// maxRepeats bounds how many measurements may be repeated because the leader changed, for one
+	// combination of settings.
 	maxRepeats = 10
 	// maxInFlight bounds the number of concurrent proposals.
 	maxInFlight = 1 << 14
-	// raftOpenTime is the estimated time to open and close the groups of one cell.
+	// raftOpenTime is the estimated time to start and stop the raft groups for one combination of
+	// settings.
 	raftOpenTime = time.Second
 )
 
@@ -52,7 +53,7 @@ func (c RaftConfig) Estimate() time.Duration {
 
 // RaftMetrics lists the metrics that RunRaft reports. Messages and bytes count what raft passed to
 // the transports on all members, with bytes measured as protobuf. Wire bytes are the bytes that the
-// fabrics report as sent, and are not available for rafthttp.
+// raftdv transport reports as sent, and are not available for rafthttp.
 var RaftMetrics = []measure.Metric{
 	{Name: "commits_per_s", Title: "Commits per second of a raft group"},
 	{Name: "p50_us", Title: "Median time from propose to applied", Less: true},
@@ -63,8 +64,8 @@ var RaftMetrics = []measure.Metric{
 	{Name: "wire_bytes_per_commit"},
 }
 
-// RunRaft measures raft groups. It calls report as soon as a combination of port, group size,
-// scheme and number of concurrent proposals has been measured.
+// RunRaft measures raft groups. It calls report as soon as a combination of transport
+// configuration, group size, URL scheme and number of concurrent proposals has been measured.
 func RunRaft(ctx context.Context, cfg RaftConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -74,7 +75,8 @@ func RunRaft(ctx context.Context, cfg RaftConfig, report func(measure.Result)) e
 	})
 }
 
-// A raftSystem is one side of a comparison. Its group is reopened after a failed measurement.
+// A raftSystem is one of the two compared transports, with a raft group that runs on it. The group
+// is restarted after a failed measurement.
 type raftSystem struct {
 	measure.System
 	make func() *system

@@ -54,7 +54,7 @@ func runRaftTest(t *testing.T, makeSystem func() *system, inFlight int, d time.D
 	return f, err
 }
 
-func TestRaftCommitsOverEveryPort(t *testing.T) {
+func TestRaftCommitsOverEveryTransport(t *testing.T) {
 	cfg := oneRaft(8)
 	cfg.Ports, cfg.Scheme = Ports(), BothSchemes
 	var got []measure.Result
@@ -105,7 +105,7 @@ func plantedEntries(n uint64, change func(p rafthttp.Raft, m *raftpb.Message)) *
 
 // A transport that alters the replicated log must fail the measurement instead of producing a
 // result.
-func TestRaftDetectsAlteredEntries(t *testing.T) {
+func TestRaftBenchmarkDetectsAlteredEntries(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(rafthttp.Raft, *raftpb.Message)
 		want   []string // the error must contain one of these
@@ -142,7 +142,7 @@ func hasData(m *raftpb.Message) bool {
 
 // One member receives the entries of two clients in swapped order, but still applies each entry
 // exactly once.
-func TestRaftDetectsReorderedEntries(t *testing.T) {
+func TestRaftBenchmarkDetectsReorderedEntries(t *testing.T) {
 	swaps := func() *system { return planted("swaps", swapTwo) }
 	if _, err := runRaftTest(t, swaps, 32, 300*time.Millisecond); err == nil || !strings.Contains(err.Error(), "the applied log differs") {
 		t.Errorf("got %v, want an error about differing logs", err)
@@ -196,8 +196,9 @@ func TestRaftToleratesLostDuplicatedAndLateMessages(t *testing.T) {
 	}
 }
 
-// campaigns returns rafthttp with an injected MsgTimeoutNow, which makes a follower campaign. The
-// message is added to each batch with a proposal for which when returns true.
+// campaigns returns a rafthttp transport that injects a MsgTimeoutNow, which makes a follower
+// campaign. It adds that message to each outgoing batch in which the predicate when accepts a
+// message with a proposal.
 func campaigns(when func(m *raftpb.Message) bool) *system {
 	return planted("campaigner", func(msgs []*raftpb.Message) []*raftpb.Message {
 		for _, m := range msgs {
@@ -213,7 +214,7 @@ func campaigns(when func(m *raftpb.Message) bool) *system {
 
 // A measurement during which the leader changed is discarded and repeated, and the repetition is
 // counted.
-func TestRaftRepeatsWhenTheLeaderChanges(t *testing.T) {
+func TestRaftBenchmarkRepeatsMeasurementWhenLeaderChanges(t *testing.T) {
 	var once atomic.Bool
 	cfg := oneRaft()
 	var progress []string
@@ -232,7 +233,7 @@ func TestRaftRepeatsWhenTheLeaderChanges(t *testing.T) {
 }
 
 // A group that cannot keep a leader fails, after a bounded number of attempts.
-func TestRaftGivesUpWithoutALeader(t *testing.T) {
+func TestRaftBenchmarkGivesUpWithoutStableLeader(t *testing.T) {
 	cfg := oneRaft()
 	opened := 0
 	p := port{name: "campaigner", make: func(time.Duration) *system {
@@ -294,7 +295,7 @@ func pauses(t *testing.T) error {
 	return nil
 }
 
-func TestRaftFailsWhenCommitsStop(t *testing.T) {
+func TestRaftBenchmarkFailsWhenCommitsStop(t *testing.T) {
 	var silent atomic.Bool
 	g := openRaftTest(t, planted("silent", func(m []*raftpb.Message) []*raftpb.Message {
 		if silent.Load() {

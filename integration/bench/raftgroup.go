@@ -24,7 +24,8 @@ var (
 	errLeaderChanged = fmt.Errorf("%w: the leader changed or was temporarily unknown", errDisturbed)
 )
 
-// A raftGroup is a raft group that runs in this process on one system.
+// A raftGroup is a raft group whose members all run in this process and use the same transport
+// implementation.
 type raftGroup struct {
 	*group
 	rafts   []*raftMember
@@ -156,7 +157,7 @@ func (g *raftGroup) appliedByAll() uint64 {
 	return low
 }
 
-// traffic returns the total that all members have sent so far.
+// traffic returns the number of messages and bytes that all members have sent so far.
 func (g *raftGroup) traffic() (t traffic) {
 	for _, r := range g.rafts {
 		t.messages += r.sent.messages.Load()

@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// PortRafthttp is a port name that compares rafthttp with itself. The resulting ratios show the
-// measurement noise of the machine.
+// PortRafthttp is the value in Config.Ports that compares rafthttp with itself. The resulting
+// ratios show the measurement noise of the machine.
 const PortRafthttp = "rafthttp"
 
 // dialTimeout is the peer dial timeout that etcd derives from its default election timeout.

@@ -17,7 +17,7 @@ const (
 	defaultSpin   = 200 * time.Microsecond
 	// rttShare is the length of a latency measurement as a fraction of Config.Duration.
 	rttShare = 0.5
-	// openTime is the estimated time to open and close the groups of one cell.
+	// openTime is the estimated time to start and stop the members for one combination of settings.
 	openTime = 800 * time.Millisecond
 )
 
@@ -26,8 +26,9 @@ type TransportConfig struct {
 	Config
 	// Window bounds the entries in flight.
 	Window int
-	// If Acks is true, followers respond with MsgAppResps, which advance the window. Otherwise the
-	// window advances when a message is passed to Process.
+	// Acks makes followers respond with MsgAppResps, and an entry then counts as in flight until it
+	// is acknowledged. Otherwise an entry counts as in flight until it is passed to the follower's
+	// Process method.
 	Acks bool
 	// Spin is how long the transport's receivers busy-poll in the measurement with polling.
 	Spin time.Duration
@@ -52,7 +53,8 @@ func (c TransportConfig) Validate() error {
 
 // Estimate returns the approximate running time of RunTransport.
 func (c TransportConfig) Estimate() time.Duration {
-	const roundTripRuns = 3 // rafthttp, the port, and the port with polling receivers
+	// rafthttp, the transport under test, and the same transport with busy-polling receivers
+	const roundTripRuns = 3
 	pair := 2*c.Duration + time.Duration(roundTripRuns*rttShare*float64(c.Duration))
 	return time.Duration(len(c.cells(0))) * (time.Duration(c.Pairs)*pair + c.Duration/2 + openTime)
 }
@@ -72,7 +74,7 @@ var TransportMetrics = []measure.Metric{
 }
 
 // RunTransport measures the transports without raft. It calls report as soon as a combination of
-// port, group size and scheme has been measured.
+// transport configuration, group size and URL scheme has been measured.
 func RunTransport(ctx context.Context, cfg TransportConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -82,8 +84,8 @@ func RunTransport(ctx context.Context, cfg TransportConfig, report func(measure.
 	})
 }
 
-// A transportSystem is a group under measurement. The other groups stay open meanwhile, and their
-// small idle cost affects both sides equally.
+// A transportSystem is a group of members that use one of the compared transports. All groups stay
+// open while one is measured, and their small idle cost affects every measurement equally.
 type transportSystem struct {
 	*group
 	into *measure.System

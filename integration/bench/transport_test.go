@@ -33,8 +33,8 @@ func cellOf(t *testing.T, sys *system) measure.Result {
 	return r
 }
 
-// significantDifferences lists the metrics in which the two sides of a result clearly differ. The
-// bounds are wide, because tests share the machine.
+// significantDifferences lists the metrics in which the two systems of a result clearly differ. The
+// thresholds are generous, because other tests share the machine.
 func significantDifferences(r *measure.Result) (all []string) {
 	for name, i := range r.Ratio {
 		if i.Hi < 0.5 || i.Lo > 2 {
@@ -47,11 +47,11 @@ func significantDifferences(r *measure.Result) (all []string) {
 	return all
 }
 
-// sameAttempts is how often a comparison is tried. A noisy neighbor can skew a single attempt,
-// whereas a biased benchmark would skew all of them.
+// sameAttempts is how many times a test tries a comparison. Other load on the machine can skew a
+// single attempt, whereas a biased benchmark would skew all of them.
 const sameAttempts = 5
 
-func TestRafthttpMeasuresEqualToItself(t *testing.T) {
+func TestBenchmarkFindsNoDifferenceBetweenRafthttpAndItself(t *testing.T) {
 	for i := range sameAttempts {
 		r := cellOf(t, stockSystem("same"))
 		why := significantDifferences(&r)
@@ -65,7 +65,7 @@ func TestRafthttpMeasuresEqualToItself(t *testing.T) {
 
 // This is the negative control. A transport that wastes CPU time must differ from rafthttp in every
 // attempt.
-func TestSlowTransportMeasuresSlower(t *testing.T) {
+func TestBenchmarkDetectsDeliberatelySlowTransport(t *testing.T) {
 	const burn = 2 * time.Millisecond
 	slow := 0
 	for i := range sameAttempts {
@@ -119,7 +119,7 @@ func TestHTTPSUsesTLS(t *testing.T) {
 	}
 }
 
-func TestRunTransportReportsEveryCombination(t *testing.T) {
+func TestTransportBenchmarkReportsEveryCombinationOfSettings(t *testing.T) {
 	cfg := short(PortRafthttp)
 	cfg.Members, cfg.Scheme, cfg.Pairs = []int{2, 3}, BothSchemes, 1
 	var progress []string
@@ -199,15 +199,15 @@ func TestMessageFactoryDoesNotReuseRecentMessages(t *testing.T) {
 		sent = append(sent, m.step(index)...)
 		check(index, int(min(index, window+reuseDelay)))
 	}
-	// As a negative control, older memory must be reused.
+	// As a negative control, the memory of sufficiently old messages must be reused.
 	if old := sent[len(sent)-(window+reuseDelay)*len(to)+1]; old != m.step(9)[1] {
 		t.Error("the factory never reuses memory")
 	}
 }
 
-// Every port must deliver messages over http and https, from the minimum size to sizes that exceed
-// its buffers.
-func TestEveryPortDeliversAllMessageSizes(t *testing.T) {
+// Every transport configuration (port) must deliver messages over http and https, from the minimum
+// size to sizes that exceed its buffers.
+func TestEveryTransportDeliversAllMessageSizes(t *testing.T) {
 	certs, remove, err := certificates(true)
 	if err != nil {
 		t.Fatal(err)
@@ -225,7 +225,8 @@ func TestEveryPortDeliversAllMessageSizes(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer g.close()
-				// The windows are small, because this test is not about queue capacity.
+				// Few entries are in flight at a time, because this test is not about queue
+				// capacity.
 				for _, l := range []load{{minSize, 8, false}, {defaultSize, 8, true}, {3000, 8, false}, {50_000, 4, false}} {
 					if res, err := runFlood(t.Context(), g, l, 20*time.Millisecond); err != nil || res.perSecond <= 0 || res.sent == 0 {
 						t.Fatalf("%+v: %+v, %v", l, res, err)

@@ -73,7 +73,8 @@ func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testC
 	return c
 }
 
-// placeBehind returns a Config.Place for members whose syncs pass through the gate.
+// placeBehind returns a Config.Place for members whose disk syncs can be delayed or blocked through
+// disk.
 func placeBehind(disk *fault.SyncGate) func(int, string) (cluster.Place, error) {
 	return func(int, string) (cluster.Place, error) {
 		return cluster.Place{Prepare: func() error {
@@ -188,7 +189,7 @@ func TestFollowersApplyAWriteAtTheSameTime(t *testing.T) {
 	}
 }
 
-func TestModeOffServesOnlyEtcdsEndpoints(t *testing.T) {
+func TestMemberWithDVModeOffServesOnlyStockEndpoints(t *testing.T) {
 	t.Parallel()
 	m := start(t, cluster.Config{Size: 1, Args: []string{"--dv-mode=off"}}).Members()[0]
 	if states, err := m.States(t.Context()); err != nil || states != nil {

@@ -20,8 +20,8 @@ import (
 // longTTL, in seconds, is longer than any test.
 const longTTL = 600
 
-// etcd serves the renewals of a stream one at a time. If each waited for a sync, most of these
-// leases would expire before their turn.
+// etcd serves the lease renewals of a keep-alive stream one at a time. If each renewal waited for a
+// disk sync, most of the leases in this test would expire before being renewed.
 func TestSlowDiskLosesNoLease(t *testing.T) {
 	const leases, ttl, syncTime = 40, 4, 400 * time.Millisecond
 	testenv.Require(t, testenv.Kernel(5, 8))
@@ -112,7 +112,8 @@ func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 	}
 }
 
-// After this error, clientv3 reopens its keep-alive stream at the next endpoint.
+// A leader that is cut off must end its keep-alive streams with an error, so that clientv3 reopens
+// them at the next endpoint.
 func TestIsolatedLeaderEndsKeepAliveStreams(t *testing.T) {
 	t.Parallel()
 	c := startEmulated(t, 0)
@@ -132,7 +133,7 @@ func TestIsolatedLeaderEndsKeepAliveStreams(t *testing.T) {
 	}
 }
 
-func TestResumedLeaderRevokesNoLiveLease(t *testing.T) {
+func TestLeaderResumedAfterPauseRevokesNoLiveLease(t *testing.T) {
 	t.Parallel()
 	const ttl = 3
 	c := start(t, cluster.Config{})

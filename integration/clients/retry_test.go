@@ -80,9 +80,10 @@ func (c *testCluster) expectRetries(m *cluster.Member, reason string) {
 	c.t.Errorf("%s reports no retry with the reason %s", m.Name, reason)
 }
 
-// TestRequestsInFlightOutliveTheLeader sends one request of each kind while the leader is paused.
-// All must succeed, and none may be applied again when the old leader resumes with its copies.
-func TestRequestsInFlightOutliveTheLeader(t *testing.T) {
+// TestRequestsInFlightSucceedWhenLeaderHangs sends one request of each type while the leader is paused.
+// All must succeed, and none may be applied a second time when the old leader resumes and processes
+// the proposals that had been forwarded to it.
+func TestRequestsInFlightSucceedWhenLeaderHangs(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{Args: []string{"--dv-quorum-reads=off", "--dv-suspect-after=300ms"}})
 	leader, followers := c.roles()
@@ -126,7 +127,7 @@ func TestRequestsInFlightOutliveTheLeader(t *testing.T) {
 
 // The test transfers leadership to a paused member. Raft drops all proposals until it aborts the
 // transfer, and the term does not change.
-func TestWritesOutliveAnAbortedTransfer(t *testing.T) {
+func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{Args: []string{"--dv-elections=off"}})
 	leader, followers := c.roles()
@@ -155,9 +156,10 @@ func TestWritesOutliveAnAbortedTransfer(t *testing.T) {
 	c.expectRetries(followers[0], "dropped")
 }
 
-// TestLostMemberChangeIsCheckedAgain changes members while the leader hangs. Removing the other
-// follower would cost the quorum, although etcd's check allowed it when the request arrived.
-func TestLostMemberChangeIsCheckedAgain(t *testing.T) {
+// TestRetriedMembershipChangeRepeatsQuorumCheck requests membership changes while the leader hangs, so that
+// they have to be retried. A retry must repeat etcd's quorum check: removing the other follower was
+// safe when the request arrived, but would now cost the quorum.
+func TestRetriedMembershipChangeRepeatsQuorumCheck(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{Args: []string{"--dv-suspect-after=300ms"}})
 	leader, followers := c.roles()
@@ -186,8 +188,8 @@ func TestLostMemberChangeIsCheckedAgain(t *testing.T) {
 	c.check(errorOf(cli.Put(c.ctx, "k", "v")))
 }
 
-// TestWritesOutliveTheRemovalOfTheLeader shrinks a cluster to one member by removing the leader.
-func TestWritesOutliveTheRemovalOfTheLeader(t *testing.T) {
+// TestWritesSucceedWhileLeaderIsRemoved shrinks a cluster to one member by removing the leader.
+func TestWritesSucceedWhileLeaderIsRemoved(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{Size: 2, Args: []string{"--strict-reconfig-check=false"}})
 	leader, followers := c.roles()

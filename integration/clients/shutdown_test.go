@@ -130,7 +130,7 @@ func TestClientsResumeElsewhereWhenTheLeaderShutsDown(t *testing.T) {
 	}
 }
 
-func TestShutdownEndsStreamsAndSilentConnectionsOnEveryListener(t *testing.T) {
+func TestShutdownClosesStreamsAndIdleConnectionsOnEveryListener(t *testing.T) {
 	for _, name := range []string{"shared with HTTP", "separate from HTTP"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -284,7 +284,8 @@ func (c *testCluster) metrics(ctx context.Context, m *cluster.Member) string {
 	return string(text)
 }
 
-// The backup is not read, which keeps the leader from exiting until the client is closed.
+// The test requests a backup and does not read it, which keeps the leader from exiting until the
+// client is closed.
 func TestLeaderTransfersLeadershipBeforeDrainingClients(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{})
@@ -327,7 +328,7 @@ func TestLeaderTransfersLeadershipToResponsiveMember(t *testing.T) {
 }
 
 // Neither follower can sync a vote, so the transfer fails after the request timeout, as in stock etcd.
-func TestLeaderWaitsOnlyOnceForASuccessorThatHangs(t *testing.T) {
+func TestStoppingLeaderWaitsOnlyOnceForHungLeadershipTransfer(t *testing.T) {
 	testenv.Require(t, testenv.Kernel(5, 8))
 	t.Parallel()
 	var disks [size]fault.SyncGate

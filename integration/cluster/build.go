@@ -31,8 +31,8 @@ var (
 	EtcdDV = Program{Name: "etcd-dv", Package: "github.com/raftdv/dv/cmd/etcd-dv", Hooked: true}
 	// Byzantine is an etcd-dv that can inject Byzantine faults.
 	Byzantine = Program{Name: "etcd-dv-byzantine", Package: EtcdDV.Package, Hooked: true, Tags: "byzantine"}
-	// Unbound is an etcd-dv with an injected bug. It retries proposals without binding them to a
-	// term.
+	// Unbound is an etcd-dv with an injected bug. It retries a proposal without restricting each
+	// attempt to one Raft term, so the proposal can be applied twice.
 	Unbound = Program{Name: "etcd-dv-unbound", Package: EtcdDV.Package, Hooked: true, Tags: "unbound"}
 	// Etcd is stock etcd at the same version.
 	Etcd = Program{Name: "etcd", Package: "go.etcd.io/etcd/server/v3"}

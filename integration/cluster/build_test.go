@@ -12,7 +12,7 @@ func TestBuildErrorNamesPackage(t *testing.T) {
 	}
 }
 
-func TestBuildReturnsSamePath(t *testing.T) {
+func TestRepeatedBuildReturnsSamePath(t *testing.T) {
 	first := program(t, Etcd)
 	if second := program(t, Etcd); second != first {
 		t.Errorf("Build() returned %s and then %s, want the same path", first, second)

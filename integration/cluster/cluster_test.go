@@ -226,7 +226,7 @@ func TestTLSRequiresClientCertificate(t *testing.T) {
 	}
 }
 
-func TestSetBinaryKeepsData(t *testing.T) {
+func TestMemberKeepsDataWhenItsBinaryIsReplaced(t *testing.T) {
 	c := newCluster(t, Config{Size: 1})
 	m := c.Members()[0]
 	cli, err := c.Client()

@@ -172,8 +172,8 @@ func (m *Member) WaitReady(ctx context.Context) error {
 	return nil
 }
 
-// WaitAnswer is like WaitReady, but for a process that the caller started on the member's
-// addresses.
+// WaitAnswer waits until the member's address serves a linearizable read. Unlike WaitReady, it is
+// meant for a process that the caller started itself, and not through Start.
 func (m *Member) WaitAnswer(ctx context.Context) error {
 	cli, err := m.Client()
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 // The member runs behind a wrapper command, listens for peers on another address, and serves
 // clients on a Unix socket.
-func TestPlaceSetsHostCommandAndSocket(t *testing.T) {
+func TestMemberUsesConfiguredHostWrapperCommandAndSocket(t *testing.T) {
 	var asked []int
 	c := newCluster(t, Config{Size: 1, Place: func(i int, dir string) (Place, error) {
 		asked = append(asked, i)
@@ -45,7 +45,7 @@ func TestPlaceSetsHostCommandAndSocket(t *testing.T) {
 	}
 }
 
-func TestNewFailsIfPlaceFails(t *testing.T) {
+func TestNewFailsIfMemberPlacementCallbackFails(t *testing.T) {
 	dir, full := t.TempDir(), errors.New("full")
 	_, err := New(t.Context(), Config{Binary: program(t, Etcd), Dir: dir, Place: func(i int, _ string) (Place, error) {
 		if i == 1 {

@@ -28,7 +28,8 @@ func freePort() (int, error) {
 		taken.ports = map[int]bool{}
 	}
 	for range portTries {
-		p := lowPort + 2*rand.IntN((highPort-lowPort)/2) // the next port is kept for a sidecar
+		// use only even ports, so that the following odd port stays free for the member's sidecar
+		p := lowPort + 2*rand.IntN((highPort-lowPort)/2)
 		if !taken.ports[p] && bindable(p) && bindable(p+1) {
 			taken.ports[p] = true
 			return p, nil

@@ -122,7 +122,7 @@ func (r *runner) run(c command, until string) error {
 	return nil
 }
 
-// check runs a command at its smallest size, or verifies that CI covers it.
+// check runs a documented command with a minimal workload, or verifies that CI already runs it.
 func (r *runner) check(c command) error {
 	switch s := sizeOf(c); {
 	case s == nil:

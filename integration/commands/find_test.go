@@ -12,7 +12,8 @@ var (
 	word          = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
 	quoted        = regexp.MustCompile(`'([^']*)'|"([^"]*)"`)
 	commandPrefix = regexp.MustCompile(`^(\$|sudo|[A-Z_]+=.*)$`)
-	// a name without arguments is a mention, not a command
+	// ours matches the command lines that this package tests. It requires an argument, because a
+	// program name alone only mentions the program.
 	ours = regexp.MustCompile(`^(bin/)?(make|raftdv|raftdv-lab|go (test|run)) .`)
 )
 

@@ -9,8 +9,8 @@ import (
 
 // A size describes how to run a command with the smallest possible workload.
 type size struct {
-	// of holds the words that a command must contain, in this order. The first matching size
-	// applies.
+	// of holds the words that a documented command must contain, in this order, for this entry to
+	// apply. The first matching entry is used.
 	of string
 	// add holds extra arguments. name=value overrides the command's own value, name?=value supplies
 	// a default, and name+=value appends to a make variable. $root, $work, $other and the
@@ -20,8 +20,8 @@ type size struct {
 	until string
 	// long marks a command that is too slow for make test. root marks one that also needs root.
 	long, root bool
-	// by is a command in .ci/run or a workflow that covers this one. If it is set, the test does
-	// not run the command.
+	// by is a command in .ci/run or a GitHub workflow that already exercises the documented
+	// command. If by is set, the test does not run the documented command.
 	by string
 }
 
@@ -84,16 +84,18 @@ var sizes = []size{
 	{of: "raftdv-lab jepsen --assert", by: "raftdv-lab jepsen --assert"},
 	{of: "raftdv-lab jepsen --test-count=3", by: "raftdv-lab jepsen --test-count=3"},
 	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
-	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // written by raftdv-lab attack
+	// an earlier raftdv-lab attack command writes these files
+	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"},
 	{of: "raftdv evidence", add: clientFlags},
 	{of: "raftdv elections", add: clientFlags},
-	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"}, // written by raftdv-lab sim
+	// an earlier raftdv-lab sim command writes this file
+	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"},
 	{of: "raftdv-lab sim", add: "--seeds=1 --members=3"},
 	{of: "raftdv-lab storm --schema"},
 	{of: "raftdv-lab storm --explain"},
 	{of: "raftdv-lab storm --dry-run"},
 	{of: "raftdv-lab storm replay"},
-	// this shard contains the trial that the page replays
+	// This shard contains the simulation run that a later command in the documentation replays.
 	{of: "raftdv-lab storm", add: "docs/examples/three-rounds.yaml --shard=712/2000"},
 
 	{of: "raftdv-lab bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
@@ -113,7 +115,8 @@ var sizes = []size{
 	{of: "raftdv-lab bench messages", add: "--members=3 --writers=1 --trials=1 --duration=1s", root: true},
 }
 
-// sizeOf returns the first size that matches c, or nil if there is none.
+// sizeOf returns the first table entry that matches c and says how to run it with a minimal
+// workload, or nil if there is none.
 func sizeOf(c command) *size {
 	for i := range sizes {
 		if c.contains(strings.Fields(sizes[i].of)) {
@@ -140,7 +143,8 @@ func (c command) contains(want []string) bool {
 
 var added = regexp.MustCompile(`^([^=?+]+)([?+]?)=`)
 
-// with returns a copy of c with the arguments of size.add applied.
+// with returns a copy of c with the extra arguments in add applied. The field size.add documents
+// their syntax.
 func (c command) with(add string) command {
 	c = slices.Clone(c)
 	for a := range strings.FieldsSeq(add) {
@@ -170,7 +174,7 @@ func (c command) with(add string) command {
 	return c
 }
 
-func TestWithOverridesArguments(t *testing.T) {
+func TestExtraArgumentsOverrideThoseOfDocumentedCommand(t *testing.T) {
 	for _, c := range []struct{ text, add, want string }{
 		{"raftdv a --n=3,5 --m 7 --x", "--n=1 --m=2 --o=3", "raftdv a --x --n=1 --m=2 --o=3"},
 		{"raftdv a --n=3 --m 7", "--n?=1 --m?=2 --o?=3", "raftdv a --n=3 --m 7 --o=3"},

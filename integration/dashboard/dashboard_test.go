@@ -92,7 +92,7 @@ func roles(v *dashboard.View) string {
 	return strings.Join(all, " ")
 }
 
-func TestDashboardFollowsAuthenticatedClusterThroughQuorumLoss(t *testing.T) {
+func TestDashboardKeepsMonitoringAuthenticatedClusterAfterQuorumLoss(t *testing.T) {
 	c := newCluster(t, cluster.Config{})
 	cli := must(c.Client())(t)
 	defer cli.Close()

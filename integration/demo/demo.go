@@ -34,19 +34,21 @@ type Config struct {
 	// Load is how long to write before and after the loss of the leader.
 	// Default 3s.
 	Load time.Duration
-	// Deadline bounds each request of the sequential clients that run while the leader is killed.
-	// Default 10s.
+	// Deadline bounds each request of the clients that send one request at a time while the leader
+	// is killed. Default 10s.
 	Deadline time.Duration
 	// Args are additional arguments for every member.
 	Args []string
-	// Ordered runs the members with ordered delivery and compares their digests of the order.
+	// Ordered runs the members with totally ordered message delivery, and checks that all of them
+	// delivered the same sequence.
 	Ordered bool
 	// Stock is the optional path of a stock etcd binary, whose failover is measured for comparison.
 	Stock string
 	// Lab, Tool and Etcdctl are the command names to use in printed instructions. The defaults are
 	// raftdv-lab, raftdv and etcdctl.
 	Lab, Tool, Etcdctl string
-	// Stay keeps the cluster running after the check, until the context is done.
+	// Stay keeps the cluster running after the writes have been verified, until the context is
+	// done.
 	Stay bool
 	// Listen is host:port of the dashboard. Default: a free port on loopback.
 	Listen string

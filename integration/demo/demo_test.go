@@ -62,7 +62,7 @@ func TestRunPrintsEachStep(t *testing.T) {
 	}
 }
 
-func TestStayReturnsWhenCanceled(t *testing.T) {
+func TestDemoThatKeepsClusterRunningReturnsWhenCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	out := &watcher{on: "stays up until", do: cancel}

@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// Members whose link is cut must use a relay. A missed availability goal is tolerated, because a
-// busy machine can cause it.
-func TestLinksShowsRelayedRoutes(t *testing.T) {
+// Members whose link is cut must communicate through a third member. The test tolerates an
+// availability below the demo's goal, because a busy machine can cause that.
+func TestCutLinkDemoShowsRelayedRoutes(t *testing.T) {
 	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second}, &out)
@@ -31,7 +31,7 @@ func TestLinksShowsRelayedRoutes(t *testing.T) {
 }
 
 // This is the negative control. With relays disabled, the peers must be reported as cut off.
-func TestLinksShowsCutOffPeersWithoutRelays(t *testing.T) {
+func TestCutLinkDemoShowsUnreachablePeersWhenRelayingIsDisabled(t *testing.T) {
 	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second, Args: []string{"--dv-relays=off"}}, &out)

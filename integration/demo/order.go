@@ -9,13 +9,15 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// orderPollInterval is the pause between two samples of the members' digests.
+// orderPollInterval is the pause between two queries of the members' hashes of their delivered
+// messages.
 const orderPollInterval = 10 * time.Millisecond
 
 var errDigestMismatch = errors.New("members delivered different messages, or in a different order")
 
-// compareOrder checks that all members have the same digest of the order. Raft's heartbeats keep
-// extending the order, so it samples the members until all have delivered equally many messages.
+// compareOrder checks that all members have delivered the same messages in the same order, by
+// comparing their hashes of the delivered sequence. Raft's heartbeats keep extending that sequence,
+// so it polls the members until all have delivered equally many messages.
 func (r *run) compareOrder(ctx context.Context) error {
 	if !r.cfg.Ordered {
 		return nil
@@ -53,8 +55,9 @@ func (r *run) compareOrder(ctx context.Context) error {
 	}
 }
 
-// sameOrder reports whether all members have delivered the same non-empty sequence in one view. It
-// returns errDigestMismatch if they are at the same position but have different digests.
+// sameOrder reports whether all members have delivered the same non-empty sequence of messages in
+// the same membership view. It returns errDigestMismatch if they have delivered equally many
+// messages but their hashes of the sequence differ.
 func sameOrder(orders []raftdv.OrderState) (bool, error) {
 	first := orders[0]
 	for _, o := range orders {

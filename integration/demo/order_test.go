@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-func TestSameOrderDetectsDifferentDigests(t *testing.T) {
+func TestDifferentDeliveryOrderHashesAreDetected(t *testing.T) {
 	at := func(view, count uint64, digest string) raftdv.OrderState {
 		return raftdv.OrderState{Member: true, View: view, DeliveredInView: count, Digest: digest}
 	}

@@ -13,8 +13,8 @@ import (
 const (
 	stockRoute = "stock rafthttp"
 
-	// A restarted member uses rafthttp until its fabrics are connected. The summary waits up to
-	// settleTimeout for that.
+	// A restarted member falls back to rafthttp until its faster transports have connected. The
+	// demo waits up to settleTimeout for them before it prints the routes.
 	fallbackRoute = "rafthttp"
 	settleEvery   = 100 * time.Millisecond
 	settleTimeout = 10 * time.Second
@@ -51,8 +51,9 @@ func settledRoutes(ctx context.Context, members []*cluster.Member) []string {
 	}
 }
 
-// routes returns one line per member and peer that names the fabric in use, and reports whether the
-// routes have settled. A member without transport state uses rafthttp.
+// routes returns one line per member and peer that names the transport (fabric) in use. settled
+// reports whether all members responded and none is still falling back to rafthttp. A member that
+// reports no transport state is shown as using rafthttp.
 func routes(ctx context.Context, members []*cluster.Member) (lines []string, settled bool) {
 	settled = true
 	lines, complete := eachPeer(ctx, members, func(from, to string, p *raftdv.PeerState, _ func(string) string) string {

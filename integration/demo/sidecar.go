@@ -11,9 +11,9 @@ import (
 )
 
 // Sidecar prints to w how long stock etcd is unavailable for writes after a leader fault, with and
-// without sidecars. tool is the path of raftdv, and deadline bounds the requests of the sequential
-// clients. Sidecar fails if a write is lost. Without root, it reports the faults that need root as
-// skipped.
+// without "raftdv sidecar" processes next to its members. tool is the path of raftdv, and deadline
+// bounds each request of the clients that run during the fault. Sidecar fails if a write is lost.
+// Without root, it reports the faults that need root as skipped.
 func Sidecar(ctx context.Context, stock, tool string, members int, deadline time.Duration, w io.Writer) error {
 	if stock == "" {
 		return errors.New("no stock etcd binary: build it with make stock, or specify one with --stock")

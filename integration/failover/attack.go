@@ -31,7 +31,8 @@ const (
 	// transferContext marks a vote request that is granted even by a voter that has a live leader
 	// (raft's campaignTransfer).
 	transferContext = "CampaignTransfer"
-	// logLead is the number of entries by which the campaigner claims to be ahead of the voter.
+	// logLead is the number of entries by which the attacker's vote request claims to be ahead of
+	// the voter's log.
 	logLead = 1 << 20
 )
 
@@ -42,9 +43,9 @@ type AttackConfig struct {
 	Writers int
 	// Duration is the length of each attack.
 	Duration time.Duration
-	// Every is the time between two campaigns.
+	// Every is the interval at which the attacker starts a new election.
 	Every time.Duration
-	// Trials is the number of trials per system.
+	// Trials is the number of attacks to measure on each of stock etcd and etcd-dv.
 	Trials int
 }
 
@@ -162,8 +163,8 @@ func (g *gaps) end(at time.Time) time.Duration {
 	return g.longest
 }
 
-// A campaigner impersonates a member. It posts Raft messages to the honest members in the format of
-// rafthttp's pipeline.
+// A campaigner is an attacker that impersonates a member and keeps starting elections. It posts
+// Raft messages to the honest members in the format of rafthttp's pipeline.
 type campaigner struct {
 	system  *system
 	honest  []*cluster.Member
@@ -178,8 +179,8 @@ type campaigner struct {
 	refused int
 }
 
-// newCampaigner returns a campaigner that impersonates the member as. All members must be running,
-// because it queries their IDs.
+// newCampaigner returns an attacker that impersonates the member given by the parameter as. All
+// members must be running, because it queries their IDs.
 func (s *system) newCampaigner(ctx context.Context, as *cluster.Member, honest []*cluster.Member) (*campaigner, error) {
 	c := &campaigner{system: s, honest: honest, peerURL: as.PeerURL, last: s.view.term, seen: leaders{s.view.term: 1}, http: &http.Client{Timeout: postTimeout, Transport: &http.Transport{}}}
 	answers := s.statuses(ctx, append([]*cluster.Member{as}, honest...))

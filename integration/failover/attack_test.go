@@ -14,8 +14,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// The campaigner must post a vote request that bypasses the leader lease, in rafthttp's format.
-func TestCampaignerPostsForcedVoteRequest(t *testing.T) {
+// The simulated attacker must post, in rafthttp's format, a vote request that voters grant even
+// while they have a live leader.
+func TestAttackerPostsVoteRequestThatBypassesLeaderLease(t *testing.T) {
 	var got raftpb.Message
 	var header http.Header
 	status := http.StatusNoContent
@@ -45,7 +46,7 @@ func TestCampaignerPostsForcedVoteRequest(t *testing.T) {
 	}
 }
 
-func TestRunAttackMeasuresBothSystems(t *testing.T) {
+func TestAttackBenchmarkMeasuresStockEtcdAndEtcdDV(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultAttack()
 	cfg.Programs, cfg.Duration = p, time.Second
@@ -56,7 +57,8 @@ func TestRunAttackMeasuresBothSystems(t *testing.T) {
 	checkCleanedUp(t, p.Dir)
 }
 
-// This is the negative control for RunQuiet. A leader change during an experiment must be counted.
+// RunQuiet expects to count no leader changes. This negative control shows that a leader change
+// during an experiment would be counted.
 func TestExperimentCountsLeaderChange(t *testing.T) {
 	p := programs(t)
 	s, err := openSystem(t.Context(), Stock, p, 3, signals{})

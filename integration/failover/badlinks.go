@@ -32,7 +32,7 @@ type LinkConfig struct {
 	Scenarios []string
 	// Duration is the length of one measurement.
 	Duration time.Duration
-	// Pairs is the number of measurements per system.
+	// Pairs is the number of times that both stock etcd and etcd-dv are measured.
 	Pairs int
 	// Results optionally names a file to which each measurement is appended. Measurements that the
 	// file already contains are not repeated.
@@ -52,9 +52,9 @@ func (c LinkConfig) Validate() error {
 }
 
 // LinkMetrics lists the metrics of RunLinks: acknowledged and failed writes, the longest gap
-// between writes, the leader changes until the cluster settled on repaired links, and the time that
-// a restarted follower needed to catch up. If the follower never caught up, that time is the length
-// of the measurement.
+// between writes, the leader changes until the cluster was stable again on repaired links, and the
+// time that a restarted follower needed to catch up. If the follower never caught up, that time is
+// the length of the measurement.
 var LinkMetrics = []measure.Metric{
 	{Name: "writes", Title: "Acknowledged writes"}, {Name: "failed"}, {Name: "longest_gap_ms"}, {Name: "changes"}, {Name: "back_ms"},
 }
@@ -89,9 +89,9 @@ func RunLinks(ctx context.Context, cfg LinkConfig, report func(measure.Result)) 
 	return errors.Join(err, log.Close())
 }
 
-// measurePair runs the measurements of one pair that log does not contain yet. Both systems run
-// concurrently, so that background load affects them equally. They do not disturb each other,
-// because the links are the bottleneck and the CPUs are mostly idle.
+// measurePair measures stock etcd and etcd-dv once each, skipping a measurement that log already
+// contains. Both run concurrently, so that background load affects them equally. They do not
+// disturb each other, because the links are the bottleneck and the CPUs are mostly idle.
 func (c LinkConfig) measurePair(ctx context.Context, s *LinkScenario, pair int, log *linkLog) error {
 	errs := make([]error, len(bothSystems))
 	var wg sync.WaitGroup
@@ -111,7 +111,8 @@ func (c LinkConfig) measurePair(ctx context.Context, s *LinkScenario, pair int, 
 	return errors.Join(errs...)
 }
 
-// runLink measures one cluster.
+// runLink starts a cluster of the named system and measures its writes under the network
+// impairments of sc.
 func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string) (n measure.Numbers, err error) {
 	e, err := netns.NewEmulated(ctx, linkMembers)
 	if err != nil {

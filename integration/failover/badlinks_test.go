@@ -72,7 +72,7 @@ func TestLinkScenariosAreWellFormed(t *testing.T) {
 
 // Measurements in the results file must not be repeated, and their medians must reveal a
 // regression.
-func TestRunLinksReusesRecordedResults(t *testing.T) {
+func TestBadLinkBenchmarkReusesRecordedResults(t *testing.T) {
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +83,8 @@ func TestRunLinksReusesRecordedResults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for pair, writes := range []float64{900, 500, 400} { // a single good pair must not hide the regression
+	// one good measurement out of three must not hide the regression
+	for pair, writes := range []float64{900, 500, 400} {
 		for links, n := range map[string]measure.Numbers{"rate-10": {"writes": writes}, "mtu-1200": {"writes": 1000}} {
 			if err := errors.Join(log.add(linkTrial{links, pair + 1, Stock}, measure.Numbers{"writes": 1000}), log.add(linkTrial{links, pair + 1, DV}, n)); err != nil {
 				t.Fatal(err)
@@ -118,7 +119,7 @@ func TestLinkConfigReportsAllErrors(t *testing.T) {
 }
 
 // On real clusters, the link delay must limit the number of writes.
-func TestRunLinksReflectsLinkDelay(t *testing.T) {
+func TestBadLinkBenchmarkThroughputIsLimitedByLinkDelay(t *testing.T) {
 	p := programs(t)
 	r := result(t, p, RunLinks, LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1}, testenv.TUN()...)
 	// at most 16 clients per member, and each write takes at least one round trip

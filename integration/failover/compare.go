@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// Names of the two systems.
+// Names under which stock etcd and etcd-dv appear in results.
 const (
 	Stock = "stock"
 	DV    = "dv"
@@ -20,7 +20,7 @@ const (
 // bothSystems are stock etcd and etcd-dv.
 var bothSystems = []string{Stock, DV}
 
-// A comparison collects the measurements of both systems.
+// A comparison collects the measurements of stock etcd and etcd-dv for one set of parameters.
 type comparison struct {
 	measure.Result
 	metrics   []measure.Metric
@@ -78,7 +78,8 @@ func (c *comparison) verified(ctx context.Context, s *system, n measure.Numbers)
 	return nil
 }
 
-// results returns the measurements so far together with err, which may have cut them short.
+// results returns the measurements so far, and passes on err, the error that ended the benchmark
+// early, if any.
 func (c *comparison) results(err error) ([]measure.Result, error) {
 	if len(c.dv.Pairs)+len(c.stock.Pairs) == 0 {
 		return nil, err

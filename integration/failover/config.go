@@ -25,8 +25,8 @@ type Programs struct {
 	Sidecar string
 	// StockArgs and DVArgs are additional arguments for the members of each system.
 	StockArgs, DVArgs []string
-	// routesChange is set if bad links may permanently move routes to another fabric. A cluster
-	// then counts as settled regardless of the fabrics that it uses.
+	// routesChange is set if bad links may make members switch permanently to another peer
+	// transport (fabric). A cluster then counts as recovered regardless of which ones it uses.
 	routesChange bool
 	// TLS enables TLS for peers and clients. It works only on loopback.
 	TLS bool

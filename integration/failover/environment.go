@@ -67,7 +67,8 @@ func (l signals) repair(ctx context.Context, _ int, m *cluster.Member) error {
 func (signals) release() error { return nil }
 func (signals) close() error   { return nil }
 
-// network is an environment whose fault cuts all links of a member.
+// network is an environment of network namespaces. It injects a fault by cutting all links of a
+// member.
 type network struct {
 	signals
 	*netns.Network

@@ -12,15 +12,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// slotLen is the resolution of availability. A slot counts as available if a write was acknowledged
-// in it.
+// slotLen is the length of the time slots over which availability is computed. The cluster counts
+// as available in a slot if it acknowledged a write during that slot.
 const slotLen = 100 * time.Millisecond
 
 // An experiment is a sequence of steps, such as link cuts, that is applied to a cluster while
 // clients write.
 type experiment struct {
 	duration time.Duration
-	clients  int   // clients per entry of through
+	clients  int   // number of clients for each member listed in the field through
 	through  []int // indexes of the members that clients write through
 	timeout  time.Duration
 	steps    []timedStep
@@ -41,8 +41,8 @@ type experimentResult struct {
 	writes, failed uint64        // counted during the experiment
 	longest        time.Duration // longest gap between acknowledged writes
 	all            *availability
-	each           []*availability // one per entry of experiment.through
-	changes        int             // leader changes until the cluster settled afterwards
+	each           []*availability // availability of each member listed in experiment.through
+	changes        int             // leader changes until the cluster was stable again
 	terms          uint64
 }
 
@@ -84,7 +84,8 @@ func (s *system) memberIndexes() (leader int, rest []int) {
 	return leader, rest
 }
 
-// runExperiment runs x under write load, undoes its steps, and waits for the cluster to settle.
+// runExperiment runs x under write load, undoes its steps, and waits until the cluster is stable
+// again.
 func (s *system) runExperiment(ctx context.Context, x *experiment) (r experimentResult, err error) {
 	r.all = newAvailability(x.duration)
 	var begun atomic.Bool

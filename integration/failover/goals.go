@@ -19,7 +19,8 @@ const (
 	fewWrites     = 100
 	// gapSlackMs is the tolerated run-to-run variation of the longest gap between writes.
 	gapSlackMs = 50
-	// minKeptPercent is the percentage of its write rate that etcd-dv must keep under attack.
+	// minKeptPercent is the percentage of its normal write rate that etcd-dv must keep while a
+	// malicious member campaigns continuously.
 	minKeptPercent = 50
 )
 
@@ -35,15 +36,16 @@ var goals = map[any]measure.Numbers{
 // fraction of the time without them.
 var sidecarGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
 
-// latencyGoals holds the upper bounds on the ratio of follower latency to leader latency. The key
-// is the cluster size, the client count and the round-trip time in milliseconds.
+// latencyGoals holds the upper bounds on the latency of requests through a follower, as a multiple
+// of the latency through the leader. The key is the cluster size, the client count and the
+// round-trip time in milliseconds.
 var latencyGoals = map[[3]any]float64{{3, 1, 50.0}: 1.15, {3, 1, 2.0}: 1.35, {5, 1, 50.0}: 1.6}
 
 // ErrMissed is returned when a goal is missed.
 var ErrMissed = errors.New("goal missed")
 
-// Check returns an error that wraps ErrMissed if r misses its goals or was skipped. A result
-// without goals passes.
+// Check compares a benchmark result with the project's performance goals. It returns an error that
+// wraps ErrMissed if r misses a goal or was skipped. A result for which no goal is defined passes.
 func Check(r measure.Result) error {
 	if r.Skipped != "" {
 		return fmt.Errorf("%w: %s: was not measured: %s", ErrMissed, r.Name, r.Skipped)

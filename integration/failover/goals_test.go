@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-func TestCheckReportsMissedGoals(t *testing.T) {
+func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 	type n = measure.Numbers
 	after := func(fault string, writers int, ours n) measure.Result {
 		return measure.Result{Bench: "failover", Setting: map[string]any{"fault": fault, "writers": writers}, Ours: ours}

@@ -42,7 +42,7 @@ type JoinConfig struct {
 	Size int
 	// Writers is the number of clients that write continuously during the replacement.
 	Writers int
-	// Trials is the number of trials per system.
+	// Trials is the number of member replacements to measure on each of stock etcd and etcd-dv.
 	Trials int
 }
 

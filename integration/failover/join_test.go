@@ -11,7 +11,7 @@ import (
 )
 
 // Each cluster must replace a member without losing a write.
-func TestRunJoinsMeasuresSnapshotTransfer(t *testing.T) {
+func TestMemberReplacementBenchmarkMeasuresSnapshotTransfer(t *testing.T) {
 	p := programs(t)
 	got := results(t, RunJoins, JoinConfig{Programs: p, Members: 3, Size: 16, Writers: 2, Trials: 1})
 	if len(got) != 1 {
@@ -27,7 +27,7 @@ func TestRunJoinsMeasuresSnapshotTransfer(t *testing.T) {
 }
 
 // If a cluster does not start, the run must fail and leave no files behind.
-func TestRunJoinsCleansUpAfterFailedStart(t *testing.T) {
+func TestMemberReplacementBenchmarkCleansUpAfterFailedStart(t *testing.T) {
 	cfg := DefaultJoin()
 	cfg.Programs = Programs{Stock: "/bin/false", DV: "/bin/false", Dir: t.TempDir()}
 	if err := RunJoins(t.Context(), cfg, func(measure.Result) { t.Error("unexpected result") }); err == nil || !strings.Contains(err.Error(), Stock) {
@@ -36,9 +36,9 @@ func TestRunJoinsCleansUpAfterFailedStart(t *testing.T) {
 	checkCleanedUp(t, cfg.Dir)
 }
 
-// The watch must detect the new data directory and the creation and completion of the snapshot
-// file.
-func TestJoinWatchRecordsSnapshotTimes(t *testing.T) {
+// A joinWatch must detect a new member's data directory, and the creation and completion of its
+// snapshot file.
+func TestStartAndEndOfNewMembersSnapshotTransferAreRecorded(t *testing.T) {
 	dir := t.TempDir()
 	snaps := func(member string) string { return filepath.Join(dir, member, "data", "member", "snap") }
 	do := func(err error) {

@@ -29,7 +29,7 @@ type LatencyConfig struct {
 	Clients []int
 	// RTTs lists the round-trip times between members, each at most 1s.
 	RTTs []time.Duration
-	// Pairs is the number of clusters per system.
+	// Pairs is the number of clusters of stock etcd, and of etcd-dv, that are started and measured.
 	Pairs int
 	// Duration is how long each request type is measured through each member.
 	Duration time.Duration
@@ -66,7 +66,8 @@ func (c LatencyConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// A latencyCell holds the parameters of one comparison.
+// A latencyCell is one combination of cluster size, client count and round-trip time for which the
+// two systems are compared.
 type latencyCell struct {
 	members, clients, turns int
 	rtt                     time.Duration
@@ -192,8 +193,8 @@ func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []s
 	return measured, nil
 }
 
-// retryUntilStable repeats the measurement one while it returns errLeaderChanged, at most
-// maxRepeats times. It calls wait before each repetition.
+// retryUntilStable calls the measurement function one again while it returns errLeaderChanged, at
+// most maxRepeats times. It calls wait before each repetition.
 func retryUntilStable(one func() ([]measure.Numbers, error), wait func(why error) error) ([]measure.Numbers, error) {
 	for repeats := 0; ; repeats++ {
 		all, err := one()
@@ -223,8 +224,8 @@ type caller struct {
 
 func (c *caller) String() string { return c.name }
 
-// latencies measures each cluster. All followers have equal weight, regardless of how many requests
-// they served.
+// latencies measures the request latencies of each cluster. In the figures for followers, every
+// follower has equal weight, regardless of how many requests it served.
 func (c latencyCell) latencies(ctx context.Context, systems []*system, d time.Duration) (all []measure.Numbers, err error) {
 	var callers []*caller
 	for _, s := range systems {
@@ -250,8 +251,9 @@ func (c latencyCell) latencies(ctx context.Context, systems []*system, d time.Du
 	return all, nil
 }
 
-// turn sends requests of one kind through one member for the duration d. The first turn has a full
-// warm-up. Later turns wait only until all clients are busy.
+// turn sends requests of one kind (put or get) through one member for the duration d. The parameter
+// turn numbers the repetitions of this measurement. The first has a full warm-up, and later ones
+// wait only until all clients are busy.
 func (c *caller) turn(ctx context.Context, kind string, member, turn int, d time.Duration) error {
 	m, warm := c.view.leader, warmUp
 	if member > 0 {
@@ -278,7 +280,8 @@ func (c *caller) turn(ctx context.Context, kind string, member, turn int, d time
 func (c *caller) sum(kind string, n measure.Numbers) {
 	var medians, rates measure.Values
 	for _, took := range c.took {
-		// Little's law, as each client always has one request in flight
+		// By Little's law, throughput is the number of clients divided by the mean latency, because
+		// each client always has one request in flight.
 		rate := float64(len(c.keys)) * measure.Millis(time.Second) / took.Stat("mean")
 		medians, rates = append(medians, took.Stat("p50")), append(rates, rate)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // Requests during the warm-up must not be counted, and a leader change must invalidate all samples.
-func TestCallsIgnoresWarmUpAndDetectsLeaderChange(t *testing.T) {
+func TestLatencySamplingIgnoresWarmUpAndDetectsLeaderChange(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tc := range map[string]struct {
 		takes []time.Duration // latency of each request; the last value repeats
@@ -47,7 +47,7 @@ func TestCallsIgnoresWarmUpAndDetectsLeaderChange(t *testing.T) {
 }
 
 // Only a leader change may cause a retry, and the retries must be bounded.
-func TestRetryUntilStableRetriesOnlyLeaderChanges(t *testing.T) {
+func TestMeasurementIsRetriedOnlyAfterLeaderChange(t *testing.T) {
 	broken := errors.New("broken")
 	for name, tc := range map[string]struct {
 		errs  []error // outcome of each successive measurement

@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/ledger"
 )
 
-// maxRecovery is how long KillLeader waits for a write.
+// maxRecovery is how long KillLeader waits for the first acknowledged write after the kill.
 const maxRecovery = time.Minute
 
 // Write runs n clients that write to the cluster continuously until ctx is done.
@@ -33,12 +33,14 @@ type Recovery struct {
 	Killed *cluster.Member
 	// FirstWrite is the time from the kill until a write that began after it was acknowledged.
 	FirstWrite time.Duration
-	// Requests summarizes the sequential clients that ran during the failover.
+	// Requests summarizes the failures and latencies of the clients that sent one request at a time
+	// during the failover.
 	Requests Requests
 }
 
-// KillLeader calls before with the cluster's leader, kills the leader, and measures the recovery.
-// deadline bounds each request of the sequential clients.
+// KillLeader kills the cluster's leader and measures the recovery. It passes the leader to the
+// callback before just ahead of the kill. deadline bounds each request of the clients that are
+// reported in Recovery.Requests.
 func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadline time.Duration, before func(*cluster.Member)) (r Recovery, err error) {
 	leader, err := c.Leader(ctx)
 	if err != nil {

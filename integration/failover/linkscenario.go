@@ -44,11 +44,12 @@ type linkState struct {
 
 const (
 	atStart = -1
-	// later is the fraction of the duration at which an initially healthy network degrades.
+	// later is the point at which an initially healthy network degrades, as a fraction of the
+	// measurement's duration.
 	later = 0.25
 
-	// usualDelay is long enough that the links limit throughput, and not the CPUs that all members
-	// share.
+	// usualDelay is the default one-way delay of a link. It is long enough that throughput is
+	// limited by the links, and not by the CPUs that all members share.
 	usualDelay = 5 * time.Millisecond
 
 	defaultLinkClients = 2

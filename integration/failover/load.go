@@ -88,8 +88,8 @@ func (w *writers) write(ctx context.Context, kv clientv3.KV, timeout time.Durati
 	}
 }
 
-// A trialLoad is the write load of a trial. Once first is set, acknowledged writes are reported to
-// it.
+// A trialLoad is the background write load during one failover measurement. Once its field first is
+// set, each acknowledged write is reported there.
 type trialLoad struct {
 	*writers
 	first atomic.Pointer[firstWrite]
@@ -167,8 +167,9 @@ func (o *openLoad) run(ctx context.Context, l *ledger.Ledger, acked func(ack)) {
 	}
 }
 
-// probe starts a put every probeEvery until ctx is done. It rotates through kvs, because probing
-// all members at once would saturate a five-member cluster.
+// probe starts a put every probeEvery until ctx is done, to detect when the cluster accepts writes
+// again. It uses the clients in kvs one after the other, because probing all members at once would
+// saturate a five-member cluster.
 func probe(ctx context.Context, kvs []clientv3.KV, timeout time.Duration, l *ledger.Ledger, acked func(ack)) {
 	i := 0
 	next := func() clientv3.KV { i++; return kvs[i%len(kvs)] }

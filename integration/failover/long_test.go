@@ -11,7 +11,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// This test covers the faults other than Kill.
+// This test measures failover after the leader is paused, is cut off from the network, or has a
+// stalled disk.
 func TestRunMeasuresFailoverForOtherFaults(t *testing.T) {
 	p := programs(t)
 	for _, fault := range Faults() {
@@ -38,7 +39,7 @@ func TestFailoverTakesAtLeastTwoRoundTrips(t *testing.T) {
 }
 
 // RunJoins must work without writers, and must create the log directory.
-func TestRunJoinsWithoutWriters(t *testing.T) {
+func TestMemberReplacementBenchmarkWorksWithoutWriters(t *testing.T) {
 	p := programs(t)
 	p.Logs = filepath.Join(t.TempDir(), "new", "logs")
 	if got := results(t, RunJoins, JoinConfig{Programs: p, Members: 3, Size: 64, Trials: 1}); len(got) != 1 {
@@ -51,7 +52,7 @@ func TestRunJoinsWithoutWriters(t *testing.T) {
 
 // This is the negative control for RunAttack. On stock etcd, the attack must drive the term up and
 // at least halve the write rate.
-func TestAttackDisruptsStockEtcd(t *testing.T) {
+func TestContinuousVoteRequestsDisruptStockEtcd(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultAttack()
 	cfg.Programs, cfg.Duration = p, 4*time.Second
@@ -66,7 +67,7 @@ func TestAttackDisruptsStockEtcd(t *testing.T) {
 	checkCleanedUp(t, p.Dir)
 }
 
-func TestRunQuietWritesWithAndWithoutThrottle(t *testing.T) {
+func TestFaultFreeBenchmarkWritesWithAndWithoutCPULimit(t *testing.T) {
 	p := programs(t)
 	for _, throttle := range []int{0, 50} {
 		got := results(t, RunQuiet, QuietConfig{Programs: p, Members: 3, Writers: 4, Duration: 2 * time.Second, Throttle: throttle})

@@ -23,7 +23,8 @@ type MessagesConfig struct {
 	Writers []int
 	// Duration is the length of each measurement.
 	Duration time.Duration
-	// Trials is the number of trials per system. Each trial uses a new cluster.
+	// Trials is the number of measurements of each of stock etcd and etcd-dv. Each uses a new
+	// cluster.
 	Trials int
 }
 

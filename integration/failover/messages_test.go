@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-func TestRunMessagesCountsPackets(t *testing.T) {
+func TestTrafficBenchmarkCountsPacketsPerWrite(t *testing.T) {
 	p := programs(t)
 	cfg := MessagesConfig{Programs: p, Members: []int{3}, Writers: []int{0, 1}, Duration: time.Second, Trials: 1}
 	got := results(t, RunMessages, cfg)

@@ -20,7 +20,7 @@ type PartitionConfig struct {
 	Scenarios []string
 	// Duration is the length of each partition.
 	Duration time.Duration
-	// Trials is the number of trials per system.
+	// Trials is the number of times that each scenario is run on each system.
 	Trials int
 	// Systems lists the systems to measure.
 	Systems []string
@@ -46,7 +46,7 @@ func (c PartitionConfig) Validate() error {
 // PartitionMetrics lists the metrics of RunPartitions. Availability is the percentage of 100 ms
 // slots in which any client completed a write. Reach is the same percentage computed per member and
 // then averaged. The others are the longest gap between writes, and the leader changes and terms
-// until the cluster settled after the partition.
+// until the cluster was stable again after the partition.
 var PartitionMetrics = []measure.Metric{
 	{Name: "available_percent", Stat: "mean"},
 	{Name: "reach_percent", Stat: "mean"},

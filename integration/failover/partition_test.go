@@ -92,7 +92,8 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 	}
 }
 
-// This test runs the cheapest scenario that needs relays on real clusters.
+// This test runs, on real clusters, the quickest partition scenario in which members must relay
+// messages for each other.
 func TestRunPartitionsMeasuresAvailability(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultPartition()

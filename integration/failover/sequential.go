@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// DefaultDeadline is the deadline of a sequential client's requests. It exceeds etcd's request
-	// timeout of 7 s, so the client sees what the server does with a request that hangs.
+	// DefaultDeadline is the request deadline of the clients that send one request at a time. It
+	// exceeds etcd's request timeout of 7 s, so the client sees what the server does with a request
+	// that hangs.
 	DefaultDeadline = 10 * time.Second
 	// thinkTime is the pause between the requests of a sequential client. It is shorter than any
 	// failover, so every failover affects a request.

@@ -36,7 +36,7 @@ func (kv *faultyKV) Get(ctx context.Context, _ string, _ ...clientv3.OpOption) (
 	return &clientv3.GetResponse{}, kv.serve(ctx, kv.get)
 }
 
-func TestSequentialClientsCountRequestsThatOutlastTheLoad(t *testing.T) {
+func TestRequestsStillInFlightWhenClientsStopAreCounted(t *testing.T) {
 	after := func(d time.Duration, err error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			if pause(ctx, d); ctx.Err() != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// shortDeadline prevents a hanging request from extending a trial beyond the minimum fault
-// duration.
+// shortDeadline is a request deadline that prevents a hanging request from extending a test's fault
+// beyond the minimum duration.
 const shortDeadline = minFaultDuration
 
 // needsOf returns the machine requirements for injecting a fault.
@@ -41,8 +41,8 @@ func results[C any](t *testing.T, run func(context.Context, C, func(measure.Resu
 	return got
 }
 
-// result runs a benchmark that has a single result. If the benchmark is skipped, result checks the
-// given machine requirements.
+// result runs a benchmark that has a single result. If the benchmark reports that it was skipped,
+// result checks whether this machine lacks the given requirements.
 func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(measure.Result)) error, cfg C, all ...testenv.Requirement) measure.Result {
 	t.Helper()
 	got := results(t, run, cfg)

@@ -22,7 +22,8 @@ import (
 const (
 	pollEvery     = 100 * time.Millisecond
 	statusTimeout = time.Second
-	// settleFor is how long all members must agree on the leader and the log before a trial starts.
+	// settleFor is how long all members must agree on the leader and the log before the cluster
+	// counts as stable and a measurement may start.
 	settleFor = 2 * time.Second
 	// nudgeEvery is the interval between writes, through each member in turn, while the members
 	// disagree. An etcd member that caught up from a snapshot reports its old applied index, and
@@ -35,7 +36,7 @@ const (
 	rafthttp       = "rafthttp"
 )
 
-// A system is one of the two clusters that are compared.
+// A system is a running cluster of one of the two servers that are compared, stock etcd or etcd-dv.
 type system struct {
 	name    string
 	dir     string
@@ -44,8 +45,8 @@ type system struct {
 	env     environment
 	clients map[*cluster.Member]*clientv3.Client
 	ledger  *ledger.Ledger
-	// fabrics lists the fabrics that the cluster used after startup. The cluster counts as settled
-	// only if it uses no others.
+	// fabrics lists the peer transports (such as udp or shm) that the cluster used after startup.
+	// After a fault, the cluster counts as recovered only once it uses no others.
 	fabrics     []string
 	view        view
 	hasSidecars bool          // the members are stock etcd with sidecars
@@ -58,7 +59,8 @@ type view struct {
 	term   uint64
 }
 
-// openSystem starts a cluster of n members in the environment l, and waits until it has settled.
+// openSystem starts a cluster of n members in the environment l, and waits until they agree on a
+// leader and on the log.
 func openSystem(ctx context.Context, name string, p Programs, n int, l environment, args ...string) (_ *system, err error) {
 	s := &system{name: name, logs: p.Logs, env: l, ledger: ledger.New(Prefix), clients: map[*cluster.Member]*clientv3.Client{}}
 	defer func() {
@@ -67,7 +69,8 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l environme
 		}
 	}()
 	if s.logs != "" {
-		if err = os.MkdirAll(s.logs, 0o755); err != nil { // fail now, and not after the measurement
+		// create the log directory early, so that an error does not waste a whole measurement
+		if err = os.MkdirAll(s.logs, 0o755); err != nil {
 			return nil, fmt.Errorf("create log directory: %w", err)
 		}
 	}
@@ -75,7 +78,7 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l environme
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	cfg := cluster.Config{Binary: p.Stock, Size: n, Dir: s.dir, Args: slices.Concat(args, p.StockArgs), TLS: p.TLS}
-	if !p.TLS { // TLS works only on loopback
+	if !p.TLS { // with TLS, members stay on loopback, because TLS is supported only there
 		cfg.Place = l.place
 	}
 	if name == DV {
@@ -132,7 +135,7 @@ func (s *system) keepLogs() error {
 		if err != nil {
 			return fmt.Errorf("copy log of %s: %w", m.Name, err)
 		}
-		observed, _ := os.ReadFile(m.SidecarLogPath()) // most members have no sidecar
+		observed, _ := os.ReadFile(m.SidecarLogPath()) // the log is missing if the member has no sidecar
 		if err := os.WriteFile(filepath.Join(dir, m.Name+".log"), append(text, observed...), 0o644); err != nil {
 			return fmt.Errorf("copy log of %s: %w", m.Name, err)
 		}
@@ -214,8 +217,9 @@ func agreed(members []*cluster.Member, answers []*clientv3.StatusResponse) (view
 	return v, v.leader != nil
 }
 
-// settle waits until all members have agreed on the leader and the applied index for settleFor, and
-// use only their initial fabrics. It returns the leaders that it observed while waiting.
+// settle waits until the cluster is stable: all members have agreed on the leader and the applied
+// index for settleFor, and use only the peer transports (fabrics) that they used after startup. It
+// returns the leaders that it observed while waiting.
 func (s *system) settle(ctx context.Context) (leaders, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -239,7 +243,8 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 			nudged, nudges = time.Now(), nudges+1
 		}
 		if ok && time.Since(since) >= settleFor {
-			// Check the fabrics last, because this query is the most expensive one for the members.
+			// Query the peer transports (fabrics) in use last, because this query is the most
+			// expensive one for the members.
 			var now []string
 			if s.fabrics != nil {
 				now = s.fabricsNow(ctx)
@@ -258,10 +263,10 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 	}
 }
 
-// firstFabrics records the fabrics in use once they exclude rafthttp and have been stable for
-// settleFor, or when fabricsTimeout expires. It waits because members may upgrade to a better
-// fabric after they connect. If the baseline is etcd-dv too, it waits there as well, so that both
-// sides are treated alike.
+// firstFabrics records which peer transports (fabrics) a new cluster uses. Members may switch to a
+// faster one shortly after they connect, so it waits until none uses rafthttp and nothing has
+// changed for settleFor, or until fabricsTimeout expires. If the baseline of the comparison is
+// etcd-dv too, the same wait applies to it.
 func (s *system) firstFabrics(ctx context.Context) {
 	if s.hasSidecars || len(s.cluster.Members()) == 1 {
 		return
@@ -282,8 +287,8 @@ func (s *system) firstFabrics(ctx context.Context) {
 	}
 }
 
-// fabricsNow returns the fabrics that currently carry the members' messages, or nil if a member
-// does not respond.
+// fabricsNow returns the names of the peer transports (fabrics) that currently carry the members'
+// messages, or nil if a member does not respond.
 func (s *system) fabricsNow(ctx context.Context) []string {
 	all := map[string]bool{}
 	for _, m := range s.cluster.Members() {
@@ -309,7 +314,8 @@ func subset(a, b []string) bool {
 
 func (s *system) fabricNames() string { return strings.Join(s.fabrics, ",") }
 
-// posts returns how often the sidecars have asked their members to campaign.
+// posts returns how many times the sidecar processes have asked their etcd members to start an
+// election.
 func (s *system) posts() (n float64, err error) {
 	for _, m := range s.cluster.Members() {
 		log, err := os.ReadFile(m.SidecarLogPath())

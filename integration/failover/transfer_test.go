@@ -26,8 +26,9 @@ func (l *leaderTransfer) inject(i int, m *cluster.Member) error {
 
 func (l *leaderTransfer) repair(context.Context, int, *cluster.Member) error { return nil }
 
-// This test logs the lower limit of the measurement, which includes the 2 ms probe interval.
-func TestTrialMeasuresLeadershipTransfer(t *testing.T) {
+// This test logs the shortest failover time that the benchmark can report, by measuring a voluntary
+// leadership transfer. The time includes the 2 ms interval between probe writes.
+func TestLeadershipTransferMeasuresFloorOfFailoverTime(t *testing.T) {
 	p := programs(t)
 	l := &leaderTransfer{}
 	s, err := openSystem(t.Context(), Stock, p, 3, l)

@@ -20,7 +20,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-func TestFirstWriteKeepsEarliestAckOfNewTerm(t *testing.T) {
+func TestFailoverEndsAtEarliestWriteAcknowledgedInNewTerm(t *testing.T) {
 	since := time.Unix(100, 0)
 	at := func(ms int) time.Time { return since.Add(time.Duration(ms) * time.Millisecond) }
 	f := newFirstWrite(since, 7)
@@ -46,7 +46,7 @@ func TestFirstWriteKeepsEarliestAckOfNewTerm(t *testing.T) {
 	}
 }
 
-func TestMeasuredCapsFailoverTimeAtBound(t *testing.T) {
+func TestReportedFailoverTimeIsCappedAtTimeLimit(t *testing.T) {
 	f := newFirstWrite(time.Unix(100, 0), 3)
 	answers := []*clientv3.StatusResponse{nil, {RaftTerm: 5}}
 	if got := measured(f, 3, answers, leaders{3: 1, 5: 2}, time.Second); got["not_within"] != 1 || got["ms"] != 1000 || got["terms"] != 2 || got["changes"] != 1 {
@@ -66,7 +66,7 @@ func status(id, leader, term, index, applied uint64) *clientv3.StatusResponse {
 	return &clientv3.StatusResponse{Header: &etcdserverpb.ResponseHeader{MemberId: id}, Leader: leader, RaftTerm: term, RaftIndex: index, RaftAppliedIndex: applied}
 }
 
-func TestAgreedRequiresIdenticalStatuses(t *testing.T) {
+func TestMembersAgreeOnlyIfTheirStatusesMatch(t *testing.T) {
 	members := []*cluster.Member{{Name: "a"}, {Name: "b"}}
 	if v, ok := agreed(members, []*clientv3.StatusResponse{status(1, 2, 5, 9, 9), status(2, 2, 5, 9, 9)}); !ok || v.leader != members[1] || v.term != 5 {
 		t.Errorf("%+v, %v", v, ok)
@@ -95,7 +95,7 @@ func (acceptingKV) Put(context.Context, string, string, ...clientv3.OpOption) (*
 }
 
 // warm must wait for a slow first write, but must give up if no write succeeds.
-func TestWarmWaitsForFirstWrite(t *testing.T) {
+func TestWarmUpWaitsForFirstAcknowledgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &system{ledger: ledger.New(Prefix)}
 		var writer sync.WaitGroup
@@ -113,7 +113,7 @@ func TestWarmWaitsForFirstWrite(t *testing.T) {
 	})
 }
 
-func TestLeadersCountsOnlyTermsWithLeader(t *testing.T) {
+func TestLeaderChangeCountIgnoresTermsWithoutLeader(t *testing.T) {
 	l := leaders{4: 1}
 	l.note([]*clientv3.StatusResponse{nil, status(1, 0, 5, 0, 0), status(2, 1, 4, 0, 0)})
 	if l.changes() != 0 {
@@ -131,12 +131,12 @@ func TestLeadersCountsOnlyTermsWithLeader(t *testing.T) {
 	}
 }
 
-func TestGapsTracksLongestGap(t *testing.T) {
+func TestLongestGapBetweenWritesIsTracked(t *testing.T) {
 	at := func(ms int) time.Time { return time.Unix(100, 0).Add(time.Duration(ms) * time.Millisecond) }
 	var g gaps
 	g.note(at(-500))
 	g.start(at(0))
-	for _, ms := range []int{10, 50, 40, 60} { // 40 is reported late
+	for _, ms := range []int{10, 50, 40, 60} { // the write at 40 ms is reported out of order
 		g.note(at(ms))
 	}
 	if got := g.end(at(70)); got != 40*time.Millisecond {
@@ -186,7 +186,7 @@ func TestConfigsReportAllErrors(t *testing.T) {
 	}
 }
 
-func TestConfigEnumeratesCellsAndEstimatesDuration(t *testing.T) {
+func TestConfigListsParameterCombinationsAndEstimatesDuration(t *testing.T) {
 	c := Config{Faults: []string{Kill, Cut}, Members: []int{3, 5}, Writers: []int{1, 16}, Trials: 2}
 	got := c.cells()
 	if len(got) != 8 || got[0] != (cell{Kill, 3, 1}) || got[1] != (cell{Kill, 3, 16}) || got[7] != (cell{Cut, 5, 16}) {
@@ -200,7 +200,7 @@ func TestConfigEnumeratesCellsAndEstimatesDuration(t *testing.T) {
 	}
 }
 
-func TestLimitsWritesCgroupFiles(t *testing.T) {
+func TestCPULimitIsWrittenToCgroupFiles(t *testing.T) {
 	for name, tc := range map[string]struct {
 		files []string
 		want  map[string]string // expected contents of the cgroup's files
@@ -238,8 +238,8 @@ func TestLimitsWritesCgroupFiles(t *testing.T) {
 	}
 }
 
-// This test uses a real cgroup.
-func TestLimitsMovesProcessIntoCgroup(t *testing.T) {
+// This test creates a real cgroup in the kernel instead of using a temporary directory.
+func TestCPULimitMovesProcessIntoCgroup(t *testing.T) {
 	l, err := newLimits(20, 1)
 	if errors.Is(err, ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.CPULimits()...)

@@ -33,8 +33,8 @@ var alerts = []alert{{
 	description: "member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} only through a relay.",
 }, {
 	name: "raftdvPacketLoss", severity: "warning", lasts: "15m",
-	// Rows and acknowledgments are not retransmitted, so 10% packet loss gives a ratio of only 0.02
-	// to 0.06.
+	// The threshold is low because many datagrams, such as acknowledgments and periodic status
+	// updates (rows), are never retransmitted. 10% packet loss gives a ratio of only 0.02 to 0.06.
 	expr: `rate(raftdv_retransmissions_total{fabric="udp"}[5m])
   / ignoring (direction) rate(raftdv_wire_datagrams_total{fabric="udp", direction="sent"}[5m]) > 0.02
 and raftdv_link_up == 1`,
@@ -47,15 +47,15 @@ and raftdv_link_up == 1`,
 	description: "a member repeatedly starts elections, and the other members ignore its campaigns.",
 }, {
 	name: "raftdvMessagesRefused", severity: "warning", lasts: "15m",
-	// A few messages are rejected after a restart, because they were addressed to the previous
-	// incarnation. The reason "busy" indicates overload, not invalid messages.
+	// A few messages are rejected after a member restarts, because they were addressed to its
+	// previous process. The reason "busy" indicates overload, not invalid messages.
 	expr:        `rate(raftdv_refused_total{reason!="busy"}[5m]) > 0`,
 	summary:     "A member keeps receiving invalid messages.",
 	description: "member {{ $labels.local }} ({{ $labels.instance }}) keeps rejecting messages that claim to come from member {{ $labels.peer }} ({{ $labels.reason }}).",
 }, {
 	name: "raftdvFailoverSlow", severity: "warning", lasts: "5m",
-	// Jitter alone raises the threshold to at most 150 ms. A high threshold that the operator
-	// configured does not trigger the alert.
+	// Network jitter alone raises the failure detector's timeout to at most 150 ms. A high timeout
+	// that the operator configured does not trigger the alert.
 	expr: `max without (instance, pod, local) (
   raftdv_election_leader_suspect_after_seconds > 0.25 > raftdv_election_leader_suspect_after_min_seconds
 )`,

@@ -25,8 +25,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// Each fault starts a cluster and injects a problem that must make exactly the wanted alerts
-// pending. alerts_test.yaml tests the delay before they fire.
+// Each entry starts a cluster and injects a problem that must put exactly the expected alerts into
+// Prometheus's pending state. alerts_test.yaml tests the delay before they fire.
 var faults = map[string]struct {
 	do   func(*testing.T) *watched
 	want []string
@@ -160,7 +160,9 @@ func (w *watched) pending(want ...string) {
 				return fmt.Errorf("%s is %s: %s", r.Name, r.Health, r.LastError)
 			}
 			if w.restarted && r.Name == "raftdvMessagesRefused" {
-				continue // a restart causes a few rejections, which the alert's delay tolerates
+				// a restart causes a few rejected messages, which do not last long enough for this
+				// alert to fire
+				continue
 			}
 			for _, a := range r.Alerts {
 				got, descriptions = append(got, r.Name), append(descriptions, a.Annotations["description"])
@@ -195,7 +197,8 @@ func (w *watched) rules() []ruleState {
 	return data.Groups[0].Rules
 }
 
-// onLink starts a cluster and applies s to the link between the leader and a follower.
+// onLink starts a cluster and applies the network impairments s to the link between the leader and
+// a follower.
 func onLink(t *testing.T, s netns.Shape) *watched {
 	testenv.Require(t, testenv.TUN()...)
 	network := must(netns.NewEmulated(t.Context(), 3))(t)

@@ -24,7 +24,7 @@ func must[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-func TestFilesAreUpToDate(t *testing.T) {
+func TestGeneratedDashboardsAndAlertsAreUpToDate(t *testing.T) {
 	for name, text := range must(shipped.files())(t) {
 		golden.Compare(t, filepath.Join("../../docs/dashboards", name), string(text))
 	}

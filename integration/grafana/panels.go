@@ -162,14 +162,14 @@ func mean(histogram string) string {
 	return fmt.Sprintf(`sum(rate(%[1]s_sum{CLUSTER}[$__rate_interval])) / (sum(rate(%[1]s_count{CLUSTER}[$__rate_interval])) > 0)`, histogram)
 }
 
-// early returns a query for the fraction of a counter's events that completed through a majority
-// instead of the leader.
+// early returns a query for the fraction of a counter's commits or reads that a follower completed
+// by hearing from a majority directly, without waiting for the leader.
 func early(counter string) string {
 	return fmt.Sprintf(`sum by (local) (rate(%[1]s{CLUSTER, by="majority"}[$__rate_interval])) / (sum by (local) (rate(%[1]s{CLUSTER}[$__rate_interval])) > 0)`, counter)
 }
 
-// route returns a query for the index in fabrics of the route in use, because a timeline displays
-// values and not labels.
+// route returns a query that encodes the transport in use as its index in the list fabrics, because
+// a Grafana timeline displays values and not labels.
 func route() string {
 	var each []string
 	for i, f := range fabrics {

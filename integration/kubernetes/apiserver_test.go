@@ -136,11 +136,11 @@ func (s *server) controllerLease() string {
 	return "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/controller-" + s.name
 }
 
-// startController starts a controller manager with kubeadm's timeouts for leader
-// election. In a real cluster only one controller manager holds the lease. Here
-// each has a lease of its own, so every event tests every position of the
-// holder. That requires the administrator's credentials. Only one controller
-// is enabled, to save CPU time.
+// startController starts a controller manager with kubeadm's timeouts for leader election. In a
+// real cluster, only one controller manager holds the leader lease. Here each one has a separate
+// lease, so that a single fault shows whether the lease would survive behind each of the API
+// servers. Using a separate lease requires the administrator's credentials. Only one controller is
+// enabled, to save CPU time.
 func (s *server) startController() {
 	s.startPod(controllerManager, controllerManager, "--leader-elect-resource-name=controller-"+s.name,
 		"--kubeconfig="+kubeconfig, "--use-service-account-credentials=false", "--secure-port=0", "--controllers=serviceaccount-controller")
@@ -158,8 +158,9 @@ func (s *server) renewedLease(since time.Time) error {
 	return nil
 }
 
-// keptLease waits until the controller manager has either renewed its lease
-// after since or exited, and reports which. It replaces one that has exited.
+// keptLease waits until the controller manager has either renewed its lease after the time since or
+// exited, and returns true if it renewed the lease. A controller manager that has exited is
+// replaced with a new one.
 func (s *server) keptLease(since time.Time) (kept bool) {
 	s.t.Helper()
 	eventually(s.t, "the controller manager renews its lease or exits", func() error {

@@ -39,8 +39,9 @@ type fault struct {
 	inject, heal func(*site, *node) error
 }
 
-// faults are injected in this order. Kills come last, because a restart would discard any in-memory
-// state left over from the swap from stock etcd.
+// faults lists the leader faults in the order in which they are injected. Kills come last, because
+// restarting a member would discard any in-memory state left over from the migration from stock
+// etcd to etcd-dv.
 var faults = []fault{
 	{
 		"leader paused",
@@ -59,9 +60,9 @@ var faults = []fault{
 	},
 }
 
-// TestClientsDoNotNoticeFailover measures stock etcd, swaps etcd-dv in under
-// load, and measures again. Stock etcd is also the negative control: it must
-// fail the checks that etcd-dv must pass.
+// TestClientsDoNotNoticeFailover measures leader failovers on stock etcd, replaces it with etcd-dv
+// under load, and measures again. Stock etcd is also the negative control, which must fail the
+// checks that etcd-dv must pass.
 func TestClientsDoNotNoticeFailover(t *testing.T) {
 	measured := choose(t, *systems, stock, dv)
 	var results report
@@ -107,8 +108,9 @@ type experiment struct {
 	results  *report
 }
 
-// newExperiment starts stock etcd and one API server for each member. The
-// external topology has a fourth API server without a load balancer.
+// newExperiment starts stock etcd and one API server for each member. If etcd runs on separate
+// nodes (the external topology), it adds a fourth API server that connects to etcd without a load
+// balancer.
 func newExperiment(t *testing.T, topology string, results *report) *experiment {
 	e := &experiment{topology: topology, results: results}
 	var servers []*server
@@ -138,8 +140,8 @@ func newExperiment(t *testing.T, topology string, results *report) *experiment {
 	return e
 }
 
-// awaitRecovery waits until every API server has served normally, through its
-// own member, for the duration of settle.
+// awaitRecovery waits until every API server is connected to the etcd member that it normally uses,
+// and has served requests normally for the time given by the constant settle.
 func (e *experiment) awaitRecovery() {
 	e.t.Helper()
 	since := time.Now()
@@ -178,8 +180,9 @@ func (e *experiment) measure(system string) {
 	}
 }
 
-// roll calls change for each member and restarts it, the leader last. It returns
-// the number of leases that controller managers lost.
+// roll performs a rolling restart of etcd that ends with the leader, and calls change before
+// restarting each member. It returns how many times a controller manager lost its leader-election
+// lease.
 func (e *experiment) roll(change func(*node)) (lost int) {
 	begin := time.Now()
 	for _, n := range e.leaderLast() {
@@ -198,7 +201,7 @@ func (e *experiment) roll(change func(*node)) (lost int) {
 	return lost
 }
 
-// roleOf returns how the failure of the member on victim affects an API server.
+// roleOf classifies how the API server s is affected when the etcd member on the node victim fails.
 func roleOf(s *server, victim *node) role {
 	switch {
 	case s.member == nil:

@@ -20,10 +20,10 @@ import (
 // previousEtcd is the version of etcd that kubeadm 1.34 installs.
 const previousEtcd = "3.6.5"
 
-// TestSwapAndGoBackAsDocumented follows docs/operators/kubernetes.md from kubeadm's etcd
-// 3.6 to etcd-dv, through "kubeadm upgrade", and back. It also makes the
-// mistakes that the page warns of.
-func TestSwapAndGoBackAsDocumented(t *testing.T) {
+// TestDocumentedMigrationToEtcdDVAndBackWorks follows the instructions in docs/operators/kubernetes.md. It
+// migrates kubeadm's etcd 3.6 to etcd-dv, runs "kubeadm upgrade", and returns to stock etcd. It
+// also makes the mistakes that the document warns of.
+func TestDocumentedMigrationToEtcdDVAndBackWorks(t *testing.T) {
 	requirePrograms(t, "etcdctl", "ldd")
 	page, err := os.ReadFile(repository + "/docs/operators/kubernetes.md")
 	must(t, err)
@@ -31,7 +31,8 @@ func TestSwapAndGoBackAsDocumented(t *testing.T) {
 	api := startStacked(s.members[0])
 	api.create(configMaps, object("before-swap"))
 
-	// The image comes from the page's ClusterConfiguration, as kubeadm reads it.
+	// Take the image name from the ClusterConfiguration in the documentation, as kubeadm interprets
+	// it.
 	section := regexp.MustCompile("(?s)```yaml\n(.*?) *```").FindSubmatch(page)[1]
 	api.configure(regexp.MustCompile(`(?m)^   `).ReplaceAllString(string(section), ""))
 	images, err := api.kubeadm("config images list --config=" + kubeadmConfig)

@@ -20,16 +20,17 @@ var rate = flag.Float64("rate", 20, "operations per second at each API server")
 const (
 	// requestTimeout bounds a request.
 	requestTimeout = 30 * time.Second
-	// maxInFlight bounds the operations in flight at one API server. Each has a
-	// Lease and a ConfigMap to itself: an API server retries conflicting updates,
-	// and after a stall those retries would keep a small machine overloaded.
+	// maxInFlight bounds the operations in flight at one API server. Each operation uses its own
+	// Lease and ConfigMap, because an API server retries conflicting updates, and after a stall
+	// those retries would keep a small machine overloaded.
 	maxInFlight = 48
 
 	configMaps = "/api/v1/namespaces/default/configmaps"
 	leases     = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 )
 
-// A request is one request of a load. Its end is zero while it is in flight.
+// A request records one request that the load generator sent. Its end time is zero while it is in
+// flight.
 type request struct {
 	start, end time.Time
 	err        error
@@ -43,7 +44,8 @@ type load struct {
 	requests []request
 }
 
-// startLoad creates the objects of a load and runs it until the test ends.
+// startLoad creates the Kubernetes objects to operate on, and sends requests to s until the test
+// ends.
 func startLoad(s *server) *load {
 	l := &load{server: s}
 	free := make(chan string, maxInFlight)

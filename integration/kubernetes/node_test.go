@@ -38,7 +38,8 @@ const (
 	kubeadmConfig = "/kubeadm.yaml"
 )
 
-// The components that run on nodes. All but haproxy have a manifest of that name.
+// Names of the programs that run on nodes. Each except haproxy has a static pod manifest with the
+// same name.
 const (
 	etcd              = "etcd"
 	apiServer         = "kube-apiserver"

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// slowRequest is the longest that a request may take at an API server whose
-	// member survives.
+	// slowRequest is the longest that a request may take at an API server whose etcd member is not
+	// the one that fails.
 	slowRequest = time.Second
 	// slowBalancer is the longest that a request may take at an API server whose
 	// load balancer has to move it to another member.
@@ -24,20 +24,22 @@ const (
 	dv    = "etcd-dv"
 )
 
-// A role describes how an event affects an API server.
+// A role classifies an API server by how the failure or restart of an etcd member affects it.
 type role string
 
 const (
 	survivor role = "its member survives"
 	balanced role = "HAProxy replaces its member"
 	direct   role = "all endpoints, no HAProxy"
-	// A stranded API server is stacked on the member that fails, and has no other.
+	// A stranded API server runs on the same node as the etcd member that fails, and is configured
+	// with no other member.
 	stranded role = "its only member fails"
 	// restarted is the role of every API server during a rolling restart.
 	restarted role = "all"
 )
 
-// A tally summarizes what clients saw at the API servers of one role.
+// A tally summarizes the requests to all API servers that a fault affects in the same way, that is,
+// that have the same role.
 type tally struct {
 	requests, failed int
 	slow             int // requests that took longer than slowRequest
@@ -63,10 +65,11 @@ func (t *tally) record(took time.Duration, err error) {
 	}
 }
 
-// check returns an error if t violates etcd-dv's guarantees for the role.
+// check returns an error if the results in t are worse than etcd-dv guarantees for API servers with
+// role r.
 func (t *tally) check(r role) error {
 	if r == direct || r == stranded {
-		return nil // no peer transport can help these API servers
+		return nil // these API servers have lost their only etcd member, which no peer transport can make up for
 	}
 	var errs []error
 	if t.requests == 0 {
@@ -98,13 +101,15 @@ type cell struct {
 	system string
 }
 
-// A report holds a tally for each row and system. The zero value is empty.
+// A report holds the request statistics of each table row, for stock etcd and for etcd-dv. The zero
+// value is empty.
 type report struct {
 	rows    []row // in order of first use
 	tallies map[cell]*tally
 }
 
-// tally returns the tally of a row and a system, and creates it if necessary.
+// tally returns the request statistics of one table row for a system (stock etcd or etcd-dv), and
+// creates them if necessary.
 func (r *report) tally(w row, system string) *tally {
 	if !slices.Contains(r.rows, w) {
 		r.rows = append(r.rows, w)
@@ -130,8 +135,8 @@ func (r *report) check(topology, system string) error {
 	return errors.Join(errs...)
 }
 
-// String returns the report as a Markdown table. It omits stranded API servers,
-// whose figures only reflect how long the fault lasted.
+// String returns the report as a Markdown table. It omits the API servers whose only etcd member
+// failed, because their figures only reflect how long the fault lasted.
 func (r *report) String() string {
 	var b strings.Builder
 	b.WriteString("| topology | event | API server | stock: failed | above 1 s | slowest | leases lost | etcd-dv: failed | above 1 s | slowest | leases lost |\n")

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestCheckDetectsEachViolation(t *testing.T) {
+func TestReportCheckDetectsEachViolatedGuarantee(t *testing.T) {
 	fails := func(t *tally) { t.record(time.Millisecond, errors.New("request timed out")) }
 	takes := func(d time.Duration) func(*tally) { return func(t *tally) { t.record(d, nil) } }
 	for name, c := range map[string]struct {

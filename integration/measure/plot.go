@@ -178,14 +178,16 @@ type axis struct {
 	ticks     []float64
 }
 
-// newAxis returns an axis that covers the range from low to high and the mark.
+// newAxis returns an axis that covers the range from low to high, and also the reference line at
+// x.Mark.
 func newAxis(low, high float64, x Axis, from, to int) *axis {
 	least := 0.0 // minimum distance between ticks
 	if x.Whole {
 		least = 1
 	}
 	if x.MarkText != "" {
-		low, high = min(low, x.Mark), max(high, x.Mark+least) // leave space for values that fall on the mark
+		// leave space for values that fall on the reference line
+		low, high = min(low, x.Mark), max(high, x.Mark+least)
 	}
 	a := &axis{Axis: x, from: float64(from), to: float64(to)}
 	if math.IsInf(low, 0) || math.IsInf(high, 0) { // there are no values

@@ -18,8 +18,8 @@ import (
 type Metric struct {
 	// Name identifies the metric in JSON, tables and file names. It ends with the unit.
 	Name string
-	// Of is the key in Numbers to aggregate, and defaults to Name. Stat is the aggregation, one of
-	// Statistics, and defaults to p50.
+	// Of is the key of the value in each measurement's Numbers, and defaults to Name. Stat names
+	// how those values are aggregated. It is one of Statistics, and defaults to p50.
 	Of, Stat string
 	// Title is the title of the plot of the ratios. If it is empty, no ratios are computed.
 	Title string
@@ -53,7 +53,7 @@ func (s *System) values(name string) (v Values) {
 	return v
 }
 
-// A Result is one comparison.
+// A Result is the outcome of comparing two systems under one set of benchmark parameters.
 type Result struct {
 	Bench string `json:"bench"` // command that produced the result
 	Name  string `json:"name"`  // human-readable description of the comparison
@@ -63,7 +63,7 @@ type Result struct {
 	Skipped string `json:"skipped,omitempty"`
 	// Pairs is the number of pairs of measurements.
 	Pairs int `json:"pairs"`
-	// Fabrics lists the fabrics that carried etcd-dv's messages.
+	// Fabrics lists the peer transports, such as udp or shm, that carried etcd-dv's messages.
 	Fabrics string `json:"fabrics,omitempty"`
 	// Systems names the system under test and the baseline. Ours and Base hold their aggregated
 	// metrics.

@@ -13,8 +13,9 @@ import (
 	"github.com/raftdv/dv/integration/guard"
 )
 
-// InTurn calls the function one for each trial and system. It reverses the order of the systems in
-// every other trial, so that changes in background load affect them equally.
+// InTurn calls the function one for each system, and repeats that trials times. It reverses the
+// order of the systems in every other repetition, so that changes in background load affect them
+// equally.
 func InTurn[S any](trials int, systems []S, one func(trial int, system S) error) error {
 	for i := range trials {
 		order := slices.Clone(systems)
@@ -40,9 +41,9 @@ type Run struct {
 	Report func(Result)
 }
 
-// Each calls the function one for each cell and reports the results. It continues after a failure,
-// and returns the errors of all failed cells. A cell that fails with guard.ErrUnavailable is
-// reported as skipped.
+// Each calls the function one for each element of cells, which is one combination of benchmark
+// parameters, and reports the results. It continues after a failure, and returns all errors. A
+// combination that fails with guard.ErrUnavailable is reported as skipped.
 func Each[C any](ctx context.Context, r Run, cells []C, one func(C) ([]Result, error)) error {
 	var errs []error
 	begin := time.Now()

@@ -12,9 +12,9 @@ import (
 	"github.com/raftdv/dv/integration/guard"
 )
 
-// The systems must alternate in going first. An error must stop the loop and name the trial and the
-// system.
-func TestInTurnAlternatesOrder(t *testing.T) {
+// The systems must take turns in being measured first. An error must stop the loop, and must name
+// the repetition and the system.
+func TestSystemsAlternateInBeingMeasuredFirst(t *testing.T) {
 	systems := []string{"stock", "dv"}
 	var got []string
 	note := func(trial int, system string) error {
@@ -36,9 +36,9 @@ func TestInTurnAlternatesOrder(t *testing.T) {
 	}
 }
 
-// A failed cell must report its partial results and must not stop the other cells. An unavailable
-// cell must be skipped without an error.
-func TestEachContinuesAfterFailure(t *testing.T) {
+// A measurement that fails must report its partial results and must not stop the others. One that
+// this machine cannot run must be skipped without an error.
+func TestRemainingMeasurementsRunAfterOneFails(t *testing.T) {
 	failure := errors.New("it lost something")
 	var got, said []string
 	run := Run{

@@ -62,7 +62,7 @@ func TestMedianIntervalMatchesBootstrap(t *testing.T) {
 
 // For equal systems, about 95% of the intervals must contain 1. If the true difference is several
 // times the noise, almost none may.
-func TestIntervalCoversTrueRatio(t *testing.T) {
+func TestConfidenceIntervalCoversTrueRatio(t *testing.T) {
 	const trials, pairs = 400, 10
 	rng := rand.New(rand.NewPCG(5, 6))
 	ratios := func(mean float64) (v Values) {

@@ -93,7 +93,7 @@ func listenIn(t *testing.T, ns *guard.Guard, at *net.UDPAddr) (c *net.UDPConn) {
 	return c
 }
 
-// ask sends a datagram of the given size over k and reports whether a reply arrives.
+// ask sends a datagram of the given size over the link k and reports whether a reply arrives.
 func (e *echoes) ask(k Link, number byte, size int) bool {
 	b := make([]byte, size)
 	b[0], b[1] = 'q', number

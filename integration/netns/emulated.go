@@ -83,7 +83,7 @@ func (e *Emulated) open(ctx context.Context, members int) error {
 	return nil
 }
 
-// Set applies a shape to the given links, or to all links if none are given.
+// Set applies the impairments in s to the given links, or to all links if none are given.
 func (e *Emulated) Set(s Shape, links ...Link) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -121,7 +121,8 @@ func (e *Emulated) read(from int) {
 	}
 }
 
-// forward applies the link's shape to p and schedules its delivery. It does not retain p.
+// forward applies the link's impairments, such as delay and loss, to p and schedules its delivery.
+// It does not retain p.
 func (e *Emulated) forward(from int, p packet, now time.Time) {
 	to, ok := e.indexes[p.target()]
 	if !ok || to == from {

@@ -7,7 +7,7 @@ import (
 )
 
 // A cut link must drop all packets in its direction, and must not affect other links.
-func TestOnlyCutsGivenLinks(t *testing.T) {
+func TestCuttingLinksLeavesOtherLinksWorking(t *testing.T) {
 	l := links(t, 3)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
 	for _, c := range []struct {
@@ -29,7 +29,7 @@ func TestOnlyCutsGivenLinks(t *testing.T) {
 	}
 }
 
-func TestCutWaitsUntilLinksMatch(t *testing.T) {
+func TestCutWaitsUntilExactlyTheGivenLinksDropPackets(t *testing.T) {
 	l := links(t, 3)
 	for _, cut := range [][]Link{{{0, 1}}, Around(2, 3), nil} {
 		if err := l.Cut(t.Context(), cut); err != nil {

@@ -40,7 +40,8 @@ func Inside[T any](namespace string, open func() (T, error)) (t T, err error) {
 	return t, err
 }
 
-// Cut is like Only, but waits until probes confirm that exactly the given links drop packets.
+// Cut cuts the given links and restores all others. Unlike the method Only, it waits until probe
+// packets confirm that exactly those links drop packets.
 func (n *Network) Cut(ctx context.Context, cut []Link) error {
 	if err := n.Only(cut); err != nil {
 		return err

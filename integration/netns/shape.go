@@ -40,11 +40,12 @@ type Shape struct {
 	UDPCut bool
 }
 
-// A line applies a Shape to the successive packets of one link.
+// A line holds the state that is needed to apply a Shape's impairments to the successive packets of
+// one link.
 type line struct {
 	Shape
 	rng    *rand.Rand
-	since  time.Time // when the shape took effect
+	since  time.Time // when the current Shape took effect
 	free   time.Time // when all queued packets will have been transmitted
 	last   time.Time // arrival time of the latest packet that was not reordered
 	tokens float64   // token bucket for UDPRate

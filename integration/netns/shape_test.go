@@ -20,8 +20,8 @@ func segment(size int) packet {
 	return p
 }
 
-// sent passes n copies of p through a link with shape s at the given interval, and returns their
-// arrival times.
+// sent passes n copies of p, at the given interval, through a link with the impairments s, and
+// returns their arrival times.
 func sent(s Shape, p packet, n int, every time.Duration) (arrived []time.Duration) {
 	l, now := &line{rng: rand.New(rand.NewPCG(1, 2))}, time.Now()
 	l.set(s, now)
@@ -36,7 +36,7 @@ func sent(s Shape, p packet, n int, every time.Duration) (arrived []time.Duratio
 
 const ms = time.Millisecond
 
-func TestShapeDeliversExpectedShareOfPackets(t *testing.T) {
+func TestImpairedLinkDeliversExpectedFractionOfPackets(t *testing.T) {
 	const n = 10_000
 	for name, c := range map[string]struct {
 		shape Shape
@@ -66,7 +66,7 @@ func TestShapeDeliversExpectedShareOfPackets(t *testing.T) {
 }
 
 // This test sends one 1000-byte packet per millisecond and checks the range of their delays.
-func TestShapeDelaysPackets(t *testing.T) {
+func TestImpairedLinkDelaysPackets(t *testing.T) {
 	for name, c := range map[string]struct {
 		shape       Shape
 		least, most time.Duration

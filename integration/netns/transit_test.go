@@ -9,7 +9,7 @@ import (
 
 // Packets must arrive on time, even if a later one was queued first. Packets with equal arrival
 // times must keep their order.
-func TestTransitDeliversInArrivalOrder(t *testing.T) {
+func TestDelayQueueDeliversPacketsInOrderOfArrivalTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin, done := time.Now(), make(chan struct{})
 		type came struct {
@@ -40,7 +40,7 @@ func TestTransitDeliversInArrivalOrder(t *testing.T) {
 	})
 }
 
-func TestTransitDropsPacketsWhenFull(t *testing.T) {
+func TestDelayQueueDropsPacketsWhenFull(t *testing.T) {
 	tr := newTransit(nil)
 	for range maxInFlight + 10 {
 		tr.send(0, nil, time.Now().Add(time.Hour))

@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-func TestDistBuildsVerifiableArchives(t *testing.T) {
+func TestMakeDistBuildsVerifiableReleaseArchives(t *testing.T) {
 	testenv.Require(t, append(testenv.Programs("goreleaser", "sha256sum", "tar"), testenv.Modules())...)
 	run(t, "make", "dist", "BIN="+filepath.Join(".build", "dist-bin"))
 	dist := filepath.Join(root, ".build", "dist")

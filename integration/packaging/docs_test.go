@@ -64,7 +64,7 @@ func TestDocumentedMessagesExistInCode(t *testing.T) {
 	}
 }
 
-func TestCheckMessagesDetectsUnknownMessages(t *testing.T) {
+func TestDocumentedMessageMissingFromCodeIsDetected(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
@@ -126,7 +126,7 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 	}
 }
 
-func TestCheckPageDetectsStaleReferences(t *testing.T) {
+func TestStaleReferencesInDocumentationAreDetected(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "there.md"), []byte("# A heading: `code`, and more\n"), 0o644); err != nil {
 		t.Fatal(err)

@@ -103,7 +103,7 @@ func checkExample(t *testing.T, file string) error {
 	all, err := readExample(t, file)
 	errs := []error{err}
 	for _, s := range all {
-		// the tests of cmd/raftdv check its flags
+		// Skip raftdv commands, whose flags the tests of cmd/raftdv check.
 		if len(s.Command) == 0 || filepath.Base(s.Command[0]) != "raftdv" {
 			errs = append(errs, CheckProcessSpec(s))
 		}

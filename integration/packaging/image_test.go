@@ -192,8 +192,8 @@ func testCompose(t *testing.T, r *rig) {
 	}
 }
 
-// checkDownReason waits until the blocked member reports that its UDP link is down, with a reason
-// that the operations guide explains.
+// checkDownReason waits until the member whose UDP traffic is blocked reports that its UDP link is
+// down, with a reason that the operations guide explains.
 func checkDownReason(t *testing.T, blocked *Container, members []*Container) {
 	t.Helper()
 	page, err := os.ReadFile(operations)
@@ -386,7 +386,8 @@ func writeAndRead(t *testing.T, members []*Container, value string) {
 	}
 }
 
-// waitForRoute waits until every member reaches both peers over the given fabric.
+// waitForRoute waits until every member reaches both peers over the transport named by path, such
+// as udp.
 func waitForRoute(t *testing.T, members []*Container, path string) {
 	t.Helper()
 	for _, m := range members {

@@ -49,8 +49,9 @@ func CheckMessages(messages, texts []string) (faults []string) {
 	return faults
 }
 
-// occurs reports whether message is a substring of one of the texts, or equals a text whose
-// placeholders are filled with placeholders or other texts.
+// occurs reports whether a documented message can come from one of the source code's strings in
+// texts. The message must be a substring of one, or equal one whose variable parts are each left as
+// a placeholder or filled with another string in texts.
 func occurs(message string, texts []string) bool {
 	for _, t := range texts {
 		if strings.Contains(t, message) || fills(message, t, texts) {

@@ -48,14 +48,15 @@ func (n *Namespace) Run(ctx context.Context, args ...string) (string, error) {
 	return string(out), err
 }
 
-// A Host is a network namespace with an address on a hub's bridge.
+// A Host is a network namespace that is attached to the bridge that NewHub creates, and has an
+// address there.
 type Host struct {
 	*Namespace
 	Addr string
 }
 
-// hubNet is the address prefix of a hub's private network. It matches the addresses in the examples
-// and the documentation.
+// hubNet is the address prefix of the private network that NewHub creates. It matches the addresses
+// in the examples and the documentation.
 const hubNet = "10.0.0."
 
 // NewHub creates a bridge that connects n hosts, with addresses starting at 10.0.0.11. The caller

@@ -29,7 +29,8 @@ func CheckPage(path, makefile string, except ...string) (faults []string, err er
 		faults = append(faults, brokenLink(path, m[1])...)
 	}
 	t := newFlagTable()
-	// --dv-flags belongs to raftdv-lab bench. Its value is a flag of etcd-dv, and is checked.
+	// --dv-flags is a flag of raftdv-lab bench and not of etcd-dv, so strip it. Its value is a flag
+	// of etcd-dv, which is still checked.
 	for _, m := range ourFlag.FindAllStringSubmatch(strings.ReplaceAll(text, "--dv-flags=", ""), -1) {
 		if t.flags.Lookup(m[1]) == nil {
 			faults = append(faults, "there is no flag "+m[0])

@@ -33,7 +33,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// A group holds all members of an ordered group on UDP ports, indexed from 0.
+// A group holds all members of a totally ordered multicast group that communicates over UDP.
+// Members are indexed from 0.
 type group struct {
 	t       *testing.T
 	ctx     context.Context
@@ -41,8 +42,8 @@ type group struct {
 	members [members]*ordered.Group
 }
 
-// open returns a group whose members have all joined one view. The caller must close it. listen
-// opens a member's port.
+// open returns a group whose members have all joined and agree on the membership. The caller must
+// close it. listen opens a member's UDP port.
 func open(t *testing.T, endpoint ordered.EndpointConfig, listen func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error)) *group {
 	t.Helper()
 	g := &group{t: t}
@@ -98,7 +99,7 @@ func (g *group) close() {
 	}
 }
 
-// send pauses, sends a small message with agreed delivery from one member, and returns each
+// send pauses, multicasts a small totally ordered message from one member, and returns each
 // member's delivery latency.
 func (g *group) send(from int) (took [members]time.Duration) {
 	g.t.Helper()

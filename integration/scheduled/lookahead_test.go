@@ -22,8 +22,9 @@ const (
 	pairs     = 5
 	warmUp    = time.Second
 	measured  = 100 // messages measured per run
-	// maxRatio bounds the ratio of the latency with lookahead to the latency without it. The ideal
-	// is 0.5, or half a round trip against a full one.
+	// maxRatio bounds the delivery latency with lookahead as a fraction of the latency without it.
+	// With lookahead, idle members promise in advance not to send, so a message ideally takes half
+	// a round trip instead of a full one, a ratio of 0.5.
 	maxRatio = 0.7
 )
 
@@ -46,8 +47,8 @@ func compare(with, without times) (ratio float64, text string) {
 		a, b, ratio, median(with.sender), median(without.sender))
 }
 
-// With lookahead, receivers must deliver a single sender's message on arrival, without waiting for
-// each other's responses.
+// With lookahead, idle members promise in advance not to send. Receivers must then deliver a single
+// sender's message on arrival, without waiting to hear from each other.
 func TestLookaheadReducesDeliveryLatency(t *testing.T) {
 	network, err := netns.NewEmulated(t.Context(), members)
 	if errors.Is(err, guard.ErrUnavailable) {

@@ -25,7 +25,8 @@ import (
 )
 
 const (
-	// Member i has the i-th window of each cycle.
+	// window is the length of one transmission time slot. Member i sends in the i-th slot of each
+	// taprio cycle.
 	window = time.Millisecond
 	cycle  = members * window
 	// priority is the socket priority that taprio maps to traffic class 1.
@@ -36,7 +37,8 @@ const (
 		"base-time %d sched-entry S 03 %d sched-entry S 01 %d clockid CLOCK_TAI"
 
 	messages = 600
-	// Bounds on the fraction of marked and unmarked datagrams that leave within their windows.
+	// Bounds on the fraction of datagrams that leave within their sender's time slot, with the
+	// socket priority set (marked) and without it (unmarked).
 	minMarked, maxUnmarked = 0.99, 0.5
 
 	// guestEnv is set inside the virtual machine. guestLimit bounds the machine's lifetime.
@@ -47,9 +49,9 @@ const (
 	captureBuffer = 64 << 20
 )
 
-// Marked datagrams must leave in their member's window. Unmarked datagrams are the negative
-// control.
-func TestMarkedDatagramsLeaveInTheirWindow(t *testing.T) {
+// Datagrams that are marked with the socket priority must leave within their sender's taprio time
+// slot. Datagrams without the priority are the negative control.
+func TestPrioritizedDatagramsLeaveInTheirTaprioTimeSlot(t *testing.T) {
 	if os.Getenv(guestEnv) == "" {
 		runInGuest(t)
 		return
@@ -90,7 +92,7 @@ func runInGuest(t *testing.T) {
 }
 
 // shareInside sends messages from each member in turn, and returns the fraction of all datagrams
-// that left within their sender's window.
+// that left within their sender's time slot.
 func shareInside(t *testing.T, priority int) float64 {
 	var captures [members]int
 	for i := range captures {

@@ -209,8 +209,8 @@ func TestDryRunDoesNotTriggerElections(t *testing.T) {
 	}
 }
 
-// While any voter runs stock etcd, the sidecars also serve the etcd-dv members. They go on standby
-// when all voters run etcd-dv, and resume when a stock voter returns.
+// While any voter runs stock etcd, the sidecars must stay active, including those of etcd-dv
+// members. They go on standby when all voters run etcd-dv, and resume when a stock voter returns.
 func TestSidecarsStandByWhileAllVotersRunEtcdDV(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)
 	o := startCluster(t, cluster.Config{Place: func(i int, _ string) (p cluster.Place, _ error) {

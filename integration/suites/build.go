@@ -29,8 +29,8 @@ const (
 // keepBuilds is how long an unused build is kept.
 const keepBuilds = 48 * time.Hour
 
-// A buildSet holds the binaries that the tests of one package run for one kind. It is immutable,
-// and a later build creates a new set.
+// A buildSet holds the binaries that are needed to run one package's tests against one server
+// (stock etcd or etcd-dv). It is immutable, and a later build creates a new set.
 type buildSet struct {
 	key  string // hash of the binaries and their settings
 	dir  string // value of -bin-dir; empty if the server is linked into the test binary
@@ -41,7 +41,7 @@ type buildSet struct {
 type builder struct {
 	*workspace
 	logf func(format string, args ...any)
-	kept map[string]string // maps a build output to its copy in the store
+	kept map[string]string // maps a build output to its immutable copy
 	sets map[string]buildSet
 }
 
@@ -49,7 +49,8 @@ func newBuilder(w *workspace, say func(string, ...any)) *builder {
 	return &builder{workspace: w, logf: say, kept: map[string]string{}, sets: map[string]buildSet{}}
 }
 
-// set builds and returns the binaries that a package's tests need for a kind.
+// set builds and returns the binaries that are needed to run a package's tests against the server
+// k.
 func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (buildSet, error) {
 	id := s.name + "\x00" + pkg + "\x00" + string(k)
 	if have, ok := b.sets[id]; ok {
@@ -81,11 +82,11 @@ func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (buildS
 	return made, nil
 }
 
-// hookSymbol occurs in every binary that links the dv transport.
+// hookSymbol is a symbol name that occurs in every binary that links the raftdv transport.
 const hookSymbol = "github.com/raftdv/dv/raftdv/etcdhook.New"
 
-// checkKind verifies that a binary contains the dv transport exactly if k is dv, so that the
-// comparison is meaningful.
+// checkKind verifies that a binary built as etcd-dv contains the raftdv transport and that one
+// built as stock etcd does not, so that the comparison is meaningful.
 func checkKind(program string, k kind) error {
 	text, err := os.ReadFile(program)
 	if err != nil {
@@ -97,8 +98,8 @@ func checkKind(program string, k kind) error {
 	return nil
 }
 
-// testProgram builds a package's test binary. A binary that does not link the server is shared by
-// both kinds.
+// testProgram builds a package's test binary. A binary that does not link the server is used for
+// both stock etcd and etcd-dv.
 func (b *builder) testProgram(ctx context.Context, s *suite, pkg string, k kind) (string, error) {
 	sub, mod := "any", stock
 	if s.linked {
@@ -318,7 +319,7 @@ func fileHash(path string) (string, error) {
 	return hex.EncodeToString(h.Sum(nil))[:keyLength], nil
 }
 
-// keyLength is the number of hex digits in a build's key.
+// keyLength is the number of hex digits in the hash that identifies a build.
 const keyLength = 16
 
 func digest(parts []string) string {
@@ -331,7 +332,8 @@ func digest(parts []string) string {
 
 const dvEnvPrefix = "ETCD_DV_"
 
-// dvSettings returns the ETCD_DV_* variables of this process for dv, and nil for stock etcd.
+// dvSettings returns the ETCD_DV_* environment variables of this process if k is etcd-dv, and nil
+// if k is stock etcd.
 func dvSettings(k kind) []string {
 	if k == stock {
 		return nil

@@ -9,7 +9,7 @@ import (
 )
 
 // An edit that no longer applies must be an error, and must not be skipped silently.
-func TestOverlayAppliesEditsAndRejectsStaleOnes(t *testing.T) {
+func TestBuildOverlayAppliesSourceEditsAndRejectsStaleOnes(t *testing.T) {
 	b := &builder{workspace: &workspace{dir: t.TempDir(), tests: t.TempDir()}}
 	from := filepath.Join(b.tests, "x.go")
 	if err := os.WriteFile(from, []byte("a(true); a(true)"), 0o644); err != nil {

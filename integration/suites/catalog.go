@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A kind is one of the two servers that are compared.
+// A kind identifies the server under test, which is stock etcd or etcd-dv.
 type kind string
 
 const (
@@ -24,8 +24,8 @@ type suite struct {
 	pkgs []string
 	tags string
 	env  []string
-	// linked is set if the server is linked into the test binary, which is then built once per
-	// kind. Otherwise the tests run separate binaries from a directory.
+	// linked is set if the server is linked into the test binary, which is then built once for
+	// stock etcd and once for etcd-dv. Otherwise the tests run separate binaries from a directory.
 	linked bool
 	// lastRelease is set if the tests also need a binary of the previous minor version.
 	lastRelease bool

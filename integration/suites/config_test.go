@@ -97,7 +97,7 @@ func TestShardsPartitionTestsEvenly(t *testing.T) {
 	}
 }
 
-func TestIDsAreUnique(t *testing.T) {
+func TestEveryEtcdTestHasUniqueID(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range catalog {
 		for _, pkg := range s.pkgs {
@@ -110,7 +110,7 @@ func TestIDsAreUnique(t *testing.T) {
 	}
 }
 
-func TestPresetRejectsMissingTest(t *testing.T) {
+func TestPresetThatNamesNonexistentTestIsRejected(t *testing.T) {
 	var tests []test
 	for name, names := range smoke {
 		if s := suiteByName(name); s == nil {
@@ -134,7 +134,7 @@ func TestPresetRejectsMissingTest(t *testing.T) {
 }
 
 // The runs must cover every combination of fault and traffic profile, and every regression case.
-func TestRobustnessRunsCoverAllVariants(t *testing.T) {
+func TestRobustnessRunsCoverEveryFaultAndTrafficProfile(t *testing.T) {
 	s := suiteByName("robustness")
 	pairs, names := map[string]bool{}, map[string]bool{}
 	variants := len(robustnessFaults)*len(robustnessTraffic) + len(robustnessCases)
@@ -159,8 +159,9 @@ func TestRobustnessRunsCoverAllVariants(t *testing.T) {
 	}
 }
 
-// The file that is added to the test module must support every fault that a run can select.
-func TestInjectedFileSupportsEveryFault(t *testing.T) {
+// The source file that this tool adds to etcd's robustness tests must support every fault that the
+// tool can select.
+func TestFileAddedToRobustnessTestsSupportsEveryFault(t *testing.T) {
 	for _, f := range robustnessFaults {
 		if !strings.Contains(string(failpointChoice), `"`+f+`":`) {
 			t.Errorf("the injected file does not support the fault %q", f)
@@ -209,7 +210,7 @@ func TestStoreSurvivesTruncatedLine(t *testing.T) {
 
 // A stored binary must not change when its source file does, and identical binaries must share one
 // copy.
-func TestKeepStoresBinariesByContent(t *testing.T) {
+func TestBuiltBinariesAreStoredByContentHash(t *testing.T) {
 	dir := t.TempDir()
 	b := newBuilder(&workspace{dir: dir}, t.Logf)
 	out := filepath.Join(dir, "prog")
@@ -254,7 +255,7 @@ func TestKeepStoresBinariesByContent(t *testing.T) {
 	}
 }
 
-func TestCheckKindDetectsWrongBinary(t *testing.T) {
+func TestMixUpOfStockAndEtcdDVBinariesIsDetected(t *testing.T) {
 	for text, is := range map[string]kind{"xx" + hookSymbol + "yy": dv, "anything else": stock} {
 		path := filepath.Join(t.TempDir(), "etcd")
 		if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
@@ -268,7 +269,7 @@ func TestCheckKindDetectsWrongBinary(t *testing.T) {
 	}
 }
 
-func TestDVSettingsApplyOnlyToDV(t *testing.T) {
+func TestEtcdDVVariablesAreNotPassedToStockEtcd(t *testing.T) {
 	t.Setenv("ETCD_DV_MODE", "off")
 	if got := dvSettings(dv); !slices.Equal(got, []string{"ETCD_DV_MODE=off"}) {
 		t.Errorf("dvSettings(dv) = %q, want ETCD_DV_MODE=off", got)

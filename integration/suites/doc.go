@@ -16,7 +16,7 @@
 //
 // Suites that link the server into the test binary are built twice, with the released server and
 // with the one that internal/patch produces. The other suites are built once, and run against a
-// directory that contains etcd, etcdctl, etcdutl and the previous minor version. Both kinds are
+// directory that contains etcd, etcdctl, etcdutl and the previous minor version. Both servers are
 // built from the same dependencies and without paths or VCS information, so the same code yields
 // the same binary in every checkout.
 //

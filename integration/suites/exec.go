@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// shimGrace is how long the shim has to clean up before it is killed.
+	// shimGrace is how long a test's wrapper process (shim) has to clean up before it is killed.
 	shimGrace = 20 * time.Second
 	// dumpGrace gives a test that has timed out the time to dump its goroutines.
 	dumpGrace = 15 * time.Second
 )
 
-// A launcher runs commands under a shim, each in its own network namespace if the machine allows
-// it.
+// A launcher runs each command under a wrapper process (shim) that kills leftover processes, and in
+// its own network namespace if the machine allows it.
 type launcher struct {
 	self     string // path of this binary
 	isolated bool
@@ -96,9 +96,9 @@ func (l *launcher) run(ctx context.Context, c command) (exitReport, error) {
 	return e, nil
 }
 
-// attributes puts the shim into its own process group, which shields it from Ctrl-C, and into a new
-// network namespace. An unprivileged user also gets a user namespace, which grants the right to
-// create the network namespace.
+// attributes puts a test's wrapper process (shim) into its own process group, which shields it from
+// Ctrl-C, and into a new network namespace. An unprivileged user also gets a user namespace, which
+// grants the right to create the network namespace.
 func (l *launcher) attributes() *syscall.SysProcAttr {
 	a := &syscall.SysProcAttr{Setpgid: true}
 	if !l.isolated {

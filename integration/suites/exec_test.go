@@ -37,9 +37,9 @@ func readPid(t *testing.T, path string) int {
 	return pid
 }
 
-// The test leaves behind a process in its own session, which has a child. The shim must report the
-// orphan and kill both.
-func TestShimKillsOrphans(t *testing.T) {
+// The fake test leaves behind a process in its own session, which has a child. The wrapper process
+// (shim) must report the orphan and kill both.
+func TestWrapperProcessKillsOrphanedProcesses(t *testing.T) {
 	b := newBench(t, "TestOrphan")
 	b.cfg.kinds = []kind{stock}
 	status, table := b.execute(t.Context())
@@ -60,9 +60,9 @@ func TestShimKillsOrphans(t *testing.T) {
 	}
 }
 
-// If the main process dies, the kernel closes the lifeline pipe and the shim must kill all its
-// descendants.
-func TestShimKillsTestWhenToolExits(t *testing.T) {
+// If the tool's main process dies, the kernel closes its pipe to the wrapper process (shim), which
+// must then kill all its descendants.
+func TestWrapperProcessKillsTestWhenItsParentExits(t *testing.T) {
 	for name, end := range map[string]func(cmd *exec.Cmd, lifeline *os.File){
 		"lifeline": func(_ *exec.Cmd, lifeline *os.File) { lifeline.Close() },
 		"SIGTERM":  func(cmd *exec.Cmd, _ *os.File) { cmd.Process.Signal(unix.SIGTERM) },
@@ -109,7 +109,7 @@ func TestShimKillsTestWhenToolExits(t *testing.T) {
 	}
 }
 
-func TestShimEnforcesTimeLimit(t *testing.T) {
+func TestWrapperProcessEnforcesTimeLimit(t *testing.T) {
 	l, err := newLauncher(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ import (
 // Exit statuses.
 const (
 	exitOK         = 0
-	exitWorse      = 1 // a test fails with dv but passes with stock etcd
+	exitWorse      = 1 // a test fails with etcd-dv but passes with stock etcd
 	exitUsage      = 2 // invalid arguments, or nothing could be built or run
 	exitIncomplete = 3 // some tests were not run because of --limit or an interrupt
 )
@@ -119,8 +119,8 @@ func (t *tool) prepare(ctx context.Context) error {
 	return nil
 }
 
-// comparedKinds returns the kinds whose results are needed. If only dv is run, it is compared with
-// the stored results of stock etcd, whose key requires the stock build.
+// comparedKinds returns the servers whose test results are needed. If only etcd-dv is run, stock
+// etcd is included too, because its stored results are looked up by the hash of its binaries.
 func (t *tool) comparedKinds() []kind {
 	if slices.Contains(t.cfg.kinds, dv) {
 		return bothKinds
@@ -188,8 +188,8 @@ func (t *tool) list(ctx context.Context, s *suite, pkg string) ([]string, error)
 	return names, nil
 }
 
-// presetExists returns an error if the preset names a test that etcd no longer has, so that the
-// preset cannot shrink unnoticed.
+// presetExists returns an error if the preset (a predefined list of tests) names a test that etcd
+// no longer has, so that the list cannot shrink unnoticed.
 func presetExists(preset string, tests []test) error {
 	if preset == "" {
 		return nil
@@ -209,7 +209,7 @@ func presetExists(preset string, tests []test) error {
 	return errors.Join(errs...)
 }
 
-// choose applies the preset, --only and --shard.
+// choose returns the tests that the flags --preset, --only and --shard select.
 func choose(tests []test, cfg config) []test {
 	var chosen []test
 	k := 0

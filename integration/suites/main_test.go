@@ -113,7 +113,8 @@ func (b *bench) execute(ctx context.Context) (status int, table string) {
 	return status, out.String()
 }
 
-// runs returns the sorted kind, outcome and name of each test that was run.
+// runs returns a sorted list with the server (stock or dv), the outcome and the name of each test
+// that was run.
 func (b *bench) runs() []string {
 	var all []string
 	for _, line := range b.lines {
@@ -143,8 +144,8 @@ func (b *bench) wantStatus(got, want int, table string) {
 	}
 }
 
-// Each case injects one fault.
-func TestExitStatusReflectsVerdict(t *testing.T) {
+// Each case provokes one problem in the fake tests, and checks the tool's exit status.
+func TestExitStatusReflectsComparisonWithStockEtcd(t *testing.T) {
 	for _, c := range []struct {
 		name, test, env string
 		want            int
@@ -176,7 +177,7 @@ func TestExitStatusReflectsVerdict(t *testing.T) {
 	}
 }
 
-func TestFailedTestsAreRerunWithBothKinds(t *testing.T) {
+func TestFailedTestsAreRerunWithStockEtcdAndEtcdDV(t *testing.T) {
 	b := newBench(t, "TestDVFails", "TestPass", "TestFlaky")
 	status, table := b.execute(t.Context())
 	b.wantStatus(status, exitWorse, table)
@@ -191,8 +192,9 @@ func TestFailedTestsAreRerunWithBothKinds(t *testing.T) {
 	)
 }
 
-// Passed tests must not run again, but failed tests and tests of a new build must.
-func TestResumeSkipsSettledTests(t *testing.T) {
+// A second invocation must skip the tests that passed, but must run failed tests again, and all
+// tests if a binary has changed.
+func TestResumedRunSkipsTestsThatAlreadyPassed(t *testing.T) {
 	b := newBench(t, "TestPass", "TestSkip", "TestDVFails", "TestFlaky")
 	status, table := b.execute(t.Context())
 	b.wantStatus(status, exitWorse, table)
@@ -230,9 +232,9 @@ func TestEachTestGetsCleanDirectory(t *testing.T) {
 	b.wantRuns("stock pass fake.TestLeaves", "dv pass fake.TestLeaves")
 }
 
-// A failure with dv can be attributed to the transport only once there is a stored result for stock
-// etcd.
-func TestSingleKindIsComparedWithStoredResults(t *testing.T) {
+// A failure with etcd-dv can be attributed to its transport only once there is a stored result of
+// the same test for stock etcd.
+func TestRunOfOnlyEtcdDVIsComparedWithStoredStockResults(t *testing.T) {
 	b := newBench(t, "TestDVFails")
 	b.cfg.kinds = []kind{dv}
 	status, table := b.execute(t.Context())
@@ -283,7 +285,7 @@ func TestInterruptKeepsCompletedResults(t *testing.T) {
 	b.wantRuns()
 }
 
-func TestLimitEndsRunAsIncomplete(t *testing.T) {
+func TestTimeLimitEndsRunAsIncomplete(t *testing.T) {
 	b := newBench(t, "TestHang", "TestPass")
 	b.cfg.kinds, b.cfg.jobs, b.cfg.limit = []kind{dv}, 1, 300*time.Millisecond
 	status, table := b.execute(t.Context())

@@ -14,7 +14,7 @@ type row struct {
 	suite    string
 	counts   map[kind]*counts
 	verdicts map[verdict]int
-	groups   map[string]*[2]int // number of tests passed and run with dv, by group
+	groups   map[string]*[2]int // number of tests passed and run with etcd-dv, by test.group
 }
 
 type counts struct {
@@ -38,8 +38,8 @@ type summary struct {
 	bad      int
 }
 
-// summarize builds the summary of the tests. If only one kind was requested, results for the other
-// may be missing.
+// summarize builds the summary of the tests. If only one of stock etcd and etcd-dv was requested,
+// results for the other may be missing.
 func summarize(tests []test, known func(test, kind) history, kinds []kind, reruns int) *summary {
 	sum := &summary{}
 	rows := map[string]*row{}
@@ -107,8 +107,8 @@ func (sum *summary) note(r *row, t test, s, d history, kinds []kind, reruns int)
 	}
 }
 
-// judgeSingleKind returns the verdict for a test that has results for only one kind. A failure then
-// cannot be attributed to the transport.
+// judgeSingleKind returns the verdict for a test that has results for only one of stock etcd and
+// etcd-dv. With nothing to compare against, a failure cannot be attributed to the transport.
 func judgeSingleKind(k kind, h history, reruns int) verdict {
 	switch {
 	case h.first == nil:
@@ -158,7 +158,7 @@ func (h history) lastFailure() *result {
 	return nil
 }
 
-// print writes the summary table, followed by the findings.
+// print writes the summary table, followed by the tests whose verdicts are reported individually.
 func (sum *summary) print(w io.Writer) {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(tw, "\tstock\t\t\tdv\t\t\tdv\tdv\tfails\t\tnot\tseconds\t")

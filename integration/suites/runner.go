@@ -36,7 +36,8 @@ type job struct {
 
 func jobKey(t test, k kind) string { return string(k) + " " + t.id() }
 
-// history returns the results so far of a test with one kind.
+// history returns the results so far of running test t against the server k (stock etcd or
+// etcd-dv).
 func (r *runner) history(t test, k kind) history {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -74,7 +75,8 @@ func (r *runner) load(tests []test, kinds []kind) error {
 // errLimit is the cancellation cause when --limit expires.
 var errLimit = errors.New("the time limit set by --limit has expired")
 
-// run runs all tests that are not settled yet, and then reruns the failed ones in isolation.
+// run runs all tests that have no stored result showing that they passed or were skipped, and then
+// reruns the failed ones in isolation.
 func (r *runner) run(ctx context.Context, tests []test) error {
 	if r.cfg.limit > 0 {
 		var cancel context.CancelFunc
@@ -95,8 +97,8 @@ func (r *runner) run(ctx context.Context, tests []test) error {
 	return r.all(ctx, r.rerunJobs(tests), 1)
 }
 
-// rerunJobs returns the reruns that are still needed. A test that failed with any kind is rerun
-// with every requested kind.
+// rerunJobs returns the reruns that are still needed. A test that failed against either stock etcd
+// or etcd-dv is rerun against each server that the user requested.
 func (r *runner) rerunJobs(tests []test) []job {
 	var jobs []job
 	for _, t := range tests {

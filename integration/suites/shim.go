@@ -64,7 +64,7 @@ func runShim(argv []string, e *exitReport) error {
 	os.Unsetenv(shimEnv)
 	os.Unsetenv(shimNetEnv)
 	if len(argv) == 0 {
-		return nil // the launcher is only probing whether the shim works
+		return nil // without a command, the caller is only checking that this wrapper process can start
 	}
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return err

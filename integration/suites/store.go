@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/integration/journal"
 )
 
-// A result is one line of the store.
+// A result is the outcome of one run of one test. It is stored as one line of JSON.
 type result struct {
 	Time    time.Time `json:"time"`
 	Suite   string    `json:"suite"`
@@ -31,7 +31,8 @@ type result struct {
 	Left    []string  `json:"left,omitempty"`
 }
 
-// A store keeps results in one journal for each suite and key. Several shards may use the same store.
+// A store keeps test results in append-only files, one for each suite and build hash (key). Several
+// processes that each run a shard of the tests may use the same store.
 type store struct{ dir string }
 
 func openStore(dir string) (*store, error) {
@@ -45,7 +46,7 @@ func (s *store) path(suite, key string) string {
 	return filepath.Join(s.dir, "results", suite, key+".jsonl")
 }
 
-// add appends r.
+// add appends the result r to the store.
 func (s *store) add(r result) error {
 	path := s.path(r.Suite, r.Key)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

@@ -36,8 +36,8 @@ type workspace struct {
 	tests   string // the copy of etcd's test module
 }
 
-// openWorkspace copies the test module at the server's version and writes the module files for both
-// kinds. It is idempotent, and a file lock serializes concurrent calls.
+// openWorkspace copies etcd's test module at the server's version, and writes one go.mod file for
+// stock etcd and one for etcd-dv. It is idempotent, and a file lock serializes concurrent calls.
 func openWorkspace(ctx context.Context, root, dir string) (*workspace, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -95,7 +95,8 @@ func (w *workspace) copyTests(ctx context.Context) error {
 	return os.Rename(tree, w.tests)
 }
 
-// copyFormat must be incremented whenever adapt changes.
+// copyFormat is the version of the adapted copy of etcd's test module. It must be incremented
+// whenever the method adapt changes, so that old copies are not reused.
 const copyFormat = 1
 
 // adapt fixes the parts of the test module that do not build or run outside etcd's repository.
@@ -127,9 +128,9 @@ func linkFixtures(tree string) error {
 	return nil
 }
 
-// writeModFile runs internal/patch to write the module file for a kind. The file for stock etcd
-// replaces the patched server with the released one, so both kinds have the same dependencies and
-// differ only in the server.
+// writeModFile runs internal/patch to write the go.mod file for building the server k. The file for
+// stock etcd replaces the patched server with the released one, so stock etcd and etcd-dv have the
+// same dependencies and differ only in the server.
 func (w *workspace) writeModFile(ctx context.Context, k kind) error {
 	// A relative path keeps the location of the checkout out of the binaries.
 	tests, err := filepath.Rel(w.root, w.tests)

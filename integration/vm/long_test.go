@@ -75,7 +75,7 @@ c=$(sent)
 
 // With an instruction-counted clock, a one-second sleep must take one second regardless of the
 // host's load.
-func TestCountedClockIgnoresHostLoad(t *testing.T) {
+func TestInstructionCountedClockIgnoresHostLoad(t *testing.T) {
 	_, said := inShell(t, Config{Counted: true, Hosts: 1}, `
 now() { cut -d' ' -f1 /proc/uptime | tr -d .; }
 a=$(now); sleep 1; b=$(now)
@@ -90,7 +90,7 @@ type cancelOnWrite func()
 
 func (e cancelOnWrite) Write(p []byte) (int, error) { e(); return len(p), nil }
 
-func TestCancelStopsMachine(t *testing.T) {
+func TestCancelStopsVirtualMachine(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	late := errors.New("late")
 	_, err := run(t, ctx, Config{Program: "sh", Args: []string{"-c", "echo begin; sleep 1000000"}, Stdout: cancelOnWrite(func() { cancel(late) })})

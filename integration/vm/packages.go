@@ -41,7 +41,8 @@ func open(ctx context.Context) (machine, error) {
 		return machine{}, err
 	}
 	defer unlock()
-	// The recipe is written last, so an interrupted or outdated build is redone.
+	// The recipe records which packages and modules the machine was built from. It is written last,
+	// so an interrupted or outdated build is redone.
 	recipe := fmt.Sprintln(packages, modules)
 	if made, _ := os.ReadFile(m.path("recipe")); string(made) == recipe {
 		return m, nil

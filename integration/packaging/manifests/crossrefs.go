@@ -117,8 +117,8 @@ func (t template) check() error {
 	return errors.Join(errs...)
 }
 
-// checkJob verifies a job's restart policy, and that a sharded experiment has one indexed
-// completion per shard.
+// checkJob verifies a Job's restart policy. If the Job's command splits its work into shards, it
+// also verifies that the Job has one indexed completion per shard.
 func checkJob(j *batchv1.Job) error {
 	if p := j.Spec.Template.Spec.RestartPolicy; p != corev1.RestartPolicyNever && p != corev1.RestartPolicyOnFailure {
 		return fmt.Errorf("job %s: invalid restartPolicy %q: want Never or OnFailure", j.Name, p)

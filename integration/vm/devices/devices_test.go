@@ -9,7 +9,7 @@ import (
 )
 
 // Each host of the virtual machine must have a device with nonzero limits.
-func TestAllReportsDeviceLimits(t *testing.T) {
+func TestEveryRDMADeviceReportsItsLimits(t *testing.T) {
 	all, err := All()
 	if err != nil {
 		t.Fatal(err)

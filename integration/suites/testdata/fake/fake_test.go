@@ -16,11 +16,13 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// withDV reports whether this is a dv run, which alone receives ETCD_DV_* variables.
+// withDV reports whether this run stands for etcd-dv and not for stock etcd. Only runs for etcd-dv
+// receive ETCD_DV_* variables.
 var withDV = os.Getenv("ETCD_DV_FAKE") != ""
 
 func TestMain(m *testing.M) {
-	os.Unsetenv("RAFTDV_HAS") // the injected requirements must count as optional
+	// with RAFTDV_HAS set, an unmet requirement could fail a test instead of skipping it
+	os.Unsetenv("RAFTDV_HAS")
 	code := m.Run()
 	if os.Getenv("FAKE_LEAK") != "" {
 		fmt.Println("leaked")
@@ -30,7 +32,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestPass(t *testing.T) {
-	// A server's log may end without a newline.
+	// Imitate a server whose log ends without a newline.
 	fmt.Print("a line that does not end")
 }
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 )
 
-// A history holds the results of one test with one kind. It consists of the first run of the latest
-// attempt and the reruns that followed.
+// A history holds the results of one test against one server (stock etcd or etcd-dv). It consists
+// of the test's most recent regular run and the reruns that followed that run.
 type history struct {
 	first  *result
 	reruns []result
@@ -48,14 +48,14 @@ func (h history) settled(reruns int) bool {
 	return h.first.Outcome != failed || len(h.reruns) >= reruns && h.failures() == 0
 }
 
-// A verdict is the outcome of comparing a test's results for the two kinds.
+// A verdict is the outcome of comparing a test's results against stock etcd and against etcd-dv.
 type verdict string
 
 const (
 	same       verdict = "same"
-	notRun     verdict = "not run"               // at least one kind has no result
-	worse      verdict = "fails with dv only"    // or fails more often with dv
-	skipsMore  verdict = "skips with dv only"    // the test or one of its subtests
+	notRun     verdict = "not run"               // stock etcd or etcd-dv has no result
+	worse      verdict = "fails with dv only"    // also if the test fails more often with etcd-dv than with stock etcd
+	skipsMore  verdict = "skips with dv only"    // only etcd-dv skips the test or one of its subtests
 	failsBoth  verdict = "fails with both"       //
 	flaky      verdict = "flaky"                 // passes when it is rerun in isolation
 	stockOnly  verdict = "fails with stock only" //
@@ -67,11 +67,12 @@ const (
 // bad reports whether the verdict makes the tool exit with status 1.
 func (v verdict) bad() bool { return v == worse || v == skipsMore || v == unresolved || v == unmatched }
 
-// compare returns the verdict for a test's histories with stock etcd and with dv. After a failure,
-// only the reruns count, because other tests may have disturbed the first run.
+// compare returns the verdict for a test, given its results with stock etcd (s) and with etcd-dv
+// (d). After a failure, only the reruns count, because other tests may have disturbed the first
+// run.
 //
-// The rule is strict. A test is worse if it fails in any rerun with dv and in none with stock etcd,
-// or if it always fails with dv but not always with stock etcd.
+// The rule is strict. The verdict is worse if the test fails in any rerun with etcd-dv and in none
+// with stock etcd, or if it always fails with etcd-dv but not always with stock etcd.
 func compare(s, d history, reruns int) verdict {
 	if s.first == nil || d.first == nil {
 		return notRun
@@ -96,7 +97,7 @@ func compare(s, d history, reruns int) verdict {
 	return flaky
 }
 
-// compareSkips checks whether dv skipped a test or subtest that stock etcd ran.
+// compareSkips checks whether etcd-dv skipped a test or subtest that stock etcd ran.
 func compareSkips(s, d result) verdict {
 	if s.Outcome == passed && d.Outcome == skipped {
 		return skipsMore

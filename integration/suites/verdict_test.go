@@ -16,7 +16,7 @@ func hist(letters string) history {
 	return newHistory(all)
 }
 
-func TestCompareReturnsExpectedVerdict(t *testing.T) {
+func TestComparisonOfStockAndEtcdDVResultsGivesExpectedVerdict(t *testing.T) {
 	for _, c := range []struct {
 		stock, dv string
 		want      verdict
@@ -53,7 +53,7 @@ func TestCompareReturnsExpectedVerdict(t *testing.T) {
 	}
 }
 
-func TestJudgeSingleKindReturnsExpectedVerdict(t *testing.T) {
+func TestResultsForOnlyOneServerGiveExpectedVerdict(t *testing.T) {
 	for _, c := range []struct {
 		kind kind
 		runs string
@@ -68,8 +68,8 @@ func TestJudgeSingleKindReturnsExpectedVerdict(t *testing.T) {
 	}
 }
 
-// Reruns must be attributed to the preceding first run.
-func TestHistoryKeepsLatestAttempt(t *testing.T) {
+// A history must contain only the most recent regular run and the reruns that followed it.
+func TestResultHistoryKeepsOnlyLatestRunAndItsReruns(t *testing.T) {
 	h := newHistory([]result{
 		{Rerun: 1, Outcome: passed},
 		{Outcome: failed, Seconds: 1}, {Rerun: 1, Outcome: failed},
@@ -85,7 +85,7 @@ func TestHistoryKeepsLatestAttempt(t *testing.T) {
 	}
 }
 
-func TestCompareSkipsDetectsExtraSkips(t *testing.T) {
+func TestSubtestsSkippedOnlyWithEtcdDVAreDetected(t *testing.T) {
 	s := result{Outcome: passed, Skips: []string{"T/a"}}
 	for _, c := range []struct {
 		skips []string
@@ -121,7 +121,7 @@ func TestReadOutputParsesResults(t *testing.T) {
 	}
 }
 
-func TestJudgeRunCombinesExitStatusAndOutput(t *testing.T) {
+func TestOutcomeDependsOnBothExitStatusAndOutput(t *testing.T) {
 	within := test{suite: &suite{linked: true}, run: "^T$"}
 	apart := test{suite: &suite{}, run: "^T$"}
 	sub := test{suite: &suite{}, run: "^T$/^a$"}

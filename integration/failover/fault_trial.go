@@ -28,14 +28,15 @@ const (
 	maxOpen     = 256
 	// leaderLookupTries bounds the attempts to find the leader before the fault.
 	leaderLookupTries = 50
-	// maxRate, maxTrial and maxTrialMembers bound the write rate, the length and the cluster size
-	// of a trial.
+	// maxRate, maxTrial and maxTrialMembers bound the write rate, the duration and the cluster size
+	// that a TrialConfig may specify.
 	maxRate         = 10_000
 	maxTrial        = 10 * time.Minute
 	maxTrialMembers = 9
 )
 
-// TrialConfig configures RunTrial.
+// TrialConfig configures RunTrial, which injects one fault into a real cluster and measures the
+// recovery.
 type TrialConfig struct {
 	Programs
 	// System is Stock or DV. Args are additional arguments for its members.
@@ -57,7 +58,7 @@ type TrialConfig struct {
 	Seed uint64
 }
 
-// TrialResult holds the measurements of a trial, taken from the fault onward.
+// TrialResult holds what RunTrial measured from the moment of the fault onward.
 type TrialResult struct {
 	// Elections is the number of observed elections that had a winner. Terms is the increase of the
 	// term.
@@ -69,13 +70,14 @@ type TrialResult struct {
 	// Unavailable is the longest time without an acknowledged write.
 	Unavailable time.Duration
 	Acked       uint64
-	// Led reports whether there was a leader at the end of the trial, before the fault was
-	// repaired.
+	// Led reports whether the cluster had a leader at the end of the measurement, before the fault
+	// was repaired.
 	Led bool
 }
 
-// trialFaults defines the faults that a trial can inject. Faults with links set need network
-// namespaces, and therefore root. A repeating fault continues until its context is done.
+// trialFaults defines the faults that RunTrial can inject. Those whose field links is true cut
+// links, so they need network namespaces and root. A repeating fault continues until its context is
+// done.
 var trialFaults = map[string]struct {
 	links   bool
 	members int
@@ -117,7 +119,7 @@ func (c TrialConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// A realTrial holds the state of a running trial.
+// A realTrial holds the state of one call of RunTrial.
 type realTrial struct {
 	TrialConfig
 	system *system
@@ -146,8 +148,8 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 		fmt.Sprintf("--pre-vote=%v", cfg.PreVote),
 	}, cfg.Args...)
 	if cfg.System == DV && cfg.Election > electionMs*time.Millisecond {
-		// Trials vary only raft's timers. The failure detector keeps its own timeout, as in the
-		// simulator.
+		// Only raft's timers are meant to vary between runs, so fix the timeout of etcd-dv's
+		// failure detector, as the simulator does.
 		args = slices.Insert(args, 0, "--dv-suspect-after="+raftdv.MinSuspectAfter.String())
 	}
 	if t.system, err = openSystem(ctx, cfg.System, cfg.Programs, cfg.Members, l, args...); err != nil {
@@ -208,7 +210,7 @@ func (t *realTrial) measure(ctx context.Context) (r TrialResult, err error) {
 	return r, errors.Join(err, <-inflicted)
 }
 
-// findLeader looks up the current leader, which may have changed since the cluster settled.
+// findLeader looks up the current leader, which may have changed since the cluster started.
 func (t *realTrial) findLeader(ctx context.Context) error {
 	members := t.system.cluster.Members()
 	for range leaderLookupTries {
@@ -387,8 +389,8 @@ func restartOneByOne(ctx context.Context, t *realTrial) error {
 	return nil
 }
 
-// ignoreIfCanceled returns nil if ctx is done, because the end of the trial then caused err.
-// Otherwise it returns err.
+// ignoreIfCanceled returns nil if ctx is done, because err is then only a consequence of the
+// measurement having ended. Otherwise it returns err.
 func ignoreIfCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil

@@ -29,22 +29,24 @@ func Faults() []string { return []string{Kill, Stop, Cut, Stall} }
 
 const (
 	maxRTT = time.Second
-	// startTime and trialTime are the estimated times, for both systems together, to start the
-	// clusters of a block and to run one trial.
+	// startTime is the estimated time to start one cluster each of stock etcd and etcd-dv.
+	// trialTime is the estimated time to measure one failover on both.
 	startTime = 15 * time.Second
 	trialTime = 15 * time.Second
 	// warmUp is how long the writers run before the fault. A random delay of up to phase is added,
 	// so that the fault can fall anywhere between two heartbeats.
 	warmUp = 300 * time.Millisecond
 	phase  = 200 * time.Millisecond
-	// afterwards is how long the writers continue after the first acknowledged write.
+	// afterwards is how long the writers continue once the cluster has acknowledged its first write
+	// after the fault.
 	afterwards = 100 * time.Millisecond
-	// minFaultDuration is the minimum length of a fault. If the leader returned sooner, etcd-dv
-	// would treat the suspicion as false and lengthen its timeout for the next trial.
+	// minFaultDuration is the minimum length of a fault. If the leader returned sooner, etcd-dv's
+	// failure detector would conclude that it had raised a false alarm, and would use a longer
+	// timeout in the next measurement.
 	minFaultDuration = 2 * time.Second
-	// block is the number of trials per cluster. Unless Config.Together is set, the systems
-	// alternate only between blocks, because ten etcd processes on a few CPUs would distort each
-	// other's results.
+	// block is the number of failovers that are measured on one cluster before it is replaced.
+	// Unless Config.Together is set, only one cluster runs at a time, because ten etcd processes on
+	// a few CPUs would distort each other's results.
 	block = 5
 )
 
@@ -56,12 +58,13 @@ type Config struct {
 	Members []int
 	// Writers lists the writer counts to measure.
 	Writers []int
-	// Trials is the number of trials per system and comparison.
+	// Trials is the number of failovers to measure on each system, for each combination of fault,
+	// cluster size and writer count.
 	Trials int
-	// Bound is how long a trial waits for the first acknowledged write.
+	// Bound is how long to wait after the fault for the first acknowledged write.
 	Bound time.Duration
-	// Deadline bounds each request of the sequential clients. A fault is not repaired until their
-	// requests have finished.
+	// Deadline bounds each request of the clients that send one request at a time during the fault.
+	// The fault is not repaired until their requests have finished.
 	Deadline time.Duration
 	// RTT is the emulated round-trip time between members, at most 1s. It requires root and
 	// supports only Kill and Stop. If it is zero, the members use loopback.
@@ -99,7 +102,8 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// A cell holds the parameters of one comparison.
+// A cell is one combination of fault, cluster size and writer count for which the two systems are
+// compared.
 type cell struct {
 	fault            string
 	members, writers int
@@ -131,9 +135,9 @@ func (c Config) Estimate() time.Duration {
 }
 
 // Metrics lists the metrics of Run. Times are measured from the fault to the first acknowledged
-// write, and a trial without such a write counts as Config.Bound. Terms are counted until the fault
-// is repaired, and leader changes until the cluster has settled with the old leader back. The
-// request metrics describe the sequential clients.
+// write, and count as Config.Bound if there is no such write. Terms are counted until the fault is
+// repaired, and leader changes until the cluster is stable again with the old leader back. The
+// request metrics describe the clients that send one request at a time.
 var Metrics = []measure.Metric{
 	{Name: "min_ms", Of: "ms", Stat: "min"},
 	{Name: "p50_ms", Of: "ms", Title: "Time from the fault to the first acknowledged write", Less: true},
@@ -165,7 +169,8 @@ func Run(ctx context.Context, cfg Config, report func(measure.Result)) error {
 			"deadline_ms": measure.Millis(cfg.Deadline), "together": cfg.Together, "storage": cfg.storage(),
 		})
 		rng := rand.New(rand.NewPCG(uint64(c.members), uint64(c.writers)))
-		waits := make([]time.Duration, cfg.Trials) // both systems use the same delays
+		// stock etcd and etcd-dv get the same random delays before their faults
+		waits := make([]time.Duration, cfg.Trials)
 		for i := range waits {
 			waits[i] = warmUp + time.Duration(rng.Int64N(int64(phase)))
 		}
@@ -175,8 +180,9 @@ func Run(ctx context.Context, cfg Config, report func(measure.Result)) error {
 	})
 }
 
-// runBlock starts a cluster for each system and runs one trial per element of waits. first is the
-// index of the first trial.
+// runBlock starts a cluster for each named system, and measures one failover per element of waits,
+// which is the delay before the fault. first is the index of the first of these measurements in the
+// whole run.
 func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names []string, first int, waits []time.Duration) (err error) {
 	dir := cfg.dir()
 	if dir == "" {
@@ -216,9 +222,9 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 	return nil
 }
 
-// trial injects the fault into the leader of each system in turn under load, measures the failover,
-// and then repairs all systems concurrently. The systems must be settled before the call, and are
-// settled when it returns.
+// trial measures one failover on each system. It injects the fault into each leader in turn under
+// load, and then repairs all systems concurrently. The members of each system must agree on the
+// leader and the log before the call, and do so again when it returns.
 func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait time.Duration) ([]measure.Numbers, error) {
 	loadFor := minFaultDuration
 	if len(systems) > 1 { // stop the load early, so that it does not disturb the next system's measurement
@@ -286,7 +292,8 @@ func (s *system) inject(ctx context.Context, writers int, wait, bound, loadFor t
 	return o, err
 }
 
-// repair ends an outage, waits for the cluster to settle, and returns the measurements.
+// repair undoes the leader fault, waits until the cluster is stable again, and returns the
+// measurements.
 func (s *system) repair(ctx context.Context, o outage, bound time.Duration) (measure.Numbers, error) {
 	// Wait for the clients first, because a recovered leader would complete requests that fail
 	// under a permanent fault.

@@ -19,7 +19,7 @@ func trialOf(p Programs, system, fault string) TrialConfig {
 }
 
 // This test uses real clusters, with a crash on loopback and a link cut in network namespaces.
-func TestRunTrialObservesElection(t *testing.T) {
+func TestInjectedLeaderFaultIsFollowedByObservedElection(t *testing.T) {
 	p := programs(t)
 	for _, c := range []struct{ system, fault string }{{Stock, "crash-leader"}, {DV, "simplex-leader"}} {
 		t.Run(c.system+" "+c.fault, func(t *testing.T) {
@@ -39,7 +39,7 @@ func TestRunTrialObservesElection(t *testing.T) {
 	}
 }
 
-func TestTrialConfigReportsAllErrors(t *testing.T) {
+func TestFaultInjectionConfigReportsAllErrors(t *testing.T) {
 	c := trialOf(Programs{Stock: "/no/stock", DV: "/no/dv"}, "neither", "nonsense")
 	c.Members, c.Heartbeat, c.Rate, c.Duration = 10, 1500*time.Microsecond, 0, time.Hour
 	err := c.Validate()

@@ -27,9 +27,10 @@ type step struct {
 }
 
 const (
-	// lagFirst is how long the hub of "constrained" falls behind before the other links are cut.
-	// turnEvery is how long each member is the hub in "rotating-hub". flapEvery is how long a
-	// flapping link stays in each state.
+	// These timings belong to partition scenarios in which only one member, the hub, stays
+	// connected to the others. lagFirst is how long the hub of the scenario "constrained" falls
+	// behind before the other links are cut. turnEvery is how long each member is the hub in
+	// "rotating-hub". flapEvery is how long a flapping link stays up or down.
 	lagFirst  = time.Second
 	turnEvery = 2 * time.Second
 	flapEvery = 300 * time.Millisecond
@@ -38,7 +39,8 @@ const (
 // always returns a schedule that cuts the given links for the whole scenario.
 func always(cut ...[]netns.Link) []step { return []step{{0, slices.Concat(cut...)}} }
 
-// starOf returns the links to cut so that n members are connected only to the hub.
+// starOf returns the links to cut so that each of n members stays connected only to the member with
+// index hub.
 func starOf(hub, n int) (cut []netns.Link) {
 	for i := range n {
 		for j := range i {

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestParseTraffic(t *testing.T) {
+func TestTransmitCountersAreParsedFromProcNetDev(t *testing.T) {
 	const text = `Inter-|   Receive                                                |  Transmit
  face |bytes    packets errs drop fifo frame compressed multicast|bytes    packets errs drop fifo colls carrier compressed
     lo:     1       2    0    0    0     0          0         0        3       4    0    0    0     0       0          0
@@ -18,7 +18,7 @@ func TestParseTraffic(t *testing.T) {
 	}
 }
 
-func TestSentCountsEachPacket(t *testing.T) {
+func TestTrafficCounterCountsEachSentPacket(t *testing.T) {
 	l := links(t, 2)
 	e := newEchoes(t, &l.Hosts)
 	before, err := l.Sent()

@@ -36,7 +36,7 @@ type QuietConfig struct {
 	Duration time.Duration
 	// Throttle limits each member to this percentage of one CPU. Zero means no limit.
 	Throttle int
-	// Alone skips the measurement of stock etcd.
+	// Alone measures only etcd-dv, and skips stock etcd.
 	Alone bool
 }
 

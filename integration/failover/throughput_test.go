@@ -41,7 +41,7 @@ func putsOf(t *testing.T, cfg EtcdConfig) []measure.Result {
 	return got
 }
 
-func TestRunEtcdReportsEachClientCount(t *testing.T) {
+func TestThroughputBenchmarkReportsEachClientCount(t *testing.T) {
 	cfg := etcdOf(t, 3, 1)
 	cfg.Clients, cfg.Pairs = []int{1, 4}, 2
 	if got := putsOf(t, cfg); got[0].Setting["clients"] != 1 || got[1].Setting["clients"] != 4 || got[0].Fabrics == rafthttp {
@@ -49,8 +49,9 @@ func TestRunEtcdReportsEachClientCount(t *testing.T) {
 	}
 }
 
-// With several turns, both clusters run concurrently and each pair yields one measurement.
-func TestRunEtcdAlternatesBetweenClusters(t *testing.T) {
+// If Turns is greater than 1, the stock and etcd-dv clusters run concurrently, and the repeated
+// measurements of each cluster are combined into one.
+func TestThroughputBenchmarkAlternatesBetweenConcurrentClusters(t *testing.T) {
 	cfg := etcdOf(t, 2, 3)
 	cfg.TLS = true
 	cfg.Duration = time.Second // A turn without any write fails the run, and TLS is slow on a busy machine.
@@ -58,7 +59,7 @@ func TestRunEtcdAlternatesBetweenClusters(t *testing.T) {
 }
 
 // If the link between the leader and a follower is cut, the other follower must relay their frames.
-func TestRunEtcdUsesRelayWhenLinkIsCut(t *testing.T) {
+func TestThroughputBenchmarkRelaysThroughFollowerWhenLinkIsCut(t *testing.T) {
 	cfg := etcdOf(t, 3, 2)
 	cfg.Namespaces, cfg.Cut = true, CutLeader
 	if got := putsOf(t, cfg); !strings.Contains(got[0].Fabrics, "relay") {
@@ -78,8 +79,9 @@ func TestRunEtcdUsesRelayWhenLinkIsCut(t *testing.T) {
 	}
 }
 
-// The reported fabrics must be the ones that the members use.
-func TestSystemReportsFabricsInUse(t *testing.T) {
+// The peer transports (fabrics) that the benchmark reports must be the ones that the members really
+// use.
+func TestBenchmarkReportsPeerTransportsInUse(t *testing.T) {
 	p := programs(t)
 	for _, tc := range []struct {
 		system, want string

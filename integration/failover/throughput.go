@@ -26,7 +26,8 @@ const (
 )
 
 const (
-	// cutSettle is how long members have to find another route.
+	// cutSettle is how long the benchmark waits after cutting a link, so that the members can find
+	// another route.
 	cutSettle = time.Second
 	// clusterTime is the estimated time to start and stop a cluster.
 	clusterTime = 7 * time.Second
@@ -45,7 +46,8 @@ type EtcdConfig struct {
 	// Clients lists the client counts to measure. Each client has its own connection to every
 	// member and one put in flight.
 	Clients []int
-	// Pairs is the number of measurements per system. Each measurement uses a new cluster.
+	// Pairs is the number of times that both stock etcd and etcd-dv are measured. Each measurement
+	// uses a new cluster.
 	Pairs int
 	// Duration is the length of one measurement.
 	Duration time.Duration
@@ -133,7 +135,8 @@ func RunEtcd(ctx context.Context, cfg EtcdConfig, report func(measure.Result)) e
 	})
 }
 
-// together returns the groups of systems that run at the same time.
+// together returns the batches in which to run stock etcd and etcd-dv: one batch with both if both
+// is true, and otherwise one batch for each.
 func together(both bool) [][]string {
 	if both {
 		return [][]string{bothSystems}
@@ -141,8 +144,9 @@ func together(both bool) [][]string {
 	return [][]string{{Stock}, {DV}}
 }
 
-// putAll starts a cluster for each system and measures the clusters alternately with each client
-// count. It records the median of each system's turns.
+// putAll starts a cluster for each named system and measures the write throughput of the clusters
+// alternately, with each client count. It records the median of each cluster's repeated
+// measurements.
 func putAll(ctx context.Context, cfg EtcdConfig, members int, names []string, all []*comparison) (err error) {
 	systems := make([]*putSystem, len(names))
 	for i, name := range names {
@@ -177,7 +181,8 @@ func putAll(ctx context.Context, cfg EtcdConfig, members int, names []string, al
 	return err
 }
 
-// A putSystem is a system whose clients write through the members in served.
+// A putSystem is a cluster whose write throughput is measured. Its clients connect only to the
+// members in served.
 type putSystem struct {
 	*system
 	served []*cluster.Member
