@@ -29,7 +29,8 @@ type report struct {
 	err      error
 	status   *etcdserverpb.StatusResponse
 	members  []*etcdserverpb.Member // empty if the endpoint is a learner
-	// server is the kind of server at the endpoint, or empty if unknown. Only serverDV has a state.
+	// server is the kind of server at the endpoint, or empty if unknown. The transport state is
+	// available only for serverDV, which is etcd-dv.
 	server  string
 	state   *raftdv.State
 	metrics *metrics
