@@ -141,7 +141,8 @@ func newCluster(tb testing.TB, ids []fabric.MemberID, secure bool, cfg Config) *
 		defer l.Close()
 		c.addr[id] = l.Addr().String()
 	}
-	// Create the proxies last, because a member of an earlier cluster may dial them immediately.
+	// Create the proxies only after all member addresses are known, because a leftover member of an
+	// earlier test cluster may dial a proxy as soon as it listens.
 	for _, id := range ids {
 		for _, from := range ids {
 			if from != id {
@@ -212,7 +213,7 @@ func (c *cluster) connected() {
 	}
 }
 
-func TestWrongHelloIsRefusedWithReason(t *testing.T) {
+func TestInvalidHandshakeIsRefusedWithReason(t *testing.T) {
 	p, err := New(Config{Self: 1, Incarnation: 1, Cluster: 7, Listen: "127.0.0.1:0", Peers: map[fabric.MemberID]string{2: "127.0.0.1:1"}}, nopHandler{})
 	if err != nil {
 		t.Fatal(err)

@@ -194,8 +194,9 @@ func (p *Port) verify(id fabric.MemberID, conn net.Conn) error {
 	return p.cfg.Verify(id, c.ConnectionState())
 }
 
-// minStableDuration is how long a connection must last to reset the redial backoff. A peer can
-// close a connection right after a successful handshake, for example if the incarnation is stale.
+// minStableDuration is how long a connection must last to reset the redial backoff. A successful
+// handshake alone does not reset it, because the peer can close the connection right afterwards,
+// for example if it has seen a newer incarnation of the local member.
 const minStableDuration = time.Second
 
 // redialDelay returns the delay before the next dial, given the previous delay (0 if there was

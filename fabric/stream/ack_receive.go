@@ -103,13 +103,14 @@ func (c *sendConn) onEcho(body []byte) error {
 	return nil
 }
 
-// onAck processes an ack. It frees queue and window space and resolves tickets.
+// onAck processes an ack. It frees queue and window space and reports the acknowledged frames to
+// the handler.
 func (c *sendConn) onAck(a *ack) error {
 	for more := true; more; {
 		c.mu.Lock()
 		if c.failed != nil {
 			c.mu.Unlock()
-			return nil // tearDown resolves the tickets as lost.
+			return nil // The connection has failed, and tearDown reports its frames as lost.
 		}
 		if err := c.checkAck(a); err != nil {
 			c.mu.Unlock()
@@ -127,7 +128,7 @@ func (c *sendConn) onAck(a *ack) error {
 	return nil
 }
 
-// checkAck rejects an ack that covers unsent data or retracts an earlier ack (F2).
+// checkAck returns an error if an ack covers unsent data or retracts an earlier ack.
 func (c *sendConn) checkAck(a *ack) error {
 	for i := range c.lanes {
 		l, got := &c.lanes[i], &a.lane[i]
@@ -142,8 +143,9 @@ func (c *sendConn) checkAck(a *ack) error {
 	return nil
 }
 
-// release appends resolutions for the acknowledged frames to c.settled, at most resolveBatch per
-// lane, and reports whether more remain.
+// release removes the acknowledged frames from the queues, at most resolveBatch per lane, and
+// appends their outcomes to c.settled for the handler. It reports whether more acknowledged frames
+// remain.
 func (c *sendConn) release(a *ack) (more bool) {
 	c.rowsAcked = a.rows
 	now := c.p.now()
@@ -183,8 +185,8 @@ func (c *sendConn) resolve() {
 	}
 }
 
-// tick sends keep-alives and checks the connection for timeouts. Time before since does not count,
-// because the process was stalled.
+// tick sends keep-alives and checks the connection for timeouts. The argument since is when the
+// local process last resumed after a stall. Earlier time does not count towards the timeouts.
 func (c *sendConn) tick(now, since int64) {
 	c.mu.Lock()
 	if !c.probe && now-c.lastProbe >= int64(c.p.cfg.KeepAlive) {
@@ -226,8 +228,8 @@ func (c *sendConn) overdue(now int64) error {
 
 var errExpired = fabric.Lost(fmt.Errorf("%w: the frame expired in the queue behind earlier frames", fabric.ErrTimeout))
 
-// expire resolves the frames that could not be written in time as lost (F2). The connection stays
-// open for later frames.
+// expire reports the frames that could not be written in time as lost. The connection stays open
+// for later frames.
 func (c *sendConn) expire(now int64) {
 	for i := range c.lanes {
 		lane := fabric.Lane(i)

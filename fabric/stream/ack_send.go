@@ -37,8 +37,9 @@ func (a *acker) init(c *recvConn) {
 	a.frame.Has = c.session.requiredSections()
 }
 
-// open derives the thresholds for immediate acks from the sender's limits, so that the sender never
-// has to wait for a delayed ack.
+// open sets the amounts of unacknowledged data that trigger an immediate ack. It derives them from
+// the limits that the sender announced in its preface, so that the sender never has to wait for a
+// delayed ack.
 func (a *acker) open(o *preface) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -142,7 +143,8 @@ func (a *acker) onTimer() {
 }
 
 // keepAliveDue reports whether an ack must be written to keep the sender from reaching IdleTimeout.
-// That happens only when the reader is not echoing keep-alives. a.mu must be held.
+// Such an ack is needed only while the reader goroutine is blocked and cannot echo keep-alives.
+// a.mu must be held.
 func (a *acker) keepAliveDue(now int64) bool { return now-a.last > int64(a.c.p.cfg.IdleTimeout)/2 }
 
 // tick triggers an ack if the connection has been silent for too long, which happens when the

@@ -81,7 +81,7 @@ func BenchmarkThroughput(b *testing.B) {
 	}
 }
 
-// benchThroughput counts one delivery at one receiver as an operation.
+// benchThroughput measures the cost of delivering one frame to one receiver.
 func benchThroughput(b *testing.B, n network, receivers, size int) {
 	ids := benchIDs(receivers + 1)
 	handlers := map[fabric.MemberID]fabric.Handler{ids[0]: nopHandler{}}

@@ -12,13 +12,13 @@ import (
 
 // Queue holds the send limits of one lane for one peer.
 type Queue struct {
-	// Bytes limits the total size of the frames that are accepted but not yet resolved. Each frame
-	// counts as its patch and body plus 80 bytes. An empty lane accepts a frame even if it exceeds
-	// the limit. The defaults are 1 MiB for the control lane, 64 MiB for the append lane and 8 MiB
-	// for the bulk lane.
+	// Bytes limits the total size of the frames that are accepted but not yet reported as
+	// acknowledged or lost. Each frame counts as its patch and body plus 80 bytes. An empty lane
+	// accepts a frame even if it exceeds the limit. The defaults are 1 MiB for the control lane, 64
+	// MiB for the append lane and 8 MiB for the bulk lane.
 	Bytes int
-	// Frames limits the number of frames that are accepted but not yet resolved. The default is
-	// 4096.
+	// Frames limits the number of frames that are accepted but not yet reported as acknowledged or
+	// lost. The default is 4096.
 	Frames int
 	// Window limits the bytes that are written to the connection but not yet acknowledged. Further
 	// frames stay in the queue, where more urgent lanes can overtake them. On a slow link, the
@@ -40,16 +40,16 @@ type Config struct {
 	// MaxFrame is the maximum size of a frame's patch plus body in bytes. It must be the same on
 	// all members. The default is 32 MiB.
 	MaxFrame int
-	// TicketTimeout is how long a connection may go without acknowledged progress before its frames
-	// are reported as lost. The default is 5s.
+	// TicketTimeout is how long a connection may go without any new data being acknowledged before
+	// its frames are reported as lost. The default is 5s.
 	TicketTimeout time.Duration
 	// KeepAlive is the interval between keep-alives. The default is 200ms.
 	KeepAlive time.Duration
 	// IdleTimeout is how long a connection may be silent before the port closes it. The default is
 	// 5s.
 	IdleTimeout time.Duration
-	// RowInterval is how long Publish may delay a row for peers that are not in its prompt list.
-	// The default is 10ms.
+	// RowInterval is how long Publish may delay sending the member's state row to the peers that
+	// the caller did not list for immediate delivery. The default is 10ms.
 	RowInterval time.Duration
 	// AckDelay is how long the receiver may delay an ack so that it covers more frames. The default
 	// is 20ms.
@@ -96,7 +96,8 @@ const (
 	readLen = 128 << 10
 	// deliverBatch is the maximum number of frames in one call to Handler.Deliver.
 	deliverBatch = 256
-	// resolveBatch is the maximum number of tickets per lane in one call to Handler.Resolve.
+	// resolveBatch is the maximum number of frames per lane whose outcome is reported in one call
+	// to Handler.Resolve.
 	resolveBatch = 512
 	// ackEvery is the number of unacknowledged bytes in a lane that triggers an immediate ack.
 	ackEvery = 64 << 10
@@ -108,8 +109,9 @@ const (
 	maxRetainedReassembly = 1 << 20
 	// ticksPerTimeout is the minimum number of timeout checks within the shortest timeout.
 	ticksPerTimeout = 8
-	// Unsent frames expire TicketTimeout/expiryMarginDivisor earlier than frames that were written.
-	// That leaves a frame written at the last moment some time to be acknowledged.
+	// Frames that are still unwritten expire earlier than written frames, by
+	// TicketTimeout/expiryMarginDivisor. A frame that is written just before it would expire then
+	// still has some time to be acknowledged.
 	expiryMarginDivisor = 4
 	minTick             = time.Millisecond
 )

@@ -40,7 +40,7 @@ func TestValidateReportsAllErrors(t *testing.T) {
 	}
 }
 
-func TestDefaults(t *testing.T) {
+func TestZeroConfigTakesDocumentedDefaults(t *testing.T) {
 	c := Config{}.withDefaults()
 	want := [fabric.Lanes]Queue{{1 << 20, 4096, 512 << 10}, {64 << 20, 4096, 4 << 20}, {8 << 20, 4096, 4 << 20}}
 	if c.Queues != want {
@@ -71,7 +71,7 @@ func TestSessionDetectsUnderlyingSocket(t *testing.T) {
 	}
 }
 
-func TestCapabilities(t *testing.T) {
+func TestCapabilitiesReflectConfig(t *testing.T) {
 	p, err := New(Config{Self: 1, Incarnation: 1, Encrypted: true, MaxFrame: 5000}, nopHandler{})
 	if err != nil {
 		t.Fatal(err)

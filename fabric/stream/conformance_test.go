@@ -29,7 +29,8 @@ func factory(n network) fabrictest.Factory {
 				Restart: w.restart,
 				Cut:     w.relays.Cut,
 				Restore: w.relays.Restore,
-				// This connection replaces the one from dialLoop, which then redials.
+				// Dialing here replaces the connection that dialLoop made, so dialLoop then dials
+				// again.
 				Sessions: fabrictest.Sessions{Connect: func(at, to fabric.MemberID, _ uint64) { w.node(at).dial(to) }},
 				Close:    w.close,
 			}
@@ -48,6 +49,6 @@ func configFor(opt fabrictest.Options) Config {
 	return cfg
 }
 
-func TestChurn(t *testing.T) {
+func TestChurnOfSessionsDoesNotBreakDelivery(t *testing.T) {
 	fabrictest.RunChurn(t, factory(network{name: "tcp", family: "tcp"}))
 }

@@ -19,7 +19,7 @@ func (c *recvConn) onFragment(f *fabric.Frame) error {
 		if err := c.skipTo(f.Lane, f.Link); err != nil {
 			return err
 		}
-		f = &c.frames[c.n] // skipTo may have moved the frame
+		f = &c.frames[c.n] // skipTo may have moved the frame within c.frames.
 	}
 	whole, err := m.Add(f, c.p.cfg.MaxFrame)
 	if err != nil {

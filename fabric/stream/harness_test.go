@@ -32,8 +32,8 @@ type network struct {
 	family  string // tcp or unix
 	tls     bool
 	relayed bool // connect through a proxy that can be cut
-	writer  bool // no inline writes
-	flip    bool // invert the usual choice of Session.Checksum
+	writer  bool // only the writer goroutine writes, never the caller of Send
+	flip    bool // use checksums with TLS and none without, the opposite of the usual choice
 }
 
 // client wraps c in a TLS client if the network uses TLS.
@@ -79,7 +79,7 @@ var certificate = sync.OnceValue(func() tls.Certificate {
 type world struct {
 	tb      testing.TB
 	net     network
-	cfg     Config // without Self and Incarnation
+	cfg     Config // template for each member's Config; Self and Incarnation are set per member
 	ids     []fabric.MemberID
 	dir     string
 	mu      sync.Mutex
@@ -103,7 +103,8 @@ type node struct {
 
 func newWorld(tb testing.TB, n network, cfg Config, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler) *world {
 	tb.Helper()
-	dir, err := os.MkdirTemp("", "dv") // Socket paths have a small length limit.
+	// Use a short directory name, because the length of Unix socket paths is limited.
+	dir, err := os.MkdirTemp("", "dv")
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -317,7 +318,7 @@ func (w *world) kill(id fabric.MemberID) {
 }
 
 func (w *world) restart(id fabric.MemberID, h fabric.Handler) {
-	w.node(id).close() // The suite may have closed only the port.
+	w.node(id).close() // The conformance suite may have closed only the port, so also close the listener.
 	w.listen(id)
 	w.start(id, h)
 }

@@ -47,7 +47,7 @@ type sendLane struct {
 	window     int // current limit on unacknowledged bytes, at most bound.Window
 	head, tail *chunk
 	entries    port.Queue[entry]
-	weight     int // sum of the weights in entries
+	weight     int // total size of the entries, counted against Queue.Bytes
 
 	first uint64 // first sequence number on this connection
 	next  uint64 // sequence number for the next accepted frame
@@ -67,7 +67,8 @@ func (l *sendLane) start(next uint64, bound Queue) {
 	l.first, l.next, l.begun, l.taken, l.acked = next, next, next, next, next
 }
 
-// hasCredit reports whether the lane can accept a frame of the given weight (F3).
+// hasCredit reports whether the lane's queue limits allow another frame. weight is the frame's size
+// as counted against Queue.Bytes.
 func (l *sendLane) hasCredit(weight int) bool {
 	return l.entries.Len() < l.bound.Frames && (l.weight == 0 || l.weight+weight <= l.bound.Bytes)
 }

@@ -19,7 +19,7 @@ type laneModel struct {
 	wire     []byte // bytes taken from the lane
 	tickets  map[uint64]int64
 	resolved map[uint64]string
-	bytes    map[uint64]int // body length by sequence
+	bytes    map[uint64]int // body length by sequence number
 }
 
 func newLaneModel(first uint64, bound Queue) *laneModel {
@@ -110,8 +110,8 @@ func (m *laneModel) check() error {
 	return nil
 }
 
-// checkWire verifies that every sequence number from first onwards appears once and in order,
-// either as a complete frame or, if it was lost, in a void frame (F1).
+// checkWire verifies that every sequence number from first onwards appears once and in order. Each
+// must appear either as a complete frame or, if the frame was lost, in a KindVoid placeholder.
 func checkWire(wire []byte, first uint64, size func(uint64) int, lost func(uint64) bool) (next uint64, err error) {
 	next = first
 	var pieces int
@@ -194,7 +194,8 @@ func TestSendLaneMatchesModel(t *testing.T) {
 	})
 }
 
-// This is the negative control of TestSendLaneMatchesModel.
+// This is the negative control of TestSendLaneMatchesModel. It corrupts the lane's output and
+// state, and expects the model's checks to notice.
 func TestLaneModelDetectsInjectedBugs(t *testing.T) {
 	fill := func() *laneModel {
 		m := newLaneModel(1, Queue{Bytes: 1 << 20, Frames: 100, Window: 1 << 20})

@@ -35,9 +35,9 @@ func twoPortsWith(t *testing.T, cfg Config) (a, b *Port, ra, rb *recorder) {
 	return a, b, ra, rb
 }
 
-// When a connection is replaced, its unacknowledged frames are lost, sequence numbers continue, and
-// the receiver sees the exact gap (F1, F2).
-func TestReplacedConnectionReportsLossAndGap(t *testing.T) {
+// When a connection is replaced, its unacknowledged frames must be reported as lost, sequence
+// numbers must continue, and the receiver must report exactly the lost frames as a gap.
+func TestReplacingConnectionReportsUnackedFramesAsLostAtBothEnds(t *testing.T) {
 	a, b, ra, rb := twoPorts(t)
 	first, done := attachSend(t, a, checksumSession)
 	go drain(first) // Read everything but never acknowledge.
@@ -69,7 +69,7 @@ func TestReplacedConnectionReportsLossAndGap(t *testing.T) {
 	}
 }
 
-func TestPartialFrameBecomesGapAfterReconnect(t *testing.T) {
+func TestPartlySentFrameIsReportedAsMissingAfterReconnect(t *testing.T) {
 	a, b, ra, rb := twoPorts(t)
 	near, far := net.Pipe()
 	if _, err := a.AttachSend(remote, checksumSession, near, nil); err != nil {
@@ -87,7 +87,8 @@ func TestPartialFrameBecomesGapAfterReconnect(t *testing.T) {
 	if _, err := b.AttachReceive(self, checksumSession, in, begun); err != nil {
 		t.Fatal(err)
 	}
-	(&wire{tb: t, c: back}).next(fabric.KindAck) // The receiver has processed the fragments.
+	// Wait for an ack, which shows that the receiver has processed the fragments.
+	(&wire{tb: t, c: back}).next(fabric.KindAck)
 	go drain(back)
 	connect(t, a, b)
 	far.Close()
@@ -117,7 +118,7 @@ func waitAllAcked(t *testing.T, p *Port) {
 	})
 }
 
-func TestNewIncarnationReplacesOldConnections(t *testing.T) {
+func TestPeerRestartClosesOldConnections(t *testing.T) {
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)
 	out, sendDone := attachSend(t, p, Session{PeerIncarnation: 5, Checksum: true})
@@ -162,8 +163,9 @@ func TestNewIncarnationReplacesOldConnections(t *testing.T) {
 	r.until(t, "the link is up", func() bool { return len(r.links) == 3 && r.links[2].Up && r.links[2].Incarnation == 6 })
 }
 
-// A peer that is removed and added again gets a link with a new epoch.
-func TestReaddedPeerRestartsSequences(t *testing.T) {
+// When a peer is removed and added again, the sequence numbers of frames to it must restart at 1
+// without causing a gap.
+func TestRemovingAndAddingPeerRestartsSequenceNumbers(t *testing.T) {
 	a, b, ra, rb := twoPorts(t)
 	for round := range 3 {
 		connect(t, a, b)
@@ -200,7 +202,7 @@ func TestReaddedPeerRestartsSequences(t *testing.T) {
 
 // Handler calls for one peer must stay serialized and ordered, even if the peer is removed and
 // added again during a call.
-func TestReaddedPeerWaitsForRunningHandlerCall(t *testing.T) {
+func TestHandlerCallsStaySerializedWhenPeerIsRemovedAndAddedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{gate: make(chan struct{})}
 		p := newTestPort(t, Config{}, r)
@@ -305,7 +307,7 @@ func TestLargeFramesAreReassembled(t *testing.T) {
 }
 
 // Reassembly must use memory only for fragments that have arrived, and must release large buffers
-// (F3).
+// afterwards.
 func TestReassemblyMemoryIsBounded(t *testing.T) {
 	r := &recorder{}
 	const total = 500 * fragmentLen
@@ -317,7 +319,7 @@ func TestReassemblyMemoryIsBounded(t *testing.T) {
 	q.mu.Lock()
 	c := q.recv
 	q.mu.Unlock()
-	seen := make(chan int, 8) // one for each call of Deliver
+	seen := make(chan int, 8) // receives the size of the reassembly buffer at each call of Deliver
 	r.with(func() {
 		r.deliver = func(fabric.MemberID, []fabric.Frame) { // This runs on the reader goroutine.
 			seen <- c.partial[fabric.LaneBulk].Memory()
@@ -352,7 +354,7 @@ func maximizeWindows(p *Port) {
 	c.setWindows(0)
 }
 
-func TestControlLaneOvertakesBacklog(t *testing.T) {
+func TestControlFramesOvertakeQueuedBulkData(t *testing.T) {
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)
 	far, _ := attachSend(t, p, checksumSession)
@@ -364,7 +366,8 @@ func TestControlLaneOvertakesBacklog(t *testing.T) {
 	}
 	lanes := map[fabric.Lane]int{}
 	for range 20 {
-		lanes[w.next(fabric.KindData).Lane]++ // Let the writer get going.
+		// Read some frames, so that the writer is in the middle of the backlog.
+		lanes[w.next(fabric.KindData).Lane]++
 	}
 	mustSend(t, p, frameTo(remote, fabric.LaneControl, 99, []byte("vote")))
 	before := 0
@@ -383,7 +386,7 @@ func TestControlLaneOvertakesBacklog(t *testing.T) {
 	}
 }
 
-// The window must limit unacknowledged bytes, and acks must reopen it (F3).
+// The window must limit the unacknowledged bytes on a connection, and acks must let sending resume.
 func TestWindowLimitsUnackedBytes(t *testing.T) { synctest.Test(t, testWindow) }
 
 func testWindow(t *testing.T) {
@@ -393,7 +396,7 @@ func testWindow(t *testing.T) {
 	p := newTestPort(t, cfg, r)
 	far, _ := attachSend(t, p, checksumSession)
 	maximizeWindows(p)
-	synctest.Wait() // Let the writer block on the preface.
+	synctest.Wait() // Wait until the writer goroutine blocks on its first write, which nobody reads yet.
 	w := &wire{tb: t, c: far, has: fabric.HasCRC}
 	mustSend(t, p, framesOf(fabric.LaneBulk, 40, 15<<10)...)
 	err := p.Send([]fabric.Outgoing{frameTo(remote, fabric.LaneBulk, 41, nil)})
@@ -406,7 +409,8 @@ func testWindow(t *testing.T) {
 	a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}
 	bulk := &a.lane[fabric.LaneBulk]
 	for bulk.next < 41 {
-		for range min(12, 41-bulk.next) { // 3 writes of 4 frames fit the window, a fourth does not
+		// The window has space for 3 writes of 4 frames each, but not for a fourth write.
+		for range min(12, 41-bulk.next) {
 			f := w.next(fabric.KindData)
 			for f.Lane != fabric.LaneBulk {
 				f = w.next(fabric.KindData)
@@ -414,7 +418,8 @@ func testWindow(t *testing.T) {
 			bulk.next = f.Link + 1
 			bulk.bytes += uint64(fabric.FrameSize(&f.Header, nil, f.Body))
 		}
-		// This frame arrives next if no more bulk data was written.
+		// Send a control frame as a marker. It must be the next frame to arrive, because the window
+		// blocks further bulk data.
 		mustSend(t, p, frameTo(remote, fabric.LaneControl, 0, nil))
 		if f := w.next(fabric.KindData); f.Lane != fabric.LaneControl || len(w.buf) > 0 {
 			t.Fatalf("frame %d of the %v lane was sent beyond the window", f.Link, f.Lane)
@@ -428,7 +433,7 @@ func testWindow(t *testing.T) {
 	}
 }
 
-func TestOversizedFrameIsAcceptedIntoEmptyLane(t *testing.T) {
+func TestEmptyQueueAcceptsFrameLargerThanItsLimit(t *testing.T) {
 	r := &recorder{}
 	cfg := Config{}
 	cfg.Queues[fabric.LaneControl].Bytes = 1000
@@ -441,7 +446,8 @@ func TestOversizedFrameIsAcceptedIntoEmptyLane(t *testing.T) {
 	}
 }
 
-// This test uses more than maxTouched destinations.
+// Send must flush every destination, even if there are more than the maxTouched connections for
+// which it defers flushing.
 func TestSendFlushesManyDestinations(t *testing.T) {
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)

@@ -40,7 +40,7 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 	const bulk, total = fabric.LaneBulk, 2*fragmentLen + 10
 	cases := []struct {
 		name string
-		lies [][]byte // sent after a preface and frames 1 to 3
+		lies [][]byte // invalid data, sent after a valid preface and frames 1 to 3
 		want error
 	}{
 		{"magic", [][]byte{changed(frame(4), 0, 'G')}, fabric.ErrMalformed},
@@ -134,8 +134,8 @@ func TestInvalidPrefaceClosesConnection(t *testing.T) {
 	zeroWindow := changed(prefaceBody(2), 16, 0, 0, 0, 0, 0, 0, 0, 0)
 	cases := []struct {
 		name string
-		// first frame of the second connection; the first connection had epoch 2 and delivered
-		// frame 1
+		// first is the first frame on the second connection. The first connection had epoch 2 and
+		// delivered frame 1.
 		first []byte
 		want  error
 	}{
@@ -235,8 +235,8 @@ func TestInvalidAcksCloseConnection(t *testing.T) {
 	}
 }
 
-// checkThirdLost checks that the first two frames stay acknowledged and the third is lost exactly
-// once (F2).
+// checkThirdLost checks that the first two frames stay acknowledged and that the third is reported
+// as lost exactly once.
 func checkThirdLost(t *testing.T, r *recorder, want error) {
 	t.Helper()
 	settled := r.snapshot().resolutions
@@ -250,7 +250,8 @@ func checkThirdLost(t *testing.T, r *recorder, want error) {
 	}
 }
 
-// This is the counterpart of TestInvalidAcksCloseConnection.
+// Valid acks must not close the connection. This shows that TestInvalidAcksCloseConnection does not
+// pass merely because every ack is rejected.
 func TestValidAcksKeepConnectionOpen(t *testing.T) {
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)

@@ -24,16 +24,16 @@ type peer struct {
 	// peer. It is acquired by sending to the channel.
 	callLock chan struct{}
 	rx       rxState // guarded by callLock
-	// successor is the peer that was added with the same ID after this peer was removed. The
-	// successor's callLock stays held until the last handler call for this peer has returned. The
-	// field is guarded by Port.mu.
+	// successor is the peer that was added with the same ID after this peer was removed. To keep
+	// handler calls for that ID serialized, the successor's callLock stays held until the last
+	// handler call for this peer has returned. The field is guarded by Port.mu.
 	successor *peer
 
 	mu          sync.Mutex // guards the fields below
 	removed     bool
 	incarnation uint64 // newest incarnation seen
 	recv        *recvConn
-	epoch       uint64               // epoch of the outgoing link to that incarnation
+	epoch       uint64               // generation of the outgoing frame numbering; see preface.epoch
 	next        [fabric.Lanes]uint64 // next sequence numbers while no sending connection is attached
 	sent        [fabric.Lanes]uint64 // frames accepted on earlier connections
 	events      []fabric.LinkState   // link events not yet reported, at most maxEvents
@@ -54,7 +54,8 @@ func newPeer(p *Port, id fabric.MemberID) *peer {
 	return q
 }
 
-// restartLink starts a new epoch for the outgoing link, in which sequence numbers begin at 1.
+// restartLink restarts the sequence numbers of outgoing frames at 1. It also picks a new epoch
+// number, which announces the restart to the receiver.
 func (q *peer) restartLink() {
 	q.epoch = q.p.epochs.Add(1)
 	for l := range q.next {
@@ -183,7 +184,9 @@ func (q *peer) close(why error) {
 		q.recv = nil
 	}
 	if !q.p.closed.Load() {
-		q.startNotifier() // Start the notifier even without events, because it completes the removal.
+		// Start notifyLoop even if no events are queued, because it also finishes removing the
+		// peer.
+		q.startNotifier()
 	}
 }
 
@@ -214,8 +217,8 @@ func (q *peer) startNotifier() {
 }
 
 // notifyLoop calls Handler.Link for each queued event. If the peer was removed, notifyLoop then
-// completes the removal, because the peer's closed connections make no further calls that need
-// callLock.
+// calls finishRemoval. That is safe because the peer's connections are closed and will not deliver
+// anything more.
 func (q *peer) notifyLoop() {
 	for {
 		select {

@@ -18,7 +18,7 @@ func bufferedPipe() (near, far net.Conn) {
 // slowPipe simulates a link with the given rate in bytes per second, a one-way delay, and a long
 // queue before the bottleneck.
 func slowPipe(rate int, delay time.Duration) (near, far net.Conn) {
-	var ends [2][2]*pipeEnd // by direction: in front of and behind the bottleneck
+	var ends [2][2]*pipeEnd // for each direction, the pipe ends before and after the bottleneck
 	for i := range ends {
 		front, back := newPipeEnd(), newPipeEnd()
 		ends[i] = [2]*pipeEnd{front, back}
@@ -27,7 +27,8 @@ func slowPipe(rate int, delay time.Duration) (near, far net.Conn) {
 	return &pipeConn{out: ends[0][0], in: ends[1][1]}, &pipeConn{out: ends[1][0], in: ends[0][1]}
 }
 
-// trickle moves what is written to e to another end, no faster than rate.
+// trickle forwards the data written to e to the pipe end to, at no more than rate bytes per second
+// and after the given delay.
 func (e *pipeEnd) trickle(to *pipeEnd, rate int, delay time.Duration) {
 	for {
 		select {

@@ -34,8 +34,9 @@ type Port struct {
 
 	peers atomic.Pointer[map[fabric.MemberID]*peer] // copy-on-write; writers must hold mu
 	mu    sync.Mutex
-	// leaving holds the removed peers for which handler calls may still occur and that have not
-	// been added again. It is guarded by mu.
+	// leaving holds the peers that were removed but may still have handler calls running. A peer is
+	// deleted from the map when those calls have returned or its ID is added again. The field is
+	// guarded by mu.
 	leaving map[fabric.MemberID]*peer
 }
 
@@ -88,7 +89,8 @@ func (p *Port) AddPeer(id fabric.MemberID) {
 	}
 	q := newPeer(p, id)
 	if old := p.leaving[id]; old != nil {
-		q.callLock <- struct{}{} // released by finishRemoval(old)
+		// Block handler calls for the new peer until finishRemoval(old) releases the lock.
+		q.callLock <- struct{}{}
 		old.successor = q
 		delete(p.leaving, id)
 	}
@@ -110,8 +112,8 @@ func (p *Port) RemovePeer(id fabric.MemberID) {
 	q.close(ErrRemoved)
 }
 
-// finishRemoval is called after the last handler call for a removed peer. It unblocks the peer's
-// successor, if there is one.
+// finishRemoval is called after the last handler call for a removed peer. If the same ID has been
+// added again, finishRemoval allows handler calls for the new peer to begin.
 func (p *Port) finishRemoval(q *peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -133,9 +135,9 @@ func (p *Port) updatePeers(f func(map[fabric.MemberID]*peer)) {
 // has completed its handshake. buffered holds any bytes that the caller has already read beyond the
 // handshake.
 //
-// On success, the port owns conn, and closes done after the connection has closed and its tickets
-// are resolved. On failure, the caller must close conn. The error wraps [fabric.ErrUnknownPeer],
-// [fabric.ErrClosed] or [ErrStaleIncarnation].
+// On success, the port owns conn, and closes done after the connection has closed and its
+// unacknowledged frames have been reported as lost. On failure, the caller must close conn. The
+// error wraps [fabric.ErrUnknownPeer], [fabric.ErrClosed] or [ErrStaleIncarnation].
 func (p *Port) AttachSend(id fabric.MemberID, s Session, conn net.Conn, buffered []byte) (done <-chan struct{}, err error) {
 	q := p.peer(id)
 	if q == nil {
@@ -215,8 +217,8 @@ func (p *Port) AckPendingSince(fabric.MemberID) time.Time { return time.Time{} }
 
 var _ fabric.ContactReporter = (*Port)(nil)
 
-// maxTouched is the number of connections that Send flushes once, at the end of the batch. Further
-// connections are flushed after each frame.
+// maxTouched is the maximum number of connections for which Send defers flushing until the end of
+// the batch. Any further connections are flushed after each frame.
 const maxTouched = 16
 
 // sendCall holds the state of one call to Send.

@@ -34,7 +34,7 @@ type recvConn struct {
 	row      fabric.Row // newest undelivered row; Owner is 0 if there is none
 	echo     uint64     // number of the keep-alive to echo, or 0
 	partial  [fabric.Lanes]port.Reassembler
-	received ack // received state, which may be ahead of acks.ready
+	received ack // everything received so far, including data that may not be acknowledged yet
 
 	acks acker
 }
@@ -248,8 +248,8 @@ func (c *recvConn) onVoid(f *fabric.Frame) error {
 	return c.skipTo(f.Lane, f.Link+count)
 }
 
-// open processes the connection preface. A newer incarnation or epoch restarts the sequence numbers
-// at 1.
+// open processes the connection preface, the first frame on a connection. If the preface shows that
+// the peer has restarted or has begun a new epoch, the expected sequence numbers restart at 1.
 func (c *recvConn) open(body []byte) error {
 	o, ok := parsePreface(body)
 	rx := &c.q.rx
@@ -301,7 +301,8 @@ func (c *recvConn) onRow(body []byte) error {
 }
 
 // deliver acknowledges the parsed frames and passes them to the handler. It must do so even if the
-// connection has closed, because rx.expected already counts them.
+// connection has closed, because the expected sequence numbers have already advanced past those
+// frames, so they would never be reported as a gap.
 func (c *recvConn) deliver() {
 	n := c.n
 	c.n = 0
@@ -321,7 +322,7 @@ func (c *recvConn) deliver() {
 	c.p.h.Deliver(c.q.id, c.frames[:n])
 }
 
-// updateAcks allows the acker to acknowledge everything received so far (F2).
+// updateAcks marks everything received so far as ready to be acknowledged.
 func (c *recvConn) updateAcks() {
 	for l := range c.received.lane {
 		c.received.lane[l].next = c.q.rx.expected[l]
@@ -329,8 +330,9 @@ func (c *recvConn) updateAcks() {
 	c.acks.update(&c.received)
 }
 
-// tick closes the connection if it has been idle or an ack write has blocked for too long. Time
-// before since does not count.
+// tick closes the connection if it has been idle or an ack write has blocked for too long. The
+// argument since is when the local process last resumed after a stall. Earlier time does not count
+// towards the timeouts.
 func (c *recvConn) tick(now, since int64) {
 	c.acks.tick(now)
 	// Load inHandler first, because process updates lastRead before it clears inHandler.

@@ -15,7 +15,7 @@ import (
 type recorder struct {
 	mu          sync.Mutex
 	frames      []fabric.Frame
-	events      []event // Deliver and Gap in their order
+	events      []event // delivered frames and gaps, in the order reported
 	rows        []fabric.Row
 	resolutions []fabric.Resolution
 	links       []fabric.LinkState
@@ -30,7 +30,7 @@ type recorder struct {
 type event struct {
 	lane  fabric.Lane
 	first uint64
-	gap   uint64 // frames missing; 0: a frame arrived
+	gap   uint64 // number of missing frames, or 0 if the event is a delivered frame
 }
 
 func (r *recorder) Deliver(from fabric.MemberID, frames []fabric.Frame) {
@@ -124,7 +124,7 @@ func (r *recorder) snapshot() recorded {
 
 func (s recorded) lost() int { return (&recorder{resolutions: s.resolutions}).lost() }
 
-// lost returns the number of lost tickets. r.mu must be held.
+// lost returns the number of frames that were reported as lost. r.mu must be held.
 func (r *recorder) lost() (n int) {
 	for _, s := range r.resolutions {
 		if !s.Acked() {

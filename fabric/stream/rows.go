@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// A rowStore holds the local member's newest row. Connections read the row only when they write it,
-// so at most one version is ever pending for a peer.
+// A rowStore holds the local member's newest state row. A connection fetches the row from the store
+// at the moment of writing it, so older versions never queue up for a peer.
 type rowStore struct {
 	p     *Port
 	timer *time.Timer // fires at the end of the row interval
@@ -41,7 +41,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 		return err
 	}
 	now, peers := p.now(), *p.peers.Load()
-	for _, id := range prompt { // The most urgent peer comes first.
+	for _, id := range prompt { // The caller lists the most urgent peer first.
 		peers[id].rowChanged(now, true)
 	}
 	for id, q := range peers {
@@ -109,7 +109,8 @@ func (s *rowStore) due() {
 
 func (s *rowStore) close() { s.timer.Stop() }
 
-// rowChanged schedules the new row for the peer, unless q is nil or rows are withheld from it.
+// rowChanged schedules the newly published row for sending to the peer. It does nothing if q is nil
+// or WithholdRow has suspended sending rows to the peer.
 func (q *peer) rowChanged(now int64, prompt bool) {
 	if q == nil || q.withheld.Load() {
 		return

@@ -11,10 +11,11 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// Send writes to the socket inline if the write is at most inlineMax bytes and either the peer has
-// sent something since the last write or that write is at least inlineIdleTime old. In a
-// request-response exchange this saves a goroutine wake-up, which is a third of the CPU time. A
-// continuous stream of sends is left to the writer goroutine, which makes larger writes.
+// Send writes to the socket on the caller's goroutine (inline) if the write is at most inlineMax
+// bytes and the connection is not busy. It is not busy if the peer has sent something since the
+// last write, or if that write is at least inlineIdleTime old. In a request-response exchange this
+// saves a goroutine wake-up, which is a third of the CPU time. A continuous stream of sends is left
+// to the writer goroutine, which makes larger writes.
 const (
 	inlineIdleTime = 50 * time.Microsecond
 	inlineMax      = 16 << 10
@@ -35,8 +36,8 @@ type sendConn struct {
 	q       *peer
 	conn    net.Conn
 	session Session
-	raw     *rawWriter    // nil if inline writes are not possible
-	wake    chan struct{} // transfers ownership of the write side to the writer goroutine
+	raw     *rawWriter    // for non-blocking writes by callers of Send; nil if unsupported
+	wake    chan struct{} // wakes the writer goroutine and gives it the right to write
 	done    chan struct{}
 	ackDone chan struct{}
 
@@ -46,7 +47,7 @@ type sendConn struct {
 
 	mu        sync.Mutex // guards the fields below
 	failed    error      // why the connection was closed, or nil
-	writing   bool       // a goroutine owns the write side
+	writing   bool       // a goroutine has the exclusive right to write to conn
 	opened    bool       // the preface has been sent
 	lanes     [fabric.Lanes]sendLane
 	header    fabric.Header // reused for encoding
@@ -60,7 +61,7 @@ type sendConn struct {
 	rowsSent   uint64
 	rowsAcked  uint64
 	probe      bool  // a keep-alive is due
-	lastProbe  int64 // number of the last keep-alive, which is its send time
+	lastProbe  int64 // identifier of the last keep-alive, which is its send time
 	lastEcho   int64 // number of the last keep-alive that was echoed
 	windows    windowState
 
@@ -187,8 +188,9 @@ func (c *sendConn) write(k *chunk) error {
 	return err
 }
 
-// take returns the next chunk for the writer goroutine. If there is none, it releases ownership of
-// the write side and returns nil. After a failure it returns nil and keeps ownership.
+// take returns the next chunk for the writer goroutine to write. If there is none, it clears
+// c.writing, so that another goroutine may write, and returns nil. If the connection has failed, it
+// returns nil and leaves c.writing set.
 func (c *sendConn) take() *chunk {
 	now := c.p.now()
 	c.mu.Lock()
@@ -226,9 +228,9 @@ func (c *sendConn) pending() bool {
 
 func (c *sendConn) rowFits() bool { return c.rowsSent-c.rowsAcked < rowWindow }
 
-// takeLocked assembles one write from the protocol frames and then the lanes in priority order,
-// merging chunks up to mergeLen. No write is much larger than one chunk, which bounds how long a
-// control frame waits.
+// takeLocked assembles the data for one write. It takes the port's own frames (such as keep-alives)
+// first and then the lanes in priority order, merging chunks up to mergeLen bytes. No write is much
+// larger than one chunk, which bounds how long a control frame waits.
 func (c *sendConn) takeLocked(now int64) *chunk {
 	c.lastWrite = now
 	if k := c.rest; k != nil {
@@ -268,8 +270,9 @@ func (c *sendConn) order() [fabric.Lanes]fabric.Lane {
 	return [...]fabric.Lane{fabric.LaneControl, fabric.LaneAppend, fabric.LaneBulk}
 }
 
-// takeProtocolFrames returns a chunk with the pending preface, keep-alive, row and void frames, or
-// nil if none is pending.
+// takeProtocolFrames returns a chunk with the pending frames that the port itself generates: the
+// connection preface, a keep-alive, the state row, and notices of expired frames (KindVoid). It
+// returns nil if none is pending.
 func (c *sendConn) takeProtocolFrames() (out *chunk) {
 	need := func() *chunk {
 		if out == nil {
@@ -282,8 +285,8 @@ func (c *sendConn) takeProtocolFrames() (out *chunk) {
 		c.appendProtocolFrame(need(), fabric.KindCredit, c.preface().append(nil))
 	}
 	if c.probe || c.wantsProbe() {
-		// Read the clock again. The caller read it before locking, and keep-alive numbers must
-		// increase.
+		// A keep-alive is identified by its send time, which must increase. Read the clock again,
+		// because the caller read it before locking and its value may be out of date.
 		c.probe, c.lastProbe = false, max(c.p.now(), c.lastProbe+1)
 		c.onProbeSent()
 		c.appendProtocolFrame(need(), fabric.KindKeepalive, binary.LittleEndian.AppendUint64(nil, uint64(c.lastProbe)))
@@ -371,7 +374,7 @@ func (c *sendConn) tearDown() {
 	close(c.done)
 }
 
-// loseAll resolves all unacknowledged frames as lost (F2).
+// loseAll reports all unacknowledged frames to the handler as lost.
 func (c *sendConn) loseAll(why error) {
 	var lost []fabric.Resolution
 	for i := range c.lanes {

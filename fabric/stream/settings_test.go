@@ -12,7 +12,7 @@ import (
 type setup struct {
 	name   string
 	net    network
-	window int // of each lane; 0: the default
+	window int // Queue.Window of each lane, or 0 for the default
 }
 
 func setups() []setup {
@@ -69,8 +69,9 @@ func setupFactory(w setup, wrap func(fabric.Handler) fabric.Handler, look func(*
 	}
 }
 
-// Delivery must be correct with and without inline writes and checksums.
-func TestSettingsDoNotAffectDelivery(t *testing.T) {
+// Delivery must be correct with and without checksums, and whether the caller of Send or the writer
+// goroutine writes to the socket.
+func TestConnectionSettingsDoNotAffectDelivery(t *testing.T) {
 	for _, w := range setups() {
 		t.Run(w.name, func(t *testing.T) {
 			for _, v := range fabrictest.MixedLoadViolations(t, setupFactory(w, nil, func(world *world) { checkSetup(t, w, world) })) {
@@ -100,8 +101,9 @@ func checkSetup(t *testing.T, w setup, world *world) {
 	}
 }
 
-// This is the negative control of TestSettingsDoNotAffectDelivery.
-func TestSettingsCheckDetectsInjectedBugs(t *testing.T) {
+// This is the negative control of TestConnectionSettingsDoNotAffectDelivery. It corrupts delivered frames and
+// expects the delivery check to notice.
+func TestDeliveryCheckDetectsCorruptedFrames(t *testing.T) {
 	plain := setup{name: "tcp", net: network{family: "tcp"}}
 	for what, bug := range map[string]func(frames []fabric.Frame) ([]fabric.Frame, bool){
 		"two frames are swapped": func(f []fabric.Frame) ([]fabric.Frame, bool) {

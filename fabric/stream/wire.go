@@ -10,8 +10,8 @@ import (
 // A preface is the body of the KindCredit frame that starts a connection. It is encoded as the
 // epoch followed by next, window and frames for each lane, each as a little-endian uint64.
 type preface struct {
-	// epoch numbers the links of one incarnation of the sender. When it increases, sequence numbers
-	// restart at 1.
+	// epoch increases when the sender restarts its frame sequence numbers at 1 without restarting
+	// its process, for example after it removes the peer and adds it again.
 	epoch uint64
 	lane  [fabric.Lanes]lanePreface
 }

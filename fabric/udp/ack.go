@@ -20,8 +20,8 @@ const maxPacketNumber = 1<<62 - 1
 type receivedPackets struct {
 	bits      [replayWindow / 64]uint64
 	next      uint64 // largest received number plus 1, or 0
-	runStart  uint64 // first number of the contiguous range that ends with the largest
-	largestAt int64  // arrival time of the largest packet
+	runStart  uint64 // first packet number of the gap-free range that ends with the largest received number
+	largestAt int64  // arrival time of the packet with the largest number
 
 	pending int   // ack-eliciting packets not yet acknowledged
 	ackNow  bool  // acknowledge without waiting for ackAt
@@ -115,9 +115,11 @@ func (r *receivedPackets) below(n uint64) (uint64, bool) {
 }
 
 // scheduleAck schedules the acknowledgement of the ack-eliciting packet n, which was just added
-// (RFC 9000 §13.2.1). The acknowledgement is immediate if the sender asked for that, if ackEvery
-// packets are pending, or if n is out of order or among the first packetThreshold packets after a
-// gap, so that the sender detects losses quickly. Otherwise it is due within delay.
+// (RFC 9000 §13.2.1). The acknowledgement is due within delay, or immediately in these cases:
+//   - The sender asked for an immediate acknowledgement.
+//   - ackEvery packets are waiting to be acknowledged.
+//   - n is out of order or among the first packetThreshold packets after a gap. A quick
+//     acknowledgement lets the sender detect the loss sooner.
 func (r *receivedPackets) scheduleAck(n uint64, now int64, asked bool, delay time.Duration) {
 	if r.pending == 0 {
 		r.ackAt = now + int64(delay)

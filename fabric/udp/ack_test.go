@@ -28,9 +28,8 @@ func numbers(t *rapid.T) []uint64 {
 	return list
 }
 
-// TestReplayWindowAcceptsEachPacketOnce: "Endpoints MUST discard packets that they have already
-// processed" (RFC 9000 §12.3): no number is fresh twice, and every number within
-// the window is fresh once.
+// TestReplayWindowAcceptsEachPacketOnce checks that no packet number is accepted twice, and that
+// every new number within the replay window is accepted (RFC 9000 §12.3).
 func TestReplayWindowAcceptsEachPacketOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var r receivedPackets
@@ -54,8 +53,8 @@ func TestReplayWindowAcceptsEachPacketOnce(t *testing.T) {
 	})
 }
 
-// TestPacketNumbersAboveMaximumAreRejected: "A QUIC packet number is an integer in the range 0 to 2^62-1" (RFC 9000
-// §12.3). Larger ones are refused: after the largest of all the next one would be 0.
+// TestPacketNumbersAboveMaximumAreRejected checks that packet numbers above 2^62-1 are rejected
+// (RFC 9000 §12.3). Without the limit, the next expected number could overflow to 0.
 func TestPacketNumbersAboveMaximumAreRejected(t *testing.T) {
 	var r receivedPackets
 	for _, n := range []uint64{maxPacketNumber - 1, maxPacketNumber} {
@@ -130,10 +129,8 @@ func checkAck(t *rapid.T, b []byte, seen map[uint64]bool, largest uint64) {
 	}
 }
 
-// TestOutOfOrderPacketsAreAckedImmediately: "an endpoint SHOULD generate and send an ACK frame without delay
-// when it receives an ack-eliciting packet [...] when the received packet has a
-// packet number less than another [...] or when there are missing packets"
-// (RFC 9000 §13.2.1).
+// TestOutOfOrderPacketsAreAckedImmediately checks that a packet is acknowledged without delay if it
+// arrives out of order or after a gap, as RFC 9000 §13.2.1 recommends.
 func TestOutOfOrderPacketsAreAckedImmediately(t *testing.T) {
 	var r receivedPackets
 	recv := func(n uint64, asked bool) bool {

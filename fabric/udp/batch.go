@@ -48,8 +48,9 @@ func (t *batch) build(l *link, now int64, gso bool) {
 		t.packets[t.count] = pk
 		t.count++
 		t.n += pk.size
-		// The control chunks of the next datagram may need minDatagram bytes, and only the last
-		// datagram of a batch may be shorter than the first.
+		// Stop if no further datagram can join the batch. Only the last datagram of a batch may be
+		// shorter than the first, and the next datagram may need minDatagram bytes for its control
+		// chunks.
 		if !gso || pk.size < max(t.seg, minDatagram) || t.count == maxSegments || t.n+t.seg > maxBatch {
 			return
 		}

@@ -111,13 +111,14 @@ func benchStar(tb testing.TB, n int, edit func(*Config)) (h *benchHandler, recei
 	return h, receivers, ids
 }
 
-// benchBuffer simulates a host that limits socket buffer sizes.
+// benchBuffer sets the socket buffer size, so that a benchmark can simulate a host with a low
+// limit.
 var benchBuffer = flag.Int("bench.buffer", 0, "socket buffer in bytes")
 
 func benchConfig(c *Config) { c.SocketBuffer = *benchBuffer }
 
-// BenchmarkThroughput counts one frame at one receiver as an operation. Each frame has a 256-byte
-// body and a 72-byte patch, like a MsgApp with one entry.
+// BenchmarkThroughput measures the cost of delivering one frame to one receiver. Each frame has a
+// 256-byte shared body and 72 bytes of per-destination data, like a MsgApp with one entry.
 func BenchmarkThroughput(b *testing.B) {
 	for _, n := range []int{1, 2, 4, 6} {
 		for _, batch := range []int{1, 16} {
@@ -180,7 +181,7 @@ func benchThroughput(b *testing.B, n, batch int) {
 	b.ReportMetric(float64(dg)/float64(rx), "datagrams/ack")
 }
 
-// BenchmarkRTT measures one op as one round trip of a frame of 256 bytes.
+// BenchmarkRTT measures the round-trip time of a 256-byte frame.
 func BenchmarkRTT(b *testing.B) {
 	for _, spin := range []time.Duration{0, 50 * time.Microsecond} {
 		b.Run(fmt.Sprintf("spin=%v", spin > 0), func(b *testing.B) {

@@ -61,17 +61,19 @@ type Config struct {
 	MaxFrame int
 
 	// TicketTimeout is how long a lane may go without any acknowledgement before its queued frames
-	// are reported as lost. The default is 2s.
+	// are reported to the handler as lost. The default is 2s.
 	TicketTimeout time.Duration
 	// IdleTimeout is how long a peer may be silent before its link is reported as down. The default
 	// is 2s.
 	IdleTimeout time.Duration
-	// RowInterval is how long Publish may delay a row for peers that are not in its prompt list.
-	// The default is 10ms.
+	// RowInterval is how long Publish may delay sending the member's state row to the peers that
+	// the caller did not list for immediate delivery. The default is 10ms.
 	RowInterval time.Duration
 	// StuckAfter is how long a handler call may block before another goroutine takes over reading
-	// the socket. The default is 5ms. The port checks for a blocked call whenever it sends, and
-	// otherwise after 4 times StuckAfter, or 20 times if the call only delivers a row.
+	// the socket. The default is 5ms.
+	//
+	// The port checks for a blocked call whenever it sends. If it sends nothing, it checks after 4
+	// times StuckAfter, or after 20 times StuckAfter if the call only delivers a peer's state row.
 	StuckAfter time.Duration
 	// Spin is how long the reader busy-polls the socket before it blocks. Polling avoids a wake-up
 	// but can occupy a CPU. It has no effect if GOMAXPROCS is 1. The default is 0, which disables
@@ -112,13 +114,13 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// maxFrameHeader is the size of the largest frame header that this port sends, excluding the bytes
-// of the patch, which count towards MaxFrame.
+// maxFrameHeader is the size of the largest frame header that this port sends. It excludes the
+// frame's patch (its per-destination bytes), which counts towards MaxFrame.
 const maxFrameHeader = 64
 
-// minFlowWindow returns the smallest window that always has space for a frame of maxFrame bytes. It
-// includes the 1/creditGranularity of the window that the receiver may have freed without
-// advertising it.
+// minFlowWindow returns the smallest flow control window that always has space for a frame of
+// maxFrame bytes. The result includes a margin, because a receiver does not advertise freed space
+// until that space reaches 1/creditGranularity of the window.
 func minFlowWindow(maxFrame int) int {
 	n := maxFrame + maxFrameHeader
 	return n + n/(creditGranularity-1) + 1
@@ -155,8 +157,9 @@ func (c *Config) Validate() error {
 	return fmt.Errorf("udp: invalid configuration: %w", errors.Join(errs...))
 }
 
-// A Session holds the address, keys and indices that two members negotiated outside this package
-// for one pair of their incarnations. Keys and indices must never be reused for another session.
+// A Session holds the address, keys and session indices that two members negotiated outside this
+// package. A session is valid only until either member restarts. Keys and indices must never be
+// reused for another session.
 type Session struct {
 	// Addr is the peer's UDP address. If the peer later sends from another address, for example
 	// after NAT rebinding, and no longer responds at Addr, the port validates the new address and

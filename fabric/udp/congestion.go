@@ -16,17 +16,18 @@ const (
 	// initialWindow is the initial congestion window for datagrams of minDatagram bytes (RFC 9002
 	// §7.2).
 	initialWindow = 10 * minDatagram
-	// burstRTT is the longest time that the peer's reader is assumed to wait for a CPU. The peer's
-	// socket buffer must hold everything that arrives meanwhile, so the burst size that the peer
-	// advertises limits the bytes in flight per burstRTT of round-trip time.
+	// burstRTT is the longest time that the peer's reader goroutine is assumed to wait for a CPU.
+	// The peer's socket buffer must hold everything that arrives meanwhile. A sender therefore
+	// keeps at most the peer's advertised buffer size in flight for each burstRTT of round-trip
+	// time.
 	burstRTT = time.Millisecond
 	// slowStartMaxDelay is the queueing delay (smoothed RTT minus minimum RTT) above which slow
 	// start pauses, because a larger window would only lengthen the queue.
 	slowStartMaxDelay = 25 * time.Millisecond
 	// pacingGranularity is the shortest interval at which a paced sender is woken.
 	pacingGranularity = 2 * time.Millisecond
-	// minPacedRTT is the RTT below which pacing is disabled and acknowledgements alone clock the
-	// sender.
+	// minPacedRTT is the RTT below which pacing is disabled, so that only the congestion window
+	// limits the sender.
 	minPacedRTT = 500 * time.Microsecond
 	// maxPacingRTTFactor caps the RTT used for pacing at this multiple of the minimum RTT.
 	maxPacingRTTFactor = 8
@@ -40,11 +41,14 @@ type newReno struct {
 	// recoveryStart is when the current recovery period began, or -1. The loss of a packet sent
 	// before that time does not reduce the window again.
 	recoveryStart   int64
-	maxDatagramSize uint64                        // datagram size of the path
-	bytesAcked      uint64                        // acknowledged since the last increase in congestion avoidance
-	queueDetected   bool                          // queueing delay exceeds slowStartMaxDelay
-	windowLimited   bool                          // the window may grow only if it limited the last send (§7.8)
-	beforeLoss      struct{ window, slow uint64 } // saved for undoLoss
+	maxDatagramSize uint64 // datagram size of the path
+	bytesAcked      uint64 // bytes acknowledged since congestion avoidance last grew the window
+	queueDetected   bool   // queueing delay exceeds slowStartMaxDelay
+	// windowLimited is set if the congestion window limited the last send. The window grows only
+	// while this is true (RFC 9002 §7.8).
+	windowLimited bool
+	// window and slow start threshold before the last reduction, for undoLoss
+	beforeLoss struct{ window, slow uint64 }
 
 	budget   uint64 // bytes that the pacer allows now
 	budgetAt int64
@@ -188,8 +192,8 @@ func (l *link) computeSendBudget(now int64) int {
 	if l.ptoProbes > 0 {
 		return size
 	}
-	// Wait until the window has space for a full datagram, or for all queued data. A row needs only
-	// minDatagram bytes.
+	// Wait until the congestion window has space for a full datagram, or for all queued data. If a
+	// state row is due, minDatagram bytes of space are enough.
 	want := int(min(uint64(size), queued+overhead+streamHeaderLen*fabric.Lanes))
 	if l.rowPending() && now >= l.rowAt {
 		want = min(want, minDatagram)
@@ -205,8 +209,8 @@ func (l *link) computeSendBudget(now int64) int {
 		}
 		size = max(free, minDatagram)
 	}
-	// A local stall inflates the RTT samples, so use the lowest plausible RTT. Pacing too fast is
-	// harmless because the congestion window still applies.
+	// A pause of the local process inflates the RTT samples, so use the lowest plausible RTT.
+	// Pacing too fast is harmless because the congestion window still applies.
 	rtt := min(l.rtt.smoothed, l.rtt.latest, maxPacingRTTFactor*l.rtt.min)
 	l.cc.refill(now, rtt, window, size)
 	if wait := l.cc.pacingDelay(uint64(min(want, size)), rtt, window); wait > 0 {

@@ -9,7 +9,7 @@ import (
 
 const ms = int64(time.Millisecond)
 
-func TestRTTEstimate(t *testing.T) {
+func TestRTTEstimateFollowsRFC9002(t *testing.T) {
 	var r rttEstimate
 	if got := r.pto(); got != 2*int64(initialRTT) {
 		t.Errorf("PTO before any sample = %v, want 2*initialRTT", time.Duration(got))
@@ -41,7 +41,7 @@ func reno() *newReno {
 	return c
 }
 
-func TestSlowStartDoublesWindow(t *testing.T) {
+func TestSlowStartDoublesCongestionWindow(t *testing.T) {
 	c := reno()
 	w := c.window
 	for range w / minDatagram {
@@ -56,7 +56,7 @@ func TestSlowStartDoublesWindow(t *testing.T) {
 }
 
 // Losses of packets sent before recovery began must not reduce the window again (RFC 9002 §7.3.2).
-func TestWindowHalvesOncePerRoundTrip(t *testing.T) {
+func TestLossHalvesCongestionWindowOncePerRoundTrip(t *testing.T) {
 	c := reno()
 	c.window = 100_000
 	c.onLoss(10, 20)
@@ -84,9 +84,8 @@ func TestWindowHalvesOncePerRoundTrip(t *testing.T) {
 	}
 }
 
-// TestCongestionAvoidanceAddsOneDatagramPerWindow: "increase to the congestion window to at most one
-// maximum datagram size for each congestion window that is acknowledged"
-// (RFC 9002 §7.3.3).
+// TestCongestionAvoidanceAddsOneDatagramPerWindow checks that, outside slow start, the congestion
+// window grows by one datagram for each window of acknowledged data (RFC 9002 §7.3.3).
 func TestCongestionAvoidanceAddsOneDatagramPerWindow(t *testing.T) {
 	c := reno()
 	c.window, c.ssthresh = 60_000, 60_000
@@ -99,7 +98,7 @@ func TestCongestionAvoidanceAddsOneDatagramPerWindow(t *testing.T) {
 }
 
 // An application-limited sender must not grow its window (RFC 9002 §7.8).
-func TestUnusedWindowDoesNotGrow(t *testing.T) {
+func TestUnusedCongestionWindowDoesNotGrow(t *testing.T) {
 	c := reno()
 	c.windowLimited = false
 	w := c.window
@@ -271,7 +270,7 @@ func TestPersistentCongestionCollapsesWindow(t *testing.T) {
 }
 
 // Throughput under random loss must be close to the model of Mathis et al. (MSS/RTT · 1.22/√p).
-func TestThroughputUnderRandomLossMatchesModel(t *testing.T) {
+func TestThroughputUnderRandomLossMatchesTCPModel(t *testing.T) {
 	s := newSim(6, t.Errorf)
 	a, b := simPair(s, simFaults{delay: 5 * time.Millisecond, loss: 0.01, mtu: 1472}, nil)
 	s.run(300e6)

@@ -6,34 +6,41 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Corking coalesces small frames, because sending a datagram costs as much CPU time as fifty
-// frames. As in Nagle's algorithm (RFC 896), a link that is given frames at a high rate holds new
-// stream data back until its previous batch is acknowledged. That batch requests an immediate
-// acknowledgement, so the delay is one round trip and does not include ackDelay. Isolated frames,
-// the control lane and rows are never delayed.
+// Corking delays small frames briefly so that they can share a datagram, because sending one
+// datagram costs as much CPU time as queueing fifty frames. As in Nagle's algorithm (RFC 896), a
+// link that is given frames at a high rate holds new stream data back until its previous batch is
+// acknowledged. That batch requests an immediate acknowledgement, so the delay is one round trip
+// and does not include ackDelay. Isolated frames, the control lane and state rows are never
+// delayed.
 const (
-	// A link corks itself after a batch of at least corkMinFrames frames that either was delayed by
-	// the cork or followed the previous batch within corkBatchGap.
+	// A link starts to hold frames back (corks itself) after it sends a batch of at least
+	// corkMinFrames frames, provided that the batch was itself held back or followed the previous
+	// batch within corkBatchGap.
 	//
-	// The threshold counts frames because large frames gain nothing from coalescing. The count
-	// alone is not enough, though. Raft sends one message per proposal, so a leader with a few
-	// dozen clients sends a dozen frames at once and then nothing for a millisecond. Its next
-	// frames must not wait for an acknowledgement from a peer whose CPUs are busy.
+	// The threshold counts frames rather than bytes because large frames gain nothing from
+	// coalescing. The time condition is needed because Raft sends one message per proposal, so a
+	// leader with a few dozen clients sends a dozen frames at once and then nothing for a
+	// millisecond. Its next frames must not wait for an acknowledgement from a peer whose CPUs are
+	// busy.
 	corkMinFrames = 6
 	corkBatchGap  = 250 * time.Microsecond
-	// corkMaxBytes is the amount of queued data that is sent despite the cork.
+	// corkMaxBytes is the amount of queued data at which the link stops waiting for more frames and
+	// sends.
 	corkMaxBytes = 24 << 10
-	// corkTimeout bounds the delay if the acknowledgement does not arrive.
+	// corkTimeout is the longest time that frames are held back while the link waits for the
+	// acknowledgement of the previous batch.
 	corkTimeout = 4 * time.Millisecond
 )
 
-// cork is the corking state of a link.
+// cork is the state of a link's Nagle-style coalescing, which holds small frames back until the
+// previous batch is acknowledged.
 type cork struct {
-	// number is the packet whose acknowledgement removes the cork, or 0 if the link is not corked.
-	// Packet 0 of a session never carries stream data.
+	// number is the packet whose acknowledgement releases the frames that are held back, or 0 if
+	// the link holds nothing back. The value 0 is unambiguous because packet 0 of a session never
+	// carries stream data.
 	number    uint64
 	until     int64
-	waited    bool  // the cork has delayed data since the last batch
+	waited    bool  // data has been held back since the last batch
 	newFrames int   // frames queued since the last batch
 	lastAt    int64 // when the last batch with new frames was built
 }
@@ -52,8 +59,9 @@ func (l *link) beginBatch(now int64) {
 	l.cork.waited = l.cork.waited || l.batchCorked && l.queuedBytes() > 0
 }
 
-// endBatch records that a batch was built and corks the link if frames arrive fast enough. It
-// reports whether the last datagram of the batch should request an immediate acknowledgement.
+// endBatch records that a batch was built. If frames arrive fast enough, it makes the link hold
+// later frames back until this batch is acknowledged. It reports whether the last datagram of the
+// batch should request an immediate acknowledgement.
 func (l *link) endBatch(now int64) (askAck bool) {
 	if l.batchCorked || l.phase != phaseUp {
 		return false
@@ -70,8 +78,8 @@ func (l *link) endBatch(now int64) (askAck bool) {
 	return askAck
 }
 
-// uncork removes the cork if largest, the largest acknowledged packet number, has reached the
-// packet that the cork waits for.
+// uncork stops holding frames back if largest, the largest acknowledged packet number, has reached
+// the packet that the link was waiting for.
 func (l *link) uncork(largest uint64) {
 	if largest >= l.cork.number {
 		l.cork.number = 0

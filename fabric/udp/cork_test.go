@@ -32,19 +32,21 @@ func framesPerDatagram(t *testing.T, tamper func(*cork)) float64 {
 	return 4 * rounds / float64(a.l.stats.DatagramsSent-before)
 }
 
-// Corking must continue even if the RTT is longer than corkBatchGap.
-func TestCorkCoalescesFramesOnHighLatencyPath(t *testing.T) {
+// The link must keep coalescing frames even if the RTT is longer than corkBatchGap, the pause
+// between batches that normally ends coalescing.
+func TestSmallFramesAreCoalescedOnHighLatencyPath(t *testing.T) {
 	if n := framesPerDatagram(t, func(*cork) {}); n < 16 {
 		t.Errorf("%.1f frames per datagram, want at least 16", n)
 	}
-	// Negative control: the link mistakes its own corking delay for a pause of the sender.
+	// Negative control: clear the record that the link itself delayed the last batch. The link then
+	// mistakes that delay for a pause of the sender and stops coalescing.
 	if n := framesPerDatagram(t, func(c *cork) { c.waited = false }); n > 8 {
 		t.Errorf("negative control: %.1f frames per datagram, want at most 8", n)
 	}
 }
 
-// A row must be sent immediately even while the link is corked.
-func TestCorkDoesNotDelayRows(t *testing.T) {
+// A state row must be sent immediately even while the link holds frames back to coalesce them.
+func TestFrameCoalescingDoesNotDelayStateRows(t *testing.T) {
 	ra, rb := newRecorder(), newRecorder()
 	a, b := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, nil), mustPort(t, Config{Self: 2, Listen: "127.0.0.1:0"}, rb, nil)
 	defer a.Close()
@@ -57,7 +59,9 @@ func TestCorkDoesNotDelayRows(t *testing.T) {
 	ra.await(t, "up", ra.isUp)
 	rb.await(t, "up", rb.isUp)
 	pe := a.peers.Load().byID[2]
-	pe.mu.Lock() // Cork the link on a packet that is never acknowledged.
+	// Make the link hold frames back forever, by waiting for the acknowledgement of a packet that
+	// is never sent.
+	pe.mu.Lock()
 	pe.link.cork.number, pe.link.cork.until = math.MaxUint64, farFuture
 	pe.mu.Unlock()
 	if err := a.Send([]fabric.Outgoing{frameTo(2, fabric.LaneAppend, "waits", 1)}); err != nil {

@@ -29,8 +29,8 @@ func (d *deliverer) run(pe *peer) {
 	}
 }
 
-// collect fetches the next events of pe and reports whether there are any. A non-nil failed is the
-// error from parsing the previous events, and aborts the session.
+// collect fetches the next events of pe and reports whether there are any. The argument failed is
+// the error from parsing the previous events. If it is not nil, collect first aborts the session.
 func (d *deliverer) collect(pe *peer, failed error) bool {
 	d.ev.reset()
 	pe.mu.Lock()
@@ -56,7 +56,8 @@ func (d *deliverer) collect(pe *peer, failed error) bool {
 // no events are left.
 func (d *deliverer) deliverAll(pe *peer) {
 	for {
-		// Resolve tickets first, so that a slow Deliver does not delay them (F2).
+		// Report acknowledged and lost frames first, so that a slow Deliver call cannot delay those
+		// reports.
 		pe.resolve(d.ev.resolved)
 		failed := d.dispatch(pe)
 		if !d.collect(pe, failed) {
@@ -119,9 +120,9 @@ func (d *deliverer) checkKind(f *fabric.Frame) error {
 	return nil
 }
 
-// replaceVoids reports each KindVoid frame in d.frames[from:to] to the handler as a gap, after
-// delivering the frames that precede it. It returns the number of frames that remain to be
-// delivered at the start of d.frames.
+// replaceVoids reports each KindVoid frame (a placeholder for a frame that the sender dropped) in
+// d.frames[from:to] to the handler as a gap, after delivering the frames that precede it. It
+// returns the number of frames that remain to be delivered at the start of d.frames.
 func (d *deliverer) replaceVoids(pe *peer, from, to int) int {
 	for i := from; i < to; i++ {
 		f := &d.frames[i]

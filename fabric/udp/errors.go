@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// The first of these errors is returned by Connect. The others explain why a link is down, and are
-// wrapped by [fabric.LinkState.Err].
+// ErrStaleSession is returned by Connect. The other errors in this block explain why a link is
+// down, and are wrapped by [fabric.LinkState.Err].
 var (
 	// ErrStaleSession is returned by [Port.Connect] if the session belongs to an older incarnation
 	// of the peer or reuses the keys of an earlier session.
@@ -41,7 +41,8 @@ var ErrPriority = errors.New("cannot set socket priority")
 // ErrFIPS is returned by [New] if Go runs in FIPS 140-only mode.
 var ErrFIPS = aead.ErrFIPS
 
-// linkDown wraps reason in fabric.ErrLinkDown, for errors from Send and for lost tickets.
+// linkDown wraps reason in fabric.ErrLinkDown. The result is returned by Send and reported for
+// frames that were lost when the link went down.
 func linkDown(reason error) error {
 	return fmt.Errorf("%w: %w", fabric.ErrLinkDown, reason)
 }

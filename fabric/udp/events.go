@@ -26,8 +26,9 @@ type event struct {
 	state fabric.LinkState
 }
 
-// events collects the output of a link, which consists of ordered handler events and resolved
-// tickets. Its owner resets and reuses it.
+// events collects the output of a link: the ordered notifications for the handler, and the outcomes
+// (acknowledged or lost) of sent frames. The goroutine that owns an events value resets and reuses
+// it.
 type events struct {
 	list     []event
 	resolved []fabric.Resolution

@@ -14,7 +14,7 @@ type tcpFlow struct {
 	s        *sim
 	path     *simPath
 	back     time.Duration
-	window   float64 // segments
+	window   float64 // congestion window, in segments
 	slow     float64
 	next     int
 	flying   map[int]int64
@@ -118,7 +118,7 @@ func fair(ours, tcp, lost float64) error {
 }
 
 // Neither the link nor a competing TCP flow may starve, and together they must use the bottleneck.
-func TestNoRaceSharesBottleneckWithTCP(t *testing.T) {
+func TestNoRaceLinkSharesBottleneckFairlyWithTCP(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		queue int
@@ -143,8 +143,9 @@ func TestNoRaceSharesBottleneckWithTCP(t *testing.T) {
 	}
 }
 
-// This negative control injects a sender without congestion control.
-func TestNoRaceFairnessCheckDetectsUncontrolledSender(t *testing.T) {
+// This negative control verifies that the fairness check fails for a sender whose congestion
+// control is disabled.
+func TestNoRaceFairnessCheckDetectsSenderWithoutCongestionControl(t *testing.T) {
 	if err := fair(share(t, 1, 50_000, 10*time.Millisecond, func(n *simNode) { n.noCongestionControl = true })); err == nil {
 		t.Error("the fairness check accepted a sender without congestion control")
 	}

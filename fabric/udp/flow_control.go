@@ -4,7 +4,8 @@ package udp
 // minFlowWindow ensures that the largest frame still fits.
 const creditGranularity = 64
 
-// onWindow processes a window chunk. Flow control limits never decrease.
+// onWindow processes a window chunk, in which the peer advertises its flow control limits. A limit
+// that is lower than the current one is ignored.
 func (l *link) onWindow(b []byte) {
 	limits, burst := parseWindow(b)
 	for i, limit := range limits {

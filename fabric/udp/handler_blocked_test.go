@@ -14,7 +14,7 @@ type rowBlocker struct {
 	*recorder
 	of      fabric.MemberID
 	gate    chan struct{}
-	release func() // opens the gate
+	release func() // unblocks Row
 }
 
 func (h *rowBlocker) Row(from fabric.MemberID, row fabric.Row) {
@@ -29,10 +29,13 @@ func TestBlockedRowHandlerDoesNotStallOtherPeers(t *testing.T) {
 	h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 }
 
-// This is the negative control of TestBlockedRowHandlerDoesNotStallOtherPeers.
-func TestBlockedRowHandlerStallsPortWithoutWatchdog(t *testing.T) {
+// This is the negative control of TestBlockedRowHandlerDoesNotStallOtherPeers. If the blocked
+// reader goroutine is never replaced, frames from other peers must not be delivered.
+func TestBlockedRowHandlerStallsOtherPeersIfWatchdogIsDisabled(t *testing.T) {
 	h := blockInRow(t, time.Hour)
-	time.Sleep(100 * time.Millisecond) // A sleep that is too short weakens the test but cannot make it fail.
+	// Allow time for a wrong delivery. A sleep that is too short weakens the test but cannot make
+	// it fail.
+	time.Sleep(100 * time.Millisecond)
 	h.mu.Lock()
 	served := h.byPeer[3]
 	h.mu.Unlock()

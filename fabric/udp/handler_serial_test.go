@@ -23,7 +23,9 @@ func TestHandlerCallsForOnePeerAreSerialized(t *testing.T) {
 	t.Error("test is ineffective: the race never occurred in 10 attempts")
 }
 
-// raceReaderAndNotifier runs the scenario once and reports whether the race occurred.
+// raceReaderAndNotifier makes a frame arrive while a goroutine started by notifyAsync is
+// transmitting, and checks that the handler is not called concurrently. It reports whether it
+// achieved that timing.
 func raceReaderAndNotifier(t *testing.T) bool {
 	h := &blockingHandler{recorder: newRecorder(), wasDown: make(chan struct{}), deliver: make(chan struct{}), entered: make(chan struct{}, 9)}
 	ha := newRecorder()
@@ -43,11 +45,12 @@ func raceReaderAndNotifier(t *testing.T) bool {
 	h.await(t, "b is up", h.isUp)
 
 	h.armed.Store(true)
-	p.b.SetGate(idA, false) // The notifier goroutine blocks in Handler.Link.
+	p.b.SetGate(idA, false) // This starts a goroutine that reports the link as down and blocks in Handler.Link.
 	p.b.SetGate(idA, true)
 	p.connect(t, 1, 1, 1)
 	p.bothUp(t)
-	// Wait until the link is idle, so that the notifier goroutine sends the next packet.
+	// Wait until the link is idle, so that the next packet is sent by the goroutine that is blocked
+	// in Handler.Link.
 	h.await(t, "both links are idle", func() bool { return a.isQuiet(idB) && p.b.isQuiet(idA) })
 	var missed atomic.Bool
 	h.sending = func() {
@@ -66,8 +69,9 @@ func raceReaderAndNotifier(t *testing.T) bool {
 		return false
 	}
 	h.await(t, "the second goroutine has exited or entered Deliver", func() bool { return h.inside > 1 || !delivererRuns() })
-	// A second reader has replaced the blocked reader. Once the second frame is acknowledged, any
-	// wrong delivery of the first frame has begun.
+	// A second reader has replaced the reader that is blocked in Deliver. Send two more frames. By
+	// the time the second is acknowledged, a wrongly concurrent Deliver call for the first would
+	// have begun.
 	p.sendAcked(t, 1)
 	p.sendAcked(t, 2)
 	h.note(func() {
@@ -108,7 +112,9 @@ func (o *blockingHandler) Link(id fabric.MemberID, s fabric.LinkState) {
 	case !o.armed.Load():
 	case !s.Up:
 		<-o.wasDown
-	default: // This is the last event, so schedule a ping for the notifier to send.
+	default:
+		// The link-up event is the last event. Schedule a ping, which the calling goroutine transmits
+		// after Link returns.
 		pe := o.port.peers.Load().byID[id]
 		pe.mu.Lock()
 		pe.link.sendPing = true
@@ -124,7 +130,7 @@ func (o *blockingHandler) Deliver(fabric.MemberID, []fabric.Frame) {
 	o.note(func() { o.inside-- })
 }
 
-// hookedSocket calls the sending hook once, during a send.
+// hookedSocket calls the function h.sending during the first send after h.hook is set.
 type hookedSocket struct {
 	socket
 	h *blockingHandler

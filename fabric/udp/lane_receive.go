@@ -18,9 +18,9 @@ const (
 	kindOffset    = 6
 	linkSeqOffset = 16
 
-	// maxHoles limits the out-of-order ranges that a lane buffers, and maxSkips limits the skips
-	// that wait for a slow handler. A packet that would exceed either limit is dropped without
-	// being acknowledged.
+	// maxHoles limits the out-of-order byte ranges that a lane buffers. maxSkips limits the notices
+	// of abandoned data (skips) that a lane queues while the handler is busy. A packet that would
+	// exceed either limit is dropped without being acknowledged.
 	maxHoles = 1024
 	maxSkips = 16
 )
@@ -34,10 +34,12 @@ type skipMark struct{ at, to, link uint64 }
 // out of order, or received while the handler is busy is copied to buf.
 //
 // The check method in the tests verifies these invariants:
-//
-//   - done ≤ taken ≤ contig ≤ limit ≤ done + window (F3).
-//   - buf holds the bytes in [taken, contig) that were not skipped, and the ranges in holes.
-//   - link is the sequence number of the frame at offset taken (F1).
+//   - done ≤ taken ≤ contig ≤ limit ≤ done + window, so buffered data never exceeds the window
+//     (invariant F3).
+//   - buf holds the bytes in [taken, contig) that the sender did not abandon, and the out-of-order
+//     ranges in holes.
+//   - link is the sequence number of the frame at offset taken, so frames are delivered in order
+//     (invariant F1).
 type recvLane struct {
 	lane     fabric.Lane
 	window   uint64
@@ -63,7 +65,9 @@ func (l *recvLane) init(lane fabric.Lane, window, body int) {
 	l.limit, l.link = l.window, firstLinkSeq
 }
 
-// fits checks that n bytes at offset are within the flow control limit and do not exceed maxHoles.
+// fits reports whether the lane can store n bytes at offset. It returns protocolViolation if they
+// exceed the flow control limit, and bufferFull if they are out of order and the lane already
+// buffers maxHoles such ranges.
 func (l *recvLane) fits(offset uint64, n int) verdict {
 	if offset > l.limit || uint64(n) > l.limit-offset {
 		return protocolViolation
@@ -98,9 +102,9 @@ func (l *recvLane) add(offset uint64, data []byte, direct bool, ev *events) erro
 	return err
 }
 
-// addDirect processes data that starts at offset contig while no skip is pending. If buf ends with
-// a partial frame, addDirect completes that frame in buf. It emits the complete frames that follow
-// without copying them, and buffers the remainder.
+// addDirect processes data that arrived in order (at offset contig) while no abandoned range waits
+// to be reported. If buf ends with a partial frame, addDirect completes that frame in buf. It emits
+// the complete frames that follow without copying them, and buffers the remainder.
 func (l *recvLane) addDirect(data []byte, ev *events) error {
 	for {
 		if err := l.take(ev, noLimit); err != nil {
@@ -133,8 +137,9 @@ func (l *recvLane) addDirect(data []byte, ev *events) error {
 	return nil
 }
 
-// missing returns the number of bytes needed to complete the frame at offset taken, or to complete
-// its prelude if the frame's length is not yet known.
+// missing returns the number of bytes needed to complete the frame at offset taken. If the frame's
+// length is not yet known, it returns the number needed to complete the fixed part of the frame's
+// header.
 func (l *recvLane) missing() (int, error) {
 	part := l.buf[l.taken-l.at : l.contig-l.at]
 	if len(part) < preludeLen {
@@ -161,7 +166,8 @@ func (l *recvLane) scan(b []byte, limit int) (n, count int, err error) {
 		if link := binary.LittleEndian.Uint64(b[n+linkSeqOffset:]); link != l.link+uint64(count) {
 			return n, count, fmt.Errorf("%v lane: got frame %d, want frame %d", l.lane, link, l.link+uint64(count))
 		}
-		if b[n+kindOffset] == byte(fabric.KindVoid) { // The handler will see this frame as a gap.
+		// This frame is a placeholder for a dropped frame, so count it as a gap.
+		if b[n+kindOffset] == byte(fabric.KindVoid) {
 			l.delivered--
 			l.gaps++
 		}
@@ -260,8 +266,8 @@ func (l *recvLane) store(offset uint64, data []byte) {
 }
 
 // compact drops the delivered bytes from buf, reduces *need accordingly, and grows buf to hold
-// *need bytes. The buffer grows to at most twice the window, which is enough to compact only once
-// per window of data.
+// *need bytes. The buffer grows to at most twice the flow control window. At that size, bytes need
+// to be moved only once for each window's worth of received data.
 func (l *recvLane) compact(need *int) {
 	live := l.buf[min(l.taken-l.at, uint64(len(l.buf))):]
 	*need -= int(l.taken - l.at)

@@ -14,7 +14,8 @@ const firstLinkSeq = 1
 // minRing is the minimum size of a send ring in bytes. The ring grows in powers of two.
 const minRing = 1 << 14
 
-// A queuedFrame is an accepted frame whose ticket is not yet resolved.
+// A queuedFrame is a frame that Send accepted and that has not yet been reported as acknowledged or
+// lost.
 type queuedFrame struct {
 	end    uint64 // stream offset after the frame's last byte
 	ticket uint64
@@ -25,8 +26,7 @@ type queuedFrame struct {
 // they are acknowledged or abandoned.
 //
 // The check method in the tests verifies these invariants:
-//
-//   - base ≤ next ≤ end ≤ base + bound (F3).
+//   - base ≤ next ≤ end ≤ base + bound, so the buffered data is bounded (invariant F3).
 //   - The ranges in acked and lost are disjoint and lie between base and next.
 //   - frames is in stream order. If skipAcked is true, every frame in it ends after base.
 type sendLane struct {
@@ -62,8 +62,10 @@ func (l *sendLane) init(lane fabric.Lane, bound, frames int) {
 	l.link, l.skipAcked = firstLinkSeq, true
 }
 
-// resume continues the sequence numbers of an earlier session at link. It skips stream offset 0, so
-// that the resulting skip chunk informs the receiver of frames lost between the sessions.
+// resume makes a new session continue the frame numbering of an earlier session, with link as the
+// next sequence number. It marks the first byte of the stream as abandoned, which forces the lane
+// to send a skip chunk. That chunk carries the sequence number, from which the receiver learns of
+// any frames lost between the sessions.
 func (l *sendLane) resume(link uint64) {
 	if link <= firstLinkSeq {
 		return
@@ -158,8 +160,8 @@ func (l *sendLane) take(dst []byte, n int) ([]byte, streamRange) {
 	return dst, streamRange{offset: offset, n: uint32(size), lane: l.lane}
 }
 
-// onAcked records the acknowledgement of a range and appends to out the resolutions of the frames
-// that are now fully acknowledged. Frames resolve in order.
+// onAcked records the acknowledgement of a byte range, and appends a success result to out for each
+// frame that is now fully acknowledged. Frames are reported in the order in which they were sent.
 func (l *sendLane) onAcked(p streamRange, now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	lo, hi := max(p.offset, l.base), p.offset+uint64(p.n)
 	if lo >= hi {
@@ -175,9 +177,9 @@ func (l *sendLane) onAcked(p streamRange, now int64, to fabric.MemberID, out []f
 	return l.resolveAcked(now, to, out)
 }
 
-// resolveAcked resolves the frames before base as acknowledged (F2). It does nothing while a skip
-// is unacknowledged, because the receiver cannot deliver those frames yet and a later skip could
-// still discard them.
+// resolveAcked reports the frames that end at or before base as acknowledged. It does nothing until
+// the receiver has acknowledged the latest notice of abandoned data (skip chunk). Without that
+// notice the receiver cannot deliver those frames, and a later notice could still discard them.
 func (l *sendLane) resolveAcked(now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	for l.skipAcked && l.frames.Len() > 0 && l.frames.Front().end <= l.base {
 		f := l.frames.Front()
@@ -214,8 +216,9 @@ func (l *sendLane) expiry(timeout time.Duration) int64 {
 	return fabric.ExpiryTime(l.frames.Front().at, l.progressAt, timeout)
 }
 
-// expire abandons the unresolved frames that were accepted at or before since. Their tickets are
-// resolved as lost (F2), and the receiver reports a gap (F1).
+// expire abandons the unacknowledged frames that were accepted at or before since. It appends a
+// loss result to out for each frame, and schedules a skip chunk, which makes the receiver report
+// the frames as a gap.
 func (l *sendLane) expire(since, now int64, why error, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	for l.frames.Len() > 0 && l.frames.Front().at <= since {
 		f := *l.frames.Front()
@@ -231,8 +234,8 @@ func (l *sendLane) expire(since, now int64, why error, to fabric.MemberID, out [
 	return out
 }
 
-// onSkipAcked records the acknowledgement of a skip to offset and resolves the frames that waited
-// for it.
+// onSkipAcked records that the receiver acknowledged the skip chunk that moves the stream to
+// offset. It then reports the acknowledged frames whose results were held back until that point.
 func (l *sendLane) onSkipAcked(offset uint64, now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	if offset != l.skip {
 		return out
@@ -241,7 +244,8 @@ func (l *sendLane) onSkipAcked(offset uint64, now int64, to fabric.MemberID, out
 	return l.resolveAcked(now, to, out)
 }
 
-// onSkipLost queues the skip to offset for retransmission if it is still current.
+// onSkipLost handles the loss of the skip chunk that moves the stream to offset. It queues the
+// chunk for retransmission unless a newer skip has superseded it.
 func (l *sendLane) onSkipLost(offset uint64) {
 	if offset == l.skip && !l.skipAcked {
 		l.skipSent = false

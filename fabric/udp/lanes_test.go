@@ -20,14 +20,15 @@ type laneModel struct {
 	now int64
 
 	bodies  map[uint64][]byte // accepted bodies by sequence number
-	tickets map[uint64]string // by link sequence: pending, acked, lost
+	tickets map[uint64]string // state of each frame by sequence number: pending, acked or lost
 	path    []inTransit
 	arrived []inTransit // received but not yet acknowledged
 	next    uint64      // next expected sequence number
 	busy    bool
 }
 
-// inTransit is a stream range or a skip on the path.
+// inTransit is a piece of stream data, or a notice of abandoned data (a skip), on its way to the
+// receiver.
 type inTransit struct {
 	p    streamRange
 	data []byte
@@ -206,7 +207,8 @@ func (m *laneModel) check() {
 	}
 }
 
-// drain delivers all outstanding data and checks that every ticket is resolved.
+// drain delivers all outstanding data and checks that every frame has been reported as acknowledged
+// or lost.
 func (m *laneModel) drain() {
 	m.busy = false
 	for range 10_000 {
@@ -220,7 +222,7 @@ func (m *laneModel) drain() {
 		}
 		for _, c := range m.path {
 			if !c.skip {
-				m.out.onLost(c.p) // sent again below
+				m.out.onLost(c.p) // The next loop retransmits the range.
 			}
 		}
 		for m.out.pending() {
@@ -290,7 +292,7 @@ func TestLaneDeliversInOrderUnderRandomEvents(t *testing.T) {
 }
 
 // Frames must stay intact when they wrap around the ring and when the ring grows.
-func TestSendRingWrapsAndGrows(t *testing.T) {
+func TestSendBufferKeepsDataWhenItWrapsAndGrows(t *testing.T) {
 	var l sendLane
 	l.init(fabric.LaneBulk, 1<<16, 1000)
 	l.limit = 1 << 40
@@ -317,7 +319,8 @@ func TestSendRingWrapsAndGrows(t *testing.T) {
 	}
 }
 
-// The byte limit, the frame limit and the receiver's credit each bound a lane (F3).
+// A lane must refuse frames when it reaches its byte limit, its frame limit or the receiver's flow
+// control limit.
 func TestSendLaneEnforcesQueueLimits(t *testing.T) {
 	fill := func(bound, frames int, limit uint64, size int) int {
 		var l sendLane
@@ -351,7 +354,7 @@ func TestSendLaneEnforcesQueueLimits(t *testing.T) {
 }
 
 // Parsing must reject frames with an unexpected lane, sequence number or size.
-func TestEventParseValidatesFrames(t *testing.T) {
+func TestParsingRejectsFramesWithWrongLaneSequenceOrSize(t *testing.T) {
 	var data []byte
 	for link := uint64(5); link < 10; link++ {
 		data = fabric.AppendFrame(data, &fabric.Header{Kind: fabric.KindData, Lane: fabric.LaneBulk, Link: link}, []byte("p"), fmt.Append(nil, link))

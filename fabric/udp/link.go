@@ -10,10 +10,12 @@ import (
 )
 
 const (
-	// ackDelay is how long a receiver delays an acknowledgement in the hope of sending it with
-	// data. The delay is long because, in a request-response exchange, each expiry of the timer is
-	// useless and costs a few context switches. maxAckDelay is the delay that senders assume (the
-	// default of RFC 9000 §18.2). It is larger because timers fire late on busy machines.
+	// ackDelay is how long a receiver delays an acknowledgement in the hope of sending it together
+	// with data. The delay is long so that, in a request-response exchange, the timer rarely fires,
+	// because each firing costs a few context switches.
+	//
+	// maxAckDelay is the delay that senders assume (the default of RFC 9000 §18.2). It is larger
+	// than ackDelay because timers fire late on busy machines.
 	ackDelay    = 20 * time.Millisecond
 	maxAckDelay = 25 * time.Millisecond
 	// ackEvery is the number of unacknowledged ack-eliciting packets that triggers an immediate
@@ -43,7 +45,7 @@ type linkPhase uint8
 const (
 	phaseProbing linkPhase = iota // waiting for the peer to acknowledge a probe
 	phaseUp
-	phaseGated // the gate is closed, so nothing is sent or received
+	phaseGated // SetGate has blocked all traffic with the peer
 	phaseDead  // the session is closed permanently
 )
 
@@ -62,10 +64,10 @@ type linkConfig struct {
 	burst       uint32 // the peer's share of the local socket buffer, in bytes
 	sendIndex   uint64
 	recvIndex   uint64
-	fingerprint [16]byte // see Session.fingerprint
+	fingerprint [16]byte // hash that identifies the session
 	sendKey     *packetKey
 	recvKey     *packetKey
-	addr        netip.AddrPort // Session.Addr
+	addr        netip.AddrPort // the peer's configured address
 	random      func() uint64  // source of unpredictable path challenges
 }
 
@@ -99,7 +101,7 @@ type link struct {
 	rowSeq   uint64 // incremented for each new row; 0 if there is no row
 	rowAcked uint64
 	rowSent  uint64
-	rowAt    int64 // when to send the row rowSeq
+	rowAt    int64 // when the newest row is due to be sent
 	rowAcks  rowAckPolicy
 	rowsOut  sentRows
 	withheld bool // WithholdRow has suspended sending rows
@@ -108,17 +110,19 @@ type link struct {
 	deliveredRow  []byte // buffer of the row that the handler is reading
 	hasPendingRow bool
 	rowsIn        receivedRows
-	unpacked      []byte     // decoded row of the packet being processed
+	unpacked      []byte     // the peer's row, decoded from the packet being processed
 	corrupt       bool       // the incoming streams can no longer be parsed
-	mtuFailedAt   int64      // when the path was found to drop minDatagram bytes, or 0
+	mtuFailedAt   int64      // when the path was found to drop even minimum-size datagrams, or 0
 	keyErr        error      // set when no more packets can be encrypted
 	lastRow       fabric.Row // newest row received, without its sections
 
-	idleSince        int64  // start of the idle timeout
-	lastReceivedAt   int64  // arrival of the last packet, or 0
-	lastAckAt        int64  // arrival of the last new acknowledgement, or 0
-	unackedSince     int64  // start of the wait for an acknowledgement, or 0
-	firstProbe       uint64 // first packet whose acknowledgement brings the link up
+	idleSince      int64 // start of the idle timeout
+	lastReceivedAt int64 // arrival of the last packet, or 0
+	lastAckAt      int64 // arrival of the last new acknowledgement, or 0
+	unackedSince   int64 // start of the wait for an acknowledgement, or 0
+	// firstProbe is the number of the first packet sent since the link last went down. Only the
+	// acknowledgement of this packet or a later one can bring the link up.
+	firstProbe       uint64
 	probeAcked       bool
 	probeAt          int64
 	probeInterval    int64
@@ -130,18 +134,19 @@ type link struct {
 	paceAt           int64  // when the pacer allows the next packet, or 0
 	blocked          bool   // congestion control or pacing prevents sending data
 	ptoCount         uint
-	ptoProbes        int    // packets to send regardless of the congestion window
+	ptoProbes        int    // probe packets that may be sent regardless of the congestion window
 	sendPing         bool   // the next packet must carry a ping chunk
 	sendClose        bool   // the next packet must carry a close chunk
 	windowSeq        uint64 // counts the window chunks sent
 	windowAck        uint64
 	windowAt         int64 // when to send a window chunk, or farFuture
-	// creditWithheld suppresses window chunks while too many retired links wait for the handler.
+	// creditWithheld stops the link from granting flow control credit. It is set while too many
+	// earlier sessions with the peer still have undelivered events.
 	creditWithheld   bool
 	bytesSinceAckNow uint64
 	laneTurn         int
 	cork             cork
-	batchCorked      bool // the cork keeps stream data out of the current batch
+	batchCorked      bool // stream data is held back from the current batch for coalescing
 
 	path           path
 	started        int64
@@ -185,7 +190,8 @@ func (l *link) accept(now int64, h *fabric.Header, patch, body []byte, ticket ui
 	return nil
 }
 
-// setRow replaces the row to send. The link retains row until the next call.
+// setRow replaces the local state row that is to be sent. The row is due immediately if prompt is
+// true, and otherwise after the row interval. The link retains row until the next call.
 func (l *link) setRow(now int64, row []byte, prompt bool) {
 	l.row, l.rowSeq = row, l.rowSeq+1
 	at := now
@@ -212,8 +218,8 @@ func (l *link) markUp(now int64) {
 	}
 }
 
-// fail takes the link down and moves it to the given phase. All queued frames are resolved as lost
-// (F2). The receiver learns of the gap when the link comes back up.
+// fail takes the link down and moves it to the given phase. All queued frames are reported as lost.
+// The receiver learns which frames are missing when the link comes back up.
 func (l *link) fail(now int64, to linkPhase, why error, ev *events) {
 	if l.phase == phaseDead {
 		return
@@ -266,8 +272,9 @@ func (l *link) resetPathState(now int64) {
 	l.mtu.init(l.cfg.maxDatagram, now)
 }
 
-// collectUp appends a link-up event to ev if the handler does not know that the link is up,
-// preceded by any unreported link-down event. It must be called before frames are collected.
+// collectUp appends a link-up event to ev if the handler has not been notified that the link is up.
+// If a link-down event is still unreported, collectUp appends that event first. It must be called
+// before frames are collected.
 func (l *link) collectUp(ev *events) {
 	if l.phase != phaseUp || l.unreportedDown == nil && l.reported == reportedUp {
 		return

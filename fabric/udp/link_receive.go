@@ -49,8 +49,8 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 	return accepted
 }
 
-// backoffResetSilence is how long a peer must have been silent for its next packet to reset the
-// probe timeout backoff.
+// backoffResetSilence is the silence after which a peer counts as having been unreachable. The
+// first packet after such a silence resets the exponential backoff of retransmissions.
 const backoffResetSilence = 50 * time.Millisecond
 
 // validate checks every chunk of a payload against the link's state without modifying the link. It

@@ -37,7 +37,7 @@ func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 	}
 	size := min(l.datagramSize(), limit)
 	if l.phase == phaseProbing && size < minDatagram {
-		return pk, false // A probe must be padded to minDatagram.
+		return pk, false // A probe must be padded to minDatagram bytes, which do not fit here.
 	}
 	rec := sentPacket{at: now}
 	w := l.appendControl(now, b[:headerLen], &rec)
@@ -105,7 +105,7 @@ func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 		w = append(w, chunkPing)
 	}
 	if (rec.inFlight || acks) && l.windowSeq > l.windowAck && l.phase != phaseUp {
-		l.windowAt = now // Repeat the window chunk until it is acknowledged.
+		l.windowAt = now // Repeat the flow control limits until the peer acknowledges them.
 	}
 	if !l.creditWithheld && (now >= l.windowAt || acks && l.shouldGrantCredit()) {
 		var limits [fabric.Lanes]uint64
@@ -204,9 +204,9 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 }
 
 // shouldRequestAck reports whether a packet of the given size should request an immediate
-// acknowledgement. Probes always do. Other packets do so about three times per window, once half of
-// the window is in flight. Without a request, the peer sends the acknowledgement with its next
-// packet or after ackDelay.
+// acknowledgement. Probes always do. Other packets do so only while at least half of the congestion
+// window is in flight, and then once for each third of a window sent. Without a request, the peer
+// sends the acknowledgement with its next packet or after ackDelay.
 func (l *link) shouldRequestAck(size int) bool {
 	l.bytesSinceAckNow += uint64(size)
 	if w := l.window(); l.phase == phaseUp && l.ptoProbes == 0 && (l.bytesSinceAckNow < w/3 || l.cc.inFlight+uint64(size) < w/2) {

@@ -98,7 +98,8 @@ func (w *simWorld) publish(n *simNode, until int64) {
 	w.after(time.Millisecond, next)
 }
 
-// disturb randomly cuts one direction, closes a gate or changes the path MTU.
+// disturb injects faults at random times. Each fault drops all datagrams in one direction, blocks
+// the link with setGate, or changes the path MTU.
 func (w *simWorld) disturb(until int64) {
 	rng := w.rng
 	var next func()
@@ -193,7 +194,10 @@ func runWorld(seed uint64, plant ...func(*simNode)) *simWorld {
 	return w
 }
 
-// TestNoRaceSimulation runs two links over faulty paths and checks F1, F2, F3 and row delivery.
+// TestNoRaceSimulation runs the two ends of a link over a faulty simulated network. It checks that
+// frames are delivered in order or reported as gaps (invariant F1), that each frame is reported
+// exactly once as acknowledged or lost (F2), that memory stays bounded (F3), and that the newest
+// state row arrives.
 func TestNoRaceSimulation(t *testing.T) {
 	seeds := *simSeeds
 	if testing.Short() {
@@ -220,7 +224,8 @@ func TestNoRaceSimulation(t *testing.T) {
 	t.Logf("%d steps", steps)
 }
 
-// TestNoRaceSimulationIsDeterministic proves that a seed replays.
+// TestNoRaceSimulationIsDeterministic checks that two runs with the same seed produce the same
+// events.
 func TestNoRaceSimulationIsDeterministic(t *testing.T) {
 	seed := rand.Uint64N(1000)
 	if a, b := runWorld(seed).trace, runWorld(seed).trace; a != b {

@@ -169,7 +169,7 @@ func TestPacketTranscriptsMatchGolden(t *testing.T) {
 	})
 }
 
-func TestCorkTranscriptMatchesGolden(t *testing.T) {
+func TestFrameCoalescingPacketsMatchGoldenFile(t *testing.T) {
 	tr := &transcript{}
 	tr.s = newSim(1, t.Errorf)
 	a, b := simPair(tr.s, simFaults{delay: time.Millisecond}, nil)
@@ -268,7 +268,7 @@ func TestLinkGoesDownAfterIdleTimeout(t *testing.T) {
 
 // A peer that was unreachable must get its retransmissions as soon as it sends again, regardless of
 // the backoff.
-func TestReturningPeerResetsProbeBackoff(t *testing.T) {
+func TestRetransmitBackoffResetsWhenPeerIsReachableAgain(t *testing.T) {
 	for away := int64(100 * ms); away < 1500*ms; away += 37 * ms {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 		b.l.setGate(s.now, false, &b.ev)
@@ -290,7 +290,7 @@ func TestReturningPeerResetsProbeBackoff(t *testing.T) {
 	}
 }
 
-func TestOneWayPathIsDownAtBothEnds(t *testing.T) {
+func TestOneWayPartitionTakesLinkDownAtBothEnds(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	a.out.dead = true
 	cut := s.now
@@ -327,7 +327,7 @@ func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 }
 
 // The receiver must grant credit often enough for frames that fill the whole window.
-func TestWindowSizedFramesGetCredit(t *testing.T) {
+func TestFlowControlAllowsFramesAsLargeAsWindow(t *testing.T) {
 	const frame = 40 << 10
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, func(c *linkConfig) {
 		c.windows = [fabric.Lanes]int{minFlowWindow(frame), minFlowWindow(frame), minFlowWindow(frame)}
@@ -362,7 +362,7 @@ func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
 	for !control.got && s.now < sentAt+1000*ms {
 		s.run(s.now + ms)
 	}
-	if took := s.now - sentAt; took > 25*ms { // the path's queue holds 12 ms
+	if took := s.now - sentAt; took > 25*ms { // The bottleneck's queue alone adds up to 12ms.
 		t.Errorf("a control frame took %v behind a backlog of %d bytes, want at most 25ms", time.Duration(took), a.l.out[fabric.LaneAppend].pendingBytes())
 	}
 	s.run(sentAt + 1000*ms)
@@ -374,7 +374,8 @@ func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
 	}
 }
 
-// Only the newest row is sent, immediately or within the row interval, until it is acknowledged.
+// Only the newest version of a member's state row is sent, either immediately or within the row
+// interval. It is retransmitted until it is acknowledged.
 func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publish := func(prompt bool) {
@@ -436,7 +437,7 @@ func TestClosedSessionSendsAndAcceptsNothing(t *testing.T) {
 	}
 }
 
-func TestMigrationResetsPathState(t *testing.T) {
+func TestPeerAddressChangeResetsRTTWindowAndMTU(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	flood(a, s.now+500*ms)
 	s.run(s.now + 200*ms)

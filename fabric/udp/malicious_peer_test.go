@@ -143,7 +143,8 @@ func TestCorruptStreamClosesSession(t *testing.T) {
 	}
 }
 
-// Gaps, skips and jumps in packet numbers must not make the victim exceed its memory bounds (F3).
+// A peer must not be able to exceed the receiver's memory bounds, whether by sending data out of
+// order, abandoning data repeatedly, or jumping ahead in packet numbers.
 func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 	t.Run("holes", func(t *testing.T) {
 		x := newMaliciousPeer(t)

@@ -110,7 +110,7 @@ func (r *testReceiver) recv(b []byte, wait bool) (n, seg int, from netip.AddrPor
 	return n, seg, from, err
 }
 
-// testKeys makes the two halves of a session.
+// testKeys returns the matching Session values that members a and b pass to Connect.
 func testKeys(a, b fabric.MemberID, incA, incB, salt uint64) (atA, atB Session) {
 	key := func(from, to fabric.MemberID) []byte {
 		k := make([]byte, 0, 40)

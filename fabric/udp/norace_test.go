@@ -28,7 +28,8 @@ func TestNoRaceSendDoesNotAllocatePerFrame(t *testing.T) {
 	for range 200 {
 		round()
 	}
-	if n := testing.AllocsPerRun(300, round); n > 3 { // A round delivers 32 frames.
+	// Each call of round delivers 16 frames to each of 2 receivers.
+	if n := testing.AllocsPerRun(300, round); n > 3 {
 		t.Errorf("%.1f allocations for 32 frames, want at most 3", n)
 	}
 }

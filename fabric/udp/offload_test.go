@@ -39,7 +39,8 @@ func (w setup) String() string {
 	return s
 }
 
-// spy wraps sockets to count the use of offloads and to inject faults.
+// spy wraps sockets to count the use of UDP segmentation and receive offload (GSO and GRO), and to
+// inject faults.
 type spy struct {
 	segmented, coalesced atomic.Uint64 // calls that moved several datagrams
 	single               bool
@@ -92,7 +93,8 @@ func (r spyReceiver) recv(b []byte, wait bool) (int, int, netip.AddrPort, error)
 	return n, seg, from, err
 }
 
-// offloadFactory makes clusters with one setup. Handlers may be wrapped.
+// offloadFactory returns a factory for clusters whose ports use the settings w. If wrap is not nil,
+// it is applied to each handler.
 func offloadFactory(w setup, s *spy, wrap func(fabric.Handler) fabric.Handler) fabrictest.Factory {
 	return fabrictest.Factory{
 		Name: w.String(),
@@ -168,7 +170,7 @@ func (w setup) require(t *testing.T) {
 }
 
 // Delivery must be correct with any offload setting and datagram size.
-func TestOffloadsDoNotAffectDelivery(t *testing.T) {
+func TestUDPOffloadsDoNotAffectDelivery(t *testing.T) {
 	for _, w := range setups() {
 		t.Run(w.String(), func(t *testing.T) {
 			w.require(t)
@@ -189,13 +191,14 @@ func checkOffload(t *testing.T, w setup, s *spy) {
 	if w.single && s.segmented.Load() > 0 {
 		t.Errorf("single-datagram mode: %d segmented sends, want none", s.segmented.Load())
 	}
-	// Datagrams of 64 KiB are too large to be coalesced.
+	// Expect offloads only with small datagrams, because datagrams of 64 KiB are too large to be
+	// coalesced.
 	if small := w.maxDatagram > 0; w.offload != noOffload && small && !w.single && (s.segmented.Load() == 0 || s.coalesced.Load() == 0) {
 		t.Errorf("offloads enabled: %d segmented sends and %d coalesced receives, want some of each", s.segmented.Load(), s.coalesced.Load())
 	}
 }
 
-// hasOffload reports whether sockets here can segment.
+// hasOffload reports whether this host supports UDP segmentation offload.
 func hasOffload() bool {
 	cfg := Config{Self: 1, Listen: "127.0.0.1:0"}
 	cfg = cfg.withDefaults()
@@ -224,8 +227,9 @@ func (p *bugInjector) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	p.Handler.Deliver(from, frames)
 }
 
-// This is the negative control of TestOffloadsDoNotAffectDelivery.
-func TestOffloadCheckDetectsInjectedBugs(t *testing.T) {
+// This is the negative control of TestUDPOffloadsDoNotAffectDelivery. It corrupts delivered frames and
+// expects the delivery check to notice.
+func TestDeliveryCheckDetectsCorruptedFrames(t *testing.T) {
 	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	batch := func(frames []fabric.Frame) bool { return len(frames) > 2 }
 	for what, bug := range map[string]func(frames []fabric.Frame) ([]fabric.Frame, bool){
@@ -288,9 +292,10 @@ func TestOffloadCheckDetectsInjectedBugs(t *testing.T) {
 	}
 }
 
-// The port recovers from a wrongly split batch by retransmitting, so the check must detect it from
-// the count of dropped datagrams.
-func TestOffloadCheckDetectsWrongSegmentSize(t *testing.T) {
+// This negative control splits a received batch into datagrams at the wrong offsets. The port
+// recovers by retransmitting, so the delivery check must detect the fault from the count of dropped
+// datagrams.
+func TestDeliveryCheckDetectsWrongGROSegmentSize(t *testing.T) {
 	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	w.require(t)
 	for what, split := range map[string]func() func(b []byte, n, seg int) (int, int){

@@ -10,8 +10,9 @@ import (
 // Each direction updates its key every Config.RekeyAfter packets. The default is far below the
 // limit of 2^23 packets that RFC 9001 §6.6 sets for AES-GCM.
 
-// maxPacketsPerKey is the number of packets after which a sender closes the session if it cannot
-// update its key because no packet under that key was acknowledged.
+// maxPacketsPerKey is the maximum number of packets that one key may encrypt. A sender can update
+// its key only after a packet under that key was acknowledged. If the limit is reached before that
+// happens, the sender closes the session.
 const maxPacketsPerKey = 1 << 22
 
 // A packetKey is one generation of the key for one direction. It is safe for concurrent use.

@@ -55,9 +55,8 @@ func TestPacketProtectionDetectsTampering(t *testing.T) {
 	}
 }
 
-// TestKeyUpdateWaitsForAck: "An endpoint MUST NOT initiate a subsequent key update
-// unless it has received an acknowledgment for a packet that was sent protected
-// with keys from the current key phase" (RFC 9001 §6.1).
+// TestKeyUpdateWaitsForAck checks that a sender updates its key only after a packet encrypted with
+// the current key has been acknowledged (RFC 9001 §6.1).
 func TestKeyUpdateWaitsForAck(t *testing.T) {
 	s := sendKeys{cur: testKey(t), after: 10}
 	gen := func(number, acked uint64, any bool) uint64 {
@@ -96,7 +95,7 @@ func TestReceiverFollowsKeyUpdates(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := first
-	for gen := range 600 { // the header's byte wraps around
+	for gen := range 600 { // Enough generations for the header's one-byte field to wrap around.
 		if got := r.forGen(byte(gen)); got == nil || got.Generation != uint64(gen) {
 			t.Fatalf("forGen(%d) = %+v, want the key of that generation", gen, got)
 		}

@@ -13,9 +13,9 @@ const (
 	// raiseInterval is the time after which a finished search restarts (PMTU_RAISE_TIMER, §5.1.1).
 	raiseInterval = 10 * time.Minute
 	// blackHoleThreshold is the number of consecutive losses of large datagrams after which the
-	// link falls back to the base size and restarts the search. Detecting those losses requires
-	// that smaller datagrams get through, so the cause is either a black hole (§4.3) or an
-	// overflowing queue.
+	// link falls back to minDatagram and restarts the search. Losses are detected only while
+	// smaller datagrams still get through. The cause is therefore either a path that silently drops
+	// large datagrams (a black hole, RFC 8899 §4.3) or an overflowing queue.
 	blackHoleThreshold = 3
 	// baseMTUTimeout is how long probes of the base size must keep failing before the path is
 	// declared unusable.
@@ -33,12 +33,12 @@ type mtuSearch struct {
 	size         int // largest confirmed size (PLPMTU)
 	ceiling      int // upper limit, set by the local interface
 	failedSize   int // smallest size known to fail, or ceiling+1
-	probing      int // size being probed, or 0
-	probesLost   int // lost probes of that size
+	probing      int // datagram size being probed, or 0
+	probesLost   int // number of lost probes of the size being probed
 	inFlight     bool
 	raiseAt      int64 // when a finished search restarts
 	lost         int   // consecutive losses of large datagrams
-	smallestLost int   // size of the smallest datagram counted in lost
+	smallestLost int   // size of the smallest datagram among those consecutive losses
 	since        int64 // when the search began
 }
 

@@ -52,8 +52,9 @@ func TestMTUSearchTriesInterfaceMTUFirst(t *testing.T) {
 	}
 }
 
-// See PMTU_RAISE_TIMER in RFC 8899 §5.1.1.
-func TestMTUSearchRestartsAfterRaiseTimer(t *testing.T) {
+// A finished path MTU search must restart after raiseInterval, so that it finds an MTU that has
+// grown (PMTU_RAISE_TIMER in RFC 8899 §5.1.1).
+func TestMTUSearchRestartsPeriodicallyToFindLargerMTU(t *testing.T) {
 	var m mtuSearch
 	m.init(8952, 0)
 	m.probePath(1500, 1)

@@ -41,10 +41,10 @@ type path struct {
 	candidate         netip.AddrPort // address being validated, or the zero value
 	validationStart   int64          // when the last validation began
 	challengedAt      int64          // when challenges were last sent
-	responses         int            // valid responses from candidate
+	responses         int            // number of valid responses from the candidate address
 	challenge         uint64         // data of the newest challenge to candidate
 	previous          netip.AddrPort // address in use when the validation began
-	previousChallenge uint64         // data of the challenges to previous
+	previousChallenge uint64         // data of the challenges sent to the previous address
 	out               port.Queue[pathChunk]
 }
 
@@ -96,9 +96,10 @@ func (p *path) enqueue(c pathChunk) {
 	}
 }
 
-// onResponse processes the response to a challenge. A response for the previous or the configured
-// address counts regardless of its source address, because an attacker may have raced a copy of it.
-// A response for any other candidate must come from that candidate.
+// onResponse processes the response to a path challenge. If the challenge went to the previous or
+// the configured address, the response is accepted from any source address, because an attacker may
+// have delivered a copy of the response ahead of the original. If the challenge went to any other
+// address, the response must come from that address.
 func (p *path) onResponse(now int64, from netip.AddrPort, data uint64, random func() uint64) {
 	switch {
 	case data == p.previousChallenge:

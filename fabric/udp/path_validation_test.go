@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The addresses of members a and b, of a behind a NAT, and of an attacker.
+// Addresses of member a, of member b, of member a as seen through a NAT, and of an attacker.
 var (
 	atA     = netip.MustParseAddrPort("10.0.0.1:1")
 	atB     = netip.MustParseAddrPort("10.0.0.2:2")
@@ -23,17 +23,19 @@ const (
 	trips = 20 * hop // ten round trips
 )
 
-// addressNet simulates a network with addresses between a and b.
+// addressNet simulates the network between members a and b. It routes datagrams by address, so that
+// tests can add a NAT or an attacker.
 type addressNet struct {
 	*sim
-	t       *testing.T
-	a, b    *simNode
-	source  netip.AddrPort                                // source address of a's datagrams
-	routes  []netip.AddrPort                              // addresses that reach a
-	tapped  func(to netip.AddrPort, d []byte) (lost bool) // lets an attacker observe a's datagrams
-	third   func(d []byte)                                // receives what b sends to atThird
-	in, out int                                           // bytes from atThird to b, and back
-	frames  int                                           // frames sent by each member
+	t      *testing.T
+	a, b   *simNode
+	source netip.AddrPort   // source address of the datagrams from member a
+	routes []netip.AddrPort // addresses that reach member a
+	// lets an attacker observe or drop the datagrams from member a
+	tapped  func(to netip.AddrPort, d []byte) (lost bool)
+	third   func(d []byte) // receives the datagrams that member b sends to the attacker's address
+	in, out int            // bytes from the attacker's address to member b, and back
+	frames  int            // frames sent by each member
 }
 
 func newAddressNet(t *testing.T) *addressNet {
@@ -73,7 +75,8 @@ func newAddressNet(t *testing.T) *addressNet {
 	return r
 }
 
-// move sets a's source address and the addresses that reach a.
+// move changes the source address of member a to shown, and the addresses that reach member a to
+// leads.
 func (r *addressNet) move(shown netip.AddrPort, leads ...netip.AddrPort) {
 	r.source, r.routes = shown, leads
 }
@@ -121,12 +124,12 @@ func (r *addressNet) wantDest(want netip.AddrPort) {
 	}
 }
 
-func TestPeerIsFollowedAfterNATRebinding(t *testing.T) {
+func TestLinkMigratesToPeerAddressAfterNATRebinding(t *testing.T) {
 	r := newAddressNet(t)
 	r.runTraffic(trips)
 	r.move(atNAT, atNAT)
 	r.sendFrames()
-	r.runTraffic(0) // Recovery must not wait for b's timers.
+	r.runTraffic(0) // The frames must arrive within ten round trips, without waiting for a timeout at member b.
 	r.wantDest(atNAT)
 	r.move(atA, atA)
 	r.runTraffic(validationInterval)
@@ -134,7 +137,7 @@ func TestPeerIsFollowedAfterNATRebinding(t *testing.T) {
 }
 
 // A link that migrated must return to the configured address once that address works again.
-func TestPathReturnsToConfiguredAddress(t *testing.T) {
+func TestLinkReturnsToConfiguredAddressOnceItWorksAgain(t *testing.T) {
 	r := newAddressNet(t)
 	r.move(atNAT, atNAT)
 	r.runTraffic(trips)
@@ -144,8 +147,9 @@ func TestPathReturnsToConfiguredAddress(t *testing.T) {
 	r.wantDest(atA)
 }
 
-// An attacker copies a's datagrams and delivers the copies first.
-func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
+// An attacker copies the datagrams of member a and delivers the copies first, from another address.
+// Member b must keep sending to the real address of member a.
+func TestAttackerCannotRedirectLinkByCopyingDatagrams(t *testing.T) {
 	t.Run("from a third address", func(t *testing.T) {
 		r := newAddressNet(t)
 		r.tapped = func(to netip.AddrPort, d []byte) bool {
@@ -154,7 +158,7 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 		}
 		r.runTraffic(3 * validationInterval)
 		r.wantDest(atA)
-		if most := 4 * (overhead + pathLen); r.out == 0 || r.out > most { // one challenge per second
+		if most := 4 * (overhead + pathLen); r.out == 0 || r.out > most { // at most one path challenge per second
 			t.Errorf("%d bytes went to the third address, want some and at most %d", r.out, most)
 		}
 	})
@@ -176,7 +180,9 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 			r.tapped = func(netip.AddrPort, []byte) bool { return false }
 			return false
 		}
-		r.third = func(d []byte) { r.carry(hop/2, r.a, atB, d) } // a responds, but from another address.
+		// The attacker forwards path challenges to member a, whose responses do not come from the
+		// attacker's address.
+		r.third = func(d []byte) { r.carry(hop/2, r.a, atB, d) }
 		r.runTraffic(validationInterval * 3 / 2)
 		r.wantDest(atNAT)
 	})

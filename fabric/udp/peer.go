@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// inlineBurst is the number of times that Send transmits inline while the handler processes the
-	// peer's packets. Further frames arrive fast enough to benefit from batching, so they are left
-	// to the pump.
+	// inlineBurst is the number of times that Send transmits on the caller's goroutine while the
+	// handler processes the peer's packets. Further frames arrive fast enough to benefit from
+	// batching, so they are left to the background sender (the pump).
 	inlineBurst = 2
-	// inlineRounds is the number of batches that a goroutine transmits inline before it leaves the
-	// rest to the pump.
+	// inlineRounds is the number of batches that a goroutine transmits itself before it leaves the
+	// rest to the background sender (the pump).
 	inlineRounds = 2
 	// maxRetiredLinks is the maximum number of replaced sessions per peer that may hold undelivered
 	// events.
@@ -30,7 +30,7 @@ type peer struct {
 	mu         sync.Mutex
 	link       *link   // nil if there is no session
 	retired    []*link // replaced links with undelivered events, oldest first
-	gateClosed bool    // see Port.SetGate
+	gateClosed bool    // SetGate has blocked traffic with the peer
 	closed     bool
 
 	// delivering is set while a goroutine calls the handler for this peer. That goroutine also
@@ -41,14 +41,14 @@ type peer struct {
 	// before it stops.
 	flushing     bool
 	batchBlocked bool         // batch is encrypted and waits for socket buffer space
-	queued       bool         // the peer is in the pump's queue
-	deadline     atomic.Int64 // the link's deadline, for the pump; written under mu
+	queued       bool         // the peer is queued for the background sender
+	deadline     atomic.Int64 // the link's next timer deadline; written under mu, read without it
 	out          sender
 	batch        batch
 	inlineBudget int
 
 	row      []byte // newest encoded local row, or empty
-	withheld bool   // see Port.WithholdRow
+	withheld bool   // WithholdRow has suspended sending rows to the peer
 
 	past              fabric.LinkStats // totals of earlier sessions
 	sequences         sequenceState
@@ -56,8 +56,9 @@ type peer struct {
 	lastRow           fabric.Row // newest row from an earlier session, without its sections
 }
 
-// sequenceState carries frame sequence numbers from one session to the next, because the numbering
-// between two incarnations never restarts. See fabric.Gap.
+// sequenceState carries frame sequence numbers from one session to the next. The numbering
+// continues until one of the two members restarts, so that the receiver can detect frames that were
+// lost between sessions. See fabric.Gap.
 type sequenceState struct {
 	incarnation uint64
 	send, recv  [fabric.Lanes]uint64 // next sequence number of each lane
@@ -84,10 +85,11 @@ func (pe *peer) accept(now int64, o *fabric.Outgoing, j int, h *fabric.Header) e
 // flush arranges for the queued frames to be transmitted. pe.mu must be held.
 //
 // While the handler is running for this peer, the caller is probably the handler sending a reply,
-// so flush transmits inline and saves a goroutine wake-up. Any other caller, such as a Raft loop,
-// has more work to do and often queues more frames that can share the datagram, so flush leaves
-// transmission to the pump. In a five-member group with one proposal in flight, always transmitting
-// inline cost a sixth more CPU time per commit and raised the 99th percentile latency by a third.
+// so flush transmits on the caller's goroutine and saves a goroutine wake-up. Any other caller,
+// such as a Raft loop, has more work to do and often queues more frames that can share the
+// datagram, so flush leaves transmission to the background sender (the pump). In a five-member
+// group with one proposal in flight, always transmitting on the caller's goroutine cost a sixth
+// more CPU time per commit and raised the 99th percentile latency by a third.
 func (pe *peer) flush(now int64) {
 	if pe.flushing || pe.queued {
 		return
@@ -104,9 +106,9 @@ func (pe *peer) flush(now int64) {
 	pe.transmit(inlineRounds, false)
 }
 
-// transmit sends at most rounds batches and leaves the rest to the pump. pe.mu must be held, and is
-// released during socket operations. Only the pump sets wait, which allows blocking on a full
-// socket buffer.
+// transmit sends at most rounds batches and leaves the rest to the background sender (the pump). If
+// wait is true, transmit may block on a full socket buffer, which only the pump is allowed to do.
+// pe.mu must be held, and is released during socket operations.
 func (pe *peer) transmit(rounds int, wait bool) {
 	if pe.flushing || pe.link == nil {
 		return
@@ -163,16 +165,16 @@ func (pe *peer) sendBatch(wait bool) (done bool) {
 	return false
 }
 
-// resolve passes resolutions to the handler. The caller must hold no lock.
+// resolve reports acknowledged and lost frames to the handler. The caller must hold no lock.
 func (pe *peer) resolve(settled []fabric.Resolution) {
 	if len(settled) > 0 {
 		pe.port.handler.Resolve(settled)
 	}
 }
 
-// notifyAsync starts goroutines that pass the resolutions in ev and any link state changes to the
-// handler. It is used on rare paths whose callers must not block in the handler. pe.mu must be
-// held.
+// notifyAsync starts goroutines that report to the handler the acknowledged and lost frames in ev
+// and any link state changes. It is used on rare code paths whose callers must not block in the
+// handler. pe.mu must be held.
 func (pe *peer) notifyAsync(ev *events) {
 	if pe.closed {
 		pe.port.deferToClose(ev.resolved)
@@ -243,7 +245,7 @@ func (pe *peer) retire(old *link) {
 	}
 	if len(pe.retired) < maxRetiredLinks {
 		pe.retired = append(pe.retired, old)
-	} // If the queue is full, the link never granted credit and so holds no frames.
+	} // If pe.retired is full, the link can be dropped. It was created without flow control credit, so it holds no frames.
 }
 
 // saveRecvSequences saves the receive sequence numbers of a link that has delivered all of its
@@ -257,9 +259,9 @@ func (pe *peer) saveRecvSequences(old *link) {
 	}
 }
 
-// passSequences passes the receive sequence numbers of the drained link f to the link that follows
-// it, if both belong to the same incarnation. That incarnation need not be the newest. It also lets
-// the current link grant credit again.
+// passSequences is called when the closed link f has delivered all its events. It copies the
+// receive sequence numbers of f to the link of the following session, unless the peer restarted
+// between the two sessions. It also lets the current link grant flow control credit again.
 func (pe *peer) passSequences(f *link, now int64) {
 	pe.saveRecvSequences(f)
 	to := pe.link

@@ -56,7 +56,7 @@ type Port struct {
 	done      chan struct{} // closed when Close begins
 	closeDone chan struct{} // closed when Close has finished
 	lostMu    sync.Mutex
-	lost      []fabric.Resolution // resolutions that Close passes to the handler
+	lost      []fabric.Resolution // outcomes of sent frames that Close reports to the handler
 
 	refusals [numVerdicts]atomic.Uint64
 }
@@ -116,8 +116,9 @@ func (p *Port) startReader() {
 	})
 }
 
-// replaceReader starts a new reader and makes the current reader exit once its handler call
-// returns. It limits the number of readers, because at most one reader per peer can be blocked.
+// replaceReader starts a new reader goroutine and makes the current reader exit once its handler
+// call returns. It does nothing if there are already more readers than can be needed, which is one
+// blocked reader per peer plus one that reads the socket.
 func (p *Port) replaceReader() {
 	if int(p.readers.Load()) > len(p.peers.Load().list)+1 {
 		return
@@ -301,7 +302,8 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 		set.list = append(set.list, pe)
 	}
 	slices.SortFunc(set.list, func(a, b *peer) int { return cmp.Compare(a.id, b.id) })
-	// Divide the socket buffer among the peers. Half of its reported size is kernel overhead.
+	// Divide the socket's receive buffer among the peers. Half of the size that the kernel reports
+	// is bookkeeping overhead.
 	burst := uint32(max(p.info.receiveBuffer/2/max(len(set.list), 1), 4*minDatagram))
 	for _, pe := range set.list {
 		pe.mu.Lock()
@@ -312,8 +314,8 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 		pe.mu.Unlock()
 	}
 	p.peers.Store(set)
-	// setBurst may have moved deadlines forward. Pass them to the pump now that it can see the new
-	// set.
+	// setBurst may have scheduled flow control updates, which makes the links' deadlines earlier.
+	// Update the timer only now, because it computes the next deadline from the published peer set.
 	for _, pe := range set.list {
 		pe.mu.Lock()
 		if pe.link != nil {
@@ -335,7 +337,7 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 	p.publishPeers(func(set *peerSet) { delete(set.byID, id) })
 	var ev events
 	pe.mu.Lock()
-	pe.newestIncarnation = 0 // After Disconnect, the caller decides which incarnation is acceptable.
+	pe.newestIncarnation = 0 // Forget the incarnation, so that the next Connect accepts any incarnation.
 	pe.replace(nil, nil, errDisconnected, true, &ev)
 	pe.notifyAsync(&ev)
 	pe.mu.Unlock()
@@ -401,7 +403,7 @@ func (pe *peer) close() {
 	pe.port.deferToClose(ev.resolved)
 }
 
-// deferToClose saves resolutions for Close to pass to the handler.
+// deferToClose saves the outcomes of sent frames, which Close later reports to the handler.
 func (p *Port) deferToClose(settled []fabric.Resolution) {
 	p.lostMu.Lock()
 	defer p.lostMu.Unlock()

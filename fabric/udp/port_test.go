@@ -161,7 +161,7 @@ func frameTo(to fabric.MemberID, lane fabric.Lane, body string, ticket uint64) f
 	return fabric.Outgoing{To: []fabric.MemberID{to}, Lane: lane, Body: []byte(body), Ticket: ticket}
 }
 
-// exchange proves that the session works in both directions.
+// exchange sends a frame in each direction and waits for both to arrive.
 func (p *pair) exchange(t *testing.T, word string) {
 	t.Helper()
 	for _, x := range []struct {
@@ -176,7 +176,8 @@ func (p *pair) exchange(t *testing.T, word string) {
 	}
 }
 
-// capture keeps the datagrams that a sends.
+// capture records the datagrams that port a sends. Calling stop ends the recording and returns
+// them.
 func (p *pair) capture() (stop func() [][]byte) {
 	var got [][]byte
 	p.net.mu.Lock()
@@ -194,8 +195,9 @@ func (p *pair) capture() (stop func() [][]byte) {
 	}
 }
 
-// An isolated unordered frame must be sent without the pump, which this test blocks.
-func TestUnorderedFrameIsSentInline(t *testing.T) {
+// An unordered frame on an idle link must be sent on the caller's goroutine. The test verifies this
+// by blocking the background sender (the pump).
+func TestUnorderedFrameIsSentOnCallersGoroutine(t *testing.T) {
 	p := newPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
 	leaves := func(class fabric.Class, within time.Duration) bool {
@@ -218,7 +220,9 @@ func TestUnorderedFrameIsSentInline(t *testing.T) {
 	quiet := func() bool {
 		pe.mu.Lock()
 		defer pe.mu.Unlock()
-		return pe.idle(p.a.now()) && !pe.delivering // Sends during a handler call are also inline.
+		// During a handler call, frames of any class are sent on the caller's goroutine, so wait
+		// until no call is running.
+		return pe.idle(p.a.now()) && !pe.delivering
 	}
 	for !quiet() { // Wait for the initial probes to finish.
 		runtime.Gosched()
@@ -253,8 +257,8 @@ func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 		{replayed, d},
 		{authFailed, edit(func(b []byte) []byte { b[len(b)-1] ^= 1; b[12] += 200; return b })},
 		{authFailed, edit(func(b []byte) []byte { b[12] += 200; return b })},
-		{authFailed, edit(func(b []byte) []byte { b[12] += 201; b[3] += 7; return b })},          // another generation
-		{authFailed, edit(func(b []byte) []byte { b[12] += 202; b[2] ^= flagAckNow; return b })}, // the header is authenticated
+		{authFailed, edit(func(b []byte) []byte { b[12] += 201; b[3] += 7; return b })},          // wrong key generation
+		{authFailed, edit(func(b []byte) []byte { b[12] += 202; b[2] ^= flagAckNow; return b })}, // altered header flag
 		{authFailed, edit(func(b []byte) []byte { b[12] += 203; return b[:len(b)-5] })},
 		{badFormat, d[:overhead-1]},
 		{badFormat, edit(func(b []byte) []byte { b[0] = 'x'; return b })},
@@ -284,7 +288,7 @@ func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 	}
 }
 
-func TestKeyUpdatesUnderLoss(t *testing.T) {
+func TestKeyUpdatesSucceedUnderPacketLoss(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.RekeyAfter, c.MaxDatagram = 32, minDatagram })
 	p.net.mu.Lock()
 	p.net.loss, p.net.reorder = 0.02, 0.05
@@ -382,10 +386,11 @@ func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 	h.await(t, "replaced readers exit", func() bool { return center.readers.Load() == 1 })
 }
 
-func TestPortFollowsPeerBehindNAT(t *testing.T) {
+func TestPortSwitchesToNATAddressOfPeer(t *testing.T) {
 	p := newPair(t, nil)
 	p.exchange(t, "before")
-	// Simulate a NAT in front of a. Only the outside address reaches a.
+	// Simulate a NAT in front of member a, so that only the NAT's outside address reaches that
+	// member.
 	relay := listenLoopback(t)
 	outside := unmap(relay.LocalAddr().(*net.UDPAddr).AddrPort())
 	var wg sync.WaitGroup
@@ -430,10 +435,11 @@ func TestPortFollowsPeerBehindNAT(t *testing.T) {
 	}
 }
 
-func TestClosedGateBlocksTraffic(t *testing.T) {
+func TestSetGateBlocksAndUnblocksTrafficWithPeer(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.IdleTimeout = 300 * time.Millisecond })
 	p.exchange(t, "one")
-	p.net.setCut(p.b.LocalAddr(), p.a.LocalAddr(), true) // so that a ticket stays in flight
+	// Drop the acknowledgements, so that the next frame stays unacknowledged.
+	p.net.setCut(p.b.LocalAddr(), p.a.LocalAddr(), true)
 	if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, "lost?", 7)}); err != nil {
 		t.Fatal(err)
 	}
@@ -453,7 +459,7 @@ func TestClosedGateBlocksTraffic(t *testing.T) {
 	p.a.SetGate(idB, true)
 	p.awaitUp(t)
 	p.exchange(t, "two")
-	p.a.SetGate(0xc, false) // not connected yet
+	p.a.SetGate(0xc, false) // Block traffic with a peer that is not connected yet.
 	s, _ := testKeys(idA, 0xc, 1, 1, 0)
 	s.Addr = p.b.LocalAddr()
 	if err := p.a.Connect(0xc, s); err != nil {
@@ -486,7 +492,8 @@ func TestUnreachablePeerIsReportedWithAddress(t *testing.T) {
 	}
 }
 
-// See fabric.Gap.
+// A new session must continue the frame numbering of the previous session, so that the receiver
+// reports the frames lost in between as a gap.
 func TestSequenceNumbersContinueAcrossSessions(t *testing.T) {
 	p := newPair(t, nil)
 	delivered := uint64(0)
@@ -591,7 +598,7 @@ func TestDisconnectNotifiesPeer(t *testing.T) {
 }
 
 // Path MTU discovery must find the large MTU of the loopback interface.
-func TestLoopbackDatagramsAreLarge(t *testing.T) {
+func TestMTUDiscoveryFindsLargeLoopbackMTU(t *testing.T) {
 	p := newPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
 	want := min(p.a.socket.maxDatagramSize(p.b.LocalAddr()), maxDatagram)
@@ -612,7 +619,7 @@ func TestLoopbackDatagramsAreLarge(t *testing.T) {
 	}
 }
 
-// The windows must bound the memory used while a handler is blocked (F3).
+// The flow control windows must bound the memory used while a handler is blocked.
 func TestBlockedHandlerUsesBoundedMemory(t *testing.T) {
 	const window = 256 << 10
 	p := newPair(t, func(c *Config) {
@@ -662,7 +669,7 @@ func TestBlockedHandlerUsesBoundedMemory(t *testing.T) {
 	})
 }
 
-func TestConfigValidate(t *testing.T) {
+func TestValidateReportsEveryInvalidConfigField(t *testing.T) {
 	bad := Config{
 		Listen: "x", MaxFrame: -1, QueueFrames: -1, TicketTimeout: -1, MaxDatagram: 5,
 		RekeyAfter: 1 << 40, SocketBuffer: -1, Priority: MaxPriority + 1, Window: [fabric.Lanes]int{-1, 0, 1 << 40},
@@ -692,7 +699,7 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-func TestPublishRejectsForeignAndMalformedRows(t *testing.T) {
+func TestPublishRejectsMalformedRowsAndRowsOfOtherMembers(t *testing.T) {
 	p := newPair(t, nil)
 	if err := p.a.Publish(fabric.Row{Owner: idB, Incarnation: 1, Version: 1}, nil); !errors.Is(err, fabric.ErrBadFrame) {
 		t.Errorf("Publish of another member's row = %v, want ErrBadFrame", err)

@@ -14,8 +14,8 @@ import (
 const readErrorPause = time.Millisecond
 
 // maxSpinBackoff is the maximum number of receives for which a reader skips busy-polling after
-// polling found nothing. The actual number is random, so that two readers in a request-response
-// exchange eventually poll at the same time.
+// polling found nothing. The actual number is random, so that two members in a request-response
+// exchange do not keep taking turns at polling, but eventually poll at the same time.
 const maxSpinBackoff = 4
 
 // A reader receives datagrams from the socket and passes their contents to the handler. A port has

@@ -79,8 +79,8 @@ func (l *link) onSpuriousLoss() {
 	l.cc.undoLoss()
 }
 
-// detectLost declares packets lost by the packet and time thresholds (RFC 9002 §6.1), and sets the
-// loss detection timer for the next candidate.
+// detectLost declares packets lost by the packet and time thresholds (RFC 9002 §6.1). It sets the
+// loss detection timer to the time at which the next unacknowledged packet would count as lost.
 func (l *link) detectLost(now int64) {
 	l.lossTime = 0
 	if !l.anyAcked {

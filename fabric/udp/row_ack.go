@@ -7,11 +7,11 @@ const (
 	// unacknowledged row with a request for an acknowledgement. It equals the minimum probe
 	// timeout, so a lost row is recovered as quickly as any other lost packet.
 	rowAckTimeout = maxAckDelay + timerGranularity
-	// slowRowAckTimeout replaces rowAckTimeout in a slow stream of rows, such as idle members send.
-	// A stream is slow if its last slowStreamRows rows were never more than slowRowAckTimeout
-	// apart, but on average more than rowAckTimeout apart. The average is used because single
-	// intervals vary: an idle follower sends both periodic rows and replies to heartbeats, and
-	// sometimes two rows coincide.
+	// slowRowAckTimeout replaces rowAckTimeout when rows are sent regularly but at a low rate, as
+	// they are by idle members. The rate counts as low if the last slowStreamRows rows were on
+	// average more than rowAckTimeout apart, but never more than slowRowAckTimeout. The average is
+	// used because single intervals vary. For example, an idle follower sends both periodic rows
+	// and replies to heartbeats, and sometimes two rows coincide.
 	slowRowAckTimeout = 200 * time.Millisecond
 	slowStreamRows    = 8
 	// At least one row in rowAckEvery requests an acknowledgement, so that a link that sends only
@@ -19,28 +19,28 @@ const (
 	rowAckEvery = 16
 )
 
-// rowAckPolicy decides which rows request an acknowledgement. In a steady stream, each row
-// supersedes the previous row, so retransmission is unnecessary, and acknowledging every row would
-// cost a datagram and several context switches. A row therefore requests an acknowledgement only if
-// it follows a pause or if no newer row follows it in time. The threshold for both is
-// rowAckTimeout, or slowRowAckTimeout in a slow stream.
+// rowAckPolicy decides which state rows request an acknowledgement. When rows are sent steadily,
+// each row supersedes the previous row, so retransmission is unnecessary, and acknowledging every
+// row would cost a datagram and several context switches. A row therefore requests an
+// acknowledgement only if it follows a pause or if no newer row follows it in time. The threshold
+// for both is rowAckTimeout, or slowRowAckTimeout if rows are sent at a low rate.
 type rowAckPolicy struct {
 	sentAt       int64  // when the last row was sent
 	deadline     int64  // when to retransmit a row that requested no ack, or farFuture
-	row          uint64 // rowSeq of the row that deadline applies to
+	row          uint64 // version counter (link.rowSeq) of the row that waits for deadline
 	packet       uint64 // number of the packet that carried the row
-	sinceRequest int    // rows sent since the last request
+	sinceRequest int    // rows sent since a row last requested an acknowledgement
 	regular      int    // rows sent since the last pause longer than slowRowAckTimeout
 	avgInterval  int64  // moving average of the time between rows, capped at slowRowAckTimeout
 }
 
-// slow reports whether rows form a slow but regular stream.
+// slow reports whether rows are being sent regularly but at a low rate, as on an idle member.
 func (r *rowAckPolicy) slow() bool {
 	return r.regular >= slowStreamRows && r.avgInterval > int64(rowAckTimeout)
 }
 
-// shouldRequest reports whether a row in an otherwise non-ack-eliciting packet should request an
-// acknowledgement.
+// shouldRequest reports whether a row should request an acknowledgement. It applies only if nothing
+// else in the row's packet requires one.
 func (r *rowAckPolicy) shouldRequest(now int64) bool {
 	pause := now - r.sentAt
 	return r.sinceRequest >= rowAckEvery-1 || pause > int64(slowRowAckTimeout) || pause > int64(rowAckTimeout) && !r.slow()
@@ -81,9 +81,9 @@ func (r *rowAckPolicy) requestNext() {
 	r.deadline, r.sinceRequest, r.regular = farFuture, rowAckEvery, 0
 }
 
-// covered checks whether the acknowledged packets lo to hi include the last row that did not
-// request an acknowledgement. If so, it cancels the retransmission and returns that row's rowSeq.
-// Otherwise it returns 0.
+// covered checks whether the acknowledged packets lo to hi include the packet of the last row that
+// was sent without requesting an acknowledgement. If so, it cancels that row's retransmission and
+// returns the row's version counter (link.rowSeq). Otherwise it returns 0.
 func (r *rowAckPolicy) covered(lo, hi uint64) uint64 {
 	if r.deadline == farFuture || r.packet < lo || r.packet > hi {
 		return 0

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-const testBeat = int64(17 * time.Millisecond)
+const testRowInterval = int64(17 * time.Millisecond)
 
 // promptRow publishes a row and sends it immediately.
 func promptRow(n *simNode) {
@@ -16,16 +16,16 @@ func promptRow(n *simNode) {
 	n.step()
 }
 
-// publishRows publishes n rows, one each testBeat.
+// publishRows publishes n rows, testRowInterval apart.
 func publishRows(s *sim, a *simNode, n int) {
 	for range n {
 		promptRow(a)
-		s.run(s.now + testBeat)
+		s.run(s.now + testRowInterval)
 	}
 }
 
-// A stream of rows must cause few acknowledgements, but its last row must be acknowledged.
-func TestRowStreamRequestsFewAcks(t *testing.T) {
+// Steadily sent state rows must cause few acknowledgements, but the last row must be acknowledged.
+func TestFrequentRowUpdatesRequestFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	const n = 20 * rowAckEvery
 	rows, answers := a.l.stats.RowsSent, b.l.stats.DatagramsSent
@@ -64,7 +64,8 @@ func loseRow(s *sim, a, b *simNode) int64 {
 	return s.now - lost
 }
 
-// The last row must arrive even if it was lost and had not requested an acknowledgement (P5).
+// The newest state row must arrive even if its first transmission was lost and had not requested an
+// acknowledgement.
 func TestLostLastRowIsRetransmitted(t *testing.T) {
 	for n := range 2*rowAckEvery + 1 {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
@@ -90,8 +91,9 @@ func publishSlowRows(s *sim, a *simNode, n int, tamper func(*rowAckPolicy)) (ask
 	return asked
 }
 
-// A slow stream must also cause few acknowledgements, and its last row must arrive.
-func TestSlowRowStreamRequestsFewAcks(t *testing.T) {
+// State rows sent at the low rate of an idle member must cause few acknowledgements, and the last
+// row must arrive even if it is lost once.
+func TestInfrequentRowUpdatesRequestFewAcks(t *testing.T) {
 	honest := func(*rowAckPolicy) {}
 	for lost := range 2 * rowAckEvery {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
@@ -108,8 +110,9 @@ func TestSlowRowStreamRequestsFewAcks(t *testing.T) {
 	}
 }
 
-// An idle follower sends rows at irregular intervals, which must still count as a slow stream.
-func TestIrregularRowStreamRequestsFewAcks(t *testing.T) {
+// An idle follower sends state rows at irregular intervals. Those rows must cause as few
+// acknowledgements as rows sent at a low, regular rate.
+func TestIrregularRowUpdatesRequestFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	idle := func(n int) (asked int) {
 		for i := range n {
@@ -133,16 +136,18 @@ func TestIrregularRowStreamRequestsFewAcks(t *testing.T) {
 	}
 }
 
-// This negative control disables the detection of slow streams.
-func TestEverySlowRowRequestsAckWithoutStreamDetection(t *testing.T) {
+// This negative control keeps the link from recognizing that rows are sent regularly at a low rate.
+// Every row must then request an acknowledgement.
+func TestInfrequentRowUpdatesAllRequestAcksIfRateIsNotTracked(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	if asked := publishSlowRows(s, a, 50, func(r *rowAckPolicy) { r.regular = 0 }); asked != 50 {
 		t.Errorf("%d of 50 rows requested an ack, want all", asked)
 	}
 }
 
-// This negative control disables the retransmission timer for rows.
-func TestLastRowIsLostWithoutRetransmitTimer(t *testing.T) {
+// This negative control disables the retransmission timer for rows. A lost last row must then never
+// arrive.
+func TestDroppedLastRowNeverArrivesIfRetransmitTimerIsDisabled(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
 	a.out.dead = true
@@ -156,8 +161,8 @@ func TestLastRowIsLostWithoutRetransmitTimer(t *testing.T) {
 	}
 }
 
-// A row that is acknowledged along with frames must not be retransmitted, and rows must not prevent
-// RTT samples.
+// A state row that is acknowledged along with frames must not be retransmitted. Sending rows must
+// also not keep the link from measuring the RTT.
 func TestRowsAreAckedTogetherWithFrames(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
@@ -183,8 +188,9 @@ func TestRowsAreAckedTogetherWithFrames(t *testing.T) {
 	}
 }
 
-// A withheld row must not leave behind an expired timer.
-func TestWithheldRowIsNotRetransmitted(t *testing.T) {
+// While WithholdRow suspends sending rows to a peer, no row may be retransmitted. The
+// retransmission timer must not stay expired either, because that would cause a busy loop.
+func TestRowIsNotRetransmittedWhileSendingIsSuspended(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
 	promptRow(a)
@@ -204,12 +210,13 @@ func TestWithheldRowIsNotRetransmitted(t *testing.T) {
 	}
 }
 
-func TestRowsStayCurrentUnderLoss(t *testing.T) {
+func TestPeerReceivesRecentRowVersionsDespitePacketLoss(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond, jitter: 2 * time.Millisecond, loss: 0.2}, nil)
 	const n, latest = 1000, 6
 	for range n {
 		publishRows(s, a, 1)
-		if behind := a.rows - b.rowSeen; behind > latest { // 0.2^7: once in 80,000
+		// Seven consecutive losses have a probability of 0.2^7, or about 1 in 80,000.
+		if behind := a.rows - b.rowSeen; behind > latest {
 			t.Errorf("the peer is %d rows behind, which exceeds the bound", behind)
 		}
 	}

@@ -10,16 +10,17 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Successive rows differ in only a few bytes, so a row is sent as a delta against an earlier row
-// that the peer has acknowledged. The encoding starts with a uvarint that selects the form:
+// Successive state rows differ in only a few bytes, so a row is sent as a delta against an earlier
+// row that the peer has acknowledged (the delta base). The encoding starts with a uvarint that
+// selects what follows:
 //
-//	0      the unmodified row follows
-//	1      the groups of the row follow
-//	1 + d  the groups of the row XOR the row received d packets earlier follow
+//	0      the unmodified row
+//	1      the row, compressed into groups
+//	1 + d  the XOR of the row and the row sent d packets earlier, compressed into groups
 //
 // A group encodes 8 bytes as two 32-bit little-endian numbers, and the last group is padded with
-// zeros. It starts with a byte that holds the lengths of the two numbers (4 bits each, 0 to 4),
-// followed by the numbers without their leading zero bytes. If the low 4 bits are 15, the byte
+// zeros. A group starts with a byte that holds the lengths of the two numbers (4 bits each, 0 to
+// 4), followed by the numbers without their leading zero bytes. If the low 4 bits are 15, the byte
 // instead stands for n+2 groups of zeros, where n is the high 4 bits. The decoder takes the exact
 // length from the row's header.
 const (
@@ -34,9 +35,9 @@ const (
 	packRowSpace = 1 + binary.MaxVarintLen64 + 9*((maxRow+7)/8) + 8
 )
 
-// rowsKept is the number of recent rows that both ends keep as delta bases. It covers the rows in
-// flight and the last acknowledged row, given that at least one row in rowAckEvery requests an
-// acknowledgement.
+// rowsKept is the number of recent rows that both ends keep so that later rows can be encoded as
+// deltas against them. The number is large enough to hold the last acknowledged row and all rows
+// sent since, because at least one row in rowAckEvery requests an acknowledgement.
 const rowsKept = 32
 
 // A keptRow is an encoded row and the number of the packet that carried it.
@@ -49,7 +50,7 @@ type keptRow struct {
 type sentRows struct {
 	kept  [rowsKept]keptRow
 	count uint64 // total number of rows sent
-	base  uint64 // value of count after the newest acknowledged row, or 0
+	base  uint64 // position of the newest acknowledged row among all rows sent, from 1; 0 if none
 }
 
 func (s *sentRows) add(packet uint64, row []byte) {
@@ -106,13 +107,16 @@ func (r *receivedRows) find(packet uint64) []byte {
 	return nil
 }
 
-// errBaseEvicted means that a reordered row cannot be decoded because newer rows have evicted its
-// delta base. The row can be ignored safely. Any acknowledgement of its packet also covers a newer
-// row, so the sender never uses it as a base.
+// errBaseEvicted means that a row arrived so late that the earlier row against which it is
+// delta-encoded has been evicted by newer rows. The late row can be ignored safely. Any
+// acknowledgement of its packet also covers a newer row, so the sender never encodes a delta
+// against it.
 var errBaseEvicted = errors.New("delta base of the row was evicted by newer rows")
 
-// baseEvicted reports whether the row from packet number base has been evicted and a row from a
-// packet later than packet has been received.
+// baseEvicted reports whether the delta base of a row is missing only because the row arrived late.
+// packet is the number of the row's packet, and base is the packet number of its delta base. The
+// result is true if newer rows have evicted the base and at least one of them was sent after
+// packet.
 func (r *receivedRows) baseEvicted(packet, base uint64) bool {
 	newer := false
 	for i := range r.kept {

@@ -22,7 +22,7 @@ func testRow(r *rand.Rand, sections, density int) []byte {
 	return fabric.AppendRow(nil, &fabric.Row{Owner: fabric.MemberID(r.Uint64()), Incarnation: r.Uint64(), Version: 5, Sections: s})
 }
 
-func TestPackedRowsRoundTrip(t *testing.T) {
+func TestDeltaEncodedRowsRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	var rows receivedRows
 	var packet uint64
@@ -56,8 +56,9 @@ func TestPackedRowsRoundTrip(t *testing.T) {
 	}
 }
 
-// Any change to these bytes requires a new WireVersion.
-func TestPackedRowFormat(t *testing.T) {
+// This test fixes the encoding of rows on the wire. Any change to the expected bytes requires a new
+// WireVersion.
+func TestRowDeltaEncodingMatchesExpectedBytes(t *testing.T) {
 	row := fabric.AppendRow(nil, &fabric.Row{Owner: 0x0200000000000001, Incarnation: 0x1234, Sections: fabric.AppendSection(nil, fabric.Section{ID: 1, Version: 1, Value: []byte{0, 7}})})
 	next := bytes.Clone(row)
 	next[16]++
@@ -71,8 +72,9 @@ func TestPackedRowFormat(t *testing.T) {
 	}
 }
 
-// The sender must choose only delta bases that the peer has, despite loss and reordering.
-func TestRowDeltaBaseIsAlwaysAvailable(t *testing.T) {
+// Despite loss and reordering, the sender must encode a row as a delta only against an earlier row
+// that the peer still has.
+func TestRowDeltasReferOnlyToRowsThatPeerHas(t *testing.T) {
 	for name, c := range map[string]struct {
 		base func(*sentRows) *keptRow
 		bug  bool
@@ -97,8 +99,8 @@ func TestRowDeltaBaseIsAlwaysAvailable(t *testing.T) {
 	}
 }
 
-// knownRows simulates 2000 rows and returns the number of deltas and how many of them have a base
-// that the peer lacks.
+// knownRows simulates sending 2000 rows over a lossy path. It returns how many were encoded as
+// deltas, and how many of those deltas refer to an earlier row that the peer lacks.
 func knownRows(seed uint64, known func(*sentRows) *keptRow) (diffs, wrong int) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	var out sentRows
@@ -148,7 +150,7 @@ func FuzzPackedRow(f *testing.F) {
 		var rows receivedRows
 		rows.add(base.packet, base.row)
 		row, err := unpackRow(nil, b, 9, &rows)
-		form, _ := binary.Uvarint(b) // 0 can be written in many ways
+		form, _ := binary.Uvarint(b) // Decode the prefix, because the value 0 has several varint encodings.
 		if err == nil && form != rowPlain && (len(row) < rowHeaderLen || len(row) > maxRow+8) {
 			t.Fatalf("unpackRow returned a row with the invalid length %d", len(row))
 		}

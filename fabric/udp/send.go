@@ -25,8 +25,9 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 }
 
 // enqueue queues the frames in batch that are addressed to this peer and returns their number,
-// including refused frames. If all of them are unordered and the peer is idle, enqueue transmits
-// them inline, because such frames are latency-sensitive and rarely followed by more.
+// including refused frames. If all of them have ClassUnordered and nothing was sent to the peer
+// recently, enqueue transmits them on the caller's goroutine, because such frames are
+// latency-sensitive and rarely followed by more.
 func (pe *peer) enqueue(now int64, batch []fabric.Outgoing, r *fabric.Refusals) (found int) {
 	var h fabric.Header
 	accepted, atOnce := false, false
@@ -72,7 +73,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 		return err
 	}
 	set := p.peers.Load()
-	for _, id := range prompt { // The most urgent peer comes first.
+	for _, id := range prompt { // The caller lists the most urgent peer first.
 		if pe := set.byID[id]; pe != nil {
 			pe.publish(p.row.Encoded, true)
 		}
@@ -120,7 +121,7 @@ func (pe *peer) publish(row []byte, prompt bool) {
 	now, waits := pe.port.now(), pe.link.rowPending()
 	pe.link.setRow(now, pe.row, prompt)
 	switch {
-	case !prompt && waits: // The deadline of the pending row still applies.
+	case !prompt && waits: // An earlier row is still unsent, and its deadline now applies to the new row.
 	case !prompt:
 		pe.port.pump.setDeadline(pe, pe.link.deadline(), now)
 	case pe.idle(now):
@@ -130,9 +131,10 @@ func (pe *peer) publish(row []byte, prompt bool) {
 	}
 }
 
-// inlineIdleTime is how long nothing must have been sent to a peer for the caller to transmit a row
-// or an unordered frame inline. Elections and the heartbeats of idle members consist of such rows,
-// and waking the pump would double their latency. See BenchmarkRowAfterPause.
+// inlineIdleTime is the idle time after which a state row or an unordered frame is transmitted on
+// the caller's goroutine instead of by the background sender. Election messages and the heartbeats
+// of idle members are such rows, and waking the background sender would double their latency. See
+// BenchmarkRowAfterPause.
 const inlineIdleTime = 100 * time.Microsecond
 
 func (pe *peer) idle(now int64) bool {

@@ -29,9 +29,9 @@ type sentPacket struct {
 	inFlight bool // ack-eliciting, and neither acknowledged nor lost
 	acked    bool
 	mtuProbe bool   // the packet is a path MTU probe
-	row      uint64 // rowSeq of the row in the packet, if hasRow
+	row      uint64 // version counter (link.rowSeq) of the row in the packet, if hasRow
 	hasRow   bool
-	window   uint64 // windowSeq of the window chunk in the packet, or 0
+	window   uint64 // counter (link.windowSeq) of the flow control update in the packet, or 0
 	skipped  [fabric.Lanes]uint64
 	hasSkip  [fabric.Lanes]bool
 }
@@ -94,8 +94,8 @@ func (s *sentPackets) trim() {
 	}
 }
 
-// full reports whether too many packets are outstanding to send more data. Control chunks may still
-// be sent.
+// full reports whether too many packets are outstanding to send more data. Acknowledgements and
+// other control information may still be sent.
 func (s *sentPackets) full() bool { return s.ring.Len() >= maxOutstanding }
 
 // exhausted reports whether too many packets are outstanding to send any packet.

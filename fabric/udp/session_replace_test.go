@@ -28,7 +28,7 @@ func (n *sequenceRecorder) Gap(from fabric.MemberID, g fabric.Gap) {
 	n.recorder.Gap(from, g)
 }
 
-// sendAcked sends one frame from a and waits until its ticket is acked.
+// sendAcked sends one frame from port a and waits until the frame is acknowledged.
 func (p *pair) sendAcked(t *testing.T, ticket uint64) {
 	t.Helper()
 	if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, fmt.Sprint(ticket), ticket)}); err != nil {
@@ -55,8 +55,8 @@ func (p *pair) bothUp(t *testing.T) {
 	})
 }
 
-// tryToSend sends a frame in a new session and waits for its ack. It sends nothing if b withholds
-// credit, which keeps the link down.
+// tryToSend sends a frame in a new session and waits for its acknowledgement. It sends nothing if
+// the link stays down because port b grants no flow control credit.
 func (p *pair) tryToSend(t *testing.T, last *uint64) {
 	t.Helper()
 	up, pe := false, p.a.peers.Load().byID[idB]
@@ -72,7 +72,8 @@ func (p *pair) tryToSend(t *testing.T, last *uint64) {
 	}
 }
 
-// checkLog verifies that each event starts where the previous event ended. See fabric.Gap.
+// checkLog verifies that the logged frames and gaps cover the sequence numbers from 1 to last, in
+// order and without overlap.
 func (n *sequenceRecorder) checkLog(t *testing.T, last uint64) {
 	next := uint64(1)
 	for _, s := range n.log {
@@ -110,13 +111,13 @@ func blockedPair(t *testing.T) (p *pair, n *sequenceRecorder, release func()) {
 }
 
 // Sequence numbers must stay contiguous when sessions are replaced while the handler is blocked.
-func TestSessionsReplacedDuringHandlerCallKeepOrder(t *testing.T) {
+func TestFrameOrderIsKeptWhenSessionIsReplacedDuringHandlerCall(t *testing.T) {
 	t.Run("the peer restarts", func(t *testing.T) {
 		p, n, release := blockedPair(t)
 		p.connect(t, 1, 1, 1)
 		p.bothUp(t)
 		p.sendAcked(t, 2)
-		// a has restarted: its next session is that of incarnation 2.
+		// Simulate a restart of member a by giving member b a session with incarnation 2.
 		_, atB := testKeys(idA, idB, 2, 1, 0)
 		atB.Addr = p.a.LocalAddr()
 		if err := p.b.Connect(idA, atB); err != nil {

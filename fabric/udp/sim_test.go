@@ -16,7 +16,7 @@ import (
 
 // simFaults describes the faults of a simulated path.
 type simFaults struct {
-	delay, jitter time.Duration // jitter reorders
+	delay, jitter time.Duration // Jitter also reorders datagrams.
 	loss          float64
 	double        float64
 	alter         float64
@@ -82,7 +82,7 @@ func (s *sim) run(until int64) {
 	s.now = until
 }
 
-// note adds to the trace hash (FNV-1a over words).
+// note mixes an event into the trace hash, using FNV-1a on 64-bit words.
 func (s *sim) note(who string, values ...uint64) {
 	h := (s.trace ^ uint64(s.now)) * 1099511628211
 	for i := range len(who) {
@@ -94,11 +94,11 @@ func (s *sim) note(who string, values ...uint64) {
 	s.trace = h
 }
 
-// simPath is one direction between two nodes.
+// simPath is the simulated network path in one direction between two nodes.
 type simPath struct {
 	s      *sim
 	f      simFaults
-	busy   int64 // when the bottleneck is free
+	busy   int64 // when the bottleneck finishes sending its queued data
 	queued int
 	dead   bool
 	to     func(b []byte)
@@ -156,20 +156,22 @@ func (p *simPath) transmit(b []byte, arrive func()) {
 	})
 }
 
-// sentRecord is a frame that was accepted.
+// sentRecord tracks what happened to a frame that the link accepted for sending.
 type sentRecord struct {
 	link   uint64
 	seed   uint64
 	size   int
 	patch  int
 	at     int64
-	state  string // "", acked, lost
+	state  string // "acked", "lost", or empty while pending
 	doneAt int64
 	got    bool
 	gap    bool
 }
 
-// simNode drives one link as the port does, and checks F1 to F3.
+// simNode drives one link as the port does. It checks that frames arrive in order, that each is
+// reported exactly once as acknowledged or lost, and that memory stays bounded (invariants F1 to
+// F3).
 type simNode struct {
 	s    *sim
 	name string
@@ -183,26 +185,27 @@ type simNode struct {
 	held   []event // events that the handler is processing
 	frames []fabric.Frame
 	copies [][]byte
-	timer  uint64 // generation of the newest timer
+	timer  uint64 // identifies the newest timer; older timers do nothing when they fire
 
-	// On average, one handler call in slowIn blocks for up to slow.
+	// On average, one out of every slowIn handler calls blocks, for a random time of at most slow.
 	slow   time.Duration
 	slowIn int
 
 	sent    [fabric.Lanes][]*sentRecord
 	tickets map[uint64]*sentRecord
-	next    [fabric.Lanes]uint64 // link sequence expected
+	next    [fabric.Lanes]uint64 // next expected frame sequence number of each lane
 	rows    uint64
 	rowSeen uint64
 	up      bool
 	links   []fabric.LinkState
 	got     int64 // bytes of bodies delivered
-	crashed bool  // crashed
-	// noCongestionControl and plant inject bugs. plant may modify the link and its events.
+	crashed bool  // the node ignores datagrams and timers
+	// These fields inject bugs for negative controls. noCongestionControl disables congestion
+	// control, and plant, if not nil, may modify the link and its events.
 	noCongestionControl bool
 	plant               func(*simNode)
-	// tap sees every datagram that the node sends, and decides whether it
-	// leaves.
+	// tap, if not nil, is called with each datagram that the node sends. The datagram is dropped if
+	// tap returns false.
 	tap     func(d []byte) bool
 	planted int
 }
@@ -325,7 +328,8 @@ func (n *simNode) step() {
 	}
 }
 
-// processResolutions applies any injected bug and checks the resolved tickets.
+// processResolutions applies any injected bug, and then checks the reports of acknowledged and lost
+// frames.
 func (n *simNode) processResolutions() {
 	if n.plant != nil {
 		n.plant(n)
@@ -370,7 +374,7 @@ func (n *simNode) runHandler() {
 	}
 	n.busy = true
 	done := func() {
-		for i := range n.held { // D2: bytes stay valid until the handler returns
+		for i := range n.held { // Delivered bytes must not change until the handler returns (invariant D2).
 			if !bytes.Equal(n.copies[i], n.held[i].data) {
 				n.s.fail("D2: %s: bytes changed while the handler was using them", n.name)
 			}
@@ -515,7 +519,7 @@ func (n *simNode) publish() {
 	n.l.setRow(n.s.now, fabric.AppendRow(nil, &row), n.s.rng.IntN(2) == 0)
 }
 
-// check verifies the link's invariants and memory bounds (F3).
+// check verifies the link's internal consistency and memory bounds.
 func (n *simNode) check() {
 	if err := n.l.check(); err != nil {
 		n.s.fail("F3: %s: %v", n.name, err)

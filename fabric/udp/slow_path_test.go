@@ -24,8 +24,8 @@ func raftTraffic(a, b *simNode, size int) {
 	s.after(0, next)
 }
 
-// slowest returns the longest time to resolution among the frames accepted since from, including
-// unresolved frames.
+// slowest returns the longest time that any frame accepted since from waited to be reported as
+// acknowledged or lost. A frame that is still waiting counts with its wait so far.
 func slowest(n *simNode, lane fabric.Lane, from int64) (d time.Duration) {
 	for _, r := range n.sent[lane] {
 		if r.at < from {
@@ -49,14 +49,15 @@ func countState(n *simNode, lane fabric.Lane, state string) (c int) {
 	return c
 }
 
-// A frame that takes longer than the ticket timeout arrives, and control frames pass it.
+// On a slow path, a large frame must arrive even if its transmission takes longer than
+// TicketTimeout. Frames of the control lane must overtake it.
 func TestSlowPathDeliversLargeFrames(t *testing.T) {
 	s := newSim(1, t.Errorf)
 	a, b := simPair(s, simFaults{delay: time.Millisecond, rate: 125_000, queue: 50_000}, func(c *linkConfig) { // 1 Mbit/s, a queue of 400 ms
 		c.windows, c.maxFrame, c.maxDatagram = [fabric.Lanes]int{1 << 20, 8 << 20, 1 << 20}, 1<<20, 1472
 	})
 	s.run(100 * ms)
-	for range 3 { // 24 s
+	for range 3 { // These frames take 24s to transmit.
 		if !a.send(fabric.LaneAppend, 1<<20-1024, 0) {
 			t.Fatal("refused")
 		}
@@ -77,8 +78,9 @@ func TestSlowPathDeliversLargeFrames(t *testing.T) {
 	}
 }
 
-// Even if its lane makes progress, a ticket must expire after MaxTimeoutFactor timeouts.
-func TestTicketExpiresDespiteSlowProgress(t *testing.T) {
+// Even if its lane makes progress, an unacknowledged frame must be reported as lost after
+// MaxTimeoutFactor times TicketTimeout.
+func TestFrameEventuallyTimesOutDespiteSlowProgress(t *testing.T) {
 	s := newSim(1, t.Errorf)
 	a, _ := simPair(s, simFaults{delay: time.Millisecond, rate: 2_000, queue: 5_000}, func(c *linkConfig) {
 		c.idleTimeout = 30_000 * ms
@@ -99,9 +101,9 @@ func TestTicketExpiresDespiteSlowProgress(t *testing.T) {
 	}
 }
 
-// A path that drops datagrams of the base size must be reported as down, even though small
+// A path that drops datagrams of minDatagram bytes must be reported as down, even though smaller
 // datagrams get through.
-func TestPathBelowBaseMTUIsNotUsed(t *testing.T) {
+func TestLinkStaysDownIfPathMTUIsBelowMinimum(t *testing.T) {
 	for name, mtu := range map[string]int{"1000": 1000, "548": 548} {
 		t.Run(name, func(t *testing.T) {
 			s := newSim(1, t.Errorf)

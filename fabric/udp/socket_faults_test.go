@@ -89,7 +89,8 @@ func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 	return p, m
 }
 
-// When the socket buffer is full, the pump waits for space, and no frame is lost or duplicated.
+// When the socket buffer is full, the background sender must wait for space, and no frame may be
+// lost or duplicated.
 func TestFullSocketBufferLosesNoFrames(t *testing.T) {
 	p, m := faultyPair(t, func(c *Config) { c.MaxDatagram = minDatagram })
 	const n = 300
@@ -194,7 +195,7 @@ func TestDeliveryWithAndWithoutOffload(t *testing.T) {
 	}
 }
 
-func TestSpinningReaderDeliversAndExits(t *testing.T) {
+func TestBusyPollingReaderDeliversFramesAndExitsOnClose(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.Spin = 30 * time.Microsecond })
 	for i := range 50 {
 		p.exchange(t, fmt.Sprint("round ", i))
@@ -205,7 +206,8 @@ func TestSpinningReaderDeliversAndExits(t *testing.T) {
 	p.hb.await(t, "b sees the link go down", func() bool { return !p.hb.isUp() })
 }
 
-// This test calls all methods from many goroutines, for the race detector and the F1 check.
+// This test calls all methods from many goroutines. It gives the race detector something to find,
+// and checks that frames are still delivered in order.
 func TestConcurrentUseKeepsFrameOrder(t *testing.T) {
 	p := newPairOf(t, func(c *Config) {
 		c.IdleTimeout, c.TicketTimeout, c.StuckAfter = 500*time.Millisecond, 500*time.Millisecond, time.Millisecond
@@ -272,7 +274,8 @@ func TestConcurrentUseKeepsFrameOrder(t *testing.T) {
 	}
 }
 
-// orderCheck is a handler that verifies F1 and that calls for one peer are never concurrent.
+// orderCheck is a handler that verifies that frames and gaps arrive in sequence order, and that
+// calls for one peer are never concurrent.
 type orderCheck struct {
 	*recorder
 	t      *testing.T

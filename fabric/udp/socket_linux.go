@@ -28,7 +28,7 @@ type linuxSocket struct {
 	file      *os.File        // the socket, not registered with the runtime's poller
 	raw       syscall.RawConn // for file; Control keeps the descriptor open during a call
 	poller    *os.File        // epoll instance that is readable when the socket is readable
-	pollerRaw syscall.RawConn // for poller
+	pollerRaw syscall.RawConn // raw access to poller's descriptor
 	local     netip.AddrPort
 	inet6     bool
 	info      socketInfo

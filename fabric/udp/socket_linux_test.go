@@ -69,7 +69,8 @@ func TestSocketIsNotPolledForWritability(t *testing.T) {
 	}
 }
 
-// This is the negative control of TestSocketIsNotPolledForWritability.
+// This is the negative control of TestSocketIsNotPolledForWritability. It shows that the Go runtime
+// does poll an ordinary UDP socket for writability.
 func TestRuntimePollsOrdinarySocketForWritability(t *testing.T) {
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -104,7 +105,7 @@ func TestSocketPriorityIsSet(t *testing.T) {
 	}
 }
 
-func TestSocketPriorityWithoutCapabilityFails(t *testing.T) {
+func TestHighSocketPriorityFailsWithoutCapNetAdmin(t *testing.T) {
 	result := make(chan error)
 	go func() {
 		runtime.LockOSThread() // Capabilities are per thread, and this thread exits with the goroutine.

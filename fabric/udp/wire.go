@@ -84,8 +84,9 @@ const (
 	// maxAckLen is the maximum size of an ack chunk in bytes.
 	maxAckLen = 1 + 4*binary.MaxVarintLen64 + 2*maxAckRanges*binary.MaxVarintLen32
 
-	// minDatagram is the base size (RFC 9000 §14). A path that cannot carry it is not used.
-	// smallDatagram fits every IPv4 path, and maxDatagram is the largest UDP payload over IPv4.
+	// minDatagram is the datagram size that every usable path must carry (RFC 9000 §14).
+	// smallDatagram is the size that fits every IPv4 path, and maxDatagram is the largest UDP
+	// payload over IPv4.
 	minDatagram   = 1200
 	smallDatagram = 576 - ipv4Overhead
 	maxDatagram   = 65507

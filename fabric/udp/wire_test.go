@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Any change to these bytes requires a new WireVersion.
-func TestWireFormat(t *testing.T) {
+// This test fixes the datagram format. Any change to the expected bytes requires a new WireVersion.
+func TestDatagramEncodingMatchesExpectedBytes(t *testing.T) {
 	b := make([]byte, headerLen)
 	putHeader(b, &header{flags: flagAckNow, gen: 3, index: 0x0102030405060708, number: 0x1112131415161718})
 	var r receivedPackets
@@ -28,10 +28,11 @@ func TestWireFormat(t *testing.T) {
 	b = append(b, chunkClose, chunkPadding)
 	want := "640401030807060504030201" + "1817161514131211" + // header
 		"01" + // ping
-		"02ac020902" + "00" + "0101" + "0102" + // ack: 300 µs, largest 9, two more ranges; 9; 6 and 5; 2 to 0
+		// ack: delay 300µs, largest packet 9, two more ranges; acknowledges 9, 5-6 and 0-2
+		"02ac020902" + "00" + "0101" + "0102" +
 		"03010000000000000002000000000000000300000000000000" + "04000000" + // window
 		"0402" + "0500000000000000" + "0600000000000000" + // skip
-		"050400" + "00726f77" + // row, longer as a group
+		"050400" + "00726f77" + // row, uncompressed because compression would make it longer
 		"110200" + "0700000000000000" + "6162" + // stream
 		"070800000000000000" + "080900000000000000" + // challenge, response
 		"0600"
@@ -82,7 +83,7 @@ func TestTruncatedChunksAreRejected(t *testing.T) {
 	}
 }
 
-func TestParseHeader(t *testing.T) {
+func TestParseHeaderAcceptsOnlyValidHeaders(t *testing.T) {
 	good := encryptedDatagram(testKey(t), 5, []byte("payload"))
 	var h header
 	if v := parseHeader(good, &h); v != accepted || h.number != 5 || h.index != 7 || h.flags != 0 {
@@ -106,8 +107,8 @@ func TestParseHeader(t *testing.T) {
 	}
 }
 
-// FuzzDatagram feeds arbitrary authenticated payloads to a link. The link must keep its invariants
-// (F3), and a rejected packet must not change its state.
+// FuzzDatagram feeds arbitrary authenticated payloads to a link. The link must stay consistent and
+// within its memory bounds, and a rejected packet must not change its state.
 func FuzzDatagram(f *testing.F) {
 	var r receivedPackets
 	r.add(0, 0)

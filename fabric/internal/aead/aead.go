@@ -30,8 +30,8 @@ func Available() error {
 	return nil
 }
 
-// A Key is one generation of the key for one direction. It is immutable and safe for concurrent
-// use.
+// A Key encrypts the traffic in one direction between two members. Each key update derives a new
+// Key with the next Generation. A Key is immutable and safe for concurrent use.
 type Key struct {
 	Generation uint64
 	label      string

@@ -30,7 +30,8 @@ type LaneCounters struct {
 type Average struct{ ns atomic.Int64 }
 
 // Add moves the average one eighth of the way towards sample. It ignores negative samples, which
-// occur if the clock was read before the frame was sent.
+// occur if the caller read the end time of a round trip before another goroutine recorded the start
+// time.
 func (a *Average) Add(sample time.Duration) {
 	if sample < 0 {
 		return

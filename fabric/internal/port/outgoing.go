@@ -6,7 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Patch returns the patch of o for the destination with index i, or nil if o has no patches.
+// Patch returns the per-destination bytes (the patch) of o for the destination with index i, or nil
+// if o has none.
 func Patch(o *fabric.Outgoing, i int) []byte {
 	if o.Patch == nil {
 		return nil
@@ -14,8 +15,8 @@ func Patch(o *fabric.Outgoing, i int) []byte {
 	return o.Patch[i]
 }
 
-// FillHeader copies the header fields that the caller of Send controls from o to h. It leaves the
-// link sequence number and all sections except the timestamp unchanged.
+// FillHeader copies the header fields that the caller of Send controls from o to h. It does not
+// change the frame's sequence number, or any optional header section other than the timestamp.
 func FillHeader(h *fabric.Header, o *fabric.Outgoing) {
 	h.Kind, h.Class, h.Lane, h.Stream, h.Timestamp = cmp.Or(o.Kind, fabric.KindData), o.Class, o.Lane, o.Stream, o.Timestamp
 	h.Has &^= fabric.HasTimestamp

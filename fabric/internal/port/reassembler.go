@@ -10,7 +10,7 @@ import (
 // The zero value is ready to use.
 type Reassembler struct {
 	active bool
-	frame  fabric.Frame // header only
+	frame  fabric.Frame // header of the frame being reassembled, without patch or body
 	next   uint32       // index of the next fragment
 	patch  int          // length of the patch at the start of b
 	b      []byte
@@ -20,8 +20,8 @@ type Reassembler struct {
 func (p *Reassembler) Active() bool { return p.active }
 
 // Add appends the next fragment and reports whether the frame is complete. maxFrame is the maximum
-// size of patch plus body. The buffer grows only as data arrives, regardless of the declared total
-// size (F3).
+// size of patch plus body. The buffer grows only as data arrives, so a peer cannot force a large
+// allocation by declaring a large total size.
 func (p *Reassembler) Add(f *fabric.Frame, maxFrame int) (whole bool, err error) {
 	g := &f.Fragment
 	if !p.active && g.Index == 0 {

@@ -6,11 +6,11 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// OwnRow holds the newest row that the local member has published. It is not safe for concurrent
-// use.
+// OwnRow holds the newest state row that the local member has published. It is not safe for
+// concurrent use.
 type OwnRow struct {
 	Encoded []byte     // nil until a row is published
-	last    fabric.Row // without its sections
+	last    fabric.Row // owner and version of the newest row, without its contents
 }
 
 // Replace validates row and stores its encoding. It returns the errors that [fabric.Port.Publish]

@@ -29,7 +29,7 @@ func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 	const ms = int64(time.Millisecond)
 	port, peers := stoppedPump(t, 2)
 	p, a, b := &port.pump, peers[0], peers[1]
-	now := port.now() + 3600*1000*ms // the timer does not run during the test
+	now := port.now() + 3600*1000*ms // Start an hour ahead, so that the timer does not fire during the test.
 	check := func(what string, want int64) {
 		t.Helper()
 		if got := p.at.Load(); got != want {
@@ -44,7 +44,7 @@ func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 	p.setDeadline(a, now+500*ms, now+3*ms)
 	check("deadline postponed again soon after", now+30*ms)
 	p.setDeadline(b, now+60*ms, now+10*ms)
-	check("deadline of a second peer", now+60*ms) // This call also postpones the timer.
+	check("deadline of a second peer", now+60*ms) // The timer also moves past the cancelled 30ms deadline.
 	p.setDeadline(b, now+80*ms, now+20*ms)
 	check("both deadlines postponed", now+80*ms)
 	p.arm(now + 40*ms)
@@ -54,13 +54,14 @@ func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 	check("the timer is already overdue", now+40*ms)
 }
 
-func TestDeadlineSetDuringPostponeIsKept(t *testing.T) {
+func TestDeadlineSetWhileTimerIsBeingMovedIsNotMissed(t *testing.T) {
 	const ms = int64(time.Millisecond)
 	port, peers := stoppedPump(t, 2)
 	p, a, b := &port.pump, peers[0], peers[1]
 	now := port.now() + 3600*1000*ms
 	p.setDeadline(a, now+20*ms, now)
-	// Simulate the first step of a concurrent setDeadline.
+	// Simulate a concurrent setDeadline that has stored its deadline but has not yet adjusted the
+	// timer.
 	p.testHookPostpone = func() { b.deadline.Store(now + 50*ms) }
 	p.setDeadline(a, now+500*ms, now+ms)
 	if got := p.at.Load(); got != now+50*ms {
@@ -92,9 +93,9 @@ func TestConcurrentDeadlinesAreNeverMissed(t *testing.T) {
 	}
 }
 
-// Removing a peer changes the other peers' shares of the socket buffer, so the timer must be set to
-// advertise them.
-func TestPeerChangeSchedulesWindowUpdate(t *testing.T) {
+// Removing a peer changes the other peers' shares of the socket buffer. The timer must be set so
+// that the new shares are advertised to those peers.
+func TestRemovingPeerSchedulesFlowControlUpdateForOthers(t *testing.T) {
 	port, peers := stoppedPump(t, 2)
 	port.info.receiveBuffer = 1 << 20
 	for i, pe := range peers {

@@ -52,8 +52,9 @@ func TestRawWriterNeverBlocks(t *testing.T) {
 	}
 }
 
-// The writer goroutine must complete partial inline writes in order.
-func TestInlineWriteToFullSocketKeepsOrder(t *testing.T) {
+// If a non-blocking write by the caller of Send is incomplete, the writer goroutine must write the
+// remainder before any later frames.
+func TestPartialWritesToFullSocketKeepFrameOrder(t *testing.T) {
 	near, far := socketPair(t, network{family: "unix"})
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)
@@ -65,7 +66,9 @@ func TestInlineWriteToFullSocketKeepsOrder(t *testing.T) {
 	w.next(fabric.KindKeepalive)
 	const frames = 3000
 	for i := range uint64(frames) {
-		p.peer(remote).lastRead.Store(p.now()) // Force an inline write.
+		// Pretend that the peer has just sent data, which makes Send write on the caller's
+		// goroutine.
+		p.peer(remote).lastRead.Store(p.now())
 		mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, make([]byte, 400)))
 	}
 	for i := range uint64(frames) {

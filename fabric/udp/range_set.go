@@ -64,8 +64,8 @@ func (s *spans) remove(lo, hi uint64) {
 	*s = slices.Delete(*s, i, j)
 }
 
-// join removes the spans that start at or before x. It returns the end of the last removed span, or
-// x if that is greater.
+// join advances the offset x over the spans that start at or before it, removes those spans from
+// the set, and returns the new offset.
 func (s *spans) join(x uint64) uint64 {
 	n := 0
 	for n < len(*s) && (*s)[n].lo <= x {

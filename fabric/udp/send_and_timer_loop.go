@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// pumpRounds is the number of batches that the pump sends to one peer before it serves the next
-// peer.
+// pumpRounds is the number of batches that the background sender transmits to one peer before it
+// serves the next peer.
 const pumpRounds = 8
 
 // minTickInterval is the minimum time between two runs of the timers. It prevents a busy loop when
@@ -22,16 +22,16 @@ type pump struct {
 	port  *Port
 	wake  chan struct{}
 	timer *time.Timer
-	// at is the time that the timer is set for, and fixed is the earliest deadline requested with
-	// arm. postponed is when the timer was last moved to a later time. Writers of all three must
-	// hold armMu.
+	// at is the time that the timer is set for. fixed is the earliest deadline that belongs to no
+	// peer (see arm). postponed is when the timer was last moved to a later time. Writers of all
+	// three must hold armMu.
 	at               atomic.Int64
 	armMu            sync.Mutex
 	fixed            atomic.Int64
 	postponed        atomic.Int64
 	testHookPostpone func() // called in the middle of postpone
-	// watching records whether a check for a blocked reader is scheduled. It holds watchNone,
-	// watchRow or watchCall.
+	// watching records whether the timer is set to check for a reader goroutine that is blocked in
+	// the handler. It holds watchNone, watchRow or watchCall.
 	watching atomic.Int32
 
 	mu   sync.Mutex
@@ -82,9 +82,10 @@ func (p *pump) set(t int64) {
 	}
 }
 
-// minPostponeInterval limits how often the timer is moved to a later time. Postponing matters on an
-// idle member, where most deadlines are cancelled by an acknowledgement and useless wake-ups are
-// the main CPU cost. Without a limit, a busy member would reset the timer for every packet.
+// minPostponeInterval limits how often the timer is moved to a later time. Moving the timer saves
+// CPU time on an idle member, where most deadlines are cancelled by an acknowledgement and the
+// timer would otherwise fire for nothing. Without a limit, a busy member would reset the timer for
+// every packet.
 const minPostponeInterval = 5 * time.Millisecond
 
 // setDeadline records t as the deadline of pe and adjusts the timer. pe.mu must be held.
@@ -129,18 +130,18 @@ func (p *pump) earliest() int64 {
 	return t
 }
 
-// The port checks for a blocked reader whenever it sends (see pollReader). Otherwise it checks
-// after callWatchFactor times StuckAfter, or after rowWatchFactor times StuckAfter if the call only
-// delivers a row. The factors are large because each dedicated check costs a wake-up, and handler
-// calls are frequent: idle members exchange rows constantly, and under load one call follows
-// another.
+// These factors set how soon the timer checks whether the reader goroutine is blocked in a handler
+// call. The check runs callWatchFactor times StuckAfter after a call begins, or rowWatchFactor
+// times StuckAfter if the call only delivers a peer's state row. The factors are large because each
+// check costs a goroutine wake-up and handler calls are frequent. The port also makes the check,
+// without a wake-up, whenever it sends (see pollReader).
 const (
 	callWatchFactor = 4
 	rowWatchFactor  = 20
 )
 
-// watch schedules a check of the handler call that begins now. row reports whether the call only
-// delivers a row.
+// watch schedules a check of whether the handler call that begins now has blocked. row is true if
+// the call only delivers a peer's state row.
 func (p *pump) watch(now int64, row bool) {
 	how, patience := watchCall, int64(callWatchFactor)
 	if row {
@@ -214,8 +215,9 @@ func (p *pump) tick() {
 	p.set(max(next, p.port.now()+int64(minTickInterval)))
 }
 
-// pollReader triggers an immediate check if the reader has been in a handler call for too long. It
-// is cheap, so goroutines that are awake anyway call it.
+// pollReader triggers an immediate check if the reader goroutine has been in a handler call for
+// longer than StuckAfter. It is cheap, so goroutines that are already running call it, which saves
+// a timer wake-up.
 func (p *pump) pollReader(now int64) {
 	if since := p.port.reader.Load().d.callStart.Load(); since != 0 && now-since >= int64(p.port.cfg.StuckAfter) {
 		p.arm(now)
@@ -229,7 +231,7 @@ func (p *pump) checkReader() int64 {
 		return farFuture
 	}
 	d, after := p.port.reader.Load().d, int64(p.port.cfg.StuckAfter)
-	p.watching.Store(watchNone) // A call that begins after this point schedules its own check.
+	p.watching.Store(watchNone) // A handler call that begins after this point schedules its own check.
 	since := d.callStart.Load()
 	if since == 0 {
 		return farFuture

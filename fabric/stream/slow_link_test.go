@@ -15,16 +15,16 @@ type slowLink struct {
 	duration time.Duration // length of the experiment
 	hook     func(*Port)   // optional; called on the sender every 10ms
 
-	targetBytes int // see filled
-	// results
+	targetBytes int // number of bytes whose transfer time is measured in filled
+	// The following fields hold the results of run.
 	filled  time.Duration // time until targetBytes had arrived
-	busy    float64       // share of the rate that was used
-	control time.Duration // worst latency of a control frame after the first quarter
+	busy    float64       // fraction of the link's rate that was used
+	control time.Duration // worst latency of a control frame, ignoring the first quarter of the run
 	ended   int           // number of closed connections
 }
 
-// run sends as much as there is credit for in the append and bulk lanes, and a
-// control frame every 10 ms.
+// run keeps the append and bulk lanes full and sends a control frame every 10ms. It stores the
+// measurements in l.
 func (l *slowLink) run(t *testing.T) {
 	a, b, ra, rb := twoPortsWith(t, Config{TicketTimeout: 2 * time.Second})
 	near, far := slowPipe(l.rate, l.delay)
@@ -93,8 +93,8 @@ func TestControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 	}
 }
 
-// Written data may take longer than the ticket timeout to arrive. Frames behind it must not time
-// out while any lane makes progress.
+// On a very slow link, data that was already written may take longer than TicketTimeout to arrive.
+// The frames queued behind it must not time out while any lane makes progress.
 func TestVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	for mbit, control := range map[float64]time.Duration{0.5: 4 * time.Second, 1: 2 * time.Second} {
 		l := slowLink{rate: int(mbit * 1e6 / 8), delay: 5 * time.Millisecond, duration: 40 * time.Second}
@@ -105,8 +105,9 @@ func TestVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	}
 }
 
-// This is the negative control of TestControlLatencyIsBoundedOnSlowLink.
-func TestFixedWindowsDelayControlFrames(t *testing.T) {
+// This is the negative control of TestControlLatencyIsBoundedOnSlowLink. With the windows fixed at
+// their maximum, control frames must be late or the connection must close.
+func TestNonAdaptiveSendWindowsDelayControlFrames(t *testing.T) {
 	l := slowLink{rate: 10e6 / 8, delay: 5 * time.Millisecond, duration: 20 * time.Second}
 	l.hook = func(p *Port) {
 		if p.peer(remote).send.Load() != nil {
@@ -120,7 +121,7 @@ func TestFixedWindowsDelayControlFrames(t *testing.T) {
 }
 
 // The windows must grow to saturate a fast link within a few round trips.
-func TestWindowsGrowOnFastLink(t *testing.T) {
+func TestSendWindowsGrowOnFastLink(t *testing.T) {
 	const size, rate, delay = 16 << 20, 10e9 / 8, time.Millisecond
 	bound := 4*startShift*delay + 2*size*time.Second/rate
 	run := func(meant func(*Port)) time.Duration {
@@ -135,7 +136,8 @@ func TestWindowsGrowOnFastLink(t *testing.T) {
 		c := p.peer(remote).send.Load()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		// Negative control: make the apparent queueing delay freeze the windows.
+		// Negative control: falsify the base RTT, so that the measured queueing delay is too high
+		// for the windows to grow and too low for them to shrink.
 		c.windows.base = -3 * targetQueueDelay / 4
 	})
 	if took != 0 && took < 2*bound {

@@ -6,7 +6,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestSpansMatchReferenceSet(t *testing.T) {
+func TestRangeSetMatchesReferenceImplementation(t *testing.T) {
 	const world = 64
 	rapid.Check(t, func(t *rapid.T) {
 		var s, other spans

@@ -13,7 +13,8 @@ import (
 
 // These tests cover timing behavior, in the virtual time of testing/synctest.
 
-// pairInBubble returns two ports connected in both directions, and their recorders.
+// pairInBubble returns two ports connected in both directions, and their recorders. It must be
+// called from within synctest.Test.
 func pairInBubble(t *testing.T, cfg Config) (a, b *Port, ra, rb *recorder) {
 	t.Helper()
 	a, b, ra, rb = twoPortsWith(t, cfg)
@@ -46,8 +47,9 @@ func TestIdleConnectionsStayOpen(t *testing.T) {
 	})
 }
 
-// Send reads the clock before it locks the connection, so a later keep-alive may already have been
-// sent and echoed.
+// Keep-alives are identified by their send time. Send reads the clock before it locks the
+// connection, so its time may be older than that of the last keep-alive. The identifiers must
+// increase nevertheless.
 func TestKeepAliveNumbersIncreaseDespiteStaleClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
@@ -133,8 +135,8 @@ func TestSilentConnectionClosesAfterIdleTimeout(t *testing.T) {
 	}
 }
 
-// If the peer reads nothing, the connection must close in bounded time and its tickets must be lost
-// (F2).
+// If the peer reads nothing, the connection must close in bounded time and its frames must be
+// reported as lost.
 func TestBlockedWriteTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
@@ -163,7 +165,8 @@ func checkTimedOut(t *testing.T, settled []fabric.Resolution, n int) {
 	}
 }
 
-// The peer reads everything but never acknowledges.
+// If the peer reads everything but never acknowledges, the frames must be reported as lost after
+// TicketTimeout.
 func TestUnackedFramesTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
@@ -216,7 +219,7 @@ func TestBlockedAckWriteTimesOut(t *testing.T) {
 }
 
 // While Deliver blocks, the port must keep sending acks so that neither connection times out.
-func TestSlowDeliverKeepsConnectionOpen(t *testing.T) {
+func TestConnectionStaysOpenWhileDeliverCallbackBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		gate := make(chan struct{})
@@ -237,7 +240,7 @@ func TestSlowDeliverKeepsConnectionOpen(t *testing.T) {
 	})
 }
 
-func TestSlowResolveKeepsConnectionOpen(t *testing.T) {
+func TestConnectionStaysOpenWhileResolveCallbackBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		gate := make(chan struct{})
@@ -266,7 +269,7 @@ func newSlowPeer(t *testing.T, timeout time.Duration) (*Port, *recorder, *slowPe
 	r := &recorder{}
 	p := newTestPort(t, cfg, r)
 	far, _ := attachSend(t, p, checksumSession)
-	synctest.Wait() // Let the writer block on the preface.
+	synctest.Wait() // Wait until the writer goroutine blocks on its first write, which nobody reads yet.
 	return p, r, &slowPeer{&wire{tb: t, c: far, has: fabric.HasCRC}, ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}}
 }
 
@@ -287,9 +290,9 @@ func (s *slowPeer) expect(kind fabric.Kind, link uint64) fabric.Frame {
 
 func (s *slowPeer) sendAck() { s.write(fabric.KindAck, 0, 0, s.ack.append(nil)) }
 
-// Queued frames must wait while earlier frames make progress, but for at most MaxTimeoutFactor
-// timeouts (F2).
-func TestFramesWaitWhileReceiverMakesProgress(t *testing.T) {
+// Queued frames must not expire while the receiver keeps acknowledging earlier frames. They may
+// wait for at most MaxTimeoutFactor times TicketTimeout, though.
+func TestQueuedFramesDoNotExpireWhileReceiverMakesProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const frames = fabric.MaxTimeoutFactor * 5 / 3
 		p, r, far := newSlowPeer(t, time.Second)
@@ -313,9 +316,9 @@ func TestFramesWaitWhileReceiverMakesProgress(t *testing.T) {
 	})
 }
 
-// Frames that wait too long without progress must expire and be reported to the receiver. The
-// connection stays open if progress resumes in time (F1, F2).
-func TestExpiredFramesAreReplacedByVoid(t *testing.T) {
+// Frames that stay queued too long without progress must be reported as lost, and the receiver must
+// get a KindVoid placeholder in their place. The connection stays open if progress resumes in time.
+func TestExpiredFramesAreReplacedByPlaceholder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, r, far := newSlowPeer(t, time.Second)
 		mustSend(t, p, framesOf(fabric.LaneAppend, 10, 15<<10)...)
@@ -364,7 +367,8 @@ func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 		go drain(in)
 		mustSend(t, p, frameTo(remote, 0, 1, nil))
 		late := p.now() + int64(2*time.Hour)
-		p.peer(remote).tick(late, late-1) // Simulate a detected local stall.
+		// Run the timeout check as if the local process had just resumed from a two-hour stall.
+		p.peer(remote).tick(late, late-1)
 		synctest.Wait()
 		if got := r.snapshot(); len(got.ended) != 0 || len(got.resolutions) != 0 {
 			t.Errorf("closed %v and resolved %+v after a local stall, want neither", got.ended, got.resolutions)
@@ -378,7 +382,7 @@ func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 	})
 }
 
-func TestAcksAreDelayedUnlessUrgent(t *testing.T) {
+func TestAcksAreDelayedUnlessSenderIsNearItsLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
@@ -440,13 +444,15 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 		}
 		publish(t, a, 1, remote)
 		arrives(1, 0)
-		time.Sleep(1050 * time.Millisecond) // between two keep-alives
+		// Move to a time between two keep-alives, which would otherwise carry the row early.
+		time.Sleep(1050 * time.Millisecond)
 		publish(t, a, 2)
 		arrives(2, defaultRowInterval)
 		publish(t, a, 3)
 		mustSend(t, a, frameTo(remote, 0, 1, nil)) // This write also carries the pending row.
 		arrives(3, 0)
-		time.Sleep(1050 * time.Millisecond) // between two keep-alives
+		// Move to a time between two keep-alives, which would otherwise carry the row early.
+		time.Sleep(1050 * time.Millisecond)
 		for v := uint64(4); v < 100; v++ {
 			publish(t, a, v)
 		}
@@ -466,8 +472,9 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 	})
 }
 
-// At most rowWindow rows may be unacknowledged (P5).
-func TestRowWindowLimitsUnackedRows(t *testing.T) {
+// At most rowWindow state rows may be unacknowledged. When an ack arrives, only the newest row must
+// be sent.
+func TestNumberOfUnackedRowsIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
@@ -510,7 +517,7 @@ func TestRowWindowLimitsUnackedRows(t *testing.T) {
 }
 
 // Link events must be merged while the handler is busy, so that their queue stays bounded.
-func TestLinkEventsAreMerged(t *testing.T) {
+func TestLinkStateEventsAreMergedWhileHandlerIsBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)

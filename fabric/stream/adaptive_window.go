@@ -15,14 +15,14 @@ import (
 // trips.
 const (
 	targetQueueDelay = 50 * time.Millisecond
-	// A window is Queue.Window >> shift. startShift and maxShift are the initial and the maximum
-	// shift.
+	// A lane's current window is Queue.Window >> shift. startShift and maxShift are the initial and
+	// the maximum value of shift.
 	startShift = 6
 	maxShift   = 8
 )
 
-// windowFloor is the minimum adaptive window of each lane. Together they take 0.2s to drain at 10
-// Mbit/s.
+// windowFloor is the size below which each lane's window never shrinks. The minimum windows
+// together take 0.2s to transmit at 10 Mbit/s.
 var windowFloor = [fabric.Lanes]int{fabric.LaneAppend: 2 * chunkLen, fabric.LaneBulk: chunkLen}
 
 // windowState is the state of the window adaptation. It is guarded by sendConn.mu.
@@ -33,7 +33,8 @@ type windowState struct {
 	full  bool          // a window was full when the last keep-alive was sent
 }
 
-// setWindows sets the shift and recomputes the lane windows.
+// setWindows sets the windows of the append and bulk lanes to Queue.Window >> shift, but not below
+// windowFloor.
 func (c *sendConn) setWindows(shift int) {
 	c.windows.shift = min(max(shift, 0), maxShift)
 	for lane, floor := range windowFloor {

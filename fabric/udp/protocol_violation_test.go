@@ -14,7 +14,8 @@ func TestProtocolViolationIsReportedToHandler(t *testing.T) {
 	pe := p.a.known[idB]
 	p.a.mu.Unlock()
 	pe.mu.Lock()
-	pe.link.out[fabric.LaneControl].link += 5 // Make a skip sequence numbers.
+	// Make port a violate the protocol by skipping five sequence numbers.
+	pe.link.out[fabric.LaneControl].link += 5
 	pe.mu.Unlock()
 	if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneControl, "x", 0)}); err != nil {
 		t.Fatal(err)
