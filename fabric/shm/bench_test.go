@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// benchHandler counts frames and resolutions, and optionally echoes frames.
+// benchHandler counts received frames and acknowledgments, and optionally echoes frames.
 type benchHandler struct {
 	port    *Port
 	echo    bool
@@ -57,7 +57,7 @@ func (h *benchHandler) Resolve(s []fabric.Resolution) {
 	wake(h.credit)
 }
 
-// await waits until n more tickets have resolved.
+// await waits until n more sent frames have been acknowledged or lost.
 func (h *benchHandler) await(n int) {
 	for h.waited += int64(n); h.settled.Load() < h.waited; {
 		<-h.credit
@@ -109,7 +109,7 @@ func BenchmarkRTT(b *testing.B) {
 }
 
 // BenchmarkOneWay measures one-way throughput per frame. The small frames have a 256-byte body and
-// a 72-byte patch, like a MsgApp with one entry.
+// a 72-byte per-destination part, like a MsgApp with one entry.
 func BenchmarkOneWay(b *testing.B) {
 	for _, c := range []struct{ batch, body int }{{1, 256}, {16, 256}, {1, 1 << 20}} {
 		b.Run(fmt.Sprintf("batch=%d/body=%d", c.batch, c.body), func(b *testing.B) {

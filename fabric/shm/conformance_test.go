@@ -85,7 +85,8 @@ type testConn struct {
 	link *testLink
 }
 
-// SendHello records the link under the receiver ID in the hello.
+// SendHello records the link under the peer's member ID, which it reads from the handshake message,
+// and then sends the message.
 func (c *testConn) SendHello(b []byte) error {
 	c.m.mu.Lock()
 	c.m.links[fabric.MemberID(binary.LittleEndian.Uint64(b[24:]))] = c.link
@@ -166,9 +167,9 @@ func mremap(at, size, newSize, to uintptr) uintptr {
 	return got
 }
 
-// copySegment takes a snapshot of a segment that is being written concurrently. It reads each
-// slot's valid word before its content, so that no partially written slot appears valid. A torn row
-// fails its checksum.
+// copySegment takes a snapshot of a segment that is being written concurrently. It reads the word
+// that marks each slot as valid before the slot's content, so that no partially written slot
+// appears valid. A partially written row fails its checksum.
 func copySegment(to, from []byte, slot int) {
 	const front = 4096
 	word := func(b []byte, at int) *atomic.Uint64 { return (*atomic.Uint64)(unsafe.Pointer(&b[at])) }
@@ -197,7 +198,8 @@ func (c *testCluster) start(id fabric.MemberID, h fabric.Handler) {
 	c.ports[id] = newTestPort(c.tb, cfg, h)
 }
 
-// begin calls Connect for member to at member at, with a key derived from the session number.
+// begin makes the member "at" connect to the member "to", using a key derived from the session
+// number.
 func (c *testCluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Address: socketPath(c.cfg.Dir, to), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {

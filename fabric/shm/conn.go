@@ -8,8 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// conn is a Unix socket connection between two processes. Each hello carries three file
-// descriptors: the doorbell's memory, the doorbell's eventfd and the segment.
+// conn is a Unix socket connection between two processes. Each handshake message carries three file
+// descriptors: the shared page and the eventfd through which the sender is woken (its doorbell),
+// and its data segment.
 type conn struct {
 	*net.UnixConn
 	bell *bell

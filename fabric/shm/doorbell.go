@@ -13,10 +13,11 @@ const (
 )
 
 // maxSleep limits the duration of a sleep. A correct peer always wakes the receiver, so this only
-// bounds the delay that a peer can cause by corrupting the doorbell.
+// bounds the delay that a faulty peer can cause by corrupting the shared wakeup counters.
 const maxSleep = 250 * time.Millisecond
 
-// ringer rings a doorbell. Each peer has one, and so does the doorbell's owner.
+// ringer wakes a member through its doorbell, which is a shared counter plus an eventfd. Each peer
+// has its own ringer, and so does the doorbell's owner.
 type ringer struct {
 	rings, asleep *atomic.Uint32
 	// woken is the number of the last sleep for which this ringer signaled the event. It is not
@@ -39,8 +40,9 @@ func (r *ringer) Wake() {
 	}
 }
 
-// bell is the owner's side of a doorbell. A retired reader may briefly sleep on it together with
-// its replacement. The event wakes only one sleeper, which then wakes the next.
+// bell is the owner's side of a doorbell, the shared counter and eventfd through which peers wake a
+// member. A reader goroutine that has been replaced may briefly sleep on it together with its
+// replacement. The eventfd wakes only one sleeper, which then wakes the next.
 type bell struct {
 	ringer
 	mem     *memory

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// event is the eventfd that wakes the owner of a doorbell. The owner waits for it in the Go network
-// poller.
+// event is the eventfd through which peers wake a sleeping member. The member waits for it in the
+// Go network poller.
 //
 // A futex would need no descriptor, but measured about 50% slower. A goroutine that waits in
 // futex(2) occupies a thread, and on every wakeup both the kernel and the Go scheduler must find a
@@ -26,8 +26,8 @@ func newEvent() (event, *os.File, error) {
 	return event(fd), os.NewFile(uintptr(fd), "dv-bell"), nil
 }
 
-// openEvent takes ownership of a descriptor that a peer sent. It ensures that set cannot block,
-// whatever the descriptor refers to.
+// openEvent takes ownership of an eventfd that a peer sent. It ensures that writing to the
+// descriptor cannot block, even if the peer sent something else.
 func openEvent(fd int) (event, error) {
 	var st unix.Stat_t
 	err := unix.Fstat(fd, &st)

@@ -11,7 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric/fabrictest"
 )
 
-// These flags limit the kill test. For a full run, use -kills 10000 -killtime 1h -timeout 2h.
+// These flags limit the test that kills a peer process. For a full run, use -kills 10000 -killtime
+// 1h -timeout 2h.
 var (
 	kills    = flag.Int("kills", 150, "number of writer processes that the kill test kills")
 	killTime = flag.Duration("killtime", 9*time.Second, "time limit for the kill test")

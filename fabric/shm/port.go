@@ -35,9 +35,9 @@ func (p *Port) Socket() string { return p.endpoint.path }
 // whenever the link fails. The handler's Link method reports when the link is up. If s.Address is
 // empty, Connect uses the peer's socket in Config.Dir.
 //
-// If s differs from the current session, it replaces that session, whose outstanding tickets are
-// lost. Connect returns [ErrStaleSession] if s refers to an older incarnation of the peer than an
-// earlier call did.
+// If s differs from the current session, it replaces that session, whose unacknowledged frames are
+// reported as lost. Connect returns [ErrStaleSession] if s refers to an older incarnation of the
+// peer than an earlier call did.
 func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if s.Address == "" {
 		s.Address = socketPath(p.dir, id)
@@ -52,8 +52,8 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 // for that peer until Connect is called again.
 func (p *Port) Disconnect(id fabric.MemberID) { p.port.Disconnect(id) }
 
-// SetGate allows (open is true) or blocks traffic with a peer. Gates are open by
-// default. Closing a gate takes the link down until the gate is reopened.
+// SetGate allows (open is true) or blocks traffic with a peer. Traffic is allowed by default.
+// Blocking it takes the link down until it is allowed again.
 func (p *Port) SetGate(id fabric.MemberID, open bool) { p.port.SetGate(id, open) }
 
 // Send implements [fabric.Port].
@@ -70,10 +70,11 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) { p.port.WithholdRow(id,
 // Capabilities implements [fabric.Port].
 func (p *Port) Capabilities() fabric.Capabilities { return p.port.Capabilities() }
 
-// Now implements [fabric.Port]. The time is logical.
+// Now implements [fabric.Port]. The result is marked as logical time, because the local clock is
+// not synchronized with those of other members.
 func (p *Port) Now() fabric.Time { return p.port.Now() }
 
-// Stats implements [fabric.StatsReporter]. The datagram counters count ring slots.
+// Stats implements [fabric.StatsReporter]. Each ring slot counts as one datagram.
 func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats { return p.port.Stats(dst) }
 
 // Close implements [fabric.Port].

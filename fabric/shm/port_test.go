@@ -99,7 +99,7 @@ func TestHostIDIsStable(t *testing.T) {
 	}
 }
 
-// The owner must sleep only if the doorbell has not rung since it last checked. Each lost wakeup
+// Sleep must block only if Wake has not been called since the caller read Wakeups. Each lost wakeup
 // would cost up to maxSleep.
 func TestDoorbellDoesNotLoseWakeups(t *testing.T) {
 	b, err := newBell()
@@ -134,8 +134,8 @@ func TestDoorbellDoesNotLoseWakeups(t *testing.T) {
 	}
 }
 
-// A retired reader and its replacement may sleep at the same time. One ring must wake both,
-// although the eventfd wakes only one.
+// A reader goroutine that was replaced may sleep at the same time as its replacement. One call of
+// Wake must wake both, although the eventfd wakes only one.
 func TestDoorbellWakesAllSleepers(t *testing.T) {
 	b, err := newBell()
 	if err != nil {
@@ -170,7 +170,7 @@ func TestDoorbellWakesAllSleepers(t *testing.T) {
 	b.release()
 }
 
-// Frames are still delivered while a peer keeps overwriting the doorbell.
+// Frames are still delivered while a faulty peer keeps overwriting the shared wakeup counters.
 func TestCorruptedDoorbellDoesNotStopDelivery(t *testing.T) {
 	dir := testDir(t)
 	a := mustPort(t, config(dir, dialer), newListener())
@@ -199,7 +199,8 @@ func TestCorruptedDoorbellDoesNotStopDelivery(t *testing.T) {
 		}
 	}()
 	for n := range 10 {
-		for err := errors.ErrUnsupported; err != nil; runtime.Gosched() { // the link may not be up at a yet
+		// retry, because the sender may not see the link as up yet
+		for err := errors.ErrUnsupported; err != nil; runtime.Gosched() {
 			err = a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Lane: fabric.LaneAppend}})
 		}
 		at.await(func() bool { return len(at.bodies) == n+1 })

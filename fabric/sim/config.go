@@ -18,20 +18,21 @@ type Config struct {
 	// Medium describes the fabric's bandwidth and costs. See also [Model].
 	Medium Medium
 
-	// MaxFrame limits the patch plus body of a frame. The default is 1 MiB.
+	// MaxFrame limits the payload of a frame (its body plus its per-destination patch), in bytes.
+	// The default is 1 MiB.
 	MaxFrame int
-	// QueueBytes limits, per peer and lane, both the unresolved frames at the sender and the
-	// undelivered frames at the receiver. The receiver accepts one extra frame to fill a hole. Each
-	// frame counts as its payload plus 32 bytes. The default is 4 MiB.
+	// QueueBytes limits, per peer and lane, both the unacknowledged frames at the sender and the
+	// undelivered frames at the receiver. The receiver accepts one extra frame if the others are
+	// waiting for it. Each frame counts as its payload plus 32 bytes. The default is 4 MiB.
 	QueueBytes int
-	// TicketTimeout limits how long a frame waits for its ack while its lane makes no progress. The
-	// default is 5s.
+	// TicketTimeout is how long a sent frame may wait for its acknowledgment, while its lane makes
+	// no progress, before the frame is reported as lost. The default is 5s.
 	TicketTimeout time.Duration
 	// RetransmitAfter is the initial retransmission timeout. It doubles with each attempt, up to a
 	// factor of 16. The default is 3 × (Faults.Delay + Faults.Jitter + Medium.Cycle) + 1ms.
 	RetransmitAfter time.Duration
-	// RowInterval is the maximum delay of a row for members that are not listed in prompt. The
-	// default is 10ms.
+	// RowInterval is how long a published row may be delayed for the members that Publish was not
+	// asked to update immediately. The default is 10ms.
 	RowInterval time.Duration
 	// LinkTimeout is how long a peer must be unreachable before its link is reported as down. The
 	// default is 500ms.
@@ -39,8 +40,8 @@ type Config struct {
 	// PauseBuffer limits the packets queued for a paused member. Further packets are dropped. The
 	// default is 4096.
 	PauseBuffer int
-	// Wire passes every frame and row through the encoder and decoder. Faults.Corrupt then flips a
-	// real bit, which the decoder must detect.
+	// Wire makes every frame and row pass through the real encoder and decoder. Faults.Corrupt then
+	// flips a bit in the encoded bytes, which the decoder must detect.
 	Wire bool
 
 	// Restart returns the handler for a member that restarts after Faults.KillEvery killed it. If

@@ -33,7 +33,7 @@ func (n *Network) Cut(from, to fabric.MemberID) {
 	n.pathBroken(a, b)
 }
 
-// Restore undoes one Cut. It has no effect if the link is not cut.
+// Restore undoes one call of Cut. It has no effect if the link is not cut.
 func (n *Network) Restore(from, to fabric.MemberID) {
 	a, b := n.port(from), n.port(to)
 	pair := [2]int{a.rank, b.rank}
@@ -80,7 +80,7 @@ func (n *Network) Resume(id fabric.MemberID) {
 			n.pathRestored(p, m.port)
 		}
 	}
-	n.drainAll(p) // a stall may have ended during the pause
+	n.drainAll(p) // deliver buffered data, in case Unstall was called during the pause
 }
 
 // hold buffers an event for a paused member.
@@ -99,7 +99,7 @@ func (p *Port) hold(ev event) {
 // Each Stall must be undone by its own Unstall.
 func (n *Network) Stall(id fabric.MemberID) { n.port(id).stalls++ }
 
-// Unstall undoes one Stall.
+// Unstall undoes one call of Stall. When none remain, the member's buffered frames are delivered.
 func (n *Network) Unstall(id fabric.MemberID) {
 	p := n.port(id)
 	if p.stalls == 0 {
@@ -237,7 +237,8 @@ func (n *Network) revive(m *member) {
 	}
 }
 
-// nemesis calls strike at random intervals with the given mean.
+// nemesis injects a recurring fault by calling strike at random intervals with the given mean,
+// until Heal is called.
 func (n *Network) nemesis(mean time.Duration, strike func()) {
 	if mean == 0 {
 		return
@@ -262,8 +263,8 @@ func (n *Network) exponential(mean time.Duration) time.Duration {
 	return time.Duration(n.rng.ExpFloat64() * float64(mean))
 }
 
-// Heal ends all cuts, pauses and stalls, and permanently stops injecting new ones and kills. It
-// returns the members that are dead.
+// Heal ends all link cuts, pauses and stalls, and permanently stops injecting new ones. It also
+// stops killing members, and returns those that are currently dead.
 func (n *Network) Heal() (dead []fabric.MemberID) {
 	n.healed = true
 	for i, a := range n.members {

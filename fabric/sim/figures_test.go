@@ -44,8 +44,8 @@ func (s *dataSheet) wire(size int) (packets []time.Duration) {
 	return packets
 }
 
-// leaves returns when each frame finishes transmission, if the member with the given rank sends
-// them all at time at.
+// leaves returns when each frame finishes transmission, if all frames are submitted at the given
+// time. rank selects the sender's time slot.
 func (s *dataSheet) leaves(at time.Duration, rank, size, frames int) (ends []time.Duration) {
 	ready, wire := at, at
 	for range frames {
@@ -84,7 +84,7 @@ func (s *dataSheet) open(t time.Duration, rank int, p time.Duration) time.Durati
 	}
 }
 
-// probe is a handler that records the times of deliveries and resolutions.
+// probe is a handler that records when frames are delivered and acknowledged.
 type probe struct {
 	n        *Network
 	answer   func(fabric.Frame)
@@ -113,7 +113,8 @@ func (p *probe) Resolve(settled []fabric.Resolution) {
 	}
 }
 
-// lab is a network of five members without randomness, positioned at the start of a cycle.
+// lab is a network of five members without randomness. Its clock is at the start of a cycle, in
+// case the medium uses time slots.
 type lab struct {
 	n      *Network
 	probes []*probe
@@ -144,7 +145,8 @@ func newLab(m Model) (*lab, error) {
 	return l, nil
 }
 
-// send sends frames from member 1 to members 2 through 1+to, and waits for their tickets.
+// send sends frames from member 1 to the given number of other members, and waits until all are
+// acknowledged.
 func (l *lab) send(size, frames, to int) error {
 	batch := make([]fabric.Outgoing, frames)
 	for i := range batch {
@@ -221,7 +223,7 @@ func (s *dataSheet) checkRoundTrip(m Model) error {
 	there := s.leaves(l.at, 0, small+frameBytes, 1)[0] + s.delay + s.receive
 	back := s.leaves(there, 1, small+frameBytes, 1)[0] + s.delay + s.receive
 	if s.cycle > 0 {
-		back += s.wire(0)[0] // the ack waits for the same slot and is sent first
+		back += s.wire(0)[0] // the ack waits for the same time slot as the reply and is sent first
 	}
 	return differ("round trip", l.probes[0].arrived[0]-l.at, back-l.at, 2)
 }
@@ -252,7 +254,9 @@ func (s *dataSheet) checkSmall(m Model) error {
 	}
 	const frames = 200
 	if err := l.send(0, frames, 1); err != nil || s.cycle > 0 {
-		return err // with slots, acks of several frames share a packet
+		// With time slots, the acks of several frames share a packet, so the formula below does not
+		// apply.
+		return err
 	}
 	left := s.leaves(l.at, 0, frameBytes, frames)[frames-1]
 	return differ("200 empty frames", l.probes[0].settled[frames-1]-l.at, left+2*s.delay+s.wire(0)[0]-l.at, frames)
@@ -303,8 +307,8 @@ func TestModelsMatchDataSheets(t *testing.T) {
 	}
 }
 
-// This is the negative control for TestModelsMatchDataSheets. A 10% error or a flipped flag must be
-// detected in every model.
+// TestModelsMatchDataSheets must be able to fail. In every model, its check must detect a parameter
+// that is off by 10% or a flipped flag.
 func TestDataSheetCheckDetectsWrongParameter(t *testing.T) {
 	tenth := func(v int) int { return v + v/10 + 1 }
 	later := func(d time.Duration) time.Duration { return d + d/10 }
@@ -362,6 +366,6 @@ func TestModelsMatchPublishedLatencies(t *testing.T) {
 	within("sharp: 8 bytes to all (allreduce on 128 hosts 2.83 µs)", oneWay("sharp", 8, 4), 2.77, 2.89)
 	within("ethernet: half a round trip (11 to 15 µs without a wire)", oneWay("ethernet", 256, 1), 11, 16.5)
 	within("wan: one way", oneWay("wan", 256, 1), 35_000, 35_100)
-	// 4.4 GB/s of payload.
+	// The published payload bandwidth is 4.4 GB/s.
 	within("data-vortex: 440 KB, 100 µs and its latency", oneWay("data-vortex", 440_000, 1), 101, 102)
 }

@@ -9,7 +9,8 @@ type hostWork struct {
 	done   bool // the processing time has elapsed
 }
 
-// charge applies Medium.ReceiveCost to c. It reports whether the delivery must wait.
+// charge makes the receiving host spend Medium.ReceiveCost of CPU time on each item in c. It
+// reports whether the delivery must wait for that time to pass.
 func (n *Network) charge(l *link, c hostWork) bool {
 	cost := int64(n.cfg.Medium.ReceiveCost)
 	if cost == 0 || l.work.done {

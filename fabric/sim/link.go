@@ -7,8 +7,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// link is one direction between two incarnations, and holds the state of both the sender and the
-// receiver. The two sides share the frame memory, but otherwise communicate only through events.
+// link is one direction of the connection between two member incarnations, and holds the state of
+// both the sender and the receiver. The two sides share the frame memory, but otherwise communicate
+// only through events.
 type link struct {
 	from, to *Port
 	back     *link // the other direction
@@ -22,14 +23,15 @@ type link struct {
 	rowSent   uint64 // value of Port.published when the row was last sent
 	rowAcked  uint64
 	rowTiming bool  // an evRowTimer is scheduled
-	rowAt     int64 // when that timer fires
-	rowNext   int64 // when the row interval ends
+	rowAt     int64 // when the row timer fires
+	rowNext   int64 // earliest time at which the next non-urgent row is sent
 	rowTries  uint8
 	rowOut    []uint64 // Port.published values of the unacked rows in flight
 	rowQueued bool     // a row is queued in the sender's nic
-	// for Medium.InOrder, the latest arrival time per lane, and then for acks and rows
+	// last holds the latest scheduled arrival time for each lane, followed by one entry for acks
+	// and rows. It keeps packets in order if Medium.InOrder is set.
 	last    [fabric.Lanes + 1]int64
-	settled []fabric.Resolution // resolutions of the current event
+	settled []fabric.Resolution // frames acknowledged or lost during the current event, not yet reported
 	spare   []fabric.Resolution
 
 	// Receiver state.
@@ -43,7 +45,7 @@ type link struct {
 	frames       []fabric.Frame
 }
 
-// lane is one lane of a link. Sequence numbers start at 1.
+// lane holds the frames of one priority class on a link. Sequence numbers start at 1.
 //
 // The invariants are base ≤ floor ≤ next and base ≤ expected ≤ missing ≤ next. The ring holds
 // frames base through next-1. A frame is removed once it is below both floor and expected.
@@ -54,8 +56,8 @@ type lane struct {
 	held int // bytes in the ring
 
 	// Sender state.
-	floor      uint64 // lowest unresolved sequence number
-	bytes      int    // unresolved bytes
+	floor      uint64 // lowest sequence number that is neither acknowledged nor lost
+	bytes      int    // bytes of the frames that are neither acknowledged nor lost
 	queued     int
 	peerNext   uint64 // highest cumulative ack received
 	progressAt int64  // time of the last ack
@@ -66,7 +68,7 @@ type lane struct {
 	// Receiver state.
 	expected  uint64     // next to deliver
 	missing   uint64     // first frame that has neither arrived nor expired
-	floorIn   uint64     // every lower frame has arrived or never will
+	floorIn   uint64     // every frame with a lower sequence number has arrived or never will
 	in        int        // bytes received but not delivered
 	refused   bool       // a frame was dropped because the buffer was full
 	ackQueued *packetRun // latest ack that is queued in the nic
@@ -83,7 +85,7 @@ type record struct {
 	weight        int32
 	kind          fabric.Kind
 	class         fabric.Class
-	resolved      bool // the sender has resolved the ticket
+	resolved      bool // the sender has reported the frame as acknowledged or lost
 	retransmitted bool
 	received      bool // the sender knows that the frame arrived
 	arrived       bool // the frame is in the receiver's buffer
@@ -179,7 +181,7 @@ func (n *Network) markUp(l *link) {
 	l.from.h.Link(l.to.m.id, fabric.LinkState{Up: true, Incarnation: l.to.inc})
 }
 
-// markDown reports a link as down and resolves its outstanding tickets as lost.
+// markDown reports a link as down and its unacknowledged frames as lost.
 func (n *Network) markDown(l *link, why error) {
 	if !l.up {
 		return
@@ -189,7 +191,7 @@ func (n *Network) markDown(l *link, why error) {
 	l.from.h.Link(l.to.m.id, fabric.LinkState{Incarnation: l.to.inc, Err: why})
 }
 
-// loseAll resolves all outstanding tickets of a link as lost.
+// loseAll reports all unacknowledged frames of a link as lost.
 func (n *Network) loseAll(l *link, why error) {
 	lost := fabric.Lost(why)
 	for i := range l.lanes {
@@ -212,7 +214,8 @@ func (n *Network) bye(l *link) {
 	}
 }
 
-// resolve queues the resolution of a ticket for flush.
+// resolve records a frame as acknowledged (if err is nil) or lost. flush reports the outcome to the
+// handler later.
 func (l *link) resolve(lane int, r *record, err error) {
 	ln := &l.lanes[lane]
 	r.resolved = true
@@ -230,7 +233,7 @@ func (l *link) resolve(lane int, r *record, err error) {
 	l.settled = append(l.settled, fabric.Resolution{To: l.to.m.id, Ticket: r.ticket, Lane: fabric.Lane(lane), Err: err})
 }
 
-// flush passes the queued resolutions to the handler.
+// flush reports the recorded frame outcomes (acknowledged or lost) to the sender's handler.
 func (l *link) flush() {
 	for len(l.settled) > 0 {
 		settled := l.settled

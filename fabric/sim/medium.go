@@ -35,8 +35,8 @@ type Medium struct {
 	// frame or row. A host processes one at a time.
 	SendCost, ReceiveCost time.Duration
 
-	// Multicast transmits a frame for several members once, with all their patches. Retransmissions
-	// are unicast.
+	// Multicast makes a frame for several members use a single transmission, which includes the
+	// per-destination bytes of all of them. Retransmissions are unicast.
 	Multicast bool
 	// InOrder makes the packets of each link and lane arrive in order, so a late packet delays
 	// those behind it.
@@ -64,7 +64,8 @@ func (m *Medium) slots() int { return int(m.Cycle / m.Slot) }
 // burstBytes is how much of a frame is transmitted before more urgent traffic may preempt it.
 const burstBytes = 64 << 10
 
-// burst returns burstBytes in packets.
+// burst returns how many packets of a frame are transmitted before more urgent traffic may preempt
+// it.
 func (m *Medium) burst() int {
 	if m.PayloadBytes == 0 {
 		return 1

@@ -84,8 +84,8 @@ func slotWatch(cfg *Config, outside *int, seen *int) {
 	}
 }
 
-// Members stay in their own slots if their clocks are within the error bound. A larger clock error
-// must be detected.
+// Members transmit only in their own time slots if their clocks are within the error bound. With a
+// larger clock error, the test must see transmissions outside the slots.
 func TestMembersSendOnlyInOwnTimeSlot(t *testing.T) {
 	run := func(off time.Duration) (seen, outside int) {
 		cfg := modelConfig(t, "tte")
@@ -221,17 +221,19 @@ func TestControlFramePreemptsBulkFrame(t *testing.T) {
 		t.Fatal("the small frame did not arrive")
 		return 0
 	}
-	// 65 packets of 1,100 bytes, then 200.
+	// The small frame waits for 65 packets of 1,100 bytes, and then takes 200 bytes itself.
 	if got, want := arrival(fabric.LaneControl), time.Duration(65*1100+200); got != want {
 		t.Errorf("the urgent frame took %v, want %v", got, want)
 	}
-	// 1,048 packets and one of 576 bytes, then 200.
+	// The small frame waits for 1,048 full packets and one with 576 bytes of payload, and then
+	// takes 200 bytes itself.
 	if got, want := arrival(fabric.LaneBulk), time.Duration(1048*1100+676+200); got != want {
 		t.Errorf("the bulk frame took %v, want %v", got, want)
 	}
 }
 
-// One multicast transmission carries the patches of all destinations.
+// One multicast transmission carries the shared body once, plus the per-destination bytes (patch)
+// of every destination.
 func TestMulticastCarriesAllPatches(t *testing.T) {
 	last := func(multicast bool) time.Duration {
 		m := plain
@@ -281,7 +283,7 @@ func TestLatencyDistributionMatchesModel(t *testing.T) {
 		}
 		f := &cfg.Faults
 		want := float64(base+f.Jitter) + f.Reorder*float64(f.ReorderBy)
-		// Three standard errors of the mean.
+		// Tolerate three standard errors of the mean.
 		spread := 3 * math.Sqrt((math.Pow(float64(f.Jitter), 2)+2*f.Reorder*math.Pow(float64(f.ReorderBy), 2))/frames)
 		if least < base || float64(least) > float64(base)+0.01*float64(f.Jitter)+2 {
 			t.Errorf("%s: the fastest of %d frames took %v, the figures imply %v", m.Name, frames, least, base)

@@ -13,7 +13,7 @@ type Model struct {
 	Name   string
 	Medium Medium // Apply fills in Medium.Name
 	// Faults holds the packet and clock faults. Delay is the minimum latency, Jitter is its
-	// variation, and Reorder and ReorderBy describe its tail.
+	// variation, and Reorder and ReorderBy describe the rare long delays.
 	Faults Faults
 }
 
@@ -91,8 +91,8 @@ func ModelByName(name string) (Model, error) {
 	return Model{}, fmt.Errorf("sim: unknown link model %q: want one of %s", name, strings.Join(names, ", "))
 }
 
-// Apply sets c.Medium and the packet and clock faults of c.Faults from the model. It leaves member
-// faults, sizes and timeouts unchanged.
+// Apply sets c.Medium and the packet and clock faults of c.Faults from the model. It does not
+// change the faults that cut links or pause, stall or kill members, nor any size or timeout.
 func (m *Model) Apply(c *Config) {
 	f, own := &c.Faults, &m.Faults
 	c.Medium = m.Medium

@@ -25,7 +25,7 @@ func TestDocumentationMatchesModels(t *testing.T) {
 			t.Errorf("%s: %s", modelsDoc, fault)
 		}
 	}
-	// The negative control.
+	// Check that compareModel can fail, by introducing one mismatch at a time.
 	for what, change := range map[string]func(page string, m *Model) string{
 		"Delay is":          func(page string, m *Model) string { m.Faults.Delay += 1000; return page },
 		"MinPacket is":      func(page string, m *Model) string { m.Medium.MinPacket = 64; return page },
@@ -46,7 +46,7 @@ func TestDocumentationMatchesModels(t *testing.T) {
 	}
 }
 
-// compareModel returns the differences between the page and a model.
+// compareModel returns the differences between the documentation page and a model.
 func compareModel(page string, m *Model) (faults []string) {
 	fault := func(format string, args ...any) { faults = append(faults, m.Name+": "+fmt.Sprintf(format, args...)) }
 	if line := overview(m); !strings.Contains(page, line) {
@@ -85,7 +85,7 @@ func compareModel(page string, m *Model) (faults []string) {
 	return faults
 }
 
-// overview returns a model's line in the first table of the page.
+// overview returns the line that the first table of the documentation page should have for a model.
 func overview(m *Model) string {
 	md, f := &m.Medium, &m.Faults
 	oneWay := md.SendCost + time.Duration(md.wireTime(md.wireBytes(256+frameOverhead, 0, md.packets(256+frameOverhead)))) + f.Delay + md.ReceiveCost
@@ -127,7 +127,7 @@ func rateText(v float64) string {
 	return fmt.Sprintf("%.3g MB/s", v/1e6)
 }
 
-// shown formats a value as it appears on the page.
+// shown formats a value as it appears in the documentation.
 func shown(field string, v reflect.Value) string {
 	switch x := v.Interface().(type) {
 	case bool:

@@ -63,8 +63,9 @@ func TestModelsPassConformanceSuite(t *testing.T) {
 	}
 }
 
-// F1, F2 and P5 hold for every model under all member and link faults, and the runs are
-// deterministic.
+// For every network model and under all member and link faults, frames arrive in order, each is
+// reported exactly once as acknowledged or lost, and the latest row reaches every member (rules F1,
+// F2 and P5). The runs must also be deterministic.
 func TestModelsKeepContractUnderAllFaults(t *testing.T) {
 	for i, m := range Models() {
 		t.Run(m.Name, func(t *testing.T) {

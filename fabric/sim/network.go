@@ -21,10 +21,10 @@ type Network struct {
 	events   uint64
 	members  []*member // indexed by rank, which is the order of first Join
 	rank     map[fabric.MemberID]int
-	cut      map[[2]int]int // number of active cuts per pair of ranks
+	cut      map[[2]int]int // number of Cut calls in effect, by the indexes of sender and receiver
 	faults   map[[2]int]*Faults
 	arena    []byte
-	freeRuns []*packetRun // recycled runs
+	freeRuns []*packetRun // packetRun values kept for reuse
 	wire     []byte       // scratch buffer for the encoder
 	healed   bool         // Heal was called
 }
@@ -143,7 +143,7 @@ func (n *Network) handle(ev *event) {
 	}
 }
 
-// cutOff reports whether an arriving packet is dropped by a cut.
+// cutOff reports whether an arriving packet must be dropped because its link has been cut.
 func (n *Network) cutOff(ev *event) bool {
 	switch ev.kind {
 	case evFrames, evRow, evBye:

@@ -14,7 +14,7 @@ type nic struct {
 	urgent runs // acks and rows
 	lanes  [fabric.Lanes]runs
 	free   int64 // when the current transmission ends
-	host   int64 // when the CPU finished preparing the last transmitted run
+	host   int64 // when the CPU finished preparing the most recently transmitted item
 	waking bool  // an evNIC is scheduled at wakeAt
 	wakeAt int64
 }
@@ -24,7 +24,7 @@ type packetRun struct {
 	kind    kind
 	lane    uint8
 	targets []target // destinations of a frame; more than one only with multicast
-	link    *link    // set for rows, acks and floor updates
+	link    *link    // set for rows, acks and notices of expired frames
 	size    int      // total bytes
 	sent    int      // packets transmitted so far
 	since   int64    // when it was queued
@@ -33,7 +33,7 @@ type packetRun struct {
 	row     *fabric.Row
 }
 
-// runs is a FIFO queue that starts at index head.
+// runs is a FIFO queue of items to transmit. Its first element is list[head].
 type runs struct {
 	list []*packetRun
 	head int
@@ -44,7 +44,7 @@ func (q *runs) first() *packetRun { return q.list[q.head] }
 
 func (q *runs) push(r *packetRun) { q.list = append(q.list, r) }
 
-// pop removes the first run.
+// pop removes the first item from the queue.
 func (q *runs) pop() {
 	q.list[q.head] = nil
 	if q.head++; 2*q.head >= len(q.list) {
@@ -52,7 +52,7 @@ func (q *runs) pop() {
 	}
 }
 
-// newRun returns an empty run, recycled if possible.
+// newRun returns an empty packetRun, reusing an old one if possible.
 func (n *Network) newRun(kind kind, lane uint8, l *link) *packetRun {
 	if last := len(n.freeRuns) - 1; last >= 0 {
 		r := n.freeRuns[last]
@@ -63,10 +63,10 @@ func (n *Network) newRun(kind kind, lane uint8, l *link) *packetRun {
 	return &packetRun{kind: kind, lane: lane, link: l}
 }
 
-// maxFreeRuns limits the number of runs kept for reuse.
+// maxFreeRuns limits the number of packetRun values kept for reuse.
 const maxFreeRuns = 1024
 
-// recycle keeps an unreferenced run for reuse.
+// recycle keeps r for reuse. Nothing else may still refer to r.
 func (n *Network) recycle(r *packetRun) {
 	if len(n.freeRuns) < maxFreeRuns {
 		n.freeRuns = append(n.freeRuns, r)
@@ -84,7 +84,7 @@ const never = math.MaxInt64
 
 func (n *Network) hasMedium() bool { return n.cfg.Medium.Rate > 0 }
 
-// put queues a run.
+// put adds r to the port's transmit queue, and starts transmitting if possible.
 func (p *Port) put(r *packetRun) {
 	r.since = p.n.now
 	q := &p.nic.urgent
@@ -95,8 +95,8 @@ func (p *Port) put(r *packetRun) {
 	p.n.serve(p)
 }
 
-// queues returns the non-empty queues in order of priority, after dropping leading frames that are
-// already resolved.
+// queues returns the non-empty transmit queues in order of priority. It first drops leading frames
+// that have already been acknowledged or reported as lost.
 func (n *Network) queues(c *nic) (list [1 + fabric.Lanes]*runs, count int) {
 	if !c.urgent.empty() {
 		list[0], count = &c.urgent, 1
@@ -116,8 +116,8 @@ func (n *Network) queues(c *nic) (list [1 + fabric.Lanes]*runs, count int) {
 	return list, count
 }
 
-// wanted removes the destinations at which the frame has been resolved, and reports whether any
-// remain.
+// wanted removes the destinations for which the frame has already been acknowledged or reported as
+// lost, and reports whether any destinations remain.
 func (r *packetRun) wanted() bool {
 	kept := r.targets[:0]
 	for _, t := range r.targets {
@@ -170,8 +170,8 @@ func (p *Port) choose() (queue *runs, at, until int64) {
 	return queue, at, until
 }
 
-// ready returns when the CPU finishes preparing r. The CPU works ahead while earlier runs wait for
-// the wire.
+// ready returns when the CPU finishes preparing r for transmission. The CPU works ahead while
+// earlier items wait for the wire.
 func (p *Port) ready(r *packetRun) int64 {
 	if !r.costs() {
 		return r.since
@@ -179,7 +179,8 @@ func (p *Port) ready(r *packetRun) int64 {
 	return max(r.since, p.nic.host) + int64(p.n.cfg.Medium.SendCost)
 }
 
-// costs reports whether SendCost still applies to r. Acks and floor updates cost nothing.
+// costs reports whether the sender still has to spend Medium.SendCost on r. Acks and notices of
+// expired frames cost no CPU time.
 func (r *packetRun) costs() bool {
 	return r.sent == 0 && (r.kind == evRow || len(r.targets) > 0)
 }
@@ -217,7 +218,7 @@ func (n *Network) transmitSome(p *Port, r *packetRun, until int64) (done bool) {
 	return r.sent == total
 }
 
-// depart schedules the arrival of a run whose transmission ends at nic.free.
+// depart schedules the arrival of r at its destinations. Its transmission ends at p.nic.free.
 func (n *Network) depart(p *Port, r *packetRun) {
 	l := r.link
 	switch r.kind {
@@ -259,8 +260,8 @@ func (n *Network) departFrame(p *Port, t target, r *packetRun) {
 	n.launch(t.l, ev, p.nic.free, r.sent)
 }
 
-// queueRetransmit queues frames first through end-1 again. If the range is empty, it queues a floor
-// update that tells the receiver which frames have expired.
+// queueRetransmit queues frames first through end-1 again. If the range is empty, it queues an
+// empty packet that tells the receiver which frames have expired.
 func (n *Network) queueRetransmit(l *link, lane int, first, end uint64) {
 	if first == end {
 		l.from.put(n.newRun(evFrames, uint8(lane), l))
@@ -288,8 +289,8 @@ func (n *Network) queueSend(p *Port) {
 	p.accepted = accepted[:0]
 }
 
-// accept adds a lane's latest frame to the current Send. again is true for an additional
-// destination of the previous frame.
+// accept adds a lane's latest frame to those that the current Send will transmit. The argument
+// again is true if this is the same frame as in the previous call, for an additional destination.
 func (p *Port) accept(l *link, lane uint8, body, patch int, again bool) {
 	t := target{l, l.lanes[lane].next - 1}
 	if last := len(p.accepted) - 1; again && p.n.cfg.Medium.Multicast && last >= 0 {
@@ -316,11 +317,12 @@ func (n *Network) queueAck(l *link, lane uint8, lo, hi uint64, room bool) {
 	l.to.put(r)
 }
 
-// rowWindow limits the unacked row versions in flight to one member, because a long path also acts
-// as a queue (P5).
+// rowWindow limits the unacknowledged row versions in flight to one member. Without a limit, a link
+// with high latency would fill up with outdated rows (see rule P5).
 const rowWindow = 16
 
-// queueRow queues the latest row if the row window allows it.
+// queueRow queues the latest row for transmission, unless one is already queued or rowWindow
+// versions are unacknowledged.
 func (n *Network) queueRow(l *link) {
 	if l.rowQueued || len(l.rowOut) == rowWindow {
 		return
@@ -329,7 +331,8 @@ func (n *Network) queueRow(l *link) {
 	l.from.put(n.newRun(evRow, 0, l))
 }
 
-// rowArrived acks the rows up to version, and queues a newer one if it is due.
+// rowArrived marks the rows up to the given version as acknowledged, and queues a newer row if one
+// is waiting to be sent.
 func (n *Network) rowArrived(l *link, version uint64) {
 	done := 0
 	for done < len(l.rowOut) && l.rowOut[done] <= version {
@@ -349,7 +352,8 @@ func (n *Network) queueRowAck(l *link) {
 	l.to.put(n.newRun(evRowAck, 0, l))
 }
 
-// anyOf returns the probability that at least one of count packets is affected.
+// anyOf returns the probability that a fault hits at least one of count packets, given the
+// probability for each packet.
 func anyOf(each float64, count int) float64 {
 	if count == 1 {
 		return each

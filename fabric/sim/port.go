@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Port is one incarnation of a member. It implements [fabric.Port], but only the goroutine that
-// drives the network may use it.
+// Port is the simulated endpoint of one incarnation of a member. It implements [fabric.Port], but
+// only the goroutine that drives the network may use it.
 type Port struct {
 	n    *Network
 	m    *member
@@ -15,8 +15,8 @@ type Port struct {
 	h    fabric.Handler
 	inc  uint64
 
-	known []*link // latest link to each peer, by rank
-	out   []*link // active link to each peer, by rank
+	known []*link // link to the latest incarnation of each peer, indexed like Network.members
+	out   []*link // link that is in use for each peer, indexed like Network.members
 	peers []fabric.LinkStats
 	row   *fabric.Row // latest row, or nil
 	// published counts the successful Publish calls.
@@ -30,11 +30,11 @@ type Port struct {
 	touched     []touch      // lanes used by the current Send
 	accepted    []*packetRun // frames of the current Send, if there is a Medium
 	nic         nic
-	wire        uint64 // see WireBytes
+	wire        uint64 // total bytes transmitted; see WireBytes
 	hostFree    int64  // when the CPU finishes processing received frames
 }
 
-// touch is a run of frames that one Send adds to one lane of one link.
+// touch identifies the consecutive frames that one Send adds to one lane of one link.
 type touch struct {
 	l     *link
 	lane  int

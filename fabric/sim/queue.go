@@ -11,10 +11,12 @@ type event struct {
 	gen     uint32
 	link    *link
 	lo, hi  uint64 // range of sequence numbers sent or acked
-	floor   uint64 // the sender's lowest unresolved frame, or, in an ack, the first missing frame
-	row     *fabric.Row
-	call    func()
-	port    *Port
+	// floor is the lowest sequence number that the sender has not yet reported as acknowledged or
+	// lost. In an ack, it is the first frame that the receiver lacks.
+	floor uint64
+	row   *fabric.Row
+	call  func()
+	port  *Port
 }
 
 type kind uint8
@@ -103,7 +105,7 @@ func (q *queue) pop() (at int64, ev event) {
 	return first.at, ev
 }
 
-// sink sifts a hole down from the root and returns the position for k.
+// sink moves the vacancy at the root of the heap down, and returns the position at which k belongs.
 func (q *queue) sink(k key) int {
 	i, n := 0, len(q.keys)
 	for {

@@ -4,8 +4,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// accepts reports whether a packet on l is from the peer's current incarnation (D4), and activates
-// the link if it is new.
+// accepts reports whether a packet on l comes from the peer's current incarnation, as opposed to
+// one from before a restart. It also activates the link if it is new.
 func (n *Network) accepts(l *link) bool {
 	p, back := l.to, l.back
 	if p.out[l.from.rank] != back {
@@ -41,8 +41,8 @@ func (n *Network) frames(l *link, ev *event) {
 	n.sendAck(l, ev.lane, ev.lo, end, false)
 }
 
-// store buffers frames lo through hi-1 at the receiver. It returns the first that did not fit, or
-// hi.
+// store buffers frames lo through hi-1 at the receiver. It returns the sequence number of the first
+// frame that did not fit, or hi if all did.
 func (n *Network) store(l *link, ln *lane, lo, hi uint64) uint64 {
 	s := l.to.stats(l.from.rank)
 	for seq := max(lo, ln.missing); seq < hi; seq++ {
@@ -64,7 +64,7 @@ func (n *Network) store(l *link, ln *lane, lo, hi uint64) uint64 {
 	return hi
 }
 
-// advance moves missing past the frames that have arrived or expired.
+// advance moves l.missing past the frames that have arrived or expired.
 func (l *lane) advance() {
 	for l.missing < l.next && (l.at(l.missing).arrived || l.missing < l.floorIn) {
 		l.missing++
@@ -83,8 +83,8 @@ func (n *Network) sendAck(l *link, lane uint8, lo, hi uint64, room bool) {
 // maxBatch limits the frames per Deliver call, and thus the delay for a more urgent lane.
 const maxBatch = 64
 
-// drain delivers the buffered row and then the lanes in order of priority. Calls for one peer are
-// never nested.
+// drain passes the buffered row and then the buffered frames to the receiver's handler, taking the
+// lanes in order of priority. Handler calls for one peer are never nested.
 func (n *Network) drain(l *link) {
 	p := l.to
 	if l.inside || p.dead || p.paused || p.out[l.from.rank] != l.back {
@@ -126,7 +126,8 @@ func (n *Network) deliverRow(l *link) bool {
 	return true
 }
 
-// deliverLane delivers a gap or up to limit frames.
+// deliverLane reports the next range of lost frames to the handler or, if there is none, delivers
+// up to limit frames.
 func (n *Network) deliverLane(l *link, ln *lane, i, limit int) bool {
 	s := &l.to.stats(l.from.rank).Lane[i]
 	if gap := n.nextGap(l, ln, fabric.Lane(i)); gap.Count > 0 {
@@ -180,7 +181,8 @@ func (n *Network) reopenWindow(l *link, ln *lane, i int) {
 	}
 }
 
-// nextGap consumes and returns the gap at the head of a lane. Its Count is 0 if a frame comes next.
+// nextGap consumes and returns the range of lost frames at the head of a lane. Its Count is 0 if
+// the next frame has arrived.
 func (n *Network) nextGap(l *link, ln *lane, lane fabric.Lane) fabric.Gap {
 	gap := fabric.Gap{Lane: lane, First: ln.expected}
 	if r := ln.at(ln.expected); r.arrived && r.kind == fabric.KindVoid {

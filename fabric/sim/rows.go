@@ -52,7 +52,8 @@ func (n *Network) armRow(l *link, at int64) {
 	n.schedule(at, evRowTimer).link = l
 }
 
-// rowTimer sends the newest row if it was not sent or not acked (P5).
+// rowTimer sends the latest row if it has not been sent or acknowledged yet. The latest row is thus
+// retransmitted until the peer has it (rule P5).
 func (n *Network) rowTimer(l *link) {
 	if !l.rowTiming || n.now < l.rowAt {
 		return // superseded by an earlier timer

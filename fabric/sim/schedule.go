@@ -25,10 +25,10 @@ func (p *Port) window(t, d int64) (from, until int64) {
 	}
 }
 
-// local converts network time to the member's clock.
+// local converts the simulation's true time to the time on the member's clock.
 func (m *member) local(t int64) int64 { return t + int64(m.offset) + int64(float64(t)*m.drift) }
 
-// global converts the member's clock to network time.
+// global converts a time on the member's clock to the simulation's true time.
 func (m *member) global(local int64) int64 {
 	if m.drift == 0 {
 		return local - int64(m.offset)

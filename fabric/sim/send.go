@@ -44,8 +44,9 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 	return r.Err()
 }
 
-// heldFactor limits a lane's memory to this multiple of QueueBytes. It covers unresolved frames,
-// undelivered frames, and lost frames whose gap has not been reported yet.
+// heldFactor limits a lane's memory to this multiple of QueueBytes. That memory holds
+// unacknowledged frames, undelivered frames, and lost frames that the receiver has not been told
+// about yet.
 const heldFactor = 4
 
 func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, patch, body []byte) error {
@@ -90,7 +91,8 @@ func (p *Port) touch(l *link, lane int) {
 // quarter block are allocated separately.
 const arenaSize = 64 << 10
 
-// copyBytes copies a buffer that belongs to the caller (D1).
+// copyBytes copies a caller's buffer, which the caller may reuse as soon as Send or Publish returns
+// (rule D1).
 func (n *Network) copyBytes(b []byte) []byte {
 	if len(b) == 0 {
 		return nil
@@ -129,8 +131,8 @@ func (n *Network) transmit(l *link, lane int, first, end uint64) {
 // packet sends ev over a link now, subject to the link's faults.
 func (n *Network) packet(l *link, ev event) { n.launch(l, ev, n.now, 1) }
 
-// launch sends ev at the given time as a number of packets. A fault in any packet affects the whole
-// event.
+// launch sends ev at the given time as the given number of packets. If any of them is lost,
+// duplicated or corrupted, so is the whole event.
 func (n *Network) launch(l *link, ev event, at int64, packets int) {
 	f := l.faults
 	l.from.wire += n.weight(&ev)
@@ -195,7 +197,7 @@ func (n *Network) arm(l *link, lane int, at int64) {
 	ev.link, ev.lane = l, uint8(lane)
 }
 
-// expiryTime returns when the oldest unresolved frame may expire.
+// expiryTime returns the earliest time at which the oldest unacknowledged frame may time out.
 func (l *lane) expiryTime(timeout time.Duration) int64 {
 	if l.floor == l.next {
 		return math.MaxInt64
@@ -259,7 +261,7 @@ func (n *Network) retransmit(l *link, lane int, before int64, lost bool) {
 	}
 	if !again && (lost || ln.peerNext < ln.floor && ln.floor == ln.next) {
 		again = true
-		n.transmit(l, lane, ln.next, ln.next) // an empty packet that carries the floor
+		n.transmit(l, lane, ln.next, ln.next) // an empty packet that tells the receiver which frames have expired
 	}
 	if again && ln.backoff < maxBackoff {
 		ln.backoff++
@@ -277,8 +279,9 @@ func (n *Network) ack(l *link, ev *event) {
 	for seq := ln.floor; seq < min(ev.floor, ln.next); seq++ {
 		n.acked(l, ln, ev.lane, seq)
 	}
-	// A frame behind a hole has arrived, but could not be delivered if the sender died now. Stop
-	// retransmitting it, but do not ack its ticket yet.
+	// These frames have arrived, but an earlier one may be missing, in which case they could not be
+	// delivered if the sender died now. Stop retransmitting them, but do not report them as
+	// acknowledged yet.
 	for seq := max(ev.lo, ln.floor); seq < min(ev.hi, ln.next); seq++ {
 		ln.at(seq).received = true
 	}

@@ -26,7 +26,8 @@ var allFaults = Faults{
 	KillEvery: 500 * time.Millisecond, KillFor: 100 * time.Millisecond,
 }
 
-// F1, F2 and P5 hold with every fault enabled.
+// With every fault enabled, frames arrive in order, each is reported exactly once as acknowledged
+// or lost, and the latest row reaches every member (rules F1, F2 and P5).
 func TestContractUnderAllFaults(t *testing.T) {
 	seeds := 6
 	if testing.Short() {
@@ -88,7 +89,8 @@ func TestDeterminismAcrossProcesses(t *testing.T) {
 	}
 }
 
-// This is the negative control for Hash. Runs that differ in one detail must have different hashes.
+// Runs that differ in a single detail must have different hashes. Otherwise, equal hashes would not
+// show that two runs were identical.
 func TestDifferentRunsHaveDifferentHashes(t *testing.T) {
 	run := func(change func(p *Port, o *fabric.Outgoing)) uint64 {
 		n, h := pair(t, Config{Seed: 5, Faults: Faults{Delay: time.Millisecond}})
@@ -334,7 +336,7 @@ func TestPauseStallKill(t *testing.T) {
 	})
 }
 
-// A cut does not affect the opposite direction.
+// Cutting a link drops packets in one direction only.
 func TestCutIsOneWay(t *testing.T) {
 	n, rs := pair(t, Config{Seed: 1, Faults: Faults{Delay: time.Millisecond}, LinkTimeout: time.Hour, TicketTimeout: 50 * time.Millisecond})
 	n.Cut(2, 1)
@@ -344,7 +346,7 @@ func TestCutIsOneWay(t *testing.T) {
 		t.Errorf("acks cut: %d delivered, tickets %+v", len(rs[2].frames), rs[1].settled)
 	}
 	n.Restore(2, 1)
-	n.Restore(2, 1) // does nothing
+	n.Restore(2, 1) // a second Restore has no effect
 	n.Cut(1, 2)
 	sendN(t, n, 3, 0, 10)
 	n.Advance(100 * time.Millisecond)
@@ -446,7 +448,8 @@ func (s *sorted) Pop() any {
 	return x
 }
 
-// A lane's memory stays bounded during a long cut in which the link stays up (F3).
+// A lane's memory stays within its configured bound (rule F3) while all its packets are dropped for
+// a long time and the link is still considered up.
 func TestLaneMemoryIsBoundedDuringCut(t *testing.T) {
 	n, _ := pair(t, Config{Seed: 1, LinkTimeout: time.Hour, TicketTimeout: 10 * time.Millisecond, QueueBytes: 64 << 10, MaxFrame: 1 << 10})
 	n.Cut(1, 2)
@@ -500,7 +503,8 @@ func BenchmarkEvents(b *testing.B) {
 	}
 }
 
-// echo sends a new batch for each resolved ticket, which keeps its window full.
+// echo is a handler that sends a new batch whenever an earlier one is acknowledged, which keeps its
+// send window full.
 type echo struct {
 	p     *Port
 	batch []fabric.Outgoing

@@ -7,8 +7,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Frames do not expire while a slow receiver keeps consuming them, until MaxTimeoutFactor timeouts
-// have passed (F2).
+// Frames are not reported as lost while a slow receiver keeps consuming them, until
+// MaxTimeoutFactor timeouts have passed (rule F2).
 func TestSlowReceiverExtendsTicketTimeout(t *testing.T) {
 	const timeout, handling, frames = 50 * time.Millisecond, 600 * time.Microsecond, 4000
 	const bound = fabric.MaxTimeoutFactor * timeout

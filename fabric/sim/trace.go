@@ -31,8 +31,8 @@ func (e Event) String() string {
 	return s
 }
 
-// Hash returns a digest of all events, deliveries and resolutions so far. Use it to check that two
-// runs were identical.
+// Hash returns a digest of all events, deliveries and acknowledgments so far. Use it to check that
+// two runs were identical.
 func (n *Network) Hash() uint64 { return n.hash }
 
 func (n *Network) mix(x uint64) {

@@ -6,7 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This is the negative control for the checks that TestContractUnderAllFaults relies on.
+// The checks that TestContractUnderAllFaults relies on must be able to fail. Each case commits one
+// violation of the port contract, which must be detected.
 func TestWorldDetectsContractViolations(t *testing.T) {
 	frame := func(stream, link uint64) []fabric.Frame {
 		return []fabric.Frame{{Header: fabric.Header{Stream: stream, Link: link, Lane: fabric.LaneAppend}}}

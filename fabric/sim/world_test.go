@@ -11,14 +11,15 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// world is a network whose members exchange random frames and check F1 and F2 themselves. Unlike
-// the conformance suite, it tolerates random losses, cuts and kills.
+// world is a network whose members exchange random frames. They check that frames arrive in order
+// (rule F1) and that each is reported exactly once as acknowledged or lost (rule F2). Unlike the
+// conformance suite, these checks tolerate random packet loss, cut links and killed members.
 type world struct {
 	n          *Network
 	rng        *rand.Rand
 	ids        []fabric.MemberID
 	peers      map[fabric.MemberID]*actor
-	sent       map[uint64]*sending // by stream sequence
+	sent       map[uint64]*sending // keyed by the frame's Stream field
 	count      uint64
 	violations []string
 
@@ -32,15 +33,16 @@ type sending struct {
 	arrived  bool
 }
 
-// actor is one incarnation of a member.
+// actor is the handler of one member incarnation. It sends random traffic and checks what it
+// receives.
 type actor struct {
 	w       *world
 	id      fabric.MemberID
 	inc     uint64
 	port    *Port
 	version uint64
-	next    map[fabric.MemberID]*[fabric.Lanes]uint64 // expected link sequences
-	of      map[fabric.MemberID]uint64                // incarnation to which next refers
+	next    map[fabric.MemberID]*[fabric.Lanes]uint64 // next expected sequence number, by sender and lane
+	of      map[fabric.MemberID]uint64                // each sender's incarnation, to which the numbers in next refer
 	rows    map[fabric.MemberID]fabric.Row
 	stop    bool
 }
@@ -221,7 +223,8 @@ func (w *world) settle(tb testing.TB) {
 	}
 }
 
-// check verifies the state of a world that has no traffic in flight.
+// check verifies that every frame was reported as acknowledged or lost, that acknowledged frames
+// were delivered, and that all members have the latest rows. No traffic may be in flight.
 func (w *world) check() {
 	for id, s := range w.sent {
 		alive := w.peers[s.from.id] == s.from && w.peers[s.to.id] == s.to

@@ -41,7 +41,8 @@ func listen(tb testing.TB) net.Listener {
 	return l
 }
 
-// begin calls Connect for member to at member at, with a key derived from the session number.
+// begin makes the member "at" connect to the member "to", using a key derived from the session
+// number.
 func (c *cluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Address: c.ports[to].Address().String(), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {

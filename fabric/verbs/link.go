@@ -9,21 +9,23 @@ import (
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// The layout of the immediate value, as described in the package documentation.
+// These constants define the layout of the 32-bit immediate value of an RDMA write, which tells the
+// receiver what has arrived. See the package documentation.
 const (
 	countBits = 10
 	maxCount  = 1<<countBits - 1
 	immRow    = 1 << 30
 	immWake   = 1 << 31
 
-	// spareRequests is the number of work requests reserved for credit and rows.
+	// spareRequests is the number of RDMA work requests reserved for flow-control records and rows,
+	// so that frames cannot crowd them out.
 	spareRequests = 512
 	// maxRows limits the rows in flight. Beyond that, only the latest row is kept and sent later.
 	maxRows = 16
 )
 
-// inlineSizes lists the inline data sizes to request, in bytes. Some NICs support only the last,
-// which still fits a credit record.
+// inlineSizes lists the inline data sizes to request from the NIC, in bytes and in order of
+// preference. Some NICs support only the smallest, which still fits a flow-control record.
 var inlineSizes = [...]int{256, 96, 48}
 
 // queuePair abstracts *ibv.QueuePair for tests.
@@ -40,21 +42,23 @@ type link struct {
 	m         *medium
 	pair      queuePair
 	near, far []byte
-	inline    int // bytes that Post copies; rows are sent in chunks of this size because they change
-	arrived   onesided.Arrived
-	failed    func() // closes the TCP connection
+	// inline is the largest write that Post copies immediately. Rows are sent in chunks of this
+	// size, because their buffer may be overwritten before the NIC would read it.
+	inline  int
+	arrived onesided.Arrived
+	failed  func() // closes the TCP connection
 
 	mu          sync.Mutex // guards the fields below, and the credit and row in far
 	ended       bool
 	err         error // why the queue pair failed
 	chain       []ibv.Write
-	unannounced [fabric.Lanes]uint32 // slots that no immediate has announced yet
-	row         []byte               // deferred row, or empty
+	unannounced [fabric.Lanes]uint32 // per lane, the written slots that the peer has not been notified of yet
+	row         []byte               // row that is waiting for room in the send queue, or empty
 	rowAt       int
 	rows        int             // number of rows posted
 	rowEnds     [maxRows]uint64 // value of done at which each recent row is complete
 	flags       uint32          // flag bits for the next immediate
-	credit      int             // length of the unsent credit record at the start of far, or 0
+	credit      int             // length of the unsent flow-control record at the start of far, or 0
 	posted      uint64          // number of writes posted
 	done        uint64          // number of writes completed
 	polled      [32]ibv.Completion
@@ -84,7 +88,9 @@ func (l *link) inFlight() int { return int(l.posted-l.done) + len(l.chain) }
 func (l *link) WriteSlot(lane fabric.Lane, b []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// announce lazily, because the last write of a chain may need to carry flags too
+	// An immediate value can count at most maxCount slots per lane. Attach one only now that
+	// another slot follows, because the last write of a chain must stay free to carry the flags
+	// too.
 	if l.unannounced[lane] == maxCount {
 		l.notify()
 	}
@@ -97,7 +103,8 @@ func (l *link) add(at, n int) {
 	l.chain = append(l.chain, ibv.Write{Offset: uint32(at), Length: uint32(n)})
 }
 
-// notify attaches an immediate to the last write of the chain, announcing the new slots and flags.
+// notify attaches an RDMA immediate value to the last queued write. The value tells the peer how
+// many new slots each lane has, and carries the pending flags.
 func (l *link) notify() {
 	w := &l.chain[len(l.chain)-1]
 	w.Notify, w.Immediate = true, l.flags
@@ -137,7 +144,8 @@ func (l *link) wakePeer() {
 	l.send()
 }
 
-// send posts the queued writes. If any are deferred, it wakes the reader, which retries them.
+// send posts the queued writes. If some do not fit in the send queue, it wakes the reader
+// goroutine, which retries them.
 func (l *link) send() {
 	l.post()
 	if l.hasDeferred() {
@@ -145,8 +153,8 @@ func (l *link) send() {
 	}
 }
 
-// post posts the chain, together with any new row and credit that fit in the send queue. The rest
-// is deferred until the next poll.
+// post submits the queued writes to the NIC, together with any new row and flow-control record that
+// fit in the send queue. The rest is deferred until the next poll.
 func (l *link) post() {
 	if l.ended || l.err != nil {
 		return
@@ -161,7 +169,8 @@ func (l *link) post() {
 		l.rows++
 	}
 	tell := l.flags != 0 || l.unannounced != [fabric.Lanes]uint32{}
-	if (l.credit > 0 || tell && len(l.chain) == 0) && l.hasRoom(1) { // an empty write can carry the immediate
+	// If there is only a notification to send, a zero-length write carries it.
+	if (l.credit > 0 || tell && len(l.chain) == 0) && l.hasRoom(1) {
 		l.add(0, l.credit)
 		l.credit = 0
 	}
@@ -241,7 +250,8 @@ func (l *link) drainCompletions() {
 	}
 }
 
-// receive records the slots and row that an immediate announces.
+// receive decodes the immediate value of an incoming RDMA write, and records the new slots and row
+// that it announces.
 func (l *link) receive(immediate uint32) {
 	for lane := range l.arrived.Slots {
 		l.arrived.Slots[lane].Add(uint64(immediate >> (lane * countBits) & maxCount))

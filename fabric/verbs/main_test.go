@@ -16,8 +16,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// openMember is the fabrictest.Opener for the tests that use two processes. The reader listens at
-// place.
+// openMember is the fabrictest.Opener for the tests that use two processes. The receiving member
+// listens on the TCP address place.
 func openMember(place string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
 	cfg := Config{
 		Options: Options{Self: self, Incarnation: incarnation, MaxFrame: 1 << 15, Slots: [fabric.Lanes]int{64, 64, 64}},
@@ -32,7 +32,8 @@ func openMember(place string, self fabric.MemberID, incarnation uint64, h fabric
 	}, err
 }
 
-// eventually polls wrong until it returns "", and fails the test with its result after 20s.
+// eventually calls the function wrong until it returns "". After 20s, it fails the test with the
+// function's last result.
 func eventually(t testing.TB, wrong func() string) {
 	t.Helper()
 	for begin := time.Now(); ; time.Sleep(time.Millisecond) {

@@ -23,10 +23,10 @@ const (
 	// deferred.
 	maxSleep   = 250 * time.Millisecond
 	retrySleep = time.Millisecond
-	// dialTimeout limits both the TCP connect and the RDMA probe.
+	// dialTimeout limits both the TCP connect and the test write that checks the RDMA path.
 	dialTimeout = 2 * time.Second
-	// probeSize is the largest RDMA packet size, and probePollInterval is how often the probe's
-	// completion is polled.
+	// probeSize is the size of the test write that checks the RDMA path, and equals the largest
+	// RDMA packet. probePollInterval is how often its completion is polled.
 	probeSize         = 4096
 	probePollInterval = 100 * time.Microsecond
 )
@@ -126,7 +126,8 @@ func (m *medium) Sleep(seen uint32) {
 			most = retrySleep
 		}
 	}
-	// set before reading wakeups, so that it cannot overwrite the deadline of a missed Wake
+	// Set the deadline before reading wakeups. In the opposite order, this call could overwrite the
+	// deadline with which a concurrent Wake interrupts the wait.
 	_ = (*d).SetDeadline(time.Now().Add(most))
 	if m.wakeups.Load() != seen {
 		return
@@ -270,11 +271,12 @@ func (c *conn) activate() error {
 		}
 		return append(all, c.link)
 	})
-	c.m.Wake() // make the reader arm the new queue pair
+	c.m.Wake() // wake the reader so that it requests completion events for the new queue pair
 	return nil
 }
 
-// sendReady tells the peer that this side's probe succeeded. awaitReady waits for that message.
+// sendReady tells the peer that this side's test write succeeded. awaitReady waits for that
+// message.
 func (c *conn) sendReady() error { return c.Send(nil) }
 
 func (c *conn) awaitReady() error {

@@ -23,7 +23,8 @@ type nics struct {
 	rng   *rand.Rand
 	pairs []*nicPair // indexed by queue pair number
 	cuts  map[[2]*nic]bool
-	// tapped is called once with the data of the next slot.
+	// tapped, if not nil, is called once with the data of the next slot that is written, and may
+	// modify it.
 	tapped func(line []byte)
 	early  bool // planted bug: signal writes before they land
 }

@@ -275,8 +275,8 @@ func TestLinkStaysDownWithoutRDMAPath(t *testing.T) {
 	}
 }
 
-// spied is a device that records the details of its latest queue pair. If steal is set, it uses
-// that device's remote address and key.
+// spied is a device that records the details of its latest queue pair. If steal is set, it acts as
+// an attacker and writes with the remote address and key that steal has recorded.
 type spied struct {
 	device
 	near  []byte
@@ -325,7 +325,7 @@ func TestStolenRemoteKeyGrantsNoAccess(t *testing.T) {
 	<-h[honest].links
 	<-h[owner].links
 	near := spies[owner].near
-	near[3000] = 1 // the thief's probe would overwrite this with zero
+	near[3000] = 1 // the test write in the thief's handshake would overwrite this with zero
 	before := bytes.Clone(near)
 
 	c.start(thief, h[thief])

@@ -56,18 +56,18 @@ func newPort(open func() (device, error), l net.Listener, cfg Config, h fabric.H
 // Address returns the TCP address on which the port accepts handshakes.
 func (p *Port) Address() net.Addr { return p.listen }
 
-// Connect starts establishing a session with a peer in the background, and
-// reestablishes it whenever the link fails. If s differs from the current
-// session, it replaces that session, whose outstanding tickets are lost. Connect
-// returns [ErrStaleSession] if s refers to an older incarnation than before.
+// Connect starts establishing a session with a peer in the background, and reestablishes it
+// whenever the link fails. If s differs from the current session, it replaces that session, whose
+// unacknowledged frames are reported as lost. Connect returns [ErrStaleSession] if s refers to an
+// older incarnation than before.
 func (p *Port) Connect(id fabric.MemberID, s Session) error { return p.port.Connect(id, s) }
 
 // Disconnect ends the session with a peer. Send returns [fabric.ErrUnknownPeer]
 // for that peer until Connect is called again.
 func (p *Port) Disconnect(id fabric.MemberID) { p.port.Disconnect(id) }
 
-// SetGate allows (open is true) or blocks traffic with a peer. Gates are open by
-// default. Closing a gate takes the link down until the gate is reopened.
+// SetGate allows (open is true) or blocks traffic with a peer. Traffic is allowed by default.
+// Blocking it takes the link down until it is allowed again.
 func (p *Port) SetGate(id fabric.MemberID, open bool) { p.port.SetGate(id, open) }
 
 // Send implements [fabric.Port].
@@ -84,10 +84,11 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) { p.port.WithholdRow(id,
 // Capabilities implements [fabric.Port].
 func (p *Port) Capabilities() fabric.Capabilities { return p.port.Capabilities() }
 
-// Now implements [fabric.Port]. The time is logical.
+// Now implements [fabric.Port]. The result is marked as logical time, because the local clock is
+// not synchronized with those of other members.
 func (p *Port) Now() fabric.Time { return p.port.Now() }
 
-// Stats implements [fabric.StatsReporter]. The datagram counters count ring slots.
+// Stats implements [fabric.StatsReporter]. Each ring slot counts as one datagram.
 func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats { return p.port.Stats(dst) }
 
 // Close implements [fabric.Port].

@@ -13,7 +13,8 @@ import (
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// blockingHandler blocks in Deliver until ends is closed, and forwards resolutions to a channel.
+// blockingHandler blocks in Deliver until the channel ends is closed. It forwards the outcome of
+// each sent frame to a channel.
 type blockingHandler struct {
 	nopHandler
 	begins, ends chan bool
@@ -31,8 +32,8 @@ func (h blockingHandler) Resolve(r []fabric.Resolution) {
 	}
 }
 
-// Removing a NIC fails all its links and outstanding tickets. The links recover once the NIC is
-// back and the old sessions have been released.
+// Removing a NIC takes all its links down, and their unacknowledged frames are reported as lost.
+// The links recover once the NIC is back and the old sessions have been released.
 func TestLinksRecoverAfterNICRemoval(t *testing.T) {
 	all, cards := newNICs(1), map[fabric.MemberID]*nic{}
 	c := newCluster(t, []fabric.MemberID{1, 2, 3}, nil, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})

@@ -18,7 +18,8 @@ type Config struct {
 	// only simulated. DV and Stock are the paths of etcd-dv and stock etcd for the honest members.
 	// If Stock is empty, stock etcd is not tested.
 	Byzantine, DV, Stock string
-	// Quarantine runs the honest members with --dv-exposed=quarantine.
+	// Quarantine runs the honest members with --dv-exposed=quarantine, so that they act against a
+	// member that is proven to be Byzantine instead of only reporting it.
 	Quarantine bool
 	// Keep, if not empty, is a directory in which the evidence of each attack is saved, along with
 	// the files needed to verify it.
@@ -30,8 +31,9 @@ type Result struct {
 	Attack    *byzantine.Attack  `json:"attack"`
 	Members   int                `json:"members"`
 	Simulated *byzantine.Outcome `json:"simulated"`
-	// DV and Stock are nil if they were not run. Stock etcd is skipped for attacks that only
-	// falsify signed statements, because it has none.
+	// DV and Stock are the outcomes in real etcd-dv and stock etcd clusters, or nil if those were
+	// not run. Stock etcd is skipped for attacks that only falsify etcd-dv's signed audit
+	// statements, which stock etcd does not have.
 	DV    *Trial `json:"dv,omitempty"`
 	Stock *Trial `json:"stock,omitempty"`
 }
@@ -44,7 +46,7 @@ type Trial struct {
 	// Crash is the reason why an honest member exited, or empty if none did. An exited member is
 	// not counted in Outcome.
 	Crash string `json:"crash,omitempty"`
-	// Replaced reports whether all honest members follow a different leader at the end.
+	// Replaced is true if all honest members follow a leader other than the attacker at the end.
 	Replaced bool `json:"replaced"`
 }
 
@@ -68,7 +70,8 @@ func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err er
 	return r, nil
 }
 
-// Check returns an error unless the honest members reached the expected verdict.
+// Check returns an error unless the honest members reached the verdict about the attacker that is
+// expected for this attack.
 func (r *Result) Check() error {
 	check := func(where string, o *byzantine.Outcome) error {
 		if o.Is(r.Attack.Want) {

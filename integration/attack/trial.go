@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	// An attack is observed for at least minWatch, and for up to maxWatch until the expected
-	// verdict appears. An attack that should be harmless is observed for quietWatch, which is long
-	// enough for any suspicion to arise.
+	// An attack is observed for at least minWatch, and for up to maxWatch until the honest members
+	// report the attacker as expected. If no report is expected, the attack is observed for
+	// quietWatch, which is long enough for any report to appear.
 	minWatch   = time.Second
 	quietWatch = 4 * time.Second
 	maxWatch   = 20 * time.Second
@@ -33,7 +33,7 @@ const (
 	pollInterval = 100 * time.Millisecond
 	writeEvery   = 10 * time.Millisecond
 	callTimeout  = 5 * time.Second
-	// trialTimeout limits a whole trial.
+	// trialTimeout limits one attack on a real cluster, including the cluster's startup.
 	trialTimeout = 3 * time.Minute
 	prefix       = "attack/"
 )
@@ -167,8 +167,8 @@ func (t *trial) write(ctx context.Context) (acked []string) {
 	return acked
 }
 
-// watch collects the findings and the current leader from the honest members. It returns nil when
-// the observation is complete.
+// watch collects the audit reports and the current leader from the honest members. It returns nil
+// once the attack has been observed for long enough.
 func (t *trial) watch(ctx context.Context, want audit.Verdict, hold bool) error {
 	t.Outcome, t.Replaced = byzantine.Outcome{Honest: len(t.clients) - 1}, true
 	for i, m := range t.cluster.Members()[1:] {
@@ -212,8 +212,8 @@ func (t *trial) reports(ctx context.Context, m *cluster.Member) error {
 	return err
 }
 
-// Patterns for raft's log. The log is needed because the API shows a term only after one of its
-// entries has been applied.
+// These patterns match lines in raft's log output. The logs are needed because etcd's API shows a
+// term only after one of its entries has been applied.
 var (
 	elected  = regexp.MustCompile(`became leader at term (\d+)`)
 	panicked = regexp.MustCompile(`panic: [^\n.]*`)

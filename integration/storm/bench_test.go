@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// BenchmarkTrials runs trials from across the cells of the example experiments on one CPU.
+// BenchmarkTrials simulates trials with varied parameters from the example experiments, on one CPU.
 func BenchmarkTrials(b *testing.B) {
 	for _, name := range []string{"three-rounds", "three-rounds-ablated"} {
 		b.Run(name, func(b *testing.B) {

@@ -2,11 +2,14 @@ package storm
 
 import "slices"
 
-// A Transport is a combination of transport features and raft settings for a trial. Each "dv-no-"
-// transport is an ablation that disables one feature of dv.
+// A Transport is a combination of transport features and raft settings that an experiment can test.
+// Each transport whose name starts with "dv-no-" disables one feature of dv, to measure that
+// feature's effect.
 type Transport struct {
 	Name, About string
-	// Arbiter, RowAcks, Retransmit and Relays select the enabled features.
+	// These fields enable the election arbiter (which coordinates who campaigns), acknowledgments
+	// carried in state rows instead of raft messages, retransmission of lost packets, and relaying
+	// through other members.
 	Arbiter, RowAcks, Retransmit, Relays bool
 	// LAN divides the heartbeat interval and the election timeout by ten, as etcd's tuning guide
 	// suggests for a local network.
@@ -34,7 +37,8 @@ func TransportNames() (names []string) {
 	return names
 }
 
-// A Fault is a failure that a trial injects. Source cites the incident or paper that describes it.
+// A Fault is a failure that an experiment can inject. Source cites the incident or paper that
+// describes it.
 type Fault struct {
 	Name, About, Source string
 	// MinMembers is the smallest cluster that the fault applies to.

@@ -13,13 +13,15 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A Comparison compares the trials of two runs that have the same cell and seed. If each run uses a
-// single transport and the two differ, the transport is ignored when trials are paired.
+// A Comparison compares two runs of an experiment by pairing the trials that have the same
+// parameters and seed. If each run uses a single transport and the two differ, the transport is
+// ignored when trials are paired.
 type Comparison struct {
 	// A and B are the names of the runs, including the transports if those differ.
 	A string `json:"a"`
 	B string `json:"b"`
-	// Pairs is the number of paired trials. OnlyA and OnlyB count the unpaired trials of each run.
+	// Pairs is the number of trials that have a counterpart with the same parameters and seed in
+	// the other run. OnlyA and OnlyB count the trials of each run that have none.
 	Pairs   uint64   `json:"pairs"`
 	OnlyA   uint64   `json:"only_a"`
 	OnlyB   uint64   `json:"only_b"`
@@ -29,26 +31,27 @@ type Comparison struct {
 // WriteJSON writes c as JSON. Missing values are null.
 func (c *Comparison) WriteJSON(w io.Writer) error { return json.NewEncoder(w).Encode(c) }
 
-// An Effect is the change in one metric from A to B, over the pairs in which both trials have that
-// metric.
+// An Effect is the change in one metric from run A to run B. It covers the pairs of trials in which
+// both trials measured that metric.
 type Effect struct {
 	Metric string `json:"metric"`
 	Unit   string `json:"unit"`
 	Pairs  uint64 `json:"pairs"`
-	// A and B are the medians.
+	// A and B are the metric's medians in the two runs.
 	A measure.Interval `json:"a"`
 	B measure.Interval `json:"b"`
 	// Difference is the median of b-a. Ratio is the median of b/a over the pairs in which a is not
 	// 0. The effect is not significant if the interval contains 0 or 1, respectively.
 	Difference measure.Interval `json:"difference"`
 	Ratio      measure.Interval `json:"ratio"`
-	// More and Less count the pairs in which b is greater or less than a.
+	// More and Less count the pairs of trials in which run B's value is greater or less than run
+	// A's.
 	More uint64 `json:"more"`
 	Less uint64 `json:"less"`
 }
 
-// Compare compares the runs in two directories, restricted to the cells that match where. It holds
-// the results of the first run in memory.
+// Compare compares the runs in two directories, considering only the trials whose parameters match
+// where. It holds the results of the first run in memory.
 func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	a, _, errA := Load(dirA)
 	b, _, errB := Load(dirB)
@@ -134,7 +137,8 @@ func (p *paired) add(a, b float64) {
 	}
 }
 
-// only returns the value of a dimension if it is the same in all cells, and "" otherwise.
+// only returns the value of the named parameter if the whole experiment uses just one value for it,
+// and "" otherwise.
 func (s *Spec) only(dimension string) string {
 	v := s.Cells[0].Value(dimension)
 	for i := range s.Cells {

@@ -39,8 +39,8 @@ func specOf(name, transport, more string) string {
 	return fmt.Sprintf("name: %s\nclaim: x\nmatrix: {transport: %s, members: [3, 5]}\nseeds: {count: 40}\nexpect: [failed.sum = 0]\n%s", name, transport, more)
 }
 
-// The runs use different transports. One metric is equal in both, one differs, and one exists in
-// only one run.
+// The two compared runs use different transports. One metric is equal in both, one differs, and one
+// exists in only one run.
 func TestComparePairsTrialsBySeed(t *testing.T) {
 	a := storedRun(t, "a", specOf("a", "stock", ""), func(c *Cell, seed uint64, v []float64) {
 		v[metricIndex("unavailable")] = 1000 + float64(seed)

@@ -5,5 +5,6 @@ import (
 	"syscall"
 )
 
-// detach puts a worker in its own process group, so that it finishes its trial after Ctrl-C.
+// detach puts a worker in its own process group, so that Ctrl-C does not interrupt the simulation
+// that it is running.
 func detach(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }

@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// A dimension is a parameter that a matrix can vary. Each value has one canonical spelling, which
-// is used in cells and result files.
+// A dimension is a parameter that an experiment can vary, such as the cluster size. Each value has
+// one canonical spelling, which is used in comparisons and result files.
 type dimension struct {
 	name         string
 	defaultValue string // used if the specification omits the dimension
@@ -28,7 +28,7 @@ type dimension struct {
 // MaxMembers is the maximum cluster size.
 const MaxMembers = 101
 
-// dimensions lists all dimensions in column order.
+// dimensions lists all experiment parameters, in the order of the columns of the results file.
 var dimensions = []dimension{
 	{name: "transport", defaultValue: "dv", about: "transport or ablation that carries raft's messages", names: TransportNames},
 	{name: "members", defaultValue: "3", about: "voters", intRange: &[2]int{1, MaxMembers}},

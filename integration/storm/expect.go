@@ -12,14 +12,14 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A metric is a quantity that a trial measures.
+// A metric is a quantity that is measured in each trial of an experiment.
 type metric struct {
 	name, about string
 	unit        string // unit of the values in results
 	time        bool   // in milliseconds; expectations may use durations
 }
 
-// metrics lists all metrics in column order.
+// metrics lists all metrics, in the order of the columns of the results file.
 var metrics = []metric{
 	{name: "rounds", about: "highest number of campaigns in one election whose vote requests were delivered", unit: "rounds"},
 	{name: "campaigns", about: "highest number of campaigns in one election, whether or not their vote requests were delivered", unit: "campaigns"},
@@ -45,17 +45,19 @@ func metricIndex(name string) int {
 	return slices.IndexFunc(metrics, func(m metric) bool { return m.name == name })
 }
 
-// An Expectation is one entry of a specification's expect list.
+// An Expectation is a condition that the results of an experiment must satisfy, such as "rounds.max
+// <= 3".
 type Expectation struct {
 	Text   string
 	Metric string
 	Stat   string
 	Op     string // <=, <, >=, >, =, !=
-	// Value is the right-hand side. If OfBaseline is set, Value is a factor that is applied to the
-	// baseline's statistic.
+	// Value is the right-hand side of the comparison. If OfBaseline is set, Value is a factor by
+	// which the same statistic of the baseline transport is multiplied.
 	Value      float64
 	OfBaseline bool
-	// Where restricts the expectation to cells with these values, by dimension.
+	// Where restricts the expectation to trials with these parameter values, keyed by parameter
+	// name.
 	Where map[string]string
 }
 
@@ -93,8 +95,8 @@ func parseExpectation(text string) (e Expectation, err error) {
 	return e, errors.Join(errs...)
 }
 
-// ParseWhere parses cell conditions of the form "DIMENSION = VALUE and ...". The error lists all
-// problems.
+// ParseWhere parses a filter on experiment parameters, of the form "DIMENSION = VALUE and ...". The
+// error lists all problems.
 func ParseWhere(text string) (where map[string]string, err error) {
 	var errs []error
 	where = map[string]string{}
@@ -135,10 +137,10 @@ func expectValue(text string, timed bool) (float64, error) {
 	}
 }
 
-// matches reports whether e applies to cell c.
+// matches reports whether e applies to the parameter combination c.
 func (e *Expectation) matches(c *Cell) bool { return c.Matches(e.Where) }
 
-// Matches reports whether a cell has all of these values.
+// Matches reports whether c has all the parameter values in where.
 func (c *Cell) Matches(where map[string]string) bool {
 	for name, v := range where {
 		if c.Value(name) != v {

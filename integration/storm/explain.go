@@ -44,7 +44,7 @@ func (s *Spec) Explain(w io.Writer) error {
 	return nil
 }
 
-// used prints the values of a dimension that the cells use, with their descriptions.
+// used prints the values that the experiment uses for one parameter, with their descriptions.
 func (s *Spec) used(w io.Writer, dimension, title string, about func(string) string) {
 	fmt.Fprintf(w, "\n%s\n", title)
 	var seen []string
@@ -56,13 +56,14 @@ func (s *Spec) used(w io.Writer, dimension, title string, about func(string) str
 	}
 }
 
-// Sample runs trials that are spread evenly over the specification until budget has elapsed. It
-// returns their mean duration and their number.
+// Sample estimates how long a trial takes, by running trials from across the experiment until
+// budget has elapsed. It returns their mean duration and their number.
 func (s *Spec) Sample(t Runner, budget time.Duration) (each time.Duration, tried int, err error) {
 	begun := time.Now()
 	const most = 256
 	for k := range uint64(most) {
-		// Use the van der Corput sequence: 1/2, 1/4, 3/4, 1/8, ...
+		// Spread the samples evenly, however early the loop ends, by using the van der Corput
+		// sequence: 1/2, 1/4, 3/4, 1/8, ...
 		at, bit := 0.0, 0.5
 		for x := k + 1; x > 0; x >>= 1 {
 			at += float64(x&1) * bit

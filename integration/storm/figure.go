@@ -9,14 +9,15 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A Figure describes a custom plot of a run.
+// A Figure describes a custom plot of an experiment's results.
 type Figure struct {
-	// Metric is the plotted metric. By is the dimension whose values are compared.
+	// Metric is the plotted metric. By names the experiment parameter whose values are compared,
+	// such as "transport".
 	Metric, By string
-	// Over is an optional second dimension. If it is set, the plot shows medians with confidence
-	// intervals for each of its values. Otherwise the plot shows distributions.
+	// Over optionally names a second parameter. If it is set, the plot shows medians with
+	// confidence intervals for each of its values. Otherwise the plot shows distributions.
 	Over string
-	// Where selects the cells to plot. Nil selects all cells.
+	// Where restricts the plot to trials with these parameter values. Nil selects all trials.
 	Where map[string]string
 	// Logarithmic uses a logarithmic axis for the metric.
 	Logarithmic bool
@@ -39,7 +40,7 @@ func (f *Figure) Validate() error {
 	return errors.Join(errs...)
 }
 
-// ErrNothingToDraw is returned by Draw if no trial in the selected cells has the metric.
+// ErrNothingToDraw is returned by Draw if none of the selected trials measured the metric.
 var ErrNothingToDraw = errors.New("no trial in the selected cells has this metric")
 
 // Draw renders a figure as SVG.
@@ -66,7 +67,8 @@ func (sum *Summary) Draw(f Figure) ([]byte, error) {
 	return nil, ErrNothingToDraw
 }
 
-// values returns the distinct values of a dimension in matrix order.
+// values returns the distinct values of a parameter, in the order in which the specification lists
+// them.
 func (s *Spec) values(dimension string) (all []string) {
 	for i := range s.Cells {
 		if v := s.Cells[i].Value(dimension); !slices.Contains(all, v) {

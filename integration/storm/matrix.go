@@ -16,7 +16,8 @@ import (
 // etcd requires five.
 const minElectionTicks = 5
 
-// matrix expands the matrix into cells, omitting excluded ones. The first dimension varies slowest.
+// matrix expands the specification's matrix into all combinations of parameter values, omitting
+// those that its exclude list matches. The first parameter varies slowest.
 func (p *parser) matrix(root *yaml.Node) {
 	_, m := entry(root, "matrix")
 	values := make([][]string, len(dimensions))
@@ -37,13 +38,15 @@ func (p *parser) matrix(root *yaml.Node) {
 		c := Cell{make([]string, len(dimensions))}
 		for d, rest := len(dimensions)-1, i; d >= 0; d-- {
 			if len(values[d]) == 0 {
-				return // already reported by values
+				return // p.values has already reported the problem
 			}
 			c.values[d] = values[d][rest%len(values[d])]
 			rest /= len(values[d])
 		}
 		taken := false
-		for k := range out { // no early exit, so that every match is marked as used
+		// Do not stop at the first match, because every matching exclude entry must be marked as
+		// used.
+		for k := range out {
 			taken = out[k].matches(&c) || taken
 		}
 		if !taken {
@@ -53,7 +56,8 @@ func (p *parser) matrix(root *yaml.Node) {
 	p.checkCombinations(root, m, out)
 }
 
-// values returns the canonical values of a dimension.
+// values returns the values that the YAML node v lists for parameter d, in their canonical
+// spelling.
 func (p *parser) values(v *yaml.Node, where string, d *dimension) (all []string) {
 	list := []*yaml.Node{v}
 	if v.Kind == yaml.SequenceNode {
@@ -68,7 +72,7 @@ func (p *parser) values(v *yaml.Node, where string, d *dimension) (all []string)
 		switch {
 		case err != nil:
 			p.problem(v, at, "%q: use %s", v.Value, d.allowed())
-		case slices.Contains(all, text): // for example, 100ms and 0.1s
+		case slices.Contains(all, text): // two spellings of one value, such as 100ms and 0.1s
 			p.problem(v, at, "duplicate value %q", v.Value)
 		default:
 			all = append(all, text)
@@ -77,8 +81,9 @@ func (p *parser) values(v *yaml.Node, where string, d *dimension) (all []string)
 	return all
 }
 
-// An exclusion is an entry of the exclude list. It matches cells that have one of the given values
-// in each of its dimensions. used is set once it has matched a cell.
+// An exclusion is an entry of the specification's exclude list. It matches a parameter combination
+// if each parameter that it names has one of the listed values. The field used is set after the
+// first match.
 type exclusion struct {
 	values map[int][]string
 	used   *bool

@@ -160,7 +160,7 @@ func (p *parser) validate(root *yaml.Node) bool {
 func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 	n, where := locate(root, e.InstanceLocation)
 	switch k := e.ErrorKind.(type) {
-	case *kind.OneOf: // a dimension takes a value or a list of values
+	case *kind.OneOf: // an experiment parameter takes either one value or a list of values
 		if d := dimensionIndex(last(e.InstanceLocation)); d >= 0 {
 			p.dimensionError(n, where, &dimensions[d])
 			return
@@ -216,7 +216,7 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 	}
 }
 
-// dimensionError records a problem for each invalid value of a dimension.
+// dimensionError records a problem for each invalid value of an experiment parameter.
 func (p *parser) dimensionError(n *yaml.Node, where string, d *dimension) {
 	values := []*yaml.Node{n}
 	if n.Kind == yaml.SequenceNode {
@@ -243,7 +243,7 @@ func (p *parser) dimensionError(n *yaml.Node, where string, d *dimension) {
 	}
 }
 
-// hasType reports whether v has the YAML type that the dimension requires.
+// hasType reports whether v has the YAML type that the parameter d requires.
 func (d *dimension) hasType(v *yaml.Node) bool {
 	switch {
 	case d.intRange != nil:

@@ -12,7 +12,8 @@ import (
 	"github.com/raftdv/dv/internal/golden"
 )
 
-// Each invalid specification must produce the position and advice in its golden file.
+// For each invalid specification, the error must give the position and the advice that its golden
+// file holds.
 func TestParseReportsInvalidSpecs(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(files) < 20 {
@@ -73,8 +74,8 @@ func TestParseReadsAllFields(t *testing.T) {
 		s.Duration != time.Minute || s.Rate != 20 || s.Size != 100 || s.Baseline != "stock" {
 		t.Errorf("%+v", s)
 	}
-	// There are 2 sizes, 3 combinations of fault and crashes, 2 losses and 2 timeouts. They apply
-	// to 3 transports with PreVote and to 1 without.
+	// The matrix has 2 cluster sizes, 3 combinations of fault and crashes, 2 loss rates and 2
+	// election timeouts. Each applies to 3 transports with PreVote and to 1 without.
 	if want := (3 + 1) * 2 * 3 * 2 * 2; len(s.Cells) != want || s.Trials() != uint64(want)*50 {
 		t.Errorf("%d cells, want %d", len(s.Cells), want)
 	}
@@ -129,7 +130,8 @@ func TestExpectationOperatorsCompareValues(t *testing.T) {
 // The published schema must match the one that Parse uses.
 func TestSchemaIsPublished(t *testing.T) { golden.Compare(t, "../../"+SchemaFile, string(Schema())) }
 
-// Every fault must cite a source, and every dimension must accept its default and all of its names.
+// Every fault must cite a source, and every experiment parameter must accept its default and all of
+// its named values.
 func TestCatalogIsConsistent(t *testing.T) {
 	for _, f := range Faults() {
 		if f.About == "" || f.Source == "" || f.MinMembers < 1 {

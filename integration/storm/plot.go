@@ -6,19 +6,21 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A Plot is a rendered plot of a run, with its file name.
+// A Plot is a rendered plot of an experiment's results, with its file name.
 type Plot struct {
 	File, Title string
 	SVG         []byte
 }
 
-// axis returns the axis for a metric. The label of a time states whether it is simulated.
+// axis returns the plot axis for a metric. For a time metric, the label states whether the time is
+// simulated.
 func (s *Spec) axis(metric int) measure.Axis {
 	unit := metrics[metric].unit
 	return measure.Axis{Label: s.unit(metric), Whole: slices.Contains([]string{"rounds", "campaigns", "elections", "terms"}, unit)}
 }
 
-// curves returns the distribution of a metric for each value of dimension by that has data.
+// curves returns one distribution of a metric for each value of the parameter named by the argument
+// "by". Values without data are skipped.
 func (sum *Summary) curves(metric int, by string, values []string, where map[string]string) (all []measure.Curve) {
 	for i, v := range values {
 		s, _ := sum.of(metric, func(c *Cell) bool { return c.Matches(where) && c.Value(by) == v })
@@ -29,8 +31,8 @@ func (sum *Summary) curves(metric int, by string, values []string, where map[str
 	return all
 }
 
-// groups returns the medians of a metric, with one group per value of over and one bar per value of
-// by.
+// groups returns the medians of a metric for a bar chart. The parameter named in "over" selects the
+// group, and the one named in "by" selects the bar within it.
 func (sum *Summary) groups(metric int, by string, values []string, over string, groups []string, where map[string]string) (all []measure.BarGroup) {
 	for _, name := range groups {
 		g := measure.BarGroup{Name: name}

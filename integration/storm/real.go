@@ -12,9 +12,9 @@ import (
 	"github.com/raftdv/dv/integration/failover"
 )
 
-// This file runs a specification on real etcd-dv and stock etcd processes. Cells that real
-// processes cannot reproduce are omitted and reported. The results are in wall-clock time, and are
-// never plotted or compared together with simulated results.
+// This file runs an experiment on real etcd-dv and stock etcd processes instead of the simulator.
+// Parameter combinations that real processes cannot reproduce are omitted and reported. The results
+// are in wall-clock time, and are never plotted or compared together with simulated results.
 
 // realTransports maps each supported transport to the binary and flags of its members.
 var realTransports = map[string]struct {
@@ -35,7 +35,8 @@ const (
 	maxReal        = 10 * time.Minute
 )
 
-// unsupportedReason returns why real processes cannot run cell c, or "" if they can.
+// unsupportedReason returns why real processes cannot run the parameter combination c, or "" if
+// they can.
 func (s *Spec) unsupportedReason(c *Cell) string {
 	switch {
 	case !slices.Contains(realNames(), c.Value("transport")):
@@ -69,12 +70,14 @@ func realNames() (names []string) {
 	return names
 }
 
-// ErrNoRealCells is returned by ForReal if no cell can be run with real processes.
+// ErrNoRealCells is returned by ForReal if none of the experiment's parameter combinations can be
+// run with real processes.
 var ErrNoRealCells = errors.New("no cell can be run with real processes")
 
-// ForReal restricts s to the cells that real processes can run, and returns descriptions of the
-// omitted settings. If seeds is not 0, it replaces the number of seeds per cell. Real trials use
-// the local network, so only the first of several cells that differ only in their link is kept.
+// ForReal restricts s to the parameter combinations that real etcd processes can run, and returns
+// descriptions of the omitted settings. If seeds is not 0, it replaces the number of seeds per
+// combination. Real processes always use the local network, so of several combinations that differ
+// only in their network model, only the first is kept.
 func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 	var cells []Cell
 	seen := map[string]bool{}
@@ -130,7 +133,8 @@ func (s *Spec) real(trial uint64, programs failover.Programs) failover.TrialConf
 	return cfg
 }
 
-// ofCell returns the configuration that all trials of a cell share.
+// ofCell returns the real-process configuration for the parameter combination c, without the seed
+// and the binaries.
 func (s *Spec) ofCell(c *Cell) failover.TrialConfig {
 	transport := realTransports[c.Value("transport")]
 	cfg := failover.TrialConfig{
@@ -184,10 +188,12 @@ var realMetrics = []string{"elections", "terms", "time_to_leader", "unavailable"
 // cluster to start and settle.
 func (s *Spec) RealTrial() time.Duration { return s.WarmUp + s.Duration + 12*time.Second }
 
-// Measures reports whether trials of the specification measure a metric.
+// Measures reports whether the experiment measures a metric. Some metrics are available only in the
+// simulator.
 func (s *Spec) Measures(metric string) bool { return !s.Real || slices.Contains(realMetrics, metric) }
 
-// unit returns the axis label for a metric. The label of a time includes the kind of clock.
+// unit returns the axis label for a metric. For a time metric, the label states whether it is
+// simulated or wall-clock time.
 func (s *Spec) unit(metric int) string {
 	if !metrics[metric].time {
 		return metrics[metric].unit

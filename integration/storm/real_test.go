@@ -23,7 +23,7 @@ duration: 2s
 expect: [rounds.max <= 3, unavailable.p50 <= 3s]
 `
 
-// ForReal must omit and report the cells that real processes cannot run.
+// ForReal must omit and report the parameter combinations that real processes cannot run.
 func TestForRealOmitsUnsupportedCells(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(realSpec))
 	if err != nil {
@@ -33,8 +33,8 @@ func TestForRealOmitsUnsupportedCells(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The remaining cells are stock, stock-lan and dv with 3 members, each with crash-leader (one
-	// crash) and chained (one or two crashes).
+	// Nine combinations remain: the transports stock, stock-lan and dv with 3 members, each with
+	// the fault crash-leader (one crash) and the fault chained (one or two crashes).
 	if len(s.Cells) != 9 || s.Trials() != 18 || !s.Real {
 		t.Errorf("%d cells, %d trials", len(s.Cells), s.Trials())
 	}

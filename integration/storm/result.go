@@ -9,9 +9,11 @@ import (
 	"strings"
 )
 
-// A Result holds the measurements of one trial.
+// A Result holds the measurements of one trial, which is one execution of the experiment with one
+// parameter combination and seed.
 type Result struct {
-	// Trial is the trial number. Trial i uses cell i/Seeds and seed First+i%Seeds.
+	// Trial is the trial number. Trial i uses the parameters Spec.Cells[i/Spec.Seeds] and the seed
+	// Spec.First + i%Spec.Seeds.
 	Trial uint64
 	// Values holds the metrics in the order of Metrics. A missing value is NaN.
 	Values []float64
@@ -22,7 +24,7 @@ type Result struct {
 // Metrics returns the names of all metrics in column order.
 func Metrics() []string { return metricNames() }
 
-// trial returns the cell and seed of trial i.
+// trial returns the parameter combination and the seed of trial i.
 func (s *Spec) trial(i uint64) (c *Cell, seed uint64) {
 	return &s.Cells[i/s.Seeds], s.First + i%s.Seeds
 }
@@ -34,8 +36,8 @@ func header() []string {
 	return append(h, "failure")
 }
 
-// row returns the CSV fields of a result. The seed and cell follow from the specification, but are
-// included for readers and verified by parseRow.
+// row returns the CSV fields of a result. The seed and parameters could be derived from the trial
+// number, but are included for human readers and verified by parseRow.
 func (s *Spec) row(r *Result) []string {
 	c, seed := s.trial(r.Trial)
 	row := append([]string{strconv.FormatUint(r.Trial, 10), strconv.FormatUint(seed, 10)}, c.values...)

@@ -24,7 +24,7 @@ type Runner interface {
 type RunConfig struct {
 	// Dir is an existing directory for the results. An interrupted run in it is resumed.
 	Dir string
-	// Shard is the part to run. The default is all trials.
+	// Shard selects the subset of the trials to run. The default is all trials.
 	Shard Shard
 	// Jobs is the number of concurrent trials. The default is 1.
 	Jobs int

@@ -191,7 +191,7 @@ func TestRunRetriesTrialOnceAfterRunnerError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if made != 2+3 && made != 2+2 { // the failing trial may be the last of its worker
+	if made != 2+3 && made != 2+2 { // a worker creates no replacement runner if the failing trial was its last
 		t.Errorf("created %d runners, want 4 or 5", made)
 	}
 	rows := strings.Split(string(results(t, dir)), "\n")

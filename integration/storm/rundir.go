@@ -19,14 +19,15 @@ const (
 	runFile  = "run.json"
 )
 
-// Meta describes the run that a directory holds.
+// Meta describes the experiment run whose results a directory holds.
 type Meta struct {
 	// Spec is the file name of the specification, and Trials its total number of trials.
 	Spec   string `json:"spec"`
 	Trials uint64 `json:"trials"`
-	// Shard is the part of the run that the directory holds.
+	// Shard is the subset of the trials that the directory holds.
 	Shard Shard `json:"shard"`
-	// Real is set if the run used real processes. Seeds is then the number of seeds per cell.
+	// Real is set if the run used real processes instead of the simulator. Seeds is then the number
+	// of seeds per parameter combination.
 	Real  bool   `json:"real,omitempty"`
 	Seeds uint64 `json:"seeds,omitempty"`
 	// CPU is the CPU model name. A merged run lists the models of all machines.

@@ -7,11 +7,12 @@ import (
 
 // A Spec is the specification of an experiment. Use Parse to create one.
 type Spec struct {
-	// Name is used in file names and titles. Claim states what the experiment tests.
+	// Name is used in file names and titles. Claim is the hypothesis that the experiment tests.
 	Name, Claim string
-	// Cells lists the combinations of the matrix in order, without the excluded ones.
+	// Cells lists the combinations of parameter values to test, in order and without the excluded
+	// ones.
 	Cells []Cell
-	// Each cell has one trial for each seed from First to First+Seeds-1.
+	// Each parameter combination is run once with each seed from First to First+Seeds-1.
 	First, Seeds uint64
 	// WarmUp is the time before the fault and Duration the time after it. Both are simulated time,
 	// or wall-clock time if Real is set.
@@ -20,7 +21,7 @@ type Spec struct {
 	Rate, Size int
 	// Baseline is the transport that others are compared with. It may be empty.
 	Baseline string
-	// Expect lists the expectations, which determine the exit status.
+	// Expect lists the conditions that the results must satisfy. They determine the exit status.
 	Expect []Expectation
 
 	// Real is set by ForReal if the trials use real processes.
@@ -47,19 +48,20 @@ const (
 	maxExpect       = 1000
 )
 
-// Trials returns the total number of trials.
+// Trials returns the total number of trials, which is one per parameter combination and seed.
 func (s *Spec) Trials() uint64 { return uint64(len(s.Cells)) * s.Seeds }
 
-// A Cell is one combination of values, in the order of the dimensions.
+// A Cell is one combination of experiment parameters. It has one value for each name that
+// [Dimensions] returns, in the same order.
 type Cell struct{ values []string }
 
-// Value returns the cell's value for the named dimension.
+// Value returns c's value for the named parameter.
 func (c *Cell) Value(dimension string) string { return c.values[dimensionIndex(dimension)] }
 
-// Values returns the cell's values in the order of Dimensions.
+// Values returns c's parameter values in the order of [Dimensions].
 func (c *Cell) Values() []string { return c.values }
 
-// String lists the transport and the dimensions that differ from their defaults.
+// String lists the transport and the parameters that differ from their defaults.
 func (c *Cell) String() string {
 	text := ""
 	for i, v := range c.values {
@@ -73,5 +75,6 @@ func (c *Cell) String() string {
 	return text
 }
 
-// Dimensions returns the names of all dimensions in column order.
+// Dimensions returns the names of all experiment parameters, in the order of the columns of the
+// results file.
 func Dimensions() []string { return dimensionNames() }

@@ -28,7 +28,8 @@ type store struct {
 	added   bool
 }
 
-// A Shard selects every Nth trial of a run, starting with the Ith. I counts from 1.
+// A Shard selects every Nth trial of an experiment, starting with the Ith, so that several machines
+// can share the work. I counts from 1.
 type Shard struct{ I, N int }
 
 // next returns the first trial of the shard that is at least i.
@@ -124,7 +125,7 @@ func (s *Spec) parseLine(text []byte) (r Result, err error) {
 	return s.parseRow(row)
 }
 
-// each calls f for every result in dir whose cell matches where.
+// each calls f for every result in dir whose parameters match where.
 func (s *Spec) each(dir string, where map[string]string, f func(*Result)) error {
 	in, err := os.Open(filepath.Join(dir, resultsFile))
 	if err != nil {

@@ -22,21 +22,24 @@ type Summary struct {
 	Trials, Failed uint64
 	// Verdicts has one element for each expectation, in order.
 	Verdicts []Verdict
-	cells    [][]measure.Values // by cell and metric
+	cells    [][]measure.Values // measured values, by parameter combination and then by metric
 }
 
-// A Verdict is the evaluation of an expectation.
+// A Verdict is the result of checking one expectation against the measurements.
 type Verdict struct {
 	Expectation
 	// Got is the measured statistic, and Want the value that it was compared with.
 	Got, Want float64
 	Holds     bool
-	// Unmeasured is set if trials with real processes cannot evaluate the expectation.
+	// Unmeasured is set if the experiment used real processes, which cannot provide the data that
+	// the expectation needs.
 	Unmeasured bool
-	// Cells and Trials count the data that the expectation applies to.
+	// Cells and Trials are the numbers of parameter combinations and trials that the expectation
+	// applies to.
 	Cells  int
 	Trials uint64
-	// Example is a trial that violates an expectation on max or min, or -1 if there is none.
+	// Example is the number of a trial that violates an expectation about a maximum or minimum, or
+	// -1 if there is none.
 	Example int64
 }
 
@@ -87,7 +90,8 @@ func (x *example) look(s *Spec, e *Expectation, r *Result) {
 	}
 }
 
-// of returns the values of a metric in all matching cells, and the number of those cells.
+// of returns the values of a metric for all matching parameter combinations, and the number of
+// those combinations.
 func (sum *Summary) of(metric int, matches func(*Cell) bool) (all measure.Values, cells int) {
 	for i := range sum.cells {
 		if matches(&sum.Spec.Cells[i]) {

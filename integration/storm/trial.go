@@ -10,7 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// lanFactor is the factor by which stock-lan shortens raft's timers.
+// lanFactor is the factor by which the "stock-lan" transport shortens raft's heartbeat interval and
+// election timeout.
 const lanFactor = 10
 
 // simulated returns the simulator configuration for a trial.

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// The catalog and the simulator must have the same set of faults.
+// Faults and the simulator must list the same set of faults.
 func TestFaultsAreSimulated(t *testing.T) {
 	names := FaultNames()
 	slices.Sort(names)

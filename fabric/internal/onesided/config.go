@@ -12,7 +12,8 @@ import (
 // Default values of the Config fields.
 const (
 	DefaultMaxFrame = 2 << 20
-	// fits a 4 KiB body; not a power of two, which would map all slots to a few cache sets
+	// DefaultSlotSize fits a frame with a 4 KiB body. It is deliberately not a power of two,
+	// because that would map all slots to the same few CPU cache sets.
 	DefaultSlotSize     = 65 * cacheLine
 	DefaultControlSlots = 256
 	DefaultAppendSlots  = 2048
@@ -36,9 +37,9 @@ type Config struct {
 	// Incarnation must increase each time this member starts.
 	Incarnation uint64
 
-	// MaxFrame limits the patch plus body of a frame, in bytes. The default is 2 MiB. If a peer has
-	// a lower limit, that limit applies to frames sent to it. A lane that has received a fragmented
-	// frame retains a reassembly buffer of that size.
+	// MaxFrame limits the payload of a frame (its body plus its per-destination patch), in bytes.
+	// The default is 2 MiB. If a peer has a lower limit, that limit applies to frames sent to it. A
+	// lane that has received a fragmented frame retains a reassembly buffer of that size.
 	MaxFrame int
 	// SlotSize is the size in bytes of the ring slots that peers write to. It must be a multiple of
 	// 64. A frame that does not fit in one slot is fragmented. The default is 4,160.
@@ -49,11 +50,11 @@ type Config struct {
 	// first used, and is held until the session ends.
 	Slots [fabric.Lanes]int
 
-	// TicketTimeout limits how long a frame waits for its ack while the peer consumes nothing from
-	// its lane. The default is 2s.
+	// TicketTimeout is how long a sent frame may wait for its acknowledgment, while the peer
+	// consumes nothing from its lane, before the frame is reported as lost. The default is 2s.
 	TicketTimeout time.Duration
-	// RowInterval is how long a row may be delayed for peers that are not listed in the prompt
-	// argument of Publish. The default is 10ms.
+	// RowInterval is how long a published row (a member's latest state record) may be delayed for
+	// the peers that Publish was not asked to update immediately. The default is 10ms.
 	RowInterval time.Duration
 	// StuckAfter is how long a handler call may run before another goroutine takes over delivery
 	// for the other peers. Detection can take up to twice as long. The default is 5ms.

@@ -40,7 +40,8 @@ func (c *testCluster) connect(a, b fabric.MemberID) {
 	c.begin(b, a, 0)
 }
 
-// begin calls Connect for member to at member at, with a key derived from the session number.
+// begin makes the member "at" connect to the member "to", using a key derived from the session
+// number.
 func (c *testCluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].connectLocal(to, s); err != nil && !c.ports[at].isClosed() {
@@ -71,15 +72,16 @@ func (c *testCluster) close() {
 	}
 }
 
-// crash stops a port without resolving its tickets, as if its process had been killed.
+// crash stops a port without reporting its unacknowledged frames as lost, as if its process had
+// been killed.
 func (p *Port) crash() {
 	if p.stop() {
 		close(p.gone)
 	}
 }
 
-// cut hides further writes of member from by giving member to a snapshot of its segment. restore
-// reverses the cut.
+// cut simulates a one-way partition. It switches the receiver to a snapshot of its memory, so that
+// it sees no further writes from the sender until restore is called.
 func (c *testCluster) cut(from, to fabric.MemberID) {
 	p := c.ports[to]
 	pe := p.peers.Load().find(from)
@@ -133,8 +135,8 @@ func idle(pe *peer, f func()) {
 	}
 }
 
-// freeze returns a snapshot of the local segment. It reads each slot's valid word before its
-// content, so that no partially written slot appears valid in the snapshot.
+// freeze returns a snapshot of the local segment. It reads the word that marks each slot as valid
+// before the slot's content, so that no partially written slot appears valid in the snapshot.
 func freeze(s *session, shape *geometry) []byte {
 	b := make([]byte, len(s.Local))
 	for i := range fabric.Lanes {

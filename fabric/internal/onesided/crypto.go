@@ -9,11 +9,11 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// A session has a separate key for each lane, for rows and for credit, in each direction. The nonce
-// is derived from the 64-bit count of messages written under that key since the session began. The
-// count never wraps, and slots do not need to carry it.
+// A session has a separate encryption key for each lane, for rows and for flow-control credit, in
+// each direction. The nonce is derived from the 64-bit count of messages written under that key
+// since the session began. The count never wraps, and slots do not need to carry it.
 const (
-	rowKey = fabric.Lanes + iota // the lanes use the indexes below this one
+	rowKey = fabric.Lanes + iota // key indexes below rowKey belong to the lanes
 	creditKey
 	numKeys
 
@@ -42,8 +42,8 @@ func newCipherStates(secret, session []byte, from fabric.MemberID) (all [numKeys
 	return all, nil
 }
 
-// enableEncryption derives the session's keys from secret and the random values in both hellos, so
-// that no two sessions share a key.
+// enableEncryption derives the session's keys from secret and the random values in both handshake
+// messages, so that no two sessions share a key.
 func (s *session) enableEncryption(secret []byte, mine, theirs *hello) error {
 	first, second := mine, theirs
 	if theirs.from < mine.from {
@@ -105,8 +105,9 @@ func (s *cipherState) decrypt(b, extra []byte, number uint64) ([]byte, error) {
 	return plain, nil
 }
 
-// On a Network, credit is sent as one authenticated record. The tag also detects a torn record,
-// whose bytes may land in any order and mix with those of the previous record.
+// Over a Network, the receiver sends its flow-control credit as one authenticated record. The bytes
+// of a record may arrive in any order and mix with those of the previous record, and the
+// authentication tag detects that too.
 //
 //	offset  size   content
 //	     0  8 × 3  number of slots that the writer has consumed in each lane
@@ -117,7 +118,8 @@ const (
 	creditLen       = creditTagOffset + aead.Overhead
 )
 
-// creditWriter builds the credit records that a receiver sends.
+// creditWriter builds the flow-control records in which a receiver reports how many slots it has
+// consumed.
 type creditWriter struct {
 	b      [creditLen]byte
 	number uint64
@@ -128,7 +130,7 @@ func (w *creditWriter) set(lane int, taken uint64) {
 	binary.LittleEndian.PutUint64(w.b[8*lane:], taken)
 }
 
-// next returns a new record with the current counts.
+// next returns a new authenticated record with the current number of consumed slots in each lane.
 func (w *creditWriter) next() []byte {
 	w.number++
 	binary.LittleEndian.PutUint64(w.b[8*fabric.Lanes:], w.number)
@@ -136,13 +138,15 @@ func (w *creditWriter) next() []byte {
 	return w.b[:]
 }
 
-// creditReader reads the credit records that a peer writes.
+// creditReader reads the flow-control records in which a peer reports how many slots it has
+// consumed.
 type creditReader struct {
 	last, b [creditLen]byte // the latest authentic record, and scratch space for the next one
 	cipher  *cipherState
 }
 
-// consumed returns a lane's count from the latest authentic record in segment.
+// consumed returns how many slots of a lane the peer has consumed, according to the latest
+// authentic record in segment.
 func (r *creditReader) consumed(segment []byte, lane int) uint64 {
 	le, number := binary.LittleEndian, 8*fabric.Lanes
 	if last := le.Uint64(r.last[number:]); word64(segment, number).Load() > last {

@@ -49,7 +49,8 @@ func TestCipherStatesRotateKeys(t *testing.T) {
 	}
 }
 
-// While a credit record is only partially written, the previous record stays in effect.
+// While a flow-control record is only partially written, the reader keeps using the previous
+// record.
 func TestPartialCreditRecordIsIgnored(t *testing.T) {
 	out, in := testCipherStates(t, "one")
 	w, r, segment := creditWriter{cipher: out}, creditReader{cipher: in}, make([]byte, pageSize)

@@ -27,7 +27,7 @@ type deliverer struct {
 	buf     []byte
 	frames  [deliverBatch]fabric.Frame
 	n       int  // number of entries of frames in use
-	drain   bool // delivering what remains of an ended session
+	drain   bool // true while delivering the leftover frames of a session that has ended
 	// since is when the timer loop first observed the running handler call, or 0 if no call is
 	// running. Having the timer loop set it keeps clock reads off the delivery path.
 	since atomic.Int64
@@ -45,8 +45,8 @@ func newDeliverer(slot int) *deliverer {
 	return &deliverer{buf: make([]byte, 0, deliverBytes+slot)}
 }
 
-// serve reports one peer's resolved tickets and delivers its next batch of events. It reports
-// whether there was any work.
+// serve reports to the handler which frames sent to one peer were acknowledged or lost, and then
+// delivers the next batch of events from that peer. It reports whether there was any work.
 func (d *deliverer) serve(pe *peer) bool {
 	pe.mu.Lock()
 	clear(d.settled)
@@ -59,7 +59,8 @@ func (d *deliverer) serve(pe *peer) bool {
 	d.calls.Add(1)
 	d.since.Store(unseen)
 	pe.port.timers.watch(d)
-	// Resolve tickets first, so that a slow Deliver does not delay them (F2).
+	// Report acknowledged and lost frames first, so that a slow Deliver call cannot delay those
+	// reports (rule F2).
 	if len(d.settled) > 0 {
 		pe.port.handler.Resolve(d.settled)
 	}
@@ -74,8 +75,8 @@ func (d *deliverer) serve(pe *peer) bool {
 }
 
 // turn reports the next events for a peer to the handler. The remaining frames and rows of the
-// announced session come first, then the end of that session, and then the start of its successor.
-// The caller must have set pe.busy.
+// session that was last reported as up come first, then the end of that session, and then the start
+// of its successor. The caller must have set pe.busy.
 func (d *deliverer) turn(pe *peer) {
 	pe.mu.Lock()
 	now := pe.sess
@@ -84,8 +85,8 @@ func (d *deliverer) turn(pe *peer) {
 	}
 	pe.mu.Unlock()
 	if s := pe.announced; s != nil {
-		// If s is no longer current, its drain and downReason fields are final, because end ran
-		// before pe.sess was read above.
+		// If s is no longer the current session, s.drain and s.downReason can be read without the
+		// lock, because peer.end set them before pe.sess was read above.
 		if s == now || s.drain && s.left > 0 {
 			d.drain = s != now
 			worked, err := d.deliverNext(pe, s)
@@ -95,7 +96,7 @@ func (d *deliverer) turn(pe *peer) {
 			}
 			if worked || s == now {
 				if now != nil && now != s {
-					now.release() // the next turn retains it again
+					now.release() // the next call of turn takes a new reference
 				}
 				return
 			}
@@ -140,9 +141,9 @@ func (d *deliverer) gap(pe *peer, lane fabric.Lane, count uint64) {
 	pe.port.handler.Gap(pe.id, fabric.Gap{Lane: lane, First: first, Count: count})
 }
 
-// deliverNext delivers a batch of control frames and the row, or, if there are none, one batch from
-// the append or bulk lane, which alternate. It returns after one such batch so that control frames
-// that arrived in the meantime go first.
+// deliverNext delivers a batch of control frames and the peer's latest row. If there is neither, it
+// delivers one batch from the append or bulk lane, which alternate. It returns after one such batch
+// so that control frames that arrived in the meantime go first.
 //
 // An error means that the peer violated the protocol and the session must end. The frames before
 // the invalid one have been delivered.
@@ -166,7 +167,7 @@ func (d *deliverer) deliverNext(pe *peer, s *session) (worked bool, err error) {
 	return worked, nil
 }
 
-// lowerLanes is the number of lanes that alternate, namely append and bulk.
+// lowerLanes is the number of low-priority lanes (append and bulk), which are served alternately.
 const lowerLanes = 2
 
 // lane delivers one batch of frames from a lane.
@@ -246,7 +247,8 @@ func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 	return nil
 }
 
-// void reports a KindVoid frame as a gap of one frame.
+// void handles a KindVoid frame, which is a placeholder without data, by reporting its sequence
+// number to the handler as a gap.
 func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
 	if len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1 || len(f.Patch) > 0 {
 		return fmt.Errorf("%w: void frame %d has an invalid payload (body of %d bytes)", ErrUnexpected, f.Link, len(f.Body))
@@ -257,9 +259,9 @@ func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
 	return nil
 }
 
-// flush returns credit for the consumed slots and delivers the current batch. The credit lets the
-// sender report the frames as acked, which is safe because only Close or a process exit can now
-// keep them from the handler.
+// flush tells the sender which slots have been consumed, and then passes the current batch to the
+// handler. The sender treats consumed frames as acknowledged. That is safe, because only Close or a
+// process exit can still prevent their delivery.
 func (d *deliverer) flush(pe *peer, s *session) {
 	ring := s.publishCredit()
 	if d.n > 0 {
@@ -301,8 +303,8 @@ func (d *deliverer) row(pe *peer, s *session) error {
 	return nil
 }
 
-// reader is a goroutine that delivers incoming data. A port has one active reader. Any other reader
-// has been retired because it is blocked in a handler call.
+// reader is a goroutine that passes incoming data to the handler. A port has one active reader. If
+// that reader blocks in a handler call, it is marked as retired and a new one replaces it.
 type reader struct {
 	port    *Port
 	d       *deliverer
@@ -315,7 +317,9 @@ func (r *reader) run() {
 	for busy := false; ; {
 		seen := p.medium.Wakeups()
 		worked := r.sweep()
-		if r.retired.Load() || p.isClosed() { // check after reading Wakeups, because Close wakes only once
+		// Check for Close only after reading Wakeups. Close wakes the reader just once, and that
+		// wakeup could otherwise be missed.
+		if r.retired.Load() || p.isClosed() {
 			break
 		}
 		if worked {

@@ -37,8 +37,8 @@ var (
 	ErrBadHello = fmt.Errorf("%w: invalid hello", ErrProtocol)
 	// ErrBadSlot means that a ring slot is malformed.
 	ErrBadSlot = fmt.Errorf("%w: invalid slot", ErrProtocol)
-	// ErrForgedCredit means that the peer's credit decreased or covers slots that were never
-	// written.
+	// ErrForgedCredit means that the number of slots that the peer reports as consumed has
+	// decreased, or exceeds the number of slots written.
 	ErrForgedCredit = fmt.Errorf("%w: invalid credit", ErrProtocol)
 	// ErrSequence means that a frame does not have the expected link sequence number.
 	ErrSequence = fmt.Errorf("%w: link sequence out of order", ErrProtocol)
@@ -46,11 +46,13 @@ var (
 	ErrBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
 	// ErrUnexpected means that a frame has a kind, section or size that this port does not allow.
 	ErrUnexpected = fmt.Errorf("%w: unexpected frame", ErrProtocol)
-	// ErrBadRow means that a row is malformed, or has the wrong owner or incarnation.
+	// ErrBadRow means that a peer's row (its published state record) is malformed, or names the
+	// wrong member or incarnation.
 	ErrBadRow = fmt.Errorf("%w: invalid row", ErrProtocol)
 )
 
-// linkDown wraps reason in fabric.ErrLinkDown, for refusals and lost tickets.
+// linkDown wraps reason in fabric.ErrLinkDown. The result is reported for frames that are refused
+// or lost because the link is down.
 func linkDown(reason error) error {
 	return fmt.Errorf("%w: %w", fabric.ErrLinkDown, reason)
 }

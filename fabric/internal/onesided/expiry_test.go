@@ -8,13 +8,15 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A ticket does not expire while its lane makes progress, up to MaxTimeoutFactor timeouts. The
-// timer must fire exactly when either limit is reached (F2).
+// An unacknowledged frame is reported as lost once its lane has made no progress for one timeout,
+// or after MaxTimeoutFactor timeouts in total (rule F2). The timer must fire exactly when either
+// limit is reached.
 func TestTicketExpiryFollowsLaneProgress(t *testing.T) {
 	const timeout = time.Second
 	for _, c := range []struct {
-		name          string
-		stopsAt, lost time.Duration // when progress stops, and when the ticket must be lost
+		name string
+		// when the lane stops making progress, and when the frame must be reported as lost
+		stopsAt, lost time.Duration
 	}{
 		{"no progress", 0, timeout},
 		{"progress stops", 5 * timeout, 6 * timeout},

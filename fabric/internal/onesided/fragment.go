@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	framePreludeLen = 32 // bytes
+	framePreludeLen = 32 // size in bytes of the fixed part of a frame header
 	// fragmentHeaderLen is the header size of every fragment except the first.
 	fragmentHeaderLen = framePreludeLen + 16
 )
@@ -17,13 +17,13 @@ func slotCapacity(slot int) int { return slot - slotOverhead }
 // slotsForFrame returns a number of slots that is sufficient for any frame of maxFrame bytes, with
 // any header and with encryption.
 func slotsForFrame(maxFrame, slot int) int {
-	// the slot size may not have been validated yet
+	// Use at least 1 as the divisor, because the slot size may not have been validated yet.
 	later := max(slotCapacity(slot)-aead.Overhead-fragmentHeaderLen, 1)
 	return 1 + (max(maxFrame, 1)+later-1)/later
 }
 
-// fragmentsFor returns the number of slots with capacity room that a frame needs, and the number of
-// body bytes in the first slot. h must not have a fragment section.
+// fragmentsFor returns the number of slots that a frame needs if each slot holds room bytes, and
+// the number of body bytes in the first slot. h must not be marked as a fragment yet.
 func fragmentsFor(room int, h *fabric.Header, patch, body []byte) (n, first int) {
 	if fabric.FrameSize(h, patch, body) <= room {
 		return 1, len(body)

@@ -124,14 +124,14 @@ func (w *fuzzWorld) write(op byte, lane int, arg []byte) {
 		r.put(arg[:min(len(arg), slotCapacity(minSlot))])
 	case 2: // a valid frame with an arbitrary header
 		w.writeFrame(lane, arg)
-	case 3: // credit
+	case 3: // an arbitrary count of consumed slots
 		if len(arg) >= 8 {
 			word64(own, lane*cacheLine).Store(binary.LittleEndian.Uint64(arg))
 		}
 	case 4: // a row
 		r := rowWriter{segment: own, version: word64(own, rowVersionOffset).Load()}
 		r.put(arg[:min(len(arg), maxRowLen)])
-	case 5: // raw bytes in the credit and row area
+	case 5: // raw bytes in the first page, which holds the flow-control counters and the row
 		copy(own[int(op/6)*8:], arg)
 	}
 }

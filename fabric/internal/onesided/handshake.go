@@ -12,8 +12,8 @@ import (
 // other will write to. After the handshake the connection carries no data. It closes when either
 // process exits, which ends the session.
 const (
-	// handshakeTimeout limits the exchange of hellos. It includes allocating the segments, which
-	// can take seconds on a busy machine.
+	// handshakeTimeout limits the duration of the handshake. It includes allocating the memory
+	// segments, which can take seconds on a busy machine.
 	handshakeTimeout = 10 * time.Second
 	// maxHandshakes is the maximum number of concurrent incoming handshakes.
 	maxHandshakes = 64
@@ -194,8 +194,8 @@ func (p *Port) dialLoop(pe *peer, w *sessionRequest) {
 	}
 }
 
-// dial establishes a session and blocks until it ends. met is true if a session was established and
-// did not end in a protocol violation, in which case the caller resets its backoff.
+// dial establishes a session and blocks until it ends. The boolean result is true if a session was
+// established and did not end in a protocol violation, in which case the caller resets its backoff.
 func (p *Port) dial(pe *peer, w *sessionRequest) (met bool, err error) {
 	pe.mu.Lock()
 	err = pe.admit(w)
@@ -263,8 +263,8 @@ func (p *Port) clientHandshake(conn Conn, pe *peer, w *sessionRequest) (*session
 	return s, nil
 }
 
-// hello returns this member's hello for a peer. The caller fills in the next sequence numbers,
-// which cannot change while there is no session.
+// hello returns this member's handshake message for a peer. The caller fills in the next sequence
+// numbers, which cannot change while there is no session.
 func (p *Port) hello(pe *peer, w *sessionRequest, details []byte) hello {
 	h := hello{from: p.cfg.Self, fromInc: p.cfg.Incarnation, to: pe.id, toInc: w.PeerIncarnation, layout: p.layout, details: details}
 	rand.Read(h.random[:]) // crypto/rand.Read never fails
@@ -286,7 +286,8 @@ func (p *Port) checkHello(h *hello, b []byte, pe *peer, w *sessionRequest) error
 	return nil
 }
 
-// join creates a session from the two hellos. It enables encryption if the link uses a Network.
+// join creates a session from the handshake messages of both sides. It enables encryption if the
+// data travels over a Network instead of shared memory.
 func (p *Port) join(conn Conn, w *sessionRequest, mine, theirs *hello) (*session, error) {
 	link, err := conn.Join(theirs.details, theirs.layout.size())
 	if err != nil {

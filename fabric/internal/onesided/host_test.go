@@ -27,7 +27,7 @@ type offer struct {
 
 func newHost() *host { return &host{media: map[string]*medium{}, offered: map[uint64]offer{}} }
 
-// medium implements Medium for one member of a host.
+// medium implements Medium for one member of an in-process test host.
 type medium struct {
 	h       *host
 	address string
@@ -97,7 +97,8 @@ func (m *medium) Dial(address string) (Conn, error) {
 func (m *medium) Close()   { close(m.closed) }
 func (m *medium) Release() {}
 
-// conn implements Conn. Its hello details are the number of an offer.
+// conn implements Conn. Its handshake message identifies the prepared segment by its key in
+// host.offered.
 type conn struct {
 	net.Conn
 	m   *medium

@@ -19,7 +19,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// These flags limit the kill tests. For a full run, use -kills 10000 -killtime 1h -timeout 2h.
+// These flags limit the tests that kill a writer process. For a full run, use -kills 10000
+// -killtime 1h -timeout 2h.
 var (
 	kills    = flag.Int("kills", 150, "number of writer processes that each kill test kills")
 	killTime = flag.Duration("killtime", 9*time.Second, "time limit for each kill test")
@@ -101,8 +102,8 @@ const (
 	killRings = killSlots * maxSlot
 )
 
-// writeRing writes to a ring as fast as possible, without a port. The first word of the shared
-// memory holds the credit.
+// writeRing writes to a ring as fast as possible, without a port. The reader stores the number of
+// slots that it has consumed in the first word of the shared memory.
 func writeRing(validFirst bool) error {
 	mem, err := unix.Mmap(3, 0, pageSize+killRings, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
@@ -125,7 +126,8 @@ func writeRing(validFirst bool) error {
 	}
 }
 
-// putValidFirst is a planted bug that stores the valid word before the content.
+// putValidFirst is a deliberately broken writer that marks a slot as valid before it stores the
+// content.
 func putValidFirst(w *ringWriter, content []byte) {
 	image := appendSlot(nil, refAt(w.head, w.slots), content)
 	end := (int(w.head%uint64(w.slots)) + 1) * w.slot
@@ -134,7 +136,8 @@ func putValidFirst(w *ringWriter, content []byte) {
 	w.head++
 }
 
-// takeAny is a planted bug that ignores the generation.
+// takeAny is a deliberately broken reader that does not check a slot's generation, and so accepts
+// stale content.
 func takeAny(r *ringReader, buf []byte) (_, content []byte, err error) {
 	word := r.validWord(r.tail)
 	if word == 0 {
@@ -220,7 +223,7 @@ func begun(r *ringReader, n uint64) bool {
 	image := appendSlot(nil, refAt(r.tail, r.slots), killBody(nil, n, killSize(n)))
 	end := (int(r.tail%uint64(r.slots)) + 1) * r.slot
 	there := r.mem[end-len(image) : end]
-	// skip the last cache line, which holds the valid word
+	// Skip the last cache line, which holds the word that marks the slot as valid.
 	for at := 0; at+cacheLine < len(image); at += cacheLine {
 		if bytes.Equal(there[at:at+cacheLine], image[at:at+cacheLine]) {
 			return true
@@ -249,7 +252,8 @@ func TestKilledWriterDoesNotCorruptRing(t *testing.T) {
 	}
 }
 
-// TestKillTestFindsPlantedBugs is the negative control for the kill test.
+// TestKillTestFindsPlantedBugs checks that the test that kills writer processes can fail, by
+// running it with a broken writer and a broken reader.
 func TestKillTestFindsPlantedBugs(t *testing.T) {
 	for _, tc := range []struct {
 		bug, mode string

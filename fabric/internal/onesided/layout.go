@@ -8,9 +8,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// These constants define the segment layout described in doc.go. A member only reads its own
-// segment, and writes everything, including credit, to the peer's segment. A credit word holds the
-// number of slots that its writer has consumed from one lane since the session began.
+// These constants define the layout of a segment, the memory that a member shares with one peer
+// (see doc.go). A member only reads its own segment, and writes everything to the peer's segment.
+// That includes one flow-control counter per lane, which holds the number of slots consumed since
+// the session began.
 const (
 	cacheLine        = 64 // bytes
 	pageSize         = 4096
@@ -26,12 +27,12 @@ const (
 	maxSegment = 1 << 30
 )
 
-// geometry describes the dimensions of a segment. The segment's owner chooses them and sends them
-// in its hello.
+// geometry describes the dimensions of a shared memory segment. The segment's owner chooses them
+// and sends them to the peer in the handshake.
 type geometry struct {
 	slot  int // slot size in bytes
 	slots [fabric.Lanes]int
-	// maxFrame is the largest patch plus body that the owner accepts, in bytes.
+	// maxFrame is the largest frame payload that the segment's owner accepts, in bytes.
 	maxFrame int
 }
 

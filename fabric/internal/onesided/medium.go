@@ -41,7 +41,8 @@ type Conn interface {
 	// Prepare allocates a segment for the peer to write to. It returns the details that the peer
 	// must pass to Join.
 	Prepare(size int) (details []byte, err error)
-	// SendHello sends a hello, along with any handles to the resources that Prepare allocated.
+	// SendHello sends a handshake message, along with any handles (such as file descriptors) to the
+	// resources that Prepare allocated.
 	SendHello(b []byte) error
 	// Send sends a message without any handles.
 	Send(b []byte) error
@@ -63,12 +64,12 @@ type Link struct {
 	// Local is the segment that the peer writes to, and Remote is the segment that this member
 	// writes to.
 	Local, Remote []byte
-	// WakePeer makes the peer check its segment.
+	// WakePeer wakes the peer so that it checks its memory for new data.
 	WakePeer func()
 	// Release frees the memory. It is called once, when this member no longer uses the link.
 	Release func()
-	// Network is nil if Remote is the peer's actual memory. Otherwise, all frames and rows are
-	// encrypted before they are passed to it.
+	// Network is nil if Remote is the peer's actual memory. Otherwise, Network transfers the data
+	// to the peer, and all frames and rows are encrypted first.
 	Network Network
 }
 
@@ -82,8 +83,8 @@ type Network interface {
 	// WriteSlot queues the transfer of a slot. b is part of Link.Remote and stays unchanged until
 	// the peer has consumed it.
 	WriteSlot(lane fabric.Lane, b []byte)
-	// WriteCredit queues a credit record for the start of the segment, replacing any record that
-	// has not been sent yet.
+	// WriteCredit queues a flow-control record, which is written to the start of the peer's
+	// segment. It replaces any record that has not been sent yet.
 	WriteCredit(b []byte)
 	// Flush sends the queued slots and credit. Link.WakePeer does the same and also wakes the peer.
 	Flush()

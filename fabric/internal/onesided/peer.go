@@ -20,17 +20,18 @@ type peer struct {
 	id   fabric.MemberID
 
 	mu         sync.Mutex
-	want       *sessionRequest // nil before Connect and after Disconnect
+	want       *sessionRequest // the requested session; nil before Connect and after Disconnect
 	sess       *session        // nil while no session is established
 	downReason error           // why sess is nil
-	gateClosed bool            // set by SetGate
-	withheld   bool            // set by WithholdRow
+	gateClosed bool            // SetGate has blocked traffic with this peer
+	withheld   bool            // WithholdRow has suspended row updates to this peer
 	closed     bool
 
 	// busy is true while a reader has the exclusive right to call the handler for this peer.
 	busy bool
 	row  []byte // latest encoded row to publish, or empty
-	// unreported holds resolutions that have not been passed to the handler yet.
+	// unreported holds the outcomes (acknowledged or lost) of sent frames that have not been
+	// reported to the handler yet.
 	unreported []fabric.Resolution
 
 	// Sequence numbers continue across sessions as long as the peer's incarnation is sendInc (see
@@ -114,7 +115,7 @@ func (pe *peer) admit(w *sessionRequest) error {
 	return nil
 }
 
-// end ends s, if it is the current session, and resolves its outstanding tickets as lost. If drain
+// end ends s, if it is the current session, and reports its unacknowledged frames as lost. If drain
 // is true, frames that are already in the receive rings are still delivered. The caller must hold
 // pe.mu.
 func (pe *peer) end(s *session, why error, drain bool) {
@@ -122,8 +123,8 @@ func (pe *peer) end(s *session, why error, drain bool) {
 		return
 	}
 	pe.sess, pe.downReason = nil, why
-	// Ack the frames that the peer has consumed. If its credit is invalid, the remaining frames
-	// count as lost.
+	// Treat the frames that the peer has already consumed as acknowledged. If the peer's count of
+	// consumed slots is invalid, the remaining frames count as lost.
 	pe.unreported, _ = s.collect(pe.port.now(), pe, pe.unreported)
 	s.ended, s.downReason, s.drain = true, linkDown(why), drain
 	for i := range s.lane {
@@ -151,14 +152,15 @@ func (pe *peer) fail(s *session, why error) {
 	pe.end(s, fmt.Errorf("peer %s: %w", pe.id, why), false)
 }
 
-// lost queues the resolution of a lost frame for a reader to report. The caller must hold pe.mu.
+// lost records that a sent frame was lost, for a reader to report to the handler later. The caller
+// must hold pe.mu.
 func (pe *peer) lost(lane int, e entry, why error) {
 	pe.stats.Lane[lane].Lost.Add(1)
 	pe.unreported = append(pe.unreported, fabric.Resolution{To: pe.id, Ticket: e.ticket, Lane: fabric.Lane(lane), Err: fabric.Lost(why)})
 }
 
-// acked updates the statistics for an acked frame, and appends its resolution to settled if it has
-// a ticket.
+// acked updates the statistics for an acknowledged frame. If the sender asked to be notified (the
+// frame has a ticket), acked also appends the outcome to settled.
 func (pe *peer) acked(now time.Duration, lane int, e entry, settled []fabric.Resolution) []fabric.Resolution {
 	st := &pe.stats.Lane[lane]
 	st.Acked.Add(1)
@@ -171,12 +173,12 @@ func (pe *peer) acked(now time.Duration, lane int, e entry, settled []fabric.Res
 	return append(settled, fabric.Resolution{To: pe.id, Ticket: e.ticket, Lane: fabric.Lane(lane)})
 }
 
-// maxUnreported limits the resolutions per peer that are waiting for a reader. At the limit, Send
-// returns ErrNoCredit.
+// maxUnreported limits, per peer, the frame outcomes (acknowledged or lost) that wait to be
+// reported to the handler. At the limit, Send returns ErrNoCredit.
 const maxUnreported = 1 << 14
 
-// collect reads the peer's credit and queues resolutions for the frames that it has consumed.
-// Invalid credit ends the session. The caller must hold pe.mu.
+// collect reads how many slots the peer has consumed, and records the frames in them as
+// acknowledged. An invalid count ends the session. The caller must hold pe.mu.
 func (pe *peer) collect(now time.Duration, s *session) {
 	var err error
 	if pe.unreported, err = s.collect(now, pe, pe.unreported); err != nil {
@@ -185,8 +187,8 @@ func (pe *peer) collect(now time.Duration, s *session) {
 	}
 }
 
-// settle moves all pending resolutions to settled and returns the extended slice. The caller must
-// hold pe.mu.
+// settle appends all unreported frame outcomes (acknowledged or lost) to settled, clears them from
+// the peer, and returns the extended slice. The caller must hold pe.mu.
 func (pe *peer) settle(settled []fabric.Resolution) []fabric.Resolution {
 	if s := pe.sess; s != nil && s.awaitsCredit() {
 		pe.collect(pe.port.now(), s)
@@ -209,8 +211,8 @@ func (pe *peer) claim() bool {
 	return true
 }
 
-// wakeForCredit wakes the peer to read credit that was published before a handler call that is now
-// blocked.
+// wakeForCredit wakes the peer so that it notices the slots that this member has consumed. The
+// reader normally does that after its handler call, but that call is now blocked.
 func (pe *peer) wakeForCredit() {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()

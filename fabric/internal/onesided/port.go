@@ -112,7 +112,8 @@ func (p *Port) replaceReader() {
 // now returns the time since the port was opened.
 func (p *Port) now() time.Duration { return time.Since(p.opened) }
 
-// Now implements [fabric.Port]. The time is logical, because it comes from the local clock.
+// Now implements [fabric.Port]. The result is marked as logical time, because the local clock is
+// not synchronized with those of other members.
 func (p *Port) Now() fabric.Time { return p.clock.Now() }
 
 // Capabilities implements [fabric.Port].
@@ -122,8 +123,8 @@ func (p *Port) isClosed() bool { return p.closed.Load() }
 
 // Connect starts establishing a session with a peer in the background, and reestablishes it
 // whenever the link fails. If s differs from the current session, it replaces that session, whose
-// outstanding tickets are lost. Connect returns ErrStaleSession if s refers to an older incarnation
-// of the peer than an earlier call did.
+// unacknowledged frames are reported as lost. Connect returns ErrStaleSession if s refers to an
+// older incarnation of the peer than an earlier call did.
 func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if id == 0 || id == p.cfg.Self {
 		return fmt.Errorf("%s: connect to %s: invalid peer ID for member %s", p.caps.Name, id, p.cfg.Self)
@@ -170,7 +171,9 @@ func (pe *peer) connect(s *Session) (*sessionRequest, error) {
 // updatePeers replaces the peer set with a copy that has been modified by change and that includes
 // pe in known. The caller must hold p.mu.
 func (p *Port) updatePeers(change func(*peerSet), pe *peer) {
-	p.rowMu.Lock() // a concurrent Publish must either see the new set or have updated p.row
+	// Hold rowMu so that a new peer cannot miss a row. A concurrent Publish either sees the new
+	// peer set or has already updated p.row, which is copied below.
+	p.rowMu.Lock()
 	defer p.rowMu.Unlock()
 	old := p.peers.Load()
 	set := &peerSet{known: slices.Clone(old.known), byID: maps.Clone(old.byID)}
@@ -195,8 +198,8 @@ func (p *Port) updatePeers(change func(*peerSet), pe *peer) {
 	p.peers.Store(set)
 }
 
-// forgetOne removes one disconnected peer that has no pending events and no closed gate, if there
-// is such a peer.
+// forgetOne removes one disconnected peer from the set, provided that the peer has no pending
+// events and is not blocked by SetGate.
 func forgetOne(set *peerSet) {
 	for i, pe := range set.known {
 		if set.byID[pe.id] != nil {
@@ -228,9 +231,10 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 	pe.newest = 0 // accept any incarnation in the next Connect
 }
 
-// SetGate allows (open is true) or blocks traffic with a peer. Gates are open by default. Closing a
-// gate ends the session, so the link goes down and outstanding tickets are lost, and no new session
-// starts until the gate is reopened. SetGate may be called before Connect.
+// SetGate allows (open is true) or blocks traffic with a peer. Traffic is allowed by default.
+// Blocking it ends the session, so the link goes down and unacknowledged frames are reported as
+// lost, and no new session starts until traffic is allowed again. SetGate may be called before
+// Connect.
 func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -288,8 +292,9 @@ func (p *Port) Close() error {
 	return nil
 }
 
-// stop ends all sessions and waits for the port's goroutines to exit. The lost tickets are left in
-// peer.unreported. It returns false if the port was already stopped.
+// stop ends all sessions and waits for the port's goroutines to exit. Frames that were lost as a
+// result are left in peer.unreported for the caller to report. It returns false if the port was
+// already stopped.
 func (p *Port) stop() bool {
 	p.mu.Lock()
 	if p.closed.Swap(true) {

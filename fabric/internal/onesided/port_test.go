@@ -120,7 +120,7 @@ func TestClosedGateTakesLinkDown(t *testing.T) {
 	atA.await(t, "local link down", func() bool { return errors.Is(atA.link().Err, ErrGateClosed) })
 	a.SetGate(self, true)
 	atA.await(t, "up again", func() bool { return atA.link().Up })
-	a.SetGate(77, false) // before Connect
+	a.SetGate(77, false) // SetGate may be called before Connect
 	a.SetGate(78, true)
 	if err := a.Connect(77, Session{Key: testKey}); err != nil {
 		t.Fatal(err)
@@ -130,8 +130,8 @@ func TestClosedGateTakesLinkDown(t *testing.T) {
 	}
 }
 
-// While the handler is blocked on one peer, frames from other peers are still delivered, and
-// tickets for frames to the blocked peer still resolve.
+// While the handler is blocked on a frame from one peer, frames from other peers are still
+// delivered, and acknowledgments from the blocked peer are still reported.
 func TestBlockedHandlerDoesNotDelayOtherPeers(t *testing.T) {
 	t.Run("timer loop idle", func(t *testing.T) { testStuckHandler(t, false) })
 	t.Run("timer loop already watching", func(t *testing.T) { testStuckHandler(t, true) })
@@ -280,8 +280,8 @@ func TestSpinnerBacksOffWhenPollingFails(t *testing.T) {
 	}
 }
 
-// Send collects credit itself while the reader is blocked, until maxUnreported resolutions have
-// accumulated.
+// While the reader is blocked, Send itself checks which slots the peer has freed. It keeps
+// accepting frames until maxUnreported acknowledgments are waiting to be reported.
 func TestSendCollectsCreditWhileReaderIsBlocked(t *testing.T) {
 	a, b, atA, atB := testPair(t, func(c *Config) {
 		c.StuckAfter, c.MaxFrame, c.Slots = time.Hour, 1024, [fabric.Lanes]int{8, 8, 8}
@@ -291,14 +291,14 @@ func TestSendCollectsCreditWhileReaderIsBlocked(t *testing.T) {
 	t.Cleanup(release)
 	atA.hook(func(fabric.MemberID) { entered <- struct{}{}; <-block })
 	sendOne(t, b, dialer, fabric.LaneControl, 1, nil)
-	<-entered // a's reader is now blocked and reports no resolutions
+	<-entered // a's reader is now blocked and reports no acknowledgments
 	slots := a.layout.slots[fabric.LaneAppend]
 	for n := range maxUnreported {
 		atB.await(t, "a free slot", func() bool { return len(atB.frames) > n-slots })
 		sendOne(t, a, self, fabric.LaneAppend, uint64(n+1), nil)
 	}
 	atB.await(t, "all frames", func() bool { return len(atB.frames) == maxUnreported })
-	a.Stats(nil) // Stats also collects credit
+	a.Stats(nil) // Stats also picks up the latest acknowledgments
 	if err := a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Lane: fabric.LaneAppend, Ticket: 1 << 40}}); !errors.Is(err, fabric.ErrNoCredit) {
 		t.Errorf("Send() beyond maxUnreported = %v, want ErrNoCredit", err)
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A ring is a circular array of slots with one writer and one reader. Each pass over the ring uses
-// a new generation number, so the reader can tell from a slot's valid word whether the slot holds
-// new content.
+// A ring is a circular array of slots with one writer and one reader. Each slot ends with a "valid
+// word" that holds a generation number, and each pass over the ring uses a new generation. The
+// reader can therefore tell from that word whether the slot holds new content.
 
 // refAt returns the slot index and generation of the nth write to a ring, counting from 0.
 func refAt(n uint64, slots int) slotRef {
@@ -48,16 +48,16 @@ func (w *ringWriter) credit(taken uint64) error {
 	return nil
 }
 
-// begin returns the part of the next slot that n bytes of content occupy, from the header through
-// the valid word. The slot must be free.
+// begin returns the part of the next slot that a write of n content bytes occupies, including the
+// slot's header and trailer. The slot must be free.
 func (w *ringWriter) begin(n int) []byte {
 	end := (int(w.head%uint64(w.slots)) + 1) * w.slot
 	return w.mem[end-slotLen(n) : end]
 }
 
 // commit publishes the slot that begin returned. The content becomes visible atomically when the
-// valid word is stored, so a crash before that store exposes nothing. If wait is true, the receiver
-// wakes the sender after consuming the slot.
+// slot's last word (the valid word) is stored, so a crash before that store exposes nothing. If
+// wait is true, the receiver wakes the sender after consuming the slot.
 func (w *ringWriter) commit(b []byte, n int, wait bool) {
 	length, ref := uint64(n), uint64(refAt(w.head, w.slots))
 	if wait {
@@ -80,8 +80,8 @@ type ringReader struct {
 	slots int
 	tail  uint64 // number of slots consumed
 	wait  bool   // a consumed slot asked for the sender to be woken
-	// arrived counts the slots that have completely arrived over a Network. If it is nil, the valid
-	// word shows whether a slot is ready.
+	// arrived counts the slots that have completely arrived over a Network. It is nil for shared
+	// memory, where the last word of a slot shows whether the slot is ready.
 	arrived *atomic.Uint64
 	cipher  *cipherState // nil for shared memory
 }
@@ -90,21 +90,22 @@ func newRingReader(mem []byte, slot int) ringReader {
 	return ringReader{mem: mem, slot: slot, slots: len(mem) / slot}
 }
 
-// validWord loads the valid word of the slot for the nth write.
+// validWord loads the last word of the slot for the nth write. The writer stores that word last, to
+// mark the slot as complete.
 func (r *ringReader) validWord(n uint64) uint64 {
 	return word64(r.mem, (int(n%uint64(r.slots))+1)*r.slot-validLen).Load()
 }
 
-// pending reports whether a valid word shows that write want has not happened yet, because the slot
-// is unused or holds the previous generation.
+// pending reports whether the write identified by want is still outstanding. word is the last word
+// of the slot, which in that case is zero or holds the previous generation.
 func pending(word uint64, want slotRef) bool {
 	ref := slotRef(word)
 	return word == 0 || ref.generation() != 0 && ref.next() == want
 }
 
-// ready reports whether take would return content or a protocol error. If not, ready uses the idle
-// time to prefetch the valid word of the following slot. That word is on a page that was last
-// touched one pass ago, and is read before the next frame is delivered.
+// ready reports whether take would return content or a protocol error. If the ring is empty, ready
+// uses the idle time to prefetch the last word of the following slot. That word has probably left
+// the CPU cache, and it must be read before the next frame can be delivered.
 func (r *ringReader) ready() bool {
 	_, ok := r.next(refAt(r.tail, r.slots))
 	if !ok && r.arrived == nil {
@@ -113,7 +114,7 @@ func (r *ringReader) ready() bool {
 	return ok
 }
 
-// next returns the valid word of the next slot and whether that slot has been written. On a
+// next returns the last word of the next slot, and whether that slot has been written. Over a
 // Network, the word must be loaded after the arrival count, which may increase concurrently.
 func (r *ringReader) next(want slotRef) (word uint64, ok bool) {
 	if r.arrived != nil && r.tail >= r.arrived.Load() {

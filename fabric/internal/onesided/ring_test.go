@@ -67,7 +67,8 @@ func (w *ringWriter) put(content []byte) {
 	w.commit(b, len(content), false)
 }
 
-// The arrival count may increase while the reader is inspecting a slot.
+// take must not report an error if the count of arrived slots increases while it is inspecting a
+// slot.
 func TestRingReadsWhileArrivalCountIncreases(t *testing.T) {
 	w, r := testRing(1)
 	r.arrived = new(atomic.Uint64)

@@ -36,8 +36,9 @@ type rowWriter struct {
 }
 
 // put replaces the row. Only the version word is stored atomically, because each atomic store waits
-// for the reader's CPU. The other stores deliberately race with take, which detects a torn row by
-// its checksum. put avoids copy, which the race detector would instrument despite the directive.
+// for the reader's CPU. The other stores deliberately race with rowReader.take, which detects a
+// partially written row by its checksum. put avoids the built-in copy, which the race detector
+// would instrument even in a go:norace function.
 //
 //go:norace
 func (w *rowWriter) put(row []byte) {

@@ -82,7 +82,7 @@ func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, patch []b
 	h := fabric.Header{Link: pe.send[o.Lane]}
 	port.FillHeader(&h, o)
 	n, first := fragmentsFor(l.ring.capacity(), &h, patch, o.Body)
-	if !s.hasRoom(o.Lane, n) { // the cached credit may be stale
+	if !s.hasRoom(o.Lane, n) { // The cached count of free slots may be stale, so read it again.
 		pe.collect(now, s)
 	}
 	if pe.sess != s {
@@ -109,11 +109,12 @@ func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, patch []b
 	return nil
 }
 
-// sampleEvery is the minimum interval at which a frame without a ticket requests a wakeup, in order
-// to measure the round-trip time.
+// sampleEvery is the minimum interval between round-trip time samples. To take a sample, a frame
+// asks the receiver for a wakeup even though the caller is not waiting for its acknowledgment.
 const sampleEvery = 10 * time.Millisecond
 
-// putFrame encodes a frame directly into the next slot. It passes wait to commit.
+// putFrame encodes a frame directly into the next slot. If wait is true, the receiver wakes the
+// sender after consuming the slot.
 func (w *ringWriter) putFrame(h *fabric.Header, patch, body []byte, wait bool) {
 	n := fabric.FrameSize(h, patch, body)
 	b := w.begin(n + w.cipher.overhead())
@@ -124,8 +125,8 @@ func (w *ringWriter) putFrame(h *fabric.Header, patch, body []byte, wait bool) {
 	w.commit(b, n, wait)
 }
 
-// putFragments writes a frame as n fragments. The first fragment carries the patch, the timestamp
-// and first bytes of the body.
+// putFragments writes a frame as n fragments. The first fragment carries the frame's patch and
+// timestamp, and the start of its body.
 func (w *ringWriter) putFragments(h *fabric.Header, patch, body []byte, n, first int, wait bool) {
 	g := fabric.Fragment{Count: uint32(n), Total: uint64(len(body))}
 	h.Has |= fabric.HasFragment
@@ -151,7 +152,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 		return err
 	}
 	set := p.peers.Load()
-	for _, id := range prompt { // in the caller's order of priority
+	for _, id := range prompt { // update the urgent peers first, in the order given
 		if pe := set.byID[id]; pe != nil {
 			pe.publish(p.row.Encoded, true)
 		}

@@ -21,7 +21,7 @@ type session struct {
 	refs atomic.Int32
 
 	// Send state.
-	layout   geometry // layout of Remote
+	layout   geometry // layout of the peer's segment
 	lane     [fabric.Lanes]outLane
 	row      rowWriter
 	creditIn creditReader // used only on a Network
@@ -43,9 +43,9 @@ type session struct {
 // outLane is the send state of one lane.
 type outLane struct {
 	ring       ringWriter
-	entries    port.Queue[entry] // unresolved frames, at most one per slot
+	entries    port.Queue[entry] // frames that are not yet acknowledged or lost, at most one per slot
 	sampled    time.Duration     // when a frame last requested a wakeup
-	progressAt time.Duration     // when the peer's credit last increased
+	progressAt time.Duration     // when the peer last reported consuming a slot
 	awaited    uint64            // value of ring.head after the last frame that requested a wakeup
 }
 
@@ -98,8 +98,8 @@ func (s *session) hasWork() bool {
 	return s.rows.hasNew()
 }
 
-// publishCredit reports the consumed slots to the peer. It returns true if one of those slots asked
-// for the peer to be woken.
+// publishCredit tells the peer how many slots this member has consumed. It returns true if the peer
+// asked to be woken once one of those slots was consumed.
 func (s *session) publishCredit() (ring bool) {
 	news := false
 	for i := range s.in {
@@ -132,9 +132,9 @@ func (s *session) consumed(lane int) uint64 {
 	return word64(s.Local, lane*cacheLine).Load()
 }
 
-// awaitsCredit reports whether a frame that requested a wakeup is still unacknowledged. In all
-// other cases, only the timer loop and a sender that is out of slots read the credit. Each read
-// takes the cache line away from the peer's CPU, which delays the peer's next frame.
+// awaitsCredit reports whether a frame that requested a wakeup is still unacknowledged. Only then
+// does the reader check how many slots the peer has consumed. It avoids needless checks because
+// each one takes a cache line away from the peer's CPU, which delays the peer's next frame.
 func (s *session) awaitsCredit() bool {
 	for i := range s.lane {
 		if l := &s.lane[i]; l.ring.consumed < l.awaited {
@@ -159,8 +159,8 @@ func (s *session) notifyRow() {
 	}
 }
 
-// collect reads the peer's credit and appends resolutions for the acked frames to settled. The
-// caller must hold pe.mu.
+// collect reads how many slots the peer has consumed, and appends an acknowledgment for each frame
+// in them to settled. The caller must hold pe.mu.
 func (s *session) collect(now time.Duration, pe *peer, settled []fabric.Resolution) (_ []fabric.Resolution, err error) {
 	for i := range s.lane {
 		if settled, err = s.collectLane(i, now, pe, settled); err != nil {
@@ -185,12 +185,13 @@ func (s *session) collectLane(i int, now time.Duration, pe *peer, settled []fabr
 	return settled, nil
 }
 
-// creditPollsPerTimeout is how many times per ticket timeout the timer loop reads the peer's
-// credit. Polling is necessary because frames without a ticket do not request a wakeup.
+// creditPollsPerTimeout is how many times per Config.TicketTimeout the timer loop checks how many
+// slots the peer has consumed. Polling is necessary because the peer sends no wakeup for frames
+// whose acknowledgment the caller is not waiting for.
 const creditPollsPerTimeout = 8
 
-// expire resolves expired tickets as lost and returns the time of the next check. The caller must
-// call collect first.
+// expire reports frames whose acknowledgment has timed out as lost, and returns the time of the
+// next check. The caller must call collect first.
 func (s *session) expire(now, timeout time.Duration, pe *peer) (next time.Duration) {
 	next = never
 	for i := range s.lane {
@@ -205,7 +206,7 @@ func (s *session) expire(now, timeout time.Duration, pe *peer) (next time.Durati
 	return next
 }
 
-// entry is a frame that has been written but not resolved.
+// entry is a frame that has been written to the ring but is not yet acknowledged or lost.
 type entry struct {
 	ticket uint64
 	end    uint64 // value of ring.head after the frame's last slot

@@ -26,9 +26,11 @@ import (
 // word placed directly after the content would not allow this, because stale content could imitate
 // it.
 const (
-	// slotOverhead is the size of the slot header plus the valid word.
+	// slotOverhead is the size of the slot header plus the trailing word that marks the slot as
+	// valid.
 	slotOverhead = 2 * validLen
-	// validLen is the size of the valid word, and also of the slot header.
+	// validLen is the size of the trailing word that marks a slot as valid, and also of the slot
+	// header.
 	validLen = 8
 	// ackRequested is the bit in the length field that requests a wakeup.
 	ackRequested = 1 << 31
@@ -52,7 +54,7 @@ func (r slotRef) String() string { return fmt.Sprintf("slot %d.%d", r.index(), r
 func slotLen(n int) int { return (n + slotOverhead + cacheLine - 1) &^ (cacheLine - 1) }
 
 // slotContent validates the header and padding in b and returns the content. b is a copy of the
-// written data without the valid word, and ref and length come from that word.
+// slot without its last word, and ref and length were read from that word.
 func slotContent(b []byte, ref slotRef, length uint32) ([]byte, error) {
 	if first := binary.LittleEndian.Uint64(b); first != uint64(length)|uint64(ref)<<32 {
 		return nil, fmt.Errorf("%w: %v has header %#x, which does not match its valid word (length %#x)", ErrBadSlot, ref, first, length)

@@ -14,7 +14,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// appendSlot appends the encoding of a slot with the given content, including the valid word.
+// appendSlot appends the encoding of a slot with the given content, including the trailing word
+// that marks it as valid.
 func appendSlot(dst []byte, ref slotRef, content []byte) []byte {
 	le, n := binary.LittleEndian, len(content)
 	dst = le.AppendUint32(dst, uint32(n))
@@ -25,7 +26,8 @@ func appendSlot(dst []byte, ref slotRef, content []byte) []byte {
 	return le.AppendUint32(dst, uint32(n))
 }
 
-// parseSlot treats memory as a ring of one slot and reads the generation in want.
+// parseSlot treats memory as a ring of one slot, and returns the slot's content if it has the
+// generation in want.
 func parseSlot(memory []byte, want slotRef) ([]byte, error) {
 	r := ringReader{mem: memory, slot: len(memory), slots: 1, tail: uint64(want.generation()) - 1}
 	_, content, err := r.take(nil)
@@ -137,8 +139,8 @@ func TestParseSlotRejectsInvalidSlots(t *testing.T) {
 	}
 }
 
-// form is a slot layout. write returns the bytes to store and their offset. The last word of those
-// bytes is the valid word.
+// form is a slot layout under test. Its write function returns the bytes to store and their offset.
+// The last word of those bytes marks the slot as valid.
 type form struct {
 	write func(memory []byte, ref slotRef, content []byte) (at int, words []byte)
 	parse func(memory []byte, ref slotRef) ([]byte, error)
@@ -152,8 +154,8 @@ var oneSided = form{
 	parse: parseSlot,
 }
 
-// trailingWordForm is the rejected layout, in which the data starts at the beginning of the slot
-// and the valid word directly follows the content.
+// trailingWordForm is an unsafe alternative layout, in which the data starts at the beginning of
+// the slot and the word that marks it as valid directly follows the content.
 var trailingWordForm = form{
 	write: func(_ []byte, ref slotRef, content []byte) (int, []byte) {
 		return 0, appendSlot(nil, ref, content)
@@ -195,8 +197,8 @@ func checkTorn(f form, order []int, memory []byte, ref slotRef, content []byte) 
 	return nil
 }
 
-// adversarialContent returns n bytes that consist of plausible headers and valid words for the
-// write next.
+// adversarialContent returns n bytes of content that imitate the headers and trailers of the slot's
+// next write, in order to fool the reader.
 func adversarialContent(rng *rand.Rand, next slotRef, n int) []byte {
 	var b []byte
 	for len(b) < n {
@@ -237,8 +239,8 @@ func TestPartiallyWrittenSlotIsNotRead(t *testing.T) {
 	}
 }
 
-// For a slot of two cache lines, no subset of the words before the valid word makes the slot
-// readable.
+// In a slot of two cache lines, no subset of a write's words makes the slot readable as long as the
+// last word is missing.
 func TestNoPartialWriteLooksValid(t *testing.T) {
 	const size = 2 * cacheLine
 	rng := rand.New(rand.NewPCG(2, 0))
@@ -265,8 +267,8 @@ func TestNoPartialWriteLooksValid(t *testing.T) {
 	}
 }
 
-// These are the negative controls for checkTorn. It must detect a writer that stores the valid word
-// first, and a layout in which content can imitate a valid word.
+// checkTorn must be able to fail. It must detect a writer that marks a slot as valid too early, and
+// a layout in which stale content can imitate that mark.
 func TestTornWriteCheckFindsPlantedBugs(t *testing.T) {
 	if err := tear(oneSided, validFirst, 1, 3000); err == nil {
 		t.Error("storing the valid word first was not detected")
@@ -276,7 +278,7 @@ func TestTornWriteCheckFindsPlantedBugs(t *testing.T) {
 	}
 }
 
-// If the valid word is stored first, the reader accepts incomplete content.
+// If a slot is marked as valid before its content is stored, the reader accepts incomplete content.
 func TestEarlyValidWordExposesTornContent(t *testing.T) {
 	memory := make([]byte, cacheLine)
 	ref := newSlotRef(0, 1)

@@ -78,9 +78,9 @@ func (s *spinner) pause(now, most time.Duration, busy bool) {
 	s.until, s.busy = now+s.backoff, busy
 }
 
-// slept records the duration of a sleep. A short sleep cancels the backoff after an unsuccessful
-// spin. Otherwise, two members in a request-reply exchange could alternate, each spinning only
-// while the other is asleep.
+// slept records the duration of a sleep. A short sleep shows that polling would have paid off, so
+// it cancels the backoff. Without this, two members that exchange requests and replies could get
+// stuck in a pattern in which each polls only while the other is asleep.
 func (s *spinner) slept(d time.Duration) {
 	if !s.busy && d < 2*s.limit {
 		s.until = 0

@@ -5,8 +5,8 @@ import (
 )
 
 // Stats implements [fabric.StatsReporter]. It returns one entry per connected peer, and the
-// counters include earlier sessions. The datagram counters count slots. Refused counts protocol
-// violations, each of which ended a session.
+// counters include earlier sessions. Each ring slot counts as one datagram. The Refused field
+// counts protocol violations, each of which ended a session.
 func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 	for _, pe := range p.peers.Load().list {
 		dst = append(dst, pe.linkStats())

@@ -9,8 +9,8 @@ import (
 // timerGranularity is the minimum time between two runs of the timers.
 const timerGranularity = 20 * time.Microsecond
 
-// timerLoop is the goroutine that runs a port's timers. It never calls the handler, but wakes a
-// reader to do so.
+// timerLoop is the goroutine that runs a port's timers. It never calls the handler itself, and
+// instead wakes a reader goroutine to do so.
 type timerLoop struct {
 	port  *Port
 	timer *time.Timer
@@ -19,7 +19,7 @@ type timerLoop struct {
 	armMu sync.Mutex
 	// watching is true while the loop checks for a blocked handler call every StuckAfter.
 	watching atomic.Bool
-	lastSeen uint64 // used only by the loop's goroutine
+	lastSeen uint64 // number of handler calls at the previous check; used only by the loop's goroutine
 }
 
 func (p *timerLoop) init(port *Port) {

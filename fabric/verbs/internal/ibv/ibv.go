@@ -170,7 +170,7 @@ type Device struct {
 	port, gid     int
 	context       *C.struct_ibv_context
 	channel       *C.struct_ibv_comp_channel
-	wakes, events *source // events of channel and of context, respectively
+	wakes, events *source // sources of completion events and of asynchronous device events, respectively
 }
 
 // OpenDevice opens a device. The port need not be active yet.

@@ -91,7 +91,7 @@ func (e end) connect(peer End) error {
 	return e.Connect(peer, Path{Timeout: timeout, Retries: retries})
 }
 
-// mustEnd creates an end that is released when the test finishes.
+// mustEnd creates a queue pair with its memory, and releases both when the test finishes.
 func mustEnd(t testing.TB, d *Device) end {
 	t.Helper()
 	e, err := newEnd(d)
@@ -102,7 +102,7 @@ func mustEnd(t testing.TB, d *Device) end {
 	return e
 }
 
-// newPair creates two connected ends.
+// newPair creates two queue pairs and connects them to each other.
 func newPair(t testing.TB, a, b *Device) (x, y end) {
 	t.Helper()
 	x, y = mustEnd(t, a), mustEnd(t, b)
@@ -206,7 +206,8 @@ func TestUnauthorizedWriteIsRejected(t *testing.T) {
 	}
 }
 
-// Post rejects a write that extends beyond Far, even if it is inlined.
+// Post rejects a write that extends beyond the source buffer, even if the write is small enough to
+// be sent inline.
 func TestPostRejectsOutOfBoundsWrite(t *testing.T) {
 	a, b := openPorts(t)
 	x, _ := newPair(t, a, b)
