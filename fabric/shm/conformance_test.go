@@ -287,4 +287,4 @@ func TestConformance(t *testing.T) {
 	t.Run("spinning", func(t *testing.T) { fabrictest.Run(t, factory(0)) })
 }
 
-func TestChurn(t *testing.T) { fabrictest.RunChurn(t, factory(0)) }
+func TestChurnOfSessionsKeepsDeliveryGuarantees(t *testing.T) { fabrictest.RunChurn(t, factory(0)) }

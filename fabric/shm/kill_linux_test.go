@@ -42,6 +42,6 @@ func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) {
 	}
 }
 
-func TestLinkSurvivesStoppedPeer(t *testing.T) {
+func TestLinkSurvivesSuspendedPeerProcess(t *testing.T) {
 	fabrictest.RunStoppedWriter(t, openMember, testDir(t))
 }

@@ -171,7 +171,7 @@ func TestDoorbellWakesAllSleepers(t *testing.T) {
 }
 
 // Frames are still delivered while a faulty peer keeps overwriting the shared wakeup counters.
-func TestCorruptedDoorbellDoesNotStopDelivery(t *testing.T) {
+func TestCorruptedWakeupCountersDoNotStopDelivery(t *testing.T) {
 	dir := testDir(t)
 	a := mustPort(t, config(dir, dialer), newListener())
 	at := newListener()

@@ -166,7 +166,7 @@ func TestSocketIsExclusiveAndReplacedAfterCrash(t *testing.T) {
 	}
 }
 
-func TestOtherUserIsRejected(t *testing.T) {
+func TestPeerRunningAsOtherUserIsRejected(t *testing.T) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 
 // The hashes of runs without a Medium must not change by accident, because a change means that
 // recorded seeds replay different runs.
-func TestRunHashesAreStable(t *testing.T) {
+func TestFixedSeedsReproduceRecordedRunHashes(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		cfg    Config

@@ -152,7 +152,7 @@ func TestTimeSlotsFollowLocalClock(t *testing.T) {
 	}
 }
 
-func TestJoinFailsWhenScheduleIsFull(t *testing.T) {
+func TestJoinFailsWhenAllTimeSlotsAreTaken(t *testing.T) {
 	n, err := New(modelConfig(t, "tte"))
 	if err != nil {
 		t.Fatal(err)
@@ -234,7 +234,7 @@ func TestControlFramePreemptsBulkFrame(t *testing.T) {
 
 // One multicast transmission carries the shared body once, plus the per-destination bytes (patch)
 // of every destination.
-func TestMulticastCarriesAllPatches(t *testing.T) {
+func TestMulticastSendsBodyOnceWithAllPerDestinationBytes(t *testing.T) {
 	last := func(multicast bool) time.Duration {
 		m := plain
 		m.Multicast = multicast

@@ -36,7 +36,7 @@ func TestModelsAreValid(t *testing.T) {
 	}
 }
 
-func TestModelByName(t *testing.T) {
+func TestModelByNameFindsKnownAndRejectsUnknownNames(t *testing.T) {
 	if m, err := ModelByName("tte"); err != nil || m.Name != "tte" || !m.Medium.scheduled() {
 		t.Errorf("tte: %+v, %v", m, err)
 	}
@@ -66,7 +66,7 @@ func TestModelsPassConformanceSuite(t *testing.T) {
 // For every network model and under all member and link faults, frames arrive in order, each is
 // reported exactly once as acknowledged or lost, and the latest row reaches every member (rules F1,
 // F2 and P5). The runs must also be deterministic.
-func TestModelsKeepContractUnderAllFaults(t *testing.T) {
+func TestNetworkModelsKeepDeliveryGuaranteesUnderAllFaults(t *testing.T) {
 	for i, m := range Models() {
 		t.Run(m.Name, func(t *testing.T) {
 			run := func() *world {
@@ -115,7 +115,7 @@ func TestCapabilitiesReflectModel(t *testing.T) {
 	}
 }
 
-func TestApplyPreservesUnrelatedFields(t *testing.T) {
+func TestApplyingModelPreservesUnrelatedConfigFields(t *testing.T) {
 	c := Config{Seed: 5, MaxFrame: 100, Faults: Faults{CutEvery: time.Second, Handling: time.Millisecond, Loss: 0.5}}
 	m, err := ModelByName("wan")
 	if err != nil {

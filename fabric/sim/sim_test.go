@@ -28,7 +28,7 @@ var allFaults = Faults{
 
 // With every fault enabled, frames arrive in order, each is reported exactly once as acknowledged
 // or lost, and the latest row reaches every member (rules F1, F2 and P5).
-func TestContractUnderAllFaults(t *testing.T) {
+func TestDeliveryGuaranteesHoldUnderAllFaults(t *testing.T) {
 	seeds := 6
 	if testing.Short() {
 		seeds = 3
@@ -216,7 +216,7 @@ func TestEachFaultHasVisibleEffect(t *testing.T) {
 }
 
 // Reorder lets frames overtake those of other lanes, but never those of the same lane.
-func TestReorderAcrossLanes(t *testing.T) {
+func TestFramesAreReorderedAcrossLanesButNotWithinOne(t *testing.T) {
 	overtaken := func(reorder float64) (n int) {
 		net, rs := pair(t, Config{Seed: Seed(t, 4), Faults: Faults{Delay: time.Millisecond, Reorder: reorder}})
 		for i := range 300 {
@@ -245,7 +245,7 @@ func TestReorderAcrossLanes(t *testing.T) {
 	}
 }
 
-func TestPauseStallKill(t *testing.T) {
+func TestPausedStalledAndKilledMembersBehaveAsDocumented(t *testing.T) {
 	cfg := Config{Seed: Seed(t, 6), Faults: Faults{Delay: time.Millisecond}, LinkTimeout: 40 * time.Millisecond}
 	t.Run("stalled members ack", func(t *testing.T) {
 		n, rs := pair(t, cfg)
@@ -337,7 +337,7 @@ func TestPauseStallKill(t *testing.T) {
 }
 
 // Cutting a link drops packets in one direction only.
-func TestCutIsOneWay(t *testing.T) {
+func TestCutDropsPacketsInOneDirectionOnly(t *testing.T) {
 	n, rs := pair(t, Config{Seed: 1, Faults: Faults{Delay: time.Millisecond}, LinkTimeout: time.Hour, TicketTimeout: 50 * time.Millisecond})
 	n.Cut(2, 1)
 	sendN(t, n, 3, 0, 10)
@@ -450,7 +450,7 @@ func (s *sorted) Pop() any {
 
 // A lane's memory stays within its configured bound (rule F3) while all its packets are dropped for
 // a long time and the link is still considered up.
-func TestLaneMemoryIsBoundedDuringCut(t *testing.T) {
+func TestSendBufferIsBoundedDuringPartition(t *testing.T) {
 	n, _ := pair(t, Config{Seed: 1, LinkTimeout: time.Hour, TicketTimeout: 10 * time.Millisecond, QueueBytes: 64 << 10, MaxFrame: 1 << 10})
 	n.Cut(1, 2)
 	for i := range 20_000 {

@@ -129,11 +129,11 @@ func reorderingNICs(early bool) fabrictest.Factory {
 // allows.
 func TestConformance(t *testing.T) { fabrictest.Run(t, reorderingNICs(false)) }
 
-func TestChurn(t *testing.T) { fabrictest.RunChurn(t, reorderingNICs(false)) }
+func TestChurnOfSessionsKeepsDeliveryGuarantees(t *testing.T) { fabrictest.RunChurn(t, reorderingNICs(false)) }
 
 // The suite must detect a NIC that signals writes before they land. A reader that polled memory
 // instead of completions would have the same effect.
-func TestSuiteFindsPlantedBug(t *testing.T) {
+func TestConformanceSuiteDetectsPrematureWriteCompletions(t *testing.T) {
 	f := reorderingNICs(true)
 	f.Timeout = 5 * time.Second // short, because this wait is expected to time out
 	found := fabrictest.Violations(t, f, "order/mixed")

@@ -85,6 +85,6 @@ func TestDeviceLoss(t *testing.T) {
 	fabrictest.Run(t, cards(), short...)
 }
 
-func TestDeviceChurn(t *testing.T) { fabrictest.RunChurn(t, cards()) }
+func TestDeviceKeepsDeliveryGuaranteesUnderSessionChurn(t *testing.T) { fabrictest.RunChurn(t, cards()) }
 
-func TestDeviceSuiteFindsPlantedBugs(t *testing.T) { fabrictest.RunInjectedBugs(t, cards()) }
+func TestDeviceSuiteDetectsInjectedBugs(t *testing.T) { fabrictest.RunInjectedBugs(t, cards()) }

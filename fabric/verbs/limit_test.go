@@ -123,7 +123,7 @@ func (c *halfOpenConn) Close() error {
 }
 
 // A session that replaces another one does not count twice against the peer limit.
-func TestReplacementSessionFitsPeerLimit(t *testing.T) {
+func TestReplacedSessionDoesNotCountAgainstPeerLimit(t *testing.T) {
 	c := limitedCluster(t, func(l net.Listener) net.Listener { return halfOpenListener{l} })
 	for n := range uint64(20) {
 		c.begin(1, 2, n)

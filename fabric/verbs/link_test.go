@@ -72,7 +72,7 @@ var pair = []fabric.MemberID{1, 2}
 
 // One Send may write more slots than the immediate value of a single RDMA write can count. All
 // frames must still be delivered.
-func TestChainMayExceedImmediateCount(t *testing.T) {
+func TestBatchTooLargeForOneRDMANotificationIsDelivered(t *testing.T) {
 	a, b := newChanHandler(), newChanHandler()
 	c := reorderingNICs(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 3 * maxCount * onesided.DefaultSlotSize, MaxFrame: 1 << 12})
 	defer c.Close()
@@ -107,7 +107,7 @@ func (h *rowCount) Row(_ fabric.MemberID, r fabric.Row) {
 
 // If rows are published faster than the network can carry them, intermediate versions are skipped
 // and the latest one still arrives.
-func TestSlowNetworkSkipsOldRows(t *testing.T) {
+func TestSlowNetworkSkipsOutdatedRowVersions(t *testing.T) {
 	a, b := newChanHandler(), &rowCount{chanHandler: newChanHandler(), last: make(chan int, 1)}
 	c := reorderingNICs(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
 	defer c.Close()
@@ -127,7 +127,7 @@ func TestSlowNetworkSkipsOldRows(t *testing.T) {
 
 // If a row does not fit in the send queue, WriteRow must wake the reader goroutine, which retries
 // it later.
-func TestDeferredRowWakesReader(t *testing.T) {
+func TestFullSendQueueWakesReaderToRetryRow(t *testing.T) {
 	card := &nic{all: newNICs(1)}
 	card.all.cuts[[2]*nic{card, card}] = true
 	d, err := card.open()

@@ -30,7 +30,7 @@ func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) {
 	awaitNoLeak(t, before)
 }
 
-func TestLinkSurvivesStoppedPeer(t *testing.T) {
+func TestLinkSurvivesSuspendedPeerProcess(t *testing.T) {
 	fabrictest.RunStoppedWriter(t, openMember, readerAddress)
 }
 

@@ -85,7 +85,7 @@ func (d slowDevice) NewQueuePair(c ibv.Config) (queuePair, ibv.End, int, error) 
 }
 
 // The handshake succeeds even if registering memory takes seconds.
-func TestHandshakeToleratesSlowRegistration(t *testing.T) {
+func TestHandshakeToleratesSlowMemoryRegistration(t *testing.T) {
 	c, all := newCluster(t, pair, nil, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12}), newNICs(1)
 	c.open = func(fabric.MemberID) (func() (device, error), net.Listener) {
 		return func() (device, error) {

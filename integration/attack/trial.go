@@ -169,7 +169,7 @@ func (t *trial) write(ctx context.Context) (acked []string) {
 
 // watch collects the audit reports and the current leader from the honest members. It returns nil
 // once the attack has been observed for long enough.
-func (t *trial) watch(ctx context.Context, want audit.Verdict, hold bool) error {
+func (t *trial) watch(ctx context.Context, want audit.Verdict, quarantine bool) error {
 	t.Outcome, t.Replaced = byzantine.Outcome{Honest: len(t.clients) - 1}, true
 	for i, m := range t.cluster.Members()[1:] {
 		if m.Pid() == 0 {
@@ -191,7 +191,7 @@ func (t *trial) watch(ctx context.Context, want audit.Verdict, hold bool) error 
 	case t.stock:
 	case want == "":
 		enough = quietWatch
-	case !t.Is(want) || hold && want == audit.Exposed && !t.Replaced:
+	case !t.Is(want) || quarantine && want == audit.Exposed && !t.Replaced:
 		enough = maxWatch
 	}
 	if time.Since(t.began) < enough {

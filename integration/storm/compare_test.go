@@ -41,7 +41,7 @@ func specOf(name, transport, more string) string {
 
 // The two compared runs use different transports. One metric is equal in both, one differs, and one
 // exists in only one run.
-func TestComparePairsTrialsBySeed(t *testing.T) {
+func TestComparePairsResultsOfTwoRunsBySeed(t *testing.T) {
 	a := storedRun(t, "a", specOf("a", "stock", ""), func(c *Cell, seed uint64, v []float64) {
 		v[metricIndex("unavailable")] = 1000 + float64(seed)
 		v[metricIndex("rounds")] = float64(seed % 2)

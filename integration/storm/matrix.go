@@ -151,10 +151,10 @@ func (p *parser) checkCombinations(root, m *yaml.Node, out []exclusion) {
 		if m, err := sim.ModelByName(c.Value("link")); err == nil && m.Medium.Lossless && c.float("loss") > 0 {
 			say("loss", fmt.Sprintf("%s is invalid for the lossless link %s: exclude the combination", c.Value("loss"), m.Name))
 		}
-		beat, _ := time.ParseDuration(c.Value("heartbeat"))
+		heartbeat, _ := time.ParseDuration(c.Value("heartbeat"))
 		election, _ := time.ParseDuration(c.Value("election"))
-		if election%beat != 0 || election < minElectionTicks*beat {
-			say("election", fmt.Sprintf("%v with a heartbeat of %v: the election timeout must be a multiple of the heartbeat and at least %d times as long; change the values or exclude the combination", election, beat, minElectionTicks))
+		if election%heartbeat != 0 || election < minElectionTicks*heartbeat {
+			say("election", fmt.Sprintf("%v with a heartbeat of %v: the election timeout must be a multiple of the heartbeat and at least %d times as long; change the values or exclude the combination", election, heartbeat, minElectionTicks))
 		}
 	}
 }

@@ -128,11 +128,11 @@ func TestExpectationOperatorsCompareValues(t *testing.T) {
 }
 
 // The published schema must match the one that Parse uses.
-func TestSchemaIsPublished(t *testing.T) { golden.Compare(t, "../../"+SchemaFile, string(Schema())) }
+func TestPublishedJSONSchemaMatchesCode(t *testing.T) { golden.Compare(t, "../../"+SchemaFile, string(Schema())) }
 
 // Every fault must cite a source, and every experiment parameter must accept its default and all of
 // its named values.
-func TestCatalogIsConsistent(t *testing.T) {
+func TestFaultsCiteSourcesAndParametersAcceptTheirDefaults(t *testing.T) {
 	for _, f := range Faults() {
 		if f.About == "" || f.Source == "" || f.MinMembers < 1 {
 			t.Errorf("%+v", f)

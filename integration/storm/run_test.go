@@ -68,7 +68,7 @@ func results(t *testing.T, dir string) []byte {
 
 // Parallel, repeatedly interrupted, killed and sharded runs must produce the same results file as a
 // sequential run.
-func TestResultsDoNotDependOnScheduling(t *testing.T) {
+func TestParallelResumedAndShardedRunsMatchSequentialRun(t *testing.T) {
 	s := smallSpec(t)
 	whole := t.TempDir()
 	if err := s.Run(t.Context(), RunConfig{Dir: whole, New: func() (Runner, error) { return &randomRunner{}, nil }}); err != nil {
@@ -206,7 +206,7 @@ func TestRunRetriesTrialOnceAfterRunnerError(t *testing.T) {
 
 // Run must reject a directory with results of another specification or shard, and leave it
 // unchanged.
-func TestRunRejectsForeignResults(t *testing.T) {
+func TestRunRejectsResultsOfAnotherSpecOrShard(t *testing.T) {
 	s := smallSpec(t)
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -240,7 +240,7 @@ func TestRunRejectsForeignResults(t *testing.T) {
 	}
 }
 
-func TestShardsPartitionTrials(t *testing.T) {
+func TestEveryTrialBelongsToExactlyOneShard(t *testing.T) {
 	for n := 1; n < 6; n++ {
 		seen := map[uint64]bool{}
 		for i := 1; i <= n; i++ {

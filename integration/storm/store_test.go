@@ -35,7 +35,7 @@ func TestRejectedResultsFileIsUnchanged(t *testing.T) {
 }
 
 // A result whose write failed does not count as done, and is run again by the next run.
-func TestFailedWriteIsNotRecorded(t *testing.T) {
+func TestResultIsNotMarkedDoneIfWritingItFails(t *testing.T) {
 	s, dir := storeSpec(t), t.TempDir()
 	st, err := openStore(s, Shard{1, 1}, dir)
 	if err != nil {

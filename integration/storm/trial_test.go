@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 }
 
 // Faults and the simulator must list the same set of faults.
-func TestFaultsAreSimulated(t *testing.T) {
+func TestFaultCatalogMatchesSimulatorFaults(t *testing.T) {
 	names := FaultNames()
 	slices.Sort(names)
 	if got := simulate.LabFaults(); !slices.Equal(got, names) {

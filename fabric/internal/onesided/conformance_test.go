@@ -202,8 +202,8 @@ func TestConformance(t *testing.T) {
 	t.Run("small slots", func(t *testing.T) { fabrictest.Run(t, factory(variant{slot: minSlot})) })
 }
 
-func TestSuiteFindsPlantedBugs(t *testing.T) {
+func TestConformanceSuiteDetectsInjectedBugs(t *testing.T) {
 	fabrictest.RunInjectedBugs(t, factory(variant{spin: -1}))
 }
 
-func TestChurn(t *testing.T) { fabrictest.RunChurn(t, factory(variant{slot: minSlot})) }
+func TestChurnOfSessionsKeepsDeliveryGuarantees(t *testing.T) { fabrictest.RunChurn(t, factory(variant{slot: minSlot})) }

@@ -51,7 +51,7 @@ func TestCipherStatesRotateKeys(t *testing.T) {
 
 // While a flow-control record is only partially written, the reader keeps using the previous
 // record.
-func TestPartialCreditRecordIsIgnored(t *testing.T) {
+func TestPartiallyWrittenFlowControlRecordIsIgnored(t *testing.T) {
 	out, in := testCipherStates(t, "one")
 	w, r, segment := creditWriter{cipher: out}, creditReader{cipher: in}, make([]byte, pageSize)
 	w.set(0, 0xff)

@@ -11,7 +11,7 @@ import (
 // An unacknowledged frame is reported as lost once its lane has made no progress for one timeout,
 // or after MaxTimeoutFactor timeouts in total (rule F2). The timer must fire exactly when either
 // limit is reached.
-func TestTicketExpiryFollowsLaneProgress(t *testing.T) {
+func TestAckTimeoutIsExtendedWhileReceiverMakesProgress(t *testing.T) {
 	const timeout = time.Second
 	for _, c := range []struct {
 		name string

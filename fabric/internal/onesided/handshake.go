@@ -170,8 +170,8 @@ func (pe *peer) handshakeFailed(w *sessionRequest, why error) {
 func (p *Port) dialLoop(pe *peer, w *sessionRequest) {
 	pause := firstRedial
 	for {
-		met, err := p.dial(pe, w)
-		if met {
+		established, err := p.dial(pe, w)
+		if established {
 			pause = firstRedial
 		}
 		if err != nil {
@@ -196,7 +196,7 @@ func (p *Port) dialLoop(pe *peer, w *sessionRequest) {
 
 // dial establishes a session and blocks until it ends. The boolean result is true if a session was
 // established and did not end in a protocol violation, in which case the caller resets its backoff.
-func (p *Port) dial(pe *peer, w *sessionRequest) (met bool, err error) {
+func (p *Port) dial(pe *peer, w *sessionRequest) (established bool, err error) {
 	pe.mu.Lock()
 	err = pe.admit(w)
 	pe.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 
 // An invalid hello is answered with a refusal that gives the reason, and is not reported to the
 // handler.
-func TestInvalidHelloIsRefused(t *testing.T) {
+func TestInvalidHandshakeMessageIsRefused(t *testing.T) {
 	host, r := newHost(), newRecorder()
 	p := openPort(t, host, Config{Self: self, Incarnation: 1, MaxFrame: 64 << 10}, r)
 	if err := p.connectLocal(dialer, Session{PeerIncarnation: 1, Key: testKey}); err != nil {

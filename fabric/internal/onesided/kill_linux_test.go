@@ -252,9 +252,9 @@ func TestKilledWriterDoesNotCorruptRing(t *testing.T) {
 	}
 }
 
-// TestKillTestFindsPlantedBugs checks that the test that kills writer processes can fail, by
+// TestRingCorruptionCheckDetectsInjectedBugs checks that the test that kills writer processes can fail, by
 // running it with a broken writer and a broken reader.
-func TestKillTestFindsPlantedBugs(t *testing.T) {
+func TestRingCorruptionCheckDetectsInjectedBugs(t *testing.T) {
 	for _, tc := range []struct {
 		bug, mode string
 		take      takeFunc

@@ -103,7 +103,7 @@ func TestReconnectReportsLostFramesAsGap(t *testing.T) {
 	}
 }
 
-func TestClosedGateTakesLinkDown(t *testing.T) {
+func TestBlockingPeerWithSetGateTakesLinkDown(t *testing.T) {
 	a, b, atA, atB := testPair(t, nil)
 	b.SetGate(dialer, false)
 	b.SetGate(dialer, false)
@@ -220,7 +220,7 @@ func TestConnectReplacesSession(t *testing.T) {
 	atA.await(t, "ack", func() bool { return len(atA.resolved) == 1 && atA.resolved[0].Acked() })
 }
 
-func TestDisconnectedPeersAreBounded(t *testing.T) {
+func TestPortRetainsBoundedNumberOfDisconnectedPeers(t *testing.T) {
 	p := openPort(t, newHost(), Config{Self: 1, RedialInterval: time.Minute}, newRecorder())
 	for id := range fabric.MemberID(maxKnown + 50) {
 		if err := p.Connect(id+2, Session{Key: testKey}); err != nil {
@@ -238,7 +238,7 @@ type fakeClock struct{ now, step time.Duration }
 
 func (c *fakeClock) read() time.Duration { c.now += c.step; return c.now }
 
-func TestSpinnerBacksOffWhenPollingFails(t *testing.T) {
+func TestBusyPollingBacksOffWhenItFindsNoWork(t *testing.T) {
 	never := func() bool { return false }
 	c := &fakeClock{step: time.Microsecond}
 	s := spinner{limit: 20 * time.Microsecond}
@@ -282,7 +282,7 @@ func TestSpinnerBacksOffWhenPollingFails(t *testing.T) {
 
 // While the reader is blocked, Send itself checks which slots the peer has freed. It keeps
 // accepting frames until maxUnreported acknowledgments are waiting to be reported.
-func TestSendCollectsCreditWhileReaderIsBlocked(t *testing.T) {
+func TestSendReusesFreedSlotsWhileHandlerIsBlocked(t *testing.T) {
 	a, b, atA, atB := testPair(t, func(c *Config) {
 		c.StuckAfter, c.MaxFrame, c.Slots = time.Hour, 1024, [fabric.Lanes]int{8, 8, 8}
 	})

@@ -69,7 +69,7 @@ func (w *ringWriter) put(content []byte) {
 
 // take must not report an error if the count of arrived slots increases while it is inspecting a
 // slot.
-func TestRingReadsWhileArrivalCountIncreases(t *testing.T) {
+func TestRingReadSucceedsWhileSlotsArriveConcurrently(t *testing.T) {
 	w, r := testRing(1)
 	r.arrived = new(atomic.Uint64)
 	const slots = 200_000
@@ -165,7 +165,7 @@ func TestRingRejectsMalformedSlots(t *testing.T) {
 	}
 }
 
-func TestForgedCreditIsRefused(t *testing.T) {
+func TestImpossibleConsumedSlotCountIsRejected(t *testing.T) {
 	w, _ := testRing(4)
 	for range 3 {
 		w.put(nil)
@@ -182,7 +182,7 @@ func TestForgedCreditIsRefused(t *testing.T) {
 	}
 }
 
-func TestFragmentsFitPredictedSlots(t *testing.T) {
+func TestFragmentedFrameUsesPredictedNumberOfSlots(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 2))
 	for range 3000 {
 		slot := minSlot + rng.IntN(64)*cacheLine
@@ -230,7 +230,7 @@ func TestFragmentsFitPredictedSlots(t *testing.T) {
 	}
 }
 
-func TestRowSlotReturnsLatestRowOnce(t *testing.T) {
+func TestRowReaderReturnsLatestRowOnlyOnce(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}
 	if b := r.take(); b != nil || r.hasNew() {
@@ -279,7 +279,7 @@ func TestRowWithInvalidLengthIsIgnored(t *testing.T) {
 }
 
 // A reader that runs concurrently with the writer sees only complete rows.
-func TestRowIsNeverTorn(t *testing.T) {
+func TestConcurrentReaderNeverSeesPartiallyWrittenRow(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}
 	const rows = 20000

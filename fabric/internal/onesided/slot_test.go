@@ -269,7 +269,7 @@ func TestNoPartialWriteLooksValid(t *testing.T) {
 
 // checkTorn must be able to fail. It must detect a writer that marks a slot as valid too early, and
 // a layout in which stale content can imitate that mark.
-func TestTornWriteCheckFindsPlantedBugs(t *testing.T) {
+func TestTornWriteCheckDetectsInjectedBugs(t *testing.T) {
 	if err := tear(oneSided, validFirst, 1, 3000); err == nil {
 		t.Error("storing the valid word first was not detected")
 	}
@@ -279,7 +279,7 @@ func TestTornWriteCheckFindsPlantedBugs(t *testing.T) {
 }
 
 // If a slot is marked as valid before its content is stored, the reader accepts incomplete content.
-func TestEarlyValidWordExposesTornContent(t *testing.T) {
+func TestMarkingSlotValidTooEarlyExposesPartialContent(t *testing.T) {
 	memory := make([]byte, cacheLine)
 	ref := newSlotRef(0, 1)
 	write := appendSlot(nil, ref, []byte("content of this slot"))

@@ -7,7 +7,7 @@ import (
 
 // After an unsuccessful spin, the spinner backs off. A short sleep cancels the backoff, unless the
 // spinner was preempted.
-func TestShortSleepCancelsSpinBackoff(t *testing.T) {
+func TestShortSleepCancelsBusyPollingBackoff(t *testing.T) {
 	const us = time.Microsecond
 	for _, c := range []struct {
 		name  string

@@ -140,7 +140,7 @@ func (e end) post(t testing.TB, chain ...Write) {
 }
 
 // Short and long writes arrive intact and in order, in both directions.
-func TestWriteChainsArriveInOrder(t *testing.T) {
+func TestBatchedRDMAWritesArriveInOrder(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
 	random := rand.NewChaCha8([32]byte{1})
@@ -167,7 +167,7 @@ func TestWriteChainsArriveInOrder(t *testing.T) {
 }
 
 // A notification is delayed, not lost, while the peer has no receive request posted.
-func TestNotificationsWaitForReceiveRequests(t *testing.T) {
+func TestNotificationsAreDelayedNotLostWhenReceiveQueueIsEmpty(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
 	for i := range uint32(depth + 20) {

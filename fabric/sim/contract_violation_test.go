@@ -6,9 +6,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The checks that TestContractUnderAllFaults relies on must be able to fail. Each case commits one
+// The checks that TestDeliveryGuaranteesHoldUnderAllFaults relies on must be able to fail. Each case commits one
 // violation of the port contract, which must be detected.
-func TestWorldDetectsContractViolations(t *testing.T) {
+func TestDeliveryCheckerDetectsInjectedViolations(t *testing.T) {
 	frame := func(stream, link uint64) []fabric.Frame {
 		return []fabric.Frame{{Header: fabric.Header{Stream: stream, Link: link, Lane: fabric.LaneAppend}}}
 	}

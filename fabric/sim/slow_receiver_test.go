@@ -9,7 +9,7 @@ import (
 
 // Frames are not reported as lost while a slow receiver keeps consuming them, until
 // MaxTimeoutFactor timeouts have passed (rule F2).
-func TestSlowReceiverExtendsTicketTimeout(t *testing.T) {
+func TestSlowButProgressingReceiverExtendsAckTimeout(t *testing.T) {
 	const timeout, handling, frames = 50 * time.Millisecond, 600 * time.Microsecond, 4000
 	const bound = fabric.MaxTimeoutFactor * timeout
 	n, rs := pair(t, Config{

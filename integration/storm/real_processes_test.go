@@ -24,7 +24,7 @@ expect: [rounds.max <= 3, unavailable.p50 <= 3s]
 `
 
 // ForReal must omit and report the parameter combinations that real processes cannot run.
-func TestForRealOmitsUnsupportedCells(t *testing.T) {
+func TestRealProcessRunOmitsUnsupportedParameterCombinations(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(realSpec))
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func TestForRealOmitsUnsupportedCells(t *testing.T) {
 
 // A run with real processes must be marked as such and never be mixed with simulated results. An
 // expectation that it cannot measure must not affect the outcome.
-func TestRealResultsAreKeptApartFromSimulated(t *testing.T) {
+func TestRealProcessResultsAreNeverMixedWithSimulatedResults(t *testing.T) {
 	parse := func() *Spec {
 		s, err := Parse("r.yaml", []byte(realSpec))
 		if err != nil {
@@ -135,7 +135,7 @@ func TestRealResultsAreKeptApartFromSimulated(t *testing.T) {
 
 // A run must stop at ErrUnavailable, and must keep its finished results if it is interrupted during
 // a trial.
-func TestRunStopsWhenUnavailableOrInterrupted(t *testing.T) {
+func TestRunStopsWhenRunnerIsUnavailableOrInterrupted(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(realSpec))
 	if err != nil {
 		t.Fatal(err)

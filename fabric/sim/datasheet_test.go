@@ -294,7 +294,7 @@ func (s *dataSheet) checkFanOut(m Model) error {
 }
 
 // Timings measured in virtual time must match those computed from the data sheets.
-func TestModelsMatchDataSheets(t *testing.T) {
+func TestSimulatedTimingsMatchNetworkDataSheets(t *testing.T) {
 	for _, m := range Models() {
 		s, ok := sheets[m.Name]
 		if !ok {
@@ -307,7 +307,7 @@ func TestModelsMatchDataSheets(t *testing.T) {
 	}
 }
 
-// TestModelsMatchDataSheets must be able to fail. In every model, its check must detect a parameter
+// TestSimulatedTimingsMatchNetworkDataSheets must be able to fail. In every model, its check must detect a parameter
 // that is off by 10% or a flipped flag.
 func TestDataSheetCheckDetectsWrongParameter(t *testing.T) {
 	tenth := func(v int) int { return v + v/10 + 1 }
