@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The checks that TestDeliveryGuaranteesHoldUnderAllFaults relies on must be able to fail. Each case commits one
-// violation of the port contract, which must be detected.
+// The checks that TestDeliveryGuaranteesHoldUnderAllFaults relies on must be able to fail. Each
+// case commits one violation of the port contract, which must be detected.
 func TestDeliveryCheckerDetectsInjectedViolations(t *testing.T) {
 	frame := func(stream, link uint64) []fabric.Frame {
 		return []fabric.Frame{{Header: fabric.Header{Stream: stream, Link: link, Lane: fabric.LaneAppend}}}

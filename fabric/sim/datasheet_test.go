@@ -307,8 +307,8 @@ func TestSimulatedTimingsMatchNetworkDataSheets(t *testing.T) {
 	}
 }
 
-// TestSimulatedTimingsMatchNetworkDataSheets must be able to fail. In every model, its check must detect a parameter
-// that is off by 10% or a flipped flag.
+// TestSimulatedTimingsMatchNetworkDataSheets must be able to fail. In every model, its check must
+// detect a parameter that is off by 10% or a flipped flag.
 func TestDataSheetCheckDetectsWrongParameter(t *testing.T) {
 	tenth := func(v int) int { return v + v/10 + 1 }
 	later := func(d time.Duration) time.Duration { return d + d/10 }

@@ -129,7 +129,9 @@ func reorderingNICs(early bool) fabrictest.Factory {
 // allows.
 func TestConformance(t *testing.T) { fabrictest.Run(t, reorderingNICs(false)) }
 
-func TestChurnOfSessionsKeepsDeliveryGuarantees(t *testing.T) { fabrictest.RunChurn(t, reorderingNICs(false)) }
+func TestChurnOfSessionsKeepsDeliveryGuarantees(t *testing.T) {
+	fabrictest.RunChurn(t, reorderingNICs(false))
+}
 
 // The suite must detect a NIC that signals writes before they land. A reader that polled memory
 // instead of completions would have the same effect.

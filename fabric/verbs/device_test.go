@@ -85,6 +85,8 @@ func TestDeviceLoss(t *testing.T) {
 	fabrictest.Run(t, cards(), short...)
 }
 
-func TestDeviceKeepsDeliveryGuaranteesUnderSessionChurn(t *testing.T) { fabrictest.RunChurn(t, cards()) }
+func TestDeviceKeepsDeliveryGuaranteesUnderSessionChurn(t *testing.T) {
+	fabrictest.RunChurn(t, cards())
+}
 
 func TestDeviceSuiteDetectsInjectedBugs(t *testing.T) { fabrictest.RunInjectedBugs(t, cards()) }

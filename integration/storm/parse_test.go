@@ -128,7 +128,9 @@ func TestExpectationOperatorsCompareValues(t *testing.T) {
 }
 
 // The published schema must match the one that Parse uses.
-func TestPublishedJSONSchemaMatchesCode(t *testing.T) { golden.Compare(t, "../../"+SchemaFile, string(Schema())) }
+func TestPublishedJSONSchemaMatchesCode(t *testing.T) {
+	golden.Compare(t, "../../"+SchemaFile, string(Schema()))
+}
 
 // Every fault must cite a source, and every experiment parameter must accept its default and all of
 // its named values.

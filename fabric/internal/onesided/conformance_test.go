@@ -206,4 +206,6 @@ func TestConformanceSuiteDetectsInjectedBugs(t *testing.T) {
 	fabrictest.RunInjectedBugs(t, factory(variant{spin: -1}))
 }
 
-func TestChurnOfSessionsKeepsDeliveryGuarantees(t *testing.T) { fabrictest.RunChurn(t, factory(variant{slot: minSlot})) }
+func TestChurnOfSessionsKeepsDeliveryGuarantees(t *testing.T) {
+	fabrictest.RunChurn(t, factory(variant{slot: minSlot}))
+}

@@ -252,8 +252,8 @@ func TestKilledWriterDoesNotCorruptRing(t *testing.T) {
 	}
 }
 
-// TestRingCorruptionCheckDetectsInjectedBugs checks that the test that kills writer processes can fail, by
-// running it with a broken writer and a broken reader.
+// The test that kills writer processes must be able to fail. It must detect both a broken writer
+// and a broken reader.
 func TestRingCorruptionCheckDetectsInjectedBugs(t *testing.T) {
 	for _, tc := range []struct {
 		bug, mode string
