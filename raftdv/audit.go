@@ -26,11 +26,14 @@ type AuditVerdict = audit.Verdict
 
 // Verdicts that are backed by evidence.
 const (
-	// VerdictExposed means that the member has signed statements that contradict each other.
+	// VerdictExposed means that the member is provably faulty, because it has signed statements
+	// that contradict each other.
 	VerdictExposed AuditVerdict = audit.Exposed
-	// VerdictQuarantined means that an exposed member has entered quarantine. See Config.Quarantine.
+	// VerdictQuarantined means that a provably faulty member is now excluded from elections and
+	// ordering. See Config.Quarantine.
 	VerdictQuarantined AuditVerdict = audit.Quarantined
-	// VerdictReleased means that an exposed member has left quarantine.
+	// VerdictReleased means that a quarantined member is no longer excluded from elections and
+	// ordering.
 	VerdictReleased AuditVerdict = audit.Released
 )
 
@@ -63,7 +66,8 @@ type AuditReport struct {
 // String describes the finding and what an operator should do about it.
 func (r *AuditReport) String() string { return (*audit.Report)(r).String() }
 
-// auditState returns the findings of s, or nil if s is nil.
+// auditState converts the audit service's findings to the public type. It returns nil if s is nil,
+// which means that auditing is disabled.
 func auditState(s *auditor.Service) *AuditState {
 	status, _ := s.Status()
 	if status == nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 )
 
-// A follower whose log differs from what its leader signed reports the mismatch in its state,
-// events and metrics.
+// When a follower's log differs from the entries that the leader has signed, the follower reports
+// the mismatch in its State, events and metrics.
 func TestAuditReportsLogMismatch(t *testing.T) {
 	o := nodeOptions{config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2}} }}}
 	nodes, index := startNodes(t, o, o), uint64(0)

@@ -51,7 +51,7 @@ func (r *unreachableReporter) add(ids []fabric.MemberID) {
 	signal(r.wake)
 }
 
-// run makes the reports until the transport stops.
+// run calls Raft.ReportUnreachable for each pending peer, until the transport stops.
 func (r *unreachableReporter) run() {
 	for {
 		select {

@@ -68,7 +68,8 @@ func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change fu
 	return resp, conn
 }
 
-// asNewer returns a change function for dialRaw that claims a higher incarnation than n's.
+// asNewer returns a function for dialRaw that makes the hello message claim a higher incarnation
+// than n's, as if n had restarted.
 func asNewer(n *node) func(map[string]any) {
 	return func(hello map[string]any) { hello["incarnation"] = n.dv.incarnation + 1 }
 }
@@ -181,9 +182,10 @@ func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
 	}
 }
 
-// When the peer URL stops responding, the transport stops using udp and shm even though they still
-// work. TrustFabric lifts this rule for fabrics whose address was configured.
-func TestFabricIsUnusedWhilePeerURLIsDown(t *testing.T) {
+// When a peer's URL stops responding, the transport stops using udp and shared memory with that
+// peer even though they still work. Config.TrustFabric lifts this rule if their addresses were
+// configured explicitly.
+func TestUDPAndShmAreUnusedWhilePeerURLIsDown(t *testing.T) {
 	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, FabricUDP, false) })
 	t.Run("udp is trusted", func(t *testing.T) {
 		obeysPeerURL(t, Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}, FabricUDP, true)
@@ -231,8 +233,9 @@ func TestLocalStallDoesNotCountAsPeerSilence(t *testing.T) {
 	p := &peer{env: &env{cfg: Config{ControlTimeout: time.Hour}}}
 	now := time.Now()
 	for _, c := range []struct {
-		name        string
-		heard, late time.Duration // time before now; 0 means never
+		name string
+		// how long ago the peer was last heard and the last local stall was detected; 0 means never
+		heard, late time.Duration
 		want        bool
 	}{
 		{"never heard", 0, time.Minute, false},

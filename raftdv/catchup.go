@@ -46,7 +46,9 @@ func (w *writeGate) wait(ctx context.Context) {
 	select {
 	case <-w.driver.writable:
 	default:
-		w.membership.refreshSoon() // A sole voter becomes writable as soon as the engine knows the membership.
+		// A cluster's only voter may accept writes as soon as the engine knows the membership, so
+		// do not wait for the next poll.
+		w.membership.refreshSoon()
 		select {
 		case <-w.driver.writable:
 		case <-ctx.Done():

@@ -30,12 +30,12 @@ import (
 type components struct {
 	env // env.go
 
-	inner *rafthttp.Transport // etcd's transport, for peers that no fabric reaches
+	inner *rafthttp.Transport // etcd's own transport, the fallback for peers that no fabric reaches
 	local bootstrap.Local     // dials and accepts control streams
 	ports portSet             // ports.go: the open fabrics
 	peers peerSet             // peers.go: the other members
 
-	driver   driver           // driver.go: the lock and the clock around the engine
+	driver   driver           // driver.go: runs the protocol engine with a lock and a clock
 	notifier notifier         // notify.go: logs and publishes events outside the driver's lock
 	files    stateFiles       // datadir.go: everything that is written to disk
 	audit    *auditor.Service // audit.go: nil unless Config.Audit is set
@@ -44,18 +44,18 @@ type components struct {
 	unreachable unreachableReporter // backpressure.go: reports losses to raft
 	snapshots   snapshotter         // snapshot.go
 	sender      sender              // send.go: passes outgoing messages to ports
-	fallback    fallback            // rafthttp.go: controls and guards the inner transport
+	fallback    fallback            // rafthttp.go: decides when etcd's transport is used, and validates its input
 	requests    requestRouter       // requests.go: HTTP requests between members
-	router      router              // route.go: tracks the fabric in use for each peer
-	monitor     monitor             // liveness.go: watches control streams for silence
+	router      router              // route.go: tracks which fabric (udp, TCP stream, ...) carries each peer's messages
+	monitor     monitor             // peer_monitor.go: detects peers whose keep-alives have stopped
 
 	elections  electionTracker // elections.go: election statistics and events
-	orderer    orderer         // order.go: views and ordered delivery
-	rollbacks  rollbackTracker // rollback.go
+	orderer    orderer         // order.go: group membership views and totally ordered delivery
+	rollbacks  rollbackTracker // rollback.go: reports members that restarted with an older log
 	membership membership      // membership.go: follows raft's configuration
-	writeGate  writeGate       // catchup.go
+	writeGate  writeGate       // catchup.go: delays writes after a start or a stall
 	proposer   proposer        // propose.go: retries lost proposals
-	reads      quorumReads     // read.go
+	reads      quorumReads     // read.go: linearizable reads that ask a majority instead of the leader
 	confirmer  confirmer       // confirm.go: leader confirmation
 }
 
@@ -144,7 +144,8 @@ func (t *Transport) startWorkers() {
 	t.wg.Go(t.proposer.run)
 }
 
-// newReceiver returns the handler for a port's callbacks.
+// newReceiver returns the handler that processes the frames, acks and link changes that arrive on
+// the given port.
 func (t *Transport) newReceiver(port *fabricPort) portHandler {
 	return &receiver{
 		env:       &t.env,

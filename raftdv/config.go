@@ -38,12 +38,12 @@ func KnownFabrics() []string { return slices.Clone(knownFabrics) }
 // Config holds the settings of a Transport that rafthttp does not have. The zero value of each
 // field selects its default.
 type Config struct {
-	// RequireFabric disables the fallback to rafthttp, except toward a peer that does not know this
-	// member yet. Messages to a peer that no fabric reaches are dropped, and the peer is reported
-	// unreachable. The default is false.
+	// RequireFabric disables the fallback to etcd's own transport, rafthttp, except toward a peer
+	// that does not know this member yet. Messages to a peer that none of Fabrics reaches are
+	// dropped, and the peer is reported unreachable. The default is false.
 	RequireFabric bool
-	// Fabrics lists the fabrics to use, in order of preference. The default is
-	// DefaultFabrics(ShmDir).
+	// Fabrics lists the fabrics (network back ends, such as "udp" or "shm") to use, in order of
+	// preference. The default is DefaultFabrics(ShmDir).
 	Fabrics []string
 	// ShmDir is the directory in which members on the same host find each other to share memory. It
 	// must be on a local file system, and all these members must use the same directory and run as
@@ -71,14 +71,15 @@ type Config struct {
 	// while the peer URL responds, so that blocking the URL isolates a member as it does with
 	// rafthttp.
 	TrustFabric bool
-	// ControlTimeout is how long a peer's control stream may be silent before udp, shm and verbs
-	// are no longer used with that peer. The default is 1s.
+	// ControlTimeout is how long the TCP connection to a peer's URL (the control stream) may be
+	// silent before udp, shm and verbs are no longer used with that peer. The default is 1s.
 	ControlTimeout time.Duration
 	// IncarnationFile is the file that stores the incarnation, a number that increases with every
 	// start of the member. Without a file, the incarnation is derived from the wall clock.
 	IncarnationFile string
-	// RetryInterval is the delay before the transport checks again whether a stock peer has been
-	// upgraded, and before it repeats a failed DNS lookup. The default is 2s.
+	// RetryInterval is the delay before the transport checks again whether a peer that runs
+	// unmodified etcd has been upgraded, and before it repeats a failed DNS lookup. The default is
+	// 2s.
 	RetryInterval time.Duration
 	// AckTimeout is how long a frame may remain unacknowledged before it is reported lost. The
 	// default is 2s.
@@ -93,9 +94,9 @@ type Config struct {
 	// SnapshotStallTimeout is how long a snapshot transfer may make no progress, including time
 	// spent reconnecting, before it fails. The default is 15s.
 	SnapshotStallTimeout time.Duration
-	// Elections selects whether elections are arbitrated, so that they finish in at most three
-	// rounds. It requires Members. Raft must use ReadOnlySafe, because a campaign started by the
-	// arbiter ignores leader leases. The default is ElectionsOff.
+	// Elections selects whether the members agree on one candidate before it campaigns, so that an
+	// election finishes in at most three rounds. It requires Members. Raft must use ReadOnlySafe,
+	// because such a campaign ignores leader leases. The default is ElectionsOff.
 	Elections ElectionMode
 	// Members returns the configuration that raft has applied. A goroutine of the transport calls
 	// it several times per second. If it is nil, the features that require it are unavailable.
@@ -139,8 +140,8 @@ type Config struct {
 	Rollback RollbackMode
 	// LogPosition returns this member's current term and the term and index of the last entry on
 	// its disk, as they were before raft started. A program that sets it must call Transport.Stored
-	// for every Ready. If it is nil, rollbacks are not detected, and this member is not nominated
-	// until raft's messages have revealed its log position.
+	// for every Ready. If it is nil, rollbacks are not detected, and this member is not chosen as
+	// an election candidate until raft's messages have revealed its log position.
 	LogPosition func() (term, lastTerm, lastIndex uint64)
 	// OnFatal is called with a *RollbackError when this member must stop because raft would panic
 	// on its rolled-back log. If it is nil, the error is sent to Transport.ErrorC.
@@ -171,9 +172,10 @@ type Config struct {
 	// a stalled leader, it checks its own disk by writing a temporary file there. If LogDir is
 	// empty, a member notices that its disk is stalled only while raft has entries to write.
 	LogDir string
-	// ViewFile is the file that stores this member's votes on views across restarts. It is used only
-	// with DeliveryOrdered, and is created when the cluster has a second member. Do not delete it,
-	// even while DeliveryDirect is in use: a member without it is treated as new and may vote twice.
+	// ViewFile is the file that stores this member's votes on views (the agreed lists of members
+	// that take part in ordered delivery) across restarts. It is used only with DeliveryOrdered,
+	// and is created when the cluster has a second member. Do not delete it, even while
+	// DeliveryDirect is in use: a member without it is treated as new and may vote twice.
 	ViewFile string
 	// PeerPositionsFile is the file that stores the last known log positions of the other members,
 	// so that a rollback is detected even if all members restart. Without it, only members that
@@ -192,8 +194,10 @@ type Config struct {
 	// OnOrdered, if not nil, is called with each message that is delivered with DeliveryOrdered,
 	// whatever its destination. Calls are sequential, and delivery stalls until each one returns.
 	OnOrdered func(OrderedMessage)
-	// Heartbeat is the longest interval between two rows of this member for a second after a suspicion,
-	// an election message or an ordered message. It must be between 1ms and 16ms. The default is 10ms.
+	// Heartbeat is the longest interval between two broadcasts of this member's state (its row)
+	// while the cluster is active, that is, for one second after a member was suspected or an
+	// election message or ordered message was seen. It must be between 1ms and 16ms. The default is
+	// 10ms.
 	Heartbeat time.Duration
 	// DisableRelays prevents this member from using relays and from acting as one. By default, two
 	// members that cannot reach each other communicate through members that can.
@@ -253,8 +257,9 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// leaderTimeout returns the arbiter's LeaderTimeout. Unless SuspectAfter is set, an election
-// timeout above etcd's default is taken to mean that the operator wants slower failure detection.
+// leaderTimeout returns the LeaderTimeout setting of the election state machine. Unless
+// SuspectAfter is set, an election timeout above etcd's default is taken to mean that the operator
+// wants slower failure detection.
 func (c *Config) leaderTimeout() time.Duration {
 	if c.SuspectAfter == 0 && c.ElectionTimeout > defaultElectionTimeout {
 		return c.ElectionTimeout

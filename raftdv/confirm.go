@@ -102,7 +102,8 @@ func (t *Transport) CanConfirmLeader() bool {
 	return t.driver.engine.CanConfirm()
 }
 
-// Fence waits until this member's promises to the leaders of earlier terms have ended.
+// Fence waits until the leaders of earlier terms can no longer rely on this member's confirmation
+// of their leadership (see ConfirmLeader).
 //
 // A program that sets Config.ConfirmLeader chooses which entries are fenced: those that would make
 // the answers of an earlier leader wrong, and all configuration changes. If a Ready contains such

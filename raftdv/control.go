@@ -65,8 +65,9 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 	}
 }
 
-// forgetImpostor discards the state left by a dialer that claimed a higher incarnation of the peer
-// than answered, the incarnation that responded at the peer's URL.
+// forgetImpostor discards the state left by a client that dialed in the peer's name and claimed a
+// newer incarnation than the real peer has. The argument answered is the incarnation of the real
+// peer, which responded at the peer's URL.
 func (h *controlHandler) forgetImpostor(answered uint64) {
 	p := h.peer
 	h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Restarted(now, p.member, answered) })
@@ -126,7 +127,8 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 	}
 }
 
-// reachedDirectly reports whether a fabric other than the relay fabric reaches the peer.
+// reachedDirectly reports whether the peer is reachable on some fabric without relaying through
+// another member.
 func (h *controlHandler) reachedDirectly() bool {
 	p := h.peer
 	r := h.driver.reach(p)
@@ -144,8 +146,9 @@ func (h *controlHandler) Died() {
 	h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Gone(now, p.member) })
 }
 
-// Responded is called when a server responds at one of the peer's current URLs. It ends any temporary
-// use of rafthttp, and moves rafthttp off a former URL.
+// Responded is called when a server responds at one of the peer's current URLs. If rafthttp was in
+// use only because the peer did not know this member, that use ends. If rafthttp is still connected
+// to a former URL of the peer, it reconnects.
 func (h *controlHandler) Responded() {
 	p := h.peer
 	// The peer now knows this member, or has restarted with another transport.
@@ -155,8 +158,8 @@ func (h *controlHandler) Responded() {
 	h.fallback.reconnect(p)
 }
 
-// Link returns the state of the direct link, from which the bootstrap decides whether to open or
-// close a relay connection.
+// Link returns the state of the direct link to the peer. Package bootstrap uses it to decide
+// whether to open or close a connection through a relay.
 func (h *controlHandler) Link() bootstrap.Link {
 	p := h.peer
 	r := h.driver.reach(p)

@@ -32,7 +32,7 @@ import (
 //
 // Received snapshots are saved through Transport.Snapshotter, as with rafthttp.
 
-// viewRetry is the delay before a failed write of the view state is retried.
+// viewRetry is the delay before a failed write of Config.ViewFile is retried.
 const viewRetry = time.Second
 
 // stateFiles reads and writes the transport's files. The engine requests writes through the
@@ -144,8 +144,8 @@ func (sf *stateFiles) writeViewState(b []byte) {
 	}
 }
 
-// readPeerPositions loads the peers' log positions that the previous process saved into the new
-// engine.
+// readPeerPositions reads the peers' last known log positions from Config.PeerPositionsFile and
+// passes them to the newly created engine.
 func (sf *stateFiles) readPeerPositions() {
 	if file := sf.cfg.PeerPositionsFile; file != "" {
 		saved, err := os.ReadFile(file)
@@ -181,8 +181,9 @@ func (sf *stateFiles) flush() {
 // its WAL directory.
 const probeFile = "dv-probe.tmp"
 
-// runProbes runs the disk probes that the arbiter requests. It has its own goroutine because a
-// probe blocks for as long as the disk does.
+// runProbes writes a small file whenever the election state machine asks whether the local disk
+// still responds. It has its own goroutine because such a probe blocks for as long as the disk
+// does.
 func (sf *stateFiles) runProbes() {
 	for {
 		select {

@@ -11,13 +11,13 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// A driver runs the member's engine, which is a pure state machine. It supplies the lock, the clock
-// and the timer, and publishes the engine's rows (publish.go). Every message, row and port event
-// passes through input.
+// A driver runs the member's protocol engine, which is a pure state machine. The driver supplies
+// the lock, the clock and the timer, and broadcasts the engine's state record, called its row
+// (publish.go). Every message, peer row and port event reaches the engine through the input method.
 //
-// The engine's output is queued while mu is held and acted on by other goroutines. This is necessary
-// because the caller of Send may be the goroutine that Raft.Process is waiting for, and because ports
-// may block on sockets.
+// The engine's output is queued while mu is held and acted on by other goroutines. This is
+// necessary because the caller of Send may be the goroutine that Raft.Process is waiting for, and
+// because ports may block on sockets.
 type driver struct {
 	*env
 	ports *portSet
@@ -26,7 +26,7 @@ type driver struct {
 	output func(engine.Output)
 
 	clock    *fabric.LocalClock
-	began    time.Duration // when clock was created, relative to started
+	began    time.Duration // when clock was created, as an offset from the transport's start
 	actions  chan struct{} // signaled when the engine has actions for the sender
 	writable chan struct{} // closed once the engine accepts proposals; see CatchUp
 	// inRaft counts the messages of all peers that are waiting for raft to accept them.
@@ -37,7 +37,7 @@ type driver struct {
 	mu         sync.Mutex
 	engine     *engine.Engine
 	alarm      *timing.Alarm // fires at the engine's deadline
-	isWritable bool          // writable is closed
+	isWritable bool          // whether the writable channel has been closed
 	rows       rowPublisher
 }
 
@@ -70,8 +70,8 @@ func (d *driver) now() ordered.Instant {
 	return ordered.Instant{Mono: d.began + since, Clock: clock}
 }
 
-// begin returns the time for an input. It first tells the engine which peers have messages waiting
-// for raft, so that those peers are not considered silent.
+// begin prepares the engine for a call and returns the current time. It tells the engine which
+// peers have messages waiting for the local raft, so that those peers are not considered silent.
 func (d *driver) begin() ordered.Instant {
 	now := d.now()
 	if d.inRaft.Load() > 0 {
@@ -84,8 +84,8 @@ func (d *driver) begin() ordered.Instant {
 	return now
 }
 
-// finish handles the output of an input. The caller must hold mu, which finish releases while it
-// calls ports.
+// finish handles the output that a call to the engine has produced. The caller must hold mu, which
+// finish releases while it calls ports.
 func (d *driver) finish(now ordered.Instant) {
 	d.take()
 	d.publish(now)
@@ -96,8 +96,8 @@ func (d *driver) rearm(now ordered.Instant) {
 	d.alarm.Set(d.engine.Deadline(), now.Mono)
 }
 
-// take passes the engine's output on and wakes the goroutines that have work. The caller must hold
-// mu.
+// take passes the engine's pending output to d.output and wakes the goroutines that have work. The
+// caller must hold mu.
 func (d *driver) take() {
 	if !d.engine.Idle() {
 		d.output(d.engine.Take())

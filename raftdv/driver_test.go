@@ -45,7 +45,7 @@ func startAloneWith(t *testing.T, mode ElectionMode, young bool) *node {
 	return nodes[0]
 }
 
-// simulatedPeer is the arbiter of a simulated peer.
+// simulatedPeer is the election state machine of a peer that the test simulates.
 type simulatedPeer struct {
 	*election.Arbiter
 	id      fabric.MemberID
@@ -70,7 +70,8 @@ func (a *simulatedPeer) row() *fabric.Row {
 	return &fabric.Row{Owner: a.id, Incarnation: 1, Version: a.version, Sections: a.AppendSection(nil)}
 }
 
-// lead makes member 2 the idle leader of term 5, known to members 1 and 3.
+// lead sets up a cluster in which member 2 is the leader of term 5 and has no writes in progress.
+// Members 1 (under test) and 3 follow it.
 func lead(t *testing.T, g *driver) (second, third *simulatedPeer) {
 	second, third = newSimulatedPeer(t, 2), newSimulatedPeer(t, 3)
 	second.Sent(1, []*raftpb.Message{beatMsg(2, 1, 5)})
@@ -96,7 +97,8 @@ func (g *driver) row(row *fabric.Row) (err error) {
 	return err
 }
 
-// deadline returns the arbiter's next deadline and the time remaining until then.
+// deadline returns the next deadline of the election state machine and the time remaining until
+// then.
 func (g *driver) deadline() (at, in time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -104,7 +106,7 @@ func (g *driver) deadline() (at, in time.Duration) {
 	return at, at - time.Since(g.started)
 }
 
-// section returns the election section of the member's row.
+// section returns the encoded election state that the member publishes to its peers.
 func (g *driver) section() []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -153,8 +155,8 @@ func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
 	t.Logf("the timer loop was late %d times", late)
 }
 
-// Enabling elections in an idle cluster must not cause any suspicion.
-func TestEnablingElectionsCausesNoSuspicion(t *testing.T) {
+// Enabling arbitrated elections in an idle cluster must not make any member suspect the leader.
+func TestEnablingElectionArbiterDoesNotSuspectHealthyLeader(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOff)
 	leaderOf(t, rafts)
 	for range 3 {
@@ -162,7 +164,8 @@ func TestEnablingElectionsCausesNoSuspicion(t *testing.T) {
 	}
 }
 
-// switchOn enables elections for a while and returns the events that should not have occurred.
+// switchOn enables arbitrated elections for a while and returns the events that should not have
+// occurred in a healthy cluster.
 func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	for _, r := range rafts {
 		eventually(t, "the timer loop is idle", func() bool {
@@ -188,7 +191,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 			wrong = append(wrong, fmt.Sprintf("member %s: %s", e.Member, e.String()))
 		}
 	}
-	if late > 2*len(rafts) { // A loaded machine causes a few.
+	if late > 2*len(rafts) { // A few late timers are normal on a loaded machine.
 		wrong = append(wrong, fmt.Sprintf("the timer loops were late %d times", late))
 	}
 	for _, r := range rafts {
@@ -199,9 +202,9 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	return wrong
 }
 
-// Invariant E3: no message is delayed for longer than the hold limit, even if the timer loop was
-// waiting for a later deadline.
-func TestHeldMessageIsReleasedWithinLimit(t *testing.T) {
+// The election arbiter must not withhold a message from raft for longer than holdLimit, even if the
+// timer loop was waiting for a later deadline (invariant E3).
+func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 	n := startAlone(t, ElectionsOff)
 	g := &n.dv.driver
 	second, third := lead(t, g)
@@ -225,12 +228,12 @@ func TestHeldMessageIsReleasedWithinLimit(t *testing.T) {
 	}
 }
 
-// The arbiter must keep sending heartbeats while Config.Members blocks. No peer sends anything, so
-// only the timer can advance it.
-func TestHeartbeatsContinueWhileMembersBlocks(t *testing.T) {
+// The transport must keep sending its heartbeats while Config.Members blocks. No peer sends
+// anything in this test, so only the timer can trigger them.
+func TestHeartbeatsContinueWhileMembershipCallbackBlocks(t *testing.T) {
 	tr := startAlone(t, ElectionsOn).dv
 	g := &tr.driver
-	tr.membership.refreshMu.Lock() // as when etcd is applying a membership change
+	tr.membership.refreshMu.Lock() // Block refreshes, as happens while etcd applies a membership change.
 	defer tr.membership.refreshMu.Unlock()
 	tr.membership.refreshSoon()
 	for beat := range 10 {
@@ -253,7 +256,7 @@ func within(d time.Duration, ok func() bool) bool {
 }
 
 // A peer must not be suspected while its messages are waiting for a blocked local raft.
-func TestBlockedRaftCausesNoSuspicion(t *testing.T) {
+func TestPeerIsNotSuspectedWhileLocalRaftIsBlocked(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	testenv.RetryTiming(t, maxSchedulingDelay, func() (wrong []string) {
 		leader := leaderOf(t, rafts)
@@ -299,13 +302,16 @@ func TestMetricsCanBeGatheredDuringStart(t *testing.T) {
 	wg.Wait()
 }
 
-// A held message must reach raft before later messages from the same peer.
-func TestHeldMessagesAreNotOvertaken(t *testing.T) {
+// A message that the election arbiter has withheld must reach raft before later messages from the
+// same peer.
+func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 	n := startAlone(t, ElectionsOn)
 	g := &n.dv.driver
 	_, third := lead(t, g)
 	eventually(t, "the leader's messages are held", func() bool {
-		n.dv.control(2).Died() // A message that was not held has cleared the suspicion.
+		// The message was let through, which ended the suspicion of the leader, so report the
+		// leader dead again.
+		n.dv.control(2).Died()
 		now := 3*time.Second + time.Since(n.dv.started)
 		third.version++
 		third.Row(now, &fabric.Row{Owner: 1, Incarnation: 1, Version: third.version, Sections: g.section()})
@@ -350,7 +356,7 @@ func TestHeldMessagesAreNotOvertaken(t *testing.T) {
 }
 
 // A queued MsgTimeoutNow must be discarded if elections are switched off before raft receives it.
-func TestNoCampaignAfterElectionsAreDisabled(t *testing.T) {
+func TestQueuedCampaignIsDroppedWhenElectionArbiterIsDisabled(t *testing.T) {
 	n := startAlone(t, ElectionsOn)
 	entered, gate := make(chan struct{}), make(chan struct{})
 	n.raft.mu.Lock()
@@ -363,7 +369,8 @@ func TestNoCampaignAfterElectionsAreDisabled(t *testing.T) {
 	}
 	n.raft.mu.Unlock()
 	now := time.Since(n.dv.started)
-	n.dv.stepper.released.add([]engine.ToRaft{{Message: beatMsg(2, 1, 5)}}, now) // a released message that blocks raft
+	// Queue a message on which raft blocks, so that later ones stay in the queue.
+	n.dv.stepper.released.add([]engine.ToRaft{{Message: beatMsg(2, 1, 5)}}, now)
 	<-entered
 	campaign := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(1)), Term: new(uint64(5))}
 	n.dv.stepper.released.add([]engine.ToRaft{{Message: campaign, Campaign: true}}, now)
@@ -456,7 +463,8 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 		defer close(again)
 		nodes[0].dv.membership.refresh()
 	}()
-	within(observeTime/4, func() bool { return !open(again) }) // The second refresh may also wait for the first.
+	// Wait only briefly, because the second refresh may legitimately be blocked by the first.
+	within(observeTime/4, func() bool { return !open(again) })
 	close(gate)
 	<-done
 	<-again
@@ -467,16 +475,16 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 	}
 }
 
-// A message that raft rejects must not affect the arbiter. Otherwise a removed member could raise
-// the arbiter's term and make it suspect a healthy leader.
-func TestRemovedMemberCannotRaiseArbiterTerm(t *testing.T) {
+// A message that raft rejects must not affect the election arbiter. Otherwise a removed member
+// could raise the arbiter's term and make it suspect a healthy leader.
+func TestRemovedMemberCannotRaiseElectionArbiterTerm(t *testing.T) {
 	n := startAlone(t, ElectionsOn)
 	lead(t, &n.dv.driver)
 	n.raft.mu.Lock()
 	n.raft.removed[9] = true
 	n.raft.process = func(_ context.Context, m *raftpb.Message) error {
 		if m.GetFrom() == 9 {
-			return errRefusedByTest // as EtcdServer.Process does
+			return errRefusedByTest // EtcdServer.Process also rejects messages from removed members.
 		}
 		return nil
 	}
@@ -486,7 +494,9 @@ func TestRemovedMemberCannotRaiseArbiterTerm(t *testing.T) {
 		Type: raftpb.MsgVote.Enum(), From: new(uint64(9)), To: new(uint64(1)), Term: new(uint64(70)),
 		LogTerm: new(uint64(5)), Index: new(uint64(10)), Context: []byte("CampaignTransfer"),
 	}
-	n.dv.control(2).Died() // Otherwise the request would be held to protect the leader.
+	// Report the leader dead, because vote requests are withheld from raft while the leader seems
+	// alive.
+	n.dv.control(2).Died()
 	eventually(t, "one election timeout has passed since the start", func() bool { return time.Since(n.dv.started) > defaultElectionTimeout })
 	if err := n.dv.fallback.Process(t.Context(), vote); err == nil {
 		t.Fatal("Process() = nil, want the vote request to reach raft and be rejected")
@@ -498,7 +508,7 @@ func TestRemovedMemberCannotRaiseArbiterTerm(t *testing.T) {
 
 // Rounds of an election that was interrupted by a mode change must not be counted toward the next
 // election.
-func TestModeChangeResetsElectionRounds(t *testing.T) {
+func TestElectionModeChangeResetsRoundCount(t *testing.T) {
 	n := startAlone(t, ElectionsOn)
 	g := &n.dv.driver
 	lead(t, g)
@@ -509,7 +519,9 @@ func TestModeChangeResetsElectionRounds(t *testing.T) {
 	}
 	note(election.Event{Kind: election.EventStarted, Member: 2, Term: 5})
 	note(election.Event{Kind: election.EventRound, Member: 3, Term: 6})
-	for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} { // Member 3 is elected unobserved in between.
+	// Switch elections off and on again, so that this member misses the end of the election that
+	// member 3 wins.
+	for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} {
 		if err := n.dv.SetElections(m); err != nil {
 			t.Fatal(err)
 		}
@@ -522,9 +534,9 @@ func TestModeChangeResetsElectionRounds(t *testing.T) {
 	}
 }
 
-// Config.Members must be polled while the arbiter is off, because its result is what turns the
-// arbiter on.
-func TestMembershipIsPolledWhileElectionsAreOff(t *testing.T) {
+// Config.Members must be polled while arbitrated elections are off, because they can only be turned
+// on once the membership is known.
+func TestMembershipIsPolledWhileElectionArbiterIsOff(t *testing.T) {
 	var asked atomic.Int32
 	nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() (m Members) {
 		asked.Add(1)
@@ -542,7 +554,7 @@ type stuckPort struct {
 	fabric.Port
 	entered chan struct{} // signaled when Publish is called
 	free    chan struct{}
-	rows    chan fabric.Row // receives the published rows without sections, unless nil
+	rows    chan fabric.Row // if not nil, receives each published row, without its sections
 }
 
 func newStuckPort() *stuckPort {
@@ -625,8 +637,8 @@ func mustReturn(t *testing.T, what string, f func()) {
 	}
 }
 
-// Send must not block while a port is blocked in Publish. Acks sent in the meantime go out with the
-// next row.
+// Send must not block while a port is blocked in Publish. Raft acks that are sent in the meantime
+// are included in the next row (the state record that Publish broadcasts).
 func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{}, port, 2)
@@ -652,9 +664,9 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	}
 }
 
-// Rows for views and ordering may block on a port, so raft's goroutine must not be the one that
-// publishes them.
-func TestSendDoesNotPublishViewRows(t *testing.T) {
+// Publishing the row (the member's state record) for ordered delivery may block on a port, so Send
+// must not do it on raft's goroutine.
+func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{
 		Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"),
@@ -726,7 +738,7 @@ func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
 
 // Advance must be called on time even if an input moves the deadline before the one that the timer
 // loop is waiting for.
-func TestAdvanceIsOnTimeAfterDeadlineMoves(t *testing.T) {
+func TestEngineTimerFiresOnTimeAfterDeadlineMovesEarlier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		members := Members{Voters: []fabric.MemberID{1, 2, 3}}
 		tr := bareTransport(t, Config{ElectionTimeout: time.Second, Elections: ElectionsOn, Members: func() Members { return members }, PreVote: true, CheckQuorum: true,
@@ -735,7 +747,7 @@ func TestAdvanceIsOnTimeAfterDeadlineMoves(t *testing.T) {
 		tr.membership.refresh()
 		tr.wg.Go(g.run)
 		tr.wg.Go(g.runPublisher)
-		for range 200 { // Wait out the first five attempt timeouts.
+		for range 200 { // Wait until the first five election attempts have timed out.
 			g.receive(beatMsg(2, 1, 5))
 			time.Sleep(time.Millisecond)
 		}

@@ -23,9 +23,10 @@ type ElectionMode = election.Mode
 const (
 	// ElectionsOff leaves elections to raft's own timers.
 	ElectionsOff ElectionMode = election.Off
-	// ElectionsObserve runs the arbiter and reports its decisions, but does not act on them.
+	// ElectionsObserve detects failed leaders and chooses candidates as ElectionsOn does, but only
+	// reports these decisions and leaves the election to raft.
 	ElectionsObserve ElectionMode = election.Observe
-	// ElectionsOn lets the arbiter detect a failed leader and choose the next candidate.
+	// ElectionsOn lets the transport detect a failed leader and choose the next candidate.
 	ElectionsOn ElectionMode = election.On
 )
 
@@ -48,13 +49,14 @@ type ElectionState struct {
 	// election is under way.
 	Suspected  bool `json:"suspected"`
 	InProgress bool `json:"in_progress"`
-	// AbstainReason explains why this member would not endorse any nominee now. It is empty if the
-	// member would.
+	// AbstainReason explains why this member would not support any candidate if an election began
+	// now. It is empty if the member would.
 	AbstainReason string `json:"abstain_reason,omitempty"`
-	// LeaderSuspectAfter is the silence, in milliseconds, after which this member would suspect a
-	// busy leader. It is 0 unless another member is the leader.
+	// LeaderSuspectAfter is how long, in milliseconds, a leader that is replicating entries may be
+	// silent before this member suspects it. It is 0 unless another member is the leader.
 	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
-	// HeldMessages is the number of messages that the arbiter is currently withholding from raft.
+	// HeldMessages is the number of received messages that the election arbiter is currently
+	// withholding from raft.
 	HeldMessages int `json:"held_messages"`
 	// Elections counts the elections that this member observed from start to finish.
 	// FalseSuspicions counts the times that a suspected member turned out to be alive.
@@ -69,7 +71,8 @@ type LastElection struct {
 	Term  uint64    `json:"term"`
 	// Leader is the winner.
 	Leader string `json:"leader"`
-	// Nominee is the member that this member endorsed last, or empty if it endorsed none.
+	// Nominee is the member that this member last proposed as the candidate, or empty if it
+	// proposed none.
 	Nominee string `json:"nominee,omitempty"`
 	// Previous is the previous leader or candidate, if any. Reason is why this member suspected it,
 	// or empty if it did not.
@@ -83,7 +86,7 @@ type LastElection struct {
 	Duration  float64 `json:"duration_ms"`
 }
 
-// An electionTracker counts, logs and publishes the arbiter's events.
+// An electionTracker counts, logs and publishes the events of the election state machine.
 type electionTracker struct {
 	*env
 	notifier *notifier
@@ -107,7 +110,8 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 		Duration:  milliseconds(v.Took),
 		Detection: milliseconds(v.Detection),
 	}
-	// An attacker could cause any number of these events.
+	// Keep withheld and discarded messages out of the event log, because an attacker could cause
+	// any number of them.
 	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded {
 		processEvents.add(Event{Time: at, Member: et.localID.String(), Peer: idText(v.Member), Election: what})
 	}
@@ -132,7 +136,7 @@ type campaign struct {
 // maxRoundsCounted limits the number of rounds that are counted for one election.
 const maxRoundsCounted = 64
 
-// eventCount is the key under which an arbiter's events are counted.
+// eventCount is the key under which election events are counted.
 type eventCount struct {
 	kind   election.EventKind
 	reason string
@@ -141,7 +145,7 @@ type eventCount struct {
 // electionRecord accumulates election statistics and the details of the current election.
 type electionRecord struct {
 	counts   map[eventCount]uint64
-	nominees map[fabric.MemberID]uint64 // how often this member has endorsed each member
+	nominees map[fabric.MemberID]uint64 // how often this member has supported each member as the next candidate
 	rounds   map[campaign]struct{}      // campaigns in the current election
 	led      uint64                     // highest term known to have had a leader
 	previous fabric.MemberID
@@ -177,7 +181,8 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *LastElect
 		r.nominee = v.Member
 		r.nominees[v.Member]++
 	case election.EventRound:
-		// A row can announce the new leader before the vote requests of its campaign arrive.
+		// Ignore campaigns for terms that already have a leader. A peer's published state can
+		// announce the new leader before the vote requests of that campaign arrive.
 		if v.Term > r.led && len(r.rounds) < maxRoundsCounted {
 			r.rounds[campaign{v.Term, v.Member}] = struct{}{}
 		}
@@ -232,8 +237,8 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 	return events
 }
 
-// knownReasons lists the reasons whose metric series exist from the start, so that rate queries
-// show their first event.
+// knownReasons lists, for each kind of event, the "reason" label values that are exported as 0 from
+// the start. Otherwise a Prometheus rate query would miss their first event.
 var knownReasons = map[election.EventKind][]string{
 	election.EventSuspected: {"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied"},
 	election.EventNominated: {"own term", "raised term"},

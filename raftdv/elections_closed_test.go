@@ -34,8 +34,8 @@ func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
 	}
 }
 
-// awaitStream waits until by has dialed n and n has accepted the stream. Waiting for routes is not
-// enough, because n's own dial can bring them up.
+// awaitStream waits until the node by has dialed n and n has accepted the control stream. Waiting
+// for a route between them is not enough, because n's own dial can establish one.
 func awaitStream(t *testing.T, n, by *node) {
 	t.Helper()
 	eventually(t, "the control stream is up", func() bool {
@@ -43,8 +43,8 @@ func awaitStream(t *testing.T, n, by *node) {
 	})
 }
 
-// anotherStream reports whether the control stream that by dialed to n has been lost and
-// re-established since the given event.
+// anotherStream reports whether the control stream that the node by dialed to n has been lost and
+// re-established after the event numbered since.
 func anotherStream(n, by *node, since uint64) bool {
 	lost, again := false, false
 	events, _, _ := EventsAfter(since)
@@ -220,7 +220,9 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 			}
 			second.stop()
 			eventually(t, "member 1 declares member 2 dead", func() bool {
-				first.dv.driver.receive(beatMsg(2, 1, 5)) // This rules out suspicion by silence.
+				// A fresh heartbeat ensures that a suspicion comes from the detected exit and not
+				// from a timeout.
+				first.dv.driver.receive(beatMsg(2, 1, 5))
 				events, _, _ := EventsAfter(before)
 				return slices.ContainsFunc(events, func(v Event) bool {
 					return v.Member == first.id.String() && v.Peer == "2" && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed"
@@ -230,8 +232,9 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 	}
 }
 
-// leadAs is like lead for a member 2 that also runs as the node n. The node's own rows have a higher
-// incarnation than the simulated row, so the engine is made to forget them first.
+// leadAs makes member 2 the simulated leader, as lead does, when member 2 also runs as the real
+// node n. The state that n has published has a higher incarnation than the simulated state and
+// would override it, so the engine is first made to forget it.
 func leadAs(t *testing.T, d *driver, n *node) {
 	second, third := newSimulatedPeer(t, 2), newSimulatedPeer(t, 3)
 	second.Sent(1, []*raftpb.Message{beatMsg(2, 1, 5)})

@@ -26,8 +26,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// Raft's timers in these tests. The election timeout is long, so that the term and the winner
-// distinguish an arbitrated election from one that raft started.
+// These are raft's timer settings in the tests. The election timeout is long, so that a test can
+// tell an election that the transport started from one that raft's own timer started.
 const (
 	testTick      = 20 * time.Millisecond
 	testElection  = 50 // ticks
@@ -211,8 +211,8 @@ func others(rafts []*raftNode, not *raftNode) (rest []*raftNode) {
 // of MinSuspectAfter.
 const maxSchedulingDelay = 20 * time.Millisecond
 
-// When the leader's process exits, the nominee succeeds it in one round, before raft's own timers
-// fire.
+// When the leader's process exits, the candidate that the survivors agree on wins in one round,
+// before raft's own timers fire.
 func TestCrashedLeaderIsReplacedInOneRound(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprintf("n=%d", n), func(t *testing.T) {
@@ -221,16 +221,16 @@ func TestCrashedLeaderIsReplacedInOneRound(t *testing.T) {
 	}
 }
 
-// Negative control: without an arbiter, no member is nominated.
-func TestNoNominationWhenElectionsAreOff(t *testing.T) {
+// Negative control: with arbitrated elections off, the transport chooses no candidate.
+func TestNoCandidateIsChosenWhenElectionArbiterIsOff(t *testing.T) {
 	wrong := crashLeader(t, 3, ElectionsOff)
 	if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
 		t.Errorf("problems without an arbiter = %q, want a missing nomination", wrong)
 	}
 }
 
-// crashLeader kills the leader and returns everything that deviates from a one-round arbitrated
-// election.
+// crashLeader kills the leader and returns a description of each way in which the outcome differs
+// from a one-round election that the transport started.
 func crashLeader(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	expect := func(ok bool, format string, args ...any) {
 		if !ok {
@@ -304,8 +304,8 @@ func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 	return sum
 }
 
-// electionEvents returns two events of the election that won has won: its first suspicion of the old
-// leader, and its last nomination. It considers the events after number since.
+// electionEvents returns two events of the election's winner, won: its first suspicion of the old
+// leader, and its last nomination as the candidate. It considers only events numbered after since.
 func electionEvents(t *testing.T, won, old *raftNode, since uint64) (suspicion, nomination ElectionEvent) {
 	t.Helper()
 	eventually(t, "the election of "+won.id.String()+" is reported", func() bool {
@@ -368,8 +368,9 @@ func TestSilentLeaderIsReplaced(t *testing.T) {
 	waitArbitrated(t, rafts)
 }
 
-// The state shows the threshold that results from ElectionTimeout and SuspectAfter.
-func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
+// State reports how long the leader may be silent before it is suspected, which depends on
+// ElectionTimeout and SuspectAfter.
+func TestLongerElectionTimeoutSlowsLeaderFailureDetection(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tc := range []struct{ election, suspectAfter, least, most time.Duration }{
 		{1000 * ms, 0, MinSuspectAfter, 1000 * ms},
@@ -388,8 +389,8 @@ func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
 	}
 }
 
-// Pause must also suppress rows, which would show that the leader is alive. Only the leader is
-// paused, so the followers would still accept its rows.
+// Pause must also stop the member's periodic state broadcasts (rows), which would show that the
+// leader is alive. Only the leader is paused, so the followers would still accept them.
 func TestPausedLeaderIsReplaced(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
@@ -400,9 +401,9 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 	leaderOf(t, rafts)
 }
 
-// Arbitration is off while a voter runs stock rafthttp, and turns on once that member is no longer
-// a voter.
-func TestStockVoterDisablesArbitration(t *testing.T) {
+// Arbitrated elections are off while a voter runs unmodified rafthttp, and turn on once that member
+// is no longer a voter.
+func TestUnmodifiedEtcdVoterDisablesElectionArbiter(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn, 3)
 	leaderOf(t, rafts)
 	for _, r := range rafts[:2] {
@@ -457,8 +458,9 @@ func TestSetElectionsSwitchesMode(t *testing.T) {
 	}
 }
 
-// In observe mode the arbiter reports its decisions but never starts a campaign.
-func TestObserveModeStartsNoCampaign(t *testing.T) {
+// In observe mode the transport reports which candidate it would choose, but never starts a
+// campaign.
+func TestObserveOnlyElectionModeStartsNoCampaign(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsObserve)
 	old := leaderOf(t, rafts)
 	eventually(t, "all members can endorse a nominee", func() bool {
@@ -487,7 +489,7 @@ func TestObserveModeStartsNoCampaign(t *testing.T) {
 	}
 }
 
-func TestElectionsRequireMembers(t *testing.T) {
+func TestElectionArbiterRequiresMembershipCallback(t *testing.T) {
 	if err := (Config{Elections: ElectionsOn}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
 		t.Errorf("Validate() = %v, want an error about Config.Members", err)
 	}
@@ -508,7 +510,7 @@ func TestElectionsRequireMembers(t *testing.T) {
 
 // Arbitration stays off if raft's election timeout is too short for an arbitrated election to
 // finish first.
-func TestShortElectionTimeoutDisablesArbitration(t *testing.T) {
+func TestShortElectionTimeoutDisablesElectionArbiter(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{
 		Elections: ElectionsOn, ElectionTimeout: 100 * time.Millisecond,
 		Members: func() Members { return Members{Voters: []fabric.MemberID{1}} },
@@ -519,9 +521,10 @@ func TestShortElectionTimeoutDisablesArbitration(t *testing.T) {
 	}
 }
 
-// A voter that has long been reachable only over rafthttp is treated as a stock member. A voter
-// that has just lost its fabrics is not, because it may have crashed.
-func TestRafthttpOnlyVoterDisablesArbitration(t *testing.T) {
+// A voter that has long been reachable only over rafthttp disables arbitrated elections, as
+// unmodified etcd does. A voter whose other links have only just failed does not, because it may
+// have crashed.
+func TestVoterReachableOnlyOverRafthttpDisablesElectionArbiter(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	p := nodes[0].dv.peer(2)
@@ -547,9 +550,9 @@ func TestRafthttpOnlyVoterDisablesArbitration(t *testing.T) {
 	}
 }
 
-// A partitioned voter must not be treated as a stock member, even though rafthttp still considers
-// it active. Otherwise the remaining members would lose fast elections.
-func TestPartitionedVoterIsNotTreatedAsStock(t *testing.T) {
+// A partitioned voter must not be mistaken for unmodified etcd, even though rafthttp still
+// considers it active. Otherwise the remaining members would disable arbitrated elections.
+func TestPartitionedVoterIsNotMistakenForUnmodifiedEtcd(t *testing.T) {
 	o := nodeOptions{config: Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}
 	nodes := startUnconnected(t, o, o)
 	hole := newBlackhole(t, nodes[1].listener.Addr().String())
@@ -572,9 +575,9 @@ func TestPartitionedVoterIsNotTreatedAsStock(t *testing.T) {
 	})
 }
 
-// The reason why arbitration is off must survive repeated refreshes for as long as its cause
-// remains.
-func TestModeReasonSurvivesRefresh(t *testing.T) {
+// State must keep reporting why arbitrated elections are off across repeated membership polls, for
+// as long as the cause remains.
+func TestReasonForDisabledElectionArbiterSurvivesMembershipRefresh(t *testing.T) {
 	var many []fabric.MemberID
 	for i := range election.MaxMembers + 1 {
 		many = append(many, fabric.MemberID(i+1))

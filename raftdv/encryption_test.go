@@ -118,7 +118,7 @@ func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
 
 // This test reruns itself in a process with GODEBUG=fips140=only, where any unapproved algorithm
 // fails or panics.
-func TestFIPSOnlyModeUsesStream(t *testing.T) {
+func TestFIPSOnlyModeUsesTCPInsteadOfUDP(t *testing.T) {
 	const setting = "fips140=only"
 	if !fips140.Enforced() {
 		if os.Getenv("GODEBUG") == setting {

@@ -11,13 +11,16 @@ import (
 )
 
 const (
-	// orderIdleBeat is the heartbeat interval of link tracking and ordering in an idle cluster. It
-	// is longer than idleBeat because the arbiter's heartbeats serve both.
+	// orderIdleBeat is the heartbeat interval of link tracking and ordered delivery in an idle
+	// cluster. It is longer than idleBeat, so that the election heartbeats come first and make
+	// these unnecessary.
 	orderIdleBeat = idleBeat * 6 / 5
-	// idleBeat is the heartbeat interval of members that no peer is waiting for. It is long because
-	// every row wakes all peers. Such a member is suspected after three missed heartbeats.
+	// idleBeat is the heartbeat interval of a member that no peer is waiting for. It is long
+	// because every heartbeat wakes all peers. Such a member is suspected after three missed
+	// heartbeats.
 	idleBeat = 10 * engine.SuspectAfter / 3
-	// holdLimit is the longest time for which the arbiter withholds a message from raft.
+	// holdLimit is the longest time for which the election arbiter withholds a received message
+	// from raft.
 	holdLimit = 100 * time.Millisecond
 	// warmUp is the period after startup during which this member is slower to suspect its leader.
 	warmUp = 3 * time.Second

@@ -27,7 +27,8 @@ type env struct {
 	raft        rafthttp.Raft
 	metrics     *metrics.Transport
 
-	// lastStall is when the monitor last found that this process had not been running.
+	// lastStall is when the transport last detected that this process had been stalled, for example
+	// by SIGSTOP or CPU starvation.
 	lastStall timing.Instant
 
 	ctx    context.Context // canceled by Stop

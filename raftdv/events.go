@@ -46,16 +46,17 @@ type ActivityEvent struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// A ViewEvent reports that a view was installed. Member reports whether this member belongs to it,
-// and Stayed whether it also belonged to the previous view. Number 0 means that this member has
-// abandoned its view, because too many of the voters needed for the next one were removed; views
-// then restart.
+// A ViewEvent reports that a new view, the agreed list of members that take part in ordered
+// delivery, is in effect. Member reports whether this member belongs to it, and Stayed whether it
+// also belonged to the previous view. Number 0 means that this member has abandoned its view,
+// because too many of the voters needed for the next one were removed; view numbering then
+// restarts.
 type ViewEvent struct {
 	Number  uint64   `json:"number"`
 	Members []string `json:"members"`
 	Member  bool     `json:"member"`
 	Stayed  bool     `json:"stayed"`
-	Origin  uint64   `json:"origin"` // see OrderState
+	Origin  uint64   `json:"origin"` // the configuration epoch in which view numbering last restarted
 }
 
 func (e *ViewEvent) text() string {

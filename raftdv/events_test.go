@@ -89,7 +89,7 @@ func note(seen map[string]bool, e *Event) {
 	}
 }
 
-func TestEventString(t *testing.T) {
+func TestEventStringDescribesEachKind(t *testing.T) {
 	for want, e := range map[string]Event{
 		"route to 2 is now stream, was udp: timeout": {Peer: "2", Route: &RouteEvent{"udp", "stream", "timeout"}},
 		"route to 2 is now udp, was rafthttp":        {Peer: "2", Route: &RouteEvent{From: "rafthttp", To: "udp"}},

@@ -126,7 +126,7 @@ type nodeOptions struct {
 	unix   string // Unix socket path, or empty for TCP
 	lookup func(context.Context, string, string) ([]netip.Addr, error)
 	wrap   func(http.Handler) http.Handler // wraps the transport's handler
-	warmUp bool                            // enables the warm-up period, which tests skip by default
+	warmUp bool                            // keeps the slower failure detection after startup, which tests skip by default
 	logged func(zapcore.Entry) error       // called for log entries at warning level and above
 }
 
@@ -310,7 +310,7 @@ func introduce(nodes []*node) {
 	}
 }
 
-// open reports whether done is still open.
+// open reports whether the channel done has not been closed yet.
 func open(done <-chan struct{}) bool {
 	select {
 	case <-done:

@@ -75,8 +75,8 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 	}
 }
 
-// An impostor's token must not lock the real member out after the peer is removed and added again,
-// as etcd does when it applies a snapshot.
+// An authentication token sent by an impostor must not lock the real member out after the peer is
+// removed and added again, as etcd does when it applies a snapshot.
 func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
 	a.start(t, nodeOptions{})
@@ -115,7 +115,7 @@ func TestImpostorDoesNotBlockRelays(t *testing.T) {
 
 // CutPeer must stay in effect when the transport discards the state that an impostor left for that
 // peer.
-func TestCutPeerSurvivesImpostorCleanup(t *testing.T) {
+func TestCutPeerStaysInEffectAfterImpostorIsDiscarded(t *testing.T) {
 	w := startProxied(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	a.dv.CutPeer(b.id)
@@ -129,11 +129,13 @@ func TestCutPeerSurvivesImpostorCleanup(t *testing.T) {
 		}
 		return n
 	}
-	rows := func() bool { // reports whether a row arrives within two row intervals
+	// rows reports whether one of a's periodic state broadcasts reaches b within two intervals.
+	rows := func() bool {
 		before := received()
 		return within(2*rowInterval+rowInterval/2, func() bool { return received() != before })
 	}
-	eventually(t, "b stops receiving a's rows", func() bool { return !rows() }) // Some rows were in flight.
+	// Broadcasts that were already in flight may still arrive.
+	eventually(t, "b stops receiving a's rows", func() bool { return !rows() })
 	p := a.dv.peer(b.id)
 	a.dv.control(b.id).forgetImpostor(p.incarnation())
 	eventually(t, "b has dialed again", func() bool { return a.dv.isUp(p.id, a.dv.ports.stream().index) })

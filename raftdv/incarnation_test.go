@@ -17,8 +17,8 @@ import (
 )
 
 // After applying a snapshot, etcd removes all peers and adds them again. A peer that is added again
-// with the same URLs keeps its tokens, and a peer with different URLs does not.
-func TestReaddedPeerKeepsTokensOnlyForSameURLs(t *testing.T) {
+// with the same URLs keeps its authentication tokens, and a peer with different URLs does not.
+func TestReaddedPeerKeepsAuthTokensOnlyForSameURLs(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	a, b := nodes[0], nodes[1]
 	onRoute(t, FabricUDP, nodes...)
@@ -51,9 +51,10 @@ func TestRemovedPeerHistoryIsBounded(t *testing.T) {
 	}
 }
 
-// A process claims the highest possible incarnation. Its successor has an ordinary, lower one, and
-// must still be accepted on fabrics, in rows, in views and for forwarded proposals.
-func TestMaximumIncarnationDoesNotBlockSuccessor(t *testing.T) {
+// A process claims the highest possible incarnation number. When the member restarts with an
+// ordinary, lower number, its peers must still accept its connections, its published state and its
+// forwarded proposals, and admit it to views.
+func TestMaximumIncarnationNumberDoesNotLockOutRestartedMember(t *testing.T) {
 	options := func(name string) nodeOptions {
 		return nodeOptions{config: Config{
 			Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), name), Elections: ElectionsOn, IncarnationFile: filepath.Join(t.TempDir(), "life"),
@@ -99,7 +100,7 @@ func TestMaximumIncarnationDoesNotBlockSuccessor(t *testing.T) {
 
 // Proposals with invented sender incarnations are ignored, and must not block those of the sender's
 // real incarnation.
-func TestInventedIncarnationsDoNotBlockProposals(t *testing.T) {
+func TestForgedIncarnationNumbersDoNotBlockRealProposals(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	receive := b.dv.decoderFor(a.id)
 	for i := range uint64(8) {

@@ -23,8 +23,8 @@ import (
 //     messages bypass the order.
 
 // unsupportedVoter returns why some voter cannot take part in arbitrated elections, or "" if all
-// can. A voter cannot if it runs stock rafthttp, runs a version without elections, or is reachable
-// only over rafthttp. A voter that has never connected is assumed to take part.
+// can. A voter cannot if it runs unmodified rafthttp, runs a version without this feature, or is
+// reachable only over rafthttp. A voter that has never connected is assumed to take part.
 func (s *membership) unsupportedVoter(m *election.Members) string {
 	if len(m.Voters) == 0 {
 		return "the voters are not known yet"

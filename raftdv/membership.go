@@ -28,7 +28,7 @@ type Members struct {
 	Learners []fabric.MemberID
 	// Epoch identifies the configuration. It must increase with every change and be the same at all
 	// members; the index of the entry that made the change is a suitable value. Zero means unknown.
-	// Views require Epoch, but elections do not.
+	// Ordered delivery requires Epoch, but elections do not.
 	Epoch uint64
 	// Applied is a log index up to which the configuration includes all changes. Read the applied
 	// index first and the configuration afterwards. Zero means unknown. Quorum reads, early commit
@@ -77,10 +77,10 @@ type membership struct {
 
 	// driver.mu guards the fields below.
 	wanted  election.Mode // the configured mode
-	mode    election.Mode // the mode that was passed to the arbiter
+	mode    election.Mode // the mode in effect in the election state machine
 	members election.Members
-	refused error  // why the arbiter rejected members, if it did
-	reason  string // why elections are not arbitrated although wanted is not off
+	refused error  // why the election state machine rejected the configuration, or nil
+	reason  string // why arbitrated elections are off although they are configured
 }
 
 // refreshSoon asks run to refresh the configuration without waiting for the next tick.
@@ -226,7 +226,8 @@ func (s *membership) describeElections(state *State) {
 	}
 	for i := range state.Peers {
 		if p, ok := byID[state.Peers[i].Member]; ok {
-			// In mode off, silence means nothing: a stock peer may have no reason to send.
+			// Report suspicion only if elections are on or observed. Otherwise a peer may run
+			// unmodified etcd, which can be silent while it is healthy.
 			if a.Mode != election.Off {
 				state.Peers[i].Suspected = p.Suspected
 				state.Peers[i].SuspectAfter = milliseconds(p.SuspectAfter)

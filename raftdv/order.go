@@ -29,8 +29,9 @@ import (
 type Delivery uint8
 
 const (
-	// DeliveryDirect sends each message to its destination at once. Members run no views and write
-	// no view file. It is the zero value.
+	// DeliveryDirect sends each message to its destination at once. Members do not run the group
+	// membership protocol of DeliveryOrdered, and do not write Config.ViewFile. It is the zero
+	// value.
 	DeliveryDirect Delivery = iota
 	// DeliveryOrdered delivers all raft messages except snapshots to all voters in one global order,
 	// which costs at least one more round trip for each message. It takes effect when all voters have
@@ -57,8 +58,9 @@ func ParseDelivery(s string) (Delivery, error) {
 	return 0, fmt.Errorf("unknown delivery mode %q: use one of %v", s, deliveryNames)
 }
 
-// An OrderedMessage is a raft message that was delivered with DeliveryOrdered. Members that stay
-// from one view to the next deliver the same messages in that view, in the same order.
+// An OrderedMessage is a raft message that was delivered with DeliveryOrdered. Messages are
+// delivered within a view, an agreed list of participating members. Members that stay from one view
+// to the next deliver the same messages in that view, in the same order.
 type OrderedMessage struct {
 	// View is the view's number. Origin is the configuration epoch in which views began; view
 	// numbers are reused when views restart with a new origin.
@@ -70,7 +72,8 @@ type OrderedMessage struct {
 	Message   *raftpb.Message
 }
 
-// OrderState describes a member's views and ordered delivery.
+// OrderState describes a member's ordered delivery and its view, the agreed list of members that
+// take part in the order.
 type OrderState struct {
 	// Delivery is the configured mode. All other fields are zero if it is "direct".
 	Delivery string `json:"delivery"`
@@ -88,8 +91,9 @@ type OrderState struct {
 	Members  []string `json:"members"`
 	Member   bool     `json:"member"`
 	Changing bool     `json:"changing"`
-	// Views counts the views that this member has installed, and Exclusions the times that it was
-	// excluded from one.
+	// Views counts the membership views that this member has adopted. Exclusions counts the times
+	// that it was dropped from the group, that is, left out of a view after belonging to the
+	// previous one.
 	Views      uint64 `json:"views"`
 	Exclusions uint64 `json:"exclusions"`
 	// Sent and Delivered count ordered frames. NotSent counts the frames that could not be sent, by
@@ -109,8 +113,9 @@ type OrderState struct {
 	Error string `json:"error,omitempty"`
 }
 
-// An orderer starts views, records what the engine delivers in order, and passes it to raft on the
-// goroutine run.
+// An orderer implements DeliveryOrdered in the transport. It starts the group membership protocol,
+// records the messages that the engine delivers in total order, and passes them to raft from its
+// run method.
 type orderer struct {
 	*env
 	peers    *peerSet
@@ -122,8 +127,8 @@ type orderer struct {
 
 	// driver.mu guards the fields below.
 	record  orderRecord
-	stock   string // why some voter takes no part in the order; empty if all do
-	noViews string // why this member takes part in no view
+	stock   string // why some voter cannot take part in ordered delivery; empty if all can
+	noViews string // why this member does not run the group membership protocol
 }
 
 func (od *orderer) init() {
@@ -131,9 +136,9 @@ func (od *orderer) init() {
 	od.noViews = "the members are not known yet"
 }
 
-// configure passes raft's applied configuration to the engine, and starts views if it can. stock
-// explains why some voter takes no part in the order, and is empty if all do. Calls must not
-// overlap.
+// configure passes raft's applied configuration to the engine, and starts the group membership
+// protocol if it can. The argument stock explains why some voter cannot take part in ordered
+// delivery, and is empty if all can. Calls must not overlap.
 func (od *orderer) configure(m *election.Members, stock string) {
 	if od.cfg.Delivery != DeliveryOrdered {
 		return
@@ -263,8 +268,8 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	if err != nil {
 		return err
 	}
-	// A frame that another member forwarded keeps its place in the order but is not stepped,
-	// because no member may speak to raft on behalf of another. Raft treats it as lost.
+	// A frame that one member forwarded for another keeps its place in the order but is not passed
+	// to raft, because the forwarder could have forged it. Raft treats the message as lost.
 	mine := a.Header.To == od.self() && !it.event.Relayed
 	if !mine && od.cfg.OnOrdered == nil {
 		return nil
@@ -361,7 +366,7 @@ type orderRecord struct {
 	digest uint64
 }
 
-// digestOf extends the digest d with another delivery.
+// digestOf returns the running checksum d of the delivered messages, updated with the message in e.
 func digestOf(d uint64, e *ordered.Event) uint64 {
 	h := fnv.New64a()
 	var b [48]byte

@@ -23,7 +23,8 @@ func TestForwardedOrderedFrameDoesNotReachRaft(t *testing.T) {
 	rest := others(rafts, leader)
 	victim, forger, told := rest[0], rest[1], lists[leader.id-1]
 	term := leader.status().GetTerm()
-	// Once the second frame is delivered, raft would have received the first.
+	// Send two forged frames. By the time the second is delivered, raft would have received the
+	// first if it had been let through.
 	for _, forged := range []uint64{term + 10, term + 11} {
 		m := beatMsg(victim.id, leader.id, forged)
 		eventually(t, "the frame is delivered in order", func() bool {
@@ -36,7 +37,7 @@ func TestForwardedOrderedFrameDoesNotReachRaft(t *testing.T) {
 	}
 }
 
-// passOn forges a frame that forwards m to n as an ordered message from the given member.
+// passOn forges a frame for n that claims to forward m as an ordered message from the member of.
 func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing {
 	g := &n.dv.driver
 	g.mu.Lock()

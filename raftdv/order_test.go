@@ -68,7 +68,8 @@ func startOrdered(t *testing.T, n int, tweak func(i int, c *Config), stock ...in
 	return rafts, lists
 }
 
-// inOneView waits until exactly the given members share a view, and returns its number.
+// inOneView waits until the given members have all installed the same membership view, containing
+// exactly themselves, and returns the view's number.
 func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 	t.Helper()
 	var want []string
@@ -128,7 +129,8 @@ func TestSurvivorsDeliverSameElectionMessages(t *testing.T) {
 	for _, l := range survivors {
 		eventually(t, "a vote of the new term is delivered in order, or bypassed the order during the view change", func() bool { return l.has(later) || late() })
 	}
-	for v := view; v < last; v++ { // The contents of a finished view are final once they have been delivered.
+	// Compare only views that have ended, because no more messages are delivered in them.
+	for v := view; v < last; v++ {
 		eventually(t, fmt.Sprintf("both members have delivered the same messages in view %d", v), func() bool {
 			return slices.Equal(survivors[0].in(v), survivors[1].in(v))
 		})
@@ -179,7 +181,7 @@ func TestRaftRunsOnOrderedDelivery(t *testing.T) {
 }
 
 // No message is ordered while a voter runs stock rafthttp.
-func TestStockVoterSuspendsOrdering(t *testing.T) {
+func TestUnmodifiedEtcdVoterSuspendsOrderedDelivery(t *testing.T) {
 	rafts, _ := startOrdered(t, 3, nil, 2)
 	leaderOf(t, rafts)
 	for _, r := range rafts {
@@ -193,8 +195,8 @@ func TestStockVoterSuspendsOrdering(t *testing.T) {
 	}
 }
 
-// If a member cannot start views, its state explains why.
-func TestStateExplainsMissingViews(t *testing.T) {
+// If a member cannot start the group membership protocol, its State explains why.
+func TestStateExplainsWhyNoMembershipViewCanForm(t *testing.T) {
 	dir := t.TempDir()
 	damaged, unreadable := filepath.Join(dir, "damaged"), filepath.Join(dir, "folder")
 	if err := os.WriteFile(damaged, []byte("no votes"), 0o600); err != nil {
@@ -225,8 +227,8 @@ func TestStateExplainsMissingViews(t *testing.T) {
 	}
 }
 
-// A restarted member continues from the view in its view file.
-func TestViewSurvivesRestart(t *testing.T) {
+// A restarted member continues from the membership view that is stored in Config.ViewFile.
+func TestMembershipViewSurvivesRestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
 	start := func() *node {
 		n := newNode(t, 1, nodeOptions{})
@@ -249,7 +251,7 @@ func TestViewSurvivesRestart(t *testing.T) {
 
 // A single-member cluster must create no files after startup. Scripts and tests often signal such
 // an etcd and remove its directory immediately, which fails if a new file appears in it.
-func TestSoleMemberCreatesNoFiles(t *testing.T) {
+func TestSingleMemberClusterCreatesNoFilesAfterStartup(t *testing.T) {
 	dir := t.TempDir()
 	n := startNodes(t, nodeOptions{config: Config{
 		Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "view"), PeerPositionsFile: filepath.Join(dir, "peers"),
@@ -263,8 +265,9 @@ func TestSoleMemberCreatesNoFiles(t *testing.T) {
 	}
 }
 
-// A cluster that started with one member begins views when a second member is added.
-func TestViewsBeginWithTheSecondMember(t *testing.T) {
+// A cluster that started with one member forms its first membership view when a second member is
+// added.
+func TestFirstMembershipViewFormsWhenSecondMemberIsAdded(t *testing.T) {
 	var members atomic.Pointer[Members]
 	members.Store(&Members{Voters: []fabric.MemberID{1}, Epoch: 1})
 	both := Members{Voters: []fabric.MemberID{1, 2}, Epoch: 2}
@@ -281,8 +284,9 @@ func TestViewsBeginWithTheSecondMember(t *testing.T) {
 	}
 }
 
-// An exclusion is counted only for a member that belonged to the previous view.
-func TestExclusionsCountOnlyFormerViewMembers(t *testing.T) {
+// OrderState.Exclusions increases only if a member is left out of a view after it belonged to the
+// previous one.
+func TestMemberCountsAsDroppedFromViewOnlyIfItWasInPreviousView(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		views []barrier.Installed
@@ -338,8 +342,9 @@ func TestFullDeliveryQueueRejectsOrderedSends(t *testing.T) {
 	})
 }
 
-// View and sequence numbers are reused when views restart, so Origin must distinguish the messages.
-func TestOriginDistinguishesRestartedViews(t *testing.T) {
+// View numbers and sequence numbers are reused when the group membership protocol restarts, so
+// OrderedMessage.Origin must distinguish the messages from before and after.
+func TestOrderedMessagesStayDistinctWhenViewNumbersRestart(t *testing.T) {
 	var got []OrderedMessage
 	tr := &Transport{ID: 1, Config: Config{OnOrdered: func(m OrderedMessage) {
 		m.Message = nil
@@ -421,7 +426,7 @@ func TestLastMemberFormsViewAlone(t *testing.T) {
 	view(1)
 }
 
-func TestDirectVoterRunsNoViewsAndSuspendsOrdering(t *testing.T) {
+func TestVoterWithoutOrderedDeliverySuspendsItForTheCluster(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
 	rafts, _ := startOrdered(t, 3, func(i int, c *Config) {
 		if i == 2 {

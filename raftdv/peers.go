@@ -195,7 +195,7 @@ type removedPeer struct {
 	tokens bootstrap.Tokens
 }
 
-// remember saves the tokens of p, which has just been removed.
+// remember saves the authentication tokens of p, which has just been removed.
 func (f *removedPeers) remember(p *peer) {
 	f.drop(p.id)
 	if len(f.list) == maxRemovedPeers {
@@ -204,8 +204,8 @@ func (f *removedPeers) remember(p *peer) {
 	f.list = append(f.list, removedPeer{p.id, p.control.Tokens()})
 }
 
-// restore gives p its saved tokens, if any. It reports whether p had been removed and has the same
-// URLs as before.
+// restore gives a re-added peer the authentication tokens that remember saved, if any. It reports
+// whether p had been removed and has the same URLs as before.
 func (f *removedPeers) restore(p *peer) (same bool) {
 	for _, was := range f.list {
 		if was.id == p.id {

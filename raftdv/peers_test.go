@@ -25,7 +25,9 @@ func TestRemovePeerDoesNotWaitForProcess(t *testing.T) {
 			a, b := nodes[0], nodes[1]
 			eventually(t, "both members are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
 			if !stock {
-				onRoute(t, FabricUDP, nodes...) // Messages posted during the handshake may be rejected.
+				// Wait for the connection, because messages that rafthttp posts during the
+				// handshake may be rejected.
+				onRoute(t, FabricUDP, nodes...)
 			}
 			var lock sync.Mutex
 			waits := make(chan struct{}, 1)
@@ -43,7 +45,8 @@ func TestRemovePeerDoesNotWaitForProcess(t *testing.T) {
 			a.tr.Send([]*raftpb.Message{{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte("x")}}}})
 			<-waits
 			done := make(chan struct{})
-			// as when a configuration change is applied under the lock
+			// Remove the peer while its proposal is blocked, as a program does that applies a
+			// configuration change under its lock.
 			go func() { b.tr.RemovePeer(1); close(done) }()
 			select {
 			case <-done:
@@ -62,7 +65,7 @@ func TestRemovePeerDoesNotWaitForReportUnreachable(t *testing.T) {
 	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
 	t.Cleanup(n.stop)
 	r := &lockedRaft{recorder: n.raft, entered: make(chan struct{}, 1)}
-	n.dv.raft = r // The transport has not used the field yet.
+	n.dv.raft = r // Replacing the field is safe, because the transport has not used it yet.
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	r.lock.Lock()
 	n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1)})
@@ -114,7 +117,7 @@ func TestLeaderReachesMemberThatDoesNotKnowIt(t *testing.T) {
 // With RequireFabric, rafthttp is used only while the peer does not know this member. Afterwards
 // its streams must no longer be dialed, because the peer would answer each dial with 404 and log a
 // warning.
-func TestRafthttpStopsOncePeerKnowsMember(t *testing.T) {
+func TestRafthttpFallbackStopsOncePeerLearnsOfThisMember(t *testing.T) {
 	for name, meet := range map[string]func(t *testing.T, a, b *node){
 		"b learns of a": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
@@ -160,7 +163,8 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 		"stock": http.NotFound,
 		"incompatible": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Dv-Wire", "98-99")
-			http.Error(w, bootstrap.ErrWireVersion.Error(), http.StatusPreconditionFailed) // as package bootstrap does
+			// Package bootstrap sends this response for an incompatible version.
+			http.Error(w, bootstrap.ErrWireVersion.Error(), http.StatusPreconditionFailed)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -185,7 +189,7 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 }
 
 // The rafthttp fallback must work when ServerStats and LeaderStats are nil.
-func TestStatsAreOptional(t *testing.T) {
+func TestServerAndLeaderStatsMayBeNil(t *testing.T) {
 	tr := &Transport{ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 1, Raft: newRecorder(), ErrorC: make(chan error, 1)}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)

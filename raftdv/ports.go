@@ -24,8 +24,9 @@ const streamQueueFrames = 1 << 16
 // longer queue would only deliver stale data.
 const streamQueueBytes = 8 << 20
 
-// rowInterval is the longest delay of a row to peers that are not waiting for it. For example, an
-// ack in a row is sent immediately only to the leader.
+// rowInterval is the longest delay before a change to this member's published state (its row) is
+// sent to peers that are not waiting for it. For example, a raft ack in the row is sent immediately
+// only to the leader.
 const rowInterval = time.Second
 
 // FabricRelay names the route to a peer through other members, which forward its control streams.
@@ -36,8 +37,8 @@ const FabricRelay = "relay"
 // relayAddress is shown as the address of the relay fabric.
 const relayAddress = "through other members"
 
-// A fabricPort is this member's endpoint on one fabric. It reaches all peers that use the same
-// fabric.
+// A fabricPort is this member's endpoint on one fabric (a network back end, such as udp or shared
+// memory). It reaches all peers that use the same fabric.
 type fabricPort struct {
 	name    string
 	index   int
@@ -198,8 +199,9 @@ func (ps *portSet) relay() *fabricPort {
 	return nil
 }
 
-// setGates enables udp, shm and verbs for a peer if its URL answers, and disables them otherwise.
-// With Config.TrustFabric, fabrics with explicitly configured addresses stay enabled.
+// setGates enables udp, shm and verbs for a peer if answers is true, which means that the peer's
+// URL is responding, and disables them otherwise. With Config.TrustFabric, fabrics with explicitly
+// configured addresses stay enabled.
 func (ps *portSet) setGates(id fabric.MemberID, answers bool) {
 	for _, r := range ps.list {
 		if r.session != nil {

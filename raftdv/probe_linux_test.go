@@ -10,7 +10,7 @@ import (
 )
 
 // A named pipe stands in for a frozen disk: opening it for writing blocks until it has a reader.
-func TestStalledLeaderIsReplacedOnlyAfterDiskProbes(t *testing.T) {
+func TestStalledLeaderIsReplacedOnlyAfterFollowersCheckTheirOwnDisks(t *testing.T) {
 	var pipes []string
 	rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, c *Config) {
 		c.LogDir = t.TempDir()
@@ -35,7 +35,8 @@ func TestStalledLeaderIsReplacedOnlyAfterDiskProbes(t *testing.T) {
 	old.disk.Lock()
 	defer old.disk.Unlock()
 
-	// Both followers' timers fire, which would have elected one of them without the arbiter.
+	// Wait until raft's election timers have fired at both followers. If the election arbiter did
+	// not intervene, one of them would now be elected.
 	eventually(t, "both followers are pre-candidates, or the term has changed", func() bool {
 		a, b := rest[0].status(), rest[1].status()
 		return a.RaftState == raft.StatePreCandidate && b.RaftState == raft.StatePreCandidate || a.GetTerm() != term

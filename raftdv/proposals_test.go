@@ -115,7 +115,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 
 // With RequireFabric, a proposal forwarded while no fabric reaches the peer is sent once a route
 // exists.
-func TestProposalsWaitForRoute(t *testing.T) {
+func TestForwardedProposalsWaitUntilPeerIsReachable(t *testing.T) {
 	w := startProxied(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
@@ -203,7 +203,8 @@ func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 		}
 	}
 	give(b.dv.incarnation, 1000, m)
-	b.dv.control(a.id).Handshake(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
+	// Simulate an incoming dial that claims a higher incarnation.
+	b.dv.control(a.id).Handshake(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures})
 	give(0, 1000, m)
 	give(0, 1001, proposalMsg(a, b, "last"))
 	eventually(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
@@ -248,9 +249,9 @@ func TestFullProposalQueueLosesNothing(t *testing.T) {
 	}
 }
 
-// A returned proposal is accepted only if this process sent it, and only from the peer that it was
-// sent to.
-func TestForgedReturnedProposalsAreRejected(t *testing.T) {
+// A peer sends a forwarded proposal back when it cannot queue it. Such a proposal is accepted only
+// if this process sent it, and only from the peer that it was sent to.
+func TestPeerCannotReturnProposalThatWasNotSentToIt(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	receive := a.dv.decoderFor(b.id)
 	for name, c := range map[string]struct {
@@ -279,8 +280,9 @@ func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
 	time.Sleep(20 * time.Millisecond)
 	a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
-	time.Sleep(300 * time.Millisecond)                                                                                                                // Let the retransmission arrive.
-	b.dv.control(a.id).Handshake(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
+	time.Sleep(300 * time.Millisecond) // Let the retransmission arrive.
+	// Simulate an incoming dial that claims a higher incarnation.
+	b.dv.control(a.id).Handshake(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures})
 	close(free)
 	time.Sleep(300 * time.Millisecond)
 	if n := b.proposed()["once"]; n != 1 {

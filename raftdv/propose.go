@@ -11,7 +11,8 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// maxRetryWindow is how long an attempt can be retried if its context has no deadline.
+// maxRetryWindow is how long after sending a proposal its loss still triggers a retry, if its
+// context has no deadline.
 const maxRetryWindow = time.Minute
 
 // A Proposal is an entry for Transport.Propose.
@@ -19,7 +20,8 @@ type Proposal struct {
 	// Entry has the Type and Data to commit. It must not be modified after the call.
 	Entry *raftpb.Entry
 	// Unbound proposes the same entry through raft, as raft.Node.Propose or ProposeConfChange does.
-	// It is called, at most once, when the entry cannot be bound to a term. No retry follows it.
+	// The transport retries safely by making each attempt valid in only one term. When it cannot do
+	// that, it calls Unbound instead, at most once, and does not retry afterwards.
 	Unbound func(context.Context) error
 	// MayRetry, if not nil, is called before each retry and after a wait for a leader. It may
 	// block. If it returns false, the proposal is abandoned and is certain never to be committed.
@@ -46,7 +48,8 @@ func (t *Transport) Propose(ctx context.Context, p Proposal) error {
 // RetriesEnabled reports whether Config.ProposalID is set, without which Propose never retries.
 func (t *Transport) RetriesEnabled() bool { return t.cfg.ProposalID != nil }
 
-// A proposeCall is one call of Propose. The engine stores it as the tag of the call's attempts.
+// A proposeCall is one call of Propose. The engine keeps it with each attempt to submit the
+// proposal, and returns it if that attempt is lost.
 type proposeCall struct {
 	ctx context.Context
 	Proposal
@@ -97,8 +100,8 @@ func (pr *proposer) addLost(lost []engine.LostAttempt) {
 	signal(pr.wake)
 }
 
-// run starts a goroutine for each lost attempt, because raft may block a retry. The engine
-// bounds the number of attempts.
+// run retries each lost proposal on a goroutine of its own, because raft may block a retry. The
+// engine bounds the number of outstanding proposals, and thus of goroutines.
 func (pr *proposer) run() {
 	for {
 		select {

@@ -9,11 +9,11 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// rowPublisher ensures that only one goroutine at a time publishes this member's row. driver.mu
-// guards it.
+// rowPublisher ensures that only one goroutine at a time publishes this member's row, the small
+// state record that it broadcasts to its peers. driver.mu guards it.
 type rowPublisher struct {
-	active  bool          // some goroutine is the publisher
-	handoff chan struct{} // makes runPublisher the publisher
+	active  bool          // some goroutine is currently publishing
+	handoff chan struct{} // asks runPublisher to take over the publishing
 }
 
 // publish sends this member's row to the peers that are waiting for it. The caller must hold mu,
@@ -33,8 +33,9 @@ func (d *driver) publish(now ordered.Instant) {
 	}
 }
 
-// publishInBackground hands a row that is due for all peers to runPublisher, so that raft's
-// goroutine does not wait for ports. The caller must hold mu.
+// publishInBackground asks runPublisher to send this member's row (its state record) if all peers
+// are due to receive it, so that raft's goroutine does not wait for the network. The caller must
+// hold mu.
 func (d *driver) publishInBackground() {
 	if d.engine.HasBroadcast() && !d.rows.active {
 		d.rows.active = true
@@ -42,7 +43,8 @@ func (d *driver) publishInBackground() {
 	}
 }
 
-// publishNow sends the rows that are currently due. The caller must hold mu and be the publisher.
+// publishNow sends this member's row (its state record) to the peers that are due to receive it.
+// The caller must hold mu and be the one goroutine that is currently publishing.
 func (d *driver) publishNow(now ordered.Instant) {
 	if d.engine.HasBroadcast() {
 		d.mu.Unlock()
@@ -68,7 +70,8 @@ func (d *driver) publishNow(now ordered.Instant) {
 	}
 }
 
-// runPublisher takes over as the publisher on each handoff, and publishes until no row is due.
+// runPublisher takes over the publishing of this member's row (its state record) whenever another
+// goroutine signals handoff, and continues until no peer is due to receive the row.
 func (d *driver) runPublisher() {
 	for {
 		select {

@@ -103,9 +103,9 @@ func (p *peer) mayUseRafthttp() bool {
 	return !p.env.cfg.RequireFabric || p.rafthttp.unknownToPeer.Load()
 }
 
-// isRafthttpOnly reports whether rafthttp reaches the peer although no fabric has for
+// isRafthttpOnly reports whether rafthttp reaches the peer although no fabric has reached it for
 // Config.RetryInterval. The delay is needed because rafthttp may be the last to notice that a
-// process has exited. The peer must also have been heard recently, because rafthttp considers a
+// process has exited. The peer must also have sent a message recently, because rafthttp considers a
 // partitioned or hung peer active for minutes.
 func (p *peer) isRafthttpOnly() bool {
 	_, off := p.rafthttp.noFabricSince.Get()
@@ -141,8 +141,8 @@ func (fb *fallback) reconnect(p *peer) {
 	if since := fb.inner.ActiveSince(p.id); since.IsZero() || since.After(at) {
 		return
 	}
-	// Use a new goroutine, because RemovePeer holds the lock while it waits for the calling
-	// goroutine.
+	// Use a new goroutine to avoid a deadlock: RemovePeer holds the lock needed below while it
+	// waits for the calling goroutine.
 	fb.wg.Go(func() {
 		fb.peers.mu.Lock()
 		defer fb.peers.mu.Unlock()

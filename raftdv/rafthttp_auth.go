@@ -44,8 +44,9 @@ const (
 
 const proofPurpose = "post"
 
-// withProof returns a copy of m that includes the proof of its sender, or m itself if the peer has
-// not issued a token. It does not modify m, which belongs to raft.
+// withProof returns a copy of m that includes an HMAC that authenticates this member as its sender,
+// or m itself if the peer has not issued the key (token) for it yet. It does not modify m, which
+// belongs to raft.
 func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
 	shown := p.control.Proof(proofPurpose)
 	if shown == nil {
@@ -63,7 +64,8 @@ func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
 	return c
 }
 
-// splitProof separates the proof in m from m's other unknown fields.
+// splitProof separates the sender's authentication code (see withProof) from the other unknown
+// protobuf fields of m.
 func splitProof(m *raftpb.Message) (proof, rest []byte) {
 	for b := []byte(m.ProtoReflect().GetUnknown()); len(b) > 0; {
 		number, typ, n := protowire.ConsumeField(b)

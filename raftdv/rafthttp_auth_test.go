@@ -52,7 +52,7 @@ func post(t *testing.T, n *node, from types.ID, m *raftpb.Message, database stri
 
 // An unauthenticated POST must not be accepted on behalf of a connected member. Posts from stock
 // members and from members that are not known yet must still be accepted.
-func TestForgedPostsAreRejected(t *testing.T) {
+func TestForgedRafthttpPostsAreRejected(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "a is connected to b", func() bool { return a.dv.peer(b.id).connected() })
@@ -103,7 +103,7 @@ func TestForgedPostsAreRejected(t *testing.T) {
 
 // Two members that share no fabric must be able to post messages to each other while their control
 // streams are connected.
-func TestConnectedPeersCanPostMessages(t *testing.T) {
+func TestConnectedPeersCanPostMessagesOverRafthttp(t *testing.T) {
 	o := nodeOptions{wrap: func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix) {
@@ -136,7 +136,7 @@ func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}}}
 }
 
-func TestOversizedPostReportsLimit(t *testing.T) {
+func TestOversizedRafthttpPostErrorNamesSizeLimit(t *testing.T) {
 	body := bytes.NewReader(binary.BigEndian.AppendUint64(nil, snapshot.MaxMessage+1))
 	_, err := readPost(httptest.NewRequestWithContext(t.Context(), http.MethodPost, rafthttp.RaftSnapshotPrefix, body))
 	if err == nil || !strings.Contains(err.Error(), "exceeds the limit") || strings.Contains(err.Error(), "%!") {

@@ -27,7 +27,7 @@ type quorumReads struct {
 	waiting []*reader // guarded by driver.mu
 }
 
-// A reader is one call of Transport.Read.
+// A reader is the state of one pending call of Transport.Read.
 type reader struct {
 	engine.Read
 	answer chan uint64 // receives the quorum's read index; has capacity one

@@ -179,7 +179,8 @@ func TestReadUsesReadIndexWhenQuorumReadsAreOff(t *testing.T) {
 	if asked != 1 || !errors.Is(err, errRefusedByTest) || nodes[0].dv.Floor() != 0 || nodes[0].dv.State().Follower != nil {
 		t.Errorf("readIndex was called %d times, and Read() = %v", asked, err)
 	}
-	for i, want := range []bool{true, false} { // each member's view of its peer
+	// Check which features each of the two members sees its peer advertise.
+	for i, want := range []bool{true, false} {
 		if got := slices.Contains(nodes[i].dv.State().Peers[0].Features, "quorum-reads"); got != want {
 			t.Errorf("member %d: peer advertises quorum-reads = %v", i+1, got)
 		}

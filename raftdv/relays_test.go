@@ -317,7 +317,7 @@ func TestDirectLinkIsPreferredToFasterRelay(t *testing.T) {
 			a, b := w.nodes[0], w.nodes[1]
 			w.links.Delay(fabric.MemberID(a.id), fabric.MemberID(b.id), delay)
 			w.links.Delay(fabric.MemberID(b.id), fabric.MemberID(a.id), delay)
-			w.await(t, a, b, FabricStream) // The delay alone must not trigger a relay.
+			w.await(t, a, b, FabricStream) // The added latency alone must not make the members switch to a relay.
 			w.cut(a, b, true)
 			w.await(t, a, b, FabricRelay)
 			w.await(t, b, a, FabricRelay)
@@ -364,7 +364,7 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 
 // Members that share no fabric use rafthttp, not a relay, as long as their link works. With
 // RequireFabric, a relay is their only option.
-func TestNoRelayWithoutCommonFabrics(t *testing.T) {
+func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 	for _, require := range []bool{false, true} {
 		t.Run(fmt.Sprintf("require=%v", require), func(t *testing.T) {
 			var nodes []*node
@@ -401,7 +401,7 @@ func TestNoRelayWithoutCommonFabrics(t *testing.T) {
 
 // Members that share no fabric use a relay while their link is cut, and return to rafthttp once it
 // is restored.
-func TestRelayEndsWithoutCommonFabrics(t *testing.T) {
+func TestPeersWithoutCommonFabricReturnFromRelayToRafthttp(t *testing.T) {
 	w := linkProxied(t, 3, func(i int, o *nodeOptions) {
 		o.config.Fabrics = [][]string{{FabricStream}, {FabricUDP}, {FabricUDP, FabricStream}}[i]
 	})

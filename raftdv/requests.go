@@ -56,7 +56,8 @@ type requestRouter struct {
 	rerouted chan struct{}                // asks the monitor to call updateRoutes
 }
 
-// init leaves handler unchanged, because HandleRequests may be called before Start.
+// init connects the router to the other components. It leaves handler unchanged, because
+// HandleRequests may be called before Start.
 func (rr *requestRouter) init(e *env, peers *peerSet, driver *driver) {
 	rr.env = e
 	rr.peers = peers
@@ -86,7 +87,8 @@ func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
 	if port == nil || p.paused.Load() {
 		return peerhttp.Route{}
 	}
-	// The stream fabric has one connection for each direction, and the response needs the other one.
+	// The stream fabric has one TCP connection for each direction. A request can be answered only
+	// if the connection that carries the peer's frames is open too.
 	twoWay := port.name != FabricStream || p.control.Dialed() || p.control.Relayed()
 	return peerhttp.Route{
 		Port:        port.port,

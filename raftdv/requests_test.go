@@ -12,7 +12,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// directMarker replaces the direct connection to a peer URL. It responds with directStatus.
+// directMarker is a fake round tripper for direct connections to a peer URL. It responds with
+// directStatus, so that a test can tell that a request went this way.
 type directMarker struct{}
 
 const directStatus = http.StatusTeapot
@@ -68,7 +69,7 @@ func requestArrives(t *testing.T, a, b *node) {
 	}
 }
 
-func TestRequestsTravelOnEveryFabric(t *testing.T) {
+func TestPeerHTTPRequestsArriveOverEveryFabric(t *testing.T) {
 	for name, config := range map[string]Config{FabricUDP: {}, FabricStream: {Fabrics: []string{FabricStream}}, FabricShm: withShm(t)} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config})
@@ -81,7 +82,7 @@ func TestRequestsTravelOnEveryFabric(t *testing.T) {
 	}
 }
 
-func TestRequestsToStockPeersAndOtherURLsGoDirectly(t *testing.T) {
+func TestRequestsToUnmodifiedEtcdAndOtherURLsUsePlainHTTP(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true}, nodeOptions{})
 	a := nodes[0]
 	eventually(t, "the peer is known to be stock", a.dv.peer(2).isStock)
@@ -95,7 +96,7 @@ func TestRequestsToStockPeersAndOtherURLsGoDirectly(t *testing.T) {
 	}
 }
 
-func TestRequestsFollowARelayAndReturn(t *testing.T) {
+func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
 	for name, tc := range map[string]struct{ tls, oneWay bool }{"plaintext": {}, "tls": {tls: true}, "one-way cut": {oneWay: true}} {
 		t.Run(name, func(t *testing.T) {
 			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
@@ -136,7 +137,7 @@ func (hangingLink) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, req.Context().Err()
 }
 
-func TestRequestsCrossSeveralRelays(t *testing.T) {
+func TestPeerHTTPRequestsCrossSeveralRelays(t *testing.T) {
 	w := startProxied(t, 5, nil)
 	for i, a := range w.nodes {
 		for _, b := range w.nodes[min(i+2, len(w.nodes)):] { // only neighbors stay linked
@@ -148,7 +149,7 @@ func TestRequestsCrossSeveralRelays(t *testing.T) {
 	requestArrives(t, first, last)
 }
 
-func TestRequestsUseATrustedFabricWhileThePeerURLIsCut(t *testing.T) {
+func TestTrustFabricKeepsHTTPRequestsWorkingWhilePeerURLIsDown(t *testing.T) {
 	w := linkProxied(t, 2, func(_ int, o *nodeOptions) {
 		o.config = Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}
 	})

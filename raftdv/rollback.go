@@ -65,8 +65,9 @@ func (t *Transport) RolledBack() bool {
 	return t.driver.engine.RolledBack()
 }
 
-// RollbackState describes a member's most recent rollback, from position Previous to position
-// Current.
+// RollbackState describes the most recent time that a member restarted with an older log than it
+// had acknowledged. Previous is its log position before the restart, and Current is its position
+// after.
 type RollbackState struct {
 	Member   string      `json:"member"`
 	Time     time.Time   `json:"time"`
@@ -95,7 +96,8 @@ type LogPosition struct {
 	LastIndex uint64 `json:"last_index"`
 }
 
-// last formats the last entry. Its term is unknown if the position was learned from a stock leader.
+// last formats the term and index of the last log entry. The term is unknown if the position was
+// learned from a leader that runs unmodified etcd.
 func (s LogPosition) last() string {
 	if s.LastTerm == 0 && s.LastIndex != 0 {
 		return fmt.Sprint(s.LastIndex)

@@ -77,7 +77,7 @@ func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 	}
 }
 
-func TestRollbackIsReportedOnErrorC(t *testing.T) {
+func TestLogRollbackIsReportedOnErrorChannel(t *testing.T) {
 	position := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }
 	nodes := startNodes(t, nodeOptions{config: Config{LogPosition: position}}, nodeOptions{config: Config{LogPosition: position}})
 	onRoute(t, FabricUDP, nodes[0], nodes[1])
@@ -96,7 +96,7 @@ func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
 	}
 	seen := map[uint64]bool{}
 	for range 2 {
-		// as if the clock had been set back
+		// Store an incarnation far ahead of the clock, as if the clock had been set back.
 		if err := os.WriteFile(file, []byte("9000000000000000000"), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -25,8 +25,8 @@ type router struct {
 	requests *requestRouter
 }
 
-// gate enables udp, shm and verbs for the peer only while its control stream is alive. heard is the
-// time of the last keep-alive.
+// gate enables udp, shm and verbs for the peer only while keep-alives are arriving on the TCP
+// connection to its URL. heard is the time of the last keep-alive.
 func (rt *router) gate(p *peer, heard time.Time) {
 	rt.ports.setGates(p.member, rt.driver.reach(p).Up[rt.ports.stream().index] && p.control.Dialed() && p.heardWithin(heard, p.control.Timeout()))
 }
@@ -59,8 +59,9 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 	}
 }
 
-// follow applies a route change. If no port reaches the peer, messages use rafthttp, which stays
-// connected at all times. The caller must hold driver.mu, so changes are applied in order.
+// follow switches the peer's messages to the port that the engine has chosen. If no port reaches
+// the peer, messages use rafthttp, which stays connected at all times. The caller must hold
+// driver.mu, so changes are applied in order.
 func (rt *router) follow(p *peer, c engine.RouteChange) {
 	name := func(port int) string {
 		if port == engine.None {
@@ -85,7 +86,8 @@ func (rt *router) follow(p *peer, c engine.RouteChange) {
 	}
 	signal(rt.requests.rerouted)
 	p.metrics.Route(event.To)
-	// A higher index is a less preferred port.
+	// The change is a fallback if the peer loses its port or moves to one with a higher index,
+	// which is less preferred.
 	if c.From != engine.None && (c.To == engine.None || c.To > c.From) {
 		p.metrics.Fallback(fallbackReason(why))
 	}

@@ -19,7 +19,7 @@ import (
 // withShm returns a Config with a new ShmDir. Members that use the same result can share memory.
 func withShm(t testing.TB) Config {
 	t.Helper()
-	testenv.Require(t, testenv.Kernel(3, 17)) // memfd_create
+	testenv.Require(t, testenv.Kernel(3, 17)) // Shared memory needs memfd_create, which was added in Linux 3.17.
 	dir, err := os.MkdirTemp("", "dv")        // t.TempDir is too long for a socket's path
 	if err != nil {
 		t.Fatal(err)
@@ -49,8 +49,9 @@ func TestShmFallsBackWithoutSharedDirectory(t *testing.T) {
 	}
 }
 
-// A peer on another host is the normal case, so it is not counted as a fallback.
-func TestSessionFailureIsCountedUnlessPeerIsRemote(t *testing.T) {
+// Shared memory cannot reach a peer on another host. That is the normal case, so the fallback
+// metric must not count it.
+func TestShmSetupFailureIsCountedUnlessPeerIsOnAnotherHost(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{})
 	t.Cleanup(n.stop)

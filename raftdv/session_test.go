@@ -14,7 +14,7 @@ import (
 )
 
 // A session handshake that is in progress when its peer is removed must not leave a session open.
-func TestRemovedPeerHasNoSession(t *testing.T) {
+func TestPeerRemovedDuringHandshakeLeavesNoOpenSession(t *testing.T) {
 	asked := make(chan struct{}, 1)
 	late := func(ctx context.Context, _, host string) ([]netip.Addr, error) {
 		select {
@@ -22,7 +22,9 @@ func TestRemovedPeerHasNoSession(t *testing.T) {
 		default:
 		}
 		<-ctx.Done()
-		time.Sleep(20 * time.Millisecond) // Give RemovePeer time to notify the fabrics if it does not wait.
+		// If RemovePeer wrongly does not wait for the handshake, this gives it time to finish
+		// first.
+		time.Sleep(20 * time.Millisecond)
 		return []netip.Addr{netip.MustParseAddr(host)}, nil
 	}
 	nodes := startUnconnected(t, nodeOptions{lookup: late}, nodeOptions{})

@@ -26,7 +26,7 @@ type sessions struct {
 
 	retryAt timing.Instant
 	wanted  atomic.Bool  // a call of connectSessions is scheduled
-	summary atomic.Value // a string; see summarize
+	summary atomic.Value // a string that describes errs; set by summarize
 }
 
 // wantSessions schedules connectSessions on another goroutine, because it may block on DNS and the

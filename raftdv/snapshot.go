@@ -24,8 +24,9 @@ import (
 
 var errMemberNotFound = errors.New("member not found")
 
-// A snapshotter chooses between frames and rafthttp for each snapshot, and reports the result to raft.
-// The transfers run on goroutines of package snapshot.
+// A snapshotter decides whether each snapshot is sent in chunks over a fabric or in one request
+// over rafthttp, and reports the result to raft. The transfers run on goroutines of package
+// snapshot.
 type snapshotter struct {
 	*env
 	inner     *rafthttp.Transport
@@ -86,7 +87,8 @@ func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
 	ss.sendFrames(p, &snap.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
 }
 
-// sendFrames sends a snapshot as frames, and reports the result as rafthttp does.
+// sendFrames sends a snapshot in chunks over a fabric, and reports the result to raft as rafthttp
+// does.
 func (ss *snapshotter) sendFrames(p *peer, m *snap.Message, closed func(error)) {
 	start := time.Now()
 	p.metrics.Sent(raftpb.MsgSnap, metrics.FormFrame)

@@ -105,10 +105,11 @@ func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 	db := randomDB(size)
 	source := &pacedReader{Reader: bytes.NewReader(db)}
 	m := snap.NewMessage(snapMsg(1, 2, 1), nil, size)
-	m.ReadCloser = io.NopCloser(source) // bypasses etcd's byte counter
+	// Use the source directly, without the byte-counting wrapper that snap.NewMessage adds.
+	m.ReadCloser = io.NopCloser(source)
 	a.tr.SendSnapshot(m)
 	eventually(t, "most of the snapshot has been sent", func() bool { return source.read.Load() > size*3/4 })
-	a.dv.CutPeer(2) // A killed process cannot notify its peer.
+	a.dv.CutPeer(2) // Cut the link first, because a killed process could not notify its peer either.
 	a2 := restart(t, a, o, b)
 	onRoute(t, FabricStream, a2, b)
 	eventually(t, "snapshots can be sent as frames", func() bool {
@@ -181,7 +182,7 @@ func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 	a, b := nodes[0], nodes[1]
 	p := a.dv.peer(2)
 	old, same := sendTo(a, p, p.incarnation()-1), sendTo(a, p, p.incarnation())
-	b.conns.cut() // This makes a redial.
+	b.conns.cut() // Closing the connections makes member a dial again.
 	select {
 	case <-old:
 	case <-time.After(waitTimeout):
@@ -195,7 +196,7 @@ func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 // A killed receiver may restart without knowing the sender, or as stock etcd. Frames reach it in
 // neither case, so the transfer must fail without waiting for SnapshotStallTimeout, and the next
 // snapshot must use rafthttp.
-func TestSnapshotFallsBackWhenReceiverForgetsSender(t *testing.T) {
+func TestSnapshotUsesRafthttpWhenRestartedReceiverDoesNotKnowSender(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -208,7 +209,7 @@ func TestSnapshotFallsBackWhenReceiverForgetsSender(t *testing.T) {
 			end := sendSnap(a, 2, 1, source, size)
 			eventually(t, "part of the snapshot has been sent", func() bool { return source.read.Load() > size/4 })
 			b.listener.Close()
-			b.conns.cut() // A killed process cannot notify its peer.
+			b.conns.cut() // Cut the connections first, because a killed process could not notify its peer either.
 			restart(t, b, as)
 			wantEnd(t, end, false)
 			wantEnd(t, sendSnap(a, 2, 2, bytes.NewReader(db), size), true)

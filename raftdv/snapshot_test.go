@@ -45,7 +45,9 @@ func randomDB(size int) []byte {
 // succeeded.
 func sendSnap(n *node, to, index uint64, db io.Reader, size int) <-chan bool {
 	m := snap.NewMessage(snapMsg(uint64(n.id), to, index), nil, int64(size))
-	m.ReadCloser = io.NopCloser(db) // bypasses etcd's byte counter, which must not be closed during a read
+	// Use db directly, because the byte-counting wrapper that snap.NewMessage adds must not be
+	// closed during a read.
+	m.ReadCloser = io.NopCloser(db)
 	n.tr.SendSnapshot(m)
 	return m.CloseNotify()
 }
@@ -185,7 +187,8 @@ func TestSnapshotResumesAfterInterruption(t *testing.T) {
 			onRoute(t, route, nodes...)
 			a, b := nodes[0], nodes[1]
 			db := randomDB(4 << 20)
-			cut := func() { a.conns.cut(); b.conns.cut() } // This also takes down udp and shm.
+			// Cutting the TCP connections also disables udp and shm, which depend on them.
+			cut := func() { a.conns.cut(); b.conns.cut() }
 			end := sendSnap(a, 2, 1, &slowReader{Reader: bytes.NewReader(db), at: 1 << 20, action: cut}, len(db))
 			wantEnd(t, end, true)
 			wantSaved(t, b, 1, db)
@@ -196,7 +199,8 @@ func TestSnapshotResumesAfterInterruption(t *testing.T) {
 		nodes := startNodes(t, o, o)
 		onRoute(t, FabricUDP, nodes...)
 		a, b := nodes[0], nodes[1]
-		loseSnapshot(a, a.dv.ports.stream()) // This makes the transfer start on udp.
+		// Simulate a loss on the stream fabric, so that the transfer starts on udp instead.
+		loseSnapshot(a, a.dv.ports.stream())
 		db := randomDB(4 << 20)
 		var udp uint64
 		end := sendSnap(a, 2, 1, &slowReader{Reader: bytes.NewReader(db), at: 1 << 20, action: func() {
@@ -255,7 +259,7 @@ func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 
 // After a receiver fails to respond to a snapshot, the next snapshot uses rafthttp, and later ones
 // use frames again.
-func TestUnansweredSnapshotFallsBackOnce(t *testing.T) {
+func TestUnansweredSnapshotMakesOnlyTheNextOneUseRafthttp(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: 6 * time.Second}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -294,7 +298,8 @@ func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 			a := nodes[0]
 			m := snap.NewMessage(snapMsg(1, 2, 1), nil, 100)
 			source := &stuckSource{asked: make(chan struct{}, 1), closed: make(chan struct{})}
-			m.ReadCloser = source // bypasses etcd's byte counter
+			// Use the source directly, without the byte-counting wrapper that snap.NewMessage adds.
+			m.ReadCloser = source
 			a.tr.SendSnapshot(m)
 			select {
 			case <-source.asked: // The transfer is now blocked.
@@ -311,7 +316,7 @@ func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 
 // When messages use udp, snapshots use the stream fabric. They use udp only if the stream is not
 // listed, is down, or has lost snapshot frames.
-func TestSnapshotsPreferStreamOverUDP(t *testing.T) {
+func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a := nodes[0]

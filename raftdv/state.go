@@ -103,7 +103,7 @@ type PeerState struct {
 	Links        []LinkState `json:"links"`
 }
 
-// LinkState describes the link to a peer on one fabric. RTT is in microseconds.
+// LinkState describes the link to a peer on one fabric (network back end). RTT is in microseconds.
 type LinkState struct {
 	Fabric string `json:"fabric"`
 	Up     bool   `json:"up"`
@@ -117,7 +117,7 @@ type LinkState struct {
 	Lanes           []LaneState `json:"lanes"`
 }
 
-// LaneState holds the frame counters and the queue of one lane of a link.
+// LaneState holds the frame counters and the queue length of one lane (traffic class) of a link.
 type LaneState struct {
 	Lane        string `json:"lane"`
 	Sent        uint64 `json:"sent"`
@@ -232,7 +232,9 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reach engine.
 			Retransmissions: l.Retransmissions,
 			Refused:         l.Refused,
 		}
-		if ls.Up { // A stale reason may have been recorded after the link came up.
+		// Clear the reason for a link that is up, because a stale one may have been recorded after
+		// it came up.
+		if ls.Up {
 			ls.DownReason = ""
 		}
 		for i, lane := range l.Lane {

@@ -18,9 +18,10 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// A stepper passes received messages to Raft.Process. Most messages are stepped on the goroutine that
-// received them. Forwarded proposals are stepped by one runProposals goroutine for each peer, and
-// messages that the engine has released or generated are stepped by run.
+// A stepper passes received messages to Raft.Process. Most messages are passed on the goroutine
+// that received them. Forwarded proposals are passed by one runProposals goroutine for each peer.
+// The run goroutine passes the messages that the engine has generated itself, or has withheld and
+// then released.
 type stepper struct {
 	*env
 	peers    *peerSet
@@ -47,10 +48,12 @@ func (st *stepper) stepFrom(ctx context.Context, from fabric.MemberID, m *raftpb
 	return st.stepAdmitted(ctx, p, []*raftpb.Message{m})
 }
 
-// stepAdmitted passes messages that the engine has admitted to raft. It first waits for the release
-// queue to drain, so that they do not overtake messages that were held earlier.
+// stepAdmitted passes messages to raft after the engine has let them through. It first waits until
+// all messages that were withheld earlier have reached raft, so that these do not overtake them.
 func (st *stepper) stepAdmitted(ctx context.Context, p *peer, msgs []*raftpb.Message) (failed error) {
-	// A proposal always comes alone. It is not counted, because it may wait for a leader.
+	// Count the messages as waiting for raft, so that their sender is not considered silent. A
+	// proposal, which is always alone in its batch, is not counted, because it may wait a long time
+	// for a leader.
 	if len(msgs) > 0 && p != nil && msgs[0].GetType() != raftpb.MsgProp {
 		p.inRaft.Add(1)
 		st.driver.inRaft.Add(1)
@@ -102,8 +105,8 @@ func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 	}
 }
 
-// runProposals steps a peer's forwarded proposals. It has its own goroutine because raft blocks
-// proposals while there is no leader, and that must not delay other messages.
+// runProposals passes a peer's forwarded proposals to raft. It has its own goroutine because raft
+// blocks proposals while there is no leader, and that must not delay other messages.
 func (st *stepper) runProposals(p *peer) {
 	for {
 		select {
@@ -131,7 +134,8 @@ func (st *stepper) stepped(m *raftpb.Message) {
 	st.driver.engine.Stepped(m)
 }
 
-// run steps the messages in the release queue. It has its own goroutine because raft may block.
+// run passes the messages in the releaseQueue to raft. It has its own goroutine because raft may
+// block.
 func (st *stepper) run() {
 	for {
 		select {
@@ -154,8 +158,8 @@ func (st *stepper) run() {
 }
 
 // mayCampaign reports whether a request to campaign that was queued at the given time is still
-// valid. The other members wait only one attempt timeout for the campaign, and elections may have
-// been switched off.
+// valid. It is not if the other members have stopped waiting for this member's campaign, which they
+// do after a timeout, or if arbitrated elections have been switched off.
 func (st *stepper) mayCampaign(since time.Duration) bool {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
@@ -173,12 +177,12 @@ func (st *stepper) stepReleased(m *raftpb.Message) {
 	}
 }
 
-// maxReleaseQueue limits the release queue. When it overflows, the oldest messages are dropped,
-// which raft tolerates.
+// maxReleaseQueue limits the length of a releaseQueue. When it overflows, the oldest messages are
+// dropped, which raft tolerates.
 const maxReleaseQueue = 4096
 
-// A releaseQueue holds the messages that reach raft without a receiving goroutine: those that the
-// arbiter has released after holding them, and the arbiter's own requests to campaign.
+// A releaseQueue holds messages for raft that do not come straight from the network: those that the
+// election arbiter withheld and has now released, and the arbiter's own requests to campaign.
 type releaseQueue struct {
 	// busy is set while messages are queued or being stepped. It is written under mu, and read
 	// without it for every received message.

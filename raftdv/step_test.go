@@ -111,7 +111,9 @@ func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
 			t.Errorf("waited %v without a stall, want 0", took)
 		}
 		tr.membership.refresh()
-		time.Sleep(time.Minute) // The timer loop is not running, so the engine sees a stall.
+		// The timer loop is not running, so the engine concludes that the process was stalled for
+		// this minute.
+		time.Sleep(time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if lives, took := wait(ctx); lives || took != time.Millisecond {

@@ -104,8 +104,9 @@ func arrives(t *testing.T, from, to *node, want *raftpb.Message) {
 	})
 }
 
-// Append responses travel in rows and reach the leader's raft as messages.
-func TestAcksInRowsReachLeaderAsMessages(t *testing.T) {
+// A follower's append responses are sent as part of its published state (its row), and must reach
+// the leader's raft as ordinary messages.
+func TestAcksSentAsStateUpdatesReachLeaderAsRaftMessages(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	leader, follower := nodes[0], nodes[1]
@@ -141,9 +142,9 @@ func TestForgedSenderIsRejected(t *testing.T) {
 	}
 }
 
-// A stock peer is reached over rafthttp in both directions, and over fabrics once it is replaced by
-// this transport.
-func TestUpgradedStockPeerMovesToFabric(t *testing.T) {
+// A peer that runs unmodified etcd is reached over rafthttp in both directions. Once it restarts
+// with this transport, it is reached over a fabric.
+func TestPeerLeavesRafthttpAfterUpgradeFromUnmodifiedEtcd(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "both members are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
@@ -253,7 +254,7 @@ func TestRemovedMemberReceivesError(t *testing.T) {
 	}
 }
 
-func TestRequireFabricNeverFallsBack(t *testing.T) {
+func TestRequireFabricNeverFallsBackToRafthttp(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{RequireFabric: true}}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "a message to a stock peer is reported unreachable", func() bool {
@@ -271,7 +272,7 @@ func TestRequireFabricNeverFallsBack(t *testing.T) {
 
 // A peer that also uses rafthttp dials its streams ten times per second. A member with
 // RequireFabric must reject them without logging a warning each time.
-func TestRequireFabricRejectsStreamsWithoutWarnings(t *testing.T) {
+func TestRequireFabricRejectsRafthttpStreamsWithoutLoggingWarnings(t *testing.T) {
 	for name, peer := range map[string]nodeOptions{"auto": {}, "stock": {stock: true}} {
 		t.Run(name, func(t *testing.T) {
 			var dials, warnings atomic.Int64
@@ -303,7 +304,7 @@ func TestRequireFabricRejectsStreamsWithoutWarnings(t *testing.T) {
 	}
 }
 
-func TestUnknownAndZeroTargetsAreDropped(t *testing.T) {
+func TestMessagesToUnknownOrZeroMemberIDAreDropped(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	nodes[0].tr.Send([]*raftpb.Message{beatMsg(1, 0, 1), beatMsg(1, 99, 1)})
 	nodes[0].tr.RemovePeer(98)

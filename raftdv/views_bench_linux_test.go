@@ -50,7 +50,9 @@ func benchmarkBursts(b *testing.B, nodes []*node) {
 			for _, to := range nodes[1:] {
 				all = append(all, appendMsg(from.id, to.id, index, data))
 			}
-			from.tr.Send(all) // Appends to one peer in a single call would be merged.
+			// Use a separate call for each round, because Send would merge several appends to one
+			// peer.
+			from.tr.Send(all)
 		}
 		for _, to := range nodes[1:] {
 			to.raft.wait(b, "a burst has arrived", func() bool { return len(to.raft.got) >= burst })

@@ -143,7 +143,9 @@ func (m *member) apply(entries []*raftpb.Entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range entries {
-		m.applied.Store(e.GetIndex()) // Readers need mu, so they cannot see the store before e is applied.
+		// Advancing the index first is safe, because readers need mu and so cannot see the store
+		// before e is applied.
+		m.applied.Store(e.GetIndex())
 		if e.GetType() == raftpb.EntryConfChange {
 			cc := new(raftpb.ConfChange)
 			if err := unmarshal(e.GetData(), cc); err == nil {
@@ -189,7 +191,9 @@ func (m *member) put(ctx context.Context, key, value string) error {
 	if err != nil {
 		return err
 	}
-	m.transport.CatchUp(ctx) // This member may have lost its leadership or be about to receive a snapshot.
+	// Wait if this member has just started or stalled, because a write proposed then could be lost
+	// or never answered.
+	m.transport.CatchUp(ctx)
 	data = append(binary.BigEndian.AppendUint64(nil, id), data...)
 	err = m.transport.Propose(ctx, raftdv.Proposal{ // If the leader fails, the write is retried until ctx is done.
 		Entry:   &raftpb.Entry{Data: data},

@@ -34,12 +34,14 @@ func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transpor
 			PreVote:         true,
 			CheckQuorum:     true,
 
-			// Both features require Stored and Read. This store has no other linearizable
-			// responses; if it had, they would have to wait for Floor.
+			// QuorumReads and EarlyCommit require calls to Transport.Stored and Transport.Read.
+			// This store has no other linearizable responses; if it had, they would have to wait
+			// for Transport.Floor.
 			QuorumReads: true,
 			EarlyCommit: true,
 
-			// Retries require Stored, and Transport.Propose instead of raft.Node.Propose.
+			// ProposalID enables retries of lost proposals. It requires calls to Transport.Stored,
+			// and Transport.Propose instead of raft.Node.Propose.
 			ProposalID: proposalID,
 		},
 	}

@@ -33,7 +33,7 @@ type table struct {
 	complete      bool // the replica has all data, so it needs no state transfer
 	cells         map[string]string
 	viewNumber    uint64    // number of the current view
-	transferredIn uint64    // instances that joined in or before this view have the table
+	transferredIn uint64    // members that joined in or before the view with this number have received the table
 	buffered      []message // writes delivered in this view while waiting for the state transfer
 
 	latest    fabric.Timestamp   // timestamp of the last applied message
@@ -41,7 +41,8 @@ type table struct {
 	interrupt context.CancelFunc // cancels the Receive call in run
 }
 
-// A snapshot is a request for the table with exactly the writes whose timestamp is at or before at.
+// A snapshot is a request for the table as of the time at, containing exactly the writes with a
+// timestamp up to that time.
 type snapshot struct {
 	at     fabric.Timestamp
 	passed bool                   // Receive has returned all writes that belong in the snapshot
@@ -102,7 +103,8 @@ func (t *table) snapshot(ctx context.Context, at time.Time) (map[string]string, 
 	t.snapshots = append(t.snapshots, s)
 	t.mu.Unlock()
 
-	// A later write would also complete the snapshot, but there may never be one.
+	// Wait until all writes up to the snapshot's time have been delivered. A later write would show
+	// that too, but there may never be one.
 	err := t.group.WaitDelivered(ctx, s.at)
 	t.mu.Lock()
 	s.passed = true
@@ -196,7 +198,7 @@ func (t *table) applyView(in *barrier.Installed) error {
 	if _, err := t.group.Send(fabric.ClassAgreed, b); err != nil && !errors.Is(err, barrier.ErrWedged) && !errors.Is(err, barrier.ErrNotMember) {
 		return fmt.Errorf("send state transfer: %w", err)
 	}
-	return nil // if the view changes again, the donor of the next view sends the table
+	return nil // If the view changes again, the longest-standing member of the next view sends the table.
 }
 
 func (t *table) applyMessage(stamp fabric.Timestamp, body []byte) error {
@@ -206,8 +208,9 @@ func (t *table) applyMessage(stamp fabric.Timestamp, body []byte) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// A snapshot may be marked as passed as soon as Receive returns this message, which can still
-	// belong in it. Only the timestamp decides here.
+	// Take the snapshots whose time is before this message's timestamp. Ignore their passed flag
+	// here, because it may be set as soon as Receive returns this message, even if the message
+	// belongs in the snapshot.
 	t.takeSnapshots(func(s *snapshot) bool { return s.at.Before(stamp) })
 	t.latest = stamp
 	switch {

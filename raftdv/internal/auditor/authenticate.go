@@ -56,7 +56,7 @@ func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
 func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 	s.mu.Lock()
 	firstHand = firstHand && !s.moved[k.Member]
-	// removed members may still hold their certificates
+	// Include removed members, because they may still hold their certificates.
 	r := audit.Roster{Cluster: s.cfg.Owner.Cluster, URLs: maps.Clone(s.firstAddrs)}
 	for id, now := range s.members {
 		if id != k.Member {
@@ -64,7 +64,9 @@ func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 		}
 	}
 	s.mu.Unlock()
-	// Verify does not check revocation lists
+	// A key that came directly from its member is accepted. A forwarded key needs a certificate
+	// check, which is impossible without a CA and unsafe with a revocation list, because Verify
+	// ignores such lists.
 	if firstHand || s.cfg.TLS.TrustedCAFile == "" || s.cfg.TLS.CRLFile != "" {
 		return firstHand
 	}

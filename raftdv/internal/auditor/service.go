@@ -27,7 +27,8 @@ type Config struct {
 	Dir        string
 	Quarantine bool
 	Logger     *zap.Logger
-	// Audited is called with the output of each step. Found is then called for each finding.
+	// Audited is called with the auditor's output after each input has been processed. Found is
+	// then called for each finding.
 	Audited func(*audit.Output)
 	Found   func(audit.Report)
 }
@@ -43,7 +44,8 @@ type Service struct {
 	status     audit.Status
 	members    map[fabric.MemberID][]string // current peer URLs, without the scheme
 	firstAddrs map[fabric.MemberID][]string // first known peer URLs, including those of removed members
-	// members whose address has differed from the first one since this process started
+	// moved holds the members whose address has differed from firstAddrs at some time since this
+	// process started.
 	moved   map[fabric.MemberID]bool
 	unsaved bool // firstAddrs has changed since it was saved
 }
@@ -76,11 +78,12 @@ func (s *Service) newSigner(id fabric.MemberID) (signer *audit.Signer) {
 	return signer
 }
 
-// Queue submits the engine's Output.Audit. It does not block, because the engine produces no
-// further input until Config.Audited has been called.
+// Queue submits an input for the auditor, which the engine has produced in Output.Audit. It does
+// not block, because the engine produces no further input until Config.Audited has been called.
 func (s *Service) Queue(in *audit.Input) { s.inputs <- in }
 
-// reminderInterval is how often an exposed member is logged until it is removed.
+// reminderInterval is how often the log message about a provably faulty member is repeated until
+// that member is removed.
 const reminderInterval = time.Minute
 
 // Run processes queued input until ctx is done.
@@ -123,7 +126,8 @@ func (s *Service) log(r *audit.Report) {
 	}
 }
 
-// maxReports bounds the retained reports. The oldest suspicion is dropped first.
+// maxReports bounds the retained reports. The oldest report without proof (a suspicion) is dropped
+// first.
 const maxReports = 256
 
 // record stores r in place of the previous report for the same member and verdict, and sets

@@ -25,7 +25,8 @@ func against(s *Service, id fabric.MemberID) *audit.Evidence {
 	return &audit.Evidence{Key: k.Key, A: k.Sign(1, audit.Claim{Kind: audit.Vote, Choice: 1}), B: k.Sign(2, audit.Claim{Kind: audit.Vote, Choice: 3})}
 }
 
-// Evidence is reported until its member is removed.
+// Stored evidence against a member is still reported after a restart, until that member is removed
+// from the cluster.
 func TestEvidenceSurvivesRestartAndIsBounded(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "evidence")}
 	s := start(cfg)
@@ -50,7 +51,7 @@ func TestEvidenceSurvivesRestartAndIsBounded(t *testing.T) {
 	}
 }
 
-func TestOwnsRequiresDirectLinkOrUniqueCertificate(t *testing.T) {
+func TestSigningKeyIsAcceptedOnlyFromItsOwnerOrWithUniqueCertificate(t *testing.T) {
 	info := certificate(t, "192.0.2.2:1", "192.0.2.3:1")
 	for _, c := range []struct {
 		name                  string

@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/internal/durable"
 )
 
-// maxFiles bounds the number of evidence files, one per exposed member. The oldest file is deleted
-// first.
+// maxFiles bounds the number of evidence files, of which there is one for each member that was
+// proven faulty. The oldest file is deleted first.
 const maxFiles = 64
 
 // files lists the evidence files, oldest first.
@@ -32,8 +32,8 @@ func (s *Service) files() (files []fs.FileInfo) {
 	return files
 }
 
-// load reads the evidence that earlier incarnations stored. They have already authenticated the
-// keys.
+// load reads the evidence that earlier runs of this member stored. The signing keys in it need no
+// further check, because those runs authenticated them.
 func (s *Service) load() (all []*audit.Evidence) {
 	for _, info := range s.files() {
 		var e *audit.Evidence

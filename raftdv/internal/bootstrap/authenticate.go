@@ -33,13 +33,13 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 	p.out.authenticated = true
 	p.verified = max(p.verified, theirs.Incarnation)
 	p.mu.Unlock()
-	p.Go(func() { p.h.Connected(false) }) // the handler may block
+	p.Go(func() { p.h.Connected(false) }) // Use a new goroutine, because the handler may block.
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
-// pendingProof returns the stream that this member dialed and a hello with its proof, or nil if no
-// proof needs to be sent.
+// pendingProof returns the stream that this member dialed and a handshake message that
+// authenticates it, or nil if the stream needs no further authentication.
 func (p *Peer) pendingProof() (*controlStream, *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -61,7 +61,8 @@ func (p *Peer) dialLoop() {
 }
 
 // awaitClose waits until s, which this member dialed, is closed, and returns true. It returns false
-// if the peer must be dialed at another URL first, or if the peer is stopped.
+// without waiting further if the peer's URLs have changed so that it must be dialed again, or if
+// the peer is stopped.
 func (p *Peer) awaitClose(s *controlStream) bool {
 	for {
 		var again <-chan time.Time
@@ -116,7 +117,9 @@ func (p *Peer) waitForUpgrade() {
 // dial opens one control stream and attaches it to the stream port.
 func (p *Peer) dial() (s *controlStream, err error) {
 	ctx, cancel := context.WithCancelCause(p.ctx)
-	over := p.beginDial(cancel) // must precede pick, so that Update cancels the dial if it replaces the URL
+	// Register the dial before picking a URL, so that a concurrent Update cancels the dial if it
+	// replaces that URL.
+	over := p.beginDial(cancel)
 	u := p.urls.pick()
 	defer func() {
 		if err != nil {
@@ -284,7 +287,7 @@ func (p *Peer) readResponse(resp *http.Response) (*hello, error) {
 	case resp.StatusCode == http.StatusGone:
 		select {
 		case p.l.cfg.ErrorC <- ErrRemoved:
-		default: // already reported
+		default: // The channel is full, so an error has already been reported.
 		}
 		return nil, ErrRemoved
 	case resp.Header.Get(versionHeader) == "" && resp.StatusCode == http.StatusNotFound:

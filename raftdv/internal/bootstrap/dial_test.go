@@ -114,7 +114,7 @@ func TestCancelingRequestCancelsDial(t *testing.T) {
 	}
 }
 
-func TestFailedDialReportsMissingProcess(t *testing.T) {
+func TestFailedDialReportsWhetherPeerProcessIsRunning(t *testing.T) {
 	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	for name, c := range map[string]struct {
 		err   error
@@ -143,7 +143,7 @@ func TestFailedDialReportsMissingProcess(t *testing.T) {
 
 // The peer is the process that responds at its URL. A higher incarnation that dialed earlier is
 // discarded, unless it is authenticated and still connected.
-func TestUnauthenticatedIncarnationIsDisowned(t *testing.T) {
+func TestUnauthenticatedDialerIsForgottenOnceRealPeerResponds(t *testing.T) {
 	for _, proven := range []bool{false, true} {
 		t.Run(fmt.Sprintf("proven=%v", proven), func(t *testing.T) {
 			m := newMember(t, 1, options{})
@@ -171,7 +171,7 @@ func TestUnauthenticatedIncarnationIsDisowned(t *testing.T) {
 }
 
 // A recreated peer keeps its tokens only if its URLs are unchanged.
-func TestRestoreRequiresSameURLs(t *testing.T) {
+func TestAuthTokensAreRestoredOnlyForSameURLs(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0], members[1]
 	was := a.peer(b.id)
@@ -185,7 +185,7 @@ func TestRestoreRequiresSameURLs(t *testing.T) {
 }
 
 // Both members compute the same proof, and the proof depends on the purpose.
-func TestProofMatchesExpectedProof(t *testing.T) {
+func TestBothMembersComputeSameAuthenticationProof(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0].peer(2), members[1].peer(1)
 	eventually(t, "both members have dialed", func() bool { return a.Dialed() && b.Dialed() })
@@ -194,10 +194,10 @@ func TestProofMatchesExpectedProof(t *testing.T) {
 	}
 }
 
-// The peer dials while an impostor with a higher incarnation is on record, and its stream is
-// installed after the impostor is disowned. The peer's token must be stored then, or the two
-// members would never agree on keys.
-func TestTokenIsStoredAfterImpostorIsDisowned(t *testing.T) {
+// The real peer dials while an impostor with a higher incarnation is on record, so its
+// authentication token is ignored at first. When the impostor has been discarded and the peer's
+// stream is installed, the token must be stored, or the two members would never agree on keys.
+func TestRealPeerTokenIsStoredAfterImpostorIsDiscarded(t *testing.T) {
 	impostor := &hello{Incarnation: 9, Token: make([]byte, tokenLen)}
 	peer := &controlStream{theirs: &hello{Incarnation: 5, Token: bytes.Repeat([]byte{1}, tokenLen)}}
 	p := &Peer{}

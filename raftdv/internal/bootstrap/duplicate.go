@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// instanceHeader carries the instance IDs of the client and the server in a request made by
-// FindDuplicate.
+// instanceHeader carries the random per-process IDs of the client and the server in a request made
+// by FindDuplicate.
 const instanceHeader = "X-Dv-Instance"
 
 // FindDuplicate probes the given URLs of this member, and returns the first one at which another
@@ -20,7 +20,7 @@ func (l *Local) FindDuplicate(urls types.URLs) string {
 		u.Path = Path
 		req, err := http.NewRequestWithContext(l.ctx, http.MethodGet, u.String(), nil)
 		if err != nil {
-			continue // peers cannot use this URL either
+			continue // Skip a malformed URL, because peers cannot use it either.
 		}
 		req.Header.Set("X-Etcd-Cluster-ID", l.cfg.Cluster.String())
 		req.Header.Set("X-Raft-To", l.cfg.ID.String())

@@ -8,7 +8,7 @@ import (
 
 // A member detects another process with its own ID, and mistakes neither itself nor another member
 // for a duplicate.
-func TestFindDuplicateDetectsOnlyOtherProcess(t *testing.T) {
+func TestFindDuplicateDetectsOnlyOtherProcessWithSameMemberID(t *testing.T) {
 	first, other := newMember(t, 1, options{}), newMember(t, 2, options{})
 	second := newMember(t, 1, options{})
 	noProcess := "http://127.0.0.1:1"

@@ -7,11 +7,13 @@ import "fmt"
 type Feature uint64
 
 const (
-	// FeatureRowAcks means that the member accepts Raft acknowledgments in rows.
+	// FeatureRowAcks means that the member accepts Raft acknowledgments as part of a peer's row,
+	// the state record that each member broadcasts, instead of as messages.
 	FeatureRowAcks Feature = 1 << iota
 	// FeatureSnapshots means that the member accepts snapshots in chunks on the bulk lane.
 	FeatureSnapshots
-	// FeatureElections means that the member publishes its election state in its row.
+	// FeatureElections means that the member broadcasts its election state, and so can take part in
+	// arbitrated elections.
 	FeatureElections
 	// FeatureRelays means that the member acts as a relay and accepts relayed connections.
 	FeatureRelays
@@ -26,8 +28,8 @@ const (
 	FeatureProposals
 	// FeatureQuorumReads means that the member responds to quorum read requests.
 	FeatureQuorumReads
-	// FeatureRollback means that the member's row carries its log position and what it remembers of
-	// its peers' previous incarnations.
+	// FeatureRollback means that the member broadcasts its own log position and the positions that
+	// its peers had before they restarted, so that a rolled-back disk can be detected.
 	FeatureRollback
 	// FeatureAudit means that the member has the audit enabled, so it signs its own statements and
 	// checks those of its peers.
@@ -39,7 +41,8 @@ const (
 	FeatureConfirmations
 	// FeatureRequests means that the member serves HTTP requests that arrive as frames.
 	FeatureRequests
-	// FeatureAttempts means that the member accepts proposals that are bound to a term, and returns those that raft drops.
+	// FeatureAttempts means that the member accepts proposals that are valid in only one term, and
+	// sends back those that raft drops, so that their proposer can retry safely.
 	FeatureAttempts
 	// FeatureOrdered means that the member has ordered delivery enabled.
 	FeatureOrdered

@@ -27,7 +27,8 @@ const waitTimeout = 20 * time.Second
 
 const testCluster = 0xc1
 
-// A member is a Local behind a real peer listener, with stream ports for its control streams.
+// A member is a test member. It consists of a Local, a real peer listener that serves it, and the
+// ports that carry its connections.
 type member struct {
 	Local
 	id       types.ID
@@ -185,7 +186,7 @@ func startMembers(t *testing.T, options ...options) (members []*member) {
 		for _, other := range members {
 			if m != other {
 				eventually(t, "the members are authenticated", func() bool {
-					other.peer(m.id).Authenticate() // the transport calls this periodically
+					other.peer(m.id).Authenticate() // In production, the transport calls this periodically.
 					return m.peer(other.id).State().Authenticated
 				})
 			}

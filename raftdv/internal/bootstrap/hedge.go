@@ -67,7 +67,8 @@ func hedgedDial(dial dialFunc) dialFunc {
 				return nil, context.Cause(ctx)
 			case <-again.C:
 				own, end := context.WithCancel(ctx)
-				// with a deadline instead, the dialer could fail before own.Err is set
+				// Cancel the context instead of giving it a deadline. With a deadline, the dial
+				// could fail before own.Err is set, and the timeout would look like a real error.
 				time.AfterFunc(hedgeTimeout, end)
 				go attempt(own)
 			}

@@ -40,8 +40,9 @@ const (
 	WireMax = wire.VersionMax
 )
 
-// A hello identifies a member and lists its capabilities. It is encoded as JSON, and receivers
-// ignore unknown fields. An extension that must not be ignored sets a bit in Require.
+// A hello is the handshake message, which identifies a member and lists its capabilities. It is
+// encoded as JSON, and receivers ignore unknown fields. An extension that must not be ignored sets
+// a bit in Require.
 type hello struct {
 	Cluster     uint64  `json:"cluster"`
 	From        uint64  `json:"from"`
@@ -147,7 +148,7 @@ func parseHello(text string, cluster, peer, self types.ID) (*hello, error) {
 // wireVersion returns the highest wire version that both members support.
 func (h *hello) wireVersion() int { return min(h.WireMax, WireMax) }
 
-// addProof adds a proof that the sender holds the token t.
+// addProof adds an HMAC to h that proves that the sender knows the secret token t.
 func (h *hello) addProof(t issuedToken) {
 	h.ProofFor = t.incarnation
 	h.Proof = proof(t.token, h.From, h.To, h.Incarnation, t.incarnation, h.Key)

@@ -95,7 +95,7 @@ func TestHelloOfNewerVersionIsAccepted(t *testing.T) {
 	}
 }
 
-func TestProofDependsOnAllInputs(t *testing.T) {
+func TestAuthenticationProofDependsOnAllInputs(t *testing.T) {
 	token, key := randomBytes(tokenLen), randomBytes(keyLen)
 	base := proof(token, 1, 2, 3, 4, key)
 	for name, other := range map[string][]byte{
@@ -150,7 +150,7 @@ func TestBothEndsDeriveSameKeys(t *testing.T) {
 
 // While a cluster migrates to TLS, only one of the two control streams may use it. Both members
 // must derive their keys from that stream.
-func TestKeysComeFromStreamWithTLS(t *testing.T) {
+func TestSessionKeysDeriveFromTheConnectionThatUsesTLS(t *testing.T) {
 	for _, self := range []types.ID{1, 3} {
 		for _, dialed := range []bool{false, true} {
 			p := &Peer{

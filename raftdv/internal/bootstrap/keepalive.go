@@ -6,8 +6,8 @@ const (
 	// keepAlivesPerTimeout is the number of keep-alives per control timeout. It leaves time to
 	// retransmit a lost keep-alive.
 	keepAlivesPerTimeout = 5
-	// relaxedKeepAlive is the shortest keep-alive interval for timeouts of relaxedTimeout or more.
-	// Wake-ups dominate the cost of an idle member.
+	// If the control timeout is relaxedTimeout or more, keep-alives are sent at most once per
+	// relaxedKeepAlive, because wake-ups dominate the CPU cost of an idle member.
 	relaxedKeepAlive, relaxedTimeout = time.Second / 3, time.Second
 	// maxKeepAlive is the longest keep-alive interval. Peer listeners close connections that are
 	// idle for 5 s.

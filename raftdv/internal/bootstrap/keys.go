@@ -19,8 +19,8 @@ const (
 	tokenLen = 32
 )
 
-// An issuedToken is a token received from a peer. It is valid at most as long as the issuing
-// process runs.
+// An issuedToken is a secret that a peer sent to this member's URL, and with which this member
+// authenticates itself to that peer. It is valid at most as long as the issuing process runs.
 type issuedToken struct {
 	token       []byte
 	incarnation uint64 // the issuer's incarnation
@@ -59,10 +59,10 @@ type Keys struct {
 	SendIndex, RecvIndex uint64
 }
 
-// deriveKeys derives a fabric's session keys from the secret of the stream that the lower ID dialed
-// and the token that the higher ID issued. Apart from the two dialers, only the holder of the
-// higher member's certificate knows the secret, and only the owner of the lower member's peer URL
-// knows the token.
+// deriveKeys derives a fabric's session keys from two inputs: the secret of the stream that the
+// member with the lower ID dialed, and the token that the member with the higher ID issued. Apart
+// from the two dialers, only the holder of the higher member's certificate knows the secret, and
+// only the owner of the lower member's peer URL knows the token.
 func deriveKeys(secret, token []byte, fabric string, self, peer types.ID) (Keys, error) {
 	prk, err := hkdf.Extract(sha256.New, secret, token)
 	if err != nil {
@@ -97,7 +97,7 @@ type Agreed struct {
 type Session struct {
 	// Incarnation is the peer's incarnation.
 	Incarnation uint64
-	Offer       Offer // the peer's offer
+	Offer       Offer // the address and parameters that the peer advertised for this fabric
 	// Host is the host of the URL at which the peer was reached.
 	Host string
 	Keys
@@ -121,8 +121,9 @@ func (a Agreed) Session(fabric string) (Session, error) {
 }
 
 // Agreed returns the current key material, or the zero value while the handshake is incomplete. The
-// keys normally derive from the stream that the lower ID dialed. While a cluster migrates to TLS,
-// only one of the two streams may use TLS, and the keys then derive from that stream.
+// keys normally derive from the stream that the member with the lower ID dialed. While a cluster
+// migrates to TLS, only one of the two streams may use TLS, and the keys then derive from that
+// stream.
 func (p *Peer) Agreed() Agreed {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -134,7 +135,9 @@ func (p *Peer) Agreed() Agreed {
 		dialed = in
 	}
 	switch {
-	case !dialed && p.out.authenticated: // the fabrics remember the incarnation, so it must be authenticated
+	case !dialed && p.out.authenticated:
+		// Use a stream that the peer dialed only once it is authenticated, because the fabrics would
+		// remember a forged incarnation.
 		return Agreed{p.in.url, p.out, string(p.in.token)}
 	case dialed && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
 		return Agreed{p.in.url, p.in, string(p.theirs.token)}

@@ -35,7 +35,8 @@ type Config struct {
 	StockRetry time.Duration
 	// ControlTimeout is how long a control stream may be silent before it is considered dead.
 	ControlTimeout time.Duration
-	// Offers describes how peers can reach this member's session fabrics, by fabric name.
+	// Offers holds the addresses at which peers can reach this member over udp, shm and verbs, by
+	// fabric name.
 	Offers map[string]Offer
 	// Stream carries the frames of direct control streams, and Relay those of relayed control
 	// streams. If Relay is nil, this member neither uses relays nor acts as one.

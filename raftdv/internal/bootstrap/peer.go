@@ -21,8 +21,8 @@ import (
 // A Handler receives the connection events of a peer and reports the state of the link to it. Its
 // methods are called concurrently, and Peer.Stop waits for them to return.
 type Handler interface {
-	// Handshake reports the hello of one of the peer's processes, before any frame is exchanged on
-	// the new stream. Calls to Handshake are serialized.
+	// Handshake reports the identity and features that a process of the peer announced, before any
+	// frame is exchanged on the new connection. Calls to Handshake are serialized.
 	Handshake(Process)
 	// Connected reports that a control stream was established or authenticated, so the result of
 	// Peer.Agreed may have changed. The argument is true for a new stream that this member dialed.
@@ -36,14 +36,15 @@ type Handler interface {
 	Failed(err error, noProcess bool)
 	// Died reports that the process that last responded has exited. It is called once per process.
 	Died()
-	// Link returns the state of the link to the peer, according to the views and fabrics.
+	// Link returns the transport's current assessment of whether the peer is reachable directly or
+	// needs a relay.
 	Link() Link
 	// Relays reports whether the direct link to the peer works in both directions, and lists the
 	// members that can relay to the peer, best first.
 	Relays() (direct bool, relays []fabric.MemberID)
 }
 
-// Process describes one of a peer's processes, as stated in its hello.
+// Process describes one run (incarnation) of a peer, as it announced itself in the handshake.
 type Process struct {
 	Incarnation uint64
 	Features    Feature
@@ -79,18 +80,20 @@ type Peer struct {
 
 	helloMu sync.Mutex // serializes calls to Handler.Handshake
 
-	mu       sync.Mutex // guards the fields below
-	stopped  bool
-	token    []byte      // the token that this member sends when it dials the peer
+	mu      sync.Mutex // guards the fields below
+	stopped bool
+	// the secret that this member sends to the peer's URL, with which the peer authenticates its
+	// own dials
+	token    []byte
 	moving   bool        // Update has replaced token, and the peer has not received it yet
-	theirs   issuedToken // the token received from the peer
-	features Feature     // from the peer's latest hello
-	newest   uint64      // highest incarnation in the peer's hellos
-	verified uint64      // highest incarnation that responded at the peer's URL or proved the token
+	theirs   issuedToken // the secret received from the peer, with which this member authenticates its own dials
+	features Feature     // from the peer's latest handshake
+	newest   uint64      // highest incarnation that the peer has announced
+	verified uint64      // highest incarnation that responded at the peer's URL or authenticated its dial
 	in, out  *controlStream
 	dialErr  string
 	pending  *pendingDial  // nil if no dial is pending
-	hungFor  time.Duration // timeout of the last hung dial, or 0
+	hungFor  time.Duration // the timeout after which the last unanswered dial was canceled, or 0
 }
 
 // NewPeer returns a new peer. The peer is not dialed until Start is called.
@@ -204,8 +207,8 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Tokens holds the tokens that a member and a peer have exchanged, so that they can be carried over
-// when a Peer is stopped and recreated.
+// Tokens holds the authentication secrets that a member and a peer have exchanged, so that they can
+// be carried over when a Peer is stopped and recreated.
 type Tokens struct {
 	urls   []string
 	ours   []byte
@@ -245,8 +248,9 @@ func (p *Peer) Proof(purpose string) []byte {
 	return proof(t.token, uint64(p.l.cfg.ID), uint64(p.id), p.l.cfg.Incarnation, t.incarnation, []byte(purpose))
 }
 
-// ExpectedProof returns the result of Proof in the peer process that last responded to a dial. It
-// returns nil if there is no such process, or if it lacks FeatureAuthenticatedPosts.
+// ExpectedProof returns the value that an authentic request from the peer carries, that is, what
+// Proof returns in the peer process that last responded to a dial. It returns nil if there is no
+// such process, or if it lacks FeatureAuthenticatedPosts.
 func (p *Peer) ExpectedProof(purpose string) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -256,8 +260,8 @@ func (p *Peer) ExpectedProof(purpose string) []byte {
 	return proof(p.in.token, uint64(p.id), uint64(p.l.cfg.ID), p.in.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))
 }
 
-// recordHello records the peer's hello and passes it to the handler. answered is true if the hello
-// came from the peer's URL.
+// recordHello records the peer's handshake message and passes it to the handler. answered is true
+// if the message is a response from the peer's URL, and false if it came with an incoming dial.
 func (p *Peer) recordHello(h *hello, answered bool) {
 	p.helloMu.Lock()
 	defer p.helloMu.Unlock()
@@ -308,7 +312,9 @@ func (p *Peer) attachInbound(s *controlStream) error {
 	p.verified = max(p.verified, s.theirs.Incarnation)
 	p.mu.Unlock()
 	if moved {
-		p.l.relayConns.cut(p.id) // the connections were authorized with the old token, or lead to a former URL
+		// Close the relayed connections, because they were authorized with the old token or lead to
+		// a former URL.
+		p.l.relayConns.cut(p.id)
 	}
 	p.h.Connected(true)
 	p.lg.Info("established control stream with peer", zap.Uint64("remote-incarnation", s.theirs.Incarnation),
@@ -330,8 +336,9 @@ func (p *Peer) attachOutbound(s *controlStream, buffered []byte) error {
 	return nil
 }
 
-// setOutbound makes s the current outbound stream. It also stores the stream's token, which may
-// have been ignored earlier in favor of a higher incarnation that has since been disowned.
+// setOutbound makes s the stream on which this member sends frames. It also stores the
+// authentication token that came with s. That token may have been ignored at first because of an
+// impostor with a higher incarnation, which has since been discarded.
 func (p *Peer) setOutbound(s *controlStream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -342,8 +349,9 @@ func (p *Peer) setOutbound(s *controlStream) {
 	p.takeToken(s.theirs)
 }
 
-// keepToken stores the token in a dialer's hello. It must be called before the response is sent,
-// because the dialer expects proofs of the token from then on.
+// keepToken stores the authentication token from an incoming dial. It must be called before the
+// response is sent, because from then on the dialer expects this member to authenticate with that
+// token.
 func (p *Peer) keepToken(theirs *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -371,7 +379,8 @@ func (p *Peer) Ended(why error) {
 	}
 }
 
-// authenticated reports whether this member's frames go to a process that proved the token.
+// authenticated reports whether this member's frames go to a process that has proved that it owns
+// the peer's URL.
 func (p *Peer) authenticated() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -27,7 +27,7 @@ const (
 	relayCheckEvery = 50 * time.Millisecond
 )
 
-// Link is the state of the link between this member and a peer, according to the views and fabrics.
+// Link is the transport's assessment of whether a peer is reachable directly or needs a relay.
 type Link struct {
 	// NeedsRelay is true if the peer must be reached through a relay.
 	NeedsRelay bool
@@ -237,7 +237,9 @@ func (p *Peer) attachRelayedOutbound(s *controlStream, buffered []byte) error {
 	}
 	r := &p.relay
 	r.mu.Lock()
-	if !r.stream.isOpen() { // otherwise the peer's dial is only a reaction to this member's
+	// Record the peer's request only if this member has no relayed stream yet. Otherwise the peer
+	// is merely responding to this member's own relayed dial.
+	if !r.stream.isOpen() {
 		r.asked = time.Now()
 	}
 	r.mu.Unlock()

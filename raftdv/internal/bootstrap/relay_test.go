@@ -42,7 +42,7 @@ func TestRelayIsUsedOnlyWhileNeeded(t *testing.T) {
 	}
 	set(false)
 	eventually(t, "all relay connections are closed", func() bool {
-		a.peer(b.id).LinkChanged() // the transport calls this on port events
+		a.peer(b.id).LinkChanged() // In production, the transport calls this when a link goes up or down.
 		b.peer(a.id).LinkChanged()
 		return c.RelayStats().Open == 0 && !a.peer(b.id).Relayed()
 	})
@@ -141,7 +141,7 @@ func TestCanceledRelayDialClosesConnection(t *testing.T) {
 				defer conn.Close()
 				req, err := http.ReadRequest(bufio.NewReader(conn))
 				if err != nil || req.Header.Get(viaHeader) == "" {
-					return // an ordinary control stream dial
+					return // Ignore ordinary dials, which do not ask for a relay.
 				}
 				close(asked)
 				io.Copy(io.Discard, conn)

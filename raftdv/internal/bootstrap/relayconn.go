@@ -56,7 +56,7 @@ type relayConns struct {
 type relayConn struct {
 	from, to  types.ID
 	near, far net.Conn
-	cut       bool // the connection was aborted, possibly while far was still being dialed
+	cut       bool // the connection was aborted, possibly while the destination was still being dialed
 }
 
 // end aborts the connection. relayConns.mu must be held.
@@ -129,8 +129,8 @@ func parseVia(text string) (to types.ID, hops int, err error) {
 }
 
 // admitRelayConn registers a new relay connection if the limits allow it and both ends are still in
-// the cluster. Membership is checked under the lock, because the call to cut that follows a removal
-// may already have run.
+// the cluster. Membership is checked under the lock, because a concurrent removal may already have
+// closed that member's connections and would miss this one.
 func (l *Local) admitRelayConn(from, to types.ID) (*relayConn, *refusal) {
 	ts := &l.relayConns
 	ts.mu.Lock()

@@ -10,9 +10,9 @@ import (
 )
 
 // serveInner accepts a relay connection whose destination is this member, and serves the TLS
-// connection inside it. The peer listener cannot do that, because it checks the client's
-// certificate against the source address, which is the relay's. Here that check has been applied to
-// the relay's own certificate on the outer connection.
+// connection inside it. The ordinary peer listener cannot do that, because it checks the client's
+// certificate against the source address, which is the relay's. The address check is not lost: the
+// listener has applied it to the relay's own certificate on the outer connection.
 //
 // The connection counts toward the relay limits until its request arrives.
 func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {

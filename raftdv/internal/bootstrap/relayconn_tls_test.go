@@ -82,7 +82,8 @@ func amongHosts(t *testing.T, skipSAN bool) (a, b, c *member) {
 // Relaying must work with per-host certificates, although etcd's peer listener checks a client's
 // certificate against the source address, which is the relay's.
 func TestRelayWorksWithPerHostCertificates(t *testing.T) {
-	for _, skip := range []bool{true, false} { // true is the control, in which the address is not checked
+	// With skip set, the listener does not check the address, so that case is the control.
+	for _, skip := range []bool{true, false} {
 		t.Run(fmt.Sprintf("skip-client-san-verification=%v", skip), func(t *testing.T) {
 			a, b, c := amongHosts(t, skip)
 			s, err := a.peer(b.id).dialVia(t.Context(), a.peer(c.id))

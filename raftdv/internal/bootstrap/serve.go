@@ -61,7 +61,8 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if p != nil {
 		limiter = &p.refused
 	}
-	// expected, because the peer tries several relays and not all reach the destination
+	// A rejected relay request is routine, because the peer tries several relays and not all of
+	// them reach the destination.
 	if p != nil && r.Header.Get(viaHeader) != "" {
 		lg.Info("rejected a peer's relay request")
 	} else {

@@ -136,8 +136,9 @@ func TestRejectionLogIsRateLimited(t *testing.T) {
 	}
 }
 
-// A proof is valid only for the stream whose public key it covers.
-func TestProofIsBoundToStreamKey(t *testing.T) {
+// An authentication proof is valid only for the connection whose public key it covers, so it cannot
+// be replayed on another.
+func TestAuthenticationProofIsValidOnlyForItsConnection(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0], members[1]
 	with := func(key bool) int {

@@ -15,7 +15,8 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-// A controlStream is an upgraded connection on which both hellos have been exchanged.
+// A controlStream is a connection to a peer after the HTTP upgrade and the handshake have
+// completed.
 type controlStream struct {
 	conn          net.Conn
 	url           url.URL  // the URL that this member dialed
@@ -24,7 +25,7 @@ type controlStream struct {
 	theirs        *hello
 	token         []byte // the token that this member sent when it dialed
 	sentProof     []byte // the last proof sent for this stream; guarded by Peer.mu
-	authenticated bool   // the peer dialed and proved the token; guarded by Peer.mu
+	authenticated bool   // the peer dialed this stream and proved that it owns its URL; guarded by Peer.mu
 	tls           bool   // the peer URL has a TLS scheme
 	encrypted     bool   // the connection actually uses TLS
 	secret        []byte
@@ -32,7 +33,7 @@ type controlStream struct {
 
 	opened         time.Time       // when the stream was attached to its port
 	done           <-chan struct{} // closed when the stream ends
-	closedAsSilent bool            // guarded by Peer.mu
+	closedAsSilent bool            // this member closed the stream because keep-alives stopped; guarded by Peer.mu
 }
 
 // isOpen reports whether the stream is attached to a port and has not ended. It returns false for a

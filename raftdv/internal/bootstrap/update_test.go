@@ -47,7 +47,7 @@ func sharedKey(t *testing.T, a, b *member, not []byte) (key []byte) {
 	return key
 }
 
-func TestRemovingURLInvalidatesToken(t *testing.T) {
+func TestRemovingPeerURLInvalidatesAuthToken(t *testing.T) {
 	members := startMembers(t, options{}, options{}, options{})
 	a, b := members[0], members[1]
 	p := a.peer(b.id)
@@ -73,7 +73,7 @@ func TestRemovingURLInvalidatesToken(t *testing.T) {
 	}
 }
 
-func TestKeysChangeOnlyAfterNewURLResponds(t *testing.T) {
+func TestSessionKeysChangeOnlyAfterNewPeerURLResponds(t *testing.T) {
 	for name, self := range map[string]int{"lower ID": 0, "higher ID": 1} {
 		t.Run(name, func(t *testing.T) {
 			members := startMembers(t, options{}, options{})
@@ -95,7 +95,8 @@ func TestKeysChangeOnlyAfterNewURLResponds(t *testing.T) {
 	}
 }
 
-// A peer that is still running at its former URL has only the old token.
+// A peer that is still running at its former URL has only the old authentication token. It must be
+// able to reconnect, and is authenticated once it has received the new token.
 func TestPeerAtFormerURLReconnectsAndAuthenticatesLater(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[1], members[0]
@@ -118,7 +119,7 @@ func TestPeerAtFormerURLReconnectsAndAuthenticatesLater(t *testing.T) {
 	})
 }
 
-func TestProcessAtFormerURLIsDisowned(t *testing.T) {
+func TestProcessAtFormerURLIsForgottenOnceNewURLResponds(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	a, b := members[0], members[1]
 	p := a.peer(b.id)

@@ -23,9 +23,9 @@ const (
 	// member becomes ready. Before that it is capped at maxStartPause, because an election may be
 	// waiting for the next round.
 	minPause, maxStartPause, maxPause = 10 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second
-	// disputeTimeout is how long a member with a suspect database waits for a majority before it
-	// defers to the leader. Without Config.Strict, it also limits how long that member's clients
-	// wait.
+	// disputeTimeout is how long a member whose database may have diverged waits for a majority to
+	// agree with it, before it accepts the leader's database as the correct one. Without
+	// Config.Strict, it also limits how long that member's clients wait.
 	disputeTimeout = 10 * time.Second
 	// warnEvery is the interval between warnings about a check that reaches no verdict.
 	warnEvery = 10 * time.Second
@@ -36,14 +36,17 @@ type Config struct {
 	Logger *zap.Logger
 	// Path is the path under the peer URLs at which all members serve their Checker.
 	Path string
-	// SuspectFile exists while the database is suspect, so that the suspicion survives a restart.
-	// The file is empty unless the database has diverged, in which case it holds the evidence.
+	// SuspectFile is the path of a marker file that exists while the database needs verification,
+	// so that this need survives a restart. The file is empty unless the database has diverged, in
+	// which case it holds the evidence.
 	SuspectFile string
 	// Strict makes the member compare all keys, and serve no clients until its database is
-	// verified. Otherwise only members with a suspect database compare all keys.
+	// verified. Otherwise a member compares all keys only if its database was restored or has
+	// diverged before.
 	Strict bool
-	// Alarms is true if etcd's periodic corruption check is enabled. Without Strict, a member that
-	// is not suspect then leaves differences between members of the same log to that check.
+	// Alarms is true if etcd's periodic corruption check is enabled. Unless Strict is set, a member
+	// that was not restored then does not act on a difference from a peer that applies the same
+	// log, and leaves it to that check.
 	Alarms bool
 	// Forced is true for a member that starts with --force-new-cluster, whose database is the cluster's by definition.
 	Forced bool
@@ -65,12 +68,13 @@ type Checker struct {
 	// divergedBefore is true if an earlier process exited because the database had diverged.
 	divergedBefore bool
 	suspect        atomic.Bool
-	committed      atomic.Uint64 // see Stored
+	committed      atomic.Uint64 // the highest commit index that was passed to Stored
 
 	ready         chan struct{} // closed by Ready, after it has set readyRevision
 	readyRevision int64
 	verified      chan struct{}
-	// Each semaphore admits one scan of the whole database: for this member's own comparisons, and for those of its peers.
+	// asking and answering are semaphores that each allow one scan of the whole database at a time.
+	// The first is for this member's own comparisons, and the second for those that peers request.
 	asking, answering chan struct{}
 
 	disputedAt time.Time // owned by Run; zero if no peer contradicts this member
@@ -86,7 +90,8 @@ func New(cfg Config, server Server) *Checker {
 	server.DVWithBackend(func(b backend.Backend) { c.startIndex, term = schema.ReadConsistentIndex(b.ReadTx()) })
 	info, err := os.Stat(cfg.SuspectFile)
 	c.divergedBefore = err == nil && info.Size() > 0
-	// No leader is ever elected in term 1, so such a database has never applied a request. Whatever it holds was restored.
+	// No leader is ever elected in term 1, so a database at term 1 has never applied a request. Any
+	// data in it was restored from a snapshot and needs verification.
 	c.suspect.Store(err == nil || term == 1)
 	hard, _, _ := server.DVLog().InitialState() // the log is in memory and returns no errors
 	c.committed.Store(hard.GetCommit())
@@ -154,7 +159,8 @@ func (c *Checker) Run(ctx context.Context) {
 			c.cfg.Diverged(v.dispute)
 			return
 		case v.dispute != "" && time.Since(c.disputedAt) >= maxPause:
-			// by now, a diverged peer would usually have exited
+			// The difference has lasted long enough that a diverged peer would usually have exited
+			// by now, so alert the operator.
 			warn.Do(func() {
 				c.cfg.Logger.Error("this member's database differs from a peer's: start any members that are down, "+
 					"compare all with 'etcdctl endpoint hashkv --cluster', and replace the one that differs", zap.String("difference", v.dispute))
@@ -187,7 +193,8 @@ func (c *Checker) round(ctx context.Context) verdict {
 		self.voter = self.voter || m.ID == id && !m.IsLearner
 		return m.ID == id || m.IsLearner
 	})
-	if len(peers) == 0 && !c.isReady() { // a member that replays its log may have seen only the first member so far
+	// A member that is still replaying its log may not know of the other members yet.
+	if len(peers) == 0 && !c.isReady() {
 		c.cfg.SetUnverified(false)
 		return verdict{}
 	}
@@ -212,7 +219,8 @@ func (c *Checker) round(ctx context.Context) verdict {
 		if v = decide(self, findings); v.verified || v.diverged {
 			return v
 		}
-		if v.mayLead && !self.suspect { // do not wait for a dead peer
+		// Allow this member to lead right away, without waiting for peers that may be down.
+		if v.mayLead && !self.suspect {
 			c.cfg.SetUnverified(false)
 		}
 	}

@@ -65,8 +65,8 @@ func (c *Checker) sample() sample {
 	return s
 }
 
-// digest computes the digest for a query. It fails if the revisions are not yet in the database or
-// have been compacted.
+// digest computes the checksums that the query selects. It fails if the revisions are not yet in
+// the database or have been compacted.
 func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
 	if now := c.sample(); q.Index > now.Logged || q.Revision > now.Revision || q.From < max(q.Revision-recentRevisions, 0) {
 		return d, fmt.Errorf("query %+v is out of range", q)
@@ -74,7 +74,9 @@ func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
 	d.Entry = entrySum(c.server.DVLog(), q.Index)
 	if q.From < q.Revision {
 		c.server.DVWithBackend(func(b backend.Backend) { d.Changes = changesSum(b, q.From, q.Revision) })
-		if c.sample().Compacted > q.From { // a compaction is announced before it deletes anything
+		// Checking afterwards is enough, because a compaction records its revision before it
+		// deletes anything.
+		if c.sample().Compacted > q.From {
 			return d, mvcc.ErrCompacted
 		}
 	}
@@ -115,7 +117,8 @@ func changesSum(b backend.Backend, from, to int64) uint64 {
 	h := crc64.New(crcTable)
 	var last []byte
 	for i := range keys {
-		// After a commit, the transaction's cached write buffer repeats records that are already in the file.
+		// Skip duplicates. After a backend commit, the transaction's cached write buffer repeats
+		// records that are already in the file.
 		if bytes.Compare(keys[i], last) <= 0 {
 			continue
 		}

@@ -32,7 +32,7 @@ func newStore(t *testing.T, lastValue string) (mvcc.KV, backend.Backend) {
 	return kv, b
 }
 
-func TestSumsDependOnlyOnTheData(t *testing.T) {
+func TestChecksumsDependOnlyOnStoredData(t *testing.T) {
 	kv, b := newStore(t, "x")
 	revision := kv.Rev()
 	sums := func(kv mvcc.KV, b backend.Backend) digest {

@@ -27,13 +27,14 @@ const (
 	maxMessage = 4 << 10
 )
 
-// A request is answered with a sample, or with a digest if it has a query.
+// A request is what one member's checker sends to another. The response is a sample (the peer's
+// indexes and revisions), or a digest (checksums) if the request has a query.
 type request struct {
 	Cluster, From, To types.ID
 	Query             *query `json:",omitempty"`
 }
 
-// errNoChecker means that the peer is stock etcd, or runs with --dv-rollback=off.
+// errNoChecker means that the peer is unmodified etcd, or runs with --dv-rollback=off.
 var errNoChecker = errors.New("the peer does not compare databases")
 
 // ServeHTTP answers the requests of other members' checkers.
@@ -52,7 +53,8 @@ func (c *Checker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	c.server.GoAttach(func() { // the server closes its database only after this has returned
+	// GoAttach keeps the server from closing its database until this function has returned.
+	c.server.GoAttach(func() {
 		defer close(done)
 		response, err = c.answer(ctx, req.Query)
 	})
@@ -137,11 +139,13 @@ func (c *Checker) compareWith(ctx context.Context, peer *membership.Member) find
 	return finding{peer: peer.ID, result: unreachable}
 }
 
-// scansAll reports whether this member has to compare all keys to be verified.
+// scansAll reports whether this member must compare all keys with a peer, and not only recent
+// changes, before its database counts as verified.
 func (c *Checker) scansAll() bool { return c.cfg.Strict || c.suspect.Load() }
 
-// compareDigests completes an exchange whose before and peer samples are set. It reads the whole
-// database only if all cheaper comparisons match.
+// compareDigests fetches and compares the checksums of both databases, and returns the result.
+// x.before and x.peer must be set. It reads the whole database only if all cheaper comparisons
+// match.
 func (c *Checker) compareDigests(ctx context.Context, url string, x *exchange) finding {
 	if x.query = common(x.before, x.peer); x.before.Ready {
 		x.readyRevision = c.readyRevision
@@ -166,7 +170,8 @@ func (c *Checker) compareDigests(ctx context.Context, url string, x *exchange) f
 		return f
 	}
 	defer func() { <-c.asking }()
-	// The log is not compared again, because it may have been compacted by the time of the answer.
+	// Reuse the log checksum from the first comparison, because the log may have been compacted by
+	// the time the full scan finishes.
 	entry := x.ours.Entry
 	if x.query.AllKeys = true; !fetch() {
 		return f

@@ -17,7 +17,8 @@ type sample struct {
 	// Revision and AuthRevision grow by at most one per entry, and by the same amount on every member.
 	Revision, AuthRevision int64
 	Compacted              int64
-	// Ready is true once the member has applied an entry that this process proposed, and so follows a live log.
+	// Ready is true once the member has applied an entry that its current process proposed, which
+	// shows that it has caught up with the cluster's log.
 	Ready bool
 	// Suspect is true if the database was restored or has diverged before, and has not been
 	// verified since.
@@ -26,7 +27,7 @@ type sample struct {
 
 // A query selects the state that two members checksum. Both members must have all of that state.
 type query struct {
-	// Index selects the last request in the log up to that index.
+	// Index selects the last client request in the raft log at or before that index.
 	Index uint64
 	// From and Revision select the changes in the revision range (From, Revision].
 	From, Revision int64
@@ -36,7 +37,8 @@ type query struct {
 
 // A digest holds the checksums for a query.
 type digest struct {
-	// Entry is 0 if the selected request is no longer in the member's log.
+	// Entry, Changes and Keys are the checksums of the selected log entry, the changes in the
+	// revision range, and all keys. Entry is 0 if the entry is no longer in the member's log.
 	Entry, Changes, Keys uint64
 }
 
@@ -56,43 +58,49 @@ const (
 	pending     result = iota // the peer has not answered yet
 	unreachable               // the peer did not respond
 	undecided                 // the states cannot be compared yet
-	doubtful                  // the states appear to differ, but an established member should not exit for that
+	// the states appear to differ, but the evidence does not justify stopping a member that was
+	// never restored
+	doubtful
 	different
 	equal
 )
 
-// A finding is what this member has learned from one peer.
+// A finding is the result of comparing this member's database with one peer's.
 type finding struct {
 	peer   types.ID
 	result result
 	why    string // describes the difference if result is doubtful or different
 	// sameLog is true if both members have applied the same request at the same index.
 	sameLog bool
-	// suspect is copied from the peer's sample. established is true if the peer is not suspect and
-	// has applied entries.
+	// suspect is true if the peer's database was restored or has diverged, and is not verified yet.
+	// established is true if the peer is not suspect and has applied entries.
 	suspect, established bool
-	// leads is true if this member follows the peer. hashOnly is true if the peer has no checker, so that its log is unknown.
+	// leads is true if the peer is this member's leader. hashOnly is true if the peer offers only
+	// etcd's HashKV, so that the two logs cannot be compared.
 	leads, hashOnly bool
 }
 
-// An exchange holds the data of one comparison.
+// An exchange holds the data of one comparison between this member's database and a peer's.
 type exchange struct {
 	// before and after are this member's samples, taken before and after the peer's.
 	before, peer, after sample
 	query               query
 	ours, theirs        digest
-	// readyRevision is this member's revision when it became ready.
+	// readyRevision is this member's revision at the time it had caught up and began to serve
+	// clients.
 	readyRevision int64
 	// strict and alarms are copied from Config.
 	strict, alarms bool
 }
 
-// undecided returns a finding based only on the peer's sample.
+// undecided returns a finding with the result undecided and the facts that the peer's sample alone
+// provides.
 func (x *exchange) undecided() finding {
 	return finding{peer: x.peer.Member, result: undecided, suspect: x.peer.Suspect, established: !x.peer.Suspect && x.peer.Logged > 0}
 }
 
-// compare reports "different" only for states that cannot both result from one log and one initial database.
+// compare classifies the two members' states. It returns the result different only if they cannot
+// both result from applying one log to one initial database.
 func (x *exchange) compare() finding {
 	f := x.undecided()
 	switch {
@@ -102,7 +110,8 @@ func (x *exchange) compare() finding {
 		f.result, f.why = different, fmt.Sprintf("member %s has committed other entries up to index %d", f.peer, x.query.Index)
 		return f
 	case !x.peer.Ready || x.peer.High > x.before.Low:
-		// Either member may be about to receive a snapshot, which would replace its database.
+		// Draw no conclusion yet, because either member may be about to receive a snapshot, which
+		// would replace its database.
 		return f
 	}
 	f.why = x.counterDifference()
@@ -112,14 +121,15 @@ func (x *exchange) compare() finding {
 	}
 	if f.why != "" {
 		f.result = different
-		// A member that has always followed this log is corrupted, not rolled back. etcd's
-		// corruption alarm handles that case.
+		// If a member that was never restored differs from a peer with the same log, its data is
+		// corrupted and not rolled back. That case is left to etcd's corruption alarm.
 		if f.sameLog && !x.before.Suspect && !x.strict && (onlyValues || x.alarms) {
 			f.result = doubtful
 		}
 		return f
 	}
-	// Either the peer was sampled at an index at which this member had the same revision, or both have since made the same changes.
+	// The databases are comparable if the peer was sampled at an index at which this member had the
+	// same revision, or if both have since made the same changes.
 	idle := x.before.Revision == x.after.Revision && x.before.High <= x.peer.Low && x.peer.High <= x.after.Low
 	busy := x.query.Revision > max(x.readyRevision, x.query.From)
 	if f.sameLog && x.before.Ready && (idle || busy) {
@@ -135,8 +145,8 @@ func (x *exchange) counterDifference() string {
 		if inconsistent(s, p, s.Revision-p.Revision) {
 			return fmt.Sprintf("it has revision %d at index %d, but member %s has revision %d at index %d", s.Revision, s.Low, p.Member, p.Revision, p.Low)
 		}
-		// Old versions of etcd let this counter drift in healthy clusters, so it is compared only
-		// for a suspect database.
+		// Old versions of etcd let the auth revision drift in healthy clusters, so it is compared
+		// only if this member's database was restored or has diverged before.
 		if s.Suspect && inconsistent(s, p, s.AuthRevision-p.AuthRevision) {
 			return fmt.Sprintf("it has auth revision %d at index %d, but member %s has %d at index %d", s.AuthRevision, s.Low, p.Member, p.AuthRevision, p.Low)
 		}
@@ -153,27 +163,30 @@ func inconsistent(a, b sample, lead int64) bool {
 	return uint64(lead) > a.High-min(a.High, b.Low)
 }
 
-// standing is the state of this member that affects the verdict.
+// standing holds the facts about this member, such as its raft role, that decide uses in addition
+// to the comparisons with peers.
 type standing struct {
 	suspect, voter, leader bool
 	// overdue is true if some peer has contradicted this member for longer than disputeTimeout.
 	overdue bool
 }
 
-// A verdict is the conclusion from all findings so far.
+// A verdict is the conclusion about this member's database from all comparisons with peers so far.
 type verdict struct {
 	verified, diverged bool
-	// mayLead is true if no finding so far disqualifies this member from leading.
+	// mayLead is true if no comparison so far disqualifies this member from becoming the leader.
 	mayLead bool
 	// dispute describes a difference with some peer; it is "" if there is none.
 	dispute string
 }
 
-// decide computes the verdict from the findings, of which there is one for every other voter.
+// decide computes the verdict on this member's database from the comparisons with the other voters,
+// one finding for each.
 //
 // A majority decides, with one exception. Two members that were restored from the same snapshot and
 // then received the third member's log agree with each other, but are both wrong. Among members
-// that apply the same log, suspect members therefore never outvote a member that is not suspect.
+// that apply the same log, restored (suspect) members therefore never outvote a member that was not
+// restored.
 func decide(self standing, findings []finding) verdict {
 	var v verdict
 	own := 0
@@ -191,8 +204,9 @@ func decide(self standing, findings []finding) verdict {
 			continue
 		}
 		all[f.result]++
-		// A suspect member applies its leader's log, so a difference from the leader counts even if
-		// their logs cannot be compared.
+		// Count the peers whose result is authoritative for a restored member: those that apply the
+		// same log and were not restored themselves. A difference from the leader counts even if
+		// the two logs cannot be compared, because this member applies the leader's log.
 		if f.sameLog && !f.suspect || f.leads && f.hashOnly && f.result == different {
 			witnesses[f.result]++
 			witnessed = true
@@ -206,7 +220,8 @@ func decide(self standing, findings []finding) verdict {
 		v.verified = witnesses[equal] > 0
 		v.diverged = !v.verified && witnesses[different] > 0
 	case own+all[equal] >= quorum:
-		// a peer that is not suspect may still respond
+		// A majority agrees. A restored member still waits for the remaining peers and for its
+		// leader, because a peer that was not restored could overrule that majority.
 		v.verified = !self.suspect || all[pending] == 0 && !leaderUnconfirmed
 	case all[different] >= quorum:
 		v.diverged = true

@@ -14,7 +14,7 @@ func with(s sample, change func(*sample)) sample {
 	return s
 }
 
-func TestCompareClassifiesStates(t *testing.T) {
+func TestCompareTellsMatchingFromDivergedDatabases(t *testing.T) {
 	same, starting := digest{Entry: 1, Changes: 2}, func(s *sample) { s.Ready = false }
 	for name, c := range map[string]struct {
 		self, peer   sample
@@ -45,7 +45,7 @@ func TestCompareClassifiesStates(t *testing.T) {
 	}
 }
 
-func TestDamageIsLeftToTheCorruptionAlarm(t *testing.T) {
+func TestCorruptionWithoutRestoreIsLeftToEtcdCorruptionAlarm(t *testing.T) {
 	suspect := with(at(110, 100), func(s *sample) { s.Suspect = true })
 	for name, c := range map[string]struct {
 		self   sample
@@ -66,9 +66,10 @@ func TestDamageIsLeftToTheCorruptionAlarm(t *testing.T) {
 	}
 }
 
-// TestSamplesOfOneHistoryNeverDiffer samples one history at random, imprecise positions. As a
-// negative control, it adds an offset to one member's revisions.
-func TestSamplesOfOneHistoryNeverDiffer(t *testing.T) {
+// Two members that apply the same entries to the same database must never be classified as
+// different, even if they are sampled at random, imprecisely known indexes. As a negative control,
+// the test adds an offset to one member's revisions.
+func TestMembersWithSameHistoryAreNeverReportedAsDiverged(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	revisions := make([]int64, 40)
 	for i := 1; i < len(revisions); i++ {
@@ -95,7 +96,7 @@ func TestSamplesOfOneHistoryNeverDiffer(t *testing.T) {
 	}
 }
 
-func TestDecideReachesExpectedVerdict(t *testing.T) {
+func TestPeerComparisonsDecideWhetherDatabaseIsVerifiedOrDiverged(t *testing.T) {
 	var (
 		ordinary = standing{voter: true}
 		restored = standing{voter: true, suspect: true}

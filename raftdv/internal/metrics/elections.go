@@ -91,8 +91,8 @@ func (m *Transport) Election(rounds int, took, detection time.Duration) {
 type Elections struct {
 	State      election.State
 	Configured election.Mode
-	// Events counts events by kind and reason. Nominees counts this member's endorsements by
-	// nominee.
+	// Events counts election events by kind and reason. Nominees counts how often this member has
+	// supported each member as the next candidate.
 	Events   []EventCount
 	Nominees map[fabric.MemberID]uint64
 }

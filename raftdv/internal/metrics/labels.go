@@ -48,7 +48,8 @@ func DropReasonOf(err error) DropReason {
 	return DropOther
 }
 
-// FallbackReason is the reason why a less preferred fabric was used.
+// FallbackReason is the reason why messages to a peer moved to a less preferred fabric, for example
+// from udp to TCP.
 type FallbackReason uint8
 
 // Values of FallbackReason.

@@ -19,7 +19,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Rafthttp and None are the names of the routes that do not use a fabric.
+// Rafthttp and None are the route names for a peer that is reached over etcd's own transport, and
+// for one that is not reached at all.
 const (
 	Rafthttp = "rafthttp"
 	None     = "none"
@@ -247,8 +248,9 @@ func (p *Peer) Refused(r wire.RefuseReason) {
 	p.etcd.recvFailures.Inc()
 }
 
-// Gap counts one report of lost frames. It ignores the number of frames in the report, which comes
-// from the peer and is not trusted. The link's statistics have that number.
+// Gap counts one notification that frames from the peer were lost. It ignores the number of frames
+// in the notification, which comes from the peer and is not trusted. The link's statistics have
+// that number.
 func (p *Peer) Gap(fabric.Gap) {
 	p.gaps.Add(1)
 	p.etcd.recvFailures.Inc()

@@ -70,9 +70,9 @@ func (r *recordingRegisterer) Register(c prometheus.Collector) error {
 	return err
 }
 
-// TestEtcdNetworkContract checks that the names, help texts and labels match those of rafthttp, and
+// TestEtcdNetworkMetricsMatchThoseOfRafthttp checks that the names, help texts and labels match those of rafthttp, and
 // that rafthttp's collectors are reused.
-func TestEtcdNetworkContract(t *testing.T) {
+func TestEtcdNetworkMetricsMatchThoseOfRafthttp(t *testing.T) {
 	reg := &recordingRegisterer{Registerer: prometheus.DefaultRegisterer}
 	ours, err := newEtcdNetwork(reg)
 	if err != nil {
@@ -159,7 +159,7 @@ func TestMismatchedEtcdMetricsAreReported(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "etcd_network_peer_sent_bytes_total") || !strings.Contains(err.Error(), "etcd_network_active_peers") {
 		t.Fatalf("error does not name the mismatched metrics: %v", err)
 	}
-	touch(n.peer("1", "2", true)) // counting must still work
+	touch(n.peer("1", "2", true)) // Updating the metrics must not panic after the failed registration.
 	if got := len(familiesOf(t, reg, "etcd_network_")); got != etcdSeries-2 {
 		t.Errorf("%d metrics are exported, want all except the two mismatched ones", got)
 	}
@@ -184,7 +184,7 @@ func exampleLinks() *fakeLinks {
 			Peer: 2, Up: true, RTT: 15 * time.Microsecond, BytesSent: 1000, BytesReceived: 2000, DatagramsSent: 100, DatagramsReceived: 200,
 			Retransmissions: 5, Refused: 6, RowsSent: 70, RowsReceived: 80, Lane: [fabric.Lanes]fabric.LaneStats{lane, lane, {}},
 		},
-		{Peer: 77, Up: true}, // a removed peer
+		{Peer: 77, Up: true}, // statistics of a peer that has been removed
 	}}
 }
 
@@ -258,7 +258,7 @@ func TestScrapeMatchesGoldenFile(t *testing.T) {
 	golden.Compare(t, "testdata/metrics.golden", text)
 }
 
-func TestMetricsLint(t *testing.T) {
+func TestMetricsPassPrometheusLint(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, p := openExample(t, reg, 1)
 	exercise(m, p)
@@ -288,7 +288,8 @@ func TestTransportsShareRegistry(t *testing.T) {
 		}
 	}
 	if text := scrape(t, reg); !strings.Contains(text, `etcd_network_peer_sent_failures_total{To="2"} 4`) {
-		t.Error("etcd's send failures are not the sum over both transports") // two losses, two failed snapshots
+		// The expected sum consists of two lost frames and two failed snapshots.
+		t.Error("etcd's send failures are not the sum over both transports")
 	}
 	m1.Close()
 	text := scrape(t, reg)
@@ -356,7 +357,7 @@ func TestRTTIsSampledOncePerSecond(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, _ := openExample(t, reg, 1)
 	start := began.Add(time.Second)
-	for i := range 30 { // three seconds of calls
+	for i := range 30 { // Call Sample repeatedly over three simulated seconds.
 		m.Sample(start.Add(time.Duration(i) * 100 * time.Millisecond))
 	}
 	if text := scrape(t, reg); !strings.Contains(text, `raftdv_rtt_seconds_count{fabric="udp",lane="append",local="1",peer="2"} 3`) {
@@ -442,7 +443,7 @@ func TestCountersTolerateHostileValues(t *testing.T) {
 	}
 }
 
-func TestReasonsAreClassifiedAndNamed(t *testing.T) {
+func TestErrorsMapToNamedReasonLabels(t *testing.T) {
 	for err, want := range map[error]DropReason{
 		fabric.Lost(fabric.ErrTimeout):                DropTimeout,
 		fmt.Errorf("wrapped: %w", fabric.ErrNoCredit): DropNoCredit,

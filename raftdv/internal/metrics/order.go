@@ -54,8 +54,8 @@ var (
 	}
 )
 
-// Order holds the metrics of views, agreed delivery, relays, early commit, quorum reads, leadership
-// confirmations and proposal retries.
+// Order holds the metrics of group membership, ordered delivery, relays, early commit, quorum
+// reads, leadership confirmations and proposal retries.
 type Order struct {
 	View, Origin     uint64
 	Members          int
@@ -78,8 +78,8 @@ type Confirmations struct{ Immediate, Waited, Failed uint64 }
 // Retries counts the retries of Transport.Propose by their reason.
 type Retries struct{ TermEnded, Dropped uint64 }
 
-// RoundTrips counts a follower's commits and reads that completed through a majority or
-// through the leader.
+// RoundTrips counts how a follower learned of commits and served reads: directly from a majority
+// (EarlyCommits, QuorumReads) or through the leader (LeaderCommits, LeaderReads).
 type RoundTrips struct{ EarlyCommits, LeaderCommits, QuorumReads, LeaderReads uint64 }
 
 // OrderPeer reports whether the direct link to a peer works, and whether messages to the peer are

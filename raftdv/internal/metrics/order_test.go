@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func TestOrderMetricsAreExported(t *testing.T) {
+func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	order := func() Order {
 		return Order{
@@ -43,7 +43,7 @@ func TestOrderMetricsAreExported(t *testing.T) {
 	}
 }
 
-func TestDiskMetricsAreExported(t *testing.T) {
+func TestDiskRollbackMetricsAreExported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	disks := func() []Disk { return []Disk{{Member: "1"}, {"2", 3, 101, true}} }
 	m, err := New(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Disks: disks})

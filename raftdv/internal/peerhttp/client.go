@@ -20,16 +20,16 @@ const (
 
 // A call is a request that waits for its response. Link.mu guards it.
 type call struct {
-	run      uint64 // ID of the handler run whose response is arriving
+	run      uint64 // identifies the handler invocation whose response is arriving
 	response []byte
 	complete bool
 	done     context.CancelFunc // called when the response is complete
 }
 
-// RoundTrip sends req to the peer as frames if the route allows it, and through direct otherwise.
-// It reads the whole response before it returns.
+// RoundTrip sends req to the peer as frames if the route allows it, and through the round tripper
+// direct otherwise. It reads the whole response before it returns.
 //
-// If the peer restarts, or the route switches between frames and direct, RoundTrip retries a GET
+// If the peer restarts, or the route switches between these two ways, RoundTrip retries a GET
 // request. Any other request fails with [ErrRouteChanged].
 func (l *Link) RoundTrip(req *http.Request, direct http.RoundTripper) (*http.Response, error) {
 	var body []byte
@@ -106,8 +106,8 @@ func (l *Link) exchange(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// receiveResponse adds a part of a response to its call. It ignores duplicates, and never joins
-// parts from different runs of the handler.
+// receiveResponse adds a part of a response to the pending request. It ignores duplicates. If the
+// server ran its handler twice for the request, parts of the two responses are never mixed.
 func (l *Link) receiveResponse(h header, body []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

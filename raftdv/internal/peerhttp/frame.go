@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// marker is the first byte of the patch. Raft messages, snapshots and audit statements use
-	// other values.
+	// marker is the first byte of the header (fabric.Frame.Patch) of this package's frames. Raft
+	// messages, snapshots and audit statements use other values.
 	marker   = 0x84
 	patchLen = 26
 
@@ -27,7 +27,7 @@ const (
 	kindResponse
 )
 
-// header is the patch of a frame; see the package documentation.
+// header is the decoded form of a frame's Patch field. The package documentation gives the layout.
 type header struct {
 	kind          kind
 	request, run  uint64

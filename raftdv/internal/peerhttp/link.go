@@ -28,10 +28,12 @@ const (
 	resendAfter = 20 * time.Millisecond
 )
 
-// firstTicket is the start of this package's ticket range, [firstTicket, 2*firstTicket).
+// firstTicket is the start of the range [firstTicket, 2*firstTicket) from which this package takes
+// its tickets, the IDs by which a port reports that a frame was acknowledged or lost.
 const firstTicket = 1 << 61
 
-// IsTicket reports whether the resolution of a ticket should be passed to [Link.Settled].
+// IsTicket reports whether a frame's ticket (its ID in ack and loss reports) belongs to this
+// package. If so, the ack or loss should be passed to [Link.Settled].
 func IsTicket(ticket uint64) bool { return ticket/firstTicket == 1 }
 
 var (
@@ -41,7 +43,7 @@ var (
 	ids    atomic.Uint64
 )
 
-// nextID returns a new number for a request, a run of a handler or a ticket.
+// nextID returns a new unique ID for a request, an invocation of a handler, or a sent frame.
 func nextID() uint64 { return idBase + ids.Add(1) }
 
 // ErrRouteChanged is returned for a request whose response can no longer arrive. The peer may or
@@ -63,8 +65,8 @@ type Port interface {
 	Send([]fabric.Outgoing) error
 }
 
-// server returns the incarnation that serves requests sent as frames. ok is false if requests must
-// be sent directly.
+// server returns the incarnation of the peer process that serves requests sent as frames. ok is
+// false if requests must use an ordinary HTTP connection instead.
 func (r Route) server() (incarnation uint64, ok bool) {
 	if r.Port == nil || !r.Serves {
 		return 0, false
@@ -97,10 +99,11 @@ type Link struct {
 	// flight.
 	epoch    context.Context
 	endEpoch context.CancelFunc
-	tickets  map[uint64]chan<- bool // receives whether the frame was acknowledged
-	calls    map[uint64]*call       // by request ID
-	serving  map[uint64]*time.Timer // by request ID; the timer abandons the request
-	// servingBytes is the size of the requests in serving.
+	// for each unacknowledged frame, a channel that receives true on an ack and false on a loss
+	tickets map[uint64]chan<- bool
+	calls   map[uint64]*call       // by request ID
+	serving map[uint64]*time.Timer // by request ID; the timer abandons the request
+	// servingBytes is the total size of the requests that are being served.
 	servingBytes int
 }
 
@@ -201,7 +204,8 @@ func (l *Link) send(ctx context.Context, port Port, rerouted <-chan struct{}, f 
 	l.mu.Lock()
 	l.tickets[f.Ticket] = settled
 	l.mu.Unlock()
-	defer l.Settled(f.Ticket, false) // remove the ticket if it is still pending
+	// Stop tracking the frame if it has been neither acknowledged nor reported lost.
+	defer l.Settled(f.Ticket, false)
 	if port.Send([]fabric.Outgoing{f}) != nil {
 		return false
 	}

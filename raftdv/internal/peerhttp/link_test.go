@@ -25,7 +25,8 @@ const delay = 50 * time.Millisecond
 // A testPort carries frames from one link to another.
 type testPort struct {
 	from, to *Link
-	// fate, if set, decides whether a frame arrives and how its ticket is settled.
+	// fate, if set, decides for each frame whether it arrives, whether the sender is told the
+	// outcome (settled), and whether that outcome is an ack or a loss.
 	fate func() (arrives, settled, acked bool)
 }
 
@@ -154,7 +155,7 @@ func TestLargeResponseSurvivesLossesAndDuplicates(t *testing.T) {
 	})
 }
 
-func TestPartsOfDifferentRunsAreNotJoined(t *testing.T) {
+func TestResponsePartsFromDifferentHandlerCallsAreNotMixed(t *testing.T) {
 	l := NewLink(t.Context(), Config{})
 	c := &call{done: func() {}}
 	l.calls[1] = c
@@ -181,7 +182,7 @@ func TestRequestIsRepeatedIfDroppedAfterItsAck(t *testing.T) {
 	})
 }
 
-func TestDirectRequestLeavesACutLinkWhenAFabricAppears(t *testing.T) {
+func TestHangingDirectRequestIsRetriedOrFailedWhenAnotherRouteAppears(t *testing.T) {
 	for method, want := range map[string]result{
 		http.MethodGet:  {200, "x", time.Second + 2*delay, nil},
 		http.MethodPost: {0, "", time.Second, ErrRouteChanged},
@@ -233,7 +234,7 @@ func TestHandlerRunsUntilTheClientGivesUp(t *testing.T) {
 	})
 }
 
-func TestPeerThatTheListenerHasNotAdmittedIsNotServed(t *testing.T) {
+func TestRequestIsNotServedWithoutRouteBackToPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := connect(t, func(http.ResponseWriter, *http.Request) { t.Error("the handler was called") })
 		server.SetRoute(Route{})

@@ -57,9 +57,9 @@ func (l *Link) receiveRequest(id uint64, encoded []byte) error {
 
 // serve runs the handler and delivers its response.
 func (l *Link) serve(ctx context.Context, id uint64, encoded []byte) {
-	// Frames arrive on a connection that this member dialed, so the peer listener has not checked
-	// their sender. A working route back to the peer shows that the listener has admitted the peer
-	// too.
+	// Requests arrive on a connection that this member dialed, so this member's listener has not
+	// checked the sender's client certificate. Wait for a route back to the peer, which exists only
+	// after the listener has accepted a connection from it.
 	if _, _, err := l.awaitPort(ctx); err != nil {
 		return
 	}

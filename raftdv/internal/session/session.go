@@ -13,8 +13,9 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// A Port is a fabric port whose sessions are negotiated over the control streams. It is safe for
-// concurrent use.
+// A Port is this member's endpoint for udp, shared memory or RDMA. These fabrics need a session
+// with each peer, whose keys and addresses are negotiated over the TCP connections to the peer
+// URLs. A Port is safe for concurrent use.
 type Port interface {
 	fabric.Port
 	// Address returns the port's local address, for display.
@@ -31,7 +32,8 @@ type Port interface {
 	SetGate(id fabric.MemberID, open bool)
 }
 
-// Config holds the settings of all session fabrics. Some fields apply to only one fabric.
+// Config holds the settings of the udp, shm and verbs fabrics. Some fields apply to only one of
+// them.
 type Config struct {
 	Self          fabric.MemberID
 	Incarnation   uint64

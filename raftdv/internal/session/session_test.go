@@ -18,7 +18,7 @@ type nopHandler struct{ fabric.Handler }
 
 func (nopHandler) Link(fabric.MemberID, fabric.LinkState) {}
 
-func TestResolveParsesOfferedAddress(t *testing.T) {
+func TestResolveParsesAddressAdvertisedByPeer(t *testing.T) {
 	cfg := Config{Lookup: net.DefaultResolver.LookupNetIP}
 	for offered, want := range map[string]string{
 		"127.0.0.1:7": "127.0.0.1:7", "[::1]:7": "[::1]:7", "[::ffff:10.0.0.1]:7": "10.0.0.1:7",
@@ -34,8 +34,8 @@ func TestResolveParsesOfferedAddress(t *testing.T) {
 	}
 }
 
-func TestShmRejectsIncompatibleOffers(t *testing.T) {
-	testenv.Require(t, testenv.Kernel(3, 17)) // memfd_create
+func TestShmRejectsPeersWithIncompatibleParameters(t *testing.T) {
+	testenv.Require(t, testenv.Kernel(3, 17)) // Shared memory needs memfd_create, which was added in Linux 3.17.
 	dir, err := os.MkdirTemp("", "dv")        // t.TempDir is too long for a socket's path
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func TestUDPRequiresSameWireVersion(t *testing.T) {
 }
 
 // A member behind a proxy or a port mapping uses udp only if an advertised address is configured.
-func TestForwardedListenerRequiresAdvertisedAddress(t *testing.T) {
+func TestUDPBehindProxyRequiresAdvertisedAddress(t *testing.T) {
 	cfg := Config{PeerListener: "127.0.0.1:1"}
 	if _, _, err := cfg.peerListener(); !errors.Is(err, ErrForwarded) {
 		t.Errorf("without AdvertiseUDP: got %v, want ErrForwarded", err)

@@ -54,7 +54,8 @@ func (s *shmPort) Connect(_ context.Context, peer fabric.MemberID, with bootstra
 	case theirs.User != s.mine.User:
 		return fmt.Errorf("the peer runs as user %d, this member as user %d: run both as one user, or leave shm out", theirs.User, s.mine.User)
 	case filepath.Dir(theirs.Addr) != filepath.Dir(s.mine.Addr):
-		// a peer must not direct this member to arbitrary sockets
+		// Accept only a socket in the configured directory, so that a peer cannot direct this
+		// member to arbitrary sockets.
 		return fmt.Errorf("the peer uses the shm directory %q, this member uses %q: give both the same --dv-shm-dir", filepath.Dir(theirs.Addr), filepath.Dir(s.mine.Addr))
 	case theirs.MaxFrame < s.mine.MaxFrame:
 		return fmt.Errorf("the peer accepts frames of at most %d bytes, but this member sends up to %d", theirs.MaxFrame, s.mine.MaxFrame)

@@ -62,7 +62,7 @@ func (cfg *Config) bindUDP(open func(string) (*udp.Port, error)) (*udp.Port, err
 		}
 		return port, nil
 	}
-	// no address is known, so use any port and advertise it in the handshake
+	// If no address is known, bind any port. Peers learn it in the handshake.
 	if cfg.PeerListener == "" && len(cfg.URLs) == 0 {
 		return open(":0")
 	}

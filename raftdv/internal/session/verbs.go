@@ -36,7 +36,8 @@ func (cfg *Config) addresses() (all []netip.Addr) {
 	defer cancel()
 	for _, u := range cfg.URLs {
 		found, err := cfg.Lookup(ctx, "ip", u.Hostname())
-		if err == nil { // without addresses, any RDMA device is acceptable
+		// A failed lookup is ignored, because any RDMA device is acceptable if no address is known.
+		if err == nil {
 			all = append(all, found...)
 		}
 	}

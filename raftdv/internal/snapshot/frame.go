@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// marker is the first byte of a snapshot frame's patch. The patch of a Raft message starts with
-	// its layout version instead.
+	// marker is the first byte of a snapshot frame's header (fabric.Frame.Patch). The header of a
+	// Raft message starts with its layout version instead.
 	marker   = 0x80
 	patchLen = 32
 
@@ -34,7 +34,8 @@ const (
 	kindAbort
 )
 
-// noDatabase is the total of a snapshot that is contained entirely in its message.
+// noDatabase is the value of header.total, the database size, for a snapshot that is contained
+// entirely in its message.
 const noDatabase = ^uint64(0)
 
 type header struct {

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestPatchRoundTripsAndDetectsCorruption(t *testing.T) {
+func TestFrameHeaderRoundTripsAndDetectsCorruption(t *testing.T) {
 	body := []byte("some bytes of a database")
 	want := header{kind: kindData, transfer: 7, offset: 1 << 40, total: noDatabase}
 	patch := appendPatch(nil, want, body)

@@ -45,7 +45,7 @@ type receiver struct {
 	received  uint64  // number of bytes received in order
 	consumed  uint64
 	reported  uint64 // the offset last reported to the sender
-	rewound   bool   // a rewind was requested, and the missing data has not arrived yet
+	rewound   bool   // the sender was asked to resend missing data, which has not arrived yet
 	lastFrame time.Time
 	err       error
 }
@@ -244,8 +244,8 @@ func (r *receiver) progress() uint64 {
 	return r.consumed - r.consumed%Chunk
 }
 
-// report sends a progress or rewind frame that grants a window beyond the consumed bytes. The
-// offset of a rewind is the number of bytes received.
+// report tells the sender how much has been consumed and how much more it may send. If kind is
+// kindRewind, it also asks the sender to resend everything after the bytes received so far.
 func (r *receiver) report(kind kind) {
 	r.mu.Lock()
 	h := header{kind: kind, transfer: r.id, offset: r.progress(), total: uint64(r.ts.cfg.Window)}
@@ -267,7 +267,8 @@ func (r *receiver) rewind() {
 	r.report(kindRewind)
 }
 
-// data handles a data frame. It drops duplicates, and requests one rewind per gap.
+// data handles a data frame. It drops duplicates. If earlier data is missing, it asks the sender
+// once to resend from there.
 func (r *receiver) data(h header, body []byte) {
 	r.mu.Lock()
 	r.lastFrame = time.Now()

@@ -38,14 +38,14 @@ func TestSnapshotWithoutTermIsRejected(t *testing.T) {
 
 // An empty entry takes two bytes in the message but about a hundred in memory, so the number of
 // entries is limited to wire.MaxNested.
-func TestNumberOfEntriesIsLimited(t *testing.T) {
+func TestSnapshotMessageWithTooManyEntriesIsRejected(t *testing.T) {
 	body := marshal(t, snapMsg(1, 2))
 	ts, p := newTransfers(t, 2), newPeer(t, 1)
 	open := func() error {
 		_, err := ts.newReceiver(p, 7, noDatabase, body)
 		return err
 	}
-	const fieldEntries = 7 // of raftpb.Message
+	const fieldEntries = 7 // the protobuf field number of raftpb.Message.Entries
 	for range wire.MaxNested {
 		body = protowire.AppendBytes(protowire.AppendTag(body, fieldEntries, protowire.BytesType), nil)
 	}
@@ -104,7 +104,7 @@ func TestInvalidFramesAreRejected(t *testing.T) {
 }
 
 // A receiver rejects a snapshot while it cannot respond to the sender, and accepts it afterwards.
-func TestOpenIsRejectedWithoutReplyRoute(t *testing.T) {
+func TestSnapshotIsRejectedWhileReceiverCannotReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, p := newTransfers(t, 2), newPeer(t, 1)
 		open := func() error {
@@ -122,12 +122,12 @@ func TestOpenIsRejectedWithoutReplyRoute(t *testing.T) {
 }
 
 // The result is repeated to a sender that missed it, and Raft receives the snapshot only once.
-func TestResultIsRepeated(t *testing.T) {
+func TestTransferResultIsRepeatedToSenderThatMissedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, taken := newTransfers(t, 2), 0
 		ts.cfg.Process = func(context.Context, *raftpb.Message) error { taken++; return nil }
 		for range 2 {
-			p := newPeer(t, 1) // the peer may have been removed and re-added in between
+			p := newPeer(t, 1) // Use a new Peer value, as if the peer had been removed and added again.
 			if err := p.sendTo(ts, header{kind: kindOpen, transfer: 7, total: noDatabase}, marshal(t, snapMsg(1, 2))); err != nil {
 				t.Fatal(err)
 			}
@@ -201,7 +201,8 @@ type shortWriter struct{}
 
 func (shortWriter) Write([]byte) (int, error) { return 10, io.ErrShortWrite }
 
-// Small frames are packed into full chunks, so that the window also bounds memory.
+// Small frames are packed into full buffers, so that the flow-control window also bounds the
+// receiver's memory.
 func TestSmallFramesArePackedIntoChunks(t *testing.T) {
 	r := arriving(t, 10*Chunk)
 	for i := range uint64(2*Chunk + 1) {

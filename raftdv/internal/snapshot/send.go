@@ -21,7 +21,8 @@ import (
 // resyncEvery is the retry interval when a frame could not be sent, for example for lack of credit.
 const resyncEvery = 20 * time.Millisecond
 
-// A sender is one outgoing transfer. The goroutine of run owns the fields from chunks to responded.
+// A sender is one outgoing transfer. Only the goroutine that executes run accesses the fields from
+// chunks through responded.
 type sender struct {
 	ts          *Transfers
 	to          Peer
@@ -39,7 +40,7 @@ type sender struct {
 	granted     uint64 // the receiver accepts bytes below this offset
 	responded   bool   // the receiver has responded at least once
 
-	resync atomic.Bool   // an open frame must be sent, to learn where to resume
+	resync atomic.Bool   // set when the sender must ask the receiver where to resume
 	wake   chan struct{} // capacity 1
 
 	mu      sync.Mutex // guards answers
@@ -134,7 +135,7 @@ func (s *sender) run() error {
 		} else if silent > stall {
 			return fmt.Errorf("no progress for %v at byte %d of %d: member %s is stuck or cannot be reached", stall, s.base, s.size, s.to.ID())
 		} else if silent > stall/8 && time.Since(asked) > stall/8 {
-			s.resync.Store(true) // a response may have been lost
+			s.resync.Store(true) // Ask the receiver where to resume, because its response may have been lost.
 		}
 		if s.resync.Swap(false) {
 			asked = time.Now()
@@ -223,7 +224,9 @@ func (s *sender) handleAnswers() (done, progress bool, err error) {
 			return true, true, fmt.Errorf("member %s: %s", s.to.ID(), a.text)
 		case a.kind == kindDone:
 			return true, true, nil
-		case a.offset < s.base: // stale response; a receiver that lost its state reports that in response to open
+		case a.offset < s.base:
+			// Ignore a stale response. A receiver that has really lost its state reports that when the
+			// transfer is opened again.
 			if a.kind == kindRewind {
 				s.resync.Store(true)
 			}

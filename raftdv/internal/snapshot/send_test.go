@@ -47,8 +47,9 @@ func (l *lossy) loses() bool {
 	return lost
 }
 
-// connect delivers the frames sent to the peer to at the Transfers at, where they appear to come
-// from the peer from. It settles their tickets with sender.
+// connect wires up one direction of the network. Frames that are sent to the fake peer "to" are
+// delivered to the Transfers "at", as if the fake peer "from" had sent them. Their acks and losses
+// are reported to sender.
 func (l *lossy) connect(to *fakePeer, at *Transfers, from *fakePeer, sender *Transfers) {
 	to.deliver = func(f fabric.Outgoing) {
 		lost := l.loses()
@@ -89,8 +90,8 @@ func TestTransferSurvivesFrameLoss(t *testing.T) {
 	}
 }
 
-// A sender without credit pauses between attempts.
-func TestSenderPausesWithoutCredit(t *testing.T) {
+// A sender that has no flow-control credit pauses between attempts instead of spinning.
+func TestSenderPausesWithoutFlowControlCredit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, 2)
 		p.full = true
@@ -134,7 +135,7 @@ func TestStalledReceiverLimitsSender(t *testing.T) {
 }
 
 // An acknowledgment wakes the sender. A loss also makes the sender ask where to resume.
-func TestSettledWakesSender(t *testing.T) {
+func TestFrameAckOrLossWakesSender(t *testing.T) {
 	s := &sender{id: 7, wake: make(chan struct{}, 1)}
 	ts := &Transfers{outgoing: map[uint64]*sender{s.id: s}}
 	ts.Settled(8, false)
@@ -152,9 +153,10 @@ func TestSettledWakesSender(t *testing.T) {
 	}
 }
 
-// A stale rewind makes the sender ask again. A rewind beyond the data that was read fails the
-// transfer.
-func TestStaleRewindDoesNotFailTransfer(t *testing.T) {
+// If the receiver asks to resume from data that the sender has already discarded, the request is
+// stale and the sender asks again. If it asks to resume beyond the data that was read, the transfer
+// fails.
+func TestStaleResendRequestDoesNotFailTransfer(t *testing.T) {
 	s := &sender{ts: newTransfers(t, 1), to: newPeer(t, 2), base: 2 * Chunk, read: 3 * Chunk, next: 3 * Chunk, wake: make(chan struct{}, 1)}
 	s.answer(header{kind: kindRewind, offset: Chunk, total: testWindow}, "")
 	if done, _, err := s.handleAnswers(); done || err != nil || s.next != 3*Chunk || !s.resync.Load() {
@@ -168,7 +170,7 @@ func TestStaleRewindDoesNotFailTransfer(t *testing.T) {
 
 // CancelSends cancels transfers to a peer's previous incarnation, and spares those to the current
 // one.
-func TestCancelSendsSparesCurrentIncarnation(t *testing.T) {
+func TestCancelSendsKeepsTransfersToCurrentPeerProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts := newTransfers(t, 1)
 		to := func(id fabric.MemberID, incarnation uint64) <-chan result {
@@ -189,7 +191,7 @@ func TestCancelSendsSparesCurrentIncarnation(t *testing.T) {
 		ended(false, false, false)
 		ts.CancelSends(2, 2, io.EOF)
 		ended(true, false, false)
-		ts.CancelSends(2, 0, io.EOF) // no incarnation is responding
+		ts.CancelSends(2, 0, io.EOF) // Incarnation 0 cancels the transfers to every incarnation.
 		ended(true, true, false)
 		if end := <-old; end.err != io.EOF {
 			t.Errorf("transfer ended with %v, want EOF", end.err)

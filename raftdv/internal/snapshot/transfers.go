@@ -17,7 +17,7 @@ import (
 
 const (
 	// maxIncoming limits the number of concurrent incoming snapshots, each of which buffers at most
-	// one window.
+	// Config.Window bytes.
 	maxIncoming = 4
 	// maxFinished is the number of finished transfers whose result is kept, so that it can be
 	// repeated to a sender that missed it.
@@ -49,9 +49,9 @@ type Peer interface {
 	Context() context.Context
 	// CanReply reports whether a fabric can currently carry responses to the peer.
 	CanReply() bool
-	// Send sets the frame's destination and timestamp and sends it, without blocking. A sender's
-	// frames use the bulk lane and have a ticket below 1<<61. A receiver's frames use the control
-	// lane.
+	// Send sets the frame's destination and timestamp and sends it, without blocking. The
+	// snapshot's sender uses the bulk lane, and tags its frames with a ticket (an ID for ack and
+	// loss reports) below 1<<61. The snapshot's receiver uses the control lane.
 	Send(fabric.Outgoing) error
 	// Receiving is called when a snapshot from the peer starts to arrive. The returned function is
 	// called with the result.
@@ -164,7 +164,7 @@ func (ts *Transfers) CancelSends(peer fabric.MemberID, current uint64, why error
 	}
 }
 
-// open handles an open frame. It starts a new transfer, or reports the state of a known one.
+// open handles a frame of kind open. It starts a new transfer, or reports the state of a known one.
 func (ts *Transfers) open(from Peer, h header, body []byte) error {
 	key := transfer{from.ID(), h.transfer}
 	ts.mu.Lock()
@@ -187,7 +187,8 @@ func (ts *Transfers) open(from Peer, h header, body []byte) error {
 		ts.reply(from, header{kind: kindDone, transfer: h.transfer}, err.Error())
 		return err
 	}
-	// Rewind to byte 0, even if the sender believes that it has already started.
+	// Tell the sender to send from byte 0, even if it believes that the transfer has already
+	// started.
 	ts.reply(from, header{kind: kindRewind, transfer: h.transfer, total: uint64(ts.cfg.Window)}, "")
 	return nil
 }

@@ -45,9 +45,9 @@ const (
 func (d *livenessProbe) streamEnded() { d.active, d.dials = d.closed.Swap(false), 0 }
 
 // answered ends the probe after a successful dial. It reports whether a different incarnation
-// responded, which means that the previous process died. It returns false if failed has already
-// reported that death, because the new process may be the leader by now and a second report would
-// get it suspected.
+// responded, which means that the previous process died. It returns false if the failed method has
+// already reported that death, because the new process may be the leader by now and a second report
+// would make this member suspect it.
 func (d *livenessProbe) answered(incarnation uint64) (died bool) {
 	died = d.last != 0 && d.last != incarnation && !d.reported
 	d.active, d.immediate, d.reported, d.last = false, false, false, incarnation
@@ -65,8 +65,8 @@ func (d *livenessProbe) failed(err error, alive bool) (died bool) {
 	return died
 }
 
-// noProcess reports whether err shows that no process serves the peer's URL. The dial must already
-// have been recorded with failed.
+// noProcess reports whether err shows that no process serves the peer's URL. The caller must
+// already have passed err to the failed method.
 func (d *livenessProbe) noProcess(err error) bool {
 	return isDeath(err) && (!isCutShort(err) || d.dials >= closedDials)
 }

@@ -21,8 +21,8 @@ const (
 	maxCheckInterval = 250 * time.Millisecond
 )
 
-// maxSilenceBeforeStall limits the silence that a local stall excuses. A peer that was last heard
-// earlier than this before the stall was detected gets no fresh timeout.
+// maxSilenceBeforeStall limits which peers get a fresh timeout after this process has stalled. A
+// peer that had already been silent for longer than this when the stall was detected does not.
 const maxSilenceBeforeStall = 10 * time.Second
 
 // A monitor periodically checks every peer's control stream for silence. Its goroutine, run, also
@@ -147,7 +147,7 @@ func (p *peer) deactivateIfSilent(heard time.Time) {
 	}
 }
 
-// contacts returns the times at which the ports last had contact with each peer.
+// contacts returns, for each peer, when data and acks last arrived from it.
 func (s *peerSet) contacts() (all []engine.Activity) {
 	for _, p := range s.all() {
 		all = append(all, p.contact())

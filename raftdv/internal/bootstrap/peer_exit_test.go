@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-func TestIsClosed(t *testing.T) {
+func TestIsClosedRecognizesOnlyCloseByRemoteEnd(t *testing.T) {
 	end := func(err error) error { return &stream.ConnError{Peer: 1, Direction: stream.Receiving, Err: err} }
 	for err, want := range map[error]bool{
 		stream.ErrPeerClosed: true, syscall.ECONNRESET: true, syscall.EPIPE: true, syscall.ETIMEDOUT: false,
@@ -27,7 +27,7 @@ func TestIsClosed(t *testing.T) {
 	}
 }
 
-func TestIsDeath(t *testing.T) {
+func TestDialErrorsAreClassifiedAsPeerExitOrInconclusive(t *testing.T) {
 	dial := func(err error) error { return fmt.Errorf("dial: %w", &net.OpError{Op: "dial", Net: "tcp", Err: err}) }
 	for _, c := range []struct {
 		err  error
@@ -53,7 +53,7 @@ func TestIsDeath(t *testing.T) {
 	}
 }
 
-func TestLivenessProbeReportsEachDeathOnce(t *testing.T) {
+func TestLivenessProbeReportsEachPeerExitOnce(t *testing.T) {
 	var d livenessProbe
 	refused := syscall.ECONNREFUSED
 	if d.answered(1) {
