@@ -12,12 +12,13 @@ import (
 type Config struct {
 	Signer *Signer
 	// Owns reports whether k belongs to the member that it names. firstHand is true if that member
-	// sent the key itself, without a relay. If Owns is nil, only such keys are accepted.
+	// sent the key itself, without a relay. If Owns is nil, only keys that were received first hand
+	// are accepted.
 	Owns func(k *Key, firstHand bool) bool
-	// Quarantine enables the quarantine of exposed members; see Output.Quarantined. Otherwise they
-	// are only reported.
+	// Quarantine enables the exclusion of members that are proven to have signed contradictory
+	// statements; see Output.Quarantined. Otherwise such members are only reported.
 	Quarantine bool
-	// Evidence is the evidence that earlier incarnations of this member found.
+	// Evidence is the evidence against other members that this member found before it restarted.
 	Evidence []*Evidence
 }
 
@@ -29,22 +30,23 @@ type Input struct {
 	Packets []Packet
 	// Peers must be listed in a deterministic order.
 	Peers []Peer
-	// Voters are the two halves of raft's configuration; the second one is empty unless it is joint.
+	// Voters holds the incoming and the outgoing voters of raft's configuration. The second list is
+	// empty unless the configuration is joint.
 	Voters [2][]fabric.MemberID
 	// CannotVote is true if this member is currently unable to vote.
 	CannotVote bool
 }
 
-// A Fact is an action of this member, or an observed action of a peer, for which the actor must
-// sign a claim.
+// A Fact is an action of this member, or an observed action of a peer, such as casting a vote or
+// appending an entry. The member that acted must confirm it in a signed Claim.
 type Fact struct {
 	Kind Kind
 	// Member is the actor. It is 0 for a Log fact, which records that an entry was stored locally
 	// and is attributed to the leader of the entry's term.
 	Member fabric.MemberID
 	Term   uint64
-	// Number is the attempt of an endorsement, the index of an entry, or the sequence number of a
-	// frame.
+	// Number is the election attempt for an Endorsement, the entry's index for Log, and the frame's
+	// sequence number for Frames.
 	Number uint64
 	Choice fabric.MemberID
 	// Type and Data are the content of an entry or a frame.
@@ -64,7 +66,8 @@ type Packet struct {
 type Peer struct {
 	ID          fabric.MemberID
 	Incarnation uint64
-	// Signs is true if the peer has auditing enabled, and Reachable if some port has a route to it.
+	// Signs is true if the peer has auditing enabled. Reachable is true if the transport has a
+	// route to the peer.
 	Signs, Reachable bool
 	// LastReceived is when the peer's last row or message arrived. Summary is the audit section of
 	// that row.
@@ -79,8 +82,9 @@ type Output struct {
 	// bytes.
 	Summary  []byte
 	Findings []Finding
-	// Quarantined lists the exposed members that a majority of the voters agrees to exclude. The
-	// caller must ignore their election and ordering messages.
+	// Quarantined lists the members that are proven to have signed contradictory statements and
+	// that a majority of the voters agrees to exclude. The caller must ignore their election and
+	// ordering messages.
 	Quarantined []fabric.MemberID
 	// Next is the latest time at which Step must be called again.
 	Next time.Duration
@@ -99,13 +103,14 @@ type Finding struct {
 type Verdict string
 
 const (
-	// Exposed means that there is evidence of equivocation against the member. Quarantined and
-	// Released mean that the member entered or left Output.Quarantined.
+	// Exposed means that there is proof that the member signed contradictory statements.
+	// Quarantined and Released mean that the member entered or left Output.Quarantined.
 	Exposed     Verdict = "exposed"
 	Quarantined Verdict = "quarantined"
 	Released    Verdict = "released"
 
-	// The remaining verdicts are suspicions. Each is reported at most once a minute per member.
+	// The remaining verdicts are suspicions without proof. Each is reported at most once a minute
+	// per member.
 
 	// Missing means that the member did not sign a claim for one of its actions.
 	Missing Verdict = "missing"
@@ -121,12 +126,13 @@ const (
 	Unproven Verdict = "unproven"
 )
 
-// Suspicions lists the verdicts that an honest member can also receive. They are only reported.
+// Suspicions lists the verdicts that are not proof of misbehavior, because an honest member can
+// also receive them. They are reported but cause no quarantine.
 var Suspicions = []Verdict{Missing, Mismatch, Unelected, TwoProcesses, Unproven}
 
 const (
-	// idleStep is the maximum time between two steps. busyStep applies instead while a quarantine
-	// is being evaluated.
+	// idleStep is the maximum time between two calls to Step. busyStep applies instead while there
+	// is a peer that is or may have to be quarantined.
 	idleStep = time.Second
 	busyStep = 100 * time.Millisecond
 	// suspicionInterval bounds how often a suspicion is reported.
@@ -149,13 +155,14 @@ type Auditor struct {
 	builder statementBuilder
 	self    *member
 	members []*member // the local member is first
-	keyLogs []*keyLog // the local key first, then the others from oldest to newest
-	changed *keyLog   // the peer log that most recently received a statement
+	// recent statements by signing key: the local key first, then the others from oldest to newest
+	keyLogs []*keyLog
+	changed *keyLog // the element of keyLogs that most recently received a peer's statement
 	// requested maps the short hash of an unknown key to the time at which it was requested.
 	requested map[uint64]time.Duration
 
 	term         uint64 // highest term with a known leader
-	unattributed series // entries of a later term, whose leader is not known yet
+	unattributed series // locally stored entries of a term whose leader is not known yet
 }
 
 // member is the auditor's state for one member.
@@ -167,8 +174,9 @@ type member struct {
 	obligations obligations
 	exchange    exchange
 
-	evidence      *Evidence
-	unverifiedKey Hash // ID of the unauthenticated key in the last evidence against the member
+	evidence *Evidence
+	// ID of the key in the last accusation against the member that could not be shown to be its key
+	unverifiedKey Hash
 	quarantined   bool
 	suspectedAt   map[Verdict]time.Duration
 }
@@ -240,7 +248,8 @@ func (a *Auditor) updatePeers(peers []Peer) {
 		if m == nil {
 			m = a.addMember(p.ID)
 		}
-		// a new incarnation cannot sign for the previous one
+		// The peer has restarted. Its new process cannot sign for the actions of the old one, so
+		// stop expecting that.
 		if m.Incarnation != 0 && p.Incarnation != m.Incarnation {
 			m.obligations, m.summary, m.exchange = obligations{}, summary{}, exchange{budget: m.exchange.budget}
 		}
@@ -277,8 +286,8 @@ func (a *Auditor) suspect(m *member, v Verdict, format string, args ...any) {
 	}
 }
 
-// isMajority reports whether f is true for a majority of each half of the configuration. f receives
-// nil for an unknown voter.
+// isMajority reports whether f is true for a majority of the voters, and in a joint configuration
+// also for a majority of the outgoing voters. f receives nil for an unknown voter.
 func (a *Auditor) isMajority(f func(*member) bool) bool {
 	for _, half := range a.voters {
 		n := 0
@@ -294,8 +303,9 @@ func (a *Auditor) isMajority(f func(*member) bool) bool {
 	return len(a.voters[0]) > 0
 }
 
-// updateQuarantine decides whether p is quarantined. An exposed peer is quarantined while a
-// reachable majority of other voters supports that in its summaries.
+// updateQuarantine decides whether p is quarantined. That is the case while there is evidence
+// against p, and a reachable majority of the voters, not counting p, announces that it has such
+// evidence and supports a quarantine.
 func (a *Auditor) updateQuarantine(p *member) {
 	if p.evidence == nil || !a.cfg.Quarantine || p.listedAt != a.now {
 		return

@@ -7,9 +7,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This test checks invariant A1 when a single entry differed long ago, while the two honest members
-// were partitioned.
-func TestEquivocationDuringPartitionIsExposedAfterHealing(t *testing.T) {
+// A Byzantine leader signs different versions of a single entry for two honest members that are
+// partitioned from each other. When the partition heals much later, both must obtain proof against
+// it (invariant A1).
+func TestEquivocationDuringPartitionIsProvenAfterHealing(t *testing.T) {
 	w := newWorld(2)
 	s, cut := signerOf(w.byzantineID(), 1, nil), true
 	w.lost = func(_, _ fabric.MemberID) bool { return cut }
@@ -47,8 +48,9 @@ func TestEvidenceIsAcceptedOnceKeyIsAuthenticated(t *testing.T) {
 	}
 }
 
-// A leader sends one statement every 50 ms. Followers and idle members send nothing.
-func TestOnlyLeaderSendsOneStatementPerInterval(t *testing.T) {
+// A leader that appends entries sends one signed statement every 50 ms. Followers and idle members
+// send nothing.
+func TestLeaderSendsOneSignedStatementPerIntervalAndFollowersNone(t *testing.T) {
 	w := newWorld(3)
 	w.advance(time.Second)
 	w.sent = nil
@@ -68,7 +70,7 @@ func TestOnlyLeaderSendsOneStatementPerInterval(t *testing.T) {
 }
 
 // A member that is partitioned or has restarted is not suspected for claims that it did not sign.
-func TestOnlyActivePeerIsSuspectedOfMissingStatement(t *testing.T) {
+func TestUnsignedVoteIsNotHeldAgainstPartitionedOrRestartedPeer(t *testing.T) {
 	for name, c := range map[string]struct {
 		then func(*world)
 		want int
@@ -89,7 +91,7 @@ func TestOnlyActivePeerIsSuspectedOfMissingStatement(t *testing.T) {
 
 // A peer can cause only a bounded amount of verification and storage, and forged keys do not evict
 // a genuine key.
-func TestKeyFloodCausesBoundedWork(t *testing.T) {
+func TestFloodOfForgedSigningKeysCausesBoundedWork(t *testing.T) {
 	w := newWorld(2)
 	w.advance(time.Second)
 	a, verified := w.nodes[0], 0
@@ -103,8 +105,9 @@ func TestKeyFloodCausesBoundedWork(t *testing.T) {
 	}
 }
 
-// The leader signs a far-away log range, or forges a vote for itself, and must still be suspected.
-func TestLeaderCannotEvadeSuspicion(t *testing.T) {
+// A Byzantine leader tries to avoid suspicion by signing a log range far beyond its entries, or by
+// forging a vote for itself. It must still be suspected.
+func TestByzantineLeaderIsSuspectedDespiteBogusSignedStatements(t *testing.T) {
 	own, forged := signerOf(3, 1, nil), signerOf(2, 9, nil)
 	far := own.Sign(1, Claim{Kind: Log, Term: 3, First: 1 << 60, Last: 1 << 60, Before: Hash{1}})
 	for want, m := range map[Verdict]Message{

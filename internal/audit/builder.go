@@ -13,11 +13,12 @@ const (
 	maxUnsigned = 4 * maxClaims
 )
 
-// A statementBuilder batches and signs this process's own claims. Claims of each kind must increase
-// by term and then by number, so no two of them contradict each other even if raft misbehaves
-// (invariant A2).
+// A statementBuilder batches and signs this process's own claims. It drops any claim that does not
+// come after the previous claim of its kind, by term and then by number. No two signed claims can
+// therefore contradict each other even if raft misbehaves, so an honest member never produces
+// evidence against itself (invariant A2).
 type statementBuilder struct {
-	newest   [Leads]Claim // indexed by kind
+	newest   [Leads]Claim // the latest claim of each kind, indexed by Kind
 	unsigned []Claim
 	number   uint64 // number of the last statement
 	signAt   time.Duration

@@ -13,13 +13,14 @@ type Kind uint8
 const (
 	// Vote claims that the signer voted for Choice in Term.
 	Vote Kind = iota + 1
-	// Endorsement claims that the signer endorsed Choice in election attempt First after Term.
+	// Endorsement claims that the signer supported Choice as the next candidate, in attempt number
+	// First of the election that followed Term.
 	Endorsement
-	// Log claims that the signer leads Term and that its entries First to Last extend the digest
-	// Before to Digest.
+	// Log claims that the signer is the leader of Term and appended the entries First to Last. The
+	// hash chain over its entries has the value Before ahead of that range and Digest after it.
 	Log
-	// Frames is like Log, but covers the signer's frames in the agreed order. Term is their
-	// generation (barrier.Instance).
+	// Frames is like Log, but covers the frames that the signer sent by totally ordered broadcast.
+	// Term identifies the run of the ordering protocol (barrier.Instance) instead of a raft term.
 	Frames
 	// Leads occurs only in a Fact, and records that a member acts as the leader of a term.
 	Leads
@@ -41,7 +42,7 @@ type Claim struct {
 	Before, Digest Hash
 }
 
-// maxRange bounds the entries or frames of one claim.
+// maxRange bounds the number of entries or frames that one claim covers.
 const maxRange = 1 << 14
 
 func (c *Claim) isValid() bool {
@@ -66,14 +67,15 @@ func (c *Claim) Contradicts(o *Claim) bool {
 	return c.Kind.isRange() && o.First-1 == c.Last && o.Before != c.Digest
 }
 
-// extend returns the digest of a range after item is appended to it.
+// extend returns the next value of a hash chain whose current value is digest, after the hash item
+// is appended.
 func extend(digest, item Hash) Hash {
 	var both [2 * sha256.Size]byte
 	copy(both[copy(both[:], digest[:]):], item[:])
 	return sha256.Sum256(both[:])
 }
 
-// subject describes the claim for messages, without its digests.
+// subject describes the claim in words for log messages, without its digests.
 func (c *Claim) subject() string {
 	switch c.Kind {
 	case Vote:
@@ -89,7 +91,7 @@ func (c *Claim) subject() string {
 	return fmt.Sprintf("agreed frames %d to %d", c.First, c.Last)
 }
 
-// contradiction describes two contradicting claims for messages.
+// contradiction describes two contradicting claims in words for log messages.
 func contradiction(a, b *Claim) string {
 	switch {
 	case !a.Kind.isRange():

@@ -109,7 +109,7 @@ func verdictOn(file []byte, r *Roster) string {
 	return "not"
 }
 
-func TestVerifyAttributesKeyOnlyWithUniqueCertificate(t *testing.T) {
+func TestKeyIsAttributedToMemberOnlyIfCertificateMatchesNoOtherMember(t *testing.T) {
 	const server = x509.ExtKeyUsageServerAuth
 	ca := newAuthority("root", nil)
 	own := ca.issue(newKey(), server, "a.example")

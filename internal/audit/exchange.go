@@ -14,8 +14,8 @@ const (
 	// may have chosen not to keep. maxRequested bounds the number of remembered requests.
 	keyRequestInterval = 10 * time.Second
 	maxRequested       = 1024
-	// evidenceInterval is the initial delay before evidence is resent to a peer whose row does not
-	// list the exposed member. The delay doubles up to maxEvidenceInterval.
+	// evidenceInterval is the initial delay before evidence against a member is resent to a peer
+	// that has not announced having it. The delay doubles up to maxEvidenceInterval.
 	evidenceInterval    = time.Second
 	maxEvidenceInterval = time.Minute
 
@@ -35,7 +35,7 @@ type exchange struct {
 	ownKeyAt     time.Duration // earliest time to request the peer's own key again
 	evidenceAt   time.Duration // earliest time to send evidence again
 	evidenceWait time.Duration
-	ahead        []head        // the peer's heads that cover statements not received yet
+	ahead        []head        // the peer's digests that cover statements which this member has not received yet
 	aheadUntil   time.Duration // when to request those statements if they are still missing
 }
 
@@ -71,7 +71,8 @@ func (a *Auditor) handlePacket(p *Packet) {
 	}
 }
 
-// respond sends p the statements of b whose short hashes are not in has, newest first.
+// respond answers a request from p. It sends the statements in the log b, newest first, except for
+// those whose short hashes are listed in has.
 func (a *Auditor) respond(p *member, b *keyLog, has []uint64) {
 	if b == nil || !b.authenticated || !p.exchange.pay(responseCost) {
 		return
@@ -91,8 +92,9 @@ func (a *Auditor) respond(p *member, b *keyLog, has []uint64) {
 	}
 }
 
-// summarize builds the summary for this member's row. It has heads for the local key, the key that
-// signed most recently, and one further key that rotates every second.
+// summarize builds the audit summary that this member publishes to its peers. The summary holds a
+// digest of the recent statements under up to three keys: the local key, the peer key that signed
+// most recently, and one further key that rotates every second.
 func (a *Auditor) summarize(unfit bool) {
 	s := &a.self.summary
 	*s = summary{a.cfg.Quarantine && !unfit, s.heads[:0], s.exposed[:0]}
@@ -171,7 +173,8 @@ func (a *Auditor) compareHeads(p *member) {
 	}
 }
 
-// differs reports whether a peer that published h holds different statements than b.
+// differs reports whether the digest h, published by a peer, shows that the peer holds different
+// statements than the local log b.
 func (b *keyLog) differs(h head) bool {
 	own, ok := b.head(h.last)
 	return ok && own != h

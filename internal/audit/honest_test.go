@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-var worlds = flag.Uint64("worlds", 60, "number of random scenarios in TestHonestMemberIsNeverExposed")
+var worlds = flag.Uint64("worlds", 60, "number of random scenarios in TestHonestMemberIsNeverProvenFaulty")
 
 // A world simulates the auditors of members 1 to n. The test injects messages as the Byzantine
 // member n+1.
@@ -94,10 +94,11 @@ func (w *world) count(v Verdict) (n int) {
 	return n
 }
 
-// This test checks invariant A2 in the worst case. Members lose all state at each restart, are
-// cloned, and run a raft that produces random facts. An attacker recombines every message that was
-// ever sent, also as a relay in the name of other members.
-func TestHonestMemberIsNeverExposed(t *testing.T) {
+// This test checks that there is never valid evidence against an honest member (invariant A2), in
+// the worst case. Members lose all state at each restart, are cloned, and run a raft that acts at
+// random. An attacker recombines every message that was ever sent, also as a relay in the name of
+// other members.
+func TestHonestMemberIsNeverProvenFaulty(t *testing.T) {
 	forgot := 0
 	for seed := range *worlds {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -134,7 +135,8 @@ func TestHonestMemberIsNeverExposed(t *testing.T) {
 	}
 }
 
-// framer tries to have honest members exposed.
+// framer is an attacker that tries to fabricate evidence against honest members from the messages
+// it has seen.
 type framer struct {
 	rng        *rand.Rand
 	w          *world
@@ -171,8 +173,8 @@ func (f *framer) frame() {
 }
 
 // This test rebuilds the package with one safety rule removed at a time, and expects
-// TestHonestMemberIsNeverExposed to fail.
-func TestPlantedBugsExposeHonestMember(t *testing.T) {
+// TestHonestMemberIsNeverProvenFaulty to fail.
+func TestPlantedBugsLeadToFalseEvidenceAgainstHonestMember(t *testing.T) {
 	for _, c := range []struct{ name, file, right, wrong string }{
 		{"restarts are ignored", "keylog.go", "case other == b && (x != nil", "case other.authenticated && (x != nil"},
 		{"a vote of another process counts", "keylog.go", "case other == b && (x != nil", "case other.authenticated && x != nil && x.Kind == Vote, other == b && (x != nil"},
@@ -189,7 +191,7 @@ func TestPlantedBugsExposeHonestMember(t *testing.T) {
 		broken, overlay := filepath.Join(dir, c.file), filepath.Join(dir, "overlay.json")
 		must(0, os.WriteFile(broken, []byte(strings.Replace(source, c.right, c.wrong, 1)), 0o600))
 		must(0, os.WriteFile(overlay, must(json.Marshal(map[string]any{"Replace": map[string]string{c.file: broken}})), 0o600))
-		out, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestHonestMemberIsNeverExposed$").CombinedOutput()
+		out, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestHonestMemberIsNeverProvenFaulty$").CombinedOutput()
 		if !strings.Contains(string(out), "an honest member is exposed") {
 			t.Errorf("%s: the planted bug was not detected:\n%s", c.name, out)
 		}

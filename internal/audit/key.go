@@ -19,7 +19,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// An Owner identifies one incarnation of a member.
+// An Owner identifies the process to which a key belongs. Incarnation distinguishes the processes
+// of a member across restarts.
 type Owner struct {
 	Cluster     uint64
 	Member      fabric.MemberID
@@ -69,9 +70,10 @@ type Signer struct {
 	private ed25519.PrivateKey
 }
 
-// NewSigner creates the key of a process. seed must be random and must be neither stored nor reused
-// (invariant A2). cert is the member's peer certificate, or nil without TLS. NewSigner never fails
-// if cert is nil.
+// NewSigner creates the signing key of a process. seed must be random and must be neither stored
+// nor reused, because two processes with one key could contradict each other and so incriminate an
+// honest member (invariant A2). cert is the member's peer certificate, or nil without TLS.
+// NewSigner never fails if cert is nil.
 func NewSigner(o Owner, seed [ed25519.SeedSize]byte, cert *tls.Certificate) (*Signer, error) {
 	private := ed25519.NewKeyFromSeed(seed[:])
 	b := binding{o, [ed25519.PublicKeySize]byte(private.Public().(ed25519.PublicKey))}

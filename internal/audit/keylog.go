@@ -8,8 +8,9 @@ import (
 )
 
 const (
-	// maxStatements bounds the statements that are kept per key; those with the highest numbers are
-	// kept. A head covers half of them, so that a slightly outdated head can still be compared.
+	// maxStatements bounds the statements that are kept per key. Those with the highest numbers are
+	// kept. The digest that members compare covers only half as many, so that a peer's slightly
+	// outdated digest can still be recomputed here.
 	maxStatements = 64
 	// maxKeysPerMember bounds the keys that are kept for a member in addition to its current key.
 	// Authenticated and unauthenticated keys are counted separately.
@@ -46,8 +47,9 @@ func (b *keyLog) last() uint64 {
 	return b.statements[len(b.statements)-1].Number
 }
 
-// head summarizes the statements with numbers up to last. ok is false if some of the covered
-// statements were already discarded.
+// head returns a digest of the most recent statements with numbers up to last, for comparison with
+// a peer's. ok is false if some of the statements that the digest should cover were already
+// discarded.
 func (b *keyLog) head(last uint64) (h head, ok bool) {
 	const covered = maxStatements / 2
 	all, hashes := b.upTo(last), make([]byte, 0, covered*sha256.Size)
@@ -81,8 +83,9 @@ func (a *Auditor) keyLog(key uint64) *keyLog {
 	return nil
 }
 
-// isAccountableFor reports whether the key of b is authenticated as m's or is announced in m's row.
-// Either is sufficient for a suspicion.
+// isAccountableFor reports whether m is held responsible for the statements in b, because their key
+// is authenticated as m's or m announces that key as its own. That is enough to suspect m, although
+// only an authenticated key can prove misbehavior.
 func (m *member) isAccountableFor(b *keyLog) bool {
 	return b.key.Member == m.ID && (b.authenticated || short(b.key.id) == m.summary.key())
 }
@@ -132,7 +135,9 @@ func (a *Auditor) handleStatement(from *member, s *Statement) {
 				a.accuse(from, &Evidence{b.key, o, s}, b.authenticated)
 				return
 			case x == nil || !m.isAccountableFor(b) || !m.isAccountableFor(other):
-			case x.Kind == Vote || x.Kind == Log: // attempt and frame numbers restart in each incarnation
+			case x.Kind == Vote || x.Kind == Log:
+				// Only votes and log entries can conflict across two keys, because election attempts
+				// and frames are numbered afresh after a restart.
 				a.suspect(m, TwoProcesses, "signed %s under two keys: its disk was rolled back or copied", contradiction(x, y))
 			}
 		}
@@ -156,8 +161,9 @@ func (a *Auditor) handleEvidence(from *member, e *Evidence) {
 	a.accuse(from, e, b != nil && b.authenticated && b.key.id == e.Key.id || a.cfg.Owns(e.Key, false))
 }
 
-// accuse exposes the member that e names if owned is true, which means that the key is
-// authenticated. Otherwise it only raises a suspicion.
+// accuse handles evidence against a member. If owned is true, the key in the evidence is
+// authenticated as that member's, and accuse reports the member as Exposed. Otherwise it only
+// reports a suspicion.
 func (a *Auditor) accuse(from *member, e *Evidence, owned bool) {
 	m := a.member(e.Key.Member)
 	if !owned {

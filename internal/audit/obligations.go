@@ -8,43 +8,44 @@ import (
 )
 
 const (
-	// signingTimeout is how long a peer must be active before its claim is overdue. The timeout
-	// does not run while the peer is crashed or partitioned.
+	// signingTimeout is how long a peer may take to sign a claim for one of its actions. The
+	// timeout does not run while the peer is crashed or partitioned.
 	signingTimeout = 2 * time.Second
-	// rangeTimeout is how long entries that a peer has signed may take to arrive, counted in the
-	// peer's active time.
+	// rangeTimeout is how long entries that a peer has signed may take to arrive. It runs only
+	// while this member hears from the peer.
 	rangeTimeout = time.Minute
-	// maxPendingClaims bounds the votes and endorsements per peer that await a claim. maxItems
-	// bounds the entries, and separately the frames.
+	// maxPendingClaims bounds the votes and endorsements per peer that the peer has yet to sign.
+	// maxItems bounds the entries that it has yet to sign, and separately the frames.
 	maxPendingClaims = 64
 	maxItems         = 4 * maxRange
 )
 
-// obligations tracks the claims that a peer's current incarnation must still sign for its observed
-// actions.
+// obligations tracks the observed actions of a peer's current process that the peer must still
+// confirm with signed claims.
 type obligations struct {
-	activeTime  time.Duration // total time that the peer was active; the clock for all timeouts here
+	// total time for which the peer was heard from; all signing timeouts are measured on this clock
+	activeTime  time.Duration
 	pending     []pendingClaim
 	log, frames series
 }
 
-// A pendingClaim is a vote or endorsement that has not been signed yet. With kind Leads it stands
-// for the votes of a majority.
+// A pendingClaim is a peer's vote or endorsement that the peer has not signed yet. If its kind is
+// Leads, the peer acts as leader and the signed votes of a majority are still missing.
 type pendingClaim struct {
 	Claim
 	since time.Duration
 }
 
-// A series holds consecutive entries of a term, or frames of a generation, that have not been
-// compared with a claim yet.
+// A series holds the hashes of consecutive log entries or ordered frames from one peer, which have
+// not been compared with that peer's signed claims yet.
 type series struct {
 	term, first uint64
 	items       []item
-	// fromStart is true if this member saw the term begin, so that claims are expected from its
-	// first entry on.
+	// fromStart is true if this member saw the term begin, and so expects the leader's signed
+	// claims to cover the term from its first entry on.
 	fromStart bool
-	// behindSince is when the items became older than all retained claims, or 0 if the last item
-	// was not.
+	// behindSince is when this member was found to be catching up on items whose signed claims are
+	// no longer kept. It is reset to 0 when items are next compared with a claim.
 	behindSince time.Duration
 }
 
@@ -171,13 +172,14 @@ func (a *Auditor) isSigned(p *member, c *Claim) bool {
 	return false
 }
 
-// checkRange checks and discards the first items of s. It returns false if s is empty or must wait
-// for more input.
+// checkRange compares the oldest entries or frames in s with the claims that p has signed, reports
+// any discrepancy, and removes them from s. It returns false if s is empty or must wait for more
+// input.
 func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) bool {
 	if len(s.items) == 0 {
 		return false
 	}
-	var next *Claim // the first claim that does not end before the series
+	var next *Claim // the earliest signed range that ends at or after the first item of s
 	earlier := false
 	for c := range b.claims(kind, s.term) {
 		if c.Last < s.first {
@@ -192,7 +194,8 @@ func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) bool {
 		if next != nil {
 			n = min(n, next.First-s.first)
 		}
-		// this member is catching up, and the claims for these items were discarded
+		// If only later claims are known, this member is probably catching up and the claims for
+		// these items were discarded. Skip the items without a suspicion, for at most rangeTimeout.
 		if next != nil && !earlier && (!s.fromStart || next.Before != Hash{}) {
 			if s.behindSince = cmp.Or(s.behindSince, p.obligations.activeTime); p.obligations.activeTime-s.behindSince < rangeTimeout {
 				break
@@ -202,13 +205,17 @@ func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) bool {
 			return false
 		}
 		a.suspect(p, Missing, "has not signed %s", (&Claim{Kind: kind, Term: s.term, First: s.first, Last: s.first + n - 1}).subject())
-	case next.First < s.first: // this member saw only the end of the claimed range
+	case next.First < s.first:
+		// This member saw only the end of the signed range, so it cannot check the digest and skips
+		// these items.
 		n = next.Last - s.first + 1
 	case next.Last-next.First >= n:
 		if waited < rangeTimeout {
 			return false
 		}
-		if kind == Log && s.term == a.term { // in an earlier term, the remaining entries may never arrive
+		// Report missing entries only for the current term, because those of an earlier term may
+		// legitimately never arrive.
+		if kind == Log && s.term == a.term {
 			a.suspect(p, Mismatch, "signed %s, but sent only %d of them", next.subject(), n)
 		}
 	default:

@@ -22,7 +22,7 @@ type header struct {
 	Number uint64
 }
 
-// maxClaims bounds the claims of a statement.
+// maxClaims bounds the number of claims in one statement.
 const maxClaims = 16
 
 // Sign makes a statement of up to 16 claims.

@@ -7,7 +7,8 @@ type Status struct {
 	// Certified is true if the member's key is signed by its peer certificate. Otherwise evidence
 	// against the member cannot be verified offline.
 	Certified bool `json:"certified"`
-	// Quarantine is true if the member is configured to quarantine exposed members.
+	// Quarantine is true if the member is configured to exclude members that are proven to have
+	// signed contradictory statements.
 	Quarantine bool `json:"quarantine"`
 	// Reports has at most one report per current member and verdict, oldest first. A Quarantined
 	// report is removed when the quarantine ends.

@@ -100,10 +100,12 @@ type summary struct {
 	exposed    []fabric.MemberID
 }
 
-// A head summarizes the most recent statements under a key.
+// A head is a digest of the most recent statements under one key, up to the statement number last.
+// Members compare heads to detect that they hold different statements.
 type head struct{ key, last, digest uint64 }
 
-// maxHeads and maxExposed bound a summary.
+// maxHeads bounds the statement digests in a summary, and maxExposed bounds the members that it
+// lists as proven to have misbehaved.
 const (
 	maxHeads   = 3
 	maxExposed = 16

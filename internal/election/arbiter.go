@@ -23,9 +23,9 @@ const (
 // package comment lists the caller's duties.
 type Arbiter struct {
 	base          Config        // the configuration passed to New
-	cfg           Config        // base with its timeouts scaled to the network
-	scale         int           // number of times the timeouts are doubled
-	scaleNeededAt time.Duration // when round trips last required this scale
+	cfg           Config        // base, with its timeouts scaled to the measured round-trip time
+	scale         int           // number of times the timeouts have been doubled for a slow network
+	scaleNeededAt time.Duration // when the measured round-trip times last required the current scale
 	scaledAt      time.Duration // when the scale was last computed
 	wantedMode    Mode
 	members       Members
@@ -42,13 +42,14 @@ type Arbiter struct {
 	progress     uint64
 	own          ownProgress
 	preVoteTerm  uint64 // term of raft's last pre-vote
-	lastCampaign claim  // last campaign that raft received or started
+	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
 
-	// The leadership claim for the highest known term, and this member's opinion of it.
+	// The leader or candidate of the highest known term (the "claim"), and whether this member
+	// suspects that it has failed.
 	claim           claim
 	claimSince      time.Duration
 	leaderLastHeard time.Duration   // when the leader was last heard before it was suspected
-	suspects        bool            // this member suspects the claim
+	suspects        bool            // this member suspects that the claimed leader or candidate has failed
 	lastLeaderTerm  uint64          // highest term with a known leader
 	transfer        fabric.MemberID // transfer is the member to which this leader is transferring leadership, or 0.
 	transferAt      time.Duration
@@ -56,22 +57,23 @@ type Arbiter struct {
 	successorUntil  time.Duration   // until then, the transfer justifies a campaign by successor
 
 	// State of the current election.
-	startedAt         time.Duration
-	abstainUntil      time.Duration // set after a local stall or a withdrawn endorsement
-	backoffUntil      time.Duration // set after an abandoned election
+	startedAt time.Duration
+	// this member endorses no candidate until then, after a local stall or a withdrawn endorsement
+	abstainUntil      time.Duration
+	backoffUntil      time.Duration // no new election starts until then, after one was abandoned
 	failedCampaigns   int           // campaigns seen since the last leader
-	electionStart     time.Duration // when this member first fenced the last leader
+	electionStart     time.Duration // when this member began to withhold the failed leader's messages from raft
 	electing          bool          // electionStart is valid
 	fenced            bool
 	fencedAt          time.Duration
 	abstainReason     string      // the reason passed to Abstain, or empty
-	withheld          bool        // see Withhold
-	endorsement       endorsement // this member's latest endorsement
+	withheld          bool        // new endorsements are suspended; see Withhold
+	endorsement       endorsement // this member's latest published choice of the next candidate
 	endorsedAt        time.Duration
-	endorsing         bool            // endorsement still binds this member
-	pledgedTo         fabric.MemberID // see pledge
+	endorsing         bool            // the endorsement has not expired or been withdrawn
+	pledgedTo         fabric.MemberID // the candidate for which the local raft may have voted, or 0; see pledge
 	pledgedUntil      time.Duration
-	preCandidate      preCandidate // best recent sender of a pre-vote
+	preCandidate      preCandidate // the recent sender of a pre-vote that has the most up-to-date log
 	preCandidateUntil time.Duration
 	ignoreGrants      bool              // discard grants for the local raft's last pre-vote
 	excluded          []fabric.MemberID // nominees that failed in this election
@@ -81,22 +83,25 @@ type Arbiter struct {
 	held      []heldMessage
 	heldBytes int
 
-	lastSection section // the section as last published
+	lastSection section // the election section of this member's row, as last published
 	publishedAt time.Duration
-	// activeUntil is the time until which the row is published every Beat and not every IdleBeat.
+	// activeUntil is the time until which this member publishes its row at the short interval
+	// Config.Beat instead of Config.IdleBeat.
 	activeUntil time.Duration
 	// lastWork is when the local raft, as leader, last sent an entry or a snapshot or confirmed a
 	// read with a majority.
 	lastWork time.Duration
 }
 
-// startTimeouts is the number of attempt timeouts for which a member abstains after it starts. The
-// longest attempt takes four, and another member may have begun it one timeout later.
+// startTimeouts is the number of attempt timeouts for which a member endorses no candidate after it
+// starts, because it may have endorsed one before the restart. The longest attempt lasts four
+// timeouts, and another member may have begun it one timeout later.
 const startTimeouts = 1<<maxTimeoutDoublings + 1
 
 // New returns an arbiter whose clock starts at now, in mode Off and without members. The arbiter
-// abstains for five attempt timeouts, by which time any endorsement of an earlier incarnation has
-// expired (E4).
+// endorses no candidate for the first five attempt timeouts. By then any endorsement that this
+// member gave before a restart has expired, so it never endorses twice in one attempt (invariant
+// E4).
 func New(cfg Config, now time.Duration) (*Arbiter, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -261,7 +266,9 @@ func (a *Arbiter) Pending(now time.Duration, id fabric.MemberID) {
 	if !p.Down {
 		p.Last, p.progressAt = now, now
 	}
-	// Do this at most once per Backoff, because the peer may be causing the wait deliberately.
+	// Treat the peer's next messages as delayed, which exempts them from the limit on its campaign
+	// rate. Do this at most once per Backoff, because the peer may be causing the wait
+	// deliberately.
 	if a.now >= p.disruption.returnedAt+a.cfg.Backoff {
 		a.noteReturn(p)
 	}
@@ -280,14 +287,14 @@ func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID) {
 // AttemptTimeout returns Config.AttemptTimeout as scaled to the network.
 func (a *Arbiter) AttemptTimeout() time.Duration { return a.cfg.AttemptTimeout }
 
-// Down records that a port has lost a peer, which is suspected immediately. The suspicion ends with
-// Up, or with a heartbeat that arrives at least an attempt timeout later and so cannot have been in
-// flight.
+// Down records that the transport has lost its link to a peer. The peer is suspected immediately.
+// The suspicion ends with Up, or with a heartbeat that arrives at least an attempt timeout later
+// and so cannot have been in flight when the link was lost.
 func (a *Arbiter) Down(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil && !p.Down {
 		p.Down, p.DownAt = true, now
-		p.seen = false // The peer may return as a new incarnation.
+		p.seen = false // Forget the peer's row, because the peer may come back as a restarted process.
 	}
 	a.step()
 }
@@ -300,7 +307,7 @@ func (a *Arbiter) Restarted(id fabric.MemberID) {
 	}
 }
 
-// Up records that a port can reach a peer again.
+// Up records that the transport can reach a peer again.
 func (a *Arbiter) Up(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil {
@@ -381,10 +388,14 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	if row.Incarnation != p.incarnation {
 		a.noteRestart(p)
 		if a.failedCampaigns < maxFailedCampaigns {
-			a.backoffUntil = 0 // An election that failed without this peer may succeed with it.
+			// End the backoff, because an election that failed without this peer may succeed with
+			// it.
+			a.backoffUntil = 0
 		}
 		if a.endorsing && a.endorsement.nominee == p.id && p.seen {
-			a.endorsing = false // The restarted nominee abstains for longer than this attempt lasts.
+			// The nominee has restarted and will stay out of elections for longer than this attempt
+			// lasts, so stop endorsing it.
+			a.endorsing = false
 			a.excludeNominee(p.id, a.endorsement.attempt, "restarted")
 		}
 	}
@@ -411,15 +422,16 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	}
 }
 
-// trustsClaim reports whether the arbiter accepts a claim from a peer's row. It does, with three
-// exceptions:
+// trustsClaim reports whether the arbiter believes a peer's row that names the leader or candidate
+// of a term (a claim). It does, with three exceptions:
 //
 //   - While a majority hears the leader, a claim is accepted only if it comes from the leader or
 //     names the target of a leadership transfer. Any other campaign must first reach a raft node,
 //     whose member then reports the new term.
 //   - A member that does not know its own raft's term accepts no claim, because it cannot tell
 //     whether the term is plausible.
-//   - Terms far above the local raft's are refused, as are campaigns of disruptive members.
+//   - Terms far above the local raft's are refused, as are campaigns of members that campaign too
+//     often.
 func (a *Arbiter) trustsClaim(from fabric.MemberID, c claim) bool {
 	switch {
 	case a.term == 0:
@@ -433,12 +445,13 @@ func (a *Arbiter) trustsClaim(from fabric.MemberID, c claim) bool {
 	return a.claim.kind != claimLead || from == a.claim.member || c.member == a.transferee() || !a.leaderHealthy()
 }
 
-// isVoter reports whether id is a voter in either half of the configuration.
+// isVoter reports whether id is a voter, including an outgoing voter of a joint configuration.
 func (a *Arbiter) isVoter(id fabric.MemberID) bool {
 	return slices.Contains(a.members.Voters, id) || slices.Contains(a.members.Outgoing, id)
 }
 
-// majority reports whether f holds for a majority of each half of the configuration.
+// majority reports whether f holds for a majority of the voters. In a joint configuration it must
+// hold for a majority of both the incoming and the outgoing voters.
 func (a *Arbiter) majority(f func(fabric.MemberID) bool) bool {
 	for _, half := range [...][]fabric.MemberID{a.members.Voters, a.members.Outgoing} {
 		n := 0

@@ -187,7 +187,8 @@ func TestLongestLogIsPreferredToLowestID(t *testing.T) {
 	}
 }
 
-// A member must not endorse a nominee whose log is behind the upper bound of its own position.
+// A member must not endorse a candidate whose log may be behind its own, counting entries that its
+// raft has not acknowledged yet.
 func TestMemberDoesNotEndorseLogThatMayBeBehindItsOwn(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	// Member 3 receives an entry that its raft never acknowledges.
@@ -221,7 +222,7 @@ func TestSilentLeaderIsSuspectedOnlyAfterThreshold(t *testing.T) {
 }
 
 // A single member's suspicion must not start an election while a majority hears the leader.
-func TestSingleSuspicionStartsNoElection(t *testing.T) {
+func TestOneFollowerSuspectingLeaderStartsNoElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].Down(b.now, 1)
 	b.exchange()
@@ -244,7 +245,7 @@ func TestIsolatedMemberDoesNotSuspectLeader(t *testing.T) {
 }
 
 // After a local stall, the failure detector's timers restart and no peer is suspected.
-func TestLocalStallCausesNoSuspicion(t *testing.T) {
+func TestMemberResumingFromStallDoesNotSuspectLeader(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.now += 500 * ms
 	for _, a := range b.arbiters[1:] {
@@ -311,7 +312,7 @@ func TestOutgoingVoterIsNotNominated(t *testing.T) {
 	}
 }
 
-func TestStockVoterDisablesArbiter(t *testing.T) {
+func TestVoterRunningStockEtcdDisablesFastElections(t *testing.T) {
 	b := steadyCluster(t, On, Members{Voters: []fabric.MemberID{1, 2, 3}, Stock: true}, 1, 2, 3)
 	b.kill(0)
 	b.advance(200 * ms)
@@ -335,7 +336,7 @@ func TestObserveModeDoesNotInterfereWithRaft(t *testing.T) {
 }
 
 // A member in mode On must not count endorsements from members in mode Observe.
-func TestEndorsementFromObserveModeDoesNotCount(t *testing.T) {
+func TestSupportFromMemberInObserveModeDoesNotCountTowardMajority(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[2].SetMode(b.now, Observe)
 	b.exchange()
@@ -346,7 +347,7 @@ func TestEndorsementFromObserveModeDoesNotCount(t *testing.T) {
 	}
 }
 
-func TestSwitchingOffReleasesHeldMessages(t *testing.T) {
+func TestDisablingFastElectionsReleasesWithheldRaftMessages(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(ms)
@@ -364,8 +365,8 @@ func TestSwitchingOffReleasesHeldMessages(t *testing.T) {
 	b.exchange()
 }
 
-// A held message must be released within Config.Hold (E3).
-func TestMessageIsReleasedWithinHoldLimit(t *testing.T) {
+// A message that is withheld from raft must be released within Config.Hold (invariant E3).
+func TestWithheldRaftMessageIsReleasedWithinTimeLimit(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(ms)
@@ -381,7 +382,7 @@ func TestMessageIsReleasedWithinHoldLimit(t *testing.T) {
 	}
 }
 
-func TestHeldMessagesAreBoundedInCountAndSize(t *testing.T) {
+func TestWithheldRaftMessagesAreBoundedInCountAndSize(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[2].cfg.MaxHeld, b.arbiters[2].cfg.MaxHeldBytes = 2, 1000
 	b.kill(0)
@@ -399,7 +400,7 @@ func TestHeldMessagesAreBoundedInCountAndSize(t *testing.T) {
 	}
 }
 
-func TestNomineeThatDoesNotCampaignIsExcluded(t *testing.T) {
+func TestNomineeThatDoesNotCampaignIsReplacedByNextMember(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(30 * ms)
@@ -416,7 +417,7 @@ func TestNomineeThatDoesNotCampaignIsExcluded(t *testing.T) {
 
 // After three consecutive failed campaigns, the arbiter lets raft's own timers expire before it
 // tries again.
-func TestArbiterBacksOffAfterThreeFailedCampaigns(t *testing.T) {
+func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	campaigns := func(d time.Duration) (n int) {
@@ -466,7 +467,7 @@ func TestCompetingCampaignsAreHeldBack(t *testing.T) {
 }
 
 // A pre-vote that the local raft starts during an election must not create a second candidate.
-func TestLocalPreVoteDuringElectionCreatesNoCandidate(t *testing.T) {
+func TestLocalPreVoteDuringElectionCreatesNoSecondCandidate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -518,7 +519,7 @@ func TestLeaderRespondingToOldLeaderKeepsItsRole(t *testing.T) {
 }
 
 // A pre-candidate ignores a MsgTimeoutNow of its own term, so its pre-vote has to end first.
-func TestPreCandidateIsRejectedBeforeItCampaigns(t *testing.T) {
+func TestNomineesPendingPreVoteIsEndedBeforeItIsToldToCampaign(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	pre := msg(raftpb.MsgPreVote, 2, 3, 6)
 	pre.LogTerm, pre.Index = new(uint64(5)), new(uint64(10))
@@ -530,7 +531,7 @@ func TestPreCandidateIsRejectedBeforeItCampaigns(t *testing.T) {
 	}
 }
 
-func TestExcessiveTermInRowIsRefused(t *testing.T) {
+func TestImplausiblyHighTermAnnouncedByPeerIsIgnored(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	s := b.arbiters[2].lastSection
 	s.claim = claim{5 + MaxTermLift + 1, 3, claimCampaign}
@@ -542,7 +543,7 @@ func TestExcessiveTermInRowIsRefused(t *testing.T) {
 	}
 }
 
-func TestMembersAbstainWhenMajorityOfLogPositionsIsUnknown(t *testing.T) {
+func TestElectionIsLeftToRaftWhenMostLastLogIndexesAreUnknown(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[2].position = position{}
 	b.arbiters[2].Advance(b.now)
@@ -557,9 +558,9 @@ func TestMembersAbstainWhenMajorityOfLogPositionsIsUnknown(t *testing.T) {
 	}
 }
 
-// A restarted member must wait until the endorsements of its previous incarnation have expired
-// (E4).
-func TestRestartedMemberAbstainsForFiveAttemptTimeouts(t *testing.T) {
+// A restarted member must wait until any endorsement that it gave before the restart has expired,
+// so that it never endorses twice in one attempt (invariant E4).
+func TestRestartedMemberWaitsBeforeEndorsingCandidates(t *testing.T) {
 	a, err := New(Config{Self: 1}, 0)
 	must(err)
 	must(a.SetMembers(0, voters(1, 2, 3)))
@@ -623,7 +624,7 @@ func TestCampaignAgainstHealthyLeaderIsDroppedOnlyWithPreVoteOrCheckQuorum(t *te
 	}
 }
 
-func TestInvalidRowsAreRejected(t *testing.T) {
+func TestInvalidElectionStateFromPeerIsRejected(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	good := b.arbiters[2].lastSection
 	good.endorsement = endorsement{5, 2, 3}
@@ -685,7 +686,7 @@ func TestValidateReportsEveryInvalidField(t *testing.T) {
 	}
 }
 
-func TestTooManyMembersDisableArbiter(t *testing.T) {
+func TestTooManyMembersDisableFastElections(t *testing.T) {
 	a, err := New(Config{Self: 1}, 0)
 	must(err)
 	var m Members
@@ -699,7 +700,7 @@ func TestTooManyMembersDisableArbiter(t *testing.T) {
 }
 
 // After Restarted, the arbiter accepts a row whose incarnation is lower than the recorded one.
-func TestLowerIncarnationIsAcceptedAfterRestarted(t *testing.T) {
+func TestLowerIncarnationIsAcceptedOncePeerIsReportedRestarted(t *testing.T) {
 	b := newTestCluster(t, On, Members{Voters: []fabric.MemberID{1, 2, 3}}, 1, 2, 3)
 	a := b.arbiters[0]
 	counts := func(incarnation uint64) bool {

@@ -18,9 +18,9 @@ import (
 	"time"
 )
 
-// A batch is a long run of simulated elections in clusters of all sizes. Each finished chunk
-// appends a line to a results file, and a later run skips the chunks that the file already
-// contains.
+// A batch is a long run of simulated elections in clusters of all sizes. It is divided into chunks
+// of chunkSize elections. Each finished chunk appends a line to a results file, and a later run
+// skips the chunks that the file already contains.
 
 var (
 	results = flag.String("results", "", "results file of TestBatchOfElectionsKeepsInvariants, resumed if it exists; without it a small batch runs")
@@ -29,7 +29,7 @@ var (
 
 const (
 	chunkSize = 500
-	// Stock raft runs on one in stockShare seeds, for comparison.
+	// One in every stockShare seeds is also run with plain raft elections, for comparison.
 	stockShare = 20
 	// batchGCPercent is high because the simulation has few long-lived objects.
 	batchGCPercent = 1000
@@ -67,7 +67,8 @@ func coreVersion() string {
 	return fmt.Sprintf("%x", h.Sum(nil)[:8])
 }
 
-// chunk is one line of a results file.
+// chunk holds the results of a series of elections with consecutive seeds. It is stored as one line
+// of a results file.
 type chunk struct {
 	Members   int           `json:"members"`
 	First     uint64        `json:"first"`
@@ -293,7 +294,8 @@ func (s *summary) write(w io.Writer) {
 	tab.Flush()
 }
 
-// This test runs or resumes a batch, and fails if any election violated an invariant.
+// This test runs or resumes a long series of simulated elections, and fails if any of them violated
+// an invariant.
 func TestBatchOfElectionsKeepsInvariants(t *testing.T) {
 	c := batch{file: *results, version: coreVersion(), first: *firstSeed, total: *most, chunk: chunkSize}
 	if c.file == "" {
@@ -320,7 +322,7 @@ func TestBatchOfElectionsKeepsInvariants(t *testing.T) {
 }
 
 // An interrupted batch keeps its results and counts no election twice.
-func TestInterruptedBatchResumesWithoutDuplicates(t *testing.T) {
+func TestInterruptedSimulationBatchResumesWithoutRepeatingElections(t *testing.T) {
 	small := batch{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 70, total: 60, chunk: 5}
 	whole, err := small.run()
 	must(err)
@@ -347,7 +349,7 @@ func TestInterruptedBatchResumesWithoutDuplicates(t *testing.T) {
 
 // A violation stops a batch, is reported with the command that replays it, and is still reported
 // when the batch is resumed.
-func TestViolationStopsBatchAndIsRemembered(t *testing.T) {
+func TestInvariantViolationStopsSimulationBatchAndIsReportedOnResume(t *testing.T) {
 	bad := batch{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 1, total: 360, chunk: 20}
 	bad.tamper = func(k *electionRun) {
 		k.plan = nil
@@ -373,7 +375,7 @@ func TestViolationStopsBatchAndIsRemembered(t *testing.T) {
 	}
 }
 
-func TestSummaryAddsUpChunks(t *testing.T) {
+func TestSimulationSummaryAddsUpPartialResults(t *testing.T) {
 	one := chunk{Members: 3, Arbiter: tally{Elections: 3, Took: 3 * time.Second}}
 	one.Arbiter.Rounds[0][1], one.Arbiter.Rounds[1][2], one.Arbiter.Rounds[2][3] = 1, 1, 1
 	one.Arbiter.Phases[atElected] = 3

@@ -50,7 +50,7 @@ func BenchmarkRow(b *testing.B) {
 
 // Rows that carry acknowledgements arrive up to 100,000 times per second, so processing one must
 // not allocate.
-func TestRowsDoNotAllocate(t *testing.T) {
+func TestProcessingPeerStateAndHeartbeatsDoesNotAllocate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	row := fabric.Row{Owner: 1, Incarnation: 1, Version: 1 << 40}
 	version := func() {

@@ -84,15 +84,15 @@ type Config struct {
 	// ProbesDisk declares that the caller responds to Output.ProbeDisk. Otherwise the disk is
 	// assumed to be responsive unless raft fails to acknowledge entries.
 	ProbesDisk bool
-	// SettleTimeout bounds how long a member waits for all peers to publish their exact log
-	// positions. The default is 15ms.
+	// SettleTimeout bounds how long a member waits for all peers to publish the exact end of their
+	// logs before it chooses a candidate. The default is 15ms.
 	SettleTimeout time.Duration
 	// AttemptTimeout bounds the time from an endorsement to the nominee's campaign. It must cover
 	// three one-way network delays and two fsyncs. The default is 20ms.
 	AttemptTimeout time.Duration
-	// Hold bounds how long a message is withheld from raft (E3), and how long an election may last
-	// without a campaign. It must be at least SettleTimeout + 4 × AttemptTimeout. The default is
-	// 100ms, which is etcd's tick.
+	// Hold bounds how long a message is withheld from raft (invariant E3), and how long an election
+	// may last without a campaign. It must be at least SettleTimeout + 4 × AttemptTimeout. The
+	// default is 100ms, which is etcd's tick.
 	Hold time.Duration
 	// MaxHold bounds Hold on a slow network, where SettleTimeout, AttemptTimeout and Hold are
 	// doubled together as round trips require. A value below 2 × Hold disables that scaling. The
@@ -186,15 +186,16 @@ type Members struct {
 	Outgoing []fabric.MemberID
 	// Learners are the non-voting members.
 	Learners []fabric.MemberID
-	// Epoch increases with every change and is equal at all members for the same configuration. The
-	// index of the entry that made the change is a suitable value. Zero means unknown. Views
-	// require an epoch; elections do not.
+	// Epoch increases with every configuration change and is equal at all members for the same
+	// configuration. The index of the entry that made the change is a suitable value. Zero means
+	// unknown. Elections do not use it, but the group membership protocol of package barrier does.
 	Epoch uint64
-	// Stock reports that some voter publishes no rows, for example because it runs stock etcd. Such
-	// a voter neither endorses nor holds back campaigns, so the arbiter is disabled.
+	// Stock reports that some voter does not take part in this protocol, for example because it
+	// runs unmodified etcd. Such a voter neither endorses candidates nor holds back campaigns, so
+	// the arbiter is disabled.
 	Stock bool
 	// Applied is a log index up to which the configuration includes all changes. The caller must
-	// therefore read its applied index before it reads the members. Zero means unknown. Neither
-	// elections nor views require it.
+	// therefore read its applied index before it reads the members. Zero means unknown. Elections
+	// do not require it.
 	Applied uint64
 }

@@ -10,10 +10,11 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This file holds minimal interleavings that once violated E1 in the simulation. Each comment
-// describes the failure that the test guards against. In the traces, "2 > 4 MsgPreVote 6" means
-// that member 2 sends member 4 a pre-vote for term 6. Initially member 1 leads term 5 and all logs
-// end at term 5, index 10; see steadyCluster.
+// This file holds minimal interleavings that once made a simulated election take more than one
+// campaign plus one per failed nominee (invariant E1). Each comment describes the failure that the
+// test guards against. In the traces, "2 > 4 MsgPreVote 6" means that member 2 sends member 4 a
+// pre-vote for term 6. Initially member 1 leads term 5 and all logs end at term 5, index 10; see
+// steadyCluster.
 
 func preVote(from, to, term uint64) *raftpb.Message {
 	m := msg(raftpb.MsgPreVote, from, to, term)
@@ -32,9 +33,9 @@ func forcedVote(from, to, term uint64) *raftpb.Message {
 //
 //	2 > 4 MsgPreVote 6  granted
 //	3 > 4 MsgPreVote 6  granted too: 2 and 3 campaign, and 4 can vote for only one
-func TestOnlyOnePreVotePassesWhenArbiterAbstains(t *testing.T) {
+func TestOnlyOneOfTwoCompetingPreVotesReachesRaftWhenNobodyIsNominated(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
-	b.arbiters[3].position = position{} // Member 4 has restarted.
+	b.arbiters[3].position = position{} // Member 4 forgets where its log ends, as after a restart.
 	b.advance(10 * ms)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -61,7 +62,7 @@ func TestOnlyOnePreVotePassesWhenArbiterAbstains(t *testing.T) {
 //	All suspect 1 and endorse 2, which sends its vote requests for term 6 and crashes.
 //	No majority can endorse now, so 3 releases 4's pre-vote and grants it.
 //	4 also campaigns for term 6, in which 3 votes for 2, and nobody wins.
-func TestEndorsementSupersedesEarlierPreVotes(t *testing.T) {
+func TestEndorsingCandidateDiscardsEarlierPreVotes(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	early := preVote(4, 3, 6)
 	b.arbiters[3].Sent(b.now, []*raftpb.Message{early})
@@ -89,7 +90,7 @@ func TestEndorsementSupersedesEarlierPreVotes(t *testing.T) {
 //	No majority can endorse.
 //	2 > 3 MsgPreVote 6  granted
 //	4 > 3 MsgVote 6     4 has crashed; 3 votes for it and rejects 2
-func TestPledgedMemberDoesNotVoteForCrashedCandidate(t *testing.T) {
+func TestMemberThatGrantedPreVoteDoesNotVoteForCrashedRival(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	b.kill(0)
 	b.kill(3)
@@ -112,7 +113,8 @@ func TestPledgedMemberDoesNotVoteForCrashedCandidate(t *testing.T) {
 func TestElectionWaitsUntilMajorityHasFinishedBackoff(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].backoffUntil = b.now + 60*ms
-	b.arbiters[2].backoffUntil = b.now + 140*ms // This outlasts an election that member 2 starts alone.
+	// Member 3's backoff outlasts any election that member 2 could start alone.
+	b.arbiters[2].backoffUntil = b.now + 140*ms
 	b.advance(10 * ms)
 	b.kill(0)
 	b.advance(120 * ms)
@@ -130,7 +132,7 @@ func TestElectionWaitsUntilMajorityHasFinishedBackoff(t *testing.T) {
 //
 //	2 stalls; 3 endorses 2, then 3, then 2, and so on.
 //	2 resumes, sees a majority endorsing it, and campaigns at the same time as 3.
-func TestEndorsementsQueuedDuringStallDoNotNominate(t *testing.T) {
+func TestStaleEndorsementsReceivedAfterStallDoNotStartCampaign(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.down[1] = true
 	b.kill(0)
@@ -156,7 +158,7 @@ func TestEndorsementsQueuedDuringStallDoNotNominate(t *testing.T) {
 //	2, 3 and 4 endorse 2, which moves to term 6 and stalls before it requests votes for 7.
 //	3, 4 and 5 endorse 3, which wins term 6.
 //	2 resumes, and its requests for term 7 depose 3.
-func TestLaterAttemptsUseHigherTerms(t *testing.T) {
+func TestReplacementNomineeCampaignsForHigherTerm(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.arbiters[1].role = roleCampaigner // A nominee that is already a candidate must raise its term.
 	b.kill(0)
@@ -178,7 +180,7 @@ func TestLaterAttemptsUseHigherTerms(t *testing.T) {
 //	3 is nominated in attempt 2 of term 5, and stalls before it requests votes for 8.
 //	The request for 6 restarts the election in term 6, and 4 wins term 7 in attempt 1.
 //	3 resumes, and its requests for term 8 depose 4.
-func TestAttemptsAreCountedAcrossTerms(t *testing.T) {
+func TestReplacementNomineeOutranksStalledOneAfterTermChange(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
 	b.advance(25 * ms)
@@ -198,7 +200,7 @@ func TestAttemptsAreCountedAcrossTerms(t *testing.T) {
 }
 
 // A nominee with a slow disk must not endorse another member before its own vote requests are sent.
-func TestNomineeIsPledgedToItself(t *testing.T) {
+func TestNomineeEndorsesNoOtherMemberWhileItCampaigns(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -238,14 +240,15 @@ func TestVoteRequestForOldTermIsDiscarded(t *testing.T) {
 	}
 }
 
-// The arbiter abstains, and the current claim names a live candidate whose campaign failed long
-// ago. That candidate's later pre-votes must get no preference.
+// The arbiter cannot choose a candidate, and the last candidate that it knows of is alive but lost
+// its campaign long ago. That member's later pre-votes must get no preference. The trace shows the
+// failure to avoid:
 //
 //	2 campaigned for term 6 and lost; no member knows its log position.
-//	4 > 2, 3 MsgPreVote 7  granted
-//	2 > 3 MsgPreVote 7     granted too, because the claim names 2
+//	4 > 2, 3 MsgPreVote 7   granted
+//	2 > 3 MsgPreVote 7      granted too, because 2 is the last known candidate
 //	2 and 4 both campaign for term 7, and neither wins.
-func TestCampaignThatIsOverIsNotPreferred(t *testing.T) {
+func TestDefeatedCandidatesLaterPreVoteGetsNoPriority(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	b.kill(0)
 	for _, a := range b.arbiters[1:] {
@@ -274,13 +277,14 @@ func TestCampaignThatIsOverIsNotPreferred(t *testing.T) {
 	}
 }
 
-// Two of six members have crashed, so the other four must agree. Three of them abandon an election,
-// and member 5 only sees them back off.
+// Every member must forget the failed nominees when an election is abandoned. Two of six members
+// have crashed, so the other four must agree. Three of them abandon the election, and member 5 only
+// sees them back off. The trace shows the failure to avoid:
 //
 //	Members 2, 3 and 4 are endorsed in attempts 1 to 3 and do not campaign.
-//	2, 3 and 4 give up and clear their exclusions, but 5 keeps its own.
+//	2, 3 and 4 give up and clear their lists of failed nominees, but 5 keeps its list.
 //	After Backoff, 2, 3 and 4 endorse 2, while 5 endorses itself.
-func TestAllMembersClearExclusionsWhenElectionEnds(t *testing.T) {
+func TestAllMembersForgetFailedNomineesWhenElectionIsAbandoned(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	b.kill(5)
 	b.kill(0)
@@ -298,7 +302,8 @@ func TestAllMembersClearExclusionsWhenElectionEnds(t *testing.T) {
 }
 
 // splitCluster returns a cluster of six members of which two have crashed. The other four form two
-// pairs, and each pair has excluded the other as failed nominees.
+// pairs that will endorse different candidates, because each pair lists the members of the other as
+// failed nominees.
 func splitCluster(t *testing.T) *testCluster {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	for i, a := range b.arbiters[1:5] {
@@ -309,12 +314,14 @@ func splitCluster(t *testing.T) *testCluster {
 	return b
 }
 
-// Members that leave a split attempt because others have moved on must clear their exclusions too.
+// When the endorsements are split between two candidates, every member must clear its list of
+// failed nominees, including members that only follow the others to the next attempt. The trace
+// shows the failure to avoid:
 //
 //	2 and 3 endorse 2; 4 and 5 endorse 4.
-//	2 and 3 clear their exclusions and endorse 2 in attempt 2.
-//	4 and 5 follow them to attempt 2, keep their exclusions, and endorse 4 again.
-func TestSplitClearsExclusionsAtAllMembers(t *testing.T) {
+//	2 and 3 clear their lists and endorse 2 in attempt 2.
+//	4 and 5 follow them to attempt 2, keep their lists, and endorse 4 again.
+func TestSplitVoteResetsFailedNomineeListAtAllMembers(t *testing.T) {
 	b := splitCluster(t)
 	b.advance(2 * ms)
 	if two, four := b.arbiters[2].endorsement.nominee, b.arbiters[4].endorsement.nominee; two != 2 || four != 4 {
@@ -365,7 +372,7 @@ func TestEndorsementEndsWhenNomineeReachesNewerTerm(t *testing.T) {
 //	1 has crashed. 2 was nominated and has stalled silently.
 //	3 and 4 endorse 3 in attempt 2; 5 endorses 4 and learns of a newer term.
 //	3 and 4 wait for 2's endorsement until the attempt expires, and exclude 3.
-func TestAbsentMembersAreNotWaitedFor(t *testing.T) {
+func TestElectionDoesNotWaitForMemberWithOverdueHeartbeat(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.down[1] = true
 	b.kill(0)
@@ -380,15 +387,17 @@ func TestAbsentMembersAreNotWaitedFor(t *testing.T) {
 	if a := b.arbiters[3]; !a.hears(2) || a.canStillBeNominated() || a.mayHaveBeenNominated() {
 		t.Errorf("hears(2) = %v, canStillBeNominated = %v, mayHaveBeenNominated = %v; want true, false, false", a.hears(2), a.canStillBeNominated(), a.mayHaveBeenNominated())
 	}
-	b.arbiters[3].peer(2).Last = b.now // As a control, make member 2 present, so that it may be about to endorse.
+	// As a control, give member 2 a fresh heartbeat, so that its endorsement may still arrive.
+	b.arbiters[3].peer(2).Last = b.now
 	if a := b.arbiters[3]; !a.canStillBeNominated() || !a.mayHaveBeenNominated() {
 		t.Errorf("with member 2 present, canStillBeNominated = %v and mayHaveBeenNominated = %v, want both true", a.canStillBeNominated(), a.mayHaveBeenNominated())
 	}
 }
 
-// A member must not endorse a nominee that would need an absent member's endorsement. Such an
-// attempt would end immediately, and every further input would start another one.
-func TestNoAttemptStartsThatNeedsAbsentMember(t *testing.T) {
+// A member must not endorse a candidate whose majority would depend on a member with an overdue
+// heartbeat. Such an attempt would end immediately, and every further input would start another
+// one.
+func TestNoCandidateIsEndorsedIfMajorityNeedsUnresponsiveMember(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	// Member 2 is alive but endorses nobody.
 	b.arbiters[1].pledgedTo, b.arbiters[1].pledgedUntil = 3, b.now+time.Second
@@ -407,7 +416,7 @@ func TestNoAttemptStartsThatNeedsAbsentMember(t *testing.T) {
 //	3 campaigned for term 8 and crashed after its request reached only 5.
 //	2 > 4, 5 MsgPreVote 6  4 grants it; 5 is at term 8 and rejects it
 //	2 campaigns for term 6, and follows 5 to term 8 before any member votes.
-func TestPreVoteGrantBelowClaimedTermIsDelayed(t *testing.T) {
+func TestPreVoteGrantBelowHighestKnownTermIsDelayed(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
 	b.kill(2)
@@ -443,7 +452,7 @@ func TestPreVoteGrantBelowClaimedTermIsDelayed(t *testing.T) {
 //	5 > 2 MsgPreVoteResp 8  rejected; 2's raft moves to term 8 and sends nothing
 //	1 > 2 MsgApp 5          passed to raft, which drops it
 //	All members endorse 2 because of its inflated upper bound.
-func TestResponsesRaiseTrackedTerm(t *testing.T) {
+func TestResponseWithHigherTermUpdatesTrackedRaftTerm(t *testing.T) {
 	for _, typ := range []raftpb.MessageType{raftpb.MsgPreVoteResp, raftpb.MsgVoteResp, raftpb.MsgAppResp, raftpb.MsgHeartbeatResp} {
 		b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 		a := b.arbiters[1]
@@ -468,9 +477,9 @@ func TestResponsesRaiseTrackedTerm(t *testing.T) {
 	}
 }
 
-// Two of six members have crashed. All have excluded member 3 because its last campaign failed, but
-// it has the longest log. It endorses no other member, and no other member can win without its
-// endorsement.
+// Two of six members have crashed. All list member 3 as a failed nominee, but it has the longest
+// log. It therefore endorses no other member, and no other member can win without its endorsement,
+// so member 3 must be nominated again.
 func TestMemberThatCannotWinIsNotEndorsed(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	b.arbiters[2].position.set(entry{5, 11})
@@ -495,7 +504,7 @@ func TestMemberThatCannotWinIsNotEndorsed(t *testing.T) {
 //	2 > 4 MsgAppResp 6      without an index
 //	2 > * MsgPreVote 7      reports where the log ends
 //	All endorse 2 because of its upper bound, but its log is too short to get votes.
-func TestPreVoteClearsPendingAppendOfOldTerm(t *testing.T) {
+func TestOwnPreVoteShowsThatAppendFromOldTermWasNotAccepted(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	a := b.arbiters[1]
 	if v := a.Receive(b.now, appendMsg(1, 2, 5, 5, 20, 5)); v != Pass {

@@ -20,27 +20,28 @@ import (
 // term, until it has stopped for one Backoff.
 
 const (
-	// A member is disruptive if it campaigns maxCampaigns times within campaignWindow Backoffs,
-	// however the campaigns are spaced. Raft's randomized timeout lasts at least one Backoff and
-	// 1.5 on average; the window leaves a margin for clock skew.
+	// A member is disruptive if it campaigns maxCampaigns times within campaignWindow ×
+	// Config.Backoff, however the campaigns are spaced. Raft's randomized election timeout lasts at
+	// least one Backoff and 1.5 on average, and the window leaves a margin for clock skew.
 	maxCampaigns   = 5
 	campaignWindow = 3.9
-	// maxDeposals bounds the number of times the pause doubles after which a member's higher term
-	// may depose a healthy leader again.
+	// After a member's higher term has deposed a healthy leader, it may not do so again for a pause
+	// that doubles each time. maxDeposals bounds the number of doublings.
 	maxDeposals = 4
-	// maxRaises bounds how often per Backoff a peer's responses may raise the local raft's term
-	// above all claims.
+	// maxRaises bounds how often per Config.Backoff a peer's responses may raise the local raft's
+	// term above the highest term that any member has announced.
 	maxRaises = 8
 )
 
 // disruption is the recent history of a peer's campaigns.
 type disruption struct {
 	lastTerm uint64 // term of the newest campaign seen in a vote request or row
-	// campaigns holds the times of the latest unsolicited campaigns, newest first. It is cleared
-	// when the peer becomes leader and after a local stall.
+	// campaigns holds the times of the peer's latest campaigns that no endorsement or leadership
+	// transfer justified, newest first. It is cleared when the peer becomes leader and after a
+	// local stall.
 	campaigns    [maxCampaigns - 1]time.Duration
-	acceptedTerm uint64        // term of the newest campaign that did not come too soon
-	tooSoonAt    time.Duration // when a campaign last came too soon, or 0
+	acceptedTerm uint64        // term of the newest campaign that stayed within the rate limit
+	tooSoonAt    time.Duration // when a campaign last exceeded the rate limit, or 0
 	restartedAt  time.Duration // when the peer last restarted
 	returnedAt   time.Duration // when the peer last resumed after a silence
 	// deposals counts how often the peer's term has deposed a healthy leader without a long pause
@@ -63,7 +64,9 @@ func (a *Arbiter) noteCampaign(p *peer, term uint64) {
 	oldest := d.campaigns[len(d.campaigns)-1]
 	d.lastTerm = term
 	if a.mode() == Off || a.isSolicited(p.id, term) || d.returnedAt != 0 && a.now < d.returnedAt+a.cfg.AttemptTimeout {
-		d.acceptedTerm = term // The campaign was solicited, or its start time is unknown.
+		// Exempt this campaign from the rate limit, because it is justified or its start time is
+		// unknown.
+		d.acceptedTerm = term
 		return
 	}
 	tooSoon := a.isTooSoon(d.campaigns[0]) || oldest != 0 && a.now < oldest+time.Duration(campaignWindow*float64(a.cfg.Backoff))
@@ -86,7 +89,8 @@ func (a *Arbiter) noteRestart(p *peer) {
 	}
 }
 
-// isDisruptive reports whether the peer last campaigned too soon less than a Backoff ago.
+// isDisruptive reports whether the peer has exceeded the limit on its campaign rate within the last
+// Config.Backoff.
 func (a *Arbiter) isDisruptive(p *peer) bool {
 	return p.disruption.tooSoonAt != 0 && a.now < p.disruption.tooSoonAt+a.cfg.Backoff && a.mode() != Off
 }
@@ -97,16 +101,17 @@ func (a *Arbiter) isDisruptive(p *peer) bool {
 func (a *Arbiter) noteReturn(p *peer) { p.disruption.returnedAt = max(a.now, 1) }
 
 // isSolicited reports whether a member's campaign is justified. That is so if this member recently
-// endorsed it, if the leader is transferring leadership to it, or if the campaign is already the
-// accepted claim.
+// endorsed the candidate, if the leader is transferring leadership to it, or if the arbiter already
+// recognizes it as the candidate of that term.
 func (a *Arbiter) isSolicited(id fabric.MemberID, term uint64) bool {
 	return a.endorsement.nominee == id && a.endorsement.attempt != 0 && a.now < a.endorsedAt+2*a.endorsementTimeout() ||
 		id == a.transferee() || id == a.successor && a.now < a.successorUntil ||
 		a.claim == claim{term, id, claimCampaign}
 }
 
-// isUnsolicited reports whether an unjustified campaign came too soon after the member's previous
-// one, or has been superseded by the member's campaign for a later term.
+// isUnsolicited reports whether a campaign should be kept from raft as disruptive. That is so if
+// nothing justifies the campaign (see isSolicited) and it either came too soon after the same
+// member's previous campaign or has been superseded by that member's campaign for a later term.
 func (a *Arbiter) isUnsolicited(id fabric.MemberID, term uint64) bool {
 	p := a.peer(id)
 	if p == nil || a.mode() == Off {
@@ -165,7 +170,8 @@ func (a *Arbiter) isRefused(m *raftpb.Message) bool {
 	return false
 }
 
-// reportRefused emits EventRefused for a dropped response, at most once per Backoff and peer.
+// reportRefused emits EventRefused for a dropped response, at most once per Config.Backoff for each
+// peer.
 func (a *Arbiter) reportRefused(m *raftpb.Message) {
 	p := a.peer(fabric.MemberID(m.GetFrom()))
 	if p == nil || p.disruption.refusedAt != 0 && a.now < p.disruption.refusedAt+a.cfg.Backoff {

@@ -148,7 +148,7 @@ func TestWritesContinueDespiteDisruptiveMember(t *testing.T) {
 // A nominee's vote request must pass even if the nominee campaigned a moment ago and another
 // member's row announced the campaign first. One of four voters has crashed, so this member's vote
 // is needed.
-func TestNomineeIsNotTreatedAsDisruptive(t *testing.T) {
+func TestNomineeIsExemptFromCampaignRateLimit(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	a := b.arbiters[3]
 	p := a.peer(2)
@@ -168,8 +168,9 @@ func TestNomineeIsNotTreatedAsDisruptive(t *testing.T) {
 	}
 }
 
-// This is the negative control: without the rule against disruptive members, no leader lasts.
-func TestMostWritesFailWithoutDisruptionRule(t *testing.T) {
+// This is the negative control for the protection against a member that campaigns repeatedly. With
+// that protection disabled, leaders keep being deposed and most writes fail.
+func TestRepeatedCampaignsBlockMostWritesWithoutCampaignRateLimit(t *testing.T) {
 	forget := func(a *Arbiter) {
 		for _, p := range a.peers {
 			p.disruption = disruption{}
@@ -212,7 +213,7 @@ func TestPartitionedMemberWithHigherTermRejoins(t *testing.T) {
 
 // Two campaigns in quick succession are disruptive, unless the member has just returned from a
 // silence. In that case the times at which it campaigned are unknown.
-func TestCampaignsObservedAfterAbsenceAreNotDisruptive(t *testing.T) {
+func TestCampaignsArrivingTogetherAfterOutageAreNotRateLimited(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 		a := b.arbiters[1]
@@ -235,7 +236,7 @@ func TestCampaignsObservedAfterAbsenceAreNotDisruptive(t *testing.T) {
 }
 
 // The requests of a single member must not fill the buffer of held messages, whatever their terms.
-func TestOnlyLatestVoteRequestOfMemberIsHeld(t *testing.T) {
+func TestOnlyLatestVoteRequestPerMemberIsBuffered(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
 	for i := range uint64(200) {
@@ -249,7 +250,7 @@ func TestOnlyLatestVoteRequestOfMemberIsHeld(t *testing.T) {
 	}
 }
 
-func TestDiscardedResponsesAreReportedOncePerBackoff(t *testing.T) {
+func TestBurstOfDiscardedResponsesIsReportedOnce(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1] // a follower of a healthy leader
 	a.Take()

@@ -19,7 +19,7 @@ import (
 //	1 crashes. All members, including 5, endorse 2.
 //	5 > * MsgVote 6
 //	2 > * MsgVote 6        two campaigns for one term, although no nominee failed
-func TestTransfereeEndorsesNobodyElse(t *testing.T) {
+func TestLeadershipTransferTargetEndorsesNoOtherCandidate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	if v := b.arbiters[4].Receive(b.now, msg(raftpb.MsgTimeoutNow, 1, 5, 5)); v != Pass {
 		t.Fatalf("verdict for the leader's MsgTimeoutNow = %v, want Pass", v)
@@ -32,7 +32,7 @@ func TestTransfereeEndorsesNobodyElse(t *testing.T) {
 }
 
 // This test uses real raft nodes and requests a transfer just before the leader crashes.
-func TestRoundBoundHoldsWhenLeaderCrashesDuringTransfer(t *testing.T) {
+func TestElectionRoundsStayBoundedWhenLeaderCrashesDuringTransfer(t *testing.T) {
 	bad := 0
 	for seed := range uint64(300) {
 		k := electionRun{setup: setup{seed: seed, voters: 5, mode: On, preVote: true, checkQuorum: true}}
@@ -58,7 +58,7 @@ func TestRoundBoundHoldsWhenLeaderCrashesDuringTransfer(t *testing.T) {
 //	1 crashes, and 4 fences it. 1 > 4 MsgTimeoutNow 5 is held.
 //	2 wins term 6 with the other votes, which 4 learns only from 2's row.
 //	4's raft is still at term 5, receives the message and campaigns for 6.
-func TestHeldTimeoutNowIsDiscardedAfterElection(t *testing.T) {
+func TestWithheldMsgTimeoutNowIsDiscardedAfterElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
 	b.advance(ms)
@@ -80,8 +80,8 @@ func TestHeldTimeoutNowIsDiscardedAfterElection(t *testing.T) {
 	}
 }
 
-// A sole voter sends no message that shows it leads. The arbiter must not mistake that for a
-// missing leader.
+// In a cluster with a single voter, raft sends no message that shows it leads. The arbiter must not
+// mistake that for a missing leader.
 func TestSingleVoterKeepsItsTerm(t *testing.T) {
 	w := newWorld(setup{seed: 1, voters: 1, mode: On, preVote: true, checkQuorum: true})
 	n := w.nodes[0]
@@ -96,7 +96,7 @@ func TestSingleVoterKeepsItsTerm(t *testing.T) {
 
 // A faulty row names the highest possible attempt. If the others adopted it, their next
 // endorsements would be invalid and their rows would be rejected forever.
-func TestExcessiveAttemptNumberIsNotAdopted(t *testing.T) {
+func TestHugeElectionAttemptNumberFromFaultyPeerIsIgnored(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	s := b.arbiters[4].lastSection
 	s.endorsement = endorsement{5, math.MaxUint32, 5}
@@ -128,7 +128,7 @@ func TestExcessiveAttemptNumberIsNotAdopted(t *testing.T) {
 
 // Two of six members have crashed, so the other four must agree. Two endorse member 2 and two
 // endorse member 4, and all must notice that this attempt cannot succeed.
-func TestSplitEndsAttemptAfterSettleTimeout(t *testing.T) {
+func TestSplitVoteIsRetriedAfterShortTimeout(t *testing.T) {
 	b := splitCluster(t)
 	b.advance(b.arbiters[1].cfg.SettleTimeout + 2*ms)
 	if b.arbiters[1].peer(4).endorsements[0].nominee == 0 || b.arbiters[3].peer(2).endorsements[0].nominee == 0 {
@@ -149,7 +149,7 @@ func TestSplitEndsAttemptAfterSettleTimeout(t *testing.T) {
 //
 //	2 is nominated and crashes; 4, 5, 6 and 7 endorse 3.
 //	3 restarts without its peers seeing a closed connection.
-func TestRestartedNomineeIsExcluded(t *testing.T) {
+func TestNomineeThatRestartsIsReplacedByNextMember(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -170,7 +170,9 @@ func TestRestartedNomineeIsExcluded(t *testing.T) {
 		a.Up(b.now, id)
 	}
 	b.exchange()
-	b.advance(15 * ms) // Wait for SettleTimeout, because member 3 has not fenced the leader.
+	// Wait for SettleTimeout, because the restarted member 3 has not joined the election and the
+	// others wait for its log position.
+	b.advance(15 * ms)
 	if b.arbiters[3].peer(3).incarnation != 2 {
 		t.Fatal("member 4 has not seen the new incarnation of member 3")
 	}
@@ -180,9 +182,9 @@ func TestRestartedNomineeIsExcluded(t *testing.T) {
 }
 
 // On a slow network, a member restarts and hears from no peer for more than five configured attempt
-// timeouts. Its previous endorsement may be binding for four scaled timeouts, so it must resume
-// abstaining once it learns the scale.
-func TestMemberIsolatedAtStartAdoptsPeerTimeouts(t *testing.T) {
+// timeouts. The cluster uses longer timeouts, so an endorsement from before the restart may still
+// be binding. Once the member learns of those timeouts, it must again refrain from endorsing.
+func TestMemberIsolatedAtStartupLaterAdoptsPeersElectionTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	s := b.arbiters[2].lastSection
 	s.attemptTimeout = 8 * b.arbiters[2].cfg.AttemptTimeout
@@ -208,7 +210,8 @@ func (b *testCluster) thirdAttempt() (giver, nominee *Arbiter) {
 	b.t.Helper()
 	b.kill(0)
 	b.advance(55 * ms)
-	b.down[1], b.down[2] = true, true // Their endorsements would nominate member 4 immediately.
+	// Silence members 2 and 3, whose endorsements would otherwise nominate member 4 immediately.
+	b.down[1], b.down[2] = true, true
 	giver, nominee = b.arbiters[4], b.arbiters[3]
 	for range maxHoldOfTests / ms {
 		if giver.endorsement == (endorsement{5, 3, 4}) {
@@ -226,7 +229,7 @@ const maxHoldOfTests = 200 * ms
 // A member that stalls for half an AttemptTimeout withdraws its endorsement. In the third attempt
 // the nominee relies on that endorsement for longer than one AttemptTimeout, so the member must
 // abstain for that long too.
-func TestStalledMemberAbstainsUntilItsEndorsementExpires(t *testing.T) {
+func TestStalledMemberEndorsesNobodyUntilItsLastEndorsementExpires(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	a, nominee := b.thirdAttempt()
 	was, given := a.endorsement, a.endorsedAt
@@ -244,7 +247,7 @@ func TestStalledMemberAbstainsUntilItsEndorsementExpires(t *testing.T) {
 // A member abandons an election right after its last endorsement, and a returning peer then ends
 // its backoff. The member must not endorse again while the nominee still relies on the first
 // endorsement.
-func TestEndorsementStillBindsAfterElectionIsAbandoned(t *testing.T) {
+func TestMemberDoesNotEndorseAgainRightAfterAbandoningElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(5)
 	b.advance(50 * ms)
@@ -272,7 +275,7 @@ func TestEndorsementStillBindsAfterElectionIsAbandoned(t *testing.T) {
 // A failed member returns, and only the nominee has heard from it. If the nominee waited
 // SettleTimeout for that member, the other endorsements would expire, and the nominee would be
 // excluded although all endorse it.
-func TestDecidingEndorsementIsNotDelayed(t *testing.T) {
+func TestEndorsementThatCompletesMajorityIsNotDelayed(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(4)
 	b.advance(50 * ms)
@@ -297,7 +300,7 @@ func TestDecidingEndorsementIsNotDelayed(t *testing.T) {
 //	1 > 2 MsgApp 11..20     2's acknowledgement is in flight
 //	1 > 2 MsgApp commit 20
 //	1 > 2 MsgApp 11..25     a probe from 2's last known index; then 1 crashes
-func TestAppendBelowCommitIndexDoesNotRaisePosition(t *testing.T) {
+func TestAppendBelowCommitIndexDoesNotAdvanceTrackedLastIndex(t *testing.T) {
 	s := raft.NewMemoryStorage()
 	must(s.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(10)), Term: new(uint64(5)), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}}))
 	must(s.SetHardState(&raftpb.HardState{Term: new(uint64(5)), Commit: new(uint64(10))}))
@@ -338,9 +341,9 @@ func TestAppendBelowCommitIndexDoesNotRaisePosition(t *testing.T) {
 	}
 }
 
-// A faulty member's rows claim a campaign in one term after another, but the member sends no raft
-// message.
-func TestFalseCampaignClaimsDoNotDeposeLeader(t *testing.T) {
+// A faulty member's rows announce a campaign in one term after another, but the member sends no
+// raft message. The leader must stay in place.
+func TestFalselyAnnouncedCampaignsDoNotDeposeLeader(t *testing.T) {
 	w := newWorld(setup{seed: 1, voters: 5, mode: On, preVote: true, checkQuorum: true})
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 	w.run(300*time.Millisecond, nil)
@@ -378,7 +381,8 @@ func TestFalseCampaignClaimsDoNotDeposeLeader(t *testing.T) {
 // crashes, the election must be about as fast as with stock raft, which is unaffected by pre-votes.
 func TestPreVoteFloodDoesNotBlockElection(t *testing.T) {
 	took := func(mode Mode) time.Duration {
-		unknown := func(a *Arbiter) { a.position.known = false } // Make the arbiter abstain.
+		// Hide the log positions, so that the arbiter leaves the election to raft.
+		unknown := func(a *Arbiter) { a.position.known = false }
 		w := newWorld(setup{seed: 1, voters: 5, mode: mode, preVote: true, checkQuorum: true, tamper: unknown})
 		w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 		w.run(300*time.Millisecond, nil)
@@ -425,9 +429,10 @@ func TestOutgoingVoterIsNominatedIfNobodyElseCanWin(t *testing.T) {
 	}
 }
 
-// MaxTermLift is measured from raft's term and not from the last claim. Otherwise two rows could
-// exceed it together, and all members would abstain until they restart.
-func TestTermLimitCannotBeExceededInSteps(t *testing.T) {
+// The limit MaxTermLift is measured from raft's own term and not from the last term that a peer
+// announced. Otherwise two rows could exceed it together, and no member would endorse a candidate
+// again until it restarts.
+func TestLimitOnTermJumpsCannotBeBypassedBySeveralSmallerJumps(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	s := b.arbiters[4].lastSection
 	b.down[4] = true
@@ -444,7 +449,7 @@ func TestTermLimitCannotBeExceededInSteps(t *testing.T) {
 }
 
 // A member that does not know its own term cannot judge whether a claimed term is plausible.
-func TestMemberWithUnknownTermIgnoresClaims(t *testing.T) {
+func TestMemberThatDoesNotKnowItsTermIgnoresAnnouncedLeaders(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a, err := New(Config{Self: 2, PreVote: true, CheckQuorum: true}, 0)
 	must(err)

@@ -12,15 +12,16 @@ import (
 // crashed is suspected by the failure detector without this wait.
 const campaignTimeouts = 4
 
-// maxTermSkip bounds how far above the claim's term the nominee of a later attempt campaigns.
+// maxTermSkip bounds how many terms a nominee skips. A nominee of the second or a later attempt
+// campaigns for a higher term, so that an earlier, slow nominee cannot depose it.
 const maxTermSkip = 16
 
 // maxTimeoutDoublings bounds the number of times AttemptTimeout is doubled in later attempts.
 const maxTimeoutDoublings = 2
 
 // maxFailedCampaigns is the number of consecutive failed campaigns after which the arbiter backs
-// off and leaves the election to raft. It equals the number of rounds that E1 allows when two
-// nominees fail.
+// off and leaves the election to raft. An election in which two nominees fail needs at most this
+// many campaigns (invariant E1).
 const maxFailedCampaigns = 3
 
 // maxPasses bounds how often step repeats because it has released a message to raft.
@@ -106,8 +107,9 @@ func (a *Arbiter) schedule() {
 	a.deadline = max(at, a.now+1)
 }
 
-// beat returns the current interval between publications of the row. The interval grows only some
-// time after the row has announced the change, because that row may be lost.
+// beat returns the current interval between publications of this member's row, which serve as
+// heartbeats. The interval grows only some time after the row has announced the change, because
+// that row may be lost.
 func (a *Arbiter) beat() time.Duration {
 	if a.lastSection.isActive(a.cfg.Self) || a.now < a.activeUntil {
 		return a.cfg.Beat
@@ -142,11 +144,12 @@ func (a *Arbiter) hears(id fabric.MemberID) bool {
 
 func (a *Arbiter) hearsMajority() bool { return a.majority(a.hears) }
 
-// updateSuspicion decides whether this member suspects the current claim. A member that cannot hear
-// a majority suspects nobody, because the fault may be its own.
+// updateSuspicion decides whether this member suspects that the current leader or candidate has
+// failed. A member that cannot hear a majority suspects nobody, because the fault may be its own.
 func (a *Arbiter) updateSuspicion() {
 	reason := ""
-	// A sole voter is exempt: it leads without sending any message that would show it.
+	// Skip a cluster with a single voter, whose raft leads without sending any message from which
+	// the arbiter could tell.
 	if len(a.voterIDs) > 0 && a.hearsMajority() {
 		reason = a.suspicionReason()
 	}
@@ -167,7 +170,8 @@ func (a *Arbiter) updateSuspicion() {
 	}
 }
 
-// suspicionReason returns why the current claim is suspected, or "" if it is not.
+// suspicionReason returns why this member considers the current leader or candidate to have failed,
+// or "" if it does not.
 func (a *Arbiter) suspicionReason() string {
 	c := a.claim
 	if c.kind == claimNone {
@@ -186,7 +190,8 @@ func (a *Arbiter) suspicionReason() string {
 	case p.Down:
 		return "closed"
 	case p.suspected():
-		// A member that was never heard from gets the same timeout, counted from the claim.
+		// If the member was never heard from, count its silence from when it became the known
+		// leader or candidate.
 		return reasonIf((p.Heard || a.now > a.claimSince+p.SuspectAfter) && a.waitedForLeader(p.lastMessageAt), "silence")
 	case p.seen && p.row.claim == c && p.row.is(flagSuspects):
 		return "denied"
@@ -207,12 +212,12 @@ func reasonIf(yes bool, reason string) string {
 	return ""
 }
 
-// updateFence fences the leader while a majority suspects it. The leader's messages are then
-// withheld from raft, so that the logs stop growing.
+// updateFence starts or stops fencing the leader, which means withholding its messages from raft so
+// that the logs stop growing. The leader is fenced while a majority suspects it.
 //
-// An election that produces no campaign is abandoned after Hold, and the arbiter leaves raft alone
-// for Backoff. The list of failed nominees is cleared when the election ends, including at members
-// that merely see the others back off.
+// An election that produces no campaign is abandoned after Config.Hold, and the arbiter then leaves
+// raft alone for Config.Backoff. The list of failed nominees is cleared when the election ends,
+// including at members that merely see the others back off.
 func (a *Arbiter) updateFence() {
 	wanted := a.suspects && a.now >= a.backoffUntil && a.majority(a.sharesSuspicion)
 	if (wanted || len(a.excluded) > 0) && !a.majority(a.canEndorse) {
@@ -251,7 +256,8 @@ func (a *Arbiter) withdrawEndorsement() {
 	}
 }
 
-// sharesSuspicion reports whether a member suspects the same claim as this one.
+// sharesSuspicion reports whether member id suspects the current leader or candidate, in the same
+// term as this member knows.
 func (a *Arbiter) sharesSuspicion(id fabric.MemberID) bool {
 	if id == a.cfg.Self {
 		return a.suspects
@@ -260,8 +266,8 @@ func (a *Arbiter) sharesSuspicion(id fabric.MemberID) bool {
 	return !p.suspected() && p.seen && p.row.is(flagSuspects) && p.row.claim.term == a.claim.term && p.row.claim.kind == a.claim.kind
 }
 
-// canEndorse reports whether a member is able to endorse a nominee. Unless a majority is, no
-// election can succeed, and the arbiter does not fence the leader.
+// canEndorse reports whether a member is able to endorse a candidate. Unless a majority is, the
+// arbiter cannot decide an election and does not withhold the leader's messages.
 func (a *Arbiter) canEndorse(id fabric.MemberID) bool {
 	if id == a.cfg.Self {
 		return a.whyAbstaining() == ""
@@ -307,7 +313,9 @@ func (a *Arbiter) closeAttempt() {
 		switch {
 		case !a.mayHaveBeenNominated():
 			a.excluded = nil // Members disagree about which nominees failed, so start over with all candidates.
-		case possible: // The nominee is to blame only if the others have not already moved to a later attempt.
+		case possible:
+			// Members may still support the nominee in this attempt, yet it has not campaigned in time,
+			// so count it as failed.
 			a.excludeNominee(nominee, a.endorsement.attempt, "timeout")
 		}
 	}
@@ -319,10 +327,11 @@ func (a *Arbiter) endorsementTimeout() time.Duration {
 	return a.cfg.AttemptTimeout << doublings(a.endorsement.attempt)
 }
 
-// canStillBeNominated reports whether this member's nominee can still collect a majority of
-// endorsements in this attempt. Rows are monotonic, so a member that has endorsed in a later
-// attempt or knows a newer term cannot contribute. Neither can an absent member. The majority must
-// include the nominee, which does not campaign unless it has endorsed itself.
+// canStillBeNominated reports whether the candidate that this member endorses can still collect a
+// majority of endorsements in this attempt. A member that has moved on to a later attempt or a
+// newer term never returns to this one, so it cannot contribute. Neither can a member whose
+// heartbeat is overdue. The majority must include the candidate, which does not campaign unless it
+// has endorsed itself.
 func (a *Arbiter) canStillBeNominated() bool {
 	can := func(id fabric.MemberID) bool {
 		p := a.peer(id)
@@ -352,8 +361,9 @@ func (a *Arbiter) isPresent(p *peer) bool {
 	return a.now <= p.Last+p.beat(&a.cfg)+a.cfg.AttemptTimeout
 }
 
-// mayHaveBeenNominated reports whether this member's nominee may have had a majority. If too many
-// members are known to have endorsed others, the attempt was split and the nominee is not at fault.
+// mayHaveBeenNominated reports whether the candidate that this member endorses may have had a
+// majority of endorsements. If too many members are known to have endorsed others, the endorsements
+// were split and the candidate is not at fault for failing to campaign.
 func (a *Arbiter) mayHaveBeenNominated() bool {
 	return a.majority(func(id fabric.MemberID) bool {
 		if id == a.cfg.Self {
@@ -383,8 +393,8 @@ func (a *Arbiter) whyAbstaining() string {
 	case a.now < a.abstainUntil:
 		return "late"
 	case a.now < a.backoffUntil:
-		// Peers must know this. Otherwise members with staggered backoffs would never be in an
-		// election at the same time.
+		// Report the backoff to the peers as a reason to abstain. Otherwise members whose backoffs
+		// end at different times would never be in an election at the same time.
 		return "backing off"
 	case a.suspects && a.writeOverdue():
 		return "slow disk"
@@ -398,14 +408,14 @@ func (a *Arbiter) whyAbstaining() string {
 	return ""
 }
 
-// justStarted reports whether an endorsement by an earlier incarnation of this member may still be
-// binding (E4).
+// justStarted reports whether this member started so recently that an endorsement it gave before
+// the restart may still be binding.
 func (a *Arbiter) justStarted() bool { return a.now < a.startedAt+startTimeouts*a.cfg.AttemptTimeout }
 
-// isPledged reports whether the local raft may have voted for a candidate that can still win; see
-// pledge. The pledge is void if the candidate has failed, unless raft has not yet answered its vote
-// request. That request may still raise raft's term, after which no nominee of an older term can
-// get this member's vote.
+// isPledged reports whether this member is committed to a candidate, because the local raft may
+// have voted for it and it can still win. The commitment ends early if the candidate has failed,
+// unless raft has not yet answered its vote request. That request may still raise raft's term,
+// after which no nominee of an older term can get this member's vote.
 func (a *Arbiter) isPledged() bool {
 	return a.pledgedTo != 0 && a.now < a.pledgedUntil && (a.hears(a.pledgedTo) || a.lastCampaign.term > a.term)
 }
@@ -418,8 +428,8 @@ func (a *Arbiter) abstainFor(reason string) {
 	}
 }
 
-// endorse chooses and publishes this member's endorsement for the current attempt, at most once
-// (E4).
+// endorse chooses the candidate that this member supports and publishes that choice. It does so at
+// most once per attempt (invariant E4).
 func (a *Arbiter) endorse() {
 	if !a.fenced || a.endorsing || a.withheld || a.own.probing {
 		return
@@ -435,8 +445,8 @@ func (a *Arbiter) endorse() {
 	settled, anyPledged := a.positionsSettled()
 	wait := a.cfg.SettleTimeout
 	if anyPledged {
-		// Wait for the pledge to expire, because endorsements must overlap in time to form a
-		// majority.
+		// Some member is still committed to an earlier candidate and cannot endorse yet. Wait for
+		// it, because endorsements must overlap in time to form a majority.
 		wait += a.cfg.AttemptTimeout
 	}
 	attempt := a.nextAttempt()
@@ -486,15 +496,16 @@ func (a *Arbiter) nextAttempt() uint32 {
 	return n
 }
 
-// positionsSettled reports whether the logs have stopped growing: every participant has fenced the
-// leader, every participant that can endorse knows its exact log position, and none is pledged. It
-// also reports whether any participant is pledged.
+// positionsSettled reports whether the members' logs have stopped growing and can be compared. That
+// is so when every participant withholds the old leader's messages, every participant that can
+// endorse knows exactly where its log ends, and none may have voted for a candidate that is still
+// running. The result pledged reports whether some participant may have cast such a vote.
 func (a *Arbiter) positionsSettled() (settled, pledged bool) {
 	settled = a.position.lower == a.position.highest()
 	for _, p := range a.peers {
 		if !a.isVoter(p.id) || !a.participates(p) || a.isDisruptive(p) || p.row.is(flagUnanswered) {
-			// A deaf leader does not learn of the election and a disruptive member ignores it, so
-			// do not wait for them.
+			// Do not wait for members that will not join the election. Besides non-participants,
+			// these are a leader that receives nothing and a member that campaigns too often.
 			continue
 		}
 		if p.row.claim.term != a.claim.term || !p.row.is(flagFenced) || p.row.is(flagCanEndorse) && p.row.lower != p.row.upper {

@@ -8,12 +8,14 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file covers conditions that the random scenarios do not generate. Every test checks E2, E3
-// and E4 and that a leader is elected. E1 is checked where its assumptions hold.
+// This file covers conditions that the random scenarios do not generate. Every test checks that a
+// leader is elected, that raft stays safe (E2), that no message is held too long (E3) and that no
+// member endorses twice in an attempt (E4). The bound on the number of campaigns (E1) is checked
+// where its assumptions hold.
 
 // A member that endorses and then restarts during the attempt must not endorse again in that
 // attempt (E4), whether it is the nominee in any phase or another member.
-func TestRestartedMemberDoesNotEndorseTwiceInAttempt(t *testing.T) {
+func TestRestartedMemberDoesNotEndorseTwiceInOneElectionAttempt(t *testing.T) {
 	for point := range phases + 1 {
 		name := "any endorser"
 		if point < phases {
@@ -53,8 +55,9 @@ func restarting(seed uint64, point phase) electionRun {
 	return k
 }
 
-// This is the negative control: without the wait after startup, these elections violate E4.
-func TestCheckerCatchesEndorsementRightAfterRestart(t *testing.T) {
+// This is the negative control: without the wait after startup, a restarted member endorses twice
+// in one attempt, and the checker must report that (invariant E4).
+func TestCheckerCatchesDoubleEndorsementAcrossRestart(t *testing.T) {
 	for point := range phases + 1 {
 		for seed := range uint64(80) {
 			k := restarting(seed, point)
@@ -67,9 +70,9 @@ func TestCheckerCatchesEndorsementRightAfterRestart(t *testing.T) {
 	t.Error("E4 was not violated although members endorse right after a restart")
 }
 
-// Clocks run at 80 to 120 % of real time. E1 holds if AttemptTimeout is long enough on the fastest
-// clock.
-func TestRoundBoundHoldsWithClockSkew(t *testing.T) {
+// Clocks run at 80 to 120 % of real time. The bound on the number of campaigns (invariant E1) must
+// still hold if AttemptTimeout is long enough on the fastest clock.
+func TestElectionRoundsStayBoundedWithClockSkew(t *testing.T) {
 	for _, voters := range []int{3, 5, 7} {
 		var y tally
 		for seed := range uint64(max(150, *trials/4)) {
@@ -88,7 +91,7 @@ func TestRoundBoundHoldsWithClockSkew(t *testing.T) {
 
 // One direction of some links fails for three seconds, for both rows and messages, when the leader
 // crashes.
-func TestLeaderIsElectedDespiteOneWayCuts(t *testing.T) {
+func TestLeaderIsElectedDespiteOneWayLinkFailures(t *testing.T) {
 	var on, off tally
 	cuts := 0
 	for seed := range uint64(max(150, *trials/4)) {
@@ -173,9 +176,9 @@ func TestLeaderIsElectedDuringConfigurationChange(t *testing.T) {
 	}
 }
 
-// Once the leader has measured a slow network, E1 holds as on a fast one, including when nominees
-// fail.
-func TestRoundBoundHoldsOnSlowNetworks(t *testing.T) {
+// Once the leader has measured a slow network, an election must take at most one campaign plus one
+// per failed nominee (invariant E1), as on a fast network.
+func TestElectionRoundsStayBoundedOnSlowNetworks(t *testing.T) {
 	for _, slow := range []int{4, 16} {
 		var y tally
 		for seed := range uint64(max(80, *trials/8)) {

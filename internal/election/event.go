@@ -18,14 +18,16 @@ const (
 	// EventFalseSuspicion reports that Member, which was suspected for its silence, is alive. Took
 	// is the length of the silence.
 	EventFalseSuspicion
-	// EventStarted reports that a majority suspects the claim for Term. Member is the leader or
-	// candidate of that term, or 0 if there is none. Took is the time since Member was last heard.
+	// EventStarted reports that an election has started, because a majority suspects the leader or
+	// candidate of Term. Member is that leader or candidate, or 0 if there is none. Took is the
+	// time since Member was last heard.
 	EventStarted
 	// EventEndorsed reports that this member endorses Member in Attempt. Took is the time since the
 	// election started at this member.
 	EventEndorsed
 	// EventNominated reports that a majority endorses this member, whose raft is told to campaign.
-	// Reason is "own term" or "raised term".
+	// Reason is "own term" if raft campaigns from its current term, and "raised term" if the
+	// arbiter first raises that term.
 	EventNominated
 	// EventFailed reports that the nominee Member did not campaign or did not win. Reason is
 	// "closed", "timeout", "restarted" or "campaign".

@@ -26,7 +26,7 @@ const (
 	holdFenced                // message from a leader that a majority suspects
 	holdElection              // campaign that competes with the preferred one
 	holdLeader                // campaign against a healthy leader
-	holdTerm                  // pre-vote grant for a term that other members have passed
+	holdTerm                  // pre-vote grant for a term that other members have already reached
 	holdDisruptive            // campaign too soon after the same member's previous one
 )
 
@@ -165,14 +165,14 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 	from := fabric.MemberID(m.GetFrom())
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
-		// A row may announce a new claim before raft learns of it. Until then raft would still
-		// accept entries from the old leader, and its log could grow longer than the nominee's.
-		// That remains possible after the vote request has passed, since other messages can
-		// overtake it.
+		// Hold the messages of a leader that is being replaced. A peer's row may announce a new
+		// term before raft learns of it. Until then raft would still accept entries from the old
+		// leader, and its log could grow longer than the nominee's. That remains possible after the
+		// vote request has been passed to raft, since other messages can overtake it.
 		//
 		// Messages from an older leader are also held while raft has appends to answer. etcd sends
 		// only the last MsgAppResp of a Ready, so the response to the older leader would replace
-		// the one that establishes the log position.
+		// the one that shows where the log ends.
 		t := m.GetTerm()
 		if t < a.term && len(a.position.pending) > 0 && a.position.sourceTerm == a.term || t >= a.term && (a.fenced && t <= a.claim.term || a.endorsing && t <= a.endorsement.term) || a.inElection() && t < a.claim.term {
 			return holdFenced
@@ -192,8 +192,8 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 			return holdLeader
 		}
 	case raftpb.MsgPreVoteResp:
-		// The claim shows that some member has passed the term of this pre-vote. That member's
-		// rejection should reach raft before this grant, or raft would start a campaign that is
+		// Delay a pre-vote grant if some member is known to have reached its term already. That
+		// member's rejection should reach raft first, or raft would start a campaign that is
 		// already lost.
 		if !m.GetReject() && m.GetTerm() > a.term && m.GetTerm() <= a.claim.term {
 			return holdTerm
@@ -215,16 +215,17 @@ func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
 	return !a.suspects && a.reasonToHold(heartbeat) == holdNone
 }
 
-// inElection reports whether the arbiter currently prefers one campaign to all others. That period
-// begins with the fence, an endorsement or a pledge, and ends when a leader is elected or the
-// campaign times out.
+// inElection reports whether an election is in progress, during which the arbiter holds back all
+// campaigns but one. That period begins when this member withholds the leader's messages, endorses
+// a candidate or may have voted. It ends when a leader is elected or the campaign times out.
 func (a *Arbiter) inElection() bool {
 	return a.fenced || a.endorsing || a.pledgedTo != 0 && a.now < a.pledgedUntil || a.claim.kind == claimCampaign && !a.suspects && a.now < a.claimSince+campaignTimeouts*a.cfg.AttemptTimeout
 }
 
-// isOutranked reports whether a better pre-candidate than the sender of m is active. Raft grants
-// any number of pre-votes, so two pre-candidates could both get a majority. The arbiter therefore
-// passes a pre-vote only if it is better than the previous one.
+// isOutranked reports whether a member with a more up-to-date log than the sender of m, or an equal
+// log and a lower ID, is also asking for pre-votes. Raft grants any number of pre-votes, so two
+// pre-candidates could both get a majority. The arbiter therefore passes a pre-vote only if its
+// sender ranks above the previous one.
 func (a *Arbiter) isOutranked(m *raftpb.Message) bool {
 	is := preCandidateOf(m)
 	return a.preCandidate.id != is.id && a.now < a.preCandidateUntil && a.hears(a.preCandidate.id) && a.preCandidate.outranks(is)
@@ -265,12 +266,13 @@ func (a *Arbiter) notePreVote(m *raftpb.Message) {
 // requests must not block the others.
 func (a *Arbiter) isTooSoon(at time.Duration) bool { return at != 0 && a.now < at+a.cfg.Backoff/2 }
 
-// isPreferred reports whether m belongs to the preferred campaign. Two kinds of messages do not:
+// isPreferred reports whether m belongs to the one campaign that this member lets through during an
+// election. Two kinds of messages do not, even if they come from the right member:
 //
 //   - A nominee's pre-vote. The nominee needs none, and with grants from before the election it
 //     could become a candidate without a majority of endorsements.
-//   - Requests from a candidate whose campaign is over. The claim continues to name that candidate
-//     until a newer claim replaces it.
+//   - Requests from a candidate whose campaign is over, although a.claim still names that
+//     candidate.
 func (a *Arbiter) isPreferred(m *raftpb.Message) bool {
 	id := fabric.MemberID(m.GetFrom())
 	if a.endorsing {

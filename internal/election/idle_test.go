@@ -36,9 +36,9 @@ func idleCluster(t *testing.T) (b *testCluster, cfg Config) {
 	return b, cfg
 }
 
-// An idle leader publishes its row as rarely as a follower, and the followers raise their threshold
-// to match.
-func TestIdleLeaderPublishesLessOften(t *testing.T) {
+// An idle leader sends heartbeats as rarely as a follower does, and the followers wait
+// correspondingly longer before they suspect it.
+func TestIdleLeaderSendsHeartbeatsLessOften(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	cfg := b.arbiters[0].cfg
 	if n := b.rows(0, time.Second); n < int(time.Second/cfg.Beat)*9/10 {
@@ -56,7 +56,7 @@ func TestIdleLeaderPublishesLessOften(t *testing.T) {
 }
 
 // Any work ends the idle state, and the leader publishes its row during the same input.
-func TestIdleLeaderPublishesImmediatelyOnNewWork(t *testing.T) {
+func TestIdleLeaderResumesFastHeartbeatsOnNewWork(t *testing.T) {
 	read := msg(raftpb.MsgHeartbeat, 1, 2, 5)
 	read.Context = []byte("12345678")
 	for what, m := range map[string]*raftpb.Message{
@@ -84,9 +84,9 @@ func TestIdleLeaderPublishesImmediatelyOnNewWork(t *testing.T) {
 	}
 }
 
-// An idle leader is replaced after three idle beats of silence, or immediately if its connection
-// closes.
-func TestIdleLeaderIsReplaced(t *testing.T) {
+// An idle leader is replaced after a silence of three times Config.IdleBeat, or immediately if its
+// connection closes.
+func TestIdleLeaderThatFailsIsReplaced(t *testing.T) {
 	b, cfg := idleCluster(t)
 	b.down[0] = true
 	began := b.now
@@ -105,7 +105,7 @@ func TestIdleLeaderIsReplaced(t *testing.T) {
 }
 
 // A newly elected leader is not idle, even if its predecessor was.
-func TestNewLeaderIsNotIdle(t *testing.T) {
+func TestNewLeaderDoesNotInheritIdleHeartbeatRate(t *testing.T) {
 	b, cfg := idleCluster(t)
 	b.kill(0)
 	b.advance(2 * ms)

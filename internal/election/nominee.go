@@ -21,8 +21,8 @@ type candidate struct {
 }
 
 // choose returns the member to endorse, or 0 if there is none. It prefers the most up-to-date log,
-// then the member with the most endorsements so far, then the lowest ID. If log positions have not
-// settled, it compares their upper bounds.
+// then the member with the most endorsements so far, then the lowest ID. If settled is false, some
+// logs may still be growing, and choose compares the upper bounds of their last entries.
 func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 	best, highest := candidate{}, a.position.highest()
 	for _, p := range a.peers {
@@ -54,8 +54,8 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 	return best.id
 }
 
-// winnable reports whether a majority of present members could endorse c. A member with a longer
-// log than c's never does.
+// winnable reports whether a majority of members are responsive and could endorse c. A member whose
+// log is more up to date than c's never endorses c.
 func (a *Arbiter) winnable(c *candidate, settled bool) bool {
 	end := c.logEnd(settled)
 	return a.majority(func(id fabric.MemberID) bool {
@@ -67,8 +67,8 @@ func (a *Arbiter) winnable(c *candidate, settled bool) bool {
 	})
 }
 
-// logEnd returns the candidate's last log entry if positions have settled, and its upper bound
-// otherwise.
+// logEnd returns the candidate's last log entry if the logs have stopped growing (settled), and
+// otherwise the highest entry that its log may contain.
 func (c *candidate) logEnd(settled bool) entry {
 	if settled {
 		return c.lower
@@ -121,9 +121,9 @@ func (a *Arbiter) endorsesAt(p *peer, id fabric.MemberID, attempt uint32) bool {
 // most once per attempt and never while raft leads. Old endorsements do not count, because their
 // authors may endorse another member before the vote request reaches them.
 //
-// The nominee of a first attempt campaigns for at most two terms above the claim, possibly after
-// the others have given up on it. Nominees of later attempts use higher terms, so that such a late
-// campaign can neither take their votes nor depose the winner.
+// The nominee of a first attempt campaigns at most two terms above the highest known term, possibly
+// after the others have given up on it. Nominees of later attempts use higher terms, so that such a
+// late campaign can neither take their votes nor depose the winner.
 func (a *Arbiter) nominate() {
 	e := a.endorsement
 	if !a.endorsing || e.nominee != a.cfg.Self || a.nominated == e || a.role == roleLeader {
@@ -146,7 +146,8 @@ func (a *Arbiter) nominate() {
 	}
 	a.event(Event{Kind: EventNominated, Member: a.cfg.Self, Term: term, Attempt: e.attempt, Reason: reason})
 	if a.mode() == On {
-		a.pledge(a.cfg.Self) // Raft will campaign, however slow its disk is.
+		// Raft will now vote for itself, however slow its disk is, so endorse no other member.
+		a.pledge(a.cfg.Self)
 		if preCandidate && term == a.term {
 			a.rejectOwnPreVote()
 		}

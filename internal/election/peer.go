@@ -11,17 +11,17 @@ import (
 type peer struct {
 	suspect.Monitor
 	id fabric.MemberID
-	// pledgedAt is when the peer's pre-vote last pledged this member. It is reset to 0 when the
-	// peer campaigns.
+	// pledgedAt is when a pre-vote from the peer last made this member stop endorsing other
+	// candidates; see Arbiter.pledge. It is reset to 0 when the peer campaigns.
 	pledgedAt time.Duration
-	grantOwed bool // raft has not granted that pre-vote yet
-	// preVotedAt is when the peer last became the best pre-candidate. It is reset to 0 when the
-	// peer campaigns.
+	grantOwed bool // raft has received the peer's pre-vote but has not granted it yet
+	// preVotedAt is when the peer's pre-vote was last recorded as the one with the most up-to-date
+	// log. It is reset to 0 when the peer campaigns.
 	preVotedAt    time.Duration
 	disruption    disruption
 	incarnation   uint64
 	version       uint64
-	seen          bool // row is valid
+	seen          bool // the field row holds a row from the peer's current process
 	row           section
 	next          section       // scratch space for decoding the next row
 	progressAt    time.Duration // when the peer's progress counter last increased
@@ -30,8 +30,8 @@ type peer struct {
 	// askedAt is when this member, as leader, sent the first message since it last heard from the
 	// peer. A response is outstanding only if askedAt is after Last.
 	askedAt time.Duration
-	// deafFor is how long the peer's rows have had flagUnanswered set, most recently at
-	// unansweredAt.
+	// deafFor is how long the peer, as leader, has been reporting that it gets no responses from a
+	// majority. unansweredAt is the time of its latest such report.
 	deafFor, unansweredAt time.Duration
 	// endorsements holds the endorsements seen in the peer's rows, newest first. endorsementAt is
 	// when the newest was seen.
@@ -56,8 +56,8 @@ func (p *peer) beat(cfg *Config) time.Duration {
 	return cfg.IdleBeat
 }
 
-// isActive reports whether the section's owner publishes at the short interval, which it does while
-// it campaigns, takes part in an election, or leads and is not idle.
+// isActive reports whether the member that published s sends heartbeats at the short interval
+// Config.Beat. It does while it campaigns, takes part in an election, or leads and is not idle.
 func (s *section) isActive(owner fabric.MemberID) bool {
 	return s.claim.member == owner && !s.is(flagIdle) || s.is(flagSuspects|flagFenced|flagPledged)
 }

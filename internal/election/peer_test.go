@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-func TestSuspicionThresholdFollowsAnnouncedBeat(t *testing.T) {
+func TestSuspicionTimeoutFollowsPeersHeartbeatInterval(t *testing.T) {
 	cfg := Config{Self: 1}.withDefaults()
 	leader := section{claim: claim{5, 2, claimLead}, flags: flagActs}
 	p := &peer{id: 2, seen: true, row: leader}
@@ -37,7 +37,7 @@ func TestSuspicionThresholdFollowsAnnouncedBeat(t *testing.T) {
 	limit("leader with one heartbeat per second", cfg.MaxSuspectAfter)
 }
 
-func TestFalseSuspicionRaisesThresholdForSeconds(t *testing.T) {
+func TestFalseSuspicionTemporarilyRaisesSuspicionTimeout(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
 	b.down[2] = true
@@ -58,7 +58,7 @@ func TestFalseSuspicionRaisesThresholdForSeconds(t *testing.T) {
 
 // A silence longer than MaxSuspectAfter is not a false suspicion, so it must not raise the
 // threshold.
-func TestLongAbsenceKeepsThreshold(t *testing.T) {
+func TestLongPeerOutageDoesNotRaiseSuspicionTimeout(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
 	b.down[2] = true
@@ -71,7 +71,7 @@ func TestLongAbsenceKeepsThreshold(t *testing.T) {
 }
 
 // A frame that was in flight when the port reported the peer down must not clear the suspicion.
-func TestDownIsNotUndoneByLateFrames(t *testing.T) {
+func TestPeerReportedDownStaysSuspectedDespiteInFlightFrames(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
 	a.Down(b.now, 1)
@@ -91,7 +91,7 @@ func TestDownIsNotUndoneByLateFrames(t *testing.T) {
 	}
 }
 
-func TestStateShowsLeaderThreshold(t *testing.T) {
+func TestStateReportsTimeoutForSuspectingLeader(t *testing.T) {
 	b, cfg := idleCluster(t)
 	want := func(when string, i int, threshold, least time.Duration) {
 		t.Helper()

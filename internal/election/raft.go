@@ -52,7 +52,9 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 		a.role, a.preVoteTerm, a.own.raftTimedOutAt = roleCampaigner, m.GetTerm(), a.now
 		a.position.campaigned(m)
 		if a.ignoreGrants = a.mode() == On && a.inElection() && !a.isPreferred(m); a.ignoreGrants {
-			return // The other members will hold this pre-vote back.
+			// Do not record this pre-vote, because an election is in progress and the other members
+			// will hold it back.
+			return
 		}
 		a.notePreVote(m)
 		a.pledge(a.cfg.Self)
@@ -61,8 +63,8 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 	case raftpb.MsgAppResp:
 		a.raiseTerm(m.GetTerm())
 		if m.GetIndex() == 0 && !m.GetReject() {
-			// Raft sends this response to a leader of an older term in any role, so it says nothing
-			// about the role.
+			// Raft sends a MsgAppResp without an index to a leader of an older term, whatever its
+			// own role is. The message therefore does not show that raft is a follower.
 			return
 		}
 		a.role, a.own.writeAt = roleFollower, a.now
@@ -122,8 +124,8 @@ func (a *Arbiter) raiseTerm(term uint64) {
 	a.adoptClaim(claim{term: term})
 }
 
-// adoptClaim makes c the current claim if it is higher. The caller has established that c is
-// trustworthy.
+// adoptClaim records c as the current leader or candidate if it supersedes the one known so far.
+// The caller has established that c is trustworthy.
 func (a *Arbiter) adoptClaim(c claim) {
 	if !c.above(a.claim) {
 		return
@@ -185,7 +187,8 @@ func (a *Arbiter) pledge(to fabric.MemberID) {
 // adopts its term.
 func forced(m *raftpb.Message) bool { return string(m.GetContext()) == "CampaignTransfer" }
 
-// noteRound records a campaign that raft has received or started.
+// noteRound records that raft has received or started a campaign, which counts as one round of the
+// election.
 func (a *Arbiter) noteRound(c claim) {
 	if c == a.lastCampaign {
 		return
@@ -231,7 +234,9 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 		}
 	case raftpb.MsgTimeoutNow:
 		if m.GetTerm() >= a.term && a.role != roleLeader {
-			a.pledge(a.cfg.Self) // Raft will campaign, however long its disk takes.
+			// Raft will now vote for itself, however long its disk takes, so endorse no other
+			// member.
+			a.pledge(a.cfg.Self)
 		}
 	default:
 		if raisesTerm(m) {

@@ -20,10 +20,10 @@ var (
 type electionRun struct {
 	setup          setup
 	unequal        bool
-	silent         bool // no port reports the leader's crash
+	silent         bool // the leader crashes without the transport reporting it
 	slow           bool // the failure detector is as slow as raft's own timers
 	plan           []crash
-	skipBoundCheck bool // the run violates the assumptions of E1
+	skipBoundCheck bool // do not check the bound on campaigns (E1), because the run violates its assumptions
 	script         []time.Duration
 	check          func(*world, *node) // called after every input to an arbiter
 	skewed         bool                // clocks run at 80 to 120 % of real time
@@ -165,8 +165,9 @@ func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 	return k
 }
 
-// This test checks E1 to E4 on random elections, and logs the results of stock raft on the same
-// seeds for comparison.
+// This test runs random elections and checks that each takes at most one campaign plus one per
+// failed nominee, along with the package's other invariants. It logs the results of plain raft on
+// the same seeds for comparison.
 func TestRoundsStayWithinBound(t *testing.T) {
 	for _, voters := range []int{3, 4, 5, 6, 7, 9} {
 		t.Run(fmt.Sprintf("n=%d", voters), func(t *testing.T) { rounds(t, voters, *trials) })

@@ -119,7 +119,8 @@ func (a *Arbiter) measureRoundTrip(m *raftpb.Message) {
 	}
 }
 
-// rescale sets the scale to the lowest level that covers the round trips of a majority.
+// rescale doubles the configured timeouts as few times as needed to cover the round-trip times of a
+// majority.
 func (a *Arbiter) rescale() {
 	if !a.majority(func(id fabric.MemberID) bool {
 		p := a.peer(id)
@@ -154,11 +155,11 @@ func (a *Arbiter) rescale() {
 	a.setScale(level)
 }
 
-// maxScale returns the highest scale that MaxHold allows.
+// maxScale returns how many times the timeouts can be doubled without exceeding MaxHold.
 func (a *Arbiter) maxScale() int { return bits.Len64(uint64(a.base.MaxHold/a.base.Hold)) - 1 }
 
-// setScale changes the scale, unless an election is in progress whose endorsements rely on the
-// current one.
+// setScale sets the timeouts to their configured values doubled level times. It does nothing during
+// an election, whose endorsements rely on the current timeouts.
 func (a *Arbiter) setScale(level int) {
 	if level = min(level, a.maxScale()); level == a.scale || a.suspects || a.inElection() {
 		return
@@ -170,15 +171,15 @@ func (a *Arbiter) setScale(level int) {
 	}
 }
 
-// followScale adopts the scale in the leader's row. A member that has just started adopts a higher
-// scale from any peer.
+// followScale adopts the timeouts that the leader announces in its row. A member that has just
+// started also adopts longer timeouts from any other peer.
 func (a *Arbiter) followScale(p *peer) {
 	if a.role == roleLeader {
 		return
 	}
 	lead := a.claim.kind == claimLead && a.claim.member == p.id && p.row.claim == a.claim
 	if !lead && !a.justStarted() && a.lastLeaderTerm != 0 {
-		return // Once a member has known a leader, it follows only leaders.
+		return // A member that has known a leader adopts timeouts only from leaders.
 	}
 	level := 0
 	for level < a.maxScale() && a.base.AttemptTimeout<<level < p.row.attemptTimeout {

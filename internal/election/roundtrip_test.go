@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// write makes the leader send an append to every follower. All followers except those listed in but
-// respond after the given round trip.
+// write makes the leader send an append to every follower. The followers respond after the
+// round-trip time trip, except for those whose indexes are given in the last argument.
 func (b *testCluster) write(leader, trip time.Duration, but ...int) {
 	l, index := b.arbiters[leader], uint64(10)
 	for _, p := range l.peers {
@@ -154,7 +154,7 @@ func TestTimeoutsDoNotChangeDuringElection(t *testing.T) {
 }
 
 // A restarted member adopts the timeouts that its peers announce, because its wait after startup
-// must cover the endorsements of its previous incarnation (E4).
+// must outlast any endorsement that it gave before the restart (invariant E4).
 func TestRestartedMemberAdoptsPeerTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].setScale(2)
@@ -176,7 +176,7 @@ func TestRestartedMemberAdoptsPeerTimeouts(t *testing.T) {
 	}
 }
 
-func TestMaxHoldLimitsTimeoutScaling(t *testing.T) {
+func TestElectionTimeoutsGrowNoFurtherThanConfiguredMaximum(t *testing.T) {
 	for _, c := range []struct {
 		c     Config
 		level int

@@ -16,8 +16,8 @@ var depth = flag.Int("depth", 5, "number of frames after the leader's crash whos
 
 // This test enumerates every assignment of the shortest and the longest delay to the first frames
 // after the leader's crash. It does so for each phase in which a nominee can crash, with and
-// without a port reporting that crash, and with equal and unequal logs.
-func TestRoundBoundHoldsForEveryDelayAssignment(t *testing.T) {
+// without the transport reporting that crash, and with equal and unequal logs.
+func TestElectionRoundsStayBoundedForEveryCombinationOfMessageDelays(t *testing.T) {
 	for _, voters := range []int{3, 5} {
 		d := *depth
 		if voters == 5 {
@@ -53,7 +53,7 @@ func scriptedScenario(voters int, point phase, variant, bits, depth int) electio
 	return k
 }
 
-func TestDelayEnumerationCatchesIgnoredLogPositions(t *testing.T) {
+func TestExhaustiveDelaySearchCatchesBugThatIgnoresLogPositions(t *testing.T) {
 	for bits := range 1 << *depth {
 		k := scriptedScenario(5, phases, 1, bits, *depth)
 		k.setup.tamper = forgetLogs
@@ -64,8 +64,8 @@ func TestDelayEnumerationCatchesIgnoredLogPositions(t *testing.T) {
 	t.Error("E1 held for every delay assignment although members do not compare logs")
 }
 
-// Elections must be safe and live with PreVote and CheckQuorum on or off. E1 is checked only with
-// PreVote, which it assumes.
+// Elections must be safe and live with PreVote and CheckQuorum on or off. The bound on the number
+// of campaigns (invariant E1) assumes PreVote, so it is checked only then.
 func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 	for i := range 4 {
 		preVote, checkQuorum := i&1 != 0, i&2 != 0
@@ -83,10 +83,11 @@ func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 	}
 }
 
-// This test violates the assumptions of E1 with networks and disks that are slower than
-// AttemptTimeout allows, and with members that do not know their log positions. Raft must stay safe
-// and elect a leader, E3 and E4 must hold, and the results must be no worse than stock raft's.
-func TestArbiterIsNoWorseThanStockOutsideAssumptions(t *testing.T) {
+// This test uses networks and disks that are slower than AttemptTimeout allows, and members that do
+// not know their log positions, so the bound on the number of campaigns does not apply. Raft must
+// still be safe and elect a leader, no message may be held too long, no member may endorse twice in
+// an attempt, and the results must be no worse than plain raft's.
+func TestElectionsAreNoWorseThanPlainRaftUnderAdverseConditions(t *testing.T) {
 	for _, o := range []struct {
 		name   string
 		change func(*electionRun)
@@ -148,7 +149,7 @@ func TestJointAndLearnerConfigurationsElectInOneRound(t *testing.T) {
 
 // A member that has not restarted can derive its log position from raft's messages alone, without a
 // call to Position.
-func TestPositionsAreDerivedFromRaftMessages(t *testing.T) {
+func TestLogPositionsAreDerivedFromRaftMessages(t *testing.T) {
 	nominated := 0
 	for seed := range uint64(200) {
 		k := scenario(seed, 5, On)
@@ -167,7 +168,7 @@ func TestPositionsAreDerivedFromRaftMessages(t *testing.T) {
 }
 
 // Whenever the arbiter considers a position known, raft's log must end within its bounds.
-func TestLogEndLiesWithinPositionBounds(t *testing.T) {
+func TestActualLastLogEntryLiesWithinTrackedBounds(t *testing.T) {
 	known := 0
 	for seed := range uint64(100) {
 		k := scenario(seed, 5, On)

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The election section of a row (fabric.SectionArbiter, version 1) has the following layout. All
+// The election section of a row (fabric.SectionElection, version 1) has the following layout. All
 // numbers are little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
@@ -39,7 +39,8 @@ const (
 	sectionFixedLen = 112
 )
 
-// Kinds of claims.
+// Values of claim.kind: the term has no known candidate or leader, has a candidate, or has a
+// leader.
 const (
 	claimNone uint32 = iota
 	claimCampaign

@@ -22,13 +22,13 @@ func twoFail(seed uint64) electionRun {
 }
 
 // The flags -trials and -seed select the elections.
-func TestRoundBoundHoldsWhenTwoNomineesFail(t *testing.T) {
+func TestElectionRoundsStayBoundedWhenTwoNomineesFail(t *testing.T) {
 	var all tally
 	for i := range uint64(*trials) {
 		k := twoFail(*firstSeed + i)
 		r, err := k.run()
 		if err != nil {
-			t.Errorf("go test ./internal/election -run TestRoundBoundHoldsWhenTwoNomineesFail -trials 1 -seed %d: n = %d: %v", *firstSeed+i, k.setup.voters, err)
+			t.Errorf("go test ./internal/election -run TestElectionRoundsStayBoundedWhenTwoNomineesFail -trials 1 -seed %d: n = %d: %v", *firstSeed+i, k.setup.voters, err)
 		}
 		all.add(r)
 	}

@@ -18,8 +18,9 @@ import (
 
 // world simulates real raft nodes with arbiters in virtual time, on one goroutine. The network
 // delays messages, preserves their order between each pair of members, and retransmits lost ones.
-// Disk writes take time. Members crash, lose unsynced state and restart. The world counts rounds
-// and checks E2, E3 and E4 as it runs.
+// Disk writes take time. Members crash, lose unsynced state and restart. As it runs, the world
+// counts campaigns and checks raft's safety (E2), the limit on holding messages (E3) and that no
+// member endorses twice in an attempt (E4).
 type world struct {
 	setup   setup
 	rng     *mathrand.Rand
@@ -65,8 +66,8 @@ type endorsementRecord struct {
 	at      time.Duration
 }
 
-// setup configures a world. For E1 to hold, the arbiters' AttemptTimeout must cover three of the
-// longest network delays and two of the slowest disk writes.
+// setup configures a simulation. For the bound on campaigns (invariant E1) to hold, the arbiters'
+// AttemptTimeout must cover three of the longest network delays and two of the slowest disk writes.
 type setup struct {
 	seed              uint64
 	voters            int
@@ -122,9 +123,9 @@ type holdRecord struct{ at, limit time.Duration }
 type phase int
 
 const (
-	atFence       phase = iota // the best member has not been endorsed yet
+	atFence       phase = iota // the election has started, but the future nominee has not been endorsed yet
 	atEndorsed                 // the nominee has endorsed itself
-	atNominated                // the nominee has seen a majority
+	atNominated                // the nominee has seen a majority of endorsements
 	atInjected                 // raft campaigns, but nothing is persisted
 	atPersisted                // the vote is persisted, but nothing is sent
 	atSomeVotes                // some vote requests are sent
@@ -139,8 +140,8 @@ var phaseNames = [...]string{"fence", "endorsed", "nominated", "injected", "pers
 
 func (p phase) String() string { return phaseNames[p] }
 
-// crash is a planned failure of a nominee. If silent is set, no port reports it. If hang is set,
-// the nominee only stalls and later resumes.
+// crash is a planned failure of a nominee. If silent is set, the transport does not report it to
+// the peers. If hang is set, the nominee only stalls and later resumes.
 type crash struct {
 	at           phase
 	silent, hang bool
@@ -357,8 +358,8 @@ func (w *world) tick(n *node) {
 	w.after(raftTick*100/n.rate, n, func() { w.tick(n) })
 }
 
-// crash stops a node, which loses its unsynced state. Unless silent is set, its peers' ports report
-// it down.
+// crash stops a node, which loses its unsynced state. Unless silent is set, its peers are notified
+// that it is down.
 func (w *world) crash(n *node, silent bool) {
 	n.up = false
 	n.incarnation++
@@ -589,7 +590,7 @@ func (w *world) deliver(n *node, m *raftpb.Message) {
 	w.pump(n)
 }
 
-// step passes a message to raft and counts the rounds.
+// step passes a message to raft and records each distinct campaign as a round of the election.
 func (w *world) step(n *node, m *raftpb.Message) {
 	if *verbose && w.counting && isCampaign(m) {
 		fmt.Printf("%v %d: < %v\n", w.now, n.id, raft.DescribeMessage(m, nil))

@@ -5,6 +5,9 @@
 // link events and measurements together with the current time, and then reads the resulting route.
 // A [Graph] finds the members that can act as relays.
 //
+// fallback.go decides the fallback between fabrics and to relays, lossy_fallback.go handles fabrics
+// that are up but lose data, and relay_graph.go finds the relays.
+//
 // # Rules
 //
 //  1. Each fabric is up or down, as reported by its port. Messages use the first fabric that is up,

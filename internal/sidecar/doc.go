@@ -4,9 +4,9 @@
 // request (raft's MsgTimeoutNow) to that member, which starts an election immediately. See
 // docs/operators/sidecar.md for usage and docs/decisions/0012-sidecar.md for the rationale.
 //
-// The decision logic in core.go is a state machine around an [election.Arbiter], without
+// The decision logic in failover.go is a state machine around an [election.Arbiter], without
 // goroutines, clocks or I/O. [Run] feeds it with the state of the member's process (process.go),
-// the member's responses (member.go, members.go) and the reports of other sidecars (links.go).
+// the member's responses (etcd_client.go, membership.go) and the reports of other sidecars (links.go).
 // settings.go reads etcd's configuration, and state.go and metrics.go expose the sidecar's state.
 //
 // # Invariants

@@ -23,9 +23,9 @@ const (
 	// any other member. A process counts as stopped after two consecutive checks.
 	leaderCheckInterval = 25 * time.Millisecond
 	checkInterval       = 250 * time.Millisecond
-	// A sync counts as slow after 1/slowShare of the stall threshold. If all disks stall together,
-	// the followers' sidecars therefore notice before the leader's does, although they check less
-	// often.
+	// An fsync counts as slow once it has taken 1/slowShare of the time after which it counts as
+	// stalled. If all disks stall together, the followers' sidecars therefore notice before the
+	// leader's does, although they check less often.
 	slowShare = 4
 	// tcpListen is the state of a listening socket in /proc/net/tcp.
 	tcpListen = 10
@@ -79,7 +79,7 @@ func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 	if sockets == nil {
 		return 0, err
 	}
-	// newest first, because the member has usually just started
+	// Search the highest process IDs first, because the member has usually just started.
 	for _, pid := range slices.Backward(processes()) {
 		p, err := procfs.NewProc(pid)
 		if err != nil {
@@ -134,8 +134,8 @@ func (p *process) close() {
 	}
 }
 
-// watch calls tell for each change of the process's health, until the process exits or ctx is done.
-// A sync that lasts for hang counts as stalled.
+// watch calls the function tell for each change of the process's health, until the process exits or
+// ctx is done. An fsync that lasts for the duration hang counts as a stalled disk.
 func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bool, tell func(health)) {
 	var told, before health
 	for {
@@ -161,7 +161,8 @@ func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bo
 }
 
 func (p *process) check(hang time.Duration) health {
-	var head [128]byte // only numeric fields follow the state
+	// The start of /proc/PID/stat is enough, because only numeric fields follow the process state.
+	var head [128]byte
 	n, err := p.stat.ReadAt(head[:], 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return unknown

@@ -8,7 +8,7 @@ import (
 )
 
 // A process on the member's port counts as the member only if it runs as an allowed user.
-func TestListenerIgnoresProcessOfOtherUser(t *testing.T) {
+func TestProcessOfOtherUserOnPeerPortIsNotTakenForEtcd(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

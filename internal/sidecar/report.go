@@ -13,7 +13,7 @@ type health uint8
 const (
 	unknown health = iota // the member does not respond, or the sidecar's observations are unreliable
 	healthy
-	diskSlow // a sync is slow enough to disqualify a candidate, but not to replace a leader
+	diskSlow // an fsync is slow enough to disqualify the member as a candidate, but not to replace it as leader
 	// The remaining values count as a leader failure.
 	exited
 	stopped

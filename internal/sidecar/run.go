@@ -37,7 +37,8 @@ const (
 	portOffset = 1
 )
 
-// waiting is the warning and the not-ready reason until the member is found.
+// waiting is logged as a warning, and shown as the reason for not being ready, until the member's
+// process is found.
 const waiting = "waiting for the member"
 
 // LogCampaignRequested is logged after each campaign request that was sent.
@@ -59,13 +60,15 @@ type Config struct {
 	SuspectAfter time.Duration
 	// DryRun logs campaign requests instead of sending them.
 	DryRun bool
-	// Logger, Metrics and Pages are optional. StatePath is registered on Pages.
+	// Logger, Metrics and Pages are optional. If Pages is set, the sidecar serves its State there
+	// at StatePath.
 	Logger  *zap.Logger
 	Metrics prometheus.Registerer
 	Pages   *http.ServeMux
 }
 
-// runner connects a core to the clock, the member and the network.
+// runner performs a sidecar's I/O. It connects the decision logic in core to the clock, the member
+// and the network.
 type runner struct {
 	Config
 	began  time.Time
@@ -341,7 +344,8 @@ func (r *runner) requestCampaigns(ctx context.Context) error {
 			lg.Info("dry run: would ask the member to campaign")
 			return nil
 		}
-		// The endorsements have expired after this deadline.
+		// Give up on the request at this deadline, by which the other sidecars' endorsements of
+		// this member have expired.
 		ctx, cancel := context.WithDeadline(ctx, r.began.Add(was.asked+2*attemptTimeout))
 		defer cancel()
 		r.mu.Lock()

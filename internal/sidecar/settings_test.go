@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestSettingsAreReadFromEverySource(t *testing.T) {
+func TestEtcdSettingsAreReadFromFlagsEnvironmentAndManifests(t *testing.T) {
 	const k3s = "5s udp=:2381 client=https://127.0.0.1:2379 /proc/7/root/var/lib/rancher/k3s/server/tls/etcd/peer-ca.crt [etcd-peer other]"
 	flags := func(env string, args ...string) func() (Settings, error) {
 		return func() (Settings, error) { return FromFlags(args, []string{env}, nil) }

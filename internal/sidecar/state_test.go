@@ -15,7 +15,7 @@ import (
 )
 
 // A sidecar that a firewall cuts off must not report that it is ready.
-func TestReadyRequiresReachableMajority(t *testing.T) {
+func TestSidecarIsReadyOnlyIfItReachesMajority(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	state := func(id fabric.MemberID) (s State) {
 		w.hosts[id].o.describe(w.now-w.hosts[id].began, &s)
@@ -47,7 +47,7 @@ func TestExplainAddsHintsToConnectionErrors(t *testing.T) {
 	}
 }
 
-func TestWatchReportsStopResumeAndExit(t *testing.T) {
+func TestProcessWatcherReportsStopResumeAndExit(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "sleep", "600")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -8,9 +8,9 @@ import (
 // MissedBeats is the minimum number of heartbeats that a member must miss before it is suspected.
 const MissedBeats = 3
 
-// A beat is the interval at which a member intends to send heartbeats, and a delay is how much
-// later than that a heartbeat arrives. The suspicion threshold is one beat plus the larger of two
-// margins. Both are computed from the longest delay in each recent second:
+// A delay is how much later a heartbeat arrives than the sender's heartbeat interval implies. The
+// suspicion threshold is one heartbeat interval plus the larger of two margins. Both are computed
+// from the longest delay in each recent second:
 //
 //   - The pause margin is pauseFactor times the longest delay that may be about to repeat; see
 //     history.pause. It can raise the threshold to Limits.Max.
@@ -27,8 +27,11 @@ const (
 	Memory = slots * slotLength
 
 	pauseFactor = 3
-	recentSlots = 3 // Every delay counts as a pause for this many slots, including the current one.
-	// maxPeriodSlots is the longest interval at which two pauses count as periodic.
+	// recentSlots is the number of one-second slots, including the current one, for which any delay
+	// is expected to repeat.
+	recentSlots = 3
+	// maxPeriodSlots is the longest interval, in seconds, at which two pauses of a member count as
+	// periodic.
 	maxPeriodSlots = 13
 
 	jitterFactor = 8
@@ -36,7 +39,8 @@ const (
 	jitterRank   = 4
 	jitterCap    = 3
 
-	// A member counts as returning for returnFactor times Limits.Max after an absence.
+	// After a member comes back from a silence longer than Limits.Max, its delays have a limited
+	// effect on the threshold for returnFactor times Limits.Max.
 	returnFactor = 4
 )
 
@@ -44,16 +48,17 @@ const (
 // longest prevents a member that sends thousands of frames a second from hiding its stalls.
 type history [slots]time.Duration
 
-// age moves the history n slots into the past.
+// age shifts the history by n seconds, dropping the oldest entries and clearing the newest.
 func (h *history) age(n int) {
 	copy(h[n:], h[:])
 	clear(h[:n])
 }
 
-// pause returns the longest delay that may be about to repeat. That is any recent delay, and an
-// older one whose predecessor was equally long to within a quarter, until one and a half times the
-// interval between the two has passed. Single pauses, bursts and unrelated faults are thus forgotten
-// within seconds, while a member that pauses periodically is not suspected every time.
+// pause returns the longest delay that may be about to repeat. Every delay of the last recentSlots
+// seconds qualifies. An older delay qualifies if it looks periodic, meaning that the long delay
+// before it had the same length to within a quarter, and only until 1.5 times the interval between
+// the two has passed. Single pauses, bursts and unrelated faults are thus forgotten within seconds,
+// while a member that pauses periodically is not suspected every time.
 func (h *history) pause() (longest time.Duration) {
 	for age, d := range h {
 		if d <= longest {
@@ -68,7 +73,8 @@ func (h *history) pause() (longest time.Duration) {
 	return longest
 }
 
-// jitter returns the delay that was reached in jitterRank of the last jitterSlots slots.
+// jitter returns the jitterRank-th longest of the per-second delays in the last jitterSlots
+// seconds.
 func (h *history) jitter() time.Duration {
 	sorted := [jitterSlots]time.Duration(h[:jitterSlots])
 	slices.Sort(sorted[:])
@@ -86,44 +92,45 @@ type Limits struct {
 type Monitor struct {
 	Heard  bool          // a heartbeat has arrived at least once
 	Last   time.Duration // arrival time of the last heartbeat
-	Down   bool          // a port reported that the member has exited
+	Down   bool          // the transport reported that the member has exited
 	DownAt time.Duration
 	Silent bool // Silent is set by the monitor's owner while it suspects the member for its silence.
 	// SuspectAfter is the current threshold: the silence after which the member should be
 	// suspected.
 	SuspectAfter time.Duration
 
-	delays         history
-	slotStart      time.Duration // start of the slot delays[0]
-	pause, jitter  time.Duration // cached results of delays.pause and delays.jitter
-	returningUntil time.Duration // end of the period that follows an absence
+	delays        history
+	slotStart     time.Duration // start of the second that delays[0] covers
+	pause, jitter time.Duration // cached results of delays.pause and delays.jitter
+	// until then, delays have a limited effect because the member is recovering from an outage
+	returningUntil time.Duration
 }
 
-// Alive records a heartbeat from a member that intends to send one every beat. It reports whether
-// the member was falsely suspected for its silence. A beat of 0 means that the member announces no
-// heartbeats, as is the case for stock etcd, so it cannot be late.
+// Alive records a heartbeat from a member that intends to send one every heartbeatInterval. It reports
+// whether the member was falsely suspected for its silence. An interval of 0 means that the member
+// announces no heartbeats, as is the case for stock etcd, so it cannot be late.
 //
-// A member that was silent for longer than Limits.Max was really absent, which is neither a delay
+// A member that was silent for longer than Limits.Max had a real outage, which is neither a delay
 // nor a false suspicion. Its connections deliver irregularly while they recover, so for a while its
 // delays raise the threshold no further than jitter can.
-func (m *Monitor) Alive(now, beat time.Duration, l Limits) (wrong bool) {
+func (m *Monitor) Alive(now, heartbeatInterval time.Duration, l Limits) (falselySuspected bool) {
 	silence := now - m.Last
-	delay := silence - beat
+	delay := silence - heartbeatInterval
 	switch {
 	case m.Down || m.Heard && silence > l.Max:
 		m.returningUntil, delay = now+returnFactor*l.Max, 0
 	case now < m.returningUntil:
-		delay = min(delay, (jitterCap*l.After-beat)/pauseFactor)
+		delay = min(delay, (jitterCap*l.After-heartbeatInterval)/pauseFactor)
 	default:
-		wrong = m.Silent
+		falselySuspected = m.Silent
 	}
-	if !m.Heard || beat == 0 {
+	if !m.Heard || heartbeatInterval == 0 {
 		delay = 0
 	}
 	m.observe(now, delay)
 	m.Heard, m.Down, m.Silent, m.Last = true, false, false, now
-	m.SetBeat(beat, l)
-	return wrong
+	m.SetBeat(heartbeatInterval, l)
+	return falselySuspected
 }
 
 // observe ages the history and records a delay in it.
@@ -138,15 +145,18 @@ func (m *Monitor) observe(now, delay time.Duration) {
 	m.pause, m.jitter = m.delays.pause(), m.delays.jitter()
 }
 
-// SetBeat updates SuspectAfter for a member that has changed its beat.
-func (m *Monitor) SetBeat(beat time.Duration, l Limits) { m.SuspectAfter = m.Threshold(beat, l) }
+// SetBeat updates SuspectAfter for a member that has changed its heartbeat interval.
+func (m *Monitor) SetBeat(heartbeatInterval time.Duration, l Limits) {
+	m.SuspectAfter = m.Threshold(heartbeatInterval, l)
+}
 
-// Threshold returns the silence after which the member would be suspected if it had the given beat.
-func (m *Monitor) Threshold(beat time.Duration, l Limits) time.Duration {
-	if beat == 0 {
+// Threshold returns the silence after which the member would be suspected if it sent heartbeats at
+// the given interval.
+func (m *Monitor) Threshold(heartbeatInterval time.Duration, l Limits) time.Duration {
+	if heartbeatInterval == 0 {
 		return l.Max
 	}
-	least := max(l.After, MissedBeats*beat)
-	forPauses, forJitter := beat+pauseFactor*m.pause, min(beat+jitterFactor*m.jitter, jitterCap*least)
+	least := max(l.After, MissedBeats*heartbeatInterval)
+	forPauses, forJitter := heartbeatInterval+pauseFactor*m.pause, min(heartbeatInterval+jitterFactor*m.jitter, jitterCap*least)
 	return min(max(least, forPauses, forJitter), l.Max)
 }

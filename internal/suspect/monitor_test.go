@@ -9,7 +9,7 @@ import (
 const (
 	ms   = time.Millisecond
 	beat = 20 * ms
-	// least is the threshold of a member that is never late.
+	// least is the suspicion threshold of a member whose heartbeats are never late.
 	least = MissedBeats * beat
 )
 
@@ -22,7 +22,7 @@ type simulatedPeer struct {
 }
 
 // after records a heartbeat that arrives d after the previous one.
-func (h *simulatedPeer) after(d time.Duration) (wrong bool) {
+func (h *simulatedPeer) after(d time.Duration) (falselySuspected bool) {
 	h.now += d
 	h.Silent = d > h.SuspectAfter && h.SuspectAfter > 0
 	return h.Alive(h.now, beat, limits)
@@ -42,7 +42,7 @@ func (h *simulatedPeer) want(t *testing.T, when string, low, high time.Duration)
 	}
 }
 
-func TestThresholdFollowsBeat(t *testing.T) {
+func TestSuspicionTimeoutFollowsHeartbeatInterval(t *testing.T) {
 	var h simulatedPeer
 	h.steady(Memory, beat+ms)
 	h.want(t, "with punctual beats", least, least)
@@ -52,7 +52,7 @@ func TestThresholdFollowsBeat(t *testing.T) {
 	h.want(t, "without beats", limits.Max, limits.Max)
 }
 
-func TestJitterRaisesThresholdWithinBounds(t *testing.T) {
+func TestJitterRaisesSuspicionTimeoutWithinBounds(t *testing.T) {
 	var h simulatedPeer
 	h.steady(5*time.Second, beat+10*ms)
 	h.want(t, "with beats 10ms late", beat+80*ms, beat+80*ms)
@@ -62,7 +62,7 @@ func TestJitterRaisesThresholdWithinBounds(t *testing.T) {
 	h.want(t, "afterwards", least, least)
 }
 
-func TestSinglePauseIsForgottenWithinThreeSeconds(t *testing.T) {
+func TestSuspicionTimeoutRecoversWithinThreeSecondsOfSinglePause(t *testing.T) {
 	var h simulatedPeer
 	h.steady(time.Second, beat)
 	if !h.after(200 * ms) {
@@ -74,7 +74,7 @@ func TestSinglePauseIsForgottenWithinThreeSeconds(t *testing.T) {
 	h.want(t, "three seconds later", least, least)
 }
 
-func TestLongDisturbanceIsForgottenAsQuicklyAsShortOne(t *testing.T) {
+func TestSuspicionTimeoutRecoversQuicklyAfterHourOfLateHeartbeats(t *testing.T) {
 	var h simulatedPeer
 	h.steady(time.Hour, 900*ms)
 	h.want(t, "during the disturbance", limits.Max, limits.Max)
@@ -83,7 +83,7 @@ func TestLongDisturbanceIsForgottenAsQuicklyAsShortOne(t *testing.T) {
 }
 
 // Periodic pauses must be recognized regardless of how many messages arrive between them.
-func TestPeriodicPausesAreTolerated(t *testing.T) {
+func TestPeerThatPausesPeriodicallyIsNotSuspectedEveryTime(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 5 * time.Second, 12 * time.Second} {
 		var h simulatedPeer
 		for i := range 10 {
@@ -97,7 +97,7 @@ func TestPeriodicPausesAreTolerated(t *testing.T) {
 	}
 }
 
-func TestUnrelatedPausesAreNotPeriodic(t *testing.T) {
+func TestUnrelatedPausesDoNotKeepSuspicionTimeoutRaised(t *testing.T) {
 	for _, tc := range []struct{ first, between, second time.Duration }{
 		{450 * ms, 10 * time.Second, 800 * ms},
 		{800 * ms, 10 * time.Second, 400 * ms},
@@ -113,7 +113,7 @@ func TestUnrelatedPausesAreNotPeriodic(t *testing.T) {
 	}
 }
 
-func TestMemberWithoutBeatIsNeverLate(t *testing.T) {
+func TestPeerThatAnnouncesNoHeartbeatsIsNeverCountedAsLate(t *testing.T) {
 	var h simulatedPeer
 	for range 2000 {
 		h.now += 100 * ms
@@ -123,7 +123,7 @@ func TestMemberWithoutBeatIsNeverLate(t *testing.T) {
 	h.want(t, "once it beats", least, least)
 }
 
-func TestAbsenceAndReturnKeepThresholdLow(t *testing.T) {
+func TestSuspicionTimeoutStaysLowWhilePeerRecoversFromOutage(t *testing.T) {
 	var h simulatedPeer
 	h.steady(time.Second, beat)
 	if h.after(2 * time.Second) {

@@ -2,7 +2,8 @@ package wire
 
 import "github.com/raftdv/dv/fabric"
 
-// patchAudit is the one-byte patch that marks a frame whose body is an audit.Message.
+// patchAudit is the one-byte per-destination header (fabric.Frame.Patch) that marks a frame whose
+// body is an audit.Message.
 const patchAudit = 0x83
 
 // AuditFrame returns a frame that carries an encoded audit.Message to a peer.

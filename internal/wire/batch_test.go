@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// MsgApps with the same entries must share a frame, with one patch per destination. Every message
-// must decode to the original, including after the batch is reused.
-func TestBatchSharesBodiesAndRoundTrips(t *testing.T) {
+// MsgApps with the same entries must share a frame, with one small header per destination. Every
+// message must decode to the original, including after the batch is reused.
+func TestAppendsWithSameEntriesShareOneFrameAndDecodeUnchanged(t *testing.T) {
 	entries := entriesOf(5, 8, "one", "two")
 	app := func(to, commit uint64, entries []*raftpb.Entry) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: &to, Term: new(uint64(5)), Index: new(uint64(7)), LogTerm: new(uint64(5)), Commit: &commit, Entries: entries}

@@ -60,7 +60,9 @@ func CheckHeader(h *PatchHeader, peer, self fabric.MemberID) error {
 		return Refused(peer, RefusedAddressee, "%v is addressed to member %s, but this is member %s", h.Type, h.To, self)
 	case h.Type < 0 || raft.IsLocalMsg(h.Type):
 		return Refused(peer, RefusedUnsafe, "%v is a local message type and must not be sent by a peer", h.Type)
-	case h.Type == raftpb.MsgProp: // The engine checks the term of a proposal, if it has one.
+	case h.Type == raftpb.MsgProp:
+		// A proposal may have any term here. Package engine checks that term, because it knows whether
+	// the local node is its leader.
 	case h.Type == raftpb.MsgReadIndex:
 		if h.Term != 0 {
 			return Refused(peer, RefusedUnsafe, "%v has term %d, which would make raft panic when forwarding it", h.Type, h.Term)

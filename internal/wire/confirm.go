@@ -22,14 +22,14 @@ import (
 //
 // Later versions may append fields.
 type Confirmation struct {
-	// Request is true in the leader's row and false in a voter's.
+	// Request is true if the leader is asking for confirmation, and false if a voter is answering.
 	Request bool
 	// Term is the leader's term. It also identifies the leader's process, and so its clock,
 	// because a member that restarts does not lead the same term again.
 	Term uint64
 	// Time is when the leader made the request, on the leader's monotonic clock.
 	Time time.Duration
-	// Duration is how long the promise lasts.
+	// Duration is how long the voter promises not to help elect another leader.
 	Duration time.Duration
 }
 

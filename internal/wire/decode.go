@@ -13,8 +13,9 @@ import (
 )
 
 // A Decoder decodes frames into raft messages. A decoded message shares no memory with its frame
-// and remains valid after later calls. A Decoder retains at most three partly used chunks (24 KiB).
-// It is not safe for concurrent use, so callers keep one per peer.
+// and remains valid after later calls. A Decoder allocates small objects in blocks, and retains at
+// most three partly used blocks (24 KiB). It is not safe for concurrent use, so callers keep one
+// per peer.
 //
 // All lengths are validated before anything is allocated. A decoded message takes at most five
 // times the size of its body, or sixteen times plus 256 KiB if it contains protobuf (see

@@ -76,7 +76,8 @@ func patchTypeOf(m *raftpb.Message) byte {
 	return byte(*m.Type)
 }
 
-// PatchHeader is a parsed patch. Fields that are not set are zero.
+// PatchHeader is the decoded per-destination header (the "patch") of a raft message. Fields that
+// are not set are zero.
 type PatchHeader struct {
 	// Type is -1 if the type is stored only in the body.
 	Type       raftpb.MessageType
@@ -88,8 +89,8 @@ type PatchHeader struct {
 	RejectHint uint64
 	Vote       uint64
 	Reject     bool
-	// Context aliases the parsed bytes. It is nil in the protobuf form, which stores the context in
-	// the body.
+	// Context aliases the parsed bytes. It is nil if the message is encoded as protobuf, because
+	// the context is then in the body.
 	Context []byte
 
 	flags uint16
@@ -98,8 +99,8 @@ type PatchHeader struct {
 // IsProto reports whether the body holds the message as protobuf.
 func (h *PatchHeader) IsProto() bool { return h.flags&patchProto != 0 }
 
-// ParsePatch decodes the patch b into h. It takes a few nanoseconds and does not allocate, so
-// callers can reject a message before reading its body.
+// ParsePatch decodes b, the per-destination header of a raft message, into h. It takes a few
+// nanoseconds and does not allocate, so callers can reject a message before reading its body.
 func ParsePatch(b []byte, h *PatchHeader) error {
 	if len(b) == 0 {
 		return badMessage("empty patch")
@@ -254,8 +255,8 @@ func appendMarshal(dst []byte, m proto.Message) []byte {
 type Batch struct {
 	// Out holds the frames to pass to the port.
 	Out   []fabric.Outgoing
-	msgs  []*raftpb.Message // the message behind Out[i].Body, or nil if the body cannot be shared
-	refs  [][]int           // the ref arguments of Add, indexed by frame and destination
+	msgs  []*raftpb.Message // the message that Out[i].Body encodes, or nil if that body cannot be shared
+	refs  [][]int           // the caller's identifier for each message (see Add), indexed by frame and destination
 	bytes []byte
 }
 
@@ -269,7 +270,8 @@ const (
 
 // A Label holds the frame metadata for a message. See fabric.Outgoing for the fields.
 type Label struct {
-	// Shareable is the second result of MaxSize. If it is false, Add inspects the message itself.
+	// Shareable is true if MaxSize has reported that the message's body can be shared between
+	// destinations. If it is false, Add inspects the message itself.
 	Shareable bool
 
 	Class     fabric.Class
@@ -282,8 +284,8 @@ type Label struct {
 }
 
 // Add encodes m for the member to and returns the encoded size in bytes. A frame that is shared by
-// several destinations keeps the label of its first message. The caller can retrieve ref later with
-// Ref.
+// several destinations keeps the Label of its first message. ref is an identifier of the caller's
+// choice, which Ref later returns for this frame and destination.
 func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (size int) {
 	start, asProto := len(b.bytes), !l.Shareable && needsProto(m)
 	if l.Proposal.Number != 0 || l.Proposal.Returned {

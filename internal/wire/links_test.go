@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func TestParseLinksAcceptsOnlyCompleteSections(t *testing.T) {
+func TestParseLinksRejectsTruncatedInput(t *testing.T) {
 	want := Links{Heartbeat: 10 * time.Millisecond, Hears: []fabric.MemberID{2, 1 << 63}}
 	s, _ := fabric.FindSection(want.AppendSection(nil), fabric.SectionLinks)
 	for _, v := range [][]byte{s.Value, append(s.Value, "a later field"...)} {

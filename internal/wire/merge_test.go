@@ -87,7 +87,7 @@ func TestMergeCombinesOnlyConsecutiveAppends(t *testing.T) {
 
 // Appends are merged separately for each follower, but the merged messages must still share one
 // encoded body.
-func TestMergedAppendsStillShareOneBody(t *testing.T) {
+func TestMergedAppendsToSeveralFollowersAreEncodedOnce(t *testing.T) {
 	var in []*raftpb.Message
 	for i := range uint64(5) {
 		m := appMsg(2, i, 9, i, 9)
@@ -122,7 +122,7 @@ type followerRun struct {
 	rn      *raft.RawNode
 	storage *raft.MemoryStorage
 	commit  uint64
-	accept  uint64 // index of the last accept
+	accept  uint64 // index in the last successful MsgAppResp
 }
 
 func newFollowerRun(t *testing.T, terms []uint64) *followerRun {

@@ -80,8 +80,8 @@ import (
 const (
 	patchVersion = 1
 	patchFixed   = 56
-	// maxPatchContext is the longest context stored in a patch. It leaves space within
-	// fabric.MaxPatch for future fields.
+	// maxPatchContext is the longest Message.Context that is stored in the per-destination header.
+	// It leaves space within fabric.MaxPatch for future fields.
 	maxPatchContext = 512
 	patchTypeInBody = 255
 
@@ -93,7 +93,8 @@ const (
 	MaxNested = 1024
 )
 
-// The flags of a patch.
+// These are the flag bits of the per-destination header (the patch). Most of them record that a
+// field of the message is set.
 const (
 	patchFrom uint16 = 1 << iota
 	patchTo
@@ -110,7 +111,8 @@ const (
 	patchKnown = 1<<iota - 1
 )
 
-// The flags of an entry.
+// These are the flag bits of an entry header. They record which fields are set, or that the entry
+// is encoded as protobuf.
 const (
 	entryTerm byte = 1 << iota
 	entryIndex
@@ -175,13 +177,14 @@ func sameEntries(a, b *raftpb.Message) bool {
 	return true
 }
 
-// maxControlBytes is the largest payload allowed on the control lane, which has priority over log
-// entries.
+// maxControlBytes is the largest payload allowed on fabric.LaneControl, the queue that is sent
+// ahead of log entries.
 const maxControlBytes = 4096
 
-// Classify returns the delivery class and the lane for m. Messages whose order matters use
-// fabric.ClassFIFO, and raft does not rely on ordering between lanes. Forwarded proposals and other
-// large messages use the same lane as log entries, so that they do not delay control traffic.
+// Classify returns the ordering guarantee (class) and the priority queue (lane) with which m is
+// sent. Messages whose order matters use fabric.ClassFIFO, and raft does not rely on ordering
+// between lanes. Forwarded proposals and other large messages use the same lane as log entries, so
+// that they do not delay control traffic.
 func Classify(m *raftpb.Message) (fabric.Class, fabric.Lane) {
 	switch m.GetType() {
 	case raftpb.MsgApp:

@@ -229,7 +229,8 @@ func TestRandomMessagesRoundTrip(t *testing.T) {
 	})
 }
 
-// The batches cross the chunk boundaries, and have entry sizes below and above minUnpooledData.
+// The entry counts are chosen around the size of the decoder's allocation chunks, and the entry
+// sizes lie both below and above minUnpooledData.
 func TestLargeEntryBatchesRoundTrip(t *testing.T) {
 	var d Decoder
 	for _, n := range []int{1, entriesPerChunk - 1, entriesPerChunk, entriesPerChunk + 1, 1000} {
@@ -244,7 +245,7 @@ func TestLargeEntryBatchesRoundTrip(t *testing.T) {
 }
 
 // Modifying one decoded message must not affect another.
-func TestCodecMessagesAreIndependent(t *testing.T) {
+func TestDecodedMessagesDoNotShareMemory(t *testing.T) {
 	var d Decoder
 	var list, want []*raftpb.Message
 	for i := range 3 * messagesPerChunk {
@@ -290,7 +291,7 @@ func shareFrame(a, b *raftpb.Message) bool {
 	return len(batch.Out) == 1
 }
 
-func TestBatchSharesBodyOnlyForIdenticalEntries(t *testing.T) {
+func TestMessagesShareEncodedBodyOnlyIfEntriesAreIdentical(t *testing.T) {
 	shared := entriesOf(7, 1, "a", "b")
 	app := func(to uint64, entries []*raftpb.Entry) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgApp.Enum(), To: new(to), Commit: new(to), Context: []byte{byte(to)}, Entries: entries}
@@ -325,7 +326,7 @@ func TestBatchSharesBodyOnlyForIdenticalEntries(t *testing.T) {
 	}
 }
 
-func TestAppendPreservesBufferPrefix(t *testing.T) {
+func TestEncodingPreservesExistingBufferContents(t *testing.T) {
 	for name, m := range codecSamples() {
 		f := encodeFrame(m)
 		if got := AppendPatch([]byte("xyz"), m); !bytes.Equal(got, append([]byte("xyz"), f.Patch...)) {
@@ -428,7 +429,7 @@ func TestCodecMatchesRaftSchema(t *testing.T) {
 	}
 }
 
-func TestCodecAllocations(t *testing.T) {
+func TestEncodingDoesNotAllocateAndDecodingAllocatesOnce(t *testing.T) {
 	m := benchmarkApp(1, 256)
 	f := encodeFrame(m)
 	var d Decoder
@@ -457,7 +458,7 @@ func TestCodecAllocations(t *testing.T) {
 	}
 }
 
-func TestParsePatchReturnsMessageHeader(t *testing.T) {
+func TestParsedHeaderMatchesEncodedMessage(t *testing.T) {
 	for name, m := range codecSamples() {
 		var h PatchHeader
 		if err := ParsePatch(AppendPatch(nil, m), &h); err != nil {
@@ -479,8 +480,8 @@ func TestParsePatchReturnsMessageHeader(t *testing.T) {
 	}
 }
 
-// TestCodecGolden detects changes to the wire format.
-func TestCodecGolden(t *testing.T) {
+// TestMessageEncodingMatchesGoldenFile detects changes to the wire format.
+func TestMessageEncodingMatchesGoldenFile(t *testing.T) {
 	var b strings.Builder
 	samples := codecSamples()
 	var names []string
@@ -495,7 +496,7 @@ func TestCodecGolden(t *testing.T) {
 	golden.Compare(t, "testdata/codec.golden", b.String())
 }
 
-func TestClassify(t *testing.T) {
+func TestClassifyAssignsOrderingAndPriorityByMessageType(t *testing.T) {
 	big := []*raftpb.Entry{{Data: make([]byte, maxControlBytes)}}
 	for _, c := range []struct {
 		m     *raftpb.Message
@@ -526,7 +527,7 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-func TestCheckHeader(t *testing.T) {
+func TestCheckHeaderRejectsSpoofedMisaddressedAndLocalMessages(t *testing.T) {
 	const peer, self, third = 2, 1, 3
 	h := func(typ raftpb.MessageType, from, to fabric.MemberID, term uint64) PatchHeader {
 		return PatchHeader{Type: typ, From: from, To: to, Term: term}
@@ -582,9 +583,9 @@ func (quietLogger) Panicf(f string, v ...any) {
 	panic(fmt.Sprintf(f, v...))
 }
 
-// TestUnsafeMessagesCrashRaft justifies the content checks by showing that each rejected message
+// TestMessagesRejectedByValidationWouldMakeRaftPanic justifies the content checks by showing that each rejected message
 // makes a real raft node panic.
-func TestUnsafeMessagesCrashRaft(t *testing.T) {
+func TestMessagesRejectedByValidationWouldMakeRaftPanic(t *testing.T) {
 	for name, c := range map[string]struct {
 		leader bool
 		m      *raftpb.Message
@@ -608,8 +609,8 @@ func TestUnsafeMessagesCrashRaft(t *testing.T) {
 			t.Errorf("%s: raft no longer panics, so the check can be removed", name)
 		}
 	}
-	// The engine checks proposals that carry a term, because only it knows whether raft is the
-	// leader of that term.
+	// Package engine, and not this package, checks proposals that carry a term, because only it
+	// knows whether raft is the leader of that term.
 	bound := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Entries: entriesOf(0, 0, "x")}
 	if !crashes(t, false, bound) {
 		t.Error("a follower no longer panics on a proposal with its own term, so the engine's check can be removed")
@@ -699,7 +700,7 @@ func crashes(t *testing.T, leader bool, m *raftpb.Message) (crashed bool) {
 }
 
 // An entry that raft retains must not keep the rest of a multi-megabyte message alive.
-func TestRetainedEntryDoesNotPinItsBatch(t *testing.T) {
+func TestRetainedEntryDoesNotKeepWholeMessageInMemory(t *testing.T) {
 	var kept []*raftpb.Entry
 	const bound = entriesPerChunk*minUnpooledData + 3*dataPerChunk
 	for _, size := range []int{16, 256, minUnpooledData - 1, minUnpooledData, 1 << 20} {
@@ -741,7 +742,7 @@ func TestProposalHeaderMatchesGoldenBytes(t *testing.T) {
 
 // Both ways of finding unknown fields must agree, and the current raft version must support the
 // fast path.
-func TestHasUnknownFastPathMatchesSlowPath(t *testing.T) {
+func TestFastCheckForUnknownProtobufFieldsMatchesSlowCheck(t *testing.T) {
 	for m, field := range map[proto.Message]int{new(raftpb.Message): messageUnknown, new(raftpb.Entry): entryUnknown} {
 		if field < 0 {
 			t.Errorf("%T no longer has an unknownFields field, so every message takes the slow path", m)

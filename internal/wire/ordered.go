@@ -8,9 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// OrderedMessage is a raft message that was sent with ordered delivery. Its encoding is the length
-// of the patch as a uvarint, the patch, and the body. The patch of a numbered proposal begins with
-// a ProposalHeader.
+// OrderedMessage is a raft message that was sent by totally ordered broadcast. Its encoding is the
+// length of the per-destination header (the patch) as a uvarint, that header, and the body. The
+// patch of a proposal that may be retried begins with a ProposalHeader.
 type OrderedMessage struct {
 	Header PatchHeader
 	// Proposal is zero unless the message is a proposal that the sender may send again.

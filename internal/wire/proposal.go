@@ -25,9 +25,9 @@ const (
 // ProposalHeader identifies a forwarded proposal, so that the receiver passes it to raft only once
 // even if it is sent several times.
 type ProposalHeader struct {
-	// Receiver is zero in the first copy of a proposal. In a retry, it is the receiver's
-	// incarnation at the time of the first copy. Sender is the sender's incarnation, and Number is
-	// a sequence number within that incarnation.
+	// Receiver is zero in the first copy of a proposal. In a retry, it identifies the receiver's
+	// process (its incarnation) at the time of the first copy. Sender identifies the sender's
+	// process, and Number is a sequence number within that process.
 	Receiver, Sender, Number uint64
 	// Until is when the sender stops retrying, measured from the sender's start. Only the sender
 	// interprets it.
@@ -50,8 +50,8 @@ func (h ProposalHeader) Append(dst []byte) []byte {
 	return dst
 }
 
-// ParseProposal splits patch into the proposal header and the message's own patch. If there is no
-// proposal header, has is false and rest is patch.
+// ParseProposal splits a frame's per-destination header, patch, into the ProposalHeader and the
+// raft message's own header. If there is no ProposalHeader, has is false and rest is patch.
 func ParseProposal(patch []byte) (h ProposalHeader, rest []byte, has bool, err error) {
 	if len(patch) == 0 || patch[0] != patchProposal && patch[0] != patchReturned {
 		return h, patch, false, nil

@@ -42,13 +42,16 @@ const (
 	RefusedAddressee
 	// RefusedUnsafe means that raft would panic on the message or treat it as locally generated.
 	RefusedUnsafe
-	// RefusedRow means that a row is invalid or contradicts an earlier row.
+	// RefusedRow means that the state that a peer published (its row) is invalid or contradicts its
+	// earlier state.
 	RefusedRow
-	// RefusedBootstrap means that a control stream was not admitted.
+	// RefusedBootstrap means that the control connection that a peer opened was rejected during its
+	// setup.
 	RefusedBootstrap
 	// RefusedBusy means that the queue of messages for raft is full.
 	RefusedBusy
-	// RefusedOrder means that a frame or row violates the protocol for views and ordered delivery.
+	// RefusedOrder means that a frame or row violates the protocol for group membership and totally
+	// ordered delivery.
 	RefusedOrder
 	RefuseReasons
 )

@@ -26,12 +26,13 @@ import (
 //
 // Later versions may append fields after the answers.
 type RollbackSection struct {
-	// Querying asks the peers to report the log position of this member's earlier incarnations.
+	// Querying asks the peers to report the log position that this member had reached before it
+	// restarted.
 	Querying bool
 	Position LogPosition
 	// Epoch identifies the member's current cluster configuration.
 	Epoch uint64
-	// Start is the position at which this incarnation started. It is set only if Querying or
+	// Start is the log position at which this process started. It is set only if Querying or
 	// RolledBack is true.
 	Start LogPosition
 	// RolledBack is true if the member restarted behind Previous, a position that it had reached
@@ -48,15 +49,17 @@ type RollbackSection struct {
 // on its disk.
 type LogPosition struct{ Term, LastTerm, LastIndex uint64 }
 
-// RollbackAnswer reports what a member remembers about the earlier incarnations of a peer.
+// RollbackAnswer reports the log position that a member remembers a peer having reached before that
+// peer restarted.
 type RollbackAnswer struct {
 	Member fabric.MemberID
-	// Incarnation is the peer's incarnation that sent the query.
+	// Incarnation identifies the peer's process that sent the query.
 	Incarnation uint64
-	// Previous is the highest position reached by the peer's earlier incarnations.
+	// Previous is the highest log position that the peer reached before it restarted.
 	Previous LogPosition
-	// FenceTerm is zero unless the querying incarnation is behind Previous. In that case it is the
-	// highest term known to the answering member.
+	// FenceTerm is zero unless the peer restarted with a log position behind Previous. In that case
+	// it is the highest term known to the answering member, and the peer has recovered only once a
+	// leader of a higher term exists.
 	FenceTerm uint64
 }
 

@@ -37,8 +37,9 @@ func TestRollbackSectionMatchesGoldenBytes(t *testing.T) {
 	}
 }
 
-// A row must carry as many answers as fit, and successive rows must cover all answers.
-func TestRollbackSectionRotatesAnswersWhenRowIsFull(t *testing.T) {
+// If the answers to peers' rollback queries do not all fit in one row, a row must carry as many as
+// fit, and successive rows must cover all of them.
+func TestRollbackQueryAnswersThatExceedSizeLimitAreSentInTurns(t *testing.T) {
 	s := RollbackSection{Querying: true}
 	for i := range 31 {
 		s.Answers = append(s.Answers, RollbackAnswer{Member: fabric.MemberID(i + 1)})

@@ -81,7 +81,8 @@ type rowCell struct {
 	has                  bool // whether value is set
 }
 
-// note records an emitted message. It returns false if the cell cannot represent the message.
+// note records an acknowledgment that raft has emitted. It returns false if the acknowledgment has
+// an older term than the stored one, or the same term and a different addressee.
 func (c *rowCell) note(term, to, value uint64, has bool) bool {
 	switch {
 	case c.seq == 0 || term > c.term:
@@ -96,8 +97,8 @@ func (c *rowCell) note(term, to, value uint64, has bool) bool {
 	return true
 }
 
-// checkSuccessorOf returns an error if a correct member could not have changed the cell from old to
-// c.
+// checkSuccessorOf returns an error if a correct member could not have published the acknowledgment
+// state c after old.
 func (c *rowCell) checkSuccessorOf(old *rowCell) error {
 	switch {
 	case c.seq < old.seq, c.term < old.term:
@@ -122,7 +123,7 @@ type RowWriter struct {
 	ack, hb rowCell
 }
 
-// NewRowWriter returns an empty RowWriter for a new incarnation of the member self.
+// NewRowWriter returns an empty RowWriter for a newly started process of the member self.
 func NewRowWriter(self fabric.MemberID) *RowWriter { return &RowWriter{self: self} }
 
 // Note records m in the row if possible, and reports whether it did. If it returns true, the row
@@ -134,8 +135,8 @@ func (w *RowWriter) Note(m *raftpb.Message) bool {
 	}
 	switch m.GetType() {
 	case raftpb.MsgAppResp:
-		// An accept without an index only informs a stale leader of the newer term, so it is sent
-		// in a frame.
+		// A successful MsgAppResp without an index only informs a stale leader of the newer term,
+		// so it is sent as an ordinary message.
 		if m.GetIndex() == 0 || m.Context != nil {
 			return false
 		}
@@ -154,14 +155,15 @@ func (w *RowWriter) Note(m *raftpb.Message) bool {
 	return false
 }
 
-// RepeatDelay is how long a row whose only change is a repeated accept may be delayed, so that it
-// can be combined with the next update. Under load the next update comes within a millisecond, and
-// the timer fires needlessly at most once per RepeatDelay.
+// RepeatDelay is how long the publication of a row may be delayed if its only change is a
+// MsgAppResp that repeats an acknowledged index. The row can then be combined with the next update.
+// Under load the next update comes within a millisecond, and the timer fires needlessly at most
+// once per RepeatDelay.
 const RepeatDelay = 25 * time.Millisecond
 
-// Repeats reports whether m is an accept that does not advance the index already in the row. About
-// half of all accepts are repeats, because a follower also responds to every MsgApp that only
-// updates the commit index.
+// Repeats reports whether m is a MsgAppResp that does not advance the index already in the row.
+// About half of all successful MsgAppResps are such repeats, because a follower also responds to
+// every MsgApp that only updates the commit index.
 //
 // A repeat must still be passed to Note, but its publication can be delayed by RepeatDelay, because
 // the leader waits for it only while probing the follower. Call Repeats before Note.
@@ -178,8 +180,8 @@ func fitsRow(m *raftpb.Message) bool {
 // Empty reports whether no message has been recorded yet.
 func (w *RowWriter) Empty() bool { return w.ack.seq|w.hb.seq == 0 }
 
-// Accept returns the accept stored in the row as a message, and the number of accepts recorded so
-// far. m is nil if there have been none.
+// Accept returns the successful MsgAppResp that is stored in the row, and the number of such
+// responses recorded so far. m is nil if there have been none.
 func (w *RowWriter) Accept() (m *raftpb.Message, seq uint64) {
 	c := &w.ack
 	if c.seq == 0 {

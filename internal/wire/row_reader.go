@@ -79,8 +79,8 @@ func (r *RowReader) IsNewest(row *fabric.Row) bool {
 	return row.Incarnation == r.incarnation && row.Version == r.version
 }
 
-// Accepted returns the highest index that the owner has acknowledged to leader in term. It returns
-// zero if the owner's latest accept is for another leader or term.
+// Accepted returns the highest index that the peer has acknowledged to leader in term. It returns
+// zero if the peer's latest successful MsgAppResp is for another leader or term.
 func (r *RowReader) Accepted(leader fabric.MemberID, term uint64) uint64 {
 	if r.ack.to != uint64(leader) || r.ack.term != term {
 		return 0

@@ -13,10 +13,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// rowSim runs real raft nodes whose accepts and heartbeat responses are carried only by rows. It
-// drops and reorders frames, coalesces, delays and duplicates rows, and restarts members. To stay
-// deterministic it never ticks followers, because raft randomizes its election timeout. The
-// scenario chooses when each member campaigns.
+// rowSim runs real raft nodes whose successful append responses and heartbeat responses are carried
+// only by rows, the state that each member publishes. It drops and reorders frames, coalesces,
+// delays and duplicates rows, and restarts members. To stay deterministic it never ticks followers,
+// because raft randomizes its election timeout. The scenario chooses when each member campaigns.
 type rowSim struct {
 	scheme  rowScheme
 	choose  chooser
@@ -215,7 +215,9 @@ func (s *rowSim) chaos() error {
 	case op < 66 && len(s.rows) > 0:
 		i := s.choose("row", len(s.rows))
 		r := s.rows[i]
-		if s.choose("repeat", 4) > 0 { // Otherwise the row stays in flight and is delivered again later.
+		// Usually remove the delivered row. One time in four it stays in flight and is delivered
+		// again later.
+		if s.choose("repeat", 4) > 0 {
 			s.rows = append(s.rows[:i:i], s.rows[i+1:]...)
 		}
 		return s.deliverRow(r)
@@ -388,7 +390,7 @@ func runRowSim(scheme rowScheme, seed uint64, members, steps int) (err error) {
 
 var simSeeds = flag.Uint64("row-seeds", 60, "number of row acknowledgment scenarios to run for each cluster size")
 
-func TestRowAcksKeepRaftSafeAndLive(t *testing.T) {
+func TestAcksSentAsReplicatedStateKeepRaftSafeAndLive(t *testing.T) {
 	for _, members := range []int{3, 5} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			for seed := range *simSeeds {
@@ -402,7 +404,7 @@ func TestRowAcksKeepRaftSafeAndLive(t *testing.T) {
 
 // This negative control checks that each injected bug causes the expected kind of failure, either
 // of safety or of liveness.
-func TestRowSimulationDetectsInjectedBugs(t *testing.T) {
+func TestAckReplicationSimulationDetectsInjectedBugs(t *testing.T) {
 	const trials = 400
 	for _, c := range []struct {
 		scheme  rowScheme
@@ -431,14 +433,15 @@ var (
 
 // With CheckQuorum, identical heartbeat responses must keep the leader in office. The leader must
 // step down when the followers' raft nodes are stuck, even though their rows keep changing.
-func TestRowAcksPreserveCheckQuorum(t *testing.T) {
+func TestAcksSentAsReplicatedStatePreserveCheckQuorum(t *testing.T) {
 	if led, err := checkQuorumScenario(goodScheme, false); err != nil || !led {
 		t.Errorf("with responsive followers: still leader = %v, error %v; want true", led, err)
 	}
 	if led, err := checkQuorumScenario(goodScheme, true); err != nil || led {
 		t.Errorf("with stuck followers: still leader = %v, error %v; want false", led, err)
 	}
-	// Negative controls.
+	// As negative controls, repeat the scenarios with faulty implementations, which must give the
+	// opposite results.
 	if led, err := checkQuorumScenario(changesOnly, false); err == nil && led {
 		t.Error("the leader should have stepped down when the writer dropped identical responses")
 	}

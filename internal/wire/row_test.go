@@ -70,8 +70,8 @@ func (w *pairingWriter) Note(m *raftpb.Message) bool {
 	return ok
 }
 
-// borrowingWriter incorrectly advances the term of the accept whenever any message has a newer
-// term.
+// borrowingWriter has a planted bug: it advances the term of the stored MsgAppResp whenever any
+// message has a newer term.
 type borrowingWriter struct{ RowWriter }
 
 func (w *borrowingWriter) Note(m *raftpb.Message) bool {
@@ -107,7 +107,7 @@ func (w *newestWriter) Note(m *raftpb.Message) bool {
 	return ok
 }
 
-// acceptRejectionsWriter incorrectly records rejections as accepts.
+// acceptRejectionsWriter has a planted bug: it records a rejected append as a successful one.
 type acceptRejectionsWriter struct{ RowWriter }
 
 func (w *acceptRejectionsWriter) Note(m *raftpb.Message) bool {
@@ -279,7 +279,7 @@ func (m *rowModel) emit() {
 	}
 	m.emitted = append(m.emitted, msg)
 	if !m.writer.Note(proto.Clone(msg).(*raftpb.Message)) {
-		return // The message would be sent in a frame.
+		return // The writer did not record the message, so a real member would send it as an ordinary message.
 	}
 	list := &m.current.expect.ack
 	if msg.GetType() == raftpb.MsgHeartbeatResp {
@@ -295,8 +295,9 @@ func (m *rowModel) oddEmission(to, term uint64) *raftpb.Message {
 		a.Commit = new(uint64(1))
 		return a
 	case 1:
-		// Raft treats this like an ordinary accept, but it is not proto.Equal to one, as R1
-		// requires.
+		// Raft treats an explicit Reject=false like an ordinary successful response. The row must
+		// still not store it, because a message rebuilt from the row must be proto.Equal to the
+		// original (invariant R1).
 		a.Reject = new(false)
 		return a
 	case 2:
@@ -376,7 +377,7 @@ func runRowModel(scheme rowScheme, choose chooser, steps int) error {
 			return err
 		}
 	}
-	m.publish() // A port retransmits the latest row until it arrives.
+	m.publish() // Deliver the final row to every reader, as the transport would by retransmitting it.
 	for _, id := range rowReaders {
 		if err := m.deliver(m.history[len(m.history)-1], id); err != nil {
 			return err
@@ -385,7 +386,7 @@ func runRowModel(scheme rowScheme, choose chooser, steps int) error {
 	return nil
 }
 
-func TestRowsYieldOnlyEmittedMessages(t *testing.T) {
+func TestRowReaderRebuildsOnlyAcksThatRaftEmitted(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		steps := rapid.IntRange(1, 60).Draw(t, "steps")
 		err := runRowModel(goodScheme, func(what string, n int) int { return rapid.IntRange(0, n-1).Draw(t, what) }, steps)
@@ -401,7 +402,7 @@ func seeded(seed uint64) chooser {
 }
 
 // This negative control checks that the model detects each injected bug.
-func TestRowModelDetectsInjectedBugs(t *testing.T) {
+func TestAckReferenceModelDetectsInjectedBugs(t *testing.T) {
 	const trials = 2000
 	for _, scheme := range []rowScheme{pairing, borrowing, changesOnly, newest, rejectionsAsAccepts, anyChange, anyAddressee, forgetful} {
 		found := false
@@ -417,7 +418,7 @@ func TestRowModelDetectsInjectedBugs(t *testing.T) {
 	}
 }
 
-func TestRowWriterNote(t *testing.T) {
+func TestRowWriterRecordsOnlyCumulativeAcks(t *testing.T) {
 	change := func(m *raftpb.Message, f func(*raftpb.Message)) *raftpb.Message { f(m); return m }
 	w := NewRowWriter(3)
 	if !w.Empty() {
@@ -486,7 +487,7 @@ func observe(t *testing.T, r ackReader, row *fabric.Row) string {
 	return strings.Join(s, "; ")
 }
 
-func TestRowReaderObserve(t *testing.T) {
+func TestRowReaderRebuildsEachNewAckOnce(t *testing.T) {
 	w, r := NewRowWriter(3), NewRowReader(1, 3)
 	check := func(why string, row *fabric.Row, want string) {
 		t.Helper()
@@ -530,7 +531,7 @@ func TestRowReaderObserve(t *testing.T) {
 
 // The reader must reject changes that a correct member never makes, and still accept a valid row
 // afterwards.
-func TestRowReaderRejectsInvalidTransitions(t *testing.T) {
+func TestRowReaderRejectsRegressingOrInvalidAcks(t *testing.T) {
 	base := RowWriter{self: 3, ack: rowCell{5, 1, 10, 4, true}, hb: rowCell{5, 1, 7, 4, true}}
 	for name, change := range map[string]func(w *RowWriter){
 		"ack seq decreases":             func(w *RowWriter) { w.ack.seq-- },
@@ -567,7 +568,7 @@ func TestRowReaderRejectsInvalidTransitions(t *testing.T) {
 	}
 }
 
-func TestRowSectionFormat(t *testing.T) {
+func TestAckStateEncodingMatchesGoldenFileAndRejectsMalformedInput(t *testing.T) {
 	w := NewRowWriter(3)
 	w.Note(accept(3, 1, 5, 10))
 	w.Note(beat(3, 2, 6, readCounter(0)))
@@ -635,7 +636,7 @@ func FuzzRowReader(f *testing.F) {
 	})
 }
 
-func TestRowAcksDoNotAllocate(t *testing.T) {
+func TestWritingAndReadingAckStateDoesNotAllocate(t *testing.T) {
 	w, r := NewRowWriter(3), NewRowReader(1, 3)
 	ack, hb := accept(3, 1, 5, 10), beat(3, 1, 5, nil)
 	var msgs []*raftpb.Message
@@ -672,7 +673,7 @@ func BenchmarkRowAcks(b *testing.B) {
 	}
 }
 
-func TestRowWriterRepeats(t *testing.T) {
+func TestRowWriterRecognizesAcksThatDoNotAdvanceIndex(t *testing.T) {
 	w := NewRowWriter(3)
 	if w.Repeats(accept(3, 1, 5, 10)) {
 		t.Error("Repeats() = true for the first accept")

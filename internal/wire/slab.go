@@ -15,9 +15,9 @@ import "go.etcd.io/raft/v3/raftpb"
 // Those entries arrived from the same peer at about the same time, so the log usually drops them
 // together.
 const (
-	messagesPerChunk = 16       // 4.6 KiB
-	entriesPerChunk  = 32       // 3.5 KiB
-	dataPerChunk     = 16 << 10 // bytes
+	messagesPerChunk = 16       // a chunk of messages takes 4.6 KiB
+	entriesPerChunk  = 32       // a chunk of entries takes 3.5 KiB
+	dataPerChunk     = 16 << 10 // size of a chunk of entry data, in bytes
 	minUnpooledData  = 2 << 10
 )
 

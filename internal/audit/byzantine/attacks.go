@@ -17,14 +17,15 @@ import (
 type Attack struct {
 	Name  string `json:"name"`
 	About string `json:"about"`
-	// Want is the expected verdict. Exposed must be reached by all honest members, and a suspicion
-	// by at least one. If Want is empty, no finding is expected.
+	// Want is the verdict that the honest members should reach on the attacker. If it is
+	// audit.Exposed, all of them must reach it. Any other verdict must be reached by at least one.
+	// If Want is empty, no finding is expected.
 	Want audit.Verdict `json:"want"`
 
 	// raft rewrites the outgoing raft messages.
 	raft func(l *Member, msgs []*raftpb.Message) []*raftpb.Message
-	// facts rewrites the input of one of the two auditors. victim is true for the auditor that
-	// talks to the victim.
+	// facts rewrites the actions that the attacker signs. The attacker runs two auditors, and
+	// victim is true for the one whose statements go to the victim.
 	facts func(l *Member, facts []audit.Fact, victim bool) []audit.Fact
 	// message modifies an outgoing audit message.
 	message func(l *Member, m *audit.Message, victim bool)
@@ -168,7 +169,8 @@ func frameUp(l *Member, m *audit.Message, _ bool) {
 		}
 		l.forged = &audit.Evidence{Key: s.Key, A: vote(1, l.self), B: vote(2, l.peers[1])}
 	}
-	// infrequent, to stay within the receiver's rate limit
+	// Attach the forged evidence to only one in eight statements, to stay within the receiver's
+	// rate limit.
 	if e := l.forged; m.Key == nil && len(m.Statements) > 0 && m.Statements[0].Number%8 == 0 {
 		m.Key, m.Statements, m.Evidence = e.Key, append(m.Statements, e.A, e.B), e
 	}

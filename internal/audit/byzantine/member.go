@@ -17,8 +17,9 @@ const (
 	// maxOld bounds the statements that are kept for replay.
 	maxOld = 4
 
-	// Env is the environment variable that selects the attack of a real process, which begins on
-	// SIGUSR1. In entries for the victim, Original is replaced with Forged.
+	// Env is the environment variable that selects the attack of a real process. The attack begins
+	// on SIGUSR1. In the log entries sent to the deceived follower, the text Original is replaced
+	// with Forged.
 	Env              = "RAFTDV_ATTACK"
 	Original, Forged = "what was written", "what a liar sent"
 )
@@ -35,7 +36,8 @@ type Member struct {
 	begun       bool
 	sends       int // calls of Send since the attack began
 
-	// Index 1 is used for the victim, and index 0 for all other peers.
+	// The attacker has two signers and two auditors. Index 1 is used toward the deceived follower
+	// (the victim), and index 0 toward all other peers.
 	signers   [2]*audit.Signer
 	auditors  [2]*audit.Auditor
 	newSigner func(fabric.MemberID) *audit.Signer
@@ -106,7 +108,8 @@ func (l *Member) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberI
 	return msgs
 }
 
-// Step replaces audit.Auditor.Step.
+// Step takes the place of audit.Auditor.Step. It steps both of the attacker's auditors, and sends
+// the packets of one to the victim and those of the other to the remaining peers.
 func (l *Member) Step(in *audit.Input) (out audit.Output) {
 	requests := l.requests(in.Packets)
 	for i, a := range slices.Backward(l.auditors[:]) {

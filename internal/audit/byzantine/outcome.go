@@ -18,7 +18,7 @@ type Outcome struct {
 	// Found lists, for each verdict on the Byzantine member, the times at which honest members
 	// reached it.
 	Found map[audit.Verdict][]time.Duration `json:"found,omitempty"`
-	// Framed counts how often an honest member was exposed.
+	// Framed counts how often an honest member was wrongly reported as proven to have misbehaved.
 	Framed int `json:"framed,omitempty"`
 }
 
@@ -49,8 +49,8 @@ func (o *Outcome) Is(want audit.Verdict) bool {
 	}
 }
 
-// String describes the outcome, with the time until the last member exposed the attacker or until
-// the first member suspected it.
+// String describes the outcome. It includes the time until the last honest member had proof against
+// the attacker, or else until the first one suspected it.
 func (o *Outcome) String() string {
 	switch at := o.Found[audit.Exposed]; {
 	case o.Framed > 0:

@@ -19,14 +19,14 @@ import (
 // ruled out by a leader newer than the first one observed, by an empty append (which ends where the
 // leader's log ends), or by reaching the last entry that the leader's row reports as sent.
 type position struct {
-	known        bool            // lower and upper are exact, apart from pending appends
-	lower, upper entry           // bounds that follow from answered appends
+	known        bool            // the end of the log is known exactly, except for pending appends
+	lower, upper entry           // bounds of the last log entry, from the appends that raft has answered
 	sourceTerm   uint64          // term of the leader whose appends are tracked
 	firstTerm    uint64          // term of the first append that this process saw
 	termRuns     []entry         // first known index of each term in that leader's log
 	pending      []pendingAppend // appends that raft has not answered
 	committed    uint64          // lower bound of raft's commit index, from that leader's accepted appends
-	overflow     entry           // highest end of the appends that were evicted from pending
+	overflow     entry           // highest last entry among the appends that were evicted because pending was full
 }
 
 // pendingAppend is an append or snapshot that raft has received but not answered.
@@ -134,7 +134,9 @@ func (p *position) answer(m *raftpb.Message, leaderHas entry) {
 		if h.term == p.sourceTerm && h.end.index <= at.index {
 			p.committed = max(p.committed, h.commit)
 		} else if h.term == p.sourceTerm && h.prev.index < p.committed {
-			kept = kept[:len(kept)-1] // This append starts below the commit index, so raft has not accepted it.
+			// Stop tracking this append. It starts below the commit index, so raft has not accepted
+			// it.
+			kept = kept[:len(kept)-1]
 		}
 	}
 	p.pending = kept

@@ -13,14 +13,15 @@ const (
 	// shrinks in proportion to the loss rate, down to MinLossTolerance. The minimum also applies
 	// right after returning from a fabric that performed better.
 	//
-	// TrialDuration is how long the next fabric is measured. A trial that achieves less than half
-	// the original throughput ends after TrialAbortAfter.
+	// TrialDuration is how long traffic is moved to the next fabric to measure its throughput. If
+	// that fabric achieves less than half the original throughput, the measurement ends after
+	// TrialAbortAfter.
 	LossTolerance    = 2 * time.Second
 	MinLossTolerance = 400 * time.Millisecond
 	TrialDuration    = 1500 * time.Millisecond
 	TrialAbortAfter  = 400 * time.Millisecond
-	// TrialBackoff is how long the route stays on the better fabric before the comparison is
-	// repeated. It doubles with each trial, up to MaxTrialBackoff.
+	// TrialBackoff is how long the route stays on the faster of two fabrics before their throughput
+	// is compared again. It doubles with each comparison, up to MaxTrialBackoff.
 	TrialBackoff    = 5 * time.Second
 	MaxTrialBackoff = 5 * time.Minute
 	// AckTimeout is how long an ack may be outstanding on the current route while another fabric is
@@ -39,9 +40,9 @@ type Sample struct {
 	RTT time.Duration
 }
 
-// trial compares two fabrics by the rate of acknowledged frames under the same raft workload. The
-// rate is meaningful because a sender that waits for acks sends more frames when the acks arrive
-// sooner.
+// trial moves a peer's traffic from a lossy preferred fabric to the next fabric for a while, and
+// compares their rates of acknowledged frames under the same raft workload. The rate is meaningful
+// because a sender that waits for acks sends more frames when the acks arrive sooner.
 type trial struct {
 	lossySince    time.Duration // when the preferred fabric became lossy, or zero
 	sent          uint64        // datagrams sent since lossySince
@@ -52,7 +53,7 @@ type trial struct {
 	began         time.Duration
 	alternative   throughput
 	backoff       time.Duration
-	notBefore     time.Duration // earliest start of the next trial
+	notBefore     time.Duration // earliest time at which the alternative fabric may be tried again
 	justReturned  bool          // the route has just returned from an alternative that performed better
 }
 
@@ -87,7 +88,7 @@ func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 	}
 	t := &p.trial
 	switch {
-	case t.proven: // Keep the alternative until the backoff expires.
+	case t.proven: // The alternative fabric proved faster, so keep it until the backoff expires.
 	case t.active:
 		t.alternative.add(&s)
 		better := t.alternative.percentOf(t.preferred)
@@ -99,7 +100,8 @@ func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 		}
 	case s.Frames == 0 || s.Retransmitted*LossThreshold <= s.Sent:
 		t.lossySince, t.preferred, t.justReturned = 0, throughput{}, t.justReturned && s.Frames == 0
-		// The fabric has been healthy for a whole backoff period, so reset the backoff.
+		// Reset the backoff if the alternative fabric was last tried more than two backoff periods
+		// ago.
 		if now-t.began >= 2*t.backoff+TrialDuration {
 			t.backoff = 0
 		}
@@ -115,8 +117,8 @@ func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 	p.choose(now)
 }
 
-// lossTolerance returns how long the preferred fabric may stay at its current loss rate before a
-// trial starts.
+// lossTolerance returns how long the preferred fabric may stay at its current loss rate before the
+// next fabric is tried.
 func (t *trial) lossTolerance() time.Duration {
 	if t.justReturned {
 		return MinLossTolerance
@@ -144,12 +146,13 @@ func (t *trial) begin(now time.Duration) {
 	t.backoff = min(max(2*t.backoff, TrialBackoff), MaxTrialBackoff)
 }
 
-// end finishes the trial and returns to the preferred fabric.
+// end stops using the alternative fabric and returns to the preferred one.
 func (t *trial) end(now time.Duration) {
 	t.active, t.proven, t.lossySince, t.preferred, t.notBefore, t.justReturned = false, false, 0, throughput{}, now+t.backoff, false
 }
 
-// prefer returns the alternative fabric during a trial, and preferred otherwise.
+// prefer returns the fabric to use: the next one after preferred while that alternative is being
+// tried or has proved faster, and preferred otherwise.
 func (t *trial) prefer(now time.Duration, p *Peer, preferred int) int {
 	if !t.active {
 		return preferred
@@ -158,7 +161,8 @@ func (t *trial) prefer(now time.Duration, p *Peer, preferred int) int {
 	if other == None || now-t.began >= t.backoff {
 		proven := t.proven
 		t.end(now)
-		// If the preferred fabric is still lossy, a new trial starts soon, with a longer backoff.
+		// Skip the backoff. If the preferred fabric is still lossy, the alternative is soon tried
+		// again, and for longer.
 		t.notBefore, t.justReturned = 0, proven
 		return preferred
 	}

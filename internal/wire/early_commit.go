@@ -30,11 +30,12 @@ type EarlyCommitSection struct {
 	// ClientWaiting is true if a client of this member is waiting for raft, or was a moment ago.
 	ClientWaiting bool
 	Disk          DiskLog
-	// Committable is the highest index that followers may commit early. It is meaningful only if
-	// the row's owner is the leader of Disk.Term.
+	// Committable is the highest index that a follower may commit as soon as it sees a majority
+	// store it, without waiting for the leader's commit message. It is meaningful only if the
+	// member that publishes it is the leader of Disk.Term.
 	Committable uint64
-	// ReadSeq is the sequence number of this member's latest quorum read request, or zero if there
-	// is none.
+	// ReadSeq is the sequence number of this member's latest request for a linearizable read that a
+	// majority answers directly, or zero if there is none.
 	ReadSeq uint64
 	// PeerReads lists the latest read request of each peer that this member had seen when it built
 	// the row.
@@ -50,7 +51,8 @@ type DiskLog struct {
 	LastConfChange uint64
 }
 
-// ReadRequest identifies a quorum read request made by one incarnation of a member.
+// ReadRequest identifies a request for a linearizable read that a majority answers directly.
+// Incarnation identifies the process of Member that made it.
 type ReadRequest struct {
 	Member           fabric.MemberID
 	Incarnation, Seq uint64

@@ -12,15 +12,16 @@ import (
 
 // ownProgress is what an arbiter knows about the progress of its own raft and disk.
 type ownProgress struct {
-	// writeAt is when raft last answered an append, or was given entries while it had none to
-	// write.
+	// writeAt is when raft last answered an append, or last received entries while it had no others
+	// waiting to be written.
 	writeAt time.Duration
 	// probing is set while the disk probe that was requested at probeAt is outstanding.
 	probing bool
 	probeAt time.Duration
 	// probedAt is when the last probe that has returned was requested.
 	probedAt time.Duration
-	// graceUntil is the time before which no stall counts, because this member's disk was slow too.
+	// graceUntil is the time before which the leader is not suspected of having stalled, because
+	// this member's own disk was slow too.
 	graceUntil time.Duration
 	// raftTimedOutAt is when this member last observed the election timer of any raft node firing.
 	raftTimedOutAt time.Duration
@@ -76,8 +77,8 @@ func (a *Arbiter) stallDue(p *peer) time.Duration {
 	return max(p.progressAt, a.own.writeAt) + a.cfg.StallAfter
 }
 
-// stalled reports whether the leader or candidate p makes no progress although this member could.
-// It requests the disk probe that it needs for the answer.
+// stalled reports whether the leader or candidate p has stopped making progress while this member's
+// own disk works. If it needs a disk probe to decide, it requests one and returns false.
 func (a *Arbiter) stalled(p *peer) bool {
 	due := a.stallDue(p)
 	if a.now <= due || a.writing() {
@@ -90,8 +91,8 @@ func (a *Arbiter) stalled(p *peer) bool {
 }
 
 // waitedForLeader reports whether Config.LeaderTimeout and Config.WarmUp allow this member to
-// suspect a leader that has been silent, deaf or stalled since the given time. Candidates get no
-// such patience.
+// suspect a leader that has been silent, unable to receive or stalled since the given time. These
+// settings do not apply to candidates.
 func (a *Arbiter) waitedForLeader(since time.Duration) bool {
 	patience := a.patience()
 	if a.claim.kind != claimLead || patience <= a.cfg.SuspectAfter {
@@ -101,9 +102,10 @@ func (a *Arbiter) waitedForLeader(since time.Duration) bool {
 	return a.now > since+patience && (a.cfg.LeaderTimeout < a.cfg.StallAfter || a.own.raftTimedOutAt > since)
 }
 
-// patience returns the least time for which this member waits for its leader, whatever delays it
-// has observed. During its warm-up it knows too little to be the first to suspect the leader early,
-// but it does not hold up a voter that already does.
+// patience returns the minimum time for which this member waits before it suspects its leader,
+// whatever delays it has observed. During Config.WarmUp it has too few observations to be the first
+// to suspect the leader early, so it waits StallAfter unless another voter already suspects the
+// leader.
 func (a *Arbiter) patience() time.Duration {
 	if a.now < a.startedAt+a.cfg.WarmUp && !slices.ContainsFunc(a.voterIDs, a.sharesSuspicion) {
 		return a.cfg.StallAfter

@@ -8,7 +8,7 @@ import (
 
 // Each case lists the messages that raft receives and sends, with the expected bounds after each
 // message.
-func TestPositionBoundsFollowAppendsAndResponses(t *testing.T) {
+func TestTrackedBoundsOfLastLogEntryFollowAppendsAndResponses(t *testing.T) {
 	reject := func(term, index uint64) *raftpb.Message {
 		m := acceptMsg(2, 1, term, index)
 		m.Reject = new(true)
@@ -90,8 +90,9 @@ func TestPositionBoundsFollowAppendsAndResponses(t *testing.T) {
 	}
 }
 
-// A former leader may have more entries than it sent.
-func TestLeaderPositionIsUnknownUntilItFollows(t *testing.T) {
+// A leader's log may hold more entries than it has sent, so the end of that log is unknown until
+// the member follows a new leader.
+func TestLeadersLastLogEntryIsUnknownUntilItBecomesFollower(t *testing.T) {
 	var p position
 	p.set(entry{5, 10})
 	p.appended(appendMsg(2, 1, 6, 5, 10, 6))
@@ -107,7 +108,7 @@ func TestLeaderPositionIsUnknownUntilItFollows(t *testing.T) {
 
 // The position is known once the follower has acknowledged everything that the leader's row reports
 // as sent.
-func TestPositionIsKnownOnceItMatchesLeaderRow(t *testing.T) {
+func TestLastLogEntryIsKnownOnceFollowerAcksAllThatLeaderSent(t *testing.T) {
 	var p position
 	p.deliver(appendMsg(1, 2, 5, 4, 9, 5))
 	p.answer(acceptMsg(2, 1, 5, 10), entry{5, 11})
@@ -122,7 +123,7 @@ func TestPositionIsKnownOnceItMatchesLeaderRow(t *testing.T) {
 }
 
 // When the tracking buffers overflow, the upper bound must stay conservative.
-func TestPositionTrackingUsesBoundedMemory(t *testing.T) {
+func TestLogPositionTrackingUsesBoundedMemory(t *testing.T) {
 	var p position
 	p.set(entry{5, 0})
 	for i := range uint64(1000) {

@@ -161,8 +161,9 @@ func (w *world) elect(leader fabric.MemberID) {
 	}
 }
 
-// This test checks invariants S1 and S3 to S5. Each case without a campaign request differs in one
-// condition from a case with one.
+// This test checks that a member is asked to campaign only after the leader's own sidecar has
+// reported a failure, and only if that member is eligible (invariants S1 and S3 to S5). Each case
+// without a campaign request differs in one condition from a case with one.
 func TestCampaignIsRequestedOnlyAfterConfirmedLeaderFailure(t *testing.T) {
 	commit := func(id fabric.MemberID, index uint64) func(*world) {
 		return func(w *world) { w.hosts[id].status.commit = index; w.run(timeout) }
@@ -249,7 +250,7 @@ func TestCampaignIsRequestedOnlyAfterConfirmedLeaderFailure(t *testing.T) {
 
 // While every new leader fails immediately, the time between campaign requests doubles. After a
 // quiet period the next request is immediate again.
-func TestPauseDoublesOnRepeatedFailuresAndResets(t *testing.T) {
+func TestBackoffBetweenCampaignRequestsDoublesAndResets(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	next := func() time.Duration {
 		lost, n, since := w.hosts[1].status.leader, len(w.posts), w.now
@@ -274,7 +275,8 @@ func TestPauseDoublesOnRepeatedFailuresAndResets(t *testing.T) {
 }
 
 // storm injects random faults into members, sidecars and reports. It returns the number of campaign
-// requests, or the first violation of S1, S2 or S3.
+// requests. It returns an error if two requests came too close together, or if one was made
+// although the leader had not failed (invariants S1 to S3).
 func storm(t *testing.T, seed uint64, plant func(*core)) (posts int, err error) {
 	w := newWorld(t, seed, 3+int(seed%3)*2)
 	w.plant, w.delay, w.loss = plant, time.Duration(1+w.rng.IntN(60))*ms, w.rng.Float64()*0.4
@@ -299,7 +301,8 @@ func storm(t *testing.T, seed uint64, plant func(*core)) (posts int, err error) 
 		w.run(time.Duration(w.rng.IntN(900)) * ms)
 	}
 	for i, p := range w.posts {
-		// An endorsement may precede the request by up to one attempt plus the report delay.
+		// Allow some slack, because the endorsements may precede a request by up to attemptTimeout
+		// plus the delay of a report.
 		if i > 0 && p.at-w.posts[i-1].at < timeout-attemptTimeout-w.delay {
 			return 0, fmt.Errorf("two campaign requests within one pause: %+v", w.posts[i-1:i+1])
 		}
@@ -312,7 +315,7 @@ func storm(t *testing.T, seed uint64, plant func(*core)) (posts int, err error) 
 
 const storms = 30
 
-func TestRandomFaultsPreserveInvariants(t *testing.T) {
+func TestRandomFaultsCauseNoUnjustifiedCampaignRequests(t *testing.T) {
 	all := 0
 	for seed := range uint64(storms) {
 		posts, err := storm(t, seed, func(*core) {})
@@ -325,7 +328,7 @@ func TestRandomFaultsPreserveInvariants(t *testing.T) {
 	}
 }
 
-func TestRandomFaultsDetectPlantedBugs(t *testing.T) {
+func TestRandomFaultSimulationDetectsPlantedBugs(t *testing.T) {
 	for name, plant := range map[string]func(*core){
 		"no pause between endorsements": func(o *core) { o.pause = 0 },
 		"silent sidecar counts as a failed leader": func(o *core) {

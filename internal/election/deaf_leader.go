@@ -16,8 +16,8 @@ import (
 // with frequent rows, which need neither raft nor a disk, and the first reply from a majority clears
 // it. A follower suspects the leader if the flag stays although the follower keeps replying.
 
-// replyBeats is the number of beats for which a follower keeps replying after it receives a row
-// with flagUnanswered.
+// replyBeats is the number of heartbeat intervals for which a follower keeps publishing its row
+// frequently after the leader has reported, with flagUnanswered, that it gets no responses.
 const replyBeats = 2
 
 // expectAnswer records that the local raft, as leader, has sent a message that requires a response.
@@ -28,7 +28,8 @@ func (a *Arbiter) expectAnswer(m *raftpb.Message) {
 	}
 }
 
-// unanswered reports whether this member leads and has waited for a majority for SuspectAfter.
+// unanswered reports whether this member is the leader and a majority has not responded to its
+// messages for SuspectAfter.
 func (a *Arbiter) unanswered() bool {
 	return a.role == roleLeader && a.claim.member == a.cfg.Self && a.mode() != Off && !a.majority(func(id fabric.MemberID) bool {
 		p := a.peer(id)
@@ -36,9 +37,10 @@ func (a *Arbiter) unanswered() bool {
 	})
 }
 
-// noteUnanswered replies to a row of the leader that has flagUnanswered, and measures for how long
-// the flag has been set. Each row adds at most replyBeats, so time in which either member was
-// stalled hardly counts. It must be called before the row s replaces p.row.
+// noteUnanswered handles a row in which the leader reports that it gets no responses
+// (flagUnanswered). It makes this member reply with frequent rows, and measures for how long the
+// flag has been set. Each row adds at most replyBeats heartbeat intervals, so time in which either
+// member was stalled hardly counts. It must be called before the new row s replaces p.row.
 func (a *Arbiter) noteUnanswered(p *peer, s *section) {
 	if !s.is(flagUnanswered) || s.claim != a.claim || s.claim.member != p.id {
 		p.deafFor = 0
@@ -51,13 +53,15 @@ func (a *Arbiter) noteUnanswered(p *peer, s *section) {
 	p.unansweredAt = a.now
 }
 
-// deaf reports whether the leader p has failed to hear this member's replies.
+// deaf reports whether the leader p can send but not receive, that is, whether it has kept
+// reporting missing responses although this member replies.
 func (a *Arbiter) deaf(p *peer) bool {
 	since, limit := a.deafSince(p), max(p.SuspectAfter, 2*a.cfg.SuspectAfter+a.roundTrip())
 	return p.seen && p.row.claim == a.claim && a.now > since+limit && a.waitedForLeader(since)
 }
 
-// deafSince returns when the leader p began to wait, which was SuspectAfter before it set the flag.
+// deafSince returns when the leader p began to wait for responses, which was SuspectAfter before it
+// set flagUnanswered.
 func (a *Arbiter) deafSince(p *peer) time.Duration { return a.now - p.deafFor - a.cfg.SuspectAfter }
 
 // roundTrip returns the longest round trip that the current timeouts allow for.

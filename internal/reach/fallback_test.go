@@ -56,7 +56,8 @@ func TestRouteFollowsLinkState(t *testing.T) {
 			{3000 * ms, down(udp), relay}, {3000 * ms, down(stream), relay},
 			{5000 * ms, up(stream), relay}, {5000 * ms, up(udp), relay},
 			{5100 * ms, heard, relay}, {5299 * ms, wait, relay}, {5300 * ms, wait, udp},
-			// The delay has not grown, because the link had failed and was not just slow.
+			// The wait before relaying is still 40ms, because the link had failed and was not just
+			// slow.
 			{9000 * ms, cut, udp}, {9040 * ms, wait, relay},
 		},
 		"detour disappears before it is used": {
@@ -65,10 +66,10 @@ func TestRouteFollowsLinkState(t *testing.T) {
 		"slow link extends the relay delay": {
 			{0, up(relay), udp},
 			{1000 * ms, cut, udp}, {1010 * ms, acked, udp}, {1050 * ms, wait, relay}, {1300 * ms, heard, relay}, {1500 * ms, wait, udp},
-			// RelayDelay plus twice the earlier silence of 300ms.
+			// The wait before relaying is now RelayDelay plus twice the earlier silence of 300ms.
 			{2000 * ms, cut, udp}, {2639 * ms, wait, udp}, {2640 * ms, wait, relay},
 			{2700 * ms, heard, relay}, {2900 * ms, wait, udp},
-			// The delay is back to normal after several healthy minutes.
+			// After several healthy minutes, the wait before relaying is back to 40ms.
 			{6 * 60 * second, wait, udp}, {6 * 60 * second, cut, udp}, {6*60*second + 40*ms, wait, relay},
 		},
 		"flapping link does not extend the relay delay": {
@@ -133,7 +134,7 @@ func run(p *Peer, from, until time.Duration, by [2]performance) (onStream time.D
 
 var policed = [2]performance{{400, 41}, {700, 0}}
 
-func TestFabricIsReplacedOnlyByFasterOne(t *testing.T) {
+func TestLossyUDPIsReplacedByTCPOnlyIfTCPIsFaster(t *testing.T) {
 	const long = 10 * 60 * second
 	for _, c := range []struct {
 		name        string
@@ -157,7 +158,7 @@ func TestFabricIsReplacedOnlyByFasterOne(t *testing.T) {
 	}
 }
 
-func TestHigherLossStartsTrialSooner(t *testing.T) {
+func TestHigherPacketLossTriggersFallbackToTCPSooner(t *testing.T) {
 	for _, c := range []struct {
 		again       uint64 // percentage of datagrams retransmitted
 		least, most time.Duration
@@ -192,8 +193,8 @@ func TestPreferredFabricIsRestoredAfterLossEnds(t *testing.T) {
 func TestOverdueAckSwitchesToWorkingFabric(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		// owes and stream are the ages of the oldest unacknowledged datagram and of the last stream
-		// ack
+		// owes is the age of the oldest unacknowledged datagram, and stream is the age of the last
+		// ack on the stream.
 		rtt, owes, stream time.Duration
 		route             int
 	}{
@@ -220,7 +221,7 @@ func TestOverdueAckSwitchesToWorkingFabric(t *testing.T) {
 	}
 }
 
-func TestLargeFramesAndSnapshotsUseStream(t *testing.T) {
+func TestLargeFramesAndSnapshotsUseTCPStream(t *testing.T) {
 	p := newPeer()
 	const large = 8 << 20
 	if p.RouteFor(100) != udp || p.RouteFor(large) != stream || p.RouteFor(64<<20) != None || p.AnyRouteFor(large) != stream {
@@ -239,9 +240,9 @@ func TestLargeFramesAndSnapshotsUseStream(t *testing.T) {
 	}
 }
 
-// The control stream exists even if it is not listed as a fabric. It must then carry only frames
-// that no other fabric can.
-func TestUnlistedFabricIsOnlyLastResort(t *testing.T) {
+// The TCP control stream exists even if it is not in the configured list of fabrics. It must then
+// carry only frames that no other fabric can.
+func TestUnconfiguredTCPStreamIsUsedOnlyAsLastResort(t *testing.T) {
 	p := New([]Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, Unlisted: true, MaxFrame: 32 << 20}})
 	if p.SetLink(0, stream, true); p.Route() != None || p.DirectRoute() != None || p.AnyRouteFor(100) != stream {
 		t.Errorf("with only the unlisted stream up: Route() = %d, want None and the stream only as a last resort", p.Route())

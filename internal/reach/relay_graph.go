@@ -12,12 +12,13 @@ func (g Graph) hears(i, j int) bool { return g[i]>>j&1 != 0 }
 // is useless, because acks cannot return over it.
 func (g Graph) Linked(i, j int) bool { return g.hears(i, j) && g.hears(j, i) }
 
-// Relays returns the members that are linked with self and from which a path leads to target
-// without passing through self. Members that are closer to target come first.
+// Relays returns the members that can forward frames from self to target. These are the members
+// that are linked with self and from which a path leads to target without passing through self.
+// Members that are closer to target come first.
 //
-// The report of a member that self does not hear may be stale, so it cannot contradict what other
-// members report about their links with it. Otherwise two members that were cut off from each
-// other before they exchanged their first rows would never find a relay.
+// If self does not hear a member, its copy of that member's row may be stale, so Relays trusts what
+// the other members report about their links with it. Otherwise two members that were cut off from
+// each other before they exchanged their first rows would never find a relay.
 func (g Graph) Relays(self, target int) (relays []int) {
 	if self == target {
 		return nil

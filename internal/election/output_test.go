@@ -43,7 +43,7 @@ func TestElectionEndsWhenLeaderProvesAlive(t *testing.T) {
 
 // Encoding a row for a single peer, for example to acknowledge an append, must not suppress the
 // publication of a change to all peers.
-func TestRowSentToOnePeerDoesNotSuppressPublish(t *testing.T) {
+func TestStateChangeSentToOnePeerIsStillBroadcastToAll(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
 	a.Down(b.now, 1)
@@ -51,7 +51,7 @@ func TestRowSentToOnePeerDoesNotSuppressPublish(t *testing.T) {
 	if v := a.Receive(b.now, msg(raftpb.MsgPreVote, 3, 2, 6)); v != Pass {
 		t.Fatalf("verdict = %v, want Pass", v)
 	}
-	if a.Take().Publish { // Publishing the pledge immediately is also correct.
+	if a.Take().Publish { // The test also passes if the arbiter publishes the change immediately.
 		return
 	}
 	a.AppendSection(nil) // Encode a row for an acknowledgement to the old leader.

@@ -18,16 +18,19 @@ const (
 	SettleTime = 200 * time.Millisecond
 	// MaxRelayDelay limits how far a slow link can extend RelayDelay.
 	MaxRelayDelay = 2 * time.Second
-	// LatenessHalfLife is the interval at which a link's recorded lateness is halved.
+	// LatenessHalfLife is the interval at which Peer.lateness, the extra delay that is tolerated on
+	// a link that has proved slow, is halved.
 	LatenessHalfLife = 30 * time.Second
-	// BulkBackoff is how long snapshots use datagrams after the stream has lost a snapshot frame. A
-	// path that passes small segments but drops large ones would otherwise look healthy.
+	// BulkBackoff is how long snapshots are sent as datagrams after the TCP stream has lost a
+	// snapshot frame. A path that passes small segments but drops large ones would otherwise look
+	// healthy.
 	BulkBackoff = time.Minute
 )
 
 // Fabric describes the properties of a fabric that affect routing.
 type Fabric struct {
-	// Unlisted marks a fabric that is used only for frames that no other fabric can carry.
+	// Unlisted marks a fabric that is not in the configured list of fabrics. It is used only for
+	// frames that no other fabric can carry.
 	Unlisted bool
 	// Relay marks a fabric that sends through other members.
 	Relay bool
@@ -51,19 +54,19 @@ type Peer struct {
 	// Connectivity as last reported to SetConnectivity, and the history of the link.
 	known        bool
 	direct       bool          // the two members hear each other
-	detour       bool          // they do not, but a third member hears both
+	relayable    bool          // the two members do not hear each other, but a third member hears both and could relay
 	directAt     time.Duration // when direct last changed
-	detourAt     time.Duration
+	relayableAt  time.Duration
 	everLinked   bool          // the peer's current process has been linked with this member
-	linkWentDown bool          // a direct fabric has gone down since detourAt
-	firstAckAt   time.Duration // time of the first ack since detourAt, or zero
-	lateness     time.Duration // longest silence that turned out to be only a delay
+	linkWentDown bool          // a direct link has gone down since relaying became possible
+	firstAckAt   time.Duration // time of the first ack since relaying became possible, or zero
+	lateness     time.Duration // longest silence of the peer that turned out to be a delay and not a link failure
 	latenessAt   time.Duration // when lateness was last set or halved
 
 	ackedAt          time.Duration // when the link last worked in both directions
 	minRTT           time.Duration // shortest round-trip time observed
 	queueDelay       time.Duration // latest round-trip time minus minRTT
-	bulkBackoffUntil time.Duration // snapshots follow the ordinary route until this time
+	bulkBackoffUntil time.Duration // until then, snapshots use the same fabric as other messages
 }
 
 // New returns a Peer whose fabrics are all down. fabrics is in order of preference.
@@ -112,20 +115,20 @@ func (p *Peer) EverLinked() bool { return p.everLinked }
 // SetEverLinked restores the result of EverLinked for a peer that was removed and added again.
 func (p *Peer) SetEverLinked(linked bool) { p.everLinked = linked }
 
-// SetConnectivity records the connectivity that the members' rows report. direct is true if the two
-// members hear each other. detour is true if they do not, but a third member hears both. The route
-// changes at a later call to Advance.
-func (p *Peer) SetConnectivity(now time.Duration, direct, detour bool) {
+// SetConnectivity records the connectivity that the members' rows report. direct is true if this
+// member and the peer hear each other. relayable is true if they do not, but a third member hears
+// both. The route changes at a later call to Advance.
+func (p *Peer) SetConnectivity(now time.Duration, direct, relayable bool) {
 	if !p.known || p.direct != direct {
 		p.directAt = now
 	}
-	if !p.known || p.detour != detour {
-		if by := now - p.detourAt; p.detour && direct && !p.linkWentDown && p.firstAckAt != 0 && p.firstAckAt-p.detourAt < by/2 {
+	if !p.known || p.relayable != relayable {
+		if by := now - p.relayableAt; p.relayable && direct && !p.linkWentDown && p.firstAckAt != 0 && p.firstAckAt-p.relayableAt < by/2 {
 			p.recordLateness(now, by)
 		}
-		p.detourAt, p.linkWentDown, p.firstAckAt = now, false, 0
+		p.relayableAt, p.linkWentDown, p.firstAckAt = now, false, 0
 	}
-	p.known, p.direct, p.detour, p.everLinked = true, direct, detour, p.everLinked || direct
+	p.known, p.direct, p.relayable, p.everLinked = true, direct, relayable, p.everLinked || direct
 }
 
 // Acked records when the peer last acknowledged a frame sent over a direct fabric. Acks show that
@@ -133,7 +136,7 @@ func (p *Peer) SetConnectivity(now time.Duration, direct, detour bool) {
 // most MaxRelayDelay, because the two members may have no usable fabric in common.
 func (p *Peer) Acked(at time.Duration) {
 	p.ackedAt = max(p.ackedAt, at)
-	if p.detour && p.firstAckAt == 0 && at > p.detourAt {
+	if p.relayable && p.firstAckAt == 0 && at > p.relayableAt {
 		p.firstAckAt = at
 	}
 }
@@ -144,7 +147,8 @@ func (p *Peer) recordLateness(now, by time.Duration) {
 	}
 }
 
-// relayDelay returns how long a detour must be available before it is used.
+// relayDelay returns how long the direct link must be silent, while a third member could relay,
+// before the route switches to relays.
 func (p *Peer) relayDelay() time.Duration {
 	if !p.everLinked {
 		return StartupRelayDelay
@@ -167,8 +171,8 @@ func (p *Peer) Advance(now time.Duration) (next time.Duration) {
 	switch {
 	case p.direct && p.useRelay:
 		next = p.directAt + SettleTime
-	case p.detour && !p.useRelay:
-		next = min(max(p.detourAt, p.ackedAt), p.detourAt+MaxRelayDelay) + p.relayDelay()
+	case p.relayable && !p.useRelay:
+		next = min(max(p.relayableAt, p.ackedAt), p.relayableAt+MaxRelayDelay) + p.relayDelay()
 	default:
 		return 0
 	}
@@ -194,7 +198,8 @@ func (p *Peer) choose(now time.Duration) {
 	p.routePlusOne = route + 1
 }
 
-// nextDirect returns the first listed direct fabric after the given one that is up, or None.
+// nextDirect returns the first configured fabric after the given one that is up and is not a relay,
+// or None.
 func (p *Peer) nextDirect(fabric int) int {
 	for i := fabric + 1; i < len(p.fabrics); i++ {
 		if f := &p.fabrics[i]; p.up[i] && !f.Unlisted && !f.Relay {
@@ -204,7 +209,7 @@ func (p *Peer) nextDirect(fabric int) int {
 	return None
 }
 
-// DirectRoute returns the most preferred listed fabric that is up and is not a relay, or None.
+// DirectRoute returns the most preferred configured fabric that is up and is not a relay, or None.
 func (p *Peer) DirectRoute() int { return p.nextDirect(None) }
 
 // RouteFor returns the fabric for a frame of size bytes. That is the current route if the frame

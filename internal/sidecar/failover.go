@@ -20,12 +20,14 @@ const (
 	pollInterval     = 250 * time.Millisecond
 	fastPollInterval = 10 * time.Millisecond
 	statusTTL        = 3 * pollInterval
-	// attemptTimeout is how long an endorsement is binding. It is generous because there is no
-	// second attempt. The event loop counts as delayed if it misses its deadline by lateAfter.
+	// attemptTimeout is how long a sidecar's endorsement of a candidate is binding. It is generous
+	// because a failed election is not retried. The event loop counts as delayed if it misses its
+	// deadline by lateAfter.
 	attemptTimeout = 100 * time.Millisecond
 	lateAfter      = attemptTimeout / 2
-	// The pause between two endorsements doubles at most maxDoublings times. It is reset to one
-	// election timeout after pauseResetFactor pauses without an endorsement.
+	// After a sidecar has endorsed a candidate, it pauses before it endorses another. The pause
+	// doubles at most maxDoublings times. It is reset to one election timeout after
+	// pauseResetFactor pauses without an endorsement.
 	maxDoublings     = 6
 	pauseResetFactor = 4
 	// defaultElectionTimeout is etcd's default. A longer timeout indicates that the operator wants
@@ -60,10 +62,10 @@ type status struct {
 type output struct {
 	report []byte // report to publish, or nil
 	poll   bool   // request the member's status
-	// campaign is the status on which a campaign request is based. Its term is 0 if there is no
-	// request.
+	// campaign asks the runner to tell the member to campaign. It holds the member status on which
+	// that decision is based, and its term is 0 if there is no such request.
 	campaign status
-	// lost is the leader's health if this input revealed a leader failure.
+	// lost is how the leader failed, if this input revealed a leader failure.
 	lost health
 }
 
@@ -78,33 +80,35 @@ type core struct {
 	out                  output
 	deadline             time.Duration
 
-	process       health        // health of the process according to the kernel
-	processAt     time.Duration // when process was last set
-	slowUntil     time.Duration // one election timeout after the last slow sync ended
+	process   health        // health of the process according to the kernel
+	processAt time.Duration // when process was last set
+	// the disk counts as recently slow until then, which is one election timeout after the last
+	// slow sync ended
+	slowUntil     time.Duration
 	status        status
 	commits       bool          // the commit index increased between the last two responses
 	answered      time.Duration // when status was received; 0 if never
 	pollAt        time.Duration
 	highestCommit uint64
-	leaderTerm    uint64 // last term whose leader was reported to the arbiter
-	standby       bool   // the member runs fast elections itself
+	leaderTerm    uint64 // last term whose leader was reported to the election state machine
+	standby       bool   // the sidecar is inactive, because the member is etcd-dv and runs fast elections itself
 
 	lostAt     time.Duration   // when the leader's failure was detected; 0 if it has not failed
-	down       fabric.MemberID // member that was reported to the arbiter as down
+	down       fabric.MemberID // failed leader that was reported to the election state machine, or 0
 	lateUntil  time.Duration
 	endorsedAt time.Duration
-	pause      time.Duration // 0 before the first endorsement
+	pause      time.Duration // minimum time from one endorsement of a candidate to the next; 0 before the first
 	reported   report
 	reportedAt time.Duration
 }
 
 type peer struct {
-	report // the latest report, without its sections
+	report // the peer's latest report, without the row's sections
 	at     time.Duration
 }
 
-// newCore returns a core that abstains for one election timeout, because the previous sidecar
-// process may just have endorsed a candidate.
+// newCore returns a core that takes part in no election for one election timeout, because the
+// previous sidecar process may just have endorsed a candidate.
 func newCore(id identity, incarnation uint64) (*core, error) {
 	a, err := election.New(election.Config{
 		Self: id.self, Beat: reportInterval, IdleBeat: reportInterval, SuspectAfter: reportTTL,
@@ -117,13 +121,13 @@ func newCore(id identity, incarnation uint64) (*core, error) {
 	return &core{identity: id, incarnation: incarnation, arbiter: a, peers: map[fabric.MemberID]*peer{}, process: healthy, lateUntil: id.election}, nil
 }
 
-// input applies one event and returns the resulting actions. change calls one of the methods below,
-// or does nothing if only time has passed.
+// input applies one event and returns the resulting actions. The function change applies the event
+// by calling a method such as setStatus or handleReport. It does nothing if only time has passed.
 func (o *core) input(now time.Duration, change func()) output {
 	if now > o.deadline+lateAfter {
 		o.lateUntil = now + o.election
 	}
-	o.evaluate(now) // keep the arbiter from acting on expired state
+	o.evaluate(now) // Expire old reports first, so that the election state machine does not act on them.
 	change()
 	o.evaluate(now)
 	o.arbiter.Advance(now)
@@ -152,9 +156,9 @@ func (o *core) setProcess(now time.Duration, h health) {
 	o.process, o.processAt = h, now
 }
 
-// setStatus translates the member's status into the raft events that the arbiter expects. Followers
-// do not expose their last log index, so the commit index is used instead. It is highest on the
-// members that received the leader's last append.
+// setStatus translates the member's status into the raft events that the election state machine
+// expects. Followers do not expose their last log index, so the commit index is used instead. It is
+// highest on the members that received the leader's last append.
 func (o *core) setStatus(now time.Duration, s status) {
 	if s.term != o.status.term || s.leader != o.status.leader {
 		o.lostAt = 0
@@ -185,7 +189,8 @@ func (o *core) handleReport(now time.Duration, r report) error {
 	switch {
 	case p == nil, r.row.Incarnation == p.row.Incarnation && r.row.Version <= p.row.Version:
 		return nil
-	case r.row.Incarnation != p.row.Incarnation: // any change counts, because the clock may have been set back
+	case r.row.Incarnation != p.row.Incarnation:
+		// Treat even a lower incarnation as a restart, because the peer's clock may have been set back.
 		o.arbiter.Restarted(r.row.Owner)
 	}
 	if r.term > max(o.status.term, p.term) {
@@ -193,15 +198,18 @@ func (o *core) handleReport(now time.Duration, r report) error {
 	}
 	p.report, p.at, p.row.Sections = r, now, nil
 	if o.evaluate(now); r.row.Owner == o.down {
-		return nil // the sidecar is alive, but its member is down
+		// Do not pass on the row of a failed leader's sidecar, because it would make that leader
+		// appear alive.
+		return nil
 	}
 	return o.arbiter.Row(now, &r.row)
 }
 
-// health returns the health to report to other sidecars. A stall is not reported after this sidecar
-// was delayed, because the whole machine may have been paused. A stalled sync is also ignored while
-// the member commits, because it cannot be a sync of the log. That requires a recent status, since
-// a member with a stalled disk may stop responding.
+// health returns the member's health as it should be reported to the other sidecars. It does not
+// report a stall shortly after this sidecar was itself delayed, because the whole machine may have
+// been paused. It also ignores a stalled fsync while the member keeps committing, because that
+// cannot be an fsync of the raft log. Only a recent status counts as proof of commits, since a
+// member with a stalled disk may stop responding.
 func (o *core) health(now time.Duration) health {
 	h := o.process
 	if (h == diskStalled || h == diskSlow) && o.commits && now < o.answered+2*pollInterval {
@@ -221,7 +229,8 @@ func (o *core) health(now time.Duration) health {
 }
 
 // leaderHealth returns the health reported by the leader's sidecar, or unknown if that report has
-// expired or is for another term (invariant S3).
+// expired or is for another term. A silent sidecar therefore never counts as a failed leader
+// (invariant S3).
 func (o *core) leaderHealth(now time.Duration) health {
 	if p := o.peers[o.status.leader]; p != nil && now < p.at+reportTTL && p.term == o.status.term {
 		return p.health
@@ -238,22 +247,25 @@ func (o *core) abstainReason(now time.Duration) string {
 		return "the member is not a voter"
 	case h != healthy:
 		return "the member " + h.String()
-	case now < o.slowUntil && o.leaderHealth(now) == diskStalled: // disks that stalled together do not recover at the same instant
+	case now < o.slowUntil && o.leaderHealth(now) == diskStalled:
+		// The leader's disk may have stalled together with this member's and may be about to recover
+		// too.
 		return "the member's disk was also slow recently"
 	case o.status.commit < o.highestCommit:
 		return "the member's commit index has decreased"
 	case now < o.lateUntil:
 		return "the sidecar has just started or was delayed"
 	case now < o.endorsedAt+o.pause && now >= o.endorsedAt+attemptTimeout:
-		// abstain openly, so that other sidecars do not waste their endorsements
+		// Announce that this sidecar cannot endorse now, so that the other sidecars do not start an
+		// election that needs it.
 		return "the sidecar is pausing after an endorsement"
 	}
 	return ""
 }
 
-// evaluate lets the arbiter endorse only while the leader has failed and the member has since
-// confirmed that it still follows that leader (invariant S1). The arbiter's other suspicions have
-// no effect.
+// evaluate updates the election state machine. It lets that machine endorse a candidate only while
+// the leader has failed and the member has since confirmed that it still follows that leader
+// (invariant S1). Any other reason that the machine has to suspect the leader has no effect.
 func (o *core) evaluate(now time.Duration) {
 	switch why := o.leaderHealth(now); {
 	case !why.lost():
@@ -281,8 +293,9 @@ func (o *core) evaluate(now time.Duration) {
 	}
 }
 
-// collect processes the arbiter's output. It must run between any two calls that could make the
-// arbiter endorse (invariant S2).
+// collect processes the output of the election state machine. It must run between any two calls
+// that could make that machine endorse a candidate, so that there is at most one endorsement per
+// pause (invariant S2).
 func (o *core) collect(now time.Duration) {
 	out := o.arbiter.Take()
 	if slices.ContainsFunc(out.Events, func(e election.Event) bool { return e.Kind == election.EventEndorsed }) {

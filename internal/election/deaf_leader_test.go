@@ -6,9 +6,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A deaf leader keeps sending during the election. Messages reach raft by different goroutines, so
-// an append that is let through right after the vote request can overtake it. The voter's log would
-// then be longer than the nominee's.
+// A leader that can send but not receive keeps sending appends while it is being replaced. Messages
+// reach raft on different goroutines, so an append that is let through right after the vote request
+// can overtake it. The voter's log would then be longer than the nominee's.
 func TestOldLeadersAppendsStayHeldUntilElectionEnds(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)

@@ -29,7 +29,8 @@ func (r *runner) followMembers(ctx context.Context) error {
 	linked := map[remoteSidecar]context.CancelFunc{}
 	stockPid, standby, wasIdle, warned := 0, false, "", false
 	for {
-		if list, err := r.member.members(ctx); err == nil { // pollStatus logs why the member is unreachable
+		// The error is ignored here because pollStatus logs why the member is unreachable.
+		if list, err := r.member.members(ctx); err == nil {
 			r.warn("some members cannot be monitored", r.setMembers(ctx, list, linked))
 		}
 		on, pid := false, r.pidNow()
