@@ -96,7 +96,7 @@ func TestLinkStateIsReportedAgainAfterPeerIsRemovedAndAdded(t *testing.T) {
 		e.Take()
 		e.AddPeer(e.now(), 2, same)
 		if e.peer(2).reach.EverLinked() != same {
-			t.Errorf("same URLs = %v, but Knew() = %v", same, !same)
+			t.Errorf("same URLs = %v, but EverLinked() = %v", same, !same)
 		}
 		e.pass(time.Second)
 		if links := e.Take().Links; !slices.Contains(links, 2) {

@@ -14,10 +14,10 @@ func TestPastConnectionToRemovedPeerIsRememberedUntilPeerRestarts(t *testing.T) 
 			e.Handshake(e.now(), 2, 1, Features{})
 		}
 		if !e.peer(2).reach.EverLinked() {
-			t.Errorf("handshake repeated = %v: Knew() = false, want true", met)
+			t.Errorf("handshake repeated = %v: EverLinked() = false, want true", met)
 		}
 	}
 	if e.Handshake(e.now(), 2, 2, Features{}); e.peer(2).reach.EverLinked() {
-		t.Error("Knew() = true for a new incarnation")
+		t.Error("EverLinked() = true for a new incarnation")
 	}
 }

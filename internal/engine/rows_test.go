@@ -105,7 +105,7 @@ func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
 	e.advancePeer(p)
 	e.pass(2 * settleTime)
 	if r, _ := e.Reach(2); !r.NeedsRelay {
-		t.Fatal("Reach.Apart = false, want true")
+		t.Fatal("Reach.NeedsRelay = false, want true")
 	}
 	e.broadcast = true
 	if _, to := e.published(); len(to[udp]) == 0 || len(to[stream]) > 0 {
