@@ -38,7 +38,15 @@ const (
 var batchSizes = []int{3, 4, 5, 6, 7, 9}
 
 // sources holds the files that determine the course of an election: the package and its simulation.
+//
+//go:embed *.go
 var sources embed.FS
+
+func TestCodeVersionCoversElectionSources(t *testing.T) {
+	if _, err := sources.ReadFile("elect.go"); err != nil {
+		t.Errorf("stored results would survive a change of the election code: %v", err)
+	}
+}
 
 // coreVersion returns a hash of the simulated code. Results from a different version are not
 // resumed.

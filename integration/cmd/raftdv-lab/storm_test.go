@@ -298,7 +298,7 @@ func TestStormSubcommandsInspectStoredExperimentResults(t *testing.T) {
 	for i, l := range lines {
 		if strings.HasPrefix(l, "7,") {
 			f := strings.Split(l, ",")
-			f[len(f)-3] += "1"
+			f[len(f)-3] = "1" + f[len(f)-3] // An appended digit could be lost in rounding.
 			lines[i] = strings.Join(f, ",")
 		}
 	}
