@@ -10,7 +10,7 @@ import (
 func typicalFrame(has fabric.Sections) fabric.Frame {
 	f := fabric.Frame{
 		Header: fabric.Header{Kind: fabric.KindData, Class: fabric.ClassFIFO, Lane: fabric.LaneAppend, Has: has, Link: 1, Stream: 1},
-		Patch:  make([]byte, 72), Body: make([]byte, 288),
+		Prefix: make([]byte, 72), Body: make([]byte, 288),
 	}
 	f.Timestamp = fabric.Timestamp{Time: 1}
 	return f
@@ -31,7 +31,7 @@ func BenchmarkAppendFrame(b *testing.B) {
 			b.SetBytes(int64(len(buf)))
 			b.ReportAllocs()
 			for b.Loop() {
-				buf = fabric.AppendFrame(buf[:0], &f.Header, f.Patch, f.Body)
+				buf = fabric.AppendFrame(buf[:0], &f.Header, f.Prefix, f.Body)
 			}
 		})
 	}
@@ -67,7 +67,7 @@ func TestCodecDoesNotAllocate(t *testing.T) {
 	} {
 		buf := encode(&f)
 		var got fabric.Frame
-		none("append "+name, func() { buf = fabric.AppendFrame(buf[:0], &f.Header, f.Patch, f.Body) })
+		none("append "+name, func() { buf = fabric.AppendFrame(buf[:0], &f.Header, f.Prefix, f.Body) })
 		none("parse "+name, func() {
 			if _, err := fabric.ParseFrame(buf, maxBody, &got); err != nil {
 				t.Fatal(err)

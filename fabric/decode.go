@@ -56,7 +56,7 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 			return b, err
 		}
 	}
-	if err := checkHeader(&f.Header, f.Has, len(f.Patch), n-head); err != nil {
+	if err := checkHeader(&f.Header, f.Has, len(f.Prefix), n-head); err != nil {
 		return b, err
 	}
 	if crcAt > 0 && !checkCRC(b[:n], crcAt) {
@@ -69,16 +69,16 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 // parseSections decodes the optional sections that follow the fixed 32-byte part of a header. It
 // returns the offset of the checksum, or 0 if the frame has none.
 func parseSections(header []byte, f *Frame) (crcAt int, err error) {
-	le, patch := binary.LittleEndian, 0
+	le, prefix := binary.LittleEndian, 0
 	if f.Has == 0 && len(header) == preludeLen {
 		return 0, nil
 	}
-	at := headerSize(f.Has&(HasTimestamp|HasFragment), 0) // offset of the patch section
-	if f.Has&HasPatch != 0 && at+2 <= len(header) {
-		patch = int(le.Uint16(header[at:]))
+	at := headerSize(f.Has&(HasTimestamp|HasFragment), 0) // offset of the prefix section
+	if f.Has&HasPrefix != 0 && at+2 <= len(header) {
+		prefix = int(le.Uint16(header[at:]))
 	}
-	if size := headerSize(f.Has, patch); size != len(header) || f.Has&HasPatch != 0 && patch == 0 {
-		return 0, fmt.Errorf("%w: sections %#x with a %d-byte patch do not match header length %d", ErrMalformed, uint32(f.Has), patch, len(header))
+	if size := headerSize(f.Has, prefix); size != len(header) || f.Has&HasPrefix != 0 && prefix == 0 {
+		return 0, fmt.Errorf("%w: sections %#x with a %d-byte prefix do not match header length %d", ErrMalformed, uint32(f.Has), prefix, len(header))
 	}
 	reserved := uint32(0)
 	b := header[preludeLen:]
@@ -91,10 +91,10 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 		f.Fragment = Fragment{le.Uint32(b), le.Uint32(b[4:]), le.Uint64(b[8:])}
 		b = b[16:]
 	}
-	if f.Has&HasPatch != 0 {
-		end := pad8(2 + patch)
-		f.Patch = b[2 : 2+patch : 2+patch]
-		for _, x := range b[2+patch : end] {
+	if f.Has&HasPrefix != 0 {
+		end := pad8(2 + prefix)
+		f.Prefix = b[2 : 2+prefix : 2+prefix]
+		for _, x := range b[2+prefix : end] {
 			reserved |= uint32(x)
 		}
 		b = b[end:]
@@ -111,8 +111,8 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 
 var noCRC [4]byte
 
-// checkCRC verifies the checksum at offset at of frame b. The checksum is computed with its own
-// field set to zero.
+// checkCRC verifies the checksum that frame b stores at the given offset. The checksum is computed
+// with its own field set to zero.
 func checkCRC(b []byte, at int) bool {
 	crc := crc32.Update(0, castagnoli, b[:at])
 	crc = crc32.Update(crc, castagnoli, noCRC[:])

@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// patched returns a copy of b in which the bytes at offset at are replaced by to.
-func patched(b []byte, at int, to ...byte) []byte {
+// overwritten returns a copy of b with the given bytes written at the given offset.
+func overwritten(b []byte, at int, to ...byte) []byte {
 	b = bytes.Clone(b)
 	copy(b[at:], to)
 	return b
@@ -30,9 +30,9 @@ func rawFrame(has fabric.Sections, sections ...byte) []byte {
 	return append(append(b, sections...), "body"...)
 }
 
-// patchSection returns a padded header section whose per-destination payload (patch) is n copies of
+// prefixSection returns a padded header section whose per-destination prefix is n copies of
 // x.
-func patchSection(n int, x byte) []byte {
+func prefixSection(n int, x byte) []byte {
 	b := binary.LittleEndian.AppendUint16(nil, uint16(n))
 	b = append(b, bytes.Repeat([]byte{x}, n)...)
 	return append(b, make([]byte, (8-len(b)%8)%8)...)
@@ -49,26 +49,26 @@ type invalidFrame struct {
 func invalidLengths() []invalidFrame {
 	plain := rawFrame(0)
 	return []invalidFrame{
-		{"magic", patched(plain, 1, 'v'), fabric.ErrMalformed},
-		{"earlier major version", patched(plain, 2, fabric.Major-1), fabric.ErrVersion},
-		{"later major version", patched(plain, 2, fabric.Major+1), fabric.ErrVersion},
-		{"no header", patched(plain, 4, 0, 0), fabric.ErrMalformed},
-		{"header shorter than a prelude", patched(plain, 4, preludeLen-8), fabric.ErrMalformed},
-		{"header length not a multiple of 8", patched(rawFrame(0, make([]byte, 8)...), 4, preludeLen+4), fabric.ErrMalformed},
-		{"largest header", patched(plain, 4, 0xf8, 0xff), fabric.ErrMalformed},
-		{"body above the caller's limit", patched(plain, 12, 1, 0, 1), fabric.ErrTooLarge},
-		{"body of 2 GiB", patched(plain, 12, 0, 0, 0, 0x80), fabric.ErrTooLarge},
-		{"largest body", patched(plain, 12, 0xff, 0xff, 0xff, 0xff), fabric.ErrTooLarge},
+		{"magic", overwritten(plain, 1, 'v'), fabric.ErrMalformed},
+		{"earlier major version", overwritten(plain, 2, fabric.Major-1), fabric.ErrVersion},
+		{"later major version", overwritten(plain, 2, fabric.Major+1), fabric.ErrVersion},
+		{"no header", overwritten(plain, 4, 0, 0), fabric.ErrMalformed},
+		{"header shorter than a prelude", overwritten(plain, 4, preludeLen-8), fabric.ErrMalformed},
+		{"header length not a multiple of 8", overwritten(rawFrame(0, make([]byte, 8)...), 4, preludeLen+4), fabric.ErrMalformed},
+		{"largest header", overwritten(plain, 4, 0xf8, 0xff), fabric.ErrMalformed},
+		{"body above the caller's limit", overwritten(plain, 12, 1, 0, 1), fabric.ErrTooLarge},
+		{"body of 2 GiB", overwritten(plain, 12, 0, 0, 0, 0x80), fabric.ErrTooLarge},
+		{"largest body", overwritten(plain, 12, 0xff, 0xff, 0xff, 0xff), fabric.ErrTooLarge},
 	}
 }
 
 func invalidPreludes() []invalidFrame {
 	plain := rawFrame(0)
 	return append(invalidLengths(), []invalidFrame{
-		{"no kind", patched(plain, 6, 0), fabric.ErrMalformed},
-		{"lane", patched(plain, 7, fabric.Lanes), fabric.ErrMalformed},
-		{"class", patched(plain, 7, byte(fabric.ClassSafe+1)<<4), fabric.ErrMalformed},
-		{"highest class", patched(plain, 7, 0xf0), fabric.ErrMalformed},
+		{"no kind", overwritten(plain, 6, 0), fabric.ErrMalformed},
+		{"lane", overwritten(plain, 7, fabric.Lanes), fabric.ErrMalformed},
+		{"class", overwritten(plain, 7, byte(fabric.ClassSafe+1)<<4), fabric.ErrMalformed},
+		{"highest class", overwritten(plain, 7, 0xf0), fabric.ErrMalformed},
 		{"section bytes without section bits", rawFrame(0, make([]byte, 8)...), fabric.ErrMalformed},
 		{"first unknown section", rawFrame(1<<11, make([]byte, 8)...), fabric.ErrVersion},
 		{"highest section", rawFrame(1<<31, make([]byte, 8)...), fabric.ErrVersion},
@@ -80,18 +80,18 @@ func invalidSections() []invalidFrame {
 		{"nonzero reserved bytes in timestamp", rawFrame(fabric.HasTimestamp, append(make([]byte, 12), 0, 0, 1, 0)...), fabric.ErrMalformed},
 		{"wrong checksum", rawFrame(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 0), fabric.ErrChecksum},
 		{"nonzero reserved bytes in checksum", rawFrame(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 1), fabric.ErrMalformed},
-		{"nonzero padding in patch", rawFrame(fabric.HasPatch, 1, 0, 'x', 0, 0, 0, 0, 1), fabric.ErrMalformed},
-		{"patch longer than the header", rawFrame(fabric.HasPatch, 7, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
-		{"longest patch", rawFrame(fabric.HasPatch, 0xff, 0xff, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
-		{"patch shorter than its section", rawFrame(fabric.HasPatch, append([]byte{1, 0, 'x', 0, 0, 0, 0, 0}, make([]byte, 8)...)...), fabric.ErrMalformed},
-		{"empty patch", rawFrame(fabric.HasPatch, make([]byte, 8)...), fabric.ErrMalformed},
-		{"large patch", rawFrame(fabric.HasPatch, patchSection(fabric.MaxPatch+1, 'x')...), fabric.ErrMalformed},
+		{"nonzero padding in prefix", rawFrame(fabric.HasPrefix, 1, 0, 'x', 0, 0, 0, 0, 1), fabric.ErrMalformed},
+		{"prefix longer than the header", rawFrame(fabric.HasPrefix, 7, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
+		{"longest prefix", rawFrame(fabric.HasPrefix, 0xff, 0xff, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
+		{"prefix shorter than its section", rawFrame(fabric.HasPrefix, append([]byte{1, 0, 'x', 0, 0, 0, 0, 0}, make([]byte, 8)...)...), fabric.ErrMalformed},
+		{"empty prefix", rawFrame(fabric.HasPrefix, make([]byte, 8)...), fabric.ErrMalformed},
+		{"large prefix", rawFrame(fabric.HasPrefix, prefixSection(fabric.MaxPrefix+1, 'x')...), fabric.ErrMalformed},
 	}
 	// For each section, set its bit in a header that is too short to hold it.
-	for _, bit := range []fabric.Sections{fabric.HasTimestamp, fabric.HasFragment, fabric.HasPatch, fabric.HasCRC} {
+	for _, bit := range []fabric.Sections{fabric.HasTimestamp, fabric.HasFragment, fabric.HasPrefix, fabric.HasCRC} {
 		cases = append(cases, invalidFrame{"missing section", rawFrame(bit), fabric.ErrMalformed})
-		if bit != fabric.HasPatch {
-			cases = append(cases, invalidFrame{"missing section next to a patch", rawFrame(bit|fabric.HasPatch, 6, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed})
+		if bit != fabric.HasPrefix {
+			cases = append(cases, invalidFrame{"missing section next to a prefix", rawFrame(bit|fabric.HasPrefix, 6, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed})
 		}
 	}
 	return cases

@@ -14,25 +14,25 @@ var padding [7]byte
 func pad8(n int) int { return (n + 7) &^ 7 }
 
 // FrameSize returns the number of bytes that [AppendFrame] would append.
-func FrameSize(h *Header, patch, body []byte) int {
-	return headerSize(sectionsOf(h, patch), len(patch)) + len(body)
+func FrameSize(h *Header, prefix, body []byte) int {
+	return headerSize(sectionsOf(h, prefix), len(prefix)) + len(body)
 }
 
-// sectionsOf returns h.Has with HasPatch set only if patch, the per-destination payload, is not
+// sectionsOf returns h.Has with HasPrefix set only if the per-destination prefix is not
 // empty. The bit in h may be stale, because callers reuse the headers of other frames.
-func sectionsOf(h *Header, patch []byte) Sections {
-	if len(patch) > 0 {
-		return h.Has | HasPatch
+func sectionsOf(h *Header, prefix []byte) Sections {
+	if len(prefix) > 0 {
+		return h.Has | HasPrefix
 	}
-	return h.Has &^ HasPatch
+	return h.Has &^ HasPrefix
 }
 
-func headerSize(has Sections, patch int) int {
+func headerSize(has Sections, prefix int) int {
 	n := preludeLen
-	if has&HasPatch != 0 {
-		n += pad8(2 + patch)
+	if has&HasPrefix != 0 {
+		n += pad8(2 + prefix)
 	}
-	if has&^HasPatch == 0 { // common case
+	if has&^HasPrefix == 0 { // common case
 		return n
 	}
 	if has&HasTimestamp != 0 {
@@ -47,25 +47,25 @@ func headerSize(has Sections, patch int) int {
 	return n
 }
 
-// checkHeader validates a header, given its sections and the lengths of the patch and the body.
-func checkHeader(h *Header, has Sections, patch, body int) error {
+// checkHeader validates a header, given its sections and the lengths of the prefix and the body.
+func checkHeader(h *Header, has Sections, prefix, body int) error {
 	switch {
 	case h.Kind == 0 || h.Lane >= Lanes || h.Class >= classes:
 		return fmt.Errorf("%w: invalid kind %d, class %d or lane %d", ErrMalformed, h.Kind, h.Class, h.Lane)
 	case has&^knownSections != 0:
 		return fmt.Errorf("%w: unknown sections %#x", ErrVersion, uint32(has&^knownSections))
-	case patch > MaxPatch || body > MaxBody:
-		return fmt.Errorf("%w: patch (%d bytes) or body (%d bytes) is too long", ErrMalformed, patch, body)
+	case prefix > MaxPrefix || body > MaxBody:
+		return fmt.Errorf("%w: prefix (%d bytes) or body (%d bytes) is too long", ErrMalformed, prefix, body)
 	}
 	return nil
 }
 
-// AppendFrame appends the encoding of a frame to dst. It ignores h.BodyLen and the HasPatch bit,
-// and derives both from body and patch. It panics if the header is invalid, so validate untrusted
+// AppendFrame appends the encoding of a frame to dst. It ignores h.BodyLen and the HasPrefix bit,
+// and derives both from body and prefix. It panics if the header is invalid, so validate untrusted
 // arguments with [CheckOutgoing] first.
-func AppendFrame(dst []byte, h *Header, patch, body []byte) []byte {
+func AppendFrame(dst []byte, h *Header, prefix, body []byte) []byte {
 	start := len(dst)
-	if dst = AppendFrameNoChecksum(dst, h, patch, body); h.Has&HasCRC != 0 {
+	if dst = AppendFrameNoChecksum(dst, h, prefix, body); h.Has&HasCRC != 0 {
 		SetChecksums(dst[start:])
 	}
 	return dst
@@ -85,9 +85,9 @@ func SetChecksums(frames []byte) {
 
 // AppendFrameNoChecksum is like [AppendFrame], but leaves the checksum zero for [SetChecksums] to
 // fill in.
-func AppendFrameNoChecksum(dst []byte, h *Header, patch, body []byte) []byte {
-	has := sectionsOf(h, patch)
-	if err := checkHeader(h, has, len(patch), len(body)); err != nil {
+func AppendFrameNoChecksum(dst []byte, h *Header, prefix, body []byte) []byte {
+	has := sectionsOf(h, prefix)
+	if err := checkHeader(h, has, len(prefix), len(body)); err != nil {
 		panic("fabric: cannot encode frame: " + err.Error())
 	}
 	start := len(dst)
@@ -96,7 +96,7 @@ func AppendFrameNoChecksum(dst []byte, h *Header, patch, body []byte) []byte {
 	p := (*[preludeLen]byte)(dst[start:])
 	le.PutUint16(p[:], magic)
 	p[2], p[3] = Major, h.Minor
-	le.PutUint16(p[4:], uint16(headerSize(has, len(patch))))
+	le.PutUint16(p[4:], uint16(headerSize(has, len(prefix))))
 	p[6], p[7] = byte(h.Kind), byte(h.Class)<<4|byte(h.Lane)
 	le.PutUint32(p[8:], uint32(has))
 	le.PutUint32(p[12:], uint32(len(body)))
@@ -111,10 +111,10 @@ func AppendFrameNoChecksum(dst []byte, h *Header, patch, body []byte) []byte {
 		dst = le.AppendUint32(dst, h.Fragment.Count)
 		dst = le.AppendUint64(dst, h.Fragment.Total)
 	}
-	if has&HasPatch != 0 {
-		dst = le.AppendUint16(dst, uint16(len(patch)))
-		dst = append(dst, patch...)
-		dst = append(dst, padding[:pad8(2+len(patch))-2-len(patch)]...)
+	if has&HasPrefix != 0 {
+		dst = le.AppendUint16(dst, uint16(len(prefix)))
+		dst = append(dst, prefix...)
+		dst = append(dst, padding[:pad8(2+len(prefix))-2-len(prefix)]...)
 	}
 	if has&HasCRC != 0 {
 		dst = le.AppendUint64(dst, 0)

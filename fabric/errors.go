@@ -87,16 +87,16 @@ func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 	switch {
 	case len(o.To) == 0:
 		return fmt.Errorf("%w: no destination", ErrBadFrame)
-	case o.Patch != nil && len(o.Patch) != len(o.To):
-		return fmt.Errorf("%w: %d patches for %d destinations", ErrBadFrame, len(o.Patch), len(o.To))
+	case o.Prefix != nil && len(o.Prefix) != len(o.To):
+		return fmt.Errorf("%w: %d prefixes for %d destinations", ErrBadFrame, len(o.Prefix), len(o.To))
 	case o.Lane >= Lanes:
 		return fmt.Errorf("%w: unknown %v", ErrBadFrame, o.Lane)
 	case o.Class >= classes:
 		return fmt.Errorf("%w: unknown %v", ErrBadFrame, o.Class)
 	case o.Kind != 0 && !o.Kind.Sendable():
 		return fmt.Errorf("%w: kind %d is reserved for the port", ErrBadFrame, o.Kind)
-	case o.Kind == KindVoid && (o.Patch != nil || !bytes.Equal(o.Body, voidOne[:])):
-		return fmt.Errorf("%w: a KindVoid frame must have the body VoidBody() and no patch", ErrBadFrame)
+	case o.Kind == KindVoid && (o.Prefix != nil || !bytes.Equal(o.Body, voidOne[:])):
+		return fmt.Errorf("%w: a KindVoid frame must have the body VoidBody() and no prefix", ErrBadFrame)
 	case len(o.Body) > min(caps.MaxFrame, MaxBody):
 		return fmt.Errorf("%w: body has %d bytes, but the limit of %s is %d", ErrTooLarge, len(o.Body), caps.Name, min(caps.MaxFrame, MaxBody))
 	}
@@ -108,12 +108,12 @@ func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 			return fmt.Errorf("%w: duplicate destination %s", ErrBadFrame, to)
 		}
 	}
-	for _, p := range o.Patch {
-		if len(p) > MaxPatch {
-			return fmt.Errorf("%w: patch has %d bytes, but the limit is %d", ErrTooLarge, len(p), MaxPatch)
+	for _, p := range o.Prefix {
+		if len(p) > MaxPrefix {
+			return fmt.Errorf("%w: prefix has %d bytes, but the limit is %d", ErrTooLarge, len(p), MaxPrefix)
 		}
 		if len(p)+len(o.Body) > caps.MaxFrame {
-			return fmt.Errorf("%w: patch and body have %d bytes, but the limit of %s is %d", ErrTooLarge, len(p)+len(o.Body), caps.Name, caps.MaxFrame)
+			return fmt.Errorf("%w: prefix and body have %d bytes, but the limit of %s is %d", ErrTooLarge, len(p)+len(o.Body), caps.Name, caps.MaxFrame)
 		}
 	}
 	return nil

@@ -116,9 +116,9 @@ type Handler interface {
 type Outgoing struct {
 	// To lists the destinations. It must not be empty or contain duplicates.
 	To []MemberID
-	// Patch optionally holds a per-destination payload of at most MaxPatch bytes for each element
-	// of To. The destination receives it as Frame.Patch.
-	Patch [][]byte
+	// Prefix optionally holds, for each element of To, up to MaxPrefix bytes that precede Body and
+	// are sent to that destination only. They arrive as Frame.Prefix.
+	Prefix [][]byte
 	// Body is the payload that all destinations receive.
 	Body []byte
 
@@ -136,12 +136,12 @@ type Outgoing struct {
 	Ticket uint64
 }
 
-// Frame is a received frame. Patch is the payload addressed to this receiver alone, and Body is the
-// payload that all destinations share.
+// Frame is a received frame. Its payload consists of Prefix, which is addressed to this receiver
+// alone, followed by Body, which all destinations share.
 type Frame struct {
 	Header
-	Patch []byte
-	Body  []byte
+	Prefix []byte
+	Body   []byte
 }
 
 // Gap describes frames of one lane that will never be delivered, namely those with link sequence
@@ -195,7 +195,7 @@ type Time struct {
 type Capabilities struct {
 	// Name is the fabric's name in configuration and metrics, such as "udp" or "stream".
 	Name string
-	// MaxFrame is the maximum size of a frame's body plus its per-destination payload (Patch), in
+	// MaxFrame is the maximum size of a frame's body plus its per-destination prefix, in
 	// bytes.
 	MaxFrame int
 	// MaxRow is the maximum size of a row's sections, in bytes.

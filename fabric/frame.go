@@ -23,10 +23,10 @@ import (
 //	bit  section    bytes        content
 //	  1  timestamp  16           time (8), logical counter (4), reserved (4)
 //	  5  fragment   16           index (4), count (4), total body length (8)
-//	  6  patch      2+n, padded  length (2), per-destination payload (n)
+//	  6  prefix     2+n, padded  length (2), per-destination prefix (n)
 //	 10  CRC        8            CRC-32C of the frame with this field zero (4), reserved (4)
 //
-// The patch section is padded to a multiple of 8 bytes and omitted if the patch is empty. A frame
+// The prefix section is padded to a multiple of 8 bytes and omitted if the prefix is empty. A frame
 // with any other section bit is rejected, because the length of that section is unknown.
 //
 // The encoding is canonical: padding and reserved bytes are zero, and all lengths are exact.
@@ -37,8 +37,8 @@ const (
 	Minor      = 0
 	preludeLen = 32
 
-	// MaxPatch is the maximum size of a per-destination payload, in bytes.
-	MaxPatch = 1024
+	// MaxPrefix is the maximum size of a per-destination prefix, in bytes.
+	MaxPrefix = 1024
 	// MaxHeader is the maximum size of a frame header, including its optional sections, in bytes.
 	MaxHeader = 8192
 	// MaxBody is the maximum size of a body, in bytes. A port may have a lower limit.
@@ -84,10 +84,10 @@ type Sections uint32
 const (
 	HasTimestamp Sections = 1 << 1
 	HasFragment  Sections = 1 << 5
-	HasPatch     Sections = 1 << 6
+	HasPrefix    Sections = 1 << 6
 	HasCRC       Sections = 1 << 10
 
-	knownSections = HasTimestamp | HasFragment | HasPatch | HasCRC
+	knownSections = HasTimestamp | HasFragment | HasPrefix | HasCRC
 )
 
 // Timestamp is a reading of a hybrid logical clock. Together with the origin's ID and the stream

@@ -16,12 +16,12 @@ import (
 // the result with f.
 func checkRoundTrip(f fabric.Frame) error {
 	before, after := []byte("before"), []byte("dV and what follows")
-	b := fabric.AppendFrame(bytes.Clone(before), &f.Header, f.Patch, f.Body)
+	b := fabric.AppendFrame(bytes.Clone(before), &f.Header, f.Prefix, f.Body)
 	if !bytes.HasPrefix(b, before) {
 		return errors.New("AppendFrame overwrote the existing contents of the buffer")
 	}
 	b = b[len(before):]
-	if n := fabric.FrameSize(&f.Header, f.Patch, f.Body); n != len(b) {
+	if n := fabric.FrameSize(&f.Header, f.Prefix, f.Body); n != len(b) {
 		return fmt.Errorf("FrameSize() = %d, want %d", n, len(b))
 	}
 	if n, err := fabric.FrameLen(b, maxBody); n != len(b) || err != nil {
@@ -40,7 +40,7 @@ func checkRoundTrip(f fabric.Frame) error {
 	case !bytes.Equal(encode(&got), b):
 		return errors.New("re-encoding the decoded frame produced different bytes")
 	}
-	for _, part := range [][]byte{got.Patch, got.Body} {
+	for _, part := range [][]byte{got.Prefix, got.Body} {
 		if !within(part, whole[:len(b)]) {
 			return fmt.Errorf("slice %q does not alias the frame, or has spare capacity", part)
 		}
@@ -69,14 +69,14 @@ func TestRandomFramesRoundTrip(t *testing.T) {
 
 func TestFrameRoundTripsAtSizeLimits(t *testing.T) {
 	full := sample(allSections)
-	full.Patch = make([]byte, fabric.MaxPatch)
+	full.Prefix = make([]byte, fabric.MaxPrefix)
 	body := sample(0)
 	body.Body, body.BodyLen = make([]byte, maxBody), maxBody
 	cases := map[string]fabric.Frame{"largest header": full, "largest body": body}
-	for patch := 1; patch < 20; patch++ {
-		f := sample(fabric.HasPatch)
-		f.Patch = make([]byte, patch)
-		cases[fmt.Sprint("patch of ", patch)] = f
+	for prefix := 1; prefix < 20; prefix++ {
+		f := sample(fabric.HasPrefix)
+		f.Prefix = make([]byte, prefix)
+		cases[fmt.Sprint("prefix of ", prefix)] = f
 	}
 	for name, f := range cases {
 		if err := checkRoundTrip(f); err != nil {
@@ -85,17 +85,17 @@ func TestFrameRoundTripsAtSizeLimits(t *testing.T) {
 	}
 }
 
-// A header reused from a received frame still has HasPatch set, which the encoder must ignore if
-// the new frame has no per-destination payload.
-func TestAppendFrameClearsHasPatchFlagIfPayloadIsAbsent(t *testing.T) {
+// A header reused from a received frame still has HasPrefix set, which the encoder must ignore if
+// the new frame has no per-destination prefix.
+func TestAppendFrameClearsHasPrefixFlagIfPrefixIsEmpty(t *testing.T) {
 	f := mustParse(t, encode(new(sample(allSections))))
-	f.Patch = nil
+	f.Prefix = nil
 	b := encode(&f)
 	if n := fabric.FrameSize(&f.Header, nil, f.Body); n != len(b) {
 		t.Errorf("FrameSize() = %d, want %d", n, len(b))
 	}
-	if got := mustParse(t, b); got.Has != allSections&^fabric.HasPatch || got.Patch != nil {
-		t.Errorf("got sections %#x and patch %q, want no patch", got.Has, got.Patch)
+	if got := mustParse(t, b); got.Has != allSections&^fabric.HasPrefix || got.Prefix != nil {
+		t.Errorf("got sections %#x and prefix %q, want no prefix", got.Has, got.Prefix)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestAppendFramePanicsOnInvalidHeader(t *testing.T) {
 		"class overflows 4 bits": with(0, func(f *fabric.Frame) { f.Class = 16 }),
 		"unknown section":        with(1<<11, func(*fabric.Frame) {}),
 		"highest section":        with(1<<31, func(*fabric.Frame) {}),
-		"large patch":            with(0, func(f *fabric.Frame) { f.Patch = make([]byte, fabric.MaxPatch+1) }),
+		"large prefix":           with(0, func(f *fabric.Frame) { f.Prefix = make([]byte, fabric.MaxPrefix+1) }),
 	} {
 		if !panics(func() { encode(&f) }) {
 			t.Errorf("%s: AppendFrame did not panic", name)
@@ -140,7 +140,7 @@ func TestTruncatedFrameReturnsErrShort(t *testing.T) {
 // Flipping any single bit of a frame with a checksum makes the decoder reject it. The decoder may
 // first return ErrShort, but must reject the frame once it has more bytes.
 func TestChecksumDetectsEveryBitFlip(t *testing.T) {
-	for _, has := range []fabric.Sections{fabric.HasCRC, fabric.HasCRC | fabric.HasPatch | fabric.HasTimestamp, allSections} {
+	for _, has := range []fabric.Sections{fabric.HasCRC, fabric.HasCRC | fabric.HasPrefix | fabric.HasTimestamp, allSections} {
 		f := sample(has)
 		b := encode(&f)
 		next := encode(&f)

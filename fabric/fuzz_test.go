@@ -55,13 +55,13 @@ func FuzzParseFrame(f *testing.F) {
 			return
 		}
 		used := b[:len(b)-len(rest)]
-		if lenErr != nil || n != len(used) || n != fabric.FrameSize(&fr.Header, fr.Patch, fr.Body) || int(fr.BodyLen) != len(fr.Body) {
-			t.Fatalf("ParseFrame consumed %d bytes, but FrameLen() = %d, %v and FrameSize() = %d", len(used), n, lenErr, fabric.FrameSize(&fr.Header, fr.Patch, fr.Body))
+		if lenErr != nil || n != len(used) || n != fabric.FrameSize(&fr.Header, fr.Prefix, fr.Body) || int(fr.BodyLen) != len(fr.Body) {
+			t.Fatalf("ParseFrame consumed %d bytes, but FrameLen() = %d, %v and FrameSize() = %d", len(used), n, lenErr, fabric.FrameSize(&fr.Header, fr.Prefix, fr.Body))
 		}
 		if again := encode(&fr); !bytes.Equal(again, used) {
 			t.Fatalf("decoded\n%x\nencoded\n%x", used, again)
 		}
-		for _, part := range [][]byte{fr.Patch, fr.Body} {
+		for _, part := range [][]byte{fr.Prefix, fr.Body} {
 			if !within(part, used) {
 				t.Fatalf("slice %x does not alias the frame, or has spare capacity", part)
 			}

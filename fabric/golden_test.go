@@ -35,7 +35,7 @@ func captures() (all []capture) {
 	for _, s := range []struct {
 		name string
 		bit  fabric.Sections
-	}{{"stamp", fabric.HasTimestamp}, {"fragment", fabric.HasFragment}, {"patch", fabric.HasPatch}, {"crc", fabric.HasCRC}} {
+	}{{"stamp", fabric.HasTimestamp}, {"fragment", fabric.HasFragment}, {"prefix", fabric.HasPrefix}, {"crc", fabric.HasCRC}} {
 		all = append(all, frameCapture("section-"+s.name, "one section: "+s.name, sample(s.bit)))
 	}
 	row := fabric.Row{Owner: 0xa1, Incarnation: 2, Version: 3}
@@ -100,11 +100,11 @@ func frameLayout(b []byte) []field {
 		add("fragment: count", 4)
 		add("fragment: total", 8)
 	}
-	if has&fabric.HasPatch != 0 {
+	if has&fabric.HasPrefix != 0 {
 		n := int(le.Uint16(b[at:]))
-		add("patch: length", 2)
-		add("patch", n)
-		add("patch: padding", (8-(2+n)%8)%8)
+		add("prefix: length", 2)
+		add("prefix", n)
+		add("prefix: padding", (8-(2+n)%8)%8)
 	}
 	if has&fabric.HasCRC != 0 {
 		add("CRC-32C", 4)
@@ -199,7 +199,7 @@ func TestEncodingMatchesGoldenFiles(t *testing.T) {
 func TestGoldenChecksDetectEveryChangedByte(t *testing.T) {
 	for _, c := range captures() {
 		for i := range c.bytes {
-			if c.check(patched(c.bytes, i, c.bytes[i]^0x40)) == nil {
+			if c.check(overwritten(c.bytes, i, c.bytes[i]^0x40)) == nil {
 				t.Errorf("%s: changing byte %d was not detected", c.name, i)
 			}
 		}

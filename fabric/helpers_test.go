@@ -13,7 +13,7 @@ import (
 
 // These constants restate the wire format independently of the package.
 const (
-	allSections = fabric.HasTimestamp | fabric.HasFragment | fabric.HasPatch | fabric.HasCRC
+	allSections = fabric.HasTimestamp | fabric.HasFragment | fabric.HasPrefix | fabric.HasCRC
 	preludeLen  = 32
 	maxBody     = 64 << 10
 )
@@ -32,11 +32,11 @@ func sample(has fabric.Sections) fabric.Frame {
 	}
 	set(fabric.HasTimestamp, func() { f.Timestamp = fabric.Timestamp{Time: -2, Logical: 0x41424344} })
 	set(fabric.HasFragment, func() { f.Fragment = fabric.Fragment{Index: 1, Count: 3, Total: 0x6162} })
-	set(fabric.HasPatch, func() { f.Patch = []byte("a patch") })
+	set(fabric.HasPrefix, func() { f.Prefix = []byte("a patch") })
 	return f
 }
 
-func encode(f *fabric.Frame) []byte { return fabric.AppendFrame(nil, &f.Header, f.Patch, f.Body) }
+func encode(f *fabric.Frame) []byte { return fabric.AppendFrame(nil, &f.Header, f.Prefix, f.Body) }
 
 // bytesOf generates random byte slices.
 func bytesOf(minLen, maxLen int) *rapid.Generator[[]byte] {
@@ -62,8 +62,8 @@ func frames() *rapid.Generator[fabric.Frame] {
 		if h.Has&fabric.HasFragment != 0 {
 			h.Fragment = fabric.Fragment{Index: u32.Draw(t, "index"), Count: u32.Draw(t, "count"), Total: u64.Draw(t, "total")}
 		}
-		if h.Has&fabric.HasPatch != 0 {
-			f.Patch = bytesOf(1, 100).Draw(t, "patch")
+		if h.Has&fabric.HasPrefix != 0 {
+			f.Prefix = bytesOf(1, 100).Draw(t, "prefix")
 		}
 		return f
 	})
@@ -85,7 +85,7 @@ func sections() *rapid.Generator[[]byte] {
 // equalFrames compares two frames, treating nil and empty slices as equal.
 func equalFrames(a, b fabric.Frame) bool {
 	for _, f := range []*fabric.Frame{&a, &b} {
-		for _, s := range []*[]byte{&f.Patch, &f.Body} {
+		for _, s := range []*[]byte{&f.Prefix, &f.Body} {
 			if len(*s) == 0 {
 				*s = nil
 			}

@@ -121,7 +121,7 @@ func TestParseRowRejectsInvalidRows(t *testing.T) {
 	larger = append(larger, section(1, string(make([]byte, fabric.MaxRowSections)))...)
 	for name, b := range map[string][]byte{
 		"empty": nil, "truncated header": b[:31], "truncated sections": b[:len(b)-1], "rest": append(bytes.Clone(b), 0),
-		"reserved bytes": patched(b, 28, 1), "last reserved byte": patched(b, 31, 0x80), "length 0": patched(b, 24, 0, 0), "large": larger,
+		"reserved bytes": overwritten(b, 28, 1), "last reserved byte": overwritten(b, 31, 0x80), "length 0": overwritten(b, 24, 0, 0), "large": larger,
 	} {
 		if got, err := fabric.ParseRow(b); !errors.Is(err, fabric.ErrMalformed) {
 			t.Errorf("%s: %+v, %v", name, got, err)

@@ -105,7 +105,7 @@ func TestForgedIncarnationNumbersDoNotBlockRealProposals(t *testing.T) {
 	receive := b.dv.decoderFor(a.id)
 	for i := range uint64(8) {
 		m := proposalMsg(a, b, "invented")
-		f := fabric.Frame{Patch: wire.AppendPatch(wire.ProposalHeader{Sender: math.MaxUint64 - i, Number: math.MaxUint64}.Append(nil), m), Body: wire.AppendBody(nil, m)}
+		f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Sender: math.MaxUint64 - i, Number: math.MaxUint64}.Append(nil), m), Body: wire.AppendBody(nil, m)}
 		if _, err := receive(&f); err != nil {
 			t.Error(err)
 		}

@@ -170,7 +170,7 @@ func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 		{b.dv.incarnation, a.dv.incarnation, appendMsg(a.id, b.id, 7, "x")},
 		{b.dv.incarnation, a.dv.incarnation, proposalMsg(a, b, "last")},
 	} {
-		f := fabric.Frame{Patch: wire.AppendPatch(wire.ProposalHeader{Receiver: c.to, Sender: c.from, Number: uint64(1000 + i)}.Append(nil), c.m), Body: wire.AppendBody(nil, c.m)}
+		f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Receiver: c.to, Sender: c.from, Number: uint64(1000 + i)}.Append(nil), c.m), Body: wire.AppendBody(nil, c.m)}
 		if _, err := receive(&f); (err == nil) != (c.m.GetType() == raftpb.MsgProp) {
 			t.Errorf("receiving %v with a proposal header returned %v", c.m.GetType(), err)
 		}
@@ -184,7 +184,7 @@ func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 	if b.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp }) {
 		t.Error("an append with a proposal header reached raft")
 	}
-	short := fabric.Frame{Patch: wire.ProposalHeader{Receiver: 1, Sender: 1, Number: 1}.Append(nil)[:5]}
+	short := fabric.Frame{Prefix: wire.ProposalHeader{Receiver: 1, Sender: 1, Number: 1}.Append(nil)[:5]}
 	if _, err := receive(&short); err == nil {
 		t.Error("a truncated header was accepted")
 	}
@@ -197,7 +197,7 @@ func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 	receive := b.dv.decoderFor(a.id)
 	m := proposalMsg(a, b, "once")
 	give := func(to, number uint64, m *raftpb.Message) {
-		f := fabric.Frame{Patch: wire.AppendPatch(wire.ProposalHeader{Receiver: to, Sender: a.dv.incarnation, Number: number}.Append(nil), m), Body: wire.AppendBody(nil, m)}
+		f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Receiver: to, Sender: a.dv.incarnation, Number: number}.Append(nil), m), Body: wire.AppendBody(nil, m)}
 		if _, err := receive(&f); err != nil {
 			t.Error(err)
 		}
@@ -263,8 +263,8 @@ func TestPeerCannotReturnProposalThatWasNotSentToIt(t *testing.T) {
 		"not a proposal":              {a.dv.incarnation, appendMsg(a.id, b.id, 7, "x")},
 		"no entries":                  {a.dv.incarnation, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2))}},
 	} {
-		patch := wire.ProposalHeader{Sender: c.life, Number: 1, Returned: true}.Append(nil)
-		if _, err := receive(&fabric.Frame{Patch: wire.AppendPatch(patch, c.m), Body: wire.AppendBody(nil, c.m)}); err == nil {
+		prefix := wire.ProposalHeader{Sender: c.life, Number: 1, Returned: true}.Append(nil)
+		if _, err := receive(&fabric.Frame{Prefix: wire.AppendPrefix(prefix, c.m), Body: wire.AppendBody(nil, c.m)}); err == nil {
 			t.Errorf("%s: the returned message was accepted", name)
 		}
 	}

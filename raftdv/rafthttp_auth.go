@@ -85,7 +85,7 @@ func splitProof(m *raftpb.Message) (proof, rest []byte) {
 // checkPost returns an error if m, posted by a client that claims to be member from, must not reach
 // raft.
 func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
-	h := wire.PatchHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
+	h := wire.MessageHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
 	if err := wire.CheckHeader(&h, from, fb.self()); err != nil {
 		return err
 	}

@@ -142,7 +142,7 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 	if p.paused.Load() {
 		return fabric.ErrLinkDown
 	}
-	port := p.port(f.Lane, len(f.Patch[0])+len(f.Body))
+	port := p.port(f.Lane, len(f.Prefix[0])+len(f.Body))
 	if port == nil {
 		return fabric.ErrLinkDown
 	}

@@ -347,7 +347,7 @@ func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 	want("the stream has lost frames", FabricUDP)
 
 	for _, lane := range []fabric.Lane{fabric.LaneControl, fabric.LaneBulk} {
-		f := fabric.Outgoing{Patch: [][]byte{{0}}, Lane: lane}
+		f := fabric.Outgoing{Prefix: [][]byte{{0}}, Lane: lane}
 		if err := (snapshotPeer{p, &a.dv.driver}).Send(f); err != nil {
 			t.Errorf("lane %v: %v", lane, err)
 		}

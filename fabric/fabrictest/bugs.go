@@ -45,8 +45,8 @@ func (b *buggyHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 				frames[i].Body[n-1] ^= 1
 			}
 		}
-	case b.triggers("patch is missing"):
-		frames[0].Patch = nil
+	case b.triggers("prefix is missing"):
+		frames[0].Prefix = nil
 	case b.triggers("Link runs concurrently with Deliver"):
 		done := make(chan struct{})
 		go func() {
@@ -108,7 +108,7 @@ func RunInjectedBugs(t *testing.T, f Factory) {
 		{"frame is delivered twice", "order/mixed", "twice"},
 		{"frames are reordered", "order/mixed", "F1"},
 		{"body is corrupted", "order/sizes", "not what was sent"},
-		{"patch is missing", "order/mixed", "P6"},
+		{"prefix is missing", "order/mixed", "P6"},
 		{"Link runs concurrently with Deliver", "handler/serial", "same time"},
 		{"gaps are not reported", "order/void", "F1"},
 		{"old row is delivered again", "order/mixed", "must increase"},

@@ -142,7 +142,7 @@ func (c *churn) frame(to fabric.MemberID) msg {
 	if c.rng.IntN(20) == 0 {
 		size = c.rng.IntN(c.maxFrame())
 	}
-	return msg{to: one(to), lane: allLanes[c.rng.IntN(fabric.Lanes)], size: size, patch: -1}
+	return msg{to: one(to), lane: allLanes[c.rng.IntN(fabric.Lanes)], size: size, prefix: -1}
 }
 
 func (c *churn) pause(most time.Duration) { time.Sleep(time.Duration(c.rng.Int64N(int64(most)))) }

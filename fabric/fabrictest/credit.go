@@ -40,7 +40,7 @@ var creditCases = []testCase{
 func creditRefused(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.stall(b, a)
-	frames, err := e.sendWithoutCredit(a, b, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 1024, patch: 10})
+	frames, err := e.sendWithoutCredit(a, b, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 1024, prefix: 10})
 	if !errors.Is(err, fabric.ErrNoCredit) {
 		e.violate("F3: Send without credit: %v, want ErrNoCredit", err)
 	}
@@ -52,11 +52,11 @@ func creditRefused(e *env) {
 	}
 	e.checkBounds()
 	for i := range 50 { // other destinations are unaffected
-		e.push(a, msg{to: one(c), lane: fabric.Lane(i % fabric.Lanes), size: 1024, patch: -1})
+		e.push(a, msg{to: one(c), lane: fabric.Lane(i % fabric.Lanes), size: 1024, prefix: -1})
 	}
 	e.unstall(b)
 	e.resolveAll()
-	e.push(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 1024, patch: -1})
+	e.push(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 1024, prefix: -1})
 }
 
 // sendWithoutCredit fills a lane to a stalled receiver and then sends m. It retries several times,
@@ -86,7 +86,7 @@ func (e *env) fillAndRecover(lane fabric.Lane, size int) {
 	e.unstall(b)
 	e.resolveAll()
 	for range 3 {
-		e.push(a, msg{to: one(b), lane: lane, size: size, patch: -1})
+		e.push(a, msg{to: one(b), lane: lane, size: size, prefix: -1})
 		e.resolveAll()
 	}
 }
@@ -116,7 +116,7 @@ func creditDead(e *env) {
 // queue space in between.
 func (e *env) sendOversizedBatch(from, to fabric.MemberID) (err error) {
 	const size = 1024
-	batch := slices.Repeat([]msg{{to: one(to), lane: fabric.LaneAppend, size: size, patch: -1}}, 4*e.opt.QueueBytes/size)
+	batch := slices.Repeat([]msg{{to: one(to), lane: fabric.LaneAppend, size: size, prefix: -1}}, 4*e.opt.QueueBytes/size)
 	e.mustNotBlock("F3: Send never blocks", func() { _, err = e.send(from, batch...) })
 	return err
 }
@@ -152,9 +152,9 @@ var refusalCases = []testCase{
 func refusedTooLarge(e *env) {
 	b, largest := e.ids[1], e.maxFrame()
 	e.checkRefused(fabric.ErrTooLarge, map[string]fabric.Outgoing{
-		"body":           {To: one(b), Lane: fabric.LaneBulk, Body: make([]byte, largest+1), Ticket: 1},
-		"patch":          {To: one(b), Patch: [][]byte{make([]byte, fabric.MaxPatch+1)}, Ticket: 2},
-		"patch and body": {To: one(b), Lane: fabric.LaneBulk, Body: make([]byte, largest), Patch: [][]byte{{1}}, Ticket: 3},
+		"body":            {To: one(b), Lane: fabric.LaneBulk, Body: make([]byte, largest+1), Ticket: 1},
+		"prefix":          {To: one(b), Prefix: [][]byte{make([]byte, fabric.MaxPrefix+1)}, Ticket: 2},
+		"prefix and body": {To: one(b), Lane: fabric.LaneBulk, Body: make([]byte, largest), Prefix: [][]byte{{1}}, Ticket: 3},
 	})
 }
 
@@ -164,7 +164,7 @@ func refusedBad(e *env) {
 		"no destination":    {Body: []byte{1}, Ticket: 1},
 		"destination twice": {To: []fabric.MemberID{b, c, b}, Ticket: 2},
 		"destination 0":     {To: []fabric.MemberID{b, 0}, Ticket: 3},
-		"patches":           {To: []fabric.MemberID{b, c}, Patch: [][]byte{{1}}, Ticket: 4},
+		"prefixes":          {To: []fabric.MemberID{b, c}, Prefix: [][]byte{{1}}, Ticket: 4},
 		"lane":              {To: one(b), Lane: fabric.Lanes, Ticket: 5},
 		"class":             {To: one(b), Class: fabric.ClassSafe + 1, Ticket: 6},
 		"reserved kind":     {To: one(b), Kind: fabric.KindAck, Ticket: 7},
@@ -177,7 +177,7 @@ func refusedUnknown(e *env) {
 	e.checkRefused(fabric.ErrUnknownPeer, map[string]fabric.Outgoing{
 		"nobody": {To: one(0xdead), Body: []byte{1}, Ticket: 1},
 	})
-	frames, err := e.send(a, msg{to: []fabric.MemberID{0xdead, b}, lane: fabric.LaneAppend, size: 10, patch: 3})
+	frames, err := e.send(a, msg{to: []fabric.MemberID{0xdead, b}, lane: fabric.LaneAppend, size: 10, prefix: 3})
 	if !errors.Is(err, fabric.ErrUnknownPeer) || e.stateOf(frames[0], b) == refused {
 		e.violate("F3: Send to one unknown and one known destination = %v, want only the unknown one refused", err)
 	}
@@ -188,7 +188,7 @@ func refusedUnknown(e *env) {
 func (e *env) checkRefused(want error, bad map[string]fabric.Outgoing) {
 	a, b := e.ids[0], e.ids[1]
 	for what, o := range bad {
-		good := e.recordFrames(a, []msg{{to: one(b), size: 5, patch: -1}, {to: one(b), size: 6, patch: -1}})
+		good := e.recordFrames(a, []msg{{to: one(b), size: 5, prefix: -1}, {to: one(b), size: 6, prefix: -1}})
 		err := e.port(a).Send([]fabric.Outgoing{good[0].outgoing(), o, good[1].outgoing()})
 		var se *fabric.SendError
 		if !errors.As(err, &se) || len(se.Refused) == 0 {

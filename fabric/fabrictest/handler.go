@@ -37,7 +37,7 @@ func handlerReenters(e *env) {
 			if !more {
 				return
 			}
-			e.send(id, msg{to: one(from), lane: fabric.LaneControl, size: 64, patch: -1, strand: strand + e.rank(from)})
+			e.send(id, msg{to: one(from), lane: fabric.LaneControl, size: 64, prefix: -1, strand: strand + e.rank(from)})
 			if err := e.publish(id, v, one(from)); err != nil && !errors.Is(err, fabric.ErrStaleRow) && !errors.Is(err, fabric.ErrClosed) {
 				e.violate("D3: Publish in Deliver: %v", err)
 			}
@@ -45,7 +45,7 @@ func handlerReenters(e *env) {
 		e.mu.Unlock()
 	}
 	for _, id := range e.ids {
-		e.push(id, msg{to: e.others(id), lane: fabric.LaneControl, size: 64, patch: -1, strand: 1000})
+		e.push(id, msg{to: e.others(id), lane: fabric.LaneControl, size: 64, prefix: -1, strand: 1000})
 	}
 	e.mustEventually("D3: frames sent from Deliver arrive", e.f.Timeout, func() bool {
 		return e.count(func(_ *sentFrame, d *destination) bool { return d.delivered }) >= rounds
@@ -64,11 +64,11 @@ func (e *env) sendFromResolve() {
 		more := left > 0
 		e.mu.Unlock()
 		if more {
-			e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: 64, patch: -1, strand: unordered})
+			e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: 64, prefix: -1, strand: unordered})
 		}
 	}
 	e.mu.Unlock()
-	e.push(a, msg{to: one(b), lane: fabric.LaneBulk, size: 64, patch: -1, strand: unordered})
+	e.push(a, msg{to: one(b), lane: fabric.LaneBulk, size: 64, prefix: -1, strand: unordered})
 	e.mustEventually("D3: frames sent from Resolve are resolved", e.f.Timeout, func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
@@ -96,7 +96,7 @@ func handlerSerial(e *env) {
 		from := e.ids[i/2]
 		for n := range uint64(60) {
 			e.publish(from, 2*n+uint64(i%2)+1, e.others(from)) // some versions are stale, so errors are ignored
-			if e.offer(from, msg{to: e.others(from), lane: fabric.Lane(n % fabric.Lanes), size: 700, patch: -1, strand: i}) == nil {
+			if e.offer(from, msg{to: e.others(from), lane: fabric.Lane(n % fabric.Lanes), size: 700, prefix: -1, strand: i}) == nil {
 				return
 			}
 		}
@@ -142,7 +142,7 @@ func memberKilled(e *env) {
 			e.violate("P4: killing %s took down the link between two other members", c)
 		}
 	}
-	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, patch: -1})
+	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, prefix: -1})
 }
 
 func memberSenderRestarts(e *env) {
@@ -152,7 +152,7 @@ func memberSenderRestarts(e *env) {
 	}
 	for range 3 {
 		for n := range 40 {
-			e.send(a, msg{to: e.others(a), lane: fabric.Lane(n % fabric.Lanes), size: 1000, patch: -1})
+			e.send(a, msg{to: e.others(a), lane: fabric.Lane(n % fabric.Lanes), size: 1000, prefix: -1})
 		}
 		e.kill(a)
 		e.restart(a)
@@ -184,23 +184,23 @@ func memberReceiverRestarts(e *env) {
 	for range 3 {
 		e.cut(b, a) // frames still arrive, but their acks do not
 		for n := range 40 {
-			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, patch: -1})
+			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, prefix: -1})
 		}
 		e.elapse(5 * time.Millisecond)
 		e.kill(b)
 		e.restoreLinks()
 		for n := range 10 {
-			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, patch: -1})
+			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, prefix: -1})
 		}
 		e.restart(b)
 		for n := range 10 {
-			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, patch: -1})
+			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, prefix: -1})
 		}
 		e.awaitRestart(b)
 		e.resolveAll()
 		for _, lane := range allLanes {
-			e.push(a, msg{to: one(b), lane: lane, size: 9, patch: -1})
-			e.push(b, msg{to: one(a), lane: lane, size: 9, patch: -1})
+			e.push(a, msg{to: one(b), lane: lane, size: 9, prefix: -1})
+			e.push(b, msg{to: one(a), lane: lane, size: 9, prefix: -1})
 		}
 		e.resolveAll()
 	}
@@ -208,7 +208,7 @@ func memberReceiverRestarts(e *env) {
 
 func memberClosedRestarts(e *env) {
 	a, b := e.ids[0], e.ids[1]
-	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, patch: -1})
+	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, prefix: -1})
 	e.closePort(a)
 	e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(b, a).Up })
 	e.restart(a)
@@ -226,7 +226,7 @@ func closeLeaks(e *env) {
 	before := goleak.IgnoreCurrent()
 	inner := newEnv(e.tb, e.f, &testCase{opt: e.opt, members: len(e.ids)})
 	for range 20 {
-		inner.push(inner.ids[0], msg{to: inner.others(inner.ids[0]), lane: fabric.LaneAppend, size: 500, patch: -1})
+		inner.push(inner.ids[0], msg{to: inner.others(inner.ids[0]), lane: fabric.LaneAppend, size: 500, prefix: -1})
 	}
 	inner.closePort(inner.ids[1])
 	inner.finish()

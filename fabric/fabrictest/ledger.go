@@ -21,10 +21,10 @@ type msg struct {
 	kind  fabric.Kind
 	stamp fabric.Timestamp
 	size  int // body length in bytes
-	// patch is the length of the per-destination payload for the first destination. Later
+	// prefix is the length of the frame prefix for the first destination. Later
 	// destinations get shorter payloads with different contents. A negative value means that there
 	// are none.
-	patch    int
+	prefix   int
 	strand   int // identifies the sending goroutine, whose frames must stay in order
 	noTicket bool
 }
@@ -79,10 +79,10 @@ func (s *sentFrame) body() []byte {
 	return cutPattern(s.id, s.size)
 }
 
-// patchFor returns the per-destination payload for destination i, which differs from those of the
+// prefixFor returns the per-destination prefix for destination i, which differs from those of the
 // other destinations in length and content.
-func (s *sentFrame) patchFor(i int) []byte {
-	return cutPattern(s.id+1+uint64(i)*7, max(0, s.patch-i*13))
+func (s *sentFrame) prefixFor(i int) []byte {
+	return cutPattern(s.id+1+uint64(i)*7, max(0, s.prefix-i*13))
 }
 
 func cutPattern(id uint64, n int) []byte {
@@ -147,9 +147,9 @@ func (s *sentFrame) outgoing() fabric.Outgoing {
 		To: slices.Clone(s.msg.to), Body: bytes.Clone(s.body()), Lane: s.lane, Class: s.class, Kind: s.kind,
 		Stream: s.id, Timestamp: s.stamp, Ticket: s.ticket(),
 	}
-	if s.patch >= 0 {
+	if s.prefix >= 0 {
 		for i := range s.dest {
-			o.Patch = append(o.Patch, bytes.Clone(s.patchFor(i)))
+			o.Prefix = append(o.Prefix, bytes.Clone(s.prefixFor(i)))
 		}
 	}
 	return o
@@ -166,9 +166,9 @@ func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
 	err := e.port(from).Send(batch)
 	for _, o := range batch {
 		scribble(o.Body)
-		for i := range o.Patch {
-			scribble(o.Patch[i])
-			o.Patch[i] = nil
+		for i := range o.Prefix {
+			scribble(o.Prefix[i])
+			o.Prefix[i] = nil
 		}
 		clear(o.To)
 	}
@@ -429,7 +429,7 @@ func (e *env) accepted(from, to fabric.MemberID, lane fabric.Lane) int {
 func (e *env) checkAccounted(from, to fabric.MemberID, lane fabric.Lane) {
 	e.tb.Helper()
 	e.mustEventually("F1: delivery resumes after the fault", e.ticketTime()+e.f.Timeout, func() bool {
-		s := e.push(from, msg{to: one(to), lane: lane, size: 8, patch: -1})
+		s := e.push(from, msg{to: one(to), lane: lane, size: 8, prefix: -1})
 		if !e.eventually(e.ticketTime(), func() bool { return e.stateOf(s, to) != offered }) {
 			e.tb.Fatalf("%s: F2: ticket not resolved within %v", e.f.Name, e.ticketTime())
 		}

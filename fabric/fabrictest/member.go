@@ -204,15 +204,15 @@ func (m *member) checkBytes(s *sentFrame, f *fabric.Frame) {
 		m.e.violateLocked("F1, D1, D2: body of frame %d is not what was sent (%d bytes, want %d)", s.id, len(f.Body), s.size)
 	}
 	var want []byte
-	if s.patch >= 0 {
+	if s.prefix >= 0 {
 		for i := range s.dest {
 			if s.dest[i].to == m.id {
-				want = s.patchFor(i)
+				want = s.prefixFor(i)
 			}
 		}
 	}
-	if !bytes.Equal(f.Patch, want) {
-		m.e.violateLocked("F1, P6: frame %d arrived at %s with the wrong patch (%d bytes, want %d)", s.id, m.id, len(f.Patch), len(want))
+	if !bytes.Equal(f.Prefix, want) {
+		m.e.violateLocked("F1, P6: frame %d arrived at %s with the wrong prefix (%d bytes, want %d)", s.id, m.id, len(f.Prefix), len(want))
 	}
 }
 

@@ -54,19 +54,19 @@ func orderSizes(e *env) {
 			if size > largest {
 				continue
 			}
-			e.push(a, msg{to: one(b), lane: lane, size: size, patch: -1})
-			for _, patch := range []int{0, 1, 6, 7, fabric.MaxPatch} {
-				if patch+size <= largest {
-					e.push(a, msg{to: one(b), lane: lane, size: size, patch: patch})
+			e.push(a, msg{to: one(b), lane: lane, size: size, prefix: -1})
+			for _, prefix := range []int{0, 1, 6, 7, fabric.MaxPrefix} {
+				if prefix+size <= largest {
+					e.push(a, msg{to: one(b), lane: lane, size: size, prefix: prefix})
 				}
 			}
 		}
-		e.push(a, msg{to: one(b), lane: lane, size: largest - fabric.MaxPatch, patch: fabric.MaxPatch})
+		e.push(a, msg{to: one(b), lane: lane, size: largest - fabric.MaxPrefix, prefix: fabric.MaxPrefix})
 	}
 	e.resolveAll()
 	e.awaitAckedDelivered() // acked frames occupy the receiver's flow-control window until they are delivered
 	// An idle link must have enough credit for the largest frame.
-	if _, err := e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, patch: -1}); err != nil {
+	if _, err := e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, prefix: -1}); err != nil {
 		e.violate("F3: an idle link refused a frame of Capabilities.MaxFrame bytes: %v", err)
 	}
 }
@@ -120,16 +120,16 @@ func orderMixed(e *env) {
 func randomMsg(rng *rand.Rand, to []fabric.MemberID, largest int) msg {
 	m := msg{
 		lane: fabric.Lane(rng.IntN(fabric.Lanes)), class: fabric.Class(rng.IntN(int(fabric.ClassSafe) + 1)),
-		size: rng.IntN(300), patch: -1, noTicket: rng.IntN(8) == 0,
+		size: rng.IntN(300), prefix: -1, noTicket: rng.IntN(8) == 0,
 	}
-	switch largest -= fabric.MaxPatch; rng.IntN(16) {
+	switch largest -= fabric.MaxPrefix; rng.IntN(16) {
 	case 0:
 		m.size = rng.IntN(largest)
 	case 1:
 		m.size = min(largest, edgeSizes[rng.IntN(len(edgeSizes))])
 	}
 	if rng.IntN(3) == 0 {
-		m.patch = rng.IntN(64)
+		m.prefix = rng.IntN(64)
 	}
 	if rng.IntN(4) == 0 {
 		m.stamp = fabric.Timestamp{Time: rng.Int64(), Logical: 7}
@@ -154,7 +154,7 @@ func orderConcurrent(e *env) {
 			if n%3 > 0 {
 				to = to[n%2 : n%2+1]
 			}
-			if e.offer(a, msg{to: to, lane: fabric.Lane(i % 2), size: n, patch: -1, strand: i}) == nil {
+			if e.offer(a, msg{to: to, lane: fabric.Lane(i % 2), size: n, prefix: -1, strand: i}) == nil {
 				return
 			}
 		}
@@ -166,7 +166,7 @@ func orderFields(e *env) {
 	for _, kind := range []fabric.Kind{0, fabric.KindData, fabric.KindTrailer} {
 		for class := fabric.ClassUnordered; class <= fabric.ClassSafe; class++ {
 			for _, stamp := range []fabric.Timestamp{{}, {Time: 1}, {Logical: 1}, {Time: -5, Logical: 1<<32 - 1}} {
-				e.push(a, msg{to: one(b), lane: fabric.Lane(class) % fabric.Lanes, kind: kind, class: class, stamp: stamp, size: 100, patch: 5})
+				e.push(a, msg{to: one(b), lane: fabric.Lane(class) % fabric.Lanes, kind: kind, class: class, stamp: stamp, size: 100, prefix: 5})
 			}
 		}
 	}
@@ -186,11 +186,11 @@ func orderLanes(e *env) {
 	e.stall(b, a)
 	backlog := e.fill(a, b, fabric.LaneBulk, 1024)
 	e.fill(a, b, fabric.LaneBulk, 1) // use up the remaining credit
-	control, err := e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 32, patch: -1})
+	control, err := e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 32, prefix: -1})
 	if err != nil {
 		e.violate("F3: each lane must have its own credit, but a control frame was refused behind a bulk backlog: %v", err)
 	}
-	appended, err := e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 32, patch: -1})
+	appended, err := e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 32, prefix: -1})
 	if err != nil {
 		e.violate("F3: each lane must have its own credit, but an append frame was refused behind a bulk backlog: %v", err)
 	}
@@ -232,7 +232,7 @@ func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accept
 	e.tb.Helper()
 	weight := max(size, 16)
 	bound := 2*e.opt.QueueBytes + weight // the sender and the receiver may each buffer QueueBytes
-	batch := slices.Repeat([]msg{{to: one(to), lane: lane, size: size, patch: -1}}, max(1, e.opt.QueueBytes/weight/fillSends))
+	batch := slices.Repeat([]msg{{to: one(to), lane: lane, size: size, prefix: -1}}, max(1, e.opt.QueueBytes/weight/fillSends))
 	for {
 		var frames []*sentFrame
 		var err error
@@ -280,7 +280,7 @@ func orderVoid(e *env) {
 		if i%3 == 1 {
 			kind = fabric.KindVoid
 		}
-		s := e.push(a, msg{to: one(b), lane: fabric.LaneAppend, kind: kind, size: 8, patch: -1})
+		s := e.push(a, msg{to: one(b), lane: fabric.LaneAppend, kind: kind, size: 8, prefix: -1})
 		e.resolveAll()
 		if got := e.stateOf(s, b); got != acked {
 			e.violate("F2: frame %d of kind %d: state %d, want acked", i, kind, got)

@@ -15,7 +15,7 @@ var planted = []plantedBug{
 	{"frames are reordered", "order/mixed", "F1"},
 	{"a frame arrives twice", "order/mixed", "twice"},
 	{"large frames are truncated", "order/mixed", "not what was sent"},
-	{"all destinations get the first one's patch", "order/mixed", "P6"},
+	{"all destinations get the first one's prefix", "order/mixed", "P6"},
 	{"the timestamp is dropped", "order/mixed", "stamp"},
 	{"link sequences start at 0", "order/mixed", "expected link sequence 1"},
 	{"Send retains the caller's buffer", "order/mixed", "not what was sent"},

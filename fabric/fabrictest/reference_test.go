@@ -365,14 +365,14 @@ func (p *refPort) Send(batch []fabric.Outgoing) error {
 func (p *refPort) sendOne(index int, o *fabric.Outgoing, se *fabric.SendError) {
 	bad := false
 	for i, to := range o.To {
-		var patch []byte
-		if o.Patch != nil {
-			patch = o.Patch[i]
+		var prefix []byte
+		if o.Prefix != nil {
+			prefix = o.Prefix[i]
 		}
-		if p.n.is("all destinations get the first one's patch") && o.Patch != nil {
-			patch = o.Patch[0]
+		if p.n.is("all destinations get the first one's prefix") && o.Prefix != nil {
+			prefix = o.Prefix[0]
 		}
-		err := p.admit(to, o, len(patch)+len(o.Body))
+		err := p.admit(to, o, len(prefix)+len(o.Body))
 		if bad && p.n.is("one destination without credit blocks the others") {
 			err = fabric.ErrNoCredit
 		}
@@ -386,7 +386,7 @@ func (p *refPort) sendOne(index int, o *fabric.Outgoing, se *fabric.SendError) {
 				continue
 			}
 		}
-		p.enqueue(to, o, patch)
+		p.enqueue(to, o, prefix)
 	}
 	p.pump()
 }
@@ -425,7 +425,7 @@ func (p *refPort) admit(to fabric.MemberID, o *fabric.Outgoing, size int) error 
 	return nil
 }
 
-func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) {
+func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, prefix []byte) {
 	lane := o.Lane
 	q := &p.out[to].lanes[lane]
 	q.link++
@@ -439,9 +439,9 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) 
 	if f.Kind == 0 {
 		f.Kind = fabric.KindData
 	}
-	f.Body, f.Patch = o.Body, patch
+	f.Body, f.Prefix = o.Body, prefix
 	if !p.n.is("Send retains the caller's buffer") {
-		f.Body, f.Patch = bytes.Clone(o.Body), bytes.Clone(patch)
+		f.Body, f.Prefix = bytes.Clone(o.Body), bytes.Clone(prefix)
 	}
 	if p.n.is("large frames are truncated") && len(f.Body) > 60_000 {
 		f.Body = f.Body[:60_000]
@@ -452,7 +452,7 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) 
 	if p.n.is("link sequences start at 0") {
 		f.Link--
 	}
-	r := &refFrame{f: f, ticket: o.Ticket, weight: p.weigh(len(f.Body) + len(f.Patch)), at: time.Now().UnixNano()}
+	r := &refFrame{f: f, ticket: o.Ticket, weight: p.weigh(len(f.Body) + len(f.Prefix)), at: time.Now().UnixNano()}
 	q.queue = append(q.queue, r)
 	acct := q
 	if p.n.is("lanes share their credit") {

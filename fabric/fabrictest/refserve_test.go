@@ -120,7 +120,7 @@ func (p *refPort) take(from fabric.MemberID, in *inbox, l fabric.Lane, n int) []
 	frames := slices.Clone(q.queue[:n])
 	q.queue = q.queue[n:]
 	for _, f := range frames {
-		q.bytes -= p.weigh(len(f.Body) + len(f.Patch))
+		q.bytes -= p.weigh(len(f.Body) + len(f.Prefix))
 		q.next = f.Link + 1
 		p.stats[from].BytesReceived += uint64(len(f.Body))
 	}

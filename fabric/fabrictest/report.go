@@ -28,11 +28,11 @@ var reportCases = []testCase{
 
 func reportCapabilities(e *env) {
 	first := e.port(e.ids[0]).Capabilities()
-	if first.Name == "" || first.MaxFrame <= fabric.MaxPatch || first.MaxFrame > e.opt.MaxFrame ||
+	if first.Name == "" || first.MaxFrame <= fabric.MaxPrefix || first.MaxFrame > e.opt.MaxFrame ||
 		first.MaxRow < 256 || first.MaxRow > fabric.MaxRowSections || first.TicketTimeout <= 0 || first.TicketTimeout > e.opt.TicketTimeout {
 		e.violate("P8: options %+v resulted in capabilities %+v", e.opt, first)
 	}
-	e.push(e.ids[0], msg{to: e.others(e.ids[0]), lane: fabric.LaneAppend, size: 10, patch: -1})
+	e.push(e.ids[0], msg{to: e.others(e.ids[0]), lane: fabric.LaneAppend, size: 10, prefix: -1})
 	e.resolveAll()
 	for _, id := range e.ids {
 		if got := e.port(id).Capabilities(); got != first {
@@ -68,7 +68,7 @@ func reportStats(e *env) {
 	a := e.ids[0]
 	before := e.stats(a)
 	for i := range 60 {
-		e.push(a, msg{to: e.others(a), lane: fabric.Lane(i % fabric.Lanes), size: 100, patch: -1})
+		e.push(a, msg{to: e.others(a), lane: fabric.Lane(i % fabric.Lanes), size: 100, prefix: -1})
 		e.mustPublish(a, uint64(i+1), e.ids[1:])
 	}
 	e.resolveAll()

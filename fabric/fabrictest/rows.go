@@ -121,7 +121,7 @@ func rowsWithheld(e *env) {
 	for version := uint64(2); version <= 20; version++ {
 		e.mustPublish(a, version, []fabric.MemberID{b, c})
 		e.awaitRow(a, version, c)
-		e.push(a, msg{to: one(b), lane: fabric.LaneControl, size: 10, patch: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneControl, size: 10, prefix: -1})
 	}
 	e.resolveAll()
 	e.awaitAckedDelivered()

@@ -56,9 +56,9 @@ var ticketCases = []testCase{
 func ticketsZero(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	for range 50 {
-		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, noTicket: true, patch: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, noTicket: true, prefix: -1})
 	}
-	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, patch: -1})
+	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, prefix: -1})
 	e.resolveAll()
 	e.mustEventually("F1: frames without a ticket arrive", e.f.Timeout, func() bool {
 		return e.count(func(_ *sentFrame, d *destination) bool { return d.delivered }) == 51
@@ -70,14 +70,14 @@ func ticketsSlow(e *env) {
 	// Stall the receiver so that a backlog forms however slowly this goroutine runs.
 	e.stall(b, a)
 	for range 16 {
-		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, patch: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, prefix: -1})
 	}
 	e.unstall(b)
 	if e.c.Advance == nil {
 		e.slowHandler(b, 300*time.Microsecond)
 	}
 	for range 134 {
-		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, patch: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, prefix: -1})
 	}
 	e.resolveAll()
 }
@@ -98,12 +98,12 @@ func (e *env) slowHandler(id fabric.MemberID, d time.Duration) {
 func ticketsDead(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	for range 20 {
-		e.push(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, patch: -1})
+		e.push(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, prefix: -1})
 	}
 	e.kill(b)
 	for range 40 {
-		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, patch: -1})
-		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, patch: -1})
+		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: -1})
+		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: -1})
 	}
 	e.resolveAll()
 	if n := e.count(func(_ *sentFrame, d *destination) bool { return d.to == c && d.state == lost }); n > 0 {
@@ -116,7 +116,7 @@ func ticketsStuck(e *env) {
 	e.stall(b, a)
 	for range 20 {
 		// Frames that the blocked member sends must be reported as acked or lost too.
-		e.push(b, msg{to: one(c), lane: fabric.LaneAppend, size: 100, patch: -1})
+		e.push(b, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: -1})
 	}
 	e.faultsInjected = true
 	e.fill(a, b, fabric.LaneAppend, 1024) // more than the receiver can buffer
@@ -129,15 +129,15 @@ func ticketsStuck(e *env) {
 func ticketsLoss(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	for _, lane := range allLanes {
-		e.push(a, msg{to: one(b), lane: lane, size: 100, patch: -1})
+		e.push(a, msg{to: one(b), lane: lane, size: 100, prefix: -1})
 	}
 	e.resolveAll()
 	e.cut(a, b)
 	var during []*sentFrame
 	for i := range 30 {
-		frames, _ := e.send(a, msg{to: one(b), lane: fabric.Lane(i % fabric.Lanes), size: 100, patch: -1})
+		frames, _ := e.send(a, msg{to: one(b), lane: fabric.Lane(i % fabric.Lanes), size: 100, prefix: -1})
 		during = append(during, frames...)
-		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, patch: -1})
+		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: -1})
 	}
 	e.resolveAll()
 	losses := 0
@@ -187,12 +187,12 @@ func (e *env) lossesLocked(from, to fabric.MemberID) (losses, late int) {
 
 func ticketsAckLoss(e *env) {
 	a, b := e.ids[0], e.ids[1]
-	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, patch: -1})
+	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: -1})
 	e.resolveAll()
 	for _, wait := range []time.Duration{5 * time.Millisecond, 2 * e.opt.TicketTimeout} {
 		e.cut(b, a)
 		for range 20 {
-			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, patch: -1})
+			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: -1})
 		}
 		e.eventually(wait, func() bool { return e.count(e.pending) == 0 })
 		e.restoreLinks()
@@ -205,7 +205,7 @@ func ticketsShortCuts(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	for i := range 6 {
 		for range 10 {
-			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, patch: -1})
+			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, prefix: -1})
 		}
 		if i%2 == 0 {
 			e.cut(a, b)
@@ -213,7 +213,7 @@ func ticketsShortCuts(e *env) {
 			e.cut(b, a)
 		}
 		for range 5 {
-			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, patch: -1})
+			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, prefix: -1})
 			e.elapse(3 * time.Millisecond)
 		}
 		e.restoreLinks()
@@ -266,7 +266,7 @@ func closeUnderLoad(e *env) {
 			if stop.Load() || e.c.Advance != nil && n >= 50 {
 				return
 			}
-			e.send(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.Lane(i), size: 500, patch: -1, strand: i})
+			e.send(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.Lane(i), size: 500, prefix: -1, strand: i})
 		}
 	}
 	e.each(4, load)
@@ -290,14 +290,14 @@ func (e *env) checkResolvedAtClose(id fabric.MemberID) {
 func closeAfterwards(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	for range 20 {
-		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, patch: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: -1})
 	}
 	p := e.port(a)
 	e.closePort(a)
 	e.checkResolvedAtClose(a)
 	frames, err := e.send(a,
-		msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, patch: -1},
-		msg{to: one(c), lane: fabric.LaneControl, size: 1, patch: -1})
+		msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, prefix: -1},
+		msg{to: one(c), lane: fabric.LaneControl, size: 1, prefix: -1})
 	if !errors.Is(err, fabric.ErrClosed) {
 		e.violate("Send after Close: %v, want ErrClosed", err)
 	}
@@ -337,14 +337,14 @@ func closeReceiver(e *env) {
 		e.slowHandler(b, 3*time.Millisecond) // build up a backlog
 	}
 	for n := range 100 {
-		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 2000, patch: -1})
+		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 2000, prefix: -1})
 		if n == 50 {
 			e.publish(a, 1, one(b))
 		}
 	}
 	e.closePort(b)
 	for v := uint64(2); v < 20; v++ {
-		e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 20, patch: -1})
+		e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 20, prefix: -1})
 		e.publish(a, v, one(b))
 		e.elapse(time.Millisecond)
 	}

@@ -94,7 +94,7 @@ func BenchmarkRTT(b *testing.B) {
 			h := newBenchHandler(false)
 			p := benchPair(b, h, newBenchHandler(true), func(c *Config) { c.Spin = spins[name] })
 			batch := testBatch(1, 256, 0)
-			batch[0].Lane, batch[0].Patch = fabric.LaneControl, nil
+			batch[0].Lane, batch[0].Prefix = fabric.LaneControl, nil
 			b.ReportAllocs()
 			cpu := testenv.CPUTime()
 			for b.Loop() {
@@ -142,10 +142,10 @@ func BenchmarkOneWay(b *testing.B) {
 	}
 }
 
-func testBatch(n, body, patch int) []fabric.Outgoing {
+func testBatch(n, body, prefix int) []fabric.Outgoing {
 	batch := make([]fabric.Outgoing, n)
 	for i := range batch {
-		batch[i] = fabric.Outgoing{To: []fabric.MemberID{self}, Patch: [][]byte{make([]byte, patch)}, Body: make([]byte, body), Lane: fabric.LaneAppend, Ticket: 1}
+		batch[i] = fabric.Outgoing{To: []fabric.MemberID{self}, Prefix: [][]byte{make([]byte, prefix)}, Body: make([]byte, body), Lane: fabric.LaneAppend, Ticket: 1}
 	}
 	return batch
 }

@@ -18,7 +18,7 @@ type Config struct {
 	// Medium describes the fabric's bandwidth and costs. See also [Model].
 	Medium Medium
 
-	// MaxFrame limits the payload of a frame (its body plus its per-destination patch), in bytes.
+	// MaxFrame limits the payload of a frame (its body plus its per-destination prefix), in bytes.
 	// The default is 1 MiB.
 	MaxFrame int
 	// QueueBytes limits, per peer and lane, both the unacknowledged frames at the sender and the

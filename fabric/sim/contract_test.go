@@ -118,7 +118,7 @@ func (a *actor) frame() fabric.Outgoing {
 	w.sent[w.count] = &sending{from: a, to: w.peers[to], lane: lane}
 	o := fabric.Outgoing{To: []fabric.MemberID{to}, Lane: lane, Stream: w.count, Ticket: w.count, Body: make([]byte, w.rng.IntN(400))}
 	if w.rng.IntN(2) == 0 {
-		o.Patch = [][]byte{{byte(w.count), 1}}
+		o.Prefix = [][]byte{{byte(w.count), 1}}
 	}
 	return o
 }

@@ -76,7 +76,7 @@ type lane struct {
 
 // record is a frame in the ring.
 type record struct {
-	body, patch   []byte
+	body, prefix  []byte
 	stream        uint64
 	ticket        uint64
 	timestamp     fabric.Timestamp

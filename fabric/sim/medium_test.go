@@ -232,7 +232,7 @@ func TestControlFramePreemptsBulkFrame(t *testing.T) {
 	}
 }
 
-// One multicast transmission carries the shared body once, plus the per-destination bytes (patch)
+// One multicast transmission carries the shared body once, plus the per-destination prefix
 // of every destination.
 func TestMulticastSendsBodyOnceWithAllPerDestinationBytes(t *testing.T) {
 	last := func(multicast bool) time.Duration {
@@ -244,7 +244,7 @@ func TestMulticastSendsBodyOnceWithAllPerDestinationBytes(t *testing.T) {
 		}
 		o := fabric.Outgoing{To: []fabric.MemberID{2, 3, 4}, Body: make([]byte, 68), Ticket: 1}
 		for range o.To {
-			o.Patch = append(o.Patch, make([]byte, 50))
+			o.Prefix = append(o.Prefix, make([]byte, 50))
 		}
 		if err := l.n.Port(1).Send([]fabric.Outgoing{o}); err != nil {
 			t.Fatal(err)

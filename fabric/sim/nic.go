@@ -291,16 +291,16 @@ func (n *Network) queueSend(p *Port) {
 
 // accept adds a lane's latest frame to those that the current Send will transmit. The argument
 // again is true if this is the same frame as in the previous call, for an additional destination.
-func (p *Port) accept(l *link, lane uint8, body, patch int, again bool) {
+func (p *Port) accept(l *link, lane uint8, body, prefix int, again bool) {
 	t := target{l, l.lanes[lane].next - 1}
 	if last := len(p.accepted) - 1; again && p.n.cfg.Medium.Multicast && last >= 0 {
 		r := p.accepted[last]
 		r.targets = append(r.targets, t)
-		r.size += patch
+		r.size += prefix
 		return
 	}
 	r := p.n.newRun(evFrames, lane, nil)
-	r.targets, r.size = append(r.targets, t), body+patch+frameOverhead
+	r.targets, r.size = append(r.targets, t), body+prefix+frameOverhead
 	p.accepted = append(p.accepted, r)
 }
 

@@ -204,13 +204,13 @@ func (n *Network) frame(l *link, r *record, lane fabric.Lane, seq uint64) fabric
 		Header: fabric.Header{
 			Kind: r.kind, Class: r.class, Lane: lane, BodyLen: uint32(len(r.body)), Link: seq, Stream: r.stream, Timestamp: r.timestamp,
 		},
-		Patch: r.patch, Body: r.body,
+		Prefix: r.prefix, Body: r.body,
 	}
 	if !r.timestamp.IsZero() {
 		f.Has |= fabric.HasTimestamp
 	}
-	if len(r.patch) > 0 {
-		f.Has |= fabric.HasPatch
+	if len(r.prefix) > 0 {
+		f.Has |= fabric.HasPrefix
 	}
 	if n.cfg.Wire {
 		return n.overWire(&f)

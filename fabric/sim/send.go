@@ -22,13 +22,13 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 		body := p.n.copyBytes(o.Body)
 		again := false // an earlier destination accepted this frame
 		for k, to := range o.To {
-			patch := port.Patch(o, k)
-			if err := p.sendTo(to, o, patch, body); err != nil {
+			prefix := port.Prefix(o, k)
+			if err := p.sendTo(to, o, prefix, body); err != nil {
 				r.Add(i, o, to, err)
 				continue
 			}
 			if p.n.hasMedium() {
-				p.accept(p.out[p.n.rank[to]], uint8(o.Lane), len(body), len(patch), again)
+				p.accept(p.out[p.n.rank[to]], uint8(o.Lane), len(body), len(prefix), again)
 				again = true
 			}
 		}
@@ -49,7 +49,7 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 // about yet.
 const heldFactor = 4
 
-func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, patch, body []byte) error {
+func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, prefix, body []byte) error {
 	rank, ok := p.n.rank[to]
 	if !ok || rank == p.rank {
 		return fabric.ErrUnknownPeer
@@ -58,7 +58,7 @@ func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, patch, body []byte
 	if l == nil || !l.up {
 		return fabric.ErrLinkDown
 	}
-	ln, weight := &l.lanes[o.Lane], len(body)+len(patch)+frameOverhead
+	ln, weight := &l.lanes[o.Lane], len(body)+len(prefix)+frameOverhead
 	s := &p.stats(rank).Lane[o.Lane]
 	if limit := p.n.cfg.QueueBytes; ln.bytes+weight > limit || ln.held+weight > heldFactor*limit {
 		s.NoCredit++
@@ -67,7 +67,7 @@ func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, patch, body []byte
 	p.touch(l, int(o.Lane))
 	r := ln.push()
 	*r = record{
-		body: body, patch: p.n.copyBytes(patch), stream: o.Stream, ticket: o.Ticket, timestamp: o.Timestamp, weight: int32(weight),
+		body: body, prefix: p.n.copyBytes(prefix), stream: o.Stream, ticket: o.Ticket, timestamp: o.Timestamp, weight: int32(weight),
 		kind: cmp.Or(o.Kind, fabric.KindData), class: o.Class, at: p.n.now,
 	}
 	ln.bytes += weight

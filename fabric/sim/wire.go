@@ -21,7 +21,7 @@ func (n *Network) overWire(f *fabric.Frame) fabric.Frame {
 
 func (n *Network) encode(dst []byte, f *fabric.Frame) []byte {
 	f.Has |= fabric.HasCRC
-	return fabric.AppendFrame(dst, &f.Header, f.Patch, f.Body)
+	return fabric.AppendFrame(dst, &f.Header, f.Prefix, f.Body)
 }
 
 // corrupted flips a bit in the packet's first frame, and panics if the decoder does not detect it.

@@ -37,13 +37,13 @@ func TestReceiveDoesNotAllocate(t *testing.T) {
 	feed(w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
 	h := fabric.Header{Kind: fabric.KindData, Lane: fabric.LaneAppend}
 	var b []byte
-	body, patch := make([]byte, benchBody), make([]byte, benchPatch)
+	body, prefix := make([]byte, benchBody), make([]byte, benchPrefix)
 	n := testing.AllocsPerRun(100, func() {
 		b = b[:0]
 		for range 100 {
 			h.Link = link
 			link++
-			b = fabric.AppendFrame(b, &h, patch, body)
+			b = fabric.AppendFrame(b, &h, prefix, body)
 		}
 		feed(b)
 	})

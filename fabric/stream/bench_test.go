@@ -14,10 +14,11 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// A benchmark frame resembles a MsgApp with one 256-byte entry and a 72-byte patch per destination.
+// A benchmark frame resembles a MsgApp with one 256-byte entry and a 72-byte prefix per
+// destination.
 const (
-	benchBody  = 256
-	benchPatch = 72
+	benchBody   = 256
+	benchPrefix = 72
 )
 
 var benchNetworks = []network{
@@ -63,7 +64,7 @@ func benchBatch(to []fabric.MemberID, n int) []fabric.Outgoing {
 		o := &batch[i]
 		o.To, o.Lane, o.Body, o.Ticket = to, fabric.LaneAppend, make([]byte, benchBody), uint64(i+1)
 		for range to {
-			o.Patch = append(o.Patch, make([]byte, benchPatch))
+			o.Prefix = append(o.Prefix, make([]byte, benchPrefix))
 		}
 	}
 	return batch
@@ -121,7 +122,7 @@ func sendAll(b *testing.B, p *Port, batch []fabric.Outgoing) {
 				b.Fatal(r.Err)
 			}
 			o := batch[r.Index]
-			o.To, o.Patch = []fabric.MemberID{r.To}, o.Patch[:1]
+			o.To, o.Prefix = []fabric.MemberID{r.To}, o.Prefix[:1]
 			again = append(again, o)
 		}
 		runtime.Gosched()
@@ -182,7 +183,7 @@ func BenchmarkRawRTT(b *testing.B) {
 	for _, n := range benchNetworks {
 		b.Run(n.name, func(b *testing.B) {
 			near, far := socketPair(b, n)
-			size := fabric.FrameSize(&fabric.Header{}, make([]byte, benchPatch), make([]byte, benchBody))
+			size := fabric.FrameSize(&fabric.Header{}, make([]byte, benchPrefix), make([]byte, benchBody))
 			go func() {
 				buf := make([]byte, size)
 				for {

@@ -13,7 +13,7 @@ import (
 // Queue holds the send limits of one lane for one peer.
 type Queue struct {
 	// Bytes limits the total size of the frames that are accepted but not yet reported as
-	// acknowledged or lost. Each frame counts as its patch and body plus 80 bytes. An empty lane
+	// acknowledged or lost. Each frame counts as its prefix and body plus 80 bytes. An empty lane
 	// accepts a frame even if it exceeds the limit. The defaults are 1 MiB for the control lane, 64
 	// MiB for the append lane and 8 MiB for the bulk lane.
 	Bytes int
@@ -37,8 +37,8 @@ type Config struct {
 	Incarnation uint64
 	// Queues holds the send limits, indexed by lane.
 	Queues [fabric.Lanes]Queue
-	// MaxFrame is the maximum size of a frame's patch plus body in bytes. It must be the same on
-	// all members. The default is 32 MiB.
+	// MaxFrame is the maximum size of a frame's per-destination prefix plus body in bytes. It must
+	// be the same on all members. The default is 32 MiB.
 	MaxFrame int
 	// TicketTimeout is how long a connection may go without any new data being acknowledged before
 	// its frames are reported as lost. The default is 5s.
@@ -151,8 +151,8 @@ func (c Config) Validate() error {
 	for l, q := range c.Queues {
 		fault(q.Bytes < 0 || q.Frames < 0 || q.Window < 0, "Queues[%v] is %+v: limits must not be negative", fabric.Lane(l), q)
 	}
-	fault(c.MaxFrame <= fabric.MaxPatch || c.MaxFrame > fabric.MaxBody,
-		"MaxFrame is %d: must be more than %d and at most %d bytes", c.MaxFrame, fabric.MaxPatch, fabric.MaxBody)
+	fault(c.MaxFrame <= fabric.MaxPrefix || c.MaxFrame > fabric.MaxBody,
+		"MaxFrame is %d: must be more than %d and at most %d bytes", c.MaxFrame, fabric.MaxPrefix, fabric.MaxBody)
 	for _, d := range []struct {
 		name string
 		got  time.Duration

@@ -41,7 +41,7 @@ func (c *recvConn) onFragment(f *fabric.Frame) error {
 // checkFirstFragment validates the total size and fragment count that a first fragment declares.
 func (c *recvConn) checkFirstFragment(f *fabric.Frame) error {
 	g := &f.Fragment
-	if g.Total > uint64(c.p.cfg.MaxFrame) || len(f.Patch)+int(g.Total) > c.p.cfg.MaxFrame {
+	if g.Total > uint64(c.p.cfg.MaxFrame) || len(f.Prefix)+int(g.Total) > c.p.cfg.MaxFrame {
 		return tooLarge(g.Total)
 	}
 	if n := len(f.Body); n == 0 || g.Count < 2 || g.Count != fragmentCount(int(g.Total), n) || f.Link == math.MaxUint64 {

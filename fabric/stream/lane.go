@@ -90,37 +90,37 @@ func (l *sendLane) chunkFor(n int) *chunk {
 
 // append sets the link sequence number in h and queues the encoded frame, fragmenting it if
 // necessary.
-func (l *sendLane) append(h *fabric.Header, patch, body []byte, e entry) {
+func (l *sendLane) append(h *fabric.Header, prefix, body []byte, e entry) {
 	h.Link = l.next
 	l.next++
 	if len(body) <= fragmentLen {
-		k := l.chunkFor(fabric.FrameSize(h, patch, body))
+		k := l.chunkFor(fabric.FrameSize(h, prefix, body))
 		before := len(k.b)
-		k.b = fabric.AppendFrameNoChecksum(k.b, h, patch, body)
+		k.b = fabric.AppendFrameNoChecksum(k.b, h, prefix, body)
 		k.begun, k.ended = l.next, l.next
 		e.wire = len(k.b) - before
 	} else {
-		e.wire = l.appendFragments(h, patch, body)
+		e.wire = l.appendFragments(h, prefix, body)
 	}
 	l.weight += e.weight
 	l.entries.Push(e)
 }
 
-func (l *sendLane) appendFragments(h *fabric.Header, patch, body []byte) (wire int) {
+func (l *sendLane) appendFragments(h *fabric.Header, prefix, body []byte) (wire int) {
 	has := h.Has
 	h.Has |= fabric.HasFragment
 	h.Fragment = fabric.Fragment{Count: fragmentCount(len(body), fragmentLen), Total: uint64(len(body))}
 	for len(body) > 0 {
 		n := min(fragmentLen, len(body))
-		k := l.chunkFor(fabric.FrameSize(h, patch, body[:n]))
+		k := l.chunkFor(fabric.FrameSize(h, prefix, body[:n]))
 		before := len(k.b)
-		k.b = fabric.AppendFrameNoChecksum(k.b, h, patch, body[:n])
+		k.b = fabric.AppendFrameNoChecksum(k.b, h, prefix, body[:n])
 		wire += len(k.b) - before
 		if h.Fragment.Index == 0 {
 			k.begun = l.next
 		}
 		h.Fragment.Index++
-		body, patch = body[n:], nil
+		body, prefix = body[n:], nil
 		if len(body) == 0 {
 			k.ended = l.next
 		}

@@ -81,7 +81,7 @@ func TestPartlySentFrameIsReportedAsMissingAfterReconnect(t *testing.T) {
 	var begun []byte
 	for len(begun) < 3*fragmentLen { // Read the preface and some fragments.
 		f := w.next(fabric.KindCredit, fabric.KindData)
-		begun = fabric.AppendFrame(begun, &f.Header, f.Patch, f.Body)
+		begun = fabric.AppendFrame(begun, &f.Header, f.Prefix, f.Body)
 	}
 	back, in := net.Pipe()
 	if _, err := b.AttachReceive(self, checksumSession, in, begun); err != nil {
@@ -280,12 +280,12 @@ func TestLargeFramesAreReassembled(t *testing.T) {
 	sizes := []int{0, 1, fragmentLen - 1, fragmentLen, fragmentLen + 1, 2 * fragmentLen, 2*fragmentLen + 1, 3<<20 + 17, 8<<20 - 100}
 	var sent []fabric.Outgoing
 	for i, size := range sizes {
-		body, patch := make([]byte, size), make([]byte, i*11)
+		body, prefix := make([]byte, size), make([]byte, i*11)
 		for j := range body {
 			body[j] = byte(rng.Uint32())
 		}
 		o := frameTo(remote, fabric.Lane(i)%2+1, uint64(i+1), body)
-		o.Patch, o.Timestamp = [][]byte{patch}, fabric.Timestamp{Time: int64(i)}
+		o.Prefix, o.Timestamp = [][]byte{prefix}, fabric.Timestamp{Time: int64(i)}
 		sent = append(sent, o)
 		mustSend(t, a, o)
 		mustSend(t, a, frameTo(remote, fabric.LaneControl, uint64(100+i), nil))
@@ -300,8 +300,8 @@ func TestLargeFramesAreReassembled(t *testing.T) {
 			continue
 		}
 		o := sent[f.Stream-1]
-		if !bytes.Equal(f.Body, o.Body) || !bytes.Equal(f.Patch, o.Patch[0]) || f.Timestamp != o.Timestamp || f.Has&fabric.HasFragment != 0 || int(f.BodyLen) != len(o.Body) {
-			t.Errorf("a %d-byte frame arrived altered: body of %d bytes, patch of %d bytes, header %+v", len(o.Body), len(f.Body), len(f.Patch), f.Header)
+		if !bytes.Equal(f.Body, o.Body) || !bytes.Equal(f.Prefix, o.Prefix[0]) || f.Timestamp != o.Timestamp || f.Has&fabric.HasFragment != 0 || int(f.BodyLen) != len(o.Body) {
+			t.Errorf("a %d-byte frame arrived altered: body of %d bytes, prefix of %d bytes, header %+v", len(o.Body), len(f.Body), len(f.Prefix), f.Header)
 		}
 	}
 }
@@ -465,12 +465,12 @@ func TestSendFlushesManyDestinations(t *testing.T) {
 	}
 	o := fabric.Outgoing{To: to, Lane: fabric.LaneAppend, Body: []byte("shared")}
 	for i := range to {
-		o.Patch = append(o.Patch, fmt.Append(nil, i))
+		o.Prefix = append(o.Prefix, fmt.Append(nil, i))
 	}
 	mustSend(t, p, o)
 	for i, w := range ends {
-		if f := w.next(fabric.KindData); string(f.Body) != "shared" || string(f.Patch) != fmt.Sprint(i) {
-			t.Errorf("destination %d got %q with patch %q", i, f.Body, f.Patch)
+		if f := w.next(fabric.KindData); string(f.Body) != "shared" || string(f.Prefix) != fmt.Sprint(i) {
+			t.Errorf("destination %d got %q with prefix %q", i, f.Body, f.Prefix)
 		}
 	}
 	if stats := p.Stats(nil); !slices.IsSortedFunc(stats, func(a, b fabric.LinkStats) int { return int(a.Peer) - int(b.Peer) }) || len(stats) != len(to)+1 {

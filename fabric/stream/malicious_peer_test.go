@@ -267,7 +267,7 @@ func TestValidAcksKeepConnectionOpen(t *testing.T) {
 		mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, []byte("body")))
 		f := w.next(fabric.KindData)
 		a.lane[fabric.LaneAppend].next = f.Link + 1
-		a.lane[fabric.LaneAppend].bytes += uint64(fabric.FrameSize(&f.Header, f.Patch, f.Body))
+		a.lane[fabric.LaneAppend].bytes += uint64(fabric.FrameSize(&f.Header, f.Prefix, f.Body))
 		w.write(fabric.KindAck, 0, 0, a.append(nil))
 	}
 	w.write(fabric.KindKeepalive, 0, 0, echo.Body)

@@ -240,7 +240,7 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 		}
 		o := &batch[i]
 		for j, to := range o.To {
-			if err := s.send(to, o, port.Patch(o, j)); err != nil {
+			if err := s.send(to, o, port.Prefix(o, j)); err != nil {
 				r.Add(i, o, to, err)
 			}
 		}
@@ -251,7 +251,7 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 	return r.Err()
 }
 
-func (s *sendCall) send(to fabric.MemberID, o *fabric.Outgoing, patch []byte) error {
+func (s *sendCall) send(to fabric.MemberID, o *fabric.Outgoing, prefix []byte) error {
 	q := s.peers[to]
 	if q == nil {
 		return fabric.ErrUnknownPeer
@@ -260,7 +260,7 @@ func (s *sendCall) send(to fabric.MemberID, o *fabric.Outgoing, patch []byte) er
 	if c == nil {
 		return fabric.ErrLinkDown
 	}
-	if err := c.enqueue(o, patch, s.now); err != nil {
+	if err := c.enqueue(o, prefix, s.now); err != nil {
 		return err
 	}
 	if slices.Contains(s.touched[:s.n], c) {

@@ -186,8 +186,8 @@ func (c *recvConn) accept(f *fabric.Frame, size int) error {
 		return c.onVoid(f)
 	case f.Has&fabric.HasFragment != 0:
 		return c.onFragment(f)
-	case len(f.Patch)+len(f.Body) > c.p.cfg.MaxFrame:
-		return tooLarge(len(f.Patch) + len(f.Body))
+	case len(f.Prefix)+len(f.Body) > c.p.cfg.MaxFrame:
+		return tooLarge(len(f.Prefix) + len(f.Body))
 	}
 	if err := c.advance(f.Lane, f.Link); err != nil {
 		return err

@@ -37,7 +37,7 @@ func (r *recorder) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	r.mu.Lock()
 	r.entered++
 	for _, f := range frames {
-		f.Body, f.Patch = bytes.Clone(f.Body), bytes.Clone(f.Patch)
+		f.Body, f.Prefix = bytes.Clone(f.Body), bytes.Clone(f.Prefix)
 		r.frames = append(r.frames, f)
 		r.events = append(r.events, event{lane: f.Lane, first: f.Link})
 	}
@@ -234,7 +234,7 @@ func (w *wire) read() (f fabric.Frame, err error) {
 	for {
 		rest, err := fabric.ParseFrame(w.buf, fragmentLen, &f)
 		if err == nil {
-			f.Body, f.Patch = bytes.Clone(f.Body), bytes.Clone(f.Patch)
+			f.Body, f.Prefix = bytes.Clone(f.Body), bytes.Clone(f.Prefix)
 			w.buf = append(w.buf[:0], rest...)
 			return f, nil
 		}

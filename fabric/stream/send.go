@@ -93,8 +93,8 @@ func newSendConn(q *peer, s Session, conn net.Conn, next [fabric.Lanes]uint64) *
 }
 
 // enqueue queues a frame, or returns the reason why the frame is refused.
-func (c *sendConn) enqueue(o *fabric.Outgoing, patch []byte, now int64) error {
-	weight := frameOverhead + len(patch) + len(o.Body)
+func (c *sendConn) enqueue(o *fabric.Outgoing, prefix []byte, now int64) error {
+	weight := frameOverhead + len(prefix) + len(o.Body)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.failed != nil {
@@ -106,7 +106,7 @@ func (c *sendConn) enqueue(o *fabric.Outgoing, patch []byte, now int64) error {
 		return fabric.ErrNoCredit
 	}
 	port.FillHeader(&c.header, o)
-	l.append(&c.header, patch, o.Body, entry{ticket: o.Ticket, at: now, weight: weight})
+	l.append(&c.header, prefix, o.Body, entry{ticket: o.Ticket, at: now, weight: weight})
 	return nil
 }
 

@@ -131,14 +131,14 @@ func BenchmarkThroughput(b *testing.B) {
 
 func benchThroughput(b *testing.B, n, batch int) {
 	h, receivers, ids := benchStar(b, n, benchConfig)
-	body, patch := make([]byte, 256), make([]byte, 72)
-	patches := make([][]byte, n)
-	for i := range patches {
-		patches[i] = patch
+	body, prefix := make([]byte, 256), make([]byte, 72)
+	prefixes := make([][]byte, n)
+	for i := range prefixes {
+		prefixes[i] = prefix
 	}
 	frames := make([]fabric.Outgoing, batch)
 	for i := range frames {
-		frames[i] = fabric.Outgoing{To: ids, Patch: patches, Body: body, Lane: fabric.LaneAppend, Ticket: 1}
+		frames[i] = fabric.Outgoing{To: ids, Prefix: prefixes, Body: body, Lane: fabric.LaneAppend, Ticket: 1}
 	}
 	// Limit the frames in flight, as Raft does.
 	const most = 4096

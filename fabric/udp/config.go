@@ -57,7 +57,8 @@ type Config struct {
 	// QueueFrames is the maximum number of unacknowledged frames per lane and peer. The default is
 	// 65,536.
 	QueueFrames int
-	// MaxFrame is the maximum size of a frame's patch plus body in bytes. The default is 4 MiB.
+	// MaxFrame is the maximum size of a frame's per-destination prefix plus body in bytes. The
+	// default is 4 MiB.
 	MaxFrame int
 
 	// TicketTimeout is how long a lane may go without any acknowledgement before its queued frames
@@ -115,7 +116,7 @@ func (c Config) withDefaults() Config {
 }
 
 // maxFrameHeader is the size of the largest frame header that this port sends. It excludes the
-// frame's patch (its per-destination bytes), which counts towards MaxFrame.
+// frame's per-destination prefix, which counts towards MaxFrame.
 const maxFrameHeader = 64
 
 // minFlowWindow returns the smallest flow control window that always has space for a frame of

@@ -72,7 +72,7 @@ func (e *event) parse(out []fabric.Frame, maxBody int) (n int, err error) {
 		if e.data, err = fabric.ParseFrame(e.data, maxBody, f); err != nil {
 			return n, err
 		}
-		if f.Link != e.link || f.Lane != e.lane || len(f.Patch)+len(f.Body) > maxBody {
+		if f.Link != e.link || f.Lane != e.lane || len(f.Prefix)+len(f.Body) > maxBody {
 			return n, fmt.Errorf("got frame %d of the %v lane, want frame %d of the %v lane within the size limit", f.Link, f.Lane, e.link, e.lane)
 		}
 		e.link++

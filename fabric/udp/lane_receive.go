@@ -43,7 +43,7 @@ type skipMark struct{ at, to, link uint64 }
 type recvLane struct {
 	lane     fabric.Lane
 	window   uint64
-	maxFrame int // maximum size of patch plus body
+	maxFrame int // maximum size of a frame's prefix plus body
 
 	limit  uint64 // flow control limit advertised to the sender
 	contig uint64 // all earlier bytes were received or skipped

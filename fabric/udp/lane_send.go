@@ -84,8 +84,8 @@ func (l *sendLane) credit() uint64 {
 }
 
 // accept encodes a frame into the stream. It returns false if the lane has too little credit.
-func (l *sendLane) accept(h *fabric.Header, patch, body []byte, ticket uint64, now int64, scratch *[]byte) bool {
-	size := uint64(fabric.FrameSize(h, patch, body))
+func (l *sendLane) accept(h *fabric.Header, prefix, body []byte, ticket uint64, now int64, scratch *[]byte) bool {
+	size := uint64(fabric.FrameSize(h, prefix, body))
 	if size > l.credit() {
 		l.stats.NoCredit++
 		return false
@@ -96,9 +96,9 @@ func (l *sendLane) accept(h *fabric.Header, patch, body []byte, ticket uint64, n
 	h.Link = l.link
 	at := l.end & uint64(len(l.ring)-1)
 	if tail := l.ring[at:]; uint64(len(tail)) >= size {
-		fabric.AppendFrame(tail[:0:size], h, patch, body)
+		fabric.AppendFrame(tail[:0:size], h, prefix, body)
 	} else {
-		*scratch = fabric.AppendFrame((*scratch)[:0], h, patch, body)
+		*scratch = fabric.AppendFrame((*scratch)[:0], h, prefix, body)
 		copy(l.ring, (*scratch)[copy(tail, *scratch):])
 	}
 	l.end += size

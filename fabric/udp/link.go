@@ -179,11 +179,11 @@ func newLink(cfg *linkConfig, now int64) (*link, error) {
 func (l *link) setDownReason(why error) { l.downReason, l.downErr = why, linkDown(why) }
 
 // accept queues one frame, or returns the reason why the frame is refused.
-func (l *link) accept(now int64, h *fabric.Header, patch, body []byte, ticket uint64) error {
+func (l *link) accept(now int64, h *fabric.Header, prefix, body []byte, ticket uint64) error {
 	if l.phase != phaseUp {
 		return l.downErr
 	}
-	if !l.out[h.Lane].accept(h, patch, body, ticket, now, &l.scratch) {
+	if !l.out[h.Lane].accept(h, prefix, body, ticket, now, &l.scratch) {
 		return fabric.ErrNoCredit
 	}
 	l.cork.newFrames++

@@ -12,9 +12,9 @@ import (
 func TestNoRaceSendDoesNotAllocatePerFrame(t *testing.T) {
 	h, receivers, ids := benchStar(t, 2, nil)
 	frames := make([]fabric.Outgoing, 16)
-	patches := [][]byte{make([]byte, 72), make([]byte, 72)}
+	prefixes := [][]byte{make([]byte, 72), make([]byte, 72)}
 	for i := range frames {
-		frames[i] = fabric.Outgoing{To: ids, Patch: patches, Body: make([]byte, 256), Lane: fabric.LaneAppend, Ticket: 1}
+		frames[i] = fabric.Outgoing{To: ids, Prefix: prefixes, Body: make([]byte, 256), Lane: fabric.LaneAppend, Ticket: 1}
 	}
 	round := func() {
 		want := receivers[0].got.Load() + 16

@@ -79,7 +79,7 @@ func (pe *peer) accept(now int64, o *fabric.Outgoing, j int, h *fabric.Header) e
 		return fabric.ErrUnknownPeer
 	}
 	port.FillHeader(h, o)
-	return pe.link.accept(now, h, port.Patch(o, j), o.Body, o.Ticket)
+	return pe.link.accept(now, h, port.Prefix(o, j), o.Body, o.Ticket)
 }
 
 // flush arranges for the queued frames to be transmitted. pe.mu must be held.

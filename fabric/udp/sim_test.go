@@ -161,7 +161,7 @@ type sentRecord struct {
 	link   uint64
 	seed   uint64
 	size   int
-	patch  int
+	prefix int
 	at     int64
 	state  string // "acked", "lost", or empty while pending
 	doneAt int64
@@ -447,8 +447,8 @@ func (n *simNode) delivered(f *fabric.Frame) {
 	if rec == nil {
 		return
 	}
-	body, patch := simBytes(rec.seed, rec.size), simBytes(rec.seed+1, rec.patch)
-	if !bytes.Equal(f.Body, body) || !bytes.Equal(f.Patch, patch) || f.Stream != rec.seed {
+	body, prefix := simBytes(rec.seed, rec.size), simBytes(rec.seed+1, rec.prefix)
+	if !bytes.Equal(f.Body, body) || !bytes.Equal(f.Prefix, prefix) || f.Stream != rec.seed {
 		n.s.fail("F1: %s: frame %d of the %v lane is not what was sent", n.name, f.Link, f.Lane)
 	}
 	rec.got = true
@@ -483,11 +483,11 @@ func simBytes(seed uint64, n int) []byte {
 }
 
 // send offers one frame and reports whether it was accepted.
-func (n *simNode) send(lane fabric.Lane, size, patch int) bool {
-	rec := &sentRecord{seed: n.s.rng.Uint64(), size: size, patch: patch, at: n.s.now}
+func (n *simNode) send(lane fabric.Lane, size, prefix int) bool {
+	rec := &sentRecord{seed: n.s.rng.Uint64(), size: size, prefix: prefix, at: n.s.now}
 	ticket := uint64(len(n.tickets)) + 1
 	h := fabric.Header{Kind: fabric.KindData, Lane: lane, Stream: rec.seed}
-	err := n.l.accept(n.s.now, &h, simBytes(rec.seed+1, patch), simBytes(rec.seed, size), ticket)
+	err := n.l.accept(n.s.now, &h, simBytes(rec.seed+1, prefix), simBytes(rec.seed, size), ticket)
 	if n.s.note(n.name, 4, uint64(lane), uint64(size), h.Link); err != nil {
 		if !errors.Is(err, fabric.ErrNoCredit) && !errors.Is(err, fabric.ErrLinkDown) {
 			n.s.fail("F3: %s: frame rejected with %v, want ErrNoCredit or ErrLinkDown", n.name, err)

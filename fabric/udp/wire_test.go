@@ -112,7 +112,7 @@ func TestParseHeaderAcceptsOnlyValidHeaders(t *testing.T) {
 func FuzzDatagram(f *testing.F) {
 	var r receivedPackets
 	r.add(0, 0)
-	frame := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1, Lane: fabric.LaneAppend}, []byte("patch"), []byte("body"))
+	frame := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1, Lane: fabric.LaneAppend}, []byte("prefix"), []byte("body"))
 	row := fabric.AppendRow(nil, &fabric.Row{Owner: 2, Incarnation: 1, Version: 1})
 	f.Add(r.appendAck(nil, 5), uint64(1))
 	f.Add(appendWindow(nil, &[fabric.Lanes]uint64{1 << 20, 1 << 63, 1<<64 - 1}, 0), uint64(1))

@@ -7,7 +7,8 @@ import "github.com/raftdv/dv/fabric/internal/onesided"
 //
 //   - Self (fabric.MemberID) is the ID of this member.
 //   - Incarnation (uint64) must increase each time this member starts.
-//   - MaxFrame (int) limits the patch plus body of a frame. The default is 2 MiB.
+//   - MaxFrame (int) limits the size of a frame's body plus its per-destination prefix. The default
+//     is 2 MiB.
 //   - SlotSize (int) is the size of a ring slot in bytes, a multiple of 64. The
 //     default is 4,160.
 //   - Slots ([fabric.Lanes]int) is the number of slots per peer in each lane. The

@@ -154,7 +154,7 @@ func newAckWaiter(tb testing.TB, open fabrictest.Opener, place string) *ackWaite
 func frames(n int) []fabric.Outgoing {
 	all := make([]fabric.Outgoing, n)
 	for i := range all {
-		all[i] = fabric.Outgoing{To: []fabric.MemberID{fabrictest.Reader}, Lane: fabric.LaneAppend, Ticket: 1, Patch: [][]byte{make([]byte, 72)}, Body: make([]byte, 256)}
+		all[i] = fabric.Outgoing{To: []fabric.MemberID{fabrictest.Reader}, Lane: fabric.LaneAppend, Ticket: 1, Prefix: [][]byte{make([]byte, 72)}, Body: make([]byte, 256)}
 	}
 	return all
 }

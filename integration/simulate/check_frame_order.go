@@ -19,7 +19,7 @@ func (l *ledger) delivered(n *node, from fabric.MemberID, f *fabric.Frame) {
 		return
 	case p.toInc != n.inc:
 		l.c.fail("F1", "%s.%d receives frame %d from %s, which was sent to incarnation %d", n.m.id, n.inc, f.Stream, from, p.toInc)
-	case p.lane != f.Lane || p.digest != sum(f.Patch, f.Body):
+	case p.lane != f.Lane || p.digest != sum(f.Prefix, f.Body):
 		l.c.fail("F1", "%s receives an altered copy of frame %d from %s", n.m.id, f.Stream, from)
 	}
 	b := &l.lanesOf(p.from, n.m)[p.lane]

@@ -27,12 +27,12 @@ func idleCluster(t *testing.T) (c *cluster, a, b *node) {
 // sent records a frame from a to b in the ledger, as a's port would.
 func sent(c *cluster, a, b *node, lane fabric.Lane) fabric.Frame {
 	c.streams++
-	o := fabric.Outgoing{To: []fabric.MemberID{b.m.id}, Patch: [][]byte{{1}}, Body: []byte("body"), Lane: lane, Stream: c.streams}
+	o := fabric.Outgoing{To: []fabric.MemberID{b.m.id}, Prefix: [][]byte{{1}}, Body: []byte("body"), Lane: lane, Stream: c.streams}
 	l := &c.checks.ledger
 	l.enter(a, &o)
 	p := l.find(c.streams, b.m)
 	l.accept(p)
-	return fabric.Frame{Header: fabric.Header{Lane: lane, Stream: c.streams, Link: p.seq}, Patch: o.Patch[0], Body: o.Body}
+	return fabric.Frame{Header: fabric.Header{Lane: lane, Stream: c.streams, Link: p.seq}, Prefix: o.Prefix[0], Body: o.Body}
 }
 
 func resolution(b *node, f fabric.Frame, err error) *fabric.Resolution {

@@ -148,21 +148,21 @@ func (n *node) publish() {
 	}
 }
 
-// patchAgreed marks a totally ordered frame. It is the first byte of the frame's per-destination
-// prefix (its patch). The prefix carries fields that normally go in the frame header, because the
+// prefixAgreed marks a totally ordered frame. It is the first byte of the frame's per-destination
+// prefix. The prefix carries fields that normally go in the frame header, because the
 // simulator uses the header to identify frames for the checkers.
-const patchAgreed = 0xa0
+const prefixAgreed = 0xa0
 
-func agreedPatch(s *ordered.Send) []byte {
+func agreedPrefix(s *ordered.Send) []byte {
 	le := binary.LittleEndian
-	b := []byte{patchAgreed, byte(s.Class)}
+	b := []byte{prefixAgreed, byte(s.Class)}
 	b = le.AppendUint64(b, s.Stream)
 	b = le.AppendUint64(b, uint64(s.Timestamp.Time))
 	return le.AppendUint32(b, s.Timestamp.Logical)
 }
 
 func agreedFrame(f *fabric.Frame) *fabric.Frame {
-	le, b := binary.LittleEndian, f.Patch
+	le, b := binary.LittleEndian, f.Prefix
 	own := &fabric.Frame{Body: bytes.Clone(f.Body)}
 	own.Class, own.Has = fabric.Class(b[1]), fabric.HasTimestamp
 	own.Stream, own.Timestamp = le.Uint64(b[2:]), fabric.Timestamp{Time: int64(le.Uint64(b[10:])), Logical: le.Uint32(b[18:])}
@@ -176,7 +176,7 @@ func (n *node) agreed(a *engine.Action) {
 		o := fabric.Outgoing{To: d.To, Body: a.Order.Body, Lane: fabric.LaneControl, Class: fabric.ClassUnordered}
 		n.assignTicket(d.Port, &o, ticket{of: a.Ticket})
 		for range d.To {
-			o.Patch = append(o.Patch, agreedPatch(a.Order))
+			o.Prefix = append(o.Prefix, agreedPrefix(a.Order))
 		}
 		for _, r := range n.refused(n.ports[d.Port].Send([]fabric.Outgoing{o})) {
 			n.eng.Settled(n.instant(), r.To, a.Ticket, true)
@@ -200,7 +200,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 	n.meet(from)
 	for i := range frames {
 		f := &frames[i]
-		if len(f.Patch) > 0 && f.Patch[0] == patchAgreed {
+		if len(f.Prefix) > 0 && f.Prefix[0] == prefixAgreed {
 			n.eng.AgreedFrame(n.instant(), from, agreedFrame(f))
 			continue
 		}

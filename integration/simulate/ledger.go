@@ -85,8 +85,8 @@ func (l *ledger) find(stream uint64, to *member) *sentFrame {
 	return nil
 }
 
-func sum(patch, body []byte) uint32 {
-	return crc32.Update(crc32.Checksum(patch, castagnoli), castagnoli, body)
+func sum(prefix, body []byte) uint32 {
+	return crc32.Update(crc32.Checksum(prefix, castagnoli), castagnoli, body)
 }
 
 // A watchedPort records a node's outgoing frames in the ledger.
@@ -131,7 +131,7 @@ func (l *ledger) enter(n *node, o *fabric.Outgoing) {
 		b := &l.lanesOf(n.m, l.c.member(to))[o.Lane]
 		l.frames = append(l.frames, sentFrame{
 			from: n.m, to: l.c.member(to), fromInc: n.inc, toInc: b.toInc, at: l.c.net.Now(), lane: o.Lane,
-			digest: sum(o.Patch[i], o.Body), weight: int32(len(o.Patch[i]) + len(o.Body) + frameOverhead),
+			digest: sum(o.Prefix[i], o.Body), weight: int32(len(o.Prefix[i]) + len(o.Body) + frameOverhead),
 		})
 	}
 	l.start = append(l.start, len(l.frames))

@@ -372,7 +372,7 @@ const badEvery = 50
 func (h *badHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	h.calls++
 	f := frames[len(frames)-1]
-	f.Body, f.Patch = bytes.Clone(f.Body), bytes.Clone(f.Patch)
+	f.Body, f.Prefix = bytes.Clone(f.Body), bytes.Clone(f.Prefix)
 	switch {
 	case from != 1 || h.calls < badEvery:
 	case h.swap && h.held == nil && f.Lane == fabric.LaneAppend:
@@ -390,7 +390,7 @@ func (h *badHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 		h.calls = 0
 		return
 	case h.alter:
-		f.Patch[len(f.Patch)-1] ^= 1
+		f.Prefix[len(f.Prefix)-1] ^= 1
 		frames = append(slices.Clone(frames[:len(frames)-1]), f)
 		h.calls = 0
 	}

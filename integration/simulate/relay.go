@@ -129,7 +129,7 @@ func (p *relayPort) Send(batch []fabric.Outgoing) error {
 				se.Refused = append(se.Refused, fabric.Refusal{Index: i, To: to, Ticket: o.Ticket, Err: fabric.ErrLinkDown})
 				continue
 			}
-			f := fabric.Frame{Patch: bytes.Clone(o.Patch[k]), Body: bytes.Clone(o.Body)}
+			f := fabric.Frame{Prefix: bytes.Clone(o.Prefix[k]), Body: bytes.Clone(o.Body)}
 			f.Class, f.Lane, f.Stream, f.Timestamp = o.Class, o.Lane, o.Stream, o.Timestamp
 			if !o.Timestamp.IsZero() {
 				f.Has = fabric.HasTimestamp

@@ -186,7 +186,7 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	for _, packet := range out.Packets {
 		// Like snapshots, audit packets avoid datagram transports such as UDP, because the network
 		// may limit their rate and raft needs that capacity.
-		if port := e.BulkPort(e.now, packet.Peer, len(packet.Body)+fabric.MaxPatch); port != None {
+		if port := e.BulkPort(e.now, packet.Peer, len(packet.Body)+fabric.MaxPrefix); port != None {
 			o := wire.AuditFrame(packet.Peer, packet.Body)
 			o.Ticket = auditTicket
 			o.Stream, o.Timestamp = e.number(o.Class)

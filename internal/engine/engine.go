@@ -249,10 +249,10 @@ type Activity struct {
 	// Heard is when data last arrived from the peer, even if it was only part of a frame.
 	Heard time.Duration
 	// Acked is when the peer last acknowledged data on any port other than a relay. AckedElsewhere
-	// is the same, but also excludes the port Route.
+	// is the same, but also excludes the port whose index is in the Route field.
 	Acked, AckedElsewhere time.Duration
-	// UnackedSince is the time since which an ack has been outstanding on the port Route, or 0 if
-	// none is.
+	// UnackedSince is the time since which an ack has been outstanding on the port whose index is
+	// in the Route field, or 0 if none is.
 	Route        int
 	UnackedSince time.Duration
 }

@@ -334,8 +334,9 @@ func (e *Engine) mayPromiseTo(p *peer) bool {
 }
 
 // admits reports whether m may be passed to raft. It lowers the commit index of a heartbeat to the
-// prefix that this member's log is known to share with the leader's. Without a rollback that has no
-// effect, because a leader never sends a commit index above what the follower has acknowledged.
+// prefix that this member's log is known to share with the leader's. This changes nothing unless
+// the disk was rolled back, because a leader never sends a commit index above what the follower has
+// acknowledged.
 func (e *Engine) admits(m *raftpb.Message) bool {
 	d := e.rollback
 	if d == nil {

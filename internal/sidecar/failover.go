@@ -25,9 +25,9 @@ const (
 	// deadline by lateAfter.
 	attemptTimeout = 100 * time.Millisecond
 	lateAfter      = attemptTimeout / 2
-	// After a sidecar has endorsed a candidate, it pauses before it endorses another. The pause
-	// doubles at most maxDoublings times. It is reset to one election timeout after
-	// pauseResetFactor pauses without an endorsement.
+	// After a sidecar has endorsed a candidate, it waits for a backoff interval before it endorses
+	// another. The interval doubles at most maxDoublings times. It is reset to one election timeout
+	// after pauseResetFactor intervals without an endorsement.
 	maxDoublings     = 6
 	pauseResetFactor = 4
 	// defaultElectionTimeout is etcd's default. A longer timeout indicates that the operator wants
@@ -58,12 +58,12 @@ type status struct {
 	commit uint64
 }
 
-// output lists the actions that the runner must perform.
+// output lists the I/O that the caller of core.input must perform.
 type output struct {
 	report []byte // report to publish, or nil
 	poll   bool   // request the member's status
-	// campaign asks the runner to tell the member to campaign. It holds the member status on which
-	// that decision is based, and its term is 0 if there is no such request.
+	// campaign asks the caller to send a campaign request to the local member. It holds the member
+	// status on which that decision is based, and its term is 0 if there is no such request.
 	campaign status
 	// lost is how the leader failed, if this input revealed a leader failure.
 	lost health
@@ -97,7 +97,7 @@ type core struct {
 	down       fabric.MemberID // failed leader that was reported to the election state machine, or 0
 	lateUntil  time.Duration
 	endorsedAt time.Duration
-	pause      time.Duration // minimum time from one endorsement of a candidate to the next; 0 before the first
+	pause      time.Duration // backoff interval between endorsements; 0 before the first one
 	reported   report
 	reportedAt time.Duration
 }
@@ -295,7 +295,7 @@ func (o *core) evaluate(now time.Duration) {
 
 // collect processes the output of the election state machine. It must run between any two calls
 // that could make that machine endorse a candidate, so that there is at most one endorsement per
-// pause (invariant S2).
+// backoff interval (invariant S2).
 func (o *core) collect(now time.Duration) {
 	out := o.arbiter.Take()
 	if slices.ContainsFunc(out.Events, func(e election.Event) bool { return e.Kind == election.EventEndorsed }) {

@@ -270,7 +270,7 @@ func TestBackoffBetweenCampaignRequestsDoublesAndResets(t *testing.T) {
 		}
 	}
 	if w.run(pauseResetFactor * 8 * timeout); next() > timeout/2 || next() > timeout*3/2 {
-		t.Error("the pause was not reset after a quiet period")
+		t.Error("the backoff interval was not reset after a quiet period")
 	}
 }
 
@@ -304,7 +304,7 @@ func storm(t *testing.T, seed uint64, plant func(*core)) (posts int, err error) 
 		// Allow some slack, because the endorsements may precede a request by up to attemptTimeout
 		// plus the delay of a report.
 		if i > 0 && p.at-w.posts[i-1].at < timeout-attemptTimeout-w.delay {
-			return 0, fmt.Errorf("two campaign requests within one pause: %+v", w.posts[i-1:i+1])
+			return 0, fmt.Errorf("two campaign requests within one backoff interval: %+v", w.posts[i-1:i+1])
 		}
 		if !lost[p.term] {
 			return 0, fmt.Errorf("campaign request although the leader is healthy: %+v", p)

@@ -35,7 +35,7 @@ func TestAppendsWithSameEntriesShareOneFrameAndDecodeUnchanged(t *testing.T) {
 		for i, o := range b.Out {
 			for k, to := range o.To {
 				want := msgs[b.Ref(i, to)]
-				if got, err := d.Decode(&fabric.Frame{Patch: o.Patch[k], Body: o.Body}); err != nil || !proto.Equal(got, want) {
+				if got, err := d.Decode(&fabric.Frame{Prefix: o.Prefix[k], Body: o.Body}); err != nil || !proto.Equal(got, want) {
 					t.Errorf("frame %d to %s: Decode() = %v, %v; want %v", i, to, got, err, want)
 				}
 			}

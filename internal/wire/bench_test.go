@@ -32,7 +32,7 @@ func BenchmarkCodec(b *testing.B) {
 			b.ReportAllocs()
 			var buf []byte
 			for b.Loop() {
-				buf = AppendPatch(buf[:0], m)
+				buf = AppendPrefix(buf[:0], m)
 				buf = AppendBody(buf, m)
 			}
 		})
@@ -113,11 +113,11 @@ func BenchmarkCodec(b *testing.B) {
 }
 
 func BenchmarkParseAndCheckHeader(b *testing.B) {
-	patch := AppendPatch(nil, benchmarkApp(1, 256))
+	prefix := AppendPrefix(nil, benchmarkApp(1, 256))
 	b.ReportAllocs()
 	for b.Loop() {
-		var h PatchHeader
-		if ParsePatch(patch, &h) != nil || CheckHeader(&h, 1, 2) != nil {
+		var h MessageHeader
+		if ParsePrefix(prefix, &h) != nil || CheckHeader(&h, 1, 2) != nil {
 			b.Fatal("refused")
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // message is a proposal from self that the peer returned because its raft node could not accept
 // more proposals.
 func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (m *raftpb.Message, h ProposalHeader, err error) {
-	h, patch, _, err := ParseProposal(f.Patch)
+	h, prefix, _, err := ParseProposal(f.Prefix)
 	if err != nil {
 		return nil, h, err
 	}
@@ -26,8 +26,8 @@ func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (m *raftp
 	if h.Returned {
 		from, to = self, peer
 	}
-	var p PatchHeader
-	if err := ParsePatch(patch, &p); err != nil {
+	var p MessageHeader
+	if err := ParsePrefix(prefix, &p); err != nil {
 		return nil, h, err
 	}
 	if err := CheckHeader(&p, from, to); err != nil {
@@ -36,7 +36,7 @@ func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (m *raftp
 	if (h.Number != 0 || h.Returned) && p.Type != raftpb.MsgProp {
 		return nil, h, Refused(peer, RefusedUnsafe, "%v must not have a proposal header", p.Type)
 	}
-	if m, err = d.DecodeBody(&p, patch, f.Body); err != nil {
+	if m, err = d.DecodeBody(&p, prefix, f.Body); err != nil {
 		return nil, h, err
 	}
 	return m, h, CheckMessage(m, peer)
@@ -49,7 +49,7 @@ func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (m *raftp
 //
 // MsgProp, MsgReadIndex and MsgTransferLeader keep their original From when they are forwarded, so
 // they may name any member.
-func CheckHeader(h *PatchHeader, peer, self fabric.MemberID) error {
+func CheckHeader(h *MessageHeader, peer, self fabric.MemberID) error {
 	forwarded := h.Type == raftpb.MsgProp || h.Type == raftpb.MsgReadIndex || h.Type == raftpb.MsgTransferLeader
 	switch {
 	case h.From == 0, h.From != peer && !forwarded:

@@ -26,18 +26,18 @@ type Decoder struct {
 
 // Decode decodes a frame. Errors wrap ErrBadMessage or ErrMessageVersion.
 func (d *Decoder) Decode(f *fabric.Frame) (*raftpb.Message, error) {
-	var h PatchHeader
-	if err := ParsePatch(f.Patch, &h); err != nil {
+	var h MessageHeader
+	if err := ParsePrefix(f.Prefix, &h); err != nil {
 		return nil, err
 	}
-	return d.DecodeBody(&h, f.Patch, f.Body)
+	return d.DecodeBody(&h, f.Prefix, f.Body)
 }
 
 // DecodeBody completes decoding for a caller that has already inspected the header. h must be the
-// result of calling ParsePatch on patch.
-func (d *Decoder) DecodeBody(h *PatchHeader, patch, body []byte) (*raftpb.Message, error) {
+// result of calling ParsePrefix on the frame prefix.
+func (d *Decoder) DecodeBody(h *MessageHeader, prefix, body []byte) (*raftpb.Message, error) {
 	if h.IsProto() {
-		return d.decodeProto(patch, body)
+		return d.decodeProto(prefix, body)
 	}
 	var l entryLayout
 	if err := l.parse(body); err != nil {
@@ -48,7 +48,7 @@ func (d *Decoder) DecodeBody(h *PatchHeader, patch, body []byte) (*raftpb.Messag
 	return &s.m, d.addEntries(&s.m, s.entries[:], &l)
 }
 
-func (d *Decoder) fill(s *messageSlab, h *PatchHeader) {
+func (d *Decoder) fill(s *messageSlab, h *MessageHeader) {
 	m := &s.m
 	s.typ = h.Type
 	m.Type = &s.typ
@@ -58,19 +58,19 @@ func (d *Decoder) fill(s *messageSlab, h *PatchHeader) {
 			*p = target
 		}
 	}
-	set(&m.From, &s.from, uint64(h.From), patchFrom)
-	set(&m.To, &s.to, uint64(h.To), patchTo)
-	set(&m.Term, &s.term, h.Term, patchTerm)
-	set(&m.Index, &s.index, h.Index, patchIndex)
-	set(&m.LogTerm, &s.logTerm, h.LogTerm, patchLogTerm)
-	set(&m.Commit, &s.commit, h.Commit, patchCommit)
-	set(&m.RejectHint, &s.rejectHint, h.RejectHint, patchRejectHint)
-	set(&m.Vote, &s.vote, h.Vote, patchVote)
-	if h.flags&patchReject != 0 {
+	set(&m.From, &s.from, uint64(h.From), prefixFrom)
+	set(&m.To, &s.to, uint64(h.To), prefixTo)
+	set(&m.Term, &s.term, h.Term, prefixTerm)
+	set(&m.Index, &s.index, h.Index, prefixIndex)
+	set(&m.LogTerm, &s.logTerm, h.LogTerm, prefixLogTerm)
+	set(&m.Commit, &s.commit, h.Commit, prefixCommit)
+	set(&m.RejectHint, &s.rejectHint, h.RejectHint, prefixRejectHint)
+	set(&m.Vote, &s.vote, h.Vote, prefixVote)
+	if h.flags&prefixReject != 0 {
 		s.reject = h.Reject
 		m.Reject = &s.reject
 	}
-	if h.flags&patchContext == 0 {
+	if h.flags&prefixContext == 0 {
 		return
 	}
 	if n := len(h.Context); n <= len(s.context) {
@@ -176,7 +176,7 @@ func (d *Decoder) fillEntry(s *entrySlab, h, data []byte) {
 	}
 }
 
-func (d *Decoder) decodeProto(patch, body []byte) (*raftpb.Message, error) {
+func (d *Decoder) decodeProto(prefix, body []byte) (*raftpb.Message, error) {
 	le := binary.LittleEndian
 	if len(body) < 8 || le.Uint32(body[4:]) != 0 || uint64(le.Uint32(body)) > uint64(len(body)-8) {
 		return nil, badMessage("invalid protobuf length prefix in body of %d bytes", len(body))
@@ -190,8 +190,8 @@ func (d *Decoder) decodeProto(patch, body []byte) (*raftpb.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(m.Entries) > 0 || !bytes.Equal(appendPatch(nil, m, true), patch) {
-		return nil, badMessage("patch does not match the protobuf message in the body")
+	if len(m.Entries) > 0 || !bytes.Equal(appendPrefix(nil, m, true), prefix) {
+		return nil, badMessage("prefix does not match the protobuf message in the body")
 	}
 	return m, d.addEntries(m, nil, &l)
 }

@@ -1,8 +1,8 @@
 // Package wire defines how raft traffic is encoded in the frames and rows of a fabric, and
 // validates what peers send.
 //
-// A raft message is encoded as a patch, which is a small header specific to one destination, and a
-// body, which several destinations can share (see message.go). [Merger] combines consecutive
+// A raft message is encoded as a frame prefix, which is a small header specific to one destination,
+// and a body, which several destinations can share (see message.go). [Merger] combines consecutive
 // MsgApps before they are encoded.
 //
 // Successful append responses and heartbeat responses are not sent as messages. They are

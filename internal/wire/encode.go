@@ -12,17 +12,17 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// AppendPatch appends the patch of m to dst. The patch holds the fields that are specific to the
-// destination, and takes at most fabric.MaxPatch bytes.
-func AppendPatch(dst []byte, m *raftpb.Message) []byte {
-	return appendPatch(dst, m, needsProto(m))
+// AppendPrefix appends the frame prefix of m to dst. The prefix holds the fields that are specific
+// to the destination, and takes at most fabric.MaxPrefix bytes.
+func AppendPrefix(dst []byte, m *raftpb.Message) []byte {
+	return appendPrefix(dst, m, needsProto(m))
 }
 
-func appendPatch(dst []byte, m *raftpb.Message, asProto bool) []byte {
+func appendPrefix(dst []byte, m *raftpb.Message, asProto bool) []byte {
 	le := binary.LittleEndian
-	dst = append(dst, make([]byte, patchFixed)...)
+	dst = append(dst, make([]byte, prefixFixed)...)
 	// Write in place, because copying from a temporary would stall on each of the small stores.
-	fixed := (*[patchFixed]byte)(dst[len(dst)-patchFixed:])
+	fixed := (*[prefixFixed]byte)(dst[len(dst)-prefixFixed:])
 	var flags uint16
 	put := func(at int, v *uint64, flag uint16) {
 		if v != nil {
@@ -30,34 +30,34 @@ func appendPatch(dst []byte, m *raftpb.Message, asProto bool) []byte {
 			le.PutUint64(fixed[at:], *v)
 		}
 	}
-	put(8, m.From, patchFrom)
-	put(16, m.To, patchTo)
-	put(24, m.Term, patchTerm)
-	put(32, m.Index, patchIndex)
-	put(40, m.LogTerm, patchLogTerm)
-	put(48, m.Commit, patchCommit)
+	put(8, m.From, prefixFrom)
+	put(16, m.To, prefixTo)
+	put(24, m.Term, prefixTerm)
+	put(32, m.Index, prefixIndex)
+	put(40, m.LogTerm, prefixLogTerm)
+	put(48, m.Commit, prefixCommit)
 	if m.RejectHint != nil {
-		flags |= patchRejectHint
+		flags |= prefixRejectHint
 	}
 	if m.Vote != nil {
-		flags |= patchVote
+		flags |= prefixVote
 	}
 	if m.Reject != nil {
-		flags |= patchReject
+		flags |= prefixReject
 		if *m.Reject {
-			flags |= patchRejected
+			flags |= prefixRejected
 		}
 	}
 	context := m.Context
 	switch {
 	case asProto:
-		flags |= patchProto
+		flags |= prefixProto
 		context = nil
 	case context != nil:
-		flags |= patchContext
+		flags |= prefixContext
 	}
-	fixed[0] = patchVersion
-	fixed[1] = patchTypeOf(m)
+	fixed[0] = prefixVersion
+	fixed[1] = prefixTypeOf(m)
 	le.PutUint16(fixed[2:], flags)
 	le.PutUint16(fixed[4:], uint16(len(context)))
 	if m.RejectHint != nil {
@@ -69,16 +69,16 @@ func appendPatch(dst []byte, m *raftpb.Message, asProto bool) []byte {
 	return append(dst, context...)
 }
 
-func patchTypeOf(m *raftpb.Message) byte {
-	if m.Type == nil || uint32(*m.Type) >= patchTypeInBody {
-		return patchTypeInBody
+func prefixTypeOf(m *raftpb.Message) byte {
+	if m.Type == nil || uint32(*m.Type) >= prefixTypeInBody {
+		return prefixTypeInBody
 	}
 	return byte(*m.Type)
 }
 
-// PatchHeader is the decoded per-destination header (the "patch") of a raft message. Fields that
+// MessageHeader is the decoded per-destination prefix of a raft message. Fields that
 // are not set are zero.
-type PatchHeader struct {
+type MessageHeader struct {
 	// Type is -1 if the type is stored only in the body.
 	Type       raftpb.MessageType
 	From, To   fabric.MemberID
@@ -97,64 +97,64 @@ type PatchHeader struct {
 }
 
 // IsProto reports whether the body holds the message as protobuf.
-func (h *PatchHeader) IsProto() bool { return h.flags&patchProto != 0 }
+func (h *MessageHeader) IsProto() bool { return h.flags&prefixProto != 0 }
 
-// ParsePatch decodes b, the per-destination header of a raft message, into h. It takes a few
+// ParsePrefix decodes b, the per-destination prefix of a raft message, into h. It takes a few
 // nanoseconds and does not allocate, so callers can reject a message before reading its body.
-func ParsePatch(b []byte, h *PatchHeader) error {
+func ParsePrefix(b []byte, h *MessageHeader) error {
 	if len(b) == 0 {
-		return badMessage("empty patch")
+		return badMessage("empty prefix")
 	}
-	if b[0] != patchVersion {
-		return fmt.Errorf("%w: got %d, want %d", ErrMessageVersion, b[0], patchVersion)
+	if b[0] != prefixVersion {
+		return fmt.Errorf("%w: got %d, want %d", ErrMessageVersion, b[0], prefixVersion)
 	}
-	if len(b) < patchFixed {
-		return badMessage("patch of %d bytes is truncated", len(b))
+	if len(b) < prefixFixed {
+		return badMessage("prefix of %d bytes is truncated", len(b))
 	}
 	le := binary.LittleEndian
-	*h = PatchHeader{
+	*h = MessageHeader{
 		Type: raftpb.MessageType(b[1]), flags: le.Uint16(b[2:]),
 		From: fabric.MemberID(le.Uint64(b[8:])), To: fabric.MemberID(le.Uint64(b[16:])),
 		Term: le.Uint64(b[24:]), Index: le.Uint64(b[32:]), LogTerm: le.Uint64(b[40:]), Commit: le.Uint64(b[48:]),
-		Reject: le.Uint16(b[2:])&patchRejected != 0,
+		Reject: le.Uint16(b[2:])&prefixRejected != 0,
 	}
 	if err := h.checkFlags(le.Uint16(b[4:]), le.Uint16(b[6:])); err != nil {
 		return err
 	}
-	rest := b[patchFixed:]
-	if h.flags&patchRejectHint != 0 && len(rest) >= 8 {
+	rest := b[prefixFixed:]
+	if h.flags&prefixRejectHint != 0 && len(rest) >= 8 {
 		h.RejectHint, rest = le.Uint64(rest), rest[8:]
-	} else if h.flags&patchRejectHint != 0 {
-		return badMessage("patch of %d bytes ends before RejectHint", len(b))
+	} else if h.flags&prefixRejectHint != 0 {
+		return badMessage("prefix of %d bytes ends before RejectHint", len(b))
 	}
-	if h.flags&patchVote != 0 && len(rest) >= 8 {
+	if h.flags&prefixVote != 0 && len(rest) >= 8 {
 		h.Vote, rest = le.Uint64(rest), rest[8:]
-	} else if h.flags&patchVote != 0 {
-		return badMessage("patch of %d bytes ends before Vote", len(b))
+	} else if h.flags&prefixVote != 0 {
+		return badMessage("prefix of %d bytes ends before Vote", len(b))
 	}
 	if len(rest) != int(le.Uint16(b[4:])) {
-		return badMessage("patch declares %d bytes of context but has %d", le.Uint16(b[4:]), len(rest))
+		return badMessage("prefix declares %d bytes of context but has %d", le.Uint16(b[4:]), len(rest))
 	}
-	if h.flags&patchContext != 0 {
+	if h.flags&prefixContext != 0 {
 		h.Context = slices.Clip(rest)
 	}
 	return nil
 }
 
-func (h *PatchHeader) checkFlags(context, reserved uint16) error {
+func (h *MessageHeader) checkFlags(context, reserved uint16) error {
 	set := func(f uint16) bool { return h.flags&f != 0 }
 	switch {
-	case h.flags&^patchKnown != 0 || reserved != 0:
-		return badMessage("reserved bits of the patch are not zero")
-	case h.From != 0 && !set(patchFrom), h.To != 0 && !set(patchTo), h.Term != 0 && !set(patchTerm),
-		h.Index != 0 && !set(patchIndex), h.LogTerm != 0 && !set(patchLogTerm), h.Commit != 0 && !set(patchCommit),
-		set(patchRejected) && !set(patchReject):
-		return badMessage("patch field is nonzero but its presence flag is clear")
-	case context > maxPatchContext, context > 0 && !set(patchContext), set(patchContext) && set(patchProto):
-		return badMessage("invalid context length %d for patch flags %#x", context, h.flags)
+	case h.flags&^prefixKnown != 0 || reserved != 0:
+		return badMessage("reserved bits of the prefix are not zero")
+	case h.From != 0 && !set(prefixFrom), h.To != 0 && !set(prefixTo), h.Term != 0 && !set(prefixTerm),
+		h.Index != 0 && !set(prefixIndex), h.LogTerm != 0 && !set(prefixLogTerm), h.Commit != 0 && !set(prefixCommit),
+		set(prefixRejected) && !set(prefixReject):
+		return badMessage("prefix field is nonzero but its presence flag is clear")
+	case context > maxPrefixContext, context > 0 && !set(prefixContext), set(prefixContext) && set(prefixProto):
+		return badMessage("invalid context length %d for prefix flags %#x", context, h.flags)
 	}
-	if h.Type == patchTypeInBody {
-		if !set(patchProto) {
+	if h.Type == prefixTypeInBody {
+		if !set(prefixProto) {
 			return badMessage("missing message type")
 		}
 		h.Type = -1
@@ -291,16 +291,16 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 	if l.Proposal.Number != 0 || l.Proposal.Returned {
 		b.bytes = l.Proposal.Append(b.bytes)
 	}
-	b.bytes = appendPatch(b.bytes, m, asProto)
-	patch := b.bytes[start:len(b.bytes):len(b.bytes)]
+	b.bytes = appendPrefix(b.bytes, m, asProto)
+	prefix := b.bytes[start:len(b.bytes):len(b.bytes)]
 	shareable := !asProto && m.GetType() == raftpb.MsgApp && len(m.Entries) > 0
 	if shareable {
 		for i := len(b.Out) - 1; i >= max(0, len(b.Out)-maxShareLookback); i-- {
 			if f := &b.Out[i]; b.msgs[i] != nil && sameEntries(b.msgs[i], m) && f.Ticket == l.Ticket && !slices.Contains(f.To, to) {
 				f.To = append(f.To, to)
-				f.Patch = append(f.Patch, patch)
+				f.Prefix = append(f.Prefix, prefix)
 				b.refs[i] = append(b.refs[i], ref)
-				return len(patch) + len(f.Body)
+				return len(prefix) + len(f.Body)
 			}
 		}
 	}
@@ -315,14 +315,14 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 		b.refs = append(b.refs, nil)
 	}
 	f := &b.Out[n]
-	f.To, f.Patch, b.refs[n] = append(f.To[:0], to), append(f.Patch[:0], patch), append(b.refs[n][:0], ref)
+	f.To, f.Prefix, b.refs[n] = append(f.To[:0], to), append(f.Prefix[:0], prefix), append(b.refs[n][:0], ref)
 	f.Body = b.bytes[start:len(b.bytes):len(b.bytes)]
 	f.Class, f.Lane, f.Stream, f.Timestamp, f.Ticket = l.Class, l.Lane, l.Stream, l.Timestamp, l.Ticket
 	if !shareable {
 		m = nil
 	}
 	b.msgs = append(b.msgs, m)
-	return len(patch) + len(f.Body)
+	return len(prefix) + len(f.Body)
 }
 
 // Ref returns the ref that was passed to Add for the given frame index and destination.

@@ -52,16 +52,16 @@ func nested(m *raftpb.Message) int {
 func FuzzDecode(f *testing.F) {
 	for _, m := range codecSamples() {
 		fr := encodeFrame(m)
-		f.Add(fr.Patch, fr.Body)
+		f.Add(fr.Prefix, fr.Body)
 	}
-	f.Fuzz(func(t *testing.T, patch, body []byte) {
+	f.Fuzz(func(t *testing.T, prefix, body []byte) {
 		var d Decoder
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		m, err := d.Decode(&fabric.Frame{Patch: patch, Body: body})
+		m, err := d.Decode(&fabric.Frame{Prefix: prefix, Body: body})
 		runtime.ReadMemStats(&after)
-		if took := after.TotalAlloc - before.TotalAlloc; took > uint64(512<<10+16*(len(patch)+len(body))) {
-			t.Fatalf("decoding %d bytes allocated %d bytes", len(patch)+len(body), took)
+		if took := after.TotalAlloc - before.TotalAlloc; took > uint64(512<<10+16*(len(prefix)+len(body))) {
+			t.Fatalf("decoding %d bytes allocated %d bytes", len(prefix)+len(body), took)
 		}
 		if err != nil {
 			if !errors.Is(err, ErrBadMessage) && !errors.Is(err, ErrMessageVersion) {
@@ -69,20 +69,20 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		checkReencoding(t, m, patch, body)
+		checkReencoding(t, m, prefix, body)
 	})
 }
 
-// checkReencoding checks that m re-encodes to patch and body. Protobuf has no canonical encoding,
-// so parts in protobuf form only have to decode to an equal message.
-func checkReencoding(t *testing.T, m *raftpb.Message, patch, body []byte) {
-	var h PatchHeader
-	if err := ParsePatch(patch, &h); err != nil {
+// checkReencoding checks that m re-encodes to the given frame prefix and body. Protobuf has no
+// canonical encoding, so parts in protobuf form only have to decode to an equal message.
+func checkReencoding(t *testing.T, m *raftpb.Message, prefix, body []byte) {
+	var h MessageHeader
+	if err := ParsePrefix(prefix, &h); err != nil {
 		t.Fatal(err)
 	}
 	again := encodeFrame(m)
-	if !h.IsProto() && !bytes.Equal(again.Patch, patch) {
-		t.Fatalf("patch %x was re-encoded as %x", patch, again.Patch)
+	if !h.IsProto() && !bytes.Equal(again.Prefix, prefix) {
+		t.Fatalf("prefix %x was re-encoded as %x", prefix, again.Prefix)
 	}
 	if !h.IsProto() && !hasProtoEntries(body) && !bytes.Equal(again.Body, body) {
 		t.Fatalf("body %x was re-encoded as %x", body, again.Body)

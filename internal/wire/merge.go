@@ -145,7 +145,7 @@ func EntriesSize(m *raftpb.Message) int {
 // MaxSize returns an upper bound on the encoded size of m, and reports whether its body can be
 // shared with other messages (see Batch.Add).
 func MaxSize(m *raftpb.Message) (size int, shareable bool) {
-	size = EntriesSize(m) + len(m.Context) + fabric.MaxPatch
+	size = EntriesSize(m) + len(m.Context) + fabric.MaxPrefix
 	if needsProto(m) {
 		return size + proto.Size(m), false
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A raft message is encoded in two parts, which become the patch and the body of a fabric frame.
-// The patch holds the fields that differ between destinations. The body holds the entries, so the
+// A raft message is encoded in two parts, which become the prefix and the body of a fabric frame.
+// The prefix holds the fields that differ between destinations. The body holds the entries, so the
 // entries of a MsgApp are encoded once for all followers.
 //
 // All integers are little-endian. Except for the protobuf form, each message has exactly one
 // encoding. The encoding distinguishes nil fields from zero or empty ones, so a decoded message is
 // proto.Equal to the original.
 //
-// # Patch, version 1
+// # Frame prefix, version 1
 //
 //	offset  size  field
 //	     0     1  version; any other version is rejected
@@ -72,18 +72,18 @@ import (
 //
 // # Protobuf form
 //
-// A message uses the protobuf form if the patch cannot represent it, because it has a snapshot,
-// responses, unknown fields, a context longer than maxPatchContext, or a missing or large type. The
-// body then holds a length (4 bytes), 4 reserved zero bytes, the message without its entries as
-// protobuf, and the entries in the format above. The patch still holds all its fields except the
-// context, and the decoder rejects a message whose patch and protobuf differ.
+// A message uses the protobuf form if the frame prefix cannot represent it, because it has a
+// snapshot, responses, unknown fields, a context longer than maxPrefixContext, or a missing or
+// large type. The body then holds a length (4 bytes), 4 reserved zero bytes, the message without
+// its entries as protobuf, and the entries in the format above. The prefix still holds all its
+// fields except the context, and the decoder rejects a message whose prefix and protobuf differ.
 const (
-	patchVersion = 1
-	patchFixed   = 56
-	// maxPatchContext is the longest Message.Context that is stored in the per-destination header.
-	// It leaves space within fabric.MaxPatch for future fields.
-	maxPatchContext = 512
-	patchTypeInBody = 255
+	prefixVersion = 1
+	prefixFixed   = 56
+	// maxPrefixContext is the longest Message.Context that is stored in the per-destination prefix.
+	// It leaves space within fabric.MaxPrefix for future fields.
+	maxPrefixContext = 512
+	prefixTypeInBody = 255
 
 	bodyHeader  = 8
 	entryHeader = 24
@@ -93,22 +93,22 @@ const (
 	MaxNested = 1024
 )
 
-// These are the flag bits of the per-destination header (the patch). Most of them record that a
+// These are the flag bits of the per-destination prefix. Most of them record that a
 // field of the message is set.
 const (
-	patchFrom uint16 = 1 << iota
-	patchTo
-	patchTerm
-	patchIndex
-	patchLogTerm
-	patchCommit
-	patchRejectHint
-	patchVote
-	patchReject
-	patchRejected
-	patchContext
-	patchProto
-	patchKnown = 1<<iota - 1
+	prefixFrom uint16 = 1 << iota
+	prefixTo
+	prefixTerm
+	prefixIndex
+	prefixLogTerm
+	prefixCommit
+	prefixRejectHint
+	prefixVote
+	prefixReject
+	prefixRejected
+	prefixContext
+	prefixProto
+	prefixKnown = 1<<iota - 1
 )
 
 // These are the flag bits of an entry header. They record which fields are set, or that the entry
@@ -136,8 +136,8 @@ func badMessage(format string, args ...any) error {
 // needsProto reports whether m must be encoded in the protobuf form. It ignores the entries,
 // because the form of each entry is chosen separately.
 func needsProto(m *raftpb.Message) bool {
-	return m.Snapshot != nil || len(m.Responses) > 0 || len(m.Context) > maxPatchContext ||
-		m.Type == nil || uint32(*m.Type) >= patchTypeInBody || hasUnknown(m, messageUnknown)
+	return m.Snapshot != nil || len(m.Responses) > 0 || len(m.Context) > maxPrefixContext ||
+		m.Type == nil || uint32(*m.Type) >= prefixTypeInBody || hasUnknown(m, messageUnknown)
 }
 
 // messageUnknown and entryUnknown are the indexes of the struct field in which the generated code

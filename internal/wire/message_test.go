@@ -68,7 +68,7 @@ func codecSamples() map[string]*raftpb.Message {
 				ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}, Index: new(uint64(40)), Term: new(uint64(6))}}
 		}),
 		"long-context": with(raftpb.MsgReadIndex, func(m *raftpb.Message) {
-			m.Context = bytes.Repeat([]byte("c"), maxPatchContext+1)
+			m.Context = bytes.Repeat([]byte("c"), maxPrefixContext+1)
 			m.Entries = entriesOf(0, 0, "ctx")
 		}),
 		"responses": with(raftpb.MsgStorageAppend, func(m *raftpb.Message) {
@@ -80,7 +80,7 @@ func codecSamples() map[string]*raftpb.Message {
 		"negative-type": {Type: raftpb.MessageType(-1).Enum()},
 		"empty":         {Type: raftpb.MsgHup.Enum()},
 		"empty-context": with(raftpb.MsgHeartbeat, func(m *raftpb.Message) { m.Context = []byte{} }),
-		"full-context":  with(raftpb.MsgHeartbeat, func(m *raftpb.Message) { m.Context = bytes.Repeat([]byte("c"), maxPatchContext) }),
+		"full-context":  with(raftpb.MsgHeartbeat, func(m *raftpb.Message) { m.Context = bytes.Repeat([]byte("c"), maxPrefixContext) }),
 		"all-zero":      {Type: raftpb.MsgHup.Enum(), From: new(uint64(0)), To: new(uint64(0)), Term: new(uint64(0)), LogTerm: new(uint64(0)), Index: new(uint64(0)), Commit: new(uint64(0)), Vote: new(uint64(0)), Reject: new(false), RejectHint: new(uint64(0))},
 		"largest":       {Type: raftpb.MessageType(254).Enum(), From: new(uint64(math.MaxUint64)), Vote: new(uint64(math.MaxUint64)), RejectHint: new(uint64(math.MaxUint64))},
 		"entry-type": with(raftpb.MsgApp, func(m *raftpb.Message) {
@@ -102,20 +102,20 @@ func codecSamples() map[string]*raftpb.Message {
 }
 
 func encodeFrame(m *raftpb.Message) *fabric.Frame {
-	return &fabric.Frame{Patch: AppendPatch(nil, m), Body: AppendBody(nil, m)}
+	return &fabric.Frame{Prefix: AppendPrefix(nil, m), Body: AppendBody(nil, m)}
 }
 
 // roundTrip returns an error unless m is unchanged by encoding and decoding.
 func roundTrip(d *Decoder, m *raftpb.Message) error {
 	f := encodeFrame(m)
-	if len(f.Patch) > fabric.MaxPatch {
-		return fmt.Errorf("patch of %d bytes exceeds fabric.MaxPatch", len(f.Patch))
+	if len(f.Prefix) > fabric.MaxPrefix {
+		return fmt.Errorf("prefix of %d bytes exceeds fabric.MaxPrefix", len(f.Prefix))
 	}
 	got, err := d.Decode(f)
 	if err != nil {
 		return err
 	}
-	clear(f.Patch) // The decoded message must not alias the frame.
+	clear(f.Prefix) // The decoded message must not alias the frame.
 	clear(f.Body)
 	if !proto.Equal(m, got) {
 		return fmt.Errorf("sent %v, got %v", m, got)
@@ -165,12 +165,12 @@ func TestCodecPreservesFieldPresence(t *testing.T) {
 // This negative control checks that the round-trip comparison detects typical codec bugs.
 func TestRoundTripCheckDetectsCorruption(t *testing.T) {
 	for name, spoil := range map[string]func(f *fabric.Frame){
-		"presence of Reject lost": func(f *fabric.Frame) { f.Patch[3] &^= byte(patchReject >> 8) },
+		"presence of Reject lost": func(f *fabric.Frame) { f.Prefix[3] &^= byte(prefixReject >> 8) },
 		"data swapped": func(f *fabric.Frame) {
 			f.Body[len(f.Body)-1], f.Body[len(f.Body)-2] = f.Body[len(f.Body)-2], f.Body[len(f.Body)-1]
 		},
 		"entry without its type": func(f *fabric.Frame) { f.Body[bodyHeader] &^= entryType },
-		"wrong commit index":     func(f *fabric.Frame) { f.Patch[48]++ },
+		"wrong commit index":     func(f *fabric.Frame) { f.Prefix[48]++ },
 	} {
 		m := codecSamples()["app"]
 		m.Reject = new(false)
@@ -309,7 +309,7 @@ func TestMessagesShareEncodedBodyOnlyIfEntriesAreIdentical(t *testing.T) {
 		{"equal entries at different addresses", app(2, shared), app(3, entriesOf(7, 1, "a", "b")), false},
 		{"one entry differs", app(2, shared), app(3, []*raftpb.Entry{shared[0], entriesOf(7, 2, "b")[0]}), false},
 		{"snapshots", snap, snap, false},
-		{"a long context", app(2, shared), &raftpb.Message{Type: raftpb.MsgApp.Enum(), Context: make([]byte, maxPatchContext+1), Entries: shared}, false},
+		{"a long context", app(2, shared), &raftpb.Message{Type: raftpb.MsgApp.Enum(), Context: make([]byte, maxPrefixContext+1), Entries: shared}, false},
 	} {
 		if got := shareFrame(c.a, c.b); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
@@ -329,8 +329,8 @@ func TestMessagesShareEncodedBodyOnlyIfEntriesAreIdentical(t *testing.T) {
 func TestEncodingPreservesExistingBufferContents(t *testing.T) {
 	for name, m := range codecSamples() {
 		f := encodeFrame(m)
-		if got := AppendPatch([]byte("xyz"), m); !bytes.Equal(got, append([]byte("xyz"), f.Patch...)) {
-			t.Errorf("%s: AppendPatch output depends on the existing buffer contents", name)
+		if got := AppendPrefix([]byte("xyz"), m); !bytes.Equal(got, append([]byte("xyz"), f.Prefix...)) {
+			t.Errorf("%s: AppendPrefix output depends on the existing buffer contents", name)
 		}
 		if got := AppendBody([]byte("xyz"), m); !bytes.Equal(got, append([]byte("xyz"), f.Body...)) {
 			t.Errorf("%s: AppendBody output depends on the existing buffer contents", name)
@@ -345,20 +345,20 @@ func TestDecodeRejectsMalformedFrames(t *testing.T) {
 		spoil  func(f *fabric.Frame)
 		want   error
 	}{
-		"no patch":                           {"app", func(f *fabric.Frame) { f.Patch = nil }, ErrBadMessage},
-		"short patch":                        {"app", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed-1] }, ErrBadMessage},
-		"next version":                       {"app", func(f *fabric.Frame) { f.Patch[0]++ }, ErrMessageVersion},
-		"reserved flag":                      {"app", func(f *fabric.Frame) { f.Patch[3] |= 0x80 }, ErrBadMessage},
-		"reserved bytes":                     {"app", func(f *fabric.Frame) { f.Patch[6] = 1 }, ErrBadMessage},
-		"unset field with value":             {"app", func(f *fabric.Frame) { f.Patch[2] &^= byte(patchTerm) }, ErrBadMessage},
-		"Reject value without presence flag": {"app", func(f *fabric.Frame) { f.Patch[3] |= byte(patchRejected >> 8) }, ErrBadMessage},
-		"no type":                            {"app", func(f *fabric.Frame) { f.Patch[1] = 255 }, ErrBadMessage},
-		"bytes after the patch":              {"app", func(f *fabric.Frame) { f.Patch = append(f.Patch, 0) }, ErrBadMessage},
-		"truncated RejectHint":               {"appresp-reject", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed+7] }, ErrBadMessage},
-		"truncated Vote":                     {"all-zero", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed+15] }, ErrBadMessage},
-		"truncated context":                  {"vote", func(f *fabric.Frame) { f.Patch = f.Patch[:len(f.Patch)-1] }, ErrBadMessage},
-		"context without presence flag":      {"vote", func(f *fabric.Frame) { f.Patch[3] &^= byte(patchContext >> 8) }, ErrBadMessage},
-		"long context":                       {"full-context", func(f *fabric.Frame) { f.Patch[4]++; f.Patch = append(f.Patch, 0) }, ErrBadMessage},
+		"no prefix":                          {"app", func(f *fabric.Frame) { f.Prefix = nil }, ErrBadMessage},
+		"short prefix":                       {"app", func(f *fabric.Frame) { f.Prefix = f.Prefix[:prefixFixed-1] }, ErrBadMessage},
+		"next version":                       {"app", func(f *fabric.Frame) { f.Prefix[0]++ }, ErrMessageVersion},
+		"reserved flag":                      {"app", func(f *fabric.Frame) { f.Prefix[3] |= 0x80 }, ErrBadMessage},
+		"reserved bytes":                     {"app", func(f *fabric.Frame) { f.Prefix[6] = 1 }, ErrBadMessage},
+		"unset field with value":             {"app", func(f *fabric.Frame) { f.Prefix[2] &^= byte(prefixTerm) }, ErrBadMessage},
+		"Reject value without presence flag": {"app", func(f *fabric.Frame) { f.Prefix[3] |= byte(prefixRejected >> 8) }, ErrBadMessage},
+		"no type":                            {"app", func(f *fabric.Frame) { f.Prefix[1] = 255 }, ErrBadMessage},
+		"bytes after the prefix":             {"app", func(f *fabric.Frame) { f.Prefix = append(f.Prefix, 0) }, ErrBadMessage},
+		"truncated RejectHint":               {"appresp-reject", func(f *fabric.Frame) { f.Prefix = f.Prefix[:prefixFixed+7] }, ErrBadMessage},
+		"truncated Vote":                     {"all-zero", func(f *fabric.Frame) { f.Prefix = f.Prefix[:prefixFixed+15] }, ErrBadMessage},
+		"truncated context":                  {"vote", func(f *fabric.Frame) { f.Prefix = f.Prefix[:len(f.Prefix)-1] }, ErrBadMessage},
+		"context without presence flag":      {"vote", func(f *fabric.Frame) { f.Prefix[3] &^= byte(prefixContext >> 8) }, ErrBadMessage},
+		"long context":                       {"full-context", func(f *fabric.Frame) { f.Prefix[4]++; f.Prefix = append(f.Prefix, 0) }, ErrBadMessage},
 		"short body":                         {"app", func(f *fabric.Frame) { f.Body = f.Body[:7] }, ErrBadMessage},
 		"truncated body":                     {"app", func(f *fabric.Frame) { f.Body = f.Body[:len(f.Body)-1] }, ErrBadMessage},
 		"bytes after the body":               {"app", func(f *fabric.Frame) { f.Body = append(f.Body, 0) }, ErrBadMessage},
@@ -373,14 +373,14 @@ func TestDecodeRejectsMalformedFrames(t *testing.T) {
 		"entry: invalid protobuf": {"app", func(f *fabric.Frame) {
 			copy(f.Body[bodyHeader:], append([]byte{entryProto, 0, 0, 0, 5, 0, 0, 0}, make([]byte, 16)...))
 		}, ErrBadMessage},
-		"truncated protobuf":           {"snap", func(f *fabric.Frame) { f.Body = f.Body[:len(f.Body)-1] }, ErrBadMessage},
-		"protobuf without length":      {"snap", func(f *fabric.Frame) { f.Body = f.Body[:7] }, ErrBadMessage},
-		"protobuf with reserved bytes": {"snap", func(f *fabric.Frame) { f.Body[5] = 1 }, ErrBadMessage},
-		"invalid protobuf":             {"snap", func(f *fabric.Frame) { f.Body[8] = 0xff }, ErrBadMessage},
-		"patch has a different sender": {"snap", func(f *fabric.Frame) { f.Patch[8]++ }, ErrBadMessage},
-		"patch has a lower term":       {"snap", func(f *fabric.Frame) { f.Patch[24]-- }, ErrBadMessage},
-		"patch omits the type":         {"snap", func(f *fabric.Frame) { f.Patch[1] = 255 }, ErrBadMessage},
-		"entries in the protobuf":      {"snap", func(f *fabric.Frame) { f.Body = append([]byte{2, 0, 0, 0, 0, 0, 0, 0}, 0x3a, 0) }, ErrBadMessage},
+		"truncated protobuf":            {"snap", func(f *fabric.Frame) { f.Body = f.Body[:len(f.Body)-1] }, ErrBadMessage},
+		"protobuf without length":       {"snap", func(f *fabric.Frame) { f.Body = f.Body[:7] }, ErrBadMessage},
+		"protobuf with reserved bytes":  {"snap", func(f *fabric.Frame) { f.Body[5] = 1 }, ErrBadMessage},
+		"invalid protobuf":              {"snap", func(f *fabric.Frame) { f.Body[8] = 0xff }, ErrBadMessage},
+		"prefix has a different sender": {"snap", func(f *fabric.Frame) { f.Prefix[8]++ }, ErrBadMessage},
+		"prefix has a lower term":       {"snap", func(f *fabric.Frame) { f.Prefix[24]-- }, ErrBadMessage},
+		"prefix omits the type":         {"snap", func(f *fabric.Frame) { f.Prefix[1] = 255 }, ErrBadMessage},
+		"entries in the protobuf":       {"snap", func(f *fabric.Frame) { f.Body = append([]byte{2, 0, 0, 0, 0, 0, 0, 0}, 0x3a, 0) }, ErrBadMessage},
 	} {
 		f := encodeFrame(codecSamples()[c.sample])
 		c.spoil(f)
@@ -441,16 +441,16 @@ func TestEncodingDoesNotAllocateAndDecodingAllocatesOnce(t *testing.T) {
 	if decode > 1 {
 		t.Errorf("decoding made %v allocations, want at most 1", decode)
 	}
-	patch, body := make([]byte, 0, 1024), make([]byte, 0, 1024)
+	prefix, body := make([]byte, 0, 1024), make([]byte, 0, 1024)
 	if n := testing.AllocsPerRun(1000, func() {
-		AppendPatch(patch, m)
+		AppendPrefix(prefix, m)
 		AppendBody(body, m)
 	}); n > 0 {
 		t.Errorf("encoding made %v allocations, want 0", n)
 	}
 	if n := testing.AllocsPerRun(1000, func() {
-		var h PatchHeader
-		if ParsePatch(f.Patch, &h) != nil || CheckHeader(&h, h.From, h.To) != nil {
+		var h MessageHeader
+		if ParsePrefix(f.Prefix, &h) != nil || CheckHeader(&h, h.From, h.To) != nil {
 			t.Fatal("refused")
 		}
 	}); n > 0 {
@@ -460,13 +460,13 @@ func TestEncodingDoesNotAllocateAndDecodingAllocatesOnce(t *testing.T) {
 
 func TestParsedHeaderMatchesEncodedMessage(t *testing.T) {
 	for name, m := range codecSamples() {
-		var h PatchHeader
-		if err := ParsePatch(AppendPatch(nil, m), &h); err != nil {
+		var h MessageHeader
+		if err := ParsePrefix(AppendPrefix(nil, m), &h); err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
 		typ := m.GetType()
-		if m.Type == nil || typ < 0 || typ >= patchTypeInBody {
+		if m.Type == nil || typ < 0 || typ >= prefixTypeInBody {
 			typ = -1
 		}
 		if h.Type != typ || uint64(h.From) != m.GetFrom() || uint64(h.To) != m.GetTo() || h.Term != m.GetTerm() ||
@@ -491,7 +491,7 @@ func TestMessageEncodingMatchesGoldenFile(t *testing.T) {
 	slices.Sort(names)
 	for _, name := range names {
 		f := encodeFrame(samples[name])
-		fmt.Fprintf(&b, "%s\npatch\n%sbody\n%s\n", name, hex.Dump(f.Patch), hex.Dump(f.Body))
+		fmt.Fprintf(&b, "%s\nprefix\n%sbody\n%s\n", name, hex.Dump(f.Prefix), hex.Dump(f.Body))
 	}
 	golden.Compare(t, "testdata/codec.golden", b.String())
 }
@@ -529,12 +529,12 @@ func TestClassifyAssignsOrderingAndPriorityByMessageType(t *testing.T) {
 
 func TestCheckHeaderRejectsSpoofedMisaddressedAndLocalMessages(t *testing.T) {
 	const peer, self, third = 2, 1, 3
-	h := func(typ raftpb.MessageType, from, to fabric.MemberID, term uint64) PatchHeader {
-		return PatchHeader{Type: typ, From: from, To: to, Term: term}
+	h := func(typ raftpb.MessageType, from, to fabric.MemberID, term uint64) MessageHeader {
+		return MessageHeader{Type: typ, From: from, To: to, Term: term}
 	}
 	for _, c := range []struct {
 		name string
-		h    PatchHeader
+		h    MessageHeader
 		want string
 	}{
 		{"an append", h(raftpb.MsgApp, peer, self, 5), ""},
@@ -552,7 +552,7 @@ func TestCheckHeaderRejectsSpoofedMisaddressedAndLocalMessages(t *testing.T) {
 		{"a tick", h(raftpb.MsgBeat, peer, self, 5), "unsafe"},
 		{"a campaign", h(raftpb.MsgHup, peer, self, 5), "unsafe"},
 		{"a storage response", h(raftpb.MsgStorageAppendResp, peer, self, 5), "unsafe"},
-		{"type missing from the patch", h(-1, peer, self, 5), "unsafe"},
+		{"type missing from the prefix", h(-1, peer, self, 5), "unsafe"},
 		{"an append without a term", h(raftpb.MsgApp, peer, self, 0), "unsafe"},
 		{"a proposal with a term", h(raftpb.MsgProp, peer, self, 5), ""},
 	} {
@@ -598,8 +598,8 @@ func TestMessagesRejectedByValidationWouldMakeRaftPanic(t *testing.T) {
 		"unknown change type":    {true, changeMsg(raftpb.EntryConfChange, []byte{2 << 3, 99, 3 << 3, 3})},
 		"unknown transition":     {true, changeMsg(raftpb.EntryConfChangeV2, []byte{1 << 3, 99, 2<<3 | 2, 2, 2 << 3, 3})},
 	} {
-		var h PatchHeader
-		if err := ParsePatch(AppendPatch(nil, c.m), &h); err != nil {
+		var h MessageHeader
+		if err := ParsePrefix(AppendPrefix(nil, c.m), &h); err != nil {
 			t.Fatal(err)
 		}
 		if CheckHeader(&h, fabric.MemberID(c.m.GetFrom()), 1) == nil && CheckMessage(c.m, 2) == nil {

@@ -9,24 +9,24 @@ import (
 )
 
 // OrderedMessage is a raft message that was sent by totally ordered broadcast. Its encoding is the
-// length of the per-destination header (the patch) as a uvarint, that header, and the body. The
-// patch of a proposal that may be retried begins with a ProposalHeader.
+// length of the per-destination prefix as a uvarint, the prefix itself, and the body. The
+// prefix of a proposal that may be retried begins with a ProposalHeader.
 type OrderedMessage struct {
-	Header PatchHeader
+	Header MessageHeader
 	// Proposal is zero unless the message is a proposal that the sender may send again.
-	Proposal    ProposalHeader
-	patch, body []byte
+	Proposal     ProposalHeader
+	prefix, body []byte
 }
 
 // AppendOrdered appends the encoding of m to dst. It includes h only if h.Number is not zero.
 func AppendOrdered(dst []byte, m *raftpb.Message, h ProposalHeader) []byte {
-	var patch []byte
+	var prefix []byte
 	if h.Number != 0 {
-		patch = h.Append(patch)
+		prefix = h.Append(prefix)
 	}
-	patch = AppendPatch(patch, m)
-	dst = binary.AppendUvarint(dst, uint64(len(patch)))
-	return AppendBody(append(dst, patch...), m)
+	prefix = AppendPrefix(prefix, m)
+	dst = binary.AppendUvarint(dst, uint64(len(prefix)))
+	return AppendBody(append(dst, prefix...), m)
 }
 
 // ParseOrdered decodes and validates the headers of a message sent by the member from. The result
@@ -38,8 +38,8 @@ func ParseOrdered(from fabric.MemberID, b []byte) (a OrderedMessage, err error) 
 	}
 	var numbered bool
 	a.body = b[used+int(n):]
-	if a.Proposal, a.patch, numbered, err = ParseProposal(b[used : used+int(n)]); err == nil {
-		err = ParsePatch(a.patch, &a.Header)
+	if a.Proposal, a.prefix, numbered, err = ParseProposal(b[used : used+int(n)]); err == nil {
+		err = ParsePrefix(a.prefix, &a.Header)
 	}
 	if err != nil {
 		return a, Refused(from, RefusedOrder, "ordered message: %w", err)
@@ -52,5 +52,5 @@ func ParseOrdered(from fabric.MemberID, b []byte) (a OrderedMessage, err error) 
 
 // Message decodes the whole message.
 func (a *OrderedMessage) Message(d *Decoder) (*raftpb.Message, error) {
-	return d.DecodeBody(&a.Header, a.patch, a.body)
+	return d.DecodeBody(&a.Header, a.prefix, a.body)
 }

@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// The patch of a proposal that may be retried begins with the following little-endian header. The
-// message's own patch follows it.
+// The frame prefix of a proposal that may be retried begins with the following little-endian
+// header. The encoded MessageHeader follows it.
 //
 //	offset  size  field
-//	     0     1  patchProposal, or patchReturned if Returned is set
+//	     0     1  prefixProposal, or prefixReturned if Returned is set
 //	     1     8  Receiver
 //	     9     8  Sender
 //	    17     8  Number
 //	    25     8  Until, in nanoseconds
 const (
-	patchProposal = 0x81
-	patchReturned = 0x82
+	prefixProposal = 0x81
+	prefixReturned = 0x82
 
 	// ProposalHeaderLen is the encoded size of a ProposalHeader in bytes.
 	ProposalHeaderLen = 33
@@ -37,11 +37,12 @@ type ProposalHeader struct {
 	Returned bool
 }
 
-// Append appends the header to dst. The caller must append the message's patch after it.
+// Append appends the header to dst. The caller must append the encoded MessageHeader after it, with
+// AppendPrefix.
 func (h ProposalHeader) Append(dst []byte) []byte {
-	kind := byte(patchProposal)
+	kind := byte(prefixProposal)
 	if h.Returned {
-		kind = patchReturned
+		kind = prefixReturned
 	}
 	dst = append(dst, kind)
 	for _, v := range [...]uint64{h.Receiver, h.Sender, h.Number, uint64(h.Until)} {
@@ -50,16 +51,17 @@ func (h ProposalHeader) Append(dst []byte) []byte {
 	return dst
 }
 
-// ParseProposal splits a frame's per-destination header, patch, into the ProposalHeader and the
-// raft message's own header. If there is no ProposalHeader, has is false and rest is patch.
-func ParseProposal(patch []byte) (h ProposalHeader, rest []byte, has bool, err error) {
-	if len(patch) == 0 || patch[0] != patchProposal && patch[0] != patchReturned {
-		return h, patch, false, nil
+// ParseProposal splits a frame's per-destination prefix into the ProposalHeader and the
+// raft message's own header. If there is no ProposalHeader, has is false and rest is the whole
+// prefix.
+func ParseProposal(prefix []byte) (h ProposalHeader, rest []byte, has bool, err error) {
+	if len(prefix) == 0 || prefix[0] != prefixProposal && prefix[0] != prefixReturned {
+		return h, prefix, false, nil
 	}
-	if len(patch) < ProposalHeaderLen {
-		return h, nil, true, badMessage("proposal header of %d bytes is truncated", len(patch))
+	if len(prefix) < ProposalHeaderLen {
+		return h, nil, true, badMessage("proposal header of %d bytes is truncated", len(prefix))
 	}
 	le := binary.LittleEndian
-	h = ProposalHeader{le.Uint64(patch[1:]), le.Uint64(patch[9:]), le.Uint64(patch[17:]), time.Duration(le.Uint64(patch[25:])), patch[0] == patchReturned}
-	return h, patch[ProposalHeaderLen:], true, nil
+	h = ProposalHeader{le.Uint64(prefix[1:]), le.Uint64(prefix[9:]), le.Uint64(prefix[17:]), time.Duration(le.Uint64(prefix[25:])), prefix[0] == prefixReturned}
+	return h, prefix[ProposalHeaderLen:], true, nil
 }

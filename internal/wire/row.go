@@ -108,7 +108,7 @@ func (c *rowCell) checkSuccessorOf(old *rowCell) error {
 	case c.term > old.term:
 		return nil
 	case old.seq != 0 && c.to != old.to:
-		return fmt.Errorf("changed its addressee within term %d from %x to %x", c.term, old.to, c.to)
+		return fmt.Errorf("changed the acknowledged leader within term %d from %x to %x", c.term, old.to, c.to)
 	case c.value < old.value, old.has && !c.has:
 		return fmt.Errorf("regressed from %v to %v within a term", *old, *c)
 	}

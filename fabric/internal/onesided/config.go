@@ -37,7 +37,7 @@ type Config struct {
 	// Incarnation must increase each time this member starts.
 	Incarnation uint64
 
-	// MaxFrame limits the payload of a frame (its body plus its per-destination patch), in bytes.
+	// MaxFrame limits the payload of a frame (its body plus its per-destination prefix), in bytes.
 	// The default is 2 MiB. If a peer has a lower limit, that limit applies to frames sent to it. A
 	// lane that has received a fragmented frame retains a reassembly buffer of that size.
 	MaxFrame int

@@ -29,7 +29,7 @@ type cipherState struct {
 }
 
 // newCipherStates derives the keys for everything that member from writes. The session argument
-// must be unique to this session.
+// must be unique to the session.
 func newCipherStates(secret, session []byte, from fabric.MemberID) (all [numKeys]*cipherState, err error) {
 	for kind := range all {
 		info := append(binary.LittleEndian.AppendUint64([]byte{byte(kind)}, uint64(from)), session...)

@@ -207,12 +207,12 @@ func (d *deliverer) frame(pe *peer, s *session, lane fabric.Lane, content []byte
 		return fmt.Errorf("%w: got frame %d of the %v lane, expected frame %d", ErrSequence, f.Link, f.Lane, pe.recv[lane])
 	case !f.Kind.Sendable():
 		return fmt.Errorf("%w: frame %d has kind %d", ErrUnexpected, f.Link, f.Kind)
-	case f.Has&^(fabric.HasTimestamp|fabric.HasPatch|fabric.HasFragment) != 0:
+	case f.Has&^(fabric.HasTimestamp|fabric.HasPrefix|fabric.HasFragment) != 0:
 		return fmt.Errorf("%w: frame %d has unsupported sections %#x", ErrUnexpected, f.Link, uint32(f.Has))
 	case f.Has&fabric.HasFragment == 0 && s.in[lane].part.Active():
 		return fmt.Errorf("%w: frame %d interrupts a fragmented frame", ErrBadFragment, f.Link)
-	case f.Has&fabric.HasFragment == 0 && len(f.Patch)+len(f.Body) > pe.port.cfg.MaxFrame:
-		return fmt.Errorf("%w: frame %d has %d bytes, but the limit is %d", ErrUnexpected, f.Link, len(f.Patch)+len(f.Body), pe.port.cfg.MaxFrame)
+	case f.Has&fabric.HasFragment == 0 && len(f.Prefix)+len(f.Body) > pe.port.cfg.MaxFrame:
+		return fmt.Errorf("%w: frame %d has %d bytes, but the limit is %d", ErrUnexpected, f.Link, len(f.Prefix)+len(f.Body), pe.port.cfg.MaxFrame)
 	}
 	pe.stats.DatagramsReceived.Add(1)
 	pe.stats.BytesReceived.Add(uint64(len(content)))
@@ -250,7 +250,7 @@ func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 // void handles a KindVoid frame, which is a placeholder without data, by reporting its sequence
 // number to the handler as a gap.
 func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
-	if len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1 || len(f.Patch) > 0 {
+	if len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1 || len(f.Prefix) > 0 {
 		return fmt.Errorf("%w: void frame %d has an invalid payload (body of %d bytes)", ErrUnexpected, f.Link, len(f.Body))
 	}
 	lane := f.Lane

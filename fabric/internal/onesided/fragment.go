@@ -24,12 +24,12 @@ func slotsForFrame(maxFrame, slot int) int {
 
 // fragmentsFor returns the number of slots that a frame needs if each slot holds room bytes, and
 // the number of body bytes in the first slot. h must not be marked as a fragment yet.
-func fragmentsFor(room int, h *fabric.Header, patch, body []byte) (n, first int) {
-	if fabric.FrameSize(h, patch, body) <= room {
+func fragmentsFor(room int, h *fabric.Header, prefix, body []byte) (n, first int) {
+	if fabric.FrameSize(h, prefix, body) <= room {
 		return 1, len(body)
 	}
 	h.Has |= fabric.HasFragment
-	first = room - fabric.FrameSize(h, patch, nil)
+	first = room - fabric.FrameSize(h, prefix, nil)
 	h.Has &^= fabric.HasFragment
 	later := room - fragmentHeaderLen
 	return 1 + (len(body)-first+later-1)/later, first

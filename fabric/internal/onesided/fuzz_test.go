@@ -27,7 +27,7 @@ func (h *fuzzHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 			return
 		}
 		h.next[f.Lane]++
-		if n := len(f.Patch) + len(f.Body); n > h.p.cfg.MaxFrame || len(f.Body) != int(f.BodyLen) || f.Has&fabric.HasFragment != 0 {
+		if n := len(f.Prefix) + len(f.Body); n > h.p.cfg.MaxFrame || len(f.Body) != int(f.BodyLen) || f.Has&fabric.HasFragment != 0 {
 			h.fail("frame %d has an invalid size (%d bytes) or header: %+v", f.Link, n, f.Header)
 		}
 		if !f.Kind.Sendable() || f.Kind == fabric.KindVoid {
@@ -86,7 +86,7 @@ func (w *fuzzWorld) writer(lane int) ringWriter {
 // with arbitrary content, valid frames with arbitrary headers, rows and credit. The port must not
 // panic, read out of bounds or violate its contract, and every error must wrap ErrProtocol.
 func FuzzSegment(f *testing.F) {
-	frame := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1}, []byte("patch"), []byte("body"))
+	frame := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1}, []byte("prefix"), []byte("body"))
 	piece := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 2, Total: 8}}, nil, []byte("body"))
 	row := fabric.AppendRow(nil, &fabric.Row{Owner: dialer, Incarnation: 1, Version: 1})
 	for _, seed := range [][]byte{frame, piece, row, {}} {
@@ -151,10 +151,10 @@ func (w *fuzzWorld) writeFrame(lane int, arg []byte) {
 	if arg[3]&2 != 0 {
 		h.Has |= fabric.HasTimestamp
 	}
-	patch, body := arg[6:6+min(int(arg[4]>>4), len(arg)-6)], arg[6:]
+	prefix, body := arg[6:6+min(int(arg[4]>>4), len(arg)-6)], arg[6:]
 	r := w.writer(lane)
-	if fabric.FrameSize(&h, patch, body) <= slotCapacity(minSlot) {
-		r.putFrame(&h, patch, body, arg[3]&4 != 0)
+	if fabric.FrameSize(&h, prefix, body) <= slotCapacity(minSlot) {
+		r.putFrame(&h, prefix, body, arg[3]&4 != 0)
 	}
 }
 

@@ -88,7 +88,7 @@ type Network interface {
 	WriteCredit(b []byte)
 	// Flush sends the queued slots and credit. Link.WakePeer does the same and also wakes the peer.
 	Flush()
-	// WriteRow sends a row to offset at of the segment and wakes the peer.
+	// WriteRow writes the row b to the peer's segment at the given offset and wakes the peer.
 	WriteRow(at int, b []byte)
 	Arrived() *Arrived
 	// Stop is called when the session ends. After it returns, the peer cannot write to Link.Local.

@@ -40,7 +40,7 @@ func (r *recorder) note(f func(), format string, args ...any) {
 func (r *recorder) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	for i := range frames {
 		f := frames[i]
-		f.Body, f.Patch = bytes.Clone(f.Body), bytes.Clone(f.Patch)
+		f.Body, f.Prefix = bytes.Clone(f.Body), bytes.Clone(f.Prefix)
 		r.note(func() { r.frames = append(r.frames, f) }, "frame %v %d of %d bytes", f.Lane, f.Link, len(f.Body))
 	}
 	r.mu.Lock()

@@ -190,17 +190,17 @@ func TestFragmentedFrameUsesPredictedNumberOfSlots(t *testing.T) {
 		if rng.IntN(2) == 0 {
 			h.Has, h.Timestamp = fabric.HasTimestamp, fabric.Timestamp{Time: 1}
 		}
-		patch, body := make([]byte, rng.IntN(fabric.MaxPatch+1)), make([]byte, rng.IntN(5*slot))
-		n, first := fragmentsFor(slotCapacity(slot), &h, patch, body)
-		if least := slotsForFrame(max(len(patch)+len(body), 1), slot); n > least {
-			t.Fatalf("%d bytes need %d slots of %d bytes, but slotsForFrame() = %d", len(patch)+len(body), n, slot, least)
+		prefix, body := make([]byte, rng.IntN(fabric.MaxPrefix+1)), make([]byte, rng.IntN(5*slot))
+		n, first := fragmentsFor(slotCapacity(slot), &h, prefix, body)
+		if least := slotsForFrame(max(len(prefix)+len(body), 1), slot); n > least {
+			t.Fatalf("%d bytes need %d slots of %d bytes, but slotsForFrame() = %d", len(prefix)+len(body), n, slot, least)
 		}
 		mem := make([]byte, n*slot)
 		w, r := newRingWriter(mem, slot), newRingReader(mem, slot)
 		if n == 1 {
-			w.putFrame(&h, patch, body, false)
+			w.putFrame(&h, prefix, body, false)
 		} else {
-			w.putFragments(&h, patch, body, n, first, false)
+			w.putFragments(&h, prefix, body, n, first, false)
 		}
 		if w.head != uint64(n) {
 			t.Fatalf("wrote %d slots, but fragmentsFor() = %d", w.head, n)
@@ -218,12 +218,12 @@ func TestFragmentedFrameUsesPredictedNumberOfSlots(t *testing.T) {
 			if n == 1 {
 				break
 			}
-			if whole, err := m.Add(&f, len(patch)+len(body)); err != nil || whole != (i == n-1) {
+			if whole, err := m.Add(&f, len(prefix)+len(body)); err != nil || whole != (i == n-1) {
 				t.Fatalf("fragment %d of %d: Add() = %v, %v", i, n, whole, err)
 			}
 		}
 		if n > 1 {
-			if f := m.Take(); !bytes.Equal(f.Body, body) || !bytes.Equal(f.Patch, patch) && len(patch) > 0 || f.Has&fabric.HasFragment != 0 {
+			if f := m.Take(); !bytes.Equal(f.Body, body) || !bytes.Equal(f.Prefix, prefix) && len(prefix) > 0 || f.Has&fabric.HasFragment != 0 {
 				t.Fatal("the reassembled frame differs from the original")
 			}
 		}

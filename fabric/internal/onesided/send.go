@@ -69,19 +69,19 @@ func (pe *peer) accept(now time.Duration, o *fabric.Outgoing, j int) error {
 	case s == nil:
 		return linkDown(pe.downReason)
 	}
-	patch := port.Patch(o, j)
-	if n := len(patch) + len(o.Body); n > s.layout.maxFrame {
-		return fmt.Errorf("%w: patch and body have %d bytes, but the limit of member %s is %d", fabric.ErrTooLarge, n, pe.id, s.layout.maxFrame)
+	prefix := port.Prefix(o, j)
+	if n := len(prefix) + len(o.Body); n > s.layout.maxFrame {
+		return fmt.Errorf("%w: prefix and body have %d bytes, but the limit of member %s is %d", fabric.ErrTooLarge, n, pe.id, s.layout.maxFrame)
 	}
-	return s.put(now, pe, o, patch)
+	return s.put(now, pe, o, prefix)
 }
 
 // put writes a frame into its lane's ring, fragmenting it if necessary.
-func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, patch []byte) error {
+func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, prefix []byte) error {
 	l := &s.lane[o.Lane]
 	h := fabric.Header{Link: pe.send[o.Lane]}
 	port.FillHeader(&h, o)
-	n, first := fragmentsFor(l.ring.capacity(), &h, patch, o.Body)
+	n, first := fragmentsFor(l.ring.capacity(), &h, prefix, o.Body)
 	if !s.hasRoom(o.Lane, n) { // The cached count of free slots may be stale, so read it again.
 		pe.collect(now, s)
 	}
@@ -97,14 +97,14 @@ func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, patch []b
 		l.sampled, l.awaited = now, e.end
 	}
 	if n == 1 {
-		l.ring.putFrame(&h, patch, o.Body, e.wait)
+		l.ring.putFrame(&h, prefix, o.Body, e.wait)
 	} else {
-		l.ring.putFragments(&h, patch, o.Body, n, first, e.wait)
+		l.ring.putFragments(&h, prefix, o.Body, n, first, e.wait)
 	}
 	pe.send[o.Lane]++
 	pe.stats.Lane[o.Lane].Sent.Add(1)
 	pe.stats.DatagramsSent.Add(uint64(n))
-	pe.stats.BytesSent.Add(uint64(len(patch) + len(o.Body) + n*framePreludeLen))
+	pe.stats.BytesSent.Add(uint64(len(prefix) + len(o.Body) + n*framePreludeLen))
 	l.entries.Push(e)
 	return nil
 }
@@ -115,23 +115,23 @@ const sampleEvery = 10 * time.Millisecond
 
 // putFrame encodes a frame directly into the next slot. If wait is true, the receiver wakes the
 // sender after consuming the slot.
-func (w *ringWriter) putFrame(h *fabric.Header, patch, body []byte, wait bool) {
-	n := fabric.FrameSize(h, patch, body)
+func (w *ringWriter) putFrame(h *fabric.Header, prefix, body []byte, wait bool) {
+	n := fabric.FrameSize(h, prefix, body)
 	b := w.begin(n + w.cipher.overhead())
-	frame := fabric.AppendFrame(b[validLen:validLen:validLen+n], h, patch, body)
+	frame := fabric.AppendFrame(b[validLen:validLen:validLen+n], h, prefix, body)
 	if w.cipher != nil {
 		n = len(w.cipher.encrypt(b[validLen:validLen], frame, nil, w.head))
 	}
 	w.commit(b, n, wait)
 }
 
-// putFragments writes a frame as n fragments. The first fragment carries the frame's patch and
+// putFragments writes a frame as n fragments. The first fragment carries the frame's prefix and
 // timestamp, and the start of its body.
-func (w *ringWriter) putFragments(h *fabric.Header, patch, body []byte, n, first int, wait bool) {
+func (w *ringWriter) putFragments(h *fabric.Header, prefix, body []byte, n, first int, wait bool) {
 	g := fabric.Fragment{Count: uint32(n), Total: uint64(len(body))}
 	h.Has |= fabric.HasFragment
 	h.Fragment = g
-	w.putFrame(h, patch, body[:first], false)
+	w.putFrame(h, prefix, body[:first], false)
 	body = body[first:]
 	h.Has, h.Timestamp = fabric.HasFragment, fabric.Timestamp{}
 	for ; len(body) > 0; body = body[first:] {

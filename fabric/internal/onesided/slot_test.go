@@ -94,8 +94,8 @@ func TestSlotRoundTrip(t *testing.T) {
 	})
 }
 
-// patched returns a copy of b in which the bytes at offset at are replaced by to.
-func patched(b []byte, at int, to ...byte) []byte {
+// overwritten returns a copy of b with the given bytes written at the given offset.
+func overwritten(b []byte, at int, to ...byte) []byte {
 	b = bytes.Clone(b)
 	copy(b[at:], to)
 	return b
@@ -121,16 +121,16 @@ func TestParseSlotRejectsInvalidSlots(t *testing.T) {
 		"overrun":                               {placed(whole, appendSlot(nil, ref.next(), nil)), ref, ErrBadSlot},
 		"wrong slot index":                      {placed(whole, appendSlot(nil, newSlotRef(8, 9), nil)), ref, ErrBadSlot},
 		"wrong slot index, previous generation": {placed(whole, appendSlot(nil, newSlotRef(8, 8), nil)), ref, ErrBadSlot},
-		"generation 0":                          {patched(whole, end-6, 0, 0), ref, ErrBadSlot},
-		"generation 0, expecting 1":             {patched(whole, end-6, 0, 0), newSlotRef(0, 1), ErrBadSlot},
-		"length beyond the slot":                {patched(whole, end-4, lines*64-15), ref, ErrBadSlot},
-		"largest length":                        {patched(whole, end-4, 0xff, 0xff, 0xff, 0xff), ref, ErrBadSlot},
-		"lengths differ":                        {patched(whole, end-4, 65), ref, ErrBadSlot},
-		"wrong length in header":                {patched(whole, start, 65), ref, ErrBadSlot},
-		"wrong index in header":                 {patched(whole, start+4, 8), ref, ErrBadSlot},
-		"wrong generation in header":            {patched(whole, start+6, 8), ref, ErrBadSlot},
-		"padding":                               {patched(whole, start+8+64, 1), ref, ErrBadSlot},
-		"last byte of the padding":              {patched(whole, end-9, 1), ref, ErrBadSlot},
+		"generation 0":                          {overwritten(whole, end-6, 0, 0), ref, ErrBadSlot},
+		"generation 0, expecting 1":             {overwritten(whole, end-6, 0, 0), newSlotRef(0, 1), ErrBadSlot},
+		"length beyond the slot":                {overwritten(whole, end-4, lines*64-15), ref, ErrBadSlot},
+		"largest length":                        {overwritten(whole, end-4, 0xff, 0xff, 0xff, 0xff), ref, ErrBadSlot},
+		"lengths differ":                        {overwritten(whole, end-4, 65), ref, ErrBadSlot},
+		"wrong length in header":                {overwritten(whole, start, 65), ref, ErrBadSlot},
+		"wrong index in header":                 {overwritten(whole, start+4, 8), ref, ErrBadSlot},
+		"wrong generation in header":            {overwritten(whole, start+6, 8), ref, ErrBadSlot},
+		"padding":                               {overwritten(whole, start+8+64, 1), ref, ErrBadSlot},
+		"last byte of the padding":              {overwritten(whole, end-9, 1), ref, ErrBadSlot},
 		"slot smaller than the content":         {whole[64:][64:], ref, ErrBadSlot},
 	} {
 		if got, err := parseSlot(c.slot, c.want); !errors.Is(err, c.err) {

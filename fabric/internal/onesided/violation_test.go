@@ -46,11 +46,11 @@ func newFaultyPeer(tb testing.TB, h *host, p *Port) *faultyPeer {
 }
 
 // frame writes a frame into the next slot of a lane.
-func (l *faultyPeer) frame(lane fabric.Lane, h fabric.Header, patch, body []byte) {
+func (l *faultyPeer) frame(lane fabric.Lane, h fabric.Header, prefix, body []byte) {
 	if h.Kind == 0 {
 		h.Kind = fabric.KindData
 	}
-	l.lane[lane].ring.putFrame(&h, patch, body, false)
+	l.lane[lane].ring.putFrame(&h, prefix, body, false)
 }
 
 func (l *faultyPeer) ringMemory() []byte { return l.layout.ring(l.Remote, 0) }

@@ -6,13 +6,13 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Patch returns the per-destination bytes (the patch) of o for the destination with index i, or nil
+// Prefix returns the per-destination prefix of o for the destination with index i, or nil
 // if o has none.
-func Patch(o *fabric.Outgoing, i int) []byte {
-	if o.Patch == nil {
+func Prefix(o *fabric.Outgoing, i int) []byte {
+	if o.Prefix == nil {
 		return nil
 	}
-	return o.Patch[i]
+	return o.Prefix[i]
 }
 
 // FillHeader copies the header fields that the caller of Send controls from o to h. It does not

@@ -10,9 +10,9 @@ import (
 // The zero value is ready to use.
 type Reassembler struct {
 	active bool
-	frame  fabric.Frame // header of the frame being reassembled, without patch or body
+	frame  fabric.Frame // header of the frame being reassembled, without prefix or body
 	next   uint32       // index of the next fragment
-	patch  int          // length of the patch at the start of b
+	prefix int          // length of the frame's per-destination prefix at the start of b
 	b      []byte
 }
 
@@ -20,22 +20,22 @@ type Reassembler struct {
 func (p *Reassembler) Active() bool { return p.active }
 
 // Add appends the next fragment and reports whether the frame is complete. maxFrame is the maximum
-// size of patch plus body. The buffer grows only as data arrives, so a peer cannot force a large
+// size of prefix plus body. The buffer grows only as data arrives, so a peer cannot force a large
 // allocation by declaring a large total size.
 func (p *Reassembler) Add(f *fabric.Frame, maxFrame int) (whole bool, err error) {
 	g := &f.Fragment
 	if !p.active && g.Index == 0 {
-		if g.Count < 2 || g.Total > uint64(maxFrame) || int(g.Total)+len(f.Patch) > maxFrame {
+		if g.Count < 2 || g.Total > uint64(maxFrame) || int(g.Total)+len(f.Prefix) > maxFrame {
 			return false, fmt.Errorf("frame %d declares %d bytes in %d fragments, want at least 2 fragments and at most %d bytes", f.Link, g.Total, g.Count, maxFrame)
 		}
-		*p = Reassembler{active: true, frame: *f, patch: len(f.Patch), b: append(p.b[:0], f.Patch...)}
-		p.frame.Patch, p.frame.Body = nil, nil
+		*p = Reassembler{active: true, frame: *f, prefix: len(f.Prefix), b: append(p.b[:0], f.Prefix...)}
+		p.frame.Prefix, p.frame.Body = nil, nil
 	}
-	was, left := &p.frame.Fragment, int(g.Total)-(len(p.b)-p.patch)
+	was, left := &p.frame.Fragment, int(g.Total)-(len(p.b)-p.prefix)
 	switch {
 	case !p.active || f.Link != p.frame.Link || f.Kind != p.frame.Kind || g.Index != p.next || g.Count != was.Count || g.Total != was.Total:
 		return false, fmt.Errorf("got fragment %d of %d of frame %d, want fragment %d of frame %d", g.Index, g.Count, f.Link, p.next, p.frame.Link)
-	case g.Index > 0 && len(f.Patch) > 0, len(f.Body) == 0, len(f.Body) > left, (g.Index+1 == g.Count) != (len(f.Body) == left):
+	case g.Index > 0 && len(f.Prefix) > 0, len(f.Body) == 0, len(f.Body) > left, (g.Index+1 == g.Count) != (len(f.Body) == left):
 		return false, fmt.Errorf("invalid fragment %d of %d of frame %d: has %d bytes with %d bytes remaining", g.Index, g.Count, f.Link, len(f.Body), left)
 	}
 	p.b = append(p.b, f.Body...)
@@ -43,14 +43,14 @@ func (p *Reassembler) Add(f *fabric.Frame, maxFrame int) (whole bool, err error)
 	return p.next == g.Count, nil
 }
 
-// Take returns the completed frame. Its patch and body are valid until the next call to Add.
+// Take returns the completed frame. Its prefix and body are valid until the next call to Add.
 func (p *Reassembler) Take() fabric.Frame {
 	p.active = false
 	f := p.frame
-	if p.patch > 0 {
-		f.Patch = p.b[:p.patch:p.patch]
+	if p.prefix > 0 {
+		f.Prefix = p.b[:p.prefix:p.prefix]
 	}
-	f.Body = p.b[p.patch:]
+	f.Body = p.b[p.prefix:]
 	f.BodyLen = uint32(len(f.Body))
 	f.Has &^= fabric.HasFragment
 	f.Fragment = fabric.Fragment{}

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// marker is the first byte of the header (fabric.Frame.Patch) of this package's frames. Raft
+	// marker is the first byte of the header (fabric.Frame.Prefix) of this package's frames. Raft
 	// messages, snapshots and audit statements use other values.
-	marker   = 0x84
-	patchLen = 26
+	marker    = 0x84
+	prefixLen = 26
 
 	// maxBody limits the size of a frame's body, and therefore of a request. Every fabric accepts
 	// frames of this size.
@@ -27,7 +27,7 @@ const (
 	kindResponse
 )
 
-// header is the decoded form of a frame's Patch field. The package documentation gives the layout.
+// header is the decoded form of a frame's Prefix field. The package documentation gives the layout.
 type header struct {
 	kind          kind
 	request, run  uint64
@@ -35,26 +35,26 @@ type header struct {
 }
 
 // IsFrame reports whether f should be passed to [Link.Receive].
-func IsFrame(f *fabric.Frame) bool { return len(f.Patch) > 0 && f.Patch[0] == marker }
+func IsFrame(f *fabric.Frame) bool { return len(f.Prefix) > 0 && f.Prefix[0] == marker }
 
 func (h header) encode() []byte {
 	le := binary.LittleEndian
-	b := append(make([]byte, 0, patchLen), marker, byte(h.kind))
+	b := append(make([]byte, 0, prefixLen), marker, byte(h.kind))
 	b = le.AppendUint64(le.AppendUint64(b, h.request), h.run)
 	return le.AppendUint32(le.AppendUint32(b, uint32(h.offset)), uint32(h.total))
 }
 
 func parseHeader(f *fabric.Frame) (header, error) {
-	if len(f.Patch) != patchLen {
-		return header{}, fmt.Errorf("HTTP frame has a patch of %d bytes, want %d", len(f.Patch), patchLen)
+	if len(f.Prefix) != prefixLen {
+		return header{}, fmt.Errorf("HTTP frame has a prefix of %d bytes, want %d", len(f.Prefix), prefixLen)
 	}
 	le, size := binary.LittleEndian, uint64(len(f.Body))
-	k, offset, total := kind(f.Patch[1]), uint64(le.Uint32(f.Patch[18:])), uint64(le.Uint32(f.Patch[22:]))
+	k, offset, total := kind(f.Prefix[1]), uint64(le.Uint32(f.Prefix[18:])), uint64(le.Uint32(f.Prefix[22:]))
 	switch {
 	case k != kindRequest && k != kindResponse:
 		return header{}, fmt.Errorf("HTTP frame has unknown kind %d", k)
 	case size > maxBody || total > maxResponse || offset+size > total || k == kindRequest && size != total:
 		return header{}, fmt.Errorf("HTTP frame of kind %d has %d bytes at offset %d of a message of %d", k, size, offset, total)
 	}
-	return header{k, le.Uint64(f.Patch[2:]), le.Uint64(f.Patch[10:]), int(offset), int(total)}, nil
+	return header{k, le.Uint64(f.Prefix[2:]), le.Uint64(f.Prefix[10:]), int(offset), int(total)}, nil
 }

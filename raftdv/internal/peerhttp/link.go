@@ -187,7 +187,7 @@ func (l *Link) deliver(ctx context.Context, h header, body []byte) error {
 		return err
 	}
 	defer window.Release(weight)
-	f := fabric.Outgoing{To: []fabric.MemberID{l.cfg.Peer}, Patch: [][]byte{h.encode()}, Body: body, Lane: lane, Class: fabric.ClassUnordered}
+	f := fabric.Outgoing{To: []fabric.MemberID{l.cfg.Peer}, Prefix: [][]byte{h.encode()}, Body: body, Lane: lane, Class: fabric.ClassUnordered}
 	for {
 		port, rerouted, err := l.awaitPort(ctx)
 		if err != nil || l.send(ctx, port, rerouted, f) {

@@ -37,7 +37,7 @@ func (p *testPort) Send(batch []fabric.Outgoing) error {
 		arrives, settled, acked = p.fate()
 	}
 	if arrives {
-		time.AfterFunc(delay, func() { _ = p.to.Receive(&fabric.Frame{Patch: o.Patch[0], Body: o.Body}) })
+		time.AfterFunc(delay, func() { _ = p.to.Receive(&fabric.Frame{Prefix: o.Prefix[0], Body: o.Body}) })
 	}
 	if settled {
 		time.AfterFunc(2*delay, func() { p.from.Settled(o.Ticket, acked) })
@@ -269,14 +269,14 @@ func TestRequestsBeingServedAreBounded(t *testing.T) {
 
 func TestMalformedFramesAreRefused(t *testing.T) {
 	l := NewLink(t.Context(), Config{})
-	for name, patch := range map[string][]byte{
-		"short patch":        {marker},
+	for name, prefix := range map[string][]byte{
+		"short prefix":       {marker},
 		"unknown kind":       header{kind: 3, total: 2}.encode(),
 		"request in parts":   header{kind: kindRequest, total: 4}.encode(),
 		"beyond the end":     header{kind: kindResponse, offset: 3, total: 4}.encode(),
 		"too large response": header{kind: kindResponse, total: maxResponse + 1}.encode(),
 	} {
-		if err := l.Receive(&fabric.Frame{Patch: patch, Body: bytes.Repeat([]byte{1}, 2)}); err == nil {
+		if err := l.Receive(&fabric.Frame{Prefix: prefix, Body: bytes.Repeat([]byte{1}, 2)}); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}

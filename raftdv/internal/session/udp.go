@@ -113,7 +113,7 @@ func (cfg *Config) peerListener() (host, port string, err error) {
 	}
 	host, port, err = net.SplitHostPort(cfg.PeerListener)
 	if err == nil && cfg.AdvertiseUDP == "" && !slices.ContainsFunc(cfg.URLs, func(u url.URL) bool { return u.Port() == port }) {
-		err = fmt.Errorf("%w: they use %s, this member listens on %s: if an address forwards UDP to this member, set --dv-advertise-udp to it",
+		err = fmt.Errorf("%w (peers connect to %s, but this member listens on %s); set --dv-advertise-udp to an address that forwards UDP to this member, if there is one",
 			ErrForwarded, strings.Join(cfg.URLs.StringSlice(), ","), cfg.PeerListener)
 	}
 	return host, port, err

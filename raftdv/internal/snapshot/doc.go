@@ -19,8 +19,8 @@
 //
 // # Frames
 //
-// The sender uses the bulk lane and the receiver uses the control lane. A frame's patch has this
-// little-endian layout:
+// The sender uses the bulk lane and the receiver uses the control lane. A frame's per-destination
+// prefix has this little-endian layout:
 //
 //	offset  size  field
 //	     0     1  0x80

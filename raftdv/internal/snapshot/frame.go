@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// marker is the first byte of a snapshot frame's header (fabric.Frame.Patch). The header of a
+	// marker is the first byte of a snapshot frame's header (fabric.Frame.Prefix). The header of a
 	// Raft message starts with its layout version instead.
-	marker   = 0x80
-	patchLen = 32
+	marker    = 0x80
+	prefixLen = 32
 
 	// Chunk is the size in bytes of a full data frame's body.
 	Chunk = 64 << 10
 )
 
 // IsFrame reports whether f belongs to a snapshot transfer.
-func IsFrame(f *fabric.Frame) bool { return len(f.Patch) > 0 && f.Patch[0] == marker }
+func IsFrame(f *fabric.Frame) bool { return len(f.Prefix) > 0 && f.Prefix[0] == marker }
 
 // kind is the type of a frame. See the package documentation.
 type kind uint8
@@ -47,7 +47,7 @@ type header struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func appendPatch(dst []byte, h header, body []byte) []byte {
+func appendPrefix(dst []byte, h header, body []byte) []byte {
 	le := binary.LittleEndian
 	dst = append(dst, marker, byte(h.kind), 0, 0)
 	dst = le.AppendUint32(dst, crc32.Checksum(body, castagnoli))
@@ -56,15 +56,15 @@ func appendPatch(dst []byte, h header, body []byte) []byte {
 	return le.AppendUint64(dst, h.total)
 }
 
-func parsePatch(patch, body []byte) (header, error) {
-	if len(patch) != patchLen || patch[0] != marker || patch[2] != 0 || patch[3] != 0 {
-		return header{}, fmt.Errorf("snapshot frame with a patch of %d bytes is malformed", len(patch))
+func parsePrefix(prefix, body []byte) (header, error) {
+	if len(prefix) != prefixLen || prefix[0] != marker || prefix[2] != 0 || prefix[3] != 0 {
+		return header{}, fmt.Errorf("snapshot frame with a prefix of %d bytes is malformed", len(prefix))
 	}
 	le := binary.LittleEndian
-	if sum := crc32.Checksum(body, castagnoli); sum != le.Uint32(patch[4:]) {
-		return header{}, fmt.Errorf("snapshot frame of %d bytes has checksum %08x, want %08x: corrupted in memory or in transit", len(body), sum, le.Uint32(patch[4:]))
+	if sum := crc32.Checksum(body, castagnoli); sum != le.Uint32(prefix[4:]) {
+		return header{}, fmt.Errorf("snapshot frame of %d bytes has checksum %08x, want %08x: corrupted in memory or in transit", len(body), sum, le.Uint32(prefix[4:]))
 	}
-	h := header{kind(patch[1]), le.Uint64(patch[8:]), le.Uint64(patch[16:]), le.Uint64(patch[24:])}
+	h := header{kind(prefix[1]), le.Uint64(prefix[8:]), le.Uint64(prefix[16:]), le.Uint64(prefix[24:])}
 	if h.kind < kindOpen || h.kind > kindAbort {
 		return header{}, fmt.Errorf("snapshot frame of unknown kind %d", h.kind)
 	}
@@ -73,7 +73,7 @@ func parsePatch(patch, body []byte) (header, error) {
 
 // frame builds an outgoing frame without a destination.
 func frame(h header, body []byte, lane fabric.Lane) fabric.Outgoing {
-	return fabric.Outgoing{Patch: [][]byte{appendPatch(nil, h, body)}, Body: body, Lane: lane, Class: fabric.ClassFIFO}
+	return fabric.Outgoing{Prefix: [][]byte{appendPrefix(nil, h, body)}, Body: body, Lane: lane, Class: fabric.ClassFIFO}
 }
 
 // A chunk is a pooled buffer that holds part of a database.

@@ -55,7 +55,7 @@ func (p *fakePeer) CanReply() bool                 { return !p.noRoute }
 func (p *fakePeer) Receiving() (ended func(error)) { return func(error) {} }
 
 func (p *fakePeer) Send(f fabric.Outgoing) error {
-	h, err := parsePatch(f.Patch[0], f.Body)
+	h, err := parsePrefix(f.Prefix[0], f.Body)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (p *fakePeer) got(match func(header) bool) bool {
 
 // sendTo delivers a frame from the peer to ts.
 func (p *fakePeer) sendTo(ts *Transfers, h header, body []byte) error {
-	return ts.Receive(p, &fabric.Frame{Patch: appendPatch(nil, h, body), Body: body})
+	return ts.Receive(p, &fabric.Frame{Prefix: appendPrefix(nil, h, body), Body: body})
 }
 
 func snapMsg(from, to uint64) *raftpb.Message {

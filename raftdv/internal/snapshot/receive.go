@@ -59,7 +59,7 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 	if err != nil {
 		return nil, fmt.Errorf("decode the snapshot message: %w", err)
 	}
-	h := wire.PatchHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
+	h := wire.MessageHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
 	if err := wire.CheckHeader(&h, from, self); err != nil {
 		return nil, err
 	}

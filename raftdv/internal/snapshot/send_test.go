@@ -54,7 +54,7 @@ func (l *lossy) connect(to *fakePeer, at *Transfers, from *fakePeer, sender *Tra
 	to.deliver = func(f fabric.Outgoing) {
 		lost := l.loses()
 		if !lost {
-			at.Receive(from, &fabric.Frame{Patch: f.Patch[0], Body: f.Body})
+			at.Receive(from, &fabric.Frame{Prefix: f.Prefix[0], Body: f.Body})
 		}
 		if f.Ticket != 0 {
 			sender.Settled(f.Ticket, lost)

@@ -105,7 +105,7 @@ func (ts *Transfers) Stop() {
 // Receive handles a frame for which IsFrame is true. It does not block, and returns an error if the
 // frame is rejected.
 func (ts *Transfers) Receive(from Peer, f *fabric.Frame) error {
-	h, err := parsePatch(f.Patch, f.Body)
+	h, err := parsePrefix(f.Prefix, f.Body)
 	if err != nil {
 		return err
 	}
