@@ -61,7 +61,7 @@ func itoa(n int) string { return strconv.Itoa(n) }
 func programs(t *testing.T) Programs {
 	t.Helper()
 	testenv.SkipIfShort(t, "starts clusters of processes")
-	p := Programs{Dir: t.TempDir(), Progress: t.Logf}
+	p := Programs{Dir: testenv.ShortTempDir(t), Progress: t.Logf}
 	var err error
 	if p.Stock, err = cluster.Build(t.Context(), cluster.Etcd); err != nil {
 		t.Fatal(err)
@@ -135,7 +135,7 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p.Dir = t.TempDir()
+			p.Dir = testenv.ShortTempDir(t)
 			s, err := openSystem(t.Context(), Stock, p, 3, l)
 			if err != nil {
 				t.Fatal(err)
