@@ -106,7 +106,7 @@ func TestSuiteFindsPlantedBugs(t *testing.T) {
 			continue
 		}
 		if raceEnabled && races[p.bug] {
-			continue // covered by TestNoRaceSuiteFindsRacyPlantedBugs
+			continue // covered by TestWithoutRaceDetectorSuiteFindsRacyPlantedBugs
 		}
 		t.Run(p.bug+" - "+p.name, func(t *testing.T) {
 			if p.name != "close/leaks" { // that case counts goroutines, so it must run alone

@@ -118,7 +118,7 @@ func fair(ours, tcp, lost float64) error {
 }
 
 // Neither the link nor a competing TCP flow may starve, and together they must use the bottleneck.
-func TestNoRaceLinkSharesBottleneckFairlyWithTCP(t *testing.T) {
+func TestWithoutRaceDetectorLinkSharesBottleneckFairlyWithTCP(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		queue int
@@ -145,7 +145,7 @@ func TestNoRaceLinkSharesBottleneckFairlyWithTCP(t *testing.T) {
 
 // This negative control verifies that the fairness check fails for a sender whose congestion
 // control is disabled.
-func TestNoRaceFairnessCheckDetectsSenderWithoutCongestionControl(t *testing.T) {
+func TestWithoutRaceDetectorFairnessCheckDetectsSenderWithoutCongestionControl(t *testing.T) {
 	if err := fair(share(t, 1, 50_000, 10*time.Millisecond, func(n *simNode) { n.noCongestionControl = true })); err == nil {
 		t.Error("the fairness check accepted a sender without congestion control")
 	}

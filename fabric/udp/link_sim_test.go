@@ -194,11 +194,11 @@ func runWorld(seed uint64, plant ...func(*simNode)) *simWorld {
 	return w
 }
 
-// TestNoRaceSimulation runs the two ends of a link over a faulty simulated network. It checks that
+// TestWithoutRaceDetectorSimulation runs the two ends of a link over a faulty simulated network. It checks that
 // frames are delivered in order or reported as gaps (invariant F1), that each frame is reported
 // exactly once as acknowledged or lost (F2), that memory stays bounded (F3), and that the newest
 // state row arrives.
-func TestNoRaceSimulation(t *testing.T) {
+func TestWithoutRaceDetectorSimulation(t *testing.T) {
 	seeds := *simSeeds
 	if testing.Short() {
 		seeds = min(seeds, 6)
@@ -215,7 +215,7 @@ func TestNoRaceSimulation(t *testing.T) {
 			t.Errorf("seed %d: %s", seed, f)
 		}
 		if len(w.failures) > 0 {
-			t.Fatalf("replay: go test ./fabric/udp -run 'TestNoRaceSimulation$' -sim.seed=%d", seed)
+			t.Fatalf("replay: go test ./fabric/udp -run 'TestWithoutRaceDetectorSimulation$' -sim.seed=%d", seed)
 		}
 		if *simSeed != 0 {
 			break
@@ -224,9 +224,9 @@ func TestNoRaceSimulation(t *testing.T) {
 	t.Logf("%d steps", steps)
 }
 
-// TestNoRaceSimulationIsDeterministic checks that two runs with the same seed produce the same
+// TestWithoutRaceDetectorSimulationIsDeterministic checks that two runs with the same seed produce the same
 // events.
-func TestNoRaceSimulationIsDeterministic(t *testing.T) {
+func TestWithoutRaceDetectorSimulationIsDeterministic(t *testing.T) {
 	seed := rand.Uint64N(1000)
 	if a, b := runWorld(seed).trace, runWorld(seed).trace; a != b {
 		t.Fatalf("seed %d: two runs produced different traces %x and %x", seed, a, b)
@@ -234,7 +234,7 @@ func TestNoRaceSimulationIsDeterministic(t *testing.T) {
 }
 
 // Each checker of the simulation must detect an injected violation of its invariant.
-func TestNoRaceSimulationDetectsInjectedBugs(t *testing.T) {
+func TestWithoutRaceDetectorSimulationDetectsInjectedBugs(t *testing.T) {
 	every := func(n *simNode) bool { n.planted++; return n.planted%50 == 0 }
 	firstFrames := func(n *simNode) int {
 		return slices.IndexFunc(n.ev.list, func(e event) bool { return e.kind == eventFrames })

@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func TestNoRaceSendDoesNotAllocatePerFrame(t *testing.T) {
+func TestWithoutRaceDetectorSendDoesNotAllocatePerFrame(t *testing.T) {
 	h, receivers, ids := benchStar(t, 2, nil)
 	frames := make([]fabric.Outgoing, 16)
 	prefixes := [][]byte{make([]byte, 72), make([]byte, 72)}
