@@ -41,7 +41,8 @@ type Config struct {
 	// Scheme is the scheme of the peer URLs: HTTP, HTTPS or BothSchemes. The UDP and RDMA
 	// transports encrypt their traffic with either scheme.
 	Scheme string
-	// Pairs is the number of pairs of measurements from which each ratio is computed.
+	// Pairs is the number of times that rafthttp and the transport under test are both measured.
+	// The reported ratio is the median over these pairs of measurements.
 	Pairs int
 	// Duration is the length of one measurement, including the warm-up.
 	Duration time.Duration
@@ -67,14 +68,14 @@ func (c *Config) validate(least, most int) (errs []error) {
 	all := []string{BothSchemes, HTTP, HTTPS}
 	bad(!slices.Contains(all, c.Scheme), "scheme=%q is unknown: use %s", c.Scheme, strings.Join(all, ", "))
 	for i, name := range c.Ports {
-		bad(!slices.Contains(known, name), "port %q is unknown: use any of %s", name, strings.Join(known, ", "))
-		bad(slices.Contains(c.Ports[:i], name), "port %q is listed twice", name)
+		bad(!slices.Contains(known, name), "transport %q is unknown: use any of %s", name, strings.Join(known, ", "))
+		bad(slices.Contains(c.Ports[:i], name), "transport %q is listed twice", name)
 	}
 	for _, n := range c.Members {
 		bad(n < minMembers, "a group of %d members is too small: use %d or more", n, minMembers)
 	}
 	bad(c.Size < least || c.Size > most, "invalid entry size of %d bytes: use %d to %d", c.Size, least, most)
-	bad(c.Pairs < 1, "cannot measure %d pairs: use 1 or more", c.Pairs)
+	bad(c.Pairs < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", c.Pairs)
 	bad(c.Duration <= 0, "the duration %v is invalid: it must be positive", c.Duration)
 	return errs
 }

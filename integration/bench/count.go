@@ -30,11 +30,11 @@ func (c *countingTransport) Send(msgs []*raftpb.Message) {
 	c.Transporter.Send(msgs)
 }
 
-// traffic holds the cumulative counts of all members.
+// traffic holds the numbers of messages and bytes that all members have sent so far.
 type traffic struct {
 	messages, bytes uint64
-	// wire is the number of bytes that the fabrics report as sent, including headers and
-	// retransmissions. It is zero for rafthttp.
+	// wire is the number of bytes that the raftdv transport reports as sent over the network,
+	// including headers and retransmissions. It is zero for rafthttp.
 	wire uint64
 }
 

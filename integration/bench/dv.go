@@ -45,8 +45,8 @@ func dvSystem(port string, cfg raftdv.Config) *system {
 	}
 }
 
-// dvReady returns nil once m reaches all peers over the fabric named by port, and rafthttp, which
-// is the fallback, has opened all its streams.
+// dvReady returns nil once member m reaches all peers over the transport named by the parameter
+// port (such as udp), and the fallback transport, rafthttp, has opened all its streams.
 func dvReady(m *member, port string) error {
 	s := m.unwrapped().(*raftdv.Transport).State()
 	errs := []error{m.streams.complete(m.peers)}
@@ -56,11 +56,11 @@ func dvReady(m *member, port string) error {
 		}
 	}
 	if len(s.Peers) != m.peers {
-		errs = append(errs, fmt.Errorf("%d of %d peers are known", len(s.Peers), m.peers))
+		errs = append(errs, fmt.Errorf("the transport has registered only %d of its %d peers", len(s.Peers), m.peers))
 	}
 	for _, p := range s.Peers {
 		if p.Route != port {
-			errs = append(errs, fmt.Errorf("the route to peer %s is %s (%s%s)", p.Member, p.Route, p.DialError, p.SessionError))
+			errs = append(errs, fmt.Errorf("messages to peer %s go over %s, not over the transport under test (%s%s)", p.Member, p.Route, p.DialError, p.SessionError))
 		}
 	}
 	return errors.Join(errs...)
@@ -72,7 +72,7 @@ func dvDiagnostics(m *member) (text string) {
 		for _, l := range p.Links {
 			for _, lane := range l.Lanes {
 				if lane.Lost+lane.NoCredit > 0 {
-					text += fmt.Sprintf("[%s %s to %s: %d lost, %d without credit]", l.Fabric, lane.Lane, p.Member, lane.Lost, lane.NoCredit)
+					text += fmt.Sprintf("[%s %s to %s: %d frames lost, %d blocked by flow control]", l.Fabric, lane.Lane, p.Member, lane.Lost, lane.NoCredit)
 				}
 			}
 			if l.DownReason != "" || l.Retransmissions+l.Refused > 0 {

@@ -50,12 +50,12 @@ type load struct {
 	acks bool
 }
 
-// A follower tracks the progress of one member. It is padded to a cache line to avoid false sharing
-// between followers.
+// A follower tracks which entries one receiving member has received and acknowledged. It is padded
+// to a cache line to avoid false sharing between followers.
 type follower struct {
 	last     atomic.Uint64
 	acked    atomic.Uint64 // highest index whose acknowledgement has reached the leader
-	advanced chan struct{} // signaled when last has increased
+	advanced chan struct{} // signaled whenever the follower receives a new entry
 	_        [40]byte
 }
 
@@ -222,7 +222,7 @@ func (f *flood) step(ctx context.Context, factory *messageFactory) error {
 	return nil
 }
 
-var errNoDeliveries = errors.New("nothing was delivered after the warm-up: use a longer duration")
+var errNoDeliveries = errors.New("no message was delivered after the warm-up: use a longer duration")
 
 func perDelivery(first, last usage, n uint64) floodResult {
 	return floodResult{

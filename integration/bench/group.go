@@ -39,10 +39,11 @@ const (
 type system struct {
 	name string
 	open func(memberParams) (rafthttp.Transporter, error)
-	// ready returns nil if the member's messages take the route that is being measured, and
-	// otherwise an error that describes what is missing.
+	// ready returns nil if the member's messages use the transport that is being measured and not a
+	// fallback. Otherwise it returns an error that describes what is missing.
 	ready func(*member) error
-	// diagnostics describes the losses that a member's transport has recorded. It may be nil.
+	// diagnostics describes the message losses that a member's transport has recorded. It may be
+	// nil.
 	diagnostics func(*member) string
 	// needsDir reports whether the members need a shared directory.
 	needsDir bool
@@ -166,8 +167,8 @@ func (g *group) waitReady(ctx context.Context) error {
 	}
 }
 
-// ready returns nil if all members use the route that is being measured. It is also called after
-// each measurement, because a route change would invalidate the result.
+// ready returns nil if all members use the transport that is being measured. It is also called
+// after each measurement, because falling back to another transport would invalidate the result.
 func (g *group) ready() error {
 	var errs []error
 	for _, m := range g.members {
@@ -178,10 +179,11 @@ func (g *group) ready() error {
 	return errors.Join(errs...)
 }
 
-// diagnostics describes the losses that the members have recorded, for use in error messages.
+// diagnostics describes the message losses that the members have recorded, for use in error
+// messages.
 func (g *group) diagnostics() string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "reported unreachable: %d", g.unreachable())
+	fmt.Fprintf(&text, "peers were reported unreachable %d times", g.unreachable())
 	for _, m := range g.members {
 		if g.sys.diagnostics == nil {
 			break

@@ -15,7 +15,8 @@ const (
 	// checkpointInterval is the number of entries between two saved hashes (checkpoints) of the
 	// applied log. It determines how precisely a difference between two members can be located.
 	checkpointInterval = 64
-	// maxCheckpoints bounds the number of checkpoints. The oldest ones are discarded first.
+	// maxCheckpoints bounds the number of saved hashes of the applied log. The oldest ones are
+	// discarded first.
 	maxCheckpoints = 1 << 16
 )
 
@@ -47,8 +48,8 @@ type history struct {
 	sum  uint64 // hash of the indexes and contents of all applied entries
 	// seqs holds the sequence number of each client's last applied proposal.
 	seqs []uint64
-	// checkpoints holds the value of sum at each multiple of checkpointInterval, starting at index
-	// firstCheckpoint*checkpointInterval.
+	// checkpoints holds the hash of the applied log as of each index that is a multiple of
+	// checkpointInterval. The first element is for index firstCheckpoint*checkpointInterval.
 	checkpoints     []uint64
 	firstCheckpoint uint64
 }

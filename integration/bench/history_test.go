@@ -30,7 +30,7 @@ func historyOf(t *testing.T, entries []*raftpb.Entry) *history {
 	return h
 }
 
-func TestHistoryAcceptsIdenticalLogs(t *testing.T) {
+func TestAppliedLogComparisonAcceptsIdenticalLogs(t *testing.T) {
 	const each = 3 * checkpointInterval
 	a, b := historyOf(t, written(2, each)), historyOf(t, written(2, each))
 	if err := a.equal(b); err != nil {
@@ -46,7 +46,7 @@ func TestHistoryAcceptsIdenticalLogs(t *testing.T) {
 	}
 }
 
-func TestHistoryLocatesFirstDifference(t *testing.T) {
+func TestAppliedLogComparisonLocatesFirstDifference(t *testing.T) {
 	const each = 3 * checkpointInterval // The log has the entries 2 to 385.
 	good := historyOf(t, written(2, each))
 	for name, tc := range map[string]struct {
@@ -68,7 +68,7 @@ func TestHistoryLocatesFirstDifference(t *testing.T) {
 	}
 }
 
-func TestHistoryRejectsInvalidEntries(t *testing.T) {
+func TestAppliedLogCheckRejectsInvalidEntries(t *testing.T) {
 	for name, tc := range map[string]struct {
 		next *raftpb.Entry
 		want string
@@ -86,7 +86,8 @@ func TestHistoryRejectsInvalidEntries(t *testing.T) {
 	}
 }
 
-// A difference must still be located among the checkpoints that are retained.
+// After the oldest hashes of the applied log have been discarded, the remaining ones must still
+// locate a difference between two logs.
 func TestAppliedLogHistoryKeepsBoundedNumberOfHashes(t *testing.T) {
 	a, b := newHistory(1, 32, 1), newHistory(1, 32, 1)
 	const n = (maxCheckpoints + 10) * checkpointInterval

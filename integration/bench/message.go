@@ -31,7 +31,7 @@ type messageFactory struct {
 	next    int
 }
 
-// stepMemory holds everything that the messages from one call of messageFactory.step point to.
+// stepMemory is the preallocated memory for the messages that replicate one entry to all followers.
 type stepMemory struct {
 	msgs  []raftpb.Message // one for each follower
 	refs  []*raftpb.Entry  // a separate entry slice for each message, as in raft
@@ -40,7 +40,8 @@ type stepMemory struct {
 	fields
 }
 
-// fields holds the scalar values that the messages from one call of messageFactory.step point to.
+// fields holds the scalar values to which the protobuf pointer fields of those messages refer.
+// There is one instance for each replicated entry.
 type fields struct {
 	typ                    raftpb.MessageType
 	etyp                   raftpb.EntryType

@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// planted returns rafthttp with an injected bug. Each batch of outgoing messages passes through
-// change.
+// planted returns a rafthttp transport with an injected bug. The function change may alter each
+// batch of outgoing messages.
 func planted(name string, change func([]*raftpb.Message) []*raftpb.Message) *system {
 	s := stockSystem(name)
 	open := s.open

@@ -10,7 +10,8 @@ import (
 // A port is a transport configuration that can be compared with rafthttp.
 type port struct {
 	name string
-	// make returns a new system whose receivers busy-poll for spin, if they support polling.
+	// make returns a new instance of the transport. Its receivers busy-poll for the duration spin,
+	// if they support polling.
 	make func(spin time.Duration) *system
 	// isDefault reports whether this transport configuration is measured when the user selects
 	// none.

@@ -54,7 +54,7 @@ func runRaftTest(t *testing.T, makeSystem func() *system, inFlight int, d time.D
 	return f, err
 }
 
-func TestRaftCommitsOverEveryTransport(t *testing.T) {
+func TestRaftGroupCommitsEntriesOverEveryTransport(t *testing.T) {
 	cfg := oneRaft(8)
 	cfg.Ports, cfg.Scheme = Ports(), BothSchemes
 	var got []measure.Result
@@ -62,7 +62,7 @@ func TestRaftCommitsOverEveryTransport(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(got) != 2*len(Ports()) {
-		t.Fatalf("got %d results, want two per port: %+v", len(got), got)
+		t.Fatalf("got %d results, want two per transport: %+v", len(got), got)
 	}
 	for i, r := range got {
 		name := Ports()[i/2]
@@ -76,13 +76,13 @@ func TestRaftCommitsOverEveryTransport(t *testing.T) {
 			}
 		}
 		if own := slices.Contains([]string{"udp", "stream", "shm"}, name); own != (r.Ours["wire_bytes_per_commit"] >= defaultSize) {
-			t.Errorf("%s: %v wire bytes per commit, want at least one entry for a fabric and none for rafthttp", name, r.Ours["wire_bytes_per_commit"])
+			t.Errorf("%s: %v bytes sent per commit, want at least the size of an entry for a raftdv transport and no figure for rafthttp", name, r.Ours["wire_bytes_per_commit"])
 		}
 	}
 }
 
-// plantedEntries returns rafthttp with an injected bug. Every nth MsgApp that carries a proposal
-// passes through change, which may also inject messages into raft.
+// plantedEntries returns a rafthttp transport with an injected bug. The function change is applied
+// to every nth MsgApp that carries a proposal, and may also inject messages into raft.
 func plantedEntries(n uint64, change func(p rafthttp.Raft, m *raftpb.Message)) *system {
 	s := stockSystem("planted")
 	open := s.open
@@ -196,9 +196,9 @@ func TestRaftToleratesLostDuplicatedAndLateMessages(t *testing.T) {
 	}
 }
 
-// campaigns returns a rafthttp transport that injects a MsgTimeoutNow, which makes a follower
-// campaign. It adds that message to each outgoing batch in which the predicate when accepts a
-// message with a proposal.
+// campaigns returns a rafthttp transport that forces leader changes. Whenever the function when
+// returns true for an outgoing MsgApp with a proposal, the transport also sends a MsgTimeoutNow to
+// that follower.
 func campaigns(when func(m *raftpb.Message) bool) *system {
 	return planted("campaigner", func(msgs []*raftpb.Message) []*raftpb.Message {
 		for _, m := range msgs {
@@ -246,7 +246,7 @@ func TestRaftBenchmarkGivesUpWithoutStableLeader(t *testing.T) {
 	}
 }
 
-func TestPausedRaftGroupIsSilentAndKeepsItsLeader(t *testing.T) {
+func TestRaftGroupWithPausedTicksSendsNothingAndKeepsItsLeader(t *testing.T) {
 	var err error
 	for range maxRepeats {
 		if err = pauses(t); !errors.Is(err, errDisturbed) {
@@ -280,14 +280,14 @@ func pauses(t *testing.T) error {
 			quiet++
 		}
 		if rounds > 50 {
-			return errors.New("the paused group keeps sending")
+			return errors.New("the raft group keeps sending messages although its ticks are paused")
 		}
 	}
 	if _, err := g.run(t.Context(), 1, 50*time.Millisecond); err != nil {
 		return err
 	}
 	if g.traffic() == before {
-		return errors.New("negative control: the group sends nothing during a measurement either")
+		return errors.New("the raft group sent no messages during a measurement, so its silence while paused proves nothing")
 	}
 	if now := g.leading().node.Status(); g.lead.Load() != lead || now.GetTerm() != term {
 		return fmt.Errorf("leadership changed from member %d in term %d to member %d in term %d", lead, term, g.lead.Load(), now.GetTerm())

@@ -14,7 +14,8 @@ type client struct {
 	id, size int
 	seq      uint64 // sequence number of the current or most recent proposal
 	done     chan applied
-	// latencies holds the latencies in microseconds of the proposals that started after from.
+	// latencies holds the latency in microseconds of each proposal that started after the warm-up,
+	// which ends at the time in the field from.
 	latencies []float64
 	from      time.Time
 }

@@ -20,7 +20,7 @@ const electTimeout = 15 * time.Second
 // errDisturbed is wrapped by errors that invalidate one measurement without indicating a faulty
 // transport.
 var (
-	errDisturbed     = errors.New("the measurement was disturbed")
+	errDisturbed     = errors.New("the measurement is invalid")
 	errLeaderChanged = fmt.Errorf("%w: the leader changed or was temporarily unknown", errDisturbed)
 )
 
@@ -33,7 +33,8 @@ type raftGroup struct {
 	// paused stops raft's ticks, so that an idle group sends no heartbeats and holds no elections
 	// while the other system is measured.
 	paused atomic.Bool
-	// lead is the ID of the leader. While watched is true, a leader change fails the measurement.
+	// lead is the ID of the leader. A leader change fails the measurement if it happens while the
+	// field watched is true.
 	lead    atomic.Uint64
 	watched atomic.Bool
 
@@ -105,8 +106,8 @@ func (g *raftGroup) elect(ctx context.Context) error {
 	return nil
 }
 
-// settled reports whether all members agree on the leader and have applied its first entry. If so,
-// it sets lead.
+// settled reports whether all members agree on the leader and have applied the first entry of its
+// term. If so, it stores the leader's ID in g.lead.
 func (g *raftGroup) settled() bool {
 	var lead, term uint64
 	for i, r := range g.rafts {

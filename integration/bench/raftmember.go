@@ -185,7 +185,7 @@ func (r *raftMember) apply(entries []*raftpb.Entry) error {
 func (r *raftMember) compact() error {
 	low := r.g.appliedByAll()
 	if ahead := r.applied.Load() - low; ahead > maxLag {
-		return fmt.Errorf("another member is %d entries behind, more than %d", ahead, maxLag)
+		return fmt.Errorf("another member has fallen %d entries behind this one; the limit is %d", ahead, maxLag)
 	}
 	if low < r.compacted+2*compactEvery {
 		return nil

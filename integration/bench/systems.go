@@ -35,7 +35,7 @@ func stockSystem(name string) *system {
 // message uses the slower pipeline.
 func stockReady(m *member) error {
 	if n := m.tr.ActivePeers(); n != m.peers {
-		return fmt.Errorf("%d of %d peers are active", n, m.peers)
+		return fmt.Errorf("rafthttp is connected to only %d of %d peers", n, m.peers)
 	}
 	return m.streams.complete(m.peers)
 }
@@ -90,11 +90,11 @@ func (c *streamCount) complete(want int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.posts > 0 {
-		return fmt.Errorf("%w: %d messages came over the pipeline, not over a stream", errDisturbed, c.posts)
+		return fmt.Errorf("%w: rafthttp sent %d messages as separate HTTP requests (its pipeline) instead of over a stream", errDisturbed, c.posts)
 	}
 	for _, p := range streamPaths {
 		if c.open[p] != want {
-			return fmt.Errorf("%d of %d peers have a stream to %s", c.open[p], want, p)
+			return fmt.Errorf("only %d of %d peers have opened the rafthttp stream %s", c.open[p], want, p)
 		}
 	}
 	return nil

@@ -24,13 +24,14 @@ const (
 // TransportConfig configures RunTransport.
 type TransportConfig struct {
 	Config
-	// Window bounds the entries in flight.
+	// Window is the maximum number of entries in flight.
 	Window int
 	// Acks makes followers respond with MsgAppResps, and an entry then counts as in flight until it
 	// is acknowledged. Otherwise an entry counts as in flight until it is passed to the follower's
 	// Process method.
 	Acks bool
-	// Spin is how long the transport's receivers busy-poll in the measurement with polling.
+	// Spin is how long the transport's receivers busy-poll before they block. It applies only to
+	// the latency measurement that has polling enabled.
 	Spin time.Duration
 }
 
@@ -53,7 +54,8 @@ func (c TransportConfig) Validate() error {
 
 // Estimate returns the approximate running time of RunTransport.
 func (c TransportConfig) Estimate() time.Duration {
-	// rafthttp, the transport under test, and the same transport with busy-polling receivers
+	// Latency is measured three times: for rafthttp, for the transport under test, and for the same
+	// transport with busy-polling receivers.
 	const roundTripRuns = 3
 	pair := 2*c.Duration + time.Duration(roundTripRuns*rttShare*float64(c.Duration))
 	return time.Duration(len(c.cells(0))) * (time.Duration(c.Pairs)*pair + c.Duration/2 + openTime)

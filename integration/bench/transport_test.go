@@ -38,7 +38,7 @@ func cellOf(t *testing.T, sys *system) measure.Result {
 func significantDifferences(r *measure.Result) (all []string) {
 	for name, i := range r.Ratio {
 		if i.Hi < 0.5 || i.Lo > 2 {
-			all = append(all, fmt.Sprintf("%s: interval %v is far from 1", name, i))
+			all = append(all, fmt.Sprintf("%s: the confidence interval %v of the ratio is far from 1", name, i))
 		}
 	}
 	if d := r.Ours["allocs_per_delivery"] - r.Base["allocs_per_delivery"]; d < -2 || d > 2 {
@@ -191,7 +191,7 @@ func TestMessageFactoryDoesNotReuseRecentMessages(t *testing.T) {
 		for i, msg := range sent[len(sent)-steps*len(to):] {
 			want := last - uint64(steps) + 1 + uint64(i/len(to))
 			if got, err := entryIndex(msg, 16); err != nil || got != want || msg.GetTo() != uint64(to[i%2].id) || msg.GetFrom() != 1 {
-				t.Fatalf("one of the last %d steps up to index %d was overwritten: %v, %v", steps, last, msg, err)
+				t.Fatalf("a message for one of the last %d entries up to index %d was overwritten: %v, %v", steps, last, msg, err)
 			}
 		}
 	}

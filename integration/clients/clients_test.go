@@ -34,7 +34,7 @@ type testCluster struct {
 	net *netns.Emulated // nil on loopback
 }
 
-// start starts a cluster on loopback, unless cfg.Place is set.
+// start starts a cluster. Its members run on loopback unless cfg specifies another network.
 func start(t *testing.T, cfg cluster.Config) *testCluster {
 	t.Helper()
 	var err error
@@ -73,8 +73,8 @@ func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testC
 	return c
 }
 
-// placeBehind returns a Config.Place for members whose disk syncs can be delayed or blocked through
-// disk.
+// placeBehind returns a member setup function that routes each member's fsync calls through disk,
+// so that the test can delay or block them.
 func placeBehind(disk *fault.SyncGate) func(int, string) (cluster.Place, error) {
 	return func(int, string) (cluster.Place, error) {
 		return cluster.Place{Prepare: func() error {
@@ -135,7 +135,8 @@ func (c *testCluster) await(what string, done func(ctx context.Context) bool) {
 	}
 }
 
-// awaitFastElections waits until the members have warmed up and replace a silent leader quickly.
+// awaitFastElections waits until all members have run long enough for etcd-dv's failure detector to
+// be active, so that an unresponsive leader is replaced quickly.
 func (c *testCluster) awaitFastElections() {
 	c.t.Helper()
 	const warmUp = 3500 * time.Millisecond
@@ -180,10 +181,10 @@ func TestFollowersApplyAWriteAtTheSameTime(t *testing.T) {
 				took, lag = append(took, acked.Sub(begin)), append(lag, time.Since(acked))
 			}
 			if slices.Sort(lag); lag[writes/2] > roundTrip/2 {
-				t.Errorf("the other follower is behind by %v", lag)
+				t.Errorf("the write became visible at the other follower only after %v, want a median under half a round trip", lag)
 			}
 			if early := slices.Min(took) < 2*roundTrip; early != (args != nil) {
-				t.Errorf("writes took %v with a round-trip time of %v", took, roundTrip)
+				t.Errorf("writes took %v with a round-trip time of %v; want less than two round trips if and only if --dv-early-commit is on", took, roundTrip)
 			}
 		})
 	}
@@ -193,6 +194,6 @@ func TestMemberWithDVModeOffServesOnlyStockEndpoints(t *testing.T) {
 	t.Parallel()
 	m := start(t, cluster.Config{Size: 1, Args: []string{"--dv-mode=off"}}).Members()[0]
 	if states, err := m.States(t.Context()); err != nil || states != nil {
-		t.Errorf("got %v, %v, want no such endpoint", states, err)
+		t.Errorf("States() = %v, %v, want nil because --dv-mode=off disables the status endpoint", states, err)
 	}
 }

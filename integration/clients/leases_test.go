@@ -17,12 +17,12 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// longTTL, in seconds, is longer than any test.
+// longTTL is a lease TTL, in seconds, that outlasts any test.
 const longTTL = 600
 
 // etcd serves the lease renewals of a keep-alive stream one at a time. If each renewal waited for a
 // disk sync, most of the leases in this test would expire before being renewed.
-func TestSlowDiskLosesNoLease(t *testing.T) {
+func TestRenewedLeasesDoNotExpireWhenDiskIsSlow(t *testing.T) {
 	const leases, ttl, syncTime = 40, 4, 400 * time.Millisecond
 	testenv.Require(t, testenv.Kernel(5, 8))
 	for name, cfg := range map[string]cluster.Config{
@@ -65,7 +65,7 @@ func TestSlowDiskLosesNoLease(t *testing.T) {
 			left, err := cli.Get(c.ctx, "lock/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 			c.check(err)
 			if left.Count != leases {
-				t.Errorf("%d of %d leases are left", left.Count, leases)
+				t.Errorf("only %d of %d leases survived the slow disk", left.Count, leases)
 			}
 		})
 	}
@@ -79,7 +79,7 @@ func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 	old, other := c.client(leader), c.client(followers[0])
 	revoked, err := old.Grant(c.ctx, longTTL)
 	c.check(err)
-	// the leader has just confirmed its leadership when it is cut off
+	// Renew the lease, so that the leader has just confirmed its leadership when it is cut off.
 	_, err = old.KeepAliveOnce(c.ctx, revoked.ID)
 	c.check(err)
 
@@ -105,7 +105,7 @@ func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 		results <- err
 	}()
 	if _, err := old.KeepAliveOnce(c.ctx, revoked.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		t.Errorf("the renewal of a revoked lease returned %v", err)
+		t.Errorf("renewing a revoked lease returned %v, want ErrLeaseNotFound", err)
 	}
 	if err := errors.Join(<-results, <-results); err != nil {
 		t.Errorf("the old leader failed a request for a lease that its successor granted: %v", err)
@@ -158,7 +158,7 @@ func TestLeaderResumedAfterPauseRevokesNoLiveLease(t *testing.T) {
 	c.check(err)
 	c.awaitExpiry(other, abandoned.ID)
 	if r, err := other.TimeToLive(c.ctx, live.ID); err != nil || r.TTL < 0 {
-		t.Errorf("the live lease is gone after %d renewals: %v", len(renewals), err)
+		t.Errorf("a lease expired although the client had renewed it %d times: %v", len(renewals), err)
 	}
 }
 

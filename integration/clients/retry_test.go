@@ -64,7 +64,7 @@ func (c *testCluster) expectWrittenOnce(cli *clientv3.Client, prefix string, n i
 	}
 	for _, kv := range resp.Kvs {
 		if kv.Version != 1 {
-			c.t.Errorf("%s was written %d times", kv.Key, kv.Version)
+			c.t.Errorf("key %s was written %d times, want once", kv.Key, kv.Version)
 		}
 	}
 }
@@ -140,7 +140,7 @@ func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 	var move sync.WaitGroup
 	defer move.Wait()
 	defer cancel()
-	// returns only when it is canceled
+	// MoveLeader blocks until it is canceled, because the transfer cannot complete.
 	move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) })
 
 	// Keep writing until the transfer has delayed a write.

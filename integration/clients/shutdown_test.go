@@ -384,6 +384,6 @@ func TestRestartsOfLeadersFailNoRequest(t *testing.T) {
 	resp, err := cli.Get(c.ctx, "k")
 	c.check(err)
 	if got := resp.Kvs[0].Version; got != writes.Load() {
-		t.Errorf("%d writes were sent, and %d applied", writes.Load(), got)
+		t.Errorf("%d writes were sent but %d were applied, want equal numbers", writes.Load(), got)
 	}
 }

@@ -121,7 +121,7 @@ func TestCICommandsSelectExistingTests(t *testing.T) {
 	}
 }
 
-func TestStaleTestSelectionIsDetected(t *testing.T) {
+func TestStaleTestSelectionInCommandIsDetected(t *testing.T) {
 	for line, want := range map[string]string{
 		"make test-long PKG=./missing":                                     "no such file",
 		"make test-long RUN=TestMissing$":                                  "no test matches TestMissing$",

@@ -27,7 +27,8 @@ const (
 	cleanupTimeout = 30 * time.Second
 )
 
-// long selects the commands that are slow or need root, instead of the others. The build tag long sets it.
+// If long is true, only the commands that are slow or need root are tested. Otherwise only the
+// remaining commands are. The build tag "long" sets it.
 var long bool
 
 // pages lists the documents whose commands are tested. The decision records are left out because
@@ -43,7 +44,7 @@ type runner struct {
 	// dir is the working directory for raftdv and raftdv-lab. It contains links to bin and docs,
 	// like the repository root.
 	dir string
-	// values holds the variables that size.add may refer to.
+	// values holds the variables, such as $root, that are expanded in a command's extra arguments.
 	values map[string]string
 }
 
@@ -79,7 +80,8 @@ func (r *runner) startCluster(t *testing.T) {
 	maps.Copy(r.values, c.Flags())
 }
 
-// watcher records a command's output, and calls seen once when the output contains until.
+// A watcher records a command's output. It calls the function seen the first time that the output
+// contains the string until.
 type watcher struct {
 	strings.Builder
 	until string

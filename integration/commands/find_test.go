@@ -12,8 +12,8 @@ var (
 	word          = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
 	quoted        = regexp.MustCompile(`'([^']*)'|"([^"]*)"`)
 	commandPrefix = regexp.MustCompile(`^(\$|sudo|[A-Z_]+=.*)$`)
-	// ours matches the command lines that this package tests. It requires an argument, because a
-	// program name alone only mentions the program.
+	// ours matches the command lines that this package tests. It requires an argument, because
+	// documentation that shows only a program's name is not giving a command to run.
 	ours = regexp.MustCompile(`^(bin/)?(make|raftdv|raftdv-lab|go (test|run)) .`)
 )
 

@@ -9,8 +9,8 @@ import (
 
 // A size describes how to run a command with the smallest possible workload.
 type size struct {
-	// of holds the words that a documented command must contain, in this order, for this entry to
-	// apply. The first matching entry is used.
+	// of holds the words that a documented command must contain, in this order, to match this table
+	// entry. The first matching entry is used.
 	of string
 	// add holds extra arguments. name=value overrides the command's own value, name?=value supplies
 	// a default, and name+=value appends to a make variable. $root, $work, $other and the
@@ -20,8 +20,8 @@ type size struct {
 	until string
 	// long marks a command that is too slow for make test. root marks one that also needs root.
 	long, root bool
-	// by is a command in .ci/run or a GitHub workflow that already exercises the documented
-	// command. If by is set, the test does not run the documented command.
+	// by names a command in .ci/run or a GitHub workflow that already exercises the documented
+	// command. If this field is set, the test does not run the documented command again.
 	by string
 }
 

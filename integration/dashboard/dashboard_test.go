@@ -68,7 +68,7 @@ func get(t *testing.T, url string) *http.Response {
 	return resp
 }
 
-// await fetches the view until it satisfies the condition.
+// await polls the dashboard's JSON view of the cluster until the function is returns true for it.
 func await(t *testing.T, d *dashboard.Dashboard, what string, is func(*dashboard.View) bool) *dashboard.View {
 	t.Helper()
 	for tick, end := time.Tick(100*time.Millisecond), time.Now().Add(waitTimeout); ; <-tick {

@@ -34,8 +34,8 @@ type Config struct {
 	// Load is how long to write before and after the loss of the leader.
 	// Default 3s.
 	Load time.Duration
-	// Deadline bounds each request of the clients that send one request at a time while the leader
-	// is killed. Default 10s.
+	// Deadline is the request timeout of the clients that send one request at a time while the
+	// leader is killed. Default 10s.
 	Deadline time.Duration
 	// Args are additional arguments for every member.
 	Args []string
@@ -91,10 +91,10 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("%d members cannot tolerate a failure: use %d or more", c.Members, minMembers))
 	}
 	if c.Load < 0 {
-		errs = append(errs, fmt.Errorf("load of %v: use a positive duration", c.Load))
+		errs = append(errs, fmt.Errorf("invalid load of %v: use a positive duration", c.Load))
 	}
 	if c.Deadline < 0 {
-		errs = append(errs, fmt.Errorf("deadline of %v: use a positive duration", c.Deadline))
+		errs = append(errs, fmt.Errorf("invalid deadline of %v: use a positive duration", c.Deadline))
 	}
 	return errors.Join(errs...)
 }
@@ -199,7 +199,7 @@ func (r *run) verifyAt(ctx context.Context, members ...*cluster.Member) error {
 		err = r.acked.Verify(ctx, cli)
 		cli.Close()
 		if err != nil {
-			return fmt.Errorf("verify through %s: %w", m.Name, err)
+			return fmt.Errorf("read back the acknowledged writes from %s: %w", m.Name, err)
 		}
 	}
 	r.out.detail("all %d acknowledged puts read back through %d members", r.acked.Writes(), len(members))

@@ -17,8 +17,8 @@ const (
 	// scenePause is how long the demo pauses after a step while the dashboard is open, so that the
 	// viewer can follow it.
 	scenePause = 4 * time.Second
-	// While the dashboard is open, pulseKey is written every pulseEvery so that it has a latency to
-	// show.
+	// While the dashboard is open, the demo writes to the key pulseKey at the interval pulseEvery,
+	// so that the dashboard has a write latency to show.
 	pulseKey     = "pulse"
 	pulseEvery   = 50 * time.Millisecond
 	pulseTimeout = time.Second
@@ -51,7 +51,7 @@ func (r *run) show(ctx context.Context) (err error) {
 	})
 	if r.cfg.Keys != nil {
 		r.enter = make(chan struct{}, 1)
-		go func() { // never joined, because a read from a terminal cannot be interrupted
+		go func() { // Nothing waits for this goroutine, because a read from a terminal cannot be interrupted.
 			for lines := bufio.NewScanner(r.cfg.Keys); lines.Scan(); {
 				select {
 				case r.enter <- struct{}{}:
@@ -82,7 +82,7 @@ func (r *run) waitForViewer(ctx context.Context) error {
 	return r.linger(ctx)
 }
 
-// linger waits for scenePause if the dashboard is open.
+// linger pauses the demo briefly if the dashboard is open, so that the viewer can follow it.
 func (r *run) linger(ctx context.Context) error {
 	if r.page.Watched() {
 		select {

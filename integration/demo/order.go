@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// orderPollInterval is the pause between two queries of the members' hashes of their delivered
-// messages.
+// orderPollInterval is how often the demo asks the members for the hash of the messages that they
+// have delivered.
 const orderPollInterval = 10 * time.Millisecond
 
 var errDigestMismatch = errors.New("members delivered different messages, or in a different order")
@@ -31,10 +31,10 @@ func (r *run) compareOrder(ctx context.Context) error {
 		for _, m := range members {
 			states, err := m.States(ctx)
 			if err != nil {
-				return fmt.Errorf("read the digest of %s: %w", m.Name, err)
+				return fmt.Errorf("read the hash of the messages that %s has delivered: %w", m.Name, err)
 			}
 			if len(states) == 0 || states[0].Order == nil {
-				return fmt.Errorf("%s does not run etcd-dv's transport, so it has no order", m.Name)
+				return fmt.Errorf("%s reports no message delivery order, because it does not run etcd-dv's transport", m.Name)
 			}
 			orders = append(orders, *states[0].Order)
 		}
@@ -50,7 +50,7 @@ func (r *run) compareOrder(ctx context.Context) error {
 		select {
 		case <-tick:
 		case <-ctx.Done():
-			return fmt.Errorf("wait for all members to reach the same position in one view: %w", ctx.Err())
+			return fmt.Errorf("wait until all members have delivered the same number of messages: %w", ctx.Err())
 		}
 	}
 }

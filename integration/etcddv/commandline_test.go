@@ -91,7 +91,7 @@ func TestUnpatchedBuildRefusesToStart(t *testing.T) {
 		}
 	}
 	if v := run(t, bin, nil, "--version"); !strings.Contains(v.stdout, "raftdv Hook: absent") {
-		t.Errorf("--version does not report the missing hook: %s", v.stdout)
+		t.Errorf("--version does not report that the etcd server patch is missing: %s", v.stdout)
 	}
 }
 
@@ -141,8 +141,8 @@ func TestTransportVariablesCauseNoEtcdWarning(t *testing.T) {
 	}
 }
 
-// If the verbs fabric is requested, a build without RDMA logs once which binary to use, and starts
-// anyway.
+// If RDMA is requested with --dv-fabrics=verbs, a build without RDMA support logs once which binary
+// to use instead, and starts anyway.
 func TestBuildWithoutRDMAWarnsOnceAndStarts(t *testing.T) {
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: binary(t, cluster.EtcdDV), Size: 1, Args: []string{"--dv-fabrics=verbs"}})
 	if err != nil {
@@ -151,7 +151,7 @@ func TestBuildWithoutRDMAWarnsOnceAndStarts(t *testing.T) {
 	defer c.Close()
 	log, err := os.ReadFile(c.Members()[0].LogPath())
 	if n := bytes.Count(log, []byte("built without RDMA support")); n != 1 || err != nil {
-		t.Errorf("the hint was logged %d times, want once (error %v):\n%s", n, err, log)
+		t.Errorf("the warning about missing RDMA support was logged %d times, want once (error %v):\n%s", n, err, log)
 	}
 }
 

@@ -64,8 +64,9 @@ func (c AttackConfig) Validate() error {
 }
 
 // AttackMetrics lists the metrics of RunAttack: the write rates before and during the attack and
-// their ratio, the longest gap between writes during the attack, the terms used, the leader
-// changes, the campaigns, and the vote requests that a member refused.
+// their ratio, the longest gap between writes during the attack, the increase of the Raft term, the
+// number of leader changes, the number of elections that the attacker started, and the number of
+// its vote requests that were rejected.
 var AttackMetrics = []measure.Metric{
 	{Name: "before_per_s"}, {Name: "during_per_s"}, {Name: "kept_percent", Stat: "min"}, {Name: "longest_gap_ms", Stat: "max"}, {Name: "terms"}, {Name: "changes"},
 	{Name: "sent", Stat: "sum"}, {Name: "refused", Stat: "sum"}, {Name: "writes", Stat: "sum"},

@@ -47,14 +47,14 @@ func (c LinkConfig) Validate() error {
 	_, unknown := selectByName(LinkScenarios(), c.Scenarios)
 	errs := append(c.Programs.validate(), unknown...)
 	errs.add(c.Duration < minLinkDuration, "invalid duration %v: must be at least %v", c.Duration, minLinkDuration)
-	errs.add(c.Pairs < 1, "cannot run %d pairs: use 1 or more", c.Pairs)
+	errs.add(c.Pairs < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", c.Pairs)
 	return errors.Join(errs...)
 }
 
-// LinkMetrics lists the metrics of RunLinks: acknowledged and failed writes, the longest gap
-// between writes, the leader changes until the cluster was stable again on repaired links, and the
-// time that a restarted follower needed to catch up. If the follower never caught up, that time is
-// the length of the measurement.
+// LinkMetrics lists the metrics of RunLinks: the numbers of acknowledged and failed writes, the
+// longest gap between writes, the number of leader changes (including those after the links were
+// repaired), and the time that a restarted follower needed to catch up. If the follower never
+// caught up, that time is the length of the measurement.
 var LinkMetrics = []measure.Metric{
 	{Name: "writes", Title: "Acknowledged writes"}, {Name: "failed"}, {Name: "longest_gap_ms"}, {Name: "changes"}, {Name: "back_ms"},
 }

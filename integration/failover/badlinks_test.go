@@ -15,7 +15,7 @@ import (
 )
 
 // Check must fail if etcd-dv performs worse than stock etcd.
-func TestCheckDetectsRegressionOnBadLinks(t *testing.T) {
+func TestGoalCheckFailsIfEtcdDVIsSlowerThanStockOnBadLinks(t *testing.T) {
 	one := func(writes, longest, changes, back float64) measure.Numbers {
 		return measure.Numbers{"writes": writes, "longest_gap_ms": longest, "changes": changes, "back_ms": back}
 	}
@@ -27,15 +27,15 @@ func TestCheckDetectsRegressionOnBadLinks(t *testing.T) {
 	}{
 		"equal":                                   {"rate-10", same, same, ""},
 		"slightly fewer writes":                   {"rate-10", same, one(810, 800, 0, 0), ""},
-		"fewer writes":                            {"rate-10", same, one(790, 0, 0, 0), "writes is 790, want at least 800; with stock it is 1000"},
+		"fewer writes":                            {"rate-10", same, one(790, 0, 0, 0), "writes is 790, want at least 800; with stock etcd it is 1000"},
 		"stock completes few writes":              {"rate-1", few, one(1, 0, 0, 0), ""},
-		"none":                                    {"rate-1", few, none, "writes is 0, want at least 1; with stock it is 40"},
+		"none":                                    {"rate-1", few, none, "writes is 0, want at least 1; with stock etcd it is 40"},
 		"neither system completes a write":        {"rate-1", none, none, "writes is 0"},
 		"the leader changed":                      {"mtu-1200", same, one(1000, 0, 1, 0), "changes is 1"},
 		"the leader changed in both systems":      {"mtu-1200", one(1000, 0, 1, 0), one(1000, 0, 1, 0), "changes is 1"},
 		"leader change is allowed if udp is cut":  {"udp-cut", same, one(1000, 0, 1, 0), ""},
 		"leader change is allowed if links stall": {"stall-1s", same, one(1000, 300, 1, 0), ""},
-		"a longer gap in a stall":                 {"stall-1s", same, one(1000, 400, 0, 0), "longest_gap_ms is 400, want at most 350; with stock it is 300"},
+		"a longer gap in a stall":                 {"stall-1s", same, one(1000, 400, 0, 0), "longest_gap_ms is 400, want at most 350; with stock etcd it is 300"},
 		"follower catches up too slowly":          {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 30_000), "back_ms is 30000, want at most 25000"},
 		"follower catches up in time":             {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 22_000), ""},
 	} {
@@ -50,21 +50,21 @@ func TestCheckDetectsRegressionOnBadLinks(t *testing.T) {
 	}
 }
 
-// Each scenario must have a unique name and chronologically ordered states, and must not refer to
-// the leader before the members start.
+// Each scenario must have a unique name, and its link settings must be in chronological order.
+// Settings that apply before the members start must not refer to the leader.
 func TestLinkScenariosAreWellFormed(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range LinkScenarios() {
 		if seen[s.Name] || s.What == "" || len(s.states) == 0 {
-			t.Errorf("scenario %+v has a duplicate name, no description or no states", s)
+			t.Errorf("scenario %+v has a duplicate name, no description or no link settings", s)
 		}
 		seen[s.Name] = true
 		if !slices.IsSortedFunc(s.states, func(a, b linkState) int { return cmp.Compare(a.from, b.from) }) {
-			t.Errorf("%s: states are out of order", s.Name)
+			t.Errorf("%s: the link settings are not in chronological order", s.Name)
 		}
 		for _, st := range s.states {
 			if st.from == atStart && st.on != nil {
-				t.Errorf("%s: a state refers to the leader before the members have started", s.Name)
+				t.Errorf("%s: a link setting refers to the leader, but takes effect before the members have started", s.Name)
 			}
 		}
 	}

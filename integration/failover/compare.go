@@ -13,11 +13,13 @@ import (
 const (
 	Stock = "stock"
 	DV    = "dv"
-	// Sidecar replaces DV in results when the system under test is stock etcd with sidecars.
+	// Sidecar is the name that results use instead of DV when the system under test is stock etcd
+	// with a "raftdv sidecar" process next to each member.
 	Sidecar = "beside"
 )
 
-// bothSystems are stock etcd and etcd-dv.
+// bothSystems lists the names of the two servers that every benchmark compares, stock etcd and
+// etcd-dv.
 var bothSystems = []string{Stock, DV}
 
 // A comparison collects the measurements of stock etcd and etcd-dv for one set of parameters.
@@ -78,8 +80,8 @@ func (c *comparison) verified(ctx context.Context, s *system, n measure.Numbers)
 	return nil
 }
 
-// results returns the measurements so far, and passes on err, the error that ended the benchmark
-// early, if any.
+// results returns the measurements collected so far. It returns err unchanged, so that a benchmark
+// that failed can still report partial results.
 func (c *comparison) results(err error) ([]measure.Result, error) {
 	if len(c.dv.Pairs)+len(c.stock.Pairs) == 0 {
 		return nil, err

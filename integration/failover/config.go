@@ -25,8 +25,9 @@ type Programs struct {
 	Sidecar string
 	// StockArgs and DVArgs are additional arguments for the members of each system.
 	StockArgs, DVArgs []string
-	// routesChange is set if bad links may make members switch permanently to another peer
-	// transport (fabric). A cluster then counts as recovered regardless of which ones it uses.
+	// routesChange is set if network faults may make members switch permanently to another peer
+	// transport, for example from UDP to TCP. The cluster then counts as recovered regardless of
+	// which transports it uses.
 	routesChange bool
 	// TLS enables TLS for peers and clients. It works only on loopback.
 	TLS bool
@@ -85,7 +86,9 @@ func (p *Programs) validate() (all configErrors) {
 	return all
 }
 
-func (f *configErrors) trials(n int) { f.add(n < 1, "cannot run %d trials: use 1 or more", n) }
+func (f *configErrors) trials(n int) {
+	f.add(n < 1, "invalid number of repetitions (%d trials): use 1 or more", n)
+}
 
 func (f *configErrors) writers(n, least int) {
 	f.add(n < least || n > maxWriters, "cannot run %d writers: use %d to %d", n, least, maxWriters)

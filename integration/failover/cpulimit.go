@@ -33,7 +33,7 @@ func newLimits(percent, members int) (*limits, error) {
 	if percent == 0 {
 		return l, nil
 	}
-	if err := guard.RequireRoot("a CPU limit"); err != nil {
+	if err := guard.RequireRoot("limiting CPU time"); err != nil {
 		return nil, err
 	}
 	return l, l.make(cgroupRoot, percent, members)
@@ -48,11 +48,11 @@ func (l *limits) make(root string, percent, members int) error {
 	for i := range members {
 		dir := filepath.Join(parent, fmt.Sprintf("raftdv-%d-%d", os.Getpid(), i))
 		if err := os.Mkdir(dir, 0o755); err != nil {
-			return errors.Join(fmt.Errorf("a CPU limit %w: %w", ErrUnavailable, err), l.close())
+			return errors.Join(fmt.Errorf("create a cgroup to limit CPU time: %w: %w", ErrUnavailable, err), l.close())
 		}
 		l.dirs = append(l.dirs, dir)
 		if err := l.set(dir, percent); err != nil {
-			return errors.Join(fmt.Errorf("a CPU limit %w: %w", ErrUnavailable, err), l.close())
+			return errors.Join(fmt.Errorf("set the CPU quota of a cgroup: %w: %w", ErrUnavailable, err), l.close())
 		}
 	}
 	return nil
@@ -71,7 +71,7 @@ func cpuGroups(root string) (dir string, v2 bool, err error) {
 	if _, err := os.Stat(filepath.Join(v1, "cpu.cfs_quota_us")); err == nil {
 		return v1, false, nil
 	}
-	return "", false, fmt.Errorf("a CPU limit %w: no cgroup v1 or v2 cpu controller under %s", ErrUnavailable, root)
+	return "", false, fmt.Errorf("limit CPU time: %w: no cgroup v1 or v2 cpu controller under %s", ErrUnavailable, root)
 }
 
 func (l *limits) set(dir string, percent int) error {

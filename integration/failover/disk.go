@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/integration/fault"
 )
 
-// disks is an environment in which each member stores its data on its own file system. The fault
-// freezes that file system. The members' logs are stored elsewhere.
+// disks is a test environment in which each member stores its data on its own file system, which
+// can be frozen to simulate a stalled disk. The members' logs are stored elsewhere.
 type disks struct {
 	all []*fault.FreezableDisk
 }

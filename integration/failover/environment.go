@@ -44,7 +44,8 @@ func newEnvironment(ctx context.Context, fault, dir string, members int, rtt tim
 	return signals{stop: fault == Stop}, nil
 }
 
-// signals is an environment on loopback that injects faults with SIGKILL or SIGSTOP.
+// signals is a test environment in which the members run on loopback, and faults are injected with
+// SIGKILL or SIGSTOP.
 type signals struct{ stop bool }
 
 func (signals) place(int, string) (cluster.Place, error) { return cluster.Place{}, nil }

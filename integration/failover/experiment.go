@@ -20,13 +20,13 @@ const slotLen = 100 * time.Millisecond
 // clients write.
 type experiment struct {
 	duration time.Duration
-	clients  int   // number of clients for each member listed in the field through
+	clients  int   // number of clients per member that receives writes
 	through  []int // indexes of the members that clients write through
 	timeout  time.Duration
 	steps    []timedStep
-	repair   func(context.Context) error      // undoes all steps
+	repair   func(context.Context) error      // undoes all injected faults
 	during   func(context.Context)            // if not nil, called halfway through the experiment
-	seen     func([]*clientv3.StatusResponse) // if not nil, receives the members' statuses every watchEvery
+	seen     func([]*clientv3.StatusResponse) // if not nil, periodically receives the status responses of all members
 }
 
 // A timedStep is an action that runs at a fixed offset from the start of an experiment.
@@ -41,7 +41,7 @@ type experimentResult struct {
 	writes, failed uint64        // counted during the experiment
 	longest        time.Duration // longest gap between acknowledged writes
 	all            *availability
-	each           []*availability // availability of each member listed in experiment.through
+	each           []*availability // availability of each member that clients write through
 	changes        int             // leader changes until the cluster was stable again
 	terms          uint64
 }

@@ -33,12 +33,12 @@ const (
 	// trialTime is the estimated time to measure one failover on both.
 	startTime = 15 * time.Second
 	trialTime = 15 * time.Second
-	// warmUp is how long the writers run before the fault. A random delay of up to phase is added,
-	// so that the fault can fall anywhere between two heartbeats.
+	// warmUp is how long the writers run before the fault. The constant phase is the maximum random
+	// delay that is added, so that the fault can fall anywhere between two heartbeats.
 	warmUp = 300 * time.Millisecond
 	phase  = 200 * time.Millisecond
-	// afterwards is how long the writers continue once the cluster has acknowledged its first write
-	// after the fault.
+	// afterwards is how long the writers keep running after the cluster has recovered from the
+	// fault and acknowledged a write.
 	afterwards = 100 * time.Millisecond
 	// minFaultDuration is the minimum length of a fault. If the leader returned sooner, etcd-dv's
 	// failure detector would conclude that it had raised a false alarm, and would use a longer
@@ -93,12 +93,12 @@ func (c Config) Validate() error {
 		errs.writers(n, 1)
 	}
 	errs.trials(c.Trials)
-	errs.add(c.Bound <= 0, "invalid bound %v: must be positive", c.Bound)
+	errs.add(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)
 	errs.add(c.Deadline <= 0, "invalid deadline %v: must be positive", c.Deadline)
 	errs.add(c.RTT < 0 || c.RTT > maxRTT, "invalid round-trip time %v: must be between 0 and %v", c.RTT, maxRTT)
 	ownLab := slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)
 	errs.add(c.RTT > 0 && ownLab, "an emulated round-trip time supports only the faults %s and %s", Kill, Stop)
-	errs.add(c.Together && ownLab, "clusters that run together support only the faults %s and %s", Kill, Stop)
+	errs.add(c.Together && ownLab, "when the stock etcd and etcd-dv clusters run together, only the faults %s and %s are supported", Kill, Stop)
 	return errors.Join(errs...)
 }
 
@@ -180,9 +180,9 @@ func Run(ctx context.Context, cfg Config, report func(measure.Result)) error {
 	})
 }
 
-// runBlock starts a cluster for each named system, and measures one failover per element of waits,
-// which is the delay before the fault. first is the index of the first of these measurements in the
-// whole run.
+// runBlock starts a cluster for each named system and measures a series of failovers on it. The
+// slice waits holds the delay before each fault. The parameter first is the number of failovers
+// that earlier calls have measured.
 func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names []string, first int, waits []time.Duration) (err error) {
 	dir := cfg.dir()
 	if dir == "" {
@@ -208,7 +208,7 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 		}
 		numbers, err := trial(ctx, cfg, order, c.writers, wait)
 		if err != nil {
-			return fmt.Errorf("fault %d: %w", i+1, err)
+			return fmt.Errorf("measure failover number %d: %w", i+1, err)
 		}
 		for i, s := range order {
 			all.add(s.name, s.fabricNames(), numbers[i])
@@ -295,8 +295,8 @@ func (s *system) inject(ctx context.Context, writers int, wait, bound, loadFor t
 // repair undoes the leader fault, waits until the cluster is stable again, and returns the
 // measurements.
 func (s *system) repair(ctx context.Context, o outage, bound time.Duration) (measure.Numbers, error) {
-	// Wait for the clients first, because a recovered leader would complete requests that fail
-	// under a permanent fault.
+	// Wait for the clients before repairing the fault. Otherwise the recovered leader would
+	// complete requests that would have failed if it had stayed down.
 	requests := o.clients.finish()
 	answers := s.statuses(ctx, s.others(o.before.leader))
 	if err := errors.Join(s.env.repair(ctx, o.index, o.before.leader), context.Cause(ctx)); err != nil {

@@ -22,8 +22,8 @@ const (
 	leaderEvery = 5 * time.Millisecond
 	// pollTimeout bounds each poll of a member's status.
 	pollTimeout = 500 * time.Millisecond
-	// openTimeout bounds each write of the load. maxOpen bounds the writes in flight, and further
-	// writes are skipped.
+	// openTimeout is the timeout of each background write. maxOpen is the maximum number of writes
+	// in flight, beyond which new writes are skipped.
 	openTimeout = 2 * time.Second
 	maxOpen     = 256
 	// leaderLookupTries bounds the attempts to find the leader before the fault.
@@ -75,9 +75,9 @@ type TrialResult struct {
 	Led bool
 }
 
-// trialFaults defines the faults that RunTrial can inject. Those whose field links is true cut
-// links, so they need network namespaces and root. A repeating fault continues until its context is
-// done.
+// trialFaults defines the faults that RunTrial can inject. A fault with the field links set cuts
+// network links, so it needs network namespaces and root. A repeating fault continues until its
+// context is done.
 var trialFaults = map[string]struct {
 	links   bool
 	members int
@@ -119,7 +119,7 @@ func (c TrialConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// A realTrial holds the state of one call of RunTrial.
+// A realTrial holds the state of one fault-injection experiment on a cluster of real processes.
 type realTrial struct {
 	TrialConfig
 	system *system
@@ -302,7 +302,8 @@ func (t *realTrial) toLeader() (cut []netns.Link) {
 	return cut
 }
 
-// steps returns a fault that runs the named partition scenario.
+// steps returns a fault-injection function that cuts links according to the named partition
+// scenario.
 func steps(name string) func(context.Context, *realTrial) error {
 	return func(ctx context.Context, t *realTrial) error {
 		all := Scenarios()

@@ -74,6 +74,6 @@ func TestWatcherCountsEachNewLeaderOnce(t *testing.T) {
 	}
 	w.note(b, nil, false, begin.Add(5*time.Second))
 	if _, _, _, led := w.result(begin); led {
-		t.Error("led = true although the leader does not respond")
+		t.Error("the watcher reports that the cluster has a leader, although the leader does not respond")
 	}
 }

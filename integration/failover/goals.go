@@ -42,7 +42,7 @@ var sidecarGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
 var latencyGoals = map[[3]any]float64{{3, 1, 50.0}: 1.15, {3, 1, 2.0}: 1.35, {5, 1, 50.0}: 1.6}
 
 // ErrMissed is returned when a goal is missed.
-var ErrMissed = errors.New("goal missed")
+var ErrMissed = errors.New("performance goal missed")
 
 // Check compares a benchmark result with the project's performance goals. It returns an error that
 // wraps ErrMissed if r misses a goal or was skipped. A result for which no goal is defined passes.
@@ -53,14 +53,16 @@ func Check(r measure.Result) error {
 	var errs []error
 	missed := func(is bool, name, want string, bound float64) {
 		if is {
-			errs = append(errs, fmt.Errorf("%w: %s: %s is %s, want at %s %s; with stock it is %s", ErrMissed, r.Name, name, measure.Format(r.Ours[name]), want, measure.Format(bound), measure.Format(r.Base[name])))
+			errs = append(errs, fmt.Errorf("%w: %s: %s is %s, want at %s %s; with stock etcd it is %s", ErrMissed, r.Name, name, measure.Format(r.Ours[name]), want, measure.Format(bound), measure.Format(r.Base[name])))
 		}
 	}
 	most := func(name string, bound float64) { missed(r.Ours[name] > bound, name, "most", bound) }
 	least := func(name string, bound float64) { missed(r.Ours[name] < bound, name, "least", bound) }
 	switch observed := slices.Contains(r.Systems[:], Sidecar); r.Bench {
 	case "quiet":
-		if observed { // sidecars are not responsible for elections that raft starts itself
+		// With sidecars, only the elections that they trigger count, and not those that raft starts
+		// itself.
+		if observed {
 			most("posts", 0)
 			break
 		}
@@ -85,7 +87,7 @@ func Check(r measure.Result) error {
 	case "join": // fail only if the whole confidence interval shows etcd-dv to be slower
 		for name, i := range r.Ratio {
 			if i.Lo > 1 {
-				errs = append(errs, fmt.Errorf("%w: %s: %s is %v times stock's", ErrMissed, r.Name, name, i))
+				errs = append(errs, fmt.Errorf("%w: %s: %s is %v times that of stock etcd", ErrMissed, r.Name, name, i))
 			}
 		}
 	case "partition":

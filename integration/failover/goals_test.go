@@ -54,7 +54,7 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 		"five members":               {latency(5, far, 1.6, 1.7), "get_slowdown is 1.7, want at most 1.6"},
 		"no such goal":               {latency(5, near, 2, 2), ""},
 		"join":                       {join(0.9, 1.2), ""},
-		"slower join":                {join(1.1, 1.2), "snapshot_p50_ms is 1 (1.1–1.2) times stock's"},
+		"slower join":                {join(1.1, 1.2), "snapshot_p50_ms is 1 (1.1–1.2) times that of stock etcd"},
 	} {
 		err := Check(tc.result)
 		if tc.want == "" && err != nil || tc.want != "" && (!errors.Is(err, ErrMissed) || !strings.Contains(err.Error(), tc.want)) {

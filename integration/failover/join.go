@@ -121,7 +121,7 @@ func openFull(ctx context.Context, name string, cfg JoinConfig) (*system, error)
 		_, err := s.clients[s.view.leader].Put(put, fmt.Sprintf("fill/%06d", i), value)
 		cancel()
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("fill the database of %s: %w", name, err), s.close())
+			return nil, errors.Join(fmt.Errorf("fill the database of the %s cluster with test data: %w", name, err), s.close())
 		}
 	}
 	return s, nil
@@ -160,7 +160,7 @@ func (s *system) replace(ctx context.Context, writers int) (measure.Numbers, err
 	}
 	s.clients[m] = cli
 	if w.begun.IsZero() || w.saved.IsZero() {
-		return nil, fmt.Errorf("%s joined %s, but no snapshot transfer was observed in its directory: use a larger database", m.Name, s.name)
+		return nil, fmt.Errorf("member %s joined the %s cluster, but no snapshot transfer was observed in its data directory: use a larger database", m.Name, s.name)
 	}
 	n := measure.Numbers{"snapshot_ms": measure.Millis(w.saved.Sub(w.opened)), "ready_ms": measure.Millis(ready.Sub(w.begun)), "late": 0}
 	if n["ready_ms"] > measure.Millis(lateAfter) {

@@ -38,7 +38,7 @@ func TestMemberReplacementBenchmarkCleansUpAfterFailedStart(t *testing.T) {
 
 // A joinWatch must detect a new member's data directory, and the creation and completion of its
 // snapshot file.
-func TestStartAndEndOfNewMembersSnapshotTransferAreRecorded(t *testing.T) {
+func TestJoinBenchmarkRecordsStartAndEndOfSnapshotTransfer(t *testing.T) {
 	dir := t.TempDir()
 	snaps := func(member string) string { return filepath.Join(dir, member, "data", "member", "snap") }
 	do := func(err error) {

@@ -33,9 +33,9 @@ type LatencyConfig struct {
 	Pairs int
 	// Duration is how long each request type is measured through each member.
 	Duration time.Duration
-	// Turns is how often each cluster is measured. If it is 1, the two clusters of a pair run one
-	// after the other. Otherwise they run concurrently and are measured alternately, and the
-	// samples of all turns are pooled.
+	// Turns is the number of times that each cluster is measured. If it is 1, the stock etcd
+	// cluster and the etcd-dv cluster run one after the other. Otherwise both run concurrently and
+	// are measured alternately, and the samples of each cluster are pooled.
 	Turns int
 	// Results optionally names a file to which each measurement is appended. Measurements that the
 	// file already contains are not repeated.
@@ -52,7 +52,7 @@ func DefaultLatency() LatencyConfig {
 func (c LatencyConfig) Validate() error {
 	errs := c.Programs.validate()
 	for _, n := range c.Members {
-		errs.add(n < 2, "%d members have no follower: use 2 or more", n)
+		errs.add(n < 2, "a cluster of %d members has no follower to measure: use 2 or more", n)
 	}
 	for _, n := range c.Clients {
 		errs.add(n < 1, "cannot run %d clients: use 1 or more", n)
@@ -60,8 +60,8 @@ func (c LatencyConfig) Validate() error {
 	for _, d := range c.RTTs {
 		errs.add(d <= 0 || d > maxRTT, "invalid round-trip time %v: must be positive and at most %v", d, maxRTT)
 	}
-	errs.add(c.Pairs < 1, "cannot run %d pairs: use 1 or more", c.Pairs)
-	errs.add(c.Turns < 1, "cannot run %d turns: use 1 or more", c.Turns)
+	errs.add(c.Pairs < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", c.Pairs)
+	errs.add(c.Turns < 1, "invalid number of measurements per cluster (%d turns): use 1 or more", c.Turns)
 	errs.add(c.Duration <= 0, "invalid duration %v: must be positive", c.Duration)
 	return errors.Join(errs...)
 }
@@ -193,8 +193,8 @@ func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []s
 	return measured, nil
 }
 
-// retryUntilStable calls the measurement function one again while it returns errLeaderChanged, at
-// most maxRepeats times. It calls wait before each repetition.
+// retryUntilStable runs a measurement, and repeats it up to maxRepeats times if it fails with
+// errLeaderChanged. It calls wait before each repetition.
 func retryUntilStable(one func() ([]measure.Numbers, error), wait func(why error) error) ([]measure.Numbers, error) {
 	for repeats := 0; ; repeats++ {
 		all, err := one()
@@ -251,9 +251,9 @@ func (c latencyCell) latencies(ctx context.Context, systems []*system, d time.Du
 	return all, nil
 }
 
-// turn sends requests of one kind (put or get) through one member for the duration d. The parameter
-// turn numbers the repetitions of this measurement. The first has a full warm-up, and later ones
-// wait only until all clients are busy.
+// turn measures the latency of one kind of request (put or get) through one member for the duration
+// d. The parameter turn counts the repetitions of this measurement. The first repetition has a full
+// warm-up, and later ones wait only until all clients are busy.
 func (c *caller) turn(ctx context.Context, kind string, member, turn int, d time.Duration) error {
 	m, warm := c.view.leader, warmUp
 	if member > 0 {
@@ -270,7 +270,7 @@ func (c *caller) turn(ctx context.Context, kind string, member, turn int, d time
 		return put(ctx, c.clients[m], quietTimeout, c.ledger, c.keys[client], c.numbers[client])
 	})
 	if err := errors.Join(context.Cause(ctx), err); err != nil {
-		return fmt.Errorf("%s through %s: %w", kind, m.Name, err)
+		return fmt.Errorf("measure %s latency through member %s: %w", kind, m.Name, err)
 	}
 	c.took[member] = append(c.took[member], took...)
 	return nil

@@ -38,8 +38,8 @@ type Recovery struct {
 	Requests Requests
 }
 
-// KillLeader kills the cluster's leader and measures the recovery. It passes the leader to the
-// callback before just ahead of the kill. deadline bounds each request of the clients that are
+// KillLeader kills the cluster's leader and measures the recovery. Just before the kill, it calls
+// the function before with the leader. deadline is the request timeout of the clients that are
 // reported in Recovery.Requests.
 func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadline time.Duration, before func(*cluster.Member)) (r Recovery, err error) {
 	leader, err := c.Leader(ctx)

@@ -36,9 +36,11 @@ const (
 
 // A linkState is a link configuration that takes effect at a given time.
 type linkState struct {
-	from  float64                                   // fraction of the duration, or atStart to apply it before the members start
+	// start time as a fraction of the measurement's duration, or atStart for before the members
+	// start
+	from  float64
 	on    func(leader int, rest []int) []netns.Link // affected links; nil means all
-	shape netns.Shape                               // a zero Delay means usualDelay
+	shape netns.Shape                               // delay, loss and bandwidth of the links; a zero Delay means usualDelay
 	mtu   int                                       // if not 0, the MTU of all members' devices
 }
 

@@ -14,8 +14,8 @@ import (
 
 const (
 	// writeTimeout bounds each write attempt, because a put blocks while there is no leader, and
-	// never completes if it was forwarded to a dead leader. With emulated delay, tripsOfPut round
-	// trips are added.
+	// never completes if it was forwarded to a dead leader. If network delay is emulated, the
+	// timeout is extended by a few round trips (tripsOfPut).
 	writeTimeout = 100 * time.Millisecond
 	// warmBound is how long a warm-up may be extended while it waits for the first acknowledged
 	// write.
@@ -88,8 +88,9 @@ func (w *writers) write(ctx context.Context, kv clientv3.KV, timeout time.Durati
 	}
 }
 
-// A trialLoad is the background write load during one failover measurement. Once its field first is
-// set, each acknowledged write is reported there.
+// A trialLoad is the background write load during one failover measurement. After the fault has
+// been injected, it reports each acknowledged write to the firstWrite that determines the failover
+// time.
 type trialLoad struct {
 	*writers
 	first atomic.Pointer[firstWrite]

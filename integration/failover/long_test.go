@@ -13,7 +13,7 @@ import (
 
 // This test measures failover after the leader is paused, is cut off from the network, or has a
 // stalled disk.
-func TestRunMeasuresFailoverForOtherFaults(t *testing.T) {
+func TestRunMeasuresFailoverAfterPauseNetworkCutAndDiskStall(t *testing.T) {
 	p := programs(t)
 	for _, fault := range Faults() {
 		if fault != Kill {

@@ -37,7 +37,7 @@ func DefaultMessages() MessagesConfig {
 func (c MessagesConfig) Validate() error {
 	errs := c.Programs.validate()
 	for _, n := range c.Members {
-		errs.add(n < 2, "%d members exchange no messages: use 2 or more", n)
+		errs.add(n < 2, "a cluster of %d members has no peer traffic to measure: use 2 or more", n)
 	}
 	for _, n := range c.Writers {
 		errs.writers(n, 0)

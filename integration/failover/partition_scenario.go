@@ -20,7 +20,8 @@ type Scenario struct {
 
 func (s Scenario) String() string { return s.Name }
 
-// A step is the exact set of links that are cut from a given time on.
+// A step is one stage of a partition scenario. It lists all links that are cut from the given time
+// until the next stage.
 type step struct {
 	at  time.Duration
 	cut []netns.Link

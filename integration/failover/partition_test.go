@@ -84,7 +84,7 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 			}
 		}
 		if len(steps) != w.steps || !slices.Equal(direct, w.direct) || len(reachable(hub, s.Members, last)) != w.reaches {
-			t.Errorf("%s: %d steps, links %v, %d reached: want %+v", s.Name, len(steps), direct, len(reachable(hub, s.Members, last)), w)
+			t.Errorf("%s: got %d steps, working links per member %v and %d reachable members, want %+v", s.Name, len(steps), direct, len(reachable(hub, s.Members, last)), w)
 		}
 		if !slices.IsSortedFunc(steps, func(a, b step) int { return int(a.at - b.at) }) {
 			t.Errorf("%s: steps out of order", s.Name)

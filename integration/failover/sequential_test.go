@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/integration/ledger"
 )
 
-// A faultyKV responds immediately until faulty is set. From then on it calls put or get, if they
-// are not nil.
+// A faultyKV is a fake etcd client whose requests succeed immediately until the flag faulty is set.
+// After that, Put and Get call the functions put and get, if those are not nil.
 type faultyKV struct {
 	clientv3.KV
 	faulty   atomic.Bool

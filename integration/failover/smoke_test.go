@@ -17,8 +17,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// shortDeadline is a request deadline that prevents a hanging request from extending a test's fault
-// beyond the minimum duration.
+// shortDeadline is the request timeout that tests use. A fault is not repaired until all requests
+// have finished, so a longer timeout would slow the tests down.
 const shortDeadline = minFaultDuration
 
 // needsOf returns the machine requirements for injecting a fault.
@@ -76,11 +76,11 @@ func programs(t *testing.T) Programs {
 func checkCleanedUp(t *testing.T, dir string) {
 	t.Helper()
 	if left, _ := filepath.Glob(filepath.Join(dir, "*")); left != nil {
-		t.Errorf("left behind: %v", left)
+		t.Errorf("files were left behind after the benchmark: %v", left)
 	}
 	mounts, err := os.ReadFile("/proc/mounts")
 	if err != nil || strings.Contains(string(mounts), dir) {
-		t.Errorf("still mounted below %s, %v", dir, err)
+		t.Errorf("a file system is still mounted below %s, or /proc/mounts is unreadable: %v", dir, err)
 	}
 }
 

@@ -51,12 +51,13 @@ func (c QuietConfig) Validate() error {
 	errs.add(c.Members < 1, "cannot run %d members: use 1 or more", c.Members)
 	errs.writers(c.Writers, 1)
 	errs.add(c.Duration <= 0, "invalid duration %v: must be positive", c.Duration)
-	errs.add(c.Throttle < 0 || c.Throttle > 100, "invalid throttle %d%%: use 1 to 100, or 0 for no limit", c.Throttle)
+	errs.add(c.Throttle < 0 || c.Throttle > 100, "invalid CPU limit %d%%: use 1 to 100, or 0 for no limit", c.Throttle)
 	return errors.Join(errs...)
 }
 
-// QuietMetrics lists the metrics of RunQuiet: leader changes (polled every 100 ms), terms used,
-// writes, polls that no member answered, and campaigns that sidecars triggered.
+// QuietMetrics lists the metrics of RunQuiet: the number of leader changes (polled every 100 ms),
+// the increase of the Raft term, the number of writes, the number of status polls that no member
+// answered, and the number of elections that sidecar processes triggered.
 var QuietMetrics = []measure.Metric{{Name: "changes"}, {Name: "terms"}, {Name: "writes"}, {Name: "writes_per_s"}, {Name: "deaf_polls"}, {Name: "posts"}}
 
 // RunQuiet counts spurious leader changes. It runs stock etcd and then etcd-dv under full write
@@ -142,7 +143,7 @@ func startCPUHogs(n int) (stop func(), err error) {
 		g, err := guard.New("sh", "-c", burn)
 		if err != nil {
 			stop()
-			return nil, fmt.Errorf("start CPU hog: %w", err)
+			return nil, fmt.Errorf("start a background process that keeps a CPU busy: %w", err)
 		}
 		all = append(all, g)
 	}

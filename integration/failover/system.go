@@ -30,7 +30,8 @@ const (
 	// may refuse writes, until it applies another entry.
 	nudgeEvery    = 2 * time.Second
 	settleTimeout = 90 * time.Second
-	// fabricsTimeout bounds how long a new etcd-dv cluster may take to select its fabrics.
+	// fabricsTimeout bounds how long the members of a new etcd-dv cluster may take to choose their
+	// peer transports, such as UDP or shared memory.
 	fabricsTimeout = 10 * time.Second
 	verifyTimeout  = 2 * time.Minute
 	rafthttp       = "rafthttp"
@@ -88,7 +89,7 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l environme
 		}
 	}
 	if s.cluster, err = cluster.New(ctx, cfg); err != nil {
-		return nil, fmt.Errorf("start %s: %w", name, err)
+		return nil, fmt.Errorf("start the %s cluster: %w", name, err)
 	}
 	for _, m := range s.cluster.Members() {
 		if s.clients[m], err = m.Client(); err != nil {
@@ -198,8 +199,8 @@ func (l leaders) note(answers []*clientv3.StatusResponse) {
 // as a change.
 func (l leaders) changes() int { return max(0, len(l)-1) }
 
-// agreed returns the members' common view. It returns false if they disagree, or if any of them did
-// not respond or lags behind.
+// agreed returns the leader and term that all members report. It returns false if they disagree, or
+// if any of them did not respond or lags behind.
 func agreed(members []*cluster.Member, answers []*clientv3.StatusResponse) (view, bool) {
 	var v view
 	for i, st := range answers {
@@ -235,7 +236,7 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 		seen.note(answers)
 		v, ok := agreed(members, answers)
 		if !ok || v != last {
-			since, last, lacks = time.Now(), v, "the members do not agree"
+			since, last, lacks = time.Now(), v, "the members do not agree on the leader or the applied index"
 		}
 		if !ok && time.Since(nudged) >= nudgeEvery {
 			// if the write fails, the next attempt uses another member
@@ -253,11 +254,11 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 				s.view = v
 				return seen, nil
 			}
-			since, lacks = time.Now(), fmt.Sprintf("the fabrics are %v, want %v", now, s.fabrics)
+			since, lacks = time.Now(), fmt.Sprintf("the members use the peer transports %v, want %v", now, s.fabrics)
 		}
 		select {
 		case <-ctx.Done():
-			return seen, fmt.Errorf("%s did not settle within %v (%s): %w: check whether the machine is overloaded", s.name, settleTimeout, lacks, context.Cause(ctx))
+			return seen, fmt.Errorf("the %s cluster did not become stable within %v (%s): %w: check whether the machine is overloaded", s.name, settleTimeout, lacks, context.Cause(ctx))
 		case <-t.C:
 		}
 	}
@@ -333,7 +334,7 @@ func (s *system) verify(ctx context.Context) error {
 	defer cancel()
 	for _, m := range s.cluster.Members() {
 		if err := s.ledger.Verify(ctx, s.clients[m]); err != nil {
-			return fmt.Errorf("%s, through %s: %w", s.name, m.Name, err)
+			return fmt.Errorf("%s cluster: read back the acknowledged writes from %s: %w", s.name, m.Name, err)
 		}
 	}
 	return nil

@@ -51,9 +51,9 @@ type EtcdConfig struct {
 	Pairs int
 	// Duration is the length of one measurement.
 	Duration time.Duration
-	// Turns is how often each cluster is measured. If it is 1, the two clusters of a pair run one
-	// after the other. Otherwise they run concurrently and are measured alternately, and the
-	// medians are reported.
+	// Turns is the number of times that each cluster is measured. If it is 1, the stock etcd
+	// cluster and the etcd-dv cluster run one after the other. Otherwise both run concurrently and
+	// are measured alternately, and the medians are reported.
 	Turns int
 	// Value is the size of a value in bytes.
 	Value int
@@ -82,8 +82,8 @@ func (c EtcdConfig) Validate() error {
 	for _, n := range c.Clients {
 		errs.add(n < 1, "cannot run %d clients: use 1 or more", n)
 	}
-	errs.add(c.Pairs < 1, "cannot run %d pairs: use 1 or more", c.Pairs)
-	errs.add(c.Turns < 1, "cannot run %d turns: use 1 or more", c.Turns)
+	errs.add(c.Pairs < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", c.Pairs)
+	errs.add(c.Turns < 1, "invalid number of measurements per cluster (%d turns): use 1 or more", c.Turns)
 	errs.add(c.Duration <= 0 || c.Value < 0, "invalid duration %v or value size %d: the duration must be positive and the size must not be negative", c.Duration, c.Value)
 	errs.add(c.Namespaces && c.TLS, "namespaces cannot be combined with TLS: the certificates are valid only for loopback")
 	errs.add(c.Cut != "" && c.Cut != CutFollowers && c.Cut != CutLeader, "cut %q is unknown: use %s or %s", c.Cut, CutFollowers, CutLeader)
@@ -135,8 +135,8 @@ func RunEtcd(ctx context.Context, cfg EtcdConfig, report func(measure.Result)) e
 	})
 }
 
-// together returns the batches in which to run stock etcd and etcd-dv: one batch with both if both
-// is true, and otherwise one batch for each.
+// together groups stock etcd and etcd-dv into batches that run at the same time. If the argument is
+// true, there is a single batch with both systems. Otherwise each system is in a batch of its own.
 func together(both bool) [][]string {
 	if both {
 		return [][]string{bothSystems}
@@ -151,7 +151,7 @@ func putAll(ctx context.Context, cfg EtcdConfig, members int, names []string, al
 	systems := make([]*putSystem, len(names))
 	for i, name := range names {
 		if systems[i], err = openPut(ctx, cfg, members, name); err != nil {
-			return fmt.Errorf("%s: start: %w", name, err)
+			return fmt.Errorf("start the %s cluster: %w", name, err)
 		}
 		defer func() { err = errors.Join(err, systems[i].close()) }()
 	}
@@ -163,7 +163,7 @@ func putAll(ctx context.Context, cfg EtcdConfig, members int, names []string, al
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("%d clients: %w", clients, err)
+			return fmt.Errorf("measure throughput with %d clients: %w", clients, err)
 		}
 		for _, s := range systems {
 			if fabrics := s.fabricsNow(ctx); fabrics != nil {
@@ -182,7 +182,7 @@ func putAll(ctx context.Context, cfg EtcdConfig, members int, names []string, al
 }
 
 // A putSystem is a cluster whose write throughput is measured. Its clients connect only to the
-// members in served.
+// members listed in the field served.
 type putSystem struct {
 	*system
 	served []*cluster.Member
@@ -215,7 +215,7 @@ func openPut(ctx context.Context, cfg EtcdConfig, members int, name string) (*pu
 		cut, s.served = netns.Both(rest[0], leader), s.others(s.served[rest[0]])
 	}
 	if err := s.links.Only(cut); err != nil {
-		return nil, errors.Join(fmt.Errorf("cut link: %w", err), s.close())
+		return nil, errors.Join(fmt.Errorf("cut the network link between two members: %w", err), s.close())
 	}
 	pause(ctx, cutSettle)
 	return s, nil

@@ -96,7 +96,7 @@ func TestBenchmarkReportsPeerTransportsInUse(t *testing.T) {
 			}
 			defer s.close()
 			if got := s.fabricsNow(t.Context()); !slices.Equal(got, []string{tc.want}) || tc.system == DV && s.fabricNames() != tc.want {
-				t.Errorf("unexpected fabrics: %v now, %s at startup", got, s.fabricNames())
+				t.Errorf("unexpected peer transports: %v now, %s at startup", got, s.fabricNames())
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func TestLeadershipTransferMeasuresFloorOfFailoverTime(t *testing.T) {
 		one := all[0]
 		t.Log("time from the transfer request to the first write:", one["ms"], "ms")
 		if one["not_within"] != 0 || one["terms"] != 1 || one["changes"] != 1 || s.view.leader == before.leader || s.view.term != before.term+1 {
-			t.Errorf("want exactly one leader change, got %+v; the view went from %+v to %+v", one, before, s.view)
+			t.Errorf("want exactly one leader change, got %+v; the leader and term went from %+v to %+v", one, before, s.view)
 		}
 	}
 	if err := s.verify(t.Context()); err != nil {

@@ -30,7 +30,7 @@ func TestFailoverEndsAtEarliestWriteAcknowledgedInNewTerm(t *testing.T) {
 	} {
 		f.add(a)
 		if _, ok := f.took(); ok {
-			t.Fatalf("ack %+v counted as the first write", a)
+			t.Fatalf("write %+v was wrongly counted as the first write after the failover", a)
 		}
 	}
 	f.add(ack{at(1), at(9), 8})
@@ -66,7 +66,7 @@ func status(id, leader, term, index, applied uint64) *clientv3.StatusResponse {
 	return &clientv3.StatusResponse{Header: &etcdserverpb.ResponseHeader{MemberId: id}, Leader: leader, RaftTerm: term, RaftIndex: index, RaftAppliedIndex: applied}
 }
 
-func TestMembersAgreeOnlyIfTheirStatusesMatch(t *testing.T) {
+func TestClusterIsStableOnlyIfMembersReportSameLeaderTermAndIndex(t *testing.T) {
 	members := []*cluster.Member{{Name: "a"}, {Name: "b"}}
 	if v, ok := agreed(members, []*clientv3.StatusResponse{status(1, 2, 5, 9, 9), status(2, 2, 5, 9, 9)}); !ok || v.leader != members[1] || v.term != 5 {
 		t.Errorf("%+v, %v", v, ok)
@@ -94,7 +94,7 @@ func (acceptingKV) Put(context.Context, string, string, ...clientv3.OpOption) (*
 	return &clientv3.PutResponse{}, nil
 }
 
-// warm must wait for a slow first write, but must give up if no write succeeds.
+// The warm-up must wait for a slow first write, but must give up if no write succeeds.
 func TestWarmUpWaitsForFirstAcknowledgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &system{ledger: ledger.New(Prefix)}

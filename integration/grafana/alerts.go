@@ -34,7 +34,8 @@ var alerts = []alert{{
 }, {
 	name: "raftdvPacketLoss", severity: "warning", lasts: "15m",
 	// The threshold is low because many datagrams, such as acknowledgments and periodic status
-	// updates (rows), are never retransmitted. 10% packet loss gives a ratio of only 0.02 to 0.06.
+	// updates, are never retransmitted. With 10% packet loss, only 2% to 6% of the sent datagrams
+	// are retransmissions.
 	expr: `rate(raftdv_retransmissions_total{fabric="udp"}[5m])
   / ignoring (direction) rate(raftdv_wire_datagrams_total{fabric="udp", direction="sent"}[5m]) > 0.02
 and raftdv_link_up == 1`,

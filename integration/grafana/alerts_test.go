@@ -135,7 +135,7 @@ func TestFaultsTriggerAlerts(t *testing.T) {
 	}
 	for _, a := range alerts {
 		if !caused[a.name] {
-			t.Errorf("no fault causes %s", a.name)
+			t.Errorf("no test case triggers the alert %s", a.name)
 		}
 	}
 }
@@ -144,10 +144,12 @@ func TestFaultsTriggerAlerts(t *testing.T) {
 // and evaluations.
 const steadyFor = 4 * scrapeEvery
 
-// hole matches the traces that a missing label or a failed template leaves in a description.
+// hole matches the artifacts, such as double spaces or empty parentheses, that a missing label or a
+// failed template leaves in an alert's description.
 var hole = regexp.MustCompile(`  | \.|\(\)|""|<`)
 
-// pending waits until exactly the wanted alerts have been pending for steadyFor.
+// pending waits until the set of pending Prometheus alerts has been exactly want for the duration
+// steadyFor.
 func (w *watched) pending(want ...string) {
 	w.t.Helper()
 	var descriptions []string
@@ -157,7 +159,7 @@ func (w *watched) pending(want ...string) {
 		descriptions = nil
 		for _, r := range w.rules() {
 			if r.Health != "ok" {
-				return fmt.Errorf("%s is %s: %s", r.Name, r.Health, r.LastError)
+				return fmt.Errorf("Prometheus reports the health of rule %s as %s: %s", r.Name, r.Health, r.LastError)
 			}
 			if w.restarted && r.Name == "raftdvMessagesRefused" {
 				// a restart causes a few rejected messages, which do not last long enough for this

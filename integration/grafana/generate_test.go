@@ -60,7 +60,7 @@ func TestRunbookCoversEveryAlert(t *testing.T) {
 	}
 	for _, planted := range []string{"## " + alerts[0].name, "**Do:**"} {
 		if linked, there := anchors(rules, strings.Replace(book, planted, "", 1)); slices.Equal(linked, there) {
-			t.Errorf("negative control: a runbook without %q passed", planted)
+			t.Errorf("the check wrongly accepted a runbook from which %q was removed", planted)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestRulesPassPromtoolTests(t *testing.T) {
 		said := fmt.Sprint(promtool(t, broken))
 		for _, a := range alerts {
 			if !strings.Contains(said, `alertname="`+a.name+`"`) {
-				t.Errorf("alerts_test.yaml passes if %s %s", a.name, fault)
+				t.Errorf("alerts_test.yaml does not detect that the alert %s %s", a.name, fault)
 			}
 		}
 	}

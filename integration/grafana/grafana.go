@@ -36,7 +36,7 @@ type panel struct {
 	kind               kind
 	width              uint32 // in 24ths of the dashboard's width
 	queries            []query
-	// unit is the unit of a lines or points panel.
+	// unit is the unit of the values in a time series panel.
 	unit string
 	// states maps the values 0, 1, … of a stat or timeline panel to labels and colors.
 	states []state

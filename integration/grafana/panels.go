@@ -162,8 +162,8 @@ func mean(histogram string) string {
 	return fmt.Sprintf(`sum(rate(%[1]s_sum{CLUSTER}[$__rate_interval])) / (sum(rate(%[1]s_count{CLUSTER}[$__rate_interval])) > 0)`, histogram)
 }
 
-// early returns a query for the fraction of a counter's commits or reads that a follower completed
-// by hearing from a majority directly, without waiting for the leader.
+// early returns a query for the fraction of commits or reads that a follower completed without
+// waiting for the leader, because a majority of the members confirmed them directly.
 func early(counter string) string {
 	return fmt.Sprintf(`sum by (local) (rate(%[1]s{CLUSTER, by="majority"}[$__rate_interval])) / (sum by (local) (rate(%[1]s{CLUSTER}[$__rate_interval])) > 0)`, counter)
 }

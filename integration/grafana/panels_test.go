@@ -82,7 +82,7 @@ func (w *watched) ask(q target, vars variables) (series int, err error) {
 		name := inLegend.ReplaceAllStringFunc(q.LegendFormat, func(label string) string {
 			value, ok := s.Metric[model.LabelName(strings.Trim(label, "{}"))]
 			if !ok {
-				err = fmt.Errorf("%v has no %s for the legend", s.Metric, label)
+				err = fmt.Errorf("series %v lacks the label %s, which the legend uses", s.Metric, label)
 			}
 			return string(value)
 		})
@@ -130,7 +130,7 @@ func TestPanelQueriesReturnData(t *testing.T) {
 		"duplicate legend names": {Expr: `raftdv_order_member`, LegendFormat: "{{job}}"},
 	} {
 		if _, err := w.ask(q, nil); err == nil {
-			t.Errorf("negative control: a query with %s passed", planted)
+			t.Errorf("the check wrongly accepted a query with %s", planted)
 		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 // An alert defines a Prometheus alerting rule. Its name must be a heading in runbook.md.
 type alert struct {
 	name, severity string
-	// The alert fires when expr has been true for the duration lasts.
+	// expr is the alert's PromQL condition, and lasts is how long it must hold before the alert
+	// fires.
 	expr, lasts string
 	// description identifies the affected members, using the labels of expr.
 	summary, description string

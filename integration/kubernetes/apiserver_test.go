@@ -22,18 +22,19 @@ import (
 // A server is an API server on a node, with a client for it.
 type server struct {
 	*node
-	// member is the member that the API server normally uses. It is nil if the
-	// API server has the endpoints of all members.
+	// member is the node of the etcd member that the API server normally uses. It is nil if the API
+	// server has the endpoints of all etcd members.
 	member *node
 	client *http.Client
 }
 
-// startStacked starts an API server on the node of a member.
+// startStacked starts an API server on the same node as an etcd member, which is kubeadm's stacked
+// topology.
 func startStacked(n *node) *server { return startServer(n, n) }
 
-// startExternal starts an API server on a node without a member. If first is
-// not nil, the API server reaches etcd through the documented load balancer,
-// which prefers that member.
+// startExternal starts an API server on a node that runs no etcd member. If the parameter first is
+// not nil, the API server reaches etcd through HAProxy, configured as in the documentation to
+// prefer that member.
 func (s *site) startExternal(n, first *node) *server {
 	s.shareCertificates(n)
 	var endpoints []string
@@ -122,11 +123,12 @@ func (s *server) create(collection, object string) {
 	must(s.t, err)
 }
 
-// usesOwnMember returns an error while HAProxy sends the API server to a backup member.
+// usesOwnMember returns an error while HAProxy routes the API server to a backup etcd member
+// instead of the preferred one.
 func (s *server) usesOwnMember() error {
 	if s.processes[haproxy] != nil {
 		if log := s.log(haproxy); strings.LastIndex(log, "etcd/first is DOWN") > strings.LastIndex(log, "etcd/first is UP") {
-			return fmt.Errorf("HAProxy on %s considers %s down", s.name, s.member.name)
+			return fmt.Errorf("HAProxy on %s considers the etcd member on %s to be down", s.name, s.member.name)
 		}
 	}
 	return nil
@@ -173,7 +175,7 @@ func (s *server) keptLease(since time.Time) (kept bool) {
 		return true
 	}
 	if tail := s.logTail(controllerManager); !strings.Contains(tail, "leaderelection lost") {
-		s.t.Fatalf("the controller manager on %s exited without losing its lease:\n%s", s.name, tail)
+		s.t.Fatalf("the controller manager on %s exited for a reason other than losing its leader lease:\n%s", s.name, tail)
 	}
 	// Deleting the lease spares the successor from waiting until it expires.
 	_, err := s.do(s.t.Context(), http.MethodDelete, s.controllerLease(), "")

@@ -159,7 +159,7 @@ func (e *experiment) awaitRecovery() {
 
 func elapsed(since time.Time, d time.Duration) error {
 	if time.Since(since) < d {
-		return fmt.Errorf("less than %v has passed", d)
+		return fmt.Errorf("still waiting for %v to elapse", d)
 	}
 	return nil
 }
@@ -197,7 +197,7 @@ func (e *experiment) roll(change func(*node)) (lost int) {
 			}
 		}
 	}
-	e.t.Logf("restarted all members with %s in %v; %d leases lost", filepath.Base(e.binaries[e.members[0].container(etcd).Image]), time.Since(begin).Round(time.Second), lost)
+	e.t.Logf("restarted all members with %s in %v; controller managers lost their leader lease %d times", filepath.Base(e.binaries[e.members[0].container(etcd).Image]), time.Since(begin).Round(time.Second), lost)
 	return lost
 }
 
@@ -214,12 +214,12 @@ func roleOf(s *server, victim *node) role {
 	return balanced
 }
 
-// trial injects a fault and heals it. It counts every request from the start of
-// the fault until the old leader has rejoined and all API servers have recovered.
+// trial injects one fault into the etcd leader and then repairs it. It counts every request from
+// the start of the fault until the old leader has rejoined and all API servers have recovered.
 func (e *experiment) trial(system string, f fault) {
 	victim := e.leader()
 	tallyOf := func(r role) *tally { return e.results.tally(row{e.topology, f.name, r}, system) }
-	tallyOf(survivor) // create this row first, so that it leads the fault's rows in the table
+	tallyOf(survivor) // Create this table row first, so that it is printed before the fault's other rows.
 	begin := time.Now()
 	must(e.t, f.inject(e.site, victim))
 	var unrecovered []role
@@ -253,6 +253,6 @@ func (e *experiment) trial(system string, f fault) {
 			tallyOf(r).lostLeases++
 		}
 	}
-	e.t.Logf("%s: %s (%s) for %.1f s, all recovered after %.1f s; where the member survives, %d of %d requests failed and the slowest took %.2f s",
+	e.t.Logf("%s: %s (%s) for %.1f s, all recovered after %.1f s; at the API servers whose etcd member did not fail, %d of %d requests failed and the slowest took %.2f s",
 		system, f.name, victim.name, healed.Sub(begin).Seconds(), end.Sub(begin).Seconds(), survivors.failed, survivors.requests, survivors.slowest.Seconds())
 }

@@ -127,8 +127,8 @@ func (l *load) during(from, to time.Time) (found []request) {
 	return found
 }
 
-// healthy returns nil if, for the last period, requests have succeeded and none
-// has failed or been slow.
+// healthy returns nil if, during the given period up to now, at least one request has succeeded and
+// none has failed or been slow.
 func (l *load) healthy(period time.Duration) error {
 	now := time.Now()
 	var t tally
@@ -149,7 +149,7 @@ func (l *load) count(t *tally, from, to time.Time) {
 	eventually(l.t, "all requests have ended", func() error {
 		found = l.during(from, to)
 		if slices.ContainsFunc(found, func(r request) bool { return r.end.IsZero() }) {
-			return fmt.Errorf("a request to %s is in flight", l.name)
+			return fmt.Errorf("a request to the API server on %s has not finished yet", l.name)
 		}
 		return nil
 	})

@@ -220,6 +220,6 @@ func poll(limit time.Duration, try func() error) error {
 func eventually(t *testing.T, what string, try func() error) {
 	t.Helper()
 	if err := poll(waitTimeout, try); err != nil {
-		t.Fatalf("waited %v until %s: %v", waitTimeout, what, err)
+		t.Fatalf("timed out after %v waiting until %s: %v", waitTimeout, what, err)
 	}
 }

@@ -34,12 +34,12 @@ const (
 	// A stranded API server runs on the same node as the etcd member that fails, and is configured
 	// with no other member.
 	stranded role = "its only member fails"
-	// restarted is the role of every API server during a rolling restart.
+	// restarted classifies all API servers during a rolling restart of etcd, which affects them
+	// equally.
 	restarted role = "all"
 )
 
-// A tally summarizes the requests to all API servers that a fault affects in the same way, that is,
-// that have the same role.
+// A tally summarizes the requests to a set of API servers that a fault affects in the same way.
 type tally struct {
 	requests, failed int
 	slow             int // requests that took longer than slowRequest
@@ -48,7 +48,8 @@ type tally struct {
 	// lostLeases counts controller managers that exited because they could not
 	// renew their leader lease.
 	lostLeases int
-	// unrecovered counts faults during which the API server never served normally.
+	// unrecovered counts the injected faults from which the API server did not recover until they
+	// were repaired.
 	unrecovered int
 }
 
@@ -73,13 +74,13 @@ func (t *tally) check(r role) error {
 	}
 	var errs []error
 	if t.requests == 0 {
-		errs = append(errs, errors.New("no request was sent"))
+		errs = append(errs, errors.New("no request was sent to the API server"))
 	}
 	if t.lostLeases > 0 {
 		errs = append(errs, fmt.Errorf("%d controller managers lost their lease", t.lostLeases))
 	}
 	if t.unrecovered > 0 {
-		errs = append(errs, fmt.Errorf("service did not recover during %d faults", t.unrecovered))
+		errs = append(errs, fmt.Errorf("the API server did not recover during %d of the injected faults", t.unrecovered))
 	}
 	if r == survivor && t.failed > 0 {
 		errs = append(errs, fmt.Errorf("%d of %d requests failed, the first with: %w", t.failed, t.requests, t.firstError))
@@ -128,7 +129,7 @@ func (r *report) check(topology, system string) error {
 	for _, w := range r.rows {
 		if t := r.tallies[cell{w, system}]; t != nil && w.topology == topology {
 			if err := t.check(w.role); err != nil {
-				errs = append(errs, fmt.Errorf("%s, %s, API server: %s: %w", system, w.event, w.role, err))
+				errs = append(errs, fmt.Errorf("%s, %s, API servers of the category \"%s\": %w", system, w.event, w.role, err))
 			}
 		}
 	}

@@ -18,12 +18,13 @@ import (
 type Metric struct {
 	// Name identifies the metric in JSON, tables and file names. It ends with the unit.
 	Name string
-	// Of is the key of the value in each measurement's Numbers, and defaults to Name. Stat names
-	// how those values are aggregated. It is one of Statistics, and defaults to p50.
+	// Of is the name of the raw value in each measurement from which the metric is computed, and
+	// defaults to Name. Stat is the statistic that aggregates the raw values. It is one of
+	// Statistics, and defaults to p50.
 	Of, Stat string
 	// Title is the title of the plot of the ratios. If it is empty, no ratios are computed.
 	Title string
-	// Less means that lower values are better.
+	// Less is true if lower values of the metric are better.
 	Less bool
 }
 
@@ -61,7 +62,7 @@ type Result struct {
 	Setting map[string]any `json:"setting,omitempty"`
 	// Skipped, if not empty, is the reason why the comparison was not run.
 	Skipped string `json:"skipped,omitempty"`
-	// Pairs is the number of pairs of measurements.
+	// Pairs is the number of times that both systems were measured.
 	Pairs int `json:"pairs"`
 	// Fabrics lists the peer transports, such as udp or shm, that carried etcd-dv's messages.
 	Fabrics string `json:"fabrics,omitempty"`
@@ -150,7 +151,8 @@ func Write(w io.Writer, results []Result) error {
 	return t.Flush()
 }
 
-// WriteCSV writes one CSV record per measurement. If first is true, it writes a header first.
+// WriteCSV writes one CSV record per measurement. If the parameter first is true, the records are
+// preceded by a header line.
 func (r *Result) WriteCSV(w io.Writer, first bool) error {
 	out := csv.NewWriter(w)
 	var columns []string

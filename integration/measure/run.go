@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/integration/guard"
 )
 
-// InTurn calls the function one for each system, and repeats that trials times. It reverses the
+// InTurn measures each system with the given function, and does so trials times. It reverses the
 // order of the systems in every other repetition, so that changes in background load affect them
 // equally.
 func InTurn[S any](trials int, systems []S, one func(trial int, system S) error) error {
@@ -24,7 +24,7 @@ func InTurn[S any](trials int, systems []S, one func(trial int, system S) error)
 		}
 		for _, system := range order {
 			if err := one(i, system); err != nil {
-				return fmt.Errorf("trial %d, %v: %w", i+1, system, err)
+				return fmt.Errorf("repetition %d of the measurement of %v: %w", i+1, system, err)
 			}
 		}
 	}
@@ -41,9 +41,9 @@ type Run struct {
 	Report func(Result)
 }
 
-// Each calls the function one for each element of cells, which is one combination of benchmark
-// parameters, and reports the results. It continues after a failure, and returns all errors. A
-// combination that fails with guard.ErrUnavailable is reported as skipped.
+// Each runs the given function for every combination of benchmark parameters in cells, and reports
+// the results. It continues after a failure, and returns all errors. A combination that fails with
+// guard.ErrUnavailable is reported as skipped.
 func Each[C any](ctx context.Context, r Run, cells []C, one func(C) ([]Result, error)) error {
 	var errs []error
 	begin := time.Now()

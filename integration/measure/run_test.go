@@ -31,7 +31,7 @@ func TestSystemsAlternateInBeingMeasuredFirst(t *testing.T) {
 		}
 		return nil
 	})
-	if !errors.Is(err, broken) || !strings.Contains(err.Error(), "trial 2, stock") {
+	if !errors.Is(err, broken) || !strings.Contains(err.Error(), "repetition 2 of the measurement of stock") {
 		t.Error(err)
 	}
 }
@@ -68,6 +68,6 @@ func TestRemainingMeasurementsRunAfterOneFails(t *testing.T) {
 	done := 0
 	err = Each(ctx, run, []string{"a", "b"}, func(string) ([]Result, error) { done++; cancel(enough); return nil, nil })
 	if !errors.Is(err, enough) || done != 1 {
-		t.Errorf("Each() = %v after %d cells, want the cancellation cause after 1", err, done)
+		t.Errorf("Each() = %v after %d measurements, want the cancellation cause after 1", err, done)
 	}
 }

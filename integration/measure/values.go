@@ -76,8 +76,9 @@ const (
 	manyValues = 500
 )
 
-// lowRank returns the smallest k such that the median of a resample of n values is at most the k'th
-// value with a probability of at least tail.
+// lowRank returns the rank k of the lower bound of the bootstrap confidence interval for the median
+// of n values. That is the smallest k for which a resample's median is at most the k'th value with
+// a probability of at least 2.5%.
 func lowRank(n int) int {
 	if n >= manyValues {
 		return int(math.Ceil(float64(n)/2 - tailWidth*math.Sqrt(float64(n))/2))

@@ -81,7 +81,7 @@ func testMember(t *testing.T, r *rig) {
 	for _, m := range members {
 		s, err := m.State(t.Context())
 		if err != nil || slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return !p.TLS }) {
-			t.Errorf("%s: %v: no peer TLS: %+v", m.Name, err, s.Peers)
+			t.Errorf("%s does not use TLS with all of its peers (error %v): %+v", m.Name, err, s.Peers)
 		}
 	}
 	stopAll(t, members)
@@ -165,7 +165,7 @@ func testStaticPod(t *testing.T, r *rig) {
 	pod.Status = []string{"--endpoints=http://127.0.0.1:2381"}
 	if s, err := pod.State(t.Context()); err != nil || len(s.Peers) != 0 ||
 		!slices.ContainsFunc(s.Fabrics, func(f raftdv.FabricState) bool { return f.Name == "udp" && f.Error == "" }) {
-		t.Errorf("State() = %+v, %v; want no peers and a working udp fabric", s, err)
+		t.Errorf("State() = %+v, %v; want no peers and a working UDP transport", s, err)
 	}
 	stopAll(t, members)
 }

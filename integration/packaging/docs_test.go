@@ -29,8 +29,8 @@ func documentedFirewall(t *testing.T) string {
 	return m[1]
 }
 
-// explained reports whether page has a heading that matches message. A placeholder in the heading
-// matches any text.
+// explained reports whether the documentation page has a heading that matches the error message. An
+// ellipsis in the heading matches any text.
 func explained(page, message string) bool {
 	for _, m := range Messages(page) {
 		parts := strings.Split(m, placeholder)
@@ -99,7 +99,7 @@ func TestDocumentedMessageMissingFromCodeIsDetected(t *testing.T) {
 		t.Errorf("Messages() = %q, want only the heading that consists of code", got)
 	}
 	if !explained(page, "no answer from 10.0.0.1: a heading") || explained(page, "no answer") {
-		t.Error("explained must accept the full message and reject a prefix of it")
+		t.Error("explained() must accept the full message and reject a prefix of it")
 	}
 }
 
@@ -155,8 +155,8 @@ func TestStaleReferencesInDocumentationAreDetected(t *testing.T) {
 	}
 }
 
-// The sample output of raftdv doctor in the documentation must list every fabric and every probe,
-// with its current description.
+// The sample output of raftdv doctor in the documentation must list every peer transport and every
+// check, with its current description.
 func TestDocumentedDoctorOutputIsCurrent(t *testing.T) {
 	page, err := os.ReadFile(root + "/docs/operators/install.md")
 	more, err2 := os.ReadFile(root + "/docs/operators/rdma.md")
@@ -167,7 +167,7 @@ func TestDocumentedDoctorOutputIsCurrent(t *testing.T) {
 	r := doctor.Run(t.Context())
 	for _, v := range r.Verdicts {
 		if !regexp.MustCompile(`(?m)^ *` + v.Fabric + ` `).Match(page) {
-			t.Errorf("the documented doctor output lacks fabric %s: paste the current output", v.Fabric)
+			t.Errorf("the sample output of raftdv doctor in the documentation lacks the transport %s: paste the current output", v.Fabric)
 		}
 	}
 	for _, f := range r.Findings {

@@ -145,7 +145,7 @@ func TestInstallFailsWithoutBuild(t *testing.T) {
 	}
 }
 
-func TestServerHelpListsFlagsOfEtcdsMainPackage(t *testing.T) {
+func TestServerHelpListsFlagsDefinedInEtcdMainPackage(t *testing.T) {
 	bin := build(t, cluster.EtcdDV)
 	help := run(t, filepath.Join(bin, "etcd-dv"), "--help")
 	for _, name := range mainFlags {

@@ -49,9 +49,10 @@ func CheckMessages(messages, texts []string) (faults []string) {
 	return faults
 }
 
-// occurs reports whether a documented message can come from one of the source code's strings in
-// texts. The message must be a substring of one, or equal one whose variable parts are each left as
-// a placeholder or filled with another string in texts.
+// occurs reports whether a documented message can come from one of the source code's string
+// constants, which are given in texts. The message must either be a substring of a constant, or
+// match a format string. In the second case, each variable part of the message must be a
+// placeholder or another constant.
 func occurs(message string, texts []string) bool {
 	for _, t := range texts {
 		if strings.Contains(t, message) || fills(message, t, texts) {

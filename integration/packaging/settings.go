@@ -49,7 +49,7 @@ type flagTable struct {
 }
 
 // mainFlags are the flags that etcd's main package registers in addition to those of embed.Config,
-// and that examples may use. TestServerHelpListsFlagsOfEtcdsMainPackage verifies that they exist.
+// and that examples may use. TestServerHelpListsFlagsDefinedInEtcdMainPackage verifies that they exist.
 var mainFlags = []string{"config-file", "initial-cluster-state"}
 
 func clusterState(v string) error {

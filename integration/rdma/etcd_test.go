@@ -73,7 +73,8 @@ func (b *writeLog) verify(m *cluster.Member) {
 	}
 }
 
-// awaitFabric waits until m reaches all of its peers over the given fabric.
+// awaitFabric waits until member m reaches all of its peers over the named transport, such as verbs
+// or stream.
 func (b *writeLog) awaitFabric(m *cluster.Member, fabric string) {
 	b.t.Helper()
 	var peers []raftdv.PeerState
@@ -87,7 +88,7 @@ func (b *writeLog) awaitFabric(m *cluster.Member, fabric string) {
 			return
 		}
 	}
-	b.t.Fatalf("%s did not switch to %s: %+v", m.Name, fabric, peers)
+	b.t.Fatalf("%s did not switch to the %s transport: %+v", m.Name, fabric, peers)
 }
 
 func run(t *testing.T, command string) {
@@ -97,8 +98,8 @@ func run(t *testing.T, command string) {
 	}
 }
 
-// TestEtcd checks that no write is lost when the leader is killed and catches up from a snapshot,
-// and when a port and a device fail and recover.
+// TestEtcd checks that etcd-dv loses no write over RDMA when the leader is killed and catches up
+// from a snapshot, and when a network port or an RDMA device fails and recovers.
 func TestEtcd(t *testing.T) {
 	if _, err := os.Stat(binary); err != nil {
 		t.Fatalf("%v: run this test with make test-rdma, which provides the binary", err)

@@ -23,8 +23,9 @@ const (
 	warmUp    = time.Second
 	measured  = 100 // messages measured per run
 	// maxRatio bounds the delivery latency with lookahead as a fraction of the latency without it.
-	// With lookahead, idle members promise in advance not to send, so a message ideally takes half
-	// a round trip instead of a full one, a ratio of 0.5.
+	// Lookahead means that idle members announce in advance that they will not send. A message can
+	// then be delivered in total order after half a round trip instead of a full one, so the ideal
+	// ratio is 0.5.
 	maxRatio = 0.7
 )
 
@@ -72,7 +73,7 @@ func TestLookaheadReducesDeliveryLatency(t *testing.T) {
 		ratio, text := compare(with, without)
 		t.Logf("medians of %d messages each, round trip %v: %s", len(with.sender), roundTrip, text)
 		if ratio > maxRatio {
-			return []string{fmt.Sprintf("the ratio is %.2f, want at most %v", ratio, maxRatio)}
+			return []string{fmt.Sprintf("the ratio of the delivery latencies with and without lookahead is %.2f, want at most %v", ratio, maxRatio)}
 		}
 		return nil
 	})

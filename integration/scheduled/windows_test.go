@@ -31,8 +31,9 @@ const (
 	cycle  = members * window
 	// priority is the socket priority that taprio maps to traffic class 1.
 	priority = 3
-	// Class 1 may be sent only in the first window after the base time. Class 0 may be sent at any
-	// time, so a third of it falls into that window by chance.
+	// taprio configures the time-aware scheduler. Traffic class 1 may be sent only in the first
+	// time slot of each cycle. Class 0 may be sent at any time, so a third of it falls into that
+	// slot by chance.
 	taprio = "qdisc replace dev host%d root taprio num_tc 2 map 0 0 0 1 0 0 0 0 0 0 0 0 0 0 0 0 queues 1@0 1@1 " +
 		"base-time %d sched-entry S 03 %d sched-entry S 01 %d clockid CLOCK_TAI"
 
@@ -64,10 +65,10 @@ func TestPrioritizedDatagramsLeaveInTheirTaprioTimeSlot(t *testing.T) {
 		}
 	}
 	if share := shareInside(t, priority); share < minMarked {
-		t.Errorf("the fraction of marked datagrams in their window is %.4f, want at least %v", share, minMarked)
+		t.Errorf("the fraction of prioritized datagrams that left in their sender's time slot is %.4f, want at least %v", share, minMarked)
 	}
 	if share := shareInside(t, 0); share >= maxUnmarked {
-		t.Errorf("the fraction of unmarked datagrams in their window is %.4f, want under %v", share, maxUnmarked)
+		t.Errorf("the fraction of ordinary datagrams that left in their sender's time slot is %.4f, want under %v", share, maxUnmarked)
 	}
 }
 
@@ -111,7 +112,7 @@ func shareInside(t *testing.T, priority int) float64 {
 	for i, fd := range captures {
 		left := departures(t, fd)
 		if len(left) < messages {
-			t.Fatalf("member %d: only %d datagrams were seen", i+1, len(left))
+			t.Fatalf("member %d: the packet capture contains only %d datagrams", i+1, len(left))
 		}
 		all += len(left)
 		for _, at := range left {

@@ -141,9 +141,9 @@ func (o *testCluster) waitReady() {
 	o.eventually("all sidecars are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("peers_reachable", "") == 6 })
 }
 
-// failLeader injects the fault into successive leaders until a sidecar records a campaign request
-// with the given result. Several attempts may be needed, because sidecars do not act when the
-// machine is overloaded.
+// failLeader injects the fault into successive leaders until a sidecar has asked its member to
+// start an election, and has counted that request with the given result label. Several attempts may
+// be needed, because sidecars do not act when the machine is overloaded.
 func (o *testCluster) failLeader(result string, fault func(*cluster.Member) error) {
 	o.Helper()
 	before := o.sum("campaign_requests_total", result)
@@ -189,7 +189,7 @@ func TestSidecarsReplaceKilledAndStoppedLeaders(t *testing.T) {
 		conn.CloseWithError(0, "")
 	}
 	if err == nil {
-		t.Error("a client without a certificate received reports")
+		t.Error("a client without a certificate received the sidecar's status reports")
 	}
 }
 

@@ -53,7 +53,7 @@ func (m machine) extractModules() error {
 		taken[name] = true
 		needed, err := moduleDependencies(files[name])
 		if err != nil {
-			return fmt.Errorf("kernel module %s: %w", name, err)
+			return fmt.Errorf("read the dependencies of kernel module %s: %w", name, err)
 		}
 		for _, n := range needed {
 			if err := take(n); err != nil {
@@ -128,7 +128,7 @@ func (m machine) addLibraries(to *image, file string) error {
 			return err == nil
 		})
 		if i < 0 {
-			return fmt.Errorf("%s needs %s, which the virtual machine lacks: add its package to packages in integration/vm", file, name)
+			return fmt.Errorf("%s needs the library %s, which the virtual machine lacks: add its Debian package to the list in integration/vm/packages.go", file, name)
 		}
 		from, at := m.path(path.Join("root", libraryDirs[i], name)), path.Join(libraryDirs[0], name)
 		if to.written[at] {

@@ -18,8 +18,9 @@ import (
 // guestTimeout bounds how long the guest waits for one of its devices.
 const guestTimeout = 30 * time.Second
 
-// Guest runs the guest's init process and never returns, if this process is that init. Otherwise it
-// returns immediately. A binary that calls Run must call Guest before anything else.
+// Guest checks whether this process is the init process of the virtual machine. If so, it runs the
+// guest's job and never returns. Otherwise it returns immediately. A binary that calls Run must
+// call Guest before anything else.
 func Guest() {
 	if os.Getpid() != 1 || os.Args[0] != "/init" {
 		return
@@ -38,7 +39,7 @@ func runGuestJob() error {
 	}
 	var ports [4]*os.File
 	for i := range ports {
-		err := await(fmt.Sprintf("port %d", i+1), func() (err error) {
+		err := await(fmt.Sprintf("virtio serial port %d", i+1), func() (err error) {
 			ports[i], err = os.OpenFile(fmt.Sprintf("/dev/vport0p%d", i+1), os.O_WRONLY, 0)
 			return err
 		})

@@ -61,7 +61,7 @@ func makeHosts(n int) error {
 		err := await(name, func() error {
 			state, err := os.ReadFile(name)
 			if err == nil && !strings.Contains(string(state), "ACTIVE") {
-				err = fmt.Errorf("port state is %s", state)
+				err = fmt.Errorf("the RDMA port is in state %s, want ACTIVE", state)
 			}
 			return err
 		})

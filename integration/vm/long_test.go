@@ -85,7 +85,8 @@ echo $(((b - a) / 10))`)
 	}
 }
 
-// cancelOnWrite is an io.Writer that calls itself on every write.
+// cancelOnWrite is a function that implements io.Writer. It is called on every write, and the data
+// is discarded.
 type cancelOnWrite func()
 
 func (e cancelOnWrite) Write(p []byte) (int, error) { e(); return len(p), nil }

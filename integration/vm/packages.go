@@ -41,8 +41,8 @@ func open(ctx context.Context) (machine, error) {
 		return machine{}, err
 	}
 	defer unlock()
-	// The recipe records which packages and modules the machine was built from. It is written last,
-	// so an interrupted or outdated build is redone.
+	// The file "recipe" records which packages and modules the virtual machine was built from. It
+	// is written last, so an interrupted or outdated build is redone.
 	recipe := fmt.Sprintln(packages, modules)
 	if made, _ := os.ReadFile(m.path("recipe")); string(made) == recipe {
 		return m, nil
@@ -55,7 +55,7 @@ func open(ctx context.Context) (machine, error) {
 
 func (m machine) build(ctx context.Context) error {
 	if runtime.GOARCH != "amd64" {
-		return fmt.Errorf("emulation %w: it needs an x86-64 CPU, not %s", guard.ErrUnavailable, runtime.GOARCH)
+		return fmt.Errorf("%w: the virtual machine needs an x86-64 host, not %s", guard.ErrUnavailable, runtime.GOARCH)
 	}
 	if err := errors.Join(os.RemoveAll(m.dir), os.MkdirAll(m.path("apt"), 0o755)); err != nil {
 		return err
@@ -63,7 +63,7 @@ func (m machine) build(ctx context.Context) error {
 	if err := m.download(ctx); ctx.Err() != nil {
 		return context.Cause(ctx)
 	} else if err != nil {
-		return fmt.Errorf("Debian's packages %w: %w", guard.ErrUnavailable, err)
+		return fmt.Errorf("download Debian packages: %w: %w", guard.ErrUnavailable, err)
 	}
 	debs, err := filepath.Glob(m.path("apt/archives/*.deb"))
 	if err != nil {
@@ -75,7 +75,7 @@ func (m machine) build(ctx context.Context) error {
 		}
 	}
 	if err := errors.Join(m.extractKernel(ctx), m.extractModules()); err != nil {
-		return fmt.Errorf("the packages do not have the expected Debian 12 layout: %w", err)
+		return fmt.Errorf("the downloaded packages do not have the expected Debian 12 layout: %w", err)
 	}
 	// Remove the files that are no longer needed.
 	for _, name := range []string{"apt", "root/boot", "root/lib/modules", "root/usr/share/doc", "root/usr/share/locale"} {
@@ -114,7 +114,7 @@ func (m machine) extractKernel(ctx context.Context) error {
 	const sectors, payload = 0x1f1, 0x248
 	files, err := filepath.Glob(m.path("root/boot/vmlinuz-*"))
 	if err != nil || len(files) != 1 {
-		return fmt.Errorf("want exactly one kernel, found %q", files)
+		return fmt.Errorf("want exactly one kernel image in the downloaded packages, found %q", files)
 	}
 	b, err := os.ReadFile(files[0])
 	if err != nil {

@@ -36,7 +36,8 @@ type Config struct {
 	// Out is the local directory that receives the contents of the guest's /out. If it is empty,
 	// they are discarded.
 	Out string
-	// Hosts is the number of hosts. Zero means DefaultHosts.
+	// Hosts is the number of simulated hosts inside the virtual machine, each with its own address
+	// and RDMA device. Zero means DefaultHosts.
 	Hosts int
 	// CPUs is the number of CPUs. Zero means DefaultCPUs.
 	CPUs int
@@ -54,16 +55,16 @@ type Config struct {
 func (c *Config) complete() error {
 	var errs []error
 	if c.Program == "" {
-		errs = append(errs, errors.New("Program is required"))
+		errs = append(errs, errors.New("Config.Program is required"))
 	}
 	if c.Hosts < 0 || c.Hosts > maxHosts {
-		errs = append(errs, fmt.Errorf("invalid Hosts %d: use 1 to %d", c.Hosts, maxHosts))
+		errs = append(errs, fmt.Errorf("invalid Config.Hosts %d: use 1 to %d", c.Hosts, maxHosts))
 	}
 	if c.CPUs < 0 || c.Memory < 0 {
-		errs = append(errs, errors.New("CPUs and Memory cannot be negative"))
+		errs = append(errs, errors.New("Config.CPUs and Config.Memory cannot be negative"))
 	}
 	if c.Counted && c.CPUs > 1 {
-		errs = append(errs, errors.New("CPUs must be 1 if Counted is set"))
+		errs = append(errs, errors.New("Config.CPUs must be 1 if the guest's clock is derived from the instruction count (Config.Counted)"))
 	}
 	if c.Counted {
 		c.CPUs = 1
@@ -79,7 +80,7 @@ func (c *Config) complete() error {
 	return errors.Join(errs...)
 }
 
-// A job is the input of the guest's init process.
+// A job describes the program that the virtual machine's init process must run.
 type job struct {
 	Args  []string
 	Env   []string
@@ -127,7 +128,7 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 		err = errors.New(r.Error)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("%s in a virtual machine: %w", c.Program, err)
+		return 0, fmt.Errorf("run %s in a virtual machine: %w", c.Program, err)
 	}
 	if c.Out != "" {
 		_, err = output(exec.Command("tar", "--extract", "--one-top-level="+c.Out, "--file", filepath.Join(dir, "out")))

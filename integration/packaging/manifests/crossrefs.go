@@ -22,7 +22,7 @@ type template struct {
 	labels         map[string]string
 	spec           corev1.PodSpec
 	volumes        map[string]bool
-	probesOptional bool // true for jobs, sidecars and patches
+	probesOptional bool // true if the pod needs no health probes, as for jobs, sidecars and partial objects
 }
 
 func (o *objects) templates() (all []template) {
