@@ -131,3 +131,56 @@ func TestIdleEngineNeedsFewTimerWakeups(t *testing.T) {
 func withLinks(c *Config) {
 	c.Links = &LinkConfig{SuspectAfter: SuspectAfter, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms}
 }
+
+// exchange runs two engines for the duration d and delivers the rows and ordered frames of each to
+// the other, unless cut is true. It returns the raft messages that a has sent outside the order.
+func exchange(a, b *testEngine, d time.Duration, cut bool) (direct []Frame) {
+	a.t.Helper()
+	for end := a.at + d; a.at < end; {
+		for _, pair := range [][2]*testEngine{{a, b}, {b, a}} {
+			from, to := pair[0], pair[1]
+			from.pass(ms)
+			if from.Take().Save != nil {
+				from.Saved(from.now())
+			}
+			for act, ok := from.Next(from.now()); ok; act, ok = from.Next(from.now()) {
+				if act.Frame != nil && from == a {
+					direct = append(direct, *act.Frame)
+				}
+				if o := act.Order; o != nil && !cut && len(act.Deliveries) > 0 {
+					h := fabric.Header{Class: o.Class, Has: fabric.HasTimestamp, Stream: o.Stream, Timestamp: o.Timestamp}
+					to.AgreedFrame(to.now(), from.cfg.Self, &fabric.Frame{Header: h, Body: o.Body})
+					from.Settled(from.now(), to.cfg.Self, act.Ticket, false)
+				}
+			}
+			rows, _ := from.published()
+			for i := 0; i < len(rows) && !cut; i++ {
+				rows[i].Owner, rows[i].Incarnation, rows[i].Version = from.cfg.Self, 1, uint64(from.at)+uint64(i)
+				if _, err := to.Row(to.now(), &rows[i], udp, nil); err != nil {
+					a.t.Fatal(err)
+				}
+			}
+		}
+	}
+	return direct
+}
+
+func TestOrderedProposalIsResentDirectlyOnlyIfItMayBeLost(t *testing.T) {
+	for _, cut := range []bool{false, true} {
+		a, b := newTestEngine(t, 1, nil, 2), newTestEngine(t, 2, nil, 1)
+		a.beginViews(1, 2)
+		b.beginViews(1, 2)
+		exchange(a, b, 3*time.Second, false)
+		a.send(proposal12("x"))
+		if sent, notSent, _ := a.OrderCounts(); sent != 1 {
+			t.Fatalf("the proposal bypassed the order: %v", notSent)
+		}
+		direct := exchange(a, b, 2*time.Second, cut)
+		if cut && (len(direct) != 1 || direct[0].Proposal.Number == 0) {
+			t.Errorf("with the link cut, resent %+v, want one numbered copy", direct)
+		}
+		if kept := a.keptProposals(); !cut && len(direct)+kept > 0 {
+			t.Errorf("after delivery, resent %d copies and kept %d proposals, want 0 and 0", len(direct), kept)
+		}
+	}
+}
