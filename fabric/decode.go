@@ -27,7 +27,7 @@ func FrameLen(b []byte, maxBody int) (int, error) {
 	// Compare as int64, because the length may overflow a 32-bit int.
 	body, limit := int64(le.Uint32(b[12:])), min(maxBody, MaxBody)
 	if body > int64(limit) {
-		return 0, fmt.Errorf("%w: body of %d bytes exceeds the limit of %d", ErrTooLarge, body, limit)
+		return 0, fmt.Errorf("%w: frame body of %d bytes exceeds the limit of %d", ErrTooLarge, body, limit)
 	}
 	return head + int(body), nil
 }
@@ -49,8 +49,8 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 		Has: Sections(le.Uint32(b[8:])), BodyLen: le.Uint32(b[12:]), Link: le.Uint64(b[16:]), Stream: le.Uint64(b[24:]),
 	}}
 	crcAt := 0
-	// Skip this if a section is unknown, because its length is unknown too. checkHeader then
-	// rejects the frame.
+	// Parse the optional sections only if all of them are known, because the length of an unknown
+	// section cannot be determined. checkHeader rejects a frame with an unknown section.
 	if f.Has&^knownSections == 0 {
 		if crcAt, err = parseSections(b[:head], f); err != nil {
 			return b, err
@@ -78,7 +78,7 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 		prefix = int(le.Uint16(header[at:]))
 	}
 	if size := headerSize(f.Has, prefix); size != len(header) || f.Has&HasPrefix != 0 && prefix == 0 {
-		return 0, fmt.Errorf("%w: sections %#x with a %d-byte prefix do not match header length %d", ErrMalformed, uint32(f.Has), prefix, len(header))
+		return 0, fmt.Errorf("%w: optional header sections %#x with a %d-byte prefix do not add up to the header length %d", ErrMalformed, uint32(f.Has), prefix, len(header))
 	}
 	reserved := uint32(0)
 	b := header[preludeLen:]

@@ -18,8 +18,9 @@ func FrameSize(h *Header, prefix, body []byte) int {
 	return headerSize(sectionsOf(h, prefix), len(prefix)) + len(body)
 }
 
-// sectionsOf returns h.Has with HasPrefix set only if the per-destination prefix is not
-// empty. The bit in h may be stale, because callers reuse the headers of other frames.
+// sectionsOf returns the set of optional header sections to encode: h.Has, with HasPrefix set only
+// if the per-destination prefix is not empty. The HasPrefix bit in h may be stale, because callers
+// reuse the headers of other frames.
 func sectionsOf(h *Header, prefix []byte) Sections {
 	if len(prefix) > 0 {
 		return h.Has | HasPrefix
@@ -53,7 +54,7 @@ func checkHeader(h *Header, has Sections, prefix, body int) error {
 	case h.Kind == 0 || h.Lane >= Lanes || h.Class >= classes:
 		return fmt.Errorf("%w: invalid kind %d, class %d or lane %d", ErrMalformed, h.Kind, h.Class, h.Lane)
 	case has&^knownSections != 0:
-		return fmt.Errorf("%w: unknown sections %#x", ErrVersion, uint32(has&^knownSections))
+		return fmt.Errorf("%w: unknown optional header sections %#x", ErrVersion, uint32(has&^knownSections))
 	case prefix > MaxPrefix || body > MaxBody:
 		return fmt.Errorf("%w: prefix (%d bytes) or body (%d bytes) is too long", ErrMalformed, prefix, body)
 	}

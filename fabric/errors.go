@@ -20,14 +20,16 @@ var (
 	// ErrLinkDown means that the peer is known but currently unreachable.
 	ErrLinkDown = errors.New("link is down")
 	// ErrTooLarge means that a frame or row exceeds a limit in the port's [Capabilities].
-	ErrTooLarge = errors.New("too large for this port")
+	ErrTooLarge = errors.New("message is too large for the transport")
 	// ErrClosed means that the port has been closed.
 	ErrClosed = errors.New("port is closed")
-	// ErrTimeout means that a frame was not acknowledged within Capabilities.TicketTimeout.
-	ErrTimeout = errors.New("no ack within the ticket timeout")
-	// ErrStaleRow means that a row's version is not greater than the last one published.
-	ErrStaleRow = errors.New("row version did not increase")
-	// ErrBadFrame means that an [Outgoing] is invalid, regardless of the port.
+	// ErrTimeout means that a frame was not acknowledged within the time limit
+	// (Capabilities.TicketTimeout).
+	ErrTimeout = errors.New("timed out waiting for an acknowledgment from the peer")
+	// ErrStaleRow means that Publish was called with a state row whose version is not greater than
+	// the last one published.
+	ErrStaleRow = errors.New("published state row is not newer than the previous one")
+	// ErrBadFrame means that an [Outgoing] frame is malformed, so that no port would accept it.
 	ErrBadFrame = errors.New("invalid frame")
 )
 
@@ -88,17 +90,17 @@ func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 	case len(o.To) == 0:
 		return fmt.Errorf("%w: no destination", ErrBadFrame)
 	case o.Prefix != nil && len(o.Prefix) != len(o.To):
-		return fmt.Errorf("%w: %d prefixes for %d destinations", ErrBadFrame, len(o.Prefix), len(o.To))
+		return fmt.Errorf("%w: got %d per-destination prefixes for %d destinations, want one for each", ErrBadFrame, len(o.Prefix), len(o.To))
 	case o.Lane >= Lanes:
 		return fmt.Errorf("%w: unknown %v", ErrBadFrame, o.Lane)
 	case o.Class >= classes:
 		return fmt.Errorf("%w: unknown %v", ErrBadFrame, o.Class)
 	case o.Kind != 0 && !o.Kind.Sendable():
-		return fmt.Errorf("%w: kind %d is reserved for the port", ErrBadFrame, o.Kind)
+		return fmt.Errorf("%w: frame kind %d is reserved for the transport's internal use", ErrBadFrame, o.Kind)
 	case o.Kind == KindVoid && (o.Prefix != nil || !bytes.Equal(o.Body, voidOne[:])):
-		return fmt.Errorf("%w: a KindVoid frame must have the body VoidBody() and no prefix", ErrBadFrame)
+		return fmt.Errorf("%w: a placeholder frame (KindVoid) must have the body VoidBody() and no prefix", ErrBadFrame)
 	case len(o.Body) > min(caps.MaxFrame, MaxBody):
-		return fmt.Errorf("%w: body has %d bytes, but the limit of %s is %d", ErrTooLarge, len(o.Body), caps.Name, min(caps.MaxFrame, MaxBody))
+		return fmt.Errorf("%w: frame body has %d bytes, but the %s transport allows at most %d", ErrTooLarge, len(o.Body), caps.Name, min(caps.MaxFrame, MaxBody))
 	}
 	for i, to := range o.To {
 		if to == 0 {
@@ -110,10 +112,10 @@ func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 	}
 	for _, p := range o.Prefix {
 		if len(p) > MaxPrefix {
-			return fmt.Errorf("%w: prefix has %d bytes, but the limit is %d", ErrTooLarge, len(p), MaxPrefix)
+			return fmt.Errorf("%w: per-destination prefix has %d bytes, but the limit is %d", ErrTooLarge, len(p), MaxPrefix)
 		}
 		if len(p)+len(o.Body) > caps.MaxFrame {
-			return fmt.Errorf("%w: prefix and body have %d bytes, but the limit of %s is %d", ErrTooLarge, len(p)+len(o.Body), caps.Name, caps.MaxFrame)
+			return fmt.Errorf("%w: frame prefix and body have %d bytes, but the %s transport allows at most %d", ErrTooLarge, len(p)+len(o.Body), caps.Name, caps.MaxFrame)
 		}
 	}
 	return nil

@@ -137,7 +137,7 @@ func TestLostFrameErrorWrapsItsReason(t *testing.T) {
 	}
 }
 
-func TestIDsLanesAndClassesFormatAndOnlyZeroTimestampIsZero(t *testing.T) {
+func TestStringMethodsAndTimestampIsZero(t *testing.T) {
 	for got, want := range map[string]string{
 		fabric.MemberID(0x8e9e05c52164694d).String(): "8e9e05c52164694d",
 		fabric.LaneControl.String():                  "control", fabric.LaneAppend.String(): "append", fabric.LaneBulk.String(): "bulk",

@@ -36,8 +36,8 @@ func (l Lane) String() string {
 	return fmt.Sprintf("lane(%d)", uint8(l))
 }
 
-// Class is the delivery guarantee that package ordered applies to a frame. Ports carry it without
-// interpreting it.
+// Class is the delivery guarantee of a frame, such as FIFO or total order. The package named
+// "ordered" enforces it. Ports carry it without interpreting it.
 type Class uint8
 
 // The delivery classes, named as in the Totem protocol.
@@ -124,15 +124,15 @@ type Outgoing struct {
 
 	Lane  Lane
 	Class Class
-	// Kind defaults to KindData.
+	// Kind is the frame's type. The zero value means KindData.
 	Kind Kind
 	// Stream is a sequence number that the caller assigns per origin and class. All destinations
 	// receive the same value, and ports do not interpret it.
 	Stream uint64
 	// Timestamp is optional. A zero value is not transmitted.
 	Timestamp Timestamp
-	// Ticket is a caller-chosen ID under which [Handler.Resolve] reports the outcome of the frame.
-	// If Ticket is 0, only a loss is reported.
+	// Ticket is a caller-chosen ID under which [Handler.Resolve] reports whether the frame was
+	// acknowledged or lost. If Ticket is 0, only a loss is reported.
 	Ticket uint64
 }
 
@@ -217,7 +217,8 @@ type Capabilities struct {
 	TicketTimeout time.Duration
 }
 
-// RowWithholder is implemented by ports that can stop sending the caller's row to individual peers.
+// RowWithholder is implemented by ports that can stop sending the local member's state row (see
+// [Row]) to individual peers.
 type RowWithholder interface {
 	// WithholdRow stops (on is true) or resumes sending the caller's row to a peer. On resuming,
 	// the port sends the latest row immediately. Rows are not withheld by default. The call has no
@@ -262,7 +263,8 @@ type LinkStats struct {
 	// Refused counts received transmission units that were dropped because they failed
 	// authentication, were replayed or were malformed.
 	Refused uint64
-	// RowsSent and RowsReceived count row versions.
+	// RowsSent and RowsReceived count the versions of state rows (see [Row]) that were sent and
+	// received.
 	RowsSent, RowsReceived uint64
 	Lane                   [Lanes]LaneStats
 }

@@ -59,7 +59,7 @@ const (
 	// exactly one frame, with the body [VoidBody]. Such a frame consumes a sequence number and
 	// credit, and is acked like any other.
 	KindVoid
-	// KindRow carries a row in its body.
+	// KindRow is a frame whose body is a member's encoded state record (see [Row]).
 	KindRow
 	// KindAck, KindKeepalive and KindCredit are reserved for the ports' own use.
 	KindAck

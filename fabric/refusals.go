@@ -2,8 +2,9 @@ package fabric
 
 import "fmt"
 
-// Refusals helps a Port implementation build the result of one Send call. The zero value is ready
-// to use. It is not safe for concurrent use.
+// Refusals collects the frames and destinations that one Send call rejects, from which a Port
+// implementation builds the error that Send returns. The zero value is ready to use. It is not safe
+// for concurrent use.
 type Refusals struct {
 	err  *SendError
 	skip []bool // true for frames that were refused for all destinations

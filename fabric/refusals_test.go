@@ -16,7 +16,7 @@ func TestEachRefusedFrameAndDestinationIsReportedOnce(t *testing.T) {
 	if n := none.Check(batch[:1], &caps, false); n != 2 || none.Skip(0) {
 		t.Errorf("Check() = %d and Skip(0) = %v, want 2 and false", n, none.Skip(0))
 	}
-	if err := none.Err(); err != nil { // also fails for a typed nil
+	if err := none.Err(); err != nil { // This comparison also catches a nil *SendError stored in a non-nil error.
 		t.Errorf("Err() = %v, want nil", err)
 	}
 
@@ -42,7 +42,7 @@ func wantRefused(t *testing.T, err error, want []Refusal) {
 	t.Helper()
 	refused, ok := errors.AsType[*SendError](err)
 	if !ok || len(refused.Refused) != len(want) {
-		t.Fatalf("%v, want %d refusals", err, len(want))
+		t.Fatalf("Err() = %v, want a SendError with %d refusals", err, len(want))
 	}
 	for i, w := range want {
 		g := refused.Refused[i]

@@ -31,20 +31,22 @@ const (
 // The row section IDs of protocol version 1. The package that encodes a section documents its
 // fields and how they may change.
 const (
-	// SectionRaft holds a raft member's acknowledgments.
+	// SectionRaft is the part of a state row in which a raft member acknowledges the leader's
+	// messages.
 	SectionRaft = 1
 	// SectionElection holds a raft member's election state.
 	SectionElection = 3
-	// SectionBarrier holds a member's membership view and the lower bound on its future timestamps.
-	// See package barrier.
+	// SectionBarrier holds a member's view of the group membership, and a lower bound on the
+	// timestamps of its future messages. Package barrier uses both for totally ordered delivery.
 	SectionBarrier = 2
 	// SectionEarlyCommit holds the position of a raft member's durable log, from which followers
 	// learn of commits without waiting for the leader.
 	SectionEarlyCommit = 4
-	// SectionRollback holds a raft member's progress and what it remembers of its peers' earlier
-	// incarnations. It is used to detect disk rollbacks.
+	// SectionRollback holds a raft member's progress and what it remembers of its peers from before
+	// they restarted. It is used to detect that a member's disk was rolled back to an older state.
 	SectionRollback = 5
-	// SectionAudit holds a summary of the signed statements that a raft member has stored.
+	// SectionAudit holds a summary of the signed Raft messages (statements) that a member has
+	// stored as evidence for detecting Byzantine peers.
 	SectionAudit = 6
 	// SectionLinks lists the members from which a raft member receives traffic directly, without a
 	// relay.

@@ -34,8 +34,8 @@ var churnCase = testCase{
 	name:     "churn",
 	contract: "handler calls for one peer are never concurrent; reconnecting does not reset sequence numbers; every ticket resolves",
 	members:  2,
-	// With these limits, frames time out while a handler is slow, and the largest frames fill most
-	// of a queue.
+	// These limits are tight on purpose. Frames time out while a handler is slow, and the largest
+	// frames fill most of a queue.
 	opt: Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 80 << 10, MaxFrame: 50 << 10},
 }
 
@@ -59,7 +59,8 @@ func RunChurn(t *testing.T, f Factory) {
 	}
 }
 
-// churn is one randomized scenario. Only the test goroutine uses its fields, except for slow.
+// churn holds the state of one randomized test scenario. Only the test goroutine uses its fields,
+// except for slow.
 type churn struct {
 	*env
 	rng     *rand.Rand
@@ -117,7 +118,7 @@ func (c *churn) step(at, to fabric.MemberID) {
 		c.mustPublish(at, c.version[at], one(to)[:c.rng.IntN(2)])
 	case x < 200:
 		c.pause(time.Millisecond)
-	case x < 201: // long enough for frames and links to time out
+	case x < 201: // Pause long enough for frames and links to time out.
 		c.pause(400 * time.Millisecond)
 	default:
 		for range 1 + c.rng.IntN(8) {

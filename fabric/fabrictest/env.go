@@ -139,7 +139,8 @@ func (e *env) eventually(within time.Duration, cond func() bool) bool {
 		if cond() {
 			return true
 		}
-		rest := 4 * time.Since(start) // leave CPU time for the ports under test
+		// Pause in proportion to the cost of the check, to leave CPU time for the ports under test.
+		rest := 4 * time.Since(start)
 		select {
 		case <-e.wake:
 			time.Sleep(rest)
@@ -158,7 +159,8 @@ func (e *env) mustEventually(what string, within time.Duration, cond func() bool
 	}
 }
 
-// elapse runs the cluster for d. Cases use it to check that something does not happen.
+// elapse lets the cluster run for the duration d. Test cases use it to check that something does
+// not happen.
 func (e *env) elapse(d time.Duration) {
 	e.eventually(d, func() bool { return false })
 }

@@ -222,7 +222,7 @@ func (e *env) recordRefusal(s *sentFrame, r fabric.Refusal) {
 	case d.state == refused:
 		e.violateLocked("F3: frame %d refused twice for %s", s.id, r.To)
 	case d.state != offered:
-		e.violateLocked("F2: frame %d to %s was both resolved and refused", s.id, r.To)
+		e.violateLocked("F2: frame %d to %s was refused by Send but also reported as acked or lost", s.id, r.To)
 	case d.delivered:
 		e.violateLocked("F1: frame %d to %s was both delivered and refused", s.id, r.To)
 	default:
@@ -230,8 +230,8 @@ func (e *env) recordRefusal(s *sentFrame, r fabric.Refusal) {
 	}
 }
 
-// push sends one frame, retrying while there is no credit or the link is down. It stops the case if
-// the frame is never accepted.
+// push sends one frame, retrying while there is no flow-control credit or the link is down. It
+// aborts the test case if the frame is never accepted.
 func (e *env) push(from fabric.MemberID, m msg) *sentFrame {
 	e.tb.Helper()
 	s := e.offer(from, m)
@@ -284,7 +284,7 @@ func (e *env) reasonOf(s *sentFrame, to fabric.MemberID) error {
 func (e *env) resolved(m *member, r fabric.Resolution) {
 	if r.Ticket == 0 {
 		if r.Acked() {
-			e.violateLocked("F2: an ack was reported for ticket 0")
+			e.violateLocked("F2: an ack was reported for a frame with ticket 0, for which only losses may be reported")
 		}
 		return
 	}
@@ -295,7 +295,7 @@ func (e *env) resolved(m *member, r fabric.Resolution) {
 	}
 	switch {
 	case d == nil || s.from != m.id || s.gen != m.gen:
-		e.violateLocked("F2: member %s got a resolution for ticket %d to %s, which it never sent", m.id, r.Ticket, r.To)
+		e.violateLocked("F2: member %s was told the outcome of a frame with ticket %d to %s, which it never sent", m.id, r.Ticket, r.To)
 	case d.state != offered:
 		e.violateLocked("F2: ticket of frame %d to %s resolved (%v) after it was already resolved or refused (%v)", s.id, r.To, r.Err, d.err)
 	case r.Lane != s.lane:
@@ -386,7 +386,7 @@ func (e *env) checkLosses() {
 	if !e.faultsInjected {
 		n := e.count(func(_ *sentFrame, d *destination) bool { return d.state == lost })
 		if n > 0 {
-			e.violate("F1, F2: %d tickets were lost without a fault (%s)", n, e.lossReasons())
+			e.violate("F1, F2: %d frames were reported as lost although no fault was injected (%s)", n, e.lossReasons())
 		}
 	}
 	e.mu.Lock()
@@ -431,7 +431,7 @@ func (e *env) checkAccounted(from, to fabric.MemberID, lane fabric.Lane) {
 	e.mustEventually("F1: delivery resumes after the fault", e.ticketTime()+e.f.Timeout, func() bool {
 		s := e.push(from, msg{to: one(to), lane: lane, size: 8, prefix: -1})
 		if !e.eventually(e.ticketTime(), func() bool { return e.stateOf(s, to) != offered }) {
-			e.tb.Fatalf("%s: F2: ticket not resolved within %v", e.f.Name, e.ticketTime())
+			e.tb.Fatalf("%s: F2: a frame's ticket was not resolved (reported as acked or lost) within %v", e.f.Name, e.ticketTime())
 		}
 		return e.stateOf(s, to) == acked
 	})

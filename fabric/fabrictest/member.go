@@ -16,7 +16,7 @@ type member struct {
 	crashed bool // the port was killed
 	peers   map[fabric.MemberID]*peerView
 
-	stalled bool // stalled through Cluster.Stall
+	stalled bool // the test has blocked delivery to this member with Cluster.Stall
 	gate    chan struct{}
 	inGate  int
 
@@ -154,7 +154,8 @@ func (m *member) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
 	m.inGate--
-	for i := range frames { // D2: the bytes must stay valid until Deliver returns
+	// Check the frames again, because their bytes must stay valid until Deliver returns (rule D2).
+	for i := range frames {
 		if s := m.e.frame(frames[i].Stream); s != nil {
 			m.checkBytes(s, &frames[i])
 		}

@@ -172,10 +172,10 @@ func orderFields(e *env) {
 	}
 }
 
-// Before orderLanes unblocks the receiver, it waits up to readTime until the receiving port's
-// statistics have shown readPolls times that it has read everything sent. This is needed because a
-// frame that is still in a socket buffer cannot overtake others, and a busy machine may pause
-// between any two datagrams.
+// A frame that is still in a socket buffer cannot overtake others, and a busy machine may pause
+// between any two datagrams. orderLanes therefore keeps the receiver blocked until the receiving
+// port has read everything that was sent. The port's statistics must confirm this readPolls times,
+// and the wait is limited to readTime.
 const (
 	readTime  = 300 * time.Millisecond
 	readPolls = 20

@@ -48,8 +48,8 @@ var rowCases = []testCase{
 	},
 }
 
-// hugeRow lets a test choose the size of a row through its version number. A row with version
-// hugeRow+n has n bytes of sections.
+// hugeRow lets a test choose the size of a published state row through its version number. A row
+// with version hugeRow+n has a payload of n bytes.
 const hugeRow = 1 << 40
 
 func rowSections(incarnation, version uint64) []byte {
@@ -145,15 +145,16 @@ func rowsRefused(e *env) {
 	if err := e.publish(a, hugeRow+uint64(largest)+1, nil); !errors.Is(err, fabric.ErrTooLarge) {
 		e.violate("P5: Publish of a %d-byte row = %v, want ErrTooLarge", largest+1, err)
 	}
-	e.mustPublish(a, 6, nil) // a refused row does not consume its version
+	// Version 6 is still available, because the Publish call that failed did not use it up.
+	e.mustPublish(a, 6, nil)
 	e.awaitRow(a, 6, e.others(a)...)
 	version := hugeRow + uint64(largest)
 	e.mustPublish(a, version, nil)
 	e.awaitRow(a, version, e.others(a)...)
 }
 
-// maxStaleRows is the number of row versions that a receiver may get after being blocked. It allows
-// for those in flight and the one that is queued.
+// maxStaleRows is the maximum number of versions of a state row that may be delivered to a receiver
+// once it is unblocked. It allows for the versions in flight and the one that is queued.
 const maxStaleRows = 32
 
 func rowsLatestWins(e *env) {

@@ -278,7 +278,7 @@ func closeUnderLoad(e *env) {
 func (e *env) checkResolvedAtClose(id fabric.MemberID) {
 	mine := func(s *sentFrame) bool { return s.from == id && !s.noTicket }
 	if n := e.count(func(s *sentFrame, d *destination) bool { return mine(s) && d.state == offered }); n > 0 {
-		e.violate("F2: %d tickets were not resolved when Close returned", n)
+		e.violate("F2: %d tickets were not resolved when Close returned, want every sent frame reported as acked or lost", n)
 	}
 	if n := e.count(func(s *sentFrame, d *destination) bool {
 		return mine(s) && d.state == lost && !errors.Is(d.err, fabric.ErrClosed)

@@ -19,7 +19,7 @@ const (
 // Handshake errors.
 var (
 	// errBadHello means that the remote end uses another protocol or version.
-	errBadHello = errors.New("mesh: invalid hello")
+	errBadHello = errors.New("mesh: invalid handshake message")
 	// errWrongCluster means that the remote end belongs to another cluster.
 	errWrongCluster = errors.New("mesh: cluster ID mismatch")
 	// errWrongMember means that one end is not the member that the other end expects.
@@ -44,7 +44,8 @@ func (h *hello) append(dst []byte) []byte {
 	return le.AppendUint64(dst, h.incarnation)
 }
 
-// appendRefusal appends a refusal, which is sent in place of a hello.
+// appendRefusal appends a message that rejects the handshake and gives the reason. It is sent in
+// place of the normal reply.
 func appendRefusal(dst []byte, why error) []byte {
 	text := why.Error()
 	text = text[:min(len(text), maxReason)]

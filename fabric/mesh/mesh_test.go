@@ -234,7 +234,7 @@ func TestInvalidHandshakeIsRefusedWithReason(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := readHello(conn); !errors.Is(err, errRefused) || !strings.Contains(err.Error(), c.want.Error()) {
-			t.Errorf("%+v: %v, want it refused for %q", c.h, err, c.want)
+			t.Errorf("handshake %+v: got error %v, want a refusal containing %q", c.h, err, c.want)
 		}
 		conn.Close()
 	}
@@ -273,9 +273,9 @@ func TestCertificateOfAnotherMemberIsRefused(t *testing.T) {
 		}
 		switch _, err := readHello(conn); {
 		case want == "" && err != nil:
-			t.Errorf("member 2: %v", err)
+			t.Errorf("handshake with member 2's own certificate failed: %v", err)
 		case want != "" && (!errors.Is(err, errRefused) || !strings.Contains(err.Error(), want)):
-			t.Errorf("member 3 as 2: %v, want %q", err, want)
+			t.Errorf("handshake as member 2 with member 3's certificate: got error %v, want %q", err, want)
 		}
 		conn.Close()
 	}
@@ -285,7 +285,7 @@ func TestValidateReportsAllErrors(t *testing.T) {
 	err := Config{TLS: &tls.Config{}, DialTimeout: -1, MaxHandshakes: -1}.Validate()
 	for _, want := range []string{"Listen", "Verify", "certificate", "ClientAuth", "DialTimeout", "MaxHandshakes", "Self"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in: %v", want, err)
+			t.Errorf("the validation error does not mention %q: %v", want, err)
 		}
 	}
 	if _, err := New(Config{Self: 1, Incarnation: 1, Listen: "256.0.0.1:1"}, nopHandler{}); err == nil {
@@ -310,7 +310,7 @@ func TestTLSNeedsServerAndClientCertificate(t *testing.T) {
 		c.tls.ClientAuth = cfg.TLS.ClientAuth
 		cfg.TLS = c.tls
 		if err := cfg.Validate(); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%v, want %q", err, c.want)
+			t.Errorf("got error %v, want one containing %q", err, c.want)
 		}
 	}
 }
@@ -322,7 +322,7 @@ func TestRedialBacksOffAfterShortConnections(t *testing.T) {
 		{0, 10 * time.Millisecond}, {0, 20 * time.Millisecond}, {minStableDuration - 1, 40 * time.Millisecond}, {minStableDuration, 10 * time.Millisecond}, {0, 20 * time.Millisecond},
 	} {
 		if pause = cfg.redialDelay(pause, c.lasted); pause != c.want {
-			t.Errorf("%d: after a connection of %v the pause is %v, want %v", i, c.lasted, pause, c.want)
+			t.Errorf("step %d: after a connection that lasted %v, redial delay = %v, want %v", i, c.lasted, pause, c.want)
 		}
 	}
 	for range 10 {

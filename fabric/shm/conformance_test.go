@@ -198,8 +198,7 @@ func (c *testCluster) start(id fabric.MemberID, h fabric.Handler) {
 	c.ports[id] = newTestPort(c.tb, cfg, h)
 }
 
-// begin makes the member "at" connect to the member "to", using a key derived from the session
-// number.
+// begin connects one member (at) to another (to), using a key derived from the session number.
 func (c *testCluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Address: socketPath(c.cfg.Dir, to), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {

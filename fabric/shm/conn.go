@@ -47,7 +47,7 @@ func (c *conn) Receive() (b []byte, err error) {
 // Join implements onesided.Conn.
 func (c *conn) Join(_ []byte, size int) (*onesided.Link, error) {
 	if len(c.fds) != wantedFiles {
-		return nil, fmt.Errorf("%w: got %d descriptors, want %d", onesided.ErrBadHello, len(c.fds), wantedFiles)
+		return nil, fmt.Errorf("%w: got %d file descriptors, want %d", onesided.ErrBadHello, len(c.fds), wantedFiles)
 	}
 	fds := c.fds
 	c.fds = nil // the open functions below take ownership

@@ -20,9 +20,9 @@ const maxSleep = 250 * time.Millisecond
 // has its own ringer, and so does the doorbell's owner.
 type ringer struct {
 	rings, asleep *atomic.Uint32
-	// woken is the number of the last sleep for which this ringer signaled the event. It is not
-	// shared between ringers, because a process could crash between setting a shared flag and
-	// signaling.
+	// woken is the sequence number of the receiver's last sleep that this ringer interrupted
+	// through the eventfd. It is not shared between ringers, because a process could crash between
+	// setting a shared flag and signaling.
 	woken atomic.Uint32
 	event event
 }
@@ -70,13 +70,15 @@ func newBell() (*bell, error) {
 	return b, nil
 }
 
-// release frees the doorbell's memory and eventfd. This process must not ring it afterward.
+// release frees the shared wakeup counter and the eventfd. This process must not call Wake
+// afterward.
 func (b *bell) release() {
 	b.mem.release()
 	b.file.Close()
 }
 
-// Wakeups implements onesided.Medium. It returns the number of times the doorbell was rung.
+// Wakeups implements onesided.Medium. It returns the number of times that Wake was called for this
+// member, by any process.
 func (b *bell) Wakeups() uint32 { return b.rings.Load() }
 
 // Sleep implements onesided.Medium. It blocks until Wakeups differs from seen, but may return

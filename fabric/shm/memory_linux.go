@@ -45,7 +45,7 @@ func openMemory(fd, size int) (*memory, error) {
 		return nil, fmt.Errorf("%w: not a memfd: %w", ErrBadMemory, err)
 	}
 	if got&seals != seals {
-		return nil, fmt.Errorf("%w: size is not sealed (seals %#x)", ErrBadMemory, got)
+		return nil, fmt.Errorf("%w: the memfd is not sealed against resizing (seals %#x)", ErrBadMemory, got)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {

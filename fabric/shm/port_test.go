@@ -101,7 +101,7 @@ func TestHostIDIsStable(t *testing.T) {
 
 // Sleep must block only if Wake has not been called since the caller read Wakeups. Each lost wakeup
 // would cost up to maxSleep.
-func TestDoorbellDoesNotLoseWakeups(t *testing.T) {
+func TestSleepingReceiverMissesNoWakeups(t *testing.T) {
 	b, err := newBell()
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestDoorbellDoesNotLoseWakeups(t *testing.T) {
 
 // A reader goroutine that was replaced may sleep at the same time as its replacement. One call of
 // Wake must wake both, although the eventfd wakes only one.
-func TestDoorbellWakesAllSleepers(t *testing.T) {
+func TestOneWakeupWakesAllSleepingGoroutines(t *testing.T) {
 	b, err := newBell()
 	if err != nil {
 		t.Fatal(err)

@@ -30,10 +30,10 @@ func TestInvalidDescriptorsAreRefusedAndClosed(t *testing.T) {
 		files func(bell, event, segment int) []int
 		want  string
 	}{
-		"none":                    {func(_, _, _ int) []int { return nil }, "0 descriptors"},
-		"one":                     {func(b, _, _ int) []int { return []int{b} }, "1 descriptors"},
-		"two":                     {func(b, _, s int) []int { return []int{b, s} }, "2 descriptors"},
-		"four":                    {func(b, e, s int) []int { return []int{b, e, s, b} }, "4 descriptors"},
+		"none":                    {func(_, _, _ int) []int { return nil }, "0 file descriptors"},
+		"one":                     {func(b, _, _ int) []int { return []int{b} }, "1 file descriptors"},
+		"two":                     {func(b, _, s int) []int { return []int{b, s} }, "2 file descriptors"},
+		"four":                    {func(b, e, s int) []int { return []int{b, e, s, b} }, "4 file descriptors"},
 		"more":                    {func(b, _, _ int) []int { return []int{b, b, b, b, b, b, b, b} }, "too many descriptors"},
 		"wrong order":             {func(b, e, s int) []int { return []int{s, e, b} }, "invalid shared-memory descriptor"},
 		"segment is not a memfd":  {func(b, e, _ int) []int { return []int{b, e, 0} }, "invalid shared-memory descriptor"},

@@ -62,8 +62,8 @@ type Faults struct {
 	Loss float64
 	// Duplicate is the probability that a packet arrives twice.
 	Duplicate float64
-	// Corrupt is the probability that a packet arrives with a wrong bit. It is
-	// noticed, counted as refused, and retransmitted.
+	// Corrupt is the probability that a packet arrives with a flipped bit. The receiver detects and
+	// drops the packet, counts it in LinkStats.Refused, and the sender retransmits it.
 	Corrupt float64
 	// Reorder is the probability that a packet is delayed by an extra ReorderBy (default 10ms), so
 	// that later packets overtake it.
@@ -96,7 +96,7 @@ func (c *Config) Validate() error {
 	check(c.MaxFrame >= 0 && c.MaxFrame <= fabric.MaxBody, "MaxFrame is %d, want 0 (default) to %d", c.MaxFrame, fabric.MaxBody)
 	check(c.QueueBytes >= 0, "QueueBytes is %d, want 0 (default) or more", c.QueueBytes)
 	full := c.withDefaults()
-	check(full.QueueBytes >= full.MaxFrame+frameOverhead, "QueueBytes is %d, want room for a frame: MaxFrame + %d = %d at least",
+	check(full.QueueBytes >= full.MaxFrame+frameOverhead, "QueueBytes is %d, but must hold the largest frame: at least MaxFrame + %d = %d",
 		full.QueueBytes, frameOverhead, full.MaxFrame+frameOverhead)
 	for _, d := range []struct {
 		name  string

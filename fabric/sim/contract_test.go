@@ -145,16 +145,16 @@ func (a *actor) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 		f := &frames[i]
 		s := w.sent[f.Stream]
 		if s == nil || s.from.id != from || s.to.id != a.id || s.arrived || s.lane != f.Lane {
-			w.fail("F1: %s gets frame %d from %s: %+v", a.id, f.Stream, from, s)
+			w.fail("F1: member %s received frame %d from %s, but the frame is unknown, duplicated or misrouted: %+v", a.id, f.Stream, from, s)
 			return
 		}
 		s.arrived = true
 		if s.from.inc < a.of[from] {
-			w.fail("D4: %s gets frame %d of incarnation %d of %s after %d", a.id, f.Stream, s.from.inc, from, a.of[from])
+			w.fail("D4: member %s received frame %d from old incarnation %d of %s after seeing incarnation %d", a.id, f.Stream, s.from.inc, from, a.of[from])
 		}
 		next := &a.expect(from)[f.Lane]
 		if f.Link != *next {
-			w.fail("F1: %s expects %d from %s in %v and gets %d", a.id, *next, from, f.Lane, f.Link)
+			w.fail("F1: member %s expected sequence number %d from %s in lane %v, got %d", a.id, *next, from, f.Lane, f.Link)
 		}
 		*next = f.Link + 1
 		w.delivered++
@@ -164,7 +164,7 @@ func (a *actor) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 func (a *actor) Gap(from fabric.MemberID, g fabric.Gap) {
 	next := &a.expect(from)[g.Lane]
 	if g.First != *next || g.Count == 0 {
-		a.w.fail("F1: %s expects %d from %s and gets %+v", a.id, *next, from, g)
+		a.w.fail("F1: member %s expected sequence number %d from %s, got gap %+v", a.id, *next, from, g)
 	}
 	*next = g.First + g.Count
 	a.w.gapped += int(g.Count)
@@ -173,7 +173,7 @@ func (a *actor) Gap(from fabric.MemberID, g fabric.Gap) {
 func (a *actor) Row(from fabric.MemberID, row fabric.Row) {
 	old := a.rows[from]
 	if !row.Newer(&old) || row.Owner != from {
-		a.w.fail("P5: %s gets row %+v after %+v", a.id, row, old)
+		a.w.fail("P5: member %s received state row %+v, which is not newer than %+v", a.id, row, old)
 	}
 	row.Sections = nil
 	a.rows[from] = row
@@ -184,7 +184,7 @@ func (a *actor) Resolve(settled []fabric.Resolution) {
 	for _, r := range settled {
 		s := a.w.sent[r.Ticket]
 		if s == nil || s.from != a || s.state != 0 {
-			a.w.fail("F2: %s is told of ticket %d: %+v", a.id, r.Ticket, s)
+			a.w.fail("F2: member %s was told the outcome of frame %d, which it has no pending send for: %+v", a.id, r.Ticket, s)
 			continue
 		}
 		s.state = 1
@@ -229,7 +229,7 @@ func (w *world) check() {
 	for id, s := range w.sent {
 		alive := w.peers[s.from.id] == s.from && w.peers[s.to.id] == s.to
 		if w.peers[s.from.id] == s.from && s.state == 0 {
-			w.fail("F2: ticket %d never resolved", id)
+			w.fail("F2: frame %d was never reported as acked or lost", id)
 		}
 		if alive && s.state == 1 && !s.arrived {
 			w.fail("F2: frame %d from %s to %s was acked and never delivered", id, s.from.id, s.to.id)

@@ -164,7 +164,7 @@ func (l *lab) send(size, frames, to int) error {
 		failures += p.failures
 	}
 	if failures > 0 || len(l.probes[0].settled) != frames*to {
-		return fmt.Errorf("%d gaps and losses, %d of %d tickets settled", failures, len(l.probes[0].settled), frames*to)
+		return fmt.Errorf("got %d gaps and losses, and outcomes for %d of %d frames; want every frame acked", failures, len(l.probes[0].settled), frames*to)
 	}
 	return nil
 }
@@ -181,7 +181,7 @@ func differ(what string, got, want time.Duration, frames int) error {
 	if math.Abs(float64(got-want)) <= rounding*float64(frames) {
 		return nil
 	}
-	return fmt.Errorf("%s: %v, the data sheet implies %v", what, got, want)
+	return fmt.Errorf("%s: measured %v, want %v according to the data sheet", what, got, want)
 }
 
 const small, frameBytes = 256, 32
@@ -298,7 +298,7 @@ func TestSimulatedTimingsMatchNetworkDataSheets(t *testing.T) {
 	for _, m := range Models() {
 		s, ok := sheets[m.Name]
 		if !ok {
-			t.Errorf("%s has no data sheet here", m.Name)
+			t.Errorf("this test has no data sheet for model %s", m.Name)
 			continue
 		}
 		if err := s.check(m); err != nil {
@@ -309,7 +309,7 @@ func TestSimulatedTimingsMatchNetworkDataSheets(t *testing.T) {
 
 // TestSimulatedTimingsMatchNetworkDataSheets must be able to fail. In every model, its check must
 // detect a parameter that is off by 10% or a flipped flag.
-func TestDataSheetCheckDetectsWrongParameter(t *testing.T) {
+func TestTimingCheckDetectsWrongNetworkModelParameter(t *testing.T) {
 	tenth := func(v int) int { return v + v/10 + 1 }
 	later := func(d time.Duration) time.Duration { return d + d/10 }
 	for what, change := range map[string]func(m *Model) (applies bool){
@@ -344,7 +344,7 @@ func TestDataSheetCheckDetectsWrongParameter(t *testing.T) {
 func TestModelsMatchPublishedLatencies(t *testing.T) {
 	within := func(what string, got time.Duration, low, high float64) {
 		if us := float64(got) / 1e3; us < low || us > high {
-			t.Errorf("%s takes %v, want the published %v to %v µs", what, got, low, high)
+			t.Errorf("%s: measured %v, want the published range of %v to %v µs", what, got, low, high)
 		}
 	}
 	oneWay := func(name string, size, to int) time.Duration {

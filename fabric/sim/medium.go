@@ -113,7 +113,7 @@ func (m *Medium) Validate() error {
 			errs = append(errs, fmt.Errorf("sim: Medium."+format, args...))
 		}
 	}
-	check(m.Name != "", "Name is empty: name the fabric")
+	check(m.Name != "", "Name is empty: set it to the name of the simulated network")
 	check(m.Rate > 0, "Rate is %d bytes/s, want more than 0 if any other field is set", m.Rate)
 	for _, b := range []struct {
 		name  string
@@ -137,19 +137,19 @@ func (m *Medium) Validate() error {
 func (m *Medium) checkSchedule() (errs []error) {
 	if !m.scheduled() {
 		if m.Slot != 0 || m.Guard != 0 {
-			errs = append(errs, fmt.Errorf("sim: Medium.Slot is %v and Guard %v without a Cycle: set all of the schedule or nothing", m.Slot, m.Guard))
+			errs = append(errs, fmt.Errorf("sim: Medium.Slot is %v and Medium.Guard is %v, but Medium.Cycle is 0: set Cycle to use time slots, or leave all three zero", m.Slot, m.Guard))
 		}
 		return errs
 	}
 	if m.Slot == 0 || m.slots() < 2 {
-		return append(errs, fmt.Errorf("sim: Medium.Slot is %v in a Cycle of %v, want room for two members at least", m.Slot, m.Cycle))
+		return append(errs, fmt.Errorf("sim: Medium.Slot is %v and Medium.Cycle is %v: the cycle must hold at least two time slots", m.Slot, m.Cycle))
 	}
 	if m.PayloadBytes == 0 {
-		return append(errs, errors.New("sim: Medium.PayloadBytes is 0 with a Cycle: packets have to be bounded to fit a slot"))
+		return append(errs, errors.New("sim: Medium.PayloadBytes is 0 (unlimited), but must be set when Medium.Cycle is, so that a packet fits in a time slot"))
 	}
 	largest := time.Duration(m.wireTime(m.wireBytes(m.PayloadBytes, 0, 1)))
 	if room := m.Slot - 2*m.Guard; room < largest {
-		errs = append(errs, fmt.Errorf("sim: Medium.Slot less Guard on both sides is %v, want room for one packet: %v", room, largest))
+		errs = append(errs, fmt.Errorf("sim: a time slot leaves only %v for sending (Medium.Slot minus twice Medium.Guard), but one packet takes %v", room, largest))
 	}
 	return errs
 }
@@ -166,11 +166,11 @@ func (c *Config) checkMedium() (errs []error) {
 		return nil
 	}
 	fault(m.Lossless && (f.Loss != 0 || f.Duplicate != 0 || f.Corrupt != 0),
-		"Faults.Loss is %v, Duplicate %v, Corrupt %v on a Medium that is Lossless: want 0", f.Loss, f.Duplicate, f.Corrupt)
+		"Medium.Lossless is set, so Faults.Loss (%v), Faults.Duplicate (%v) and Faults.Corrupt (%v) must all be 0", f.Loss, f.Duplicate, f.Corrupt)
 	full := c.withDefaults()
 	fault(m.Lossless && full.LinkTimeout > full.TicketTimeout,
-		"LinkTimeout is %v on a Medium that is Lossless, want at most TicketTimeout, %v: frames are lost only with their link", full.LinkTimeout, full.TicketTimeout)
+		"Medium.Lossless is set, so LinkTimeout (%v) must not exceed TicketTimeout (%v), or frames could time out while their link is up", full.LinkTimeout, full.TicketTimeout)
 	fault(m.scheduled() && m.Guard < 2*f.ClockError,
-		"Medium.Guard is %v, want twice Faults.ClockError, %v, at least: slots of two members would overlap", m.Guard, 2*f.ClockError)
+		"Medium.Guard is %v, but must be at least twice Faults.ClockError (%v in total), or the time slots of two members could overlap", m.Guard, 2*f.ClockError)
 	return errs
 }

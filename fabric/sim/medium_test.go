@@ -28,19 +28,19 @@ func TestMediumValidateReportsInvalidFields(t *testing.T) {
 		"send cost":          {func(c *Config) { c.Medium.SendCost = -1 }, "Medium.SendCost is -1ns"},
 		"receive cost":       {func(c *Config) { c.Medium.ReceiveCost = -1 }, "Medium.ReceiveCost is -1ns"},
 		"cycle":              {func(c *Config) { c.Medium.Cycle = -1 }, "Medium.Cycle is -1ns"},
-		"slot alone":         {func(c *Config) { c.Medium.Slot = 5 }, "Medium.Slot is 5ns and Guard 0s without a Cycle"},
-		"one slot":           {func(c *Config) { c.Medium.Cycle, c.Medium.Slot = 3_000, 2_000 }, "want room for two members"},
-		"unbounded packets":  {func(c *Config) { c.Medium.Cycle, c.Medium.Slot, c.Medium.PayloadBytes = 9_000, 2_000, 0 }, "Medium.PayloadBytes is 0 with a Cycle"},
-		"slot too short":     {func(c *Config) { c.Medium.Cycle, c.Medium.Slot, c.Medium.Guard = 9_000, 2_000, 451 }, "is 1.098µs, want room for one packet: 1.1µs"},
-		"guard and clocks":   {func(c *Config) { c.Medium.Cycle, c.Medium.Slot, c.Faults.ClockError = 9_000, 2_000, 1 }, "Medium.Guard is 0s, want twice Faults.ClockError"},
-		"lossless with loss": {func(c *Config) { c.Medium.Lossless, c.Faults.Corrupt = true, 0.1 }, "Corrupt 0.1 on a Medium that is Lossless"},
-		"lossless, too late": {func(c *Config) { c.Medium.Lossless, c.LinkTimeout = true, time.Hour }, "LinkTimeout is 1h0m0s on a Medium that is Lossless"},
+		"slot alone":         {func(c *Config) { c.Medium.Slot = 5 }, "Medium.Slot is 5ns and Medium.Guard is 0s, but Medium.Cycle is 0"},
+		"one slot":           {func(c *Config) { c.Medium.Cycle, c.Medium.Slot = 3_000, 2_000 }, "at least two time slots"},
+		"unbounded packets":  {func(c *Config) { c.Medium.Cycle, c.Medium.Slot, c.Medium.PayloadBytes = 9_000, 2_000, 0 }, "Medium.PayloadBytes is 0 (unlimited)"},
+		"slot too short":     {func(c *Config) { c.Medium.Cycle, c.Medium.Slot, c.Medium.Guard = 9_000, 2_000, 451 }, "only 1.098µs for sending (Medium.Slot minus twice Medium.Guard), but one packet takes 1.1µs"},
+		"guard and clocks":   {func(c *Config) { c.Medium.Cycle, c.Medium.Slot, c.Faults.ClockError = 9_000, 2_000, 1 }, "Medium.Guard is 0s, but must be at least twice Faults.ClockError"},
+		"lossless with loss": {func(c *Config) { c.Medium.Lossless, c.Faults.Corrupt = true, 0.1 }, "Faults.Corrupt (0.1) must all be 0"},
+		"lossless, too late": {func(c *Config) { c.Medium.Lossless, c.LinkTimeout = true, time.Hour }, "LinkTimeout (1h0m0s) must not exceed TicketTimeout"},
 	} {
 		c0 := Config{Medium: plain}
 		c.change(&c0)
 		err := c0.Validate()
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v, want %q", what, err, c.want)
+			t.Errorf("%s: got error %v, want %q", what, err, c.want)
 		}
 	}
 }
@@ -53,14 +53,14 @@ func TestWireBytesIncludesHeadersAndPadding(t *testing.T) {
 		}
 	}
 	if got := m.wireBytes(31, 1, 2); got != 28 {
-		t.Errorf("packets 1 and 2 of 31 bytes: %d on the wire", got)
+		t.Errorf("wrong wire size for packets 1 and 2 of a 31-byte message: got %d bytes", got)
 	}
 	if got := m.wireTime(1); got != 333_333_334 {
-		t.Errorf("1 byte at 3 bytes/s: %d ns", got)
+		t.Errorf("wrong transmission time for 1 byte at 3 bytes/s: got %d ns", got)
 	}
 	whole := Medium{HeaderBytes: 4}
 	if p, b := whole.packets(1<<20), whole.wireBytes(1<<20, 0, 1); p != 1 || b != 1<<20+4 {
-		t.Errorf("without a bound: %d packets, %d bytes", p, b)
+		t.Errorf("wrong result without a packet size limit: got %d packets and %d bytes", p, b)
 	}
 }
 
@@ -123,13 +123,13 @@ func TestMembersSendOnlyInOwnTimeSlot(t *testing.T) {
 		n.Advance(time.Second)
 		for i, p := range probes {
 			if len(p.arrived) != 60 || p.failures > 0 {
-				t.Errorf("member %d: %d of 60 frames, %d failures", i+1, len(p.arrived), p.failures)
+				t.Errorf("member %d received %d of 60 frames and saw %d failures, want all frames and no failures", i+1, len(p.arrived), p.failures)
 			}
 		}
 		return seen, outside
 	}
 	if seen, outside := run(0); outside > 0 || seen < 1200 {
-		t.Errorf("%d of %d packets outside of their slots", outside, seen)
+		t.Errorf("%d of %d packets were sent outside their sender's time slot", outside, seen)
 	}
 	if _, outside := run(60 * time.Microsecond); outside == 0 {
 		t.Error("a clock that is 60 µs ahead caused no slot violation")
@@ -147,7 +147,7 @@ func TestTimeSlotsFollowLocalClock(t *testing.T) {
 		m := n.members[0]
 		open, shut := m.local(from)%int64(cfg.Medium.Cycle), m.local(until)%int64(cfg.Medium.Cycle)
 		if from < at || open < 2_000 || open > 97_000 || shut < 97_990 || shut > 98_010 {
-			t.Fatalf("at %d: from %d, until %d; on its clock %d to %d", at, from, until, open, shut)
+			t.Fatalf("at time %d: send window is %d to %d, or %d to %d on the member's clock, which does not match its time slot", at, from, until, open, shut)
 		}
 	}
 }
@@ -192,12 +192,12 @@ func TestInOrderMediumPreservesPacketOrder(t *testing.T) {
 		}
 		net.Advance(time.Second)
 		if len(rs[2].frames) != 300 {
-			t.Errorf("%d of 300 frames", len(rs[2].frames))
+			t.Errorf("only %d of 300 frames were delivered", len(rs[2].frames))
 		}
 		return n
 	}
 	if n := overtaken(true); n > 0 {
-		t.Errorf("InOrder: %d packets were overtaken", n)
+		t.Errorf("%d packets were overtaken although the medium is InOrder", n)
 	}
 	if n := overtaken(false); n == 0 {
 		t.Error("without InOrder no packet was overtaken")
@@ -253,10 +253,10 @@ func TestMulticastSendsBodyOnceWithAllPerDestinationBytes(t *testing.T) {
 		return l.probes[3].arrived[0] - l.at
 	}
 	if got := last(true); got != 100+3*50+100 {
-		t.Errorf("multicast: %v", got)
+		t.Errorf("wrong arrival time with multicast: %v", got)
 	}
 	if got := last(false); got != 3*(100+50+100) {
-		t.Errorf("three copies: %v", got)
+		t.Errorf("wrong arrival time with three unicast copies: %v", got)
 	}
 }
 
@@ -286,10 +286,10 @@ func TestLatencyDistributionMatchesModel(t *testing.T) {
 		// Tolerate three standard errors of the mean.
 		spread := 3 * math.Sqrt((math.Pow(float64(f.Jitter), 2)+2*f.Reorder*math.Pow(float64(f.ReorderBy), 2))/frames)
 		if least < base || float64(least) > float64(base)+0.01*float64(f.Jitter)+2 {
-			t.Errorf("%s: the fastest of %d frames took %v, the figures imply %v", m.Name, frames, least, base)
+			t.Errorf("%s: the fastest of %d frames took %v, want %v according to the model's parameters", m.Name, frames, least, base)
 		}
 		if mean := float64(sum) / frames; math.Abs(mean-want) > spread+1 {
-			t.Errorf("%s: on average %v, the figures imply %v ± %v", m.Name, time.Duration(mean), time.Duration(want), time.Duration(spread))
+			t.Errorf("%s: mean latency is %v, want %v ± %v according to the model's parameters", m.Name, time.Duration(mean), time.Duration(want), time.Duration(spread))
 		}
 	}
 }

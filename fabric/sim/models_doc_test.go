@@ -27,16 +27,16 @@ func TestDocumentationMatchesModels(t *testing.T) {
 	}
 	// Check that compareModel can fail, by introducing one mismatch at a time.
 	for what, change := range map[string]func(page string, m *Model) string{
-		"Delay is":          func(page string, m *Model) string { m.Faults.Delay += 1000; return page },
-		"MinPacket is":      func(page string, m *Model) string { m.Medium.MinPacket = 64; return page },
-		"the overview":      func(page string, m *Model) string { m.Medium.SendCost++; return page },
-		"Corrupt has no":    func(page string, m *Model) string { m.Faults.Corrupt = 0.1; return page },
-		"has no section of": func(page string, m *Model) string { m.Name = "token-ring"; return page },
-		"outside of its":    func(page string, _ *Model) string { return strings.ReplaceAll(page, "1472 B to", "1500 B to") },
-		"from what": func(page string, _ *Model) string {
+		"Delay is":               func(page string, m *Model) string { m.Faults.Delay += 1000; return page },
+		"MinPacket is":           func(page string, m *Model) string { m.Medium.MinPacket = 64; return page },
+		"the overview":           func(page string, m *Model) string { m.Medium.SendCost++; return page },
+		"Corrupt has no":         func(page string, m *Model) string { m.Faults.Corrupt = 0.1; return page },
+		"has no section for":     func(page string, m *Model) string { m.Name = "token-ring"; return page },
+		"outside its documented": func(page string, _ *Model) string { return strings.ReplaceAll(page, "1472 B to", "1500 B to") },
+		"invalid or unexplained basis": func(page string, _ *Model) string {
 			return strings.ReplaceAll(page, "see SendCost; includes at least 5 µs for the wake-up", "")
 		},
-		"has no source": func(page string, _ *Model) string { return strings.ReplaceAll(page, "\n1. ", "\n") },
+		"is not listed": func(page string, _ *Model) string { return strings.ReplaceAll(page, "\n1. ", "\n") },
 	} {
 		m := Models()[1]
 		page := change(string(b), &m)
@@ -50,11 +50,11 @@ func TestDocumentationMatchesModels(t *testing.T) {
 func compareModel(page string, m *Model) (faults []string) {
 	fault := func(format string, args ...any) { faults = append(faults, m.Name+": "+fmt.Sprintf(format, args...)) }
 	if line := overview(m); !strings.Contains(page, line) {
-		fault("the overview should have %q", line)
+		fault("the overview table lacks the line %q", line)
 	}
 	_, section, ok := strings.Cut(page, "\n## "+m.Name+"\n")
 	if !ok {
-		fault("the page has no section of it")
+		fault("the documentation has no section for this model")
 		return faults
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -63,23 +63,23 @@ func compareModel(page string, m *Model) (faults []string) {
 	for _, r := range rows {
 		name, text, span, basis, source, note := r[1], r[2], r[3], r[4], r[5], r[6]
 		if value, ok := fields[name]; !ok || shown(name, value) != text {
-			fault("%s is %s on the page, %v in the code", name, text, value)
+			fault("%s is %s in the documentation, but %v in the code", name, text, value)
 		} else if low, high, isRange := strings.Cut(span, " to "); isRange {
 			if got := amount(text); got < amount(low) || got > amount(high) {
-				fault("%s is outside of its range, %s", name, span)
+				fault("%s is outside its documented range of %s", name, span)
 			}
 		}
 		if !slices.Contains([]string{"measured", "stated", "inferred", "assumed"}, basis) || note == "" && (basis == "inferred" || basis == "assumed") {
-			fault("%s is %s, from what?", name, basis)
+			fault("%s has the invalid or unexplained basis %q: want measured or stated, or else inferred or assumed with a note", name, basis)
 		}
 		if !strings.Contains(section, "\n"+source+". ") {
-			fault("%s has no source %s", name, source)
+			fault("%s cites source %s, which is not listed", name, source)
 		}
 		delete(fields, name)
 	}
 	for name, v := range fields {
 		if !v.IsZero() {
-			fault("%s has no figure", name)
+			fault("%s has no value in the documentation", name)
 		}
 	}
 	return faults

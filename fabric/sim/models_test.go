@@ -38,7 +38,7 @@ func TestModelsAreValid(t *testing.T) {
 
 func TestModelByNameFindsKnownAndRejectsUnknownNames(t *testing.T) {
 	if m, err := ModelByName("tte"); err != nil || m.Name != "tte" || !m.Medium.scheduled() {
-		t.Errorf("tte: %+v, %v", m, err)
+		t.Errorf("ModelByName(\"tte\") = %+v, %v, want the model and no error", m, err)
 	}
 	_, err := ModelByName("token-ring")
 	if err == nil {
@@ -107,10 +107,10 @@ func TestCapabilitiesReflectModel(t *testing.T) {
 			}
 		}
 		if got != want[m.Name] || c.Name != "sim/"+m.Name {
-			t.Errorf("%s: %+v, clock %+v", m.Name, c, now)
+			t.Errorf("%s: capabilities %+v or clock %+v do not match the model", m.Name, c, now)
 		}
 		if m.Name == "tte" && now.Error != time.Microsecond {
-			t.Errorf("tte: clock error %v", now.Error)
+			t.Errorf("model tte reports the wrong clock error bound: %v", now.Error)
 		}
 	}
 }

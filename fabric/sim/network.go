@@ -169,11 +169,11 @@ func (ev *event) owner() *Port {
 // member's incarnations are numbered from 1.
 func (n *Network) Join(id fabric.MemberID, h fabric.Handler) (*Port, error) {
 	if id == 0 || h == nil {
-		return nil, fmt.Errorf("sim: member %s with handler %v cannot join: want an id that is not 0 and a handler", id, h)
+		return nil, fmt.Errorf("sim: cannot add member %s with handler %v: the ID must not be 0 and the handler must not be nil", id, h)
 	}
 	r, known := n.rank[id]
 	if m := &n.cfg.Medium; !known && m.scheduled() && len(n.members) == m.slots() {
-		return nil, fmt.Errorf("sim: member %s cannot join: the schedule of %s has %d slots of %v in a cycle of %v, and all are taken", id, m.Name, m.slots(), m.Slot, m.Cycle)
+		return nil, fmt.Errorf("sim: member %s cannot join: network %s has only %d slots of %v in a cycle of %v, and all time slots are assigned", id, m.Name, m.slots(), m.Slot, m.Cycle)
 	}
 	if !known {
 		r = len(n.members)

@@ -148,8 +148,9 @@ func (n *Network) serve(p *Port) {
 	}
 }
 
-// choose returns the most urgent queue that is ready, or else the queue that will be ready first,
-// and the interval in which it may transmit.
+// choose selects the transmit queue to serve next, which is the most urgent queue that is ready, or
+// else the queue that will be ready first. It also returns the time interval in which that queue
+// may transmit.
 func (p *Port) choose() (queue *runs, at, until int64) {
 	m := &p.n.cfg.Medium
 	list, count := p.n.queues(&p.nic)
@@ -193,7 +194,8 @@ func (p *Port) wake(at int64) {
 	}
 }
 
-// woken handles an evNIC event.
+// woken runs when the wakeup that Port.wake scheduled (an evNIC event) fires, and resumes
+// transmitting.
 func (p *Port) woken() {
 	if p.n.now >= p.nic.wakeAt {
 		p.nic.waking = false

@@ -84,7 +84,7 @@ func TestDeterminismAcrossProcesses(t *testing.T) {
 		cmd.Env = append(os.Environ(), childVariable+"=1")
 		out, err := cmd.CombinedOutput()
 		if err != nil || !strings.Contains(string(out), want) {
-			t.Errorf("another process: %v, want %s in:\n%s", err, want, out)
+			t.Errorf("run in a child process: error %v; want %s in its output:\n%s", err, want, out)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func pair(tb testing.TB, cfg Config) (*Network, map[fabric.MemberID]*recorder) {
 	}
 	for !n.Port(1).out[1].isUp() || !n.Port(2).out[0].isUp() {
 		if n.Now() > 10*time.Second {
-			tb.Fatal("links do not come up")
+			tb.Fatal("the links did not come up")
 		}
 		n.Advance(time.Millisecond)
 	}
@@ -188,30 +188,30 @@ func TestEachFaultHasVisibleEffect(t *testing.T) {
 		sendN(t, n, frames, fabric.LaneAppend, 100)
 		n.Advance(30 * time.Second)
 		if len(rs[2].frames) != frames || len(rs[1].settled) != frames {
-			t.Fatalf("%+v: %d frames delivered, %d tickets resolved, of %d", f, len(rs[2].frames), len(rs[1].settled), frames)
+			t.Fatalf("with faults %+v: %d frames delivered and %d acked or lost, want %d of each", f, len(rs[2].frames), len(rs[1].settled), frames)
 		}
 		return stats(n, 1), stats(n, 2), rs[2]
 	}
 	base := Faults{Delay: time.Millisecond}
 	a, b, clean := run(base)
 	if a.Retransmissions != 0 || b.Refused != 0 || b.DatagramsReceived != frames {
-		t.Errorf("without faults: %d retransmissions, %d refused, %d packets for %d frames", a.Retransmissions, b.Refused, b.DatagramsReceived, frames)
+		t.Errorf("unexpected counters without faults: %d retransmissions, %d dropped, %d packets for %d frames", a.Retransmissions, b.Refused, b.DatagramsReceived, frames)
 	}
 	with := func(change func(*Faults)) Faults { f := base; change(&f); return f }
 	if a, _, _ := run(with(func(f *Faults) { f.Loss = 0.2 })); a.Retransmissions == 0 {
 		t.Error("Loss: nothing was retransmitted")
 	}
 	if _, b, _ := run(with(func(f *Faults) { f.Duplicate = 0.5 })); b.DatagramsReceived < frames*5/4 {
-		t.Errorf("Duplicate: %d packets for %d frames", b.DatagramsReceived, frames)
+		t.Errorf("Faults.Duplicate had no effect: %d packets arrived for %d frames", b.DatagramsReceived, frames)
 	}
 	if a, b, _ := run(with(func(f *Faults) { f.Corrupt = 0.2 })); b.Refused == 0 || a.Retransmissions == 0 {
-		t.Errorf("Corrupt: %d refused, %d retransmissions", b.Refused, a.Retransmissions)
+		t.Errorf("Faults.Corrupt had no effect: %d packets dropped, %d retransmissions", b.Refused, a.Retransmissions)
 	}
 	if _, _, r := run(with(func(f *Faults) { f.Handling = 10 * time.Millisecond })); r.at[frames-1] < 9*10*time.Millisecond*frames/10-time.Second {
-		t.Errorf("Handling of 10 ms: %d frames after %v", frames, r.at[frames-1])
+		t.Errorf("Faults.Handling of 10 ms had too little effect: %d frames arrived within %v", frames, r.at[frames-1])
 	}
 	if _, _, r := run(with(func(f *Faults) { f.Jitter = 5 * time.Millisecond })); slices.Max(r.at) <= slices.Max(clean.at) {
-		t.Errorf("Jitter: last frame after %v, without it after %v", slices.Max(r.at), slices.Max(clean.at))
+		t.Errorf("Faults.Jitter had too little effect: the last frame arrived after %v, compared with %v without jitter", slices.Max(r.at), slices.Max(clean.at))
 	}
 }
 
@@ -253,7 +253,7 @@ func TestPausedStalledAndKilledMembersBehaveAsDocumented(t *testing.T) {
 		sendN(t, n, 5, 0, 10)
 		n.Advance(200 * time.Millisecond)
 		if len(rs[2].frames) != 0 || len(rs[1].settled) != 5 || rs[1].settled[0].Err != nil {
-			t.Errorf("stalled: %d delivered, tickets %+v", len(rs[2].frames), rs[1].settled)
+			t.Errorf("while the receiver is stalled: %d frames delivered, send outcomes %+v; want frames acked but not delivered", len(rs[2].frames), rs[1].settled)
 		}
 		n.Unstall(2)
 		if len(rs[2].frames) != 5 {
@@ -268,7 +268,7 @@ func TestPausedStalledAndKilledMembersBehaveAsDocumented(t *testing.T) {
 		n.Pause(2)
 		n.Unstall(2)
 		if n.Resume(2); len(rs[2].frames) != 5 {
-			t.Errorf("%d of 5 delivered", len(rs[2].frames))
+			t.Errorf("%d of 5 frames were delivered, want all", len(rs[2].frames))
 		}
 	})
 	t.Run("paused members are silent and then catch up", func(t *testing.T) {
@@ -280,12 +280,12 @@ func TestPausedStalledAndKilledMembersBehaveAsDocumented(t *testing.T) {
 		start := n.Now()
 		n.Advance(20 * time.Millisecond)
 		if len(rs[1].settled) != 0 || fired != 0 {
-			t.Errorf("paused: tickets %+v, timer at %v", rs[1].settled, fired)
+			t.Errorf("a paused member was active: send outcomes %+v, timer fired at %v", rs[1].settled, fired)
 		}
 		n.Resume(2)
 		n.Advance(20 * time.Millisecond)
 		if len(rs[2].frames) != 5 || len(rs[1].settled) != 5 || fired < start+20*time.Millisecond {
-			t.Errorf("resumed: %d delivered, tickets %+v, timer at %v", len(rs[2].frames), rs[1].settled, fired)
+			t.Errorf("the member did not catch up after Resume: %d frames delivered, send outcomes %+v, timer fired at %v", len(rs[2].frames), rs[1].settled, fired)
 		}
 		if len(rs[1].links) != 1 {
 			t.Errorf("a short pause took the link down: %+v", rs[1].links)
@@ -309,7 +309,7 @@ func TestPausedStalledAndKilledMembersBehaveAsDocumented(t *testing.T) {
 		sendN(t, n, 50, 0, 10)
 		n.Advance(500 * time.Millisecond)
 		if p := n.Port(2); p.heldPackets != 3 {
-			t.Errorf("%d packets wait, want 3", p.heldPackets)
+			t.Errorf("%d packets are buffered for the paused member, want 3", p.heldPackets)
 		}
 		n.Resume(2)
 		n.Advance(500 * time.Millisecond)
@@ -324,14 +324,14 @@ func TestPausedStalledAndKilledMembersBehaveAsDocumented(t *testing.T) {
 		sendN(t, n, 5, 0, 10)
 		n.Advance(300 * time.Millisecond)
 		if len(rs[2].frames) != 0 || len(rs[1].settled) != 5 || !errors.Is(rs[1].settled[0].Err, fabric.ErrLinkDown) {
-			t.Errorf("dead: %d delivered, tickets %+v", len(rs[2].frames), rs[1].settled)
+			t.Errorf("unexpected result of sending to a killed member: %d frames delivered, send outcomes %+v", len(rs[2].frames), rs[1].settled)
 		}
 		if _, err := n.Join(1, &recorder{}); err == nil {
 			t.Error("Join succeeded for a running member")
 		}
 		p, err := n.Join(2, &recorder{n: n})
 		if err != nil || p.Incarnation() != 2 || p.ID() != 2 {
-			t.Errorf("restart: %v, %+v", err, p)
+			t.Errorf("restarting the member with Join failed: error %v, port %+v", err, p)
 		}
 	})
 }
@@ -343,7 +343,7 @@ func TestCutDropsPacketsInOneDirectionOnly(t *testing.T) {
 	sendN(t, n, 3, 0, 10)
 	n.Advance(100 * time.Millisecond)
 	if len(rs[2].frames) != 3 || len(rs[1].settled) != 3 || rs[1].settled[0].Err == nil {
-		t.Errorf("acks cut: %d delivered, tickets %+v", len(rs[2].frames), rs[1].settled)
+		t.Errorf("unexpected result while acks are dropped: %d frames delivered, send outcomes %+v", len(rs[2].frames), rs[1].settled)
 	}
 	n.Restore(2, 1)
 	n.Restore(2, 1) // a second Restore has no effect
@@ -353,7 +353,7 @@ func TestCutDropsPacketsInOneDirectionOnly(t *testing.T) {
 	n.Restore(1, 2)
 	n.Advance(100 * time.Millisecond)
 	if len(rs[2].frames) != 3 || len(rs[2].gaps) != 1 || rs[2].gaps[0] != (fabric.Gap{First: 4, Count: 3}) {
-		t.Errorf("frames cut: %d delivered, gaps %+v", len(rs[2].frames), rs[2].gaps)
+		t.Errorf("unexpected result after frames were dropped: %d frames delivered, gaps %+v", len(rs[2].frames), rs[2].gaps)
 	}
 }
 
@@ -377,18 +377,18 @@ func TestClocksApplyOffsetAndDrift(t *testing.T) {
 	n, _ := pair(t, Config{Seed: 9, Faults: Faults{ClockError: time.Millisecond}})
 	a, b := n.Port(1).Now(), n.Port(2).Now()
 	if a == b || a.Error != time.Millisecond || a.Logical || time.Duration(max(a.Nanos-b.Nanos, b.Nanos-a.Nanos)) > 2*time.Millisecond {
-		t.Errorf("clocks %+v and %+v", a, b)
+		t.Errorf("unexpected clock readings %+v and %+v", a, b)
 	}
 	n.SetClock(1, time.Hour, 0.5)
 	n.Advance(2 * time.Second)
 	if got := time.Duration(n.Port(1).Now().Nanos) - n.Now(); got < time.Hour+time.Second {
-		t.Errorf("a clock that is an hour ahead and half as fast again is %v ahead", got)
+		t.Errorf("a clock with an offset of 1h and a drift of 50%% is ahead by the wrong amount: %v", got)
 	}
 }
 
 func TestValidateReportsEveryInvalidField(t *testing.T) {
 	if err := (&Config{}).Validate(); err != nil {
-		t.Errorf("the zero value: %v", err)
+		t.Errorf("Validate() of the zero Config = %v, want nil", err)
 	}
 	bad := Config{
 		MaxFrame: -1, QueueBytes: -1, TicketTimeout: -1, RetransmitAfter: -1, RowInterval: -1, LinkTimeout: -1, PauseBuffer: -1,
@@ -431,7 +431,7 @@ func TestQueueOrdersByTimeThenInsertion(t *testing.T) {
 			}
 		}
 		if len(q.keys) != len(model) || len(q.free)+len(q.keys) != len(q.slots) {
-			t.Fatalf("%d keys, %d free of %d slots; want %d keys", len(q.keys), len(q.free), len(q.slots), len(model))
+			t.Fatalf("the event queue has %d keys and %d of %d slots free, want %d keys", len(q.keys), len(q.free), len(q.slots), len(model))
 		}
 	})
 }
@@ -459,12 +459,12 @@ func TestSendBufferIsBoundedDuringPartition(t *testing.T) {
 	}
 	ln := &n.Port(1).out[1].lanes[0]
 	if ln.held > heldFactor*64<<10 || ln.bytes > 64<<10 {
-		t.Errorf("the lane holds %d bytes, %d of them not resolved", ln.held, ln.bytes)
+		t.Errorf("the send buffer exceeds its bound: it holds %d bytes, of which %d are unacknowledged", ln.held, ln.bytes)
 	}
 	n.Restore(1, 2)
 	n.Advance(time.Second)
 	if ln.held != 0 || ln.bytes != 0 {
-		t.Errorf("after the cut the lane holds %d bytes, %d of them not resolved", ln.held, ln.bytes)
+		t.Errorf("the send buffer was not freed after the partition: it holds %d bytes, of which %d are unacknowledged", ln.held, ln.bytes)
 	}
 }
 
@@ -480,7 +480,7 @@ func TestTraceReportsEveryEvent(t *testing.T) {
 		}
 	}
 	if uint64(len(lines)) != n.Events() {
-		t.Errorf("%d lines for %d events", len(lines), n.Events())
+		t.Errorf("the trace has %d lines for %d events, want one per event", len(lines), n.Events())
 	}
 }
 

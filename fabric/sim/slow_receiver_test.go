@@ -30,6 +30,6 @@ func TestSlowButProgressingReceiverExtendsAckTimeout(t *testing.T) {
 	}
 	n.Advance(2 * timeout)
 	if last := rs[1].settled[len(rs[1].settled)-1]; stats(n, 1).Lane[fabric.LaneAppend].Queued != 0 || last.Acked() {
-		t.Errorf("after %v: %+v", n.Now()-start, stats(n, 1).Lane[fabric.LaneAppend])
+		t.Errorf("unexpected lane statistics after %v: %+v", n.Now()-start, stats(n, 1).Lane[fabric.LaneAppend])
 	}
 }

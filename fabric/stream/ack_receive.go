@@ -60,7 +60,7 @@ func (c *sendConn) processAcks(b []byte) (rest []byte, err error) {
 		case fabric.KindKeepalive:
 			err = c.onEcho(f.Body)
 		default:
-			err = fmt.Errorf("%w: kind %d on the ack direction of the connection", errUnexpectedFrame, f.Kind)
+			err = fmt.Errorf("%w: the receiver sent a frame of kind %d, but may send only acks and keep-alive echoes", errUnexpectedFrame, f.Kind)
 		}
 		if err != nil {
 			return b, err
@@ -94,7 +94,7 @@ func (c *sendConn) onEcho(body []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if sent <= c.lastEcho || sent > c.lastProbe {
-		return fmt.Errorf("%w: echoed keep-alive was never sent or was already echoed", errInvalidAck)
+		return fmt.Errorf("%w: the peer echoed a keep-alive that was never sent or was already echoed", errInvalidAck)
 	}
 	c.lastEcho = sent
 	rtt := time.Duration(max(c.p.now()-sent, 0))
@@ -133,12 +133,12 @@ func (c *sendConn) checkAck(a *ack) error {
 	for i := range c.lanes {
 		l, got := &c.lanes[i], &a.lane[i]
 		if got.next < l.ackSeen || got.next > l.taken || got.bytes < l.wireAcked || got.bytes > l.wire {
-			return fmt.Errorf("%w: %v lane acknowledged up to frame %d (%d bytes), but sent up to %d (%d bytes) and previously acknowledged up to %d (%d bytes)",
+			return fmt.Errorf("%w: in the %v lane, the peer acknowledged up to frame %d (%d bytes), but this member sent up to %d (%d bytes) and the previous ack was for %d (%d bytes)",
 				errInvalidAck, fabric.Lane(i), got.next, got.bytes, l.taken, l.wire, l.ackSeen, l.wireAcked)
 		}
 	}
 	if a.rows > c.rowsSent || a.rows < c.rowsAcked {
-		return fmt.Errorf("%w: %d rows acknowledged, but %d sent and %d previously acknowledged", errInvalidAck, a.rows, c.rowsSent, c.rowsAcked)
+		return fmt.Errorf("%w: the peer acknowledged %d state rows, but %d were sent and %d were already acknowledged", errInvalidAck, a.rows, c.rowsSent, c.rowsAcked)
 	}
 	return nil
 }
@@ -221,7 +221,7 @@ func (c *sendConn) overdue(now int64) error {
 		}
 	}
 	if busy != 0 && now-max(busy, c.progressAt) > int64(timeout) {
-		return fmt.Errorf("%w: writing is blocked", fabric.ErrTimeout)
+		return fmt.Errorf("%w: a write to the connection is blocked", fabric.ErrTimeout)
 	}
 	return nil
 }

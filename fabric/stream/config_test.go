@@ -79,6 +79,6 @@ func TestCapabilitiesReflectConfig(t *testing.T) {
 	defer p.Close()
 	want := fabric.Capabilities{Name: "stream", MaxFrame: 5000, MaxRow: fabric.MaxRowSections, Encrypted: true, TicketTimeout: defaultTicketTimeout}
 	if got := p.Capabilities(); got != want {
-		t.Errorf("%+v, want %+v", got, want)
+		t.Errorf("Capabilities() = %+v, want %+v", got, want)
 	}
 }

@@ -49,6 +49,6 @@ func configFor(opt fabrictest.Options) Config {
 	return cfg
 }
 
-func TestChurnOfSessionsDoesNotBreakDelivery(t *testing.T) {
+func TestChurnFromRepeatedReconnectsDoesNotBreakDelivery(t *testing.T) {
 	fabrictest.RunChurn(t, factory(network{name: "tcp", family: "tcp"}))
 }

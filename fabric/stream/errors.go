@@ -30,7 +30,7 @@ var (
 	// ack.
 	errInvalidAck = fmt.Errorf("%w: invalid ack", ErrProtocol)
 	// errSequence means that a link sequence number decreased or overflowed.
-	errSequence = fmt.Errorf("%w: invalid link sequence number", ErrProtocol)
+	errSequence = fmt.Errorf("%w: invalid frame sequence number", ErrProtocol)
 	// errUnexpectedFrame means that a frame is not valid in this direction or has a body of the
 	// wrong size.
 	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", ErrProtocol)
@@ -40,8 +40,9 @@ var (
 	errBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
 	// errNoChecksum means that a frame lacks the checksum that the session requires.
 	errNoChecksum = fmt.Errorf("%w: frame without a checksum", ErrProtocol)
-	// errForeignRow means that a row belongs to another member or incarnation.
-	errForeignRow = fmt.Errorf("%w: row belongs to another member or incarnation", ErrProtocol)
+	// errForeignRow means that a peer sent a state row that belongs to another member, or to
+	// another incarnation of that peer.
+	errForeignRow = fmt.Errorf("%w: the peer sent a state row that is not its own", ErrProtocol)
 )
 
 // A ConnError describes why a connection was closed.

@@ -45,7 +45,7 @@ func (c *recvConn) checkFirstFragment(f *fabric.Frame) error {
 		return tooLarge(g.Total)
 	}
 	if n := len(f.Body); n == 0 || g.Count < 2 || g.Count != fragmentCount(int(g.Total), n) || f.Link == math.MaxUint64 {
-		return fmt.Errorf("%w: %d fragments declared for %d bytes of frame %d", errBadFragment, g.Count, g.Total, f.Link)
+		return fmt.Errorf("%w: a count of %d fragments is invalid for the %d bytes of frame %d", errBadFragment, g.Count, g.Total, f.Link)
 	}
 	return nil
 }

@@ -156,7 +156,8 @@ func (l *sendLane) take() *chunk {
 	return k
 }
 
-// takeVoid appends a KindVoid frame that reports the expired frames to the receiver.
+// takeVoid appends a placeholder frame (KindVoid) that tells the receiver which frames expired
+// before they could be sent.
 func (l *sendLane) takeVoid(dst []byte, h *fabric.Header) []byte {
 	h.Link = l.voidFirst
 	before := len(dst)

@@ -102,10 +102,10 @@ func (m *laneModel) check() error {
 		}
 	}
 	if weight != l.weight {
-		return fmt.Errorf("weight %d, want %d", l.weight, weight)
+		return fmt.Errorf("the lane counts %d queued bytes, want %d", l.weight, weight)
 	}
 	if over := l.weight > l.bound.Bytes && l.entries.Len() > 1; over && l.weight-frameOverhead-m.bytes[l.next-1] > 0 {
-		return fmt.Errorf("F3: queued weight %d exceeds the bound %d", l.weight, l.bound.Bytes)
+		return fmt.Errorf("F3: %d bytes are queued, which exceeds the limit of %d", l.weight, l.bound.Bytes)
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func checkWire(wire []byte, first uint64, size func(uint64) int, lost func(uint6
 		if f.Kind == fabric.KindVoid {
 			for range binary.LittleEndian.Uint64(f.Body) {
 				if !lost(next) {
-					return next, fmt.Errorf("frame %d is covered by a void, but its ticket was not lost", next)
+					return next, fmt.Errorf("the receiver was told that frame %d was dropped, but the sender did not report it as lost", next)
 				}
 				next++
 			}
@@ -189,7 +189,7 @@ func TestSendLaneMatchesModel(t *testing.T) {
 		must(m.ack(m.lane.next, m.lane.wire))
 		must(m.check())
 		if len(m.resolved) != len(m.tickets) {
-			t.Fatalf("F2: %d of %d tickets resolved", len(m.resolved), len(m.tickets))
+			t.Fatalf("F2: only %d of %d frames were reported as acked or lost", len(m.resolved), len(m.tickets))
 		}
 	})
 }

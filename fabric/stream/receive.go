@@ -164,7 +164,7 @@ func (c *recvConn) parse() error {
 // be delivered.
 func (c *recvConn) accept(f *fabric.Frame, size int) error {
 	if c.opened == (f.Kind == fabric.KindCredit) {
-		return fmt.Errorf("%w: got frame kind %d, preface already received: %v", errBadPreface, f.Kind, c.opened)
+		return fmt.Errorf("%w: the preface must be the first frame and appear only once (got frame kind %d, preface already received: %v)", errBadPreface, f.Kind, c.opened)
 	}
 	switch f.Kind {
 	case fabric.KindCredit:
@@ -178,7 +178,7 @@ func (c *recvConn) accept(f *fabric.Frame, size int) error {
 	case fabric.KindRow:
 		return c.onRow(f.Body)
 	case fabric.KindAck:
-		return fmt.Errorf("%w: ack on the data direction of the connection", errUnexpectedFrame)
+		return fmt.Errorf("%w: got an ack on a connection on which the peer may send only data", errUnexpectedFrame)
 	}
 	c.received.lane[f.Lane].bytes += uint64(size)
 	switch {
@@ -200,7 +200,7 @@ func (c *recvConn) accept(f *fabric.Frame, size int) error {
 // gap, and advances the expected number.
 func (c *recvConn) advance(lane fabric.Lane, link uint64) error {
 	if c.partial[lane].Active() {
-		return fmt.Errorf("%w: frame %d in the %v lane interrupts a fragmented frame", errBadFragment, link, lane)
+		return fmt.Errorf("%w: frame %d in the %v lane arrived before the previous fragmented frame was complete", errBadFragment, link, lane)
 	}
 	if link == math.MaxUint64 {
 		return fmt.Errorf("%w: %d", errSequence, link)
@@ -236,14 +236,14 @@ func (c *recvConn) skipTo(lane fabric.Lane, link uint64) error {
 // onVoid processes a KindVoid frame, which replaces frames that the sender dropped.
 func (c *recvConn) onVoid(f *fabric.Frame) error {
 	if len(f.Body) != 8 {
-		return fmt.Errorf("%w: void frame body has %d bytes, want 8", errUnexpectedFrame, len(f.Body))
+		return fmt.Errorf("%w: notice of dropped frames has a body of %d bytes, want 8", errUnexpectedFrame, len(f.Body))
 	}
 	if c.partial[f.Lane].Active() {
-		return fmt.Errorf("%w: void frame in the %v lane interrupts a fragmented frame", errBadFragment, f.Lane)
+		return fmt.Errorf("%w: notice of dropped frames in the %v lane arrived in the middle of a fragmented frame", errBadFragment, f.Lane)
 	}
 	count := binary.LittleEndian.Uint64(f.Body)
 	if count == 0 || count >= math.MaxUint64-f.Link || f.Link < c.q.rx.expected[f.Lane] {
-		return fmt.Errorf("%w: void frame covers %d frames from %d in the %v lane, next expected frame is %d", errSequence, count, f.Link, f.Lane, c.q.rx.expected[f.Lane])
+		return fmt.Errorf("%w: the peer reports %d dropped frames starting at %d in the %v lane, but the next expected frame is %d", errSequence, count, f.Link, f.Lane, c.q.rx.expected[f.Lane])
 	}
 	return c.skipTo(f.Lane, f.Link+count)
 }
@@ -286,7 +286,7 @@ func (c *recvConn) onRow(body []byte) error {
 	case err != nil:
 		return malformed(err)
 	case row.Owner != c.q.id || row.Incarnation != c.session.PeerIncarnation:
-		return fmt.Errorf("%w: owner %s, incarnation %d", errForeignRow, row.Owner, row.Incarnation)
+		return fmt.Errorf("%w: got a state row of member %s, incarnation %d", errForeignRow, row.Owner, row.Incarnation)
 	}
 	c.received.rows++
 	c.q.stats.RowsReceived.Add(1)

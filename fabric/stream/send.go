@@ -21,7 +21,7 @@ const (
 	inlineMax      = 16 << 10
 )
 
-// rowState states whether and when the newest row must be sent on a connection.
+// rowState records whether and when the member's newest state row must be sent on a connection.
 type rowState uint8
 
 const (

@@ -227,7 +227,7 @@ func TestConnectionStaysOpenWhileDeliverCallbackBlocks(t *testing.T) {
 		mustSend(t, a, frameTo(remote, fabric.LaneAppend, 1, nil))
 		time.Sleep(2 * defaultAckDelay)
 		if got := ra.snapshot().resolutions; len(got) != 1 || !got[0].Acked() {
-			t.Errorf("resolved %+v while the handler has the frame, want acked", got)
+			t.Errorf("send outcomes while the handler holds the frame = %+v, want acked", got)
 		}
 		time.Sleep(time.Minute)
 		close(gate)
@@ -333,7 +333,7 @@ func TestExpiredFramesAreReplacedByPlaceholder(t *testing.T) {
 		time.Sleep(400 * time.Millisecond)
 		far.sendAck()
 		if void := far.expect(fabric.KindVoid, 5); binary.LittleEndian.Uint64(void.Body) != 6 {
-			t.Fatalf("void of %x, want 6 frames", void.Body)
+			t.Fatalf("the notice of expired frames has body %x, want a count of 6", void.Body)
 		}
 		synctest.Wait()
 		checkTimedOut(t, r.snapshot().resolutions[1:7], 6)
@@ -357,7 +357,7 @@ func TestExpiredFramesAreReplacedByPlaceholder(t *testing.T) {
 	})
 }
 
-func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
+func TestPauseOfLocalProcessDoesNotTimeOutPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second, IdleTimeout: time.Hour}, r)
@@ -546,7 +546,7 @@ func TestLinkStateEventsAreMergedWhileHandlerIsBusy(t *testing.T) {
 func TestConnErrorFormatAndWrapping(t *testing.T) {
 	err := error(&ConnError{remote, Sending, ErrIdleTimeout})
 	if want := "stream: sending connection with peer 2: no data received within the idle timeout"; err.Error() != want {
-		t.Errorf("%q, want %q", err, want)
+		t.Errorf("Error() = %q, want %q", err, want)
 	}
 	if errors.Is(err, ErrProtocol) || !errors.Is(errInvalidAck, ErrProtocol) || !errors.Is(malformed(fabric.ErrVersion), ErrProtocol) {
 		t.Error("ErrProtocol must be wrapped by protocol violations and only by them")

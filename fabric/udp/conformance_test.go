@@ -38,8 +38,8 @@ func (c *testCluster) connect(a, b fabric.MemberID) {
 	c.begin(b, a, 0)
 }
 
-// begin starts one side of a session. It calls Connect on the member with the ID at, passing the ID
-// to as the peer. Different values of salt give different keys.
+// begin starts one side of a session, by connecting one member (at) to its peer (to). Different
+// values of salt give different keys.
 func (c *testCluster) begin(at, to fabric.MemberID, salt uint64) {
 	a, b := min(at, to), max(at, to)
 	s, atB := testKeys(a, b, c.inc[a], c.inc[b], salt)
@@ -157,7 +157,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-func TestChurnOfSessionsDoesNotBreakDelivery(t *testing.T) {
+func TestChurnFromRepeatedReconnectsDoesNotBreakDelivery(t *testing.T) {
 	fabrictest.RunChurn(t, factory(variant{host: "127.0.0.1", offload: true, idle: 300 * time.Millisecond, faults: func(n *testNet) {
 		n.loss, n.double, n.reorder = 0.05, 0.05, 0.1
 	}}))

@@ -13,7 +13,7 @@ import (
 var (
 	// ErrStaleSession is returned by [Port.Connect] if the session belongs to an older incarnation
 	// of the peer or reuses the keys of an earlier session.
-	ErrStaleSession = errors.New("stale session")
+	ErrStaleSession = errors.New("session parameters are out of date")
 	// errNoResponse means that nothing was received from the peer for the idle timeout.
 	errNoResponse = errors.New("no response")
 	// errPathMTU means that the path drops datagrams of minDatagram bytes.
@@ -21,7 +21,7 @@ var (
 	// errOneWay means that the peer's packets arrive but acknowledge nothing.
 	errOneWay = errors.New("peer does not receive this member's datagrams")
 	// errGateClosed means that SetGate has blocked traffic with the peer.
-	errGateClosed = errors.New("suspended until the peer responds at its peer URL")
+	errGateClosed = errors.New("UDP link is disabled because the peer is not responding at its Raft peer URL")
 	// errPeerClosed means that the peer closed the session.
 	errPeerClosed = errors.New("session closed by the peer")
 	// errProtocol means that the peer violated the protocol. The link stays down until a new
@@ -32,7 +32,7 @@ var (
 	// errDisconnected means that Disconnect was called.
 	errDisconnected = errors.New("disconnected")
 	// errNotYetUp means that the peer has not yet acknowledged a probe.
-	errNotYetUp = errors.New("waiting for the peer to acknowledge a probe")
+	errNotYetUp = errors.New("the peer has not yet acknowledged a connection probe")
 )
 
 // ErrPriority is wrapped by the error from [New] if [Config.Priority] cannot be set on the socket.

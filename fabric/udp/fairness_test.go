@@ -111,7 +111,7 @@ func share(t *testing.T, seed uint64, queue int, delay time.Duration, mutate fun
 
 func fair(ours, tcp, lost float64) error {
 	if ours < 0.2 || tcp < 0.2 || ours+tcp < 0.75 || lost > 0.05 {
-		return fmt.Errorf("ours %.2f, TCP %.2f of the bottleneck, %.2f%% of our datagrams sent again: want at least 0.2 each, 0.75 together and at most 5%%",
+		return fmt.Errorf("bottleneck shares: UDP link %.2f, TCP %.2f, with %.2f%% of the link's datagrams retransmitted; want at least 0.2 each, 0.75 together, and at most 5%% retransmitted",
 			ours, tcp, 100*lost)
 	}
 	return nil
@@ -135,7 +135,7 @@ func TestWithoutRaceDetectorLinkSharesBottleneckFairlyWithTCP(t *testing.T) {
 				o, x, l := share(t, seed+1, c.queue, c.delay, nil)
 				ours, tcp, lost = ours+o/seeds, tcp+x/seeds, lost+l/seeds
 			}
-			t.Logf("ours %.2f, TCP %.2f of the bottleneck; %.2f%% of our datagrams retransmitted", ours, tcp, 100*lost)
+			t.Logf("bottleneck shares: UDP link %.2f, TCP %.2f; %.2f%% of the link's datagrams were retransmitted", ours, tcp, 100*lost)
 			if err := fair(ours, tcp, lost); err != nil {
 				t.Error(err)
 			}

@@ -24,14 +24,14 @@ func (h *rowBlocker) Row(from fabric.MemberID, row fabric.Row) {
 	}
 }
 
-func TestBlockedRowHandlerDoesNotStallOtherPeers(t *testing.T) {
+func TestHandlerBlockedOnStateRowDoesNotStallOtherPeers(t *testing.T) {
 	h := blockInRow(t, time.Millisecond)
 	h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 }
 
-// This is the negative control of TestBlockedRowHandlerDoesNotStallOtherPeers. If the blocked
+// This is the negative control of TestHandlerBlockedOnStateRowDoesNotStallOtherPeers. If the blocked
 // reader goroutine is never replaced, frames from other peers must not be delivered.
-func TestBlockedRowHandlerStallsOtherPeersIfWatchdogIsDisabled(t *testing.T) {
+func TestHandlerBlockedOnStateRowStallsOtherPeersIfWatchdogIsDisabled(t *testing.T) {
 	h := blockInRow(t, time.Hour)
 	// Allow time for a wrong delivery. A sleep that is too short weakens the test but cannot make
 	// it fail.

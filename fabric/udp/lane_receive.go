@@ -184,8 +184,9 @@ func (l *recvLane) emit(b []byte, count int, ev *events) {
 	l.delivered += uint64(count)
 }
 
-// skipTo processes a skip chunk. The sender has abandoned the missing bytes before offset, and the
-// stream resumes there with the frame whose sequence number is link.
+// skipTo processes the sender's notice that it has abandoned some data (a skip chunk). The missing
+// bytes before offset will never arrive, and the stream resumes there with the frame whose sequence
+// number is link.
 func (l *recvLane) skipTo(offset, link uint64) {
 	if offset <= l.contig {
 		return // No bytes before offset are missing.
@@ -226,7 +227,7 @@ func (l *recvLane) take(ev *events, limit int) error {
 		s := *l.skips.Front()
 		l.skips.Pop()
 		if s.link < l.link {
-			return fmt.Errorf("%v lane: skip moves backwards from frame %d to frame %d", l.lane, l.link, s.link)
+			return fmt.Errorf("%v lane: the peer asked to skip from frame %d to the earlier frame %d", l.lane, l.link, s.link)
 		}
 		l.taken = s.to
 		if s.link > l.link {

@@ -219,7 +219,7 @@ func (l *link) markUp(now int64) {
 }
 
 // fail takes the link down and moves it to the given phase. All queued frames are reported as lost.
-// The receiver learns which frames are missing when the link comes back up.
+// When the link comes back up, the receiver learns which frames are missing.
 func (l *link) fail(now int64, to linkPhase, why error, ev *events) {
 	if l.phase == phaseDead {
 		return

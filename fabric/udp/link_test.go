@@ -310,7 +310,7 @@ func TestOneWayPartitionTakesLinkDownAtBothEnds(t *testing.T) {
 	}
 }
 
-func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
+func TestPauseOfLocalProcessDoesNotTimeOutPeer(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	var ev events
 	s.now += 10_000 * ms
@@ -387,7 +387,7 @@ func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
 	publish(true)
 	s.run(s.now + 2*ms)
 	if b.rowSeen != 1 {
-		t.Error("P5: a prompt row did not arrive within the one-way delay")
+		t.Error("P5: a state row published for immediate delivery did not arrive within the one-way delay")
 	}
 	sent := a.l.stats.RowsSent
 	for range 1000 {

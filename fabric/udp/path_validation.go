@@ -55,7 +55,8 @@ type pathChunk struct {
 	data uint64
 }
 
-// reset cancels any validation and makes home the address in use.
+// reset cancels any path validation and switches the link back to the peer's configured address,
+// home.
 func (p *path) reset(home netip.AddrPort) {
 	*p = path{home: home, dest: home, previous: home, validationStart: -int64(homeProbeInterval)}
 }

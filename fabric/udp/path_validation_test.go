@@ -75,8 +75,8 @@ func newAddressNet(t *testing.T) *addressNet {
 	return r
 }
 
-// move changes the source address of member a to shown, and the addresses that reach member a to
-// leads.
+// move makes the datagrams of member a appear to come from the address "shown", and makes member a
+// reachable only at the addresses in "leads".
 func (r *addressNet) move(shown netip.AddrPort, leads ...netip.AddrPort) {
 	r.source, r.routes = shown, leads
 }
@@ -216,7 +216,7 @@ func TestUnsolicitedPathResponseIsIgnored(t *testing.T) {
 	}
 }
 
-func TestLinkFailureRestoresConfiguredAddress(t *testing.T) {
+func TestLinkRevertsToConfiguredPeerAddressAfterFailure(t *testing.T) {
 	r := newAddressNet(t)
 	r.move(atNAT, atNAT)
 	r.runTraffic(trips)

@@ -50,7 +50,7 @@ type Port struct {
 	pump    pump
 	reader  atomic.Pointer[reader]
 	readers atomic.Int32
-	group   sync.WaitGroup // the pump and all goroutines that call the handler
+	group   sync.WaitGroup // tracks the background sender and all goroutines that call the handler
 
 	closed    atomic.Bool
 	done      chan struct{} // closed when Close begins
@@ -343,10 +343,10 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 	pe.mu.Unlock()
 }
 
-// SetGate allows or blocks traffic with a peer, which need not be connected yet. Gates are
-// initially open. Closing a gate resolves all unacknowledged frames as lost. While the gate is
-// closed, the port sends nothing to the peer, drops the peer's datagrams without acknowledging
-// them, and refuses frames with [fabric.ErrLinkDown].
+// SetGate allows (open is true) or blocks traffic with a peer, which need not be connected yet.
+// Traffic is allowed by default. Blocking it reports all unacknowledged frames as lost. While
+// traffic is blocked, the port sends nothing to the peer, drops the peer's datagrams without
+// acknowledging them, and refuses frames with [fabric.ErrLinkDown].
 func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

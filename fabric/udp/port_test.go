@@ -197,7 +197,7 @@ func (p *pair) capture() (stop func() [][]byte) {
 
 // An unordered frame on an idle link must be sent on the caller's goroutine. The test verifies this
 // by blocking the background sender (the pump).
-func TestUnorderedFrameIsSentOnCallersGoroutine(t *testing.T) {
+func TestFrameWithoutOrderingGuaranteeIsSentOnCallersGoroutine(t *testing.T) {
 	p := newPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
 	leaves := func(class fabric.Class, within time.Duration) bool {
@@ -453,7 +453,7 @@ func TestSetGateBlocksAndUnblocksTrafficWithPeer(t *testing.T) {
 	p.ha.await(t, "link is down", func() bool { return !p.ha.isUp() && errors.Is(p.ha.links[len(p.ha.links)-1].Err, errGateClosed) })
 	err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, "no", 8)})
 	if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, errGateClosed) {
-		t.Errorf("Send through a closed gate = %v, want ErrLinkDown and errGateClosed", err)
+		t.Errorf("Send to a peer blocked with SetGate = %v, want ErrLinkDown and errGateClosed", err)
 	}
 	p.hb.await(t, "b sees the link go down", func() bool { return !p.hb.isUp() })
 	p.a.SetGate(idB, true)
@@ -466,7 +466,7 @@ func TestSetGateBlocksAndUnblocksTrafficWithPeer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.a.Send([]fabric.Outgoing{frameTo(0xc, 0, "x", 1)}); !errors.Is(err, errGateClosed) {
-		t.Errorf("Send through a gate that was closed before Connect = %v, want errGateClosed", err)
+		t.Errorf("Send to a peer blocked with SetGate before Connect = %v, want errGateClosed", err)
 	}
 }
 

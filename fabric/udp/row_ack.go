@@ -81,9 +81,9 @@ func (r *rowAckPolicy) requestNext() {
 	r.deadline, r.sinceRequest, r.regular = farFuture, rowAckEvery, 0
 }
 
-// covered checks whether the acknowledged packets lo to hi include the packet of the last row that
-// was sent without requesting an acknowledgement. If so, it cancels that row's retransmission and
-// returns the row's version counter (link.rowSeq). Otherwise it returns 0.
+// covered handles an ack for packets lo to hi. If that range includes the packet that carried the
+// last state row sent without an ack request, covered cancels the row's retransmission and returns
+// its version counter (link.rowSeq). Otherwise it returns 0.
 func (r *rowAckPolicy) covered(lo, hi uint64) uint64 {
 	if r.deadline == farFuture || r.packet < lo || r.packet > hi {
 		return 0

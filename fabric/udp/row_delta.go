@@ -111,7 +111,7 @@ func (r *receivedRows) find(packet uint64) []byte {
 // delta-encoded has been evicted by newer rows. The late row can be ignored safely. Any
 // acknowledgement of its packet also covers a newer row, so the sender never encodes a delta
 // against it.
-var errBaseEvicted = errors.New("delta base of the row was evicted by newer rows")
+var errBaseEvicted = errors.New("cannot decode a late state row: the earlier row that it is a delta against has been discarded")
 
 // baseEvicted reports whether the delta base of a row is missing only because the row arrived late.
 // packet is the number of the row's packet, and base is the packet number of its delta base. The
@@ -184,11 +184,11 @@ func word(b []byte, i int) (v uint64) {
 // errBaseEvicted or wraps errMalformed.
 func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error) {
 	bad := func(format string, args ...any) ([]byte, error) {
-		return nil, fmt.Errorf("%w: row "+format, append([]any{errMalformed}, args...)...)
+		return nil, fmt.Errorf("%w: state row "+format, append([]any{errMalformed}, args...)...)
 	}
 	form, k := binary.Uvarint(b)
 	if k <= 0 {
-		return bad("has no valid form prefix")
+		return bad("does not start with a valid encoding type")
 	}
 	b = b[k:]
 	var former []byte
@@ -197,13 +197,13 @@ func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error)
 		return append(dst[:0], b...), nil
 	case form > rowGroups:
 		if form-1 > packet {
-			return bad("has a delta base before the first packet")
+			return bad("is a delta against a packet with a negative number")
 		}
 		if former = rows.find(packet - (form - 1)); former == nil {
 			if rows.baseEvicted(packet, packet-(form-1)) {
 				return nil, errBaseEvicted
 			}
-			return bad("has a delta base %d packets earlier that was not received", form-1)
+			return bad("is a delta against the row sent %d packets earlier, which was not received", form-1)
 		}
 	}
 	dst = dst[:0]
@@ -216,7 +216,7 @@ func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error)
 			b = b[1:]
 		} else {
 			if n > 4 || m > 4 || len(b) < 1+n+m {
-				return bad("has a truncated or invalid group")
+				return bad("has truncated or invalid compressed data")
 			}
 			v := word(b, 1)
 			low, high := v&(1<<(8*n)-1), v>>(8*n)&(1<<(8*m)-1)

@@ -74,7 +74,7 @@ func TestRowDeltaEncodingMatchesExpectedBytes(t *testing.T) {
 
 // Despite loss and reordering, the sender must encode a row as a delta only against an earlier row
 // that the peer still has.
-func TestRowDeltasReferOnlyToRowsThatPeerHas(t *testing.T) {
+func TestDeltaEncodingUsesOnlyBaseVersionsThatPeerHas(t *testing.T) {
 	for name, c := range map[string]struct {
 		base func(*sentRows) *keptRow
 		bug  bool

@@ -48,7 +48,8 @@ func (p *pump) init(port *Port) {
 	p.fixed.Store(farFuture)
 }
 
-// queue asks the pump to transmit to pe. pe.mu must be held.
+// queue asks the background sender (the pump) to transmit the pending data of pe. pe.mu must be
+// held.
 func (p *pump) queue(pe *peer) {
 	if pe.queued {
 		return
@@ -153,7 +154,7 @@ func (p *pump) watch(now int64, row bool) {
 	}
 }
 
-// Values of pump.watching.
+// These values of pump.watching say when the timer next checks for a blocked handler call.
 const (
 	watchNone int32 = iota
 	watchRow        // check after rowWatchFactor times StuckAfter

@@ -94,7 +94,7 @@ func ParseDevice(text string) (d Device, err error) {
 				errs = append(errs, fmt.Errorf("timeout=%q: must be a duration such as 67ms", value))
 			}
 		default:
-			errs = append(errs, fmt.Errorf("%q is unknown: use device, gid, listen, traffic-class, service-level, mtu, timeout, retries, peers", name))
+			errs = append(errs, fmt.Errorf("unknown RDMA setting %q: use device, gid, listen, traffic-class, service-level, mtu, timeout, retries or peers", name))
 		}
 	}
 	return d, errors.Join(append(errs, d.Validate())...)
@@ -115,7 +115,7 @@ func (d Device) Validate() error {
 		errs = append(errs, fmt.Errorf("invalid timeout %v or retries %d: use at most %d retries, and at most %v for all attempts", d.Timeout, d.Retries, maxRetries, maxRetryTime))
 	}
 	if d.Peers < 0 {
-		errs = append(errs, fmt.Errorf("invalid peers %d: use at least 1", d.Peers))
+		errs = append(errs, fmt.Errorf("invalid setting peers=%d: must be at least 1", d.Peers))
 	}
 	if d.MTU != 0 && (d.MTU < 256 || d.MTU > 4096 || d.MTU&(d.MTU-1) != 0) {
 		errs = append(errs, fmt.Errorf("invalid MTU of %d: use 256, 512, 1024, 2048 or 4096", d.MTU))

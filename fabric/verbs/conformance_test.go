@@ -41,8 +41,7 @@ func listen(tb testing.TB) net.Listener {
 	return l
 }
 
-// begin makes the member "at" connect to the member "to", using a key derived from the session
-// number.
+// begin connects one member (at) to another (to), using a key derived from the session number.
 func (c *cluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Address: c.ports[to].Address().String(), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {

@@ -88,9 +88,9 @@ func (l *link) inFlight() int { return int(l.posted-l.done) + len(l.chain) }
 func (l *link) WriteSlot(lane fabric.Lane, b []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// An immediate value can count at most maxCount slots per lane. Attach one only now that
-	// another slot follows, because the last write of a chain must stay free to carry the flags
-	// too.
+	// The immediate value of an RDMA write can announce at most maxCount slots per lane, so
+	// announce the slots queued so far. This is done only once another slot follows, because the
+	// immediate value of the last write in a batch is needed for the flags.
 	if l.unannounced[lane] == maxCount {
 		l.notify()
 	}

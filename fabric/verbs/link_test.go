@@ -127,7 +127,7 @@ func TestSlowNetworkSkipsOutdatedRowVersions(t *testing.T) {
 
 // If a row does not fit in the send queue, WriteRow must wake the reader goroutine, which retries
 // it later.
-func TestFullSendQueueWakesReaderToRetryRow(t *testing.T) {
+func TestStateRowIsRetriedWhenRDMASendQueueWasFull(t *testing.T) {
 	card := &nic{all: newNICs(1)}
 	card.all.cuts[[2]*nic{card, card}] = true
 	d, err := card.open()

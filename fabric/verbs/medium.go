@@ -330,7 +330,7 @@ func (c *conn) Receive() ([]byte, error) {
 func (c *conn) Join(details []byte, size int) (*onesided.Link, error) {
 	var peer ibv.End
 	if n, err := binary.Decode(details, binary.LittleEndian, &peer); err != nil || n != len(details) {
-		return nil, fmt.Errorf("%w: malformed details of %d bytes", onesided.ErrBadHello, len(details))
+		return nil, fmt.Errorf("%w: the RDMA connection parameters (%d bytes) are malformed", onesided.ErrBadHello, len(details))
 	}
 	memory := c.memory
 	if size != len(memory)/2 {

@@ -40,8 +40,7 @@ func (c *testCluster) connect(a, b fabric.MemberID) {
 	c.begin(b, a, 0)
 }
 
-// begin makes the member "at" connect to the member "to", using a key derived from the session
-// number.
+// begin connects one member (at) to another (to), using a key derived from the session number.
 func (c *testCluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].connectLocal(to, s); err != nil && !c.ports[at].isClosed() {

@@ -123,7 +123,7 @@ func (d *deliverer) open(pe *peer, s *session) {
 	pe.port.handler.Link(pe.id, fabric.LinkState{Up: true, Incarnation: s.incarnation})
 	for i, start := range s.start {
 		if start < pe.recv[i] {
-			pe.fail(s, fmt.Errorf("%w: session of the %v lane starts at frame %d, expected %d", ErrSequence, fabric.Lane(i), start, pe.recv[i]))
+			pe.fail(s, fmt.Errorf("%w: the new session starts the %v lane at frame %d, expected frame %d", ErrSequence, fabric.Lane(i), start, pe.recv[i]))
 			s.left = 0
 			return
 		}
@@ -167,7 +167,8 @@ func (d *deliverer) deliverNext(pe *peer, s *session) (worked bool, err error) {
 	return worked, nil
 }
 
-// lowerLanes is the number of low-priority lanes (append and bulk), which are served alternately.
+// lowerLanes is the number of low-priority lanes (the queues for log entries and for snapshots),
+// which are served alternately.
 const lowerLanes = 2
 
 // lane delivers one batch of frames from a lane.
@@ -206,11 +207,11 @@ func (d *deliverer) frame(pe *peer, s *session, lane fabric.Lane, content []byte
 	case f.Lane != lane || f.Link != pe.recv[lane] || f.Link == math.MaxUint64:
 		return fmt.Errorf("%w: got frame %d of the %v lane, expected frame %d", ErrSequence, f.Link, f.Lane, pe.recv[lane])
 	case !f.Kind.Sendable():
-		return fmt.Errorf("%w: frame %d has kind %d", ErrUnexpected, f.Link, f.Kind)
+		return fmt.Errorf("%w: frame %d has kind %d, which peers may not send", ErrUnexpected, f.Link, f.Kind)
 	case f.Has&^(fabric.HasTimestamp|fabric.HasPrefix|fabric.HasFragment) != 0:
 		return fmt.Errorf("%w: frame %d has unsupported sections %#x", ErrUnexpected, f.Link, uint32(f.Has))
 	case f.Has&fabric.HasFragment == 0 && s.in[lane].part.Active():
-		return fmt.Errorf("%w: frame %d interrupts a fragmented frame", ErrBadFragment, f.Link)
+		return fmt.Errorf("%w: frame %d arrived before the previous fragmented frame was complete", ErrBadFragment, f.Link)
 	case f.Has&fabric.HasFragment == 0 && len(f.Prefix)+len(f.Body) > pe.port.cfg.MaxFrame:
 		return fmt.Errorf("%w: frame %d has %d bytes, but the limit is %d", ErrUnexpected, f.Link, len(f.Prefix)+len(f.Body), pe.port.cfg.MaxFrame)
 	}
@@ -237,7 +238,7 @@ func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 	case !whole:
 		return nil
 	case f.Kind == fabric.KindVoid:
-		return fmt.Errorf("%w: void frame %d is fragmented", ErrUnexpected, f.Link)
+		return fmt.Errorf("%w: frame %d is a placeholder for a lost frame and must not be fragmented", ErrUnexpected, f.Link)
 	}
 	lane := f.Lane
 	d.flush(pe, s)
@@ -251,7 +252,7 @@ func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 // number to the handler as a gap.
 func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
 	if len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1 || len(f.Prefix) > 0 {
-		return fmt.Errorf("%w: void frame %d has an invalid payload (body of %d bytes)", ErrUnexpected, f.Link, len(f.Body))
+		return fmt.Errorf("%w: frame %d is a placeholder for a lost frame but has an invalid payload (body of %d bytes)", ErrUnexpected, f.Link, len(f.Body))
 	}
 	lane := f.Lane
 	d.flush(pe, s)
@@ -291,7 +292,7 @@ func (d *deliverer) row(pe *peer, s *session) error {
 		return fmt.Errorf("%w: %w", ErrBadRow, err)
 	}
 	if row.Owner != pe.id || row.Incarnation != s.incarnation {
-		return fmt.Errorf("%w: row belongs to member %s, incarnation %d", ErrBadRow, row.Owner, row.Incarnation)
+		return fmt.Errorf("%w: it claims to be from member %s, incarnation %d, which is not the sender", ErrBadRow, row.Owner, row.Incarnation)
 	}
 	if pe.hasRow && !row.Newer(&pe.lastRow) {
 		return nil // already delivered in an earlier session
@@ -337,8 +338,9 @@ func (r *reader) run() {
 		if r.spin.spin(p.now, changed) {
 			continue
 		}
-		// Yield to any goroutine that the last handler call woke. The scheduler is slow to run it
-		// once this thread sleeps in the kernel.
+		// Yield before sleeping, so that any goroutine that was woken during the last handler call
+		// can run. Once this thread sleeps in the kernel, the Go scheduler is slow to run that
+		// goroutine.
 		runtime.Gosched()
 		if !changed() {
 			since := p.now()

@@ -156,7 +156,7 @@ func (p *Port) prepare(conn Conn) ([]byte, error) {
 	return details, nil
 }
 
-// handshakeFailed records why as the reason that the link is down.
+// handshakeFailed records the handshake error as the reason that the link to the peer is down.
 func (pe *peer) handshakeFailed(w *sessionRequest, why error) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -276,11 +276,11 @@ func (p *Port) hello(pe *peer, w *sessionRequest, details []byte) hello {
 func (p *Port) checkHello(h *hello, b []byte, pe *peer, w *sessionRequest) error {
 	switch {
 	case !verifyHelloMAC(b, w.Key):
-		return fmt.Errorf("%w: the hello from %s was not signed with the session key", ErrWrongPeer, h.from)
+		return fmt.Errorf("%w: the handshake message from %s was not signed with the session key", ErrWrongPeer, h.from)
 	case h.from != pe.id || h.to != p.cfg.Self:
-		return fmt.Errorf("%w: the hello is from member %s to member %s", ErrWrongPeer, h.from, h.to)
+		return fmt.Errorf("%w: the handshake message is from member %s to member %s, which does not match this session", ErrWrongPeer, h.from, h.to)
 	case h.fromInc != w.PeerIncarnation || h.toInc != p.cfg.Incarnation:
-		return fmt.Errorf("%w: the hello is from incarnation %d of %s to incarnation %d of %s, expected incarnations %d and %d", ErrStaleSession,
+		return fmt.Errorf("%w: the handshake is from incarnation %d of %s to incarnation %d of %s, expected incarnations %d and %d", ErrStaleSession,
 			h.fromInc, h.from, h.toInc, h.to, w.PeerIncarnation, p.cfg.Incarnation)
 	}
 	return nil

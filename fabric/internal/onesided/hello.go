@@ -124,7 +124,7 @@ func parseHello(b []byte) (h hello, err error) {
 	h.layout.maxFrame = int(le.Uint32(b[56:]))
 	for i := range h.next {
 		if h.next[i] = le.Uint64(b[64+8*i:]); h.next[i] == 0 {
-			return h, fmt.Errorf("%w: link sequence 0", ErrBadHello)
+			return h, fmt.Errorf("%w: link sequence 0 is not allowed, because frames are numbered from 1", ErrBadHello)
 		}
 	}
 	if err := h.layout.validate(); err != nil {
@@ -133,7 +133,7 @@ func parseHello(b []byte) (h hello, err error) {
 	return h, nil
 }
 
-// encodeRefusal returns a refusal message that carries the text of why.
+// encodeRefusal returns a message that rejects a handshake and carries the text of the given error.
 func encodeRefusal(why error) []byte {
 	text, kind := why.Error(), uint16(kindRefusal)
 	if errors.Is(why, ErrNotReady) {

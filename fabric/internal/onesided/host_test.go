@@ -130,7 +130,7 @@ func (c *conn) Receive() ([]byte, error) {
 
 func (c *conn) Join(details []byte, size int) (*Link, error) {
 	if len(details) != 8 {
-		return nil, fmt.Errorf("%w: details have %d bytes, want 8", ErrBadHello, len(details))
+		return nil, fmt.Errorf("%w: handshake details have %d bytes, want 8", ErrBadHello, len(details))
 	}
 	h, number := c.m.h, binary.LittleEndian.Uint64(details)
 	h.mu.Lock()

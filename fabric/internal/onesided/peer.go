@@ -64,8 +64,8 @@ func newSessionRequest(s *Session) *sessionRequest {
 	return w
 }
 
-// setWanted ends the current session with the error why and requests session s instead, or none if
-// s is nil. The caller must hold pe.mu.
+// setWanted ends the current session, giving the error argument as the reason, and requests session
+// s instead. If s is nil, no new session is requested. The caller must hold pe.mu.
 func (pe *peer) setWanted(s *Session, why error) {
 	pe.end(pe.sess, why, false)
 	if pe.want != nil {

@@ -111,7 +111,7 @@ func TestBlockingPeerWithSetGateTakesLinkDown(t *testing.T) {
 	atA.await(t, "remote link down", func() bool { return errors.Is(atA.link().Err, ErrPeerClosed) })
 	err := b.Send([]fabric.Outgoing{{To: []fabric.MemberID{dialer}, Ticket: 1}})
 	if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, ErrGateClosed) {
-		t.Errorf("Send() with the gate closed = %v, want ErrLinkDown and ErrGateClosed", err)
+		t.Errorf("Send() to a peer blocked with SetGate = %v, want ErrLinkDown and ErrGateClosed", err)
 	}
 	b.SetGate(dialer, true)
 	atB.await(t, "up again", func() bool { return atB.link().Up })
@@ -126,7 +126,7 @@ func TestBlockingPeerWithSetGateTakesLinkDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := a.Send([]fabric.Outgoing{{To: []fabric.MemberID{77}, Ticket: 1}}); !errors.Is(err, fabric.ErrLinkDown) {
-		t.Errorf("Send() with a gate closed before Connect = %v, want ErrLinkDown", err)
+		t.Errorf("Send() to a peer blocked with SetGate before Connect = %v, want ErrLinkDown", err)
 	}
 }
 

@@ -96,8 +96,8 @@ func (r *ringReader) validWord(n uint64) uint64 {
 	return word64(r.mem, (int(n%uint64(r.slots))+1)*r.slot-validLen).Load()
 }
 
-// pending reports whether the write identified by want is still outstanding. word is the last word
-// of the slot, which in that case is zero or holds the previous generation.
+// pending reports whether the sender has not yet completed the slot write that want identifies.
+// word is the last word of the slot, which until then is zero or holds the previous generation.
 func pending(word uint64, want slotRef) bool {
 	ref := slotRef(word)
 	return word == 0 || ref.generation() != 0 && ref.next() == want
@@ -136,7 +136,7 @@ func (r *ringReader) take(buf []byte) (_, content []byte, err error) {
 	length := uint32(word >> 32)
 	n := int(length &^ ackRequested)
 	if ref := slotRef(word); ref != want || n > r.slot-slotOverhead {
-		return buf, nil, fmt.Errorf("%w: got %v with %d bytes, expected %v in a slot of %d bytes", ErrBadSlot, ref, n, want, r.slot)
+		return buf, nil, fmt.Errorf("%w: found %v with %d bytes of content, expected %v with content that fits a %d-byte slot", ErrBadSlot, ref, n, want, r.slot)
 	}
 	end, size, start := (int(r.tail%uint64(r.slots))+1)*r.slot, slotLen(n), len(buf)
 	buf = append(buf, r.mem[end-size:end-validLen]...)

@@ -57,7 +57,7 @@ func slotLen(n int) int { return (n + slotOverhead + cacheLine - 1) &^ (cacheLin
 // slot without its last word, and ref and length were read from that word.
 func slotContent(b []byte, ref slotRef, length uint32) ([]byte, error) {
 	if first := binary.LittleEndian.Uint64(b); first != uint64(length)|uint64(ref)<<32 {
-		return nil, fmt.Errorf("%w: %v has header %#x, which does not match its valid word (length %#x)", ErrBadSlot, ref, first, length)
+		return nil, fmt.Errorf("%w: %v has header %#x, which does not match the length %#x in its trailer", ErrBadSlot, ref, first, length)
 	}
 	end := validLen + int(length&^ackRequested)
 	for _, x := range b[end:] {

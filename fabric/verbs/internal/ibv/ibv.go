@@ -204,7 +204,7 @@ func (d *Device) Close() error {
 	e := C.close_channel(d.channel)
 	C.close_device(d.context)
 	if e != 0 { // a driver may fail to release the resources of a removed device
-		return fmt.Errorf("RDMA device %s still had queue pairs: %w", d.name, syscall.Errno(e))
+		return fmt.Errorf("close RDMA device %s: queue pairs are still open: %w", d.name, syscall.Errno(e))
 	}
 	return nil
 }
@@ -279,7 +279,7 @@ func (d *Device) NewQueuePair(c Config) (*QueuePair, error) {
 		unsafe.Pointer(unsafe.SliceData(c.Near)), C.size_t(len(c.Near)), unsafe.Pointer(unsafe.SliceData(c.Far)), C.size_t(len(c.Far)),
 		C.uint32_t(c.Sends), C.uint32_t(c.Receives), C.uint32_t(c.Inline))
 	if pair == nil {
-		return nil, wrapErrno(fmt.Sprintf("%s: queue pair for %d sends and %d receives (at most %d each, %d together), %d bytes inline, %d bytes of memory",
+		return nil, wrapErrno(fmt.Sprintf("%s: create a queue pair for %d sends and %d receives (device limits: %d each, %d together) with %d bytes of inline data and %d bytes of memory",
 			what, c.Sends, c.Receives, port.MaxRequests, port.MaxCompletions, c.Inline, len(c.Near)+len(c.Far)), err)
 	}
 	return &QueuePair{device: d, pair: pair, Local: End{
