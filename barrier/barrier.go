@@ -23,9 +23,9 @@ const (
 	Dropped
 )
 
-// AssignTimestamp returns the sequence number and timestamp for this member's next agreed frame.
-// now is the fabric's clock in nanoseconds. On success the frame counts as sent, so the caller must
-// send it. The error is ErrNotMember or ErrWedged.
+// AssignTimestamp returns the sequence number and timestamp for this member's next totally ordered
+// frame. now is the fabric's clock in nanoseconds. On success the frame counts as sent, so the
+// caller must send it. The error is ErrNotMember or ErrWedged.
 func (c *Core) AssignTimestamp(now int64) (seq uint64, s fabric.Timestamp, err error) {
 	if c.rank < 0 {
 		return 0, s, ErrNotMember
@@ -54,8 +54,9 @@ func tick(last fabric.Timestamp, now int64) fabric.Timestamp {
 	return fabric.Timestamp{Time: last.Time, Logical: last.Logical + 1}
 }
 
-// Frame processes the agreed frame with sequence number seq and timestamp s that the instance from
-// sent in view. The caller must pass each instance's frames in order. An error wraps ErrTimestamp.
+// Frame processes a totally ordered frame with sequence number seq and timestamp s. The parameters
+// from and view identify its sender and the membership view in which it was sent. The caller must
+// pass each sender's frames in order. An error wraps ErrTimestamp.
 func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp) (Verdict, error) {
 	switch {
 	case view.Replaces(c.viewID):
@@ -83,9 +84,10 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 	return Admitted, nil
 }
 
-// isFrozen reports whether any ballot that this member promised excludes the i-th member from the
-// next view. That member's barrier then stops advancing. Frames admitted from it afterwards may
-// turn out not to belong to this view, so they are not delivered until the next view is decided.
+// isFrozen reports whether a view change in which this member takes part proposes to exclude the
+// i-th member. The timestamp up to which that member's frames can be delivered (its barrier) then
+// stops advancing. Frames admitted from it afterwards may turn out not to belong to this view, so
+// they are not delivered until the next view is decided.
 func (c *Core) isFrozen(i int) bool {
 	return c.everExcluded != 0 && c.everExcluded.has(c.configIndex(c.view.Members[i].Member))
 }
@@ -97,9 +99,9 @@ func (c *Core) mayAdmit(i int, seq uint64) bool {
 	return !c.isFrozen(i) || c.cut != nil && seq <= c.cut[i]
 }
 
-// UnorderedTimestamps allocates timestamps for n frames that are not part of the agreed order, and
-// returns the first. NextTimestamp returns the following ones. These timestamps come from the same
-// logical clock as those of agreed frames, so the two are comparable. now is the fabric's clock in
+// UnorderedTimestamps allocates timestamps for n frames that are not totally ordered, and returns
+// the first. NextTimestamp returns the following ones. These timestamps come from the same logical
+// clock as those of totally ordered frames, so the two are comparable. now is the fabric's clock in
 // nanoseconds.
 func (c *Core) UnorderedTimestamps(now int64, n int) fabric.Timestamp {
 	first := tick(c.clock, c.readClock(now))
@@ -113,8 +115,8 @@ func (c *Core) UnorderedTimestamps(now int64, n int) fabric.Timestamp {
 // NextTimestamp returns the timestamp that follows s in a range allocated by UnorderedTimestamps.
 func NextTimestamp(s fabric.Timestamp) fabric.Timestamp { return tick(s, s.Time) }
 
-// ObserveTimestamp advances the logical clock to the timestamp of a received frame that is not part
-// of the agreed order. All timestamps assigned afterwards are later than s.
+// ObserveTimestamp advances the logical clock to the timestamp of a received frame that is not
+// totally ordered. All timestamps assigned afterwards are later than s.
 func (c *Core) ObserveTimestamp(s fabric.Timestamp) {
 	if c.clock = maxTimestamp(c.clock, s); c.rank >= 0 && c.clock.Time > c.reservedUntil {
 		c.save()
@@ -134,8 +136,9 @@ func (c *Core) raisePromise() {
 	}
 }
 
-// MaxLookahead limits how far ahead of the clock a member may promise not to send. The timestamps
-// reserved on disk always cover this much without being renewed early.
+// MaxLookahead limits how far into the future a member may promise that it will send no frames, so
+// that others need not wait for it. The range of timestamps that a member reserves on disk is
+// always long enough to cover such a promise.
 const MaxLookahead = ReservationLength / 4
 
 // Promise guarantees that this member's future frames will have timestamps later than now plus
@@ -190,13 +193,13 @@ func (c *Core) AtMajority(seq uint64) bool {
 	})
 }
 
-// Barrier returns the timestamp up to which this member has all agreed frames of the view. Those
-// frames may be delivered in timestamp order, with ties broken by member ID. The barrier never
-// decreases during the lifetime of an instance.
+// Barrier returns the timestamp up to which this member has received all totally ordered frames of
+// the view. Those frames may be delivered in timestamp order, with ties broken by member ID. The
+// barrier never decreases while this process remains a member.
 func (c *Core) Barrier() fabric.Timestamp { return c.barrier }
 
-// Safe returns the lowest barrier of all members of the view, according to their rows. Every member
-// has all frames with timestamps at or before it.
+// Safe returns the timestamp up to which every member of the view has reported receiving all
+// frames. It is the minimum of the members' barriers.
 func (c *Core) Safe() fabric.Timestamp {
 	if c.rank < 0 {
 		return fabric.Timestamp{}
@@ -217,11 +220,11 @@ func (c *Core) Safe() fabric.Timestamp {
 	return safe
 }
 
-// Received returns the number of agreed frames admitted from the i-th member of the view.
+// Received returns the number of totally ordered frames accepted from the i-th member of the view.
 func (c *Core) Received(i int) uint64 { return c.streams[i].received }
 
-// Lacks reports whether the row of member does not show that it has received frame seq from origin.
-// Both member and origin are indexes into View.Members.
+// Lacks reports whether member has not yet acknowledged frame seq from origin. Both member and
+// origin are indexes into View.Members.
 func (c *Core) Lacks(member, origin int, seq uint64) bool {
 	r := c.memberRow(member)
 	return r == nil || r.received[origin] < seq

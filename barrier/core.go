@@ -66,8 +66,9 @@ type Core struct {
 	// votesLost is true if earlier votes may have been lost with the disk. The member must not
 	// vote.
 	votesLost bool
-	// returned is true if the member abandoned this view and came back to it. It may have voted
-	// here before, so it does not vote until the next view.
+	// returned is true if the member left this view because it seemed to have lost its quorum, and
+	// later came back to it. The member may have voted in the view before, so it does not vote
+	// until the next view.
 	returned       bool
 	externalConfig bool   // see Settings.ExternalConfig
 	abandoned      ViewID // newest view that this member abandoned; see restartViews
@@ -76,10 +77,11 @@ type Core struct {
 	config       Config // newest configuration known to this member
 	peers        []*peer
 	peerIDs      []fabric.MemberID // IDs of the elements of peers
-	configIDs    []fabric.MemberID // sorted IDs of the view's configuration, which index the masks in rows
-	view         *View
-	viewID       ViewID
-	rank         int // index of this instance in view.Members, or -1 if it is not a member
+	// sorted member IDs of the view's configuration; bit i of a member set refers to element i
+	configIDs []fabric.MemberID
+	view      *View
+	viewID    ViewID
+	rank      int // index of this instance in view.Members, or -1 if it is not a member
 
 	// State of the totally ordered frames in this view. streams and memberPeers are indexed like
 	// view.Members.
@@ -92,7 +94,7 @@ type Core struct {
 	barrier          fabric.Timestamp
 	now              int64 // latest reading of the fabric's clock
 	reservedUntil    int64 // time up to which this member may promise or assign timestamps; see reservation.go
-	priorReservation int64 // upper bound on the promises of this member's earlier processes
+	priorReservation int64 // upper bound on the timestamps used or promised before this member restarted
 	farAhead         int64 // logical clock reading when it was first found far ahead of real time; see reservationFor
 
 	// State of the view change.
@@ -144,12 +146,12 @@ var (
 	// ErrUnknownMember is returned for a sender that is not in any known configuration.
 	ErrUnknownMember = errors.New("barrier: unknown member")
 	// ErrRow is returned for a row that contradicts the sender's previous row or the current view.
-	ErrRow = errors.New("barrier: inconsistent row")
+	ErrRow = errors.New("barrier: peer published inconsistent state")
 	// ErrTimestamp is returned for a frame whose timestamp is not later than the bound that its
 	// sender had promised to stay above.
-	ErrTimestamp = errors.New("barrier: timestamp violates a promise")
+	ErrTimestamp = errors.New("barrier: frame timestamp is not above the lower bound that its sender announced")
 	// ErrNotMember is returned when this instance cannot send because it is not a member of a view.
-	ErrNotMember = errors.New("barrier: not a member of a view")
+	ErrNotMember = errors.New("barrier: this process is not a member of the current view")
 	// ErrWedged is returned when sending is temporarily blocked, because the view is changing or
 	// the upper bound on this member's timestamps has not been renewed on disk in time. The caller
 	// should retry when CanSend reports true.
@@ -198,8 +200,8 @@ func (c *Core) View() (v *View, member bool) { return c.view, c.rank >= 0 }
 // ViewID returns the ID of the newest known view.
 func (c *Core) ViewID() ViewID { return c.viewID }
 
-// Wedged reports whether this member is taking part in a view change. A wedged member cannot send
-// agreed frames until the next view.
+// Wedged reports whether this member is taking part in a view change. Such a member cannot send
+// totally ordered frames until the next view.
 func (c *Core) Wedged() bool { return c.wedged }
 
 // Take returns the work that has accumulated since the previous call.
@@ -268,7 +270,8 @@ func (c *Core) enterView(v *View, stays bool) {
 		c.initialVotes = c.votes
 	}
 	id := v.ID()
-	// Both checks are needed, because the number can match without the hash and vice versa.
+	// Compare both the view's number and its predecessor's hash, because either can match without
+	// the other.
 	if previous != nil && (v.PreviousHash != c.viewID.Hash || !id.Follows(c.viewID)) {
 		previous = nil
 	}
@@ -316,8 +319,8 @@ func (c *Core) enterView(v *View, stays bool) {
 	c.output.Publish = true
 }
 
-// adopt enters a decided view. If the view excludes this instance, or the member has missed a view
-// in between, the process continues as a new instance.
+// adopt enters a decided view. If the view excludes this member, or the member has missed a view in
+// between, the process must rejoin the group under a new identity (Instance).
 func (c *Core) adopt(v *View) {
 	wasMember := c.rank >= 0
 	follows := v.ID().Follows(c.viewID)
@@ -362,7 +365,8 @@ func (c *Core) configIndex(id fabric.MemberID) int {
 	return -1
 }
 
-// AppendSection appends this package's row section, including its header, to dst.
+// AppendSection appends this member's membership and ordering state to dst, encoded as one section
+// of the state that it publishes to its peers (its row).
 func (c *Core) AppendSection(dst []byte) []byte {
 	c.fillSection(&c.scratch)
 	return c.scratch.append(dst)

@@ -252,7 +252,7 @@ func TestDetectorConfigReportsAllErrors(t *testing.T) {
 }
 
 // A local stall restarts the timers, but must not make a failed direct link appear healthy.
-func TestLocalStallDoesNotRestoreBrokenLink(t *testing.T) {
+func TestLocalStallDoesNotMakeBrokenLinkLookHealthy(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	w.heartbeats(100*ms, 10*ms, 2, 3)
 	for range 20 { // The link to member 2 is down, and its heartbeats are relayed.

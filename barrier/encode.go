@@ -91,27 +91,27 @@ func (v *View) validate() error {
 		return bad("configuration IDs are not sorted")
 	}
 	if v.Origin > v.Config.Epoch {
-		return bad("origin epoch %d is later than configuration epoch %d", v.Origin, v.Config.Epoch)
+		return bad("the initial configuration's epoch %d is later than the current configuration's epoch %d", v.Origin, v.Config.Epoch)
 	}
 	if v.Number == 0 {
 		if len(v.Members) > 0 || len(v.Cuts) > 0 || v.PreviousHash != 0 || !v.Floor.IsZero() || v.Origin != v.Config.Epoch {
-			return bad("view 0 must contain only a configuration")
+			return bad("the initial view (number 0) must contain only a configuration")
 		}
 		return nil
 	}
 	if len(v.Since) != len(v.Members) {
-		return bad("%d members, but Since has %d elements", len(v.Members), len(v.Since))
+		return bad("the view lists %d members, but View.Since has %d elements", len(v.Members), len(v.Since))
 	}
 	for i, m := range v.Members {
 		switch {
 		case v.Since[i] == 0 || v.Since[i] > v.Number:
-			return bad("%v cannot be a member since view %d", m, v.Since[i])
+			return bad("member %v cannot have joined in view %d", m, v.Since[i])
 		case i > 0 && v.Members[i-1].Member >= m.Member:
 			return bad("members are not sorted: %v after %v", m, v.Members[i-1])
 		case !v.Config.isVoter(m.Member):
 			return bad("%v is not a voter", m)
 		case m.Generation == 0:
-			return bad("%v has no generation", m)
+			return bad("member %v has the invalid generation number 0", m)
 		}
 	}
 	if !v.Config.majority(func(id fabric.MemberID) bool { _, ok := v.rankOf(id); return ok }) {

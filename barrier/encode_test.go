@@ -113,14 +113,14 @@ func TestInvalidViewsAreRejected(t *testing.T) {
 		"member ID 0":                      func(v *View) { v.Config.Voters = []fabric.MemberID{0, 1, 5} },
 		"not sorted":                       func(v *View) { setMembers(v, v.Members[1], v.Members[0]) },
 		"is not a voter":                   func(v *View) { setMembers(v, append(instances(v.Members...), Instance{9, 1, 1})...) },
-		"no generation":                    func(v *View) { setMembers(v, v.Members[0], Instance{5, 1, 0}) },
+		"invalid generation number":        func(v *View) { setMembers(v, v.Members[0], Instance{5, 1, 0}) },
 		"1 members are not a majority":     func(v *View) { setMembers(v, v.Members[0]) },
-		"view 0 must contain only":         func(v *View) { v.Number = 0 },
-		"origin epoch 4 is later":          func(v *View) { v.Origin = 4 },
+		"(number 0) must contain only":     func(v *View) { v.Number = 0 },
+		"epoch 4 is later":                 func(v *View) { v.Origin = 4 },
 		"members exceed the limit":         func(v *View) { v.Config.Voters = manyIDs(MaxMembers + 1) },
 		"0 members are not a majority":     func(v *View) { setMembers(v) },
-		"since view 0":                     func(v *View) { v.Since[1] = 0 },
-		"since view 8":                     func(v *View) { v.Since[0] = 8 },
+		"joined in view 0":                 func(v *View) { v.Since[1] = 0 },
+		"joined in view 8":                 func(v *View) { v.Since[0] = 8 },
 	} {
 		_, next := sampleViews()
 		v := next["member leaves"]
@@ -221,18 +221,18 @@ func TestPeerStateThatMovesBackwardsIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, f := range map[string]func(*section){
-		"view decreased":            func(s *section) { s.view.Number = 2 },
-		"2.3-00000000 to 2.3-000":   func(s *section) { s.view.Hash = 1 << 40 },
-		"view decreased from 2.3":   func(s *section) { s.view.Origin, s.view.Number = 1, 4 },
-		"sent decreased":            func(s *section) { s.sent = 2 },
-		"promise decreased":         func(s *section) { s.promise.Time = 4 },
-		"barrier decreased":         func(s *section) { s.barrier.Time = 3 },
-		"promised ballot decreased": func(s *section) { s.promised = ballot{1, 9} },
-		"accepted ballot decreased": func(s *section) { s.accepted = ballot{} },
-		"no longer wedged":          func(s *section) { s.flags = flagMember },
-		"while wedged":              func(s *section) { s.sent = 4 },
-		"received decreased":        func(s *section) { s.received = []uint64{3, 2} },
-		"list changed from 2 to 0":  func(s *section) { s.received = nil },
+		"view decreased":              func(s *section) { s.view.Number = 2 },
+		"2.3-00000000 to 2.3-000":     func(s *section) { s.view.Hash = 1 << 40 },
+		"view decreased from 2.3":     func(s *section) { s.view.Origin, s.view.Number = 1, 4 },
+		"sent decreased":              func(s *section) { s.sent = 2 },
+		"promise decreased":           func(s *section) { s.promise.Time = 4 },
+		"barrier decreased":           func(s *section) { s.barrier.Time = 3 },
+		"promised ballot decreased":   func(s *section) { s.promised = ballot{1, 9} },
+		"accepted ballot decreased":   func(s *section) { s.accepted = ballot{} },
+		"withdrew from a view change": func(s *section) { s.flags = flagMember },
+		"during a view change":        func(s *section) { s.sent = 4 },
+		"received decreased":          func(s *section) { s.received = []uint64{3, 2} },
+		"changed from 2 to 0":         func(s *section) { s.received = nil },
 	} {
 		s := old
 		f(&s)

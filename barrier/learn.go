@@ -32,13 +32,13 @@ func (c *Core) Learn(v *View) error {
 	next := c.viewID.Number > 0 && id.Follows(c.viewID)
 	switch {
 	case v.Number == 0:
-		return fmt.Errorf("%w: %v was reported as decided, but view 0 is never decided", ErrView, id)
+		return fmt.Errorf("%w: a peer reported view %v as decided, but number 0 is reserved for the initial view, which is never voted on", ErrView, id)
 	case missed > maxMissedViews:
-		return fmt.Errorf("%w: %v was reported as decided, but is too far ahead of the local view %v", ErrView, id, c.viewID)
+		return fmt.Errorf("%w: a peer reported view %v as decided, but it is too far ahead of the local view %v", ErrView, id, c.viewID)
 	case v.Origin == c.viewID.Origin && v.Number == c.viewID.Number && id != c.viewID:
-		return fmt.Errorf("%w: %v was reported as decided, but conflicts with the decided view %v", ErrView, id, c.viewID)
+		return fmt.Errorf("%w: a peer reported view %v as decided, but it conflicts with the decided view %v", ErrView, id, c.viewID)
 	case next && v.PreviousHash == c.viewID.Hash && len(v.Cuts) != len(c.view.Members):
-		return fmt.Errorf("%w: %v does not follow %v: %d cuts for %d members", ErrView, id, c.viewID, len(v.Cuts), len(c.view.Members))
+		return fmt.Errorf("%w: view %v cannot be the successor of view %v: it has final frame counts for %d members, want %d", ErrView, id, c.viewID, len(v.Cuts), len(c.view.Members))
 	case !id.Replaces(c.viewID):
 		return nil
 	case !id.Replaces(c.abandoned):
@@ -54,7 +54,7 @@ func (c *Core) Learn(v *View) error {
 		c.adopt(v)
 		c.step()
 	case next && v.PreviousHash != c.viewID.Hash:
-		return fmt.Errorf("%w: %v does not follow %v: its previous hash is %x", ErrView, id, c.viewID, v.PreviousHash)
+		return fmt.Errorf("%w: view %v cannot be the successor of view %v: it names a predecessor with hash %x", ErrView, id, c.viewID, v.PreviousHash)
 	}
 	return nil
 }

@@ -85,16 +85,16 @@ func (c *Core) checkRow(p *peer) (err error) {
 		return nil
 	}
 	if n := len(p.row.received); n > 0 && n != len(c.view.Members) || p.row.is(flagCut) && len(p.row.cut) != len(c.view.Members) {
-		return fmt.Errorf("%w: %v: lists of length %d and %d in a view with %d members", ErrRow, p.instance, n, len(p.row.cut), len(c.view.Members))
+		return fmt.Errorf("%w: %v: the per-member lists of received and final frame counts have lengths %d and %d, but the view has %d members", ErrRow, p.instance, n, len(p.row.cut), len(c.view.Members))
 	}
 	if known := c.highestRound(p); p.row.promised.round > known && p.row.promised.round-known > maxRoundSkip {
-		return fmt.Errorf("%w: %v: round %d is too far above the highest other round, %d", ErrRow, p.instance, p.row.promised.round, known)
+		return fmt.Errorf("%w: %v: Paxos round %d is implausibly far above %d, the highest round of any other member", ErrRow, p.instance, p.row.promised.round, known)
 	}
 	if p.row.is(flagMember) != c.view.contains(p.instance) {
-		return fmt.Errorf("%w: %v: incorrect membership flag for view %v: %v", ErrRow, p.instance, c.viewID, p.row.is(flagMember))
+		return fmt.Errorf("%w: %v: the peer's claim to be a member of view %v is %v, which contradicts that view", ErrRow, p.instance, c.viewID, p.row.is(flagMember))
 	}
 	if p.row.is(flagMember) != (len(p.row.received) > 0) {
-		return fmt.Errorf("%w: %v: the row of a view member must list the frames received", ErrRow, p.instance)
+		return fmt.Errorf("%w: %v: counts of received frames must be present if and only if the peer is a member of the view", ErrRow, p.instance)
 	}
 	if p.value == nil && p.row.is(flagValue) {
 		p.value, err = parseValue(p.row.value, c.view)

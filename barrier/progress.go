@@ -14,8 +14,8 @@ import (
 // members' ballots. As long as it increases, the view change has not stalled.
 func (c *Core) Progress() uint64 { return c.progress }
 
-// Revision returns a counter that increases whenever the result of WantsChange, Ballot, KnowsView,
-// Hears, Forwards or Relays may have changed.
+// Revision returns a change counter that lets callers cache query results. It increases whenever
+// the result of WantsChange, Ballot, KnowsView, Hears, Forwards or Relays may have changed.
 func (c *Core) Revision() uint64 { return c.revision }
 
 // PeerProgress returns how many of a member's rows have reported newly received frames, or a change

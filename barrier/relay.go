@@ -168,7 +168,7 @@ func (c *Core) PartlyCut() bool {
 	return c.partlyCut
 }
 
-// ownEdges returns the (origin, destination) pairs for which this member is the relay.
+// ownEdges returns the (origin, destination) pairs of members whose traffic this member must relay.
 func (c *Core) ownEdges() []treeEdge {
 	me := c.configIndex(c.self.Member)
 	if me < 0 {

@@ -35,9 +35,9 @@ func (c *Core) readClock(now int64) int64 {
 // measures time by these readings.
 func (c *Core) SetNow(now int64) { c.now = max(c.now, now) }
 
-// CanSend reports whether AssignTimestamp would succeed. That requires this instance to be a member
-// of a view that is not changing, and the reservation to cover both the current time and the next
-// timestamp.
+// CanSend reports whether AssignTimestamp would succeed. That requires this member to belong to a
+// view that is not changing. The range of timestamps that it has reserved on disk must also cover
+// both the current time and the next timestamp.
 func (c *Core) CanSend() bool {
 	return c.rank >= 0 && !c.wedged && max(c.now, tick(c.clock, 0).Time) <= c.reservedUntil
 }

@@ -43,10 +43,9 @@ func (c *Core) restartViews() bool {
 	return true
 }
 
-// regainVote lets a member that lost its disk vote again once a view contains its new instance,
-// because no earlier instance can have voted on that view's successor. An earlier instance may have
-// voted on the first view of any configuration, however, so this member never takes part in
-// deciding a first view again.
+// regainVote lets a member that lost its disk vote again once it has rejoined a view, because it
+// cannot have voted on that view's successor before the loss. It may have voted on the first view
+// of any configuration, however, so it never again takes part in deciding a first view.
 func (c *Core) regainVote() {
 	if c.votesLost {
 		c.votesLost, c.initialVotes = false, votes{view: ViewID{Origin: math.MaxUint64}}

@@ -90,7 +90,7 @@ func (w *world) readRows(to int, from ...int) {
 
 // Members that continue into the next view must deliver the same frames (invariant O1), even when
 // Paxos proposes an older value again.
-func TestReproposedValueKeepsDeliveryConsistent(t *testing.T) {
+func TestMembersDeliverSameFramesWhenPaxosReproposesOlderView(t *testing.T) {
 	w := settledWorld(t, 3)
 	olderValue(t, w)
 	if w.err != nil {
@@ -131,9 +131,9 @@ func TestPaxosReproposalScheduleDetectsPlantedBugs(t *testing.T) {
 	}
 }
 
-// In the olderValue schedule, B admits C's frame only for a ballot that fails. If C counted B
-// toward a majority, it would deliver a frame that the surviving majority never delivers (invariant
-// O4).
+// In the schedule that olderValue runs, B accepts C's frame only during a view change that later
+// fails. If C counted B's ack toward a majority, C would deliver a frame that the surviving
+// majority never delivers, which violates invariant O4.
 func TestAcksSentDuringViewChangeDoNotCountTowardMajority(t *testing.T) {
 	w := settledWorld(t, 3)
 	w.tamper = func(_ *world, n *node) {
@@ -297,7 +297,7 @@ func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 		}
 	}
 	if by := time.Duration(w.nodes[0].core.view.Floor.Time - w.nodes[0].time); by > 2*ReservationLength {
-		t.Errorf("the floor is %v ahead of all clocks", by)
+		t.Errorf("the view's starting timestamp is %v ahead of all clocks", by)
 	}
 }
 

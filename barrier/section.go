@@ -140,7 +140,7 @@ func (s *section) parse(raw *fabric.Section) error {
 	s.raw = append(s.raw[:0], raw.Value...)
 	b, le := s.raw, binary.LittleEndian
 	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
-		return fmt.Errorf("barrier: invalid section: version %d with %d bytes", raw.Version, len(b))
+		return fmt.Errorf("barrier: peer's membership state is truncated or has an unsupported version (version %d, %d bytes)", raw.Version, len(b))
 	}
 	stamp := func(time, logical int) fabric.Timestamp {
 		return fabric.Timestamp{Time: int64(le.Uint64(b[time:])), Logical: le.Uint32(b[logical:])}
@@ -165,10 +165,10 @@ func (s *section) parse(raw *fabric.Section) error {
 		r.bad = true
 	}
 	if r.bad {
-		return fmt.Errorf("barrier: invalid section: version %d with %d bytes has malformed lists", raw.Version, len(b))
+		return fmt.Errorf("barrier: peer's membership state (version %d, %d bytes) has malformed lists of frame counts", raw.Version, len(b))
 	}
 	if raw.Version == sectionVersion && s.flags&^knownFlags != 0 {
-		return fmt.Errorf("barrier: invalid section: reserved bits are set in flags %#x", s.flags)
+		return fmt.Errorf("barrier: invalid membership state from peer: reserved bits are set in flags %#x", s.flags)
 	}
 	return s.validate()
 }
@@ -178,10 +178,11 @@ func (s *section) parse(raw *fabric.Section) error {
 func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 	b, le := raw.Value, binary.LittleEndian
 	if len(b) < sectionFixedLen {
-		return fabric.Timestamp{}, fmt.Errorf("barrier: invalid section: version %d with %d bytes", raw.Version, len(b))
+		return fabric.Timestamp{}, fmt.Errorf("barrier: peer's membership state is truncated or has an unsupported version (version %d, %d bytes)", raw.Version, len(b))
 	}
 	high := max(int64(le.Uint64(b[32:])), int64(le.Uint64(b[72:])), int64(le.Uint64(b[80:])))
-	// The accepted view's starting timestamp (Floor) counts as well.
+	// If the section contains an accepted proposal for the next view, also consider the timestamp
+	// at which that view starts (Floor).
 	if flags := le.Uint32(b[20:]); flags&flagValue != 0 {
 		r := reader{b: b[sectionFixedLen:]}
 		r.counts(nil)
@@ -211,15 +212,15 @@ func viewOf(b []byte) ViewID {
 func (s *section) validate() error {
 	switch {
 	case s.generation == 0:
-		return fmt.Errorf("barrier: invalid section: generation is 0")
+		return fmt.Errorf("barrier: invalid membership state from peer: generation number must not be 0")
 	case s.accepted.above(s.promised):
 		return fmt.Errorf("barrier: accepted ballot %v is above promised ballot %v", s.accepted, s.promised)
 	case s.is(flagValue) != (s.accepted != ballot{}):
-		return fmt.Errorf("barrier: accepted ballot %v is inconsistent with the value flag in %#x", s.accepted, s.flags)
+		return fmt.Errorf("barrier: an accepted Paxos ballot and its value must be present together, but the ballot is %v and the flags are %#x", s.accepted, s.flags)
 	case !s.is(flagLeads) && (s.excluded != 0 || s.is(flagCut)):
-		return fmt.Errorf("barrier: only the leader of a ballot may exclude members or publish a cut, but flags are %#x", s.flags)
+		return fmt.Errorf("barrier: only the proposer of a view change may exclude members or publish final frame counts, but flags are %#x", s.flags)
 	case !s.is(flagMember) && len(s.received) > 0:
-		return fmt.Errorf("barrier: row of a non-member lists frames received from %d members", len(s.received))
+		return fmt.Errorf("barrier: peer is not a member of the view, but reports frames received from %d members", len(s.received))
 	}
 	return nil
 }
@@ -245,7 +246,8 @@ func EqualExceptClock(section, before []byte, by time.Duration) bool {
 	return int64(le.Uint64(section[from:])-le.Uint64(before[from:])) < int64(by)
 }
 
-// checkAfter returns an error if a correct instance could not have published s after old.
+// checkAfter returns an error if a correct member could not have published the state s after the
+// state old.
 func (s *section) checkAfter(old *section) error {
 	falls := func(what string, s, old any) error { return fmt.Errorf("%s decreased from %v to %v", what, old, s) }
 	switch {
@@ -264,11 +266,11 @@ func (s *section) checkAfter(old *section) error {
 	case old.accepted.above(s.accepted):
 		return falls("accepted ballot", s.accepted, old.accepted)
 	case old.is(flagWedged) && !s.is(flagWedged):
-		return fmt.Errorf("no longer wedged, but still in the same view")
+		return fmt.Errorf("peer withdrew from a view change without moving to a new view")
 	case old.is(flagWedged) && (s.sent != old.sent || s.promise != old.promise):
-		return fmt.Errorf("sent frames or raised its promise while wedged")
+		return fmt.Errorf("peer sent frames or advanced its promised timestamp during a view change")
 	case len(s.received) != len(old.received):
-		return fmt.Errorf("length of the received list changed from %d to %d", len(old.received), len(s.received))
+		return fmt.Errorf("number of per-member counts of received frames changed from %d to %d within one view", len(old.received), len(s.received))
 	}
 	for i := range s.received {
 		if s.received[i] < old.received[i] {
@@ -366,7 +368,7 @@ func parseValue(b []byte, previous *View) (*View, error) {
 		if r.uvarint() == 0 {
 			j, ok := previous.rankOf(id)
 			if !ok {
-				return nil, fmt.Errorf("%w: view %d: %v is marked as staying, but was not a member", ErrView, v.Number, id)
+				return nil, fmt.Errorf("%w: view %d: member %v is marked as continuing from the previous view, but was not in it", ErrView, v.Number, id)
 			}
 			m = previous.Members[j]
 			v.Since = append(v.Since, previous.Since[j])
@@ -380,7 +382,7 @@ func parseValue(b []byte, previous *View) (*View, error) {
 		v.Cuts = append(v.Cuts, r.uvarint())
 	}
 	if r.bad {
-		return nil, fmt.Errorf("%w: view %d: cannot decode value of %d bytes", ErrView, v.Number, len(b))
+		return nil, fmt.Errorf("%w: view %d: cannot decode the proposed view (%d bytes)", ErrView, v.Number, len(b))
 	}
 	return v, v.validate()
 }

@@ -110,7 +110,7 @@ func (c *Core) Saved() {
 }
 
 func parseState(b []byte) (*state, error) {
-	bad := fmt.Errorf("%w: %d bytes", ErrState, len(b))
+	bad := fmt.Errorf("%w: cannot decode %d bytes", ErrState, len(b))
 	end := len(b) - crc32.Size
 	if end < len(stateMagic)+1 || string(b[:len(stateMagic)]) != stateMagic ||
 		binary.LittleEndian.Uint32(b[max(end, 0):]) != crc32.Checksum(b[:max(end, 0)], castagnoli) {

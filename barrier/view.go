@@ -9,17 +9,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// MaxMembers is the maximum number of members in a configuration. A larger configuration would not
-// fit in a row.
+// MaxMembers is the maximum number of members in a configuration. With more, the state that each
+// member publishes (its row) would exceed its size limit.
 const MaxMembers = 32
 
-// Instance is one uninterrupted membership of a member. A member that restarts or is excluded from
-// a view rejoins as a new instance. Views consist of instances.
+// Instance identifies a member during one uninterrupted period of membership in the group. A member
+// that restarts or is excluded from a view rejoins as a new instance. Views consist of instances.
 type Instance struct {
 	Member fabric.MemberID
 	// Incarnation identifies the member's process and is never reused.
 	Incarnation uint64
-	// Generation numbers the instances of one process, starting at 1.
+	// Generation counts how often this process has joined the group. It starts at 1 and increases
+	// when the process is excluded and must rejoin.
 	Generation uint32
 }
 
@@ -92,7 +93,7 @@ var (
 
 func (c *Config) validate() error {
 	if len(c.Voters) == 0 {
-		return fmt.Errorf("%w: epoch %d has no voters", ErrConfig, c.Epoch)
+		return fmt.Errorf("%w: the configuration with epoch %d has no voters", ErrConfig, c.Epoch)
 	}
 	if n := len(c.ids()); n > MaxMembers {
 		return fmt.Errorf("%w: %d members exceed the limit of %d", ErrConfig, n, MaxMembers)
@@ -111,13 +112,14 @@ type ViewID struct{ Origin, Number, Hash uint64 }
 func (v ViewID) String() string { return fmt.Sprintf("%d.%d-%08x", v.Origin, v.Number, v.Hash>>32) }
 
 // Replaces reports whether v is a decided view that supersedes o, so that a member in o moves to v.
-// Views of the same origin are ordered by number, and views of a newer origin supersede all views
-// of older origins.
+// Views that descend from the same initial configuration (origin) are ordered by number. Views that
+// descend from a newer one supersede all others.
 func (v ViewID) Replaces(o ViewID) bool {
 	return v.Number > 0 && (o.Number == 0 || v.Origin > o.Origin || v.Origin == o.Origin && v.Number > o.Number)
 }
 
-// Follows reports whether v has the same origin as o and the next number.
+// Follows reports whether v is the direct successor of o: both descend from the same initial
+// configuration (origin), and v has the next number.
 func (v ViewID) Follows(o ViewID) bool { return v.Origin == o.Origin && v.Number == o.Number+1 }
 
 // View is a numbered set of instances. It also determines how the previous view ends: every
@@ -138,8 +140,8 @@ type View struct {
 	// joined. Instances with the lowest number have the longest history. An instance whose entry
 	// equals Number is new, and has not seen any frame delivered in earlier views.
 	Since []uint64
-	// Cuts holds, for each member of the previous view, the number of its agreed frames that belong
-	// to that view.
+	// Cuts holds, for each member of the previous view, the number of its totally ordered frames
+	// that must be delivered before this view begins.
 	Cuts []uint64
 	// Floor is the timestamp that separates this view from the previous one. All timestamps of this
 	// view are above it, and no timestamp of the previous view is.

@@ -139,8 +139,9 @@ func (c *Core) suspected(id fabric.MemberID) bool {
 	})
 }
 
-// joiner returns the instance of a member and reports whether it can join the next view. A
-// suspected member cannot join, because it would immediately be excluded again.
+// joiner returns the identity (Instance) under which a member would join the next view, and reports
+// whether it can join. A suspected member cannot join, because it would immediately be excluded
+// again.
 func (c *Core) joiner(id fabric.MemberID) (Instance, bool) {
 	if id == c.self.Member {
 		return c.self, c.rank < 0 && !c.suspected(id)
@@ -235,8 +236,8 @@ func (c *Core) lead() bool {
 		c.cut = cut
 		return true
 	}
-	// Without a majority of the next configuration's voters, the value could be neither decided nor
-	// withdrawn.
+	// Wait until a majority of the next configuration's voters has promised too. Otherwise the
+	// proposed view could be neither decided nor withdrawn.
 	if !c.nextConfig.majority(c.promisedBy) {
 		return false
 	}

@@ -11,14 +11,14 @@ import (
 
 // The invariant violations that the checker reports.
 var (
-	errV1 = errors.New("V1: two different views have the same number")
+	errV1 = errors.New("V1: two different membership views have the same number")
 	errV2 = errors.New("V2: view changes did not stop")
 	errO1 = errors.New("O1: two surviving members delivered different frames in a view")
 	errO2 = errors.New("O2: a frame was delivered twice or was never sent")
 	errO3 = errors.New("O3: a safe frame is missing at a member of the view")
 	errO4 = errors.New("O4: a frame delivered by its sender was not delivered by the surviving majority")
 	errB1 = errors.New("B1: the barrier decreased")
-	errB2 = errors.New("B2: a frame was delivered behind the barrier")
+	errB2 = errors.New("B2: a frame was delivered with a timestamp up to which the order was already final")
 )
 
 // testFrame is a totally ordered frame without a payload.
@@ -111,7 +111,8 @@ type viewEnd struct {
 	majority   bool // whether a majority of the voters survived
 }
 
-// holding records which frames an instance has admitted. Bit i of has represents checker.sent[i].
+// holding records which frames a member has accepted. Bit i of the field has represents
+// checker.sent[i].
 type holding struct {
 	instance Instance
 	has      uint64

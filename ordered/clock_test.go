@@ -114,7 +114,7 @@ func TestReceivedViewWithFarFutureTimestampIsRejected(t *testing.T) {
 		}
 		m.act()
 		if !c.recovers(time.Minute) || m.core.view.Floor.Time > int64(time.Hour) {
-			t.Errorf("%s: the cluster did not recover, or adopted the floor: %s", name, c.dump())
+			t.Errorf("%s: the cluster did not recover, or adopted the far-future timestamp: %s", name, c.dump())
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestProposedViewWithFarFutureTimestampIsRejected(t *testing.T) {
 	c.pass(2 * time.Second)
 	for _, m := range c.members[1:] {
 		if ahead := time.Duration(m.core.view.Floor.Time) - c.net.Now(); ahead > time.Hour {
-			t.Errorf("member %v is in a view whose floor is %v ahead", m.id, ahead)
+			t.Errorf("member %v is in a view whose starting timestamp is %v in the future", m.id, ahead)
 		}
 	}
 	if proposed == 0 {

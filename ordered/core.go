@@ -85,21 +85,23 @@ type Fault struct {
 // An Event is a delivered message or, if View is not nil, a view change.
 type Event struct {
 	// From, Class, Seq and Timestamp describe a delivered message. Seq is the sequence number that
-	// Endpoint.Send and Ticket.ID returned to the sender.
+	// Endpoint.Send or Ticket.ID returned to the sender.
 	From      barrier.Instance
 	Class     fabric.Class
 	Seq       uint64
 	Timestamp fabric.Timestamp
 	// Body must not be modified.
 	Body []byte
-	// Safe reports whether all members of the view are known to have the message. It is false for a
-	// safe message that is delivered during a view change, because excluded members may lack it.
+	// Safe reports whether all members of the view are known to have the message. It is false even
+	// for a message of class fabric.ClassSafe if the message is delivered during a view change,
+	// because excluded members may lack it.
 	Safe bool
 	// Relayed reports that another member forwarded the message, so From is not authenticated.
 	Relayed bool
-	// WaitedFor is the member that delayed delivery the most, because the timestamp that it had
-	// promised to stay above was furthest behind Timestamp when the message arrived. It is 0 if no
-	// member delayed the message.
+	// WaitedFor is the member that delayed delivery the most. A message can be delivered only when
+	// every member has confirmed that it will send nothing with an earlier timestamp, and this
+	// member was furthest from doing so when the message arrived. It is 0 if no member delayed the
+	// message.
 	WaitedFor fabric.MemberID
 
 	// View is set for a view change. Unless View.Stayed is true, the local instance may have missed
@@ -126,7 +128,7 @@ type core struct {
 	rank          int               // index of the local instance in view.Members, or -1 if it is not a member
 	otherMembers  []fabric.MemberID // empty unless the local instance belongs to the view
 	streams       []stream          // indexed by rank
-	parked        []parkedQueue     // frames of the next view, and frames that cannot be admitted yet
+	reorder       []reorderQueue    // frames of the next view, and frames that cannot be admitted yet
 	full          bool              // whether the application's event queue is full; see setFull
 	safePublished fabric.Timestamp  // the published row acknowledges all safe-delivery frames up to this timestamp
 	output        coreOutput
@@ -188,7 +190,7 @@ func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err
 		return 0, fmt.Errorf("%w: %v", ErrClass, class)
 	}
 	if c.full {
-		return 0, fmt.Errorf("%w: the application has not received the pending events", ErrWindowFull)
+		return 0, fmt.Errorf("%w: the event queue is full because the application is not calling Receive", ErrWindowFull)
 	}
 	if c.rank >= 0 {
 		if own := &c.streams[c.rank]; own.isFull(c.settings.Window, c.settings.WindowBytes, body) {
@@ -218,7 +220,7 @@ func (c *core) sendView(to fabric.MemberID) {
 	c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: fabric.ClassAgreed, Timestamp: c.view.Floor, Body: barrier.AppendView([]byte{flagView}, c.view)})
 }
 
-// frame processes an agreed or safe frame from a peer, and retains the frame's body. The origin of
+// frame processes a totally ordered frame from a peer, and retains the frame's body. The origin of
 // a forwarded frame is not authenticated; see the package documentation.
 func (c *core) frame(from fabric.MemberID, f *fabric.Frame) error {
 	if v, err := parseView(from, f); err != nil || v != nil {
@@ -234,7 +236,7 @@ func (c *core) frame(from fabric.MemberID, f *fabric.Frame) error {
 	if err != nil {
 		return err
 	}
-	if err := c.park(from, m); err != nil {
+	if err := c.buffer(from, m); err != nil {
 		return err
 	}
 	c.advance()
@@ -267,7 +269,7 @@ func (c *core) setFull(full bool) {
 	}
 }
 
-// row processes a peer's row. See barrier.Core.Row.
+// row processes the state that a peer has published (its row). See barrier.Core.Row.
 func (c *core) row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
 	err := c.barrier.Row(from, incarnation, raw)
 	c.advance()
@@ -306,7 +308,8 @@ func (c *core) setHears(ids []fabric.MemberID) {
 	c.advance()
 }
 
-// propose starts a ballot if a view change is needed, and reports whether it did.
+// propose starts a Paxos ballot for the next view if the membership must change, and reports
+// whether it did.
 func (c *core) propose() bool {
 	ok := c.barrier.Propose()
 	c.advance()

@@ -625,7 +625,7 @@ func TestFramesLeftOutByViewChangeAreNotDelivered(t *testing.T) {
 		}
 		for _, e := range n.log {
 			if e.View == nil && e.From.Member == c+1 {
-				t.Errorf("%v delivered %q, which is beyond the cut", n.core.barrier.Self(), e.Body)
+				t.Errorf("%v delivered %q, which the view change had left out", n.core.barrier.Self(), e.Body)
 			}
 		}
 	}
@@ -677,12 +677,12 @@ func TestProtocolViolationInQueuedFrameIsReported(t *testing.T) {
 	w.settle()
 	c := w.nodes[0].core
 	// This frame is invalid, because its zero timestamp is not later than the start of the view.
-	if err := c.park(2, message{from: c.view.Members[1], view: c.viewID, seq: 1, class: fabric.ClassAgreed}); err != nil {
+	if err := c.buffer(2, message{from: c.view.Members[1], view: c.viewID, seq: 1, class: fabric.ClassAgreed}); err != nil {
 		t.Fatal(err)
 	}
 	c.setSuspects(nil)
-	if o := c.take(); len(o.Faults) != 1 || o.Faults[0].Member != 2 || !errors.Is(o.Faults[0].Err, barrier.ErrTimestamp) || len(c.parked) != 0 {
-		t.Errorf("faults = %v with %d parked queues, want ErrTimestamp from member 2 and no queues", o.Faults, len(c.parked))
+	if o := c.take(); len(o.Faults) != 1 || o.Faults[0].Member != 2 || !errors.Is(o.Faults[0].Err, barrier.ErrTimestamp) || len(c.reorder) != 0 {
+		t.Errorf("faults = %v with %d reorder queues, want ErrTimestamp from member 2 and no queues", o.Faults, len(c.reorder))
 	}
 }
 
@@ -693,22 +693,22 @@ func TestDuplicatesDoNotCountTowardReorderBufferLimit(t *testing.T) {
 	w.settle()
 	c := w.nodes[1].core
 	l := message{from: c.view.Members[0], view: c.viewID, seq: 1, class: fabric.ClassAgreed, timestamp: fabric.Timestamp{Time: 1}}
-	if err := c.park(1, l); err != nil {
+	if err := c.buffer(1, l); err != nil {
 		t.Fatal(err)
 	}
 	c.advance()
 	again := l
 	for l.seq = 3; l.seq < 3+MaxWindow; l.seq++ { // frame 2 is missing
 		l.timestamp.Time++
-		if err := c.park(1, l); err != nil {
+		if err := c.buffer(1, l); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := c.park(1, again); err != nil {
-		t.Errorf("park() of a duplicate = %v, want nil", err)
+	if err := c.buffer(1, again); err != nil {
+		t.Errorf("buffer() of a duplicate = %v, want nil", err)
 	}
-	if err := c.park(1, l); !errors.Is(err, ErrWindowFull) {
-		t.Errorf("park() beyond MaxWindow = %v, want ErrWindowFull", err)
+	if err := c.buffer(1, l); !errors.Is(err, ErrWindowFull) {
+		t.Errorf("buffer() beyond MaxWindow = %v, want ErrWindowFull", err)
 	}
 }
 
@@ -746,8 +746,8 @@ func TestReorderBufferIsBoundedInBytes(t *testing.T) {
 		want error
 	}{{MaxWindowBytes + 1, nil}, {0, nil}, {1, ErrWindowFull}} {
 		l := message{from: c.view.Members[0], view: c.viewID, seq: uint64(2 + i), class: fabric.ClassAgreed, body: make([]byte, f.size)} // frame 1 is missing
-		if err := c.park(1, l); !errors.Is(err, f.want) {
-			t.Errorf("park() of frame %d with %d bytes = %v, want %v", l.seq, f.size, err, f.want)
+		if err := c.buffer(1, l); !errors.Is(err, f.want) {
+			t.Errorf("buffer() of frame %d with %d bytes = %v, want %v", l.seq, f.size, err, f.want)
 		}
 	}
 }
@@ -764,23 +764,23 @@ func TestForgedSendersCannotExhaustReorderBuffers(t *testing.T) {
 	for k := range uint64(2 * maxQueues) {
 		for _, v := range []barrier.ViewID{c.viewID, next, {Number: next.Number + 1 + k}, {Number: math.MaxUint64}} {
 			l := message{from: barrier.Instance{Member: fabric.MemberID(4 + k), Incarnation: 1, Generation: 1}, view: v, seq: 1, class: fabric.ClassAgreed}
-			if err := c.park(3, l); err != nil || len(c.parked) > 0 {
-				t.Fatalf("forged frame of %v in %v: %d queues, error %v; want it to be ignored", l.from, v, len(c.parked), err)
+			if err := c.buffer(3, l); err != nil || len(c.reorder) > 0 {
+				t.Fatalf("forged frame of %v in %v: %d queues, error %v; want it to be ignored", l.from, v, len(c.reorder), err)
 			}
 		}
 	}
 	for k := range uint64(2 * maxQueues) {
 		l := message{from: barrier.Instance{Member: 3, Incarnation: 1 + k, Generation: 1}, view: next, seq: 1, class: fabric.ClassAgreed}
-		if err := c.park(3, l); (err == nil) != (k == 0) || err != nil && !errors.Is(err, barrier.ErrView) || len(c.parked) != 1 {
-			t.Fatalf("incarnation %d of one member: %d queues, error %v; want 1 queue", k+1, len(c.parked), err)
+		if err := c.buffer(3, l); (err == nil) != (k == 0) || err != nil && !errors.Is(err, barrier.ErrView) || len(c.reorder) != 1 {
+			t.Fatalf("incarnation %d of one member: %d queues, error %v; want 1 queue", k+1, len(c.reorder), err)
 		}
 	}
-	if err := c.park(2, message{from: c.view.Members[1], view: next, seq: 1, class: fabric.ClassAgreed}); err != nil || len(c.parked) != 2 {
-		t.Errorf("honest frame: %d queues, error %v; want 2 queues and no error", len(c.parked), err)
+	if err := c.buffer(2, message{from: c.view.Members[1], view: next, seq: 1, class: fabric.ClassAgreed}); err != nil || len(c.reorder) != 2 {
+		t.Errorf("honest frame: %d queues, error %v; want 2 queues and no error", len(c.reorder), err)
 	}
 	w.crash(2)
-	if w.settle(); c.viewID.Number < next.Number || !c.full || len(c.parked) > 0 || w.err != nil {
-		t.Errorf("in %v, %d queues remain, want 0; error: %v", c.viewID, len(c.parked), w.err)
+	if w.settle(); c.viewID.Number < next.Number || !c.full || len(c.reorder) > 0 || w.err != nil {
+		t.Errorf("in %v, %d queues remain, want 0; error: %v", c.viewID, len(c.reorder), w.err)
 	}
 }
 
@@ -791,8 +791,8 @@ func TestRestartedMemberBuffersFramesOfNextView(t *testing.T) {
 	w.crash(1)
 	c := w.nodes[1].core
 	l := message{from: w.nodes[0].core.barrier.Self(), view: barrier.ViewID{Origin: c.barrier.ViewID().Origin, Number: c.barrier.ViewID().Number + 1}, seq: 1, class: fabric.ClassAgreed}
-	if err := c.park(1, l); err != nil || len(c.parked) != 1 {
-		t.Errorf("%d queues, error %v; want 1 queue and no error", len(c.parked), err)
+	if err := c.buffer(1, l); err != nil || len(c.reorder) != 1 {
+		t.Errorf("%d queues, error %v; want 1 queue and no error", len(c.reorder), err)
 	}
 }
 

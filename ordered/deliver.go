@@ -134,7 +134,7 @@ func (c *core) install(in *barrier.Installed) {
 			c.otherMembers = append(c.otherMembers, other.Member)
 		}
 	}
-	c.parked = slices.DeleteFunc(c.parked, func(q parkedQueue) bool { return !c.expects(q.from, q.view) })
+	c.reorder = slices.DeleteFunc(c.reorder, func(q reorderQueue) bool { return !c.expects(q.from, q.view) })
 	if isEvent { // A configuration change before the first view is not reported.
 		c.output.Events = append(c.output.Events, Event{View: in})
 	}

@@ -59,7 +59,7 @@ type Endpoint struct {
 	stallsCheckedAt time.Duration
 	retryAt         time.Duration // time of the next retransmission, or 0 if none is pending
 	detectorChanges uint64        // value of detector.Changes when suspects was last computed
-	revision        uint64        // the barrier's Revision when suspects was last computed
+	revision        uint64        // value of barrier.Core.Revision when suspects was last computed
 
 	lastSection []byte // the section that AppendSection last returned
 
@@ -476,14 +476,15 @@ func (e *Endpoint) updateHeartbeat() {
 	}
 }
 
-// lookaheadHeartbeats is how far ahead of its clock an idle member promises not to send, in units
-// of IdleHeartbeat. One interval lasts until the next renewal, and the rest covers network delay
-// and clock skew.
+// lookaheadHeartbeats is the length of the period for which an idle member promises in advance to
+// send no messages, in units of IdleHeartbeat. One interval lasts until the promise is renewed, and
+// the rest covers network delay and clock skew.
 const lookaheadHeartbeats = 3
 
-// lookahead returns how far beyond its clock the local member promises not to send. It returns 0 if
-// the member is likely to send next, because its next frame would otherwise get a timestamp as late
-// as the other members' promises, and would have to wait for their responses.
+// lookahead returns the length of the period for which the local member promises in advance to send
+// no messages, so that others need not wait for it. It returns 0 if the member is likely to send
+// next, because its next frame would otherwise get a timestamp as late as the other members'
+// promises, and would have to wait for their responses.
 func (e *Endpoint) lookahead() time.Duration {
 	if e.cfg.DisableLookahead || e.now.Mono < e.sendsUntil || e.core.barrier.SentLast() {
 		return 0

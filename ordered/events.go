@@ -18,7 +18,7 @@ type eventQueue struct {
 	arrived chan struct{} // signals that the list is not empty or the queue is closed; capacity 1
 	notFull chan struct{} // signals that the list is below the limit; capacity 1
 
-	// All messages with a timestamp in (joined, passed] have been added.
+	// All messages with a timestamp after joined and up to passed have been added to the queue.
 	joined, passed fabric.Timestamp
 	changed        chan struct{} // closed when passed or the list changes; nil if there are no waiters
 }
@@ -126,7 +126,7 @@ func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err e
 	defer q.mu.Unlock()
 	switch {
 	case !q.joined.IsZero() && !q.joined.Before(t):
-		return nil, fmt.Errorf("%w: joined at %v, requested %v", ErrMissed, q.joined, t)
+		return nil, fmt.Errorf("%w: joined at timestamp %v, requested timestamp %v", ErrMissed, q.joined, t)
 	case !q.passed.Before(t) && !q.hasEventUpTo(t):
 		return nil, nil
 	case q.closed:

@@ -69,7 +69,7 @@ func TestMemberThatForwardsAMalformedFrameIsBlamed(t *testing.T) {
 
 func TestInvalidForwardedPeerStateIsRejectedWithReason(t *testing.T) {
 	own := fabric.AppendRow([]byte{flagRow}, &fabric.Row{Owner: 2, Incarnation: 1, Version: 1})
-	for want, body := range map[string][]byte{"forwarded its own row": own, "row forwarded by 2": own[:2]} {
+	for want, body := range map[string][]byte{"sent its own state": own, "forwarded by member 2": own[:2]} {
 		_, err := parseForwardedRow(2, &fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed}, Body: body})
 		if !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "%!") {
 			t.Errorf("parseForwardedRow() = %v, want ErrMalformed with %q", err, want)

@@ -104,7 +104,7 @@ type Group struct {
 	tickets  map[ownFrame]*Ticket // outstanding sends of totally ordered (agreed or safe) messages
 	// outstanding sends of FIFO and unordered messages, keyed by the ID given to the port
 	directTickets map[uint64]*Ticket
-	streams       [2]uint64 // last sequence numbers of unordered and fifo frames
+	streams       [2]uint64 // last sequence numbers assigned to unordered and to FIFO frames
 	full          bool      // the endpoint was notified that the event queue is full
 
 	events  eventQueue
@@ -194,7 +194,7 @@ func Open(cfg GroupConfig) (*Group, error) {
 	g.loop.init(g)
 	if g.port, err = cfg.Attach(handler{g}, incarnation); err != nil {
 		g.loop.stop()
-		return nil, fmt.Errorf("ordered: attach the port: %w", err)
+		return nil, fmt.Errorf("ordered: open network port with GroupConfig.Attach: %w", err)
 	}
 	if g.endpoint, err = NewEndpoint(e, saved, g.now()); err != nil {
 		g.loop.stop()
@@ -226,7 +226,7 @@ func (g *Group) Self() fabric.MemberID { return g.cfg.Self }
 // and ErrClosed are permanent.
 func (g *Group) Send(class fabric.Class, body []byte) (*Ticket, error) {
 	if most := g.port.Capabilities().MaxFrame - overhead; len(body) > most {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(body), most)
+		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d", ErrTooLarge, len(body), most)
 	}
 	t := newTicket(1)
 	return t, g.loop.do(&request{class: class, body: body, ticket: t})
@@ -237,14 +237,14 @@ func (g *Group) Send(class fabric.Class, body []byte) (*Ticket, error) {
 // retransmitted. SendTo copies body.
 func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*Ticket, error) {
 	if class != fabric.ClassFIFO && class != fabric.ClassUnordered {
-		return nil, fmt.Errorf("%w: class %v is delivered to all members and requires Send", ErrClass, class)
+		return nil, fmt.Errorf("%w: messages of class %v go to all members, so use Send instead of SendTo", ErrClass, class)
 	}
 	if most := g.port.Capabilities().MaxFrame; len(body) > most {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(body), most)
+		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d", ErrTooLarge, len(body), most)
 	}
 	for i, id := range to {
 		if id == 0 || slices.Contains(to[:i], id) {
-			return nil, fmt.Errorf("%w: destination %v is 0, or listed twice", ErrDestination, id)
+			return nil, fmt.Errorf("%w: member ID %v is zero or is listed twice", ErrDestination, id)
 		}
 	}
 	if len(to) == 0 {

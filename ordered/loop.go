@@ -344,7 +344,7 @@ func (g *Group) updateState(a *Actions) {
 		}
 	}
 	if changed {
-		g.log.Info("view or local membership changed", "number", v.Number, "members", v.Members, "member", member, "changing", changing)
+		g.log.Info("group membership changed", "number", v.Number, "members", v.Members, "member", member, "changing", changing)
 		g.loop.notifyChanged()
 	}
 }
@@ -474,7 +474,7 @@ func (g *Group) votesWritten(now Instant, err error) {
 	g.state.SaveError = err
 	g.stateMu.Unlock()
 	if err != nil {
-		g.log.Error("failed to write view state; the member cannot vote and will be excluded", "error", err, "retry_in", saveRetry)
+		g.log.Error("failed to write membership state to disk; this member cannot vote on membership changes and will be excluded from the group", "error", err, "retry_in", saveRetry)
 		return
 	}
 	g.endpoint.Saved(now)

@@ -59,7 +59,9 @@ func (e *Endpoint) propose() {
 		return
 	}
 	if !e.core.propose() {
-		p.dueAt = 0 // the member may not vote in this view yet; Revision changes when it may
+		// this member is not allowed to vote in this view yet; it checks again when
+		// barrier.Core.Revision changes
+		p.dueAt = 0
 		return
 	}
 	p.proposals++

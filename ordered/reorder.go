@@ -11,7 +11,7 @@ import (
 
 // A parkedQueue holds, in sequence order, the frames of one sender in one view that arrived too
 // early to be accepted, for example before a missing frame or before the view itself.
-type parkedQueue struct {
+type reorderQueue struct {
 	from     barrier.Instance
 	view     barrier.ViewID
 	messages []message
@@ -33,36 +33,36 @@ func (c *core) expects(from barrier.Instance, view barrier.ViewID) bool {
 	return member && c.rank >= 0
 }
 
-// park queues a frame from a peer until barrier.Core admits or drops it. It enforces two limits
+// buffer queues a frame from a peer until barrier.Core admits or drops it. It enforces two limits
 // that an honest sender never exceeds: at most a maximum window of frames per view, and frames of
 // only one incarnation in the next view. Forwarded frames of the next view are ignored, because
 // members forward frames only to peers that are known to be in the same view.
-func (c *core) park(via fabric.MemberID, m message) error {
+func (c *core) buffer(via fabric.MemberID, m message) error {
 	if !c.expects(m.from, m.view) || m.view != c.viewID && (m.relayed || m.from.Member != via) {
 		return nil
 	}
 	if k, _ := c.rankOf(m.from); m.view == c.viewID && (k == c.rank || m.seq <= c.barrier.Received(k)) {
 		return nil // duplicate
 	}
-	i := slices.IndexFunc(c.parked, func(q parkedQueue) bool {
+	i := slices.IndexFunc(c.reorder, func(q reorderQueue) bool {
 		return q.from.Member == m.from.Member && (q.view == c.viewID) == (m.view == c.viewID)
 	})
 	switch {
-	case i < 0 && len(c.parked) >= maxQueues:
-		return fmt.Errorf("%w: frames of %d instances are already parked, cannot add %v", ErrWindowFull, len(c.parked), m.from)
+	case i < 0 && len(c.reorder) >= maxQueues:
+		return fmt.Errorf("%w: cannot buffer an out-of-order frame from %v: all %d reorder queues are in use", ErrWindowFull, m.from, len(c.reorder))
 	case i < 0:
-		i = len(c.parked)
-		c.parked = append(c.parked, parkedQueue{from: m.from, view: m.view})
-	case c.parked[i].from != m.from || c.parked[i].view != m.view:
-		return fmt.Errorf("%w: received a frame of %v in %v while frames of %v in %v are parked", barrier.ErrView, m.from, m.view, c.parked[i].from, c.parked[i].view)
+		i = len(c.reorder)
+		c.reorder = append(c.reorder, reorderQueue{from: m.from, view: m.view})
+	case c.reorder[i].from != m.from || c.reorder[i].view != m.view:
+		return fmt.Errorf("%w: received a frame from %v for view %v, which conflicts with the buffered frames from %v for view %v", barrier.ErrView, m.from, m.view, c.reorder[i].from, c.reorder[i].view)
 	}
-	q := &c.parked[i]
+	q := &c.reorder[i]
 	at, known := slices.BinarySearchFunc(q.messages, m.seq, func(m message, seq uint64) int { return cmp.Compare(m.seq, seq) })
 	switch {
 	case known:
 		return nil
 	case len(q.messages) >= MaxWindow || len(m.body) > 0 && q.bytes > 0 && q.bytes+len(m.body) > MaxWindowBytes:
-		return fmt.Errorf("%w: %d frames (%d bytes) of %v are parked, and more would exceed the maximum window", ErrWindowFull, len(q.messages), q.bytes, m.from)
+		return fmt.Errorf("%w: reorder buffer already holds %d frames (%d bytes) from %v, and more would exceed the maximum send window", ErrWindowFull, len(q.messages), q.bytes, m.from)
 	}
 	q.messages = slices.Insert(q.messages, at, m)
 	q.bytes += len(m.body)
@@ -75,8 +75,8 @@ func (c *core) offer() (any bool) {
 	if c.full && !c.barrier.Wedged() {
 		return false
 	}
-	for i := range c.parked {
-		q, n := &c.parked[i], 0
+	for i := range c.reorder {
+		q, n := &c.reorder[i], 0
 		// the sender's stream, whose size limit applies; nil during a view change, when there is no
 		// limit
 		var line *stream
@@ -109,6 +109,6 @@ func (c *core) offer() (any bool) {
 			q.messages, any = slices.Delete(q.messages, 0, n), true
 		}
 	}
-	c.parked = slices.DeleteFunc(c.parked, func(q parkedQueue) bool { return len(q.messages) == 0 })
+	c.reorder = slices.DeleteFunc(c.reorder, func(q reorderQueue) bool { return len(q.messages) == 0 })
 	return any
 }

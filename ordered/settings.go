@@ -86,7 +86,7 @@ func (c EndpointConfig) Validate() error {
 		{"BallotTimeout", c.BallotTimeout}, {"JoinWait", c.JoinWait}, {"RetryAfter", c.RetryAfter}, {"MaxClockSkew", c.MaxClockSkew},
 	} {
 		if d.v <= 0 {
-			errs = append(errs, fmt.Errorf("%w: %s is %v: want a positive time", ErrSettings, d.name, d.v))
+			errs = append(errs, fmt.Errorf("%w: %s is %v: must be a positive duration", ErrSettings, d.name, d.v))
 		}
 	}
 	bad := func(wrong bool, format string, args ...any) {
@@ -98,7 +98,7 @@ func (c EndpointConfig) Validate() error {
 	bad(3*c.IdleHeartbeat > c.Detector.MaxSuspectAfter, "IdleHeartbeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected", c.IdleHeartbeat, c.Detector.MaxSuspectAfter)
 	bad(c.ExcludeAfter < 0, "ExcludeAfter is %v: want 0 or more", c.ExcludeAfter)
 	bad(c.IdleHeartbeat < c.Heartbeat, "IdleHeartbeat %v is less than Heartbeat %v", c.IdleHeartbeat, c.Heartbeat)
-	bad(c.MaxClockSkew < 2*barrier.ReservationLength, "MaxClockSkew %v is less than %v: restarted members would be rejected", c.MaxClockSkew, 2*barrier.ReservationLength)
+	bad(c.MaxClockSkew < 2*barrier.ReservationLength, "MaxClockSkew %v is less than %v: the timestamps of restarted members would be rejected as too far ahead", c.MaxClockSkew, 2*barrier.ReservationLength)
 	bad(c.StallAfter < c.Detector.SuspectAfter, "StallAfter %v is less than SuspectAfter %v", c.StallAfter, c.Detector.SuspectAfter)
 	return errors.Join(errs...)
 }

@@ -34,8 +34,8 @@ type lag struct {
 const (
 	// maxStallDoublings is the maximum number of times that the duration of a suspicion is doubled.
 	maxStallDoublings = 5
-	// forgiveStallsAfter is the time without a suspicion, in units of StallAfter, after which one
-	// doubling is undone.
+	// forgiveStallsAfter is how long a peer must go without being suspected, in units of
+	// StallAfter, before the duration of its next suspicion is halved again.
 	forgiveStallsAfter = 64
 	// maxLagStalls is how long, in units of StallAfter, a member may lack one frame while it
 	// receives others. A port may need several retransmissions with backoff to deliver that frame.

@@ -12,7 +12,7 @@ import (
 
 // ErrUncertain is the result of an agreed or safe message that was in flight when its sender was
 // excluded from the view. The sender cannot find out whether other members delivered the message.
-var ErrUncertain = errors.New("ordered: member was excluded from the view; the message may or may not have been delivered")
+var ErrUncertain = errors.New("ordered: the sender was excluded from the group; its message may or may not have been delivered")
 
 // A Ticket reports the outcome of a send. It is safe for concurrent use and completes exactly once:
 //

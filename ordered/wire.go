@@ -34,7 +34,7 @@ const (
 // ErrMalformed is returned for a frame that cannot be decoded.
 var ErrMalformed = errors.New("ordered: malformed frame")
 
-// A message is a decoded agreed or safe frame.
+// A message is a decoded totally ordered frame (class agreed or safe).
 type message struct {
 	from      barrier.Instance
 	view      barrier.ViewID
@@ -45,7 +45,7 @@ type message struct {
 	// relayed reports that the message was forwarded and could be forged. The last hop may be its
 	// original sender; see core.repairVia.
 	relayed  bool
-	waitsFor fabric.MemberID // see Event.WaitedFor
+	waitsFor fabric.MemberID // the member that delays delivery the most; see Event.WaitedFor
 }
 
 // appendMessage appends the frame body of m to dst. The frame is marked as forwarded unless self is
@@ -72,12 +72,12 @@ func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
 	}
 	v, err := barrier.ParseView(f.Body[1:])
 	if err != nil {
-		return nil, fmt.Errorf("%w: view from %v: %w", ErrMalformed, from, err)
+		return nil, fmt.Errorf("%w: cannot decode the membership view sent by member %v: %w", ErrMalformed, from, err)
 	}
 	// The view's starting timestamp must equal the frame's, because only the latter was checked for
 	// clock skew.
 	if v.Floor != f.Timestamp {
-		return nil, fmt.Errorf("%w: view from %v has floor %v, but the frame's timestamp is %v", ErrMalformed, from, v.Floor, f.Timestamp)
+		return nil, fmt.Errorf("%w: the membership view sent by member %v starts at timestamp %v, which differs from the frame's timestamp %v", ErrMalformed, from, v.Floor, f.Timestamp)
 	}
 	return v, nil
 }
@@ -103,7 +103,7 @@ func isForwarded(from fabric.MemberID, f *fabric.Frame) bool {
 func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) {
 	b := f.Body
 	bad := func() (message, error) {
-		return message{}, fmt.Errorf("%w: %d bytes of class %v from %v", ErrMalformed, len(f.Body), f.Class, from)
+		return message{}, fmt.Errorf("%w: cannot decode %d-byte frame of delivery class %v from member %v", ErrMalformed, len(f.Body), f.Class, from)
 	}
 	uvarint := func() uint64 {
 		v, n := binary.Uvarint(b)

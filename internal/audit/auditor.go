@@ -11,9 +11,9 @@ import (
 // Config holds an auditor's settings.
 type Config struct {
 	Signer *Signer
-	// Owns reports whether k belongs to the member that it names. firstHand is true if that member
-	// sent the key itself, without a relay. If Owns is nil, only keys that were received first hand
-	// are accepted.
+	// Owns reports whether the signing key k really belongs to the member named in it. firstHand is
+	// true if that member sent the key itself, without a relay. If Owns is nil, only keys that were
+	// received first hand are accepted.
 	Owns func(k *Key, firstHand bool) bool
 	// Quarantine enables the exclusion of members that are proven to have signed contradictory
 	// statements; see Output.Quarantined. Otherwise such members are only reported.
@@ -33,7 +33,9 @@ type Input struct {
 	// Voters holds the incoming and the outgoing voters of raft's configuration. The second list is
 	// empty unless the configuration is joint.
 	Voters [2][]fabric.MemberID
-	// CannotVote is true if this member is currently unable to vote.
+	// CannotVote is true while this member stays out of raft elections because its disk was, or may
+	// have been, rolled back. It then does not support quarantining a peer, because the remaining
+	// members might be unable to elect a leader.
 	CannotVote bool
 }
 
@@ -112,14 +114,15 @@ const (
 	// The remaining verdicts are suspicions without proof. Each is reported at most once a minute
 	// per member.
 
-	// Missing means that the member did not sign a claim for one of its actions.
+	// Missing means that the member was seen to vote or send data, but did not sign a statement
+	// confirming it in time.
 	Missing Verdict = "missing"
 	// Mismatch means that the member signed entries or frames that differ from those received here.
 	Mismatch Verdict = "mismatch"
 	// Unelected means that the member acts as leader although no majority has signed a vote for it.
 	Unelected Verdict = "unelected"
-	// TwoProcesses means that claims under two keys of the member contradict each other, for
-	// example after its disk was rolled back or copied.
+	// TwoProcesses means that two processes of the same member, each with its own key, have signed
+	// contradictory statements, for example after the member's disk was rolled back or copied.
 	TwoProcesses Verdict = "two-processes"
 	// Unproven means that the member sent a malformed or badly signed message, or evidence under a
 	// key that is not authenticated.
@@ -131,8 +134,8 @@ const (
 var Suspicions = []Verdict{Missing, Mismatch, Unelected, TwoProcesses, Unproven}
 
 const (
-	// idleStep is the maximum time between two calls to Step. busyStep applies instead while there
-	// is a peer that is or may have to be quarantined.
+	// idleStep is the maximum time between two calls to Step. The shorter busyStep applies while
+	// any peer is quarantined or may have to be.
 	idleStep = time.Second
 	busyStep = 100 * time.Millisecond
 	// suspicionInterval bounds how often a suspicion is reported.
@@ -175,7 +178,8 @@ type member struct {
 	exchange    exchange
 
 	evidence *Evidence
-	// ID of the key in the last accusation against the member that could not be shown to be its key
+	// ID of the signing key in the latest evidence against the member, if that key could not be
+	// verified as the member's
 	unverifiedKey Hash
 	quarantined   bool
 	suspectedAt   map[Verdict]time.Duration

@@ -70,7 +70,7 @@ func TestLeaderSendsOneSignedStatementPerIntervalAndFollowersNone(t *testing.T) 
 }
 
 // A member that is partitioned or has restarted is not suspected for claims that it did not sign.
-func TestUnsignedVoteIsNotHeldAgainstPartitionedOrRestartedPeer(t *testing.T) {
+func TestPartitionedOrRestartedPeerIsNotSuspectedForUnsignedVote(t *testing.T) {
 	for name, c := range map[string]struct {
 		then func(*world)
 		want int

@@ -7,8 +7,9 @@ import (
 )
 
 const (
-	// requestInterval is the minimum time between requests to one peer. It is also how long
-	// statements that a peer's row announces may be in transit before they are requested.
+	// requestInterval is the minimum time between requests to one peer. It is also how long this
+	// member waits for a signed statement that a peer has announced before it requests that
+	// statement.
 	requestInterval = 100 * time.Millisecond
 	// keyRequestInterval is the minimum time between requests for the same key, which this member
 	// may have chosen not to keep. maxRequested bounds the number of remembered requests.
@@ -29,8 +30,9 @@ const (
 
 // exchange is the state of the statement exchange with one peer.
 type exchange struct {
-	budget       time.Duration
-	compared     time.Duration // LastReceived of the last row that was compared
+	budget time.Duration
+	// arrival time of the last summary from the peer that was compared with the local statements
+	compared     time.Duration
 	requestAt    time.Duration // earliest time of the next request
 	ownKeyAt     time.Duration // earliest time to request the peer's own key again
 	evidenceAt   time.Duration // earliest time to send evidence again
@@ -93,11 +95,11 @@ func (a *Auditor) respond(p *member, b *keyLog, has []uint64) {
 }
 
 // summarize builds the audit summary that this member publishes to its peers. The summary holds a
-// digest of the recent statements under up to three keys: the local key, the peer key that signed
-// most recently, and one further key that rotates every second.
-func (a *Auditor) summarize(unfit bool) {
+// digest of the recent statements signed with each of up to three keys: the local key, the peer key
+// that signed most recently, and one further key that rotates every second.
+func (a *Auditor) summarize(cannotVote bool) {
 	s := &a.self.summary
-	*s = summary{a.cfg.Quarantine && !unfit, s.heads[:0], s.exposed[:0]}
+	*s = summary{a.cfg.Quarantine && !cannotVote, s.heads[:0], s.exposed[:0]}
 	shown := [maxHeads]*keyLog{a.keyLogs[0], a.changed, a.keyLogs[int(a.now/idleStep)%len(a.keyLogs)]}
 	for i, b := range shown {
 		if slices.Contains(a.keyLogs, b) && b.authenticated && !slices.Contains(shown[:i], b) {

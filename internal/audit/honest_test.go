@@ -131,7 +131,7 @@ func TestHonestMemberIsNeverProvenFaulty(t *testing.T) {
 		}
 	}
 	if forgot == 0 {
-		t.Error("no scenario produced a two-processes verdict, so state loss was not exercised")
+		t.Error("no scenario produced a finding that two processes of one member contradict each other, so state loss was not exercised")
 	}
 }
 

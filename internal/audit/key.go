@@ -118,13 +118,14 @@ type Roster struct {
 	At time.Time
 }
 
-// ErrUndecided means that a key may belong to the member that it names, but that someone else could
-// also have created it.
-var ErrUndecided = errors.New("cannot be decided")
+// ErrUndecided means that a signing key may belong to the member named in it, but that someone else
+// could also have created it.
+var ErrUndecided = errors.New("ownership of the signing key cannot be decided")
 
-// Verify returns nil if only the member that the key names can have created it. That is the case if
-// the key is signed by a certificate that TLS accepts for that member's peer URL and for no other
-// member's. Any error other than ErrUndecided means that the key does not belong to the member.
+// Verify returns nil if the key can have been created only by the member named in it. That is the
+// case if the key is signed by a certificate that TLS accepts for that member's peer URL and for no
+// other member's. Any error other than ErrUndecided means that the key does not belong to the
+// member.
 func (k *Key) Verify(r *Roster) error {
 	switch {
 	case len(k.chain) == 0:
@@ -132,9 +133,9 @@ func (k *Key) Verify(r *Roster) error {
 	case r.Roots == nil:
 		return fmt.Errorf("%w without the CA certificate", ErrUndecided)
 	case k.Cluster != r.Cluster:
-		return fmt.Errorf("the key belongs to cluster %x, but the member list to cluster %x", k.Cluster, r.Cluster)
+		return fmt.Errorf("the key belongs to cluster %x, but the member list is for cluster %x", k.Cluster, r.Cluster)
 	case len(r.URLs[k.Member]) == 0:
-		return fmt.Errorf("%w: member %s is not in the member list: use one from before its removal", ErrUndecided, k.Member)
+		return fmt.Errorf("%w: member %s is not in the member list: use a member list from before its removal", ErrUndecided, k.Member)
 	}
 	leaf, err := k.certificate(r)
 	if err != nil {
@@ -159,7 +160,7 @@ func (k *Key) Verify(r *Roster) error {
 func (k *Key) certificate(r *Roster) (*x509.Certificate, error) {
 	chain, err := x509.ParseCertificates(k.chain)
 	if err != nil {
-		return nil, fmt.Errorf("the key's certificate: %w", err)
+		return nil, fmt.Errorf("invalid certificate for the signing key: %w", err)
 	}
 	leaf, between := chain[0], x509.NewCertPool()
 	for _, c := range chain[1:] {
@@ -171,9 +172,9 @@ func (k *Key) certificate(r *Roster) (*x509.Certificate, error) {
 	}
 	_, err = leaf.Verify(x509.VerifyOptions{Roots: r.Roots, Intermediates: between, CurrentTime: r.At})
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return nil, fmt.Errorf("%w: %w: verify as of a time at which the evidence is known to have existed", ErrUndecided, err)
+		return nil, fmt.Errorf("%w: %w: repeat the verification for an earlier time at which the evidence is known to have existed", ErrUndecided, err)
 	} else if err != nil {
-		return nil, fmt.Errorf("the key's certificate: %w", err)
+		return nil, fmt.Errorf("invalid certificate for the signing key: %w", err)
 	}
 	return leaf, nil
 }

@@ -44,8 +44,9 @@ type series struct {
 	// fromStart is true if this member saw the term begin, and so expects the leader's signed
 	// claims to cover the term from its first entry on.
 	fromStart bool
-	// behindSince is when this member was found to be catching up on items whose signed claims are
-	// no longer kept. It is reset to 0 when items are next compared with a claim.
+	// behindSince is when this member was found to lag so far that the signed claims for its
+	// entries or frames had been discarded. It is reset to 0 at the next successful comparison with
+	// a claim.
 	behindSince time.Duration
 }
 
@@ -78,7 +79,8 @@ func (f *Fact) hash() (sum Hash) {
 	return sum
 }
 
-// handleFact makes a claim for an action of this member, or records that a peer must sign one.
+// handleFact processes an observed action, such as a vote. It queues an action of this member to be
+// signed, and records that a peer must sign its own.
 func (a *Auditor) handleFact(f *Fact) {
 	m := a.member(f.Member)
 	if f.Kind == Log {

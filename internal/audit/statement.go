@@ -43,7 +43,7 @@ func parseStatement(b []byte) (*Statement, error) {
 		s.Claims = append(s.Claims, c)
 	}
 	if !r.done() {
-		return nil, fmt.Errorf("%w: a statement of %d bytes", ErrMalformed, len(b))
+		return nil, fmt.Errorf("%w: cannot decode signed statement of %d bytes", ErrMalformed, len(b))
 	}
 	return s, nil
 }
@@ -66,7 +66,8 @@ func contradicting(s, o *Statement) (a, b *Claim) {
 	return nil, nil
 }
 
-// Evidence is two statements under one key that cannot both be true.
+// Evidence proves that a member misbehaved. It consists of two statements that are signed with the
+// same key and cannot both be true.
 type Evidence struct {
 	Key  *Key
 	A, B *Statement
@@ -93,7 +94,7 @@ func (e *Evidence) check() error {
 	case e.equivocation() == "":
 		return errors.New("the two statements do not contradict each other")
 	case !e.Key.signed(e.A) || !e.Key.signed(e.B):
-		return errors.New("a statement is not signed by the key")
+		return errors.New("a statement in the evidence has no valid signature by the accused member's key")
 	}
 	return nil
 }

@@ -80,7 +80,7 @@ func ParseMessage(b []byte) (m Message, err error) {
 		}
 	}
 	if err == nil && !r.done() {
-		err = fmt.Errorf("%w: a message of %d bytes", ErrMalformed, len(b))
+		err = fmt.Errorf("%w: cannot decode audit message of %d bytes", ErrMalformed, len(b))
 	}
 	return m, err
 }

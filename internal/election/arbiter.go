@@ -19,8 +19,8 @@ const (
 	roleLeader
 )
 
-// Arbiter is the election state machine of one member. It is not safe for concurrent use. The
-// package comment lists the caller's duties.
+// Arbiter is one member's state machine for agreeing with its peers on a single candidate when the
+// leader fails. It is not safe for concurrent use. The package comment lists the caller's duties.
 type Arbiter struct {
 	base          Config        // the configuration passed to New
 	cfg           Config        // base, with its timeouts scaled to the measured round-trip time
@@ -54,11 +54,13 @@ type Arbiter struct {
 	transfer        fabric.MemberID // transfer is the member to which this leader is transferring leadership, or 0.
 	transferAt      time.Duration
 	successor       fabric.MemberID // successor is the target of the last leadership transfer that was observed.
-	successorUntil  time.Duration   // until then, the transfer justifies a campaign by successor
+	// until then, a campaign by successor is expected and is not treated as disruptive
+	successorUntil time.Duration
 
 	// State of the current election.
 	startedAt time.Duration
-	// this member endorses no candidate until then, after a local stall or a withdrawn endorsement
+	// after a local stall or a withdrawn endorsement, this member supports no candidate until this
+	// time
 	abstainUntil      time.Duration
 	backoffUntil      time.Duration // no new election starts until then, after one was abandoned
 	failedCampaigns   int           // campaigns seen since the last leader
@@ -67,18 +69,20 @@ type Arbiter struct {
 	fenced            bool
 	fencedAt          time.Duration
 	abstainReason     string      // the reason passed to Abstain, or empty
-	withheld          bool        // new endorsements are suspended; see Withhold
+	withheld          bool        // this member must not support further candidates; see Withhold
 	endorsement       endorsement // this member's latest published choice of the next candidate
 	endorsedAt        time.Duration
-	endorsing         bool            // the endorsement has not expired or been withdrawn
+	endorsing         bool            // this member's support for the candidate in endorsement has not expired or been withdrawn
 	pledgedTo         fabric.MemberID // the candidate for which the local raft may have voted, or 0; see pledge
 	pledgedUntil      time.Duration
 	preCandidate      preCandidate // the recent sender of a pre-vote that has the most up-to-date log
 	preCandidateUntil time.Duration
 	ignoreGrants      bool              // discard grants for the local raft's last pre-vote
-	excluded          []fabric.MemberID // nominees that failed in this election
-	nominated         endorsement       // nominated is the last endorsement for which the local raft was told to campaign.
-	abstainReported   string            // reason in the last EventAbstained
+	excluded          []fabric.MemberID // candidates that were chosen in this election but failed to win
+	// nominated identifies the last election attempt in which a majority chose this member and the
+	// local raft was told to campaign.
+	nominated       endorsement
+	abstainReported string // reason in the last EventAbstained
 
 	held      []heldMessage
 	heldBytes int
@@ -93,9 +97,9 @@ type Arbiter struct {
 	lastWork time.Duration
 }
 
-// startTimeouts is the number of attempt timeouts for which a member endorses no candidate after it
-// starts, because it may have endorsed one before the restart. The longest attempt lasts four
-// timeouts, and another member may have begun it one timeout later.
+// startTimeouts is how long a member waits after it starts before it supports any candidate, in
+// units of AttemptTimeout. It may have supported one before the restart. The longest election
+// attempt lasts four timeouts, and another member may have begun it one timeout later.
 const startTimeouts = 1<<maxTimeoutDoublings + 1
 
 // New returns an arbiter whose clock starts at now, in mode Off and without members. The arbiter
@@ -334,13 +338,13 @@ func (a *Arbiter) noteAlive(p *peer) {
 		p.rtt.timedAt = 0
 	}
 	if wasSuspected || a.lastSection.is(flagUnanswered) {
-		a.deadline = a.now // Force the next stepIfDue to step.
+		a.deadline = a.now // Make the deadline due, so that the next call to stepIfDue runs the state machine.
 	}
 }
 
 // ErrRow is returned by Row for a row that a correct member cannot have published. The row is
 // ignored.
-var ErrRow = errors.New("election: invalid row")
+var ErrRow = errors.New("election: peer published invalid election state")
 
 // Row processes a row received from a peer. It ignores rows from members outside the configuration.
 // A row without an election section only shows that the peer is alive.
@@ -369,7 +373,7 @@ func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 		err = s.checkAfter(&p.row)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: row %d of %s: %w", ErrRow, row.Version, row.Owner, err)
+		return fmt.Errorf("%w: version %d from member %s: %w", ErrRow, row.Version, row.Owner, err)
 	}
 	a.noteAlive(p)
 	idle := p.seen && row.Incarnation == p.incarnation && !s.needsPublishing(&p.row) && !s.is(flagUnanswered) && !a.inElection() && len(a.held) == 0
@@ -393,8 +397,8 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 			a.backoffUntil = 0
 		}
 		if a.endorsing && a.endorsement.nominee == p.id && p.seen {
-			// The nominee has restarted and will stay out of elections for longer than this attempt
-			// lasts, so stop endorsing it.
+			// The chosen candidate has restarted and will stay out of elections for longer than
+			// this attempt lasts, so stop supporting it.
 			a.endorsing = false
 			a.excludeNominee(p.id, a.endorsement.attempt, "restarted")
 		}

@@ -201,7 +201,7 @@ func TestMemberDoesNotEndorseLogThatMayBeBehindItsOwn(t *testing.T) {
 		t.Errorf("member 3 endorsed %+v, want itself", e)
 	}
 	if e := b.event(1, EventEndorsed); e.Took < 14*ms {
-		t.Errorf("member 2 endorsed before the positions could settle: %+v", e)
+		t.Errorf("member 2 supported a candidate before the logs had stopped growing: %+v", e)
 	}
 	if b.out[1].Inject != nil {
 		t.Error("member 2 was nominated although its log may be behind")
@@ -475,7 +475,7 @@ func TestLocalPreVoteDuringElectionCreatesNoSecondCandidate(t *testing.T) {
 	pre.LogTerm, pre.Index = new(uint64(5)), new(uint64(10))
 	b.arbiters[2].Sent(b.now, []*raftpb.Message{pre})
 	if b.arbiters[2].isPledged() {
-		t.Error("the pre-vote pledged its own member")
+		t.Error("the member's own pre-vote made it stop supporting other candidates")
 	}
 	grant := msg(raftpb.MsgPreVoteResp, 2, 3, 6)
 	if v := b.arbiters[2].Receive(b.now, grant); v != Discard {
@@ -635,16 +635,16 @@ func TestInvalidElectionStateFromPeerIsRejected(t *testing.T) {
 	}
 	must(row(good))
 	for name, change := range map[string]func(*section){
-		"claim decreased":            func(s *section) { s.claim.term-- },
-		"claimant changed":           func(s *section) { s.claim.member = 2 },
-		"two endorsements":           func(s *section) { s.endorsement.nominee = 2 },
-		"endorsement decreased":      func(s *section) { s.endorsement.attempt = 1 },
-		"progress counter decreased": func(s *section) { s.progress-- },
-		"above its upper bound":      func(s *section) { s.upper = entry{} },
-		"reserved bits":              func(s *section) { s.flags |= 1 << 31 },
-		"both mode flags are set":    func(s *section) { s.flags |= flagObserves },
-		"invalid claim":              func(s *section) { s.claim.kind = claimNone },
-		"invalid endorsement":        func(s *section) { s.endorsement = endorsement{0, 0, 3} },
+		"leader or candidate regressed": func(s *section) { s.claim.term-- },
+		"changed within one term":       func(s *section) { s.claim.member = 2 },
+		"endorsed two candidates":       func(s *section) { s.endorsement.nominee = 2 },
+		"regressed to an earlier":       func(s *section) { s.endorsement.attempt = 1 },
+		"progress counter decreased":    func(s *section) { s.progress-- },
+		"above its upper bound":         func(s *section) { s.upper = entry{} },
+		"reserved bits":                 func(s *section) { s.flags |= 1 << 31 },
+		"are both set":                  func(s *section) { s.flags |= flagObserves },
+		"invalid announcement":          func(s *section) { s.claim.kind = claimNone },
+		"must name both":                func(s *section) { s.endorsement = endorsement{0, 0, 3} },
 	} {
 		bad := good
 		change(&bad)

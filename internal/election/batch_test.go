@@ -93,7 +93,7 @@ type violation struct {
 }
 
 func (c *chunk) replay(v violation) string {
-	return fmt.Sprintf("go test ./internal/election -run 'TestRoundsStayWithinBound/n=%d$' -trials 1 -seed %d -events", c.Members, v.Seed)
+	return fmt.Sprintf("go test ./internal/election -run 'TestElectionTakesAtMostOneRoundPlusOnePerFailedCandidate/n=%d$' -trials 1 -seed %d -events", c.Members, v.Seed)
 }
 
 type chunkKey struct {
@@ -370,7 +370,7 @@ func TestInvariantViolationStopsSimulationBatchAndIsReportedOnResume(t *testing.
 		t.Fatalf("ran %d elections with violations %v, want an early stop at a violation", s.arbiter[0].Elections, s.broken)
 	}
 	v := all[len(all)-1].Violation[0]
-	if want := fmt.Sprintf("-run 'TestRoundsStayWithinBound/n=%d$' -trials 1 -seed %d", all[len(all)-1].Members, v.Seed); !strings.Contains(s.broken[0], want) {
+	if want := fmt.Sprintf("-run 'TestElectionTakesAtMostOneRoundPlusOnePerFailedCandidate/n=%d$' -trials 1 -seed %d", all[len(all)-1].Members, v.Seed); !strings.Contains(s.broken[0], want) {
 		t.Errorf("%q does not contain %q", s.broken[0], want)
 	}
 	if above, worst := s.arbiter[0].above(); above == 0 || worst < 2 {

@@ -87,8 +87,9 @@ type Config struct {
 	// SettleTimeout bounds how long a member waits for all peers to publish the exact end of their
 	// logs before it chooses a candidate. The default is 15ms.
 	SettleTimeout time.Duration
-	// AttemptTimeout bounds the time from an endorsement to the nominee's campaign. It must cover
-	// three one-way network delays and two fsyncs. The default is 20ms.
+	// AttemptTimeout bounds the time from when a member announces its support for a candidate until
+	// that candidate campaigns. It must cover three one-way network delays and two fsyncs. The
+	// default is 20ms.
 	AttemptTimeout time.Duration
 	// Hold bounds how long a message is withheld from raft (invariant E3), and how long an election
 	// may last without a campaign. It must be at least SettleTimeout + 4 × AttemptTimeout. The
@@ -173,7 +174,7 @@ func (c Config) Validate() error {
 	bad(c.Beat > c.SuspectAfter/suspect.MissedBeats, "Beat: %v is more than a third of SuspectAfter %v; a peer must miss three heartbeats before it is suspected", c.Beat, c.SuspectAfter)
 	bad(c.IdleBeat < c.Beat, "IdleBeat: %v is below Beat %v", c.IdleBeat, c.Beat)
 	bad(c.IdleBeat > c.MaxSuspectAfter/suspect.MissedBeats, "IdleBeat: %v is more than a third of MaxSuspectAfter %v", c.IdleBeat, c.MaxSuspectAfter)
-	bad(c.Hold < c.SettleTimeout+4*c.AttemptTimeout, "Hold: %v is below SettleTimeout + 4 × AttemptTimeout = %v, which leaves no time for a third attempt", c.Hold, c.SettleTimeout+4*c.AttemptTimeout)
+	bad(c.Hold < c.SettleTimeout+4*c.AttemptTimeout, "Hold: %v is below SettleTimeout + 4 × AttemptTimeout = %v, which leaves no time for a third election attempt", c.Hold, c.SettleTimeout+4*c.AttemptTimeout)
 	return errors.Join(errs...)
 }
 

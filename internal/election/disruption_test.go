@@ -179,7 +179,7 @@ func TestRepeatedCampaignsBlockMostWritesWithoutCampaignRateLimit(t *testing.T) 
 	for _, voters := range []int{3, 5} {
 		k := disruptiveMember{voters: voters, mode: On, every: 50 * ms, duration: 6 * time.Second, behind: true, tamper: forget}
 		if got, of, _ := k.play(t, 1); got*2 > of {
-			t.Errorf("%d members: %d of %d writes committed without the rule, so the attack does not test it", voters, got, of)
+			t.Errorf("%d members: %d of %d writes committed without the campaign rate limit, so the attack does not test it", voters, got, of)
 		}
 	}
 }

@@ -240,7 +240,7 @@ func TestStalledMemberEndorsesNobodyUntilItsLastEndorsementExpires(t *testing.T)
 		a.Advance(b.now)
 	}
 	if counts := nominee.peer(5).endorsementAt + nominee.peerEndorsementTimeout(nominee.peer(5))/2; b.now <= counts {
-		t.Errorf("member 5 endorsed %+v only %v after %+v, on which member 4 relies for %v", a.endorsement, b.now-given, was, counts-given)
+		t.Errorf("member 5 gave endorsement %+v only %v after its endorsement %+v, which is binding for %v", a.endorsement, b.now-given, was, counts-given)
 	}
 }
 
@@ -268,7 +268,7 @@ func TestMemberDoesNotEndorseAgainRightAfterAbandoningElection(t *testing.T) {
 		b.advance(ms)
 	}
 	if b.now <= counts {
-		t.Errorf("member 5 endorsed %+v only %v after %+v, on which member 4 relies for %v", a.endorsement, b.now-given, was, counts-given)
+		t.Errorf("member 5 gave endorsement %+v only %v after its endorsement %+v, which is binding for %v", a.endorsement, b.now-given, was, counts-given)
 	}
 }
 
@@ -444,7 +444,7 @@ func TestLimitOnTermJumpsCannotBeBypassedBySeveralSmallerJumps(t *testing.T) {
 	}
 	b.exchange()
 	if why := b.arbiters[1].whyAbstaining(); why != "" {
-		t.Errorf("member 2 abstains (%q) with raft at term %d and the claim at term %d", why, b.arbiters[1].term, b.arbiters[1].claim.term)
+		t.Errorf("member 2 abstains (%q) with raft at term %d and the announced leader or candidate at term %d", why, b.arbiters[1].term, b.arbiters[1].claim.term)
 	}
 }
 
@@ -460,6 +460,6 @@ func TestMemberThatDoesNotKnowItsTermIgnoresAnnouncedLeaders(t *testing.T) {
 	err = a.Row(ms, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1, Sections: s.append(nil)})
 	a.Receive(2*ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
 	if a.claim != (claim{5, 1, claimLead}) && !errors.Is(err, ErrRow) {
-		t.Errorf("member 1 leads term 5, but member 2 keeps the claim %+v", a.claim)
+		t.Errorf("member 1 leads term 5, but member 2 still believes that the leader or candidate is %+v", a.claim)
 	}
 }

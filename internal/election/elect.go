@@ -7,13 +7,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// campaignTimeouts is the number of attempt timeouts that a live candidate is given to win. Votes
+// campaignTimeouts is how long a live candidate is given to win, in units of AttemptTimeout. Votes
 // for it are in flight, and a second campaign would only take them away. A candidate that has
 // crashed is suspected by the failure detector without this wait.
 const campaignTimeouts = 4
 
-// maxTermSkip bounds how many terms a nominee skips. A nominee of the second or a later attempt
-// campaigns for a higher term, so that an earlier, slow nominee cannot depose it.
+// maxTermSkip bounds how many terms a candidate skips. A candidate that replaces a failed one
+// campaigns for a higher term, so that the earlier candidate cannot depose it if it was merely
+// slow.
 const maxTermSkip = 16
 
 // maxTimeoutDoublings bounds the number of times AttemptTimeout is doubled in later attempts.
@@ -248,8 +249,8 @@ func (a *Arbiter) updateFence() {
 	}
 }
 
-// withdrawEndorsement ends this member's endorsement early. The nominee may rely on the endorsement
-// until its original expiry, so the member abstains until then.
+// withdrawEndorsement ends this member's support for a candidate early. The candidate may rely on
+// that support until its original expiry, so the member supports no other candidate until then.
 func (a *Arbiter) withdrawEndorsement() {
 	if a.endorsing {
 		a.endorsing, a.abstainUntil = false, max(a.abstainUntil, a.endorsedAt+a.endorsementTimeout())
@@ -276,9 +277,9 @@ func (a *Arbiter) canEndorse(id fabric.MemberID) bool {
 	return a.participates(p) && p.row.is(flagCanEndorse)
 }
 
-// excludeNominee removes a failed nominee or candidate from this election. If it merely took too
-// long, all disks may be stalled, and each further nominee would only raise the term. This member
-// therefore endorses no other nominee until its own disk has answered a probe.
+// excludeNominee removes a failed candidate from this election. If the candidate merely took too
+// long, all disks may be stalled, and each further candidate would only raise the term. This member
+// therefore supports no other candidate until a test write to its own disk has completed.
 func (a *Arbiter) excludeNominee(id fabric.MemberID, attempt uint32, reason string) {
 	if !slices.Contains(a.excluded, id) {
 		a.excluded = append(a.excluded, id)
@@ -289,8 +290,8 @@ func (a *Arbiter) excludeNominee(id fabric.MemberID, attempt uint32, reason stri
 	a.event(Event{Kind: EventFailed, Member: id, Term: a.claim.term, Attempt: attempt, Reason: reason})
 }
 
-// closeAttempt ends this member's endorsement if the nominee has failed or the endorsement has
-// expired.
+// closeAttempt ends this member's support for a candidate if the candidate has failed or the time
+// for this election attempt has run out.
 func (a *Arbiter) closeAttempt() {
 	if !a.endorsing {
 		return
@@ -314,7 +315,7 @@ func (a *Arbiter) closeAttempt() {
 		case !a.mayHaveBeenNominated():
 			a.excluded = nil // Members disagree about which nominees failed, so start over with all candidates.
 		case possible:
-			// Members may still support the nominee in this attempt, yet it has not campaigned in time,
+			// The candidate may have had the support of a majority but has not campaigned in time,
 			// so count it as failed.
 			a.excludeNominee(nominee, a.endorsement.attempt, "timeout")
 		}
@@ -341,9 +342,9 @@ func (a *Arbiter) canStillBeNominated() bool {
 	return can(a.endorsement.nominee) && a.majority(can)
 }
 
-// isSplit reports whether so many members endorse other nominees in this attempt that this member's
-// nominee cannot win. Members notice a split at different times, so they wait SettleTimeout before
-// the next attempt.
+// isSplit reports whether so many members support other candidates in this election attempt that
+// this member's choice cannot win. Members notice a split at different times, so they wait
+// SettleTimeout before the next attempt.
 func (a *Arbiter) isSplit() bool {
 	return !a.majority(func(id fabric.MemberID) bool {
 		p := a.peer(id)
@@ -356,7 +357,7 @@ func (a *Arbiter) isSplit() bool {
 }
 
 // isPresent reports whether a peer's latest heartbeat arrived on time. A peer that missed it is
-// stalled, and will abstain for an attempt timeout after it resumes.
+// stalled, and will support no candidate for one AttemptTimeout after it resumes.
 func (a *Arbiter) isPresent(p *peer) bool {
 	return a.now <= p.Last+p.beat(&a.cfg)+a.cfg.AttemptTimeout
 }
@@ -381,7 +382,7 @@ func (a *Arbiter) participates(p *peer) bool {
 	return !p.suspected() && p.seen && (p.row.is(flagActs) || a.mode() == Observe && p.row.is(flagObserves))
 }
 
-// whyAbstaining returns the reason why this member cannot endorse, or "" if it can.
+// whyAbstaining returns the reason why this member cannot support any candidate, or "" if it can.
 func (a *Arbiter) whyAbstaining() string {
 	switch {
 	case !a.isVoter(a.cfg.Self):
@@ -468,8 +469,8 @@ func (a *Arbiter) endorse() {
 	a.event(Event{Kind: EventEndorsed, Member: nominee, Term: a.claim.term, Attempt: attempt, Took: a.now - a.electionStart})
 }
 
-// isDeciding reports whether this member's endorsement would complete a majority for n. In that
-// case the member must not keep waiting, or the others' endorsements would expire.
+// isDeciding reports whether this member's support would complete a majority for the candidate n.
+// In that case the member must not keep waiting, or the support of the others would expire.
 func (a *Arbiter) isDeciding(n fabric.MemberID, attempt uint32) bool {
 	return n != 0 && a.majority(func(id fabric.MemberID) bool {
 		return id == a.cfg.Self || a.endorsesAt(a.peer(id), n, attempt)

@@ -67,7 +67,7 @@ func TestCheckerCatchesDoubleEndorsementAcrossRestart(t *testing.T) {
 			}
 		}
 	}
-	t.Error("E4 was not violated although members endorse right after a restart")
+	t.Error("the checker found no double endorsement (invariant E4) although members endorse right after a restart")
 }
 
 // Clocks run at 80 to 120 % of real time. The bound on the number of campaigns (invariant E1) must

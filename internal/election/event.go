@@ -22,8 +22,8 @@ const (
 	// candidate of Term. Member is that leader or candidate, or 0 if there is none. Took is the
 	// time since Member was last heard.
 	EventStarted
-	// EventEndorsed reports that this member endorses Member in Attempt. Took is the time since the
-	// election started at this member.
+	// EventEndorsed reports that this member supports Member as the next candidate, in the election
+	// attempt numbered Attempt. Took is the time since the election started at this member.
 	EventEndorsed
 	// EventNominated reports that a majority endorses this member, whose raft is told to campaign.
 	// Reason is "own term" if raft campaigns from its current term, and "raised term" if the
@@ -43,7 +43,7 @@ const (
 	EventHeldBack
 	// EventDiscarded reports that a message of Member's campaign was dropped.
 	EventDiscarded
-	// EventAbstained reports that this member endorses nobody, for the given Reason.
+	// EventAbstained reports that this member supports no candidate, for the given Reason.
 	EventAbstained
 	// EventGaveUp reports that an election was abandoned after Config.Hold without a campaign.
 	EventGaveUp
@@ -52,8 +52,8 @@ const (
 	// EventLate reports that the caller missed the arbiter's deadline by Took. The failure
 	// detector's timers are restarted.
 	EventLate
-	// EventOverflow reports that a message was passed to raft because the limit on held messages
-	// was reached.
+	// EventOverflow reports that a message that should have been withheld was passed to raft,
+	// because too many messages were withheld already.
 	EventOverflow
 	// EventAttemptTimeout reports that the attempt timeout has changed to Took to match the
 	// network.

@@ -24,7 +24,7 @@ type holdReason uint8
 const (
 	holdNone       holdReason = iota
 	holdFenced                // message from a leader that a majority suspects
-	holdElection              // campaign that competes with the preferred one
+	holdElection              // vote request that competes with the candidate that this member supports
 	holdLeader                // campaign against a healthy leader
 	holdTerm                  // pre-vote grant for a term that other members have already reached
 	holdDisruptive            // campaign too soon after the same member's previous one

@@ -8,16 +8,17 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// canBeNominee reports whether a peer is eligible for nomination, without considering its log.
+// canBeNominee reports whether a peer may be chosen as the next candidate, without considering its
+// log.
 func (a *Arbiter) canBeNominee(p *peer) bool {
 	return a.participates(p) && p.row.claim.term == a.claim.term && p.row.is(flagFenced) && p.row.is(flagCanEndorse) && !p.row.is(flagPledged)
 }
 
-// candidate is a member that can be nominated.
+// candidate is a member that could be chosen to campaign next.
 type candidate struct {
 	id           fabric.MemberID
 	lower, upper entry
-	endorsed     int // number of endorsements in this attempt
+	endorsed     int // number of members that support it in this election attempt
 }
 
 // choose returns the member to endorse, or 0 if there is none. It prefers the most up-to-date log,
@@ -43,7 +44,7 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 				continue // Never endorse a log that may be behind this member's own.
 			}
 			if !a.winnable(&c, settled) {
-				continue // An endorsement of this candidate would be wasted.
+				continue // Skip this candidate, because it cannot get a majority.
 			}
 			c.endorsed = a.endorsers(id, attempt)
 			if best.id == 0 || c.better(&best, highest, settled) {
@@ -103,7 +104,8 @@ func (a *Arbiter) candidate(id fabric.MemberID) (candidate, bool) {
 	return candidate{id: id, lower: p.row.lower, upper: p.row.upper}, !stuck
 }
 
-// endorsers returns the number of peers that endorse id in the given attempt.
+// endorsers returns the number of peers that support id as the next candidate in the given election
+// attempt.
 func (a *Arbiter) endorsers(id fabric.MemberID, attempt uint32) (n int) {
 	for _, p := range a.peers {
 		if a.isVoter(p.id) && a.endorsesAt(p, id, attempt) {

@@ -58,9 +58,9 @@ func TestStateChangeSentToOnePeerIsStillBroadcastToAll(t *testing.T) {
 	grant := msg(raftpb.MsgPreVoteResp, 2, 3, 6)
 	a.Sent(b.now, []*raftpb.Message{grant})
 	if !a.lastSection.is(flagPledged) {
-		t.Fatal("the member is not pledged after granting a pre-vote")
+		t.Fatal("the member is not committed to the candidate whose pre-vote it granted")
 	}
 	if !a.Take().Publish {
-		t.Error("the pledge was not published to all peers")
+		t.Error("the member's commitment to the candidate was not published to all peers")
 	}
 }

@@ -33,13 +33,13 @@ type peer struct {
 	// deafFor is how long the peer, as leader, has been reporting that it gets no responses from a
 	// majority. unansweredAt is the time of its latest such report.
 	deafFor, unansweredAt time.Duration
-	// endorsements holds the endorsements seen in the peer's rows, newest first. endorsementAt is
-	// when the newest was seen.
+	// endorsements holds the peer's published choices of the next candidate, newest first.
+	// endorsementAt is when the newest was seen.
 	endorsements  [maxEndorsements]endorsement
 	endorsementAt time.Duration
 }
 
-// maxEndorsements bounds how many endorsements of a peer are remembered.
+// maxEndorsements bounds how many of a peer's past choices of candidate are remembered.
 const maxEndorsements = 4
 
 func (p *peer) suspected() bool { return p.Down || p.Silent || !p.Heard }
@@ -66,8 +66,8 @@ func (c *Config) limits() suspect.Limits {
 	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter}
 }
 
-// endorsementIn returns the member that the peer endorsed in an attempt, if one of its rows showed
-// that.
+// endorsementIn returns the candidate that the peer supported in the given election attempt, if
+// that is known.
 func (p *peer) endorsementIn(term uint64, attempt uint32) (fabric.MemberID, bool) {
 	for _, e := range p.endorsements {
 		if e.term == term && e.attempt == attempt {

@@ -40,7 +40,7 @@ type result struct {
 	took          time.Duration
 	phases        map[phase]int
 	seen          map[EventKind]int
-	quickRestarts int // planned restarts of endorsers that did not happen
+	quickRestarts int // number of planned member restarts that did not happen
 	change        int // number of configuration changes that members applied
 }
 
@@ -168,7 +168,7 @@ func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 // This test runs random elections and checks that each takes at most one campaign plus one per
 // failed nominee, along with the package's other invariants. It logs the results of plain raft on
 // the same seeds for comparison.
-func TestRoundsStayWithinBound(t *testing.T) {
+func TestElectionTakesAtMostOneRoundPlusOnePerFailedCandidate(t *testing.T) {
 	for _, voters := range []int{3, 4, 5, 6, 7, 9} {
 		t.Run(fmt.Sprintf("n=%d", voters), func(t *testing.T) { rounds(t, voters, *trials) })
 	}
@@ -181,7 +181,7 @@ func rounds(t *testing.T, voters, trials int) {
 		k := batchScenario(*firstSeed+i, voters, On)
 		r, err := k.run()
 		if err != nil {
-			t.Fatalf("go test ./internal/election -run 'TestRoundsStayWithinBound/n=%d' -trials 1 -seed %d: %+v: %v", voters, *firstSeed+i, k, err)
+			t.Fatalf("go test ./internal/election -run 'TestElectionTakesAtMostOneRoundPlusOnePerFailedCandidate/n=%d' -trials 1 -seed %d: %+v: %v", voters, *firstSeed+i, k, err)
 		}
 		dv.add(r)
 	}

@@ -15,8 +15,8 @@ import (
 // it. All members adopt that value while no election is in progress, and keep it when the leader is
 // lost.
 const (
-	// tripsPerAttempt is the number of round trips that must fit into an attempt. Two round trips
-	// cover three one-way delays and two disk writes.
+	// tripsPerAttempt is the number of round trips that must fit into the timeout of one election
+	// attempt. Two round trips cover three one-way delays and two disk writes.
 	tripsPerAttempt = 2
 	// minSamples is the number of samples required before an estimate is used.
 	minSamples = 4
@@ -190,8 +190,8 @@ func (a *Arbiter) followScale(p *peer) {
 	}
 }
 
-// peerEndorsementTimeout returns how long a peer is bound by its endorsement in the current
-// attempt.
+// peerEndorsementTimeout returns how long a peer's support for a candidate is binding in the
+// current election attempt.
 func (a *Arbiter) peerEndorsementTimeout(p *peer) time.Duration {
 	return min(a.cfg.AttemptTimeout, max(p.row.attemptTimeout, a.base.AttemptTimeout)) << doublings(a.endorsement.attempt)
 }

@@ -61,7 +61,7 @@ func TestExhaustiveDelaySearchCatchesBugThatIgnoresLogPositions(t *testing.T) {
 			return
 		}
 	}
-	t.Error("E1 held for every delay assignment although members do not compare logs")
+	t.Error("the bound on election rounds (invariant E1) held for every combination of delays although members do not compare logs")
 }
 
 // Elections must be safe and live with PreVote and CheckQuorum on or off. The bound on the number
@@ -163,7 +163,7 @@ func TestLogPositionsAreDerivedFromRaftMessages(t *testing.T) {
 		}
 	}
 	if nominated < 195 {
-		t.Errorf("only %d of 200 elections were arbitrated", nominated)
+		t.Errorf("in only %d of 200 elections did the members agree on a candidate in advance", nominated)
 	}
 }
 

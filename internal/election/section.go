@@ -72,7 +72,8 @@ func (c claim) above(o claim) bool {
 	return c.term > o.term || c.term == o.term && c.kind > o.kind
 }
 
-// endorsement is a member's support for a nominee in one attempt.
+// endorsement records which member a peer wants to campaign next (the nominee), in one attempt of
+// an election.
 type endorsement struct {
 	term    uint64
 	attempt uint32
@@ -139,11 +140,11 @@ func (s *section) append(dst []byte) []byte {
 func (s *section) parse(raw *fabric.Section) error {
 	b, le := raw.Value, binary.LittleEndian
 	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
-		return fmt.Errorf("unsupported or truncated section: version %d, %d bytes", raw.Version, len(b))
+		return fmt.Errorf("election state is truncated or has an unsupported version: version %d, %d bytes", raw.Version, len(b))
 	}
 	n := le.Uint32(b[36:])
 	if want := sectionFixedLen + 8*int(n); n > MaxMembers || len(b) < want || raw.Version == sectionVersion && len(b) != want {
-		return fmt.Errorf("section of version %d lists %d members, which does not match its length of %d bytes", raw.Version, n, len(b))
+		return fmt.Errorf("election state of version %d lists %d members, which does not match its length of %d bytes", raw.Version, n, len(b))
 	}
 	*s = section{
 		claim:       claim{le.Uint64(b), fabric.MemberID(le.Uint64(b[8:])), le.Uint32(b[16:])},
@@ -165,17 +166,17 @@ func (s *section) parse(raw *fabric.Section) error {
 func (s *section) validate() error {
 	switch {
 	case s.claim.kind > claimLead, (s.claim.kind == claimNone) != (s.claim.member == 0):
-		return fmt.Errorf("invalid claim %v", s.claim)
+		return fmt.Errorf("invalid announcement of a leader or candidate: %v", s.claim)
 	case (s.endorsement.attempt == 0) != (s.endorsement.nominee == 0):
-		return fmt.Errorf("invalid endorsement %v", s.endorsement)
+		return fmt.Errorf("endorsement %v must name both a candidate and an election attempt, or neither", s.endorsement)
 	case s.endorsement.attempt > maxAttempt:
-		return fmt.Errorf("attempt %d is too large", s.endorsement.attempt)
+		return fmt.Errorf("election attempt number %d is too large", s.endorsement.attempt)
 	case s.is(flagCanEndorse) && s.upper.less(s.lower):
-		return fmt.Errorf("log position %v is above its upper bound %v", s.lower, s.upper)
+		return fmt.Errorf("the lower bound %v of the peer's last log entry is above its upper bound %v", s.lower, s.upper)
 	case s.attemptTimeout < 0:
-		return fmt.Errorf("attempt timeout %d is negative", s.attemptTimeout)
+		return fmt.Errorf("election attempt timeout %d is negative", s.attemptTimeout)
 	case s.is(flagObserves) && s.is(flagActs):
-		return errors.New("both mode flags are set")
+		return errors.New("the flags for the mutually exclusive election modes observe and on are both set")
 	}
 	return nil
 }
@@ -191,15 +192,15 @@ func (s *section) checkAfter(old *section) error {
 	same := func(a, b claim) bool { return a.term == b.term && a.kind == b.kind }
 	switch {
 	case old.claim.above(s.claim):
-		return fmt.Errorf("claim decreased from %v to %v", old.claim, s.claim)
+		return fmt.Errorf("the announced leader or candidate regressed from %v to %v", old.claim, s.claim)
 	case same(s.claim, old.claim) && s.claim.member != old.claim.member:
-		return fmt.Errorf("claimant changed within a term from %v to %v", old.claim, s.claim)
+		return fmt.Errorf("the announced leader or candidate changed within one term from %v to %v", old.claim, s.claim)
 	case old.endorsement.above(s.endorsement):
-		return fmt.Errorf("endorsement decreased from %v to %v", old.endorsement, s.endorsement)
+		return fmt.Errorf("the peer's endorsement of a candidate regressed to an earlier term or election attempt, from %v to %v", old.endorsement, s.endorsement)
 	case !s.endorsement.above(old.endorsement) && s.endorsement != old.endorsement:
-		return fmt.Errorf("two endorsements in one attempt: %v and %v", old.endorsement, s.endorsement)
+		return fmt.Errorf("the peer endorsed two candidates in one election attempt: %v and %v", old.endorsement, s.endorsement)
 	case s.progress < old.progress:
-		return fmt.Errorf("progress counter decreased from %d to %d", old.progress, s.progress)
+		return fmt.Errorf("the peer's raft progress counter decreased from %d to %d", old.progress, s.progress)
 	}
 	return nil
 }

@@ -33,8 +33,8 @@ func (a *Arbiter) writing() bool {
 	return a.role == roleFollower && a.position.upper.less(a.position.highest())
 }
 
-// writeOverdue reports whether raft has been writing for longer than a whole attempt may take, so
-// that it could neither campaign nor vote in time.
+// writeOverdue reports whether raft has been waiting for its disk for longer than an election
+// attempt may take, so that it could neither campaign nor vote in time.
 func (a *Arbiter) writeOverdue() bool {
 	return a.writing() && a.now > a.own.writeAt+a.cfg.AttemptTimeout
 }

@@ -15,10 +15,10 @@ type State struct {
 	Term     uint64
 	Claimant fabric.MemberID
 	Leads    bool
-	// Suspects reports whether this member suspects the claimant, and Electing whether an election
-	// is in progress.
+	// Suspects reports whether this member suspects that Claimant has failed, and Electing whether
+	// an election is in progress.
 	Suspects, Electing bool
-	// Abstains is the reason why this member cannot endorse a nominee now, or empty if it can.
+	// Abstains is the reason why this member cannot support any candidate now, or empty if it can.
 	Abstains string
 	// Held is the number of messages being withheld from raft.
 	Held int
@@ -77,8 +77,8 @@ func (a *Arbiter) State() State {
 	return s
 }
 
-// Abstain withdraws this member's endorsement and prevents further ones for the given reason. An
-// empty reason allows endorsements again.
+// Abstain withdraws this member's support for the current candidate, and keeps it from supporting
+// others for the given reason. An empty reason lets it support candidates again.
 func (a *Arbiter) Abstain(now time.Duration, why string) {
 	a.setNow(now)
 	if a.abstainReason = why; why != "" {
@@ -94,7 +94,8 @@ func (a *Arbiter) Withhold(on bool) { a.withheld = on }
 // Hears reports whether a peer has been heard from and is not suspected.
 func (a *Arbiter) Hears(id fabric.MemberID) bool { return a.hears(id) }
 
-// Endorsement returns the endorsement in a peer's latest row. The nominee is 0 if there is none.
+// Endorsement returns the candidate that a peer last announced its support for. The result nominee
+// is 0 if there is none.
 func (a *Arbiter) Endorsement(id fabric.MemberID) (term uint64, attempt uint32, nominee fabric.MemberID) {
 	if p := a.peer(id); p != nil && p.seen {
 		return p.row.endorsement.term, p.row.endorsement.attempt, p.row.endorsement.nominee

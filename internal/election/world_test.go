@@ -50,7 +50,7 @@ type world struct {
 	attempts      uint32
 	crashed       int
 	changed       int // number of applied configuration changes
-	quickRestarts int // number of endorsers that are still to be restarted
+	quickRestarts int // number of members that must still be restarted right after they support a candidate
 	phases        map[phase]int
 	targets       []fabric.MemberID // crashed nominees
 }
@@ -795,12 +795,12 @@ func (w *world) reconfigure(n *node, e *raftpb.Entry) {
 
 // These errors identify the invariant that a run has violated.
 var (
-	errE1       = errors.New("E1")
-	errE2       = errors.New("E2")
-	errE3       = errors.New("E3")
-	errE4       = errors.New("E4")
+	errE1       = errors.New("too many election rounds (E1)")
+	errE2       = errors.New("raft safety violation (E2)")
+	errE3       = errors.New("message withheld from raft for too long (E3)")
+	errE4       = errors.New("two candidates endorsed in one election attempt (E4)")
 	errLive     = errors.New("liveness violation")
-	errAttempts = errors.New("too many attempts")
+	errAttempts = errors.New("election needed too many attempts")
 )
 
 // leader returns the leader of the highest term if it has committed an entry in that term, and nil

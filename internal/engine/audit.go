@@ -112,8 +112,9 @@ func (e *Engine) noteDelivered(events []ordered.Event) {
 	}
 }
 
-// noteRow records, for the audit, the summary that a peer has published in its row and the
-// candidate that it backs. The election arbiter must have processed the row already.
+// noteRow records two things from a peer's published state (its row) for the audit: the peer's
+// digest of signed statements, and the candidate that it supports. The election state machine must
+// have processed the row already.
 func (e *Engine) noteRow(p *peer, row *fabric.Row) {
 	if !p.features.Audit || row.Incarnation != p.incarnation || !p.reader.IsNewest(row) {
 		return

@@ -41,11 +41,11 @@ type earlyState struct {
 
 	// time until which a client is assumed to be waiting for this member, after its last request
 	waitingUntil time.Duration
-	announcedAt  time.Duration // when waiting clients were last announced to peers, or 0 if never
+	announcedAt  time.Duration // when this member last told its peers that it has a waiting client, or 0 if never
 	floor        floor
 	remoteReads  []remoteRead // read index requests of peers that raft has not answered yet
-	// read index responses that are delayed until the leader has committed all that followers may
-	// have committed early
+	// read index responses that are delayed until the leader's commit index covers every entry that
+	// a follower may have committed early
 	answers   []*raftpb.Message
 	questions questions
 	counts    ServeCounts
@@ -86,8 +86,8 @@ type source struct {
 	at     time.Duration
 }
 
-// floor is the highest index that followers may have committed without waiting for this member, the
-// leader of term. The leader's linearizable responses must reflect at least that index.
+// floor is the highest index that followers may have committed on their own while this member was
+// the leader of term. The leader's linearizable responses must reflect at least that index.
 type floor struct{ term, index uint64 }
 
 // remoteRead is a peer's pending read index request, with the highest index that followers may have
@@ -436,8 +436,8 @@ func (e *Engine) promptVoters() {
 	}
 }
 
-// promptWaiting schedules this member's row, with its log position, for all members if a client of
-// any of them may be waiting for a commit.
+// promptWaiting schedules this member's log position to be sent to all members immediately, if any
+// of them may have a client that is waiting for a commit.
 func (e *Engine) promptWaiting() {
 	waits := e.now.Mono < e.early.waitingUntil || slices.ContainsFunc(e.peers, func(p *peer) bool { return e.now.Mono < p.early.waitingUntil && !p.paused })
 	if waits && e.allCommitEarly() {
@@ -453,9 +453,9 @@ func (e *Engine) allCommitEarly() bool {
 	})
 }
 
-// appendEarly appends the early commit section to the row sections in dst if any member has a
-// waiting client. On the leader it also records the index that followers may now commit (the
-// floor). It does so whoever the row is addressed to, because a port eventually delivers a row to
+// appendEarly appends this member's early commit state to dst if any member has a waiting client.
+// On the leader it also records the index that followers may now commit on their own (the floor).
+// It records that index regardless of the destination, because published state eventually reaches
 // all members.
 func (e *Engine) appendEarly(dst []byte, limit int) []byte {
 	y, s := e.early, &e.early.own

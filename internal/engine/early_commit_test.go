@@ -256,7 +256,7 @@ func isVote(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgVoteResp
 }
 
-func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
+func TestLeaderLetsEitherAllFollowersOrNoneCommitEarly(t *testing.T) {
 	for name, tc := range map[string]struct {
 		third Features
 		want  []fabric.MemberID
@@ -424,7 +424,7 @@ func TestReadIndexResponseWaitsForEntriesCommittedByFollowers(t *testing.T) {
 			}
 			answer.Term = new(l.rn.BasicStatus().GetTerm())
 			if sent := l.send(answer); sent == nil {
-				t.Error("a response is delayed although the floor is committed")
+				t.Error("a read index response is delayed although the leader has committed all entries that followers may have committed early")
 			}
 		})
 	}

@@ -93,7 +93,9 @@ func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 // raft now.
 func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	e.begin(now)
-	if IsAttempt(m) { // The term of an attempt implies nothing about the sender's own term or log.
+	// A retryable proposal carries the term in which it may be appended, which implies nothing
+	// about the sender's own term or log.
+	if IsAttempt(m) {
 		if pass = e.receiveAttempt(from, m); !pass {
 			e.out.Discarded = append(e.out.Discarded, m)
 		}

@@ -123,12 +123,13 @@ type Output struct {
 	// Raft lists messages to pass to raft, in order and before the message that Receive has
 	// admitted.
 	Raft []ToRaft
-	// Read is the result of a quorum read, or zero if there is none. It also applies to all quorum
-	// reads that began earlier.
+	// Read is the result of a linearizable read that a majority has answered directly (a quorum
+	// read), or zero if there is none. It also applies to all such reads that began earlier.
 	Read ReadIndex
 	// Confirm is set when the result of Engine.Confirm may have changed.
 	Confirm bool
-	// Lost lists the proposal attempts that are certainly lost, oldest first.
+	// Lost lists the proposals that will certainly never be committed and can therefore be retried,
+	// oldest first.
 	Lost []LostAttempt
 	// Discarded lists received messages that will never be passed to raft.
 	Discarded []*raftpb.Message
@@ -281,13 +282,13 @@ func (e *Engine) Advance(now ordered.Instant) {
 	e.advanceAudit()
 }
 
-// HasBroadcast reports whether the row must be sent to all peers. If so, the caller must call
-// Observe before NextRow, so that peers whose route seems broken also get the row over another
-// port.
+// HasBroadcast reports whether this member's published state (its row) must be sent to all peers.
+// If so, the caller must call Observe before NextRow, so that peers whose route seems broken also
+// get the row over another port.
 func (e *Engine) HasBroadcast() bool { return e.broadcast }
 
-// Observe records the ports' observations of the peers. It must be called before Advance, and
-// whenever HasBroadcast is true.
+// Observe records when the ports last received data and acks from each peer. It must be called
+// before Advance, and whenever HasBroadcast is true.
 func (e *Engine) Observe(now ordered.Instant, signs []Activity) {
 	e.begin(now)
 	for i := range signs {

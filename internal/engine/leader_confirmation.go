@@ -42,7 +42,7 @@ type confirmer struct {
 	allowance   time.Duration     // round-trip time by which the promises of the latest request are extended
 
 	promise       wire.Confirmation // this member's latest promise to support a leader, which may be itself
-	promisedUntil time.Duration     // when the promises for promise.Term end
+	promisedUntil time.Duration     // when this member's promises to support the leader of promise.Term expire
 }
 
 const (
@@ -73,7 +73,7 @@ const (
 	// ConfirmPending means that no majority has confirmed this member yet. The result may change
 	// when Output.Confirm is set. It stays pending at a member that is not the leader.
 	ConfirmPending ConfirmResult = iota
-	// Confirmed means that a majority has confirmed this member.
+	// Confirmed means that a majority has confirmed that this member is the leader.
 	Confirmed
 	// ConfirmUnavailable means that some voter does not take part in confirmations.
 	ConfirmUnavailable

@@ -131,18 +131,18 @@ func TestNewLeaderWaitsUntilOldLeadersConfirmationExpires(t *testing.T) {
 	n.elect(2, 6, 3)
 	cutAt, fence := n.now(), n.members[3].Fence(n.members[3].now(), 6)
 	if old := n.members[2].Fence(n.members[2].now(), 5); old > n.now() {
-		t.Error("Fence delays an entry of the promised term")
+		t.Error("Fence delays an entry of the current leader's own term")
 	}
 	if fence <= cutAt || fence > cutAt+minPromise+10*ms {
 		t.Errorf("fenced entries wait for %v, want about minPromise", fence-cutAt)
 	}
 	for ; n.now() < fence; n.step() {
 		if n.confirmed(2) {
-			t.Fatal("the successor is confirmed before the promises to the old leader have ended")
+			t.Fatal("the successor is confirmed before the voters' promises to support the old leader have expired")
 		}
 	}
 	if n.confirmed(1) {
-		t.Error("the old leader is confirmed after the promises to it have ended")
+		t.Error("the old leader is confirmed after the voters' promises to support it have expired")
 	}
 	if took := n.await(2, false); took > requestEvery+5*ms {
 		t.Errorf("the successor waited another %v after the promises had ended", took)

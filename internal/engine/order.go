@@ -91,8 +91,8 @@ func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
 	if ec.Settings.Config = e.order.deferred.cfg; e.rollback != nil && e.rollback.everRolledBack {
 		ec.Settings.NewMember, saved = false, nil
 	}
-	// Members need not promise to stay silent for a while, because raft messages are answered at
-	// once and so every member is always about to send.
+	// Disable lookahead, with which idle members promise in advance to send nothing. Raft messages
+	// are answered at once, so every member is always about to send.
 	ec.DisableLookahead = true
 	return ordered.NewEndpoint(ec, saved, e.now)
 }

@@ -48,12 +48,14 @@ type peer struct {
 	incarnation uint64 // newest known incarnation, or 0 before the first handshake
 	paused      bool
 
-	reach      reach.Peer
-	next       time.Duration // when reach.Advance must next be called, or 0 if never
-	route      int
-	movedAt    time.Duration // when route last changed, or 0 if never
-	rowPort    int           // equals route once a row has arrived over the current route
-	ackOverdue bool          // an ack on route has been outstanding for ackOverdueAfter
+	reach   reach.Peer
+	next    time.Duration // when reach.Advance must next be called, or 0 if never
+	route   int
+	movedAt time.Duration // when route last changed, or 0 if never
+	// port on which the peer's published state (its row) is known to arrive; equals route once a
+	// row has arrived over it
+	rowPort    int
+	ackOverdue bool // an ack on route has been outstanding for ackOverdueAfter
 	links      peerLinks
 	link       link // state of the direct link, as last passed to the field reach
 	orderUp    bool // the ordering endpoint was told that the peer is reachable
@@ -69,7 +71,7 @@ type peer struct {
 	reportAt  time.Duration // earliest time for that report
 	early     earlyPeer
 	audit     auditPeer
-	promise   wire.Confirmation // the peer's latest promise to this member
+	promise   wire.Confirmation // the peer's latest promise to support this member as the leader
 
 	featuresKnown bool // a handshake has taken place, so features is valid
 	absent        bool // no process answers at the peer's URL

@@ -148,8 +148,8 @@ func (e *Engine) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeade
 }
 
 // Returned handles a proposal that a peer has sent back without passing it to raft. The proposal is
-// resent under a new number after a delay, which keeps it from bouncing at network speed. If
-// IsAttempt is true for m, it is reported in Output.Lost instead, and the caller retries it.
+// resent under a new number after a delay, which keeps it from bouncing at network speed. A
+// proposal that the caller retries itself (see IsAttempt) is reported in Output.Lost instead.
 func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.Message, until time.Duration) {
 	e.begin(now)
 	q, p := &e.proposals, e.peer(from)

@@ -40,8 +40,9 @@ const (
 	// from minQuorumWait to maxQuorumWait.
 	minQuorumWait = 2 * time.Millisecond
 	maxQuorumWait = 250 * time.Millisecond
-	// floorPollInterval is the interval at which a read that waits for entries that followers may
-	// have committed early checks whether a new leader has made that wait obsolete.
+	// floorPollInterval is how often a blocked read checks for a new leader. Such a read waits for
+	// entries that followers may have committed early, and a new leader makes that wait
+	// unnecessary.
 	floorPollInterval = 10 * time.Millisecond
 )
 
@@ -66,7 +67,8 @@ type Read struct {
 	floor    floor
 }
 
-// Majority records the index of an Output.Read whose Question is at least r.Question.
+// Majority records the read index that a majority has returned. The index must come from an
+// Output.Read whose Question is at least r.Question.
 func (r *Read) Majority(index uint64) {
 	if r.majority == 0 {
 		r.majority = index

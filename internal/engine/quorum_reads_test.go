@@ -74,11 +74,11 @@ func TestQuorumReadUsesOnlyRequestsSentAfterItBegan(t *testing.T) {
 	p.read(3)
 	p.read(3)
 	if _, to := p.published(); len(to) != 0 {
-		t.Error("a question was sent immediately after the previous one")
+		t.Error("a quorum read request was sent immediately after the previous one")
 	}
 	p.pass(10 * ms)
 	if _, to := p.published(); len(to[udp]) != 2 {
-		t.Error("the next question was not sent after the pacing interval")
+		t.Error("the next quorum read request was not sent after the pacing interval")
 	}
 	// An answer to a later quorum request also answers the earlier ones. Of all majorities, the one
 	// with the lowest log indexes is chosen, and the result is its highest index.
@@ -253,7 +253,7 @@ func TestLateAnswerDoesNotInflateRoundTripEstimate(t *testing.T) {
 				p.at += after
 				s := wire.EarlyCommitSection{Disk: wire.DiskLog{Term: 5, First: 2, Index: 10}, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: question}}}
 				if r := p.receiveEarlyRow(2, question, s); r.Question != question {
-					t.Fatalf("question %d was answered with %+v", question, r)
+					t.Fatalf("quorum read request %d was answered with %+v", question, r)
 				}
 			}
 			for range before {
@@ -268,7 +268,7 @@ func TestLateAnswerDoesNotInflateRoundTripEstimate(t *testing.T) {
 			ask()
 			p.pass(maxQuorumWait / questionsAtOnce)
 			if s := p.early(); s.ReadSeq != question {
-				t.Errorf("a read waits for question %d, but the last published question is %d", question, s.ReadSeq)
+				t.Errorf("a read waits for quorum read request %d, but the last published request is %d", question, s.ReadSeq)
 			}
 		})
 	}

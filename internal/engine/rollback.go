@@ -326,9 +326,9 @@ func (e *Engine) maySend(m *raftpb.Message) bool {
 	return true
 }
 
-// mayPromiseTo reports whether a member that is not rolled back may send acks and votes to p.
-// During the first election timeout, p must have answered the query, even if the query ended
-// without p.
+// mayPromiseTo reports whether this member, whose disk is not known to be rolled back, may send
+// acks and votes to p. During the first election timeout, p must have answered the startup query
+// about a disk rollback, even if that query ended without waiting for p.
 func (e *Engine) mayPromiseTo(p *peer) bool {
 	return !e.rollback.querying && (e.now.Mono >= e.rollback.began+e.cfg.ElectionTimeout || p != nil && p.hasAnswered())
 }
@@ -378,8 +378,8 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		return e.admitsVoteRequest(m)
 	case raftpb.MsgVoteResp:
-		// Raft campaigns even if its requests are withheld, and would count a late vote for an earlier
-		// incarnation.
+		// Accept a vote only if this member may request it. Raft campaigns even if its requests are
+		// withheld, and would count a delayed vote that was granted before this member restarted.
 		return m.GetReject() || e.maySend(&raftpb.Message{
 			Type: raftpb.MsgVote.Enum(), From: m.To, To: m.From, Term: m.Term, LogTerm: new(d.position.LastTerm), Index: new(d.position.LastIndex),
 		})

@@ -17,13 +17,13 @@ import (
 // peerHistory holds the log positions of a peer's incarnations. It is kept when the peer is
 // removed, and is saved across restarts of this member.
 type peerHistory struct {
-	// incarnation, position and termBound describe the peer's newest incarnation. termBound is
-	// nonzero while that incarnation is rolled back.
+	// incarnation, position and termBound describe the peer's newest process. termBound is nonzero
+	// while the peer's disk is rolled back. The peer recovers only under a leader of a higher term.
 	incarnation uint64
 	position    wire.LogPosition
 	termBound   uint64
-	// past and pastBound are the highest values of position and termBound among the peer's earlier
-	// incarnations.
+	// past and pastBound are the highest values that position and termBound had before the peer's
+	// latest restart.
 	past      wire.LogPosition
 	pastBound uint64
 
@@ -61,10 +61,10 @@ func isRollback(past, start wire.LogPosition) bool {
 	return start.Term < past.Term || start.Term == past.Term && past.LastTerm == past.Term && start.Before(past)
 }
 
-// checkStart sets termBound if the peer's new incarnation started from a rolled-back disk. The
-// result is kept here because that incarnation may exit before it receives the answer. A rollback
-// of an earlier incarnation stays in effect until the peer has an entry of a term above that
-// incarnation's termBound.
+// checkStart sets termBound if the peer has restarted from a rolled-back disk. This member
+// remembers the result, because the peer may exit before it learns of it. A rollback that was
+// detected at an earlier restart stays in effect until the peer has stored an entry of a term above
+// the termBound set at that time.
 func (r *peerHistory) checkStart(start wire.LogPosition, known uint64) {
 	if isRollback(r.past, start) || r.pastBound != 0 && start.LastTerm <= r.pastBound {
 		r.termBound = max(known, r.past.Term, r.pastBound)
@@ -85,8 +85,8 @@ func (e *Engine) noteMessageTerm(from fabric.MemberID, m *raftpb.Message) {
 	}
 	r := p.history
 	if !p.isStock() && (r.incarnation == 0 || r.incarnation != p.incarnation) {
-		// The first row of this incarnation has not arrived, and the message must not count for the
-		// previous one.
+		// Ignore the message. The restarted peer has not published its starting log position yet,
+		// and the message must not be attributed to its previous process.
 		return
 	}
 	s := &r.position
@@ -182,9 +182,9 @@ func (e *Engine) buildRollbackSection() {
 	}
 }
 
-// noteLeader records that term has a leader. After a change of leader, no further leadership
-// transfer is made for currently rolled-back peers for a while, because the change may already have
-// been such a transfer.
+// noteLeader records that term has a leader. A change of leader may have been a transfer on behalf
+// of the peers whose disks are rolled back, so it suppresses further transfers for those peers for
+// a while.
 func (e *Engine) noteLeader(term uint64) {
 	d := e.rollback
 	if term <= d.led {
@@ -336,7 +336,7 @@ func (e *Engine) Absent(now ordered.Instant, id fabric.MemberID) {
 const saveEvery = 10 * time.Second
 
 var (
-	errPositions = errors.New("invalid peer positions: wrong format or checksum")
+	errPositions = errors.New("the saved log positions of peers are corrupt: wrong format or checksum")
 	castagnoli   = crc32.MakeTable(crc32.Castagnoli)
 )
 

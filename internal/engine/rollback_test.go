@@ -228,7 +228,7 @@ func TestVoteForEarlierIncarnationIsIgnored(t *testing.T) {
 	campaigned := wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}
 	p := newRecoveringEngine(t, after, 1, 2)
 	if p.delivers(granted(6)) {
-		t.Error("the member counts a vote before its query has ended")
+		t.Error("the member counts a vote before its startup check for a disk rollback has ended")
 	}
 	p.receiveAnswer(1, after, before)
 	p.receiveAnswer(2, campaigned, campaigned)

@@ -63,7 +63,8 @@ func (r *rows) due() time.Duration {
 	return r.lateAt
 }
 
-// advance schedules the delayed transmissions of the row to be sent now, once lateAt has passed.
+// advance makes the delayed transmissions of this member's published state (its row) due
+// immediately, once lateAt has passed.
 func (r *rows) advance(now time.Duration) {
 	if r.lateAt == 0 || now < r.lateAt {
 		return
@@ -242,7 +243,7 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	}
 	if e.arbiter != nil && !held {
 		if err := e.arbiter.Row(e.now.Mono, row); err != nil {
-			refused = wire.Refused(row.Owner, wire.RefusedRow, "row %d: %w", row.Version, err)
+			refused = wire.Refused(row.Owner, wire.RefusedRow, "invalid peer state, version %d: %w", row.Version, err)
 		}
 		e.takeArbiter()
 	}

@@ -150,13 +150,13 @@ func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	}
 	owes := Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter - ms}
 	if byStream(Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter}) {
-		t.Error("the row used the stream before the ack was overdue")
+		t.Error("the member's state was sent over TCP before the ack was overdue")
 	}
 	if !byStream(owes) {
-		t.Error("the row did not use the stream although the ack is overdue")
+		t.Error("the member's state was not sent over TCP although the ack is overdue")
 	}
 	if byStream(Activity{Peer: 2, Route: udp}) {
-		t.Error("the row still uses the stream after the ack has arrived")
+		t.Error("the member's state is still sent over TCP after the ack has arrived")
 	}
 	byStream(owes)
 	e.Link(e.now(), 2, udp, false)

@@ -22,15 +22,16 @@ import (
 // neither field in a MsgProp.
 
 const (
-	// RetryPause is how long a proposer waits after the leader has dropped an attempt. The cause,
-	// such as a transfer of leadership, usually lasts for a while.
+	// RetryPause is how long a proposer waits before it retries a proposal that the leader has
+	// dropped. The cause, such as a transfer of leadership, usually lasts for a while.
 	RetryPause = 20 * time.Millisecond
 
 	// maxAttempts limits the unresolved proposal attempts that a proposer tracks, and those that a
 	// leader checks for being dropped by raft. Beyond that limit, a proposer submits proposals in
 	// the ordinary way, without retries, and a leader does not report drops.
 	maxAttempts = 1 << 16
-	// sweepEvery is the interval at which expired attempts are discarded.
+	// sweepEvery is the interval at which tracked proposals whose deadline has passed are
+	// discarded.
 	sweepEvery = time.Second
 	// readysToAppear is the number of raft Ready batches within which a proposal must show up in
 	// the log if raft has appended it. Two are needed because the first may have been computed
@@ -94,9 +95,10 @@ type attempts struct {
 
 	// led is the latest term in which this process has led. It may be ahead of term, because a
 	// leader sends its messages before it has stored their Ready.
-	led      uint64
-	watched  map[uint64]*watchedAttempt          // keyed by entry ID; all were proposed for the term in the field led
-	stepping map[*raftpb.Message]*watchedAttempt // attempts for which Stepped has not been called yet
+	led     uint64
+	watched map[uint64]*watchedAttempt // keyed by entry ID; all were proposed for the term in the field led
+	// proposals that are being passed to raft, for which Stepped has not been called yet
+	stepping map[*raftpb.Message]*watchedAttempt
 	readys   uint64
 }
 
@@ -200,7 +202,7 @@ func (a *attempts) watch(id uint64, from fabric.MemberID, m *raftpb.Message) {
 	}
 }
 
-// Stepped records that the call that passed the attempt m to raft has returned, with or without an
+// Stepped records that raft's Step has returned for the retryable proposal m, with or without an
 // error. It does not read m, which raft owns by then.
 func (e *Engine) Stepped(m *raftpb.Message) {
 	if a := e.attempts; a != nil && a.stepping[m] != nil {

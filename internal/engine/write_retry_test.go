@@ -50,7 +50,7 @@ func (p *testEngine) attempt(id byte) *raftpb.Message {
 	p.t.Helper()
 	own, frames, bound := p.Propose(p.now(), entryWithID(id, 0), p.at+7*time.Second, id, nil)
 	if !bound {
-		p.t.Fatalf("proposal %d was not bound to a term", id)
+		p.t.Fatalf("proposal %d was not restricted to one term, so it cannot be retried", id)
 	}
 	if len(frames) > 0 {
 		return frames[0].M
@@ -139,7 +139,7 @@ func TestRetryableProposalIsAcceptedOnlyByLeaderOfItsTerm(t *testing.T) {
 		}
 	}
 	if follower.Receive(follower.now(), 2, attemptMessage(2, 3, 5, 1, entryWithID(1, 0))) {
-		t.Error("a follower passed an attempt to raft, which would panic")
+		t.Error("a follower passed a retryable proposal to raft, which would panic")
 	}
 	// A new leader sends messages before its Ready is stored, so attempts may arrive before Ready
 	// is called.
@@ -147,7 +147,7 @@ func TestRetryableProposalIsAcceptedOnlyByLeaderOfItsTerm(t *testing.T) {
 	heartbeat.Term = new(uint64(6))
 	follower.send(heartbeat)
 	if !follower.Receive(follower.now(), 2, attemptMessage(2, 3, 6, 1, entryWithID(1, 0))) {
-		t.Error("a leader that has not stored its Ready yet discarded an attempt")
+		t.Error("a leader that has not stored its Ready yet discarded a retryable proposal")
 	}
 }
 
@@ -201,6 +201,6 @@ func TestDuplicateDropReportDoesNotAffectRetriedProposal(t *testing.T) {
 	p.Returned(p.now(), 1, first, time.Hour)
 	p.expectLost("after a duplicate report")
 	if p.pass(time.Second); len(p.resent()) > 0 {
-		t.Error("the returned attempt was resent in addition to the new one")
+		t.Error("a proposal that the leader sent back was resent in addition to its retry")
 	}
 }

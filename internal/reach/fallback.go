@@ -6,8 +6,8 @@ import "time"
 const None = -1
 
 const (
-	// RelayDelay is how long a third member must hear both this member and a peer, while they do
-	// not hear each other, before relays are used. The third member distinguishes a failed link
+	// RelayDelay is how long the direct link to a peer must be silent before traffic is relayed. A
+	// third member must receive from both sides during that time. This distinguishes a failed link
 	// from a stalled machine, which loses all its links at once.
 	RelayDelay = 40 * time.Millisecond
 	// StartupRelayDelay replaces RelayDelay for a peer whose current process has never been linked
@@ -34,8 +34,8 @@ type Fabric struct {
 	Unlisted bool
 	// Relay marks a fabric that sends through other members.
 	Relay bool
-	// Stream marks the fabric that uses the control stream, and Datagrams marks a fabric that sends
-	// frames as datagrams.
+	// Stream marks the fabric that sends over the TCP control connection, and Datagrams marks a
+	// fabric that sends frames as datagrams.
 	Stream, Datagrams bool
 	// MaxFrame is the maximum frame size in bytes.
 	MaxFrame int
@@ -52,9 +52,11 @@ type Peer struct {
 	trial        trial
 
 	// Connectivity as last reported to SetConnectivity, and the history of the link.
-	known        bool
-	direct       bool          // the two members hear each other
-	relayable    bool          // the two members do not hear each other, but a third member hears both and could relay
+	known  bool
+	direct bool // the two members hear each other
+	// the two members do not receive from each other, but a third member receives from both and
+	// could relay
+	relayable    bool
 	directAt     time.Duration // when direct last changed
 	relayableAt  time.Duration
 	everLinked   bool          // the peer's current process has been linked with this member

@@ -252,6 +252,6 @@ func TestUnconfiguredTCPStreamIsUsedOnlyAsLastResort(t *testing.T) {
 		t.Errorf("with UDP up: Route() = %d, want UDP for everything except oversized frames", p.Route())
 	}
 	if on, _ := run(&p, 0, 60*second, policed); on > 0 {
-		t.Error("the unlisted fabric was used in a trial")
+		t.Error("traffic was moved to a fabric that is not in the configured list")
 	}
 }

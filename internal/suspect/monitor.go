@@ -39,8 +39,9 @@ const (
 	jitterRank   = 4
 	jitterCap    = 3
 
-	// After a member comes back from a silence longer than Limits.Max, its delays have a limited
-	// effect on the threshold for returnFactor times Limits.Max.
+	// returnFactor is the length of the recovery period after an outage, as a multiple of
+	// Limits.Max. During that period, the member's delays have a limited effect on the suspicion
+	// threshold.
 	returnFactor = 4
 )
 
@@ -94,7 +95,7 @@ type Monitor struct {
 	Last   time.Duration // arrival time of the last heartbeat
 	Down   bool          // the transport reported that the member has exited
 	DownAt time.Duration
-	Silent bool // Silent is set by the monitor's owner while it suspects the member for its silence.
+	Silent bool // Silent is set by the caller while it suspects the member because no heartbeat has arrived.
 	// SuspectAfter is the current threshold: the silence after which the member should be
 	// suspected.
 	SuspectAfter time.Duration

@@ -127,12 +127,12 @@ func TestSuspicionTimeoutStaysLowWhilePeerRecoversFromOutage(t *testing.T) {
 	var h simulatedPeer
 	h.steady(time.Second, beat)
 	if h.after(2 * time.Second) {
-		t.Error("an absence counts as a false suspicion")
+		t.Error("a real outage counts as a false suspicion")
 	}
 	h.want(t, "after an absence", least, least)
 	for range 5 {
 		if h.after(500 * ms) {
-			t.Error("a silence right after an absence counts as a false suspicion")
+			t.Error("a silence right after a real outage counts as a false suspicion")
 		}
 	}
 	h.want(t, "after a stuttering return", 2*least, 3*least)

@@ -122,11 +122,11 @@ func checkConfChange(e *raftpb.Entry) error {
 		}
 	}
 	if _, known := raftpb.ConfChangeTransition_name[int32(change.GetTransition())]; !known {
-		return fmt.Errorf("unknown transition %d", change.GetTransition())
+		return fmt.Errorf("unknown ConfChangeV2 transition %d", change.GetTransition())
 	}
 	for _, c := range change.GetChanges() {
 		if _, known := raftpb.ConfChangeType_name[int32(c.GetType())]; !known {
-			return fmt.Errorf("unknown change type %d", c.GetType())
+			return fmt.Errorf("unknown configuration change type %d", c.GetType())
 		}
 	}
 	return nil

@@ -63,11 +63,11 @@ func (c *Confirmation) Parse(sections []byte) (ok bool, err error) {
 	}
 	b, le := section.Value, binary.LittleEndian
 	if section.Version < confirmationVersion || len(b) < confirmationValueLen {
-		return false, fmt.Errorf("invalid confirmation section: version %d with %d bytes", section.Version, len(b))
+		return false, fmt.Errorf("leadership confirmation is truncated or has an unsupported version (version %d, %d bytes)", section.Version, len(b))
 	}
 	*c = Confirmation{le.Uint64(b)&confirmationRequest != 0, le.Uint64(b[8:]), time.Duration(le.Uint64(b[16:])), time.Duration(le.Uint64(b[24:]))}
 	if c.Term == 0 || c.Time < 0 || c.Duration <= 0 {
-		return false, fmt.Errorf("invalid confirmation section: %+v", *c)
+		return false, fmt.Errorf("leadership confirmation has an invalid term, time or duration: %+v", *c)
 	}
 	return true, nil
 }

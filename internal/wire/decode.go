@@ -191,7 +191,7 @@ func (d *Decoder) decodeProto(prefix, body []byte) (*raftpb.Message, error) {
 		return nil, err
 	}
 	if len(m.Entries) > 0 || !bytes.Equal(appendPrefix(nil, m, true), prefix) {
-		return nil, badMessage("prefix does not match the protobuf message in the body")
+		return nil, badMessage("message header does not match the protobuf message in the body")
 	}
 	return m, d.addEntries(m, nil, &l)
 }

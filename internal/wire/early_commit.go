@@ -30,9 +30,9 @@ type EarlyCommitSection struct {
 	// ClientWaiting is true if a client of this member is waiting for raft, or was a moment ago.
 	ClientWaiting bool
 	Disk          DiskLog
-	// Committable is the highest index that a follower may commit as soon as it sees a majority
-	// store it, without waiting for the leader's commit message. It is meaningful only if the
-	// member that publishes it is the leader of Disk.Term.
+	// Committable is the highest index that a follower may commit on its own, without waiting for
+	// the leader's commit message, once it knows that a majority has stored the entry. It is
+	// meaningful only if the member that publishes it is the leader of Disk.Term.
 	Committable uint64
 	// ReadSeq is the sequence number of this member's latest request for a linearizable read that a
 	// majority answers directly, or zero if there is none.
@@ -95,18 +95,18 @@ func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 	}
 	b := section.Value
 	if section.Version < earlyVersion || len(b) < earlyFixedLen {
-		return false, fmt.Errorf("invalid early commit section: version %d with %d bytes", section.Version, len(b))
+		return false, fmt.Errorf("peer's early commit state is truncated or has an unsupported version (version %d, %d bytes)", section.Version, len(b))
 	}
 	le := binary.LittleEndian
 	flags, questions := le.Uint32(b), uint64(le.Uint32(b[4:]))
 	disk := DiskLog{le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:]), le.Uint64(b[32:])}
 	end := earlyFixedLen + questions*readRequestLen
 	if end > uint64(len(b)) || section.Version == earlyVersion && (end != uint64(len(b)) || flags&^earlyClientWaiting != 0) {
-		return false, fmt.Errorf("invalid early commit section: version %d with %d bytes, flags %#x and %d read requests", section.Version, len(b), flags, questions)
+		return false, fmt.Errorf("peer's early commit state is malformed: version %d with %d bytes, flags %#x and %d read requests", section.Version, len(b), flags, questions)
 	}
 	committable := le.Uint64(b[40:])
 	if disk.First > disk.Index || committable > disk.Index || disk.Term == 0 && disk != (DiskLog{}) {
-		return false, fmt.Errorf("invalid early commit section: log %+v with committable index %d", disk, committable)
+		return false, fmt.Errorf("peer's early commit state is inconsistent: its log is %+v, and it allows commits up to index %d", disk, committable)
 	}
 	s.ClientWaiting, s.Disk, s.Committable, s.ReadSeq, s.PeerReads = flags&earlyClientWaiting != 0, disk, committable, le.Uint64(b[48:]), s.PeerReads[:0]
 	for b = b[earlyFixedLen:end]; len(b) > 0; b = b[readRequestLen:] {

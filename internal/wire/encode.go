@@ -21,7 +21,8 @@ func AppendPrefix(dst []byte, m *raftpb.Message) []byte {
 func appendPrefix(dst []byte, m *raftpb.Message, asProto bool) []byte {
 	le := binary.LittleEndian
 	dst = append(dst, make([]byte, prefixFixed)...)
-	// Write in place, because copying from a temporary would stall on each of the small stores.
+	// Write the fields directly into dst. Building them in a temporary array and copying it is
+	// slower, because the CPU would wait for each small store to complete.
 	fixed := (*[prefixFixed]byte)(dst[len(dst)-prefixFixed:])
 	var flags uint16
 	put := func(at int, v *uint64, flag uint16) {
@@ -103,13 +104,13 @@ func (h *MessageHeader) IsProto() bool { return h.flags&prefixProto != 0 }
 // nanoseconds and does not allocate, so callers can reject a message before reading its body.
 func ParsePrefix(b []byte, h *MessageHeader) error {
 	if len(b) == 0 {
-		return badMessage("empty prefix")
+		return badMessage("message header is empty")
 	}
 	if b[0] != prefixVersion {
 		return fmt.Errorf("%w: got %d, want %d", ErrMessageVersion, b[0], prefixVersion)
 	}
 	if len(b) < prefixFixed {
-		return badMessage("prefix of %d bytes is truncated", len(b))
+		return badMessage("message header of %d bytes is truncated", len(b))
 	}
 	le := binary.LittleEndian
 	*h = MessageHeader{
@@ -125,15 +126,15 @@ func ParsePrefix(b []byte, h *MessageHeader) error {
 	if h.flags&prefixRejectHint != 0 && len(rest) >= 8 {
 		h.RejectHint, rest = le.Uint64(rest), rest[8:]
 	} else if h.flags&prefixRejectHint != 0 {
-		return badMessage("prefix of %d bytes ends before RejectHint", len(b))
+		return badMessage("message header of %d bytes ends before RejectHint", len(b))
 	}
 	if h.flags&prefixVote != 0 && len(rest) >= 8 {
 		h.Vote, rest = le.Uint64(rest), rest[8:]
 	} else if h.flags&prefixVote != 0 {
-		return badMessage("prefix of %d bytes ends before Vote", len(b))
+		return badMessage("message header of %d bytes ends before Vote", len(b))
 	}
 	if len(rest) != int(le.Uint16(b[4:])) {
-		return badMessage("prefix declares %d bytes of context but has %d", le.Uint16(b[4:]), len(rest))
+		return badMessage("message header declares %d bytes of context but has %d", le.Uint16(b[4:]), len(rest))
 	}
 	if h.flags&prefixContext != 0 {
 		h.Context = slices.Clip(rest)
@@ -145,13 +146,13 @@ func (h *MessageHeader) checkFlags(context, reserved uint16) error {
 	set := func(f uint16) bool { return h.flags&f != 0 }
 	switch {
 	case h.flags&^prefixKnown != 0 || reserved != 0:
-		return badMessage("reserved bits of the prefix are not zero")
+		return badMessage("reserved bits of the message header are not zero")
 	case h.From != 0 && !set(prefixFrom), h.To != 0 && !set(prefixTo), h.Term != 0 && !set(prefixTerm),
 		h.Index != 0 && !set(prefixIndex), h.LogTerm != 0 && !set(prefixLogTerm), h.Commit != 0 && !set(prefixCommit),
 		set(prefixRejected) && !set(prefixReject):
-		return badMessage("prefix field is nonzero but its presence flag is clear")
+		return badMessage("message header field is nonzero but its presence flag is clear")
 	case context > maxPrefixContext, context > 0 && !set(prefixContext), set(prefixContext) && set(prefixProto):
-		return badMessage("invalid context length %d for prefix flags %#x", context, h.flags)
+		return badMessage("invalid context length %d for message header flags %#x", context, h.flags)
 	}
 	if h.Type == prefixTypeInBody {
 		if !set(prefixProto) {

@@ -39,7 +39,7 @@ func (l *Links) AppendSection(dst []byte) []byte {
 // ParseLinks decodes the value of a section that owner has published. The error is a *RefusedError.
 func ParseLinks(owner fabric.MemberID, v []byte) (Links, error) {
 	if len(v) < linksFixedLen || len(v) < linksFixedLen+8*int(v[4]) {
-		return Links{}, Refused(owner, RefusedRow, "links section of %d bytes is truncated", len(v))
+		return Links{}, Refused(owner, RefusedRow, "peer's list of direct links is truncated (%d bytes)", len(v))
 	}
 	l := Links{Heartbeat: time.Duration(binary.LittleEndian.Uint32(v)) * time.Microsecond}
 	for i := range int(v[4]) {

@@ -139,14 +139,14 @@ func (s *RollbackSection) Parse(sections []byte) (ok bool, err error) {
 	}
 	b, le := section.Value, binary.LittleEndian
 	if section.Version < rollbackVersion || len(b) < rollbackFixedLen {
-		return false, fmt.Errorf("invalid rollback section: version %d with %d bytes", section.Version, len(b))
+		return false, fmt.Errorf("peer's disk rollback state is truncated or has an unsupported version (version %d, %d bytes)", section.Version, len(b))
 	}
 	flags, answers := le.Uint32(b), uint64(le.Uint32(b[4:]))
 	*s = RollbackSection{Querying: flags&rollbackQuerying != 0, RolledBack: flags&rollbackDetected != 0, Answers: s.Answers[:0]}
 	begin := uint64(s.Len() - fabric.SectionHeaderLen)
 	end := begin + answers*answerLen
 	if end > uint64(len(b)) || section.Version == rollbackVersion && (end != uint64(len(b)) || flags&^(rollbackQuerying|rollbackDetected) != 0) {
-		return false, fmt.Errorf("invalid rollback section: version %d with %d bytes, flags %#x and %d answers", section.Version, len(b), flags, answers)
+		return false, fmt.Errorf("peer's disk rollback state is malformed: version %d with %d bytes, flags %#x and %d answers", section.Version, len(b), flags, answers)
 	}
 	s.Position, s.Epoch = parsePosition(b[8:]), le.Uint64(b[32:])
 	if s.Querying || s.RolledBack {

@@ -210,7 +210,7 @@ func (w *RowWriter) AppendSection(dst []byte) []byte {
 func parseRowSection(s *fabric.Section) (ack, hb rowCell, err error) {
 	b := s.Value
 	if s.Version < rowSectionVersion || len(b) < rowSectionLen || s.Version == rowSectionVersion && len(b) != rowSectionLen {
-		return ack, hb, fmt.Errorf("invalid ack section: version %d with %d bytes", s.Version, len(b))
+		return ack, hb, fmt.Errorf("peer's ack state is truncated or has an unsupported version (version %d, %d bytes)", s.Version, len(b))
 	}
 	le := binary.LittleEndian
 	flags := le.Uint64(b[64:])
@@ -236,7 +236,7 @@ func (c *rowCell) validate(needsValue bool) error {
 	case c.seq == 0 && *c != rowCell{}:
 		return fmt.Errorf("state %v has nonzero fields but no sequence number", *c)
 	case c.seq != 0 && (c.term == 0 || c.to == 0), c.seq != 0 && needsValue && c.value == 0, !c.has && c.value != 0:
-		return fmt.Errorf("state %v is invalid", *c)
+		return fmt.Errorf("state %v lacks a term, an addressee or a valid acknowledged value", *c)
 	}
 	return nil
 }

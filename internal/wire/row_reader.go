@@ -38,10 +38,10 @@ func NewRowReader(self, owner fabric.MemberID) *RowReader {
 // operators can see why a member whose incarnation did not increase is being ignored.
 func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
 	if row.Owner != r.owner {
-		return dst, Refused(r.owner, RefusedRow, "row belongs to member %s", row.Owner)
+		return dst, Refused(r.owner, RefusedRow, "peer sent the published state of member %s as its own", row.Owner)
 	}
 	if row.Incarnation < r.incarnation {
-		return dst, Refused(r.owner, RefusedRow, "row of incarnation %d arrived after incarnation %d; it was delayed, or the member's clock was set back", row.Incarnation, r.incarnation)
+		return dst, Refused(r.owner, RefusedRow, "state from the peer's older process (incarnation %d) arrived after state from incarnation %d; it was delayed, or the member's clock was set back", row.Incarnation, r.incarnation)
 	}
 	if row.Incarnation == r.incarnation && row.Version <= r.version {
 		return dst, nil
@@ -52,17 +52,17 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 	}
 	ack, hb, err := parseRowSection(&section)
 	if err != nil {
-		return dst, Refused(r.owner, RefusedRow, "row %d: %w", row.Version, err)
+		return dst, Refused(r.owner, RefusedRow, "invalid peer state, version %d: %w", row.Version, err)
 	}
 	var oldAck, oldHB rowCell
 	if row.Incarnation == r.incarnation {
 		oldAck, oldHB = r.ack, r.hb
 	}
 	if err := ack.checkSuccessorOf(&oldAck); err != nil {
-		return dst, Refused(r.owner, RefusedRow, "row %d: ack %w", row.Version, err)
+		return dst, Refused(r.owner, RefusedRow, "invalid peer state, version %d: ack %w", row.Version, err)
 	}
 	if err := hb.checkSuccessorOf(&oldHB); err != nil {
-		return dst, Refused(r.owner, RefusedRow, "row %d: heartbeat response %w", row.Version, err)
+		return dst, Refused(r.owner, RefusedRow, "invalid peer state, version %d: heartbeat response %w", row.Version, err)
 	}
 	r.incarnation, r.version, r.ack, r.hb = row.Incarnation, row.Version, ack, hb
 	if ack.seq > oldAck.seq && ack.to == uint64(r.self) {

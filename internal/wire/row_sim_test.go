@@ -427,7 +427,7 @@ func TestAckReplicationSimulationDetectsInjectedBugs(t *testing.T) {
 
 // The kinds of scenario failure.
 var (
-	errUnsafe  = errors.New("unsafe")
+	errUnsafe  = errors.New("raft safety violation")
 	errNotLive = errors.New("liveness violation")
 )
 

@@ -343,7 +343,7 @@ func (m *rowModel) deliver(p publishedRow, to uint64) error {
 	}
 	for _, g := range got {
 		if !slices.ContainsFunc(m.emitted, func(e *raftpb.Message) bool { return proto.Equal(e, g) }) {
-			return fmt.Errorf("R1: %v was never emitted", g)
+			return fmt.Errorf("the reader produced %v, which raft never emitted (invariant R1)", g)
 		}
 	}
 	var want []*raftpb.Message
@@ -676,7 +676,7 @@ func BenchmarkRowAcks(b *testing.B) {
 func TestRowWriterRecognizesAcksThatDoNotAdvanceIndex(t *testing.T) {
 	w := NewRowWriter(3)
 	if w.Repeats(accept(3, 1, 5, 10)) {
-		t.Error("Repeats() = true for the first accept")
+		t.Error("Repeats() = true for the first successful MsgAppResp")
 	}
 	w.Note(accept(3, 1, 5, 10))
 	for _, c := range []struct {

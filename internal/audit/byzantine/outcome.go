@@ -18,7 +18,8 @@ type Outcome struct {
 	// Found lists, for each verdict on the Byzantine member, the times at which honest members
 	// reached it.
 	Found map[audit.Verdict][]time.Duration `json:"found,omitempty"`
-	// Framed counts how often an honest member was wrongly reported as proven to have misbehaved.
+	// Framed counts the false accusations: reports that claim to have proof against an honest
+	// member.
 	Framed int `json:"framed,omitempty"`
 }
 
