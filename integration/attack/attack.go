@@ -53,18 +53,18 @@ type Trial struct {
 // Run performs one attack. Use Result.Check to verify the outcome.
 func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err error) {
 	if cfg.Members < 3 || cfg.Members > 7 {
-		return r, fmt.Errorf("%d members: use 3 to 7", cfg.Members)
+		return r, fmt.Errorf("invalid number of members %d: must be 3 to 7", cfg.Members)
 	}
 	r = Result{Attack: a, Members: cfg.Members}
 	if r.Simulated, err = simulate.Attack(a, cfg.Members, 2); err != nil || cfg.Byzantine == "" {
 		return r, err
 	}
 	if r.DV, err = try(ctx, cfg, a, false); err != nil {
-		return r, fmt.Errorf("%s, etcd-dv: %w", a.Name, err)
+		return r, fmt.Errorf("run attack %s against etcd-dv: %w", a.Name, err)
 	}
 	if cfg.Stock != "" && a.AltersRaftMessages() {
 		if r.Stock, err = try(ctx, cfg, a, true); err != nil {
-			return r, fmt.Errorf("%s, stock etcd: %w", a.Name, err)
+			return r, fmt.Errorf("run attack %s against stock etcd: %w", a.Name, err)
 		}
 	}
 	return r, nil
@@ -77,7 +77,7 @@ func (r *Result) Check() error {
 		if o.Is(r.Attack.Want) {
 			return nil
 		}
-		return fmt.Errorf("%s, %d members, %s: %v; want the verdict %q", r.Attack.Name, r.Members, where, o, r.Attack.Want)
+		return fmt.Errorf("attack %s with %d members (%s): got %v, want the verdict %q", r.Attack.Name, r.Members, where, o, r.Attack.Want)
 	}
 	err := check("simulated", r.Simulated)
 	if r.DV != nil {

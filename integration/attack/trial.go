@@ -38,7 +38,7 @@ const (
 	prefix       = "attack/"
 )
 
-// A trial is a running cluster whose first member is the attacker.
+// A trial is one attack on a running cluster. The first member of the cluster is the attacker.
 type trial struct {
 	Trial
 	cluster *cluster.Cluster

@@ -59,7 +59,7 @@ type Cluster struct {
 func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.Validate(); err != nil {
-		return nil, fmt.Errorf("cluster config:\n%w", err)
+		return nil, fmt.Errorf("invalid cluster configuration:\n%w", err)
 	}
 	var err error
 	for range startTries {
@@ -122,7 +122,7 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	if c.cfg.Place != nil {
 		var err error
 		if place, err = c.cfg.Place(c.created, dir); err != nil {
-			return nil, fmt.Errorf("place of %s: %w", name, err)
+			return nil, fmt.Errorf("choose the host and command for member %s: %w", name, err)
 		}
 	}
 	var urls [2]string
@@ -169,7 +169,7 @@ func (c *Cluster) Add(ctx context.Context) (*Member, error) {
 	})
 	if err != nil {
 		c.forget(m)
-		return nil, fmt.Errorf("add %s: %w", m.Name, err)
+		return nil, fmt.Errorf("add member %s to the cluster: %w", m.Name, err)
 	}
 	return m, m.Restart(ctx)
 }
@@ -197,7 +197,7 @@ func (c *Cluster) Leave(ctx context.Context, m *Member) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("remove %s: %w", m.Name, err)
+		return fmt.Errorf("remove member %s from the cluster: %w", m.Name, err)
 	}
 	m.KillSidecar()
 	m.Stop()

@@ -257,7 +257,7 @@ func TestFailedStartCleansUp(t *testing.T) {
 	}
 	left, err := os.ReadDir(dir)
 	if err != nil || len(left) != 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("New() failed but left files behind: %v (error %v)", left, err)
 	}
 }
 

@@ -89,7 +89,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("invalid Binary %s: not an executable file", c.Binary))
 	}
 	if c.Size < 0 {
-		errs = append(errs, fmt.Errorf("Size is %d: use 1 or more", c.Size))
+		errs = append(errs, fmt.Errorf("invalid cluster size: Size is %d, must be 1 or more", c.Size))
 	}
 	if c.StartTimeout < 0 || c.StopTimeout < 0 {
 		errs = append(errs, errors.New("StartTimeout and StopTimeout must not be negative: use 0 for the default"))

@@ -243,7 +243,7 @@ func (m *Member) Resume() error { return m.signal(syscall.SIGCONT) }
 func (m *Member) signal(sig syscall.Signal) error {
 	p := m.process()
 	if p == nil || p.Signal(sig) != nil {
-		return fmt.Errorf("signal %v to %s: %w", sig, m.Name, ErrNotRunning)
+		return fmt.Errorf("send signal %q to member %s: %w", sig, m.Name, ErrNotRunning)
 	}
 	return nil
 }

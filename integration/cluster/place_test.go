@@ -53,10 +53,10 @@ func TestNewFailsIfMemberPlacementCallbackFails(t *testing.T) {
 		}
 		return Place{}, nil
 	}})
-	if !errors.Is(err, full) || !strings.Contains(err.Error(), "place of m2") {
+	if !errors.Is(err, full) || !strings.Contains(err.Error(), "choose the host and command for member m2") {
 		t.Error(err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, "*")); left != nil {
-		t.Errorf("left behind: %v", left)
+		t.Errorf("New() failed but left files behind: %v", left)
 	}
 }

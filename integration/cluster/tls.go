@@ -54,8 +54,8 @@ func (t *tlsFiles) client() (*tls.Config, error) {
 	return transport.TLSInfo{CertFile: t.cert, KeyFile: t.key, TrustedCAFile: t.ca}.ClientConfig()
 }
 
-// Certificates writes a CA and a certificate for 127.0.0.1 and the further addresses to dir. It
-// returns a mutual TLS configuration that both members and clients can use.
+// Certificates writes a CA to dir, along with a certificate for 127.0.0.1 and any additional IP
+// addresses. It returns a mutual TLS configuration that both members and clients can use.
 func Certificates(dir string, further ...net.IP) (transport.TLSInfo, error) {
 	t, err := makeTLS(dir, further...)
 	if err != nil {
@@ -64,8 +64,8 @@ func Certificates(dir string, further ...net.IP) (transport.TLSInfo, error) {
 	return transport.TLSInfo{CertFile: t.cert, KeyFile: t.key, TrustedCAFile: t.ca, ClientCertAuth: true}, nil
 }
 
-// makeTLS writes a CA and a certificate for 127.0.0.1 and further addresses to
-// dir.
+// makeTLS writes a CA to dir, along with a certificate for 127.0.0.1 and any additional IP
+// addresses.
 func makeTLS(dir string, further ...net.IP) (*tlsFiles, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err

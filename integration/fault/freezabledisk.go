@@ -33,7 +33,7 @@ type FreezableDisk struct {
 
 // ProbeFreezableDisk returns an error that wraps [guard.ErrUnavailable] if a FreezableDisk cannot be created below dir.
 func ProbeFreezableDisk(dir string) error {
-	if err := guard.RequireRoot("stalling a disk", "mkfs.ext4", "mount", "umount", "fsfreeze"); err != nil {
+	if err := guard.RequireRoot("freezing a file system to simulate a stalled disk", "mkfs.ext4", "mount", "umount", "fsfreeze"); err != nil {
 		return err
 	}
 	tmp, err := os.MkdirTemp(dir, "raftdv-disk-")
@@ -45,7 +45,7 @@ func ProbeFreezableDisk(dir string) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("stalling a disk %w: %w", guard.ErrUnavailable, err)
+		return fmt.Errorf("freezing a file system to simulate a stalled disk is %w: %w", guard.ErrUnavailable, err)
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func (g *SyncGate) Delayed() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.held)+g.delayed == 0 {
-		return errors.New("the member has not called fsync: check that clients are writing")
+		return errors.New("no fsync call of the member has been delayed yet: check that clients are writing")
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func (g *SyncGate) Intercept() error {
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER, uintptr(unsafe.Pointer(&program)))
 	if errno != 0 {
-		return fmt.Errorf("install the seccomp filter that delays syncs, which needs a kernel and container that allow seccomp notifications: %w", errno)
+		return fmt.Errorf("install seccomp filter to delay fsync calls: %w (the kernel and container must allow seccomp notifications)", errno)
 	}
 	go g.serve(os.NewFile(fd, "seccomp"))
 	return nil

@@ -22,11 +22,11 @@ var ErrUnavailable = errors.New("unavailable on this machine")
 // are in PATH. The argument what names the resource in the error.
 func RequireRoot(what string, programs ...string) error {
 	if os.Geteuid() != 0 {
-		return fmt.Errorf("%s %w: root is required", what, ErrUnavailable)
+		return fmt.Errorf("%s is %w: root privileges are required", what, ErrUnavailable)
 	}
 	for _, p := range programs {
 		if _, err := exec.LookPath(p); err != nil {
-			return fmt.Errorf("%s %w: %w", what, ErrUnavailable, err)
+			return fmt.Errorf("%s is %w: %w", what, ErrUnavailable, err)
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func (g *Guard) Close() error {
 	late := time.AfterFunc(closeTimeout, func() { _ = g.cmd.Process.Kill() })
 	defer late.Stop()
 	if err := g.cmd.Wait(); err != nil {
-		return fmt.Errorf("guard %s: %w: %s", g.cmd.Args[len(g.cmd.Args)-1], err, bytes.TrimSpace(g.stderr.Bytes()))
+		return fmt.Errorf("cleanup process %q failed: %w: %s", g.cmd.Args[len(g.cmd.Args)-1], err, bytes.TrimSpace(g.stderr.Bytes()))
 	}
 	return nil
 }

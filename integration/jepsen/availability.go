@@ -22,7 +22,7 @@ const (
 	// starts more raft terms than stock etcd. Reaching it takes 8 terms against none, 11 against 1,
 	// or 18 against 5.
 	termsSignificance = 0.005
-	// allNemeses is the label of the sum over all faults of a test.
+	// allNemeses labels the total over all faults of a test.
 	allNemeses = "all nemeses"
 )
 
@@ -68,9 +68,9 @@ func (r *Results) measureAvailability(ops []*history.Op) {
 	}
 }
 
-// A tally sums the availability of the etcd-dv and stock etcd clusters over the faults of one
-// nemesis, or of all nemeses. It counts raft terms only for faults that need no election, or that
-// force the same election in both clusters.
+// A tally sums the availability of the etcd-dv and stock etcd clusters over the faults of one kind,
+// or over all faults. It counts raft terms only for faults that need no election, or that force the
+// same election in both clusters.
 type tally struct{ dv, stock Availability }
 
 // Assert compares the availability of etcd-dv with that of stock etcd under the same schedule. It

@@ -68,9 +68,9 @@ func TestAvailabilityComparisonFindsRegressionsAndToleratesNoise(t *testing.T) {
 
 func TestAvailabilityVerdictIsUnknownUnlessBothClustersMeasuredEveryFault(t *testing.T) {
 	for name, spoil := range map[string]func(*Results){
-		"the test ended early":     func(r *Results) { r.Faults = r.Faults[:1] },
-		"a fault was not healed":   func(r *Results) { r.Faults[1].Done = false },
-		"the cohort did not start": func(r *Results) { r.Faults[1].Availability = Availability{} },
+		"the test ended early":                   func(r *Results) { r.Faults = r.Faults[:1] },
+		"a fault was not healed":                 func(r *Results) { r.Faults[1].Done = false },
+		"the availability clients did not start": func(r *Results) { r.Faults[1].Availability = Availability{} },
 	} {
 		for side := range 2 {
 			test, dv, stock := trialResults([]trial{{fault: "kill leader"}, {fault: "kill all"}})

@@ -30,7 +30,7 @@ const (
 var frequentSnapshotFlags = []string{"--snapshot-count=100", "--snapshot-catchup-entries=100"}
 
 // A lab is a cluster whose hosts each have a network namespace and a disk. It is owned by the
-// nemesis. Client goroutines may call only the client method.
+// goroutine that injects faults. Client goroutines may call only the client method.
 type lab struct {
 	test         *Test
 	dir          string // the test's directory in the store
@@ -96,7 +96,7 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 func (l *lab) place(_ int, dir string) (cluster.Place, error) {
 	i := slices.IndexFunc(l.hosts, func(h *host) bool { return h.disk == nil })
 	if i < 0 {
-		return cluster.Place{}, errors.New("no host is free")
+		return cluster.Place{}, errors.New("cannot add a member: every host already runs one")
 	}
 	memory, err := fault.NewMemoryDisk(filepath.Join(dir, "data"))
 	if err != nil {

@@ -50,8 +50,8 @@ const (
 	// hitsLeader marks a fault that affects the leader but not all members, so that electing
 	// another leader can help.
 	hitsLeader traits = 1 << iota
-	// longLasting marks a fault that lasts longIntervals times Test.Interval longer than others,
-	// because its effect is visible only if it outlasts the TTL of a client session.
+	// longLasting marks a fault that must outlast the TTL of a client session to have a visible
+	// effect. Its duration is extended by longIntervals times Test.Interval.
 	longLasting
 	// runsFirst marks a fault that is injected once and before all others, because it needs the
 	// initial members and their complete raft log.
@@ -62,7 +62,8 @@ const (
 	needsSeccomp
 )
 
-// faultKinds lists all faults that the nemeses can inject. They are explained in docs/research/jepsen.md.
+// faultKinds lists all faults that a test can inject. They are explained in
+// docs/research/jepsen.md.
 var faultKinds = []faultKind{
 	{"kill", "leader", kill(leader), hitsLeader},
 	{"kill", "follower", kill(follower), 0},

@@ -13,8 +13,9 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 )
 
-// compareTimeout bounds how long digests retries. The members' digests are comparable only if no
-// compaction happens between their responses, and at the end of a test also no lease expiry.
+// compareTimeout bounds how long lab.digests retries. Retries are needed because the members'
+// hashes are comparable only if no compaction happens between their responses. At the end of a
+// test, no lease may expire in between either.
 const compareTimeout = 15 * time.Second
 
 var errDiverged = errors.New("the members report different revisions")
@@ -28,7 +29,7 @@ func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest
 		revision := int64(math.MaxInt64)
 		for _, h := range l.hosts {
 			if h.member == nil {
-				return errors.New("a host has no member")
+				return errors.New("cannot compare the members' data: a host has no etcd member")
 			}
 			resp, err := h.client.Get(ctx, "nemesis") // A linearizable read waits until the member has caught up.
 			if err != nil {

@@ -122,8 +122,8 @@ func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 		measure.Course("Rate", end.Seconds(), measure.Axis{Label: "operations per second"}, rates, bands)
 }
 
-// A scene is a section of the timeline. Its rows are events in chronological order, and each column
-// holds operations that do not overlap.
+// A scene is a section of the HTML timeline. Its rows are events in chronological order, and each
+// column holds operations that do not overlap.
 type scene struct {
 	ID, Title string
 	Boxes     []box

@@ -22,8 +22,9 @@ const (
 	// recoverTimeout bounds how long a healthy cluster may take to serve a read through every
 	// member.
 	recoverTimeout = time.Minute
-	// maxWarmUp bounds the idle time of a new cluster, which is otherwise one nemesis interval. The
-	// warm-up is needed because members that have just started are slower to suspect their peers.
+	// maxWarmUp bounds how long a new cluster stays idle before the test begins, which is otherwise
+	// Test.Interval. The warm-up is needed because members that have just started are slower to
+	// suspect their peers.
 	maxWarmUp = 3 * time.Second
 )
 
@@ -200,7 +201,7 @@ func (r *run) record(name, fault string, do func(*history.Value) error) bool {
 func (r *run) readFromAll(ctx context.Context) error {
 	for i, h := range r.hosts {
 		if h.member == nil {
-			return fmt.Errorf("host %d has no member", i+1)
+			return fmt.Errorf("host %d has no running etcd member to read from", i+1)
 		}
 		if _, err := h.client.Get(ctx, "nemesis"); err != nil {
 			return fmt.Errorf("read through %s: %w", h.member.Name, err)

@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// longIntervals is how much longer a long-lasting fault is than an ordinary one, in multiples of
-// Test.Interval.
+// longIntervals is the extra duration of a long-lasting fault, in multiples of Test.Interval.
 const longIntervals = 3
 
 // A Fault is an entry of a schedule. The nemesis injects the fault and later heals it.
@@ -47,7 +46,7 @@ func (f *Fault) kind() *faultKind {
 	return nil
 }
 
-// Nemeses returns the names of all nemeses.
+// Nemeses returns the names of all fault categories, which Jepsen calls nemeses.
 func Nemeses() (names []string) {
 	for _, k := range faultKinds {
 		names = append(names, k.nemesis)

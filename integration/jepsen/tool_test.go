@@ -16,10 +16,10 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// nobody is the ID of the user that runs the tool when the test runs as root.
+// nobody is the unprivileged user ID under which the tool is run if the test itself runs as root.
 const nobody = 65534
 
-// A user runs the tool without root, in a directory that holds copies of the binaries.
+// A user runs raftdv-lab without root privileges, in a directory that holds copies of the binaries.
 type user struct {
 	*testing.T
 	dir string

@@ -120,7 +120,7 @@ func TestWriteOutagesAreAttributedToOverlappingFaults(t *testing.T) {
 	r.MeasureGaps(append(ops, &history.Op{Type: history.OK, End: 55}, &history.Op{Type: history.Info, End: 56}, &history.Op{Workload: workload.Probe, Begin: 70},
 		&history.Op{Type: history.OK, End: 99, Value: history.Value{Wrote: true}}))
 	if r.Faults[0].Gap != 9 || r.Faults[1].Gap != 19 || r.BaselineGap != 8 {
-		t.Errorf("MeasureGaps() produced %+v, want gaps 9 and 19 and a baseline gap of 8", r)
+		t.Errorf("MeasureGaps() produced %+v, want write outages of 9 and 19 during the faults and 8 between them", r)
 	}
 }
 

@@ -40,7 +40,7 @@ func OpenLines(path string, header []byte, checkHeader, visit func(line []byte) 
 	err = j.withLock(func() error {
 		size, err := Read(file, checkHeader, visit)
 		if err != nil {
-			return fmt.Errorf("results in %s: %w", path, err)
+			return fmt.Errorf("read results from %s: %w", path, err)
 		}
 		if err = file.Truncate(size); err == nil && size == 0 {
 			_, err = file.Write(header)

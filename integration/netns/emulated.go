@@ -48,7 +48,7 @@ func NewEmulated(ctx context.Context, members int) (*Emulated, error) {
 		_, _ = e.ports[to].Write(p) // the packet is dropped if the device is full or closed
 	})
 	if err := e.open(ctx, members); err != nil {
-		return nil, fmt.Errorf("emulated links: %w", errors.Join(err, e.Close()))
+		return nil, fmt.Errorf("create emulated network: %w", errors.Join(err, e.Close()))
 	}
 	return e, nil
 }
@@ -60,7 +60,7 @@ func (e *Emulated) open(ctx context.Context, members int) error {
 		}
 		f, err := openTUN(e.Path(i), device)
 		if err != nil {
-			return fmt.Errorf("%w: device of member %d: %w", guard.ErrUnavailable, i, err)
+			return fmt.Errorf("network emulation is %w: create TUN device for member %d: %w", guard.ErrUnavailable, i, err)
 		}
 		e.ports = append(e.ports, f)
 		if err := e.Run(ctx, i, fmt.Sprintf("ip link set %s txqueuelen %d", device, maxUnread)); err != nil {

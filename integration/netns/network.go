@@ -47,7 +47,7 @@ type Network struct {
 }
 
 func checkPrerequisites() error {
-	return guard.RequireRoot("a network namespace for each member", "unshare", "nsenter", "ip")
+	return guard.RequireRoot("creating network namespaces", "unshare", "nsenter", "ip")
 }
 
 // New creates a network. It returns guard.ErrUnavailable if this machine does not support it.
@@ -57,7 +57,7 @@ func New(ctx context.Context, members int) (*Network, error) {
 	}
 	n := &Network{cuts: map[Link]bool{}}
 	if err := n.open(ctx, members); err != nil {
-		return nil, fmt.Errorf("network namespaces: %w", errors.Join(err, n.Close()))
+		return nil, fmt.Errorf("create network namespaces: %w", errors.Join(err, n.Close()))
 	}
 	return n, nil
 }
@@ -67,7 +67,7 @@ func (n *Network) open(ctx context.Context, members int) (err error) {
 		return err
 	}
 	if err := run(ctx, n.hub, "ip link add hub type bridge && ip link set hub up"); err != nil {
-		return fmt.Errorf("%w: %w", guard.ErrUnavailable, err)
+		return fmt.Errorf("creating a network bridge is %w: %w", guard.ErrUnavailable, err)
 	}
 	for i := range members {
 		m, err := n.add()
@@ -102,7 +102,7 @@ func newNamespace() (*guard.Guard, error) {
 	g, err := guard.New("unshare", "--net", "sh", "-c", namespace)
 	if err != nil {
 		// The commands exist, so a privilege or kernel support must be missing.
-		return nil, fmt.Errorf("%w: %w", guard.ErrUnavailable, err)
+		return nil, fmt.Errorf("creating a network namespace is %w: %w", guard.ErrUnavailable, err)
 	}
 	return g, nil
 }
@@ -148,7 +148,7 @@ func run(ctx context.Context, ns *guard.Guard, command string) error {
 // Place returns the cluster.Place that runs member i in its namespace, with a client socket in dir.
 func (h *Hosts) Place(i int, dir string) (cluster.Place, error) {
 	if i >= len(h.members) {
-		return cluster.Place{}, fmt.Errorf("the network has only %d namespaces", len(h.members))
+		return cluster.Place{}, fmt.Errorf("cannot add another member: the network has only %d namespaces", len(h.members))
 	}
 	return cluster.Place{
 		Host:    Host(i),

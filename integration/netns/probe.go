@@ -61,7 +61,7 @@ func (n *Network) await(ctx context.Context, cut []Link) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("probes are lost on links %v, want %v: %w", lost, cut, context.Cause(ctx))
+			return fmt.Errorf("wait for link cuts to take effect: the links that drop packets are %v, want %v: %w", lost, cut, context.Cause(ctx))
 		}
 	}
 }

@@ -54,5 +54,5 @@ func parseTraffic(text []byte, device string) (t Traffic, err error) {
 			return t, errors.Join(errs[:]...)
 		}
 	}
-	return t, fmt.Errorf("no counters for device %s", device)
+	return t, fmt.Errorf("/proc/net/dev has no traffic counters for device %s", device)
 }

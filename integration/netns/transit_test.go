@@ -35,7 +35,7 @@ func TestDelayQueueDeliversPacketsInOrderOfArrivalTime(t *testing.T) {
 			t.Errorf("%v, want %v", got, want)
 		}
 		if naps != 3 {
-			t.Errorf("nap was called %d times, want 3", naps)
+			t.Errorf("the delay queue slept %d times, want 3", naps)
 		}
 	})
 }

@@ -72,7 +72,7 @@ func (n *node) audit(in *audit.Input) {
 // found records an auditor's finding and checks that no honest member is ever declared Byzantine
 // (invariant A2).
 func (n *node) found(f *audit.Finding) {
-	n.c.trace("%s finds: %s: %s", n.m.id, f.Verdict, f.Text)
+	n.c.trace("the auditor of %s reports %s: %s", n.m.id, f.Verdict, f.Text)
 	a := n.c.cfg.attack
 	lies := a != nil && a.began != 0 && f.Member == attackerID
 	if a != nil {

@@ -40,13 +40,14 @@ func TestByzantineAttacksReceiveExpectedVerdicts(t *testing.T) {
 		for _, members := range testMembers {
 			o := attack(t, a.Name, Config{Seed: *firstSeed + uint64(i), Members: members}, nil)
 			if t.Logf("%s, %d members: %v", a.Name, members, o); !o.Is(a.Want) {
-				t.Errorf("%s, %d members: want %q", a.Name, members, a.Want)
+				t.Errorf("attack %s with %d members did not get the expected verdict %q", a.Name, members, a.Want)
 			}
 		}
 	}
 }
 
-// withoutAuditSummary removes the audit summary from rows once the attack has begun.
+// withoutAuditSummary is an engine that stops publishing its audit summary to peers once the attack
+// has begun.
 type withoutAuditSummary struct {
 	memberEngine
 	n *node
@@ -63,12 +64,12 @@ func TestAttacksSucceedWhenAuditorIsBroken(t *testing.T) {
 	cfg := Config{Members: 3}
 	cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return withoutAuditSummary{e, n} }
 	if o := attack(t, "two-logs", cfg, nil); o.Is(audit.Exposed) {
-		t.Errorf("attacker was exposed although members exchange no audit summaries: %v", o)
+		t.Errorf("the attacker was proven Byzantine although members exchange no audit summaries: %v", o)
 	}
 	cfg = Config{Members: 3}
 	cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Owns = func(*audit.Key, bool) bool { return true } }
 	if o := attack(t, "frame-up", cfg, nil); o.Framed == 0 || o.Is(audit.Unproven) {
-		t.Errorf("framing attack was not effective although every key is trusted: %v", o)
+		t.Errorf("the attack that frames an honest member had no effect, although every key is trusted: %v", o)
 	}
 }
 

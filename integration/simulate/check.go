@@ -37,7 +37,7 @@ const (
 // checks holds the invariant checkers of a run and forwards events to them.
 type checks struct {
 	c            *cluster
-	ledger       ledger // frame order, ticket resolution and queue limits (F1 to F3)
+	ledger       ledger // frame order, delivery reports and queue limits (F1 to F3)
 	rows         emittedAcks
 	leaders      leaderCheck
 	logs         logCheck
@@ -46,8 +46,8 @@ type checks struct {
 	rounds       rounds
 	elections    electionCheck    // bound on the rounds of an election (E1)
 	holds        heldCheck        // bound on how long messages are held (E3)
-	endorsements endorsementCheck // one nominee per election attempt (E4)
-	orders       orderCheck       // barriers, total order and views (B1 to V2)
+	endorsements endorsementCheck // each member supports one candidate per election attempt (E4)
+	orders       orderCheck       // totally ordered delivery and membership views (B1 to V2)
 	early        earlyCheck       // early commit and quorum reads (C1 to Q1)
 	confirms     confirmCheck     // no stale leader is confirmed (L1)
 	once         onceCheck        // no put is committed twice (X1)
@@ -127,10 +127,10 @@ func (k *checks) sent(n *node, m *raftpb.Message) {
 	k.disks.sent(n, m)
 }
 
-// published records that a member published its state row to its peers.
+// published records that a member published its latest state to its peers.
 func (k *checks) published(n *node, row *fabric.Row) { k.endorsements.published(n, row) }
 
-// fromRow records that a raft acknowledgement was reconstructed from a peer's state row.
+// fromRow records that a raft acknowledgement was reconstructed from a peer's published state.
 func (k *checks) fromRow(n *node, m *raftpb.Message) { k.rows.made(n, m) }
 
 // stored records that a write was appended to raft's log.

@@ -37,7 +37,7 @@ func (k *diskCheck) restarted(m *member) {
 		// leader. That process exited before it asked any peer about a rollback, so there is
 		// nothing left to report.
 		if len(m.reportedBy) == 0 && start.LastTerm > b.previous.Term {
-			k.c.trace("%s had %v and recovered to %v before any peer detected the rollback", m.id, b.previous, start)
+			k.c.trace("%s lost its log position %v and recovered to %v before any peer detected the rollback", m.id, b.previous, start)
 			m.rollback = nil
 			return
 		}
@@ -89,9 +89,9 @@ func (k *diskCheck) leaderTransfer(n *node, e *engine.RollbackEvent) {
 	b.transferredAt = now
 }
 
-// sent checks an outgoing message of a rolled-back member. The member must not vote or acknowledge
-// in a term that it has forgotten, and may vote in later terms only after it has received state
-// rows from all other voters (invariant D2).
+// sent checks an outgoing message of a member whose disk was rolled back. The member must not vote
+// or acknowledge in a term that it has forgotten, and may vote in later terms only after it has
+// received the state of all other voters (invariant D2).
 func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	b := n.m.rollback
 	if b == nil {
@@ -100,7 +100,7 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	votes := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgVoteResp && !m.GetReject()
 	for _, id := range n.conf.GetVoters() {
 		if _, heard := n.heardOf[fabric.MemberID(id)]; votes && !heard && id != uint64(n.m.id) {
-			k.c.fail(checkD2, "%s had %v, was rolled back, and votes in term %d without a row from %x", n.m.id, b.previous, m.GetTerm(), id)
+			k.c.fail(checkD2, "%s lost its log position %v in a disk rollback, and votes in term %d before receiving the state of member %x", n.m.id, b.previous, m.GetTerm(), id)
 		}
 	}
 	if m.GetTerm() > b.previous.Term {
@@ -108,7 +108,7 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	}
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVote, raftpb.MsgVoteResp:
-		k.c.fail(checkD2, "%s had %v, was rolled back, and sends %v in term %d", n.m.id, b.previous, m.GetType(), m.GetTerm())
+		k.c.fail(checkD2, "%s lost its log position %v in a disk rollback, and sends %v in the forgotten term %d", n.m.id, b.previous, m.GetType(), m.GetTerm())
 	}
 }
 

@@ -23,8 +23,8 @@ type earlyCheck struct {
 	acked uint64                  // highest index of an acknowledged put
 }
 
-// isEarly reports whether m is a heartbeat that the engine synthesized for an early commit, or
-// raft's response to one.
+// isEarly reports whether m is a heartbeat that a follower's engine generated locally to advance
+// raft's commit index, or raft's response to such a heartbeat.
 func isEarly(m *raftpb.Message) bool { return len(m.Context) == 9 }
 
 // stepped checks a message that is passed to raft.

@@ -11,10 +11,10 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// This file checks that an election takes at most one round plus one for each nominee that failed
-// (invariant E1). The bound applies only under the timing assumption of docs/research/elections.md.
-// Whether that assumption held is derived from the injected faults and from the latency of frames
-// and syncs.
+// This file checks that an election takes at most one round, plus one for each candidate that
+// crashed (invariant E1). The bound applies only under the timing assumption of
+// docs/research/elections.md. Whether that assumption held is derived from the injected faults and
+// from the latency of frames and syncs.
 
 // A frame or disk sync that takes longer than these limits violates the timing assumption. The
 // default timeout of an election attempt, 20 ms, allows for three such frames and two such syncs.
@@ -47,8 +47,8 @@ type electionRecord struct {
 	reported   bool
 }
 
-// electionCheck checks that an election takes at most one round plus one per failed nominee
-// (invariant E1).
+// electionCheck checks that an election takes at most one round, plus one for each candidate that
+// crashed (invariant E1).
 type electionCheck struct {
 	c             *cluster
 	asked         map[ballot]bool
@@ -205,7 +205,7 @@ func (k *electionCheck) judge(p *electionRecord) {
 		return
 	}
 	p.reported = true
-	k.c.fail("E1", "the election of term %d, begun at %v, took %d rounds with %d failed nominees", p.led, p.begun, p.rounds, p.failed)
+	k.c.fail("E1", "the election of term %d, begun at %v, took %d rounds although only %d candidates crashed", p.led, p.begun, p.rounds, p.failed)
 }
 
 // settled adds an election to the report once no more of its messages can arrive.

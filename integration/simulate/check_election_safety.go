@@ -11,6 +11,6 @@ import (
 // E2).
 func (c *cluster) failedE2(check, what string) {
 	if c.cfg.Elections == election.On && (strings.HasPrefix(check, "raft") || check == checkLinear) {
-		c.fail("E2", "with arbiters: %s: %s", check, what)
+		c.fail("E2", "raft safety was violated with coordinated elections enabled: %s: %s", check, what)
 	}
 }

@@ -7,19 +7,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This file checks that a member endorses at most one nominee per election attempt, even across
-// restarts (invariant E4). A restarted member endorses nobody until the attempts of its previous
-// incarnation are over.
+// This file checks that a member supports (endorses) at most one candidate per election attempt,
+// even across restarts (invariant E4). A restarted member endorses nobody until the attempts from
+// before its restart are over.
 
-// Offsets of the endorsement in the election section of a row (see internal/election/section.go).
+// These are the byte offsets of the candidate that a member supports, and of the term and attempt,
+// within the state that the member publishes to its peers (see internal/election/section.go).
 const (
 	endorsedTerm    = 24
 	endorsedAttempt = 32
 	endorsedNominee = 40
 )
 
-// endorsementCheck checks in the published state rows that a member endorses at most one nominee
-// per election attempt (invariant E4).
+// endorsementCheck inspects the state that members publish, to check that each supports at most one
+// candidate per election attempt (invariant E4).
 type endorsementCheck struct {
 	window time.Duration // how long election attempts from before a restart may remain active
 	seen   map[attempt]endorsement
@@ -52,7 +53,7 @@ func (k *endorsementCheck) published(n *node, row *fabric.Row) {
 	at := attempt{n.m, le.Uint64(s.Value[endorsedTerm:]), le.Uint32(s.Value[endorsedAttempt:])}
 	was, said := k.seen[at]
 	if said && was.nominee != is.nominee && (was.inc == is.inc || is.at < was.at+k.window) {
-		n.c.fail("E4", "%s endorses %s in attempt %d of term %d, %v after endorsing %s", n.m.id, is.nominee, at.number, at.term, is.at-was.at, was.nominee)
+		n.c.fail("E4", "member %s supports candidate %s in election attempt %d of term %d, %v after supporting candidate %s", n.m.id, is.nominee, at.number, at.term, is.at-was.at, was.nominee)
 	}
 	if !said || was.inc != is.inc {
 		n.c.report.Endorsements++

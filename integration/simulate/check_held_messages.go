@@ -3,7 +3,7 @@ package simulate
 import "time"
 
 // This file checks that the election state machine delays an incoming raft message for no longer
-// than the hold limit in effect when the message arrived (invariant E3). By then the message must
+// than the limit that applied when the message arrived (invariant E3). By then the message must
 // have been passed to raft or reported as discarded. Time is measured on the member's own clock,
 // and the member's timers do not fire while it is paused or down.
 
@@ -24,7 +24,7 @@ func (k *heldCheck) overdue(n *node, h *heldMessage) bool {
 // released checks a held message when it is passed to raft or discarded.
 func (k *heldCheck) released(n *node, h *heldMessage) {
 	if k.overdue(n, h) {
-		n.c.fail("E3", "%s held %v of %x for %v", n.m.id, h.m.GetType(), h.m.GetFrom(), n.m.clock()-h.since)
+		n.c.fail("E3", "member %s delayed %v from %x for %v, which exceeds the limit", n.m.id, h.m.GetType(), h.m.GetFrom(), n.m.clock()-h.since)
 	}
 }
 
@@ -36,7 +36,7 @@ func (k *heldCheck) look(c *cluster) {
 		}
 		for i := range m.node.held {
 			if h := &m.node.held[i]; k.overdue(m.node, h) {
-				c.fail("E3", "%s holds %v of %x since %v, for %v so far", m.id, h.m.GetType(), h.m.GetFrom(), h.since, m.clock()-h.since)
+				c.fail("E3", "member %s has not passed %v from %x to raft: it arrived at %v and has waited %v so far", m.id, h.m.GetType(), h.m.GetFrom(), h.since, m.clock()-h.since)
 				return
 			}
 		}

@@ -7,7 +7,7 @@ type leaderCheck struct {
 
 func (l *leaderCheck) leads(n *node) {
 	if other := l.of[n.term]; other != nil && other != n.m {
-		n.c.fail(checkLeader, "%s and %s lead term %d", other.id, n.m.id, n.term)
+		n.c.fail(checkLeader, "%s and %s are both leaders of term %d", other.id, n.m.id, n.term)
 	}
 	l.of[n.term] = n.m
 	n.c.checks.commits.newLeader(n)

@@ -11,21 +11,21 @@ import (
 const (
 	checkL1 = "L1"
 
-	// fencedEvery selects the entries that count as fenced: those whose index is a multiple of it.
-	// A fenced entry must wait until no earlier leader can still be confirmed, like lease grants
-	// and revocations in etcd.
+	// fencedEvery is the spacing of the log entries that are treated like etcd's lease grants and
+	// revocations. Such an entry is "fenced": it may not be written while an earlier leader could
+	// still consider itself the leader.
 	fencedEvery = 4
 	// confirmEvery is the interval at which a member that considers itself the leader asks its
 	// engine to confirm that it still is.
 	confirmEvery = 10 * time.Millisecond
-	// longestPromise bounds how long a follower's promise to the current leader can last on the
-	// slowest clock.
+	// longestPromise bounds how long a follower stays committed to its current leader after
+	// acknowledging it, on the slowest clock.
 	longestPromise = 4 * electionTicks * raftTick
 )
 
-// confirmCheck checks that a deposed leader is never confirmed as the current one (invariant L1).
-// While a leader is confirmed, no entry of a later term for which isFenced is true may be
-// committed, and no leader of a later term may have been confirmed.
+// confirmCheck checks that a deposed leader never concludes that it is still the leader (invariant
+// L1). When a leader confirms its leadership, no leader of a later term may have done so, and no
+// lease-like entry (see isFenced) of a later term may be committed.
 type confirmCheck struct {
 	fenced    uint64 // the latest term of a committed entry for which isFenced is true
 	confirmed uint64 // the latest term whose leader was confirmed
@@ -67,15 +67,15 @@ func (n *node) confirm() {
 	switch {
 	case now < k.excusedUntil:
 	case k.fenced > n.term:
-		n.c.fail(checkL1, "%s is confirmed in term %d, but a fenced entry of term %d is committed", n.m.id, n.term, k.fenced)
+		n.c.fail(checkL1, "%s confirms its leadership of term %d, but a lease-related entry of the later term %d is already committed", n.m.id, n.term, k.fenced)
 	case k.confirmed > n.term:
-		n.c.fail(checkL1, "%s is confirmed in term %d, after the leader of term %d was confirmed", n.m.id, n.term, k.confirmed)
+		n.c.fail(checkL1, "%s confirms its leadership of term %d, but the leader of the later term %d has already confirmed its own", n.m.id, n.term, k.confirmed)
 	}
 	k.confirmed = max(k.confirmed, n.term)
 }
 
-// started suspends the check for one election timeout, because a restarted member has forgotten the
-// promises that it made to the leader.
+// started suspends the check for one election timeout, because a restarted member has forgotten
+// that it promised the leader not to support another one.
 func (k *confirmCheck) started(n *node) {
 	k.excusedUntil = max(k.excusedUntil, n.c.net.Now()+electionTicks*raftTick)
 }

@@ -22,7 +22,7 @@ func (l *logCheck) stored(n *node, w *write) {
 		}
 		at, is := position{e.GetIndex(), e.GetTerm()}, logRecord{digest(e), before, n.m}
 		if before > e.GetTerm() {
-			n.c.fail(checkLog, "%s has term %d at %d after term %d", n.m.id, e.GetTerm(), e.GetIndex(), before)
+			n.c.fail(checkLog, "%s has term %d at index %d, after an entry of the higher term %d", n.m.id, e.GetTerm(), e.GetIndex(), before)
 		}
 		was, ok := l.seen[at]
 		if !ok {

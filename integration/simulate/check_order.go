@@ -35,12 +35,13 @@ type orderCheck struct {
 	// taken holds the number of frames that each incarnation has received from each member in a
 	// view.
 	taken map[incarnationView][]uint64
-	// floors lists all views that had a member, sorted by view number.
+	// floors holds the start timestamp of every view that a member has joined, sorted by view
+	// number.
 	floors []viewFloor
 }
 
-// A viewFloor holds the timestamp at which a view starts (its floor) and the highest delivery
-// barrier that any member reached in that view.
+// A viewFloor holds the timestamp at which a membership view starts (its floor) and the highest
+// timestamp up to which any member could deliver messages in that view.
 type viewFloor struct {
 	viewNumber
 	floor, passed fabric.Timestamp
@@ -79,7 +80,7 @@ type betweenRecord struct {
 	count  int
 }
 
-// An orderRecord is what the checker has observed of ordered delivery in one process.
+// An orderRecord holds the deliveries and views that the checker has observed in one process.
 type orderRecord struct {
 	view      barrier.ViewID
 	members   []barrier.Instance
@@ -111,9 +112,10 @@ func (k *orderCheck) sent(n *node, s *ordered.Send) {
 	k.frames[key] = agreedRecord{s.Class, s.Body, s.Timestamp}
 }
 
-// acted is called after the ordered-delivery layer has processed an input. It checks that the
-// delivery barrier never decreases (invariant B1) and that no frame is accepted with a timestamp
-// that the barrier has already passed (B2).
+// acted is called after the ordered-delivery layer has processed an input. The barrier is the
+// timestamp up to which frames may be delivered. acted checks that the barrier never decreases
+// (invariant B1) and that no frame is accepted with a timestamp that the barrier has already passed
+// (B2).
 func (k *orderCheck) acted(n *node) {
 	b := n.eng.Endpoint().Barrier()
 	r := &n.seen
@@ -122,7 +124,7 @@ func (k *orderCheck) acted(n *node) {
 		now = h(n, now)
 	}
 	if now.Before(r.barrier) {
-		k.c.fail(checkB1, "%s: barrier decreases from %v to %v", b.Self(), r.barrier, now)
+		k.c.fail(checkB1, "%s: the timestamp up to which frames may be delivered decreases from %v to %v", b.Self(), r.barrier, now)
 	}
 	passed := r.barrier
 	r.barrier = now
@@ -143,7 +145,7 @@ func (k *orderCheck) acted(n *node) {
 	for i, life := range v.Members {
 		for seq := r.received[i] + 1; seq <= b.Received(i); seq++ {
 			if s := k.frames[agreedKey{life, r.view, seq}].timestamp; !s.IsZero() && !passed.Before(s) {
-				k.c.fail(checkB2, "%s accepts frame %d from %s with timestamp %v after its barrier passed %v", b.Self(), seq, life, s, passed)
+				k.c.fail(checkB2, "%s accepts frame %d from %s with timestamp %v, although it already allowed delivery up to timestamp %v", b.Self(), seq, life, s, passed)
 			}
 		}
 		if n := b.Received(i); n > r.received[i] {
@@ -155,9 +157,9 @@ func (k *orderCheck) acted(n *node) {
 	}
 }
 
-// passes checks that the delivery barrier never decreases from one view to the next, across all
-// members and restarts (invariant B1). A view must not start below any barrier that a member
-// reached in an earlier view.
+// passes checks that the timestamp up to which frames may be delivered never decreases from one
+// membership view to the next, across all members and restarts (invariant B1). A view must not
+// start below a timestamp that any member reached in an earlier view.
 func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.Timestamp) {
 	number := viewNumber{v.Origin, v.Number}
 	at, known := slices.BinarySearchFunc(k.floors, number, func(f viewFloor, v viewNumber) int { return f.compare(v) })
@@ -171,7 +173,7 @@ func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.T
 	for i, f := range k.floors {
 		for _, next := range k.floors[i+1:] {
 			if next.origin == f.origin && next.floor.Before(f.passed) {
-				k.c.fail(checkB1, "%s: view %d has floor %v, but a member of view %d passed barrier %v", life, next.number, next.floor, f.number, f.passed)
+				k.c.fail(checkB1, "%s: membership view %d starts at timestamp %v, but a member of the earlier view %d already reached %v", life, next.number, next.floor, f.number, f.passed)
 			}
 		}
 	}
@@ -215,8 +217,8 @@ func (k *orderCheck) event(n *node, e *ordered.Event) {
 	k.c.report.Delivered++
 }
 
-// safe checks that all members of the view have received a frame that is delivered as safe
-// (invariant O3).
+// safe checks a frame that is delivered with the "safe" guarantee: all members of the view must
+// already have received it (invariant O3).
 func (k *orderCheck) safe(n *node, e *ordered.Event) {
 	r := &n.seen
 	of := slices.Index(r.members, e.From)
@@ -267,12 +269,12 @@ func (k *orderCheck) settled() {
 		}
 		n := m.node
 		if n.eng.Endpoint() == nil {
-			k.c.fail(checkV2, "%s runs no views at the end of the run", m.id)
+			k.c.fail(checkV2, "%s is not running the group membership protocol at the end of the simulation", m.id)
 			continue
 		}
 		b := n.eng.Endpoint().Barrier()
 		if v, member := b.View(); !member || !b.CanSend() || v.ID() != want.ID() || k.c.cfg.hooks.orderEvent != nil && n.seen.view != want.ID() {
-			k.c.fail(checkV2, "%s ends in %v (member: %v, can send: %v), but leader %s is in %v", m.id, v.ID(), member, b.CanSend(), leader.id, want.ID())
+			k.c.fail(checkV2, "%s ends the simulation in view %v (member: %v, can send: %v), but leader %s is in view %v", m.id, v.ID(), member, b.CanSend(), leader.id, want.ID())
 		}
 	}
 }

@@ -18,13 +18,13 @@ func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 	p := l.find(r.Ticket, l.c.member(r.To))
 	switch {
 	case p == nil || p.from != n.m || p.fromInc != n.inc:
-		l.c.fail("F2", "%s receives a resolution for ticket %d to %s, which it never sent", n.m.id, r.Ticket, r.To)
+		l.c.fail("F2", "%s is notified of the outcome of frame %d to %s, which it never sent", n.m.id, r.Ticket, r.To)
 		return
 	case p.fate != open:
-		l.c.fail("F2", "ticket %d of %s to %s resolves twice", r.Ticket, n.m.id, r.To)
+		l.c.fail("F2", "the outcome of frame %d from %s to %s is reported twice", r.Ticket, n.m.id, r.To)
 		return
 	case l.overdue(p):
-		l.c.fail("F2", "ticket %d of %s to %s resolves %v after it was sent", r.Ticket, n.m.id, r.To, l.c.net.Now()-p.at)
+		l.c.fail("F2", "the outcome of frame %d from %s to %s is reported late, %v after it was sent", r.Ticket, n.m.id, r.To, l.c.net.Now()-p.at)
 	}
 	b := &l.lanesOf(p.from, p.to)[p.lane]
 	p.fate = lost
@@ -63,15 +63,15 @@ func (l *ledger) look() {
 			return
 		}
 		if p.fate == open && p.running() && l.overdue(p) {
-			l.c.fail("F2", "a ticket of %s to %s, sent at %v, does not resolve", p.from.id, p.to.id, p.at)
+			l.c.fail("F2", "a frame from %s to %s, sent at %v, was never reported as acknowledged or lost", p.from.id, p.to.id, p.at)
 			return
 		}
 	}
 }
 
 // end checks at the end of a run that every acknowledged frame was delivered. By then the cluster
-// has sent nothing but raft heartbeats for longer than the ticket timeout. Frames of a sender that
-// has restarted are exempt, because the receiver may drop them.
+// has sent nothing but raft heartbeats for longer than the acknowledgement timeout. Frames of a
+// sender that has restarted are exempt, because the receiver may drop them.
 func (l *ledger) end() {
 	l.look()
 	for i := range l.frames {

@@ -39,9 +39,9 @@ func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	v.spoken[n.m] = max(v.spoken[n.m], at.term)
 }
 
-// neverCampaigned removes the votes of m for itself in the terms above after. It is called when a
-// rollback has erased those votes and no peer has seen them, so only the exited process could have
-// counted them. Votes for other members are kept.
+// neverCampaigned forgets the votes that m cast for itself in terms greater than the given one. It
+// is called when a disk rollback has erased those votes and no peer has seen them, so only the
+// exited process could have counted them. Votes for other members are kept.
 func (v *voteCheck) neverCampaigned(m *member, after uint64) {
 	maps.DeleteFunc(v.cast, func(at ballot, candidate uint64) bool {
 		return at.voter == uint64(m.id) && candidate == at.voter && at.term > after

@@ -99,31 +99,31 @@ func TestFrameCheckerReportsDeliveryViolations(t *testing.T) {
 			l.delivered(b, 1, &f)
 			l.gap(b, 1, fabric.Gap{Lane: lane, First: 2})
 		}},
-		{"unknown ticket", "F2: 1 receives a resolution for ticket 99 to 2, which it never sent", func(_ *cluster, l *ledger, a, b *node) {
+		{"unknown ticket", "F2: 1 is notified of the outcome of frame 99 to 2, which it never sent", func(_ *cluster, l *ledger, a, b *node) {
 			l.resolved(a, &fabric.Resolution{To: b.m.id, Ticket: 99})
 		}},
-		{"ticket of another member", "F2: 2 receives a resolution for ticket 1", func(c *cluster, l *ledger, a, b *node) {
+		{"ticket of another member", "F2: 2 is notified of the outcome of frame 1", func(c *cluster, l *ledger, a, b *node) {
 			l.resolved(b, resolution(b, sent(c, a, b, lane), nil))
 		}},
-		{"resolved twice", "F2: ticket 1 of 1 to 2 resolves twice", func(c *cluster, l *ledger, a, b *node) {
+		{"resolved twice", "F2: the outcome of frame 1 from 1 to 2 is reported twice", func(c *cluster, l *ledger, a, b *node) {
 			r := resolution(b, sent(c, a, b, lane), fabric.ErrLost)
 			l.resolved(a, r)
 			l.resolved(a, r)
 		}},
-		{"resolved late", "F2: ticket 1 of 1 to 2 resolves 5s after it was sent", func(c *cluster, l *ledger, a, b *node) {
+		{"resolved late", "F2: the outcome of frame 1 from 1 to 2 is reported late, 5s after it was sent", func(c *cluster, l *ledger, a, b *node) {
 			f := sent(c, a, b, lane)
 			l.find(f.Stream, b.m).at -= 5 * time.Second
 			a.m.up = -10 * time.Second
 			l.resolved(a, resolution(b, f, nil))
 		}},
-		{"resolved late while the lane makes progress", "F2: ticket 2 of 1 to 2 resolves 1m2s after it was sent", func(c *cluster, l *ledger, a, b *node) {
+		{"resolved late while the lane makes progress", "F2: the outcome of frame 2 from 1 to 2 is reported late, 1m2s after it was sent", func(c *cluster, l *ledger, a, b *node) {
 			l.resolved(a, resolution(b, sent(c, a, b, lane), nil))
 			f := sent(c, a, b, lane)
 			l.find(f.Stream, b.m).at -= fabric.MaxTimeoutFactor*ticketTimeout + 2*time.Second
 			a.m.up = -time.Hour
 			l.resolved(a, resolution(b, f, nil))
 		}},
-		{"never resolved", "does not resolve", func(c *cluster, l *ledger, a, b *node) {
+		{"never resolved", "was never reported as acknowledged or lost", func(c *cluster, l *ledger, a, b *node) {
 			f := sent(c, a, b, lane)
 			l.find(f.Stream, b.m).at -= 5 * time.Second
 			a.m.up = -10 * time.Second
@@ -219,15 +219,16 @@ func message(typ raftpb.MessageType, from, to, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: typ.Enum(), From: new(from), To: new(to), Term: new(term)}
 }
 
-// The checks for raft safety, for votes after a disk rollback (D2) and for acknowledgements in
-// state rows (R1) must report violations in hand-written event sequences.
+// The checks must report violations in hand-written event sequences. The test covers raft safety,
+// votes after a disk rollback (D2), and acknowledgements derived from a peer's published state
+// (R1).
 func TestRaftChecksReportViolations(t *testing.T) {
 	grant := func(to, term uint64) *raftpb.Message { return message(raftpb.MsgVoteResp, 1, to, term) }
 	for _, tc := range []struct {
 		name, want string
 		breach     func(c *cluster, a, b *node)
 	}{
-		{"two leaders", checkLeader + ": 1 and 2 lead term 4", func(c *cluster, a, b *node) {
+		{"two leaders", checkLeader + ": 1 and 2 are both leaders of term 4", func(c *cluster, a, b *node) {
 			a.term, b.term = 4, 4
 			c.checks.leaders.leads(a)
 			c.checks.leaders.leads(b)
@@ -257,13 +258,13 @@ func TestRaftChecksReportViolations(t *testing.T) {
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"response in a lost term that a peer has seen", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
+		{"response in a lost term that a peer has seen", checkD2 + ": 1 lost its log position", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
 			c.recordRollback(a.m, wire.LogPosition{Term: 1})
 			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 2, 4))
 		}},
-		{"response in a lost term that is on a dead member's disk", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
+		{"response in a lost term that is on a dead member's disk", checkD2 + ": 1 lost its log position", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
 			c.recordRollback(a.m, wire.LogPosition{Term: 1})
@@ -316,12 +317,12 @@ func TestRaftChecksReportViolations(t *testing.T) {
 				c.checks.logs.stored(n, w)
 			}
 		}},
-		{"terms decrease in the log", checkLog + ": 1 has term 1 at 3 after term 4", func(c *cluster, a, _ *node) {
+		{"terms decrease in the log", checkLog + ": 1 has term 1 at index 3, after an entry of the higher term 4", func(c *cluster, a, _ *node) {
 			w := &write{entries: []*raftpb.Entry{entry(2, 4), entry(3, 1)}}
 			a.must(a.log.Append(w.entries))
 			c.checks.logs.stored(a, w)
 		}},
-		{"ack that was never emitted", "R1: 1 reconstructs a message from a row that 2 never emitted", func(c *cluster, a, _ *node) {
+		{"ack that was never emitted", "R1: 1 derived an acknowledgement from published state, but the raft node of 2 never emitted it", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgAppResp, 2, 1, 3)
 			m.Index = new(uint64(5))
 			c.checks.rows.emitted(m)
@@ -329,12 +330,12 @@ func TestRaftChecksReportViolations(t *testing.T) {
 			other.Index = new(uint64(6))
 			c.checks.rows.made(a, other)
 		}},
-		{"ack for another member", "R1: 1 reconstructs a message from a row", func(c *cluster, a, _ *node) {
+		{"ack for another member", "R1: 1 derived an acknowledgement from published state", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgHeartbeatResp, 2, 3, 3)
 			c.checks.rows.emitted(m)
 			c.checks.rows.made(a, m)
 		}},
-		{"zero context instead of no context", "R1: 1 reconstructs a message from a row", func(c *cluster, a, _ *node) {
+		{"zero context instead of no context", "R1: 1 derived an acknowledgement from published state", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgHeartbeatResp, 2, 1, 3)
 			c.checks.rows.emitted(m)
 			with := message(raftpb.MsgHeartbeatResp, 2, 1, 3)

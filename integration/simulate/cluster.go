@@ -22,9 +22,11 @@ type cluster struct {
 	rng      *rand.Rand
 	diskRNG  *rand.Rand
 
-	hash       uint64 // digest of all applied entries
-	streams    uint64 // number of frames sent directly
-	relayed    uint64 // number of frames sent through relays, offset by 1<<63 to keep tickets unique
+	hash    uint64 // digest of all applied entries
+	streams uint64 // number of frames sent directly
+	// number of frames sent through relays, plus 1<<63 so that their IDs differ from those of
+	// direct frames
+	relayed    uint64
 	linkFaults []*linkFault
 	cut        map[[2]*member]int // number of active cuts for each directed link
 	failover   *failover          // most recent failover
@@ -45,7 +47,7 @@ type member struct {
 	id     fabric.MemberID
 	rank   int // index in cluster.members
 	disk   disk
-	node   *node             // newest incarnation
+	node   *node             // the member's most recently started process
 	others []fabric.MemberID // buffer for cluster.others
 	skew   float64           // relative rate error of the clock
 	// clockAt is the member's clock reading at simulated time clockFrom, when skew last changed.
@@ -198,7 +200,8 @@ func (m *member) kill() {
 }
 
 // A run ends with a fault-free period (calm) in which the cluster must serve requests, followed by
-// a period without clients (settle) in which every ticket must resolve.
+// a period without clients (settle) in which every sent frame must be reported as acknowledged or
+// lost.
 const (
 	calm   = 10 * time.Second
 	settle = ticketTimeout + 2*time.Second
@@ -265,22 +268,23 @@ func (c *cluster) finish() {
 func (c *cluster) exercised() {
 	r := &c.report
 	if n := r.faultsInjected(); n < c.cfg.MinFaults {
-		c.fail("exercised", "%d faults struck, want %d", n, c.cfg.MinFaults)
+		c.fail("exercised", "only %d faults took effect, want at least %d", n, c.cfg.MinFaults)
 	}
 	if r.Acked < c.cfg.Proposals {
 		c.fail("exercised", "%d proposals were acknowledged in %v, want %d", r.Acked, c.net.Now(), c.cfg.Proposals)
 	}
 	if c.cfg.Leases && r.Confirmations == 0 {
-		c.fail("exercised", "no leader was confirmed")
+		c.fail("exercised", "no leader ever confirmed its leadership during the simulation")
 	}
 	if c.cfg.Audit && c.cfg.Members > 1 && r.AuditPackets == 0 {
-		c.fail("exercised", "no signed statements were sent")
+		c.fail("exercised", "auditing is enabled, but no member sent a signed audit statement")
 	}
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")
 	}
-	// Early commits are required only if all members have the feature. Otherwise the only member
-	// that has it may be the leader throughout, and only followers commit early.
+	// Require that a follower committed an entry ahead of the leader's announcement only if all
+	// members have that feature. Otherwise the only member that has it may be the leader
+	// throughout.
 	if c.cfg.EarlyCommit && c.cfg.Members > 1 && (r.QuorumReads == 0 || r.EarlyCommits == 0 && c.members[0].usesEarlyCommit()) {
 		c.fail("exercised", "%d early commits and %d quorum reads, want at least one of each", r.EarlyCommits, r.QuorumReads)
 	}

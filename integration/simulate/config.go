@@ -69,8 +69,9 @@ type Config struct {
 	// Ordered makes members maintain group membership views and send raft's messages with totally
 	// ordered delivery. The default is false.
 	Ordered bool
-	// EarlyCommit enables early commit and quorum reads. In a quarter of the seeds it also gives
-	// the links wide-area delays. The default is false.
+	// EarlyCommit lets followers detect commits before the leader announces them, and serve reads
+	// by querying a quorum. In a quarter of the seeds it also gives the links wide-area delays. The
+	// default is false.
 	EarlyCommit bool
 	// Leases simulates the needs of etcd's leases: leaders regularly confirm their leadership, and
 	// some entries wait until no earlier leader can be confirmed. The default is false.
@@ -79,8 +80,8 @@ type Config struct {
 	// lost. In a quarter of the seeds the first member does not take part, like a stock etcd
 	// member. The default is false.
 	Retries bool
-	// Failovers is the number of additional faults that crash the leader and then nominees during
-	// the following election. Half of them occur before any other fault. The default is 0.
+	// Failovers is the number of additional faults that crash the leader and then candidates in the
+	// following election. Half of them occur before any other fault. The default is 0.
 	Failovers int
 	// Rollbacks is the number of additional faults that restart a member with a rolled-back disk.
 	// If it is 0, the default, rollback detection is disabled.
@@ -111,10 +112,12 @@ type hooks struct {
 	schedule       func([]Fault) []Fault
 	orderEvent     func(n *node, e *ordered.Event) bool // alters an ordering event before it is checked; false hides it
 	barrier        func(n *node, s fabric.Timestamp) fabric.Timestamp
-	direct         func(m *member) bool // a starting member runs without ordered delivery despite Config.Ordered
-	beforeFault    func(c *cluster)     // called just before RunLab injects its fault
-	size           int                  // entry size in bytes
-	mute           map[string]bool      // checks to ignore because they would catch the bug first
+	// reports whether a starting member should run without ordered delivery, overriding
+	// Config.Ordered
+	direct      func(m *member) bool
+	beforeFault func(c *cluster) // called just before RunLab injects its fault
+	size        int              // entry size in bytes
+	mute        map[string]bool  // checks to ignore because they would catch the bug first
 }
 
 // Validate returns an error that lists all invalid fields of c.
@@ -171,7 +174,7 @@ func (c *cluster) network() sim.Config {
 		Seed:     c.cfg.Seed,
 		MaxFrame: maxFrame, QueueBytes: queueBytes, TicketTimeout: ticketTimeout,
 		Faults: sim.Faults{Delay: delay, Jitter: delay / 4},
-		Wire:   c.rng.IntN(4) == 0, // encode and decode frames and rows
+		Wire:   c.rng.IntN(4) == 0, // in a quarter of the seeds, pass all traffic through the wire codec
 	}
 	c.base = cfg.Faults
 	if c.cfg.hooks.network != nil {

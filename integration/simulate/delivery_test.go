@@ -32,7 +32,7 @@ func TestRelaysBypassPartialPartitionsWithoutOrderedDelivery(t *testing.T) {
 				}
 			}
 			if slices.ContainsFunc(r.members, func(m *member) bool { return m.node.eng.Endpoint() != nil || m.disk.votes != nil }) {
-				t.Error("a member runs views or has stored votes, want neither with direct delivery")
+				t.Error("a member runs the group membership protocol or has stored its state, although ordered delivery is off")
 			}
 		})
 	}
@@ -53,12 +53,12 @@ func TestRollingRestartSwitchesOrderedDeliveryOffAndOn(t *testing.T) {
 			m.start()
 			acked := c.report.Acked
 			if c.net.Advance(4 * time.Second); c.report.Acked == acked {
-				t.Errorf("no write was acknowledged after %s restarted with direct = %v", m.id, direct)
+				t.Errorf("no write was acknowledged after %s restarted (ordered delivery disabled: %v)", m.id, direct)
 			}
 		}
 		before := c.report.OrderedMessages
 		if c.net.Advance(time.Second); (c.report.OrderedMessages == before) != direct {
-			t.Errorf("%d messages were ordered with direct = %v", c.report.OrderedMessages-before, direct)
+			t.Errorf("%d messages used ordered delivery (ordered delivery disabled: %v)", c.report.OrderedMessages-before, direct)
 		}
 	}
 	if c.checks.orders.settled(); c.report.Failed() {

@@ -30,8 +30,8 @@ func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
 	return r
 }
 
-// findLeader moves the current leader to the front of r.ordered and resets the baseline of newTerms
-// to its term.
+// findLeader moves the current leader to the front of r.ordered and records its term, from which
+// newTerms counts.
 func (r *stallRun) findLeader() {
 	l := r.mustLead(r.t)
 	r.ordered = append([]*member{l}, slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return m == l })...)
@@ -78,7 +78,7 @@ func (r *stallRun) setElections(mode election.Mode) {
 	}
 }
 
-// leaderFaults are the ways to lose a leader without a closed connection.
+// leaderFaults are the faults that make a leader unavailable without closing its connections.
 var leaderFaults = []struct {
 	name  string
 	start func(*stallRun) (end func())

@@ -16,7 +16,7 @@ import (
 // Invariant: entries follow or overlap the snapshot, without a gap.
 type disk struct {
 	memory []byte                     // the engine's record of its peers' log positions
-	terms  map[fabric.MemberID]uint64 // node.terms when memory was written; read-only
+	terms  map[fabric.MemberID]uint64 // copy of node.terms from when the memory field was written; read-only
 	// heard holds the highest log positions of peers that any incarnation had seen when the memory
 	// field was written. It is read-only.
 	heard map[fabric.MemberID]wire.LogPosition

@@ -60,7 +60,7 @@ func logOf(t *testing.T, d *disk) (first uint64, terms []uint64, hard *raftpb.Ha
 		}
 		terms = append(terms, term)
 		if !d.holds(i, term) || d.holds(i, term+1) {
-			t.Errorf("holds() is wrong for index %d of term %d", i, term)
+			t.Errorf("the disk reports wrongly whether it contains index %d of term %d", i, term)
 		}
 	}
 	if d.holds(last+1, 1) {
@@ -144,7 +144,7 @@ func TestCrashLosesSuffixOfPendingWrite(t *testing.T) {
 			}
 		}
 		if n == 0 && !same(terms, []uint64{1, 1, 1}) || n > 0 && len(terms) != 2+n {
-			t.Fatalf("seed %d: %v", seed, terms)
+			t.Fatalf("seed %d: the log has unexpected terms %v after the crash", seed, terms)
 		}
 		if h.GetTerm() == 2 {
 			if hards++; n != 3 {

@@ -86,7 +86,7 @@ type driverState struct {
 	frames    []engine.Frame
 	batches   []wire.Batch
 	rowMsgs   []*raftpb.Message
-	rowIn     fabric.Row // row being processed
+	rowIn     fabric.Row // the peer's state update that is being processed
 	decoders  []*wire.Decoder
 	tickets   map[uint64]ticket
 	settling  bool
@@ -111,7 +111,7 @@ type ticket struct {
 type heldMessage struct {
 	m             *raftpb.Message
 	since         time.Duration // local time of arrival
-	timeoutFactor int64         // timeoutFactor at arrival
+	timeoutFactor int64         // result of node.timeoutFactor when the message arrived
 }
 
 // Timers for coordinated elections and membership views. Odd seeds use the slow values, which
@@ -308,7 +308,7 @@ func (n *node) settle() {
 	}
 }
 
-// act processes the engine's pending output and publishes the member's state row.
+// act processes the engine's pending output and publishes the member's latest state to its peers.
 func (n *node) act() {
 	n.take()
 	if n.eng.HasBroadcast() {
@@ -413,7 +413,8 @@ func (n *node) rearm() {
 	})
 }
 
-// saveVotes writes the view state to disk. A crash during the write may or may not lose it.
+// saveVotes writes the state of the group membership protocol to disk. A crash during the write may
+// or may not lose it.
 func (n *node) saveVotes(b []byte) {
 	d := &n.m.disk
 	d.pendingVotes = b
@@ -442,8 +443,8 @@ func (n *node) outgoing(msgs []*raftpb.Message) []*raftpb.Message {
 	return slices.DeleteFunc(msgs, superseded)
 }
 
-// freshSnapshot returns m with a snapshot of the applied state. Raft's own snapshot may predate the
-// receiver's membership.
+// freshSnapshot returns m with a snapshot of the applied state. Raft's own snapshot may have been
+// taken before the receiver joined the cluster.
 func (n *node) freshSnapshot(m *raftpb.Message) *raftpb.Message {
 	term, err := n.log.Term(n.applied)
 	if err != nil { // the applied entry is not yet in the local log

@@ -70,7 +70,7 @@ func TestCoordinatedElectionsFailOverQuickly(t *testing.T) {
 	}{
 		{"told", election.On, true, 0, 20 * time.Millisecond},
 		{"silent", election.On, false, 0, 100 * time.Millisecond},
-		{"without arbiters", election.Off, false, 900 * time.Millisecond, 10 * time.Second},
+		{"without coordinated elections", election.Off, false, 900 * time.Millisecond, 10 * time.Second},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := clusterOf(t, Config{Seed: 2, Members: 5, Elections: tc.mode})
@@ -89,12 +89,12 @@ func TestCoordinatedElectionsFailOverQuickly(t *testing.T) {
 	}
 }
 
-// In observe mode, the election state machines publish their endorsements but must not delay any
-// raft message.
+// In observe mode, members publish which candidate they support but must not delay any raft
+// message.
 func TestObserveOnlyElectionModeDelaysNoMessages(t *testing.T) {
 	r := run(t, Config{Seed: 4, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.Observe})
 	if r.Failed() || r.Held != 0 || r.Endorsements == 0 || r.Elections == 0 {
-		t.Errorf("%d held, %d endorsements, %d elections: %v", r.Held, r.Endorsements, r.Elections, r.Failures)
+		t.Errorf("%d delayed messages, %d candidate endorsements, %d elections, failures %v; want no delayed messages or failures, and some of the rest", r.Held, r.Endorsements, r.Elections, r.Failures)
 	}
 	c, _, _ := idleCluster(t)
 	if c.cfg.Elections != election.Off {
@@ -107,11 +107,11 @@ func TestCoordinatedElectionsAreDeterministicPerSeed(t *testing.T) {
 	cfg := Config{Seed: 3, Members: 5, Duration: 15 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.On, Failovers: 2}
 	a, b := run(t, cfg), run(t, cfg)
 	if a.Hash != b.Hash || a.Endorsements != b.Endorsements || a.Held != b.Held {
-		t.Errorf("%#x, %d endorsements, %d held; then %#x, %d, %d", a.Hash, a.Endorsements, a.Held, b.Hash, b.Endorsements, b.Held)
+		t.Errorf("the same seed gave hash %#x with %d endorsements and %d delayed messages, and then %#x, %d, %d", a.Hash, a.Endorsements, a.Held, b.Hash, b.Endorsements, b.Held)
 	}
 	cfg.Elections = election.Off
 	if r := run(t, cfg); r.Hash == a.Hash || r.Endorsements != 0 {
-		t.Errorf("without arbiters: hash %#x and %d endorsements, want a different hash and none", r.Hash, r.Endorsements)
+		t.Errorf("without coordinated elections: hash %#x and %d endorsements, want a different hash and none", r.Hash, r.Endorsements)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestRoundBoundIsCheckedOnlyUnderTimingAssumption(t *testing.T) {
 			}
 			k.settled(k.last)
 			if in := total(c.report.Inside); in != 1-total(c.report.Outside) || (in == 1) != (tc.outside == "") {
-				t.Errorf("report counts the election wrongly: inside %v, outside %v", c.report.Inside, c.report.Outside)
+				t.Errorf("the report misclassifies the election: round bound applied to %v, did not apply to %v", c.report.Inside, c.report.Outside)
 			}
 		})
 	}
@@ -260,12 +260,12 @@ func TestLateVoteRequestCountsAsRound(t *testing.T) {
 	}
 }
 
-// The test covers which pairs of endorsements violate the rule of one nominee per election attempt
-// (invariant E4).
+// The test covers which pairs of announcements violate the rule that a member supports only one
+// candidate per election attempt (invariant E4).
 func TestCheckerReportsTwoEndorsementsInOneElectionAttempt(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
-		again           uint64        // incarnation of the second endorsement
+		again           uint64        // incarnation of the member when it endorses a candidate for the second time
 		after           time.Duration // delay of the second endorsement
 		nominee         uint64
 		term            uint64
@@ -324,7 +324,7 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 	quick := hold()
 	c.net.Advance(electionHold)
 	if a.released(quick); len(c.report.Failures) != 1 || c.report.Failures[0].Check != "E3" {
-		t.Errorf("with a fast clock: failures = %v, want one of E3", c.report.Failures)
+		t.Errorf("with a fast clock: failures = %v, want one report of a message delayed too long (E3)", c.report.Failures)
 	}
 	a.m.setSkew(0)
 	hold()
@@ -342,7 +342,7 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 	}
 }
 
-// A held message is checked against the hold limit that was in effect when it arrived, even if the
+// A delayed message is checked against the time limit that applied when it arrived, even if the
 // limit changes later.
 func TestCheckerUsesHoldLimitInEffectAtMessageArrival(t *testing.T) {
 	c, a, _ := idleCluster(t)

@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// A failover crashes the leader and then nominees during the following election, as long as a
-// majority stays alive. Half of the failovers occur before the regular schedule begins, so that no
+// A failover fault crashes the leader and then candidates in the following election, as long as a
+// majority stays alive. Half of these faults occur before the regular schedule begins, so that no
 // other fault interferes.
 
 // maxFailovers is the maximum of Config.Failovers.
@@ -39,13 +39,13 @@ func (c *cluster) failovers(end time.Duration) (faults []Fault) {
 // A failover is the state of an active failover fault.
 type failover struct {
 	*injection
-	victims int // number of nominees that may still crash
+	victims int // number of candidates that may still be crashed
 	phase   election.EventKind
 	down    []func()
 	over    bool
 }
 
-// phases lists the election events that can trigger the crash of a nominee.
+// phases lists the election events that can trigger the crash of a candidate.
 var phases = []election.EventKind{election.EventEndorsed, election.EventNominated, election.EventRound, election.EventElected}
 
 func failoverFault(s *injection) func() {
@@ -81,7 +81,8 @@ func (f *failover) crash(m *member) {
 	f.phase = phases[f.rng.IntN(len(phases))]
 }
 
-// maybeCrashNominee crashes n shortly after e if n is the nominee and e is the chosen phase.
+// maybeCrashNominee crashes n shortly after election event e, if n is the candidate that e is about
+// and e is the kind of event that was chosen to trigger a crash.
 func (f *failover) maybeCrashNominee(n *node, e *election.Event) {
 	if f.over || f.victims == 0 || e.Kind != f.phase || e.Member != n.m.id {
 		return

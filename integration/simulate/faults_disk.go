@@ -83,8 +83,8 @@ func (d *disk) position() (s wire.LogPosition) {
 	return s
 }
 
-// lacks reports whether the current log position (is) lies behind an earlier one (was) in a way
-// that only a rollback explains. Either its term is lower, or it lacks entries that the leader of
+// lacks reports whether the current log position (is) is behind an earlier one (was) in a way that
+// only a disk rollback explains. Either its term is lower, or it lacks entries that the leader of
 // the same term wrote.
 func lacks(is, was wire.LogPosition) bool {
 	return is.Term < was.Term || is.Term == was.Term && was.LastTerm == was.Term && is.Before(was)
@@ -163,9 +163,9 @@ func crashable(ms []*member) []*member {
 	return slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == nil || m.dead || m.rollback != nil })
 }
 
-// unsafeToRollBack reports whether a fault may prevent peers from responding to m, or another
-// member is rolled back or outside the view. A rollback at such a time could lose data or view
-// votes for good.
+// unsafeToRollBack reports whether rolling back the disk of m now could lose data permanently. That
+// is the case if a fault may prevent peers from responding to m, or if another member is rolled
+// back or outside the membership view.
 func (c *cluster) unsafeToRollBack(m *member) bool {
 	return c.disturbed() || slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.removed && (o.rollback != nil || (o.lost != nil || !o.dead) && !o.inView())
@@ -210,7 +210,7 @@ func (c *cluster) recordRollback(m *member, has wire.LogPosition) {
 	m.rollback = &rollback{previous: m.disk.position(), current: has, at: c.net.Now()}
 	c.trace("%s is rolled back from %v to %v", m.id, m.rollback.previous, has)
 	if known := max(c.knownTerm(m), has.Term); known < m.rollback.previous.Term {
-		c.trace("no peer knows of its campaigns after term %d", known)
+		c.trace("no peer knows that the rolled-back member campaigned after term %d", known)
 		m.rollback.previous.Term = known
 		c.checks.votes.neverCampaigned(m, known)
 	}
@@ -232,13 +232,14 @@ func (c *cluster) knownTerm(m *member) uint64 {
 	return term
 }
 
-// isRemembered reports whether a running peer knows that m has not recovered.
+// isRemembered reports whether a running peer knows that the disk of m was rolled back and that m
+// has not yet recovered.
 func (c *cluster) isRemembered(m *member) bool {
 	return c.canDetect(m, m.rollback.current) || slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.dead && m.reportedBy[o] })
 }
 
-// wasLastWitness reports whether the removed member was the only one that knew of m's rollback. A
-// member that is down counts only with what it has persisted.
+// wasLastWitness reports whether the removed member was the only one that could detect the rollback
+// of m's disk. For a member that is down, only its persisted state is considered.
 func (c *cluster) wasLastWitness(removed, m *member) bool {
 	knew := func(o *member) bool {
 		return m.reportedBy[o] || lacks(m.rollback.current, o.disk.heard[m.id]) ||
@@ -252,7 +253,7 @@ func (m *member) holds(index, term uint64) bool {
 	return m.disk.holds(index, term) || slices.ContainsFunc(m.lost, func(d disk) bool { return d.holds(index, term) })
 }
 
-// heard records the log position that a peer reports in its row.
+// heard records the log position that a peer reports in its published state.
 func (n *node) heard(row *fabric.Row) {
 	if n.c.cfg.Rollbacks == 0 {
 		return

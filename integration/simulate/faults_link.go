@@ -77,7 +77,7 @@ func delay(s *injection) func() {
 	})
 }
 
-// reorder delays some packets, so that rows and packets of other lanes overtake them.
+// reorder delays a random fraction of the packets, so that later packets overtake them.
 func reorder(s *injection) func() {
 	p, by := 0.1+0.4*s.rng.Float64(), time.Millisecond+rand64(s.rng, 200*time.Millisecond)
 	return s.degradeLinks(func(f *sim.Faults) { f.Reorder, f.ReorderBy = p, by })

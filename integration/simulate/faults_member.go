@@ -78,7 +78,7 @@ func clockSkew(s *injection) func() {
 		return nil
 	}
 	skew := (s.rng.Float64() - 0.5) * 2 / 3
-	s.c.trace("the clock of %s runs at %.2f", m.id, 1+skew)
+	s.c.trace("the clock of %s runs at %.2f times the normal speed", m.id, 1+skew)
 	m.setSkew(m.skew + skew)
 	s.c.net.SetClock(m.id, rand64(s.rng, time.Second), m.pace()-1)
 	return func() {

@@ -54,8 +54,8 @@ type replacement struct {
 	tries      int
 }
 
-// membersChange is the reason recorded for exempting an election during a membership change from
-// the bound on rounds.
+// membersChange is the reason that is recorded when an election overlaps with a membership change.
+// The number of rounds in such an election is not checked.
 const membersChange = "membership change"
 
 const (
@@ -127,7 +127,7 @@ func (c *cluster) retire(m *member) {
 		// The removed member may have been the last to know of o's rollback, because members that
 		// joined while o was down have never seen its position.
 		if o.rollback != nil && o.dead && !o.removed && c.wasLastWitness(m, o) {
-			c.trace("no remaining member knows that %s had %v", o.id, o.rollback.previous)
+			c.trace("no remaining member can detect that %s lost its log position %v", o.id, o.rollback.previous)
 			o.rollback = nil
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// probeStream is the lowest stream sequence of the probe frames that these tests send.
+// probeStream is the lowest sequence number of the probe frames that these tests send.
 const probeStream = 1 << 60
 
 type probed struct {
@@ -94,7 +94,8 @@ func TestPartitionsHaveExpectedTopology(t *testing.T) {
 	}{
 		{"chained", 0, map[int]int{3: 2, 4: 3}},
 		{"quorum-loss", 0, map[int]int{4: 1, 1: 4}},
-		{"constrained", 100 * time.Millisecond, map[int]int{3: 4, 0: 1}}, // the hub is isolated first
+		// the follower that will connect the others is isolated first
+		{"constrained", 100 * time.Millisecond, map[int]int{3: 4, 0: 1}},
 		{"constrained", 500 * time.Millisecond, map[int]int{3: 1, 1: 3, 0: 1}},
 		{"rotating-hub", 100 * time.Millisecond, map[int]int{4: 1, 1: 4}},
 		{"bridge", 0, map[int]int{4: 1, 2: 4}},
@@ -120,7 +121,7 @@ func (r *reachability) inject(t *testing.T, kind string, length time.Duration) (
 	t.Helper()
 	f := Fault{Kind: kind, At: r.c.net.Now(), For: length}
 	if end = (&injection{f, r.c, stream(9, 9)}).begin(); end == nil {
-		t.Fatalf("%s found no target", kind)
+		t.Fatalf("fault %s found no member to affect", kind)
 	}
 	return end
 }
@@ -291,18 +292,18 @@ func TestFaultScheduleEndsInTimeAndCoversAllFaultKinds(t *testing.T) {
 		end := 50 * time.Second
 		faults := c.schedule(end)
 		if len(faults) < minScheduledFaults || len(faults) > maxScheduledFaults {
-			t.Fatalf("seed %d: %d faults", seed, len(faults))
+			t.Fatalf("seed %d: the number of scheduled faults, %d, is out of range", seed, len(faults))
 		}
 		for i, f := range faults {
 			if f.Number != i || f.At < faultFree || f.For <= 0 || f.At+f.For > end {
-				t.Errorf("seed %d: %v", seed, f)
+				t.Errorf("seed %d: fault has the wrong number or lies outside the schedule: %v", seed, f)
 			}
 			drawn[f.Kind] = true
 		}
 	}
 	for _, k := range Kinds() {
 		if !drawn[k] {
-			t.Errorf("%s is never drawn", k)
+			t.Errorf("no seed schedules the fault %s", k)
 		}
 	}
 	c := &cluster{cfg: Config{Seed: 1}}

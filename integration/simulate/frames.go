@@ -79,8 +79,9 @@ func (n *node) transmit(frames []engine.Frame) {
 	n.eng.MarkSent(frames)
 }
 
-// assignTicket gives a frame a unique ticket. On direct links the ticket is also the stream
-// sequence, by which the checkers identify the frame.
+// assignTicket gives a frame a unique ID (its ticket), under which the port reports delivery or
+// loss. On direct links the ID is also used as the stream sequence number, by which the checkers
+// identify the frame.
 func (n *node) assignTicket(port int, o *fabric.Outgoing, t ticket) {
 	if port == directRoute {
 		n.c.streams++
@@ -134,7 +135,7 @@ func (n *node) snapshotEnds(to fabric.MemberID, arrived bool) {
 	})
 }
 
-// publish sends the member's state row to the peers that need it.
+// publish sends the member's latest shared state (its row) to the peers that need it.
 func (n *node) publish() {
 	for {
 		row, port, to, ok := n.eng.NextRow(n.instant())
@@ -267,7 +268,7 @@ func (n *node) offer(from fabric.MemberID, m *raftpb.Message) {
 		n.held = append(n.held, heldMessage{m, n.m.clock(), n.timeoutFactor()})
 		n.c.report.Held++
 	}
-	n.take() // release previously held messages first
+	n.take() // release previously delayed messages first
 	if pass {
 		n.step(m)
 	}
@@ -281,7 +282,8 @@ func (n *node) released(m *raftpb.Message) {
 	}
 }
 
-// Row implements [fabric.Handler]. It converts a peer's row into raft messages.
+// Row implements [fabric.Handler]. It converts the state that a peer has published into raft
+// messages.
 func (n *node) Row(_ fabric.MemberID, row fabric.Row) {
 	n.rowIn = row
 	n.takeRow(&n.rowIn, directRoute)
@@ -292,9 +294,11 @@ func (n *node) takeRow(row *fabric.Row, port int) {
 	n.heard(row)
 	msgs, err := n.eng.Row(n.instant(), row, port, n.rowMsgs[:0])
 	if errors.Is(err, election.ErrRow) {
-		n.c.fail(checkElections, "%s: %v", n.m.id, err) // all members are honest, so an invalid row is a bug
+		// all members are honest, so invalid published state is a bug
+		n.c.fail(checkElections, "%s: %v", n.m.id, err)
 	} else if err != nil && row.Incarnation == n.c.member(row.Owner).node.inc {
-		// Errors are tolerated for rows from before the sender's restart, which may just be late.
+		// Errors are tolerated for state that the sender published before its restart, which may
+		// just have arrived late.
 		n.c.fail("R1", "%s: %v", n.m.id, err)
 	}
 	n.take()

@@ -101,7 +101,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 				sum.add(r)
 				if r.Failed() {
 					r.Write(os.Stdout)
-					t.Errorf("%v: replay with: %s", r.Failures[0], r.Replay())
+					t.Errorf("check failed: %v; replay with: %s", r.Failures[0], r.Replay())
 				}
 				for _, f := range r.Failures {
 					broken[f.Check]++
@@ -133,13 +133,13 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 		if evidence, ok := sum.evidence(id); ok {
 			line += evidence + ", "
 			if seeds > 0 && mode == election.On && strings.HasPrefix(evidence, "0 ") {
-				t.Errorf("%s was not exercised: %s", id, evidence)
+				t.Errorf("the simulations never exercised invariant %s: %s", id, evidence)
 			}
 		}
 		switch {
 		case planted[id] == 0:
 			line += "NO BUG WAS PLANTED"
-			t.Errorf("no bug is planted for %s", id)
+			t.Errorf("no injected bug tests the checker of invariant %s", id)
 		case caught[id] < planted[id]:
 			line += fmt.Sprintf("PLANTED BUG NOT CAUGHT (%d of %d)", caught[id], planted[id])
 		default:

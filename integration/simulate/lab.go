@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// Lab configures one trial of an experiment: a single fault, with an explicit network model and
-// raft settings. The members run the same code as in Run.
+// Lab configures one simulation of an experiment: a single fault, with an explicit network model
+// and raft settings. The members run the same code as in Run.
 type Lab struct {
 	// Link is the network model. Loss is a packet loss probability that is added to the model's
 	// own.
@@ -24,8 +24,8 @@ type Lab struct {
 	// Heartbeat.
 	Heartbeat, Election  time.Duration
 	PreVote, CheckQuorum bool
-	// RowAcks sends raft's acknowledgements in the members' state rows instead of messages.
-	// Retransmit enables retransmission of lost packets.
+	// RowAcks publishes raft's acknowledgements as part of each member's shared state instead of
+	// sending them as messages. Retransmit enables retransmission of lost packets.
 	RowAcks, Retransmit bool
 	// Fault is one of LabFaults. Crashes limits the number of crashed members for faults that crash
 	// several.
@@ -44,8 +44,8 @@ type Lab struct {
 type LabResult struct {
 	Elections int // elections that produced a leader
 	// Rounds is the highest number of campaigns in one election whose vote requests were delivered.
-	// Campaigns also counts campaigns whose requests were not delivered. Both
-	// include an election that is unfinished at the end of the trial.
+	// Campaigns also counts campaigns whose requests were not delivered. Both include an election
+	// that is unfinished at the end of the simulation.
 	Rounds, Campaigns int
 	SplitVotes        int // rounds that did not produce a leader
 	Terms             uint64
@@ -53,8 +53,8 @@ type LabResult struct {
 	Unavailable       time.Duration // longest time without an acknowledged write
 	Acked             int
 	Messages          int    // messages sent by raft
-	Bytes             uint64 // network bytes of frames, rows and acknowledgements
-	// HasLeader reports whether there is a leader at the end of the trial.
+	Bytes             uint64 // network bytes of frames, state updates and acknowledgements
+	// HasLeader reports whether there is a leader at the end of the simulation.
 	HasLeader bool
 	Failures  []Failure
 	Hash      uint64
@@ -146,12 +146,12 @@ type labTrial struct {
 	at       time.Duration // time at which the fault was injected
 	number   uint64        // number of the newest write
 	acked    time.Duration // time of the last acknowledgement
-	term     uint64        // highest term at injection, or of a later leader
+	term     uint64        // the highest term when the fault was injected, or the term of the latest leader elected since
 	first    uint64        // highest term at injection
 	asked    map[ballot]bool
 	begun    map[ballot]bool
 	before   struct{ messages int } // counters at injection
-	bytes    uint64                 // bytes sent by exited incarnations, minus the total at injection
+	bytes    uint64                 // bytes sent by processes that have crashed, minus the bytes sent before the fault
 	victims  int                    // number of members that may still crash
 	timeouts *zerosFirst
 	doomed   map[*node]bool // nodes that are about to crash

@@ -224,17 +224,17 @@ func TestExperimentFaultsHaveExpectedEffects(t *testing.T) {
 		t.Errorf("term rose despite PreVote: %+v", r)
 	}
 	if r := total("term-inflation", false, keep); r.Terms < 3 {
-		t.Errorf("term-inflation caused too few campaigns: %+v", r)
+		t.Errorf("the term-inflation fault caused too few campaigns: %+v", r)
 	}
 	if r := total("simultaneous-start", false, keep); r.Elections < 3 {
-		t.Errorf("simultaneous-start caused too few elections: %+v", r)
+		t.Errorf("the simultaneous-start fault caused too few elections: %+v", r)
 	}
 	if r := total("asymmetric-delay", false, func(l *Lab) { l.Heartbeat, l.Election = 10*time.Millisecond, 50*time.Millisecond }); r.Acked == 0 || r.Bytes == 0 {
 		t.Errorf("%+v", r)
 	}
-	// With dv enabled, acknowledgements travel in state rows, which must be included in the byte
-	// count.
+	// With dv enabled, acknowledgements are published as shared state instead of being sent as
+	// messages. Those bytes must be counted too.
 	if r := total("none", true, keep); r.Bytes < calm.Bytes/2 {
-		t.Errorf("dv has %d bytes on the network, stock %d", r.Bytes, calm.Bytes)
+		t.Errorf("etcd-dv sent %d bytes, want at least half of the %d that stock etcd sent", r.Bytes, calm.Bytes)
 	}
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A ledger records every frame that a port accepted, indexed by stream sequence. That sequence is
-// unique within a run, and ports do not interpret it. The ledger sits between the nodes and their
-// ports, where it checks frame order, delivery reports and queue limits (invariants F1 to F3).
+// A ledger records every frame that a port accepted for sending. Frames are indexed by their stream
+// sequence number, which is unique within a run and which ports do not interpret. The ledger sits
+// between the nodes and their ports, where it checks frame order, delivery reports and queue limits
+// (invariants F1 to F3).
 type ledger struct {
 	c *cluster
 	// frames[start[s]:start[s+1]] are the records for stream sequence s, one per destination.
@@ -24,7 +25,7 @@ type ledger struct {
 type sentFrame struct {
 	from, to       *member
 	fromInc, toInc uint64
-	seq            uint64 // link sequence
+	seq            uint64 // sequence number of the frame on its link
 	at             time.Duration
 	digest         uint32
 	weight         int32
@@ -42,7 +43,8 @@ const (
 	refused
 )
 
-// laneState is the state of one lane from one member to another.
+// laneState tracks the frames on one lane (an independently ordered channel) from one member to
+// another.
 type laneState struct {
 	fromInc, toInc uint64 // incarnations of both ends, as seen by the sender
 	accepted       uint64 // number of accepted frames, which is also the last link sequence

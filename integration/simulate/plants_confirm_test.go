@@ -10,8 +10,8 @@ import (
 
 // confirmPlants are injected bugs that let a deposed leader be confirmed as the current one.
 var confirmPlants = []plant{
-	{checkL1, "fenced entries do not wait for promises", 3, onLeases(func(e memberEngine) memberEngine { return unfenced{e} })},
-	{checkL1, "a confirmation outlasts its promises", 3, onLeases(func(e memberEngine) memberEngine { return overconfident{e} })},
+	{checkL1, "lease entries are written while the old leader may still be confirmed", 3, onLeases(func(e memberEngine) memberEngine { return unfenced{e} })},
+	{checkL1, "leadership is confirmed from expired acknowledgements", 3, onLeases(func(e memberEngine) memberEngine { return overconfident{e} })},
 }
 
 func onLeases(wrap func(memberEngine) memberEngine) func(cfg *Config) {

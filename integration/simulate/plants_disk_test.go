@@ -15,7 +15,7 @@ import (
 
 // diskPlants are injected bugs in the detection of disk rollbacks and the recovery from them.
 var diskPlants = []plant{
-	{checkD1, "a row overstates the log position", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
+	{checkD1, "a member overstates its log position", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
 	{checkD1, "a rolled-back member does not announce it", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
 	{checkD2, "peers deny the rollback", 3, alterRollbackSection(func(s *wire.RollbackSection) {
 		for i := range s.Answers {
@@ -51,12 +51,14 @@ func onRollbacks(wrap func(n *node, e memberEngine) memberEngine, mute ...string
 	}
 }
 
-// alterRollbackSection plants a bug that modifies the rollback section of outgoing rows.
+// alterRollbackSection injects a bug that modifies the rollback detection data that members publish
+// to their peers.
 func alterRollbackSection(alter func(s *wire.RollbackSection), mute ...string) func(cfg *Config) {
 	return onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongRollbackSection{e, alter} }, mute...)
 }
 
-// wrongRollbackSection is an engine that modifies the rollback section of its rows.
+// wrongRollbackSection is an engine that modifies the rollback detection data that it publishes to
+// its peers.
 type wrongRollbackSection struct {
 	memberEngine
 	alter func(s *wire.RollbackSection)

@@ -17,7 +17,7 @@ import (
 
 // earlyPlants are injected bugs in early commit and quorum reads.
 var earlyPlants = []plant{
-	{checkC1, "a row overstates the durable index", 3, onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
+	{checkC1, "a member overstates its durable index", 3, onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
 		if s.Disk.Term != 0 {
 			s.Disk.Index++
 		}
@@ -61,7 +61,8 @@ func onEarly(put func(cfg *Config)) func(cfg *Config) {
 	}
 }
 
-// alterEarlySection plants a bug that modifies the early-commit section of outgoing rows.
+// alterEarlySection injects a bug that modifies the data that members publish so that followers can
+// detect commits.
 func alterEarlySection(alter func(n *node, s *wire.EarlyCommitSection)) func(cfg *Config) {
 	return onEngine(func(n *node, e memberEngine) memberEngine { return wrongEarlySection{e, n, alter} })
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// A plant is a planted bug that the named check must catch within plantSeeds seeds.
+// A plant is a deliberately injected bug that the named check must catch within plantSeeds seeds.
 type plant struct {
 	check, name string
 	members     int
@@ -110,12 +110,12 @@ var plants = []plant{
 		cfg.hooks.schedule = minorities
 	}},
 	{"E3", "held messages are never released", 3, onElections(func(_ *node, e memberEngine) memberEngine { return neverReleases{e} })},
-	{"E3", "an arbiter holds messages for too long", 3, func(cfg *Config) {
+	{"E3", "the election state machine delays messages for too long", 3, func(cfg *Config) {
 		onElections(nil)(cfg)
 		cfg.hooks.member = func(c *engine.Config) { c.Elections.Hold *= 3 }
 	}},
-	{"E4", "a row endorses a second nominee", 3, onElections(func(n *node, e memberEngine) memberEngine { return &doubleEndorser{memberEngine: e, id: n.m.id} })},
-	{checkElections, "the term in a row decreases", 3, onElections(func(_ *node, e memberEngine) memberEngine { return &decreasingTerm{memberEngine: e} })},
+	{"E4", "a member supports a second candidate", 3, onElections(func(n *node, e memberEngine) memberEngine { return &doubleEndorser{memberEngine: e, id: n.m.id} })},
+	{checkElections, "the term that a member publishes decreases", 3, onElections(func(_ *node, e memberEngine) memberEngine { return &decreasingTerm{memberEngine: e} })},
 	{checkB1, "a barrier decreases", 3, onViews(func(cfg *Config) {
 		calls := 0
 		cfg.hooks.barrier = func(_ *node, s fabric.Timestamp) fabric.Timestamp {
@@ -206,7 +206,7 @@ func onViews(put func(cfg *Config)) func(cfg *Config) {
 }
 
 // unendorsedCampaigns is an engine that makes members 1 and 2 campaign as soon as an election
-// starts. It never holds vote requests.
+// starts, without waiting for the support of their peers. It never delays vote requests.
 type unendorsedCampaigns struct {
 	memberEngine
 	n *node
@@ -235,7 +235,8 @@ func (k neverReleases) Take() engine.Output {
 	return out
 }
 
-// unsavedVotes is an engine that makes member 2 stop persisting view votes after 5 seconds.
+// unsavedVotes is an engine that makes member 2 stop persisting its votes on membership views after
+// 5 seconds.
 type unsavedVotes struct {
 	memberEngine
 	n *node
@@ -249,15 +250,16 @@ func (a unsavedVotes) Take() engine.Output {
 	return out
 }
 
-// altered returns the engine's next state row with a writable copy of its sections.
+// altered returns the next state update that the engine publishes, with a copy of its contents that
+// the caller may modify.
 func altered(e memberEngine, now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = e.NextRow(now)
 	row.Sections = bytes.Clone(row.Sections)
 	return row, port, to, ok
 }
 
-// doubleEndorser is an engine that makes member 3 endorse itself as the nominee in every second
-// state row that it publishes.
+// doubleEndorser is an engine that makes member 3 announce support for itself as the candidate in
+// every second state update that it publishes.
 type doubleEndorser struct {
 	memberEngine
 	id   fabric.MemberID
@@ -274,7 +276,8 @@ func (c *doubleEndorser) NextRow(now ordered.Instant) (row fabric.Row, port int,
 	return row, port, to, ok
 }
 
-// decreasingTerm is an engine that clears the term and leader in every hundredth row.
+// decreasingTerm is an engine that clears the term and leader in every hundredth state update that
+// it publishes.
 type decreasingTerm struct {
 	memberEngine
 	rows int
@@ -447,7 +450,8 @@ func (m mutedPort) Send(batch []fabric.Outgoing) error {
 	return se
 }
 
-// ackIndex is the offset of the acknowledged index in a row's sections (see internal/wire/row.go).
+// ackIndex is the byte offset of the acknowledged log index in a member's published state (see
+// internal/wire/row.go).
 const ackIndex = 8 + 16
 
 // mismatchedAck is an engine whose acks pair the newest term with the highest index ever

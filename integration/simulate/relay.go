@@ -23,7 +23,7 @@ type relayEnd struct {
 	n, to   *node
 	up      bool
 	sent    []fabric.Resolution // unacknowledged frames
-	arrival time.Duration       // arrival time of the last frame or row sent
+	arrival time.Duration       // arrival time of the last data sent on this connection
 	needed  time.Duration       // last time at which the connection was needed
 }
 

@@ -9,7 +9,8 @@ import (
 
 const checkX1 = "X1"
 
-// retries reports whether a member restricts each proposal to one term and retries lost proposals.
+// retries reports whether the member retries lost proposals. Each attempt is then valid in one Raft
+// term only.
 func (m *member) retries() bool {
 	return m.c.cfg.Retries && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
 }

@@ -67,7 +67,8 @@ var kinds = []kind{
 	{"transfer", 1, transfer},
 }
 
-// failovers is scheduled by Config.Failovers and is not part of the regular schedule.
+// failovers is the fault that crashes the leader and then candidates. Config.Failovers schedules it
+// separately from the other faults.
 var failovers = kind{"failover", 2, failoverFault}
 
 // Kinds returns the names of the faults in the regular schedule.
@@ -129,12 +130,12 @@ func (c *cluster) inject(faults []Fault) {
 		s := &injection{f, c, stream(c.cfg.Seed, streamFault+uint64(f.Number))}
 		c.net.At(f.At, func() {
 			if c.net.Now() < c.faultsPausedUntil {
-				c.trace("%s is skipped during rollback recovery", f.Kind)
+				c.trace("fault %s is skipped because a member is recovering from a disk rollback", f.Kind)
 				return
 			}
 			end := s.begin()
 			if end == nil {
-				c.trace("%s has no suitable target", f.Kind)
+				c.trace("fault %s is skipped because no member is a suitable target", f.Kind)
 				return
 			}
 			c.report.Faults[f.Kind]++

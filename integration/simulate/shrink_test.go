@@ -48,7 +48,7 @@ func TestShrinkFindsMinimalSchedule(t *testing.T) {
 		cfg.hooks.schedule, cfg.hooks.port = planned(names...), failIfInjected(c.needs...)
 		failed := run(t, cfg)
 		if !failed.Failed() || len(failed.Schedule) != len(names) {
-			t.Fatalf("needs %v: %+v", c.needs, failed)
+			t.Fatalf("required faults %v: the run did not fail with the full schedule: %+v", c.needs, failed)
 		}
 		runs := 0
 		small, err := Shrink(cfg, failed, func(int) { runs++ })
@@ -56,15 +56,15 @@ func TestShrinkFindsMinimalSchedule(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := numbersOf(small.Schedule); !slices.Equal(got, c.want) || small.Failures[0].Check != "planted" {
-			t.Errorf("needs %v: shrunk to %v, want %v: %v", c.needs, got, c.want, small.Failures)
+			t.Errorf("required faults %v: Shrink kept faults %v, want %v; failures: %v", c.needs, got, c.want, small.Failures)
 		}
 		if runs > 40 {
-			t.Errorf("needs %v: Shrink took %d runs, want at most 40", c.needs, runs)
+			t.Errorf("required faults %v: Shrink took %d runs, want at most 40", c.needs, runs)
 		}
 		again := cfg
 		again.Only = numbersOf(small.Schedule)
 		if r := run(t, again); r.Hash != small.Hash || !r.Failed() {
-			t.Errorf("needs %v: replay has hash %#x, want %#x; failures: %v", c.needs, r.Hash, small.Hash, r.Failures)
+			t.Errorf("required faults %v: replay has hash %#x, want %#x; failures: %v", c.needs, r.Hash, small.Hash, r.Failures)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func TestLeaderIsKeptWhenMajorityOfDisksStall(t *testing.T) {
 			})
 		}},
 		{"followers thaw last", followers(0, thaw+500*ms)},
-		{"a bare majority", func(r *stallRun) {
+		{"the disks of a bare majority freeze", func(r *stallRun) {
 			for i := range len(r.members)/2 + 1 {
 				r.freeze(i, time.Duration(i)*400*ms, thaw)
 			}
@@ -187,7 +187,7 @@ func TestLeaderTimeoutDelaysFailoverAfterPauseOrStallButNotCrash(t *testing.T) {
 		{"crash", nil, func(r *stallRun) { r.ordered[0].kill(); r.ordered[0].notifyClosed() }, 0, 50 * ms},
 		{"pause with explicit timeouts", []time.Duration{300 * ms, 300 * ms, 300 * ms}, pause, 250 * ms, 400 * ms},
 		{"pause with different timeouts", []time.Duration{0, 0, 2000 * ms}, pause, 1900 * ms, 2100 * ms},
-		{"pause with one patient follower", []time.Duration{0, 0}, pause, 4800 * ms, 10200 * ms},
+		{"pause when one follower keeps the default timeout", []time.Duration{0, 0}, pause, 4800 * ms, 10200 * ms},
 	} {
 		forStallSeeds(t, tc.name, 3, func(t *testing.T, cfg Config) {
 			r := newStallRun(t, withElectionTimeout(cfg, tc.leaderTimeouts...))

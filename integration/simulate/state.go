@@ -24,7 +24,7 @@ func (s *state) encode() []byte {
 
 func (s *state) decode(b []byte) error {
 	if len(b) != 8*(keys+1) {
-		return fmt.Errorf("snapshot of %d bytes, want %d", len(b), 8*(keys+1))
+		return fmt.Errorf("invalid snapshot: got %d bytes, want %d", len(b), 8*(keys+1))
 	}
 	s.confs = binary.LittleEndian.Uint64(b[8*keys:])
 	for i := range s.value {

@@ -44,8 +44,8 @@ func (c *syntheticSender) later() {
 	})
 }
 
-// send broadcasts one totally ordered frame with agreed or safe delivery. It does nothing if the
-// node is not in a membership view.
+// send broadcasts one test frame with totally ordered delivery. It does nothing if the node is not
+// in a membership view.
 func (c *syntheticSender) send() {
 	if c.n.eng.Endpoint() == nil { // the group membership protocol has not started yet
 		return

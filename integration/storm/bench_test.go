@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// BenchmarkTrials simulates trials with varied parameters from the example experiments, on one CPU.
+// BenchmarkTrials runs simulations with varied parameters from the example experiments, on one CPU.
 func BenchmarkTrials(b *testing.B) {
 	for _, name := range []string{"three-rounds", "three-rounds-ablated"} {
 		b.Run(name, func(b *testing.B) {
@@ -19,7 +19,7 @@ func BenchmarkTrials(b *testing.B) {
 				b.Fatal(err)
 			}
 			b.ReportAllocs()
-			// Use a large stride, because consecutive trials differ only in their seed.
+			// Use a large stride, because consecutive simulations differ only in their seed.
 			step := s.Trials()/101 | 1
 			i := uint64(0)
 			elections := 0.0

@@ -7,9 +7,9 @@ import "slices"
 // feature's effect.
 type Transport struct {
 	Name, About string
-	// These fields enable the election arbiter (which coordinates who campaigns), acknowledgments
-	// carried in state rows instead of raft messages, retransmission of lost packets, and relaying
-	// through other members.
+	// These fields enable coordinated elections, acknowledgments that are published as shared state
+	// instead of being sent as raft messages, retransmission of lost packets, and relaying through
+	// other members.
 	Arbiter, RowAcks, Retransmit, Relays bool
 	// LAN divides the heartbeat interval and the election timeout by ten, as etcd's tuning guide
 	// suggests for a local network.

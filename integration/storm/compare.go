@@ -13,15 +13,15 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A Comparison compares two runs of an experiment by pairing the trials that have the same
+// A Comparison compares two runs of an experiment by pairing the results that have the same
 // parameters and seed. If each run uses a single transport and the two differ, the transport is
-// ignored when trials are paired.
+// ignored when results are paired.
 type Comparison struct {
 	// A and B are the names of the runs, including the transports if those differ.
 	A string `json:"a"`
 	B string `json:"b"`
-	// Pairs is the number of trials that have a counterpart with the same parameters and seed in
-	// the other run. OnlyA and OnlyB count the trials of each run that have none.
+	// Pairs is the number of results that have a counterpart with the same parameters and seed in
+	// the other run. OnlyA and OnlyB count the results of each run that have none.
 	Pairs   uint64   `json:"pairs"`
 	OnlyA   uint64   `json:"only_a"`
 	OnlyB   uint64   `json:"only_b"`
@@ -31,8 +31,8 @@ type Comparison struct {
 // WriteJSON writes c as JSON. Missing values are null.
 func (c *Comparison) WriteJSON(w io.Writer) error { return json.NewEncoder(w).Encode(c) }
 
-// An Effect is the change in one metric from run A to run B. It covers the pairs of trials in which
-// both trials measured that metric.
+// An Effect is the change in one metric from run A to run B. It covers the pairs of results that
+// both include the metric.
 type Effect struct {
 	Metric string `json:"metric"`
 	Unit   string `json:"unit"`
@@ -44,13 +44,13 @@ type Effect struct {
 	// 0. The effect is not significant if the interval contains 0 or 1, respectively.
 	Difference measure.Interval `json:"difference"`
 	Ratio      measure.Interval `json:"ratio"`
-	// More and Less count the pairs of trials in which run B's value is greater or less than run
+	// More and Less count the pairs of results in which run B's value is greater or less than run
 	// A's.
 	More uint64 `json:"more"`
 	Less uint64 `json:"less"`
 }
 
-// Compare compares the runs in two directories, considering only the trials whose parameters match
+// Compare compares the runs in two directories, considering only the results whose parameters match
 // where. It holds the results of the first run in memory.
 func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	a, _, errA := Load(dirA)
@@ -105,7 +105,7 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	}
 	c.OnlyA = uint64(len(first))
 	if c.Pairs == 0 {
-		return nil, fmt.Errorf("%s and %s have no trial in common: trials must have the same seed and cell, except for the transport of single-transport runs", dirA, dirB)
+		return nil, fmt.Errorf("%s and %s have no results in common: results are comparable only if they have the same seed and parameters (the transport may differ if each run uses only one)", dirA, dirB)
 	}
 	for m := range metrics {
 		if p := &pairs[m]; len(p.difference) > 0 {

@@ -71,7 +71,7 @@ func TestComparePairsResultsOfTwoRunsBySeed(t *testing.T) {
 				t.Errorf("%+v", e)
 			}
 		case "time_to_leader":
-			t.Errorf("got an effect for a metric that no pair has: %+v", e)
+			t.Errorf("Compare() reported a difference in a metric that only one run measured: %+v", e)
 		}
 	}
 	var out bytes.Buffer
@@ -101,9 +101,9 @@ func TestComparePairsResultsOfTwoRunsBySeed(t *testing.T) {
 		t.Errorf("%+v, %v", c, err)
 	}
 	for name, dir := range map[string]string{
-		"different durations": storedRun(t, "times", specOf("times", "dv", "duration: 7s\n"), func(*Cell, uint64, []float64) {}),
-		"no trial in common":  storedRun(t, "seeds", strings.Replace(specOf("seeds", "dv", ""), "count: 40", "count: 40, first: 1000", 1), func(*Cell, uint64, []float64) {}),
-		"not a run directory": t.TempDir(),
+		"different durations":                 storedRun(t, "times", specOf("times", "dv", "duration: 7s\n"), func(*Cell, uint64, []float64) {}),
+		"no results in common":                storedRun(t, "seeds", strings.Replace(specOf("seeds", "dv", ""), "count: 40", "count: 40, first: 1000", 1), func(*Cell, uint64, []float64) {}),
+		"does not contain experiment results": t.TempDir(),
 	} {
 		if _, err := Compare(a, dir, nil); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: %v", name, err)
@@ -142,7 +142,7 @@ func TestDrawRendersFigures(t *testing.T) {
 			}
 		}
 		if got := bytes.Contains(b, []byte(">3<")); f.Over != "" && !got {
-			t.Errorf("%+v: no group of 3 members", f)
+			t.Errorf("plot of %+v has no group of bars for 3 members", f)
 		}
 	}
 	if _, err := sum.Draw(Figure{Metric: "rounds", By: "members", Where: map[string]string{"transport": "stock"}}); !errors.Is(err, ErrNothingToDraw) {

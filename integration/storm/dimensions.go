@@ -79,7 +79,7 @@ func (d *dimension) allowed() string {
 
 // parse returns the canonical spelling of a value.
 func (d *dimension) parse(text string) (string, error) {
-	wrong := fmt.Errorf("%s: %q: use %s", d.name, text, d.allowed())
+	wrong := fmt.Errorf("invalid %s %q: use %s", d.name, text, d.allowed())
 	switch {
 	case d.names != nil:
 		if !slices.Contains(d.names(), text) {

@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A metric is a quantity that is measured in each trial of an experiment.
+// A metric is a quantity that is measured in each simulation of an experiment.
 type metric struct {
 	name, about string
 	unit        string // unit of the values in results
@@ -56,7 +56,7 @@ type Expectation struct {
 	// which the same statistic of the baseline transport is multiplied.
 	Value      float64
 	OfBaseline bool
-	// Where restricts the expectation to trials with these parameter values, keyed by parameter
+	// Where restricts the expectation to results with these parameter values, keyed by parameter
 	// name.
 	Where map[string]string
 }
@@ -80,10 +80,10 @@ func parseExpectation(text string) (e Expectation, err error) {
 	var errs []error
 	m := metricIndex(e.Metric)
 	if m < 0 {
-		errs = append(errs, fmt.Errorf("metric %q: use any of %s", e.Metric, strings.Join(metricNames(), ", ")))
+		errs = append(errs, fmt.Errorf("unknown metric %q: use any of %s", e.Metric, strings.Join(metricNames(), ", ")))
 	}
 	if !slices.Contains(measure.Statistics, e.Stat) {
-		errs = append(errs, fmt.Errorf("statistic %q: use any of %s", e.Stat, strings.Join(measure.Statistics, ", ")))
+		errs = append(errs, fmt.Errorf("unknown statistic %q: use any of %s", e.Stat, strings.Join(measure.Statistics, ", ")))
 	}
 	if e.Value, err = expectValue(parts[4], m >= 0 && metrics[m].time && !e.OfBaseline); err != nil {
 		errs = append(errs, err)
@@ -108,14 +108,14 @@ func ParseWhere(text string) (where map[string]string, err error) {
 		}
 		d := dimensionIndex(f[1])
 		if d < 0 {
-			errs = append(errs, fmt.Errorf("dimension %q: use any of %s", f[1], strings.Join(dimensionNames(), ", ")))
+			errs = append(errs, fmt.Errorf("unknown dimension %q: use any of %s", f[1], strings.Join(dimensionNames(), ", ")))
 			continue
 		}
 		v, err := dimensions[d].parse(f[2])
 		if err != nil {
 			errs = append(errs, err)
 		} else if _, twice := where[f[1]]; twice {
-			errs = append(errs, fmt.Errorf("dimension %q appears twice, but a cell has only one value for it", f[1]))
+			errs = append(errs, fmt.Errorf("parameter %q appears twice in the condition, but can have only one value", f[1]))
 		}
 		where[f[1]] = v
 	}

@@ -56,8 +56,8 @@ func (s *Spec) used(w io.Writer, dimension, title string, about func(string) str
 	}
 }
 
-// Sample estimates how long a trial takes, by running trials from across the experiment until
-// budget has elapsed. It returns their mean duration and their number.
+// Sample estimates how long one simulation takes, by running simulations from across the experiment
+// until budget has elapsed. It returns their mean duration and their number.
 func (s *Spec) Sample(t Runner, budget time.Duration) (each time.Duration, tried int, err error) {
 	begun := time.Now()
 	const most = 256

@@ -17,7 +17,7 @@ type Figure struct {
 	// Over optionally names a second parameter. If it is set, the plot shows medians with
 	// confidence intervals for each of its values. Otherwise the plot shows distributions.
 	Over string
-	// Where restricts the plot to trials with these parameter values. Nil selects all trials.
+	// Where restricts the plot to results with these parameter values. Nil selects all results.
 	Where map[string]string
 	// Logarithmic uses a logarithmic axis for the metric.
 	Logarithmic bool
@@ -27,21 +27,21 @@ type Figure struct {
 func (f *Figure) Validate() error {
 	var errs []error
 	if metricIndex(f.Metric) < 0 {
-		errs = append(errs, fmt.Errorf("metric %q: use any of %s", f.Metric, strings.Join(metricNames(), ", ")))
+		errs = append(errs, fmt.Errorf("unknown metric %q: use any of %s", f.Metric, strings.Join(metricNames(), ", ")))
 	}
 	for _, d := range []string{f.By, f.Over} {
 		if d != "" && dimensionIndex(d) < 0 {
-			errs = append(errs, fmt.Errorf("dimension %q: use any of %s", d, strings.Join(dimensionNames(), ", ")))
+			errs = append(errs, fmt.Errorf("unknown dimension %q: use any of %s", d, strings.Join(dimensionNames(), ", ")))
 		}
 	}
 	if f.By == "" || f.By == f.Over {
-		errs = append(errs, fmt.Errorf("by %q, over %q: name two dimensions, or one to compare by", f.By, f.Over))
+		errs = append(errs, fmt.Errorf("cannot plot by %q over %q: specify one parameter to compare, or two dimensions that differ", f.By, f.Over))
 	}
 	return errors.Join(errs...)
 }
 
-// ErrNothingToDraw is returned by Draw if none of the selected trials measured the metric.
-var ErrNothingToDraw = errors.New("no trial in the selected cells has this metric")
+// ErrNothingToDraw is returned by Draw if none of the selected results includes the metric.
+var ErrNothingToDraw = errors.New("nothing to plot: none of the selected results includes this metric")
 
 // Draw renders a figure as SVG.
 func (sum *Summary) Draw(f Figure) ([]byte, error) {

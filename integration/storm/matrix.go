@@ -29,7 +29,7 @@ func (p *parser) matrix(root *yaml.Node) {
 			values[i] = p.values(v, join("matrix", d.name), d)
 		}
 		if size *= max(len(values[i]), 1); size > maxCells {
-			p.problem(m, "matrix", "more than %d cells: remove some values", maxCells)
+			p.problem(m, "matrix", "more than %d parameter combinations: remove some values", maxCells)
 			return
 		}
 	}
@@ -120,11 +120,11 @@ func (p *parser) exclusions(root *yaml.Node) (all []exclusion) {
 func (p *parser) checkCombinations(root, m *yaml.Node, out []exclusion) {
 	_, list := entry(root, "exclude")
 	if len(p.spec.Cells) == 0 && len(p.problems) == 0 {
-		p.problem(m, "matrix", "all cells are excluded: remove some exclusions")
+		p.problem(m, "matrix", "all parameter combinations are excluded: remove some exclusions")
 	}
 	for i := range out {
 		if !*out[i].used {
-			p.problem(list.Content[i], fmt.Sprintf("exclude[%d]", i), "the exclusion matches no cell")
+			p.problem(list.Content[i], fmt.Sprintf("exclude[%d]", i), "the exclusion matches no parameter combination")
 		}
 	}
 	said := map[string]bool{}
@@ -146,7 +146,7 @@ func (p *parser) checkCombinations(root, m *yaml.Node, out []exclusion) {
 			say("crashes", f+" crashes a second member after the leader: set crashes to 2 or more, or exclude the combination")
 		}
 		if f := faultOf(c.Value("fault")); members < f.MinMembers {
-			say("fault", fmt.Sprintf("%s needs %d members, and a cell has %d: exclude the combination", f.Name, f.MinMembers, members))
+			say("fault", fmt.Sprintf("%s needs %d members, but is combined with %d: exclude the combination", f.Name, f.MinMembers, members))
 		}
 		if m, err := sim.ModelByName(c.Value("link")); err == nil && m.Medium.Lossless && c.float("loss") > 0 {
 			say("loss", fmt.Sprintf("%s is invalid for the lossless link %s: exclude the combination", c.Value("loss"), m.Name))

@@ -400,7 +400,7 @@ func (p *parser) baseline(root *yaml.Node) {
 	}
 	if !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Value("transport") == s.Baseline }) {
 		_, v := entry(root, "baseline")
-		p.problem(v, "baseline", "no cell has transport %s: add it to the matrix, or choose another baseline", s.Baseline)
+		p.problem(v, "baseline", "the baseline transport %s is not in the matrix: add it, or choose another baseline", s.Baseline)
 	}
 }
 
@@ -417,7 +417,7 @@ func (p *parser) expectations(root *yaml.Node) {
 		case e.OfBaseline && p.spec.Baseline == "":
 			p.problem(v, where, "the expectation uses a baseline, but the key baseline is not set")
 		case len(p.spec.Cells) > 0 && !slices.ContainsFunc(p.spec.Cells, func(c Cell) bool { return e.matches(&c) }):
-			p.problem(v, where, "the conditions match no cell")
+			p.problem(v, where, "the conditions match no parameter combination")
 		}
 		p.spec.Expect = append(p.spec.Expect, e)
 	}

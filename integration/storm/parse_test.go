@@ -17,7 +17,7 @@ import (
 func TestParseReportsInvalidSpecs(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(files) < 20 {
-		t.Fatalf("%d bad specifications, %v", len(files), err)
+		t.Fatalf("found %d invalid example specifications (error %v), want at least 20", len(files), err)
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
@@ -77,13 +77,13 @@ func TestParseReadsAllFields(t *testing.T) {
 	// The matrix has 2 cluster sizes, 3 combinations of fault and crashes, 2 loss rates and 2
 	// election timeouts. Each applies to 3 transports with PreVote and to 1 without.
 	if want := (3 + 1) * 2 * 3 * 2 * 2; len(s.Cells) != want || s.Trials() != uint64(want)*50 {
-		t.Errorf("%d cells, want %d", len(s.Cells), want)
+		t.Errorf("%d parameter combinations, want %d", len(s.Cells), want)
 	}
 	if got, want := s.Cells[0].Values(), []string{"dv", "3", "wan", "crash-leader", "0", "0", "20", "20ms", "200ms", "true", "true"}; !slices.Equal(got, want) {
-		t.Errorf("the first cell is %v, want %v", got, want)
+		t.Errorf("the first parameter combination is %v, want %v", got, want)
 	}
 	if got, want := s.Cells[len(s.Cells)-1].String(), "transport=dv-no-arbiter members=5 link=wan fault=constrained crashes=0 loss=0.01 skew=20 heartbeat=20ms election=400ms"; got != want {
-		t.Errorf("the last cell is %q, want %q", got, want)
+		t.Errorf("the last parameter combination is %q, want %q", got, want)
 	}
 	first, last := s.Expect[0], s.Expect[2]
 	if first.Metric != "rounds" || first.Stat != "max" || first.Op != "<=" || first.Value != 3 || first.OfBaseline || first.Where["loss"] != "0.01" || first.Where["transport"] != "dv" {
@@ -99,7 +99,7 @@ func TestParseReadsAllFields(t *testing.T) {
 		}
 	}
 	if n != 2*2*3*2 {
-		t.Errorf("first expectation matches %d cells, want 24", n)
+		t.Errorf("the first expectation matches %d parameter combinations, want 24", n)
 	}
 }
 

@@ -19,8 +19,8 @@ func (s *Spec) axis(metric int) measure.Axis {
 	return measure.Axis{Label: s.unit(metric), Whole: slices.Contains([]string{"rounds", "campaigns", "elections", "terms"}, unit)}
 }
 
-// curves returns one distribution of a metric for each value of the parameter named by the argument
-// "by". Values without data are skipped.
+// curves returns one distribution of a metric for each of the given values of the parameter by.
+// Values without data are skipped.
 func (sum *Summary) curves(metric int, by string, values []string, where map[string]string) (all []measure.Curve) {
 	for i, v := range values {
 		s, _ := sum.of(metric, func(c *Cell) bool { return c.Matches(where) && c.Value(by) == v })

@@ -28,8 +28,8 @@ var realTransports = map[string]struct {
 	"dv-no-relays":  {failover.DV, []string{"--dv-relays=off"}},
 }
 
-// maxRealMembers limits the number of processes on one machine, and maxReal the duration of a
-// trial.
+// maxRealMembers limits the number of processes on one machine, and maxReal limits how long one
+// cluster runs.
 const (
 	maxRealMembers = 9
 	maxReal        = 10 * time.Minute
@@ -72,7 +72,7 @@ func realNames() (names []string) {
 
 // ErrNoRealCells is returned by ForReal if none of the experiment's parameter combinations can be
 // run with real processes.
-var ErrNoRealCells = errors.New("no cell can be run with real processes")
+var ErrNoRealCells = errors.New("none of the experiment's parameter combinations can be run with real processes")
 
 // ForReal restricts s to the parameter combinations that real etcd processes can run, and returns
 // descriptions of the omitted settings. If seeds is not 0, it replaces the number of seeds per
@@ -109,10 +109,11 @@ func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 	return left, nil
 }
 
-// RealRunner returns a Runner that runs trials with real processes. ForReal must have been called.
+// RealRunner returns a Runner that uses real processes instead of the simulator. ForReal must have
+// been called.
 func (s *Spec) RealRunner(ctx context.Context, programs failover.Programs) (Runner, error) {
 	if !s.Real {
-		return nil, errors.New("ForReal was not called on the specification")
+		return nil, errors.New("cannot run the experiment with real processes: call Spec.ForReal first")
 	}
 	return &realRunner{ctx, s, programs}, nil
 }
@@ -125,7 +126,8 @@ type realRunner struct {
 
 func (t *realRunner) Close() error { return nil }
 
-// real returns the configuration of a trial with real processes.
+// real returns the real-process configuration, including the seed and binaries, for the
+// experiment's trial with the given number.
 func (s *Spec) real(trial uint64, programs failover.Programs) failover.TrialConfig {
 	c, seed := s.trial(trial)
 	cfg := s.ofCell(c)
@@ -158,7 +160,8 @@ func (t *realRunner) Try(trial uint64) (Result, error) {
 	case errors.Is(err, failover.ErrUnavailable):
 		return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
-	// A failed trial is a valid result, because the experiment may be looking for failures.
+	// The failure is recorded as a result and not returned as an error, because the experiment may
+	// be looking for failures.
 	return failed(trial, err.Error()), nil
 }
 
@@ -167,7 +170,7 @@ func (s *Spec) realResult(trial uint64, r *failover.TrialResult) Result {
 	set := func(name string, v float64) { res.Values[metricIndex(name)] = v }
 	set("failed", 0)
 	if !r.Led {
-		res.Failure = "no leader at the end of the trial"
+		res.Failure = "no leader at the end of the measurement"
 		set("failed", 1)
 	}
 	set("elections", float64(r.Elections))
@@ -181,11 +184,11 @@ func (s *Spec) realResult(trial uint64, r *failover.TrialResult) Result {
 	return res
 }
 
-// realMetrics lists the metrics that trials with real processes measure.
+// realMetrics lists the metrics that can be measured with real processes.
 var realMetrics = []string{"elections", "terms", "time_to_leader", "unavailable", "ops", "failed"}
 
-// RealTrial estimates the duration of a trial with real processes, including the time for the
-// cluster to start and settle.
+// RealTrial estimates how long one measurement with real processes takes, including the time for
+// the cluster to start and settle.
 func (s *Spec) RealTrial() time.Duration { return s.WarmUp + s.Duration + 12*time.Second }
 
 // Measures reports whether the experiment measures a metric. Some metrics are available only in the
@@ -201,7 +204,7 @@ func (s *Spec) unit(metric int) string {
 	return metrics[metric].unit + ", " + s.clock()
 }
 
-// clock describes whether the trials use simulated or wall-clock time.
+// clock describes whether the experiment uses simulated or wall-clock time.
 func (s *Spec) clock() string {
 	if s.Real {
 		return "wall-clock time, real processes"

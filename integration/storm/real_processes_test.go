@@ -36,7 +36,7 @@ func TestRealProcessRunOmitsUnsupportedParameterCombinations(t *testing.T) {
 	// Nine combinations remain: the transports stock, stock-lan and dv with 3 members, each with
 	// the fault crash-leader (one crash) and the fault chained (one or two crashes).
 	if len(s.Cells) != 9 || s.Trials() != 18 || !s.Real {
-		t.Errorf("%d cells, %d trials", len(s.Cells), s.Trials())
+		t.Errorf("got %d parameter combinations and %d measurements, want 9 and 18", len(s.Cells), s.Trials())
 	}
 	for _, want := range []string{"transport=dv-no-row-acks", "members=11 (at most 9)", "link=wan (real trials use the local network)", "fault=slow-disk", "crashes=2", "loss=0.01"} {
 		if !slices.Contains(left, want) {
@@ -64,7 +64,7 @@ func TestRealProcessRunOmitsUnsupportedParameterCombinations(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := s.ForReal(0); !errors.Is(err, ErrNoRealCells) || !strings.Contains(err.Error(), "fault=slow-disk") {
-		t.Errorf("ForReal() with only unsupported cells = %v, want ErrNoRealCells", err)
+		t.Errorf("ForReal() with only unsupported parameter combinations = %v, want ErrNoRealCells", err)
 	}
 	// Every fault for real processes must have the same name in the simulator.
 	for _, f := range failover.TrialFaults() {
@@ -134,7 +134,7 @@ func TestRealProcessResultsAreNeverMixedWithSimulatedResults(t *testing.T) {
 }
 
 // A run must stop at ErrUnavailable, and must keep its finished results if it is interrupted during
-// a trial.
+// a simulation.
 func TestRunStopsWhenRunnerIsUnavailableOrInterrupted(t *testing.T) {
 	s, err := Parse("r.yaml", []byte(realSpec))
 	if err != nil {

@@ -28,7 +28,7 @@ type Row struct {
 	Fault     string   `json:"fault,omitempty"` // empty for all faults combined
 	Metric    string   `json:"metric"`
 	Unit      string   `json:"unit"`
-	Trials    uint64   `json:"trials"` // number of trials that measured the metric
+	Trials    uint64   `json:"trials"` // number of measurements of the metric
 	Median    *float64 `json:"median"`
 	Lo        *float64 `json:"median_lo"` // 95% bootstrap interval of the median
 	Hi        *float64 `json:"median_hi"`
@@ -112,9 +112,9 @@ func (sum *Summary) Report(dir, tool string) error {
 	return errors.Join(errs...)
 }
 
-// replays writes a file that lists, for each trial, the command that reproduces it.
+// replays writes a file that lists, for each simulation, the command that reproduces it.
 func (sum *Summary) replays(dir, tool string) error {
-	if sum.Spec.Real { // real trials are not reproducible
+	if sum.Spec.Real { // runs with real processes are not reproducible
 		return nil
 	}
 	f, err := os.Create(filepath.Join(dir, replayFile))

@@ -17,14 +17,14 @@ type Result struct {
 	Trial uint64
 	// Values holds the metrics in the order of Metrics. A missing value is NaN.
 	Values []float64
-	// Failure describes in one line why the trial failed. It is empty on success.
+	// Failure describes in one line why the simulation failed. It is empty on success.
 	Failure string
 }
 
 // Metrics returns the names of all metrics in column order.
 func Metrics() []string { return metricNames() }
 
-// trial returns the parameter combination and the seed of trial i.
+// trial returns the parameter combination and the seed of the experiment's ith simulation.
 func (s *Spec) trial(i uint64) (c *Cell, seed uint64) {
 	return &s.Cells[i/s.Seeds], s.First + i%s.Seeds
 }
@@ -36,8 +36,8 @@ func header() []string {
 	return append(h, "failure")
 }
 
-// row returns the CSV fields of a result. The seed and parameters could be derived from the trial
-// number, but are included for human readers and verified by parseRow.
+// row returns the CSV fields of a result. The seed and parameters could be derived from the
+// simulation number, but are included for human readers and verified by parseRow.
 func (s *Spec) row(r *Result) []string {
 	c, seed := s.trial(r.Trial)
 	row := append([]string{strconv.FormatUint(r.Trial, 10), strconv.FormatUint(seed, 10)}, c.values...)
@@ -61,13 +61,13 @@ func (s *Spec) parseRow(row []string) (r Result, err error) {
 		return r, fmt.Errorf("%w: %d columns, want %d", errRow, len(row), first+len(metrics)+1)
 	}
 	if r.Trial, err = strconv.ParseUint(row[0], 10, 64); err != nil || r.Trial >= s.Trials() {
-		return r, fmt.Errorf("%w: trial %q of %d", errRow, row[0], s.Trials())
+		return r, fmt.Errorf("%w: invalid simulation number %q (the experiment has %d simulations)", errRow, row[0], s.Trials())
 	}
 	for i := range metrics {
 		v := math.NaN()
 		if text := row[first+i]; text != "" {
 			if v, err = strconv.ParseFloat(text, 64); err != nil || math.IsNaN(v) {
-				return r, fmt.Errorf("%w: %s is %q", errRow, metrics[i].name, text)
+				return r, fmt.Errorf("%w: metric %s has the non-numeric value %q", errRow, metrics[i].name, text)
 			}
 		}
 		r.Values = append(r.Values, v)
@@ -75,7 +75,7 @@ func (s *Spec) parseRow(row []string) (r Result, err error) {
 	r.Failure = row[len(row)-1]
 	for i, want := range s.row(&r)[:first] {
 		if row[i] != want {
-			return r, fmt.Errorf("%w: trial %d has %s %q, want %q", errRow, r.Trial, header()[i], row[i], want)
+			return r, fmt.Errorf("%w: simulation %d has %s %q, want %q", errRow, r.Trial, header()[i], row[i], want)
 		}
 	}
 	return r, nil

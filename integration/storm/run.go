@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// A Runner runs trials sequentially. It is not safe for concurrent use, so each worker has its own.
+// A Runner runs an experiment's trials one at a time. A trial is one execution with one parameter
+// combination and seed. A Runner is not safe for concurrent use, so each worker has its own.
 type Runner interface {
 	// Try runs one trial to completion. An error means that the Runner is broken, not that the
 	// trial failed. The trial is then retried once on a new Runner, unless the error is
@@ -24,20 +25,20 @@ type Runner interface {
 type RunConfig struct {
 	// Dir is an existing directory for the results. An interrupted run in it is resumed.
 	Dir string
-	// Shard selects the subset of the trials to run. The default is all trials.
+	// Shard selects the part of the experiment to run. The default is all of it.
 	Shard Shard
-	// Jobs is the number of concurrent trials. The default is 1.
+	// Jobs is the number of simulations that run concurrently. The default is 1.
 	Jobs int
 	// New creates a Runner.
 	New func() (Runner, error)
-	// Progress, if not nil, is called after each trial. Calls are serialized.
+	// Progress, if not nil, is called after each simulation. Calls are serialized.
 	Progress func(Progress)
 }
 
 // Progress describes the progress of a run.
 type Progress struct {
-	// Done is the number of trials with results, out of Total. Before counts results from earlier
-	// invocations, and Failed the failures in this one.
+	// Done is the number of simulations with results, out of Total. Before counts results from
+	// earlier invocations, and Failed the failures in this one.
 	Done, Total, Before, Failed uint64
 	// Elapsed is the duration of this invocation. Left is the estimated remaining time, or zero if
 	// unknown.
@@ -47,8 +48,8 @@ type Progress struct {
 // maxJobs is the maximum of RunConfig.Jobs. Each job is a process.
 const maxJobs = 1024
 
-// ErrUnavailable is returned if this machine cannot run the trials at all.
-var ErrUnavailable = errors.New("trials cannot be run on this machine")
+// ErrUnavailable is returned if this machine cannot run the experiment at all.
+var ErrUnavailable = errors.New("the experiment cannot be run on this machine")
 
 // ErrInterrupted is returned if the context is canceled before the run completes. Finished results
 // are kept.
@@ -61,15 +62,15 @@ func (c *RunConfig) Validate() error {
 		errs = append(errs, fmt.Errorf("%q is not a directory", c.Dir))
 	}
 	if c.Jobs < 0 || c.Jobs > maxJobs {
-		errs = append(errs, fmt.Errorf("%d jobs: use 1 to %d", c.Jobs, maxJobs))
+		errs = append(errs, fmt.Errorf("cannot run %d jobs: use 1 to %d", c.Jobs, maxJobs))
 	}
 	if h := c.Shard; h != (Shard{}) && (h.N < 1 || h.I < 1 || h.I > h.N) {
-		errs = append(errs, fmt.Errorf("shard %d/%d: use 1/%[2]d to %[2]d/%[2]d", h.I, max(h.N, 1)))
+		errs = append(errs, fmt.Errorf("invalid shard %d/%d: use 1/%[2]d to %[2]d/%[2]d", h.I, max(h.N, 1)))
 	}
 	return errors.Join(errs...)
 }
 
-// Run runs the trials that have no results yet. If ctx is canceled, Run waits for the trials in
+// Run runs the simulations that have no results yet. If ctx is canceled, Run waits for those in
 // progress.
 func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 	if err := cfg.Validate(); err != nil {
@@ -113,12 +114,12 @@ type running struct {
 
 	mu       sync.Mutex // guards the fields below
 	st       *store
-	cursor   uint64 // all earlier trials have been assigned
+	cursor   uint64 // all simulations with lower numbers have been assigned to a worker
 	err      error  // stops the run if not nil
 	progress Progress
 }
 
-// take returns the next trial to run, or false if there is none.
+// take returns the number of the next simulation to run, or false if there is none.
 func (r *running) take() (trial uint64, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,7 +155,7 @@ func (r *running) fail(err error) {
 	r.err = errors.Join(r.err, err)
 }
 
-// work runs trials until none are left.
+// work runs simulations until none are left.
 func (r *running) work() {
 	var runner Runner
 	defer func() {
@@ -200,7 +201,7 @@ func (r *running) work() {
 	}
 }
 
-// failed returns the result for a trial that produced no measurements.
+// failed returns the result for a simulation that produced no measurements.
 func failed(trial uint64, why string) Result {
 	r := Result{Trial: trial, Failure: why}
 	for i := range metrics {

@@ -16,10 +16,10 @@ import (
 	"time"
 )
 
-// randomRunner is a Runner whose results are a pseudorandom function of the trial number. If slow
-// is set, some trials are delayed.
+// randomRunner is a Runner whose results are a pseudorandom function of the simulation number. If
+// slow is set, some results are delayed.
 type randomRunner struct {
-	broken func(trial uint64) bool // selects the trials that return an error
+	broken func(trial uint64) bool // selects the simulations that return an error
 	slow   bool
 }
 
@@ -76,7 +76,7 @@ func TestParallelResumedAndShardedRunsMatchSequentialRun(t *testing.T) {
 	}
 	want := results(t, whole)
 	if n := uint64(bytes.Count(want, []byte{'\n'})); n != s.Trials()+1 {
-		t.Fatalf("results file has %d lines for %d trials", n, s.Trials())
+		t.Fatalf("results file has %d lines for %d simulations", n, s.Trials())
 	}
 	same := func(t *testing.T, dir string) {
 		t.Helper()
@@ -114,7 +114,7 @@ func TestParallelResumedAndShardedRunsMatchSequentialRun(t *testing.T) {
 			cancel()
 		}
 		if tries != s.Trials() {
-			t.Errorf("ran %d trials, want %d without repeats", tries, s.Trials())
+			t.Errorf("ran %d simulations, want %d without repeats", tries, s.Trials())
 		}
 		same(t, dir)
 	})
@@ -169,8 +169,8 @@ func TestParallelResumedAndShardedRunsMatchSequentialRun(t *testing.T) {
 	})
 }
 
-// A trial whose runner fails must be retried once and then recorded as failed, without affecting
-// other trials.
+// A simulation whose runner fails must be retried once and then recorded as failed, without
+// affecting other simulations.
 func TestRunRetriesTrialOnceAfterRunnerError(t *testing.T) {
 	s := smallSpec(t)
 	dir := t.TempDir()
@@ -191,7 +191,8 @@ func TestRunRetriesTrialOnceAfterRunnerError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if made != 2+3 && made != 2+2 { // a worker creates no replacement runner if the failing trial was its last
+	// a worker creates no replacement runner if the failing simulation was its last
+	if made != 2+3 && made != 2+2 {
 		t.Errorf("created %d runners, want 4 or 5", made)
 	}
 	rows := strings.Split(string(results(t, dir)), "\n")
@@ -247,14 +248,14 @@ func TestEveryTrialBelongsToExactlyOneShard(t *testing.T) {
 			h := Shard{i, n}
 			for k, c := h.next(0), uint64(0); k < 100; k = h.next(k + 1) {
 				if seen[k] || h.count(k) != c {
-					t.Fatalf("%v: trial %d is a duplicate or has the wrong position: want %d, count() = %d", h, k, c, h.count(k))
+					t.Fatalf("shard %v: simulation %d is a duplicate or has the wrong position: want %d, count() = %d", h, k, c, h.count(k))
 				}
 				seen[k] = true
 				c++
 			}
 		}
 		if len(seen) != 100 {
-			t.Errorf("%d shards have %d of 100 trials", n, len(seen))
+			t.Errorf("%d shards cover %d of 100 simulations", n, len(seen))
 		}
 	}
 }

@@ -21,10 +21,10 @@ const (
 
 // Meta describes the experiment run whose results a directory holds.
 type Meta struct {
-	// Spec is the file name of the specification, and Trials its total number of trials.
+	// Spec is the file name of the specification, and Trials its total number of simulations.
 	Spec   string `json:"spec"`
 	Trials uint64 `json:"trials"`
-	// Shard is the subset of the trials that the directory holds.
+	// Shard is the part of the experiment whose results the directory holds.
 	Shard Shard `json:"shard"`
 	// Real is set if the run used real processes instead of the simulator. Seeds is then the number
 	// of seeds per parameter combination.
@@ -64,7 +64,7 @@ func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) erro
 		case before.Real != meta.Real || before.Seeds != meta.Seeds:
 			return fmt.Errorf("%s holds results of %s: use a different directory", dir, before.kind())
 		case before.Shard != h:
-			return fmt.Errorf("%s holds shard %d/%d: use a different directory", dir, before.Shard.I, before.Shard.N)
+			return fmt.Errorf("%s already holds the results of shard %d/%d: use a different directory", dir, before.Shard.I, before.Shard.N)
 		case before.Version != meta.Version:
 			return fmt.Errorf("%s holds results of version %s, this is %s: use a different directory", dir, before.Version, meta.Version)
 		}
@@ -116,7 +116,7 @@ func ReadMeta(dir string) (m Meta, err error) {
 func Load(dir string) (*Spec, Meta, error) {
 	m, err := ReadMeta(dir)
 	if err != nil {
-		return nil, m, fmt.Errorf("%s is not a run directory: %w", dir, err)
+		return nil, m, fmt.Errorf("%s does not contain experiment results: %w", dir, err)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, specFile))
 	if err != nil {

@@ -24,7 +24,7 @@ type Spec struct {
 	// Expect lists the conditions that the results must satisfy. They determine the exit status.
 	Expect []Expectation
 
-	// Real is set by ForReal if the trials use real processes.
+	// Real is set by ForReal if the experiment uses real processes instead of the simulator.
 	Real bool
 
 	// Text is the source of the specification, and File its file name.

@@ -14,8 +14,8 @@ import (
 	"github.com/raftdv/dv/integration/journal"
 )
 
-// resultsFile has one line per trial. Lines are appended in completion order, and sorted by trial
-// when the run stops.
+// resultsFile has one line for each simulation (trial) of the experiment. Lines are appended in
+// completion order, and sorted by trial number when the run stops.
 const resultsFile = "results.csv"
 
 // A store writes results. It is not safe for concurrent use.
@@ -24,21 +24,21 @@ type store struct {
 	shard   Shard
 	path    string
 	journal *journal.Journal
-	lines   map[uint64]string // by trial
+	lines   map[uint64]string // lines of the results file, by trial number
 	added   bool
 }
 
-// A Shard selects every Nth trial of an experiment, starting with the Ith, so that several machines
-// can share the work. I counts from 1.
+// A Shard selects every Nth simulation (trial) of an experiment, starting with the Ith, so that
+// several machines can share the work. I counts from 1.
 type Shard struct{ I, N int }
 
-// next returns the first trial of the shard that is at least i.
+// next returns the lowest simulation number that is at least i and belongs to the shard.
 func (h Shard) next(i uint64) uint64 {
 	n, first := uint64(h.N), uint64(h.I-1)
 	return i + (n+first-i%n)%n
 }
 
-// count returns how many of the first n trials belong to the shard.
+// count returns how many of the first n simulations belong to the shard.
 func (h Shard) count(n uint64) uint64 { return (n + uint64(h.N) - uint64(h.I)) / uint64(h.N) }
 
 // openStore opens or creates the results file in dir. A partial last line from a killed run is
@@ -47,7 +47,7 @@ func openStore(s *Spec, h Shard, dir string) (_ *store, err error) {
 	st := &store{spec: s, shard: h, path: filepath.Join(dir, resultsFile), lines: map[uint64]string{}}
 	st.journal, err = journal.OpenLines(st.path, []byte(line(header())), checkHeader, s.visitor(func(r *Result) error {
 		if h.next(r.Trial) != r.Trial || st.done(r.Trial) {
-			return fmt.Errorf("%w: trial %d belongs to another shard or appears twice", errRow, r.Trial)
+			return fmt.Errorf("%w: the result of simulation %d belongs to another shard or appears twice", errRow, r.Trial)
 		}
 		st.lines[r.Trial] = line(s.row(r))
 		return nil
@@ -58,13 +58,13 @@ func openStore(s *Spec, h Shard, dir string) (_ *store, err error) {
 	return st, err
 }
 
-// done reports whether a trial has a result.
+// done reports whether simulation i has a stored result.
 func (st *store) done(i uint64) bool { return st.lines[i] != "" }
 
 // add appends a result.
 func (st *store) add(r *Result) error {
 	if st.done(r.Trial) || st.shard.next(r.Trial) != r.Trial {
-		return fmt.Errorf("unexpected result for trial %d", r.Trial)
+		return fmt.Errorf("cannot store the result of simulation %d: it is a duplicate or belongs to another shard", r.Trial)
 	}
 	text := line(st.spec.row(r))
 	if err := st.journal.AddLine([]byte(text)); err != nil {
@@ -74,10 +74,10 @@ func (st *store) add(r *Result) error {
 	return nil
 }
 
-// complete reports whether all trials have results.
+// complete reports whether all simulations of the shard have results.
 func (st *store) complete() bool { return uint64(len(st.lines)) == st.shard.count(st.spec.Trials()) }
 
-// close closes the results file and sorts it by trial.
+// close closes the results file and sorts its lines by simulation number.
 func (st *store) close() error {
 	err := st.journal.Close()
 	if err == nil && st.added {
@@ -86,7 +86,7 @@ func (st *store) close() error {
 	return err
 }
 
-// writeResults atomically replaces the file with the given lines, sorted by trial.
+// writeResults atomically replaces the file with the given lines, sorted by simulation number.
 func writeResults(name string, lines map[uint64]string) error {
 	all := []string{line(header())}
 	for _, i := range slices.Sorted(maps.Keys(lines)) {
@@ -101,7 +101,7 @@ func writeResults(name string, lines map[uint64]string) error {
 // checkHeader returns an error unless text is the header line that this version writes.
 func checkHeader(text []byte) error {
 	if string(text) != line(header()) {
-		return fmt.Errorf("%w: unexpected columns", errRow)
+		return fmt.Errorf("%w: the CSV header has unexpected columns", errRow)
 	}
 	return nil
 }
@@ -146,8 +146,8 @@ func (s *Spec) each(dir string, where map[string]string, f func(*Result)) error 
 
 var errNoParts = errors.New("nothing to merge: specify the directories of the shards")
 
-// Merge combines the results in the directories shards into dir. It writes no results unless every
-// trial is present exactly once.
+// Merge combines the results from the directories listed in shards and writes them to dir. It
+// writes nothing unless every simulation has exactly one result.
 func (s *Spec) Merge(dir string, shards []string) error {
 	if len(shards) == 0 {
 		return errNoParts
@@ -166,7 +166,7 @@ func (s *Spec) Merge(dir string, shards []string) error {
 	for _, shard := range shards {
 		errs = append(errs, s.each(shard, nil, func(r *Result) {
 			if lines[r.Trial] != "" {
-				errs = append(errs, fmt.Errorf("trial %d is in more than one of %s: specify each shard once", r.Trial, strings.Join(shards, ", ")))
+				errs = append(errs, fmt.Errorf("cannot merge shards: the result of simulation %d is in more than one of %s: specify each shard once", r.Trial, strings.Join(shards, ", ")))
 			}
 			lines[r.Trial] = line(s.row(r))
 		}))
@@ -176,7 +176,7 @@ func (s *Spec) Merge(dir string, shards []string) error {
 	}
 	for i := range s.Trials() {
 		if lines[i] == "" {
-			return fmt.Errorf("trial %d is in none of %s: a shard is missing or incomplete", i, strings.Join(shards, ", "))
+			return fmt.Errorf("cannot merge shards: the result of simulation %d is in none of %s: a shard is missing or incomplete", i, strings.Join(shards, ", "))
 		}
 	}
 	return writeResults(whole, lines)

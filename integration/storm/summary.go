@@ -18,7 +18,7 @@ import (
 // A Summary holds the aggregated results of a run.
 type Summary struct {
 	Spec *Spec
-	// Trials is the number of trials with results, and Failed the number of those that failed.
+	// Trials is the number of simulations with results, and Failed the number of those that failed.
 	Trials, Failed uint64
 	// Verdicts has one element for each expectation, in order.
 	Verdicts []Verdict
@@ -34,16 +34,16 @@ type Verdict struct {
 	// Unmeasured is set if the experiment used real processes, which cannot provide the data that
 	// the expectation needs.
 	Unmeasured bool
-	// Cells and Trials are the numbers of parameter combinations and trials that the expectation
-	// applies to.
+	// Cells and Trials are the numbers of parameter combinations and measurements that the
+	// expectation applies to.
 	Cells  int
 	Trials uint64
-	// Example is the number of a trial that violates an expectation about a maximum or minimum, or
-	// -1 if there is none.
+	// Example is the number of a simulation that violates an expectation about a maximum or
+	// minimum, or -1 if there is none.
 	Example int64
 }
 
-// Summarize reads and evaluates the results in dir. partial is true if some trials are missing.
+// Summarize reads and evaluates the results in dir. partial is true if some results are missing.
 func (s *Spec) Summarize(dir string) (sum *Summary, partial bool, err error) {
 	sum = &Summary{Spec: s, cells: make([][]measure.Values, len(s.Cells))}
 	for i := range sum.cells {
@@ -73,7 +73,7 @@ func (s *Spec) Summarize(dir string) (sum *Summary, partial bool, err error) {
 	return sum, sum.Trials < s.Trials(), nil
 }
 
-// An example is the trial with the highest or lowest value of a metric.
+// An example identifies the simulation with the highest or lowest value of a metric.
 type example struct {
 	trial int64
 	value float64
@@ -190,11 +190,11 @@ func spread(s measure.Values) string {
 	return fmt.Sprintf("%s\t%s-%s\t%s", measure.Format(m.Median), measure.Format(m.Lo), measure.Format(m.Hi), measure.Format(s.Stat("p99")))
 }
 
-// Replay reruns a trial and compares its result with the one stored in dir. If trace is set, it
-// first prints the trial's events with their simulated times.
+// Replay reruns one simulation and compares its result with the one stored in dir. If trace is set,
+// it first prints the events with their simulated times.
 func (s *Spec) Replay(w io.Writer, dir string, trial uint64, trace bool) error {
 	if s.Real {
-		return errors.New("trials with real processes are not deterministic and cannot be replayed")
+		return errors.New("experiments with real processes are not deterministic and cannot be replayed")
 	}
 	var tell func(at time.Duration, what string)
 	if trace {
@@ -219,9 +219,9 @@ func (s *Spec) Replay(w io.Writer, dir string, trial uint64, trace bool) error {
 	case err != nil:
 		return err
 	case before == "":
-		fmt.Fprintln(w, "no stored result for this trial")
+		fmt.Fprintln(w, "no stored result for this simulation")
 	case before != line(row):
-		return fmt.Errorf("the stored result differs: %s", strings.TrimSpace(before))
+		return fmt.Errorf("the stored result differs from the result of the replay: %s", strings.TrimSpace(before))
 	default:
 		fmt.Fprintln(w, "matches the stored result")
 	}

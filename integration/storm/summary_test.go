@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// Each verdict must state whether its expectation holds, and name a violating trial where possible.
+// Each verdict must state whether its expectation holds, and name a simulation that violates it
+// where possible.
 func TestSummarizeEvaluatesExpectations(t *testing.T) {
 	s, err := Parse("v.yaml", []byte(`
 name: v

@@ -14,7 +14,7 @@ import (
 // election timeout.
 const lanFactor = 10
 
-// simulated returns the simulator configuration for a trial.
+// simulated returns the simulator configuration for the experiment's trial with the given number.
 func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 	c, seed := s.trial(trial)
 	t := transportOf(c.Value("transport"))
@@ -46,13 +46,13 @@ func (c *Cell) time(name string) time.Duration {
 	return d
 }
 
-// Simulate runs a trial in this process. Concurrent calls are serialized because raft uses a
-// process-wide random source.
+// Simulate runs the simulation with the given number in this process. Concurrent calls are
+// serialized because raft uses a process-wide random source.
 func (s *Spec) Simulate(trial uint64) (Result, error) {
 	return s.simulate(trial, nil)
 }
 
-// simulate runs a trial and reports its events to trace, which may be nil.
+// simulate runs one simulation and reports its events to trace, which may be nil.
 func (s *Spec) simulate(trial uint64, trace func(at time.Duration, what string)) (Result, error) {
 	cfg, lab, err := s.simulated(trial)
 	if err != nil {
@@ -73,7 +73,7 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 	case len(r.Failures) > 0:
 		res.Failure, failed = r.Failures[0].Check+": "+r.Failures[0].Message, 1
 	case !r.HasLeader:
-		res.Failure, failed = "no leader at the end of the trial", 1
+		res.Failure, failed = "no leader at the end of the simulation", 1
 	}
 	ms := func(d time.Duration) float64 {
 		if d < 0 {

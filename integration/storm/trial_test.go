@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// Faults and the simulator must list the same set of faults.
+// The function Faults must list the same faults as the simulator implements.
 func TestFaultCatalogMatchesSimulatorFaults(t *testing.T) {
 	names := FaultNames()
 	slices.Sort(names)
@@ -52,8 +52,8 @@ expect:
   - time_to_leader.p50 < 0.2 * baseline where transport = dv
 `
 
-// For every transport, trials in worker processes must give the same results as trials in this
-// process.
+// For every transport, simulations in worker processes must give the same results as simulations in
+// this process.
 func TestWorkersMatchInProcessResults(t *testing.T) {
 	s, err := Parse("elections.yaml", []byte(elections))
 	if err != nil {
@@ -99,6 +99,6 @@ func TestWorkersMatchInProcessResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := strings.Count(string(results(t, broken)), "worker process failed: exit status 1: something broke"); uint64(n) != s.Trials() {
-		t.Errorf("%d of %d trials report the worker's error", n, s.Trials())
+		t.Errorf("only %d of %d results report the worker's error", n, s.Trials())
 	}
 }

@@ -13,15 +13,15 @@ import (
 	"time"
 )
 
-// Work is the main loop of a worker process. It reads trial numbers from r and writes each result
-// to w as a line of CSV.
+// Work is the main loop of a worker process. It reads the numbers of the simulations to run from r,
+// and writes each result to w as a line of CSV.
 func (s *Spec) Work(r io.Reader, w io.Writer) error {
 	debug.SetGCPercent(workerGC)
 	debug.SetMemoryLimit(min(workerMemory, debug.SetMemoryLimit(-1)))
 	for in := bufio.NewScanner(r); in.Scan(); {
 		trial, err := strconv.ParseUint(in.Text(), 10, 64)
 		if err != nil || trial >= s.Trials() {
-			return fmt.Errorf("invalid trial %q: the specification has %d trials", in.Text(), s.Trials())
+			return fmt.Errorf("invalid simulation number %q: the experiment has %d simulations", in.Text(), s.Trials())
 		}
 		res, err := s.Simulate(trial)
 		if err != nil {
@@ -35,15 +35,15 @@ func (s *Spec) Work(r io.Reader, w io.Writer) error {
 	return nil
 }
 
-// A trial needs little memory and keeps most of it until it ends, so workers collect garbage
+// A simulation needs little memory and keeps most of it until it ends, so workers collect garbage
 // rarely. workerGC is the value of GOGC, and workerMemory the memory limit in bytes.
 const (
 	workerGC     = 1600
 	workerMemory = 256 << 20
 )
 
-// A worker is a Runner that runs trials in a child process. Separate processes allow parallel
-// trials despite raft's process-wide random source, and isolate crashes.
+// A worker is a Runner that runs simulations in a child process. Separate processes allow parallel
+// simulations despite raft's process-wide random source, and isolate crashes.
 type worker struct {
 	spec *Spec
 	cmd  *exec.Cmd
@@ -52,8 +52,8 @@ type worker struct {
 	errs bytes.Buffer
 }
 
-// trialLimit is the wall-clock limit for a trial. A worker that exceeds it is killed, and the trial
-// fails if its retry exceeds the limit too.
+// trialLimit is the wall-clock limit for one simulation. A worker that exceeds it is killed, and
+// the simulation fails if its retry exceeds the limit too.
 const trialLimit = 30 * time.Minute
 
 // maxStderr limits how much of a failed worker's standard error is reported.
@@ -74,7 +74,7 @@ func (s *Spec) NewWorker(cmd *exec.Cmd) (Runner, error) {
 	}
 	w.out = bufio.NewReader(out)
 	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("worker: %w", err)
+		return nil, fmt.Errorf("start worker process: %w", err)
 	}
 	return w, nil
 }

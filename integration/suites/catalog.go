@@ -120,8 +120,8 @@ func (s *suite) program(pkg string) string {
 	return name + ".test"
 }
 
-// expectsLeaderChanged names the tests that demand the error "leader changed", which etcd-dv avoids
-// by retrying. They run with --dv-retry=off.
+// expectsLeaderChanged names the tests that expect the error "leader changed". etcd-dv normally
+// avoids that error by retrying, so these tests run with --dv-retry=off.
 var expectsLeaderChanged = map[string]bool{"TestDropReadUnderNetworkPartition": true}
 
 // A test is the unit of execution. Each runs in its own process and has its own stored results.

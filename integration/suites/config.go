@@ -153,7 +153,7 @@ func parseKinds(text string) ([]kind, error) {
 	case "both":
 		return bothKinds, nil
 	}
-	return nil, fmt.Errorf("--binary=%q: use stock, dv or both", text)
+	return nil, fmt.Errorf("invalid --binary=%q: use stock, dv or both", text)
 }
 
 func oneAction(list, report bool) (action, error) {
@@ -208,13 +208,13 @@ func presetSuites(text, preset string) ([]string, error) {
 func (c *config) bounds() error {
 	var errs []error
 	if c.jobs < 1 || c.jobs > maxJobs {
-		errs = append(errs, fmt.Errorf("--jobs=%d: use 1 to %d", c.jobs, maxJobs))
+		errs = append(errs, fmt.Errorf("invalid --jobs=%d: use 1 to %d", c.jobs, maxJobs))
 	}
 	if c.reruns < 1 {
-		errs = append(errs, fmt.Errorf("--reruns=%d: use 1 or more", c.reruns))
+		errs = append(errs, fmt.Errorf("invalid --reruns=%d: use 1 or more", c.reruns))
 	}
 	if c.runs < 1 {
-		errs = append(errs, fmt.Errorf("--runs=%d: use 1 or more", c.runs))
+		errs = append(errs, fmt.Errorf("invalid --runs=%d: use 1 or more", c.runs))
 	}
 	if c.testTimeout < 0 || c.limit < 0 {
 		errs = append(errs, errors.New("--test-timeout and --limit cannot be negative"))

@@ -78,7 +78,7 @@ func TestShardsPartitionTestsEvenly(t *testing.T) {
 			}
 			chosen := choose(tests, config{shard: part})
 			if len(chosen) < 101/n || len(chosen) > 101/n+1 {
-				t.Errorf("%d/%d has %d tests", i, n, len(chosen))
+				t.Errorf("shard %d/%d has %d tests, want an even share", i, n, len(chosen))
 			}
 			for _, one := range chosen {
 				seen[one.id()]++
@@ -125,7 +125,7 @@ func TestPresetThatNamesNonexistentTestIsRejected(t *testing.T) {
 		t.Error(err)
 	}
 	if got := choose(tests, config{preset: "smoke"}); len(got) != len(tests) {
-		t.Errorf("%d of %d chosen", len(got), len(tests))
+		t.Errorf("the smoke preset selected %d of its %d tests", len(got), len(tests))
 	}
 	gone := tests[0]
 	if err := presetExists("smoke", tests[1:]); err == nil || !strings.Contains(err.Error(), gone.name) {
@@ -147,7 +147,7 @@ func TestRobustnessRunsCoverEveryFaultAndTrafficProfile(t *testing.T) {
 	}
 	for _, r := range robustnessRuns(s, config{runs: 40, pinned: true}) {
 		if !slices.Contains(r.env, pinnedEnv+"=1") || names[r.id()] {
-			t.Errorf("pinned run %s with environment %q is not pinned, or has the ID of an unpinned run", r.id(), r.env)
+			t.Errorf("run %s with environment %q does not restrict clients to two members despite --pinned, or has the same ID as a run without that flag", r.id(), r.env)
 		}
 	}
 	// Increasing the number of runs must not change the earlier ones.

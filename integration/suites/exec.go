@@ -89,7 +89,7 @@ func (l *launcher) run(ctx context.Context, c command) (exitReport, error) {
 	case ctx.Err() != nil:
 		return e, context.Cause(ctx)
 	case derr != nil:
-		return e, fmt.Errorf("the shim sent no report: %w", errors.Join(derr, err))
+		return e, fmt.Errorf("the test's wrapper process exited without reporting a result: %w", errors.Join(derr, err))
 	case e.Fault != "":
 		return e, errors.New(e.Fault)
 	}

@@ -114,7 +114,7 @@ func (t *tool) prepare(ctx context.Context) error {
 	}
 	t.tests = choose(tests, t.cfg)
 	if len(t.tests) == 0 {
-		return errors.New("no test matches: see --list")
+		return errors.New("no test matches the given flags: use --list to see the available tests")
 	}
 	return nil
 }

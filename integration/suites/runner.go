@@ -171,7 +171,7 @@ func (r *runner) one(ctx context.Context, j job, worker string) error {
 	defer os.RemoveAll(dir)
 	res, err := r.execute(ctx, j, set, dir)
 	if err != nil {
-		return fmt.Errorf("%s with %s: %w", j.test.id(), j.kind, err)
+		return fmt.Errorf("run test %s against the %s server: %w", j.test.id(), j.kind, err)
 	}
 	if err := r.store.add(res); err != nil {
 		return err

@@ -58,7 +58,7 @@ func runShim(argv []string, e *exitReport) error {
 	}
 	if os.Getenv(shimNetEnv) != "" {
 		if err := bringUpNetwork(); err != nil {
-			return fmt.Errorf("network namespace: %w", err)
+			return fmt.Errorf("set up the test's network namespace: %w", err)
 		}
 	}
 	os.Unsetenv(shimEnv)

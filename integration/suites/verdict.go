@@ -4,8 +4,8 @@ import (
 	"slices"
 )
 
-// A history holds the results of one test against one server (stock etcd or etcd-dv). It consists
-// of the test's most recent regular run and the reruns that followed that run.
+// A history holds the results of one test against one server (stock etcd or etcd-dv): the most
+// recent regular run, and any reruns after it.
 type history struct {
 	first  *result
 	reruns []result

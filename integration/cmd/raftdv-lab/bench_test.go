@@ -135,7 +135,7 @@ func TestBenchHelpMatchesGoldenFile(t *testing.T) {
 	golden.Compare(t, "testdata/bench.help", all.String())
 	for _, port := range bench.Ports() {
 		if !strings.Contains(all.String(), port) {
-			t.Errorf("help does not mention port %s", port)
+			t.Errorf("help does not mention the transport %s", port)
 		}
 	}
 }

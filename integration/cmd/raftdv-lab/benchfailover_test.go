@@ -65,7 +65,7 @@ func TestBenchFailoverWritesJSONCSVAndSVG(t *testing.T) {
 	}
 	defer f.Close()
 	if rows, err := csv.NewReader(f).ReadAll(); err != nil || len(rows) != 3 {
-		t.Errorf("CSV rows = %v, %v, want a header and two trials", rows, err)
+		t.Errorf("CSV rows = %v, %v, want a header and two measurements", rows, err)
 	}
 	if !strings.Contains(progress, "kill, 3 members, 1 writers: dv 1: ms") || !strings.Contains(progress, "wrote "+filepath.Join(dir, "failover-p50_ms.svg")) {
 		t.Errorf("unexpected progress output: %q", progress)

@@ -38,7 +38,7 @@ const (
 const (
 	// maxRandomSeed bounds a randomly chosen seed, so that the seed is easy to type.
 	maxRandomSeed = 1_000_000
-	// defaultNemesisInterval is the interval that Jepsen's own etcd test uses.
+	// defaultNemesisInterval is the time between faults that Jepsen's own etcd test uses.
 	defaultNemesisInterval = 5 * time.Second
 )
 
@@ -167,10 +167,10 @@ func fromSeconds(s float64) time.Duration { return time.Duration(s * float64(tim
 func (o *jepsenOptions) limits() (jepsen.Limits, error) {
 	memory, err := humanize.ParseBytes(o.checkMemory)
 	if err != nil {
-		return jepsen.Limits{}, badArguments(fmt.Errorf("--check-memory=%s: use a size such as 2GiB", o.checkMemory))
+		return jepsen.Limits{}, badArguments(fmt.Errorf("invalid --check-memory=%s: use a size such as 2GiB", o.checkMemory))
 	}
 	if fromSeconds(o.checkSeconds) <= 0 {
-		return jepsen.Limits{}, badArguments(fmt.Errorf("--check-time=%v: use more than 0 seconds", o.checkSeconds))
+		return jepsen.Limits{}, badArguments(fmt.Errorf("invalid --check-time=%v: must be more than 0 seconds", o.checkSeconds))
 	}
 	return jepsen.Limits{Time: fromSeconds(o.checkSeconds), Memory: memory}, nil
 }
@@ -193,7 +193,7 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 	clients, err := strconv.ParseInt(number, 10, 32)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("--concurrency=%s: use a number of clients, or a number per member such as 2n", o.concurrency)
+		return nil, fmt.Errorf("invalid --concurrency=%s: use a number of clients, or a number per member such as 2n", o.concurrency)
 	case o.count < 1 || len(o.members) == 0 || len(o.transports) == 0:
 		return nil, errors.New("no tests to run: --test-count must be positive, and --members and --transport must not be empty")
 	case len(o.transports) > 2 || len(o.transports) == 2 && o.transports[0] == o.transports[1]:
@@ -411,7 +411,7 @@ func verdictOf(entries []jepsen.Entry, asserted ...workload.Result) error {
 	worst := slices.MaxFunc(entries, func(a, b jepsen.Entry) int { return int(a.Results.Verdict - b.Results.Verdict) })
 	switch report := filepath.Join(worst.Dir, jepsen.ReportFile); {
 	case worst.Results.Verdict == workload.Invalid:
-		return cli.Exit(exitInvalid, fmt.Errorf("the history is not valid: see %s", report))
+		return cli.Exit(exitInvalid, fmt.Errorf("the checkers found anomalies in the recorded client history: see %s", report))
 	case availability == workload.Invalid:
 		return cli.Exit(exitInvalid, errors.New("etcd-dv is less available than stock etcd: see the findings above"))
 	case worst.Results.Verdict == workload.Unknown:

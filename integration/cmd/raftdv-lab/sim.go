@@ -166,7 +166,7 @@ func (o *simOptions) shrinkRun(cmd *cobra.Command, cfg simulate.Config, failed *
 	cfg.Seed, cfg.Members, cfg.Trace = failed.Seed, failed.Members, nil
 	small, err := simulate.Shrink(cfg, failed, nil)
 	if err != nil {
-		fmt.Fprintln(out, "cannot shrink:", err)
+		fmt.Fprintln(out, "cannot minimize the fault schedule:", err)
 		return
 	}
 	fmt.Fprintf(out, "the smallest schedule that fails has %d of %d faults:\n", len(small.Schedule), len(failed.Schedule))

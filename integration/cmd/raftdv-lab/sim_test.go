@@ -52,7 +52,7 @@ func TestSimFailurePrintsReplayCommand(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "1 of 1 runs failed") {
 		t.Errorf("error = %v, want one failed run; output:\n%s", err, out)
 	}
-	for _, want := range []string{"FAILED      exercised", "faults struck, want 5", "replay with: raftdv-lab sim --seed 5 --members 3 --hash --elections=off --failovers=0 --relays=true --duration=11s\n", "the smallest schedule that fails has 0 of 0 faults"} {
+	for _, want := range []string{"FAILED      exercised", "faults took effect, want at least 5", "replay with: raftdv-lab sim --seed 5 --members 3 --hash --elections=off --failovers=0 --relays=true --duration=11s\n", "the smallest schedule that fails has 0 of 0 faults"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("output does not contain %q:\n%s", want, out)
 		}

@@ -106,7 +106,7 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 		return cli.Exit(exitBadSpec, err)
 	}
 	if o.jobs < 1 {
-		return cli.Exit(exitBadSpec, fmt.Errorf("--jobs=%d: use 1 or more", o.jobs))
+		return cli.Exit(exitBadSpec, fmt.Errorf("invalid --jobs=%d: must be at least 1", o.jobs))
 	}
 	if err := o.prepare(cmd, s); err != nil {
 		return err
@@ -196,7 +196,7 @@ func parseShard(text string) (h storm.Shard, err error) {
 	}
 	i, n, _ := strings.Cut(text, "/")
 	if h.N, err = strconv.Atoi(n); err != nil {
-		return h, fmt.Errorf("--shard=%s: use i/n, such as 2/4, or auto/n", text)
+		return h, fmt.Errorf("invalid --shard=%s: use i/n, such as 2/4, or auto/n", text)
 	}
 	if i == "auto" {
 		h.I, err = scheduledShard(os.Getenv)
@@ -226,7 +226,7 @@ func scheduledShard(env func(string) string) (int, error) {
 	const index, task, first, step = "JOB_COMPLETION_INDEX", "SLURM_ARRAY_TASK_ID", "SLURM_ARRAY_TASK_MIN", "SLURM_ARRAY_TASK_STEP"
 	switch {
 	case env(index) != "" && env(task) != "":
-		return 0, fmt.Errorf("both %s and %s are set: use i/n", index, task)
+		return 0, fmt.Errorf("cannot detect the shard number because both %s and %s are set: use i/n", index, task)
 	case env(index) != "":
 		i, err := number(index)
 		return i + 1, err
@@ -244,7 +244,7 @@ func scheduledShard(env func(string) string) (int, error) {
 		}
 		return (i-least)/by + 1, nil
 	}
-	return 0, fmt.Errorf("neither %s (Kubernetes Job with completionMode: Indexed) nor %s (Slurm array) is set: use i/n", index, task)
+	return 0, fmt.Errorf("cannot detect the shard number because neither %s (Kubernetes Job with completionMode: Indexed) nor %s (Slurm array) is set: use i/n", index, task)
 }
 
 // stormWorkers returns a constructor for workers that run the experiment's simulations in child

@@ -73,7 +73,7 @@ func TestStormCommandExitCodeReflectsExperimentOutcome(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(whole, "results.csv"), []byte(strings.Join(lines[:5], "")), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if e := clitest.RunMain(t, dir, "storm", "report", whole); e.Code != 3 || !strings.Contains(e.Stderr, "4 of 8 trials") {
+	if e := clitest.RunMain(t, dir, "storm", "report", whole); e.Code != 3 || !strings.Contains(e.Stderr, "4 of 8 simulations") {
 		t.Errorf("report of a partial run = %+v, want exit code 3", e)
 	}
 	// An interrupted run is also incomplete.
@@ -270,14 +270,14 @@ func TestStormSubcommandsInspectStoredExperimentResults(t *testing.T) {
 		{[]string{"storm", spec, "--dry-run"}, 0, []string{"4 cells, 12 trials"}},
 		{[]string{"storm", "replay", run, "7"}, 0, []string{"matches the stored result", "messages_per_op"}},
 		{[]string{"storm", "replay", run, "7", "--trace"}, 0, []string{"matches the stored result", "s  none\n", " leads term "}},
-		{[]string{"storm", "replay", run, "12"}, 1, []string{"has trials 0 to 11"}},
+		{[]string{"storm", "replay", run, "12"}, 1, []string{"has simulations 0 to 11"}},
 		{[]string{"storm", "report", run}, 0, []string{"report.html"}},
 		{[]string{"storm", "plot", run, "--metric=unavailable", "--by=transport", "--over=fault"}, 0, []string{"<svg", "crash-leader"}},
 		{[]string{"storm", "plot", run, "--metric=speed"}, 2, []string{`metric "speed"`}},
 		{[]string{"storm", "plot", run, "--where=transport"}, 2, []string{"--where", "DIMENSION = VALUE"}},
 		{[]string{"storm", "compare", run, run}, 0, []string{"12 pairs", "unavailable (ms)"}},
 		{[]string{"storm", "compare", run, run, "--json"}, 0, []string{`"effects"`}},
-		{[]string{"storm", "compare", run, dir}, 3, []string{"not a run directory"}},
+		{[]string{"storm", "compare", run, dir}, 3, []string{"does not contain experiment results"}},
 	} {
 		e := clitest.RunMain(t, dir, c.args...)
 		for _, want := range c.want {

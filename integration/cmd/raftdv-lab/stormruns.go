@@ -46,7 +46,7 @@ func newStormReplayCmd() *cobra.Command {
 			}
 			trial, err := strconv.ParseUint(args[1], 10, 64)
 			if err != nil || trial >= s.Trials() {
-				return fmt.Errorf("invalid trial %s: the run has trials 0 to %d", args[1], s.Trials()-1)
+				return fmt.Errorf("invalid simulation number %s: the experiment has simulations 0 to %d", args[1], s.Trials()-1)
 			}
 			return s.Replay(cmd.OutOrStdout(), args[0], trial, trace)
 		},
@@ -79,11 +79,11 @@ func reportStorm(out io.Writer, s *storm.Spec, dir string) error {
 	fmt.Fprintf(out, "%s\n", filepath.Join(dir, storm.ReportFile))
 	switch {
 	case partial:
-		return cli.Exit(exitIncomplete, fmt.Errorf("only %d of %d trials have results", sum.Trials, s.Trials()))
+		return cli.Exit(exitIncomplete, fmt.Errorf("the experiment is incomplete: only %d of %d simulations have results", sum.Trials, s.Trials()))
 	case !sum.Measured():
-		return cli.Exit(exitIncomplete, errors.New("none of the expectations can be measured with real processes: change or remove them"))
+		return cli.Exit(exitIncomplete, errors.New("none of the experiment's expected results can be measured with real processes: change or remove them"))
 	case !sum.Holds():
-		return cli.Exit(exitViolated, errors.New("some expectations are violated"))
+		return cli.Exit(exitViolated, errors.New("the measurements violate some of the experiment's expected results"))
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ type Op struct {
 	Index   int     `json:"index"`
 	Process Process `json:"process"`
 	Type    Type    `json:"type"`
-	// Workload is empty for the nemesis.
+	// Workload is empty for operations of the fault injector (the nemesis).
 	Workload string `json:"workload,omitempty"`
 	F        string `json:"f"`
 	// Member is the name of the member to which the client sent the request.
@@ -104,7 +104,8 @@ type Value struct {
 	Revision int64 `json:"revision,omitempty"`
 	Wrote    bool  `json:"wrote,omitempty"`
 
-	// Term is the raft term of the member that answered a write, or for the nemesis the highest term of any member.
+	// Term is the raft term of the member that answered a write. For a fault injection, it is the
+	// highest term of any member.
 	Term uint64 `json:"term,omitempty"`
 	// Digests describe the data of each member.
 	Digests []Digest `json:"digests,omitempty"`
@@ -130,8 +131,7 @@ type Step struct {
 // An Event is a write that a watch has reported.
 type Event struct {
 	Revision int64 `json:"revision"`
-	// Key is set only for events that list all changes of a member, rather than those of one
-	// watched key.
+	// Key is set only if the event comes from a watch on all keys.
 	Key   string `json:"key,omitempty"`
 	Value int    `json:"value"`
 }

@@ -45,7 +45,7 @@ func TestDistantMembersStayLinearizableWithEarlyCommit(t *testing.T) {
 		s.step("kill the leader", s.killLeader)
 	}
 	if got := s.routes(dv); got.Fabric != allRoutes {
-		t.Errorf("%d routes use a fabric, want %d: %+v", got.Fabric, allRoutes, got)
+		t.Errorf("%d peer connections use the raftdv transport, want %d: %+v", got.Fabric, allRoutes, got)
 	}
 	s.finishEarlyCommit()
 }

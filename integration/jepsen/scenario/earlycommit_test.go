@@ -79,7 +79,7 @@ func (s *loadedCluster) finishEarlyCommit() []*history.Op {
 	return s.finish()
 }
 
-// roles returns the leader and a follower that has clients.
+// roles returns the leader and one of the followers to which the workload's clients are connected.
 func (s *loadedCluster) roles(ctx context.Context) (leader, follower *cluster.Member) {
 	s.Helper()
 	leader, err := s.cluster.Leader(ctx)

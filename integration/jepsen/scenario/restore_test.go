@@ -266,7 +266,7 @@ func TestRolledBackMajorityServesByDefault(t *testing.T) {
 	s.a.Stop()
 	older, err := fault.CopyDataDir(s.ctx, s.a)
 	s.must(err, s.a.Restart(s.ctx), write(s.ctx, s.a, 20), s.c.MoveLeader(s.ctx, s.b), write(s.ctx, s.a, 5))
-	s.b.Stop() // On shutdown, b persists the log position that a had reached.
+	s.b.Stop() // On shutdown, member s.b persists the log position that member s.a had reached.
 	s.a.Kill()
 	s.leader.Kill()
 	s.must(older.Restore(s.a))

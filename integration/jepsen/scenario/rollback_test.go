@@ -174,7 +174,7 @@ func awaitCatchUp(ctx context.Context, c *cluster.Cluster, m *cluster.Member) (t
 			now := time.Now()
 			states, err := m.States(ctx)
 			if err != nil || len(states) == 0 {
-				return 0, fmt.Errorf("%s reports no transport: %v", m.Name, err)
+				return 0, fmt.Errorf("%s does not report the state of its raftdv transport: %v", m.Name, err)
 			}
 			return now.Sub(states[0].Started), nil
 		}

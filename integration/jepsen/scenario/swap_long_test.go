@@ -41,8 +41,10 @@ func TestRollingSwapBetweenStockEtcdAndEtcdDVLosesNoWrite(t *testing.T) {
 	}
 }
 
-// swapAll swaps all members to dv and back to old with a clean shutdown. It then swaps them to dv again with SIGKILL,
-// and also kills the leader after each of these swaps. It returns the routes after each step.
+// swapAll restarts all members with the binary dv and then with the binary old, using clean
+// shutdowns. It then restarts them with dv again using SIGKILL, and also kills the leader after
+// each of these restarts. It returns the transports that members use to reach their peers after
+// each step.
 func (s *loadedCluster) swapAll(old, dv string) (routes []routeCounts) {
 	s.Helper()
 	restart := func(m *cluster.Member, signal, binary string) {
@@ -91,17 +93,17 @@ func transportEnv() map[string]string {
 func checkRoutes(t *testing.T, routes []routeCounts) {
 	t.Helper()
 	if os.Getenv(etcdhook.FlagToEnv("dv-mode")) == string(etcdhook.ModeOff) {
-		t.Log("the transport is disabled, so routes are not checked")
+		t.Log("the raftdv transport is disabled, so its use between members is not checked")
 		return
 	}
 	switch i := slices.IndexFunc(routes, func(r routeCounts) bool { return r.FabricToOld > 0 }); {
 	case *fromBinary == "" && i >= 0:
-		t.Errorf("after step %d, %d routes to stock members use a fabric", i+1, routes[i].FabricToOld)
+		t.Errorf("after step %d, %d connections to stock etcd members use the raftdv transport, want none", i+1, routes[i].FabricToOld)
 	case *fromBinary != "" && i < 0:
-		t.Errorf("no route to a member running %s used a fabric", *fromBinary)
+		t.Errorf("no connection to a member running %s used the raftdv transport", *fromBinary)
 	}
 	if last := routes[len(routes)-1]; last.Fabric != allRoutes {
-		t.Errorf("after the last step, %d routes use a fabric, want %d: %+v", last.Fabric, allRoutes, last)
+		t.Errorf("after the last step, %d peer connections use the raftdv transport, want %d: %+v", last.Fabric, allRoutes, last)
 	}
 }
 
@@ -111,14 +113,14 @@ const allRoutes = clusterSize * (clusterSize - 1)
 // routeCounts counts how the members that run the current etcd-dv reach their peers: over a fabric
 // (this project's transport) or over rafthttp.
 type routeCounts struct {
-	// Routes to peers that run the current etcd-dv.
+	// These count the connections to peers that run the current etcd-dv.
 	Fabric, Rafthttp int
-	// Routes to peers that run the old binary.
+	// These count the connections to peers that run the old binary.
 	FabricToOld, RafthttpToOld int
 }
 
-// routes counts, over all members that run the binary dv, the peers that they reach over a fabric
-// and over rafthttp.
+// routes counts, over all members that run the binary dv, the peers that they reach over the raftdv
+// transport and over rafthttp.
 func (s *loadedCluster) routes(dv string) routeCounts {
 	s.Helper()
 	var states []raftdv.State
@@ -181,7 +183,7 @@ func (s *loadedCluster) checkPlantedAnomalies(ops []*history.Op) {
 	} {
 		planted := c.plant(slices.Clone(ops))
 		if planted == nil {
-			s.Fatalf("%s: the history has no suitable operation", c.name)
+			s.Fatalf("cannot inject the anomaly %q: the history has no suitable operation", c.name)
 		}
 		var got []string
 		for _, r := range s.check(planted) {
@@ -202,7 +204,8 @@ func isTxnWrite(op *history.Op) bool {
 	return op.Workload == "txn" && op.Type == history.OK && op.Value.Wrote
 }
 
-// plantLostWrite adds an acknowledged write that no member has to the middle of the history.
+// plantLostWrite inserts an acknowledged write into the middle of the history. No member has
+// applied that write.
 func plantLostWrite(ops []*history.Op) []*history.Op {
 	for i := len(ops) / 2; i < len(ops); i++ {
 		if isTxnWrite(ops[i]) {
@@ -214,7 +217,8 @@ func plantLostWrite(ops []*history.Op) []*history.Op {
 	return nil
 }
 
-// plantLostLastWrite appends an acknowledged write that no member has. The history remains linearizable.
+// plantLostLastWrite appends an acknowledged write that no member has applied. The history remains
+// linearizable.
 func plantLostLastWrite(ops []*history.Op) []*history.Op {
 	lost := history.Op{Type: history.OK, Workload: "register", F: "write", Value: history.Value{Key: 1, Value: plantedValue, Wrote: true}}
 	for _, op := range ops {

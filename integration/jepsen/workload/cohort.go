@@ -24,8 +24,8 @@ import (
 // measures availability during one fault. The Key of each operation is the number of its Cohort.
 const Availability = "availability"
 
-// The operations of a Cohort. A session is recorded as a single operation, which is OK if the
-// session did not expire.
+// These are the operations of the clients that measure availability. A session is recorded as a
+// single operation, which is OK if the session did not expire.
 const (
 	OpWrite   = "write"
 	OpRead    = "read"
@@ -116,7 +116,7 @@ func (l *Load) StartCohort(ctx context.Context, cfg CohortConfig) (*Cohort, erro
 	return c, nil
 }
 
-// connect opens the client's keep-alive stream to the endpoint first, creates its sessions, and
+// connect opens the client's keep-alive stream to the given endpoint and creates its sessions. It
 // then configures the client with all endpoints.
 func (c *Cohort) connect(ctx context.Context, client *cohortClient, first Endpoint, sessions int) (err error) {
 	client.Client, err = clientv3.New(clientv3.Config{

@@ -167,8 +167,8 @@ func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 // and for how long the key outlived its TTL.
 func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, overdue time.Duration) {
 	promised := func(op *history.Op) time.Duration { return op.Begin + time.Duration(op.Value.TTL)*time.Second }
-	// gone is the first read to complete that did not find the key. The variable there is the last
-	// read to start that found it.
+	// Of the reads that did not find the key, gone is the one that completed first. Of the reads
+	// that found it, "there" is the one that started last.
 	var gone, there *history.Op
 	renewed, tried := grant, grant.End
 	for _, op := range ops {

@@ -247,7 +247,7 @@ func (l *Load) newProcess() *process { return &process{l, history.Process(l.proc
 // A definiteError wraps an error after which the operation is known never to take effect.
 type definiteError struct{ error }
 
-var errNotConnected = definiteError{errors.New("not connected")}
+var errNotConnected = definiteError{errors.New("the client is not connected to its member")}
 
 // work executes op through the i-th member, using the workload that op belongs to.
 func (p *process) work(ctx context.Context, i int, op *history.Op) {

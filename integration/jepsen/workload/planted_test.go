@@ -35,7 +35,7 @@ type bug struct {
 	dropsRenewals bool                                             // acknowledge renewals without sending them
 }
 
-// bugEvery is the number of requests per altered request.
+// bugEvery makes an injected bug alter one request in this many.
 const bugEvery = 7
 
 func isWrite(op clientv3.Op) bool {

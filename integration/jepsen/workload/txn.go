@@ -102,7 +102,7 @@ func (w *txn) do(ctx context.Context, c *Client, op *history.Op) error {
 	return nil
 }
 
-// recordRead stores the result of reading the key of s in s, and returns s.
+// recordRead stores the value, revision and version from a read response in s, and returns s.
 func recordRead(s *history.Step, kvs []*mvccpb.KeyValue) *history.Step {
 	if len(kvs) > 0 {
 		s.Value, s.ModRevision, s.Version = parseValue(kvs[0].Value), kvs[0].ModRevision, kvs[0].Version

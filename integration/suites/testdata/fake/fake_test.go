@@ -65,7 +65,7 @@ func TestStockFails(t *testing.T) {
 	}
 }
 
-func TestBothFail(t *testing.T) { t.Error("nobody can") }
+func TestBothFail(t *testing.T) { t.Error("deliberate failure with both stock etcd and etcd-dv") }
 
 // TestFlaky fails the first time that it runs with FAKE_DIR.
 func TestFlaky(t *testing.T) {
@@ -76,7 +76,7 @@ func TestFlaky(t *testing.T) {
 	if err := os.WriteFile(mark, nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	t.Fatal("the first time")
+	t.Fatal("deliberate failure on the first run")
 }
 
 func TestPanic(t *testing.T) {
@@ -123,7 +123,7 @@ func started(t *testing.T, name string) {
 func TestNameserver(t *testing.T) {
 	conn, err := net.Dial("udp", net.JoinHostPort(os.Getenv("FAKE_ADDRESS"), "53"))
 	if !errors.Is(err, syscall.EHOSTUNREACH) {
-		t.Fatalf("name server: %v, %v", conn, err)
+		t.Fatalf("dialing the name server = %v, %v, want EHOSTUNREACH", conn, err)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestNetwork(t *testing.T) {
 	defer conn.Close()
 	own := conn.LocalAddr().(*net.UDPAddr).IP
 	if own.String() != os.Getenv("FAKE_ADDRESS") {
-		t.Fatalf("own address is %v", own)
+		t.Fatalf("local address is %v, want the value of FAKE_ADDRESS", own)
 	}
 	l, err := net.Listen("tcp", net.JoinHostPort(own.String(), "0"))
 	if err != nil {
@@ -154,7 +154,7 @@ func TestNetwork(t *testing.T) {
 func TestLeaves(t *testing.T) {
 	const name = "default.etcd"
 	if _, err := os.Stat(name); err == nil {
-		t.Fatal("another test's data is here")
+		t.Fatal("the working directory contains data from another test")
 	}
 	if err := os.WriteFile(name, nil, 0o644); err != nil {
 		t.Fatal(err)
