@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestGuardCleansUpOnlyWhenClosed(t *testing.T) {
+func TestCleanupProcessRunsOnlyAfterClose(t *testing.T) {
 	mark := filepath.Join(t.TempDir(), "mark")
 	g, err := New("sh", "-c", `echo ready; cat >/dev/null; echo done >"$0"`, mark)
 	if err != nil {

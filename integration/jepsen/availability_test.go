@@ -131,7 +131,7 @@ func TestReplicasMustHaveTheSameRevisionAndHash(t *testing.T) {
 
 // A snapshot can be restored with the original IDs only while the cluster has its initial members
 // and its complete raft log.
-func TestFaultScheduleStartsWithSnapshotRestoreAndRepeatsEveryNemesis(t *testing.T) {
+func TestFaultScheduleStartsWithSnapshotRestoreAndRepeatsEveryFaultCategory(t *testing.T) {
 	for seed := range uint64(100) {
 		test := planned(t, 3, seed, Nemeses()...)
 		test.TimeLimit = 10 * time.Minute

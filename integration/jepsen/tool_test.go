@@ -87,7 +87,7 @@ func (u user) script(name, body string) {
 func (u user) entries() []Entry { return Store(filepath.Join(u.dir, "store")).Entries() }
 
 // The test also verifies the files in the store, --resume, and the check subcommand.
-func TestEveryNemesisTakesEffectWithoutRoot(t *testing.T) {
+func TestEveryFaultCategoryTakesEffectWithoutRoot(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 16 --rate 100 --seed 3"

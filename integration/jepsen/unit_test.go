@@ -89,7 +89,7 @@ func TestDocsExplainEveryFault(t *testing.T) {
 
 // A crash is an anomaly. The verdict is unknown if a fault had no observed effect, was not healed,
 // or was not recovered from.
-func TestNemesisCheckerReportsCrashesAndIncompleteFaults(t *testing.T) {
+func TestCheckerReportsMemberCrashesAndIncompleteFaults(t *testing.T) {
 	op := func(f string, how history.Type) *history.Op {
 		return &history.Op{Process: history.Nemesis, F: f, Type: how}
 	}
@@ -160,7 +160,7 @@ func TestNamespaceErrorNamesTheRemedy(t *testing.T) {
 	}
 }
 
-func TestStoreResumesOnlyIdenticalTestsAndServesOnlyItsFiles(t *testing.T) {
+func TestResultStoreReusesOnlyIdenticalTestsAndServesOnlyItsOwnFiles(t *testing.T) {
 	s, test := Store(t.TempDir()), planned(t, 3, 1, "kill")
 	test.Binaries = map[string]Binary{DV: {SHA256: "a"}}
 	dir, err := s.Create(test, time.Now())

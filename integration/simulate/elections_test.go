@@ -161,7 +161,7 @@ func TestMajorityAliveHandlesJointConfiguration(t *testing.T) {
 
 // The bound on election rounds applies only while a timing assumption holds. The test covers which
 // elections the checker holds to the bound and which it exempts.
-func TestRoundBoundIsCheckedOnlyUnderTimingAssumption(t *testing.T) {
+func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 	vote := func(from, term uint64) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: &from, Term: &term}
 	}
@@ -344,7 +344,7 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 
 // A delayed message is checked against the time limit that applied when it arrived, even if the
 // limit changes later.
-func TestCheckerUsesHoldLimitInEffectAtMessageArrival(t *testing.T) {
+func TestDelayedMessageIsCheckedAgainstTimeLimitAtItsArrival(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	c.checks.holds.limit = electionHold
 	a.eng = holdEverything{a.eng}
@@ -449,7 +449,7 @@ func (w *waker) Advance(now ordered.Instant) { w.at, w.due = append(w.at, now.Mo
 
 // A message that the election state machine discards, immediately or after holding it, must no
 // longer count as held.
-func TestDiscardedMessageIsNoLongerHeld(t *testing.T) {
+func TestDiscardedVoteMessagesNoLongerCountAsDelayed(t *testing.T) {
 	c := clusterWithArbiters(t, Config{Seed: 2, Members: 5})
 	c.net.Advance(time.Second)
 	n := c.members[3].node

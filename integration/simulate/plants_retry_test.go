@@ -70,7 +70,7 @@ func (b ignoresAppended) Ready(now ordered.Instant, rd *raft.Ready) {
 
 // With retries, every put must succeed across leader changes. Without retries, the same schedule
 // loses some.
-func TestPutsAtSurvivingMembersOutliveTheLeader(t *testing.T) {
+func TestRetriedPutsSucceedAcrossLeaderChanges(t *testing.T) {
 	unanswered := func(retries bool) (n int) {
 		for seed := range uint64(3) {
 			cfg := Config{Seed: seed, Retries: retries, Elections: election.On}

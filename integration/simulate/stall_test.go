@@ -142,7 +142,7 @@ func TestStalledLeaderIsReplacedByResponsiveMember(t *testing.T) {
 }
 
 // The followers are idle, so they only notice their stalled disks during the first campaign.
-func TestCrashWithStalledDisksCostsOneTerm(t *testing.T) {
+func TestLeaderCrashWithStalledFollowerDisksRaisesTermByOne(t *testing.T) {
 	for _, members := range []int{3, 5} {
 		forStallSeeds(t, "idle", members, func(t *testing.T, cfg Config) {
 			r := newStallRun(t, cfg)

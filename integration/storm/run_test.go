@@ -171,7 +171,7 @@ func TestParallelResumedAndShardedRunsMatchSequentialRun(t *testing.T) {
 
 // A simulation whose runner fails must be retried once and then recorded as failed, without
 // affecting other simulations.
-func TestRunRetriesTrialOnceAfterRunnerError(t *testing.T) {
+func TestRunRetriesSimulationOnceAfterRunnerError(t *testing.T) {
 	s := smallSpec(t)
 	dir := t.TempDir()
 	var mu sync.Mutex
@@ -241,7 +241,7 @@ func TestRunRejectsResultsOfAnotherSpecOrShard(t *testing.T) {
 	}
 }
 
-func TestEveryTrialBelongsToExactlyOneShard(t *testing.T) {
+func TestEverySimulationBelongsToExactlyOneShard(t *testing.T) {
 	for n := 1; n < 6; n++ {
 		seen := map[uint64]bool{}
 		for i := 1; i <= n; i++ {
