@@ -98,7 +98,7 @@ func clusterOf(cfg Config, a *byzantine.Attack, stock bool) cluster.Config {
 	} else if cfg.Quarantine {
 		c.Args = []string{"--dv-exposed=quarantine"}
 	}
-	c.Place = func(i int, _ string) (p cluster.Place, _ error) {
+	c.Placement = func(i int, _ string) (p cluster.Placement, _ error) {
 		if p.Host = fmt.Sprintf("127.0.0.%d", 11+i); i == 0 {
 			p.Binary = cfg.Byzantine
 		}

@@ -68,16 +68,16 @@ func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testC
 		}
 	})
 	n.Set(netns.Shape{Delay: roundTrip / 2})
-	c := start(t, cluster.Config{Place: n.Place, Args: args})
+	c := start(t, cluster.Config{Placement: n.Placement, Args: args})
 	c.net = n
 	return c
 }
 
 // placeBehind returns a member setup function that routes each member's fsync calls through disk,
 // so that the test can delay or block them.
-func placeBehind(disk *fault.SyncGate) func(int, string) (cluster.Place, error) {
-	return func(int, string) (cluster.Place, error) {
-		return cluster.Place{Prepare: func() error {
+func placeBehind(disk *fault.SyncGate) func(int, string) (cluster.Placement, error) {
+	return func(int, string) (cluster.Placement, error) {
+		return cluster.Placement{Prepare: func() error {
 			return errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), disk.Intercept())
 		}}, nil
 	}

@@ -33,7 +33,7 @@ func TestRenewedLeasesDoNotExpireWhenDiskIsSlow(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var disks fault.SyncGate
-			cfg.Place = placeBehind(&disks)
+			cfg.Placement = placeBehind(&disks)
 			c := start(t, cfg)
 			leader, _ := c.roles()
 			cli := c.client(leader)

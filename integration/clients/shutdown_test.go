@@ -146,8 +146,8 @@ func TestShutdownClosesStreamsAndIdleConnectionsOnEveryListener(t *testing.T) {
 				web = filepath.Join(dir, "web")
 				args = append(args, "--listen-client-http-urls=unix://"+web)
 			}
-			c := start(t, cluster.Config{Size: 1, Args: args, Place: func(int, string) (cluster.Place, error) {
-				return cluster.Place{Socket: first}, nil
+			c := start(t, cluster.Config{Size: 1, Args: args, Placement: func(int, string) (cluster.Placement, error) {
+				return cluster.Placement{Socket: first}, nil
 			}})
 			m := c.Members()[0]
 			cli := c.client(m)
@@ -209,7 +209,7 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 			t.Parallel()
 			var disk fault.SyncGate
 			defer disk.Resume()
-			cfg.Place = placeBehind(&disk)
+			cfg.Placement = placeBehind(&disk)
 			// This raises the request timeout to 19 s. With the race detector, reading the backup takes seconds.
 			cfg.Args = []string{"--election-timeout=7000"}
 			c := start(t, cfg)
@@ -332,7 +332,7 @@ func TestStoppingLeaderWaitsOnlyOnceForHungLeadershipTransfer(t *testing.T) {
 	testenv.Require(t, testenv.Kernel(5, 8))
 	t.Parallel()
 	var disks [size]fault.SyncGate
-	c := start(t, cluster.Config{Place: func(i int, dir string) (cluster.Place, error) { return placeBehind(&disks[i])(i, dir) }})
+	c := start(t, cluster.Config{Placement: func(i int, dir string) (cluster.Placement, error) { return placeBehind(&disks[i])(i, dir) }})
 	leader, _ := c.roles()
 	for i, m := range c.Members() {
 		if m != leader {

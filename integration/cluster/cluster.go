@@ -118,10 +118,10 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	defer c.mu.Unlock()
 	name := fmt.Sprintf("m%d", c.created+1)
 	dir := filepath.Join(c.dir, name)
-	var place Place
-	if c.cfg.Place != nil {
+	var place Placement
+	if c.cfg.Placement != nil {
 		var err error
-		if place, err = c.cfg.Place(c.created, dir); err != nil {
+		if place, err = c.cfg.Placement(c.created, dir); err != nil {
 			return nil, fmt.Errorf("choose the host and command for member %s: %w", name, err)
 		}
 	}

@@ -33,10 +33,10 @@ type Config struct {
 	// Env is added to the environment of every member. ETCD_* variables of
 	// this process are not passed on.
 	Env map[string]string
-	// Place returns where member i runs, given its zero-based index and its directory. By default,
+	// Placement returns where member i runs, given its zero-based index and its directory. By default,
 	// members run directly on loopback. With TLS, each member that has a Host gets its own
 	// certificate.
-	Place func(i int, dir string) (Place, error)
+	Placement func(i int, dir string) (Placement, error)
 	// Sidecar, if not nil, is the command line of a "raftdv sidecar" process to run next to each
 	// member. The member's flags are appended to it. The sidecar keeps running when the member
 	// restarts.
@@ -48,8 +48,8 @@ type Config struct {
 	StopTimeout time.Duration
 }
 
-// A Place describes where and how a member runs. The zero value runs it on loopback.
-type Place struct {
+// A Placement describes where and how a member runs. The zero value runs it on loopback.
+type Placement struct {
 	// Host is the address in the member's URLs. Default 127.0.0.1.
 	Host string
 	// Command is a wrapper that is prepended to the member's command line. It must exec the member,
@@ -65,7 +65,7 @@ type Place struct {
 	Prepare func() error
 }
 
-func (p Place) host() string { return cmp.Or(p.Host, "127.0.0.1") }
+func (p Placement) host() string { return cmp.Or(p.Host, "127.0.0.1") }
 
 func (c Config) withDefaults() Config {
 	if c.Size == 0 {

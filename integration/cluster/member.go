@@ -38,7 +38,7 @@ type Member struct {
 	PeerURL   string
 
 	cluster *Cluster
-	place   Place
+	place   Placement
 	tls     *tlsFiles
 
 	mu      sync.Mutex

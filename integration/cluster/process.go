@@ -17,7 +17,7 @@ type Process struct {
 }
 
 // StartProcess starts a binary that is killed when this process exits, and appends its output to
-// logPath. If prepare is not nil, it is called as described at [Place.Prepare].
+// logPath. If prepare is not nil, it is called as described at [Placement.Prepare].
 //
 // The kernel sends the parent-death signal when the starting thread exits, so the goroutine that
 // waits for the process stays locked to that thread.

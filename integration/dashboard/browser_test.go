@@ -141,7 +141,7 @@ func TestBrowserShowsCutLinks(t *testing.T) {
 		testenv.SkipOrFail(t, err.Error(), testenv.Bridges()...)
 	}
 	t.Cleanup(func() { network.Close() })
-	c := newCluster(t, cluster.Config{Size: size, Place: network.Place})
+	c := newCluster(t, cluster.Config{Size: size, Placement: network.Placement})
 	startWriter(t, c)
 	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
 	p.waitForCount("#routes td.up", size*(size-1))
@@ -200,7 +200,7 @@ func TestBrowserShowsStockMembersAndLearners(t *testing.T) {
 	p.waitForText(".verdict", "only member")
 	p.CheckLayout("one")
 
-	c = newCluster(t, cluster.Config{Size: 7, Args: []string{"--max-learners=2", "--strict-reconfig-check=false"}, Place: func(i int, _ string) (p cluster.Place, _ error) {
+	c = newCluster(t, cluster.Config{Size: 7, Args: []string{"--max-learners=2", "--strict-reconfig-check=false"}, Placement: func(i int, _ string) (p cluster.Placement, _ error) {
 		if i >= 5 {
 			p.Binary = stock
 		}

@@ -112,7 +112,7 @@ func TestForwardedRequestsReachTheLeaderThroughARelay(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { network.Close() })
-	f := startForwarding(t, cluster.Config{Place: network.Place})
+	f := startForwarding(t, cluster.Config{Placement: network.Placement})
 	if err := network.Cut(t.Context(), netns.Both(f.leader, f.follower)); err != nil {
 		t.Fatal(err)
 	}

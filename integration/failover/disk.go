@@ -24,13 +24,13 @@ func newDisks(dir string) (*disks, error) {
 	return &disks{}, nil
 }
 
-func (l *disks) place(_ int, dir string) (cluster.Place, error) {
+func (l *disks) place(_ int, dir string) (cluster.Placement, error) {
 	d, err := fault.NewFreezableDisk(context.Background(), filepath.Join(dir, "data"))
 	if err != nil {
-		return cluster.Place{}, err
+		return cluster.Placement{}, err
 	}
 	l.all = append(l.all, d)
-	return cluster.Place{}, nil
+	return cluster.Placement{}, nil
 }
 
 func (l *disks) inject(i int, _ *cluster.Member) error { return l.all[i].Freeze() }

@@ -14,7 +14,7 @@ var ErrUnavailable = guard.ErrUnavailable
 
 // An environment hosts the members of a cluster and can inject a fault into one of them.
 type environment interface {
-	place(i int, dir string) (cluster.Place, error)
+	place(i int, dir string) (cluster.Placement, error)
 	// inject applies the fault to member i, and repair undoes it.
 	inject(i int, m *cluster.Member) error
 	repair(ctx context.Context, i int, m *cluster.Member) error
@@ -48,7 +48,7 @@ func newEnvironment(ctx context.Context, fault, dir string, members int, rtt tim
 // SIGKILL or SIGSTOP.
 type signals struct{ stop bool }
 
-func (signals) place(int, string) (cluster.Place, error) { return cluster.Place{}, nil }
+func (signals) place(int, string) (cluster.Placement, error) { return cluster.Placement{}, nil }
 
 func (l signals) inject(_ int, m *cluster.Member) error {
 	if l.stop {
@@ -75,7 +75,7 @@ type network struct {
 	*netns.Network
 }
 
-func (l network) place(i int, dir string) (cluster.Place, error)     { return l.Place(i, dir) }
+func (l network) place(i int, dir string) (cluster.Placement, error) { return l.Placement(i, dir) }
 func (l network) inject(i int, _ *cluster.Member) error              { return l.Only(netns.Around(i, l.Size())) }
 func (l network) repair(context.Context, int, *cluster.Member) error { return l.Only(nil) }
 func (l network) close() error                                       { return l.Close() }
@@ -86,7 +86,7 @@ type emulatedNetwork struct {
 	network *netns.Emulated
 }
 
-func (f emulatedNetwork) place(i int, dir string) (cluster.Place, error) {
-	return f.network.Place(i, dir)
+func (f emulatedNetwork) place(i int, dir string) (cluster.Placement, error) {
+	return f.network.Placement(i, dir)
 }
 func (f emulatedNetwork) close() error { return f.network.Close() }

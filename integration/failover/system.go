@@ -80,7 +80,7 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l environme
 	}
 	cfg := cluster.Config{Binary: p.Stock, Size: n, Dir: s.dir, Args: slices.Concat(args, p.StockArgs), TLS: p.TLS}
 	if !p.TLS { // with TLS, members stay on loopback, because TLS is supported only there
-		cfg.Place = l.place
+		cfg.Placement = l.place
 	}
 	if name == DV {
 		cfg.Binary, cfg.Args = p.DV, slices.Concat(args, p.DVArgs)

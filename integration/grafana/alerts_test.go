@@ -205,7 +205,7 @@ func onLink(t *testing.T, s netns.Shape) *watched {
 	testenv.Require(t, testenv.TUN()...)
 	network := must(netns.NewEmulated(t.Context(), 3))(t)
 	t.Cleanup(func() { network.Close() })
-	w := watch(t, cluster.Config{Place: network.Place})
+	w := watch(t, cluster.Config{Placement: network.Placement})
 	leader, followers := w.roles()
 	network.Set(s, netns.Both(slices.Index(w.Members(), leader), slices.Index(w.Members(), followers[0]))...)
 	return w
@@ -216,8 +216,8 @@ func onLink(t *testing.T, s netns.Shape) *watched {
 func startAttack(t *testing.T, attack string) *watched {
 	binaries := [3]string{must(cluster.Build(t.Context(), cluster.Byzantine))(t)}
 	w := watch(t, cluster.Config{
-		Env:   map[string]string{byzantine.Env: attack},
-		Place: func(i int, _ string) (cluster.Place, error) { return cluster.Place{Binary: binaries[i]}, nil },
+		Env:       map[string]string{byzantine.Env: attack},
+		Placement: func(i int, _ string) (cluster.Placement, error) { return cluster.Placement{Binary: binaries[i]}, nil },
 	})
 	first := w.Members()[0]
 	leader, _ := w.roles()

@@ -71,7 +71,7 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 		}
 	}
 	args := slices.Concat(auth, frequentSnapshotFlags)
-	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: args}
+	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Placement: l.place, Args: args}
 	if l.test.Ordered { // Stock etcd ignores the variable, whereas it would reject the flag.
 		cfg.Env = map[string]string{"ETCD_DV_DELIVERY": "ordered"}
 	}
@@ -93,18 +93,18 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 }
 
 // place assigns a new member to the first free host, and redirects the member's log to the store.
-func (l *lab) place(_ int, dir string) (cluster.Place, error) {
+func (l *lab) place(_ int, dir string) (cluster.Placement, error) {
 	i := slices.IndexFunc(l.hosts, func(h *host) bool { return h.disk == nil })
 	if i < 0 {
-		return cluster.Place{}, errors.New("cannot add a member: every host already runs one")
+		return cluster.Placement{}, errors.New("cannot add a member: every host already runs one")
 	}
 	memory, err := fault.NewMemoryDisk(filepath.Join(dir, "data"))
 	if err != nil {
-		return cluster.Place{}, err
+		return cluster.Placement{}, err
 	}
 	d := &disk{MemoryDisk: memory}
 	l.hosts[i].disk = d
-	p, err := l.network.Place(i, dir)
+	p, err := l.network.Placement(i, dir)
 	if l.test.has(needsSeccomp) {
 		p.Prepare = d.Intercept
 	}

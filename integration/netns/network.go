@@ -145,12 +145,12 @@ func run(ctx context.Context, ns *guard.Guard, command string) error {
 	return nil
 }
 
-// Place returns the cluster.Place that runs member i in its namespace, with a client socket in dir.
-func (h *Hosts) Place(i int, dir string) (cluster.Place, error) {
+// Placement returns the cluster.Placement that runs member i in its namespace, with a client socket in dir.
+func (h *Hosts) Placement(i int, dir string) (cluster.Placement, error) {
 	if i >= len(h.members) {
-		return cluster.Place{}, fmt.Errorf("cannot add another member: the network has only %d namespaces", len(h.members))
+		return cluster.Placement{}, fmt.Errorf("cannot add another member: the network has only %d namespaces", len(h.members))
 	}
-	return cluster.Place{
+	return cluster.Placement{
 		Host:    Host(i),
 		Command: []string{"nsenter", "--net=" + h.Path(i), "--"},
 		Socket:  filepath.Join(dir, socketName),

@@ -106,8 +106,8 @@ func TestEtcd(t *testing.T) {
 	}
 	c, err := cluster.New(t.Context(), cluster.Config{
 		Binary: binary, Args: append(timers, "--dv-fabrics=verbs,stream"), StartTimeout: 5 * time.Minute,
-		Place: func(i int, _ string) (cluster.Place, error) {
-			return cluster.Place{Command: []string{"env", fmt.Sprintf("ETCD_DV_RDMA=device=rxe%d", i+1)}}, nil
+		Placement: func(i int, _ string) (cluster.Placement, error) {
+			return cluster.Placement{Command: []string{"env", fmt.Sprintf("ETCD_DV_RDMA=device=rxe%d", i+1)}}, nil
 		},
 	})
 	if err != nil {

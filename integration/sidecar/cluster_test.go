@@ -213,7 +213,7 @@ func TestDryRunDoesNotTriggerElections(t *testing.T) {
 // members. They go on standby when all voters run etcd-dv, and resume when a stock voter returns.
 func TestSidecarsStandByWhileAllVotersRunEtcdDV(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)
-	o := startCluster(t, cluster.Config{Place: func(i int, _ string) (p cluster.Place, _ error) {
+	o := startCluster(t, cluster.Config{Placement: func(i int, _ string) (p cluster.Placement, _ error) {
 		if i > 0 {
 			p.Binary = dv
 		}

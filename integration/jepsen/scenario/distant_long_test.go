@@ -36,7 +36,7 @@ func TestDistantMembersStayLinearizableWithEarlyCommit(t *testing.T) {
 		}
 	})
 	network.Set(netns.Shape{Delay: distantRTT / 2})
-	s := startEarlyCommit(t, cluster.Config{Binary: dv, Place: network.Place}, 2*time.Second)
+	s := startEarlyCommit(t, cluster.Config{Binary: dv, Placement: network.Placement}, 2*time.Second)
 	s.step("renewals", s.checkRenewalLatency)
 	s.step("snapshots", s.checkSnapshots)
 	for range 5 {

@@ -18,8 +18,8 @@ func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {
 	}
 	c, err := cluster.New(t.Context(), cluster.Config{
 		Binary: binary, Size: 1, Args: []string{"--unsafe-no-fsync"},
-		Place: func(_ int, dir string) (cluster.Place, error) {
-			return cluster.Place{Socket: filepath.Join(dir, "c.sock")}, nil
+		Placement: func(_ int, dir string) (cluster.Placement, error) {
+			return cluster.Placement{Socket: filepath.Join(dir, "c.sock")}, nil
 		},
 	})
 	if err != nil {

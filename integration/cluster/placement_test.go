@@ -13,9 +13,9 @@ import (
 // clients on a Unix socket.
 func TestMemberUsesConfiguredHostWrapperCommandAndSocket(t *testing.T) {
 	var asked []int
-	c := newCluster(t, Config{Size: 1, Place: func(i int, dir string) (Place, error) {
+	c := newCluster(t, Config{Size: 1, Placement: func(i int, dir string) (Placement, error) {
 		asked = append(asked, i)
-		return Place{Host: "127.0.0.2", Command: []string{"env", "--"}, Socket: filepath.Join(dir, "c.sock")}, nil
+		return Placement{Host: "127.0.0.2", Command: []string{"env", "--"}, Socket: filepath.Join(dir, "c.sock")}, nil
 	}})
 	m := c.Members()[0]
 	if len(asked) != 1 || asked[0] != 0 || !strings.HasPrefix(m.PeerURL, "http://127.0.0.2:") || !strings.HasPrefix(m.ClientURL, "unix:///") {
@@ -47,11 +47,11 @@ func TestMemberUsesConfiguredHostWrapperCommandAndSocket(t *testing.T) {
 
 func TestNewFailsIfMemberPlacementCallbackFails(t *testing.T) {
 	dir, full := t.TempDir(), errors.New("full")
-	_, err := New(t.Context(), Config{Binary: program(t, Etcd), Dir: dir, Place: func(i int, _ string) (Place, error) {
+	_, err := New(t.Context(), Config{Binary: program(t, Etcd), Dir: dir, Placement: func(i int, _ string) (Placement, error) {
 		if i == 1 {
-			return Place{}, full
+			return Placement{}, full
 		}
-		return Place{}, nil
+		return Placement{}, nil
 	}})
 	if !errors.Is(err, full) || !strings.Contains(err.Error(), "choose the host and command for member m2") {
 		t.Error(err)
