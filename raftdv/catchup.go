@@ -11,7 +11,8 @@ import (
 // longWait is the delay above which CatchUp logs a message.
 const longWait = 100 * time.Millisecond
 
-// A writeGate delays writes until this member can handle them. See Transport.CatchUp.
+// A writeGate delays client writes after a restart or a process stall, while they could be lost or
+// go unanswered. See Transport.CatchUp.
 type writeGate struct {
 	*env
 	driver     *driver

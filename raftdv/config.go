@@ -318,7 +318,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("Delivery is %v: use direct or ordered", c.Delivery))
 	}
 	if c.Delivery == DeliveryOrdered && (c.Members == nil || c.ViewFile == "") {
-		errs = append(errs, errors.New("DeliveryOrdered requires views: set Members and ViewFile"))
+		errs = append(errs, errors.New("DeliveryOrdered requires the group membership protocol: set Members and ViewFile"))
 	}
 	if c.SnapshotWindow < minSnapshotWindow {
 		errs = append(errs, fmt.Errorf("SnapshotWindow is %d: use at least %d bytes", c.SnapshotWindow, minSnapshotWindow))
@@ -339,16 +339,16 @@ func (c Config) Validate() error {
 		errs = append(errs, errNoMembers)
 	}
 	if (c.QuorumReads || c.EarlyCommit || c.ConfirmLeader) && c.Members == nil {
-		errs = append(errs, errors.New("QuorumReads, EarlyCommit and ConfirmLeader require Members"))
+		errs = append(errs, errors.New("the options QuorumReads, EarlyCommit and ConfirmLeader require Config.Members to be set"))
 	}
 	if c.Rollback > RollbackOff {
 		errs = append(errs, fmt.Errorf("Rollback is %d: use RollbackDetect, RollbackRecover or RollbackOff", c.Rollback))
 	}
 	if c.Rollback == RollbackRecover && c.LogPosition == nil {
-		errs = append(errs, errors.New("RollbackRecover requires LogPosition"))
+		errs = append(errs, errors.New("RollbackRecover requires Config.LogPosition to be set"))
 	}
 	if c.Audit && c.Members == nil || c.Quarantine && !c.Audit {
-		errs = append(errs, errors.New("Quarantine requires Audit, and Audit requires Members"))
+		errs = append(errs, errors.New("the option Quarantine requires Config.Audit, and Audit requires Config.Members"))
 	}
 	errs = append(errs, c.validShm(), c.validRDMA())
 	return errors.Join(errs...)

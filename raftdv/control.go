@@ -65,9 +65,9 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 	}
 }
 
-// forgetImpostor discards the state left by a client that dialed in the peer's name and claimed a
-// newer incarnation than the real peer has. The argument answered is the incarnation of the real
-// peer, which responded at the peer's URL.
+// forgetImpostor discards the state left by a client that dialed in the peer's name and claimed to
+// be a newer run (incarnation) of it. The argument "answered" is the incarnation of the real peer,
+// which responded at the peer's URL.
 func (h *controlHandler) forgetImpostor(answered uint64) {
 	p := h.peer
 	h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Restarted(now, p.member, answered) })

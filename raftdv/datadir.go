@@ -71,7 +71,7 @@ func (sf *stateFiles) nextIncarnation() uint64 {
 	if err == nil {
 		return n
 	}
-	sf.lg.Warn("cannot use the incarnation file; deriving the incarnation from the clock", sf.idField(), zap.Error(err))
+	sf.lg.Warn("cannot use the incarnation file, which numbers this member's restarts; deriving the number from the clock", sf.idField(), zap.Error(err))
 	_ = durable.Remove(file) // If the file was corrupt, the next start writes a new one.
 	return durable.ClockIncarnation(sf.started)
 }
@@ -102,7 +102,7 @@ func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
 		return saved, nil
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read view state: %w: make the file readable", err)
+		return nil, fmt.Errorf("read view state (this member's votes on group membership): %w: make the file readable", err)
 	}
 	if len(cfg.Voters)+len(cfg.Outgoing)+len(cfg.Learners) == 1 {
 		return nil, errAlone

@@ -37,7 +37,7 @@ type driver struct {
 	mu         sync.Mutex
 	engine     *engine.Engine
 	alarm      *timing.Alarm // fires at the engine's deadline
-	isWritable bool          // whether the writable channel has been closed
+	isWritable bool          // whether the channel d.writable has been closed
 	rows       rowPublisher
 }
 
@@ -140,7 +140,8 @@ func (d *driver) reach(p *peer) engine.Reach {
 	return r
 }
 
-// port returns the port that choose selects for a frame to p, or nil if it selects none.
+// port calls the function choose to select the port for a frame to p. It returns nil if there is no
+// suitable port.
 func (d *driver) port(p *peer, choose func(e *engine.Engine, id fabric.MemberID) int) *fabricPort {
 	d.mu.Lock()
 	defer d.mu.Unlock()

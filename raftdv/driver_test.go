@@ -309,8 +309,8 @@ func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 	g := &n.dv.driver
 	_, third := lead(t, g)
 	eventually(t, "the leader's messages are held", func() bool {
-		// The message was let through, which ended the suspicion of the leader, so report the
-		// leader dead again.
+		// Delivering the message cleared the suspicion of the leader, so report the leader dead
+		// again.
 		n.dv.control(2).Died()
 		now := 3*time.Second + time.Since(n.dv.started)
 		third.version++
@@ -736,8 +736,8 @@ func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
 	}
 }
 
-// Advance must be called on time even if an input moves the deadline before the one that the timer
-// loop is waiting for.
+// The engine's Advance method must be called on time, even if an input moves the deadline earlier
+// while the timer loop is waiting.
 func TestEngineTimerFiresOnTimeAfterDeadlineMovesEarlier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		members := Members{Voters: []fabric.MemberID{1, 2, 3}}

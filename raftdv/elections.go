@@ -45,8 +45,8 @@ type ElectionState struct {
 	Term              uint64 `json:"term"`
 	LeaderOrCandidate string `json:"leader_or_candidate,omitempty"`
 	HasLeader         bool   `json:"has_leader"`
-	// Suspected reports whether this member suspects LeaderOrCandidate, and InProgress whether an
-	// election is under way.
+	// Suspected reports whether this member suspects that LeaderOrCandidate has failed. InProgress
+	// reports whether an election is under way.
 	Suspected  bool `json:"suspected"`
 	InProgress bool `json:"in_progress"`
 	// AbstainReason explains why this member would not support any candidate if an election began
@@ -237,8 +237,8 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 	return events
 }
 
-// knownReasons lists, for each kind of event, the "reason" label values that are exported as 0 from
-// the start. Otherwise a Prometheus rate query would miss their first event.
+// knownReasons lists the "reason" label values for each kind of event. Their counters are exported
+// as 0 from the start, because a Prometheus rate query would otherwise miss their first event.
 var knownReasons = map[election.EventKind][]string{
 	election.EventSuspected: {"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied"},
 	election.EventNominated: {"own term", "raised term"},
@@ -272,9 +272,9 @@ func (e *ElectionEvent) text(who string) string {
 	case election.EventStarted.String():
 		return fmt.Sprintf("election started: a majority suspects %s in term %d", who, e.Term)
 	case election.EventEndorsed.String():
-		return fmt.Sprintf("this member endorses %s in attempt %d after term %d", who, e.Attempt, e.Term)
+		return fmt.Sprintf("this member supports %s as the next candidate (attempt %d to replace the leader of term %d)", who, e.Attempt, e.Term)
 	case election.EventNominated.String():
-		return fmt.Sprintf("this member was nominated and starts a campaign (%s %d)", e.Reason, e.Term)
+		return fmt.Sprintf("a majority chose this member as the candidate, so it starts a campaign (%s %d)", e.Reason, e.Term)
 	case election.EventFailed.String():
 		return fmt.Sprintf("nominee %s failed%s", who, reasonSuffix(e.Reason))
 	case election.EventRound.String():
@@ -291,19 +291,19 @@ func (e *ElectionEvent) text(who string) string {
 	case election.EventAbstained.String():
 		return fmt.Sprintf("this member abstains%s", reasonSuffix(e.Reason))
 	case election.EventGaveUp.String():
-		return fmt.Sprintf("no campaign followed the suspicion of %s; leaving the election to raft's timers for a while", who)
+		return fmt.Sprintf("no candidate campaigned after %s was suspected of having failed; leaving the election to raft's timers for a while", who)
 	case election.EventRefusedTerm.String():
-		return fmt.Sprintf("ignoring the row of %s because its term %d is implausibly high", who, e.Term)
+		return fmt.Sprintf("ignoring the election state that %s broadcast, because its term %d is implausibly high", who, e.Term)
 	case election.EventLate.String():
 		return fmt.Sprintf("the local timer fired %.1f ms late; that time does not count as silence of peers", e.Duration)
 	case election.EventDisruptive.String():
-		return fmt.Sprintf("%s keeps campaigning without being nominated (now for term %d); ignoring its campaigns until it stops: check its log and restart it", who, e.Term)
+		return fmt.Sprintf("%s keeps campaigning although no majority chose it as the candidate (now for term %d); ignoring its campaigns until it stops: check its log and restart it", who, e.Term)
 	case election.EventRefused.String():
 		return fmt.Sprintf("dropped a response from %s with term %d, because it would depose a healthy leader or its sender is disruptive", who, e.Term)
 	case election.EventAttemptTimeout.String():
 		return fmt.Sprintf("adjusted the election attempt timeout to %.0f ms to match round-trip times", e.Duration)
 	case election.EventOverflow.String():
-		return fmt.Sprintf("passed a message from %s to raft without delay because too many messages are held", who)
+		return fmt.Sprintf("passed a message from %s to raft without delay, because the queue of delayed election messages is full", who)
 	}
 	return fmt.Sprintf("%s about %s", e.Kind, who)
 }

@@ -34,8 +34,8 @@ func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
 	}
 }
 
-// awaitStream waits until the node by has dialed n and n has accepted the control stream. Waiting
-// for a route between them is not enough, because n's own dial can establish one.
+// awaitStream waits until n has accepted a control stream from the node given as the argument by.
+// Waiting for a route between the two is not enough, because n's own dial can establish one.
 func awaitStream(t *testing.T, n, by *node) {
 	t.Helper()
 	eventually(t, "the control stream is up", func() bool {
@@ -43,8 +43,8 @@ func awaitStream(t *testing.T, n, by *node) {
 	})
 }
 
-// anotherStream reports whether the control stream that the node by dialed to n has been lost and
-// re-established after the event numbered since.
+// anotherStream reports whether the control stream that the second node dialed to n has been lost
+// and re-established. It considers only events whose number is greater than since.
 func anotherStream(n, by *node, since uint64) bool {
 	lost, again := false, false
 	events, _, _ := EventsAfter(since)
@@ -232,9 +232,9 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 	}
 }
 
-// leadAs makes member 2 the simulated leader, as lead does, when member 2 also runs as the real
-// node n. The state that n has published has a higher incarnation than the simulated state and
-// would override it, so the engine is first made to forget it.
+// leadAs makes member 2 the leader in the test's simulation, like the function lead, for tests in
+// which member 2 also runs as the real node n. It first clears the state that n has broadcast,
+// which would otherwise override the simulated state.
 func leadAs(t *testing.T, d *driver, n *node) {
 	second, third := newSimulatedPeer(t, 2), newSimulatedPeer(t, 3)
 	second.Sent(1, []*raftpb.Message{beatMsg(2, 1, 5)})

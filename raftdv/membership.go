@@ -51,19 +51,19 @@ func (m Members) internal() election.Members {
 const (
 	// membersInterval is how often Config.Members is polled.
 	membersInterval = maxCheckInterval
-	// minElectionTimeout is the shortest raft election timeout that leaves an arbitrated election
-	// time to finish first.
+	// minElectionTimeout is the shortest raft election timeout with which an election that the
+	// transport starts can finish before raft's own timer fires.
 	minElectionTimeout = 2 * (engine.SuspectAfter + holdLimit)
 )
 
 var (
 	errNoMembers = errors.New("elections require the cluster membership: set Config.Members")
-	errAlone     = errors.New("this is the only member: views begin when a second one is added")
-	errNoEpoch   = errors.New("the configuration's epoch is unknown: a new etcd member learns it when it catches up, and other programs must set Members.Epoch")
+	errAlone     = errors.New("this is the only member: the group membership protocol starts when a second one is added")
+	errNoEpoch   = errors.New("the version number (epoch) of the cluster configuration is unknown: a new etcd member learns it when it catches up, and other programs must set Members.Epoch")
 )
 
-// membership polls Config.Members, passes the configuration to the engine, and decides whether
-// elections can be arbitrated.
+// membership polls Config.Members and passes the cluster configuration to the engine. It also
+// decides whether the transport can choose election candidates, or must leave elections to raft.
 type membership struct {
 	*env
 	peers     *peerSet
@@ -141,9 +141,9 @@ func (s *membership) refresh() {
 	log()
 }
 
-// explain records why elections are not arbitrated. It returns a function that logs the reason if
-// it has changed. The caller must hold driver.mu, and must call the function after releasing it,
-// because logging may block.
+// explain records why the transport leaves elections to raft. It returns a function that logs the
+// reason if it has changed. The caller must hold driver.mu, and must call the function after
+// releasing it, because logging may block.
 func (s *membership) explain(why string) (log func()) {
 	if s.wanted == election.Off {
 		why = ""
@@ -226,8 +226,8 @@ func (s *membership) describeElections(state *State) {
 	}
 	for i := range state.Peers {
 		if p, ok := byID[state.Peers[i].Member]; ok {
-			// Report suspicion only if elections are on or observed. Otherwise a peer may run
-			// unmodified etcd, which can be silent while it is healthy.
+			// Report the peer as suspected only in the election modes "on" and "observe". In mode
+			// "off" a peer may run unmodified etcd, which can be silent while it is healthy.
 			if a.Mode != election.Off {
 				state.Peers[i].Suspected = p.Suspected
 				state.Peers[i].SuspectAfter = milliseconds(p.SuspectAfter)

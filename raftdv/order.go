@@ -77,8 +77,8 @@ type OrderedMessage struct {
 type OrderState struct {
 	// Delivery is the configured mode. All other fields are zero if it is "direct".
 	Delivery string `json:"delivery"`
-	// NoViewReason explains why this member takes part in no view. SuspendedReason explains which voter prevents
-	// ordered delivery.
+	// NoViewReason explains why this member does not belong to any membership group (view).
+	// SuspendedReason names the voter that prevents ordered delivery, and why.
 	NoViewReason    string `json:"no_view_reason,omitempty"`
 	SuspendedReason string `json:"suspended_reason,omitempty"`
 	// View is the number of the newest known view, Members lists its members, and Member reports
@@ -169,7 +169,7 @@ func (od *orderer) configure(m *election.Members, stock string) {
 		}
 	})
 	if changed {
-		od.lg.Warn("cannot take part in views", od.idField(), zap.Error(err))
+		od.lg.Warn("cannot take part in views (the membership groups for ordered delivery)", od.idField(), zap.Error(err))
 	}
 }
 
@@ -268,8 +268,9 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	if err != nil {
 		return err
 	}
-	// A frame that one member forwarded for another keeps its place in the order but is not passed
-	// to raft, because the forwarder could have forged it. Raft treats the message as lost.
+	// A message that another member forwarded on behalf of its sender keeps its position in the
+	// delivery order, but is not passed to raft, because the forwarder could have forged it. Raft
+	// treats the message as lost.
 	mine := a.Header.To == od.self() && !it.event.Relayed
 	if !mine && od.cfg.OnOrdered == nil {
 		return nil

@@ -122,7 +122,8 @@ func TestSurvivorsDeliverSameElectionMessages(t *testing.T) {
 	later := func(m *OrderedMessage) bool {
 		return m.Message.GetType() == raftpb.MsgVoteResp && m.Message.GetTerm() > term
 	}
-	// The leader's death also changes the view, and messages bypass the order during that change.
+	// The leader's crash also changes the group's membership (its view), and messages are delivered
+	// unordered during that change.
 	late := func() bool {
 		return slices.ContainsFunc(rest, func(r *raftNode) bool { return r.dv.State().Order.NotSent["view-changes"] > 0 })
 	}
@@ -397,7 +398,8 @@ func TestReplacementMembersReachCommonView(t *testing.T) {
 	}
 }
 
-// A member forms a view on its own after all other members have been stopped and removed.
+// The last remaining member forms a membership group (a view) on its own after all others have been
+// stopped and removed.
 func TestLastMemberFormsViewAlone(t *testing.T) {
 	var alone atomic.Bool
 	w := startProxied(t, 3, func(_ int, o *nodeOptions) {

@@ -21,8 +21,8 @@ const (
 	maxCheckInterval = 250 * time.Millisecond
 )
 
-// maxSilenceBeforeStall limits which peers get a fresh timeout after this process has stalled. A
-// peer that had already been silent for longer than this when the stall was detected does not.
+// maxSilenceBeforeStall applies after this process has stalled. Peers normally get a fresh timeout
+// then, except those that had already been silent for longer than this.
 const maxSilenceBeforeStall = 10 * time.Second
 
 // A monitor periodically checks every peer's control stream for silence. Its goroutine, run, also

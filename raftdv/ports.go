@@ -199,9 +199,9 @@ func (ps *portSet) relay() *fabricPort {
 	return nil
 }
 
-// setGates enables udp, shm and verbs for a peer if answers is true, which means that the peer's
-// URL is responding, and disables them otherwise. With Config.TrustFabric, fabrics with explicitly
-// configured addresses stay enabled.
+// setGates enables or disables the use of UDP, shared memory and RDMA with a peer. They are enabled
+// only while the peer's URL responds, which the argument "answers" reports. With
+// Config.TrustFabric, those with explicitly configured addresses stay enabled.
 func (ps *portSet) setGates(id fabric.MemberID, answers bool) {
 	for _, r := range ps.list {
 		if r.session != nil {
@@ -231,7 +231,7 @@ func (ps *portSet) visitStats(visit func(name string, stats fabric.StatsReporter
 	}
 }
 
-// Values of peer.route that do not refer to a port.
+// These are the special values of peer.route, which is otherwise an index into portSet.list.
 const (
 	routeRafthttp = -1
 	routeNone     = -2

@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// maxRetryWindow is how long after sending a proposal its loss still triggers a retry, if its
-// context has no deadline.
+// maxRetryWindow limits retries of a proposal whose context has no deadline. The proposal is
+// retried only if it is found to be lost within this time after it was sent.
 const maxRetryWindow = time.Minute
 
 // A Proposal is an entry for Transport.Propose.

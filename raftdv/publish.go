@@ -33,9 +33,9 @@ func (d *driver) publish(now ordered.Instant) {
 	}
 }
 
-// publishInBackground asks runPublisher to send this member's row (its state record) if all peers
-// are due to receive it, so that raft's goroutine does not wait for the network. The caller must
-// hold mu.
+// publishInBackground asks the runPublisher goroutine to broadcast this member's state record (its
+// row), if a broadcast to all peers is due. This keeps raft's goroutine from waiting for the
+// network. The caller must hold mu.
 func (d *driver) publishInBackground() {
 	if d.engine.HasBroadcast() && !d.rows.active {
 		d.rows.active = true
@@ -64,7 +64,7 @@ func (d *driver) publishNow(now ordered.Instant) {
 		}
 		d.mu.Unlock()
 		if err := d.ports.list[port].port.Publish(row, to); err != nil && !errors.Is(err, fabric.ErrClosed) {
-			d.lg.Warn("failed to publish row", zap.String("fabric", d.ports.list[port].name), zap.Error(err))
+			d.lg.Warn("failed to broadcast this member's state to its peers", zap.String("fabric", d.ports.list[port].name), zap.Error(err))
 		}
 		d.mu.Lock()
 	}

@@ -95,7 +95,7 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 	}
 	want := p.control.ExpectedProof(proofPurpose)
 	if shown, _ := splitProof(m); want != nil && !hmac.Equal(shown, want) {
-		return wire.Refused(from, wire.RefusedSender, "posted %v lacks the proof that is required while its sender is connected", m.GetType())
+		return wire.Refused(from, wire.RefusedSender, "%v sent by HTTP POST is not authenticated, which is required while the claimed sender is connected", m.GetType())
 	}
 	return nil
 }
@@ -128,10 +128,10 @@ func (fb *fallback) authenticatePosts(inner http.Handler) http.Handler {
 
 func (fb *fallback) refusePost(r *http.Request, from types.ID, err error) {
 	if p := fb.peers.get(from); p != nil {
-		p.refuse(fmt.Errorf("posted from %s: %w", r.RemoteAddr, err))
+		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", r.RemoteAddr, err))
 		return
 	}
-	fb.lg.Debug("rejected a posted message", zap.String("remote-addr", r.RemoteAddr), zap.Error(err))
+	fb.lg.Debug("rejected a raft message that arrived by HTTP POST", zap.String("remote-addr", r.RemoteAddr), zap.Error(err))
 }
 
 // readPost decodes the message in a request, and restores the body so that it can be read again.

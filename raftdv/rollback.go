@@ -65,9 +65,8 @@ func (t *Transport) RolledBack() bool {
 	return t.driver.engine.RolledBack()
 }
 
-// RollbackState describes the most recent time that a member restarted with an older log than it
-// had acknowledged. Previous is its log position before the restart, and Current is its position
-// after.
+// RollbackState describes a member's most recent rollback: a restart with an older log than it had
+// acknowledged. Previous is its log position before the restart, and Current is its position after.
 type RollbackState struct {
 	Member   string      `json:"member"`
 	Time     time.Time   `json:"time"`
@@ -179,7 +178,7 @@ func (rb *rollbackTracker) fatal(err error) {
 		rb.cfg.OnFatal(err)
 		return
 	}
-	rb.lg.Error("this member must stop", rb.idField(), zap.Error(err))
+	rb.lg.Error("this member must stop because its log lacks entries that it had acknowledged", rb.idField(), zap.Error(err))
 	select {
 	case rb.errorC <- err:
 	default:

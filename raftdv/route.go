@@ -59,9 +59,9 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 	}
 }
 
-// follow switches the peer's messages to the port that the engine has chosen. If no port reaches
-// the peer, messages use rafthttp, which stays connected at all times. The caller must hold
-// driver.mu, so changes are applied in order.
+// follow switches the peer's messages to the network transport (port) that the engine has chosen.
+// If none reaches the peer, messages use rafthttp, which stays connected at all times. The caller
+// must hold driver.mu, so changes are applied in order.
 func (rt *router) follow(p *peer, c engine.RouteChange) {
 	name := func(port int) string {
 		if port == engine.None {

@@ -74,7 +74,7 @@ func (p *peer) connectSessions() {
 }
 
 // summarize stores a description of the current errors. The caller must hold mu. The description is
-// stored atomically so that reason does not wait for mu, which is held during DNS lookups.
+// stored atomically so that readers need not wait for mu, which is held during DNS lookups.
 func (s *sessions) summarize(ports []*fabricPort) {
 	var faults []error
 	for _, r := range ports {

@@ -145,7 +145,7 @@ func (st *stepper) run() {
 		}
 		for items, lost := st.released.next(); len(items) > 0; items, lost = st.released.next() {
 			if lost > 0 {
-				st.lg.Warn("dropped held messages because raft is not accepting them; its loop or its disk may be stuck",
+				st.lg.Warn("dropped queued messages because raft is not accepting them; its loop or its disk may be stuck",
 					st.idField(), zap.Int("lost", lost))
 			}
 			for _, it := range items {
@@ -157,9 +157,9 @@ func (st *stepper) run() {
 	}
 }
 
-// mayCampaign reports whether a request to campaign that was queued at the given time is still
-// valid. It is not if the other members have stopped waiting for this member's campaign, which they
-// do after a timeout, or if arbitrated elections have been switched off.
+// mayCampaign reports whether a request to campaign, queued at the given time, is still valid. The
+// request expires when the other members stop waiting for this member's campaign, or when the
+// election mode is switched off.
 func (st *stepper) mayCampaign(since time.Duration) bool {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()

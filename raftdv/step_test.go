@@ -51,14 +51,14 @@ func TestReleaseQueueSignalsWhenDrained(t *testing.T) {
 		}
 	}
 	if items, _ := q.next(); len(items) != 2 || items[0].Campaign || !items[1].Campaign || done() {
-		t.Fatalf("%+v, drained: %v", items, done())
+		t.Fatalf("unexpected queue state: items = %+v, drained = %v", items, done())
 	}
 	q.add([]engine.ToRaft{{}}, 0)
 	if items, _ := q.next(); len(items) != 1 || done() {
-		t.Fatalf("%+v, drained: %v", items, done())
+		t.Fatalf("unexpected queue state: items = %+v, drained = %v", items, done())
 	}
 	if items, _ := q.next(); len(items) != 0 || !done() || q.whenDrained() != nil {
-		t.Errorf("%+v, drained: %v, must wait: %v", items, done(), q.whenDrained() != nil)
+		t.Errorf("unexpected queue state: items = %+v, drained = %v, must wait = %v", items, done(), q.whenDrained() != nil)
 	}
 }
 

@@ -45,8 +45,8 @@ only whether everything could be read, so alert on the raftdv_audit_exposed metr
 			if len(paths) == 0 {
 				return showAuditReports(cmd.Context(), cfg, cmd.OutOrStdout())
 			}
-			// A mistyped "verify" ends up here as a path. Report errors as undecided, so that
-			// scripts do not mistake the exit code for "not proven".
+			// A mistyped "verify" subcommand is treated as a path and ends up here. Use the exit
+			// code for "undecided" on errors, so that scripts do not mistake it for "not proven".
 			return undecided(listEvidence(paths, cmd.OutOrStdout()))
 		},
 	}

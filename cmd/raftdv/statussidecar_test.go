@@ -66,7 +66,7 @@ func TestSidecarThatCannotFindItsEtcdMemberReportsNotReady(t *testing.T) {
 	for {
 		out, err := runStatusCmd(t, "--json", "--endpoints", at)
 		var got []endpointStatus
-		if err == nil && json.Unmarshal([]byte(out), &got) == nil && strings.Contains(got[0].Sidecar.NotReadyReason, "nothing listens at 127.0.0.1:1") {
+		if err == nil && json.Unmarshal([]byte(out), &got) == nil && strings.Contains(got[0].Sidecar.NotReadyReason, "no process listens at 127.0.0.1:1") {
 			break
 		}
 		select {

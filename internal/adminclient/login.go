@@ -17,7 +17,7 @@ import (
 
 // ErrLogin is wrapped by the error that is returned when a member rejects the user name or
 // password.
-var ErrLogin = errors.New("log in")
+var ErrLogin = errors.New("failed to log in")
 
 // credentials returns the user name and password, interpreting User and Password as etcdctl does.
 func (c *Config) credentials() (name, password string, err error) {

@@ -103,8 +103,8 @@ func (w *electionTracker) observe(e *raftdv.Event) *Election {
 	case a.Detection+a.Duration > 0:
 		a.addSteps(events, e.Time)
 	case e.Peer != e.Member:
-		// Ignore this event, because a member that starts also reports a leader that was elected long
-		// ago.
+		// Ignore this event, because a member that has just started reports the current leader as
+		// elected even if that election took place long ago.
 		return nil
 	}
 	return a

@@ -118,7 +118,7 @@ func sanitize(v float64) float64 {
 
 func (w *writes) count() float64 { return w.cumulative[buckets-1] }
 
-// add adds o, multiplied by times, to w.
+// add adds the histogram o to w, after scaling it by the given factor.
 func (w *writes) add(o writes, times float64) {
 	for i := range w.cumulative {
 		w.cumulative[i] += o.cumulative[i] * times

@@ -60,7 +60,7 @@ type clusterState struct {
 	elections      []*Election // sorted by term
 	notes          []*note     // oldest first
 	current        sample
-	hasData        bool // some member has contributed metrics to the sample in the field current
+	hasData        bool // some member has contributed metrics to the sample that is being collected
 	samples        []sample
 }
 
@@ -140,7 +140,7 @@ func (m *model) report(r *report) {
 	}
 }
 
-// event processes an event from the member whose elections w tracks.
+// event processes an event from one member. w tracks the elections that this member has seen.
 func (m *model) event(w *electionTracker, e *raftdv.Event) {
 	m.pollNow = m.pollNow || e.Route != nil || e.Activity != nil
 	if e.Election == nil {

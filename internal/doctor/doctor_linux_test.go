@@ -94,7 +94,8 @@ var probeFaults = map[string]struct{ no, unknown func(*machine) }{
 	},
 }
 
-// onFile returns faults that give a file the contents no, or make it unreadable.
+// onFile returns two faults for a probe that reads the named file. The first replaces the file's
+// contents with the given text, and the second makes the file unreadable.
 func onFile(name, no string) pair {
 	with := func(f *fstest.MapFile) func(*machine) {
 		return func(m *machine) { m.files.(fstest.MapFS)[name] = f }

@@ -95,7 +95,7 @@ func NextIncarnation(file string, now time.Time) (uint64, error) {
 		return 0, fmt.Errorf("read incarnation file: %w: make the file readable or move it away", err)
 	}
 	if err := Write(file, []byte(strconv.FormatUint(next, 10)+"\n")); err != nil {
-		return 0, fmt.Errorf("persist incarnation: %w", err)
+		return 0, fmt.Errorf("save the incarnation number of this run: %w", err)
 	}
 	return next, nil
 }

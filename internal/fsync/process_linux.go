@@ -69,7 +69,8 @@ func (p *process) waitsForDisk(thread uint32) (bool, error) {
 		delete(p.outerIDs, thread)
 		return false, err
 	}
-	// The file contains "running" if the thread is on a CPU or runnable.
+	// The /proc file that names the current system call contains "running" if the thread is on a
+	// CPU or runnable.
 	var number, fd int
 	if n, _ := fmt.Sscanf(string(text), "%d 0x%x", &number, &fd); n < 2 ||
 		fd <= unix.Stderr || !slices.ContainsFunc(calls, func(c call) bool { return c.number == number }) {

@@ -33,7 +33,8 @@ type Watcher struct {
 	process *process
 	// began maps a thread to when it entered its call, in nanoseconds of CLOCK_MONOTONIC.
 	began *ebpf.Map
-	// threads and times are the buffers into which Oldest reads began.
+	// threads and times are the buffers that Oldest uses to read the keys and values of the eBPF
+	// map.
 	threads [maxCalls]uint32
 	times   [maxCalls]int64
 	closers []io.Closer

@@ -97,7 +97,8 @@ func await(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// recordedCalls counts the calls in the eBPF map that began at least the duration ago before now.
+// recordedCalls counts the system calls in the eBPF map that have been running for at least the
+// given duration.
 func recordedCalls(t *testing.T, w *Watcher, ago time.Duration) (n int) {
 	var now unix.Timespec
 	check(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))

@@ -42,9 +42,9 @@ type sourceFile struct {
 	splices []splice
 }
 
-// patchTree applies the hooks to the copy of the server in dir and adds the overlay. If the server
-// does not have exactly the places that the hooks expect, patchTree changes nothing and returns an
-// error that lists every mismatch.
+// patchTree applies the hooks to the copy of the server in dir and adds the overlay. If any hook
+// does not match exactly the expected number of source locations, patchTree changes nothing and
+// returns an error that lists every mismatch.
 func patchTree(dir, version string, hooks []hook) error {
 	files, err := parseTree(dir)
 	if err != nil {
@@ -99,7 +99,8 @@ func parseTree(dir string) (files []*sourceFile, err error) {
 
 func (h hook) scope() string { return strings.TrimSuffix(h.pkg+"."+h.in, ".") }
 
-// locate records the hook's changes in files and returns the number of places that it found.
+// locate records the hook's changes in files and returns the number of source locations that
+// matched.
 func (h hook) locate(files []*sourceFile) (places int) {
 	for _, f := range files {
 		if path.Dir(f.name) != h.pkg {

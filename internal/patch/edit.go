@@ -14,10 +14,10 @@ import (
 // Inserted statements are guarded by etcdhook.Enabled, redirected calls go through etcdhook.Hook,
 // and etcdhook.New returns the literal that it wraps.
 type edit interface {
-	// String describes the places that the edit looks for.
+	// String describes the kind of source code that the edit looks for.
 	fmt.Stringer
-	// match returns the changes for node n, or nil if n is not such a place. The ancestors of n
-	// are in stack, outermost first.
+	// match returns the changes for node n, or nil if the edit does not apply to n. The ancestors
+	// of n are in stack, outermost first.
 	match(n ast.Node, stack []ast.Node) []splice
 }
 
@@ -29,7 +29,8 @@ type splice struct {
 
 func insertAt(pos token.Pos, text string) splice { return splice{pos, pos, text} }
 
-// callOf returns n if it is a call of the function that is spelled fun, and nil otherwise.
+// callOf returns n if it is a call expression whose function, as written in the source, equals the
+// string fun. Otherwise it returns nil.
 func callOf(n ast.Node, fun string) *ast.CallExpr {
 	if c, ok := n.(*ast.CallExpr); ok && types.ExprString(c.Fun) == fun {
 		return c
@@ -51,7 +52,8 @@ func statementOf(stack []ast.Node) ast.Stmt {
 
 func guarded(stmt string) string { return "if etcdhook.Enabled() {\n" + stmt + "\n}" }
 
-// A redirect makes calls of one function call another that has the same signature.
+// A redirect is an edit that replaces the callee in a function call with another function of the
+// same signature.
 type redirect struct{ call, to string }
 
 func (e redirect) String() string { return "calls of " + e.call }
@@ -64,7 +66,8 @@ func (e redirect) match(n ast.Node, _ []ast.Node) []splice {
 	return []splice{{c.Fun.Pos(), c.Fun.End(), "etcdhook.Hook(" + e.call + ", " + e.to + ")"}}
 }
 
-// An insertBefore adds a statement before the statement that contains a call.
+// An insertBefore is an edit that finds a given function call and inserts a new statement before
+// it.
 type insertBefore struct{ call, stmt string }
 
 func (e insertBefore) String() string { return "calls of " + e.call }
@@ -76,7 +79,7 @@ func (e insertBefore) match(n ast.Node, stack []ast.Node) []splice {
 	return []splice{insertAt(statementOf(stack).Pos(), guarded(e.stmt)+"\n")}
 }
 
-// An insertAfter adds a statement after the statement that contains a call.
+// An insertAfter is an edit that finds a given function call and inserts a new statement after it.
 type insertAfter struct{ call, stmt string }
 
 func (e insertAfter) String() string { return "calls of " + e.call }

@@ -209,8 +209,8 @@ func copyFiles(from, to string, names ...string) error {
 	return nil
 }
 
-// install renames from to to unless their contents are equal, so that an unchanged file keeps its
-// modification time.
+// install renames the first file to the second, unless their contents are equal. An unchanged file
+// thus keeps its modification time.
 func install(from, to string) error {
 	text, err := os.ReadFile(from)
 	if err != nil {

@@ -121,7 +121,7 @@ func TestModFileContainsReplacements(t *testing.T) {
 	r := generate(t, Options{
 		Root: root(t), Dir: dir, ModFile: out,
 		Replace: []string{"example.org/other=../other"},
-		// Already required, so that the test needs no network.
+		// go.mod already requires this module, so the test needs no network.
 		Require: []string{"go.uber.org/goleak@v1.3.0"},
 	})
 	text := read(t, out)

@@ -10,11 +10,10 @@ type hook struct {
 	flag string
 	// pkg is the directory of the package, relative to the root of the server's module.
 	pkg string
-	// in is the declaration that contains the places to edit: a function such as "NewServer",
-	// a method such as "EtcdServer.LeaseRenew", or a type. If it is empty, the whole package is
-	// searched.
+	// The field "in" names the declaration to edit: a function such as "NewServer", a method such
+	// as "EtcdServer.LeaseRenew", or a type. If it is empty, the whole package is searched.
 	in string
-	// edit finds the places in the syntax tree and changes them.
+	// edit finds the matching nodes in the syntax tree and changes them.
 	edit edit
 	// places is the number of source locations that the edit must match. Zero means one.
 	places int

@@ -164,9 +164,10 @@ func (m *member) arbitrates(ctx context.Context) (bool, error) {
 
 var errTermChanged = errors.New("the member's term or leader has changed")
 
-// requestCampaign sends the member a MsgTimeoutNow, which makes it campaign, provided that its term
-// and leader are still those in the earlier status was. Raft ignores a request from an earlier
-// term. The request carries no peer URLs, because etcd would register them as a remote member.
+// requestCampaign sends the member a MsgTimeoutNow, which makes it campaign. The request is sent
+// only if the member's term and leader have not changed since the status passed as the argument
+// "was". Raft ignores a request from an earlier term. The request carries no peer URLs, because
+// etcd would register them as a remote member.
 func (m *member) requestCampaign(ctx context.Context, peerURL string, secure *tls.Config, was status) error {
 	now, err := m.status(ctx)
 	if err != nil {

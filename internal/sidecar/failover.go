@@ -20,9 +20,9 @@ const (
 	pollInterval     = 250 * time.Millisecond
 	fastPollInterval = 10 * time.Millisecond
 	statusTTL        = 3 * pollInterval
-	// attemptTimeout is how long a sidecar's endorsement of a candidate is binding. It is generous
-	// because a failed election is not retried. The event loop counts as delayed if it misses its
-	// deadline by lateAfter.
+	// attemptTimeout is how long a sidecar stays committed to the candidate that it has chosen to
+	// support. It is generous because a failed election is not retried. The event loop counts as
+	// delayed if it misses its deadline by lateAfter.
 	attemptTimeout = 100 * time.Millisecond
 	lateAfter      = attemptTimeout / 2
 	// After a sidecar has endorsed a candidate, it waits for a backoff interval before it endorses
@@ -82,8 +82,8 @@ type core struct {
 
 	process   health        // health of the process according to the kernel
 	processAt time.Duration // when process was last set
-	// the disk counts as recently slow until then, which is one election timeout after the last
-	// slow sync ended
+	// slowUntil is the time until which the disk counts as slow: one election timeout after the
+	// last slow fsync ended.
 	slowUntil     time.Duration
 	status        status
 	commits       bool          // the commit index increased between the last two responses
@@ -103,7 +103,7 @@ type core struct {
 }
 
 type peer struct {
-	report // the peer's latest report, without the row's sections
+	report // the peer's latest report, without the encoded election state
 	at     time.Duration
 }
 
@@ -198,8 +198,8 @@ func (o *core) handleReport(now time.Duration, r report) error {
 	}
 	p.report, p.at, p.row.Sections = r, now, nil
 	if o.evaluate(now); r.row.Owner == o.down {
-		// Do not pass on the row of a failed leader's sidecar, because it would make that leader
-		// appear alive.
+		// Do not pass this report to the election state machine. It comes from the sidecar of a
+		// failed leader and would make that leader appear alive.
 		return nil
 	}
 	return o.arbiter.Row(now, &r.row)
@@ -256,9 +256,9 @@ func (o *core) abstainReason(now time.Duration) string {
 	case now < o.lateUntil:
 		return "the sidecar has just started or was delayed"
 	case now < o.endorsedAt+o.pause && now >= o.endorsedAt+attemptTimeout:
-		// Announce that this sidecar cannot endorse now, so that the other sidecars do not start an
-		// election that needs it.
-		return "the sidecar is pausing after an endorsement"
+		// Announce that this sidecar cannot support a candidate now, so that the other sidecars do
+		// not start an election that needs its support.
+		return "the sidecar recently supported a candidate and is backing off"
 	}
 	return ""
 }

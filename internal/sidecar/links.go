@@ -154,7 +154,8 @@ func explain(err error) error {
 	return err
 }
 
-// receive dials a sidecar once and passes its reports to take until the connection or take fails.
+// receive dials a sidecar once and calls the callback take with each of its reports. It returns
+// when the connection fails or the callback returns an error.
 func (l *links) receive(ctx context.Context, address string, take func([]byte) error) error {
 	at, err := net.ResolveUDPAddr("udp", address)
 	if err != nil {

@@ -66,14 +66,14 @@ func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 	v4, _ := fs.NetTCP()
 	v6, _ := fs.NetTCP6() // the kernel may lack IPv4 or IPv6
 	var sockets []string
-	err = fmt.Errorf("nothing listens at %s", at)
+	err = fmt.Errorf("no process listens at %s", at)
 	for _, s := range append(v4, v6...) {
 		switch {
 		case s.St != tcpListen || int(s.LocalPort) != at.Port || !s.LocalAddr.Equal(at.IP) && !s.LocalAddr.IsUnspecified():
 		case slices.Contains(owners, int(s.UID)):
 			sockets = append(sockets, fmt.Sprintf("socket:[%d]", s.Inode))
 		default:
-			err = fmt.Errorf("user %d listens at %s: if that is etcd's user, pass it with --etcd-uid", s.UID, at)
+			err = fmt.Errorf("a process of user %d, which is not known as etcd's user, listens at %s: if it is etcd, pass that user with --etcd-uid", s.UID, at)
 		}
 	}
 	if sockets == nil {

@@ -312,8 +312,9 @@ func (r *runner) watch(ctx context.Context) error {
 }
 
 func (r *runner) pollStatus(ctx context.Context) error {
-	var term uint64          // highest term seen
-	var termAt time.Duration // last time that the member did not report a leader in an older term
+	var term uint64 // highest term seen
+	// when the member last gave a response that did not name a leader of an outdated term
+	var termAt time.Duration
 	return serve(ctx, r.polls, func(struct{}) error {
 		asked := r.now()
 		s, err := r.member.status(ctx)
@@ -324,7 +325,7 @@ func (r *runner) pollStatus(ctx context.Context) error {
 		if s.RaftTerm >= term || s.Leader == 0 {
 			term, termAt = max(term, s.RaftTerm), asked
 		} else if asked-termAt > restoredAfter {
-			return fmt.Errorf("the term decreased from %d to %d, probably after a restore: restart the sidecar", term, s.RaftTerm)
+			return fmt.Errorf("the member's raft term decreased from %d to %d, probably after a restore: restart the sidecar", term, s.RaftTerm)
 		}
 		if s.Header.ClusterId != r.core.cluster || fabric.MemberID(s.Header.MemberId) != r.core.self {
 			return fmt.Errorf("member %x of cluster %x has replaced member %s: restart the sidecar", s.Header.MemberId, s.Header.ClusterId, r.core.self)
@@ -344,8 +345,8 @@ func (r *runner) requestCampaigns(ctx context.Context) error {
 			lg.Info("dry run: would ask the member to campaign")
 			return nil
 		}
-		// Give up on the request at this deadline, by which the other sidecars' endorsements of
-		// this member have expired.
+		// Give up on the request at this deadline, because the other sidecars' agreement on this
+		// member as the candidate has expired by then.
 		ctx, cancel := context.WithDeadline(ctx, r.began.Add(was.asked+2*attemptTimeout))
 		defer cancel()
 		r.mu.Lock()

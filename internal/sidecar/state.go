@@ -85,8 +85,9 @@ func (o *core) isReachable(now time.Duration, id fabric.MemberID) bool {
 	return p != nil && p.at != 0 && now < p.at+reportTTL
 }
 
-// whyNotReady returns the reason that is shown to operators, and does not affect decisions. It
-// extends abstainReason to a sidecar that cannot reach a majority.
+// whyNotReady explains to operators why the sidecar cannot take part in a failover. It adds one
+// case to abstainReason: the sidecar cannot reach a majority. The result is only displayed and
+// affects no decision.
 func (o *core) whyNotReady(now time.Duration) string {
 	heard := 0
 	for _, id := range o.voters {

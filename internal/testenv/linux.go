@@ -198,7 +198,7 @@ func RDMA(ports int) []Requirement {
 			}
 		}
 		if active < ports {
-			return fmt.Errorf("found %d", active)
+			return fmt.Errorf("found only %d active RDMA ports", active)
 		}
 		return nil
 	}})

@@ -129,7 +129,7 @@ func IPv6() Requirement {
 				return nil
 			}
 		}
-		return fmt.Errorf("addresses are %v", list)
+		return fmt.Errorf("no IPv6 loopback address among %v", list)
 	}}
 }
 
@@ -145,6 +145,6 @@ func LoopbackMTU(least int) Requirement {
 				return nil
 			}
 		}
-		return fmt.Errorf("interfaces are %+v", list)
+		return fmt.Errorf("no loopback interface with a large enough MTU among %+v", list)
 	}}
 }

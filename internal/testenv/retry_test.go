@@ -45,7 +45,8 @@ func TestWatchLatenessMeasuresSchedulingDelay(t *testing.T) {
 	}
 }
 
-// stopped is the panic value with which stopping aborts a test, as the real Fatalf and Skipf do.
+// stopped is the panic value that the fake testing.TB uses to abort a test, because the real Fatalf
+// and Skipf do not return either.
 type stopped struct{}
 
 type stopping struct{ *fakeTB }

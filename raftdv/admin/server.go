@@ -90,7 +90,7 @@ func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServe
 	defer watchers.release(client)
 	after := r.GetAfter()
 	if last := raftdv.LastEvent(); after > last {
-		return status.Errorf(codes.OutOfRange, "event %d is beyond the last event, %d: the process was restarted; call Status again", after, last)
+		return status.Errorf(codes.OutOfRange, "cannot watch from event %d because the latest event is %d: the process was restarted; call Status again", after, last)
 	}
 	for {
 		events, missed, changed := raftdv.EventsAfter(after)

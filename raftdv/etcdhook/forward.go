@@ -20,7 +20,8 @@ import (
 // promotePrefix is the path to which etcd forwards the promotion of a learner.
 const promotePrefix = "/members/promote/"
 
-// A Forwarder is the patched server in its role of forwarding requests to the leader.
+// A Forwarder is the part of the patched etcd server that is needed to forward requests to the
+// leader.
 type Forwarder interface {
 	Cluster() api.Cluster
 	Leader() types.ID

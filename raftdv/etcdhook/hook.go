@@ -87,8 +87,9 @@ func Enabled() bool {
 	return *enabled.Load()
 }
 
-// Hook selects the function that the patched server calls. It returns the replacement hook if
-// raftdv is enabled, and etcd's original function stock otherwise.
+// Hook selects one of two implementations of a function for the patched server. It returns the
+// second argument, raftdv's replacement, if raftdv is enabled, and otherwise the first, etcd's
+// original.
 func Hook[F any](stock, hook F) F {
 	if Enabled() {
 		return hook
@@ -132,8 +133,8 @@ const viewFile = "dv-view"
 // peersFile, in the member directory, stores the last known log positions of the peers.
 const peersFile = "dv-peers"
 
-// evidenceDir is the directory in the member directory that stores proof that a member has signed
-// conflicting statements.
+// evidenceDir is the subdirectory of etcd's member directory that stores proof that a member has
+// signed conflicting messages.
 const evidenceDir = "dv-evidence"
 
 func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) Transport {
@@ -147,8 +148,8 @@ func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transp
 	return stock
 }
 
-// newTransport creates the transport that replaces etcd's rafthttp transport, stock. s must have
-// its defaults filled in.
+// newTransport creates the transport that replaces the given rafthttp transport. s must have its
+// defaults filled in.
 func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *raftdv.Transport {
 	mode, err := raftdv.ParseElectionMode(string(s.Elections))
 	if err != nil {

@@ -156,8 +156,8 @@ func (l *Lessor) lastChange(wanted func(lease.LeaseID) bool) uint64 {
 	return 0
 }
 
-// Confirms reports whether Renew has a majority confirm the leadership. If not, the server must run
-// etcd's own leadership check.
+// Confirms reports whether Renew itself verifies leadership with a majority. If not, the server
+// must run etcd's own leadership check.
 func (l *Lessor) Confirms() bool {
 	t := l.transport()
 	return t != nil && t.CanConfirmLeader()
@@ -235,8 +235,9 @@ func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
 	return l.Lessor.Renew(id)
 }
 
-// MayPropose returns nil if this member may make a proposal that only a leader may make. raft
-// forwards the proposals of a deposed leader to its successor, which would accept them.
+// MayPropose returns nil if this member is confirmed as the leader and may therefore make
+// leader-only proposals. The check is needed because raft forwards a deposed leader's proposals to
+// its successor, which would accept them.
 func (l *Lessor) MayPropose(ctx context.Context) error {
 	if l.transport() == nil {
 		return nil
@@ -257,7 +258,7 @@ func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
 	return nil
 }
 
-var errExtended = errors.New("the lease was extended by a change of leader")
+var errExtended = errors.New("the lease is no longer expired, because a leader change extended it")
 
 // Leases lists the leases. It first waits for the grants and revocations that a follower may have
 // committed before this leader did. If those are not applied within one second, Leases returns the

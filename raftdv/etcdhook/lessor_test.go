@@ -39,7 +39,7 @@ type fakeLeader struct {
 
 	mixed, cutOff bool          // mixed: a voter runs stock etcd; cutOff: no majority responds
 	changed       chan struct{} // closed when the leader changes
-	fresh         bool          // the argument fresh of the last call of ConfirmLeader
+	fresh         bool          // the value of the "fresh" argument in the last call of ConfirmLeader
 	fenced        uint64        // the term of the last call of Fence
 	reads         atomic.Int64  // linearizable reads
 }
@@ -338,16 +338,16 @@ func TestOnlyLeaseAndConfigurationChangesWaitForOldLeaderToExpire(t *testing.T) 
 	s := &fakeLeader{}
 	l := s.lessor()
 	if store(t, l, 1, requests{put}); s.fenced != 0 {
-		t.Error("a put is fenced")
+		t.Error("a put waits for the previous leader's confirmation to expire, want no wait")
 	}
 	for _, r := range (requests{grant(1), revoke(1)}) {
 		s.fenced = 0
 		if store(t, l, 2, requests{r, put}); s.fenced != 7 {
-			t.Errorf("%v is not fenced", r)
+			t.Errorf("%v does not wait for the previous leader's confirmation to expire", r)
 		}
 	}
 	if l.Appending([]*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: new(uint64(8)), Index: new(uint64(4))}}); s.fenced != 8 {
-		t.Error("a configuration change is not fenced")
+		t.Error("a configuration change does not wait for the previous leader's confirmation to expire")
 	}
 }
 

@@ -41,9 +41,10 @@ func membersOf(server any, self types.ID) func() raftdv.Members {
 	}
 }
 
-// knownURLs returns a function that reports the peer URLs under which other members know this one.
-// The result is nil for a single-member cluster and if forced (--force-new-cluster) is true,
-// because a copy that forms its own cluster does not conflict with the original member.
+// knownURLs returns a function that reports this member's peer URLs as the other members know them.
+// They are used to look for a duplicate of this member. The result is nil for a single-member
+// cluster and with --force-new-cluster, because a copy that forms its own cluster does not conflict
+// with the original member.
 func knownURLs(server any, self types.ID, forced bool) func() types.URLs {
 	return func() types.URLs {
 		c, ok := server.(clusterServer)

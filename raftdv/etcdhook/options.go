@@ -190,7 +190,8 @@ func explainService(name string, err error) error {
 	return fmt.Errorf("%w; Kubernetes sets this variable for a Service whose name begins with etcd-dv: set enableServiceLinks: false in the pod", err)
 }
 
-// setBy sets the option o for which key(o) equals name.
+// setBy looks up the option with the given name and sets its value. The function key maps an option
+// to its name, for example as a flag or an environment variable.
 func (s *Settings) setBy(key func(option) string, name, value string) error {
 	var known []string
 	for _, o := range options {
@@ -248,7 +249,7 @@ func (s *Settings) setFromFile(item yaml.MapItem, seen map[string]bool) error {
 	}
 	seen[name] = true
 	value, err := scalar(name, item.Value)
-	// An unknown name is left for setBy to report.
+	// Ignore the error for an unknown option name here, because setBy reports it.
 	if err != nil && slices.ContainsFunc(options, func(o option) bool { return o.name == name }) {
 		return fmt.Errorf("%s: %w", full, err)
 	}

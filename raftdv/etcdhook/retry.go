@@ -22,9 +22,8 @@ const (
 	// maxReadAttempts bounds how often a read is attempted before a leader change is reported to
 	// the client.
 	maxReadAttempts = 8
-	// maxVacancy is how long after the loss of the leader a request that requires a leader waits
-	// for the next one. It is long enough for one of raftdv's fast elections between distant
-	// members.
+	// maxVacancy bounds how long requests wait for a new leader, measured from the loss of the old
+	// one. It is long enough for one of raftdv's fast elections between distant members.
 	maxVacancy = 250 * time.Millisecond
 )
 

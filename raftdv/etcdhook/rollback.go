@@ -62,7 +62,7 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 	}
 	c.KnownURLs = knownURLs(t.Raft, t.ID, cfg.ForceNewCluster)
 	c.OnDuplicate = func(url string) {
-		const text = "another process runs as this member, and this one has a copy of its data directory: stop one of them"
+		const text = "another process is running with this member's ID, and this process was started from a copy of its data directory: stop one of them"
 		fields := []zap.Field{zap.String("answers-at", url), zap.Strings("this-one-at", t.URLs.StringSlice())}
 		if mode == RollbackRecover {
 			exit(t, cfg, text, fields...)
@@ -71,10 +71,11 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 	}
 }
 
-// DatabaseServer is the part of etcd's server that the database check reads.
+// DatabaseServer lists the methods of etcd's server that are needed to compare its database with
+// those of its peers.
 type DatabaseServer = dbcheck.Server
 
-// Database is what the check of the database needs from the patched server.
+// Database is the interface that the patched etcd server implements for [CheckDatabase].
 type Database interface {
 	DatabaseServer
 	// PeerTransport returns the transport that New returned.

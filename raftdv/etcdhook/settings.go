@@ -66,8 +66,7 @@ const (
 type Exposed string
 
 const (
-	// ExposedReport reports a member that has signed conflicting statements in the log, the status
-	// and the metrics.
+	// ExposedReport only reports the faulty member, in the log, the status and the metrics.
 	ExposedReport Exposed = "report"
 	// ExposedQuarantine reports the member and also excludes it from elections and ordered
 	// delivery, as long as the other members form a majority.
@@ -248,7 +247,7 @@ func (s Settings) validSuspectAfter() error {
 
 func (s Settings) validQuarantine() error {
 	if s.Exposed == ExposedQuarantine && s.Audit == SwitchOff {
-		return errors.New("dv-exposed=quarantine requires dv-audit=on")
+		return errors.New("dv-exposed=quarantine requires dv-audit=on, because only the audit can prove a member faulty")
 	}
 	return nil
 }

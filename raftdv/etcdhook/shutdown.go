@@ -211,8 +211,8 @@ func (d *Drain) serveLock(ctx context.Context, req lockRequest, handler grpc.Una
 	})()
 	resp, err := handler(ctx, req)
 	if err != nil && errors.Is(context.Cause(ctx), errLockInterrupted) {
-		// If the key were still there, its removal might commit after the client had repeated the
-		// call and acquired the lock with it.
+		// Check that the lock key has been removed. Otherwise its removal might commit after the
+		// client has retried the call and acquired the lock with the same key.
 		if keys, ok := d.lockKeys(store, req); ok && keyOf(keys, req) == nil {
 			return nil, errLockInterrupted
 		}

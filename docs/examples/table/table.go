@@ -15,7 +15,8 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// A message is either a write or a state transfer. All members deliver messages in the same order.
+// A message is either a write or a copy of the whole table for joining members (a state transfer).
+// All members deliver messages in the same order.
 type message struct {
 	// Key and Value are set for a write.
 	Key, Value string `json:",omitempty"`
@@ -72,7 +73,7 @@ func (t *table) put(ctx context.Context, key, value string) error {
 			if err := t.group.WaitReady(ctx); err != nil {
 				return err
 			}
-		default: // for example, the window is full and the caller may retry
+		default: // for example, too many messages are in flight; the caller may retry
 			return err
 		}
 	}
@@ -208,9 +209,9 @@ func (t *table) applyMessage(stamp fabric.Timestamp, body []byte) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// Take the snapshots whose time is before this message's timestamp. Ignore their passed flag
-	// here, because it may be set as soon as Receive returns this message, even if the message
-	// belongs in the snapshot.
+	// Take the snapshots whose time is before this message's timestamp. The field snapshot.passed
+	// cannot be used here, because it may be set as soon as Receive returns this message, even if
+	// the message belongs in the snapshot.
 	t.takeSnapshots(func(s *snapshot) bool { return s.at.Before(stamp) })
 	t.latest = stamp
 	switch {

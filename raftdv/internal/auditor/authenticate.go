@@ -25,7 +25,8 @@ import (
 
 const (
 	addressesFile = "addresses.json"
-	// maxAddresses is the number of remembered members above which removed members are forgotten.
+	// maxAddresses bounds how many members' addresses are remembered. Above it, removed members are
+	// forgotten.
 	maxAddresses = 256
 )
 
@@ -83,7 +84,7 @@ func (s *Service) loadAddresses() map[fabric.MemberID][]string {
 			err = json.Unmarshal(b, &homes)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.cfg.Logger.Warn("cannot read the members' original addresses; trusting their current addresses", zap.String("dir", s.cfg.Dir), zap.Error(err))
+			s.cfg.Logger.Warn("cannot read the saved peer addresses that authenticate members' signing keys; trusting the current addresses", zap.String("dir", s.cfg.Dir), zap.Error(err))
 		}
 	}
 	if homes == nil {
@@ -104,7 +105,7 @@ func (s *Service) saveAddresses() {
 		return
 	}
 	if err := s.write(addressesFile, b); err != nil {
-		s.cfg.Logger.Warn("cannot save the members' original addresses", zap.Error(err))
+		s.cfg.Logger.Warn("cannot save the peer addresses that authenticate members' signing keys", zap.Error(err))
 	}
 }
 

@@ -27,8 +27,8 @@ type Config struct {
 	Dir        string
 	Quarantine bool
 	Logger     *zap.Logger
-	// Audited is called with the auditor's output after each input has been processed. Found is
-	// then called for each finding.
+	// Audited is called with the auditor's output after each input has been processed. The callback
+	// Found is then called once for each misbehavior that was detected.
 	Audited func(*audit.Output)
 	Found   func(audit.Report)
 }

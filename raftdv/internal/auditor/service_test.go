@@ -36,7 +36,7 @@ func TestEvidenceSurvivesRestartAndIsBounded(t *testing.T) {
 	}
 	file := s.save(against(s, 2))
 	if err := os.Truncate(damaged, 100); err != nil || len(s.files()) != maxFiles {
-		t.Fatalf("%d files, %v", len(s.files()), err)
+		t.Fatalf("unexpected evidence files: count = %d, error = %v", len(s.files()), err)
 	}
 	s = start(cfg)
 	if got, _ := s.Status(); len(got.Reports) != 1 || got.Reports[0].File != file || got.Reports[0].Verdict != audit.Exposed {

@@ -28,7 +28,7 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 	p.mu.Lock()
 	if !proven || p.out == nil || !bytes.Equal(p.out.theirs.Key, theirs.Key) {
 		p.mu.Unlock()
-		return refuse(http.StatusConflict, "proof of member %s does not match its current control stream", p.id)
+		return refuse(http.StatusConflict, "the authentication proof from member %s does not belong to its current control connection", p.id)
 	}
 	p.out.authenticated = true
 	p.verified = max(p.verified, theirs.Incarnation)

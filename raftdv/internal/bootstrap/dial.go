@@ -138,8 +138,9 @@ func (p *Peer) dial() (s *controlStream, err error) {
 	return s, p.attachInbound(s)
 }
 
-// open dials a control stream, through the relay via if that is not zero. The stream stays open
-// until ctx is done. Closing the stream calls closed.
+// open dials a control stream to the peer. If via is not zero, the stream goes through that member
+// as a relay. The stream stays open until ctx is done. The callback "closed" is called when the
+// stream is closed.
 func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u url.URL, via types.ID) (*controlStream, error) {
 	ours, priv, err := p.dialHello()
 	if err != nil {
@@ -188,8 +189,8 @@ type pendingDial struct {
 	limit  *time.Timer // nil until the peer dials this member
 }
 
-// beginDial registers the cancel function of a new dial. The caller must call over with the result
-// of the dial.
+// beginDial registers the cancel function of a new dial. The caller must call the returned function
+// with the result of the dial.
 func (p *Peer) beginDial(cancel context.CancelCauseFunc) (over func(error)) {
 	d := &pendingDial{cancel: cancel}
 	p.mu.Lock()
@@ -228,7 +229,7 @@ func (p *Peer) limitDial() {
 	})
 }
 
-// hello returns a new hello for the peer, and the private key for its key exchange.
+// hello returns a new handshake message for the peer, and the private key for its key exchange.
 func (p *Peer) hello() (*hello, *ecdh.PrivateKey, error) {
 	priv, err := newKey()
 	if err != nil {
@@ -243,8 +244,8 @@ func (p *Peer) hello() (*hello, *ecdh.PrivateKey, error) {
 	return h, priv, nil
 }
 
-// dialHello returns a hello that also carries this member's token and, if possible, a proof of the
-// peer's token.
+// dialHello returns the handshake message for a dial. It carries this member's secret token and, if
+// the peer has issued a token, an HMAC that authenticates this member.
 func (p *Peer) dialHello() (*hello, *ecdh.PrivateKey, error) {
 	h, priv, err := p.hello()
 	if err != nil {
@@ -259,7 +260,7 @@ func (p *Peer) dialHello() (*hello, *ecdh.PrivateKey, error) {
 	return h, priv, nil
 }
 
-// roundTrip sends a bootstrap request with the hello h and the extra headers in more. It also
+// roundTrip sends a request with the handshake message h and the given extra headers. It also
 // returns the connection that carried the request.
 func (p *Peer) roundTrip(ctx context.Context, by http.RoundTripper, u url.URL, h *hello, more http.Header) (*http.Response, net.Conn, error) {
 	var nc net.Conn
@@ -273,8 +274,8 @@ func (p *Peer) roundTrip(ctx context.Context, by http.RoundTripper, u url.URL, h
 	return resp, nc, err
 }
 
-// readResponse returns the peer's hello if the upgrade succeeded, and converts any other response
-// to an error.
+// readResponse returns the peer's handshake message if the upgrade succeeded, and converts any
+// other response to an error.
 func (p *Peer) readResponse(resp *http.Response) (*hello, error) {
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		if _, ok := resp.Body.(io.ReadWriteCloser); !ok {

@@ -207,7 +207,7 @@ func TestRealPeerTokenIsStoredAfterImpostorIsDiscarded(t *testing.T) {
 		t.Fatalf("stored the token of incarnation %d, want 9", p.theirs.incarnation)
 	}
 	if !p.disown(5) { // incarnation 5 responded at the peer's URL
-		t.Fatal("impostor was not disowned")
+		t.Fatal("the impostor's incarnation was not discarded")
 	}
 	p.setOutbound(peer)
 	if p.theirs.incarnation != 5 || !bytes.Equal(p.theirs.token, peer.theirs.Token) {

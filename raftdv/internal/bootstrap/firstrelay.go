@@ -39,7 +39,7 @@ func firstRelay[T io.Closer](ctx context.Context, wg *sync.WaitGroup, relays []*
 			c, err := try(ctx, via)
 			if err != nil {
 				select {
-				case failed <- fmt.Errorf("via %s: %w", via.id, err):
+				case failed <- fmt.Errorf("connect through member %s: %w", via.id, err):
 				case <-over:
 				}
 				return

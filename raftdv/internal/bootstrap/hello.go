@@ -58,8 +58,8 @@ type hello struct {
 	// Token is the dialer's secret for the dialed member. Knowing the token proves ownership of
 	// that member's peer URL.
 	Token []byte `json:"token,omitempty"`
-	// Proof shows that the dialer holds the token that incarnation ProofFor of the dialed member
-	// issued.
+	// Proof is an HMAC that authenticates the dialer. Its key is the secret token that the dialed
+	// member issued, and ProofFor is the incarnation (run number) of the process that issued it.
 	Proof    []byte `json:"proof,omitempty"`
 	ProofFor uint64 `json:"proof_for,omitempty"`
 	// Fabrics lists the offered fabrics other than stream, by name.
@@ -84,7 +84,7 @@ func (h *hello) encode() string {
 	b, err := json.Marshal(h)
 	if err != nil {
 		// unreachable, because hello has only plain fields
-		panic("bootstrap: hello cannot be encoded: " + err.Error())
+		panic("bootstrap: cannot encode the handshake message: " + err.Error())
 	}
 	return base64.StdEncoding.EncodeToString(b)
 }
@@ -103,7 +103,8 @@ var (
 	ErrUnknownMember = errors.New("failed to find local node")
 	// ErrRemoved means that the peer reports that this member was removed from the cluster.
 	ErrRemoved = errors.New("the member has been permanently removed from the cluster")
-	// errConnected means that the peer still has its end of a stream that this member has lost.
+	// errConnected means that the peer rejected a dial because it has not yet noticed that the
+	// previous connection from this member is broken.
 	errConnected = errors.New("the peer considers this member already connected")
 )
 
@@ -120,27 +121,27 @@ func parseHello(text string, cluster, peer, self types.ID) (*hello, error) {
 		return nil, fmt.Errorf("%w: no %s header", ErrNotDV, helloHeader)
 	}
 	if len(text) > maxHello {
-		return nil, fmt.Errorf("%w: hello has %d bytes, the limit is %d", ErrIdentity, len(text), maxHello)
+		return nil, fmt.Errorf("%w: the handshake message has %d bytes, the limit is %d", ErrIdentity, len(text), maxHello)
 	}
 	b, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return nil, fmt.Errorf("hello of member %s: %w", peer, err)
+		return nil, fmt.Errorf("invalid handshake message from member %s: %w", peer, err)
 	}
 	h := new(hello)
 	if err := json.Unmarshal(b, h); err != nil {
-		return nil, fmt.Errorf("hello of member %s: %w", peer, err)
+		return nil, fmt.Errorf("invalid handshake message from member %s: %w", peer, err)
 	}
 	switch {
 	case h.Cluster != uint64(cluster) || h.From != uint64(peer) || h.To != uint64(self):
-		return nil, fmt.Errorf("%w: hello from %x to %x in cluster %x, want from %s to %s in cluster %s",
+		return nil, fmt.Errorf("%w: the handshake message is from %x to %x in cluster %x, want from %s to %s in cluster %s",
 			ErrIdentity, h.From, h.To, h.Cluster, peer, self, cluster)
 	case h.WireMax < WireMin || h.WireMin > WireMax:
 		return nil, fmt.Errorf("%w: member %s supports versions %d to %d, this member %d to %d: upgrade the older member",
 			ErrWireVersion, peer, h.WireMin, h.WireMax, WireMin, WireMax)
 	case h.Require&^AllFeatures != 0:
-		return nil, fmt.Errorf("%w: member %s requires bits %#x: upgrade this member", ErrFeature, peer, uint64(h.Require&^AllFeatures))
+		return nil, fmt.Errorf("%w: member %s requires the feature bits %#x: upgrade this member", ErrFeature, peer, uint64(h.Require&^AllFeatures))
 	case h.Incarnation == 0 || len(h.Key) != publicKeyLen || len(h.Instance) != 16:
-		return nil, fmt.Errorf("%w: hello of member %s is incomplete", ErrIdentity, peer)
+		return nil, fmt.Errorf("%w: the handshake message from member %s is incomplete", ErrIdentity, peer)
 	}
 	return h, nil
 }

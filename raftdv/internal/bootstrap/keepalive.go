@@ -12,9 +12,9 @@ const (
 	// maxKeepAlive is the longest keep-alive interval. Peer listeners close connections that are
 	// idle for 5 s.
 	maxKeepAlive = time.Second
-	// redialAfter, one and a half keep-alive intervals, is the minimum silence after which the
-	// direct control stream to a relayed peer is redialed. TCP backs off on a broken link, so the
-	// old connection would be slow to notice a recovery.
+	// redialAfter is how long the direct connection to a peer must be silent before it is redialed,
+	// while that peer is reached through a relay. It is one and a half keep-alive intervals. TCP
+	// backs off on a broken link, so the old connection would be slow to notice a recovery.
 	redialAfter = relaxedKeepAlive * 3 / 2
 )
 

@@ -26,7 +26,7 @@ type issuedToken struct {
 	incarnation uint64 // the issuer's incarnation
 }
 
-// proof computes the HMAC with which the holder of token authenticates a dial.
+// proof computes the HMAC that authenticates a dial, keyed with the secret token.
 func proof(token []byte, from, to, fromIncarnation, toIncarnation uint64, key []byte) []byte {
 	mac := hmac.New(sha256.New, token)
 	mac.Write([]byte("raftdv dial proof v1"))
@@ -136,8 +136,8 @@ func (p *Peer) Agreed() Agreed {
 	}
 	switch {
 	case !dialed && p.out.authenticated:
-		// Use a stream that the peer dialed only once it is authenticated, because the fabrics would
-		// remember a forged incarnation.
+		// Use a stream that the peer dialed only after it has been authenticated. Otherwise the
+		// udp, shm and verbs sessions could record an incarnation number that an impostor made up.
 		return Agreed{p.in.url, p.out, string(p.in.token)}
 	case dialed && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
 		return Agreed{p.in.url, p.in, string(p.theirs.token)}

@@ -54,8 +54,9 @@ type Process struct {
 	// Newest is the peer's newest incarnation. It equals Incarnation unless a newer process is
 	// connected or has dialed this member.
 	Newest uint64
-	// Disowned is true if a higher incarnation that dialed earlier turned out not to be the peer.
-	// The handler must discard any state from that incarnation.
+	// Disowned is true if an earlier dialer that claimed to be a newer run (incarnation) of the
+	// peer turned out to be an impostor or to have exited. The handler must discard any state from
+	// that dialer.
 	Disowned bool
 }
 
@@ -85,7 +86,7 @@ type Peer struct {
 	// the secret that this member sends to the peer's URL, with which the peer authenticates its
 	// own dials
 	token    []byte
-	moving   bool        // Update has replaced token, and the peer has not received it yet
+	moving   bool        // the peer's URLs have changed, and the peer has not yet received the new token
 	theirs   issuedToken // the secret received from the peer, with which this member authenticates its own dials
 	features Feature     // from the peer's latest handshake
 	newest   uint64      // highest incarnation that the peer has announced
@@ -387,8 +388,9 @@ func (p *Peer) authenticated() bool {
 	return p.out.isOpen() && p.out.authenticated
 }
 
-// connectedOtherwise reports whether the stream that the peer dialed is open or the peer is
-// reachable through a relay. In either case, a failed dial does not mean that the peer died.
+// connectedOtherwise reports whether the peer is still connected in another way: through a
+// connection that the peer dialed, or through a relay. A failed dial then does not mean that the
+// peer died.
 func (p *Peer) connectedOtherwise() bool {
 	p.mu.Lock()
 	here := p.out.isOpen()

@@ -29,9 +29,9 @@ type livenessProbe struct {
 }
 
 const (
-	// closedDials is the number of failed dials after which a connection that is accepted and then
-	// closed indicates a proxy without a backend. One such dial is not enough, because whatever
-	// closed the stream may close the next connection too.
+	// closedDials is how many dials must fail before this member concludes that it is dialing a
+	// proxy without a backend, if the connections are accepted and then closed. One such dial is
+	// not enough, because whatever closed the stream may close the next connection too.
 	closedDials = 3
 	// probeDials limits the number of immediate redials, and probePause limits the pause between
 	// them. Several dials are needed because the kernel closes the sockets of a dead process one at
@@ -44,10 +44,10 @@ const (
 // it.
 func (d *livenessProbe) streamEnded() { d.active, d.dials = d.closed.Swap(false), 0 }
 
-// answered ends the probe after a successful dial. It reports whether a different incarnation
-// responded, which means that the previous process died. It returns false if the failed method has
-// already reported that death, because the new process may be the leader by now and a second report
-// would make this member suspect it.
+// answered ends the probe after a successful dial. It reports whether the peer has restarted, which
+// means that its previous process died. It returns false if that death has already been reported,
+// because the new process may be the leader by now and a second report would make this member
+// suspect it.
 func (d *livenessProbe) answered(incarnation uint64) (died bool) {
 	died = d.last != 0 && d.last != incarnation && !d.reported
 	d.active, d.immediate, d.reported, d.last = false, false, false, incarnation
@@ -66,7 +66,7 @@ func (d *livenessProbe) failed(err error, alive bool) (died bool) {
 }
 
 // noProcess reports whether err shows that no process serves the peer's URL. The caller must
-// already have passed err to the failed method.
+// already have called d.failed with err.
 func (d *livenessProbe) noProcess(err error) bool {
 	return isDeath(err) && (!isCutShort(err) || d.dials >= closedDials)
 }

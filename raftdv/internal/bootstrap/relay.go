@@ -79,8 +79,8 @@ func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan s
 	r.mu.Lock()
 	s := r.stream
 	isOpen := s.isOpen()
-	// A relayed dial from the peer also counts as a need, because the peer may detect the broken
-	// link first.
+	// Also keep a relay if the peer has recently dialed through one, because the peer may detect
+	// the broken link first.
 	need := link.NeedsRelay || link.Relayed && !link.Direct || !r.asked.IsZero() && time.Since(r.asked) < relayLinger || isOpen && link.For < relayLinger
 	if !need {
 		r.stream = nil

@@ -143,7 +143,7 @@ func (l *Local) admitRelayConn(from, to types.ID) (*relayConn, *refusal) {
 	}
 	here := l.peer(from) != nil && (to == l.cfg.ID || l.peer(to) != nil)
 	if !here || ts.stopped || len(ts.open) >= maxRelayConns || same >= maxRelayConnsEach {
-		return nil, refuse(http.StatusServiceUnavailable, "member %s accepts no more relay connections (limits: %d in total, %d per member)", l.cfg.ID, maxRelayConns, maxRelayConnsEach)
+		return nil, refuse(http.StatusServiceUnavailable, "member %s has reached its limit on relayed connections (%d in total, %d per member)", l.cfg.ID, maxRelayConns, maxRelayConnsEach)
 	}
 	if ts.open == nil {
 		ts.open = map[*relayConn]bool{}
@@ -195,7 +195,7 @@ func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error
 		if u := p.urls.pick(); u.Scheme == "https" {
 			if conn, err := p.openRelayConn(ctx, p.id, 0); err == nil {
 				return conn, nil
-			} // Fall back for older releases, which accept the connection only if the requester's certificate names this member's address.
+			} // Fall back to a plain connection for a destination that runs an older release. It accepts the connection only if the requester's certificate names this member's address.
 		}
 		return p.connect(ctx)
 	}
@@ -206,7 +206,7 @@ func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error
 		}
 	}
 	if len(relays) == 0 {
-		return nil, errors.New("no direct link and no further relay")
+		return nil, errors.New("this member has no direct link to the destination and cannot forward through another relay")
 	}
 	return firstRelay(ctx, &p.l.relayConns.wg, relays, func(ctx context.Context, via *Peer) (net.Conn, error) { return via.openRelayConn(ctx, p.id, hops-1) })
 }
@@ -332,7 +332,7 @@ func (p *Peer) openRelayConn(ctx context.Context, to types.ID, hops int) (net.Co
 	return &upgradedConn{conn, nc, func() {}}, nil
 }
 
-// through returns a RoundTripper that sends requests to the member to, using this peer as the
+// through returns a RoundTripper that sends requests to the given member, using this peer as the
 // relay.
 func (p *Peer) through(to types.ID) (http.RoundTripper, error) {
 	cfg, err := p.l.cfg.TLS.ClientConfig()

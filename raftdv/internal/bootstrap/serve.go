@@ -71,7 +71,8 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, bad.err.Error(), bad.status)
 }
 
-// admit applies the checks that rafthttp applies to its stream requests, and then parses the hello.
+// admit validates a peer's connection request with the checks that rafthttp applies to its stream
+// requests, and then parses the handshake message.
 func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 	if r.Method != http.MethodGet {
 		return nil, nil, refuse(http.StatusMethodNotAllowed, "Method Not Allowed")
@@ -172,7 +173,7 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 		take = p.attachRelayedOutbound
 	}
 	if err := take(s, buffered(rw.Reader)); err != nil {
-		p.lg.Warn("failed to attach the peer's control stream", zap.Error(err))
+		p.lg.Warn("failed to set up the control connection that the peer dialed", zap.Error(err))
 	}
 	return nil
 }
@@ -204,8 +205,9 @@ func dropBody(conn net.Conn, r *bufio.Reader, length int64) error {
 	return conn.SetReadDeadline(time.Time{})
 }
 
-// answerUpgrade writes the 101 response on a hijacked connection. ours is nil for a relay
-// connection. On failure, answerUpgrade closes the connection and returns false.
+// answerUpgrade writes the 101 response on a hijacked connection. The argument ours is this
+// member's handshake message, or nil for a relay connection. On failure, answerUpgrade closes the
+// connection and returns false.
 func (l *Local) answerUpgrade(conn net.Conn, rw *bufio.ReadWriter, r *http.Request, ours *hello) bool {
 	answer := http.Response{StatusCode: http.StatusSwitchingProtocols, ProtoMajor: 1, ProtoMinor: 1, Header: l.header()}
 	answer.Header.Set("Connection", "Upgrade")
@@ -255,5 +257,5 @@ func (p *Peer) checkProof(theirs *hello) (bool, error) {
 	if p.moving {
 		return false, nil
 	}
-	return false, fmt.Errorf("%w: invalid proof from member %s", ErrIdentity, p.id)
+	return false, fmt.Errorf("%w: member %s sent an invalid authentication proof", ErrIdentity, p.id)
 }

@@ -21,10 +21,10 @@ type controlStream struct {
 	conn          net.Conn
 	url           url.URL  // the URL that this member dialed
 	via           types.ID // the relay, or 0 for a direct stream
-	ours          *hello   // the hello that this member sent when it dialed
+	ours          *hello   // the handshake message that this member sent when it dialed
 	theirs        *hello
-	token         []byte // the token that this member sent when it dialed
-	sentProof     []byte // the last proof sent for this stream; guarded by Peer.mu
+	token         []byte // the authentication secret that this member sent when it dialed
+	sentProof     []byte // the last authentication HMAC sent for this stream; guarded by Peer.mu
 	authenticated bool   // the peer dialed this stream and proved that it owns its URL; guarded by Peer.mu
 	tls           bool   // the peer URL has a TLS scheme
 	encrypted     bool   // the connection actually uses TLS
@@ -53,13 +53,13 @@ func (s *controlStream) isOpen() bool {
 // secure reports whether the stream uses TLS or is supposed to.
 func (s *controlStream) secure() bool { return s.tls || s.encrypted }
 
-// agree derives the stream's shared secret from both hellos, exactly as they were sent. session is
-// the TLS session, or nil.
+// agree derives the stream's shared secret from the two members' handshake messages, exactly as
+// they were sent. session is the TLS session, or nil.
 func (s *controlStream) agree(own *ecdh.PrivateKey, session *tls.ConnectionState, request, answer string) {
 	var keying []byte
 	if s.encrypted = session != nil; s.secure() {
 		if keying, s.noSession = exporter(session); s.noSession != nil {
-			s.noSession = fmt.Errorf("no keys for udp, shm and verbs: %w", s.noSession)
+			s.noSession = fmt.Errorf("cannot derive session keys for UDP, shared memory and RDMA: %w", s.noSession)
 			return
 		}
 	}

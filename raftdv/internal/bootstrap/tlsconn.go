@@ -11,7 +11,7 @@ const exporterLabel = "EXPORTER-raftdv-bootstrap-v1"
 
 // errNoExporter means that a connection should use TLS but its TLS session is inaccessible. The
 // udp, shm and verbs fabrics must not be used then.
-var errNoExporter = errors.New("the TLS session under this connection cannot be reached")
+var errNoExporter = errors.New("cannot access the connection's TLS session to export keying material")
 
 // maxWrappers limits how many connection wrappers are unwrapped.
 const maxWrappers = 8

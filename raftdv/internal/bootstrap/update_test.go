@@ -29,7 +29,7 @@ func secondURL(t *testing.T, m *member) string {
 	return s.URL
 }
 
-// sharedKey waits until a and b agree on a session key that differs from not.
+// sharedKey waits until a and b agree on a session key other than the given one.
 func sharedKey(t *testing.T, a, b *member, not []byte) (key []byte) {
 	t.Helper()
 	keys := func(p *Peer) (k Keys) {
@@ -55,7 +55,7 @@ func TestRemovingPeerURLInvalidatesAuthToken(t *testing.T) {
 
 	p.Update(types.MustNewURLs([]string{b.url, "http://127.0.0.1:1"}))
 	if got := dialWithToken(t, a, b, former, "3 1"); got != http.StatusSwitchingProtocols {
-		t.Fatalf("the peer has only gained a URL: got status %d for a relay", got)
+		t.Fatalf("relay request after the peer gained a URL: unexpected status %d", got)
 	}
 
 	p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
@@ -128,7 +128,7 @@ func TestProcessAtFormerURLIsForgottenOnceNewURLResponds(t *testing.T) {
 	k := a.handler(b.id)
 	k.with(func() {
 		if last := k.met[len(k.met)-1]; !last.Disowned {
-			t.Errorf("the process at the former URL was not disowned: %+v", last)
+			t.Errorf("the handler was not told to discard the process at the former URL: %+v", last)
 		}
 	})
 }

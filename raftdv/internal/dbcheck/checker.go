@@ -44,13 +44,14 @@ type Config struct {
 	// verified. Otherwise a member compares all keys only if its database was restored or has
 	// diverged before.
 	Strict bool
-	// Alarms is true if etcd's periodic corruption check is enabled. Unless Strict is set, a member
-	// that was not restored then does not act on a difference from a peer that applies the same
-	// log, and leaves it to that check.
+	// Alarms is true if etcd's periodic corruption check is enabled. A difference from a peer that
+	// applies the same log is then left to that check, unless Strict is set or this member was
+	// restored from a snapshot.
 	Alarms bool
 	// Forced is true for a member that starts with --force-new-cluster, whose database is the cluster's by definition.
 	Forced bool
-	// RolledBack reports whether peers know that this member had a longer log.
+	// RolledBack reports whether this member restarted with a shorter log than its peers had seen
+	// from it.
 	RolledBack func() bool
 	// SetUnverified is called with true if the member should not lead, and with false if it may.
 	SetUnverified func(bool)
@@ -235,7 +236,7 @@ func (c *Checker) round(ctx context.Context) verdict {
 
 func (c *Checker) markSuspect(evidence string) {
 	if err := durable.Write(c.cfg.SuspectFile, []byte(evidence)); err != nil {
-		c.cfg.Logger.Warn("cannot record that the database is unverified", zap.Error(err))
+		c.cfg.Logger.Warn("failed to write the marker file for an unverified database; a restart may skip the verification", zap.Error(err))
 	}
 }
 

@@ -47,7 +47,8 @@ type Server interface {
 }
 
 const (
-	// entryLookback bounds how far back a digest looks for a request among empty entries and configuration changes.
+	// entryLookback bounds how many log entries are searched backward for a client request,
+	// skipping empty entries and configuration changes.
 	entryLookback = 32
 	// keysPerRead bounds the keys that a digest of the whole database holds in memory.
 	keysPerRead = 256
@@ -55,8 +56,9 @@ const (
 
 var crcTable = crc64.MakeTable(crc64.ECMA)
 
-// sample reads this member's counters. Applying an entry advances the consistent index before the
-// counters change and the applied index afterwards, so the two indexes bracket the counters.
+// sample reads this member's revision counters and the range of log indexes that they belong to.
+// Applying an entry advances the consistent index before the counters change and the applied index
+// afterwards, so these two indexes bound the range.
 func (c *Checker) sample() sample {
 	s := sample{Member: c.server.MemberID(), Ready: c.isReady(), Suspect: c.suspect.Load(), Low: max(c.server.AppliedIndex(), c.startIndex)}
 	s.Revision, s.Compacted = c.server.KV().Rev(), c.server.KV().FirstRev()
@@ -69,7 +71,7 @@ func (c *Checker) sample() sample {
 // the database or have been compacted.
 func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
 	if now := c.sample(); q.Index > now.Logged || q.Revision > now.Revision || q.From < max(q.Revision-recentRevisions, 0) {
-		return d, fmt.Errorf("query %+v is out of range", q)
+		return d, fmt.Errorf("database checksum query %+v is out of range", q)
 	}
 	d.Entry = entrySum(c.server.DVLog(), q.Index)
 	if q.From < q.Revision {

@@ -35,7 +35,7 @@ type request struct {
 }
 
 // errNoChecker means that the peer is unmodified etcd, or runs with --dv-rollback=off.
-var errNoChecker = errors.New("the peer does not compare databases")
+var errNoChecker = errors.New("the peer does not support the database comparison, or has it disabled")
 
 // ServeHTTP answers the requests of other members' checkers.
 func (c *Checker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -139,8 +139,8 @@ func (c *Checker) compareWith(ctx context.Context, peer *membership.Member) find
 	return finding{peer: peer.ID, result: unreachable}
 }
 
-// scansAll reports whether this member must compare all keys with a peer, and not only recent
-// changes, before its database counts as verified.
+// scansAll reports whether verifying the database requires comparing all keys with a peer.
+// Otherwise comparing the recent changes is enough.
 func (c *Checker) scansAll() bool { return c.cfg.Strict || c.suspect.Load() }
 
 // compareDigests fetches and compares the checksums of both databases, and returns the result.
@@ -194,7 +194,7 @@ func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) 
 	// The peer may merely be slow. After a linearizable read, it has applied every entry that this member had applied.
 	if errors.Is(err, rpctypes.ErrFutureRev) && c.catchUp(ctx, url) {
 		if theirs, err = c.server.DVPeerHashKV(ctx, url, self.Revision); errors.Is(err, rpctypes.ErrFutureRev) {
-			f.result, f.why = different, fmt.Sprintf("it has revision %d, which member %s does not reach with the same entries", self.Revision, peer)
+			f.result, f.why = different, fmt.Sprintf("this member has revision %d, which member %s does not reach with the same entries", self.Revision, peer)
 		}
 	}
 	if err != nil {

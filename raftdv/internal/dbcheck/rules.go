@@ -93,8 +93,8 @@ type exchange struct {
 	strict, alarms bool
 }
 
-// undecided returns a finding with the result undecided and the facts that the peer's sample alone
-// provides.
+// undecided returns an inconclusive comparison result, filled in with what the peer has reported
+// about itself.
 func (x *exchange) undecided() finding {
 	return finding{peer: x.peer.Member, result: undecided, suspect: x.peer.Suspect, established: !x.peer.Suspect && x.peer.Logged > 0}
 }
@@ -143,12 +143,12 @@ func (x *exchange) counterDifference() string {
 	p := x.peer
 	for _, s := range []sample{x.before, x.after} {
 		if inconsistent(s, p, s.Revision-p.Revision) {
-			return fmt.Sprintf("it has revision %d at index %d, but member %s has revision %d at index %d", s.Revision, s.Low, p.Member, p.Revision, p.Low)
+			return fmt.Sprintf("this member has revision %d at index %d, but member %s has revision %d at index %d", s.Revision, s.Low, p.Member, p.Revision, p.Low)
 		}
 		// Old versions of etcd let the auth revision drift in healthy clusters, so it is compared
 		// only if this member's database was restored or has diverged before.
 		if s.Suspect && inconsistent(s, p, s.AuthRevision-p.AuthRevision) {
-			return fmt.Sprintf("it has auth revision %d at index %d, but member %s has %d at index %d", s.AuthRevision, s.Low, p.Member, p.AuthRevision, p.Low)
+			return fmt.Sprintf("this member has auth revision %d at index %d, but member %s has %d at index %d", s.AuthRevision, s.Low, p.Member, p.AuthRevision, p.Low)
 		}
 	}
 	return ""
@@ -163,8 +163,8 @@ func inconsistent(a, b sample, lead int64) bool {
 	return uint64(lead) > a.High-min(a.High, b.Low)
 }
 
-// standing holds the facts about this member, such as its raft role, that decide uses in addition
-// to the comparisons with peers.
+// standing holds facts about this member, such as its raft role. The function decide needs them in
+// addition to the comparisons with peers.
 type standing struct {
 	suspect, voter, leader bool
 	// overdue is true if some peer has contradicted this member for longer than disputeTimeout.

@@ -242,7 +242,7 @@ func (p *Peer) Dropped(lane fabric.Lane, err error) {
 // alert etcdMembersDown fires on this counter.
 func (p *Peer) SendFailed() { p.etcd.sentFailures.Inc() }
 
-// Refused counts a rejected message, row or connection.
+// Refused counts a message, state update or connection from the peer that was rejected.
 func (p *Peer) Refused(r wire.RefuseReason) {
 	p.refusals[min(r, wire.RefuseReasons-1)].Add(1)
 	p.etcd.recvFailures.Inc()

@@ -54,7 +54,7 @@ func parseHeader(f *fabric.Frame) (header, error) {
 	case k != kindRequest && k != kindResponse:
 		return header{}, fmt.Errorf("HTTP frame has unknown kind %d", k)
 	case size > maxBody || total > maxResponse || offset+size > total || k == kindRequest && size != total:
-		return header{}, fmt.Errorf("HTTP frame of kind %d has %d bytes at offset %d of a message of %d", k, size, offset, total)
+		return header{}, fmt.Errorf("invalid HTTP frame of kind %d: %d bytes at offset %d do not fit a message of %d bytes", k, size, offset, total)
 	}
 	return header{k, le.Uint64(f.Prefix[2:]), le.Uint64(f.Prefix[10:]), int(offset), int(total)}, nil
 }

@@ -95,8 +95,8 @@ type Link struct {
 	mu       sync.Mutex // guards the fields below
 	route    Route
 	rerouted chan struct{} // closed and replaced when route changes
-	// epoch is canceled when the result of route.server changes, which aborts all requests in
-	// flight.
+	// epoch is canceled when the peer restarts or requests switch between frames and ordinary HTTP.
+	// That aborts all requests in flight.
 	epoch    context.Context
 	endEpoch context.CancelFunc
 	// for each unacknowledged frame, a channel that receives true on an ack and false on a loss

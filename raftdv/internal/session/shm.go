@@ -52,7 +52,7 @@ func (s *shmPort) Connect(_ context.Context, peer fabric.MemberID, with bootstra
 	case theirs.Host != s.mine.Host:
 		return ErrOtherHost
 	case theirs.User != s.mine.User:
-		return fmt.Errorf("the peer runs as user %d, this member as user %d: run both as one user, or leave shm out", theirs.User, s.mine.User)
+		return fmt.Errorf("cannot share memory: the peer runs as user %d, this member as user %d: run both as one user, or remove shm from --dv-fabrics", theirs.User, s.mine.User)
 	case filepath.Dir(theirs.Addr) != filepath.Dir(s.mine.Addr):
 		// Accept only a socket in the configured directory, so that a peer cannot direct this
 		// member to arbitrary sockets.

@@ -142,14 +142,14 @@ func urlAddress(urls types.URLs) (host, port string, err error) {
 func (cfg *Config) resolve(ctx context.Context, offered, defaultHost string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(offered)
 	if err != nil {
-		return netip.AddrPort{}, fmt.Errorf("peer offers address %q: %w", offered, err)
+		return netip.AddrPort{}, fmt.Errorf("peer offers address %q, which is invalid: %w", offered, err)
 	}
 	if host == "" {
 		host = defaultHost
 	}
 	number, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
-		return netip.AddrPort{}, fmt.Errorf("peer offers address %q: %w", offered, err)
+		return netip.AddrPort{}, fmt.Errorf("peer offers address %q, which is invalid: %w", offered, err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()

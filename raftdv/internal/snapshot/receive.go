@@ -163,7 +163,8 @@ func (r *receiver) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// WriteTo implements io.WriterTo, which saves a copy because etcd's Snapshotter uses io.Copy.
+// WriteTo implements io.WriterTo. etcd's Snapshotter uses io.Copy, so this avoids an extra copy of
+// the data.
 func (r *receiver) WriteTo(w io.Writer) (written int64, err error) {
 	for {
 		c, err := r.head()

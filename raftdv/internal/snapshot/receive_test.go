@@ -112,11 +112,11 @@ func TestSnapshotIsRejectedWhileReceiverCannotReply(t *testing.T) {
 		}
 		p.noRoute = true
 		if err := open(); err == nil || len(ts.incoming) > 0 {
-			t.Errorf("open without a route for responses = %v, want it rejected", err)
+			t.Errorf("starting a transfer without a route for responses returned %v, want it rejected", err)
 		}
 		p.noRoute = false
 		if err := open(); err != nil || len(ts.incoming) != 1 {
-			t.Errorf("open with a route for responses = %v, want it accepted", err)
+			t.Errorf("starting a transfer with a route for responses returned %v, want it accepted", err)
 		}
 	})
 }

@@ -21,8 +21,8 @@ import (
 // resyncEvery is the retry interval when a frame could not be sent, for example for lack of credit.
 const resyncEvery = 20 * time.Millisecond
 
-// A sender is one outgoing transfer. Only the goroutine that executes run accesses the fields from
-// chunks through responded.
+// A sender is one outgoing transfer. Its fields from "chunks" to "responded" are accessed only by
+// the goroutine that executes run.
 type sender struct {
 	ts          *Transfers
 	to          Peer
@@ -232,7 +232,7 @@ func (s *sender) handleAnswers() (done, progress bool, err error) {
 			}
 			continue
 		case a.offset > s.read, a.offset != s.read && (a.offset-s.base)%Chunk != 0:
-			return true, false, fmt.Errorf("member %s requested byte %d, but only chunks from byte %d to %d are available: it restarted or is faulty", s.to.ID(), a.offset, s.base, s.read)
+			return true, false, fmt.Errorf("member %s asked to resume the snapshot at byte %d, but only bytes %d to %d are buffered: it restarted or is faulty", s.to.ID(), a.offset, s.base, s.read)
 		}
 		// While the receiver finishes saving, the offset stays at the end. That counts as progress.
 		progress = progress || a.offset > s.base || a.offset == s.size

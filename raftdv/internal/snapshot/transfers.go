@@ -49,9 +49,10 @@ type Peer interface {
 	Context() context.Context
 	// CanReply reports whether a fabric can currently carry responses to the peer.
 	CanReply() bool
-	// Send sets the frame's destination and timestamp and sends it, without blocking. The
-	// snapshot's sender uses the bulk lane, and tags its frames with a ticket (an ID for ack and
-	// loss reports) below 1<<61. The snapshot's receiver uses the control lane.
+	// Send fills in the frame's destination and timestamp and sends it without blocking. Frames
+	// from the snapshot's sender use the bulk traffic class and carry an ID below 1<<61 (the
+	// ticket), by which acks and losses are reported. Frames from the receiver use the control
+	// traffic class.
 	Send(fabric.Outgoing) error
 	// Receiving is called when a snapshot from the peer starts to arrive. The returned function is
 	// called with the result.
@@ -102,8 +103,8 @@ func (ts *Transfers) Stop() {
 	ts.wg.Wait()
 }
 
-// Receive handles a frame for which IsFrame is true. It does not block, and returns an error if the
-// frame is rejected.
+// Receive handles a frame of a snapshot transfer, as identified by IsFrame. It does not block, and
+// returns an error if the frame is rejected.
 func (ts *Transfers) Receive(from Peer, f *fabric.Frame) error {
 	h, err := parsePrefix(f.Prefix, f.Body)
 	if err != nil {
@@ -164,7 +165,8 @@ func (ts *Transfers) CancelSends(peer fabric.MemberID, current uint64, why error
 	}
 }
 
-// open handles a frame of kind open. It starts a new transfer, or reports the state of a known one.
+// open handles a sender's request to begin or resume a transfer. It starts a new transfer, or
+// reports the state of a known one.
 func (ts *Transfers) open(from Peer, h header, body []byte) error {
 	key := transfer{from.ID(), h.transfer}
 	ts.mu.Lock()
@@ -199,9 +201,9 @@ func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 	case ts.closed:
 		return fmt.Errorf("member %s is stopping", ts.cfg.Self)
 	case !from.CanReply():
-		return fmt.Errorf("member %s has no route for responses to member %s yet", ts.cfg.Self, from.ID())
+		return fmt.Errorf("member %s cannot accept a snapshot because it has no connection for responses to member %s yet", ts.cfg.Self, from.ID())
 	case h.offset != 0:
-		return fmt.Errorf("member %s does not know this transfer, probably because it restarted", ts.cfg.Self)
+		return fmt.Errorf("member %s does not know this snapshot transfer, probably because it restarted", ts.cfg.Self)
 	case len(ts.incoming) >= maxIncoming:
 		return fmt.Errorf("member %s is already receiving the maximum of %d snapshots: retry later", ts.cfg.Self, maxIncoming)
 	}

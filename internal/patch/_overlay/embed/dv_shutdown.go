@@ -8,15 +8,16 @@ import (
 	"go.uber.org/zap"
 )
 
-// dvStopClients transfers leadership and stops the client servers concurrently. It consumes the
-// servers that Close would otherwise stop sequentially, each with its own request timeout.
+// dvStopClients transfers leadership and then stops all client servers concurrently. Otherwise
+// Close would stop them one after another, each with its own request timeout.
 func (e *Etcd) dvStopClients() {
 	if e.Server == nil {
 		return
 	}
 	defer e.Server.DVDrain().Close()
-	// Clients are served during the transfer, which may take long if the successor hangs. Raft drops
-	// their writes meanwhile, so without retries the transfer comes last, as in stock etcd.
+	// Transfer leadership first only if lost proposals are retried. Raft drops writes during a
+	// transfer, which may take long if the successor hangs. Without retries the transfer comes
+	// last, as in stock etcd.
 	if e.Server.DVRetries() {
 		if err := e.Server.DVHandOver(); err != nil {
 			e.GetLogger().Warn("leadership transfer failed", zap.String("local-member-id", e.Server.MemberID().String()), zap.Error(err))
@@ -37,7 +38,8 @@ func (e *Etcd) dvStopClients() {
 	stopping.Wait()
 }
 
-// dvPeerGrace is how long the responses to peers may take once the server has stopped.
+// dvPeerGrace is how long responses to peers that are still in progress may continue after the
+// server has stopped.
 const dvPeerGrace = 100 * time.Millisecond
 
 // dvClose closes the listener after the server has stopped. rafthttp leaves spare connections open,

@@ -14,8 +14,9 @@ import (
 // DVLessor returns the wrapper around this server's lessor.
 func (s *EtcdServer) DVLessor() *etcdhook.Lessor { return &s.r.dvLessor }
 
-// dvMayRenew skips etcd's check of leadership, which may wait for the disk, if the lessor is
-// going to ask for a confirmation.
+// dvMayRenew reports whether this member may renew a lease as the leader. It skips etcd's own
+// leadership check, which may wait for the disk, if the lessor will have a majority confirm the
+// leadership anyway.
 func (s *EtcdServer) dvMayRenew() bool {
 	return s.DVLessor().Confirms() || s.ensureLeadership()
 }

@@ -41,7 +41,7 @@ func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.Conf
 		MayRetry: func(ctx context.Context) bool {
 			err := s.dvMayReconfigure(ctx, cc)
 			if err != nil && ctx.Err() == nil {
-				s.Logger().Warn("a member change was lost and is not retried; the next message about it reports this error, not an applied change",
+				s.Logger().Warn("a member change was lost and cannot be retried safely; it was not applied, even if etcd's next log message says so",
 					zap.String("raft-conf-change", cc.GetType().String()), zap.String("raft-conf-change-node-id", types.ID(cc.GetNodeId()).String()), zap.Error(err))
 				advanced := make(chan struct{})
 				close(advanced)
