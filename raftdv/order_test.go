@@ -287,7 +287,7 @@ func TestFirstMembershipViewFormsWhenSecondMemberIsAdded(t *testing.T) {
 
 // OrderState.Exclusions increases only if a member is left out of a view after it belonged to the
 // previous one.
-func TestMemberCountsAsDroppedFromViewOnlyIfItWasInPreviousView(t *testing.T) {
+func TestGroupExclusionIsCountedOnlyIfMemberBelongedToPreviousView(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		views []barrier.Installed
@@ -380,7 +380,7 @@ func TestParseDelivery(t *testing.T) {
 
 // Members that replaced other members one at a time start from different configurations, but must
 // still reach a common view.
-func TestReplacementMembersReachCommonView(t *testing.T) {
+func TestReplacementMembersAgreeOnGroupMembership(t *testing.T) {
 	now := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 15}
 	first := [][]fabric.MemberID{{1, 12, 13}, {1, 2, 13}, {1, 2, 3}}
 	w := startProxied(t, 3, func(i int, o *nodeOptions) {
@@ -400,7 +400,7 @@ func TestReplacementMembersReachCommonView(t *testing.T) {
 
 // The last remaining member forms a membership group (a view) on its own after all others have been
 // stopped and removed.
-func TestLastMemberFormsViewAlone(t *testing.T) {
+func TestLastRemainingMemberFormsMembershipViewAlone(t *testing.T) {
 	var alone atomic.Bool
 	w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 		o.config.Delivery, o.config.ViewFile = DeliveryOrdered, filepath.Join(t.TempDir(), "view")

@@ -251,7 +251,7 @@ func TestFullProposalQueueLosesNothing(t *testing.T) {
 
 // A peer sends a forwarded proposal back when it cannot queue it. Such a proposal is accepted only
 // if this process sent it, and only from the peer that it was sent to.
-func TestPeerCannotReturnProposalThatWasNotSentToIt(t *testing.T) {
+func TestProposalBouncedByPeerIsAcceptedOnlyIfItWasForwardedToThatPeer(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	receive := a.dv.decoderFor(b.id)
 	for name, c := range map[string]struct {

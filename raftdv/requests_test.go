@@ -149,7 +149,7 @@ func TestPeerHTTPRequestsCrossSeveralRelays(t *testing.T) {
 	requestArrives(t, first, last)
 }
 
-func TestTrustFabricKeepsHTTPRequestsWorkingWhilePeerURLIsDown(t *testing.T) {
+func TestTrustFabricOptionKeepsHTTPRequestsWorkingWhilePeerURLIsDown(t *testing.T) {
 	w := linkProxied(t, 2, func(_ int, o *nodeOptions) {
 		o.config = Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}
 	})

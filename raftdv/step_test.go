@@ -13,7 +13,7 @@ import (
 )
 
 // When the queue overflows, it drops the oldest messages.
-func TestReleaseQueueDropsOldestWhenFull(t *testing.T) {
+func TestQueueOfDelayedRaftMessagesDropsOldestWhenFull(t *testing.T) {
 	var q releaseQueue
 	q.init()
 	for i := range maxReleaseQueue + 10 {
@@ -34,7 +34,7 @@ func TestReleaseQueueDropsOldestWhenFull(t *testing.T) {
 }
 
 // The drained channel is closed only after the last dequeued message has been passed to raft.
-func TestReleaseQueueSignalsWhenDrained(t *testing.T) {
+func TestQueueOfDelayedRaftMessagesSignalsWhenDrained(t *testing.T) {
 	var q releaseQueue
 	q.init()
 	if q.whenDrained() != nil {

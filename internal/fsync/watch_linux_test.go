@@ -178,7 +178,7 @@ func (d disk) freeze(t *testing.T) (thaw func()) {
 
 // Writes block on a frozen file system. Syncs block on a file system whose backing image is on a
 // frozen one.
-func TestOldestReportsStalledWritesAndSyncs(t *testing.T) {
+func TestWatcherReportsStalledWritesAndSyncs(t *testing.T) {
 	testenv.Require(t, append(tracing(), testenv.Disks()...)...)
 	for name, cloneflags := range map[string]uintptr{"same namespace": 0, "in a container": unix.CLONE_NEWPID} {
 		t.Run(name, func(t *testing.T) {

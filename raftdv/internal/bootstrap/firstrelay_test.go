@@ -19,7 +19,7 @@ type testConn struct {
 
 func (c *testConn) Close() error { c.closed = true; return nil }
 
-func TestFirstRelayReturnsFirstSuccess(t *testing.T) {
+func TestRelayDialUsesFirstRelayThatConnects(t *testing.T) {
 	const never = time.Hour
 	no := errors.New("no")
 	type answer struct {

@@ -65,7 +65,7 @@ func TestRelayDoesNotBypassProxy(t *testing.T) {
 
 // A silent control stream is closed and a working one is not. The silence of a previous stream does
 // not count against a new one.
-func TestOnlySilentStreamIsClosed(t *testing.T) {
+func TestControlStreamIsClosedOnlyIfKeepAlivesStop(t *testing.T) {
 	members := startMembers(t, options{}, options{})
 	p := members[0].peer(2)
 	eventually(t, "the stream is open", p.Dialed)
