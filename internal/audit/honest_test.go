@@ -181,7 +181,7 @@ func TestPlantedBugsLeadToFalseEvidenceAgainstHonestMember(t *testing.T) {
 		{"a member signs whatever its raft does", "builder.go", "same && c.First <= newest.Last ||", ""},
 		{"relayed key is trusted", "keylog.go", "direct && m == from", "m == from"},
 		{"key from any sender is trusted", "keylog.go", "direct && m == from", "direct"},
-		{"evidence needs no contradiction", "statement.go", `case e.equivocation() == "":`, "case false:"},
+		{"evidence needs no contradiction", "evidence.go", `case e.equivocation() == "":`, "case false:"},
 		{"signatures are not verified", "statement.go", "k.id && ed25519.Verify", "k.id || ed25519.Verify"},
 	} {
 		source, dir := string(must(os.ReadFile(c.file))), t.TempDir()
