@@ -71,8 +71,8 @@ type Peer struct {
 	// Signs is true if the peer has auditing enabled. Reachable is true if the transport has a
 	// route to the peer.
 	Signs, Reachable bool
-	// LastReceived is when the peer's last row or message arrived. Summary is the audit section of
-	// that row.
+	// LastReceived is when the peer's last state update or message arrived. Summary is the audit
+	// data in that update.
 	LastReceived time.Duration
 	Summary      []byte
 }
@@ -80,8 +80,8 @@ type Peer struct {
 // Output is the result of a step.
 type Output struct {
 	Packets []Packet
-	// Summary is the audit section to publish in this member's row. Its length is a multiple of 8
-	// bytes.
+	// Summary is the audit data to include in the state that this member publishes to its peers.
+	// Its length is a multiple of 8 bytes.
 	Summary  []byte
 	Findings []Finding
 	// Quarantined lists the members that are proven to have signed contradictory statements and
@@ -141,7 +141,7 @@ const (
 	// suspicionInterval bounds how often a suspicion is reported.
 	suspicionInterval = time.Minute
 	// quarantineSupportTimeout is how long a peer's support for a quarantine counts after its last
-	// row or message.
+	// state update or message.
 	quarantineSupportTimeout = 3 * idleStep / 2
 	// forgetAfter is how long the state of a removed peer is kept. etcd removes and re-adds all
 	// peers when it applies a snapshot.

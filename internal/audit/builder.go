@@ -24,8 +24,8 @@ type statementBuilder struct {
 	signAt   time.Duration
 }
 
-// claim adds a claim about one vote, endorsement, entry or frame. item is the hash of the entry or
-// frame.
+// claim adds a claim about one vote, declaration of support for a candidate, log entry or frame.
+// item is the hash of the entry or frame.
 func (n *statementBuilder) claim(c Claim, item Hash) {
 	newest := &n.newest[c.Kind]
 	same := newest.Kind != 0 && c.Term == newest.Term

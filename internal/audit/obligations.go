@@ -14,8 +14,9 @@ const (
 	// rangeTimeout is how long entries that a peer has signed may take to arrive. It runs only
 	// while this member hears from the peer.
 	rangeTimeout = time.Minute
-	// maxPendingClaims bounds the votes and endorsements per peer that the peer has yet to sign.
-	// maxItems bounds the entries that it has yet to sign, and separately the frames.
+	// maxPendingClaims bounds the votes and declarations of support for a candidate, per peer, that
+	// the peer has yet to sign. maxItems bounds the entries that it has yet to sign, and separately
+	// the frames.
 	maxPendingClaims = 64
 	maxItems         = 4 * maxRange
 )
@@ -29,8 +30,9 @@ type obligations struct {
 	log, frames series
 }
 
-// A pendingClaim is a peer's vote or endorsement that the peer has not signed yet. If its kind is
-// Leads, the peer acts as leader and the signed votes of a majority are still missing.
+// A pendingClaim is a peer's vote or declaration of support for a candidate that the peer has not
+// signed yet. If its kind is Leads, the peer acts as leader and the signed votes of a majority are
+// still missing.
 type pendingClaim struct {
 	Claim
 	since time.Duration

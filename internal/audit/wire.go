@@ -85,7 +85,8 @@ func ParseMessage(b []byte) (m Message, err error) {
 	return m, err
 }
 
-// summary is the fabric.SectionAudit section of a member's row.
+// summary is the audit data (fabric.SectionAudit) in the state that a member publishes to its
+// peers.
 //
 //	offset  size  field
 //	     0     1  1 if the member supports quarantining exposed members
@@ -134,8 +135,8 @@ func (s *summary) bytes() []byte {
 	return b
 }
 
-// parse decodes b into s. It leaves s unchanged if b is not a valid summary, because a row may have
-// had no space for one.
+// parse decodes b into s. It leaves s unchanged if b is not a valid summary, because the peer's
+// state update may have had no space for one.
 func (s *summary) parse(b []byte) {
 	if len(b) < 8 || b[1] == 0 || b[1] > maxHeads || b[2] > maxExposed || len(b) < 8+24*int(b[1])+8*int(b[2]) {
 		return

@@ -59,7 +59,7 @@ type Arbiter struct {
 
 	// State of the current election.
 	startedAt time.Duration
-	// after a local stall or a withdrawn endorsement, this member supports no candidate until this
+	// after a local stall or withdrawing its support, this member supports no candidate until this
 	// time
 	abstainUntil      time.Duration
 	backoffUntil      time.Duration // no new election starts until then, after one was abandoned
@@ -72,7 +72,7 @@ type Arbiter struct {
 	withheld          bool        // this member must not support further candidates; see Withhold
 	endorsement       endorsement // this member's latest published choice of the next candidate
 	endorsedAt        time.Duration
-	endorsing         bool            // this member's support for the candidate in endorsement has not expired or been withdrawn
+	endorsing         bool            // this member's support for its chosen candidate has not expired or been withdrawn
 	pledgedTo         fabric.MemberID // the candidate for which the local raft may have voted, or 0; see pledge
 	pledgedUntil      time.Duration
 	preCandidate      preCandidate // the recent sender of a pre-vote that has the most up-to-date log
@@ -87,10 +87,10 @@ type Arbiter struct {
 	held      []heldMessage
 	heldBytes int
 
-	lastSection section // the election section of this member's row, as last published
+	lastSection section // the election state that this member last published to its peers
 	publishedAt time.Duration
-	// activeUntil is the time until which this member publishes its row at the short interval
-	// Config.Beat instead of Config.IdleBeat.
+	// activeUntil is the time until which this member publishes its state to its peers at the short
+	// interval Config.Beat instead of Config.IdleBeat.
 	activeUntil time.Duration
 	// lastWork is when the local raft, as leader, last sent an entry or a snapshot or confirmed a
 	// read with a majority.
@@ -103,9 +103,9 @@ type Arbiter struct {
 const startTimeouts = 1<<maxTimeoutDoublings + 1
 
 // New returns an arbiter whose clock starts at now, in mode Off and without members. The arbiter
-// endorses no candidate for the first five attempt timeouts. By then any endorsement that this
-// member gave before a restart has expired, so it never endorses twice in one attempt (invariant
-// E4).
+// supports no candidate for five times Config.AttemptTimeout. By then any support that this member
+// declared before a restart has expired, so it never supports two candidates in one election
+// attempt (invariant E4).
 func New(cfg Config, now time.Duration) (*Arbiter, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -191,9 +191,10 @@ func (a *Arbiter) peer(id fabric.MemberID) *peer {
 }
 
 // setNow advances the clock at the start of every input, and detects local stalls. A stalled member
-// could not receive anything, so it does not count that time against its peers. Rows that queued up
-// during the stall look new although their endorsements are old. Therefore a stall of half an
-// attempt timeout already ends this member's endorsement and makes it abstain for a while.
+// could not receive anything, so it does not count that time against its peers. Peers' state
+// updates that queued up during the stall look new although the support that they declare for a
+// candidate is old. Therefore a stall of half of AttemptTimeout already makes this member withdraw
+// its own support and stay out of elections for a while.
 func (a *Arbiter) setNow(now time.Duration) {
 	now = max(now, a.now)
 	late := now - a.deadline
@@ -250,7 +251,8 @@ func (a *Arbiter) Advance(now time.Duration) {
 	a.step()
 }
 
-// Heard records that a peer is alive, for traffic that is neither a row nor a raft message.
+// Heard records that a peer is alive, for traffic that is neither a state update (see Row) nor a
+// raft message.
 func (a *Arbiter) Heard(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil {
@@ -278,9 +280,9 @@ func (a *Arbiter) Pending(now time.Duration, id fabric.MemberID) {
 	}
 }
 
-// Receiving records that bytes are arriving from a peer although no complete row or message has.
-// The peer then counts as alive, but for at most MaxSuspectAfter after its last row or message,
-// because the network may still be delivering data from a member that has crashed.
+// Receiving records that bytes are arriving from a peer although no complete state update or raft
+// message has. The peer then counts as alive, but for at most MaxSuspectAfter after its last update
+// or message, because the network may still be delivering data from a member that has crashed.
 func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil && p.Heard && !p.Down && !p.Silent && now-p.lastMessageAt < a.cfg.MaxSuspectAfter {
@@ -292,19 +294,22 @@ func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID) {
 func (a *Arbiter) AttemptTimeout() time.Duration { return a.cfg.AttemptTimeout }
 
 // Down records that the transport has lost its link to a peer. The peer is suspected immediately.
-// The suspicion ends with Up, or with a heartbeat that arrives at least an attempt timeout later
-// and so cannot have been in flight when the link was lost.
+// The suspicion ends with Up, or with a heartbeat that arrives at least AttemptTimeout later and so
+// cannot have been in flight when the link was lost.
 func (a *Arbiter) Down(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil && !p.Down {
 		p.Down, p.DownAt = true, now
-		p.seen = false // Forget the peer's row, because the peer may come back as a restarted process.
+		// Forget the state that the peer published, because the peer may come back as a restarted
+		// process. }
+		p.seen = false
 	}
 	a.step()
 }
 
-// Restarted makes the arbiter accept the peer's next row even if its incarnation is lower than the
-// recorded one. The caller uses it when the recorded incarnation has turned out to be wrong.
+// Restarted makes the arbiter accept the next state that the peer publishes even if its incarnation
+// is lower than the recorded one. The caller uses it when the recorded incarnation has turned out
+// to be wrong.
 func (a *Arbiter) Restarted(id fabric.MemberID) {
 	if p := a.peer(id); p != nil {
 		p.incarnation, p.version, p.seen = 0, 0, false
@@ -321,7 +326,7 @@ func (a *Arbiter) Up(now time.Duration, id fabric.MemberID) {
 	a.step()
 }
 
-// noteAlive records that a row, a message or other traffic has arrived from a peer.
+// noteAlive records that a state update, a raft message or other traffic has arrived from a peer.
 func (a *Arbiter) noteAlive(p *peer) {
 	if p.Down && a.now < p.DownAt+a.cfg.AttemptTimeout {
 		return
@@ -342,12 +347,12 @@ func (a *Arbiter) noteAlive(p *peer) {
 	}
 }
 
-// ErrRow is returned by Row for a row that a correct member cannot have published. The row is
-// ignored.
+// ErrRow is returned by Row when a peer publishes election state that no correct member could have.
+// That state is ignored.
 var ErrRow = errors.New("election: peer published invalid election state")
 
-// Row processes a row received from a peer. It ignores rows from members outside the configuration.
-// A row without an election section only shows that the peer is alive.
+// Row processes the state that a peer has published (its row). It ignores rows from members outside
+// the configuration. A row without election data only shows that the peer is alive.
 func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 	a.setNow(now)
 	p := a.peer(row.Owner)
@@ -386,7 +391,7 @@ func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 	return nil
 }
 
-// applyRow installs p.next as the peer's current row and reacts to its changes.
+// applyRow installs p.next as the peer's current published state and reacts to its changes.
 func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	s := &p.next
 	if row.Incarnation != p.incarnation {
@@ -398,7 +403,7 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 		}
 		if a.endorsing && a.endorsement.nominee == p.id && p.seen {
 			// The chosen candidate has restarted and will stay out of elections for longer than
-			// this attempt lasts, so stop supporting it.
+			// this election attempt lasts, so stop supporting it.
 			a.endorsing = false
 			a.excludeNominee(p.id, a.endorsement.attempt, "restarted")
 		}
@@ -426,7 +431,7 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	}
 }
 
-// trustsClaim reports whether the arbiter believes a peer's row that names the leader or candidate
+// trustsClaim reports whether the arbiter believes a peer's announcement of the leader or candidate
 // of a term (a claim). It does, with three exceptions:
 //
 //   - While a majority hears the leader, a claim is accepted only if it comes from the leader or
@@ -483,11 +488,11 @@ func (a *Arbiter) Position(now time.Duration, term, lastTerm, lastIndex uint64) 
 	a.step()
 }
 
-// AppendSection appends the election section of this member's row to dst, including the section
-// header.
+// AppendSection appends this member's election state to dst, encoded with a header as one section
+// of the state that it publishes to its peers (its row).
 func (a *Arbiter) AppendSection(dst []byte) []byte {
-	// Do not update lastSection. This row may go to a single peer, and the others must still be
-	// sent the change.
+	// Do not update lastSection. This copy of the state may go to a single peer, and the others
+	// must still be sent the change.
 	s := a.section()
 	return s.append(dst)
 }

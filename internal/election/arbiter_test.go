@@ -34,7 +34,8 @@ func acceptMsg(from, to, term, index uint64) *raftpb.Message {
 	return m
 }
 
-// testCluster is a set of arbiters without raft nodes. Rows are delivered instantly.
+// testCluster is a set of arbiters without raft nodes. The state that each one publishes reaches
+// the others instantly.
 type testCluster struct {
 	t            testing.TB
 	now          time.Duration
@@ -62,7 +63,8 @@ func newTestCluster(t testing.TB, mode Mode, m Members, self ...fabric.MemberID)
 
 func voters(ids ...fabric.MemberID) Members { return Members{Voters: ids} }
 
-// exchange collects outputs and delivers rows until no arbiter has anything to publish.
+// exchange collects outputs and delivers published state to the peers until no arbiter has anything
+// to publish.
 func (b *testCluster) exchange() {
 	for range 50 {
 		moved := false
@@ -100,7 +102,8 @@ func (b *testCluster) publish(i int) {
 	}
 }
 
-// advance moves time forward by d in steps of 1ms, exchanging rows after each step.
+// advance moves time forward by d in steps of 1ms, letting the members exchange their state after
+// each step.
 func (b *testCluster) advance(d time.Duration) {
 	for end := b.now + d; b.now < end; {
 		b.now += ms
@@ -162,7 +165,7 @@ func steadyCluster(t testing.TB, mode Mode, m Members, self ...fabric.MemberID) 
 	return b
 }
 
-func TestLowestIDIsNominatedAmongEqualLogs(t *testing.T) {
+func TestLowestIDIsChosenAsCandidateAmongEqualLogs(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -187,9 +190,9 @@ func TestLongestLogIsPreferredToLowestID(t *testing.T) {
 	}
 }
 
-// A member must not endorse a candidate whose log may be behind its own, counting entries that its
+// A member must not support a candidate whose log may be behind its own, counting entries that its
 // raft has not acknowledged yet.
-func TestMemberDoesNotEndorseLogThatMayBeBehindItsOwn(t *testing.T) {
+func TestMemberDoesNotSupportCandidateWhoseLogMayBeBehindItsOwn(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	// Member 3 receives an entry that its raft never acknowledges.
 	if v := b.arbiters[2].Receive(b.now, appendMsg(1, 3, 5, 5, 10, 5)); v != Pass {
@@ -259,7 +262,7 @@ func TestMemberResumingFromStallDoesNotSuspectLeader(t *testing.T) {
 
 func TestLeaderWithoutProgressIsReplaced(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.advance(900 * ms) // Rows keep arriving, but the leader's raft sends nothing.
+	b.advance(900 * ms) // The leader's state updates keep arriving, but the leader's raft sends nothing.
 	if b.has(1, EventSuspected) {
 		t.Fatal("the leader was suspected before StallAfter")
 	}
@@ -272,8 +275,8 @@ func TestLeaderWithoutProgressIsReplaced(t *testing.T) {
 	}
 }
 
-// A learner neither endorses nor is nominated, even if it has the longest log.
-func TestLearnerNeitherEndorsesNorIsNominated(t *testing.T) {
+// A learner neither supports a candidate nor is chosen as one, even if it has the longest log.
+func TestLearnerNeitherSupportsNorBecomesCandidate(t *testing.T) {
 	b := steadyCluster(t, On, Members{Voters: []fabric.MemberID{1, 3, 4}, Learners: []fabric.MemberID{2}}, 1, 2, 3, 4)
 	b.arbiters[1].Position(b.now, 5, 5, 50)
 	b.kill(0)
@@ -302,8 +305,8 @@ func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
 	}
 }
 
-// An outgoing voter is not nominated if an incoming voter can win.
-func TestOutgoingVoterIsNotNominated(t *testing.T) {
+// An outgoing voter is not chosen as the candidate if an incoming voter can win.
+func TestOutgoingVoterIsNotChosenAsCandidate(t *testing.T) {
 	b := steadyCluster(t, On, Members{Voters: []fabric.MemberID{1, 3, 4}, Outgoing: []fabric.MemberID{1, 2, 3}}, 1, 2, 3, 4)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -335,7 +338,7 @@ func TestObserveModeDoesNotInterfereWithRaft(t *testing.T) {
 	}
 }
 
-// A member in mode On must not count endorsements from members in mode Observe.
+// A member in mode On must not count members in mode Observe among a candidate's supporters.
 func TestSupportFromMemberInObserveModeDoesNotCountTowardMajority(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[2].SetMode(b.now, Observe)
@@ -400,7 +403,7 @@ func TestWithheldRaftMessagesAreBoundedInCountAndSize(t *testing.T) {
 	}
 }
 
-func TestNomineeThatDoesNotCampaignIsReplacedByNextMember(t *testing.T) {
+func TestChosenCandidateThatDoesNotCampaignIsReplacedByNextMember(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(30 * ms)
@@ -453,7 +456,7 @@ func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
 	}
 }
 
-// A member that has endorsed a nominee holds back the campaigns of other members.
+// A member that has declared support for a candidate holds back the campaigns of other members.
 func TestCompetingCampaignsAreHeldBack(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
@@ -519,7 +522,7 @@ func TestLeaderRespondingToOldLeaderKeepsItsRole(t *testing.T) {
 }
 
 // A pre-candidate ignores a MsgTimeoutNow of its own term, so its pre-vote has to end first.
-func TestNomineesPendingPreVoteIsEndedBeforeItIsToldToCampaign(t *testing.T) {
+func TestChosenCandidatesPendingPreVoteIsEndedBeforeItIsToldToCampaign(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	pre := msg(raftpb.MsgPreVote, 2, 3, 6)
 	pre.LogTerm, pre.Index = new(uint64(5)), new(uint64(10))
@@ -558,9 +561,9 @@ func TestElectionIsLeftToRaftWhenMostLastLogIndexesAreUnknown(t *testing.T) {
 	}
 }
 
-// A restarted member must wait until any endorsement that it gave before the restart has expired,
-// so that it never endorses twice in one attempt (invariant E4).
-func TestRestartedMemberWaitsBeforeEndorsingCandidates(t *testing.T) {
+// A restarted member must wait until any support that it declared before the restart has expired,
+// so that it never supports two candidates in one election attempt (invariant E4).
+func TestRestartedMemberWaitsBeforeSupportingCandidates(t *testing.T) {
 	a, err := New(Config{Self: 1}, 0)
 	must(err)
 	must(a.SetMembers(0, voters(1, 2, 3)))
@@ -699,7 +702,8 @@ func TestTooManyMembersDisableFastElections(t *testing.T) {
 	}
 }
 
-// After Restarted, the arbiter accepts a row whose incarnation is lower than the recorded one.
+// After Restarted, the arbiter accepts a peer's state update whose incarnation is lower than the
+// recorded one.
 func TestLowerIncarnationIsAcceptedOncePeerIsReportedRestarted(t *testing.T) {
 	b := newTestCluster(t, On, Members{Voters: []fabric.MemberID{1, 2, 3}}, 1, 2, 3)
 	a := b.arbiters[0]

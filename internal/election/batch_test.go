@@ -244,7 +244,7 @@ func summarize(all []chunk) *summary {
 	return s
 }
 
-// above returns the number of elections that took more than 1 + f rounds with f failed nominees,
+// above returns the number of elections that took more than 1 + f rounds with f failed candidates,
 // and the highest number of rounds.
 func (y *tally) above() (above, worst int) {
 	for failed, by := range y.Rounds {

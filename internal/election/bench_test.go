@@ -48,8 +48,8 @@ func BenchmarkRow(b *testing.B) {
 	}
 }
 
-// Rows that carry acknowledgements arrive up to 100,000 times per second, so processing one must
-// not allocate.
+// Peer state updates that carry acknowledgements arrive up to 100,000 times per second, so
+// processing one must not allocate.
 func TestProcessingPeerStateAndHeartbeatsDoesNotAllocate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	row := fabric.Row{Owner: 1, Incarnation: 1, Version: 1 << 40}
@@ -60,7 +60,7 @@ func TestProcessingPeerStateAndHeartbeatsDoesNotAllocate(t *testing.T) {
 		must(b.arbiters[1].Row(b.now, &row))
 	}
 	version()
-	version() // The second call allocates the other of the peer's two section buffers.
+	version() // The second call allocates the other of the peer's two buffers for decoded election state.
 	if n := testing.AllocsPerRun(100, version); n > 0 {
 		t.Errorf("%v allocations per row, want 0", n)
 	}

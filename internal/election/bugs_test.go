@@ -77,8 +77,8 @@ var plantedBugs = []struct {
 	}},
 }
 
-// forgetEndorsement plants a bug that makes a member endorse again while its last endorsement is
-// still binding.
+// forgetEndorsement plants a bug that makes a member support a new candidate while its support for
+// the last one is still binding.
 func forgetEndorsement(a *Arbiter) {
 	if a.endorsing && a.now > a.endorsedAt+time.Millisecond {
 		a.endorsing, a.excluded = false, append(a.excluded, a.endorsement.nominee)

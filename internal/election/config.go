@@ -45,11 +45,11 @@ const (
 	// MaxMembers is the largest supported configuration, counting outgoing voters and learners. The
 	// arbiter is disabled for larger ones.
 	MaxMembers = 32
-	// MaxTermLift bounds how far a term in a peer's row may exceed the local raft's term. Without
-	// the bound, one corrupt term would spread to every member.
+	// MaxTermLift bounds how far a term that a peer announces may exceed the local raft's term.
+	// Without the bound, one corrupt term would spread to every member.
 	MaxTermLift = 1 << 16
-	// maxAttempt bounds the attempt number in a row. Numbers above half of it are not adopted, so
-	// that a faulty peer cannot make correct members exhaust the range.
+	// maxAttempt bounds the election attempt number that a peer may announce. Numbers above half of
+	// it are not adopted, so that a faulty peer cannot make correct members exhaust the range.
 	maxAttempt = 1 << 31
 	// maxTermRuns bounds the number of terms whose first index is remembered; see position.
 	// maxPendingAppends bounds the number of tracked appends that raft has not answered.
@@ -103,8 +103,8 @@ type Config struct {
 	// remembered. The default is 1s, which is etcd's election timeout.
 	Backoff time.Duration
 	// Beat is the heartbeat interval: a leader, a candidate and every member in an election publish
-	// their rows at least this often. It must not exceed a third of SuspectAfter. The default is
-	// 20ms.
+	// their state to their peers at least this often. It must not exceed a third of SuspectAfter.
+	// The default is 20ms.
 	Beat time.Duration
 	// IdleBeat is the heartbeat interval of all other members, which are suspected only after
 	// missing three such heartbeats. The default is 5 × Beat.
@@ -192,8 +192,8 @@ type Members struct {
 	// unknown. Elections do not use it, but the group membership protocol of package barrier does.
 	Epoch uint64
 	// Stock reports that some voter does not take part in this protocol, for example because it
-	// runs unmodified etcd. Such a voter neither endorses candidates nor holds back campaigns, so
-	// the arbiter is disabled.
+	// runs unmodified etcd. Such a voter neither helps to choose a candidate nor holds back
+	// campaigns, so the arbiter is disabled.
 	Stock bool
 	// Applied is a log index up to which the configuration includes all changes. The caller must
 	// therefore read its applied index before it reads the members. Zero means unknown. Elections

@@ -11,8 +11,8 @@ import (
 )
 
 // This file holds minimal interleavings that once made a simulated election take more than one
-// campaign plus one per failed nominee (invariant E1). Each comment describes the failure that the
-// test guards against. In the traces, "2 > 4 MsgPreVote 6" means that member 2 sends member 4 a
+// campaign plus one per failed candidate (invariant E1). Each comment describes the failure that
+// the test guards against. In the traces, "2 > 4 MsgPreVote 6" means that member 2 sends member 4 a
 // pre-vote for term 6. Initially member 1 leads term 5 and all logs end at term 5, index 10; see
 // steadyCluster.
 
@@ -33,7 +33,7 @@ func forcedVote(from, to, term uint64) *raftpb.Message {
 //
 //	2 > 4 MsgPreVote 6  granted
 //	3 > 4 MsgPreVote 6  granted too: 2 and 3 campaign, and 4 can vote for only one
-func TestOnlyOneOfTwoCompetingPreVotesReachesRaftWhenNobodyIsNominated(t *testing.T) {
+func TestOnlyOneOfTwoCompetingPreVotesReachesRaftWhenNoCandidateIsChosen(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	b.arbiters[3].position = position{} // Member 4 forgets where its log ends, as after a restart.
 	b.advance(10 * ms)
@@ -62,7 +62,7 @@ func TestOnlyOneOfTwoCompetingPreVotesReachesRaftWhenNobodyIsNominated(t *testin
 //	All suspect 1 and endorse 2, which sends its vote requests for term 6 and crashes.
 //	No majority can endorse now, so 3 releases 4's pre-vote and grants it.
 //	4 also campaigns for term 6, in which 3 votes for 2, and nobody wins.
-func TestEndorsingCandidateDiscardsEarlierPreVotes(t *testing.T) {
+func TestDeclaringSupportForCandidateDiscardsEarlierPreVotes(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	early := preVote(4, 3, 6)
 	b.arbiters[3].Sent(b.now, []*raftpb.Message{early})
@@ -127,12 +127,12 @@ func TestElectionWaitsUntilMajorityHasFinishedBackoff(t *testing.T) {
 	}
 }
 
-// A member stalls for less than the suspicion threshold, while endorsements from attempts that have
-// since ended queue up for it.
+// A member stalls for less than the suspicion threshold, while declarations of support
+// (endorsements) from election attempts that have since ended queue up for it.
 //
 //	2 stalls; 3 endorses 2, then 3, then 2, and so on.
 //	2 resumes, sees a majority endorsing it, and campaigns at the same time as 3.
-func TestStaleEndorsementsReceivedAfterStallDoNotStartCampaign(t *testing.T) {
+func TestOutdatedSupportReceivedAfterStallDoesNotStartCampaign(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.down[1] = true
 	b.kill(0)
@@ -153,14 +153,15 @@ func TestStaleEndorsementsReceivedAfterStallDoNotStartCampaign(t *testing.T) {
 	}
 }
 
-// A nominee campaigns after the others have given up on it. It must not depose the next nominee.
+// A chosen candidate campaigns after the others have given up on it. It must not depose the next
+// one.
 //
 //	2, 3 and 4 endorse 2, which moves to term 6 and stalls before it requests votes for 7.
 //	3, 4 and 5 endorse 3, which wins term 6.
 //	2 resumes, and its requests for term 7 depose 3.
-func TestReplacementNomineeCampaignsForHigherTerm(t *testing.T) {
+func TestReplacementCandidateCampaignsForHigherTerm(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	b.arbiters[1].role = roleCampaigner // A nominee that is already a candidate must raise its term.
+	b.arbiters[1].role = roleCampaigner // A chosen member whose raft is already campaigning must raise its term.
 	b.kill(0)
 	b.advance(25 * ms)
 	first := b.out[1].Inject
@@ -173,14 +174,14 @@ func TestReplacementNomineeCampaignsForHigherTerm(t *testing.T) {
 	}
 }
 
-// A stalled nominee must not depose a later one even if another campaign has raised the term
-// between the two attempts.
+// A stalled candidate must not depose a later one even if another campaign has raised the term
+// between the election attempts that chose them.
 //
 //	1 crashes. 2 is nominated and crashes after its request for term 6 reaches 5.
 //	3 is nominated in attempt 2 of term 5, and stalls before it requests votes for 8.
 //	The request for 6 restarts the election in term 6, and 4 wins term 7 in attempt 1.
 //	3 resumes, and its requests for term 8 depose 4.
-func TestReplacementNomineeOutranksStalledOneAfterTermChange(t *testing.T) {
+func TestReplacementCandidateOutranksStalledOneAfterTermChange(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
 	b.advance(25 * ms)
@@ -199,8 +200,9 @@ func TestReplacementNomineeOutranksStalledOneAfterTermChange(t *testing.T) {
 	}
 }
 
-// A nominee with a slow disk must not endorse another member before its own vote requests are sent.
-func TestNomineeEndorsesNoOtherMemberWhileItCampaigns(t *testing.T) {
+// A chosen candidate with a slow disk must not support another member before its own vote requests
+// are sent.
+func TestCandidateSupportsNoOtherMemberWhileItCampaigns(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -211,7 +213,7 @@ func TestNomineeEndorsesNoOtherMemberWhileItCampaigns(t *testing.T) {
 
 // etcd sends only the last MsgAppResp of a Ready, so a response to an old leader can replace the
 // response to the new leader's append. The log position would then stay uncertain, and a member
-// that only seems to have the longest log would be nominated.
+// that only seems to have the longest log would be chosen as the candidate.
 func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[2]
@@ -277,14 +279,14 @@ func TestDefeatedCandidatesLaterPreVoteGetsNoPriority(t *testing.T) {
 	}
 }
 
-// Every member must forget the failed nominees when an election is abandoned. Two of six members
+// Every member must forget the failed candidates when an election is abandoned. Two of six members
 // have crashed, so the other four must agree. Three of them abandon the election, and member 5 only
 // sees them back off. The trace shows the failure to avoid:
 //
 //	Members 2, 3 and 4 are endorsed in attempts 1 to 3 and do not campaign.
 //	2, 3 and 4 give up and clear their lists of failed nominees, but 5 keeps its list.
 //	After Backoff, 2, 3 and 4 endorse 2, while 5 endorses itself.
-func TestAllMembersForgetFailedNomineesWhenElectionIsAbandoned(t *testing.T) {
+func TestAllMembersForgetFailedCandidatesWhenElectionIsAbandoned(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	b.kill(5)
 	b.kill(0)
@@ -302,8 +304,8 @@ func TestAllMembersForgetFailedNomineesWhenElectionIsAbandoned(t *testing.T) {
 }
 
 // splitCluster returns a cluster of six members of which two have crashed. The other four form two
-// pairs that will endorse different candidates, because each pair lists the members of the other as
-// failed nominees.
+// pairs that will support different candidates, because each pair lists the members of the other as
+// failed candidates.
 func splitCluster(t *testing.T) *testCluster {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	for i, a := range b.arbiters[1:5] {
@@ -314,14 +316,14 @@ func splitCluster(t *testing.T) *testCluster {
 	return b
 }
 
-// When the endorsements are split between two candidates, every member must clear its list of
-// failed nominees, including members that only follow the others to the next attempt. The trace
-// shows the failure to avoid:
+// When the members' support is split between two candidates, every member must clear its list of
+// failed candidates, including members that only follow the others to the next election attempt.
+// The trace shows the failure to avoid:
 //
 //	2 and 3 endorse 2; 4 and 5 endorse 4.
 //	2 and 3 clear their lists and endorse 2 in attempt 2.
 //	4 and 5 follow them to attempt 2, keep their lists, and endorse 4 again.
-func TestSplitVoteResetsFailedNomineeListAtAllMembers(t *testing.T) {
+func TestSplitVoteResetsFailedCandidateListAtAllMembers(t *testing.T) {
 	b := splitCluster(t)
 	b.advance(2 * ms)
 	if two, four := b.arbiters[2].endorsement.nominee, b.arbiters[4].endorsement.nominee; two != 2 || four != 4 {
@@ -336,12 +338,12 @@ func TestSplitVoteResetsFailedNomineeListAtAllMembers(t *testing.T) {
 	}
 }
 
-// A nominee learns of a newer term before it has endorsed itself.
+// A proposed candidate learns of a newer term before it has declared support for (endorsed) itself.
 //
 //	3 is nominated in attempt 1 of term 5 and crashes after its request for 7 reaches only 4.
 //	5 to 9, a majority, endorse 4 in attempt 2 of term 5, but 4's raft is at term 7.
 //	4 endorses itself in term 7. The others wait until attempt 2 expires and exclude 4.
-func TestEndorsementEndsWhenNomineeReachesNewerTerm(t *testing.T) {
+func TestSupportForCandidateEndsWhenItReachesNewerTerm(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7, 8, 9), 1, 2, 3, 4, 5, 6, 7, 8, 9)
 	b.kill(1)
 	b.kill(0)
@@ -353,7 +355,7 @@ func TestEndorsementEndsWhenNomineeReachesNewerTerm(t *testing.T) {
 		t.Fatalf("verdict for member 3's vote request = %v, want Pass", v)
 	}
 	b.down[2] = true
-	for _, a := range b.arbiters[4:] { // These members endorse before member 4's row arrives.
+	for _, a := range b.arbiters[4:] { // These members choose a candidate before member 4's state update arrives.
 		a.Down(b.now, 3)
 		a.endorsement = endorsement{5, 2, 4}
 		a.endorsing, a.endorsedAt = true, b.now
@@ -367,7 +369,8 @@ func TestEndorsementEndsWhenNomineeReachesNewerTerm(t *testing.T) {
 	}
 }
 
-// Members must not wait for the endorsement of a member that is stalled but not yet suspected.
+// Members must not wait for a member that is stalled, but not yet suspected, to declare support for
+// (endorse) a candidate.
 //
 //	1 has crashed. 2 was nominated and has stalled silently.
 //	3 and 4 endorse 3 in attempt 2; 5 endorses 4 and learns of a newer term.
@@ -387,19 +390,20 @@ func TestElectionDoesNotWaitForMemberWithOverdueHeartbeat(t *testing.T) {
 	if a := b.arbiters[3]; !a.hears(2) || a.canStillBeNominated() || a.mayHaveBeenNominated() {
 		t.Errorf("hears(2) = %v, canStillBeNominated = %v, mayHaveBeenNominated = %v; want true, false, false", a.hears(2), a.canStillBeNominated(), a.mayHaveBeenNominated())
 	}
-	// As a control, give member 2 a fresh heartbeat, so that its endorsement may still arrive.
+	// As a control, give member 2 a fresh heartbeat, so that its support for the candidate may
+	// still arrive.
 	b.arbiters[3].peer(2).Last = b.now
 	if a := b.arbiters[3]; !a.canStillBeNominated() || !a.mayHaveBeenNominated() {
 		t.Errorf("with member 2 present, canStillBeNominated = %v and mayHaveBeenNominated = %v, want both true", a.canStillBeNominated(), a.mayHaveBeenNominated())
 	}
 }
 
-// A member must not endorse a candidate whose majority would depend on a member with an overdue
-// heartbeat. Such an attempt would end immediately, and every further input would start another
-// one.
-func TestNoCandidateIsEndorsedIfMajorityNeedsUnresponsiveMember(t *testing.T) {
+// A member must not support a candidate whose majority would depend on a member with an overdue
+// heartbeat. Such an election attempt would end immediately, and every further input would start
+// another one.
+func TestNoCandidateIsSupportedIfMajorityNeedsUnresponsiveMember(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	// Member 2 is alive but endorses nobody.
+	// Member 2 is alive but supports no candidate.
 	b.arbiters[1].pledgedTo, b.arbiters[1].pledgedUntil = 3, b.now+time.Second
 	b.kill(0)
 	b.advance(5 * ms)
@@ -477,10 +481,10 @@ func TestResponseWithHigherTermUpdatesTrackedRaftTerm(t *testing.T) {
 	}
 }
 
-// Two of six members have crashed. All list member 3 as a failed nominee, but it has the longest
-// log. It therefore endorses no other member, and no other member can win without its endorsement,
-// so member 3 must be nominated again.
-func TestMemberThatCannotWinIsNotEndorsed(t *testing.T) {
+// Two of six members have crashed. All list member 3 as a failed candidate, but it has the longest
+// log. It therefore supports no other member, and no other member can win without its support, so
+// member 3 must be chosen again.
+func TestMemberThatCannotWinIsNotSupportedAsCandidate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	b.arbiters[2].position.set(entry{5, 11})
 	b.publish(2)

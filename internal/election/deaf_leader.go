@@ -11,12 +11,13 @@ import (
 // This file detects a deaf leader: one that can send but does not receive from a majority. Its
 // followers keep hearing it, and raft's own quorum check takes one to two election timeouts.
 //
-// Followers publish their rows too rarely for the leader to judge by silence alone. So a leader
-// whose messages go unanswered only sets flagUnanswered in its row. Followers reply to that flag
-// with frequent rows, which need neither raft nor a disk, and the first reply from a majority clears
-// it. A follower suspects the leader if the flag stays although the follower keeps replying.
+// Followers publish their state too rarely for the leader to judge by silence alone. So a leader
+// whose messages go unanswered only sets flagUnanswered in the state that it publishes. Followers
+// reply to that flag with frequent state updates, which need neither raft nor a disk, and the first
+// reply from a majority clears it. A follower suspects the leader if the flag stays although the
+// follower keeps replying.
 
-// replyBeats is the number of heartbeat intervals for which a follower keeps publishing its row
+// replyBeats is the number of heartbeat intervals for which a follower keeps publishing its state
 // frequently after the leader has reported, with flagUnanswered, that it gets no responses.
 const replyBeats = 2
 
@@ -37,10 +38,11 @@ func (a *Arbiter) unanswered() bool {
 	})
 }
 
-// noteUnanswered handles a row in which the leader reports that it gets no responses
-// (flagUnanswered). It makes this member reply with frequent rows, and measures for how long the
-// flag has been set. Each row adds at most replyBeats heartbeat intervals, so time in which either
-// member was stalled hardly counts. It must be called before the new row s replaces p.row.
+// noteUnanswered handles a state update in which the leader reports that it gets no responses
+// (flagUnanswered). It makes this member reply with frequent updates of its own, and measures for
+// how long the flag has been set. Each update adds at most replyBeats heartbeat intervals, so time
+// in which either member was stalled hardly counts. It must be called before the new state s
+// replaces p.row.
 func (a *Arbiter) noteUnanswered(p *peer, s *section) {
 	if !s.is(flagUnanswered) || s.claim != a.claim || s.claim.member != p.id {
 		p.deafFor = 0

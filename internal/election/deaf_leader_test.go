@@ -8,7 +8,7 @@ import (
 
 // A leader that can send but not receive keeps sending appends while it is being replaced. Messages
 // reach raft on different goroutines, so an append that is let through right after the vote request
-// can overtake it. The voter's log would then be longer than the nominee's.
+// can overtake it. The voter's log would then be longer than the candidate's.
 func TestOldLeadersAppendsStayHeldUntilElectionEnds(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)

@@ -12,12 +12,12 @@ import (
 // regardless of the leader's lease, so that its term is always the highest. Holding back its vote
 // requests while the leader is healthy is not enough. The member responds to the leader with its
 // higher term, which makes the leader step down. Its vote requests then reset every raft's election
-// timer, and its claims make every arbiter wait for it to win.
+// timer, and its announced candidacies make every arbiter wait for it to win.
 //
 // Raft waits for an election timeout between two campaigns, and an arbiter starts one only with the
-// endorsement of a majority. A member that campaigns sooner without such an endorsement is
-// therefore disruptive. The arbiter drops its campaigns, and its responses that carry a higher
-// term, until it has stopped for one Backoff.
+// declared support of a majority. A member that campaigns sooner without such support is therefore
+// disruptive. The arbiter drops its campaigns, and its responses that carry a higher term, until it
+// has stopped for one Backoff.
 
 const (
 	// A member is disruptive if it campaigns maxCampaigns times within campaignWindow ×
@@ -35,10 +35,10 @@ const (
 
 // disruption is the recent history of a peer's campaigns.
 type disruption struct {
-	lastTerm uint64 // term of the newest campaign seen in a vote request or row
-	// campaigns holds the times of the peer's latest campaigns that no endorsement or leadership
-	// transfer justified, newest first. It is cleared when the peer becomes leader and after a
-	// local stall.
+	lastTerm uint64 // term of the newest campaign seen in a vote request or in the peer's published state
+	// campaigns holds the times of the peer's latest campaigns that neither this member's support
+	// nor a leadership transfer justified, newest first. It is cleared when the peer becomes leader
+	// and after a local stall.
 	campaigns    [maxCampaigns - 1]time.Duration
 	acceptedTerm uint64        // term of the newest campaign that stayed within the rate limit
 	tooSoonAt    time.Duration // when a campaign last exceeded the rate limit, or 0
@@ -55,7 +55,7 @@ type disruption struct {
 	refusedAt  time.Duration // when a dropped response was last reported, or 0
 }
 
-// noteCampaign records a peer's campaign, as seen in its row or in a vote request.
+// noteCampaign records a peer's campaign, as seen in its published state or in a vote request.
 func (a *Arbiter) noteCampaign(p *peer, term uint64) {
 	d := &p.disruption
 	if term <= d.lastTerm || term <= a.term || a.term != 0 && term > a.term+MaxTermLift {
@@ -101,8 +101,8 @@ func (a *Arbiter) isDisruptive(p *peer) bool {
 func (a *Arbiter) noteReturn(p *peer) { p.disruption.returnedAt = max(a.now, 1) }
 
 // isSolicited reports whether a member's campaign is justified. That is so if this member recently
-// endorsed the candidate, if the leader is transferring leadership to it, or if the arbiter already
-// recognizes it as the candidate of that term.
+// declared its support for the candidate, if the leader is transferring leadership to it, or if the
+// arbiter already recognizes it as the candidate of that term.
 func (a *Arbiter) isSolicited(id fabric.MemberID, term uint64) bool {
 	return a.endorsement.nominee == id && a.endorsement.attempt != 0 && a.now < a.endorsedAt+2*a.endorsementTimeout() ||
 		id == a.transferee() || id == a.successor && a.now < a.successorUntil ||

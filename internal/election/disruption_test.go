@@ -145,10 +145,10 @@ func TestWritesContinueDespiteDisruptiveMember(t *testing.T) {
 	}
 }
 
-// A nominee's vote request must pass even if the nominee campaigned a moment ago and another
-// member's row announced the campaign first. One of four voters has crashed, so this member's vote
-// is needed.
-func TestNomineeIsExemptFromCampaignRateLimit(t *testing.T) {
+// The vote request of the candidate that a majority chose must pass even if that candidate
+// campaigned a moment ago and another member announced the campaign first. One of four voters has
+// crashed, so this member's vote is needed.
+func TestCandidateChosenByMajorityIsExemptFromCampaignRateLimit(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	a := b.arbiters[3]
 	p := a.peer(2)

@@ -19,7 +19,7 @@ import (
 //	1 crashes. All members, including 5, endorse 2.
 //	5 > * MsgVote 6
 //	2 > * MsgVote 6        two campaigns for one term, although no nominee failed
-func TestLeadershipTransferTargetEndorsesNoOtherCandidate(t *testing.T) {
+func TestLeadershipTransferTargetSupportsNoOtherCandidate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	if v := b.arbiters[4].Receive(b.now, msg(raftpb.MsgTimeoutNow, 1, 5, 5)); v != Pass {
 		t.Fatalf("verdict for the leader's MsgTimeoutNow = %v, want Pass", v)
@@ -94,8 +94,8 @@ func TestSingleVoterKeepsItsTerm(t *testing.T) {
 	}
 }
 
-// A faulty row names the highest possible attempt. If the others adopted it, their next
-// endorsements would be invalid and their rows would be rejected forever.
+// A faulty member announces the highest possible election attempt number. If the others adopted it,
+// their next attempt number would be invalid and their state updates would be rejected forever.
 func TestHugeElectionAttemptNumberFromFaultyPeerIsIgnored(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	s := b.arbiters[4].lastSection
@@ -126,8 +126,8 @@ func TestHugeElectionAttemptNumberFromFaultyPeerIsIgnored(t *testing.T) {
 	}
 }
 
-// Two of six members have crashed, so the other four must agree. Two endorse member 2 and two
-// endorse member 4, and all must notice that this attempt cannot succeed.
+// Two of six members have crashed, so the other four must agree. Two support member 2 and two
+// support member 4, and all must notice that this election attempt cannot succeed.
 func TestSplitVoteIsRetriedAfterShortTimeout(t *testing.T) {
 	b := splitCluster(t)
 	b.advance(b.arbiters[1].cfg.SettleTimeout + 2*ms)
@@ -144,12 +144,12 @@ func TestSplitVoteIsRetriedAfterShortTimeout(t *testing.T) {
 	}
 }
 
-// A nominee restarts before it has endorsed itself. It then abstains for five attempt timeouts, so
-// the others must not keep endorsing it.
+// A proposed candidate restarts before it has declared support for (endorsed) itself. It then stays
+// out of elections for five times AttemptTimeout, so the others must not keep endorsing it.
 //
 //	2 is nominated and crashes; 4, 5, 6 and 7 endorse 3.
 //	3 restarts without its peers seeing a closed connection.
-func TestNomineeThatRestartsIsReplacedByNextMember(t *testing.T) {
+func TestChosenCandidateThatRestartsIsReplacedByNextMember(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -181,9 +181,10 @@ func TestNomineeThatRestartsIsReplacedByNextMember(t *testing.T) {
 	}
 }
 
-// On a slow network, a member restarts and hears from no peer for more than five configured attempt
-// timeouts. The cluster uses longer timeouts, so an endorsement from before the restart may still
-// be binding. Once the member learns of those timeouts, it must again refrain from endorsing.
+// On a slow network, a member restarts and hears from no peer for more than five times the
+// configured AttemptTimeout. The cluster uses longer timeouts, so support that it declared for a
+// candidate before the restart may still be binding. Once the member learns of those timeouts, it
+// must again refrain from supporting any candidate.
 func TestMemberIsolatedAtStartupLaterAdoptsPeersElectionTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	s := b.arbiters[2].lastSection
@@ -204,13 +205,13 @@ func TestMemberIsolatedAtStartupLaterAdoptsPeersElectionTimeouts(t *testing.T) {
 	}
 }
 
-// thirdAttempt kills the leader and lets two nominees fail. It returns once member 5 endorses
-// member 4.
+// thirdAttempt kills the leader and lets two chosen candidates fail. It returns once member 5
+// supports member 4 as the third candidate.
 func (b *testCluster) thirdAttempt() (giver, nominee *Arbiter) {
 	b.t.Helper()
 	b.kill(0)
 	b.advance(55 * ms)
-	// Silence members 2 and 3, whose endorsements would otherwise nominate member 4 immediately.
+	// Silence members 2 and 3, whose support would otherwise make member 4 campaign immediately.
 	b.down[1], b.down[2] = true, true
 	giver, nominee = b.arbiters[4], b.arbiters[3]
 	for range maxHoldOfTests / ms {
@@ -226,10 +227,10 @@ func (b *testCluster) thirdAttempt() (giver, nominee *Arbiter) {
 // maxHoldOfTests exceeds the duration of an election with the default settings.
 const maxHoldOfTests = 200 * ms
 
-// A member that stalls for half an AttemptTimeout withdraws its endorsement. In the third attempt
-// the nominee relies on that endorsement for longer than one AttemptTimeout, so the member must
-// abstain for that long too.
-func TestStalledMemberEndorsesNobodyUntilItsLastEndorsementExpires(t *testing.T) {
+// A member that stalls for half an AttemptTimeout withdraws its support for a candidate. In the
+// third election attempt the candidate relies on that support for longer than one AttemptTimeout,
+// so the member must abstain for that long too.
+func TestStalledMemberSupportsNoCandidateUntilItsEarlierSupportExpires(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	a, nominee := b.thirdAttempt()
 	was, given := a.endorsement, a.endorsedAt
@@ -244,10 +245,10 @@ func TestStalledMemberEndorsesNobodyUntilItsLastEndorsementExpires(t *testing.T)
 	}
 }
 
-// A member abandons an election right after its last endorsement, and a returning peer then ends
-// its backoff. The member must not endorse again while the nominee still relies on the first
-// endorsement.
-func TestMemberDoesNotEndorseAgainRightAfterAbandoningElection(t *testing.T) {
+// A member abandons an election right after declaring support for a candidate, and a returning peer
+// then ends its backoff. The member must not support another candidate while the first still relies
+// on it.
+func TestMemberSupportsNoNewCandidateRightAfterAbandoningElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(5)
 	b.advance(50 * ms)
@@ -272,10 +273,10 @@ func TestMemberDoesNotEndorseAgainRightAfterAbandoningElection(t *testing.T) {
 	}
 }
 
-// A failed member returns, and only the nominee has heard from it. If the nominee waited
-// SettleTimeout for that member, the other endorsements would expire, and the nominee would be
-// excluded although all endorse it.
-func TestEndorsementThatCompletesMajorityIsNotDelayed(t *testing.T) {
+// A failed member returns, and only the proposed candidate has heard from it. If the candidate
+// waited SettleTimeout for that member, the others' support would expire, and the candidate would
+// be excluded although all support it.
+func TestSupportThatCompletesCandidatesMajorityIsNotDelayed(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(4)
 	b.advance(50 * ms)
@@ -341,8 +342,8 @@ func TestAppendBelowCommitIndexDoesNotAdvanceTrackedLastIndex(t *testing.T) {
 	}
 }
 
-// A faulty member's rows announce a campaign in one term after another, but the member sends no
-// raft message. The leader must stay in place.
+// A faulty member announces a campaign in one term after another, but the member sends no raft
+// message. The leader must stay in place.
 func TestFalselyAnnouncedCampaignsDoNotDeposeLeader(t *testing.T) {
 	w := newWorld(setup{seed: 1, voters: 5, mode: On, preVote: true, checkQuorum: true})
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
@@ -413,9 +414,9 @@ func TestPreVoteFloodDoesNotBlockElection(t *testing.T) {
 	}
 }
 
-// In this joint configuration only an outgoing voter can win. An election without a nominee would
-// block raft, because it holds back pre-votes and drops their grants.
-func TestOutgoingVoterIsNominatedIfNobodyElseCanWin(t *testing.T) {
+// In this joint configuration only an outgoing voter can win. An election in which no candidate is
+// chosen would block raft, because it holds back pre-votes and drops their grants.
+func TestOutgoingVoterIsChosenAsCandidateIfNobodyElseCanWin(t *testing.T) {
 	m := Members{Voters: []fabric.MemberID{1, 2, 3}, Outgoing: []fabric.MemberID{4, 5, 6}}
 	b := steadyCluster(t, On, m, 1, 2, 3, 4, 5, 6)
 	b.arbiters[4].position.set(entry{5, 11})
@@ -430,8 +431,8 @@ func TestOutgoingVoterIsNominatedIfNobodyElseCanWin(t *testing.T) {
 }
 
 // The limit MaxTermLift is measured from raft's own term and not from the last term that a peer
-// announced. Otherwise two rows could exceed it together, and no member would endorse a candidate
-// again until it restarts.
+// announced. Otherwise two announcements could exceed it together, and no member would support a
+// candidate again until it restarts.
 func TestLimitOnTermJumpsCannotBeBypassedBySeveralSmallerJumps(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	s := b.arbiters[4].lastSection

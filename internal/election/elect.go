@@ -17,12 +17,13 @@ const campaignTimeouts = 4
 // slow.
 const maxTermSkip = 16
 
-// maxTimeoutDoublings bounds the number of times AttemptTimeout is doubled in later attempts.
+// maxTimeoutDoublings bounds the number of times AttemptTimeout is doubled in later attempts of the
+// same election.
 const maxTimeoutDoublings = 2
 
 // maxFailedCampaigns is the number of consecutive failed campaigns after which the arbiter backs
-// off and leaves the election to raft. An election in which two nominees fail needs at most this
-// many campaigns (invariant E1).
+// off and leaves the election to raft. An election in which two chosen candidates fail needs at
+// most this many campaigns (invariant E1).
 const maxFailedCampaigns = 3
 
 // maxPasses bounds how often step repeats because it has released a message to raft.
@@ -108,9 +109,9 @@ func (a *Arbiter) schedule() {
 	a.deadline = max(at, a.now+1)
 }
 
-// beat returns the current interval between publications of this member's row, which serve as
-// heartbeats. The interval grows only some time after the row has announced the change, because
-// that row may be lost.
+// beat returns the current interval between publications of this member's state to its peers, which
+// serve as heartbeats. The interval grows only some time after the change has been announced,
+// because the announcement may be lost.
 func (a *Arbiter) beat() time.Duration {
 	if a.lastSection.isActive(a.cfg.Self) || a.now < a.activeUntil {
 		return a.cfg.Beat
@@ -217,7 +218,7 @@ func reasonIf(yes bool, reason string) string {
 // that the logs stop growing. The leader is fenced while a majority suspects it.
 //
 // An election that produces no campaign is abandoned after Config.Hold, and the arbiter then leaves
-// raft alone for Config.Backoff. The list of failed nominees is cleared when the election ends,
+// raft alone for Config.Backoff. The list of failed candidates is cleared when the election ends,
 // including at members that merely see the others back off.
 func (a *Arbiter) updateFence() {
 	wanted := a.suspects && a.now >= a.backoffUntil && a.majority(a.sharesSuspicion)
@@ -267,8 +268,8 @@ func (a *Arbiter) sharesSuspicion(id fabric.MemberID) bool {
 	return !p.suspected() && p.seen && p.row.is(flagSuspects) && p.row.claim.term == a.claim.term && p.row.claim.kind == a.claim.kind
 }
 
-// canEndorse reports whether a member is able to endorse a candidate. Unless a majority is, the
-// arbiter cannot decide an election and does not withhold the leader's messages.
+// canEndorse reports whether a member is able to declare its support for a candidate. Unless a
+// majority is, the arbiter cannot decide an election and does not withhold the leader's messages.
 func (a *Arbiter) canEndorse(id fabric.MemberID) bool {
 	if id == a.cfg.Self {
 		return a.whyAbstaining() == ""
@@ -313,7 +314,9 @@ func (a *Arbiter) closeAttempt() {
 		a.endorsing = false
 		switch {
 		case !a.mayHaveBeenNominated():
-			a.excluded = nil // Members disagree about which nominees failed, so start over with all candidates.
+			// Members disagree about which of the earlier candidates failed, so start over with all
+			// members eligible.
+			a.excluded = nil
 		case possible:
 			// The candidate may have had the support of a majority but has not campaigned in time,
 			// so count it as failed.
@@ -322,17 +325,18 @@ func (a *Arbiter) closeAttempt() {
 	}
 }
 
-// endorsementTimeout returns how long this member's endorsement is binding. The timeout doubles in
-// each later attempt, because a failed nominee cannot be distinguished from a slow network.
+// endorsementTimeout returns how long this member's declared support for a candidate is binding.
+// The timeout doubles in each later attempt of an election, because a failed candidate cannot be
+// distinguished from a slow network.
 func (a *Arbiter) endorsementTimeout() time.Duration {
 	return a.cfg.AttemptTimeout << doublings(a.endorsement.attempt)
 }
 
-// canStillBeNominated reports whether the candidate that this member endorses can still collect a
-// majority of endorsements in this attempt. A member that has moved on to a later attempt or a
-// newer term never returns to this one, so it cannot contribute. Neither can a member whose
+// canStillBeNominated reports whether the candidate that this member supports can still gain the
+// support of a majority in this election attempt. A member that has moved on to a later attempt or
+// a newer term never returns to this one, so it cannot contribute. Neither can a member whose
 // heartbeat is overdue. The majority must include the candidate, which does not campaign unless it
-// has endorsed itself.
+// has declared support for itself.
 func (a *Arbiter) canStillBeNominated() bool {
 	can := func(id fabric.MemberID) bool {
 		p := a.peer(id)
@@ -362,9 +366,10 @@ func (a *Arbiter) isPresent(p *peer) bool {
 	return a.now <= p.Last+p.beat(&a.cfg)+a.cfg.AttemptTimeout
 }
 
-// mayHaveBeenNominated reports whether the candidate that this member endorses may have had a
-// majority of endorsements. If too many members are known to have endorsed others, the endorsements
-// were split and the candidate is not at fault for failing to campaign.
+// mayHaveBeenNominated reports whether the candidate that this member supports may have had the
+// support of a majority, which would have told it to campaign. If too many members are known to
+// have supported others, the support was split and the candidate is not at fault for failing to
+// campaign.
 func (a *Arbiter) mayHaveBeenNominated() bool {
 	return a.majority(func(id fabric.MemberID) bool {
 		if id == a.cfg.Self {
@@ -409,14 +414,14 @@ func (a *Arbiter) whyAbstaining() string {
 	return ""
 }
 
-// justStarted reports whether this member started so recently that an endorsement it gave before
-// the restart may still be binding.
+// justStarted reports whether this member started so recently that support that it declared for a
+// candidate before the restart may still be binding.
 func (a *Arbiter) justStarted() bool { return a.now < a.startedAt+startTimeouts*a.cfg.AttemptTimeout }
 
 // isPledged reports whether this member is committed to a candidate, because the local raft may
 // have voted for it and it can still win. The commitment ends early if the candidate has failed,
 // unless raft has not yet answered its vote request. That request may still raise raft's term,
-// after which no nominee of an older term can get this member's vote.
+// after which no candidate for an older term can get this member's vote.
 func (a *Arbiter) isPledged() bool {
 	return a.pledgedTo != 0 && a.now < a.pledgedUntil && (a.hears(a.pledgedTo) || a.lastCampaign.term > a.term)
 }
@@ -430,7 +435,7 @@ func (a *Arbiter) abstainFor(reason string) {
 }
 
 // endorse chooses the candidate that this member supports and publishes that choice. It does so at
-// most once per attempt (invariant E4).
+// most once per election attempt (invariant E4).
 func (a *Arbiter) endorse() {
 	if !a.fenced || a.endorsing || a.withheld || a.own.probing {
 		return
@@ -446,8 +451,8 @@ func (a *Arbiter) endorse() {
 	settled, anyPledged := a.positionsSettled()
 	wait := a.cfg.SettleTimeout
 	if anyPledged {
-		// Some member is still committed to an earlier candidate and cannot endorse yet. Wait for
-		// it, because endorsements must overlap in time to form a majority.
+		// Some member is still committed to an earlier candidate and cannot support a new one yet.
+		// Wait for it, because a majority must support the new candidate at the same time.
 		wait += a.cfg.AttemptTimeout
 	}
 	attempt := a.nextAttempt()
@@ -464,7 +469,7 @@ func (a *Arbiter) endorse() {
 	}
 	a.endorsement = endorsement{a.claim.term, attempt, nominee}
 	a.endorsing, a.endorsedAt = true, a.now
-	// The endorsement supersedes any pre-vote that the local raft has in progress.
+	// Supporting a candidate supersedes any pre-vote that the local raft has in progress.
 	a.ignoreGrants = a.mode() == On
 	a.event(Event{Kind: EventEndorsed, Member: nominee, Term: a.claim.term, Attempt: attempt, Took: a.now - a.electionStart})
 }
@@ -477,9 +482,9 @@ func (a *Arbiter) isDeciding(n fabric.MemberID, attempt uint32) bool {
 	})
 }
 
-// nextAttempt returns the number of the next attempt in which this member can take part. Attempts
-// are counted from the last leader, even if failed campaigns have raised the term since. Nominees
-// of later attempts campaign for higher terms.
+// nextAttempt returns the number of the next attempt to agree on a candidate in which this member
+// can take part. Attempts are counted from the last leader, even if failed campaigns have raised
+// the term since. Candidates chosen in later attempts campaign for higher terms.
 func (a *Arbiter) nextAttempt() uint32 {
 	n := uint32(1)
 	if a.endorsement.term >= a.lastLeaderTerm {
@@ -499,8 +504,9 @@ func (a *Arbiter) nextAttempt() uint32 {
 
 // positionsSettled reports whether the members' logs have stopped growing and can be compared. That
 // is so when every participant withholds the old leader's messages, every participant that can
-// endorse knows exactly where its log ends, and none may have voted for a candidate that is still
-// running. The result pledged reports whether some participant may have cast such a vote.
+// support a candidate knows exactly where its log ends, and none may have voted for a candidate
+// that is still running. The result pledged reports whether some participant may have cast such a
+// vote.
 func (a *Arbiter) positionsSettled() (settled, pledged bool) {
 	settled = a.position.lower == a.position.highest()
 	for _, p := range a.peers {

@@ -10,12 +10,13 @@ import (
 
 // This file covers conditions that the random scenarios do not generate. Every test checks that a
 // leader is elected, that raft stays safe (E2), that no message is held too long (E3) and that no
-// member endorses twice in an attempt (E4). The bound on the number of campaigns (E1) is checked
-// where its assumptions hold.
+// member supports two candidates in one election attempt (E4). The bound on the number of campaigns
+// (E1) is checked where its assumptions hold.
 
-// A member that endorses and then restarts during the attempt must not endorse again in that
-// attempt (E4), whether it is the nominee in any phase or another member.
-func TestRestartedMemberDoesNotEndorseTwiceInOneElectionAttempt(t *testing.T) {
+// A member that declares support for a candidate and then restarts during the election attempt must
+// not declare support again in that attempt (E4), whether it is that candidate, in any phase, or
+// another member.
+func TestRestartedMemberDoesNotSupportTwoCandidatesInOneElectionAttempt(t *testing.T) {
 	for point := range phases + 1 {
 		name := "any endorser"
 		if point < phases {
@@ -39,8 +40,8 @@ func TestRestartedMemberDoesNotEndorseTwiceInOneElectionAttempt(t *testing.T) {
 	}
 }
 
-// restarting returns an election in which two nominees restart in the given phase. If point equals
-// phases, two members restart right after they have endorsed.
+// restarting returns an election in which two chosen candidates restart in the given phase. If
+// point equals phases, two members restart right after they have declared support for a candidate.
 func restarting(seed uint64, point phase) electionRun {
 	k := scenario(seed, []int{3, 4, 5}[seed%3], On)
 	k.skipBoundCheck, k.plan, k.quickRestarts = true, nil, 2
@@ -55,9 +56,9 @@ func restarting(seed uint64, point phase) electionRun {
 	return k
 }
 
-// This is the negative control: without the wait after startup, a restarted member endorses twice
-// in one attempt, and the checker must report that (invariant E4).
-func TestCheckerCatchesDoubleEndorsementAcrossRestart(t *testing.T) {
+// This is the negative control: without the wait after startup, a restarted member declares support
+// for a candidate twice in one election attempt, and the checker must report that (invariant E4).
+func TestCheckerCatchesMemberSupportingTwoCandidatesAcrossRestart(t *testing.T) {
 	for point := range phases + 1 {
 		for seed := range uint64(80) {
 			k := restarting(seed, point)
@@ -89,8 +90,8 @@ func TestElectionRoundsStayBoundedWithClockSkew(t *testing.T) {
 	}
 }
 
-// One direction of some links fails for three seconds, for both rows and messages, when the leader
-// crashes.
+// One direction of some links fails for three seconds, for both state updates and raft messages,
+// when the leader crashes.
 func TestLeaderIsElectedDespiteOneWayLinkFailures(t *testing.T) {
 	var on, off tally
 	cuts := 0
@@ -177,7 +178,7 @@ func TestLeaderIsElectedDuringConfigurationChange(t *testing.T) {
 }
 
 // Once the leader has measured a slow network, an election must take at most one campaign plus one
-// per failed nominee (invariant E1), as on a fast network.
+// per failed candidate (invariant E1), as on a fast network.
 func TestElectionRoundsStayBoundedOnSlowNetworks(t *testing.T) {
 	for _, slow := range []int{4, 16} {
 		var y tally

@@ -25,12 +25,12 @@ const (
 	// EventEndorsed reports that this member supports Member as the next candidate, in the election
 	// attempt numbered Attempt. Took is the time since the election started at this member.
 	EventEndorsed
-	// EventNominated reports that a majority endorses this member, whose raft is told to campaign.
-	// Reason is "own term" if raft campaigns from its current term, and "raised term" if the
-	// arbiter first raises that term.
+	// EventNominated reports that a majority supports this member as the next candidate, whose raft
+	// is told to campaign. Reason is "own term" if raft campaigns from its current term, and
+	// "raised term" if the arbiter first raises that term.
 	EventNominated
-	// EventFailed reports that the nominee Member did not campaign or did not win. Reason is
-	// "closed", "timeout", "restarted" or "campaign".
+	// EventFailed reports that Member, the chosen candidate, did not campaign or did not win.
+	// Reason is "closed", "timeout", "restarted" or "campaign".
 	EventFailed
 	// EventRound reports that the local raft has received or started Member's campaign for Term.
 	EventRound
@@ -47,7 +47,7 @@ const (
 	EventAbstained
 	// EventGaveUp reports that an election was abandoned after Config.Hold without a campaign.
 	EventGaveUp
-	// EventRefusedTerm reports that Member's row names a Term that is implausibly far ahead.
+	// EventRefusedTerm reports that Member has announced a Term that is implausibly far ahead.
 	EventRefusedTerm
 	// EventLate reports that the caller missed the arbiter's deadline by Took. The failure
 	// detector's timers are restarted.
@@ -55,12 +55,12 @@ const (
 	// EventOverflow reports that a message that should have been withheld was passed to raft,
 	// because too many messages were withheld already.
 	EventOverflow
-	// EventAttemptTimeout reports that the attempt timeout has changed to Took to match the
-	// network.
+	// EventAttemptTimeout reports that the timeout of an election attempt has changed to Took to
+	// match the network.
 	EventAttemptTimeout
-	// EventDisruptive reports that Member campaigns more often than raft would, without the
-	// endorsement of a majority. Its campaigns are dropped, and for Config.Backoff after each of
-	// them so are its responses with a higher term.
+	// EventDisruptive reports that Member campaigns more often than raft would, without having been
+	// chosen by a majority. Its campaigns are dropped, and for Config.Backoff after each of them so
+	// are its responses with a higher term.
 	EventDisruptive
 	// EventRefused reports that a response from Member was dropped because it would have raised the
 	// local raft to Term. It is emitted at most once per Config.Backoff and member.
@@ -97,7 +97,7 @@ type Output struct {
 	Rejections []*raftpb.Message
 	// Inject is a MsgTimeoutNow to step into raft, or nil.
 	Inject *raftpb.Message
-	// Publish asks the caller to send this member's row to its peers.
+	// Publish asks the caller to send this member's current state (its row) to its peers.
 	Publish bool
 	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call
 	// DiskProbed. It is set only with Config.ProbesDisk, and never while a probe is outstanding.

@@ -165,10 +165,10 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 	from := fabric.MemberID(m.GetFrom())
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
-		// Hold the messages of a leader that is being replaced. A peer's row may announce a new
-		// term before raft learns of it. Until then raft would still accept entries from the old
-		// leader, and its log could grow longer than the nominee's. That remains possible after the
-		// vote request has been passed to raft, since other messages can overtake it.
+		// Hold the messages of a leader that is being replaced. A peer may announce a new term
+		// before raft learns of it. Until then raft would still accept entries from the old leader,
+		// and its log could grow longer than the chosen candidate's. That remains possible after
+		// the vote request has been passed to raft, since other messages can overtake it.
 		//
 		// Messages from an older leader are also held while raft has appends to answer. etcd sends
 		// only the last MsgAppResp of a Ready, so the response to the older leader would replace
@@ -216,8 +216,9 @@ func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
 }
 
 // inElection reports whether an election is in progress, during which the arbiter holds back all
-// campaigns but one. That period begins when this member withholds the leader's messages, endorses
-// a candidate or may have voted. It ends when a leader is elected or the campaign times out.
+// campaigns but one. That period begins when this member withholds the leader's messages, declares
+// support for a candidate or may have voted. It ends when a leader is elected or the campaign times
+// out.
 func (a *Arbiter) inElection() bool {
 	return a.fenced || a.endorsing || a.pledgedTo != 0 && a.now < a.pledgedUntil || a.claim.kind == claimCampaign && !a.suspects && a.now < a.claimSince+campaignTimeouts*a.cfg.AttemptTimeout
 }
@@ -269,8 +270,8 @@ func (a *Arbiter) isTooSoon(at time.Duration) bool { return at != 0 && a.now < a
 // isPreferred reports whether m belongs to the one campaign that this member lets through during an
 // election. Two kinds of messages do not, even if they come from the right member:
 //
-//   - A nominee's pre-vote. The nominee needs none, and with grants from before the election it
-//     could become a candidate without a majority of endorsements.
+//   - A pre-vote from the member chosen to campaign. That member needs none, and with grants from
+//     before the election it could become a candidate without the declared support of a majority.
 //   - Requests from a candidate whose campaign is over, although a.claim still names that
 //     candidate.
 func (a *Arbiter) isPreferred(m *raftpb.Message) bool {
@@ -293,8 +294,8 @@ func (a *Arbiter) transferee() fabric.MemberID {
 	return 0
 }
 
-// leaderHealthy reports whether a majority of voters, according to their own rows, hear the leader
-// and see it make progress.
+// leaderHealthy reports whether a majority of voters, according to the state that they publish,
+// hear the leader and see it make progress.
 func (a *Arbiter) leaderHealthy() bool {
 	return a.majority(func(id fabric.MemberID) bool {
 		if id == a.cfg.Self {
@@ -338,7 +339,8 @@ func (a *Arbiter) reviewHeld() (released bool) {
 // staysHeldBack reports whether a held campaign must remain held although an identical new message
 // would pass. This applies to:
 //
-//   - A pre-vote that was held before this member's last endorsement, which supersedes it.
+//   - A pre-vote that was held before this member last declared support for a candidate, which
+//     supersedes it.
 //   - A pre-vote that was held because the leader was healthy, once that leader is lost. Members
 //     would release it at different times, and the coming election does not need it.
 //   - A campaign that competed with the winner. Its term may exceed that of the new leader, which a

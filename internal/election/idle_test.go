@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// rows returns how many rows the i-th member publishes during d, while the leader sends raft
-// heartbeats.
+// rows returns how many times the i-th member publishes its state to its peers during d, while the
+// leader sends raft heartbeats.
 func (b *testCluster) rows(i int, d time.Duration) (n int) {
 	for end := b.now + d; b.now < end; {
 		for range 100 {
@@ -55,7 +55,8 @@ func TestIdleLeaderSendsHeartbeatsLessOften(t *testing.T) {
 	}
 }
 
-// Any work ends the idle state, and the leader publishes its row during the same input.
+// Any work ends the idle state, and the leader publishes its state to its peers while handling the
+// same input.
 func TestIdleLeaderResumesFastHeartbeatsOnNewWork(t *testing.T) {
 	read := msg(raftpb.MsgHeartbeat, 1, 2, 5)
 	read.Context = []byte("12345678")

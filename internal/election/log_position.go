@@ -17,7 +17,7 @@ import (
 //
 // After a restart, the log on disk may contain entries that this process has not seen. They are
 // ruled out by a leader newer than the first one observed, by an empty append (which ends where the
-// leader's log ends), or by reaching the last entry that the leader's row reports as sent.
+// leader's log ends), or by reaching the last entry that the leader reports having sent.
 type position struct {
 	known        bool            // the end of the log is known exactly, except for pending appends
 	lower, upper entry           // bounds of the last log entry, from the appends that raft has answered
@@ -108,8 +108,8 @@ func (p *position) termAt(index uint64) (term uint64) {
 	return term
 }
 
-// answer records raft's response to an append. leaderHas is the last entry that the leader's row
-// reports as sent.
+// answer records raft's response to an append. leaderHas is the last entry that the leader reports
+// having sent.
 func (p *position) answer(m *raftpb.Message, leaderHas entry) {
 	if m.GetTerm() != p.sourceTerm || m.GetIndex() == 0 {
 		return

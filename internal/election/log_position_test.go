@@ -106,8 +106,8 @@ func TestLeadersLastLogEntryIsUnknownUntilItBecomesFollower(t *testing.T) {
 	}
 }
 
-// The position is known once the follower has acknowledged everything that the leader's row reports
-// as sent.
+// The position is known once the follower has acknowledged everything that the leader reports
+// having sent.
 func TestLastLogEntryIsKnownOnceFollowerAcksAllThatLeaderSent(t *testing.T) {
 	var p position
 	p.deliver(appendMsg(1, 2, 5, 4, 9, 5))

@@ -21,9 +21,10 @@ type candidate struct {
 	endorsed     int // number of members that support it in this election attempt
 }
 
-// choose returns the member to endorse, or 0 if there is none. It prefers the most up-to-date log,
-// then the member with the most endorsements so far, then the lowest ID. If settled is false, some
-// logs may still be growing, and choose compares the upper bounds of their last entries.
+// choose returns the member to support as the next candidate, or 0 if there is none. It prefers the
+// most up-to-date log, then the member with the most supporters so far, then the lowest ID. If
+// settled is false, some logs may still be growing, and choose compares the upper bounds of their
+// last entries.
 func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 	best, highest := candidate{}, a.position.highest()
 	for _, p := range a.peers {
@@ -41,7 +42,7 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 				continue
 			}
 			if reach := c.logEnd(settled); reach.less(a.position.highest()) {
-				continue // Never endorse a log that may be behind this member's own.
+				continue // Never support a candidate whose log may be behind this member's own. }
 			}
 			if !a.winnable(&c, settled) {
 				continue // Skip this candidate, because it cannot get a majority.
@@ -55,8 +56,8 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 	return best.id
 }
 
-// winnable reports whether a majority of members are responsive and could endorse c. A member whose
-// log is more up to date than c's never endorses c.
+// winnable reports whether a majority of members are responsive and could support the candidate c.
+// A member whose log is more up to date than c's never supports c.
 func (a *Arbiter) winnable(c *candidate, settled bool) bool {
 	end := c.logEnd(settled)
 	return a.majority(func(id fabric.MemberID) bool {
@@ -99,7 +100,8 @@ func (a *Arbiter) candidate(id fabric.MemberID) (candidate, bool) {
 	if !a.canBeNominee(p) || !a.isPresent(p) || !a.majority(func(o fabric.MemberID) bool { return o == id || p.row.hears(o) }) {
 		return candidate{}, false
 	}
-	// A leader that is alive but suspected by a majority is stuck and must not be nominated again.
+	// A leader that is alive but suspected by a majority is stuck and must not be chosen as the
+	// candidate again.
 	stuck := a.claim.kind == claimLead && a.claim.member == id && !p.row.is(flagSuspects)
 	return candidate{id: id, lower: p.row.lower, upper: p.row.upper}, !stuck
 }
@@ -119,13 +121,13 @@ func (a *Arbiter) endorsesAt(p *peer, id fabric.MemberID, attempt uint32) bool {
 	return p != nil && a.participates(p) && p.row.endorsement == endorsement{a.claim.term, attempt, id}
 }
 
-// nominate tells the local raft to campaign once a majority endorses this member. It does so at
-// most once per attempt and never while raft leads. Old endorsements do not count, because their
-// authors may endorse another member before the vote request reaches them.
+// nominate tells the local raft to campaign once a majority has declared support for this member.
+// It does so at most once per election attempt and never while raft leads. Old declarations do not
+// count, because their authors may support another member before the vote request reaches them.
 //
-// The nominee of a first attempt campaigns at most two terms above the highest known term, possibly
-// after the others have given up on it. Nominees of later attempts use higher terms, so that such a
-// late campaign can neither take their votes nor depose the winner.
+// The candidate chosen in a first attempt campaigns at most two terms above the highest known term,
+// possibly after the others have given up on it. Candidates of later attempts use higher terms, so
+// that such a late campaign can neither take their votes nor depose the winner.
 func (a *Arbiter) nominate() {
 	e := a.endorsement
 	if !a.endorsing || e.nominee != a.cfg.Self || a.nominated == e || a.role == roleLeader {
@@ -148,7 +150,7 @@ func (a *Arbiter) nominate() {
 	}
 	a.event(Event{Kind: EventNominated, Member: a.cfg.Self, Term: term, Attempt: e.attempt, Reason: reason})
 	if a.mode() == On {
-		// Raft will now vote for itself, however slow its disk is, so endorse no other member.
+		// Raft will now vote for itself, however slow its disk is, so support no other candidate.
 		a.pledge(a.cfg.Self)
 		if preCandidate && term == a.term {
 			a.rejectOwnPreVote()

@@ -41,8 +41,8 @@ func TestElectionEndsWhenLeaderProvesAlive(t *testing.T) {
 	}
 }
 
-// Encoding a row for a single peer, for example to acknowledge an append, must not suppress the
-// publication of a change to all peers.
+// Encoding a member's state for a single peer, for example to acknowledge an append, must not
+// suppress the publication of a change to all peers.
 func TestStateChangeSentToOnePeerIsStillBroadcastToAll(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
@@ -54,7 +54,7 @@ func TestStateChangeSentToOnePeerIsStillBroadcastToAll(t *testing.T) {
 	if a.Take().Publish { // The test also passes if the arbiter publishes the change immediately.
 		return
 	}
-	a.AppendSection(nil) // Encode a row for an acknowledgement to the old leader.
+	a.AppendSection(nil) // Encode the member's state for an acknowledgement to the old leader.
 	grant := msg(raftpb.MsgPreVoteResp, 2, 3, 6)
 	a.Sent(b.now, []*raftpb.Message{grant})
 	if !a.lastSection.is(flagPledged) {

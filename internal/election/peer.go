@@ -11,7 +11,7 @@ import (
 type peer struct {
 	suspect.Monitor
 	id fabric.MemberID
-	// pledgedAt is when a pre-vote from the peer last made this member stop endorsing other
+	// pledgedAt is when a pre-vote from the peer last made this member stop supporting other
 	// candidates; see Arbiter.pledge. It is reset to 0 when the peer campaigns.
 	pledgedAt time.Duration
 	grantOwed bool // raft has received the peer's pre-vote but has not granted it yet
@@ -21,11 +21,11 @@ type peer struct {
 	disruption    disruption
 	incarnation   uint64
 	version       uint64
-	seen          bool // the field row holds a row from the peer's current process
+	seen          bool // the field row holds state published by the peer's current process
 	row           section
-	next          section       // scratch space for decoding the next row
+	next          section       // scratch space for decoding the peer's next state update
 	progressAt    time.Duration // when the peer's progress counter last increased
-	lastMessageAt time.Duration // when the peer's last row or message arrived
+	lastMessageAt time.Duration // when the peer's last state update or raft message arrived
 	rtt           rttEstimator
 	// askedAt is when this member, as leader, sent the first message since it last heard from the
 	// peer. A response is outstanding only if askedAt is after Last.
@@ -44,8 +44,8 @@ const maxEndorsements = 4
 
 func (p *peer) suspected() bool { return p.Down || p.Silent || !p.Heard }
 
-// beat returns the heartbeat interval that the peer's row implies, or 0 if the peer announces no
-// heartbeats.
+// beat returns the heartbeat interval that the peer's published state implies, or 0 if the peer
+// announces no heartbeats.
 func (p *peer) beat(cfg *Config) time.Duration {
 	switch {
 	case !p.seen || !p.row.is(flagActs|flagObserves):

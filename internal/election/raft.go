@@ -103,7 +103,8 @@ func (a *Arbiter) observeVoteResponse(m *raftpb.Message) {
 	}
 }
 
-// leaderLastEntry returns the last entry that the leader's row reports as sent.
+// leaderLastEntry returns the last entry that the leader, in its published state, reports having
+// sent.
 func (a *Arbiter) leaderLastEntry(id fabric.MemberID) entry {
 	if p := a.peer(id); p != nil && p.seen && p.row.claim.member == id && p.row.claim.kind == claimLead {
 		return p.row.lower
@@ -140,7 +141,7 @@ func (a *Arbiter) adoptClaim(c claim) {
 	}
 	a.countCampaign(c)
 	if a.endorsing && c.term > a.endorsement.term && (c.member == a.endorsement.nominee || c.kind == claimLead) {
-		a.endorsing = false // The nominee is campaigning, or a leader has been elected.
+		a.endorsing = false // The chosen candidate is campaigning, or a leader has been elected. }
 	}
 	if c.kind == claimLead {
 		a.lastLeaderTerm = c.term
@@ -178,7 +179,7 @@ func (a *Arbiter) countCampaign(c claim) {
 }
 
 // pledge records that the local raft has voted, or may have voted, for a candidate. This member
-// endorses no other nominee until that campaign succeeds or fails.
+// supports no other candidate until that campaign succeeds or fails.
 func (a *Arbiter) pledge(to fabric.MemberID) {
 	a.pledgedTo, a.pledgedUntil = to, a.now+a.cfg.AttemptTimeout
 }
@@ -234,8 +235,8 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 		}
 	case raftpb.MsgTimeoutNow:
 		if m.GetTerm() >= a.term && a.role != roleLeader {
-			// Raft will now vote for itself, however long its disk takes, so endorse no other
-			// member.
+			// Raft will now vote for itself, however long its disk takes, so support no other
+			// candidate.
 			a.pledge(a.cfg.Self)
 		}
 	default:

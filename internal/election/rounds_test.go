@@ -16,7 +16,7 @@ var (
 )
 
 // electionRun describes one simulated election. The cluster runs normally, the leader crashes,
-// nominees fail as planned, and the run ends when a new leader has been elected.
+// chosen candidates fail as planned, and the run ends when a new leader has been elected.
 type electionRun struct {
 	setup          setup
 	unequal        bool
@@ -27,7 +27,7 @@ type electionRun struct {
 	script         []time.Duration
 	check          func(*world, *node) // called after every input to an arbiter
 	skewed         bool                // clocks run at 80 to 120 % of real time
-	quickRestarts  int                 // number of members that restart right after endorsing
+	quickRestarts  int                 // number of members that restart right after declaring support for a candidate
 	// before schedules additional events around the time of the leader's crash.
 	before       func(w *world, leader *node, at time.Duration)
 	restartDelay time.Duration // minimum time before a crashed member restarts
@@ -48,8 +48,8 @@ const (
 	warmUp   = 150 * time.Millisecond
 	endless  = 20 * time.Second
 	tailTime = 120 * time.Millisecond // longer than any message is held
-	// maxAttempts bounds the attempts of an election in which two nominees fail. The highest number
-	// seen in 8,000 such elections was 5.
+	// maxAttempts bounds the attempts to agree on a candidate during an election in which two
+	// candidates fail. The highest number seen in 8,000 such elections was 5.
 	maxAttempts = 10
 )
 
@@ -149,8 +149,8 @@ func scenario(seed uint64, voters int, mode Mode) electionRun {
 	return k
 }
 
-// batchScenario is like scenario, but in one of four elections it forces two nominees to fail. Half
-// of those stall and the others crash.
+// batchScenario is like scenario, but in one of four elections it forces two chosen candidates to
+// fail. Half of those stall and the others crash.
 func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 	k := scenario(seed, voters, mode)
 	if seed%4 != 0 {
@@ -166,7 +166,7 @@ func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 }
 
 // This test runs random elections and checks that each takes at most one campaign plus one per
-// failed nominee, along with the package's other invariants. It logs the results of plain raft on
+// failed candidate, along with the package's other invariants. It logs the results of plain raft on
 // the same seeds for comparison.
 func TestElectionTakesAtMostOneRoundPlusOnePerFailedCandidate(t *testing.T) {
 	for _, voters := range []int{3, 4, 5, 6, 7, 9} {
@@ -201,11 +201,12 @@ func rounds(t *testing.T, voters, trials int) {
 
 // tally aggregates the results of many elections.
 type tally struct {
-	Elections int               `json:"elections"`
-	Rounds    [3][16]int        `json:"rounds"` // indexed by failed nominees, then by rounds
-	Took      time.Duration     `json:"took"`
-	Phases    [phases]int       `json:"phases"`
-	Seen      map[EventKind]int `json:"seen"`
+	Elections int `json:"elections"`
+	// indexed by the number of failed candidates, then by the number of campaigns
+	Rounds [3][16]int        `json:"rounds"`
+	Took   time.Duration     `json:"took"`
+	Phases [phases]int       `json:"phases"`
+	Seen   map[EventKind]int `json:"seen"`
 }
 
 func (y *tally) add(r result) {

@@ -10,8 +10,8 @@ import (
 )
 
 // This file scales the election timeouts to the network. The leader measures the round trips of its
-// raft messages with TCP's estimator (RFC 6298) and publishes the resulting AttemptTimeout in its
-// row: the configured value, doubled as often as needed. SettleTimeout and Hold are doubled with
+// raft messages with TCP's estimator (RFC 6298) and publishes the resulting AttemptTimeout to its
+// peers: the configured value, doubled as often as needed. SettleTimeout and Hold are doubled with
 // it. All members adopt that value while no election is in progress, and keep it when the leader is
 // lost.
 const (
@@ -159,7 +159,8 @@ func (a *Arbiter) rescale() {
 func (a *Arbiter) maxScale() int { return bits.Len64(uint64(a.base.MaxHold/a.base.Hold)) - 1 }
 
 // setScale sets the timeouts to their configured values doubled level times. It does nothing during
-// an election, whose endorsements rely on the current timeouts.
+// an election, because they determine how long the support already declared for a candidate is
+// binding.
 func (a *Arbiter) setScale(level int) {
 	if level = min(level, a.maxScale()); level == a.scale || a.suspects || a.inElection() {
 		return
@@ -171,8 +172,8 @@ func (a *Arbiter) setScale(level int) {
 	}
 }
 
-// followScale adopts the timeouts that the leader announces in its row. A member that has just
-// started also adopts longer timeouts from any other peer.
+// followScale adopts the timeouts that the leader announces. A member that has just started also
+// adopts longer timeouts from any other peer.
 func (a *Arbiter) followScale(p *peer) {
 	if a.role == roleLeader {
 		return

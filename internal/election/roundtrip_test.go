@@ -138,7 +138,8 @@ func TestRoundTripEstimateIsCorrectWithPipelinedMessages(t *testing.T) {
 	}
 }
 
-// An endorsement must stay binding for the timeout that was in effect when it was given.
+// A member's support for a candidate must stay binding for the timeout that was in effect when it
+// was declared.
 func TestTimeoutsDoNotChangeDuringElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].pledge(3)
@@ -154,7 +155,7 @@ func TestTimeoutsDoNotChangeDuringElection(t *testing.T) {
 }
 
 // A restarted member adopts the timeouts that its peers announce, because its wait after startup
-// must outlast any endorsement that it gave before the restart (invariant E4).
+// must outlast any support that it declared for a candidate before the restart (invariant E4).
 func TestRestartedMemberAdoptsPeerTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].setScale(2)

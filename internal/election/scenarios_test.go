@@ -15,8 +15,8 @@ import (
 var depth = flag.Int("depth", 5, "number of frames after the leader's crash whose delays are enumerated")
 
 // This test enumerates every assignment of the shortest and the longest delay to the first frames
-// after the leader's crash. It does so for each phase in which a nominee can crash, with and
-// without the transport reporting that crash, and with equal and unequal logs.
+// after the leader's crash. It does so for each phase in which the chosen candidate can crash, with
+// and without the transport reporting that crash, and with equal and unequal logs.
 func TestElectionRoundsStayBoundedForEveryCombinationOfMessageDelays(t *testing.T) {
 	for _, voters := range []int{3, 5} {
 		d := *depth
@@ -85,8 +85,8 @@ func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 
 // This test uses networks and disks that are slower than AttemptTimeout allows, and members that do
 // not know their log positions, so the bound on the number of campaigns does not apply. Raft must
-// still be safe and elect a leader, no message may be held too long, no member may endorse twice in
-// an attempt, and the results must be no worse than plain raft's.
+// still be safe and elect a leader, no message may be held too long, no member may support two
+// candidates in one election attempt, and the results must be no worse than plain raft's.
 func TestElectionsAreNoWorseThanPlainRaftUnderAdverseConditions(t *testing.T) {
 	for _, o := range []struct {
 		name   string
@@ -273,8 +273,8 @@ func TestWritesContinueDuringCampaignFlood(t *testing.T) {
 }
 
 // Raft silently refuses to campaign while it has an unapplied configuration change. The next best
-// member must then be nominated.
-func TestNextMemberIsNominatedWhenRaftRefusesToCampaign(t *testing.T) {
+// member must then be chosen as the candidate.
+func TestNextMemberIsChosenAsCandidateWhenRaftRefusesToCampaign(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(2 * ms)

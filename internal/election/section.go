@@ -10,8 +10,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The election section of a row (fabric.SectionElection, version 1) has the following layout. All
-// numbers are little-endian. The last column states how a field may change within one incarnation.
+// Each member publishes a record of its state (its row) to its peers. The election's part of that
+// record (fabric.SectionElection, version 1) has the following layout. All numbers are
+// little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
 //	     0     8  claim term            increases
@@ -92,7 +93,7 @@ func (e entry) less(o entry) bool {
 	return e.term < o.term || e.term == o.term && e.index < o.index
 }
 
-// section is the decoded election section of a row.
+// section is the decoded election part of the state that a member publishes to its peers.
 type section struct {
 	claim          claim
 	flags          uint32

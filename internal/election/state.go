@@ -87,8 +87,8 @@ func (a *Arbiter) Abstain(now time.Duration, why string) {
 	a.step()
 }
 
-// Withhold prevents this member from endorsing further candidates while on is true. Unlike Abstain,
-// it leaves the current endorsement in place.
+// Withhold prevents this member from declaring support for further candidates while on is true.
+// Unlike Abstain, it does not withdraw support that is already declared.
 func (a *Arbiter) Withhold(on bool) { a.withheld = on }
 
 // Hears reports whether a peer has been heard from and is not suspected.

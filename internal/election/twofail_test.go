@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// twoFail returns an election among 4 to 9 members in which two nominees always fail, half of them
-// by stalling. This mix has been the quickest to expose rare bugs.
+// twoFail returns an election among 4 to 9 members in which two chosen candidates always fail, half
+// of them by stalling. This mix has been the quickest to expose rare bugs.
 func twoFail(seed uint64) electionRun {
 	rng := mathrand.New(mathrand.NewPCG(seed, 77))
 	bit := func() bool { return rng.IntN(2) == 0 }
@@ -22,13 +22,13 @@ func twoFail(seed uint64) electionRun {
 }
 
 // The flags -trials and -seed select the elections.
-func TestElectionRoundsStayBoundedWhenTwoNomineesFail(t *testing.T) {
+func TestElectionRoundsStayBoundedWhenTwoCandidatesFail(t *testing.T) {
 	var all tally
 	for i := range uint64(*trials) {
 		k := twoFail(*firstSeed + i)
 		r, err := k.run()
 		if err != nil {
-			t.Errorf("go test ./internal/election -run TestElectionRoundsStayBoundedWhenTwoNomineesFail -trials 1 -seed %d: n = %d: %v", *firstSeed+i, k.setup.voters, err)
+			t.Errorf("go test ./internal/election -run TestElectionRoundsStayBoundedWhenTwoCandidatesFail -trials 1 -seed %d: n = %d: %v", *firstSeed+i, k.setup.voters, err)
 		}
 		all.add(r)
 	}

@@ -20,7 +20,7 @@ import (
 // delays messages, preserves their order between each pair of members, and retransmits lost ones.
 // Disk writes take time. Members crash, lose unsynced state and restart. As it runs, the world
 // counts campaigns and checks raft's safety (E2), the limit on holding messages (E3) and that no
-// member endorses twice in an attempt (E4).
+// member supports two candidates in one election attempt (E4).
 type world struct {
 	setup   setup
 	rng     *mathrand.Rand
@@ -29,7 +29,7 @@ type world struct {
 	events  queue
 	nodes   []*node
 	cut     map[[2]uint64]bool // directed links that drop raft messages
-	severed map[[2]uint64]bool // directed links that drop both messages and rows
+	severed map[[2]uint64]bool // directed links that drop both raft messages and state updates
 
 	counting        bool
 	rounds          map[claim]bool
@@ -46,13 +46,13 @@ type world struct {
 
 	plan         []crash
 	restartDelay time.Duration
-	// attempts is the highest attempt number seen so far.
+	// attempts is the highest election attempt number seen so far.
 	attempts      uint32
 	crashed       int
 	changed       int // number of applied configuration changes
 	quickRestarts int // number of members that must still be restarted right after they support a candidate
 	phases        map[phase]int
-	targets       []fabric.MemberID // crashed nominees
+	targets       []fabric.MemberID // chosen candidates that have crashed
 }
 
 type endorsementKey struct {
@@ -119,19 +119,19 @@ type node struct {
 // holdRecord stores when a message was held and for how long it may be held.
 type holdRecord struct{ at, limit time.Duration }
 
-// phase is a point in an election at which a nominee can fail.
+// phase is a point in an election at which the chosen candidate can fail.
 type phase int
 
 const (
-	atFence       phase = iota // the election has started, but the future nominee has not been endorsed yet
-	atEndorsed                 // the nominee has endorsed itself
-	atNominated                // the nominee has seen a majority of endorsements
+	atFence       phase = iota // the election has started, but the future candidate has no support yet
+	atEndorsed                 // the proposed candidate has declared support for itself
+	atNominated                // the proposed candidate has seen that a majority supports it
 	atInjected                 // raft campaigns, but nothing is persisted
 	atPersisted                // the vote is persisted, but nothing is sent
 	atSomeVotes                // some vote requests are sent
 	atAllVotes                 // all vote requests are sent
 	atFirstGrant               // one vote has arrived
-	atElected                  // the nominee leads, but no other member knows
+	atElected                  // the chosen candidate leads, but no other member knows
 	atSomeAppends              // some of the first appends are sent
 	phases
 )
@@ -140,12 +140,12 @@ var phaseNames = [...]string{"fence", "endorsed", "nominated", "injected", "pers
 
 func (p phase) String() string { return phaseNames[p] }
 
-// crash is a planned failure of a nominee. If silent is set, the transport does not report it to
-// the peers. If hang is set, the nominee only stalls and later resumes.
+// crash is a planned failure of a chosen candidate. If silent is set, the transport does not report
+// it to the peers. If hang is set, the candidate only stalls and later resumes.
 type crash struct {
 	at           phase
 	silent, hang bool
-	quickRestart bool // the nominee restarts immediately
+	quickRestart bool // the failed candidate restarts immediately
 }
 
 // raftRandom replaces crypto/rand's reader to make raft's election timeouts reproducible.
@@ -378,8 +378,8 @@ func (w *world) crash(n *node, silent bool) {
 	}
 }
 
-// crashAsPlanned makes a nominee fail if the plan calls for that in the given phase. It reports
-// whether the node has crashed.
+// crashAsPlanned makes a chosen candidate fail if the plan calls for that in the given phase. It
+// reports whether the node has crashed.
 func (w *world) crashAsPlanned(n *node, at phase) bool {
 	if len(w.plan) == 0 || w.plan[0].at != at || !n.up || !w.counting {
 		return false
@@ -679,8 +679,8 @@ func (w *world) restartAtOnce(n *node) {
 	w.at(w.now+w.between(minDelay, 5*time.Millisecond), func() { w.start(n) })
 }
 
-// best returns the member that will be nominated first: the one with the longest log, and among
-// those the lowest ID.
+// best returns the member that will be chosen as the first candidate: the one with the longest log,
+// and among those the lowest ID.
 func (w *world) best() (id uint64) {
 	var high entry
 	for _, n := range w.nodes {
@@ -699,8 +699,9 @@ func (n *node) last() entry {
 	return entry{t, i}
 }
 
-// checkE4 fails the run if a member endorses twice in one attempt, even across a restart. An
-// attempt number may be reused only after startTimeouts attempt timeouts.
+// checkE4 fails the run if a member declares support for a candidate twice in one election attempt,
+// even across a restart. An attempt number may be reused only after startTimeouts times
+// AttemptTimeout.
 func (w *world) checkE4(n *node, e Event) {
 	key := endorsementKey{n.id, e.Term, e.Attempt}
 	if was, ok := w.endorsements[key]; ok && w.now < was.at+startTimeouts*n.arb.cfg.AttemptTimeout*100/n.rate {

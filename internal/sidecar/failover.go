@@ -25,9 +25,9 @@ const (
 	// delayed if it misses its deadline by lateAfter.
 	attemptTimeout = 100 * time.Millisecond
 	lateAfter      = attemptTimeout / 2
-	// After a sidecar has endorsed a candidate, it waits for a backoff interval before it endorses
-	// another. The interval doubles at most maxDoublings times. It is reset to one election timeout
-	// after pauseResetFactor intervals without an endorsement.
+	// After a sidecar has declared support for a candidate, it waits for a backoff interval before
+	// it supports another. The interval doubles at most maxDoublings times. It is reset to one
+	// election timeout after pauseResetFactor intervals without such a declaration.
 	maxDoublings     = 6
 	pauseResetFactor = 4
 	// defaultElectionTimeout is etcd's default. A longer timeout indicates that the operator wants
@@ -97,7 +97,8 @@ type core struct {
 	down       fabric.MemberID // failed leader that was reported to the election state machine, or 0
 	lateUntil  time.Duration
 	endorsedAt time.Duration
-	pause      time.Duration // backoff interval between endorsements; 0 before the first one
+	// backoff interval between declarations of support for a candidate; 0 before the first one
+	pause      time.Duration
 	reported   report
 	reportedAt time.Duration
 }
@@ -108,7 +109,7 @@ type peer struct {
 }
 
 // newCore returns a core that takes part in no election for one election timeout, because the
-// previous sidecar process may just have endorsed a candidate.
+// previous sidecar process may just have declared support for a candidate.
 func newCore(id identity, incarnation uint64) (*core, error) {
 	a, err := election.New(election.Config{
 		Self: id.self, Beat: reportInterval, IdleBeat: reportInterval, SuspectAfter: reportTTL,
@@ -263,9 +264,9 @@ func (o *core) abstainReason(now time.Duration) string {
 	return ""
 }
 
-// evaluate updates the election state machine. It lets that machine endorse a candidate only while
-// the leader has failed and the member has since confirmed that it still follows that leader
-// (invariant S1). Any other reason that the machine has to suspect the leader has no effect.
+// evaluate updates the election state machine. It lets that machine declare support for a candidate
+// only while the leader has failed and the member has since confirmed that it still follows that
+// leader (invariant S1). Any other reason that the machine has to suspect the leader has no effect.
 func (o *core) evaluate(now time.Duration) {
 	switch why := o.leaderHealth(now); {
 	case !why.lost():
@@ -294,8 +295,8 @@ func (o *core) evaluate(now time.Duration) {
 }
 
 // collect processes the output of the election state machine. It must run between any two calls
-// that could make that machine endorse a candidate, so that there is at most one endorsement per
-// backoff interval (invariant S2).
+// that could make that machine declare support for a candidate, so that there is at most one such
+// declaration per backoff interval (invariant S2).
 func (o *core) collect(now time.Duration) {
 	out := o.arbiter.Take()
 	if slices.ContainsFunc(out.Events, func(e election.Event) bool { return e.Kind == election.EventEndorsed }) {

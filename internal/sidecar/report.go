@@ -27,7 +27,8 @@ func (h health) String() string {
 	return [...]string{"does not respond", "is healthy", "has a slow disk", "has exited", "is stopped", "has a stalled disk"}[h]
 }
 
-// A report is the only message between sidecars. Each report supersedes the previous one.
+// A report is the only message between sidecars. Each report supersedes the previous one. It ends
+// with the election state, encoded like the state that members publish (a row).
 //
 //	offset  size  field, little-endian
 //	     0     8  cluster ID
