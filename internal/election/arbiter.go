@@ -59,7 +59,7 @@ type Arbiter struct {
 
 	// State of the current election.
 	startedAt time.Duration
-	// after a local stall or withdrawing its support, this member supports no candidate until this
+	// after it stalls or withdraws its support, this member supports no candidate until this
 	// time
 	abstainUntil      time.Duration
 	backoffUntil      time.Duration // no new election starts until then, after one was abandoned
@@ -301,7 +301,7 @@ func (a *Arbiter) Down(now time.Duration, id fabric.MemberID) {
 	if p := a.peer(id); p != nil && !p.Down {
 		p.Down, p.DownAt = true, now
 		// Forget the state that the peer published, because the peer may come back as a restarted
-		// process. }
+		// process.
 		p.seen = false
 	}
 	a.step()
