@@ -42,7 +42,7 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 				continue
 			}
 			if reach := c.logEnd(settled); reach.less(a.position.highest()) {
-				continue // Never support a candidate whose log may be behind this member's own. }
+				continue // Never support a candidate whose log may be behind this member's own.
 			}
 			if !a.winnable(&c, settled) {
 				continue // Skip this candidate, because it cannot get a majority.

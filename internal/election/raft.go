@@ -141,7 +141,7 @@ func (a *Arbiter) adoptClaim(c claim) {
 	}
 	a.countCampaign(c)
 	if a.endorsing && c.term > a.endorsement.term && (c.member == a.endorsement.nominee || c.kind == claimLead) {
-		a.endorsing = false // The chosen candidate is campaigning, or a leader has been elected. }
+		a.endorsing = false // The chosen candidate is campaigning, or a leader has been elected.
 	}
 	if c.kind == claimLead {
 		a.lastLeaderTerm = c.term
