@@ -49,8 +49,8 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 		Has: Sections(le.Uint32(b[8:])), BodyLen: le.Uint32(b[12:]), Link: le.Uint64(b[16:]), Stream: le.Uint64(b[24:]),
 	}}
 	crcAt := 0
-	// Parse the optional sections only if all of them are known, because the length of an unknown
-	// section cannot be determined. checkHeader rejects a frame with an unknown section.
+	// Parse the optional header sections only if all of them are known, because the length of an
+	// unknown section cannot be determined. checkHeader rejects a frame with an unknown section.
 	if f.Has&^knownSections == 0 {
 		if crcAt, err = parseSections(b[:head], f); err != nil {
 			return b, err
@@ -73,7 +73,7 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 	if f.Has == 0 && len(header) == preludeLen {
 		return 0, nil
 	}
-	at := headerSize(f.Has&(HasTimestamp|HasFragment), 0) // offset of the prefix section
+	at := headerSize(f.Has&(HasTimestamp|HasFragment), 0) // offset of the per-destination prefix in the header
 	if f.Has&HasPrefix != 0 && at+2 <= len(header) {
 		prefix = int(le.Uint16(header[at:]))
 	}

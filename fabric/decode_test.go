@@ -18,7 +18,8 @@ func overwritten(b []byte, at int, to ...byte) []byte {
 	return b
 }
 
-// rawFrame builds a frame with the given sections and a 4-byte body, without using the encoder.
+// rawFrame builds a frame with the given optional header sections and a 4-byte body, without using
+// the encoder.
 func rawFrame(has fabric.Sections, sections ...byte) []byte {
 	le := binary.LittleEndian
 	b := append([]byte("dV"), fabric.Major, fabric.Minor)
@@ -87,7 +88,7 @@ func invalidSections() []invalidFrame {
 		{"empty prefix", rawFrame(fabric.HasPrefix, make([]byte, 8)...), fabric.ErrMalformed},
 		{"large prefix", rawFrame(fabric.HasPrefix, prefixSection(fabric.MaxPrefix+1, 'x')...), fabric.ErrMalformed},
 	}
-	// For each section, set its bit in a header that is too short to hold it.
+	// For each optional header section, set its bit in a header that is too short to hold it.
 	for _, bit := range []fabric.Sections{fabric.HasTimestamp, fabric.HasFragment, fabric.HasPrefix, fabric.HasCRC} {
 		cases = append(cases, invalidFrame{"missing section", rawFrame(bit), fabric.ErrMalformed})
 		if bit != fabric.HasPrefix {

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// These errors explain why a frame or row was refused or lost. Test for them with errors.Is.
+// These errors explain why a frame or state update was refused or lost. Test for them with
+// errors.Is.
 var (
 	// ErrLost is wrapped by the error that [Handler.Resolve] reports for every lost frame.
 	ErrLost = errors.New("frame lost")
@@ -19,7 +20,8 @@ var (
 	ErrUnknownPeer = errors.New("unknown peer")
 	// ErrLinkDown means that the peer is known but currently unreachable.
 	ErrLinkDown = errors.New("link is down")
-	// ErrTooLarge means that a frame or row exceeds a limit in the port's [Capabilities].
+	// ErrTooLarge means that a frame or a member's published state ([Row]) exceeds a limit in the
+	// port's [Capabilities].
 	ErrTooLarge = errors.New("message is too large for the transport")
 	// ErrClosed means that the port has been closed.
 	ErrClosed = errors.New("port is closed")

@@ -22,7 +22,7 @@ const (
 	LaneAppend
 	// LaneBulk carries snapshots.
 	LaneBulk
-	// Lanes is the number of lanes.
+	// Lanes is the number of priority levels (see [Lane]).
 	Lanes = 3
 )
 
@@ -96,12 +96,12 @@ type Handler interface {
 	// frames are valid only until Deliver returns.
 	Deliver(from MemberID, frames []Frame)
 
-	// Gap reports frames of one lane that will never be delivered. The port calls it at the point
-	// where it would have delivered them.
+	// Gap reports frames of one ordered stream ([Lane]) that will never be delivered. The port
+	// calls it at the point where it would have delivered them.
 	Gap(from MemberID, gap Gap)
 
-	// Row receives the latest row of a peer. Versions increase within an incarnation, but may be
-	// skipped. The row's bytes are valid only until Row returns.
+	// Row receives the latest state that a peer has published (its row). Versions increase within
+	// an incarnation, but may be skipped. The row's bytes are valid only until Row returns.
 	Row(from MemberID, row Row)
 
 	// Resolve reports whether sent frames were acked or lost. The slice is valid only until Resolve
@@ -198,7 +198,7 @@ type Capabilities struct {
 	// MaxFrame is the maximum size of a frame's body plus its per-destination prefix, in
 	// bytes.
 	MaxFrame int
-	// MaxRow is the maximum size of a row's sections, in bytes.
+	// MaxRow is the maximum size of the state that a member publishes (Row.Sections), in bytes.
 	MaxRow int
 	// Multicast is true if one send to several destinations is cheaper than separate sends.
 	Multicast bool
@@ -212,17 +212,17 @@ type Capabilities struct {
 	SameHost bool
 	// Encrypted is true if data is encrypted and authenticated on the wire.
 	Encrypted bool
-	// TicketTimeout is how long a frame waits for its ack while its lane makes no progress.
-	// [MaxTimeoutFactor] limits the total wait.
+	// TicketTimeout is how long a frame waits for its ack while nothing else in its send queue is
+	// acknowledged. [MaxTimeoutFactor] limits the total wait.
 	TicketTimeout time.Duration
 }
 
 // RowWithholder is implemented by ports that can stop sending the local member's state row (see
 // [Row]) to individual peers.
 type RowWithholder interface {
-	// WithholdRow stops (on is true) or resumes sending the caller's row to a peer. On resuming,
-	// the port sends the latest row immediately. Rows are not withheld by default. The call has no
-	// effect if the peer is not connected.
+	// WithholdRow stops (on is true) or resumes sending the caller's published state (its row) to a
+	// peer. On resuming, the port sends the latest row immediately. Rows are not withheld by
+	// default. The call has no effect if the peer is not connected.
 	WithholdRow(peer MemberID, on bool)
 }
 
@@ -269,7 +269,7 @@ type LinkStats struct {
 	Lane                   [Lanes]LaneStats
 }
 
-// LaneStats holds the statistics of one lane of a link.
+// LaneStats holds the statistics of one priority level ([Lane]) of a link.
 type LaneStats struct {
 	Sent, Delivered uint64 // counted in frames
 	Acked, Lost     uint64 // frames that were acknowledged, and frames that were reported as lost

@@ -18,7 +18,8 @@ const (
 	maxBody     = 64 << 10
 )
 
-// sample returns a frame with the given sections whose fields have distinctive byte values.
+// sample returns a frame with the given optional header sections, whose fields have distinctive
+// byte values.
 func sample(has fabric.Sections) fabric.Frame {
 	f := fabric.Frame{Header: fabric.Header{
 		Kind: fabric.KindData, Class: fabric.ClassAgreed, Lane: fabric.LaneAppend, Has: has,
@@ -69,7 +70,8 @@ func frames() *rapid.Generator[fabric.Frame] {
 	})
 }
 
-// sections generates random valid row sections.
+// sections generates a random valid list of sections, the ID-length-value records that make up a
+// member's published state.
 func sections() *rapid.Generator[[]byte] {
 	return rapid.Custom(func(t *rapid.T) (b []byte) {
 		for next := 0; len(b) < 900 && next <= math.MaxUint16 && rapid.Bool().Draw(t, "more"); next++ {

@@ -21,15 +21,16 @@ type Row struct {
 
 const (
 	rowHeaderLen = 32
-	// SectionHeaderLen is the size of a section's ID, version and length, in bytes.
+	// SectionHeaderLen is the size in bytes of the ID, version and length that precede each section
+	// of a member's published state (see [Row]).
 	SectionHeaderLen = 8
-	// MaxRowSections is the maximum total size of a row's sections, in bytes. It lets a row, with
-	// headers and encryption overhead, fit in one datagram on any path.
+	// MaxRowSections is the maximum size in bytes of the state that a member publishes in its
+	// [Row]. It lets a row, with headers and encryption overhead, fit in one datagram on any path.
 	MaxRowSections = 1024
 )
 
-// The row section IDs of protocol version 1. The package that encodes a section documents its
-// fields and how they may change.
+// These IDs identify the parts (sections) of a member's published state in protocol version 1. The
+// package that encodes a section documents its fields and how they may change.
 const (
 	// SectionRaft is the part of a state row in which a raft member acknowledges the leader's
 	// messages.
@@ -77,7 +78,8 @@ func AppendRow(dst []byte, r *Row) []byte {
 	return append(dst, r.Sections...)
 }
 
-// ParseRow decodes b, which must hold exactly one row. The Sections of the result alias b.
+// ParseRow decodes b, which must hold exactly one [Row], the state record that a member publishes
+// to its peers. The Sections of the result alias b.
 func ParseRow(b []byte) (Row, error) {
 	if len(b) < rowHeaderLen {
 		return Row{}, fmt.Errorf("%w: row is only %d bytes long", ErrMalformed, len(b))
@@ -96,7 +98,8 @@ func ParseRow(b []byte) (Row, error) {
 	return r, nil
 }
 
-// Section is an independently versioned part of a row.
+// Section is an independently versioned part of the state that a member publishes to its peers (see
+// [Row]).
 type Section struct {
 	ID      uint16
 	Version uint16
@@ -113,9 +116,9 @@ func AppendSection(dst []byte, s Section) []byte {
 	return append(dst, s.Value...)
 }
 
-// RangeSections calls visit for each section in b until visit returns false. It returns an error if
-// a section is truncated or the IDs are not strictly increasing. Duplicates are rejected because
-// readers could disagree about which one is valid.
+// RangeSections calls visit for each ID-length-value record ([Section]) in b until visit returns
+// false. It returns an error if a section is truncated or the IDs are not strictly increasing.
+// Duplicates are rejected because readers could disagree about which one is valid.
 func RangeSections(b []byte, visit func(Section) bool) error {
 	last := -1
 	for len(b) > 0 {
@@ -133,7 +136,8 @@ func RangeSections(b []byte, visit func(Section) bool) error {
 	return nil
 }
 
-// FindSection returns the first section with the given id.
+// FindSection returns the first [Section] with the given id in the encoded contents of a member's
+// published state.
 func FindSection(b []byte, id uint16) (s Section, ok bool) {
 	for {
 		if s, b, ok = cutSection(b); !ok {
@@ -145,7 +149,8 @@ func FindSection(b []byte, id uint16) (s Section, ok bool) {
 	}
 }
 
-// cutSection splits the first section off b. It reports false if the section is truncated.
+// cutSection splits the first ID-length-value record (section) off b. It reports false if the
+// section is truncated.
 func cutSection(b []byte) (s Section, rest []byte, ok bool) {
 	if len(b) < SectionHeaderLen {
 		return Section{}, nil, false

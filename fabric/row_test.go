@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func TestRowRoundTrip(t *testing.T) {
+func TestMemberStateRowSurvivesEncodingAndDecoding(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		u64 := rapid.Uint64()
 		r := fabric.Row{
@@ -40,8 +40,8 @@ func TestRowRoundTrip(t *testing.T) {
 	})
 }
 
-func TestRowNewerComparesIncarnationThenVersion(t *testing.T) {
-	// The rows are ordered from oldest to newest.
+func TestStateUpdatesAreOrderedByIncarnationThenVersion(t *testing.T) {
+	// These versions of a member's state are ordered from oldest to newest.
 	rows := []fabric.Row{
 		{}, {Version: 1}, {Version: 1<<64 - 1}, {Incarnation: 1}, {Incarnation: 1, Version: 7},
 		{Incarnation: 2, Version: 3}, {Incarnation: 1<<64 - 1}, {Incarnation: 1<<64 - 1, Version: 1<<64 - 1},
@@ -59,8 +59,8 @@ func section(id uint16, value string) []byte {
 	return fabric.AppendSection(nil, fabric.Section{ID: id, Value: []byte(value)})
 }
 
-// malformedSections returns section lists that end in invalid bytes. If a list starts with ID 1,
-// its first section is valid.
+// malformedSections returns lists of ID-length-value records (row sections) that end in invalid
+// bytes. If a list starts with ID 1, its first section is valid.
 func malformedSections() map[string][]byte {
 	return map[string][]byte{
 		"1 byte":                   {1},
@@ -73,7 +73,7 @@ func malformedSections() map[string][]byte {
 	}
 }
 
-func TestTruncatedOrUnsortedRowSectionsAreRejected(t *testing.T) {
+func TestStateUpdateWithTruncatedOrUnsortedSectionsIsRejected(t *testing.T) {
 	all := func(fabric.Section) bool { return true }
 	for name, b := range malformedSections() {
 		if err := fabric.RangeSections(b, all); !errors.Is(err, fabric.ErrMalformed) {

@@ -39,10 +39,10 @@ var churnCase = testCase{
 	opt: Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 80 << 10, MaxFrame: 50 << 10},
 }
 
-// RunChurn runs randomized scenarios in which two members exchange frames and rows while their
-// sessions are replaced, traffic is temporarily blocked and handlers are slow. [Run] tests these
-// conditions one at a time, whereas RunChurn looks for races between them. The clusters of f must
-// set Sessions.
+// RunChurn runs randomized scenarios in which two members exchange frames and state updates while
+// their sessions are replaced, traffic is temporarily blocked and handlers are slow. [Run] tests
+// these conditions one at a time, whereas RunChurn looks for races between them. The clusters of f
+// must set Sessions.
 //
 // The seed determines the operations but not the goroutine schedule, so reproducing a failure may
 // take several runs (-run TestChurn/seed_2 -count 20).

@@ -59,9 +59,9 @@ func creditRefused(e *env) {
 	e.push(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 1024, prefix: -1})
 }
 
-// sendWithoutCredit fills a lane to a stalled receiver and then sends m. It retries several times,
-// because credit may return in between when frames move to the receiver's buffer or expire. That
-// cannot go on forever, since a port's buffers are bounded.
+// sendWithoutCredit fills the send queue to a stalled receiver and then sends m. It retries several
+// times, because credit may return in between when frames move to the receiver's buffer or expire.
+// That cannot go on forever, since a port's buffers are bounded.
 func (e *env) sendWithoutCredit(from, full fabric.MemberID, m msg) (frames []*sentFrame, err error) {
 	e.tb.Helper()
 	const rounds = 10

@@ -19,7 +19,7 @@ type Factory struct {
 	// as acked or lost. The default is 5s.
 	Slack time.Duration
 	// Timeout limits the wait for events that have no deadline in the contract, such as a link
-	// coming up or a row arriving. The default is 15s.
+	// coming up or a state update arriving. The default is 15s.
 	Timeout time.Duration
 
 	faultless bool // set by MixedLoadViolations

@@ -414,8 +414,8 @@ func (e *env) voids(from, to fabric.MemberID, lane fabric.Lane) (n uint64) {
 	return n
 }
 
-// accepted counts the frames in a lane that Send accepted between the current incarnations of two
-// members.
+// accepted counts the frames of one priority lane that Send accepted between the current
+// incarnations of two members.
 func (e *env) accepted(from, to fabric.MemberID, lane fabric.Lane) int {
 	return e.count(func(s *sentFrame, d *destination) bool {
 		return s.from == from && d.to == to && s.lane == lane && d.state != refused &&

@@ -259,7 +259,7 @@ func (e *env) buffered(from, to fabric.MemberID, lane fabric.Lane) int {
 	})
 }
 
-// deliveredAfter counts the frames of a lane that were delivered after s.
+// deliveredAfter counts the frames of one priority lane that were delivered after s.
 func (e *env) deliveredAfter(s *sentFrame, at fabric.MemberID, lane fabric.Lane) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -71,7 +71,8 @@ func (w *writer) kill(t *testing.T) {
 	}
 }
 
-// writerBody appends the content of frame or row n to dst. The content is different for every n.
+// writerBody appends the content of frame or state update n to dst. The content is different for
+// every n.
 func writerBody(dst []byte, n uint64, size int) []byte {
 	for start := len(dst); len(dst) < start+8+size; {
 		dst = binary.LittleEndian.AppendUint64(dst, n)
@@ -90,7 +91,7 @@ func writerSize(n uint64) int {
 	return int(n * 31 % 2000)
 }
 
-// flood opens the writer's port and sends frames and rows as fast as possible.
+// flood opens the writer's port and sends frames and state updates as fast as possible.
 func flood(open Opener, place, incarnation string) error {
 	inc, err := strconv.ParseUint(incarnation, 10, 16)
 	if err != nil {
@@ -308,9 +309,9 @@ func RunKilledWriter(t *testing.T, open Opener, place string, kills int, most ti
 	p.Close()
 }
 
-// RunStoppedWriter suspends a peer process for longer than the ticket timeout, and checks that the
-// link stays up and carries traffic again after the process resumes. TestMain must call
-// [RunWriterProcess].
+// RunStoppedWriter suspends a peer process for longer than a frame may wait for its ack
+// (TicketTimeout), and checks that the link stays up and carries traffic again after the process
+// resumes. TestMain must call [RunWriterProcess].
 func RunStoppedWriter(t *testing.T, open Opener, place string) {
 	c, p, start := openReader(t, open, place)
 	w := start(1, 100)

@@ -7,8 +7,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// serve makes the handler calls for one peer, one at a time. Link changes come first, then the row,
-// and then frames in order of lane priority.
+// serve makes the handler calls for one peer, one at a time. Link changes come first, then the
+// peer's published state, and then frames in order of lane priority.
 func (p *refPort) serve(peer fabric.MemberID) {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()

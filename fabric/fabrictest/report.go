@@ -151,8 +151,8 @@ func (e *env) checkFaultless() {
 	}
 }
 
-// statsMismatch describes the first counter of a lane that disagrees with the suite's records. It
-// returns "" if all agree.
+// statsMismatch describes the first counter of a priority lane that disagrees with the suite's
+// records. It returns "" if all agree.
 func (e *env) statsMismatch(id, peer fabric.MemberID, lane fabric.Lane) string {
 	got := e.stats(id)[peer].Lane[lane]
 	at := func(want func(*sentFrame, *destination) bool) int {

@@ -75,8 +75,8 @@ func (e *env) mustPublish(id fabric.MemberID, version uint64, prompt []fabric.Me
 	}
 }
 
-// newest returns the incarnation and version of the latest row that member id has received from
-// member of.
+// newest returns the incarnation and version of the latest published state (row) that member id has
+// received from member of.
 func (e *env) newest(id, of fabric.MemberID) (incarnation, version uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -107,8 +107,9 @@ func rowsPrompt(e *env) {
 	e.awaitRow(a, 51, b, c)
 }
 
-// rowsWithheld checks that withholding a row from one peer affects neither other peers nor frames.
-// It does nothing for ports that do not implement fabric.RowWithholder.
+// rowsWithheld checks that withholding a member's published state (its row) from one peer affects
+// neither other peers nor frames. It does nothing for ports that do not implement
+// fabric.RowWithholder.
 func rowsWithheld(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	w, ok := e.port(a).(fabric.RowWithholder)

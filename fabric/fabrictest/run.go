@@ -110,8 +110,8 @@ func Violations(tb testing.TB, f Factory, names ...string) []Violation {
 	return found
 }
 
-// MixedLoadViolations runs a mixed load of frames and rows on a cluster of f and returns any
-// contract violations. Use it to check that a port's settings do not affect what it delivers.
+// MixedLoadViolations runs a mixed load of frames and state updates on a cluster of f and returns
+// any contract violations. Use it to check that a port's settings do not affect what it delivers.
 //
 // The underlying network must not lose, corrupt or forge data, so a dropped datagram or a failed
 // link also counts as a violation. The cluster does not need Kill, Restart or Cut.

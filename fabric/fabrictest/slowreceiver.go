@@ -11,8 +11,8 @@ const (
 	// steadyFrame is the body size in bytes. It is small enough that a receiver may consume many
 	// frames before it sends an ack.
 	steadyFrame = 4000
-	// On a busy machine, a lane may make no progress for a whole ack timeout through no fault of
-	// the port. The case therefore runs up to steadyTries times, multiplying the timeout by
+	// On a busy machine, a send queue may make no progress for a whole ack timeout through no fault
+	// of the port. The case therefore runs up to steadyTries times, multiplying the timeout by
 	// steadyTimeoutFactor each time.
 	steadyTries, steadyTimeoutFactor = 3, 4
 	// The receiving port is expected to fill its buffer within the ack timeout divided by

@@ -25,8 +25,8 @@ type Config struct {
 	// undelivered frames at the receiver. The receiver accepts one extra frame if the others are
 	// waiting for it. Each frame counts as its payload plus 32 bytes. The default is 4 MiB.
 	QueueBytes int
-	// TicketTimeout is how long a sent frame may wait for its acknowledgment, while its lane makes
-	// no progress, before the frame is reported as lost. The default is 5s.
+	// TicketTimeout is how long a sent frame may wait for its acknowledgment, while nothing else in
+	// its send queue is acknowledged, before the frame is reported as lost. The default is 5s.
 	TicketTimeout time.Duration
 	// RetransmitAfter is the initial retransmission timeout. It doubles with each attempt, up to a
 	// factor of 16. The default is 3 × (Faults.Delay + Faults.Jitter + Medium.Cycle) + 1ms.
@@ -40,8 +40,8 @@ type Config struct {
 	// PauseBuffer limits the packets queued for a paused member. Further packets are dropped. The
 	// default is 4096.
 	PauseBuffer int
-	// Wire makes every frame and row pass through the real encoder and decoder. Faults.Corrupt then
-	// flips a bit in the encoded bytes, which the decoder must detect.
+	// Wire makes every frame and state update pass through the real encoder and decoder.
+	// Faults.Corrupt then flips a bit in the encoded bytes, which the decoder must detect.
 	Wire bool
 
 	// Restart returns the handler for a member that restarts after Faults.KillEvery killed it. If

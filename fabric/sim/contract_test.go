@@ -41,7 +41,7 @@ type actor struct {
 	inc     uint64
 	port    *Port
 	version uint64
-	next    map[fabric.MemberID]*[fabric.Lanes]uint64 // next expected sequence number, by sender and lane
+	next    map[fabric.MemberID]*[fabric.Lanes]uint64 // next expected sequence number, by sender and priority lane
 	of      map[fabric.MemberID]uint64                // each sender's incarnation, to which the numbers in next refer
 	rows    map[fabric.MemberID]fabric.Row
 	stop    bool
@@ -224,7 +224,8 @@ func (w *world) settle(tb testing.TB) {
 }
 
 // check verifies that every frame was reported as acknowledged or lost, that acknowledged frames
-// were delivered, and that all members have the latest rows. No traffic may be in flight.
+// were delivered, and that all members have the latest state that their peers published. No traffic
+// may be in flight.
 func (w *world) check() {
 	for id, s := range w.sent {
 		alive := w.peers[s.from.id] == s.from && w.peers[s.to.id] == s.to

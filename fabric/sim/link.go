@@ -23,21 +23,21 @@ type link struct {
 	rowSent   uint64 // value of Port.published when the row was last sent
 	rowAcked  uint64
 	rowTiming bool  // an evRowTimer is scheduled
-	rowAt     int64 // when the row timer fires
-	rowNext   int64 // earliest time at which the next non-urgent row is sent
+	rowAt     int64 // when the timer for sending state updates fires
+	rowNext   int64 // earliest time at which the next non-urgent state update is sent
 	rowTries  uint8
 	rowOut    []uint64 // Port.published values of the unacked rows in flight
-	rowQueued bool     // a row is queued in the sender's nic
-	// last holds the latest scheduled arrival time for each lane, followed by one entry for acks
-	// and rows. It keeps packets in order if Medium.InOrder is set.
+	rowQueued bool     // a state update is queued in the sender's nic
+	// last holds the latest scheduled arrival time for each priority lane, followed by one entry
+	// for acks and state updates. It keeps packets in order if Medium.InOrder is set.
 	last    [fabric.Lanes + 1]int64
 	settled []fabric.Resolution // frames acknowledged or lost during the current event, not yet reported
 	spare   []fabric.Resolution
 
 	// Receiver state.
-	rowAckQueued bool        // a row ack is queued in the receiver's nic
+	rowAckQueued bool        // the ack of a state update is queued in the receiver's nic
 	work         hostWork    // what the host is processing until busyUntil
-	rowIn        *fabric.Row // latest row that was received but not delivered
+	rowIn        *fabric.Row // latest state update that was received but not delivered
 	rowCount     uint64      // Port.published value of the latest row received
 	busyUntil    int64
 	draining     bool // an evDrain is scheduled
@@ -47,8 +47,9 @@ type link struct {
 
 // lane holds the frames of one priority class on a link. Sequence numbers start at 1.
 //
-// The invariants are base ≤ floor ≤ next and base ≤ expected ≤ missing ≤ next. The ring holds
-// frames base through next-1. A frame is removed once it is below both floor and expected.
+// The sender has reported the frames below floor as acknowledged or lost. The invariants are base ≤
+// floor ≤ next and base ≤ expected ≤ missing ≤ next. The ring holds frames base through next-1. A
+// frame is removed once it is below both floor and expected.
 type lane struct {
 	ring []record // indexed by seq & (len-1); the length is a power of two
 	base uint64

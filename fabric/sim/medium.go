@@ -32,7 +32,7 @@ type Medium struct {
 	// MinPacket is the minimum packet size in bytes, including the header.
 	MinPacket int
 	// SendCost and ReceiveCost are the CPU time that the sender and the receiver spend on each
-	// frame or row. A host processes one at a time.
+	// frame or state update. A host processes one at a time.
 	SendCost, ReceiveCost time.Duration
 
 	// Multicast makes a frame for several members use a single transmission, which includes the

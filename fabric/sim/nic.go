@@ -8,10 +8,10 @@ import (
 
 // nic is a member's transmit queue, which all its links share. It is used only with a Medium.
 //
-// The queue is bounded because it holds each frame at most once per destination, one row per link,
-// and one ack per link, lane and range of frames.
+// The queue is bounded because it holds each frame at most once per destination, one state update
+// per link, and one ack per link, priority lane and range of frames.
 type nic struct {
-	urgent runs // acks and rows
+	urgent runs // acks and state updates
 	lanes  [fabric.Lanes]runs
 	free   int64 // when the current transmission ends
 	host   int64 // when the CPU finished preparing the most recently transmitted item
@@ -19,12 +19,12 @@ type nic struct {
 	wakeAt int64
 }
 
-// packetRun is a frame, row or ack that is queued for transmission.
+// packetRun is a frame, state update or ack that is queued for transmission.
 type packetRun struct {
 	kind    kind
 	lane    uint8
 	targets []target // destinations of a frame; more than one only with multicast
-	link    *link    // set for rows, acks and notices of expired frames
+	link    *link    // set for state updates, acks and notices of expired frames
 	size    int      // total bytes
 	sent    int      // packets transmitted so far
 	since   int64    // when it was queued
@@ -244,7 +244,7 @@ func (n *Network) depart(p *Port, r *packetRun) {
 		p.stats(l.to.rank).RowsSent++
 		n.launch(l, event{kind: evRow, link: l, row: r.row, lo: r.lo}, p.nic.free, r.sent)
 		if r.lo < l.rowSent {
-			n.queueRow(l) // a newer row became due during the transmission
+			n.queueRow(l) // a newer state update became due during the transmission
 		}
 	case evRowAck:
 		l.rowAckQueued = false
@@ -291,8 +291,9 @@ func (n *Network) queueSend(p *Port) {
 	p.accepted = accepted[:0]
 }
 
-// accept adds a lane's latest frame to those that the current Send will transmit. The argument
-// again is true if this is the same frame as in the previous call, for an additional destination.
+// accept adds the frame most recently queued in a lane to those that the current Send will
+// transmit. The argument again is true if this is the same frame as in the previous call, for an
+// additional destination.
 func (p *Port) accept(l *link, lane uint8, body, prefix int, again bool) {
 	t := target{l, l.lanes[lane].next - 1}
 	if last := len(p.accepted) - 1; again && p.n.cfg.Medium.Multicast && last >= 0 {
@@ -319,12 +320,13 @@ func (n *Network) queueAck(l *link, lane uint8, lo, hi uint64, room bool) {
 	l.to.put(r)
 }
 
-// rowWindow limits the unacknowledged row versions in flight to one member. Without a limit, a link
-// with high latency would fill up with outdated rows (see rule P5).
+// rowWindow limits how many unacknowledged versions of a member's published state (its row) are in
+// flight to one peer. Without a limit, a link with high latency would fill up with outdated
+// versions (see rule P5).
 const rowWindow = 16
 
-// queueRow queues the latest row for transmission, unless one is already queued or rowWindow
-// versions are unacknowledged.
+// queueRow queues the member's latest published state (its row) for transmission, unless one is
+// already queued or rowWindow versions are unacknowledged.
 func (n *Network) queueRow(l *link) {
 	if l.rowQueued || len(l.rowOut) == rowWindow {
 		return
@@ -333,8 +335,8 @@ func (n *Network) queueRow(l *link) {
 	l.from.put(n.newRun(evRow, 0, l))
 }
 
-// rowArrived marks the rows up to the given version as acknowledged, and queues a newer row if one
-// is waiting to be sent.
+// rowArrived marks the state updates (rows) up to the given version as acknowledged, and queues a
+// newer row if one is waiting to be sent.
 func (n *Network) rowArrived(l *link, version uint64) {
 	done := 0
 	for done < len(l.rowOut) && l.rowOut[done] <= version {

@@ -18,7 +18,7 @@ type Port struct {
 	known []*link // link to the latest incarnation of each peer, indexed like Network.members
 	out   []*link // link that is in use for each peer, indexed like Network.members
 	peers []fabric.LinkStats
-	row   *fabric.Row // latest row, or nil
+	row   *fabric.Row // latest published state, or nil
 	// published counts the successful Publish calls.
 	published uint64
 
@@ -27,14 +27,14 @@ type Port struct {
 	stalls      int
 	held        []event      // events buffered during a pause
 	heldPackets int          // number of packets in held
-	touched     []touch      // lanes used by the current Send
+	touched     []touch      // send queues used by the current Send
 	accepted    []*packetRun // frames of the current Send, if there is a Medium
 	nic         nic
 	wire        uint64 // total bytes transmitted; see WireBytes
 	hostFree    int64  // when the CPU finishes processing received frames
 }
 
-// touch identifies the consecutive frames that one Send adds to one lane of one link.
+// touch identifies the consecutive frames that one Send adds to one send queue (lane) of one link.
 type touch struct {
 	l     *link
 	lane  int
@@ -112,8 +112,9 @@ func (p *Port) die() {
 	p.dead, p.paused, p.held, p.nic = true, false, nil, nic{}
 }
 
-// WireBytes returns the total bytes of frames, rows and acks that the port has transmitted. It
-// includes 32 bytes of overhead for each, and counts retransmitted and lost packets.
+// WireBytes returns the total bytes of frames, state updates and acks that the port has
+// transmitted. It includes 32 bytes of overhead for each, and counts retransmitted and lost
+// packets.
 func (p *Port) WireBytes() uint64 { return p.wire }
 
 // Stats implements [fabric.StatsReporter].

@@ -80,11 +80,11 @@ func (n *Network) sendAck(l *link, lane uint8, lo, hi uint64, room bool) {
 	n.packet(l.back, event{kind: evAck, link: l, lane: lane, lo: lo, hi: hi, floor: l.lanes[lane].missing, room: room})
 }
 
-// maxBatch limits the frames per Deliver call, and thus the delay for a more urgent lane.
+// maxBatch limits the frames per Deliver call, and thus the delay for frames of a higher priority.
 const maxBatch = 64
 
-// drain passes the buffered row and then the buffered frames to the receiver's handler, taking the
-// lanes in order of priority. Handler calls for one peer are never nested.
+// drain passes the buffered state update and then the buffered frames to the receiver's handler,
+// taking the lanes in order of priority. Handler calls for one peer are never nested.
 func (n *Network) drain(l *link) {
 	p := l.to
 	if l.inside || p.dead || p.paused || p.out[l.from.rank] != l.back {
@@ -181,8 +181,8 @@ func (n *Network) reopenWindow(l *link, ln *lane, i int) {
 	}
 }
 
-// nextGap consumes and returns the range of lost frames at the head of a lane. Its Count is 0 if
-// the next frame has arrived.
+// nextGap consumes and returns the range of lost frames at the head of a lane's receive queue. Its
+// Count is 0 if the next frame has arrived.
 func (n *Network) nextGap(l *link, ln *lane, lane fabric.Lane) fabric.Gap {
 	gap := fabric.Gap{Lane: lane, First: ln.expected}
 	if r := ln.at(ln.expected); r.arrived && r.kind == fabric.KindVoid {

@@ -1,7 +1,7 @@
 package sim
 
-// hostWork is a batch of frames, or a row, that a receiving host is processing before delivery. The
-// zero value means none.
+// hostWork is a batch of frames, or a state update, that a receiving host is processing before
+// delivery. The zero value means none.
 type hostWork struct {
 	frames int
 	lane   int

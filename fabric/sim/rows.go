@@ -42,7 +42,8 @@ func (n *Network) sendRow(l *link) {
 	n.armRow(l, n.now+n.rto(l.rowTries))
 }
 
-// armRow ensures that the link's row timer fires no later than at.
+// armRow ensures that the timer that sends the member's published state (its row) on the link fires
+// no later than at.
 func (n *Network) armRow(l *link, at int64) {
 	at = max(at, n.now)
 	if l.rowTiming && l.rowAt <= at {
@@ -52,8 +53,8 @@ func (n *Network) armRow(l *link, at int64) {
 	n.schedule(at, evRowTimer).link = l
 }
 
-// rowTimer sends the latest row if it has not been sent or acknowledged yet. The latest row is thus
-// retransmitted until the peer has it (rule P5).
+// rowTimer sends the member's latest published state (its row) if it has not been sent or
+// acknowledged yet. The latest row is thus retransmitted until the peer has it (rule P5).
 func (n *Network) rowTimer(l *link) {
 	if !l.rowTiming || n.now < l.rowAt {
 		return // superseded by an earlier timer
@@ -65,7 +66,7 @@ func (n *Network) rowTimer(l *link) {
 		return
 	}
 	if l.rowSent == p.published {
-		l.rowOut = l.rowOut[:0] // assume that the rows in flight were lost
+		l.rowOut = l.rowOut[:0] // assume that the state updates in flight were lost
 		if l.rowTries < maxBackoff {
 			l.rowTries++
 		}
@@ -73,7 +74,8 @@ func (n *Network) rowTimer(l *link) {
 	n.sendRow(l)
 }
 
-// rowArrives receives a row. While the handler is stalled, only the latest row is kept.
+// rowArrives receives a version of the peer's published state (its row). While the handler is
+// stalled, only the latest row is kept.
 func (n *Network) rowArrives(l *link, ev *event) {
 	if !n.accepts(l) {
 		return

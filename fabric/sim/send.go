@@ -77,7 +77,7 @@ func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, prefix, body []byt
 	return nil
 }
 
-// touch records the first frame that the current Send adds to a lane.
+// touch records the first frame that the current Send adds to a send queue (lane).
 func (p *Port) touch(l *link, lane int) {
 	for i := range p.touched {
 		if t := &p.touched[i]; t.l == l && t.lane == lane {
@@ -186,7 +186,7 @@ func (n *Network) drawDelay(f *Faults) int64 {
 	return d
 }
 
-// arm schedules a lane's timer unless it is already scheduled.
+// arm schedules the timer of a send queue (lane) unless it is already scheduled.
 func (n *Network) arm(l *link, lane int, at int64) {
 	ln := &l.lanes[lane]
 	if ln.timing {

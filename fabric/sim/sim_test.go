@@ -27,7 +27,7 @@ var allFaults = Faults{
 }
 
 // With every fault enabled, frames arrive in order, each is reported exactly once as acknowledged
-// or lost, and the latest row reaches every member (rules F1, F2 and P5).
+// or lost, and the latest published state reaches every member (rules F1, F2 and P5).
 func TestDeliveryGuaranteesHoldUnderAllFaults(t *testing.T) {
 	seeds := 6
 	if testing.Short() {
@@ -216,7 +216,7 @@ func TestEachFaultHasVisibleEffect(t *testing.T) {
 }
 
 // Reorder lets frames overtake those of other lanes, but never those of the same lane.
-func TestFramesAreReorderedAcrossLanesButNotWithinOne(t *testing.T) {
+func TestFramesAreReorderedAcrossPriorityLanesButNotWithinOne(t *testing.T) {
 	overtaken := func(reorder float64) (n int) {
 		net, rs := pair(t, Config{Seed: Seed(t, 4), Faults: Faults{Delay: time.Millisecond, Reorder: reorder}})
 		for i := range 300 {
@@ -448,8 +448,8 @@ func (s *sorted) Pop() any {
 	return x
 }
 
-// A lane's memory stays within its configured bound (rule F3) while all its packets are dropped for
-// a long time and the link is still considered up.
+// The memory of a send queue stays within its configured bound (rule F3) while all its packets are
+// dropped for a long time and the link is still considered up.
 func TestSendBufferIsBoundedDuringPartition(t *testing.T) {
 	n, _ := pair(t, Config{Seed: 1, LinkTimeout: time.Hour, TicketTimeout: 10 * time.Millisecond, QueueBytes: 64 << 10, MaxFrame: 1 << 10})
 	n.Cut(1, 2)

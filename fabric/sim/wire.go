@@ -42,7 +42,7 @@ func (n *Network) corrupted(l *link, ev *event) {
 	}
 }
 
-// rowOverWire encodes and decodes a row.
+// rowOverWire encodes and decodes a member's published state (its row), as a real transport would.
 func (n *Network) rowOverWire(row *fabric.Row) *fabric.Row {
 	got, err := fabric.ParseRow(fabric.AppendRow(nil, row))
 	if err != nil {

@@ -96,16 +96,18 @@ const (
 	readLen = 128 << 10
 	// deliverBatch is the maximum number of frames in one call to Handler.Deliver.
 	deliverBatch = 256
-	// resolveBatch is the maximum number of frames per lane whose outcome is reported in one call
-	// to Handler.Resolve.
+	// resolveBatch is the maximum number of frames per send queue whose outcome is reported in one
+	// call to Handler.Resolve.
 	resolveBatch = 512
-	// ackEvery is the number of unacknowledged bytes in a lane that triggers an immediate ack.
+	// ackEvery is the number of unacknowledged bytes in one priority lane that triggers an
+	// immediate ack.
 	ackEvery = 64 << 10
-	// rowWindow is the maximum number of unacknowledged rows on a connection. rowAckEvery is the
-	// number of rows that triggers an immediate ack.
+	// rowWindow is the maximum number of unacknowledged state updates (rows) on a connection.
+	// rowAckEvery is the number of rows that triggers an immediate ack.
 	rowWindow   = 16
 	rowAckEvery = 4
-	// maxRetainedReassembly is the largest reassembly buffer that a lane keeps for reuse.
+	// maxRetainedReassembly is the largest reassembly buffer that each priority lane keeps for
+	// reuse.
 	maxRetainedReassembly = 1 << 20
 	// ticksPerTimeout is the minimum number of timeout checks within the shortest timeout.
 	ticksPerTimeout = 8

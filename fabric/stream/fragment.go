@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// onFragment adds a fragment to its lane's reassembly buffer. A completed frame is delivered
-// immediately, because the next fragment would overwrite the buffer.
+// onFragment adds a fragment to the reassembly buffer of its priority lane. A completed frame is
+// delivered immediately, because the next fragment would overwrite the buffer.
 func (c *recvConn) onFragment(f *fabric.Frame) error {
 	m := &c.partial[f.Lane]
 	if !m.Active() && f.Fragment.Index == 0 {

@@ -16,7 +16,7 @@ type laneModel struct {
 	lane     sendLane
 	header   fabric.Header
 	now      int64
-	wire     []byte // bytes taken from the lane
+	wire     []byte // bytes taken from the send queue
 	tickets  map[uint64]int64
 	resolved map[uint64]string
 	bytes    map[uint64]int // body length by sequence number
@@ -89,7 +89,7 @@ func (m *laneModel) ack(upTo, bytes uint64) (err error) {
 	return err
 }
 
-// check compares the lane's state with the model.
+// check compares the state of the send queue with the model.
 func (m *laneModel) check() error {
 	l := &m.lane
 	if l.acked > l.taken || l.taken > l.begun || l.begun > l.next || l.entries.Len() != int(l.next-l.acked) {
@@ -148,7 +148,7 @@ func checkWire(wire []byte, first uint64, size func(uint64) int, lost func(uint6
 	return next, nil
 }
 
-func TestSendLaneMatchesModel(t *testing.T) {
+func TestSendQueueMatchesReferenceModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bound := Queue{
 			Bytes:  rapid.IntRange(1, 400<<10).Draw(t, "bytes"),
@@ -194,9 +194,9 @@ func TestSendLaneMatchesModel(t *testing.T) {
 	})
 }
 
-// This is the negative control of TestSendLaneMatchesModel. It corrupts the lane's output and
+// This is the negative control of TestSendQueueMatchesReferenceModel. It corrupts the lane's output and
 // state, and expects the model's checks to notice.
-func TestLaneModelDetectsInjectedBugs(t *testing.T) {
+func TestSendQueueModelDetectsInjectedBugs(t *testing.T) {
 	fill := func() *laneModel {
 		m := newLaneModel(1, Queue{Bytes: 1 << 20, Frames: 100, Window: 1 << 20})
 		for i := range 5 {

@@ -174,7 +174,8 @@ func TestInvalidPrefaceClosesConnection(t *testing.T) {
 
 func TestInvalidAcksCloseConnection(t *testing.T) {
 	w := &wire{has: fabric.HasCRC}
-	// Three frames have been written in the append lane, and two of them are acknowledged.
+	// Three frames have been written from the send queue for log entries, and two of them are
+	// acknowledged.
 	encodeAck := func(change func(*ack)) []byte {
 		a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 3, bytes: 100}, {next: 1}}}
 		change(&a)

@@ -17,7 +17,8 @@ type peer struct {
 	send     atomic.Pointer[sendConn] // writers must hold mu
 	lastRead atomic.Int64             // when data last arrived on a receiving connection, or 0
 	stats    port.Counters
-	// withheld is set while WithholdRow suspends sending rows to the peer.
+	// withheld is set while WithholdRow suspends sending the local member's published state (its
+	// row) to the peer.
 	withheld atomic.Bool
 
 	// callLock is a semaphore that serializes the calls to Deliver, Gap, Row and Link for this
@@ -45,7 +46,7 @@ type rxState struct {
 	incarnation uint64
 	epoch       uint64
 	expected    [fabric.Lanes]uint64
-	row         fabric.Row // newest row delivered, without its sections
+	row         fabric.Row // identifies the newest state update delivered; the contents are omitted
 }
 
 func newPeer(p *Port, id fabric.MemberID) *peer {

@@ -31,7 +31,7 @@ type recvConn struct {
 	frames   []fabric.Frame // deliverBatch elements
 	n        int            // number of frames that wait for delivery
 	opened   bool
-	row      fabric.Row // newest undelivered row; Owner is 0 if there is none
+	row      fabric.Row // newest undelivered state update; Owner is 0 if there is none
 	echo     uint64     // number of the keep-alive to echo, or 0
 	partial  [fabric.Lanes]port.Reassembler
 	received ack // everything received so far, including data that may not be acknowledged yet
@@ -278,8 +278,8 @@ func (c *recvConn) open(body []byte) error {
 	return nil
 }
 
-// onRow validates a row and keeps it if it is the newest. process passes it to the handler after
-// parsing the whole buffer.
+// onRow validates a version of the peer's published state (its row) and keeps it if it is the
+// newest. process passes it to the handler after parsing the whole buffer.
 func (c *recvConn) onRow(body []byte) error {
 	row, err := fabric.ParseRow(body)
 	switch {

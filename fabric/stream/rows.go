@@ -13,7 +13,7 @@ import (
 // at the moment of writing it, so older versions never queue up for a peer.
 type rowStore struct {
 	p     *Port
-	timer *time.Timer // fires at the end of the row interval
+	timer *time.Timer // fires when delayed state updates must be sent
 
 	mu    sync.Mutex // guards the fields below; last in the lock order
 	row   port.OwnRow
@@ -70,7 +70,8 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 
 var _ fabric.RowWithholder = (*Port)(nil)
 
-// put validates and stores a row, and starts the row interval timer unless it is running.
+// put validates and stores a new version of the member's published state. It starts the timer that
+// sends the update after RowInterval, unless the timer is running.
 func (s *rowStore) put(row *fabric.Row) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,14 +85,14 @@ func (s *rowStore) put(row *fabric.Row) error {
 	return nil
 }
 
-// append appends the newest row to dst as a KindRow frame.
+// append appends the member's newest published state to dst as a KindRow frame.
 func (s *rowStore) append(dst []byte, has fabric.Sections) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return fabric.AppendFrame(dst, &fabric.Header{Kind: fabric.KindRow, Has: has}, nil, s.row.Encoded)
 }
 
-// due sends the pending rows at the end of the row interval.
+// due sends the state updates that were delayed, once RowInterval has elapsed.
 func (s *rowStore) due() {
 	s.mu.Lock()
 	s.armed = false
@@ -120,7 +121,8 @@ func (q *peer) rowChanged(now int64, prompt bool) {
 	}
 }
 
-// rowChanged schedules the new row on this connection, and flushes it if prompt is true.
+// rowChanged schedules the member's newly published state (its row) for sending on this connection.
+// If prompt is true, it is sent immediately.
 func (c *sendConn) rowChanged(now int64, prompt bool) {
 	c.mu.Lock()
 	if prompt {
@@ -134,7 +136,7 @@ func (c *sendConn) rowChanged(now int64, prompt bool) {
 	}
 }
 
-// cancelRow cancels sending the pending row.
+// cancelRow cancels sending the pending state update (row).
 func (c *sendConn) cancelRow() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -150,7 +152,7 @@ func (c *sendConn) rowIsDue(now int64) {
 	c.flush(now)
 }
 
-// takeRow appends the newest row to k. c.mu must be held.
+// takeRow appends the member's newest published state (its row) to k. c.mu must be held.
 func (c *sendConn) takeRow(k *chunk) {
 	k.b = c.p.rows.append(k.b, c.session.requiredSections())
 	c.row = rowSent

@@ -26,7 +26,7 @@ type rowState uint8
 
 const (
 	rowSent rowState = iota
-	rowLazy          // send with the next write, or at the end of the row interval
+	rowLazy          // send with the next write, or after RowInterval at the latest
 	rowDue           // send now
 )
 
@@ -54,8 +54,8 @@ type sendConn struct {
 	rest      *chunk        // remainder of a partial inline write
 	bulkFirst bool          // the bulk lane precedes the append lane in this write
 	lastWrite int64
-	// progressAt is when the peer last acknowledged bytes in any lane. The lanes share this time
-	// because a frame waits behind all earlier data on the connection.
+	// progressAt is when the peer last acknowledged bytes in any of the send queues (lanes). The
+	// lanes share this time because a frame waits behind all earlier data on the connection.
 	progressAt int64
 	row        rowState
 	rowsSent   uint64

@@ -421,7 +421,7 @@ func publish(t *testing.T, p *Port, version uint64, prompt ...fabric.MemberID) {
 	}
 }
 
-func TestNewestRowIsDeliveredOnTime(t *testing.T) {
+func TestNewestPublishedStateIsDeliveredOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _, rb := pairInBubble(t, Config{})
 		arrives := func(version uint64, within time.Duration) {
@@ -444,14 +444,16 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 		}
 		publish(t, a, 1, remote)
 		arrives(1, 0)
-		// Move to a time between two keep-alives, which would otherwise carry the row early.
+		// Move to a time between two keep-alives, which would otherwise carry the pending state
+		// update early.
 		time.Sleep(1050 * time.Millisecond)
 		publish(t, a, 2)
 		arrives(2, defaultRowInterval)
 		publish(t, a, 3)
-		mustSend(t, a, frameTo(remote, 0, 1, nil)) // This write also carries the pending row.
+		mustSend(t, a, frameTo(remote, 0, 1, nil)) // This write also carries the pending state update.
 		arrives(3, 0)
-		// Move to a time between two keep-alives, which would otherwise carry the row early.
+		// Move to a time between two keep-alives, which would otherwise carry the pending state
+		// update early.
 		time.Sleep(1050 * time.Millisecond)
 		for v := uint64(4); v < 100; v++ {
 			publish(t, a, v)
@@ -460,7 +462,7 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 		if n := len(rb.snapshot().rows); n != 4 {
 			t.Errorf("%d rows arrived, want 4 because newer rows replace pending ones", n)
 		}
-		connect(t, a, b) // The new connection resends the row, which must not be delivered twice.
+		connect(t, a, b) // The new connection resends the published state, which must not be delivered twice.
 		synctest.Wait()
 		publish(t, a, 100, remote)
 		arrives(100, 0)
@@ -474,7 +476,7 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 
 // At most rowWindow state rows may be unacknowledged. When an ack arrives, only the newest row must
 // be sent.
-func TestNumberOfUnackedRowsIsLimited(t *testing.T) {
+func TestNumberOfUnackedStateUpdatesIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)

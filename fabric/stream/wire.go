@@ -8,7 +8,7 @@ import (
 )
 
 // A preface is the body of the KindCredit frame that starts a connection. It is encoded as the
-// epoch followed by next, window and frames for each lane, each as a little-endian uint64.
+// epoch followed by next, window and frames for each priority lane, each as a little-endian uint64.
 type preface struct {
 	// epoch increases when the sender restarts its frame sequence numbers at 1 without restarting
 	// its process, for example after it removes the peer and adds it again.
@@ -54,10 +54,11 @@ func parsePreface(b []byte) (o preface, ok bool) {
 }
 
 // An ack is the body of a KindAck frame. All values are cumulative. It is encoded as next and bytes
-// for each lane followed by rows, each as a little-endian uint64.
+// for each priority lane, followed by the number of state updates received (rows), each as a
+// little-endian uint64.
 type ack struct {
 	lane [fabric.Lanes]laneAck
-	rows uint64 // rows received on this connection
+	rows uint64 // state updates received on this connection
 }
 
 type laneAck struct {

@@ -17,9 +17,10 @@ const (
 	// §7.2).
 	initialWindow = 10 * minDatagram
 	// burstRTT is the longest time that the peer's reader goroutine is assumed to wait for a CPU.
-	// The peer's socket buffer must hold everything that arrives meanwhile. A sender therefore
-	// keeps at most the peer's advertised buffer size in flight for each burstRTT of round-trip
-	// time.
+	// The peer's socket buffer must hold everything that arrives meanwhile, so a sender limits its
+	// bytes in flight to
+	//
+	//	peer's buffer size * max(1, minimum RTT / burstRTT)
 	burstRTT = time.Millisecond
 	// slowStartMaxDelay is the queueing delay (smoothed RTT minus minimum RTT) above which slow
 	// start pauses, because a larger window would only lengthen the queue.

@@ -169,7 +169,7 @@ func TestPacingNeverBlocksForever(t *testing.T) {
 	}
 }
 
-// flood keeps a node's append lane full until the given time.
+// flood keeps a node's send queue for log entries (LaneAppend) full until the given time.
 func flood(n *simNode, until int64) {
 	var more func()
 	more = func() {

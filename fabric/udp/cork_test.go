@@ -46,7 +46,7 @@ func TestSmallFramesAreCoalescedOnHighLatencyPath(t *testing.T) {
 }
 
 // A state row must be sent immediately even while the link holds frames back to coalesce them.
-func TestFrameCoalescingDoesNotDelayStateRows(t *testing.T) {
+func TestFrameCoalescingDoesNotDelayStateUpdates(t *testing.T) {
 	ra, rb := newRecorder(), newRecorder()
 	a, b := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, nil), mustPort(t, Config{Self: 2, Listen: "127.0.0.1:0"}, rb, nil)
 	defer a.Close()

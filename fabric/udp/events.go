@@ -19,7 +19,7 @@ const (
 type event struct {
 	kind  eventKind
 	lane  fabric.Lane
-	data  []byte // complete encoded frames, or an encoded row
+	data  []byte // complete encoded frames, or an encoded state update
 	link  uint64 // sequence number of the first frame
 	count int    // number of frames in data
 	gap   fabric.Gap
@@ -47,14 +47,15 @@ func (e *events) frames(lane fabric.Lane, data []byte, link uint64, count int) {
 
 func (e *events) gap(g fabric.Gap) { e.list = append(e.list, event{kind: eventGap, gap: g}) }
 
-// rowOnly reports whether the only output is a single row.
+// rowOnly reports whether the only output is a single state update (row) received from the peer.
 func (e *events) rowOnly() bool {
 	return len(e.list) == 1 && e.list[0].kind == eventRow && len(e.resolved) == 0
 }
 
 func (e *events) row(b []byte) { e.list = append(e.list, event{kind: eventRow, data: b}) }
 
-// copyRow adds a row event with a copy of b, so that the caller can reuse b.
+// copyRow adds an event that delivers b, the peer's published state (its row). The event holds a
+// copy, so that the caller can reuse b.
 func (e *events) copyRow(b []byte) {
 	start := len(e.rows)
 	e.rows = append(e.rows, b...) // If append reallocates, earlier events keep referring to the old array.

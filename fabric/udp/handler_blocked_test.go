@@ -24,14 +24,14 @@ func (h *rowBlocker) Row(from fabric.MemberID, row fabric.Row) {
 	}
 }
 
-func TestHandlerBlockedOnStateRowDoesNotStallOtherPeers(t *testing.T) {
+func TestHandlerBlockedOnStateUpdateDoesNotStallOtherPeers(t *testing.T) {
 	h := blockInRow(t, time.Millisecond)
 	h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 }
 
-// This is the negative control of TestHandlerBlockedOnStateRowDoesNotStallOtherPeers. If the blocked
+// This is the negative control of TestHandlerBlockedOnStateUpdateDoesNotStallOtherPeers. If the blocked
 // reader goroutine is never replaced, frames from other peers must not be delivered.
-func TestHandlerBlockedOnStateRowStallsOtherPeersIfWatchdogIsDisabled(t *testing.T) {
+func TestHandlerBlockedOnStateUpdateStallsOtherPeersIfWatchdogIsDisabled(t *testing.T) {
 	h := blockInRow(t, time.Hour)
 	// Allow time for a wrong delivery. A sleep that is too short weakens the test but cannot make
 	// it fail.
@@ -46,8 +46,8 @@ func TestHandlerBlockedOnStateRowStallsOtherPeersIfWatchdogIsDisabled(t *testing
 	h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 }
 
-// blockInRow starts a port whose handler blocks on a row from member 2, and then makes member 3
-// send a frame.
+// blockInRow starts a port whose handler blocks on a state update (row) from member 2, and then
+// makes member 3 send a frame.
 func blockInRow(t *testing.T, after time.Duration) *rowBlocker {
 	h := &rowBlocker{recorder: newRecorder(), of: 2, gate: make(chan struct{})}
 	h.release = sync.OnceFunc(func() { close(h.gate) })

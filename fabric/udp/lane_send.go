@@ -8,7 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// firstLinkSeq is the link sequence number of the first frame in a lane.
+// firstLinkSeq is the link sequence number of the first frame in each of a link's ordered streams
+// (lanes).
 const firstLinkSeq = 1
 
 // minRing is the minimum size of a send ring in bytes. The ring grows in powers of two.
@@ -74,7 +75,7 @@ func (l *sendLane) resume(link uint64) {
 	l.skip, l.skipLink, l.skipAcked = 1, link, false
 }
 
-// credit returns the number of bytes that the lane can accept.
+// credit returns the number of bytes that the lane's send queue can accept.
 func (l *sendLane) credit() uint64 {
 	queued := l.end - l.base
 	if l.frames.Len() >= l.maxFrames || l.limit <= l.end || queued >= l.bound {
@@ -208,7 +209,8 @@ func (l *sendLane) onLost(p streamRange) {
 	}
 }
 
-// expiry returns when the oldest frame times out unless the lane makes progress.
+// expiry returns when the oldest frame times out unless the peer acknowledges more data from this
+// send queue.
 func (l *sendLane) expiry(timeout time.Duration) int64 {
 	if l.frames.Len() == 0 {
 		return farFuture
@@ -252,7 +254,7 @@ func (l *sendLane) onSkipLost(offset uint64) {
 	}
 }
 
-// snapshot stores the lane's current statistics in s.
+// snapshot stores the current statistics of this send queue in s.
 func (l *sendLane) snapshot(s *fabric.LaneStats) {
 	*s = l.stats
 	s.Queued, s.QueuedBytes = l.frames.Len(), int(l.end-l.base)

@@ -258,7 +258,7 @@ func (m *laneModel) drain() {
 	}
 }
 
-func TestLaneDeliversInOrderUnderRandomEvents(t *testing.T) {
+func TestFramesOfOnePriorityAreDeliveredInOrderUnderRandomEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newLaneModel(t)
 		t.Repeat(map[string]func(*rapid.T){
@@ -321,7 +321,7 @@ func TestSendBufferKeepsDataWhenItWrapsAndGrows(t *testing.T) {
 
 // A lane must refuse frames when it reaches its byte limit, its frame limit or the receiver's flow
 // control limit.
-func TestSendLaneEnforcesQueueLimits(t *testing.T) {
+func TestSendQueueEnforcesItsLimits(t *testing.T) {
 	fill := func(bound, frames int, limit uint64, size int) int {
 		var l sendLane
 		l.init(fabric.LaneAppend, bound, frames)
@@ -353,8 +353,8 @@ func TestSendLaneEnforcesQueueLimits(t *testing.T) {
 	}
 }
 
-// Parsing must reject frames with an unexpected lane, sequence number or size.
-func TestParsingRejectsFramesWithWrongLaneSequenceOrSize(t *testing.T) {
+// Parsing must reject frames with an unexpected priority lane, sequence number or size.
+func TestParsingRejectsFramesWithWrongPrioritySequenceNumberOrSize(t *testing.T) {
 	var data []byte
 	for link := uint64(5); link < 10; link++ {
 		data = fabric.AppendFrame(data, &fabric.Header{Kind: fabric.KindData, Lane: fabric.LaneBulk, Link: link}, []byte("p"), fmt.Append(nil, link))

@@ -97,24 +97,24 @@ type link struct {
 	peerBurst       uint64
 	peerWindowKnown bool // the peer has advertised its flow control limits
 
-	row      []byte // the local member's encoded row
-	rowSeq   uint64 // incremented for each new row; 0 if there is no row
+	row      []byte // the local member's published state, encoded
+	rowSeq   uint64 // incremented each time the member publishes its state; 0 until it first does
 	rowAcked uint64
 	rowSent  uint64
-	rowAt    int64 // when the newest row is due to be sent
+	rowAt    int64 // when the newest state update is due to be sent
 	rowAcks  rowAckPolicy
 	rowsOut  sentRows
-	withheld bool // WithholdRow has suspended sending rows
+	withheld bool // WithholdRow has suspended state updates
 
-	pendingRow    []byte // the peer's row that arrived while the handler was busy
-	deliveredRow  []byte // buffer of the row that the handler is reading
+	pendingRow    []byte // the peer's state update that arrived while the handler was busy
+	deliveredRow  []byte // buffer of the state update that the handler is reading
 	hasPendingRow bool
 	rowsIn        receivedRows
-	unpacked      []byte     // the peer's row, decoded from the packet being processed
+	unpacked      []byte     // the peer's published state, decoded from the packet being processed
 	corrupt       bool       // the incoming streams can no longer be parsed
 	mtuFailedAt   int64      // when the path was found to drop even minimum-size datagrams, or 0
 	keyErr        error      // set when no more packets can be encrypted
-	lastRow       fabric.Row // newest row received, without its sections
+	lastRow       fabric.Row // identifies the newest state received from the peer; the contents are omitted
 
 	idleSince      int64 // start of the idle timeout
 	lastReceivedAt int64 // arrival of the last packet, or 0
@@ -190,8 +190,9 @@ func (l *link) accept(now int64, h *fabric.Header, prefix, body []byte, ticket u
 	return nil
 }
 
-// setRow replaces the local state row that is to be sent. The row is due immediately if prompt is
-// true, and otherwise after the row interval. The link retains row until the next call.
+// setRow replaces the state that the local member publishes to the peer (its row). The update is
+// due immediately if prompt is true, and otherwise after the configured RowInterval. The link
+// retains row until the next call.
 func (l *link) setRow(now int64, row []byte, prompt bool) {
 	l.row, l.rowSeq = row, l.rowSeq+1
 	at := now
@@ -201,7 +202,8 @@ func (l *link) setRow(now int64, row []byte, prompt bool) {
 	l.rowAt = min(l.rowAt, at)
 }
 
-// rowPending reports whether the newest row needs to be sent or retransmitted.
+// rowPending reports whether the member's newest published state (its row) needs to be sent or
+// retransmitted.
 func (l *link) rowPending() bool { return l.rowSeq > l.rowSent && !l.withheld }
 
 // markUp brings the link up after the path was shown to work in both directions.

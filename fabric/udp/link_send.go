@@ -126,8 +126,8 @@ func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 	return w
 }
 
-// appendContent appends the pending row and stream data to w. The row may extend w up to size
-// bytes, and stream data up to streamSize bytes.
+// appendContent appends the pending state update (row) and stream data to w. The row may extend w
+// up to size bytes, and stream data up to streamSize bytes.
 func (l *link) appendContent(now int64, w []byte, size, streamSize int, rec *sentPacket) []byte {
 	if l.rowPending() && cap(w)-len(w) >= rowChunkHeaderLen+packRowSpace {
 		packet := l.sent.next()

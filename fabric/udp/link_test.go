@@ -348,7 +348,7 @@ func TestFlowControlAllowsFramesAsLargeAsWindow(t *testing.T) {
 	}
 }
 
-func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
+func TestControlTrafficHasPriorityAndBulkIsNotStarved(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 5e6, queue: 60_000}, func(c *linkConfig) { c.maxDatagram = 1472 })
 	flood(a, 1<<60)
 	s.run(s.now + 1000*ms)
@@ -376,7 +376,7 @@ func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
 
 // Only the newest version of a member's state row is sent, either immediately or within the row
 // interval. It is retransmitted until it is acknowledged.
-func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
+func TestNewestPublishedStateIsRetransmittedUntilAcked(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publish := func(prompt bool) {
 		a.rows++

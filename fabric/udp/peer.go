@@ -47,13 +47,15 @@ type peer struct {
 	batch        batch
 	inlineBudget int
 
-	row      []byte // newest encoded local row, or empty
-	withheld bool   // WithholdRow has suspended sending rows to the peer
+	row      []byte // newest state that the local member published, encoded, or empty
+	withheld bool   // WithholdRow has suspended state updates to the peer
 
 	past              fabric.LinkStats // totals of earlier sessions
 	sequences         sequenceState
-	newestIncarnation uint64     // Connect rejects sessions of older incarnations
-	lastRow           fabric.Row // newest row from an earlier session, without its sections
+	newestIncarnation uint64 // Connect rejects sessions of older incarnations
+	// identifies the newest state that the peer published in an earlier session; the contents are
+	// omitted
+	lastRow fabric.Row
 }
 
 // sequenceState carries frame sequence numbers from one session to the next. The numbering
@@ -61,7 +63,7 @@ type peer struct {
 // lost between sessions. See fabric.Gap.
 type sequenceState struct {
 	incarnation uint64
-	send, recv  [fabric.Lanes]uint64 // next sequence number of each lane
+	send, recv  [fabric.Lanes]uint64 // next sequence number of each priority lane
 }
 
 func newPeer(p *Port, id fabric.MemberID) *peer {

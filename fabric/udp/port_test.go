@@ -699,7 +699,7 @@ func TestValidateReportsEveryInvalidConfigField(t *testing.T) {
 	}
 }
 
-func TestPublishRejectsMalformedRowsAndRowsOfOtherMembers(t *testing.T) {
+func TestPublishRejectsMalformedStateAndStateOfOtherMembers(t *testing.T) {
 	p := newPair(t, nil)
 	if err := p.a.Publish(fabric.Row{Owner: idB, Incarnation: 1, Version: 1}, nil); !errors.Is(err, fabric.ErrBadFrame) {
 		t.Errorf("Publish of another member's row = %v, want ErrBadFrame", err)

@@ -25,7 +25,7 @@ func publishRows(s *sim, a *simNode, n int) {
 }
 
 // Steadily sent state rows must cause few acknowledgements, but the last row must be acknowledged.
-func TestFrequentRowUpdatesRequestFewAcks(t *testing.T) {
+func TestFrequentStateUpdatesRequestFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	const n = 20 * rowAckEvery
 	rows, answers := a.l.stats.RowsSent, b.l.stats.DatagramsSent
@@ -66,7 +66,7 @@ func loseRow(s *sim, a, b *simNode) int64 {
 
 // The newest state row must arrive even if its first transmission was lost and had not requested an
 // acknowledgement.
-func TestLostLastRowIsRetransmitted(t *testing.T) {
+func TestLastStateUpdateIsRetransmittedIfLost(t *testing.T) {
 	for n := range 2*rowAckEvery + 1 {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 		publishRows(s, a, n)
@@ -93,7 +93,7 @@ func publishSlowRows(s *sim, a *simNode, n int, tamper func(*rowAckPolicy)) (ask
 
 // State rows sent at the low rate of an idle member must cause few acknowledgements, and the last
 // row must arrive even if it is lost once.
-func TestInfrequentRowUpdatesRequestFewAcks(t *testing.T) {
+func TestInfrequentStateUpdatesRequestFewAcks(t *testing.T) {
 	honest := func(*rowAckPolicy) {}
 	for lost := range 2 * rowAckEvery {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
@@ -112,7 +112,7 @@ func TestInfrequentRowUpdatesRequestFewAcks(t *testing.T) {
 
 // An idle follower sends state rows at irregular intervals. Those rows must cause as few
 // acknowledgements as rows sent at a low, regular rate.
-func TestIrregularRowUpdatesRequestFewAcks(t *testing.T) {
+func TestIrregularStateUpdatesRequestFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	idle := func(n int) (asked int) {
 		for i := range n {
@@ -136,18 +136,18 @@ func TestIrregularRowUpdatesRequestFewAcks(t *testing.T) {
 	}
 }
 
-// This negative control keeps the link from recognizing that rows are sent regularly at a low rate.
-// Every row must then request an acknowledgement.
-func TestInfrequentRowUpdatesAllRequestAcksIfRateIsNotTracked(t *testing.T) {
+// This negative control keeps the link from recognizing that state updates are sent regularly at a
+// low rate. Every update must then request an acknowledgement.
+func TestInfrequentStateUpdatesAllRequestAcksIfRateIsNotTracked(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	if asked := publishSlowRows(s, a, 50, func(r *rowAckPolicy) { r.regular = 0 }); asked != 50 {
 		t.Errorf("%d of 50 rows requested an ack, want all", asked)
 	}
 }
 
-// This negative control disables the retransmission timer for rows. A lost last row must then never
-// arrive.
-func TestDroppedLastRowNeverArrivesIfRetransmitTimerIsDisabled(t *testing.T) {
+// This negative control disables the retransmission timer for state updates. If the last update is
+// lost, it must then never arrive.
+func TestDroppedLastStateUpdateNeverArrivesIfRetransmitTimerIsDisabled(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
 	a.out.dead = true
@@ -163,7 +163,7 @@ func TestDroppedLastRowNeverArrivesIfRetransmitTimerIsDisabled(t *testing.T) {
 
 // A state row that is acknowledged along with frames must not be retransmitted. Sending rows must
 // also not keep the link from measuring the RTT.
-func TestRowsAreAckedTogetherWithFrames(t *testing.T) {
+func TestStateUpdatesAreAckedTogetherWithFrames(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
 	samples, rows := 0, a.l.stats.RowsSent
@@ -188,9 +188,9 @@ func TestRowsAreAckedTogetherWithFrames(t *testing.T) {
 	}
 }
 
-// While WithholdRow suspends sending rows to a peer, no row may be retransmitted. The
+// While WithholdRow suspends sending state updates to a peer, none may be retransmitted. The
 // retransmission timer must not stay expired either, because that would cause a busy loop.
-func TestRowIsNotRetransmittedWhileSendingIsSuspended(t *testing.T) {
+func TestStateUpdateIsNotRetransmittedWhileSendingIsSuspended(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
 	promptRow(a)
@@ -210,7 +210,7 @@ func TestRowIsNotRetransmittedWhileSendingIsSuspended(t *testing.T) {
 	}
 }
 
-func TestPeerReceivesRecentRowVersionsDespitePacketLoss(t *testing.T) {
+func TestPeerReceivesRecentStateUpdatesDespitePacketLoss(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond, jitter: 2 * time.Millisecond, loss: 0.2}, nil)
 	const n, latest = 1000, 6
 	for range n {

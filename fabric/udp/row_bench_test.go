@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// rowTimer records the arrival times of rows.
+// rowTimer records the arrival times of the state updates (rows) that a peer publishes.
 type rowTimer struct {
 	*benchHandler
 	at chan time.Time
@@ -18,7 +18,8 @@ type rowTimer struct {
 
 func (h *rowTimer) Row(fabric.MemberID, fabric.Row) { h.at <- time.Now() }
 
-// BenchmarkRowAfterPause measures the latency of a row sent to n idle peers, as in an election.
+// BenchmarkRowAfterPause measures the latency of a state update (row) sent to n idle peers, as in
+// an election.
 func BenchmarkRowAfterPause(b *testing.B) {
 	const pause = 3 * time.Millisecond
 	for _, n := range []int{1, 2, 4} {

@@ -35,22 +35,24 @@ const (
 	packRowSpace = 1 + binary.MaxVarintLen64 + 9*((maxRow+7)/8) + 8
 )
 
-// rowsKept is the number of recent rows that both ends keep so that later rows can be encoded as
-// deltas against them. The number is large enough to hold the last acknowledged row and all rows
-// sent since, because at least one row in rowAckEvery requests an acknowledgement.
+// rowsKept is the number of recent versions of a member's published state (rows) that both ends
+// keep so that later rows can be encoded as deltas against them. The number is large enough to hold
+// the last acknowledged row and all rows sent since, because at least one row in rowAckEvery
+// requests an acknowledgement.
 const rowsKept = 32
 
-// A keptRow is an encoded row and the number of the packet that carried it.
+// A keptRow is one encoded version of a member's published state, with the number of the packet
+// that carried it.
 type keptRow struct {
 	packet uint64
 	row    []byte
 }
 
-// sentRows holds the most recently sent rows.
+// sentRows holds the most recently sent versions of the local member's published state.
 type sentRows struct {
 	kept  [rowsKept]keptRow
-	count uint64 // total number of rows sent
-	base  uint64 // position of the newest acknowledged row among all rows sent, from 1; 0 if none
+	count uint64 // total number of state updates sent
+	base  uint64 // position of the newest acknowledged state update among all those sent, from 1; 0 if none
 }
 
 func (s *sentRows) add(packet uint64, row []byte) {
@@ -71,8 +73,9 @@ func (s *sentRows) acked(lo, hi uint64) {
 	}
 }
 
-// ackedBase returns the newest acknowledged row, or nil if no kept row is acknowledged. The peer is
-// certain to have this row, because it also keeps the newest rowsKept rows.
+// ackedBase returns the newest state update (row) that the peer has acknowledged, for use as the
+// base of a delta, or nil if none of those kept is acknowledged. The peer is certain to have this
+// row, because it also keeps the newest rowsKept rows.
 func (s *sentRows) ackedBase() *keptRow {
 	if s.base == 0 || s.base+rowsKept <= s.count {
 		return nil
@@ -80,7 +83,7 @@ func (s *sentRows) ackedBase() *keptRow {
 	return &s.kept[(s.base-1)%rowsKept]
 }
 
-// receivedRows holds the received rows with the highest packet numbers.
+// receivedRows holds the peer's state updates that arrived with the highest packet numbers.
 type receivedRows struct{ kept [rowsKept]keptRow }
 
 func (r *receivedRows) add(packet uint64, row []byte) {
@@ -107,16 +110,16 @@ func (r *receivedRows) find(packet uint64) []byte {
 	return nil
 }
 
-// errBaseEvicted means that a row arrived so late that the earlier row against which it is
-// delta-encoded has been evicted by newer rows. The late row can be ignored safely. Any
+// errBaseEvicted means that a state update (row) arrived so late that the earlier row against which
+// it is delta-encoded has been evicted by newer rows. The late row can be ignored safely. Any
 // acknowledgement of its packet also covers a newer row, so the sender never encodes a delta
 // against it.
 var errBaseEvicted = errors.New("cannot decode a late state row: the earlier row that it is a delta against has been discarded")
 
-// baseEvicted reports whether the delta base of a row is missing only because the row arrived late.
-// packet is the number of the row's packet, and base is the packet number of its delta base. The
-// result is true if newer rows have evicted the base and at least one of them was sent after
-// packet.
+// baseEvicted reports whether the delta base of a state update (row) is missing only because the
+// row arrived late. packet is the number of the row's packet, and base is the packet number of its
+// delta base. The result is true if newer rows have evicted the base and at least one of them was
+// sent after packet.
 func (r *receivedRows) baseEvicted(packet, base uint64) bool {
 	newer := false
 	for i := range r.kept {
@@ -129,8 +132,9 @@ func (r *receivedRows) baseEvicted(packet, base uint64) bool {
 	return newer
 }
 
-// packRow appends the wire encoding of row, for the given packet number, to dst. base is the delta
-// base from an earlier packet, or nil. The encoding is at most one byte longer than row.
+// packRow appends the wire encoding of row, a member's published state, for the given packet
+// number, to dst. base is the delta base from an earlier packet, or nil. The encoding is at most
+// one byte longer than row.
 func packRow(dst, row []byte, packet uint64, base *keptRow) []byte {
 	start := len(dst)
 	dst = slices.Grow(dst, packRowSpace)
@@ -180,8 +184,8 @@ func word(b []byte, i int) (v uint64) {
 	return v
 }
 
-// unpackRow decodes the row b from the given packet, reusing the memory of dst. The error is
-// errBaseEvicted or wraps errMalformed.
+// unpackRow decodes b, the compressed state update from the given packet, reusing the memory of
+// dst. The error is errBaseEvicted or wraps errMalformed.
 func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error) {
 	bad := func(format string, args ...any) ([]byte, error) {
 		return nil, fmt.Errorf("%w: state row "+format, append([]any{errMalformed}, args...)...)

@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// testRow returns an encoded row with the given length of sections, of which density percent are
-// random and the rest zero.
+// testRow returns an encoded member state record (row) with the given number of content bytes, of
+// which density percent are random and the rest zero.
 func testRow(r *rand.Rand, sections, density int) []byte {
 	s := make([]byte, sections)
 	for i := range s {
@@ -22,7 +22,7 @@ func testRow(r *rand.Rand, sections, density int) []byte {
 	return fabric.AppendRow(nil, &fabric.Row{Owner: fabric.MemberID(r.Uint64()), Incarnation: r.Uint64(), Version: 5, Sections: s})
 }
 
-func TestDeltaEncodedRowsRoundTrip(t *testing.T) {
+func TestDeltaEncodedStateUpdatesRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	var rows receivedRows
 	var packet uint64
@@ -56,9 +56,9 @@ func TestDeltaEncodedRowsRoundTrip(t *testing.T) {
 	}
 }
 
-// This test fixes the encoding of rows on the wire. Any change to the expected bytes requires a new
-// WireVersion.
-func TestRowDeltaEncodingMatchesExpectedBytes(t *testing.T) {
+// This test pins the wire encoding of state updates. Any change to the expected bytes requires a
+// new WireVersion.
+func TestDeltaEncodingOfStateUpdatesMatchesExpectedBytes(t *testing.T) {
 	row := fabric.AppendRow(nil, &fabric.Row{Owner: 0x0200000000000001, Incarnation: 0x1234, Sections: fabric.AppendSection(nil, fabric.Section{ID: 1, Version: 1, Value: []byte{0, 7}})})
 	next := bytes.Clone(row)
 	next[16]++
@@ -72,8 +72,8 @@ func TestRowDeltaEncodingMatchesExpectedBytes(t *testing.T) {
 	}
 }
 
-// Despite loss and reordering, the sender must encode a row as a delta only against an earlier row
-// that the peer still has.
+// Despite loss and reordering, the sender must encode a state update as a delta only against an
+// earlier update that the peer still has.
 func TestDeltaEncodingUsesOnlyBaseVersionsThatPeerHas(t *testing.T) {
 	for name, c := range map[string]struct {
 		base func(*sentRows) *keptRow
@@ -99,8 +99,8 @@ func TestDeltaEncodingUsesOnlyBaseVersionsThatPeerHas(t *testing.T) {
 	}
 }
 
-// knownRows simulates sending 2000 rows over a lossy path. It returns how many were encoded as
-// deltas, and how many of those deltas refer to an earlier row that the peer lacks.
+// knownRows simulates sending 2000 state updates (rows) over a lossy path. It returns how many were
+// encoded as deltas, and how many of those deltas refer to an earlier row that the peer lacks.
 func knownRows(seed uint64, known func(*sentRows) *keptRow) (diffs, wrong int) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	var out sentRows
@@ -137,7 +137,8 @@ func knownRows(seed uint64, known func(*sentRows) *keptRow) (diffs, wrong int) {
 	return diffs, wrong
 }
 
-// FuzzPackedRow checks that unpackRow never panics or returns a row of invalid size.
+// FuzzPackedRow checks that decoding a compressed state update never panics or returns a result of
+// invalid size.
 func FuzzPackedRow(f *testing.F) {
 	r := rand.New(rand.NewPCG(1, 1))
 	base := keptRow{3, testRow(r, 300, 30)}

@@ -121,7 +121,8 @@ func (pe *peer) publish(row []byte, prompt bool) {
 	now, waits := pe.port.now(), pe.link.rowPending()
 	pe.link.setRow(now, pe.row, prompt)
 	switch {
-	case !prompt && waits: // An earlier row is still unsent, and its deadline now applies to the new row.
+	case !prompt && waits:
+		// An earlier state update is still unsent, and its deadline now applies to the new one.
 	case !prompt:
 		pe.port.pump.setDeadline(pe, pe.link.deadline(), now)
 	case pe.idle(now):

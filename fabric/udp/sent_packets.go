@@ -29,7 +29,7 @@ type sentPacket struct {
 	inFlight bool // ack-eliciting, and neither acknowledged nor lost
 	acked    bool
 	mtuProbe bool   // the packet is a path MTU probe
-	row      uint64 // version counter (link.rowSeq) of the row in the packet, if hasRow
+	row      uint64 // version counter (link.rowSeq) of the state update in the packet, if hasRow
 	hasRow   bool
 	window   uint64 // counter (link.windowSeq) of the flow control update in the packet, or 0
 	skipped  [fabric.Lanes]uint64

@@ -193,7 +193,7 @@ type simNode struct {
 
 	sent    [fabric.Lanes][]*sentRecord
 	tickets map[uint64]*sentRecord
-	next    [fabric.Lanes]uint64 // next expected frame sequence number of each lane
+	next    [fabric.Lanes]uint64 // next expected frame sequence number of each priority lane
 	rows    uint64
 	rowSeen uint64
 	up      bool
@@ -503,8 +503,8 @@ func (n *simNode) send(lane fabric.Lane, size, prefix int) bool {
 	return true
 }
 
-// simRow returns the sections of a row. They change slightly with each version and completely every
-// 50 versions.
+// simRow returns the contents of the state that a simulated member publishes. They change slightly
+// with each version and completely every 50 versions.
 func simRow(version uint64) []byte {
 	b := simBytes(version/50, int(version/50*97%700))
 	for i := range min(3, len(b)/8) {

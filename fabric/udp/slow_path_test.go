@@ -78,8 +78,8 @@ func TestSlowPathDeliversLargeFrames(t *testing.T) {
 	}
 }
 
-// Even if its lane makes progress, an unacknowledged frame must be reported as lost after
-// MaxTimeoutFactor times TicketTimeout.
+// Even if the peer keeps acknowledging earlier data, an unacknowledged frame must be reported as
+// lost after MaxTimeoutFactor times TicketTimeout.
 func TestFrameEventuallyTimesOutDespiteSlowProgress(t *testing.T) {
 	s := newSim(1, t.Errorf)
 	a, _ := simPair(s, simFaults{delay: time.Millisecond, rate: 2_000, queue: 5_000}, func(c *linkConfig) {

@@ -47,8 +47,8 @@ const (
 	wireMagic = 'd'
 
 	// WireVersion is the version of the datagram format. Datagrams of any other version are
-	// dropped. Version 2 added delta encoding of rows, version 3 added path validation, and version
-	// 4 removed the option of a plaintext payload.
+	// dropped. Version 2 added delta encoding of state updates, version 3 added path validation,
+	// and version 4 removed the option of a plaintext payload.
 	WireVersion = 4
 
 	flagAckNow = 1
@@ -154,7 +154,7 @@ type chunk struct {
 	lane   fabric.Lane
 	offset uint64
 	link   uint64
-	data   []byte // stream data, packed row, or raw body of an ack or window chunk
+	data   []byte // stream data, compressed state update, or raw body of an ack or window chunk
 }
 
 // nextChunk decodes the chunk at the start of b into c and returns the remaining bytes. b must not
@@ -282,7 +282,8 @@ func appendSkip(dst []byte, lane fabric.Lane, offset, link uint64) []byte {
 	return binary.LittleEndian.AppendUint64(dst, link)
 }
 
-// appendRow appends a row chunk for the given packet number. See packRow.
+// appendRow appends a chunk that carries the member's published state (its row), encoded for the
+// given packet number. See packRow.
 func appendRow(dst, row []byte, packet uint64, base *keptRow) []byte {
 	at := len(dst) + rowChunkHeaderLen
 	dst = packRow(append(dst, chunkRow, 0, 0), row, packet, base)

@@ -17,10 +17,11 @@ const (
 	immRow    = 1 << 30
 	immWake   = 1 << 31
 
-	// spareRequests is the number of RDMA work requests reserved for flow-control records and rows,
-	// so that frames cannot crowd them out.
+	// spareRequests is the number of RDMA work requests reserved for flow-control records and
+	// updates of the member's published state, so that frames cannot crowd them out.
 	spareRequests = 512
-	// maxRows limits the rows in flight. Beyond that, only the latest row is kept and sent later.
+	// maxRows limits how many updates of the member's published state (its row) are in flight.
+	// Beyond that, only the latest update is kept and sent later.
 	maxRows = 16
 )
 
@@ -48,15 +49,16 @@ type link struct {
 	arrived onesided.Arrived
 	failed  func() // closes the TCP connection
 
-	mu          sync.Mutex // guards the fields below, and the credit and row in far
-	ended       bool
-	err         error // why the queue pair failed
-	chain       []ibv.Write
-	unannounced [fabric.Lanes]uint32 // per lane, the written slots that the peer has not been notified of yet
-	row         []byte               // row that is waiting for room in the send queue, or empty
+	mu    sync.Mutex // guards the fields below, and the flow-control credit and published state in far
+	ended bool
+	err   error // why the queue pair failed
+	chain []ibv.Write
+	// per priority lane, the written slots that the peer has not been notified of yet
+	unannounced [fabric.Lanes]uint32
+	row         []byte // state update that is waiting for room in the send queue, or empty
 	rowAt       int
-	rows        int             // number of rows posted
-	rowEnds     [maxRows]uint64 // value of done at which each recent row is complete
+	rows        int             // number of state updates posted
+	rowEnds     [maxRows]uint64 // value of done at which each recent state update is complete
 	flags       uint32          // flag bits for the next immediate
 	credit      int             // length of the unsent flow-control record at the start of far, or 0
 	posted      uint64          // number of writes posted
@@ -153,8 +155,9 @@ func (l *link) send() {
 	}
 }
 
-// post submits the queued writes to the NIC, together with any new row and flow-control record that
-// fit in the send queue. The rest is deferred until the next poll.
+// post submits the queued writes to the NIC, together with any new version of the member's
+// published state and flow-control record that fit in the send queue. The rest is deferred until
+// the next poll.
 func (l *link) post() {
 	if l.ended || l.err != nil {
 		return
@@ -190,7 +193,7 @@ func (l *link) post() {
 	}
 }
 
-// rowFits reports whether the deferred row can be posted now.
+// rowFits reports whether the deferred state update (row) fits in the RDMA send queue now.
 func (l *link) rowFits() bool {
 	oldest := l.rowEnds[l.rows%maxRows]
 	if l.done < oldest {
@@ -250,8 +253,8 @@ func (l *link) drainCompletions() {
 	}
 }
 
-// receive decodes the immediate value of an incoming RDMA write, and records the new slots and row
-// that it announces.
+// receive decodes the immediate value of an incoming RDMA write, and records the new slots and
+// state update that it announces.
 func (l *link) receive(immediate uint32) {
 	for lane := range l.arrived.Slots {
 		l.arrived.Slots[lane].Add(uint64(immediate >> (lane * countBits) & maxCount))

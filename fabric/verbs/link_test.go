@@ -92,7 +92,8 @@ func TestBatchTooLargeForOneRDMANotificationIsDelivered(t *testing.T) {
 	}
 }
 
-// rowCount counts rows and reports the count when the last row arrives.
+// rowCount counts the state updates (rows) received from a peer, and reports the count when the
+// last one arrives.
 type rowCount struct {
 	*chanHandler
 	n    int
@@ -107,7 +108,7 @@ func (h *rowCount) Row(_ fabric.MemberID, r fabric.Row) {
 
 // If rows are published faster than the network can carry them, intermediate versions are skipped
 // and the latest one still arrives.
-func TestSlowNetworkSkipsOutdatedRowVersions(t *testing.T) {
+func TestSlowNetworkSkipsOutdatedStateUpdates(t *testing.T) {
 	a, b := newChanHandler(), &rowCount{chanHandler: newChanHandler(), last: make(chan int, 1)}
 	c := reorderingNICs(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
 	defer c.Close()
@@ -125,9 +126,9 @@ func TestSlowNetworkSkipsOutdatedRowVersions(t *testing.T) {
 	}
 }
 
-// If a row does not fit in the send queue, WriteRow must wake the reader goroutine, which retries
-// it later.
-func TestStateRowIsRetriedWhenRDMASendQueueWasFull(t *testing.T) {
+// If a state update does not fit in the send queue, WriteRow must wake the reader goroutine, which
+// retries it later.
+func TestStateUpdateIsRetriedWhenRDMASendQueueWasFull(t *testing.T) {
 	card := &nic{all: newNICs(1)}
 	card.all.cuts[[2]*nic{card, card}] = true
 	d, err := card.open()

@@ -39,7 +39,7 @@ type Config struct {
 
 	// MaxFrame limits the payload of a frame (its body plus its per-destination prefix), in bytes.
 	// The default is 2 MiB. If a peer has a lower limit, that limit applies to frames sent to it. A
-	// lane that has received a fragmented frame retains a reassembly buffer of that size.
+	// priority lane that has received a fragmented frame retains a reassembly buffer of that size.
 	MaxFrame int
 	// SlotSize is the size in bytes of the ring slots that peers write to. It must be a multiple of
 	// 64. A frame that does not fit in one slot is fragmented. The default is 4,160.
@@ -51,7 +51,8 @@ type Config struct {
 	Slots [fabric.Lanes]int
 
 	// TicketTimeout is how long a sent frame may wait for its acknowledgment, while the peer
-	// consumes nothing from its lane, before the frame is reported as lost. The default is 2s.
+	// consumes nothing from its ring buffer, before the frame is reported as lost. The default is
+	// 2s.
 	TicketTimeout time.Duration
 	// RowInterval is how long a published row (a member's latest state record) may be delayed for
 	// the peers that Publish was not asked to update immediately. The default is 10ms.

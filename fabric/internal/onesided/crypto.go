@@ -9,11 +9,12 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// A session has a separate encryption key for each lane, for rows and for flow-control credit, in
-// each direction. The nonce is derived from the 64-bit count of messages written under that key
-// since the session began. The count never wraps, and slots do not need to carry it.
+// A session has a separate encryption key for each priority lane, for state updates and for
+// flow-control credit, in each direction. The nonce is derived from the 64-bit count of messages
+// written under that key since the session began. The count never wraps, and slots do not need to
+// carry it.
 const (
-	rowKey = fabric.Lanes + iota // key indexes below rowKey belong to the lanes
+	rowKey = fabric.Lanes + iota // key indexes below rowKey belong to the priority lanes that carry frames
 	creditKey
 	numKeys
 
@@ -130,7 +131,8 @@ func (w *creditWriter) set(lane int, taken uint64) {
 	binary.LittleEndian.PutUint64(w.b[8*lane:], taken)
 }
 
-// next returns a new authenticated record with the current number of consumed slots in each lane.
+// next returns a new authenticated record with the current number of consumed slots in each lane's
+// ring buffer.
 func (w *creditWriter) next() []byte {
 	w.number++
 	binary.LittleEndian.PutUint64(w.b[8*fabric.Lanes:], w.number)
@@ -145,8 +147,8 @@ type creditReader struct {
 	cipher  *cipherState
 }
 
-// consumed returns how many slots of a lane the peer has consumed, according to the latest
-// authentic record in segment.
+// consumed returns how many slots of a lane's ring buffer the peer has consumed, according to the
+// latest authentic record in segment.
 func (r *creditReader) consumed(segment []byte, lane int) uint64 {
 	le, number := binary.LittleEndian, 8*fabric.Lanes
 	if last := le.Uint64(r.last[number:]); word64(segment, number).Load() > last {

@@ -74,9 +74,9 @@ func (d *deliverer) serve(pe *peer) bool {
 	return true
 }
 
-// turn reports the next events for a peer to the handler. The remaining frames and rows of the
-// session that was last reported as up come first, then the end of that session, and then the start
-// of its successor. The caller must have set pe.busy.
+// turn reports the next events for a peer to the handler. The remaining frames and state updates of
+// the session that was last reported as up come first, then the end of that session, and then the
+// start of its successor. The caller must have set pe.busy.
 func (d *deliverer) turn(pe *peer) {
 	pe.mu.Lock()
 	now := pe.sess
@@ -133,7 +133,7 @@ func (d *deliverer) open(pe *peer, s *session) {
 	}
 }
 
-// gap reports the next count frames of a lane as lost.
+// gap reports the next count frames of one priority lane as lost.
 func (d *deliverer) gap(pe *peer, lane fabric.Lane, count uint64) {
 	first := pe.recv[lane]
 	pe.recv[lane] += count
@@ -141,9 +141,9 @@ func (d *deliverer) gap(pe *peer, lane fabric.Lane, count uint64) {
 	pe.port.handler.Gap(pe.id, fabric.Gap{Lane: lane, First: first, Count: count})
 }
 
-// deliverNext delivers a batch of control frames and the peer's latest row. If there is neither, it
-// delivers one batch from the append or bulk lane, which alternate. It returns after one such batch
-// so that control frames that arrived in the meantime go first.
+// deliverNext delivers a batch of control frames and the peer's latest published state. If there is
+// neither, it delivers one batch from the append or bulk lane, which alternate. It returns after
+// one such batch so that control frames that arrived in the meantime go first.
 //
 // An error means that the peer violated the protocol and the session must end. The frames before
 // the invalid one have been delivered.
@@ -171,7 +171,7 @@ func (d *deliverer) deliverNext(pe *peer, s *session) (worked bool, err error) {
 // which are served alternately.
 const lowerLanes = 2
 
-// lane delivers one batch of frames from a lane.
+// lane delivers one batch of frames from the ring buffer of one priority lane.
 func (d *deliverer) lane(pe *peer, s *session, lane fabric.Lane) (worked bool, err error) {
 	in, content := &s.in[lane], []byte(nil)
 	for n := 0; n < deliverBatch && len(d.buf) < deliverBytes && s.left > 0; n++ {
@@ -228,8 +228,8 @@ func (d *deliverer) frame(pe *peer, s *session, lane fabric.Lane, content []byte
 	return nil
 }
 
-// fragment adds a fragment to the lane's reassembly buffer. It delivers a completed frame
-// immediately, because the lane reuses the buffer.
+// fragment adds a fragment to the reassembly buffer of its priority lane. It delivers a completed
+// frame immediately, because the lane reuses the buffer.
 func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 	part := &s.in[f.Lane].part
 	switch whole, err := part.Add(f, pe.port.cfg.MaxFrame); {
@@ -281,7 +281,7 @@ func (d *deliverer) flush(pe *peer, s *session) {
 	}
 }
 
-// row delivers the peer's row if it is newer than the last one delivered.
+// row delivers the peer's published state if it is newer than the last one delivered.
 func (d *deliverer) row(pe *peer, s *session) error {
 	b := s.rows.take()
 	if b == nil {

@@ -45,7 +45,8 @@ var (
 	ErrSequence = fmt.Errorf("%w: frame sequence number is out of order", ErrProtocol)
 	// ErrBadFragment means that a sequence of fragments does not form a valid frame.
 	ErrBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
-	// ErrUnexpected means that a frame has a kind, section or size that this port does not allow.
+	// ErrUnexpected means that a frame has a kind, optional header section or size that this port
+	// does not allow.
 	ErrUnexpected = fmt.Errorf("%w: unexpected frame", ErrProtocol)
 	// ErrBadRow means that a peer's row (its published state record) is malformed, or names the
 	// wrong member or incarnation.

@@ -8,14 +8,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// An unacknowledged frame is reported as lost once its lane has made no progress for one timeout,
-// or after MaxTimeoutFactor timeouts in total (rule F2). The timer must fire exactly when either
-// limit is reached.
+// An unacknowledged frame is reported as lost once its send queue has made no progress for one
+// timeout, or after MaxTimeoutFactor timeouts in total (rule F2). The timer must fire exactly when
+// either limit is reached.
 func TestAckTimeoutIsExtendedWhileReceiverMakesProgress(t *testing.T) {
 	const timeout = time.Second
 	for _, c := range []struct {
 		name string
-		// when the lane stops making progress, and when the frame must be reported as lost
+		// when the send queue stops making progress, and when the frame must be reported as lost
 		stopsAt, lost time.Duration
 	}{
 		{"no progress", 0, timeout},

@@ -75,7 +75,8 @@ func newFuzzWorld() *fuzzWorld {
 	return &fuzzWorld{p, pe, s, h, newDeliverer(cfg.SlotSize)}
 }
 
-// writer returns a ringWriter that is positioned at the next slot that the lane will read.
+// writer returns a ringWriter that is positioned at the next slot that the port will read from the
+// lane's ring buffer.
 func (w *fuzzWorld) writer(lane int) ringWriter {
 	r := newRingWriter(w.p.layout.ring(w.s.Local, lane), w.p.layout.slot)
 	r.head = w.s.in[lane].ring.tail
@@ -83,8 +84,9 @@ func (w *fuzzWorld) writer(lane int) ringWriter {
 }
 
 // FuzzSegment simulates a peer that writes arbitrary data to the segment: raw bytes, valid slots
-// with arbitrary content, valid frames with arbitrary headers, rows and credit. The port must not
-// panic, read out of bounds or violate its contract, and every error must wrap ErrProtocol.
+// with arbitrary content, valid frames with arbitrary headers, state updates and flow-control
+// credit. The port must not panic, read out of bounds or violate its contract, and every error must
+// wrap ErrProtocol.
 func FuzzSegment(f *testing.F) {
 	frame := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1}, []byte("prefix"), []byte("body"))
 	piece := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 2, Total: 8}}, nil, []byte("body"))
@@ -128,10 +130,10 @@ func (w *fuzzWorld) write(op byte, lane int, arg []byte) {
 		if len(arg) >= 8 {
 			word64(own, lane*cacheLine).Store(binary.LittleEndian.Uint64(arg))
 		}
-	case 4: // a row
+	case 4: // an update of the peer's published state
 		r := rowWriter{segment: own, version: word64(own, rowVersionOffset).Load()}
 		r.put(arg[:min(len(arg), maxRowLen)])
-	case 5: // raw bytes in the first page, which holds the flow-control counters and the row
+	case 5: // raw bytes in the first page, which holds the flow-control counters and the peer's published state
 		copy(own[int(op/6)*8:], arg)
 	}
 }

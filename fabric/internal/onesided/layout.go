@@ -56,7 +56,7 @@ func (g *geometry) validate() error {
 	return nil
 }
 
-// ringOffset returns the offset of a lane's ring in the segment.
+// ringOffset returns the offset of the ring buffer for one priority lane in the segment.
 func (g *geometry) ringOffset(lane int) int {
 	at := ringsOffset
 	for _, n := range g.slots[:lane] {
@@ -69,7 +69,7 @@ func (g *geometry) size() int {
 	return (g.ringOffset(fabric.Lanes) + pageSize - 1) &^ (pageSize - 1)
 }
 
-// ring returns the part of segment that holds a lane's ring.
+// ring returns the part of segment that holds the ring buffer for one priority lane.
 func (g *geometry) ring(segment []byte, lane int) []byte {
 	at := g.ringOffset(lane)
 	return segment[at : at+g.slots[lane]*g.slot]

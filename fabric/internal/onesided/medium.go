@@ -88,14 +88,16 @@ type Network interface {
 	WriteCredit(b []byte)
 	// Flush sends the queued slots and credit. Link.WakePeer does the same and also wakes the peer.
 	Flush()
-	// WriteRow writes the row b to the peer's segment at the given offset and wakes the peer.
+	// WriteRow writes b, the member's published state (its row), to the peer's segment at the given
+	// offset and wakes the peer.
 	WriteRow(at int, b []byte)
 	Arrived() *Arrived
 	// Stop is called when the session ends. After it returns, the peer cannot write to Link.Local.
 	Stop()
 }
 
-// Arrived counts the slots and rows that have been completely received from a peer.
+// Arrived counts the ring buffer slots and state updates that have been completely received from a
+// peer.
 type Arrived struct {
 	Slots [fabric.Lanes]atomic.Uint64
 	Rows  atomic.Uint64

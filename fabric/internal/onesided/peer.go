@@ -24,7 +24,7 @@ type peer struct {
 	sess       *session        // nil while no session is established
 	downReason error           // why sess is nil
 	gateClosed bool            // SetGate has blocked traffic with this peer
-	withheld   bool            // WithholdRow has suspended row updates to this peer
+	withheld   bool            // WithholdRow has suspended state updates to this peer
 	closed     bool
 
 	// busy is true while a reader has the exclusive right to call the handler for this peer.
@@ -45,7 +45,7 @@ type peer struct {
 	announced *session // session that was last reported to the handler as up
 	recvInc   uint64
 	recv      [fabric.Lanes]uint64 // sequence number of the next frame to receive
-	lastRow   fabric.Row           // last row delivered, without its sections
+	lastRow   fabric.Row           // identifies the last state update delivered; the contents are omitted
 	hasRow    bool
 
 	stats port.Counters

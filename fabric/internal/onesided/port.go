@@ -32,7 +32,8 @@ type Port struct {
 	mu    sync.Mutex
 	conns map[Conn]bool // open connections
 
-	// rowMu guards row. It is acquired after Port.mu and before peer.mu.
+	// rowMu guards row, the member's published state. It is acquired after Port.mu and before
+	// peer.mu.
 	rowMu sync.Mutex
 	row   port.OwnRow
 

@@ -230,7 +230,7 @@ func TestFragmentedFrameUsesPredictedNumberOfSlots(t *testing.T) {
 	}
 }
 
-func TestRowReaderReturnsLatestRowOnlyOnce(t *testing.T) {
+func TestReaderReturnsLatestPublishedStateOnlyOnce(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}
 	if b := r.take(); b != nil || r.hasNew() {
@@ -252,7 +252,7 @@ func TestRowReaderReturnsLatestRowOnlyOnce(t *testing.T) {
 	}
 }
 
-func TestPartiallyWrittenRowIsIgnored(t *testing.T) {
+func TestPartiallyWrittenStateUpdateIsIgnored(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}
 	w.put([]byte("whole"))
@@ -266,7 +266,7 @@ func TestPartiallyWrittenRowIsIgnored(t *testing.T) {
 	}
 }
 
-func TestRowWithInvalidLengthIsIgnored(t *testing.T) {
+func TestStateUpdateWithInvalidLengthIsIgnored(t *testing.T) {
 	segment := make([]byte, pageSize)
 	r := rowReader{segment: segment}
 	for i, n := range []uint64{maxRowLen + 1, 1<<32 - 1, 1<<64 - 1} {
@@ -278,8 +278,9 @@ func TestRowWithInvalidLengthIsIgnored(t *testing.T) {
 	}
 }
 
-// A reader that runs concurrently with the writer sees only complete rows.
-func TestConcurrentReaderNeverSeesPartiallyWrittenRow(t *testing.T) {
+// A reader that runs concurrently with the writer sees only completely written versions of the
+// published state.
+func TestConcurrentReaderNeverSeesPartiallyWrittenStateUpdate(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}
 	const rows = 20000

@@ -76,7 +76,7 @@ func (pe *peer) accept(now time.Duration, o *fabric.Outgoing, j int) error {
 	return s.put(now, pe, o, prefix)
 }
 
-// put writes a frame into its lane's ring, fragmenting it if necessary.
+// put writes a frame into the ring buffer for its priority, fragmenting it if necessary.
 func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, prefix []byte) error {
 	l := &s.lane[o.Lane]
 	h := fabric.Header{Link: pe.send[o.Lane]}
@@ -184,8 +184,8 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 
 var _ fabric.RowWithholder = (*Port)(nil)
 
-// publish writes the row to the peer's segment. It notifies the peer immediately if prompt is true,
-// and within RowInterval otherwise.
+// publish writes the member's state (its row) to the peer's memory segment. It notifies the peer
+// immediately if prompt is true, and within RowInterval otherwise.
 func (pe *peer) publish(row []byte, prompt bool) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()

@@ -25,14 +25,15 @@ type session struct {
 	lane     [fabric.Lanes]outLane
 	row      rowWriter
 	creditIn creditReader // used only on a Network
-	// rowAt is when to notify the peer of a delayed row, or 0 if none is pending.
+	// rowAt is when to notify the peer of a delayed update of the member's published state (its
+	// row), or 0 if none is pending.
 	rowAt      time.Duration
 	ended      bool
 	downReason error
 	drain      bool // frames left in the rings are still delivered after the session ends
 
 	// Receive state.
-	start     [fabric.Lanes]uint64 // sequence number of the peer's first frame in each lane
+	start     [fabric.Lanes]uint64 // sequence number of the peer's first frame in each priority lane
 	in        [fabric.Lanes]inLane
 	rows      rowReader
 	creditOut creditWriter // used only on a Network
@@ -40,7 +41,7 @@ type session struct {
 	left      int          // limits the slots that are drained after the session ends
 }
 
-// outLane is the send state of one lane.
+// outLane is the send state of one priority level (lane) of a session.
 type outLane struct {
 	ring       ringWriter
 	entries    port.Queue[entry] // frames that are not yet acknowledged or lost, at most one per slot
@@ -49,7 +50,7 @@ type outLane struct {
 	awaited    uint64            // value of ring.head after the last frame that requested a wakeup
 }
 
-// inLane is the receive state of one lane.
+// inLane is the receive state of one priority level (lane) of a session.
 type inLane struct {
 	ring      ringReader
 	published uint64 // number of consumed slots reported to the peer
@@ -88,7 +89,7 @@ func (s *session) release() {
 	}
 }
 
-// hasWork reports whether a frame or row is ready for delivery.
+// hasWork reports whether a frame or state update is ready for delivery.
 func (s *session) hasWork() bool {
 	for i := range s.in {
 		if s.in[i].ring.ready() {
@@ -124,7 +125,7 @@ func (s *session) publishCredit() (ring bool) {
 	return ring
 }
 
-// consumed returns the number of slots that the peer reports as consumed in a lane.
+// consumed returns the number of slots that the peer reports as consumed in a lane's ring buffer.
 func (s *session) consumed(lane int) uint64 {
 	if s.Network != nil {
 		return s.creditIn.consumed(s.Local, lane)
@@ -144,12 +145,12 @@ func (s *session) awaitsCredit() bool {
 	return false
 }
 
-// hasRoom reports whether n slots can be written to a lane.
+// hasRoom reports whether n slots can be written to a lane's ring buffer.
 func (s *session) hasRoom(lane fabric.Lane, n int) bool {
 	return s.lane[lane].ring.free() >= n && (s.Network == nil || s.Network.HasRoom(n))
 }
 
-// notifyRow makes the peer read the current row.
+// notifyRow makes the peer read the state that this member last published (its row).
 func (s *session) notifyRow() {
 	s.rowAt = 0
 	if s.Network != nil {

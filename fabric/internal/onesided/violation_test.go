@@ -45,7 +45,7 @@ func newFaultyPeer(tb testing.TB, h *host, p *Port) *faultyPeer {
 	return &faultyPeer{newSession(c, link, p.layout, &theirs)}
 }
 
-// frame writes a frame into the next slot of a lane.
+// frame writes a frame into the next slot of a lane's ring buffer.
 func (l *faultyPeer) frame(lane fabric.Lane, h fabric.Header, prefix, body []byte) {
 	if h.Kind == 0 {
 		h.Kind = fabric.KindData

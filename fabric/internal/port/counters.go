@@ -18,7 +18,7 @@ type Counters struct {
 	Lane                             [fabric.Lanes]LaneCounters
 }
 
-// LaneCounters holds the statistics of one lane.
+// LaneCounters holds the statistics of one priority level (lane) of a link.
 type LaneCounters struct {
 	Sent, Delivered, Acked, Lost, NoCredit, Gaps atomic.Uint64
 

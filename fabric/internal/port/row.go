@@ -10,7 +10,7 @@ import (
 // concurrent use.
 type OwnRow struct {
 	Encoded []byte     // nil until a row is published
-	last    fabric.Row // owner and version of the newest row, without its contents
+	last    fabric.Row // owner and version of the newest published state, without its contents
 }
 
 // Replace validates row and stores its encoding. It returns the errors that [fabric.Port.Publish]
