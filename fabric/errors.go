@@ -28,8 +28,8 @@ var (
 	// ErrTimeout means that a frame was not acknowledged within the time limit
 	// (Capabilities.TicketTimeout).
 	ErrTimeout = errors.New("timed out waiting for an acknowledgment from the peer")
-	// ErrStaleRow means that Publish was called with a state row whose version is not greater than
-	// the last one published.
+	// ErrStaleRow means that Publish was called with a state record ([Row]) whose version is not
+	// greater than the last one published.
 	ErrStaleRow = errors.New("published state row is not newer than the previous one")
 	// ErrBadFrame means that an [Outgoing] frame is malformed, so that no port would accept it.
 	ErrBadFrame = errors.New("invalid frame")

@@ -70,8 +70,8 @@ type Port interface {
 
 	// Publish replaces the caller's row, the small state record that is replicated to all peers.
 	// The row is sent immediately to the members listed in the prompt argument, in that order, and
-	// to all others within the port's row interval. Publish returns ErrStaleRow if the version is
-	// not greater than the last one published, and ErrTooLarge if the row exceeds
+	// to all others within the port's configured RowInterval. Publish returns ErrStaleRow if the
+	// version is not greater than the last one published, and ErrTooLarge if the row exceeds
 	// Capabilities.MaxRow.
 	Publish(row Row, prompt []MemberID) error
 
@@ -217,8 +217,8 @@ type Capabilities struct {
 	TicketTimeout time.Duration
 }
 
-// RowWithholder is implemented by ports that can stop sending the local member's state row (see
-// [Row]) to individual peers.
+// RowWithholder is implemented by ports that can stop sending the local member's published state
+// (see [Row]) to individual peers.
 type RowWithholder interface {
 	// WithholdRow stops (on is true) or resumes sending the caller's published state (its row) to a
 	// peer. On resuming, the port sends the latest row immediately. Rows are not withheld by
@@ -263,8 +263,8 @@ type LinkStats struct {
 	// Refused counts received transmission units that were dropped because they failed
 	// authentication, were replayed or were malformed.
 	Refused uint64
-	// RowsSent and RowsReceived count the versions of state rows (see [Row]) that were sent and
-	// received.
+	// RowsSent and RowsReceived count the updates of the members' published state (see [Row]) that
+	// were sent and received.
 	RowsSent, RowsReceived uint64
 	Lane                   [Lanes]LaneStats
 }

@@ -32,8 +32,8 @@ const (
 // These IDs identify the parts (sections) of a member's published state in protocol version 1. The
 // package that encodes a section documents its fields and how they may change.
 const (
-	// SectionRaft is the part of a state row in which a raft member acknowledges the leader's
-	// messages.
+	// SectionRaft is the part of its published state in which a raft member acknowledges the
+	// leader's messages.
 	SectionRaft = 1
 	// SectionElection holds a raft member's election state.
 	SectionElection = 3

@@ -48,8 +48,8 @@ var rowCases = []testCase{
 	},
 }
 
-// hugeRow lets a test choose the size of a published state row through its version number. A row
-// with version hugeRow+n has a payload of n bytes.
+// hugeRow lets a test choose the size of a member's published state (its row) through its version
+// number. A row with version hugeRow+n has a payload of n bytes.
 const hugeRow = 1 << 40
 
 func rowSections(incarnation, version uint64) []byte {
@@ -154,8 +154,9 @@ func rowsRefused(e *env) {
 	e.awaitRow(a, version, e.others(a)...)
 }
 
-// maxStaleRows is the maximum number of versions of a state row that may be delivered to a receiver
-// once it is unblocked. It allows for the versions in flight and the one that is queued.
+// maxStaleRows is the maximum number of versions of a member's published state (its row) that may
+// be delivered to a receiver once it is unblocked. It allows for the versions in flight and the one
+// that is queued.
 const maxStaleRows = 32
 
 func rowsLatestWins(e *env) {

@@ -45,11 +45,11 @@ type link struct {
 	frames       []fabric.Frame
 }
 
-// lane holds the frames of one priority class on a link. Sequence numbers start at 1.
+// lane holds the frames of one priority class on a link. Sequence numbers start at 1. The sender
+// has reported the frames below floor as acknowledged or lost.
 //
-// The sender has reported the frames below floor as acknowledged or lost. The invariants are base ≤
-// floor ≤ next and base ≤ expected ≤ missing ≤ next. The ring holds frames base through next-1. A
-// frame is removed once it is below both floor and expected.
+// The invariants are base ≤ floor ≤ next and base ≤ expected ≤ missing ≤ next. The ring holds
+// frames base through next-1. A frame is removed once it is below both floor and expected.
 type lane struct {
 	ring []record // indexed by seq & (len-1); the length is a power of two
 	base uint64

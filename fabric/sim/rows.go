@@ -29,7 +29,8 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	return nil
 }
 
-// sendRow sends the member's latest state row over l and arms its retransmission timer.
+// sendRow sends the member's latest published state (its row) over l and arms its retransmission
+// timer.
 func (n *Network) sendRow(l *link) {
 	l.rowSent = l.from.published
 	l.rowNext = n.now + int64(n.cfg.RowInterval)

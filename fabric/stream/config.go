@@ -48,8 +48,8 @@ type Config struct {
 	// IdleTimeout is how long a connection may be silent before the port closes it. The default is
 	// 5s.
 	IdleTimeout time.Duration
-	// RowInterval is how long Publish may delay sending the member's state row to the peers that
-	// the caller did not list for immediate delivery. The default is 10ms.
+	// RowInterval is how long Publish may delay sending the member's published state (its row) to
+	// the peers that the caller did not list for immediate delivery. The default is 10ms.
 	RowInterval time.Duration
 	// AckDelay is how long the receiver may delay an ack so that it covers more frames. The default
 	// is 20ms.

@@ -40,8 +40,8 @@ var (
 	errBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
 	// errNoChecksum means that a frame lacks the checksum that the session requires.
 	errNoChecksum = fmt.Errorf("%w: frame without a checksum", ErrProtocol)
-	// errForeignRow means that a peer sent a state row that belongs to another member, or to
-	// another incarnation of that peer.
+	// errForeignRow means that a peer sent a published state record (row) that belongs to another
+	// member, or to another incarnation of that peer.
 	errForeignRow = fmt.Errorf("%w: the peer sent a state row that is not its own", ErrProtocol)
 )
 

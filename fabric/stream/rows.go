@@ -9,8 +9,9 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// A rowStore holds the local member's newest state row. A connection fetches the row from the store
-// at the moment of writing it, so older versions never queue up for a peer.
+// A rowStore holds the newest state that the local member has published (its row). A connection
+// fetches the row from the store at the moment of writing it, so older versions never queue up for
+// a peer.
 type rowStore struct {
 	p     *Port
 	timer *time.Timer // fires when delayed state updates must be sent

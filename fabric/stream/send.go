@@ -21,7 +21,8 @@ const (
 	inlineMax      = 16 << 10
 )
 
-// rowState records whether and when the member's newest state row must be sent on a connection.
+// rowState records whether and when the member's newest published state (its row) must be sent on a
+// connection.
 type rowState uint8
 
 const (
@@ -271,8 +272,8 @@ func (c *sendConn) order() [fabric.Lanes]fabric.Lane {
 }
 
 // takeProtocolFrames returns a chunk with the pending frames that the port itself generates: the
-// connection preface, a keep-alive, the state row, and notices of expired frames (KindVoid). It
-// returns nil if none is pending.
+// connection preface, a keep-alive, the member's published state, and notices of expired frames
+// (KindVoid). It returns nil if none is pending.
 func (c *sendConn) takeProtocolFrames() (out *chunk) {
 	need := func() *chunk {
 		if out == nil {

@@ -474,8 +474,8 @@ func TestNewestPublishedStateIsDeliveredOnTime(t *testing.T) {
 	})
 }
 
-// At most rowWindow state rows may be unacknowledged. When an ack arrives, only the newest row must
-// be sent.
+// At most rowWindow state updates may be unacknowledged. When an ack arrives, only the newest
+// update must be sent.
 func TestNumberOfUnackedStateUpdatesIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}

@@ -67,14 +67,15 @@ type Config struct {
 	// IdleTimeout is how long a peer may be silent before its link is reported as down. The default
 	// is 2s.
 	IdleTimeout time.Duration
-	// RowInterval is how long Publish may delay sending the member's state row to the peers that
-	// the caller did not list for immediate delivery. The default is 10ms.
+	// RowInterval is how long Publish may delay sending the member's published state (its row) to
+	// the peers that the caller did not list for immediate delivery. The default is 10ms.
 	RowInterval time.Duration
 	// StuckAfter is how long a handler call may block before another goroutine takes over reading
 	// the socket. The default is 5ms.
 	//
 	// The port checks for a blocked call whenever it sends. If it sends nothing, it checks after 4
-	// times StuckAfter, or after 20 times StuckAfter if the call only delivers a peer's state row.
+	// times StuckAfter, or after 20 times StuckAfter if the call only delivers a peer's published
+	// state.
 	StuckAfter time.Duration
 	// Spin is how long the reader busy-polls the socket before it blocks. Polling avoids a wake-up
 	// but can occupy a CPU. It has no effect if GOMAXPROCS is 1. The default is 0, which disables

@@ -194,7 +194,7 @@ func (l *link) computeSendBudget(now int64) int {
 		return size
 	}
 	// Wait until the congestion window has space for a full datagram, or for all queued data. If a
-	// state row is due, minDatagram bytes of space are enough.
+	// state update is due, minDatagram bytes of space are enough.
 	want := int(min(uint64(size), queued+overhead+streamHeaderLen*fabric.Lanes))
 	if l.rowPending() && now >= l.rowAt {
 		want = min(want, minDatagram)

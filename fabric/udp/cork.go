@@ -10,7 +10,7 @@ import (
 // datagram costs as much CPU time as queueing fifty frames. As in Nagle's algorithm (RFC 896), a
 // link that is given frames at a high rate holds new stream data back until its previous batch is
 // acknowledged. That batch requests an immediate acknowledgement, so the delay is one round trip
-// and does not include ackDelay. Isolated frames, the control lane and state rows are never
+// and does not include ackDelay. Isolated frames, control frames and state updates are never
 // delayed.
 const (
 	// A link starts to hold frames back (corks itself) after it sends a batch of at least

@@ -45,7 +45,8 @@ func TestSmallFramesAreCoalescedOnHighLatencyPath(t *testing.T) {
 	}
 }
 
-// A state row must be sent immediately even while the link holds frames back to coalesce them.
+// An update of a member's published state must be sent immediately even while the link holds frames
+// back to coalesce them.
 func TestFrameCoalescingDoesNotDelayStateUpdates(t *testing.T) {
 	ra, rb := newRecorder(), newRecorder()
 	a, b := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, nil), mustPort(t, Config{Self: 2, Listen: "127.0.0.1:0"}, rb, nil)

@@ -374,8 +374,8 @@ func TestControlTrafficHasPriorityAndBulkIsNotStarved(t *testing.T) {
 	}
 }
 
-// Only the newest version of a member's state row is sent, either immediately or within the row
-// interval. It is retransmitted until it is acknowledged.
+// Only the newest version of the state that a member publishes to its peers (its row) is sent,
+// either immediately or within RowInterval. It is retransmitted until it is acknowledged.
 func TestNewestPublishedStateIsRetransmittedUntilAcked(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publish := func(prompt bool) {

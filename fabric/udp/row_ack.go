@@ -20,11 +20,12 @@ const (
 	rowAckEvery = 16
 )
 
-// rowAckPolicy decides which state rows request an acknowledgement. When rows are sent steadily,
-// each row supersedes the previous row, so retransmission is unnecessary, and acknowledging every
-// row would cost a datagram and several context switches. A row therefore requests an
-// acknowledgement only if it follows a pause or if no newer row follows it in time. The threshold
-// for both is rowAckTimeout, or slowRowAckTimeout if rows are sent at a low rate.
+// rowAckPolicy decides which updates of a member's published state (rows) request an
+// acknowledgement. When rows are sent steadily, each row supersedes the previous row, so
+// retransmission is unnecessary, and acknowledging every row would cost a datagram and several
+// context switches. A row therefore requests an acknowledgement only if it follows a pause or if no
+// newer row follows it in time. The threshold for both is rowAckTimeout, or slowRowAckTimeout if
+// rows are sent at a low rate.
 type rowAckPolicy struct {
 	sentAt       int64  // when the last state update was sent
 	deadline     int64  // when to retransmit a state update that requested no ack, or farFuture
@@ -84,8 +85,8 @@ func (r *rowAckPolicy) requestNext() {
 }
 
 // covered handles an ack for packets lo to hi. If that range includes the packet that carried the
-// last state row sent without an ack request, covered cancels the row's retransmission and returns
-// its version counter (link.rowSeq). Otherwise it returns 0.
+// last state update sent without an ack request, covered cancels that update's retransmission and
+// returns its version counter (link.rowSeq). Otherwise it returns 0.
 func (r *rowAckPolicy) covered(lo, hi uint64) uint64 {
 	if r.deadline == farFuture || r.packet < lo || r.packet > hi {
 		return 0

@@ -24,7 +24,8 @@ func publishRows(s *sim, a *simNode, n int) {
 	}
 }
 
-// Steadily sent state rows must cause few acknowledgements, but the last row must be acknowledged.
+// A steady stream of state updates must cause few acknowledgements, but the last update must be
+// acknowledged.
 func TestFrequentStateUpdatesRequestFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	const n = 20 * rowAckEvery
@@ -64,8 +65,8 @@ func loseRow(s *sim, a, b *simNode) int64 {
 	return s.now - lost
 }
 
-// The newest state row must arrive even if its first transmission was lost and had not requested an
-// acknowledgement.
+// A member's newest published state must arrive even if its first transmission was lost and had not
+// requested an acknowledgement.
 func TestLastStateUpdateIsRetransmittedIfLost(t *testing.T) {
 	for n := range 2*rowAckEvery + 1 {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
@@ -91,8 +92,8 @@ func publishSlowRows(s *sim, a *simNode, n int, tamper func(*rowAckPolicy)) (ask
 	return asked
 }
 
-// State rows sent at the low rate of an idle member must cause few acknowledgements, and the last
-// row must arrive even if it is lost once.
+// State updates sent at the low rate of an idle member must cause few acknowledgements, and the
+// last update must arrive even if it is lost once.
 func TestInfrequentStateUpdatesRequestFewAcks(t *testing.T) {
 	honest := func(*rowAckPolicy) {}
 	for lost := range 2 * rowAckEvery {
@@ -110,8 +111,8 @@ func TestInfrequentStateUpdatesRequestFewAcks(t *testing.T) {
 	}
 }
 
-// An idle follower sends state rows at irregular intervals. Those rows must cause as few
-// acknowledgements as rows sent at a low, regular rate.
+// An idle follower publishes its state at irregular intervals. Those updates must cause as few
+// acknowledgements as updates sent at a low, regular rate.
 func TestIrregularStateUpdatesRequestFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	idle := func(n int) (asked int) {
@@ -161,8 +162,8 @@ func TestDroppedLastStateUpdateNeverArrivesIfRetransmitTimerIsDisabled(t *testin
 	}
 }
 
-// A state row that is acknowledged along with frames must not be retransmitted. Sending rows must
-// also not keep the link from measuring the RTT.
+// A state update that is acknowledged along with frames must not be retransmitted. Sending state
+// updates must also not keep the link from measuring the RTT.
 func TestStateUpdatesAreAckedTogetherWithFrames(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)

@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Successive state rows differ in only a few bytes, so a row is sent as a delta against an earlier
-// row that the peer has acknowledged (the delta base). The encoding starts with a uvarint that
-// selects what follows:
+// Successive versions of a member's published state (rows) differ in only a few bytes, so a row is
+// sent as a delta against an earlier row that the peer has acknowledged (the delta base). The
+// encoding starts with a uvarint that selects what follows:
 //
 //	0      the unmodified row
 //	1      the row, compressed into groups

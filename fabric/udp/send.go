@@ -132,10 +132,10 @@ func (pe *peer) publish(row []byte, prompt bool) {
 	}
 }
 
-// inlineIdleTime is the idle time after which a state row or an unordered frame is transmitted on
-// the caller's goroutine instead of by the background sender. Election messages and the heartbeats
-// of idle members are such rows, and waking the background sender would double their latency. See
-// BenchmarkRowAfterPause.
+// inlineIdleTime is the idle time after which an update of the member's published state (a row) or
+// an unordered frame is transmitted on the caller's goroutine instead of by the background sender.
+// Election messages and the heartbeats of idle members are such rows, and waking the background
+// sender would double their latency. See BenchmarkRowAfterPause.
 const inlineIdleTime = 100 * time.Microsecond
 
 func (pe *peer) idle(now int64) bool {

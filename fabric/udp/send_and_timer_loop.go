@@ -133,16 +133,16 @@ func (p *pump) earliest() int64 {
 
 // These factors set how soon the timer checks whether the reader goroutine is blocked in a handler
 // call. The check runs callWatchFactor times StuckAfter after a call begins, or rowWatchFactor
-// times StuckAfter if the call only delivers a peer's state row. The factors are large because each
-// check costs a goroutine wake-up and handler calls are frequent. The port also makes the check,
-// without a wake-up, whenever it sends (see pollReader).
+// times StuckAfter if the call only delivers a peer's published state. The factors are large
+// because each check costs a goroutine wake-up and handler calls are frequent. The port also makes
+// the check, without a wake-up, whenever it sends (see pollReader).
 const (
 	callWatchFactor = 4
 	rowWatchFactor  = 20
 )
 
 // watch schedules a check of whether the handler call that begins now has blocked. row is true if
-// the call only delivers a peer's state row.
+// the call only delivers a peer's published state.
 func (p *pump) watch(now int64, row bool) {
 	how, patience := watchCall, int64(callWatchFactor)
 	if row {

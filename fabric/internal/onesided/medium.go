@@ -69,7 +69,7 @@ type Link struct {
 	// Release frees the memory. It is called once, when this member no longer uses the link.
 	Release func()
 	// Network is nil if Remote is the peer's actual memory. Otherwise, Network transfers the data
-	// to the peer, and all frames and rows are encrypted first.
+	// to the peer, and all frames and state updates are encrypted first.
 	Network Network
 }
 

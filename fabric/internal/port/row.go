@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// OwnRow holds the newest state row that the local member has published. It is not safe for
-// concurrent use.
+// OwnRow holds the newest state that the local member has published to its peers (its row). It is
+// not safe for concurrent use.
 type OwnRow struct {
 	Encoded []byte     // nil until a row is published
 	last    fabric.Row // owner and version of the newest published state, without its contents
