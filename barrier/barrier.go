@@ -167,8 +167,9 @@ func (c *Core) SentLast() bool {
 	return own != c.view.Floor && !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastTimestamp) })
 }
 
-// SlowestMember returns the member that holds back delivery of timestamp s the most, because its
-// promised timestamp is the lowest. It returns zero if all members have promised at least s.
+// SlowestMember returns the member that holds back delivery of timestamp s the most, because the
+// lower bound that it has promised for its future timestamps is the lowest. It returns zero if
+// every member's bound is at least s.
 func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
 	for i := range c.streams {
 		if b := c.streams[i].barrier; b.Before(s) {
@@ -231,8 +232,8 @@ func (c *Core) Lacks(member, origin int, seq uint64) bool {
 }
 
 // Stable returns the number of frames from the i-th member of the view that all members have
-// received, according to their rows. The caller no longer needs to keep those frames for
-// retransmission.
+// received, according to the state that they have published. The caller no longer needs to keep
+// those frames for retransmission.
 func (c *Core) Stable(i int) uint64 {
 	if c.rank < 0 {
 		return 0
@@ -252,9 +253,9 @@ func (c *Core) Stable(i int) uint64 {
 }
 
 // raiseBarrier recomputes the barrier, the timestamp up to which frames can be delivered. It is the
-// minimum over all members. Each member contributes the timestamp promised in its row if all frames
-// that it had sent by then have been admitted, and otherwise the timestamp of its last admitted
-// frame.
+// minimum over all members. Each member contributes the timestamp that it has promised its future
+// frames will exceed, if all frames that it had sent by then have been admitted, and otherwise the
+// timestamp of its last admitted frame.
 func (c *Core) raiseBarrier() {
 	if c.rank < 0 || len(c.streams) == 0 {
 		return

@@ -44,8 +44,8 @@ func (w *replacingWorld) inventView(r *rand.Rand, byzantine, to int) {
 	w.drive(to)
 }
 
-// votesFalsely makes the Byzantine member send a row in which any field related to view changes may
-// be false.
+// votesFalsely makes the Byzantine member publish state in which any field related to view changes
+// may be false.
 func (w *replacingWorld) votesFalsely(r *rand.Rand, byzantine, to int) {
 	from := w.nodes[byzantine].core
 	raw, _ := fabric.FindSection([]byte(w.nodes[byzantine].row), fabric.SectionBarrier)

@@ -85,16 +85,19 @@ type Core struct {
 
 	// State of the totally ordered frames in this view. streams and memberPeers are indexed like
 	// view.Members.
-	clock            fabric.Timestamp // hybrid logical clock: the latest timestamp assigned, seen or promised
-	sent             uint64
-	promise          fabric.Timestamp
-	wedged           bool
-	streams          []stream
-	memberPeers      []*peer // nil at this member's own rank
-	barrier          fabric.Timestamp
-	now              int64 // latest reading of the fabric's clock
-	reservedUntil    int64 // time up to which this member may promise or assign timestamps; see reservation.go
-	priorReservation int64 // upper bound on the timestamps used or promised before this member restarted
+	clock       fabric.Timestamp // hybrid logical clock: the latest timestamp assigned, seen or promised
+	sent        uint64
+	promise     fabric.Timestamp
+	wedged      bool
+	streams     []stream
+	memberPeers []*peer // nil at this member's own rank
+	barrier     fabric.Timestamp
+	now         int64 // latest reading of the fabric's clock
+	// time up to which this member may assign timestamps or promise to skip them; see
+	// reservation.go
+	reservedUntil int64
+	// upper bound on the timestamps used, or promised to be skipped, before this member restarted
+	priorReservation int64
 	farAhead         int64 // logical clock reading when it was first found far ahead of real time; see reservationFor
 
 	// State of the view change.
@@ -103,11 +106,11 @@ type Core struct {
 	saving       *saving
 	unsaved      bool
 	excluded     set // members that the promised Paxos ballot excludes from the next view
-	everExcluded set // members excluded by any ballot promised in this view
-	// number of frames per member with which the promised ballot ends this view, or nil if not yet
-	// known
+	everExcluded set // members excluded by any Paxos ballot promised in this view
+	// number of frames per member with which the promised Paxos ballot ends this view, or nil if
+	// not yet known
 	cut           []uint64
-	leading       bool   // whether this process owns the promised ballot
+	leading       bool   // whether this process owns the Paxos ballot that it has promised
 	nextConfig    Config // configuration proposed by this member's ballot
 	suspects      []fabric.MemberID
 	hears         []fabric.MemberID
@@ -122,7 +125,7 @@ type Core struct {
 	relaysCached  set                 // valid elements of relayCache
 	relaysAt      uint64
 	output        Output
-	lastTaken     section // the row section as of the last call to Take
+	lastTaken     section // this package's part of the published state, as of the last call to Take
 	scratch       section
 }
 
@@ -141,11 +144,13 @@ type votes struct {
 	value    *View
 }
 
-// Errors returned for rows and frames. The first three indicate a protocol violation by the sender.
+// Errors returned for the state and frames received from peers. The first three indicate a protocol
+// violation by the sender.
 var (
 	// ErrUnknownMember is returned for a sender that is not in any known configuration.
 	ErrUnknownMember = errors.New("barrier: unknown member")
-	// ErrRow is returned for a row that contradicts the sender's previous row or the current view.
+	// ErrRow is returned for a peer's published state (its row) that contradicts the peer's
+	// previous row or the current view.
 	ErrRow = errors.New("barrier: peer published inconsistent state")
 	// ErrTimestamp is returned for a frame whose timestamp is not later than the bound that its
 	// sender had promised to stay above.
@@ -210,8 +215,9 @@ func (c *Core) Take() Output {
 	c.output = Output{}
 	section := &c.scratch
 	c.fillSection(section)
-	// A peer that receives a frame knows that the sender's future timestamps will be later. The row
-	// therefore needs to be published only if the promise goes beyond the last frame sent.
+	// A peer that receives a frame knows that the sender's future timestamps will be later. The
+	// promised lower bound on those timestamps therefore needs to be published only if it goes
+	// beyond the last frame sent.
 	promises := c.rank >= 0 && section.promise != c.lastTaken.promise && c.streams[c.rank].lastTimestamp.Before(section.promise)
 	out.Publish = out.Publish || promises || section.hasNews(&c.lastTaken)
 	c.lastTaken, c.scratch = c.scratch, c.lastTaken
@@ -239,8 +245,8 @@ func (c *Core) SetSuspects(ids []fabric.MemberID) {
 	c.step()
 }
 
-// SetHeartbeat sets the maximum interval at which this member promises to publish its row. The row
-// announces the interval with microsecond precision.
+// SetHeartbeat sets the maximum interval at which this member will publish its state. The interval
+// is announced to peers with microsecond precision.
 func (c *Core) SetHeartbeat(every time.Duration) {
 	c.heartbeat = uint32(min(every/time.Microsecond, math.MaxUint32))
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// corruptRow randomly modifies s, sometimes with plausible values taken from the sections in pool.
+// corruptRow randomly modifies a member's published state s, sometimes with plausible values taken
+// from pool.
 func corruptRow(r *rand.Rand, s *section, pool []*section) {
 	o := pool[r.IntN(len(pool))]
 	u := func() uint64 {
@@ -104,8 +105,8 @@ func queryAll(c *Core) {
 	c.AppendSection(nil)
 }
 
-// sendCorruptRows passes corrupted versions of member i's row to member j, and occasionally a view
-// that was never decided. It returns the uncorrupted section.
+// sendCorruptRows passes corrupted versions of member i's published state to member j, and
+// occasionally a view that was never decided. It returns the uncorrupted state.
 func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section) *section {
 	from, to := w.nodes[i].core, w.nodes[j].core
 	raw, _ := fabric.FindSection([]byte(w.nodes[i].row), fabric.SectionBarrier)
@@ -136,14 +137,14 @@ func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section
 	return honest
 }
 
-func TestCorruptRowsDoNotCausePanics(t *testing.T) {
+func TestCorruptPeerStateDoesNotCausePanics(t *testing.T) {
 	seed := uint64(0)
 	defer func() { t.Logf("the last seed is %d", seed) }()
 	for ; seed < 4*uint64(*worlds); seed++ {
 		r := rand.New(rand.NewPCG(seed, 77))
 		w := newReplacingWorld(3 + int(seed%3))
 		w.budget = budget{ballots: 1000, crashes: 2, frames: 20}
-		// Ignore invariant violations, which corrupt rows can cause.
+		// Ignore invariant violations, which corrupt peer state can cause.
 		w.tamper = func(*world, *node) { w.err = nil }
 		var pool []*section
 		for w.live < len(w.nodes) {

@@ -152,8 +152,8 @@ func (d *Detector) advanceTo(now time.Duration) {
 	d.now = now
 }
 
-// Heard records a heartbeat from a member. Any row or frame that is newer than all earlier ones
-// counts as a heartbeat. direct is true if it did not pass through a relay.
+// Heard records a heartbeat from a member. Any state update or frame that is newer than all earlier
+// ones counts as a heartbeat. direct is true if it did not pass through a relay.
 func (d *Detector) Heard(now time.Duration, id fabric.MemberID, direct bool) {
 	d.advanceTo(now)
 	m := d.monitor(id)
@@ -248,10 +248,10 @@ func (d *Detector) Changes() uint64 { return d.changes }
 // Suspects returns the members that this member suspects. A member that cannot hear a majority of
 // the voters suspects only itself, because the fault is probably local.
 //
-// hears reports whether the row of member shows that it receives directly from id. If a member's
-// link is down but an unsuspected member still receives from it, only that one link may have
-// failed. Suspicion is then deferred for RelayWait so that relaying can start. The result does not
-// depend on earlier results, because members could otherwise make each other's suspicions oscillate
+// hears reports whether member has announced that it receives directly from id. If a member's link
+// is down but an unsuspected member still receives from it, only that one link may have failed.
+// Suspicion is then deferred for RelayWait so that relaying can start. The result does not depend
+// on earlier results, because members could otherwise make each other's suspicions oscillate
 // forever.
 func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []fabric.MemberID) {
 	for i, id := range d.ids {

@@ -17,7 +17,7 @@ type watcher struct {
 	*Detector
 	t     *testing.T
 	now   time.Duration
-	hears func(member, id fabric.MemberID) bool // the direct links reported in other members' rows
+	hears func(member, id fabric.MemberID) bool // the direct links that other members report
 }
 
 func newWatcher(t *testing.T, n int, cfg DetectorConfig) *watcher {

@@ -141,9 +141,9 @@ func manyIDs(n int) (ids []fabric.MemberID) {
 	return ids
 }
 
-// In a group of the maximum size, the section must fit in a row together with the raft and election
-// sections, even if all members join at once.
-func TestEncodedStateOfLargestGroupFitsRowSizeLimit(t *testing.T) {
+// In a group of the maximum size, the membership state must fit in one state update together with
+// the raft and election state, even if all members join at once.
+func TestEncodedStateOfLargestGroupFitsSizeLimit(t *testing.T) {
 	cfg := Config{Epoch: 1, Voters: manyIDs(MaxMembers)}
 	previous := &View{Config: cfg}
 	next := &View{Number: 1, PreviousHash: previous.hash(), Config: cfg, Floor: fabric.Timestamp{Time: math.MaxInt64, Logical: math.MaxUint32}}
@@ -157,8 +157,8 @@ func TestEncodedStateOfLargestGroupFitsRowSizeLimit(t *testing.T) {
 	stays := section{view: next.ID(), generation: 1, flags: flagMember | flagValue | flagLeads, accepted: ballot{2, 1}, promised: ballot{2, 1},
 		received: counts, value: appendValue(nil, after, next)}
 	cuts := section{view: next.ID(), generation: 1, flags: flagMember | flagCut | flagLeads, promised: ballot{2, 1}, received: counts, cut: counts}
-	// Another large case: a member is added through a joint configuration, and the row holds both
-	// the view accepted in an older ballot and the frame counts of a newer ballot.
+	// Another large case: a member is added through a joint configuration, and the published state
+	// holds both the view accepted in an older ballot and the frame counts of a newer ballot.
 	few := Config{Epoch: 1, Voters: cfg.Voters[1:]}
 	was := &View{Number: 1, Config: few, Members: next.Members[1:], Since: next.Since[1:]}
 	more := &View{Number: 2, PreviousHash: was.hash(), Config: Config{Epoch: 2, Voters: cfg.Voters, Outgoing: few.Voters}, Members: next.Members, Since: next.Since, Floor: next.Floor}
@@ -168,14 +168,14 @@ func TestEncodedStateOfLargestGroupFitsRowSizeLimit(t *testing.T) {
 	grows := section{view: was.ID(), generation: 1, flags: flagMember | flagValue | flagCut | flagLeads, accepted: ballot{1, 1}, promised: ballot{2, 1},
 		received: more.Cuts, cut: more.Cuts, value: appendValue(nil, more, was)}
 	for name, s := range map[string]section{"all join": joins, "all stay": stays, "cut": cuts, "grows": grows} {
-		const others = 64 + 8 + 112 + 8*MaxMembers // the raft and election sections
+		const others = 64 + 8 + 112 + 8*MaxMembers // bytes used by the raft and election state
 		if n := len(s.append(nil)); n+others > fabric.MaxRowSections {
 			t.Errorf("%s: the section takes %d bytes, but only %d are available", name, n, fabric.MaxRowSections-others)
 		}
 	}
 }
 
-func TestSectionRoundTrip(t *testing.T) {
+func TestMembershipStateEncodingRoundTrips(t *testing.T) {
 	s := section{
 		view: ViewID{2, 3, 99}, generation: 2, flags: flagMember | flagWedged | flagCut | flagValue | flagLeads, sent: 7,
 		promise: fabric.Timestamp{Time: 1, Logical: 2}, promised: ballot{5, 6}, accepted: ballot{5, 5}, barrier: fabric.Timestamp{Time: 3, Logical: 4},
@@ -282,7 +282,7 @@ func TestMemberWithLostDiskDoesNotVoteUntilItRejoins(t *testing.T) {
 	}
 }
 
-func FuzzSection(f *testing.F) {
+func FuzzMembershipStateParsing(f *testing.F) {
 	w := newWorld(3, budget{})
 	w.settle()
 	for _, n := range w.nodes {
@@ -310,7 +310,7 @@ func FuzzSection(f *testing.F) {
 	})
 }
 
-// These rows are well formed, but accepting them would harm the group.
+// These state updates from a peer are well formed, but accepting them would harm the group.
 func TestWellFormedButImpossiblePeerStateIsRejected(t *testing.T) {
 	for name, change := range map[string]func(*section){
 		"empty cut":     func(s *section) { s.flags, s.promised = s.flags|flagLeads|flagCut, ballot{1, 3} },
@@ -340,7 +340,7 @@ func parseSection(raw *fabric.Section) (*section, error) {
 	return s, err
 }
 
-func TestParseClearsReusedSection(t *testing.T) {
+func TestParseClearsReusedDestination(t *testing.T) {
 	first := &section{generation: 1, flags: flagMember | flagLeads | flagCut | flagValue, promised: ballot{1, 1}, accepted: ballot{1, 1}, received: []uint64{1, 2, 3}, cut: []uint64{4, 5, 6}, value: []byte("value"), excluded: 1}
 	second := &section{generation: 2, flags: flagMember, received: []uint64{7}}
 	var s section
@@ -349,7 +349,7 @@ func TestParseClearsReusedSection(t *testing.T) {
 		if err := s.parse(&raw); err != nil {
 			t.Fatal(err)
 		}
-		clear(raw.Value) // The section must not alias the input.
+		clear(raw.Value) // The parsed state must not alias the input.
 		if !bytes.Equal(s.append(nil), want.append(nil)) {
 			t.Errorf("parsed %+v, want %+v", s, *want)
 		}

@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This example forms a view of two members and orders one frame. It passes rows and frames between
-// the members directly, where a real program would use a fabric and stable storage.
+// This example forms a view of two members and orders one frame. It passes state updates (rows) and
+// frames between the members directly, where a real program would use a fabric and stable storage.
 func Example() {
 	config := barrier.Config{Epoch: 1, Voters: []fabric.MemberID{1, 2}}
 	var cores []*barrier.Core
@@ -22,7 +22,8 @@ func Example() {
 	}
 	a, b := cores[0], cores[1]
 
-	// exchange saves state and passes rows until neither member has any work left.
+	// exchange saves each member's state and passes its updates to the other until neither member
+	// has any work left.
 	exchange := func() {
 		for busy := true; busy; {
 			busy = false
@@ -55,7 +56,8 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	// Until a receives b's row, it cannot rule out a frame from b with an earlier timestamp.
+	// Until a receives a state update from b, it cannot rule out a frame from b with an earlier
+	// timestamp.
 	deliverable := func() bool { return !a.Barrier().Before(timestamp) && a.AtMajority(seq) }
 	fmt.Println("deliverable before exchanging rows:", deliverable())
 	exchange()

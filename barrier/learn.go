@@ -7,11 +7,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// When a peer reports that a view was decided, this member believes it only if the other members'
-// rows are consistent with the report. A decision requires a majority of the voters, and each of
-// those publishes either the value that it accepted or a later view. A single Byzantine member
-// therefore cannot make others adopt a fabricated view while they can hear from another member. If
-// it does mislead an isolated member, that member recovers once the Byzantine member is removed.
+// When a peer reports that a view was decided, this member believes it only if the state published
+// by the other members is consistent with the report. A decision requires a majority of the voters,
+// and each of those publishes either the value that it accepted or a later view. A single Byzantine
+// member therefore cannot make others adopt a fabricated view while they can hear from another
+// member. If it does mislead an isolated member, that member recovers once the Byzantine member is
+// removed.
 
 // maxMissedViews limits how far ahead of the current view a reported view may be. A correct group
 // would need centuries to get that far, and a view number near the maximum would leave no numbers
@@ -19,8 +20,8 @@ import (
 const maxMissedViews = 1 << 32
 
 // Learn processes a view that a peer reports as decided. It ignores a view that the other members'
-// rows do not confirm yet, and the peer is expected to resend the view while this member is behind.
-// An error wraps ErrView and means that the view cannot have been decided.
+// published state does not confirm yet, and the peer is expected to resend the view while this
+// member is behind. An error wraps ErrView and means that the view cannot have been decided.
 func (c *Core) Learn(v *View) error {
 	if err := v.validate(); err != nil {
 		return err
@@ -59,10 +60,10 @@ func (c *Core) Learn(v *View) error {
 	return nil
 }
 
-// mayBeDecided reports whether the known rows are consistent with v having been decided. Either a
-// majority of the current view's voters may have voted for a successor, or a majority of the other
-// voters of the newest configuration has reached v. The second case covers voters that have been
-// replaced. Silent members count in favor of v.
+// mayBeDecided reports whether the state that the members have published is consistent with v
+// having been decided. Either a majority of the current view's voters may have voted for a
+// successor, or a majority of the other voters of the newest configuration has reached v. The
+// second case covers voters that have been replaced. Silent members count in favor of v.
 func (c *Core) mayBeDecided(v *View) bool {
 	if !c.knowsConfig(&v.Config) {
 		return false
@@ -95,7 +96,7 @@ func (c *Core) deniesView(m fabric.MemberID) bool {
 	return !c.isSilent(m) && p != nil && p.row != nil && c.viewID.Replaces(p.row.view) && !(c.viewID.Follows(p.row.view) && p.row.is(flagValue))
 }
 
-// hasReached reports whether another member's row shows view v or a later one.
+// hasReached reports whether another member has announced that it is in view v or a later one.
 func (c *Core) hasReached(m fabric.MemberID, v ViewID) bool {
 	p := c.peer(m)
 	return p != nil && p.row != nil && (p.row.view == v || p.row.view.Replaces(v))

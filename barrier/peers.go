@@ -12,22 +12,22 @@ import (
 type peer struct {
 	id       fabric.MemberID
 	instance Instance
-	row      *section // newest row, or nil if there is none
-	spare    *section // storage to reuse for the next row, or nil
-	value    *View    // accepted value in row, or nil if row has none or is for another view
+	row      *section // newest state that the peer has published, or nil if there is none
+	spare    *section // storage to reuse for the peer's next state update, or nil
+	value    *View    // Paxos value that the peer has accepted, or nil if it has none for the current view
 	progress uint64   // see PeerProgress
 }
 
-// HasRow reports whether raw is byte for byte equal to the peer's newest known section, in which
-// case calling Row would have no effect.
+// HasRow reports whether raw is byte for byte equal to the newest membership and ordering state
+// received from the peer, in which case calling Row would have no effect.
 func (c *Core) HasRow(from fabric.MemberID, incarnation uint64, raw *fabric.Section) bool {
 	p := c.peer(from)
 	return p != nil && p.row != nil && p.instance.Incarnation == incarnation && raw.Version == sectionVersion && bytes.Equal(p.row.raw, raw.Value)
 }
 
-// Row processes this package's section of a peer's newest row, and keeps no reference to raw. It
-// ignores rows of older instances. It returns an error if the peer is unknown or the section is
-// malformed or inconsistent.
+// Row processes this package's section of the state that a peer has published (its row), and keeps
+// no reference to raw. It ignores rows of older instances. It returns an error if the peer is
+// unknown or the section is malformed or inconsistent.
 func (c *Core) Row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
 	p := c.peer(from)
 	if p == nil {
@@ -69,8 +69,8 @@ func (c *Core) Row(from fabric.MemberID, incarnation uint64, raw *fabric.Section
 	return nil
 }
 
-// ForgetRow discards a peer's row, so that its next row is accepted even if it has a lower
-// incarnation.
+// ForgetRow discards the state that a peer has published, so that its next update is accepted even
+// if it has a lower incarnation.
 func (c *Core) ForgetRow(id fabric.MemberID) {
 	if p := c.peer(id); p != nil {
 		p.instance, p.row, p.value = Instance{}, nil, nil
@@ -78,8 +78,8 @@ func (c *Core) ForgetRow(id fabric.MemberID) {
 	}
 }
 
-// checkRow validates a peer's row against the current view and parses its accepted value. It does
-// nothing if the row is for another view.
+// checkRow validates a peer's published state (its row) against the current view and parses its
+// accepted value. It does nothing if the row is for another view.
 func (c *Core) checkRow(p *peer) (err error) {
 	if p.row == nil || p.row.view != c.viewID {
 		return nil
@@ -140,8 +140,8 @@ func (c *Core) updatePeers() {
 	c.peersRevision++
 }
 
-// memberRow returns the newest row of the i-th member of the view, or nil if that row is from
-// another instance or for another view.
+// memberRow returns the newest state published by the i-th member of the view, or nil if that state
+// is from another instance or for another view.
 func (c *Core) memberRow(i int) *section {
 	if p := c.memberPeers[i]; p != nil && p.row != nil && p.instance == c.view.Members[i] && p.row.view == c.viewID {
 		return p.row
@@ -149,7 +149,8 @@ func (c *Core) memberRow(i int) *section {
 	return nil
 }
 
-// rowOf returns the newest row of the member id, or nil if there is none for the current view.
+// rowOf returns the newest state published by the member id, or nil if there is none for the
+// current view.
 func (c *Core) rowOf(id fabric.MemberID) *section {
 	if p := c.peer(id); p != nil {
 		return c.currentRow(p)
@@ -157,7 +158,7 @@ func (c *Core) rowOf(id fabric.MemberID) *section {
 	return nil
 }
 
-// currentRow returns the newest row of p, or nil if there is none for the current view.
+// currentRow returns the newest state published by p, or nil if there is none for the current view.
 func (c *Core) currentRow(p *peer) *section {
 	if p.row != nil && p.row.view == c.viewID {
 		return p.row

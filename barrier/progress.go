@@ -18,9 +18,9 @@ func (c *Core) Progress() uint64 { return c.progress }
 // the result of WantsChange, Ballot, KnowsView, Hears, Forwards or Relays may have changed.
 func (c *Core) Revision() uint64 { return c.revision }
 
-// PeerProgress returns how many of a member's rows have reported newly received frames, or a change
-// to its view or votes. Sending frames and advancing its timestamp do not count as progress,
-// because a member that receives nothing can keep doing both.
+// PeerProgress returns how many of a member's state updates have reported newly received frames, or
+// a change to its view or votes. Sending frames and advancing its timestamp do not count as
+// progress, because a member that receives nothing can keep doing both.
 func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 	if p := c.peer(id); p != nil {
 		return p.progress
@@ -28,7 +28,7 @@ func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 	return 0
 }
 
-// PeerHeartbeat returns the heartbeat interval that a member announces in its row, or zero if it is
+// PeerHeartbeat returns the heartbeat interval that a member has announced, or zero if it is
 // unknown.
 func (c *Core) PeerHeartbeat(id fabric.MemberID) time.Duration {
 	if p := c.peer(id); p != nil && p.row != nil {
@@ -37,20 +37,21 @@ func (c *Core) PeerHeartbeat(id fabric.MemberID) time.Duration {
 	return 0
 }
 
-// KnowsView reports whether a member's row shows the current view. It is always true for this
-// member.
+// KnowsView reports whether a member has announced that it is in the current view. It is always
+// true for this member.
 func (c *Core) KnowsView(id fabric.MemberID) bool {
 	return id == c.self.Member || c.rowOf(id) != nil
 }
 
-// Behind reports whether a member's row shows an older view than the current one. If that lasts
-// longer than an exchange of rows, the caller should send it the view (see AppendView and Learn).
+// Behind reports whether a member's published state shows an older view than the current one. If
+// that lasts longer than an exchange of state updates, the caller should send it the view (see
+// AppendView and Learn).
 func (c *Core) Behind(id fabric.MemberID) bool {
 	p := c.peer(id)
 	return p != nil && p.row != nil && c.viewID.Replaces(p.row.view)
 }
 
-// Hears reports whether the row of member shows that it receives directly from id.
+// Hears reports whether member has announced that it receives directly from id.
 func (c *Core) Hears(member, id fabric.MemberID) bool {
 	p := c.peer(member)
 	return p != nil && p.row != nil && p.row.view == c.viewID && p.row.hears.has(c.configIndex(id))
@@ -96,13 +97,13 @@ func (c *Core) PeersRevision() uint64 { return c.peersRevision }
 // Config returns a copy of the newest known configuration.
 func (c *Core) Config() Config { return c.newestConfig().sorted() }
 
-// Blocks reports whether the group is waiting for a member to advance its promised timestamp, to
-// receive frames that this member has, or to vote in a ballot. A member that keeps sending
-// heartbeats but blocks for a long time is stuck.
+// Blocks reports whether the group is waiting for a member to advance the lower bound on its future
+// timestamps, to receive frames that this member has, or to vote in a ballot. A member that keeps
+// sending heartbeats but blocks for a long time is stuck.
 func (c *Core) Blocks(id fabric.MemberID) bool { return c.blocks(id, c.rowOf(id), c.highestBallot()) }
 
 // Lags reports whether the member id has received fewer frames from the k-th member of the view
-// than this member has. If so, it also returns the count from that member's row.
+// than this member has. If so, it also returns the count that the lagging member has reported.
 func (c *Core) Lags(id fabric.MemberID, k int) (received uint64, lags bool) {
 	i, member := c.view.rankOf(id)
 	if !member || c.rank < 0 || c.wedged {
@@ -154,8 +155,8 @@ func (c *Core) lacksCut(r *section) bool {
 }
 
 // MissingFromCut returns how many frames a member still has to receive before the current view can
-// end. known is false if the ballot has not yet fixed the view's final frames (the cut), or the
-// member has not promised the ballot.
+// end. known is false if the view change's Paxos ballot has not yet fixed the view's final frames
+// (the cut), or the member has not promised the ballot.
 func (c *Core) MissingFromCut(id fabric.MemberID) (lacks uint64, known bool) {
 	r := c.rowOf(id)
 	if c.cut == nil || r == nil || !r.is(flagMember) || r.promised != c.votes.promised {

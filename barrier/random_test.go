@@ -13,7 +13,7 @@ import (
 
 // walk performs random actions. One seed in four uses walkWeighted, which looks for actions that
 // are possible. The others use walkUniform, in which most actions have no effect, so that frames
-// and rows stay in flight for a long time.
+// and state updates stay in flight for a long time.
 func (w *world) walk(r *rand.Rand, seed uint64) {
 	if seed%4 > 0 {
 		w.walkUniform(r, 300*len(w.nodes))
@@ -97,8 +97,8 @@ func (w *world) walkWeighted(r *rand.Rand, steps int) {
 }
 
 // pause advances member i's clock, usually by a little and occasionally by more than
-// ReservationLength, and sometimes sets it back. It then calls Core.Promise, usually for a time
-// ahead of that clock.
+// ReservationLength, and sometimes sets it back. It then makes the member promise to use no
+// timestamp up to some time, which is usually ahead of that clock.
 func (w *world) pause(r *rand.Rand, i int) bool {
 	d := time.Duration(r.Int64N(reservationNanos >> (4 * r.IntN(6)) * 2))
 	if r.IntN(16) == 0 {

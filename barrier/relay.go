@@ -13,8 +13,8 @@ import (
 type treeEdge struct{ origin, to int }
 
 // treeEdges returns the traffic that the member with index me must forward. hears[i] is the set of
-// members from which member i receives directly according to its newest row, or empty if there is
-// no row.
+// members from which member i receives directly according to the newest state that it has published
+// (its row), or empty if there is no row.
 //
 // The traffic of each member j spreads along a tree. A member i that does not hear j directly
 // receives j's rows and frames from the neighbor that is closest to j, with ties going to the
@@ -82,9 +82,9 @@ func distances(origin int, hears []set) []int {
 	}
 }
 
-// Forwards returns the rows and frames that this member must forward, as pairs of origin and
-// destination. Each member's traffic is forwarded along a shortest-path tree. The caller must not
-// modify the result.
+// Forwards returns the state updates and frames that this member must forward, as pairs of origin
+// and destination. Each member's traffic is forwarded along a shortest-path tree. The caller must
+// not modify the result.
 func (c *Core) Forwards() []Forward {
 	if c.forwardsAt != c.revision {
 		c.forwards, c.forwardsAt, c.partlyCut = nil, c.revision, false
@@ -101,8 +101,8 @@ func (c *Core) Forwards() []Forward {
 // Forward means that traffic from Origin is forwarded to To.
 type Forward struct{ Origin, To fabric.MemberID }
 
-// Linked reports whether this member and id receive directly from each other. If there is no row of
-// id for the current view, it assumes that id receives from this member.
+// Linked reports whether this member and id receive directly from each other. If id has published
+// no state for the current view, it assumes that id receives from this member.
 func (c *Core) Linked(id fabric.MemberID) bool {
 	if !slices.Contains(c.hears, id) {
 		return false
@@ -115,9 +115,9 @@ func (c *Core) Linked(id fabric.MemberID) bool {
 // is linked with this member and has a path to the destination that does not pass through this
 // member. The caller must not modify the list.
 //
-// The row of a member that is not heard directly may be stale, so it cannot contradict what other
-// members report about their links with it. The relay that is asked to forward has more recent
-// information.
+// The published state of a member that is not heard directly may be stale, so it cannot contradict
+// what other members report about their links with it. The relay that is asked to forward has more
+// recent information.
 func (c *Core) Relays(to fabric.MemberID) []fabric.MemberID {
 	me, end := c.configIndex(c.self.Member), c.configIndex(to)
 	if me < 0 || end < 0 || me == end {
@@ -160,9 +160,9 @@ func (c *Core) findRelays(me, end int) (relays []fabric.MemberID) {
 }
 
 // PartlyCut reports whether there is a partial partition, in which two members that are otherwise
-// connected do not hear each other. In that case every member must flood a row that changes the
-// result of Forwards to all reachable members once, because trees built from older rows may not
-// reach everyone.
+// connected do not hear each other. In that case every member must flood a state update that
+// changes the result of Forwards to all reachable members once, because trees built from older
+// state may not reach everyone.
 func (c *Core) PartlyCut() bool {
 	c.Forwards()
 	return c.partlyCut

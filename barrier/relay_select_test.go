@@ -8,7 +8,7 @@ import (
 )
 
 // worldWithLinks returns a simulated group with a stable view, in which member i receives directly
-// from the members in heard[i] and all members have exchanged their rows.
+// from the members in heard[i] and all members have exchanged their state.
 func worldWithLinks(t *testing.T, heard ...[]fabric.MemberID) *world {
 	w := settledWorld(t, len(heard))
 	for i, ids := range heard {

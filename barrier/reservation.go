@@ -50,10 +50,10 @@ func (c *Core) DiskStalled() bool {
 }
 
 // PriorReservation returns the latest timestamp that an earlier process of this member may have
-// used or promised, or zero if there was no such process. It can be later than the current time if
-// the clock has been set back. If the group continued without that process and did not reach that
-// time, the result is the group's time instead, because the excess came only from that process's
-// clock.
+// used or promised to skip, or zero if there was no such process. It can be later than the current
+// time if the clock has been set back. If the group continued without that process and did not
+// reach that time, the result is the group's time instead, because the excess came only from that
+// process's clock.
 func (c *Core) PriorReservation() int64 { return min(c.priorReservation, c.highestTimestamp().Time) }
 
 // needsReservation reports whether this instance must reserve timestamps on disk, which is the case
@@ -99,9 +99,9 @@ func (c *Core) reservationFor(ahead int64) int64 {
 	return n
 }
 
-// highestTimestamp returns the highest timestamp that this member has used, seen or promised, above
-// which the next view must start. If an earlier instance of this member belonged to the view, the
-// result also covers all timestamps that the earlier instance had reserved on disk.
+// highestTimestamp returns the highest timestamp that this member has used, seen or promised to
+// skip, above which the next view must start. If an earlier instance of this member belonged to the
+// view, the result also covers all timestamps that the earlier instance had reserved on disk.
 func (c *Core) highestTimestamp() fabric.Timestamp {
 	if _, was := c.view.rankOf(c.self.Member); c.rank >= 0 || !was || c.priorReservation == 0 {
 		return c.clock
@@ -111,8 +111,9 @@ func (c *Core) highestTimestamp() fabric.Timestamp {
 
 // nextFloor returns the timestamp at which the next view starts (its floor). It must not be below
 // any timestamp up to which a member has delivered in this view. No member can deliver beyond the
-// timestamp promised by any other member. It is therefore enough that one member of the view has
-// joined the ballot, because that member has stopped sending and its promised timestamp is final.
+// lower bound that any other member has promised for its future timestamps. It is therefore enough
+// that one member of the view has joined the ballot, because that member has stopped sending and
+// its promised timestamp is final.
 //
 // If all members have restarted, there is no such instance, and the timestamps that they reserved
 // on disk are used instead. A majority of the voters has joined the ballot and a majority were

@@ -25,7 +25,7 @@ func (w *world) restartAt(i int, now time.Duration) {
 // If a process promised not to send before some future time, its successor must honor that after a
 // restart, whatever its clock reads. Otherwise its vote could decide a view that starts below a
 // timestamp up to which a member has already delivered (invariant B1).
-func TestPromisedTimestampIsHonoredAfterRestart(t *testing.T) {
+func TestPromiseNotToUseTimestampsIsHonoredAfterRestart(t *testing.T) {
 	w := settledWorld(t, 3)
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
@@ -61,7 +61,7 @@ func TestPromisedTimestampIsHonoredAfterRestart(t *testing.T) {
 	w.propose(memberC, 1<<memberA|1<<memberB)
 	w.saved(memberC)
 	_ = w.publish(memberC, memberA) && w.read(memberC, memberA)
-	w.saved(memberA) // A saves its ballot promise, and restarts before publishing it.
+	w.saved(memberA) // A saves its Paxos promise, and restarts before publishing it.
 	w.restartAt(memberA, time.Hour+7*time.Millisecond)
 	if w.nodes[memberA].core.savedVotes.promised == (ballot{}) {
 		t.Fatal("A lost its ballot promise in the restart")

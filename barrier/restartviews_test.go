@@ -161,8 +161,8 @@ func TestViewFormsAfterRollingReplacement(t *testing.T) {
 }
 
 // With this seed, a member abandons a view and returns to it while its vote is still being written.
-// Its row must not contain that vote, which it has discarded. The simulation panics if a member's
-// row contradicts its previous row.
+// Its published state must not contain that vote, which it has discarded. The simulation panics if
+// a member contradicts what it published before.
 func TestMemberReturningToAbandonedViewDoesNotPublishUnsavedVote(t *testing.T) {
 	w := newReplacingWorld(5)
 	w.run(rand.New(rand.NewPCG(3074, 5)))
@@ -204,14 +204,14 @@ func TestRollingReplacementSimulationDetectsPlantedBugs(t *testing.T) {
 	}
 }
 
-// forceView makes c adopt v without confirmation from other members' rows.
+// forceView makes c adopt v without confirmation from other members.
 func (c *Core) forceView(v *View) {
 	c.adopt(v)
 	c.step()
 }
 
 // acceptUnnoticed makes A propose a view that B and C accept. No member knows that the view is
-// decided, because A has not read their rows yet.
+// decided, because A has not received their votes yet.
 func acceptUnnoticed(t *testing.T, w *world, out set) {
 	t.Helper()
 	w.propose(memberA, out)
@@ -432,7 +432,7 @@ func TestVoterAbandonsViewAfterOnlyOtherVoterDoes(t *testing.T) {
 }
 
 // A member that adopts a view without a quorum must abandon it immediately, because no peer is left
-// whose row would trigger another check.
+// whose state update would trigger another check.
 func TestViewWithoutQuorumIsAbandonedImmediately(t *testing.T) {
 	w := settledWorld(t, 3)
 	c := w.nodes[memberA].core

@@ -29,8 +29,8 @@ func settledWorld(t *testing.T, n int) *world {
 	return w
 }
 
-// saveAndPublish completes the pending writes of the member from and delivers its newest row to the
-// members in to.
+// saveAndPublish completes the pending writes of the member from and delivers its newest published
+// state to the members in to.
 func (w *world) saveAndPublish(t *testing.T, from int, to ...int) {
 	t.Helper()
 	for w.saved(from) {
@@ -81,7 +81,7 @@ func olderValue(t *testing.T, w *world) {
 	w.learn(memberA, memberB)
 }
 
-// readRows delivers the newest rows of the members in from to the member to.
+// readRows delivers the newest published state of the members in from to the member to.
 func (w *world) readRows(to int, from ...int) {
 	for _, i := range from {
 		_ = w.publish(i, to) && w.read(i, to)
@@ -195,9 +195,10 @@ func TestVoteIsPublishedOnlyAfterItIsSaved(t *testing.T) {
 	}
 }
 
-// restartWithoutA runs a schedule in which A advances its barrier to timestamps promised by B and
-// C, and is then partitioned away. B and C restart and decide a view without A. saves determines
-// whether the members' timestamp reservations reach the disk in time.
+// restartWithoutA runs a schedule in which A advances its barrier to the lower bounds that B and C
+// have promised for their future timestamps, and is then partitioned away. B and C restart and
+// decide a view without A. saves determines whether the members' timestamp reservations reach the
+// disk in time.
 func restartWithoutA(t *testing.T, w *world, saves bool) {
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
@@ -232,10 +233,10 @@ func restartWithoutA(t *testing.T, w *world, saves bool) {
 
 // A new view must start above every timestamp up to which any member has delivered, even if none of
 // the members that decide the view knows that timestamp (invariant B1).
-func TestNewViewStartsAboveTimestampsPromisedBeforeRestart(t *testing.T) {
+func TestNewViewStartsAboveTimestampBoundsAnnouncedBeforeRestart(t *testing.T) {
 	bugs := map[bool]func(*world, *node){
 		true: func(_ *world, n *node) { n.core.priorReservation = 0 },
-		// The injected bug promises timestamps that are not yet reserved on disk.
+		// The injected bug promises to skip timestamps that are not yet reserved on disk.
 		false: func(_ *world, n *node) {
 			if c := n.core; c.saving != nil && c.rank >= 0 {
 				c.reservedUntil = max(c.reservedUntil, c.now+1)

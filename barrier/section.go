@@ -80,7 +80,8 @@ type set uint64
 
 func (s set) has(i int) bool { return i >= 0 && s>>i&1 != 0 }
 
-// section is the decoded form of the row section.
+// section is the decoded form of the membership and ordering state that a member publishes to its
+// peers.
 type section struct {
 	view       ViewID
 	generation uint32
@@ -173,16 +174,16 @@ func (s *section) parse(raw *fabric.Section) error {
 	return s.validate()
 }
 
-// LatestTimestamp returns the latest time in a section, so that callers can reject rows that are
-// too far ahead of their own clock. It returns an error if the section is too short.
+// LatestTimestamp returns the latest time in a peer's encoded ordering state, so that callers can
+// reject state that is too far ahead of their own clock. It returns an error if raw is too short.
 func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 	b, le := raw.Value, binary.LittleEndian
 	if len(b) < sectionFixedLen {
 		return fabric.Timestamp{}, fmt.Errorf("barrier: peer's membership state is truncated or has an unsupported version (version %d, %d bytes)", raw.Version, len(b))
 	}
 	high := max(int64(le.Uint64(b[32:])), int64(le.Uint64(b[72:])), int64(le.Uint64(b[80:])))
-	// If the section contains an accepted proposal for the next view, also consider the timestamp
-	// at which that view starts (Floor).
+	// If the peer's state contains an accepted proposal for the next view, also consider the
+	// timestamp at which that view starts (Floor).
 	if flags := le.Uint32(b[20:]); flags&flagValue != 0 {
 		r := reader{b: b[sectionFixedLen:]}
 		r.counts(nil)
@@ -195,8 +196,8 @@ func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 	return fabric.Timestamp{Time: high}, nil
 }
 
-// SectionView returns the view that the section's owner is in. It returns false if the section is
-// too short.
+// SectionView returns the view that a member is in, according to its encoded membership state. It
+// returns false if raw is too short.
 func SectionView(raw *fabric.Section) (ViewID, bool) {
 	if len(raw.Value) < sectionFixedLen {
 		return ViewID{}, false
@@ -226,17 +227,18 @@ func (s *section) validate() error {
 }
 
 // hasNews reports whether s differs from old in a way that other members are waiting for. It
-// ignores the promised timestamp, which Take checks separately.
+// ignores the lower bound on future timestamps (promise), which Take checks separately.
 func (s *section) hasNews(old *section) bool {
 	return s.view != old.view || s.generation != old.generation || s.flags != old.flags ||
 		s.promised != old.promised || s.accepted != old.accepted || s.hears != old.hears || s.suspects != old.suspects ||
 		s.is(flagWedged) && !slices.Equal(s.received, old.received) || !slices.Equal(s.cut, old.cut) || s.heartbeat != old.heartbeat
 }
 
-// EqualExceptClock reports whether two encoded sections, including their headers, differ at most in
-// the highest timestamp, and that timestamp has advanced by less than the duration by. If so, it is
-// safe to republish the older section. The highest timestamp is read only from sections that
-// promise a ballot, and the first such section differs from its predecessor in other fields too.
+// EqualExceptClock reports whether two encodings (sections) of a member's published ordering state,
+// including their headers, differ at most in the highest timestamp, and that timestamp has advanced
+// by less than the duration by. If so, it is safe to republish the older section. The highest
+// timestamp is read only from sections that contain a Paxos promise, and the first such section
+// differs from its predecessor in other fields too.
 func EqualExceptClock(section, before []byte, by time.Duration) bool {
 	const from, to = fabric.SectionHeaderLen + 80, fabric.SectionHeaderLen + 92
 	if len(section) != len(before) || len(section) < to || !bytes.Equal(section[to:], before[to:]) || !bytes.Equal(section[:from], before[:from]) {

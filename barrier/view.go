@@ -46,7 +46,8 @@ type Config struct {
 	Learners []fabric.MemberID
 }
 
-// ids returns the sorted IDs of all voters and learners. Masks in rows are indexed by this list.
+// ids returns the sorted IDs of all voters and learners. The bit masks that members publish are
+// indexed by this list.
 func (c *Config) ids() []fabric.MemberID {
 	ids := slices.Concat(c.Voters, c.Outgoing, c.Learners)
 	slices.Sort(ids)
@@ -104,8 +105,8 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// ViewID identifies a view by its origin, its number and the hash of its encoding. Rows with
-// different view IDs are never combined.
+// ViewID identifies a view by its origin, its number and the hash of its encoding. State that
+// members publish under different view IDs is never combined.
 type ViewID struct{ Origin, Number, Hash uint64 }
 
 // String formats the ID as origin.number-hash, using the first 8 hexadecimal digits of the hash.

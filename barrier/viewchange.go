@@ -30,8 +30,8 @@ func (c *Core) votesOnProposal() bool {
 	return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.value != nil && p.value.Config.isVoter(c.self.Member) })
 }
 
-// learnFromRows adopts the next view if a peer's row shows that it was decided and this member
-// knows its contents.
+// learnFromRows adopts the next view if a peer's published state (its row) shows that it was
+// decided and this member knows its contents.
 func (c *Core) learnFromRows() bool {
 	for _, p := range c.peers {
 		if p.row == nil || !p.row.view.Follows(c.viewID) {
@@ -61,8 +61,8 @@ func (c *Core) proposals() (all []*View) {
 }
 
 // promiseHighest makes a Paxos promise for the highest ballot that a peer is leading in this view,
-// and reports whether it did. It considers only the rows of ballot leaders, because only those list
-// the members to exclude.
+// and reports whether it did. It considers only the state published by ballot leaders, because only
+// those list the members to exclude.
 func (c *Core) promiseHighest() bool {
 	if !c.mayVote() {
 		return false
@@ -183,13 +183,13 @@ func (c *Core) propose(exclude set) bool {
 	return true
 }
 
-// maxRoundSkip limits how far the round in one row may exceed all other rounds in the view, so that
-// a single faulty row cannot exhaust the 32-bit rounds. Correct members would need days to get that
-// far.
+// maxRoundSkip limits how far the Paxos round that one member announces may exceed all other rounds
+// in the view, so that a single faulty member cannot exhaust the 32-bit rounds. Correct members
+// would need days to get that far.
 const maxRoundSkip = 1 << 20
 
-// highestRound returns the highest round that any member other than except has promised. except may
-// be nil.
+// highestRound returns the highest Paxos round that any member other than except has promised.
+// except may be nil.
 func (c *Core) highestRound(except *peer) uint32 {
 	round := c.votes.promised.round
 	for _, p := range c.peers {
@@ -200,7 +200,7 @@ func (c *Core) highestRound(except *peer) uint32 {
 	return round
 }
 
-// promisedBy reports whether a member has durably promised the same ballot as this member.
+// promisedBy reports whether a member has durably promised the same Paxos ballot as this member.
 func (c *Core) promisedBy(id fabric.MemberID) bool {
 	if id == c.self.Member {
 		return c.savedVotes.view == c.viewID && c.savedVotes.promised == c.votes.promised
@@ -209,7 +209,7 @@ func (c *Core) promisedBy(id fabric.MemberID) bool {
 	return r != nil && r.promised == c.votes.promised
 }
 
-// lead drives this member's own ballot once a majority of the voters has promised it:
+// lead drives this member's own Paxos ballot once a majority of the voters has promised it:
 //
 //   - If one of those voters has accepted a value, that value may already be decided, so lead
 //     proposes the value with the highest ballot again.
@@ -251,7 +251,7 @@ func (c *Core) lead() bool {
 }
 
 // highestAccepted returns the value with the highest ballot among the voters that promised this
-// member's ballot, or nil if none has accepted a value.
+// member's Paxos ballot, or nil if none has accepted a value.
 func (c *Core) highestAccepted() *View {
 	best, v := c.votes.accepted, c.votes.value
 	for _, p := range c.peers {
@@ -267,7 +267,7 @@ func (c *Core) highestAccepted() *View {
 
 // computeCut returns the cut, which is the number of frames of each member that belong to the
 // ending view. It is the highest number that any remaining member has received. The cut is nil
-// until all remaining members have promised the ballot. complete is true if all of them have
+// until all remaining members have promised the Paxos ballot. complete is true if all of them have
 // received all of those frames.
 func (c *Core) computeCut() (cut []uint64, complete bool) {
 	var rows []*section
@@ -331,9 +331,9 @@ func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	return c.rowOf(id).barrier
 }
 
-// accept copies the final frame counts (the cut) or the proposed view of the promised ballot from
-// any row that contains them, and reports whether it did. A view can be accepted immediately,
-// because it is proposed only after all remaining members have its frames.
+// accept copies the final frame counts (the cut) or the proposed view of the promised Paxos ballot
+// from any peer that has published them, and reports whether it did. A view can be accepted
+// immediately, because it is proposed only after all remaining members have its frames.
 func (c *Core) accept() bool {
 	if c.votes.accepted == c.votes.promised || c.leading {
 		return false

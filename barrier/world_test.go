@@ -37,7 +37,7 @@ func (l testFrame) less(o testFrame) bool {
 	return l.from.Member < o.from.Member
 }
 
-// wireRow is an encoded row that is in flight on a simulated link.
+// wireRow is an encoded state update (row) that is in flight on a simulated link.
 type wireRow struct {
 	incarnation uint64
 	section     []byte
@@ -56,16 +56,17 @@ type node struct {
 	time      int64       // this member's reading of the fabric's clock
 	delivered []testFrame // frames delivered in the current view
 	kept      []testFrame // frames admitted or sent in the current view
-	row       string      // current encoded row
+	row       string      // current encoding of the state that the node publishes
 	key       key         // cached hash of the node, or zero if not computed
 }
 
-// world simulates a group and its network. Each directed link carries only the newest row, and
-// carries frames in order. The world changes only through explicit actions.
+// world simulates a group and its network. Each directed link carries only the newest state that
+// the sender has published, and carries frames in order. The world changes only through explicit
+// actions.
 type world struct {
 	nodes        []*node
-	rows         []*wireRow // row in flight on each link, or nil; indexed by pair
-	seen         []string   // last row sent on each link
+	rows         []*wireRow // state update in flight on each link, or nil; indexed by pair
+	seen         []string   // last state update sent on each link
 	frames       [][]testFrame
 	shared       bool // whether nodes are shared with another world
 	incarnations uint64
@@ -93,7 +94,7 @@ type checker struct {
 	sent  []testFrame
 	taken []holding
 	own   []testFrame // frames delivered by their own sender
-	// floors has an element for every installed view, oldest first.
+	// floors has the starting timestamp of every installed view, oldest first.
 	floors []viewFloor
 }
 
@@ -557,7 +558,8 @@ func (w *world) apply(i int) bool {
 	if err := n.core.SetConfig(w.configs[n.applied]); err != nil {
 		panic(err)
 	}
-	// Resend all rows, as heartbeats would, because rows of unknown members were dropped.
+	// Resend every member's state, as heartbeats would, because updates from unknown members were
+	// dropped.
 	for j := range w.nodes {
 		w.seen[w.pair(j, i)] = ""
 	}

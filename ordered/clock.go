@@ -57,10 +57,10 @@ func (e *Endpoint) checkSkew(what string, s fabric.Timestamp) error {
 		"if most peers are rejected, correct the local clock", ErrClockSkew, what, off, limit)
 }
 
-// majorityTime returns a time that, according to their rows, so many other voters have reached that
-// every majority includes at least one of them. A single member therefore cannot forge it, unless
-// it is the only other voter. The result covers all voters that decide the next view, which are
-// those of the view's configuration and those of the newest configuration.
+// majorityTime returns a time that, according to the timestamps that they publish, so many other
+// voters have reached that every majority includes at least one of them. A single member therefore
+// cannot forge it, unless it is the only other voter. The result covers all voters that decide the
+// next view, which are those of the view's configuration and those of the newest configuration.
 func (e *Endpoint) majorityTime() int64 {
 	b := e.core.barrier
 	v, _ := b.View()

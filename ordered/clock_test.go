@@ -119,15 +119,16 @@ func TestReceivedViewWithFarFutureTimestampIsRejected(t *testing.T) {
 	}
 }
 
-// floorRaisingPort rewrites published rows so that proposed views have a starting timestamp (Floor)
-// far in the future.
+// floorRaisingPort rewrites a member's published state so that proposed views have a starting
+// timestamp (Floor) far in the future.
 type floorRaisingPort struct {
 	fabric.Port
 	proposed *int
 }
 
 func (r floorRaisingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
-	const fixed, flags, flagCut, flagValue = 128, 20, 4, 8 // offsets and flags of the barrier's row section
+	// offsets and flags of the state that package barrier encodes
+	const fixed, flags, flagCut, flagValue = 128, 20, 4, 8
 	s, _ := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	s.Value = append([]byte{}, s.Value...)
 	at, is := fixed, binary.LittleEndian.Uint32(s.Value[flags:])

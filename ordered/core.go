@@ -70,7 +70,7 @@ type coreOutput struct {
 	Sends   []Send
 	Publish bool
 	// PublishTo lists the members whose frames were just accepted. They must be sent this member's
-	// row, which acknowledges the frames, even if Publish is false.
+	// published state (its row), which acknowledges the frames, even if Publish is false.
 	PublishTo []fabric.MemberID
 	// Faults lists the members whose frames were dropped for violating the protocol.
 	Faults []Fault
@@ -121,16 +121,17 @@ type Send struct {
 // core is the ordering state machine of one member. It has no timers and is not safe for concurrent
 // use.
 type core struct {
-	barrier       *barrier.Core
-	settings      Settings
-	view          *barrier.View
-	viewID        barrier.ViewID
-	rank          int               // index of the local instance in view.Members, or -1 if it is not a member
-	otherMembers  []fabric.MemberID // empty unless the local instance belongs to the view
-	streams       []stream          // indexed by rank
-	reorder       []reorderQueue    // frames of the next view, and frames that cannot be admitted yet
-	full          bool              // whether the application's event queue is full; see setFull
-	safePublished fabric.Timestamp  // the published row acknowledges all safe-delivery frames up to this timestamp
+	barrier      *barrier.Core
+	settings     Settings
+	view         *barrier.View
+	viewID       barrier.ViewID
+	rank         int               // index of the local instance in view.Members, or -1 if it is not a member
+	otherMembers []fabric.MemberID // empty unless the local instance belongs to the view
+	streams      []stream          // indexed by rank
+	reorder      []reorderQueue    // frames of the next view, and frames that cannot be admitted yet
+	full         bool              // whether the application's event queue is full; see setFull
+	// the published state acknowledges all safe-delivery frames up to this timestamp
+	safePublished fabric.Timestamp
 	output        coreOutput
 	// repairedUpTo[i*len(streams)+j] is the sequence number of the last frame of member i that the
 	// local member has passed on to member j because j lacked it.
@@ -326,7 +327,7 @@ func (c *core) promise(now int64, ahead time.Duration) {
 // needs reports whether a member still needs a frame that failed to reach it.
 func (c *core) needs(to fabric.MemberID, s *Send) bool {
 	if len(s.Body) > 0 && s.Body[0] == flagView {
-		return false // the view is retransmitted anyway while the member's row shows an older one
+		return false // the view is retransmitted anyway while the member reports an older one
 	}
 	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp}, Body: s.Body}
 	m, err := parseMessage(c.barrier.Self().Member, &f)

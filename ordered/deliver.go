@@ -72,8 +72,8 @@ func (c *core) deliver() {
 			return
 		}
 		if m.class == fabric.ClassSafe && c.safePublished.Before(m.timestamp) {
-			// Publish the row now, because the other members cannot deliver this frame until they
-			// see that it has arrived here.
+			// Publish this member's state now, because the other members cannot deliver this frame
+			// until they see that it has arrived here.
 			c.safePublished, c.output.Publish = upTo, true
 		}
 		if m.class == fabric.ClassSafe && safe.Before(m.timestamp) || s == &c.streams[c.rank] && !c.barrier.AtMajority(m.seq) {

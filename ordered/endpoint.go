@@ -51,7 +51,7 @@ type Endpoint struct {
 	activeAt    time.Duration // time of the last activity that requires the fast heartbeat
 	heartbeat   time.Duration // current heartbeat interval
 	publishedAt time.Duration
-	promisedAt  time.Duration // when the local member last advanced its promised timestamp
+	promisedAt  time.Duration // when the local member last advanced the lower bound on its future timestamps
 	// time until which the local member counts as an active sender: one Heartbeat after its last
 	// frame
 	sendsUntil      time.Duration
@@ -61,7 +61,7 @@ type Endpoint struct {
 	detectorChanges uint64        // value of detector.Changes when suspects was last computed
 	revision        uint64        // value of barrier.Core.Revision when suspects was last computed
 
-	lastSection []byte // the section that AppendSection last returned
+	lastSection []byte // the encoded state that AppendSection last returned
 
 	// earliest time at which each non-member may be sent the view again
 	notifyAgainAt map[fabric.MemberID]time.Duration
@@ -74,8 +74,8 @@ type Actions struct {
 	Events  []Event
 	Sends   []Send
 	Publish bool
-	// PublishTo lists the members that are waiting for this member's row, because it acknowledges
-	// frames that they sent.
+	// PublishTo lists the members that are waiting for this member's published state (its row),
+	// because it acknowledges frames that they sent.
 	PublishTo []fabric.MemberID
 	// Faults lists protocol violations. The offending members are suspected.
 	Faults []Fault
@@ -174,8 +174,9 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 	return err
 }
 
-// Row processes a peer's row and reports whether it is newer than all earlier rows of that peer.
-// direct reports whether the row arrived without a relay. Rows of non-members are ignored.
+// Row processes a peer's published state (its row) and reports whether it is newer than all earlier
+// rows of that peer. direct reports whether the row arrived without a relay. Rows of non-members
+// are ignored.
 func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, err error) {
 	e.setNow(now)
 	e.updatePeers()
@@ -186,10 +187,10 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	}
 	if row.Incarnation < p.incarnation {
 		if !direct || p.directVersion > 0 {
-			return false, nil // delayed row of an earlier incarnation
+			return false, nil // delayed state update of an earlier incarnation
 		}
-		// The higher incarnation was seen only in relayed rows, which can be forged, so trust this
-		// directly received row instead.
+		// The higher incarnation was seen only in relayed state updates, which can be forged, so
+		// trust this directly received update instead.
 		e.Restarted(p.id)
 	}
 	if row.Incarnation > p.incarnation {
@@ -294,8 +295,8 @@ func (e *Endpoint) ObserveTimestamp(now Instant, s fabric.Timestamp) error {
 	return err
 }
 
-// Published records that the caller has just published the row without being asked to by
-// Actions.Publish. This postpones the next heartbeat.
+// Published records that the caller has just published this member's state without being asked to
+// by Actions.Publish. This postpones the next heartbeat.
 func (e *Endpoint) Published(now Instant) {
 	e.setNow(now)
 	e.publishedAt = e.now.Mono
@@ -359,7 +360,7 @@ func (e *Endpoint) Take(now Instant) Actions {
 	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.heartbeat, PublishTo: o.PublishTo, Faults: e.faults}
 	for _, id := range a.PublishTo {
 		// If id does not receive from this member directly, publish to all, so that another member
-		// can forward the row.
+		// can forward this member's state.
 		a.Publish = a.Publish || !e.core.barrier.Hears(id, e.cfg.Self)
 	}
 	e.faults = nil
@@ -451,8 +452,8 @@ func (e *Endpoint) sendViews() {
 	}
 }
 
-// updateHeartbeat selects the fast or the idle heartbeat interval, and advances the local member's
-// promised timestamp once per interval.
+// updateHeartbeat selects the fast or the idle heartbeat interval, and advances the lower bound on
+// the local member's future timestamps once per interval.
 func (e *Endpoint) updateHeartbeat() {
 	beat := e.cfg.IdleHeartbeat
 	if e.now.Mono-e.activeAt < e.cfg.IdleAfter {
@@ -465,8 +466,8 @@ func (e *Endpoint) updateHeartbeat() {
 		e.publishedAt = e.now.Mono - beat
 	}
 	since := e.publishedAt
-	// Promises for future times must be renewed on schedule, even if the row is often published for
-	// other reasons.
+	// An idle member's promise not to send for a while must be renewed on schedule, even if its
+	// state is often published for other reasons.
 	if !e.cfg.DisableLookahead {
 		since = min(since, e.promisedAt)
 	}

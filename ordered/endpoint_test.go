@@ -110,8 +110,8 @@ func TestNewVoterWaitsWithoutSpinning(t *testing.T) {
 	}
 }
 
-// An idle member publishes its row at the idle heartbeat, and returns to the fast heartbeat as soon
-// as a message is sent.
+// An idle member publishes its state at the idle heartbeat, and returns to the fast heartbeat as
+// soon as a message is sent.
 func TestIdleMemberSendsHeartbeatsLessOften(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	published := func(length time.Duration) uint64 {
@@ -142,7 +142,7 @@ func TestIdleMemberSendsHeartbeatsLessOften(t *testing.T) {
 	}
 }
 
-// Rows and link events from members outside every configuration have no effect.
+// State updates and link events from members outside every configuration have no effect.
 func TestInputFromNonMembersIsIgnored(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	e := c.members[0].driver.endpoint
@@ -196,9 +196,9 @@ func TestFormerMembersAreForgotten(t *testing.T) {
 	}
 }
 
-// A member forwards a forged row that gives another member the highest possible incarnation. The
-// victim's own rows must still be accepted. They must also be accepted after the port reports a
-// restart with a lower incarnation.
+// A member forwards a forged state update that gives another member the highest possible
+// incarnation. The victim's own updates must still be accepted. They must also be accepted after
+// the port reports a restart with a lower incarnation.
 func TestForgedIncarnationDoesNotSilenceMember(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	e, now := c.members[0].driver.endpoint, c.members[0].now()
@@ -253,8 +253,8 @@ func TestRemovedMembersAreSentTheView(t *testing.T) {
 	}
 }
 
-// A voter that the newest configuration removes remains a peer, and its rows remain valid, until a
-// view with that configuration is installed.
+// A voter that the newest configuration removes remains a peer, and its state updates remain valid,
+// until a view with that configuration is installed.
 func TestRemovedVoterRemainsPeerUntilViewChanges(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	m := c.members[0]

@@ -233,8 +233,8 @@ func (g *Group) Send(class fabric.Class, body []byte) (*Ticket, error) {
 }
 
 // SendTo sends a message to the given members, independently of views. The class must be
-// fabric.ClassFIFO or fabric.ClassUnordered. A lost message is reported by the ticket and is not
-// retransmitted. SendTo copies body.
+// fabric.ClassFIFO or fabric.ClassUnordered. A lost message is reported by the returned Ticket and
+// is not retransmitted. SendTo copies body.
 func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*Ticket, error) {
 	if class != fabric.ClassFIFO && class != fabric.ClassUnordered {
 		return nil, fmt.Errorf("%w: messages of class %v go to all members, so use Send instead of SendTo", ErrClass, class)
@@ -313,7 +313,7 @@ func (g *Group) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Close stops the member as a crash would, except that the port notifies the peers. Pending tickets
+// Close stops the member as a crash would, except that the port notifies the peers. Pending sends
 // fail with ErrClosed. Dir may be reopened once Close returns. Close must not be called from the
 // group's logger.
 func (g *Group) Close() error {

@@ -11,10 +11,12 @@ import (
 // row. In that case this package's section of the row is published again unchanged, so that
 // receivers can skip it after a byte comparison.
 
-// repeatSectionFor is how long a section may be reused while only the clock advances.
+// repeatSectionFor is how long the encoded ordering state may be republished unchanged while only
+// the clock advances.
 const repeatSectionFor = 25 * time.Millisecond
 
-// AppendSection appends the local member's row section to dst. See barrier.Core.AppendSection.
+// AppendSection appends the local member's membership and ordering state to dst, encoded for
+// publication. See barrier.Core.AppendSection.
 func (e *Endpoint) AppendSection(dst []byte) []byte {
 	begin := len(dst)
 	dst = e.core.barrier.AppendSection(dst)

@@ -70,8 +70,8 @@ func TestPublishedStateIsUnchangedWhileOnlyClockAdvances(t *testing.T) {
 	}
 }
 
-// A member that has issued no timestamps or promises for a long time must not report a stalled disk
-// when it then takes part in a view change.
+// A member that has neither assigned timestamps nor promised to skip any for a long time must not
+// report a stalled disk when it then takes part in a view change.
 func TestIdleMemberIsNotMistakenForStalledDisk(t *testing.T) {
 	c := lan(t)
 	c.pass(3 * time.Second)

@@ -84,7 +84,7 @@ func (c *timed) sendFor(length, pause time.Duration, senders int) {
 // rate. With several senders or without lookahead, delivery takes at most two delays, as it always
 // does at the sender. A member that sends while another message is in flight may have to deliver
 // its own message first. That requires a majority to receive it, which adds less than one delay.
-func TestLookaheadDeliversAfterOneNetworkDelay(t *testing.T) {
+func TestDeliveryTakesOneNetworkDelayIfIdleMembersPromiseNotToSend(t *testing.T) {
 	for _, n := range []int{3, 5, 9} {
 		for _, v := range []struct {
 			name    string
@@ -122,8 +122,9 @@ func TestLookaheadDeliversAfterOneNetworkDelay(t *testing.T) {
 	}
 }
 
-// If a member's clock lags so far that its advance promises do not cover the sender's timestamps,
-// delivery takes a round trip, and Event.WaitedFor identifies that member.
+// If a member's clock lags so far that the period in which it has promised not to send does not
+// cover the sender's timestamps, delivery takes a round trip, and Event.WaitedFor identifies that
+// member.
 func TestSlowClockDelaysDeliveryByRoundTripAndIsReported(t *testing.T) {
 	c := newTimed(t, 3, 1, 0, EndpointConfig{})
 	c.net.SetClock(3, startTime-time.Minute, 0)
@@ -135,9 +136,9 @@ func TestSlowClockDelaysDeliveryByRoundTripAndIsReported(t *testing.T) {
 	}
 }
 
-// Members promise timestamps a fixed time ahead of their own clocks, not ahead of each other's
-// promises. Timestamps therefore do not drift further ahead with changing senders or repeated view
-// changes.
+// Idle members promise not to send until a fixed time ahead of their own clocks, not ahead of each
+// other's promises. Timestamps therefore do not drift further ahead with changing senders or
+// repeated view changes.
 func TestTimestampsDoNotDriftAheadAcrossViewChanges(t *testing.T) {
 	c := newTimed(t, 3, 1, 0, EndpointConfig{})
 	for range 10 {
@@ -155,7 +156,7 @@ func TestTimestampsDoNotDriftAheadAcrossViewChanges(t *testing.T) {
 
 // An idle member has promised not to send for longer than it takes to suspect it. If it fails,
 // messages therefore wait only for the view change and not for the failure detector.
-func TestLookaheadShortensPauseWhenIdleMemberFails(t *testing.T) {
+func TestPromiseNotToSendShortensPauseWhenIdleMemberFails(t *testing.T) {
 	longest := func(off bool) time.Duration {
 		c := newTimed(t, 3, 1, 0, EndpointConfig{DisableLookahead: off})
 		c.sendFor(time.Second, 4*time.Millisecond, 1)

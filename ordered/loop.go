@@ -411,7 +411,8 @@ func (t *Ticket) lost(to fabric.MemberID, err error) {
 	t.outstanding--
 }
 
-// finish completes the ticket of a FIFO or unordered frame once every destination has a result.
+// finish reports the outcome of a FIFO or unordered send to the application once every destination
+// has a result.
 func (g *Group) finish(ticket uint64) {
 	if t := g.directTickets[ticket]; t.outstanding <= 0 {
 		delete(g.directTickets, ticket)

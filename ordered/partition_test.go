@@ -114,8 +114,8 @@ func (c *cluster) checkViewUnchanged(length time.Duration) error {
 	return c.err
 }
 
-// Rows that announce a link failure must reach all members, even though the failure breaks the
-// route computed from older rows.
+// State updates that announce a link failure must reach all members, even though the failure breaks
+// the route computed from older updates.
 func TestForwardingAdaptsToSecondLinkFailure(t *testing.T) {
 	for _, timeout := range []time.Duration{5 * time.Millisecond, 500 * time.Millisecond} {
 		c := newCluster(t, 4, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})
@@ -134,13 +134,13 @@ func TestForwardingAdaptsToSecondLinkFailure(t *testing.T) {
 	}
 }
 
-// In a partially connected group, a row that changes the forwarding trees is flooded over all
-// remaining links, and not only along the tree.
+// In a partially connected group, a state update that changes the forwarding trees is flooded over
+// all remaining links, and not only along the tree.
 func TestTopologyChangeIsFloodedOverAllLinks(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 4}, {4, 1}})
 	c.net.Advance(time.Second)
-	var by [5]int // rows of member 1 that reached member 3, indexed by forwarder
+	var by [5]int // state updates of member 1 that reached member 3, indexed by forwarder
 	c.drop = func(from, to fabric.MemberID, f *fabric.Frame) bool {
 		if row, err := parseForwardedRow(from, f); err == nil && row != nil && row.Owner == 1 && to == 3 {
 			by[from]++

@@ -12,19 +12,19 @@ import (
 // failure detector.
 type peer struct {
 	id            fabric.MemberID
-	incarnation   uint64 // incarnation in the peer's newest row
+	incarnation   uint64 // incarnation in the peer's newest state update
 	version       uint64
-	directVersion uint64 // version of the newest row that arrived without a relay
-	latestTime    int64  // latest timestamp in the newest row, even if that row was rejected
+	directVersion uint64 // version of the newest state update that arrived without a relay
+	latestTime    int64  // latest timestamp in the peer's newest state update, even if that update was rejected
 	stall         stallState
-	behindSince   time.Duration // when the peer's row first showed an older view
+	behindSince   time.Duration // when the peer first reported an older view
 	isBehind      bool
 	unsent        []Send // frames waiting for retransmission to the peer
 }
 
-// notifyNonMember sends the current view to the owner of row if the row shows an older view. The
-// owner may have been unreachable when it was removed. Each owner is notified at most once per
-// IdleHeartbeat.
+// notifyNonMember sends the current view to a non-member whose published state (row) shows an older
+// view. That process may have been unreachable when it was removed. Each one is notified at most
+// once per IdleHeartbeat.
 func (e *Endpoint) notifyNonMember(row *fabric.Row) {
 	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	if view, known := barrier.SectionView(&raw); ok && known && e.core.viewID.Replaces(view) && e.canReach(row.Owner) && e.now.Mono >= e.notifyAgainAt[row.Owner] {
@@ -44,8 +44,8 @@ func setMember(set map[fabric.MemberID]bool, peer fabric.MemberID, in bool) {
 	}
 }
 
-// Restarted discards the recorded incarnation of a peer, so that its next row is accepted even if
-// the incarnation is lower. Call it when the recorded incarnation turns out to be wrong.
+// Restarted discards the recorded incarnation of a peer, so that its next state update is accepted
+// even if the incarnation is lower. Call it when the recorded incarnation turns out to be wrong.
 func (e *Endpoint) Restarted(id fabric.MemberID) {
 	if p := e.peer(id); p != nil {
 		p.incarnation, p.version, p.directVersion = 0, 0, 0

@@ -6,17 +6,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A portDriver connects an endpoint to a network port. It assigns a version to each published row
-// and an ID (ticket) to each frame sent, and maps the port's acks and losses back to frames. Groups
-// use it with real ports and tests use it with simulated ones. It is not safe for concurrent use.
+// A portDriver connects an endpoint to a network port. It assigns a version to each update of the
+// member's published state (its row) and an ID (ticket) to each frame sent, and maps the port's
+// acks and losses back to frames. Groups use it with real ports and tests use it with simulated
+// ones. It is not safe for concurrent use.
 type portDriver struct {
 	endpoint    *Endpoint
 	port        fabric.Port
 	self        fabric.MemberID
 	incarnation uint64
-	version     uint64                  // last published row version
-	ticket      uint64                  // last assigned ticket number
-	pending     map[uint64]*pendingSend // keyed by ticket
+	version     uint64                  // version of the last state update published
+	ticket      uint64                  // last ID assigned to a sent frame
+	pending     map[uint64]*pendingSend // keyed by frame ID
 	sections    []byte
 	batch       []fabric.Outgoing
 	publishTo   []fabric.MemberID
@@ -35,7 +36,7 @@ func newPortDriver(e *Endpoint, p fabric.Port) *portDriver {
 	return &portDriver{endpoint: e, port: p, self: e.cfg.Self, incarnation: e.cfg.Incarnation, pending: map[uint64]*pendingSend{}}
 }
 
-// transmit sends the frames in a, and publishes the row if a requires it.
+// transmit sends the frames in a, and publishes the member's state if a requires it.
 func (s *portDriver) transmit(now Instant, a *Actions) {
 	s.batch = s.batch[:0]
 	for i := range a.Sends {
@@ -52,13 +53,14 @@ func (s *portDriver) transmit(now Instant, a *Actions) {
 	if a.Publish || len(a.PublishTo) > 0 {
 		s.version++
 		s.sections = s.endpoint.AppendSection(s.sections[:0])
-		s.publishTo = append(s.publishTo[:0], a.PublishTo...) // members that are waiting for the row come first
+		// members that are waiting for the update come first
+		s.publishTo = append(s.publishTo[:0], a.PublishTo...)
 		for _, p := range s.endpoint.peers {
 			if a.Publish && !slices.Contains(a.PublishTo, p.id) {
 				s.publishTo = append(s.publishTo, p.id)
 			}
 		}
-		// Publish fails only on a closed port, and the next heartbeat publishes the row again
+		// Publish fails only on a closed port, and the next heartbeat publishes the state again
 		// anyway.
 		_ = s.port.Publish(fabric.Row{Owner: s.self, Incarnation: s.incarnation, Version: s.version, Sections: s.sections}, s.publishTo)
 	}
@@ -74,13 +76,14 @@ func (s *portDriver) refused(now Instant, err error) {
 	}
 }
 
-// row processes a peer's row and forwards it to members that have no direct link to that peer.
+// row processes a peer's published state (its row) and forwards it to members that have no direct
+// link to that peer.
 func (s *portDriver) row(now Instant, row *fabric.Row) error {
 	return s.takeRow(now, row.Owner, row, true)
 }
 
-// takeRow processes a row received from a peer. direct is true for the peer's own row and false for
-// a forwarded row.
+// takeRow processes a state update (row) received from a peer. direct is true for the peer's own
+// row and false for a forwarded row.
 func (s *portDriver) takeRow(now Instant, from fabric.MemberID, row *fabric.Row, direct bool) error {
 	b := s.endpoint.core.barrier
 	was := b.Revision()
@@ -91,7 +94,8 @@ func (s *portDriver) takeRow(now Instant, from fabric.MemberID, row *fabric.Row,
 	return err
 }
 
-// frame processes an agreed or safe frame, which may contain a forwarded row.
+// frame processes a totally ordered (agreed or safe) frame, which may contain a state update
+// forwarded from another member.
 func (s *portDriver) frame(now Instant, from fabric.MemberID, f *fabric.Frame) error {
 	row, err := parseForwardedRow(from, f)
 	if err != nil || row == nil {
@@ -104,8 +108,8 @@ func (s *portDriver) frame(now Instant, from fabric.MemberID, f *fabric.Frame) e
 	return s.takeRow(now, from, row, false)
 }
 
-// settle processes the port's report that the frame with the given ticket was acknowledged by one
-// destination, or was lost.
+// settle processes the port's report that the frame with the given ID (ticket) was acknowledged by
+// one destination, or was lost.
 func (s *portDriver) settle(now Instant, to fabric.MemberID, ticket uint64, lost bool) {
 	f := s.pending[ticket]
 	if f == nil {

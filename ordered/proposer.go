@@ -21,7 +21,7 @@ type proposer struct {
 	progress    uint64            // barrier.Core.Progress at the last check
 	progressAt  time.Duration     // when a ballot last made progress
 	attempts    int               // ballots started locally in this view, capped at maxBackoff
-	jitter      float64           // random fraction of the timeout that is added for this attempt, in [0, 1)
+	jitter      float64           // random fraction of the timeout that is added for this attempt to change the view, in [0, 1)
 	dueAt       time.Duration     // time of the next proposal, or 0 if none is scheduled
 
 	proposals uint64 // number of ballots started

@@ -8,21 +8,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A rowForward forwards the rows of one member to another member that has no direct link to it.
-// Only the newest row is sent, and only after the previous one has arrived or been lost. Frames are
-// forwarded by the core instead.
+// A rowForward forwards the published state (the row) of one member to another member that has no
+// direct link to it. Only the newest row is sent, and only after the previous one has arrived or
+// been lost. Frames are forwarded by the core instead.
 //
 // Ports authenticate only the last hop, so a forwarded row is only as trustworthy as its forwarder.
 // See docs/decisions/0005-groups.md.
 type rowForward struct {
 	origin, to fabric.MemberID
-	body       []byte // encoding of the newest row
+	body       []byte // encoding of the newest state update
 	fresh      bool   // body has not been sent
-	ticket     uint64 // ticket of the row in flight, or 0
+	ticket     uint64 // ID of the frame that carries the update in flight, or 0
 }
 
-// forwardRow forwards a new row along the forwarding tree. If all is true, the row is also flooded
-// to every reachable peer except the one it came from. See barrier.Core.PartlyCut.
+// forwardRow forwards a member's new state update (row) along the forwarding tree. If all is true,
+// the row is also flooded to every reachable peer except the one it came from. See
+// barrier.Core.PartlyCut.
 func (s *portDriver) forwardRow(from fabric.MemberID, row *fabric.Row, all bool) {
 	forwards := s.endpoint.core.barrier.Forwards()
 	for _, p := range s.endpoint.peers {
@@ -58,8 +59,8 @@ func (s *portDriver) sendNext(r *rowForward) {
 	}
 }
 
-// rowSettled handles the ack or loss of a forwarded row by sending the next pending one. It reports
-// false if ticket does not identify a forwarded row.
+// rowSettled handles the ack or loss of a forwarded state update (row) by sending the next pending
+// one. It reports false if the frame with the ID ticket did not carry such an update.
 func (s *portDriver) rowSettled(ticket uint64) bool {
 	for _, r := range s.rowForwards {
 		if r.ticket == ticket {
@@ -71,7 +72,8 @@ func (s *portDriver) rowSettled(ticket uint64) bool {
 	return false
 }
 
-// parseForwardedRow decodes the forwarded row in f. It returns nil if f is another kind of frame.
+// parseForwardedRow decodes the state update (row) that f forwards on behalf of another member. It
+// returns nil if f is another kind of frame.
 func parseForwardedRow(from fabric.MemberID, f *fabric.Frame) (*fabric.Row, error) {
 	if f.Class != fabric.ClassAgreed || len(f.Body) == 0 || f.Body[0] != flagRow {
 		return nil, nil

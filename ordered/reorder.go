@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A parkedQueue holds, in sequence order, the frames of one sender in one view that arrived too
+// A reorderQueue holds, in sequence order, the frames of one sender in one view that arrived too
 // early to be accepted, for example before a missing frame or before the view itself.
 type reorderQueue struct {
 	from     barrier.Instance
@@ -86,7 +86,7 @@ func (c *core) offer() (any bool) {
 		for ; n < len(q.messages); n++ {
 			m := &q.messages[n]
 			if line != nil && line.isFull(MaxWindow, MaxWindowBytes, m.body) {
-				break // resume once rows show that some retained frames have reached all members
+				break // resume once peers report that some retained frames have reached all members
 			}
 			v, err := c.barrier.Frame(m.from, m.view, m.seq, m.timestamp)
 			if err != nil && !m.relayed { // the origin of a forwarded frame can be forged

@@ -49,7 +49,8 @@ type EndpointConfig struct {
 	// MaxClockSkew is how far a received timestamp may be ahead of the local clock. Later
 	// timestamps are rejected, unless most other voters are that far ahead too, so that one faulty
 	// clock cannot advance all logical clocks. The default is 1h. The minimum is 2 ×
-	// barrier.ReservationLength, which covers lookahead and the jump after all members restart.
+	// barrier.ReservationLength, which covers the timestamps that idle members promise in advance
+	// to skip, and the jump after all members restart.
 	MaxClockSkew time.Duration
 }
 

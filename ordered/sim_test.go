@@ -176,7 +176,8 @@ func (m *member) act() {
 	})
 }
 
-// recordRejection fails the run if a member rejected a frame or row for an unexpected reason.
+// recordRejection fails the run if a member rejected a frame or state update for an unexpected
+// reason.
 func (c *cluster) recordRejection(err error) {
 	switch {
 	case err == nil:
@@ -292,8 +293,8 @@ func TestFirstViewContainsAllMembers(t *testing.T) {
 func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 	number := uint64(0)
 	c.epoch = 1
-	// senders is sometimes reduced to one member, so that the idle members promise timestamps in
-	// advance.
+	// senders is sometimes reduced to one member, so that the idle members promise in advance not
+	// to send.
 	senders := r.Perm(len(c.members))
 	for _, m := range c.members {
 		c.net.SetClock(m.id, startTime, 0)
@@ -305,7 +306,8 @@ func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 		if n := len(c.members); r.IntN(2000) == 0 && n > 3 {
 			c.configure(r.Perm(n)[:n-r.IntN(2)])
 		}
-		// Make a clock drift and jump, by less or more than idle members promise in advance.
+		// Make a clock drift and jump, by less or more than the period for which idle members
+		// promise not to send.
 		if r.IntN(500) == 0 {
 			by := time.Duration((r.Float64() - 0.5) * float64(100*time.Millisecond<<r.IntN(6)))
 			c.net.SetClock(fabric.MemberID(1+r.IntN(len(c.members))), startTime+by, (r.Float64()-0.5)/100)

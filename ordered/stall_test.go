@@ -83,12 +83,12 @@ func TestBusyMemberIsNotSuspected(t *testing.T) {
 	}
 }
 
-// underreportingPort rewrites the rows of member 3 to report that it has received none of its own
-// frames.
+// underreportingPort rewrites the published state of member 3 to report that it has received none
+// of its own frames.
 type underreportingPort struct{ fabric.Port }
 
 func (d underreportingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
-	const fixed = 128 // size of the fixed part of the barrier's row section
+	const fixed = 128 // size of the fixed part of the state that package barrier encodes
 	s, _ := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	v, rest := append([]byte{}, s.Value[:fixed]...), s.Value[fixed:]
 	count, n := binary.Uvarint(rest)
@@ -124,7 +124,7 @@ func TestMemberThatUnderreportsReceivedFramesIsExcluded(t *testing.T) {
 	}
 }
 
-// The number of frames retained for one sender is bounded, regardless of the sender's rows.
+// The number of frames retained for one sender is bounded, regardless of what the sender reports.
 func TestRetainedFramesPerMemberAreBounded(t *testing.T) {
 	w := newWorld(3)
 	w.settle()

@@ -39,12 +39,11 @@ func newTicket(left int) *Ticket { return &Ticket{done: make(chan struct{}), out
 // member that delivers it. Other messages have no ID.
 func (t *Ticket) ID() (from barrier.Instance, seq uint64) { return t.from, t.seq }
 
-// Done returns a channel that is closed when the ticket completes.
+// Done returns a channel that is closed when the outcome of the send is known.
 func (t *Ticket) Done() <-chan struct{} { return t.done }
 
-// Err returns nil if the ticket is pending or the send succeeded. Otherwise the error wraps
-// ErrUncertain, ErrClosed, or one *LostError for each destination that a FIFO or unordered message
-// did not reach.
+// Err returns nil if the send is pending or has succeeded. Otherwise the error wraps ErrUncertain,
+// ErrClosed, or one *LostError for each destination that a FIFO or unordered message did not reach.
 func (t *Ticket) Err() error {
 	select {
 	case <-t.done:
@@ -65,8 +64,8 @@ func (t *Ticket) Safe() bool {
 	}
 }
 
-// Wait blocks until the ticket completes and returns Err. If ctx is done first, Wait returns the
-// context's error, and the message may still be delivered.
+// Wait blocks until the outcome of the send is known and returns Err. If ctx is done first, Wait
+// returns the context's error, and the message may still be delivered.
 func (t *Ticket) Wait(ctx context.Context) error {
 	select {
 	case <-t.done:

@@ -27,7 +27,7 @@ type auditState struct {
 	term        uint64        // highest term in which this member's raft has sent a message
 	leads       uint64        // highest term in which this member was the leader
 	summary     []byte
-	toAllAt     time.Duration // when the row was last sent to all peers
+	toAllAt     time.Duration // when this member's published state was last sent to all peers
 	quarantined []fabric.MemberID
 }
 
@@ -129,8 +129,8 @@ func (e *Engine) noteRow(p *peer, row *fabric.Row) {
 	}
 	term, attempt, nominee := e.arbiter.Endorsement(p.id)
 	if now := [2]uint64{term, uint64(attempt)}; nominee != 0 && now != p.audit.endorsed {
-		// Skip endorsements of a candidate from past terms, which a peer keeps publishing
-		// indefinitely.
+		// Skip declarations of support for a candidate of a past term, which a peer keeps
+		// publishing indefinitely.
 		if p.audit.endorsed = now; term >= e.audit.term && e.audit.term != 0 {
 			e.note(audit.Fact{Kind: audit.Endorsement, Member: p.id, Term: term, Number: uint64(attempt), Choice: nominee})
 		}
@@ -204,7 +204,7 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 }
 
 // isQuarantined reports whether the audit has found a member to be Byzantine and has excluded it
-// from elections and ordered delivery. The election arbiter and the membership view protocol
+// from elections and ordered delivery. The election state machine and the membership view protocol
 // receive no input from such a member and treat it as dead.
 func (e *Engine) isQuarantined(id fabric.MemberID) bool {
 	return e.audit != nil && slices.Contains(e.audit.quarantined, id)

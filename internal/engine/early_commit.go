@@ -107,7 +107,7 @@ type inFlightEntry struct {
 // earlyPeer holds the data for early commit and quorum reads that a peer has last published.
 type earlyPeer struct {
 	section      wire.EarlyCommitSection
-	incarnation  uint64        // incarnation that published section
+	incarnation  uint64        // the peer's incarnation when it published its early commit state
 	waitingUntil time.Duration // time until which a client is assumed to be waiting for the peer
 }
 
@@ -489,7 +489,7 @@ func (e *Engine) appendEarly(dst []byte, limit int) []byte {
 	return dst
 }
 
-// rowEarly processes the early commit section of a peer's row.
+// rowEarly processes the early commit state that a peer has published.
 func (e *Engine) rowEarly(p *peer, row *fabric.Row) error {
 	if !p.reader.IsNewest(row) {
 		return nil

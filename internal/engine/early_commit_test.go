@@ -17,15 +17,16 @@ import (
 )
 
 // earlyCluster is a cluster of real rafts and engines with early commit enabled. Each test chooses
-// which messages are delivered, while rows are delivered by default.
+// which messages are delivered, while the members' state updates (rows) are delivered by default.
 type earlyCluster struct {
-	t            *testing.T
-	voters       []fabric.MemberID
-	nodes        map[uint64]*earlyNode
-	wire         []*raftpb.Message
-	alterSection func(n *earlyNode, s *wire.EarlyCommitSection) // modifies published rows, if not nil
-	applied      map[uint64]string                              // first entry that any member applied at each index
-	divergence   string                                         // describes a conflicting applied entry, if there was one
+	t      *testing.T
+	voters []fabric.MemberID
+	nodes  map[uint64]*earlyNode
+	wire   []*raftpb.Message
+	// modifies the published early commit state, if not nil
+	alterSection func(n *earlyNode, s *wire.EarlyCommitSection)
+	applied      map[uint64]string // first entry that any member applied at each index
+	divergence   string            // describes a conflicting applied entry, if there was one
 }
 
 type earlyNode struct {
@@ -40,7 +41,7 @@ type earlyNode struct {
 	reads        []ReadIndex
 	states       []raft.ReadState
 	earlyCommits []uint64 // indexes that were committed early
-	dropsRows    bool     // rows to this member are dropped
+	dropsRows    bool     // state updates to this member are dropped
 }
 
 func newEarlyCluster(t *testing.T, size int) *earlyCluster {
@@ -147,7 +148,8 @@ func (c *earlyCluster) work(n *earlyNode) {
 	}
 }
 
-// run delivers all rows, and the messages for which pass returns true, until the cluster is idle.
+// run delivers all state updates, and the messages for which pass returns true, until the cluster
+// is idle.
 func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 	for range 100 {
 		for _, id := range c.voters {
@@ -172,7 +174,7 @@ func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 	c.t.Fatal("the cluster is not idle after 100 rounds")
 }
 
-// rows delivers all pending rows to all members and reports whether any was delivered.
+// rows delivers all pending state updates to all members and reports whether any was delivered.
 func (c *earlyCluster) rows() (moved bool) {
 	for _, id := range c.voters {
 		from := c.nodes[uint64(id)]
@@ -562,7 +564,7 @@ func TestEarlyCommitNeedsMajorityIncludingLeader(t *testing.T) {
 	}
 }
 
-// early returns the early commit section of the next row of p.
+// early returns the early commit state that p publishes next.
 func (p *testEngine) early() (s wire.EarlyCommitSection) {
 	p.t.Helper()
 	p.promptVoters()

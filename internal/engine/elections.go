@@ -53,7 +53,7 @@ func (e *Engine) DiskProbed(now ordered.Instant) {
 	e.takeArbiter()
 }
 
-// SetMembers passes the configuration that raft has applied to the election arbiter.
+// SetMembers passes the configuration that raft has applied to the election state machine.
 func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 	e.begin(now)
 	if votesAlone(&m, e.cfg.Self) {
@@ -69,7 +69,7 @@ func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 	return err
 }
 
-// SetMode sets the mode of the election arbiter.
+// SetMode sets the mode of the election state machine (election.Arbiter).
 func (e *Engine) SetMode(now ordered.Instant, mode election.Mode) {
 	e.begin(now)
 	e.arbiter.SetMode(e.now.Mono, mode)

@@ -25,9 +25,10 @@ type Config struct {
 	Ports []Port
 	// Rafthttp is true if raft messages can fall back to etcd's own HTTP transport when no port
 	// reaches a peer. That transport carries only raft messages, not the state that members publish
-	// in rows.
+	// to each other.
 	Rafthttp bool
-	// Elections configures the election arbiter. If it is nil, raft runs its elections unassisted.
+	// Elections configures the state machine that coordinates elections. If it is nil, raft runs
+	// its elections unassisted.
 	Elections *election.Config
 	// Links enables the table of which members can reach each other directly. It is required for
 	// relaying traffic through other members (links.go).
@@ -44,7 +45,7 @@ type Config struct {
 	ElectionTimeout time.Duration
 	// Recover makes a starting member wait for its peers before it acknowledges or votes, and makes
 	// a leader transfer leadership so that a rolled-back member can catch up. Without it the engine
-	// only reports rollbacks.
+	// only reports that a disk was rolled back.
 	Recover bool
 	// RaftTimeout is raft's election timeout. It is required by QuorumReads, EarlyCommit and Confirm.
 	RaftTimeout time.Duration
@@ -89,7 +90,7 @@ type Engine struct {
 	order     order
 	proposals proposals
 	early     *earlyState // nil if early commit and quorum reads are disabled
-	rollback  *rollback   // nil if rollback detection is disabled
+	rollback  *rollback   // nil if detection of rolled-back disks is disabled
 	audit     *auditState // nil if the audit is disabled
 	confirm   *confirmer  // nil if leader confirmation is disabled
 	attempts  *attempts   // nil if proposal retry is disabled
@@ -118,7 +119,7 @@ type Output struct {
 	// Audit is a batch of input for the auditor. The caller may process it asynchronously and must
 	// then call Audited.
 	Audit *audit.Input
-	// Rollbacks lists events about rolled-back members.
+	// Rollbacks lists events about members whose disks were rolled back.
 	Rollbacks []RollbackEvent
 	// Raft lists messages to pass to raft, in order and before the message that Receive has
 	// admitted.
@@ -333,8 +334,8 @@ func (e *Engine) observe(s *Activity) {
 const SuspectAfter = 50 * time.Millisecond
 
 // ackOverdueAfter is how long an ack from a peer may be outstanding before this member also sends
-// its row, which serves as a heartbeat, over the stream (TCP) port. The peer would otherwise soon
-// suspect that this member has failed.
+// its published state, which serves as a heartbeat, over the stream (TCP) port. The peer would
+// otherwise soon suspect that this member has failed.
 const ackOverdueAfter = SuspectAfter / 2
 
 // Arbiter returns the election state machine, or nil if there is none. The caller may only query

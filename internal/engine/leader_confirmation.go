@@ -16,8 +16,8 @@ import (
 // confirmer lets a majority confirm that this member is the leader, without involving the disk or
 // the raft loop.
 //
-// The leader publishes a request in its row, and each voter in the same term answers with a
-// time-limited promise. While a promise lasts, the voter makes no promise to a later leader and
+// The leader publishes a request, and each voter in the same term answers with a promise to support
+// it for a limited time. While a promise lasts, the voter makes no promise to a later leader and
 // writes no fenced entry of a later term. Fenced entries are those that the application passes to
 // Engine.Fence, such as lease revocations. So while a leader is confirmed, no fenced entry of a
 // later term is committed and no later leader is confirmed (invariant L1). See
@@ -39,7 +39,9 @@ type confirmer struct {
 	wantedUntil time.Duration     // when the leader stops repeating its request
 	answered    time.Duration     // the time of the latest request that a majority has answered
 	roundTrip   time.Duration     // how long the majority took to answer that request
-	allowance   time.Duration     // round-trip time by which the promises of the latest request are extended
+	// round-trip time by which the latest request extends the time for which voters support the
+	// leader
+	allowance time.Duration
 
 	promise       wire.Confirmation // this member's latest promise to support a leader, which may be itself
 	promisedUntil time.Duration     // when this member's promises to support the leader of promise.Term expire
@@ -174,9 +176,9 @@ func (c *confirmer) votes(id fabric.MemberID) bool {
 	return slices.Contains(c.voters[0], id) || slices.Contains(c.voters[1], id)
 }
 
-// byMajority applies value to each voter's latest promise to this leader, and returns the greatest
-// result that a majority reaches, in both halves of a joint configuration. The result is negative
-// if no majority has promised in this leader's term.
+// byMajority applies value to each voter's latest time-limited promise to support this leader, and
+// returns the greatest result that a majority reaches, in both halves of a joint configuration. The
+// result is negative if no majority has promised in this leader's term.
 func (e *Engine) byMajority(value func(promise *wire.Confirmation) time.Duration) time.Duration {
 	c, least := e.confirm, time.Duration(math.MaxInt64)
 	for _, half := range c.voters {
@@ -255,8 +257,8 @@ func (e *Engine) makePromise(request wire.Confirmation) bool {
 	return true
 }
 
-// rowConfirmation processes the leader confirmation section of a peer's row, which holds either a
-// leader's request or a voter's answer.
+// rowConfirmation processes the leader confirmation state that a peer has published, which holds
+// either a leader's request or a voter's answer.
 func (e *Engine) rowConfirmation(p *peer, row *fabric.Row) error {
 	var s wire.Confirmation
 	if ok, err := s.Parse(row.Sections); !ok {
@@ -285,8 +287,8 @@ func (e *Engine) measureConfirmation() {
 	}
 }
 
-// confirmation returns the leader confirmation section to publish in this member's row: its request
-// as the leader, its answer as a voter, or nil.
+// confirmation returns the leader confirmation state that this member publishes: its request as the
+// leader, its answer as a voter, or nil.
 func (e *Engine) confirmation() *wire.Confirmation {
 	switch c := e.confirm; {
 	case c == nil:

@@ -11,7 +11,7 @@ import (
 )
 
 // confirmNet is a set of engines whose rafts are inactive, as if they were blocked on their disks.
-// It delivers rows after a delay.
+// It delivers their state updates after a delay.
 type confirmNet struct {
 	t       *testing.T
 	members map[fabric.MemberID]*testEngine
@@ -109,7 +109,8 @@ func TestOnlyFirstLeadershipConfirmationTakesARoundTrip(t *testing.T) {
 		if took := n.await(1, false); took < roundTrip || took > roundTrip+3*ms {
 			t.Errorf("round trip %v: the first confirmation took %v, want one round trip", roundTrip, took)
 		}
-		// Give the duration of the voters' promises time to adapt to the round-trip time.
+		// Let the period for which voters promise to support the leader adapt to the round-trip
+		// time.
 		for end := n.now() + roundTrip + 10*requestEvery; n.now() < end; {
 			n.step()
 		}

@@ -14,27 +14,28 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// This file maintains the link table, from which relays are chosen. Each member lists in its row
-// the peers from which it receives data without a relay. Members do not need to agree on the table
-// or to persist it, because a wrong entry costs at most a relay connection that fails or is not
-// needed. See docs/decisions/0006-order-and-relays.md.
+// This file maintains the link table, from which relays are chosen. Each member publishes the peers
+// from which it receives data without a relay. Members do not need to agree on the table or to
+// persist it, because a wrong entry costs at most a relay connection that fails or is not needed.
+// See docs/decisions/0006-order-and-relays.md.
 
 // LinkConfig holds the timers of the link table.
 type LinkConfig struct {
 	// SuspectAfter is the shortest silence after which a peer is suspected.
 	SuspectAfter time.Duration
-	// Heartbeat is the longest interval between two transmissions of a member's row shortly after a
-	// sign of a failure, and IdleHeartbeat is the longest interval at other times. A peer's link
-	// counts as down when no row has arrived for about one and a half of the peer's intervals.
+	// Heartbeat is the longest interval between two transmissions of a member's published state
+	// shortly after a sign of a failure, and IdleHeartbeat is the longest interval at other times.
+	// A peer's link counts as down when no update has arrived for about one and a half of the
+	// peer's intervals.
 	Heartbeat, IdleHeartbeat time.Duration
 }
 
 const (
-	// maxLinkPeers is the largest number of peers for which the link table fits into a row. A
-	// member that gets more peers stops using relays until it restarts.
+	// maxLinkPeers is the largest number of peers for which the link table fits into the state that
+	// a member publishes. A member that gets more peers stops using relays until it restarts.
 	maxLinkPeers = 31
-	// WarmUpIdleAfter replaces Config.IdleAfter during the warm-up period. Every row wakes all
-	// peers, and members that start together are short of CPU.
+	// WarmUpIdleAfter replaces Config.IdleAfter during the warm-up period. Every heartbeat wakes
+	// all peers, and members that start together are short of CPU.
 	WarmUpIdleAfter = 4 * SuspectAfter
 )
 
@@ -52,18 +53,18 @@ type linkTable struct {
 	dirty bool // the graph has changed since routes were last updated
 
 	activeAt    time.Duration // time of the last sign of a failure
-	publishedAt time.Duration // when the row last went to all peers
+	publishedAt time.Duration // when this member's published state last went to all peers
 	checkAt     time.Duration // when the list of directly heard peers, own.Hears, is next recomputed
 }
 
 // peerLinks is a peer's entry in the link table.
 type peerLinks struct {
-	wire.Links        // from the peer's newest row
+	wire.Links        // as last published by the peer
 	value      []byte // the encoding of Links, or nil if the peer has not published any
 
-	incarnation   uint64 // the peer's incarnation in its newest row
-	version       uint64 // version of the peer's newest row
-	directVersion uint64 // version of the newest row that did not come through a relay
+	incarnation   uint64 // the peer's incarnation in its newest state update
+	version       uint64 // version of the peer's newest state update
+	directVersion uint64 // version of the newest state update that did not come through a relay
 }
 
 // link is the state of the direct link to a peer.
@@ -115,9 +116,9 @@ func (e *Engine) linksDue() time.Duration {
 	}
 }
 
-// advanceLinks updates this member's entry in the link table, schedules its row to be sent if the
-// entry has changed or a heartbeat is due, and updates the routes to peers if the table has
-// changed.
+// advanceLinks updates this member's entry in the link table, schedules its published state to be
+// sent if the entry has changed or a heartbeat is due, and updates the routes to peers if the table
+// has changed.
 func (e *Engine) advanceLinks() {
 	t, now := e.links, e.now.Mono
 	if t == nil {
@@ -234,16 +235,16 @@ func (e *Engine) relaysTo(id fabric.MemberID) (ids []fabric.MemberID) {
 	return ids
 }
 
-// rowLinks records a peer's row as a sign of life and reads the peer's entry from it. direct is
-// false if the row came through a relay. The same row may arrive over several ports.
+// rowLinks records a peer's state update (row) as a sign of life and reads the peer's entry from
+// it. direct is false if the row came through a relay. The same row may arrive over several ports.
 func (e *Engine) rowLinks(p *peer, row *fabric.Row, direct bool) error {
 	t, l := e.links, &p.links
 	if row.Incarnation < l.incarnation {
 		if !direct || l.directVersion > 0 {
 			return nil
 		}
-		// The higher incarnation was seen only through a relay, so trust the row that arrived
-		// directly.
+		// The higher incarnation was seen only through a relay, so trust the state update that
+		// arrived directly.
 		e.forgetLinks(p)
 	}
 	if row.Incarnation != l.incarnation {
@@ -278,7 +279,8 @@ func (e *Engine) rowLinks(p *peer, row *fabric.Row, direct bool) error {
 	return nil
 }
 
-// forgetLinks discards a peer's entry, so that its next row is accepted whatever its incarnation.
+// forgetLinks discards a peer's entry, so that its next state update is accepted whatever its
+// incarnation.
 func (e *Engine) forgetLinks(p *peer) {
 	if p.links = (peerLinks{}); e.links != nil {
 		e.links.invalidate()

@@ -251,7 +251,7 @@ func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabri
 }
 
 // heardEvery limits how often the arrival of frames from a peer is reported to the failure
-// detectors. The arrival of the peer's rows is reported separately.
+// detectors. The arrival of the peer's state updates is reported separately.
 const heardEvery = 2 * time.Millisecond
 
 // Heard records that frames have arrived from a peer, which is a sign of life. latest is the

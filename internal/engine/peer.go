@@ -288,13 +288,13 @@ func (e *Engine) updateRoute(p *peer, why Cause, input func(now time.Duration)) 
 	p.appends.lost()
 	e.repeatAck(p)
 	if next != None {
-		// Send the row at once, because either member may have just started and be waiting to learn
-		// whether its disk was rolled back.
+		// Send this member's state at once, because either member may have just started and be
+		// waiting to learn whether its disk was rolled back.
 		if e.rollback != nil {
 			e.rows.promptOn(next, p.id)
 		}
 		e.proposals.routeChanged(p)
-		// Publish the row at once, so that the peer learns that this member is alive.
+		// Publish this member's state at once, so that the peer learns that this member is alive.
 		if e.cfg.Ports[next].Relay {
 			e.broadcast = true
 		}

@@ -56,7 +56,7 @@ type proposal struct {
 
 // proposals tracks the proposals that this member has forwarded.
 type proposals struct {
-	last  uint64 // last assigned ticket or proposal number
+	last  uint64 // last assigned frame ID (ticket) or proposal number
 	sent  map[uint64]*proposal
 	retry []*proposal // proposals that wait to be resent
 	next  time.Duration

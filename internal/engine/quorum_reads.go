@@ -14,8 +14,8 @@ import (
 // acknowledged before the question is stored on a majority, so the highest answer of any majority
 // covers it. A read that waits until that index is applied does not need the leader.
 //
-// A question is a sequence number in the row. Peers answer by echoing the number in their own rows,
-// next to their last index.
+// A question is a sequence number in the state that this member publishes. Peers answer by
+// publishing the same number, next to their last index.
 type questions struct {
 	last     uint64 // number of the newest quorum request; new reads may share it until it has been sent
 	carried  bool
@@ -68,7 +68,8 @@ type Read struct {
 }
 
 // Majority records the read index that a majority has returned. The index must come from an
-// Output.Read whose Question is at least r.Question.
+// Output.Read that answers this read's request or a later one, so its request number (Question) is
+// at least r.Question.
 func (r *Read) Majority(index uint64) {
 	if r.majority == 0 {
 		r.majority = index

@@ -33,15 +33,16 @@ type rollback struct {
 	querying       bool // the member is still waiting for its peers' answers
 	start          wire.LogPosition
 	previous       wire.LogPosition
-	rolledBack     bool // a rollback was detected and the member has not recovered yet
-	everRolledBack bool // a rollback was detected in this process
-	// announceUntil is the time until which the row announces a completed recovery, for peers that
-	// have not learned of the rollback yet.
+	rolledBack     bool // a disk rollback was detected and the member has not recovered yet
+	everRolledBack bool // a disk rollback was detected in this process
+	// announceUntil is the time until which this member announces a completed recovery, for peers
+	// that have not yet learned that its disk was rolled back.
 	announceUntil time.Duration
 	// termBound is the highest term that the peers knew when they answered. A leader of a higher
 	// term was elected after the restart and does not rely on the lost state.
-	termBound    uint64
-	repeatAt     time.Duration // when the row is next repeated while querying or rolled back
+	termBound uint64
+	// when this member next resends its state, during the startup disk check or the recovery
+	repeatAt     time.Duration
 	reportWaitAt time.Duration // earliest time for the next RollbackWaiting event
 	transferAt   time.Duration // earliest time for the next transfer request to an unknown leader
 	reportedTerm uint64        // last term for which RollbackNoHandover was emitted
@@ -66,8 +67,8 @@ type rollback struct {
 }
 
 const (
-	// repeatsPerTimeout is how many times per election timeout the row is repeated while this
-	// member is querying or rolled back.
+	// repeatsPerTimeout is how many times per election timeout this member resends its published
+	// state while it checks for a disk rollback or recovers from one.
 	repeatsPerTimeout = 10
 	// cooldownTimeouts is the minimum number of election timeouts between two leadership transfers
 	// for the same rolled-back member.
@@ -127,8 +128,8 @@ func (e *Engine) takeAnswer(p *peer, a *wire.RollbackAnswer, own wire.LogPositio
 	d := e.rollback
 	p.answer = &answer{own, epoch}
 	d.termBound = max(d.termBound, own.Term, a.Previous.Term, a.FenceTerm)
-	// A nonzero FenceTerm means that the peer considers this member rolled back. Ignore that if the
-	// member has since stored an entry of a later term, and so has recovered.
+	// A nonzero FenceTerm means that the peer considers this member's disk rolled back. Ignore that
+	// if the member has since stored an entry of a later term, and so has recovered.
 	if a.FenceTerm != 0 && (d.querying || d.position.LastTerm <= a.FenceTerm) {
 		e.markRolledBack(a.Previous)
 	}
@@ -170,8 +171,8 @@ func (e *Engine) abstain() {
 	e.takeArbiter()
 }
 
-// updateRollback ends the startup query and the recovery from a rollback when their conditions are
-// met. It also reports a heartbeat that would have made raft panic.
+// updateRollback ends the startup query and the recovery from a disk rollback when their conditions
+// are met. It also reports a heartbeat that would have made raft panic.
 func (e *Engine) updateRollback() {
 	d := e.rollback
 	if d == nil {
@@ -192,7 +193,7 @@ func (e *Engine) updateRollback() {
 	}
 	if d.fatal.term != 0 && !d.fatalReported {
 		// Wait for the leader's answer. The leader has then seen this member's position and reports
-		// the rollback even after the member exits.
+		// the disk rollback even after the member exits.
 		if p := e.peer(d.fatal.leader); !d.querying || p == nil || p.hasAnswered() {
 			d.fatalReported = true
 			had := wire.LogPosition{Term: d.fatal.term, LastIndex: d.fatal.index}
@@ -352,8 +353,8 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 		e.reportNoHandover(m)
 		e.noteLeader(m.GetTerm())
 		if !e.cfg.Recover && m.GetCommit() > d.position.LastIndex && m.GetTerm() >= max(d.position.Term, d.led) {
-			// This proves a rollback, because a leader's commit index never exceeds the follower's
-			// ack and committed entries are never truncated.
+			// This proves that the disk was rolled back, because a leader's commit index never
+			// exceeds the follower's ack and committed entries are never truncated.
 			if d.fatal.term == 0 {
 				d.fatal = accepted{fabric.MemberID(m.GetFrom()), m.GetTerm(), m.GetCommit()}
 			}

@@ -38,7 +38,7 @@ func commitUpTo(term, commit uint64) *raftpb.Message {
 	return newMessage(raftpb.MsgHeartbeat, 1, 3, term, func(m *raftpb.Message) { m.Commit = &commit })
 }
 
-func TestRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
+func TestDiskRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
 	p := newDetectingEngine(t, after)
 	check := func(when string) {
 		t.Helper()
@@ -46,7 +46,7 @@ func TestRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
 			t.Errorf("%s, a message was withheld", when)
 		}
 		// The election state machine abstains with the reason "restarted" after every restart,
-		// regardless of rollbacks.
+		// whether or not the disk was rolled back.
 		if why := p.Arbiter().State().Abstains; why != "" && why != "restarted" {
 			t.Errorf("%s, the member abstains from elections: %s", when, why)
 		}
@@ -60,14 +60,14 @@ func TestRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
 	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) || !p.RolledBack() {
 		t.Errorf("got events %v, want RollbackDetected", got)
 	}
-	check("after the rollback was reported")
+	check("after the disk rollback was reported")
 	p.Stored(p.now(), nil, []*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(139))}})
 	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackRecovered}) {
 		t.Errorf("got events %v after the log reached its previous position, want RollbackRecovered", got)
 	}
 }
 
-func TestRollbackDetectionStopsMemberOnlyIfRaftWouldPanic(t *testing.T) {
+func TestDiskRollbackDetectionStopsMemberOnlyIfRaftWouldPanic(t *testing.T) {
 	p := newDetectingEngine(t, after)
 	if !p.delivers(commitUpTo(5, 38)) {
 		t.Error("a heartbeat whose commit index is within the log was withheld")
@@ -84,7 +84,7 @@ func TestRollbackDetectionStopsMemberOnlyIfRaftWouldPanic(t *testing.T) {
 	}
 }
 
-func TestLeaderReportsRollbackButKeepsLeadershipIfRecoveryIsOff(t *testing.T) {
+func TestLeaderReportsDiskRollbackButKeepsLeadershipIfRecoveryIsOff(t *testing.T) {
 	p := newDetectingEngine(t, before)
 	p.receiveAnswer(1, before, before)
 	p.receiveAnswer(2, before, before)

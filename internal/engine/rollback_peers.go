@@ -27,7 +27,8 @@ type peerHistory struct {
 	past      wire.LogPosition
 	pastBound uint64
 
-	// the latest rollback section that the peer published, without its answers to other members
+	// the latest state for disk rollback detection that the peer published, without its answers to
+	// other members
 	section      wire.RollbackSection
 	reported     uint64 // last incarnation for which RollbackDetected was emitted
 	rolledBack   bool   // RollbackRecovered has not been emitted for that incarnation yet
@@ -71,8 +72,8 @@ func (r *peerHistory) checkStart(start wire.LogPosition, known uint64) {
 	}
 }
 
-// noteMessageTerm updates a peer's position from one of its messages, in case the peer's row was
-// lost.
+// noteMessageTerm updates a peer's position from one of its messages, in case the peer's state
+// update was lost.
 func (e *Engine) noteMessageTerm(from fabric.MemberID, m *raftpb.Message) {
 	p := e.peer(from)
 	if p == nil || uint64(from) != m.GetFrom() || !wire.ShowsTerm(m) {
@@ -95,7 +96,8 @@ func (e *Engine) noteMessageTerm(from fabric.MemberID, m *raftpb.Message) {
 	}
 }
 
-// rowRollback processes the rollback section of a peer's row.
+// rowRollback processes the log positions that a peer has published for the detection of
+// rolled-back disks.
 func (e *Engine) rowRollback(p *peer, row *fabric.Row) error {
 	if !p.reader.IsNewest(row) {
 		return nil
@@ -114,10 +116,10 @@ func (e *Engine) rowRollback(p *peer, row *fabric.Row) error {
 	case !s.Querying || s.RolledBack:
 		r.termBound = s.FenceTerm
 	case !r.section.Querying:
-		// Save at once, because no other member may know of the rollback.
+		// Save at once, because no other member may know that the peer's disk was rolled back.
 		if r.checkStart(s.Start, d.position.Term); r.termBound != 0 {
 			d.saveAt = e.now.Mono + 1
-			if !e.cfg.Recover { // The peer may exit before it announces the rollback itself.
+			if !e.cfg.Recover { // The peer may exit before it announces its disk rollback itself.
 				e.reportRollback(p, r.past, s.Start)
 			}
 		}
@@ -152,8 +154,9 @@ func (e *Engine) reportRollback(p *peer, had, has wire.LogPosition) {
 	}
 }
 
-// rollbackSectionLen returns the number of bytes to reserve in the row for the rollback section.
-// With 32 members not all sections may fit, so space is reserved only during a query or a recovery.
+// rollbackSectionLen returns the number of bytes to reserve in this member's published state for
+// the section that detects disk rollbacks. With 32 members not all sections may fit, so space is
+// reserved only during a query or a recovery.
 func (e *Engine) rollbackSectionLen() int {
 	if d := e.rollback; d != nil && (d.own.Querying || d.own.RolledBack || len(d.own.Answers) > 0) {
 		return d.own.Len()
@@ -161,8 +164,8 @@ func (e *Engine) rollbackSectionLen() int {
 	return 0
 }
 
-// buildRollbackSection prepares the rollback section of this member's row, including the answers to
-// its peers' queries.
+// buildRollbackSection prepares the state that this member publishes for the detection of
+// rolled-back disks, including the answers to its peers' queries.
 func (e *Engine) buildRollbackSection() {
 	d := e.rollback
 	if d == nil {
@@ -272,8 +275,8 @@ func (e *Engine) successor(term uint64) (next fabric.MemberID, has uint64) {
 }
 
 // observeUnknownLeader handles a heartbeat from a leader that joined after the state to which this
-// member was rolled back. That leader receives no rows from this member and cannot learn of the
-// rollback, so this member asks it to transfer leadership to a voter that both know.
+// member's disk was rolled back. That leader receives no state updates from this member and cannot
+// learn of the rollback, so this member asks it to transfer leadership to a voter that both know.
 func (e *Engine) observeUnknownLeader(m *raftpb.Message) {
 	d, leader := e.rollback, fabric.MemberID(m.GetFrom())
 	if !e.cfg.Recover || !d.rolledBack || d.querying || e.now.Mono < d.transferAt || e.peer(leader) != nil {
@@ -331,8 +334,8 @@ func (e *Engine) Absent(now ordered.Instant, id fabric.MemberID) {
 	}
 }
 
-// saveEvery is the minimum interval between saves of the peer positions, except when a rollback is
-// detected.
+// saveEvery is the minimum interval between saves of the peer positions, except when a disk
+// rollback is detected.
 const saveEvery = 10 * time.Second
 
 var (

@@ -12,8 +12,8 @@ import (
 type RollbackEvent struct {
 	Kind   RollbackEventKind
 	Member fabric.MemberID
-	// Previous and Current are the log positions of Member before and after the rollback. They are
-	// set for RollbackDetected and RollbackFatal.
+	// Previous and Current are the log positions of Member before and after its disk was rolled
+	// back. They are set for RollbackDetected and RollbackFatal.
 	Previous, Current wire.LogPosition
 	// Other is the successor for RollbackHandover, the best candidate or 0 for RollbackNoSuccessor,
 	// and the leader for RollbackNoHandover and RollbackFatal.
@@ -54,7 +54,7 @@ const (
 	RollbackFatal
 )
 
-// RollbackState describes a member's log position and rollback status.
+// RollbackState describes a member's log position and whether its disk was rolled back.
 type RollbackState struct {
 	// Position is the member's latest known log position.
 	Position wire.LogPosition

@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-func TestRollbackIsDetectedFromLogPositions(t *testing.T) {
+func TestDiskRollbackIsDetectedFromLogPositions(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		past, start wire.LogPosition
@@ -51,7 +51,8 @@ func newRecoveringEngine(t *testing.T, start wire.LogPosition, peers ...fabric.M
 	return p
 }
 
-// receiveRollbackRow delivers a row with the rollback section s from the peer id.
+// receiveRollbackRow delivers s, the state that the peer id publishes for the detection of
+// rolled-back disks.
 func (p *testEngine) receiveRollbackRow(id fabric.MemberID, version uint64, s wire.RollbackSection) {
 	p.t.Helper()
 	sections := s.AppendSection(wire.NewRowWriter(id).AppendSection(nil), 0)
@@ -97,7 +98,7 @@ var (
 
 // A starting member must not acknowledge or vote until all peers have answered. If it lost nothing,
 // it then behaves normally.
-func TestStartingMemberFinishesRollbackCheckBeforeAckingOrVoting(t *testing.T) {
+func TestStartingMemberChecksForDiskRollbackBeforeAckingOrVoting(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	rows, _ := p.published()
 	var s wire.RollbackSection
@@ -113,14 +114,14 @@ func TestStartingMemberFinishesRollbackCheckBeforeAckingOrVoting(t *testing.T) {
 		t.Error("the member does not acknowledge and vote after all peers have answered")
 	}
 	if out := p.Take(); len(out.Rollbacks) > 0 {
-		t.Errorf("got events %+v without a rollback, want none", out.Rollbacks)
+		t.Errorf("got events %+v without a disk rollback, want none", out.Rollbacks)
 	}
 }
 
 // The startup check for a disk rollback must not wait for a peer that is down, and must wait at
 // most an election timeout for a silent one. A peer that connects late gets no vote until it has
 // answered.
-func TestStartupRollbackCheckWaitsAtMostOneElectionTimeout(t *testing.T) {
+func TestStartupCheckForDiskRollbackWaitsAtMostOneElectionTimeout(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveAnswer(1, before, before)
 	p.Absent(p.now(), 2)
@@ -157,10 +158,10 @@ func TestRolledBackMemberRecoversUnderNewLeader(t *testing.T) {
 		t.Fatalf("got events %+v, want one RollbackDetected with both positions", out.Rollbacks)
 	}
 	if p.send(accept(1, 5, 38)) != nil || p.send(newMessage(raftpb.MsgHeartbeatResp, 3, 1, 5, nil)) != nil {
-		t.Error("the member responds to the leader from before the rollback")
+		t.Error("the member responds to the leader from before the disk rollback")
 	}
 	if why := p.Arbiter().State().Abstains; why != "rolled back" {
-		t.Errorf("reason for abstaining = %q, want the rollback", why)
+		t.Errorf("reason for abstaining = %q, want the disk rollback", why)
 	}
 	if p.send(accept(2, 6, 38)) == nil {
 		t.Error("the member does not respond to a new leader")
@@ -175,7 +176,7 @@ func TestRolledBackMemberRecoversUnderNewLeader(t *testing.T) {
 	}
 }
 
-// Losing a term, and possibly a vote in it, is a rollback even if no entries were lost.
+// Losing a term, and possibly a vote in it, is a disk rollback even if no entries were lost.
 func TestRolledBackMemberDoesNotVoteTwiceInTerm(t *testing.T) {
 	p := newRecoveringEngine(t, wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 139}, 1, 2)
 	p.receiveAnswer(1, before, before)
@@ -267,16 +268,16 @@ func TestRolledBackMemberDoesNotVoteWithoutConfiguration(t *testing.T) {
 	}
 }
 
-// A rollback must stay in effect across a second restart, even if the member has learned the
-// current term in between.
-func TestSecondRestartDoesNotClearRollback(t *testing.T) {
+// A disk must still count as rolled back across a second restart, even if the member has learned
+// the current term in between.
+func TestDiskStillCountsAsRolledBackAfterSecondRestart(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		first wire.RollbackSection // last section published by the rolled-back incarnation
+		first wire.RollbackSection // last state published by the rolled-back incarnation
 		start wire.LogPosition
 		want  uint64
 	}{
-		{"rollback was announced", wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 5, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
+		{"disk rollback was announced", wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 5, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
 		{"exited while querying", wire.RollbackSection{Position: after, Querying: true, Start: wire.LogPosition{Term: 4, LastTerm: 4, LastIndex: 38}}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
 		{"had recovered", wire.RollbackSection{Position: after, RolledBack: true, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 6, LastIndex: 38}, 0},
 	} {
@@ -305,7 +306,7 @@ func TestHeartbeatCommitIsLimitedToSharedLog(t *testing.T) {
 		{"restored backup", after, 0, 139, 38},
 		{"log ends in a stale tail", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 0, 10, 0},
 		{"stale tail with an acknowledged prefix", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 5, 10, 5},
-		{"no rollback", before, 0, 139, 139},
+		{"no disk rollback", before, 0, 139, 139},
 		{"entries acknowledged since the restart", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 20, 20, 20},
 	} {
 		p := newRecoveringEngine(t, c.start, 1, 2)
@@ -321,7 +322,7 @@ func TestHeartbeatCommitIsLimitedToSharedLog(t *testing.T) {
 
 // The leader must transfer leadership only once, and only to a voter that has all committed entries
 // and is neither querying nor rolled back.
-func TestLeaderTransfersLeadershipOnceAfterPeerRollback(t *testing.T) {
+func TestLeaderTransfersLeadershipOnceAfterPeerDiskRollback(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2, 4)
 	for _, id := range []fabric.MemberID{1, 2, 4} {
 		p.receiveAnswer(id, before, before)
@@ -372,9 +373,9 @@ func TestLeaderReportsOnceThatNoVoterCanTakeOverLeadership(t *testing.T) {
 	}
 }
 
-// A leader that runs stock etcd cannot answer the startup query, but the commit index of its
-// heartbeats reveals how long the member's log was before the rollback.
-func TestRollbackIsDetectedFromStockLeaderHeartbeats(t *testing.T) {
+// A leader that runs stock etcd cannot answer a member's startup query about a disk rollback, but
+// the commit index of its heartbeats reveals how long the member's log was before the rollback.
+func TestDiskRollbackIsDetectedFromStockLeaderHeartbeats(t *testing.T) {
 	p := newRecoveringEngine(t, after, 1, 2)
 	for _, id := range []fabric.MemberID{1, 2} {
 		p.Handshake(p.now(), id, 0, Features{})
@@ -389,7 +390,7 @@ func TestRollbackIsDetectedFromStockLeaderHeartbeats(t *testing.T) {
 		t.Errorf("got events %+v, want RollbackDetected and RollbackNoHandover", out.Rollbacks)
 	}
 	if p.send(accept(1, 5, 38)) != nil {
-		t.Error("the member responds to the leader from before the rollback")
+		t.Error("the member responds to the leader from before the disk rollback")
 	}
 	next := beat(6, 0)
 	next.From = new(uint64(2))
@@ -424,9 +425,9 @@ func TestSavedLogPositionsOfPeersSurviveRestart(t *testing.T) {
 	}
 }
 
-// A message that arrives before the first row of a new incarnation must not be attributed to the
-// previous incarnation.
-func TestEarlyMessageFromRestartedPeerIsNotMistakenForRollback(t *testing.T) {
+// A message that arrives before the first state update of a new incarnation must not be attributed
+// to the previous incarnation.
+func TestEarlyMessageFromRestartedPeerIsNotMistakenForDiskRollback(t *testing.T) {
 	for _, former := range []bool{false, true} {
 		p := newRecoveringEngine(t, before, 1, 2)
 		version := uint64(1)
@@ -476,9 +477,9 @@ func TestLeadershipTransferKeepsRecordOfEarlyCommits(t *testing.T) {
 	}
 }
 
-// A successor must not transfer leadership again at once, even if it has not received a row from
-// the rolled-back member before.
-func TestNewLeaderDoesNotRepeatLeadershipTransferForSameRollback(t *testing.T) {
+// A successor must not transfer leadership again at once, even if it has not received any state
+// update from the member whose disk was rolled back.
+func TestNewLeaderDoesNotRepeatLeadershipTransferForSameDiskRollback(t *testing.T) {
 	back := wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 6, Previous: before, Start: after}
 	old := newRecoveringEngine(t, before, 1, 2)
 	old.receiveRollbackRow(1, 1, back)

@@ -17,8 +17,8 @@ import (
 type rows struct {
 	writer  *wire.RowWriter
 	version uint64
-	prompt  [][]fabric.MemberID // per port, the peers that must get the row now
-	late    [][]fabric.MemberID // per port, the peers that must get the row by lateAt
+	prompt  [][]fabric.MemberID // per port, the peers that must get this member's state now
+	late    [][]fabric.MemberID // per port, the peers that must get this member's state by lateAt
 	lateAt  time.Duration       // 0 if late is empty
 	last    int                 // port that was served last, for round-robin
 	resent  uint64              // sequence number of the last ack that was resent as a message
@@ -32,7 +32,8 @@ func (r *rows) init(self fabric.MemberID, ports int) {
 	r.prompt, r.late = make([][]fabric.MemberID, ports), make([][]fabric.MemberID, ports)
 }
 
-// take puts the message m into the row if the row can represent it, and reports whether it did.
+// take puts the message m into this member's published state if that state can represent it, and
+// reports whether it did.
 func (r *rows) take(now time.Duration, p *peer, m *raftpb.Message) bool {
 	repeats := r.writer.Repeats(m)
 	if p.route == None || !r.writer.Note(m) {
@@ -85,12 +86,12 @@ func (r *rows) forget(id fabric.MemberID) {
 	}
 }
 
-// settleTime is how long after a route change this member's row is also sent over the stream (TCP)
-// port, unless the peer's row arrives over the new route first. The peer may not accept data on the
-// new route and would then suspect that this member has failed.
+// settleTime is how long after a route change this member's published state (its row) is also sent
+// over the stream (TCP) port, unless the peer's row arrives over the new route first. The peer may
+// not accept data on the new route and would then suspect that this member has failed.
 const settleTime = time.Second
 
-// rowToAll schedules the row for all peers that a port reaches.
+// rowToAll schedules this member's published state to be sent to all peers that a port reaches.
 func (e *Engine) rowToAll() {
 	r := &e.rows
 	for _, p := range e.peers {
@@ -117,9 +118,10 @@ func (e *Engine) rowToAll() {
 	}
 }
 
-// directPort returns the port that would be the route to p without relays. Rows on any other port
-// would suggest a link that messages cannot use. If the route would be rafthttp, which carries no
-// rows, the stream port substitutes for it, because both depend only on the peer's URL.
+// directPort returns the port that would be the route to p without relays. State updates on any
+// other port would suggest a link that messages cannot use. If the route would be rafthttp, which
+// carries no state updates, the stream port substitutes for it, because both depend only on the
+// peer's URL.
 func (e *Engine) directPort(p *peer) int {
 	if i := p.reach.DirectRoute(); i != None {
 		return i
@@ -130,7 +132,7 @@ func (e *Engine) directPort(p *peer) int {
 	return None
 }
 
-// Rows returns the number of rows that wait to be published.
+// Rows returns the number of updates of this member's state (rows) that wait to be published.
 func (e *Engine) Rows() (n int) {
 	for _, ids := range e.rows.prompt {
 		if len(ids) > 0 {
@@ -140,9 +142,9 @@ func (e *Engine) Rows() (n int) {
 	return n
 }
 
-// NextRow returns the next row to publish, with its port and destinations. ok is false if there is
-// none. The results are valid until the next call. Only one goroutine at a time may publish,
-// because row versions must increase.
+// NextRow returns the next update of this member's state (a row) to publish, with its port and
+// destinations. ok is false if there is none. The results are valid until the next call. Only one
+// goroutine at a time may publish, because row versions must increase.
 func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	e.begin(now)
 	r := &e.rows
@@ -165,7 +167,7 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 		}
 	}
 	r.version++
-	// Sections must be appended in the order of their IDs.
+	// The sections of the published state must be appended in the order of their IDs.
 	r.sections = r.writer.AppendSection(r.sections[:0])
 	raft := len(r.sections)
 	e.buildRollbackSection()
@@ -180,8 +182,8 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	if e.arbiter != nil {
 		before := len(r.sections)
 		r.sections = e.arbiter.AppendSection(r.sections)
-		// The row can exceed its size limit while a cluster of 32 members is reconfigured. Drop the
-		// section for ordered delivery then, because elections matter more.
+		// The published state can exceed its size limit while a cluster of 32 members is
+		// reconfigured. Drop the section for ordered delivery then, because elections matter more.
 		if len(r.sections)+e.rollbackSectionLen() > limit {
 			r.sections = append(r.sections[:raft], r.sections[before:]...)
 		}
@@ -207,9 +209,9 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	return fabric.Row{Owner: e.cfg.Self, Incarnation: e.cfg.Incarnation, Version: r.version, Sections: r.sections}, port, to, true
 }
 
-// repeatAck resends the newest ack to a peer as a message, because the row that carried it may have
-// been lost on the old route. Each ack is resent at most once, so that a member whose raft is stuck
-// does not appear active just because its route keeps changing.
+// repeatAck resends the newest ack to a peer as a message, because the state update that carried it
+// may have been lost on the old route. Each ack is resent at most once, so that a member whose raft
+// is stuck does not appear active just because its route keeps changing.
 func (e *Engine) repeatAck(p *peer) {
 	m, seq := e.rows.writer.Accept()
 	if seq <= e.rows.resent || m.GetTo() != uint64(p.id) || p.paused {
@@ -219,8 +221,8 @@ func (e *Engine) repeatAck(p *peer) {
 	e.sendOwn(p, m)
 }
 
-// Row processes a peer's row that arrived on port, and appends the raft messages that the row
-// represents to dst.
+// Row processes a peer's published state (its row) that arrived on port, and appends the raft
+// messages that the row represents to dst.
 func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raftpb.Message) ([]*raftpb.Message, error) {
 	e.begin(now)
 	p := e.peer(row.Owner)

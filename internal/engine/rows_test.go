@@ -10,7 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// Acks that repeat the previous index must be batched into few rows, but must still arrive.
+// Acks that repeat the previous index must be batched into few state updates, but must still
+// arrive.
 func TestRepeatedAcksAreCoalesced(t *testing.T) {
 	a, b := newTestEngine(t, 1, nil, 2), newTestEngine(t, 2, nil, 1)
 	got, last := 0, uint64(0)
@@ -50,7 +51,7 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 		t.Error("no repeated ack was delivered")
 	}
 	accept(10)
-	accept(11) // The row that carries this ack makes the delayed repeat of ack 10 unnecessary.
+	accept(11) // The state update that carries this ack makes the delayed repeat of ack 10 unnecessary.
 	if n := published(); n != 1 || last != 11 {
 		t.Errorf("published %d rows with last index %d, want 1 and 11", n, last)
 	}
@@ -59,8 +60,8 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 	}
 }
 
-// A broadcast must go to all reachable peers that support elections. After a route change it must
-// also use the stream port, until the peer's row arrives over the new route.
+// A broadcast of this member's state must go to all reachable peers that support elections. After a
+// route change it must also use the stream port, until the peer's state arrives over the new route.
 func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
 	e.pass(2 * settleTime)
@@ -96,8 +97,8 @@ func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
 	is("member 3 is paused", prompts(), nil, nil)
 }
 
-// Rows that probe for the end of a partition must use only the port that would become the route.
-// Otherwise a working stream would repeatedly make a blocked udp link appear recovered.
+// State updates that probe for the end of a partition must use only the port that would become the
+// route. Otherwise a working stream would repeatedly make a blocked udp link appear recovered.
 func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	p := e.peer(2)
@@ -117,8 +118,8 @@ func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
 	}
 }
 
-// The row with the newest ack may be lost when its port fails. The ack must then be resent once, as
-// a message over the new route.
+// The state update with the newest ack may be lost when its port fails. The ack must then be resent
+// once, as a message over the new route.
 func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
 	e.send(message(raftpb.MsgAppResp, 1, 2, 10))
@@ -137,8 +138,8 @@ func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
 	}
 }
 
-// A peer with an overdue ack must also get the row over the stream port. That must stop when the
-// route changes, even if the new port does not report outstanding acks.
+// A peer with an overdue ack must also get this member's published state over the stream port. That
+// must stop when the route changes, even if the new port does not report outstanding acks.
 func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	e.pass(2 * settleTime)

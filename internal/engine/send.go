@@ -37,9 +37,9 @@ type Frame struct {
 }
 
 // An Action is a transmission that the caller must make. Exactly one of Order, Frame and Audit is
-// set. Order is an ordered frame, to be sent with Ticket as listed in Deliveries, which is empty if
-// no destination is reachable. Frame is a raft message that the engine generates or resends. Audit
-// is an audit frame, to be sent on Port.
+// set. Order is an ordered frame, to be sent under the ID Ticket as listed in Deliveries, which is
+// empty if no destination is reachable. Frame is a raft message that the engine generates or
+// resends. Audit is an audit frame, to be sent on Port.
 type Action struct {
 	Order      *ordered.Send
 	Deliveries []Delivery

@@ -26,9 +26,9 @@ const (
 	// dropped. The cause, such as a transfer of leadership, usually lasts for a while.
 	RetryPause = 20 * time.Millisecond
 
-	// maxAttempts limits the unresolved proposal attempts that a proposer tracks, and those that a
-	// leader checks for being dropped by raft. Beyond that limit, a proposer submits proposals in
-	// the ordinary way, without retries, and a leader does not report drops.
+	// maxAttempts limits the retryable proposals with an unknown outcome that a proposer tracks,
+	// and those that a leader checks for being dropped by raft. Beyond that limit, a proposer
+	// submits proposals in the ordinary way, without retries, and a leader does not report drops.
 	maxAttempts = 1 << 16
 	// sweepEvery is the interval at which tracked proposals whose deadline has passed are
 	// discarded.
@@ -43,14 +43,14 @@ const (
 type RetryReason uint8
 
 const (
-	// RetryNotSent means that the proposal was not sent, because raft had no leader. It is
-	// reported when raft has one, or when the attempt has expired.
+	// RetryNotSent means that the proposal was not sent, because raft had no leader. It is reported
+	// when raft has one, or when the proposal's deadline has passed.
 	RetryNotSent RetryReason = iota
 	// RetryTermEnded means that the proposal was restricted to one term, and an entry of a later
 	// term was committed without the proposal having been committed.
 	RetryTermEnded
-	// RetryDropped means that the leader's raft has dropped the attempt. The caller should wait for
-	// RetryPause before it proposes again.
+	// RetryDropped means that the leader's raft has dropped the proposal. The caller should wait
+	// for RetryPause before it proposes again.
 	RetryDropped
 )
 

@@ -45,7 +45,7 @@ func (p *testEngine) idleReadys(n int) {
 	}
 }
 
-// attempt proposes an entry and returns the message for the leader, if any.
+// attempt makes one retryable proposal of an entry and returns the message for the leader, if any.
 func (p *testEngine) attempt(id byte) *raftpb.Message {
 	p.t.Helper()
 	own, frames, bound := p.Propose(p.now(), entryWithID(id, 0), p.at+7*time.Second, id, nil)
@@ -141,8 +141,8 @@ func TestRetryableProposalIsAcceptedOnlyByLeaderOfItsTerm(t *testing.T) {
 	if follower.Receive(follower.now(), 2, attemptMessage(2, 3, 5, 1, entryWithID(1, 0))) {
 		t.Error("a follower passed a retryable proposal to raft, which would panic")
 	}
-	// A new leader sends messages before its Ready is stored, so attempts may arrive before Ready
-	// is called.
+	// A new leader sends messages before its Ready is stored, so retryable proposals may arrive
+	// before Ready is called.
 	heartbeat := message(raftpb.MsgHeartbeat, 3, 2, 0)
 	heartbeat.Term = new(uint64(6))
 	follower.send(heartbeat)

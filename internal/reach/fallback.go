@@ -117,9 +117,9 @@ func (p *Peer) EverLinked() bool { return p.everLinked }
 // SetEverLinked restores the result of EverLinked for a peer that was removed and added again.
 func (p *Peer) SetEverLinked(linked bool) { p.everLinked = linked }
 
-// SetConnectivity records the connectivity that the members' rows report. direct is true if this
-// member and the peer hear each other. relayable is true if they do not, but a third member hears
-// both. The route changes at a later call to Advance.
+// SetConnectivity records the connectivity that the members report. direct is true if this member
+// and the peer hear each other. relayable is true if they do not, but a third member hears both.
+// The route changes at a later call to Advance.
 func (p *Peer) SetConnectivity(now time.Duration, direct, relayable bool) {
 	if !p.known || p.direct != direct {
 		p.directAt = now

@@ -16,9 +16,9 @@ func (g Graph) Linked(i, j int) bool { return g.hears(i, j) && g.hears(j, i) }
 // that are linked with self and from which a path leads to target without passing through self.
 // Members that are closer to target come first.
 //
-// If self does not hear a member, its copy of that member's row may be stale, so Relays trusts what
-// the other members report about their links with it. Otherwise two members that were cut off from
-// each other before they exchanged their first rows would never find a relay.
+// If self does not hear a member, its copy of that member's list of links may be stale, so Relays
+// trusts what the other members report about their links with it. Otherwise two members that were
+// cut off from each other before they exchanged their first lists would never find a relay.
 func (g Graph) Relays(self, target int) (relays []int) {
 	if self == target {
 		return nil

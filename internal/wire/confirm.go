@@ -38,11 +38,12 @@ const (
 	confirmationValueLen = 32
 	confirmationRequest  = 1
 
-	// ConfirmationLen is the size of the section in bytes, including its header.
+	// ConfirmationLen is the size of an encoded Confirmation in bytes, including its header.
 	ConfirmationLen = fabric.SectionHeaderLen + confirmationValueLen
 )
 
-// AppendSection appends the section, with its header, to the sections of a row.
+// AppendSection encodes c, with a section header, and appends it to dst, the state that a member
+// publishes.
 func (c *Confirmation) AppendSection(dst []byte) []byte {
 	flags := uint64(0)
 	if c.Request {
@@ -55,7 +56,8 @@ func (c *Confirmation) AppendSection(dst []byte) []byte {
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionConfirmation, Version: confirmationVersion, Value: value})
 }
 
-// Parse reads the section from the sections of a row, and reports whether it is present and valid.
+// Parse decodes c from the sections of a peer's published state, and reports whether a Confirmation
+// is present and valid.
 func (c *Confirmation) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionConfirmation)
 	if !ok {

@@ -38,7 +38,7 @@ type EarlyCommitSection struct {
 	// majority answers directly, or zero if there is none.
 	ReadSeq uint64
 	// PeerReads lists the latest read request of each peer that this member had seen when it built
-	// the row.
+	// this state update.
 	PeerReads []ReadRequest
 }
 
@@ -65,7 +65,7 @@ const (
 	earlyClientWaiting = 1
 )
 
-// AppendSection appends the section, including its header, to dst.
+// AppendSection appends the encoded early commit state, with a section header, to dst.
 func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 	le := binary.LittleEndian
 	flags := uint32(0)
@@ -86,8 +86,8 @@ func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionEarlyCommit, Version: earlyVersion, Value: value})
 }
 
-// Parse decodes the section from the sections of a row, and reports whether it is present and
-// valid. It reuses the backing array of s.PeerReads.
+// Parse decodes s from the sections of a peer's published state, and reports whether it is present
+// and valid. It reuses the backing array of s.PeerReads.
 func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionEarlyCommit)
 	if !ok {

@@ -9,7 +9,7 @@ import (
 )
 
 // The encoding must not change, because members running other versions read it.
-func TestEarlyCommitSectionMatchesGoldenBytes(t *testing.T) {
+func TestEarlyCommitEncodingMatchesGoldenBytes(t *testing.T) {
 	s := EarlyCommitSection{ClientWaiting: true, Disk: DiskLog{Term: 2, First: 3, Index: 4, LastConfChange: 1}, Committable: 4, ReadSeq: 5, PeerReads: []ReadRequest{{0xa1, 6, 7}}}
 	b := func(n ...byte) (all []byte) {
 		for _, v := range n {
@@ -28,7 +28,7 @@ func TestEarlyCommitSectionMatchesGoldenBytes(t *testing.T) {
 	}
 }
 
-func TestEarlyCommitSectionRejectsMalformedInput(t *testing.T) {
+func TestEarlyCommitParserRejectsMalformedInput(t *testing.T) {
 	good := EarlyCommitSection{Disk: DiskLog{Term: 2, First: 3, Index: 4}, PeerReads: []ReadRequest{{1, 1, 1}}}
 	value := good.AppendSection(nil)[fabric.SectionHeaderLen:]
 	parse := func(version uint16, change func(b []byte) []byte) (bool, error) {
@@ -60,7 +60,7 @@ func TestEarlyCommitSectionRejectsMalformedInput(t *testing.T) {
 	}
 }
 
-// Every section that Parse accepts must re-encode to the same bytes.
+// Every input that Parse accepts must re-encode to the same bytes.
 func FuzzEarlyCommitEncodingIsCanonical(f *testing.F) {
 	for _, s := range []EarlyCommitSection{{}, {ClientWaiting: true, Disk: DiskLog{2, 3, 4, 1}, ReadSeq: 5, PeerReads: []ReadRequest{{1, 2, 3}, {4, 5, 6}}}} {
 		f.Add(s.AppendSection(nil)[fabric.SectionHeaderLen:])

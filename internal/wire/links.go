@@ -18,7 +18,7 @@ import (
 // The section lists member IDs rather than positions in a configuration, so members can read it
 // without agreeing on the configuration. Any field may change from one row to the next.
 type Links struct {
-	// Heartbeat is the longest time until the owner publishes its row again.
+	// Heartbeat is the longest time until the member publishes its state again.
 	Heartbeat time.Duration
 	// Hears lists the members that the owner hears without a relay. It has at most 255 elements.
 	Hears []fabric.MemberID
@@ -26,7 +26,7 @@ type Links struct {
 
 const linksFixedLen = 5
 
-// AppendSection appends the section, including its header, to dst.
+// AppendSection appends the encoding of l, with a section header, to dst.
 func (l *Links) AppendSection(dst []byte) []byte {
 	v := binary.LittleEndian.AppendUint32(nil, uint32(l.Heartbeat/time.Microsecond))
 	v = append(v, byte(len(l.Hears)))
@@ -36,7 +36,8 @@ func (l *Links) AppendSection(dst []byte) []byte {
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionLinks, Version: 1, Value: v})
 }
 
-// ParseLinks decodes the value of a section that owner has published. The error is a *RefusedError.
+// ParseLinks decodes the list of direct links that the member owner has published. The error is a
+// *RefusedError.
 func ParseLinks(owner fabric.MemberID, v []byte) (Links, error) {
 	if len(v) < linksFixedLen || len(v) < linksFixedLen+8*int(v[4]) {
 		return Links{}, Refused(owner, RefusedRow, "peer's list of direct links is truncated (%d bytes)", len(v))

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// RefusedError explains why a message, frame or row from a peer was rejected.
+// RefusedError explains why a message, frame or state update from a peer was rejected.
 type RefusedError struct {
 	From   fabric.MemberID // the peer at the other end of the link
 	Reason RefuseReason
@@ -50,8 +50,8 @@ const (
 	RefusedBootstrap
 	// RefusedBusy means that the queue of messages for raft is full.
 	RefusedBusy
-	// RefusedOrder means that a frame or row violates the protocol for group membership and totally
-	// ordered delivery.
+	// RefusedOrder means that a frame or state update violates the protocol for group membership
+	// and totally ordered delivery.
 	RefusedOrder
 	RefuseReasons
 )

@@ -89,7 +89,7 @@ func parsePosition(b []byte) LogPosition {
 	return LogPosition{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}
 }
 
-// Len returns the encoded size of the section in bytes, including its header but not the answers.
+// Len returns the encoded size of s in bytes, including its header but not the answers.
 func (s *RollbackSection) Len() int {
 	switch {
 	case s.RolledBack:
@@ -100,9 +100,9 @@ func (s *RollbackSection) Len() int {
 	return fabric.SectionHeaderLen + rollbackFixedLen
 }
 
-// AppendSection appends the section, including its header, to dst. It includes as many answers as
-// fit in the row, starting at index first modulo len(s.Answers). Callers vary first so that every
-// answer is eventually sent.
+// AppendSection appends the encoding of s, with a section header, to dst, the state that a member
+// publishes. It includes as many answers as the size limit allows, starting at index first modulo
+// len(s.Answers). Callers vary first so that every answer is eventually sent.
 func (s *RollbackSection) AppendSection(dst []byte, first uint64) []byte {
 	var room [rollbackMaxLen + 4*answerLen]byte
 	le, flags := binary.LittleEndian, uint32(0)
@@ -130,8 +130,8 @@ func (s *RollbackSection) AppendSection(dst []byte, first uint64) []byte {
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: v})
 }
 
-// Parse decodes the section from the sections of a row, and reports whether it is present and
-// valid. It reuses the backing array of s.Answers.
+// Parse decodes s from the sections of a peer's published state, and reports whether it is present
+// and valid. It reuses the backing array of s.Answers.
 func (s *RollbackSection) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionRollback)
 	if !ok {

@@ -9,7 +9,7 @@ import (
 )
 
 // The encoding must not change, because members running other versions read it.
-func TestRollbackSectionMatchesGoldenBytes(t *testing.T) {
+func TestDiskRollbackStateEncodingMatchesGoldenBytes(t *testing.T) {
 	words := func(n ...byte) (all []byte) {
 		for _, v := range n {
 			all = append(all, v, 0, 0, 0, 0, 0, 0, 0)
@@ -37,9 +37,9 @@ func TestRollbackSectionMatchesGoldenBytes(t *testing.T) {
 	}
 }
 
-// If the answers to peers' rollback queries do not all fit in one row, a row must carry as many as
-// fit, and successive rows must cover all of them.
-func TestRollbackQueryAnswersThatExceedSizeLimitAreSentInTurns(t *testing.T) {
+// If the answers to peers' queries about disk rollbacks do not all fit in one state update, an
+// update must carry as many as fit, and successive updates must cover all of them.
+func TestAnswersToDiskRollbackQueriesAreSentInTurnsIfTooLarge(t *testing.T) {
 	s := RollbackSection{Querying: true}
 	for i := range 31 {
 		s.Answers = append(s.Answers, RollbackAnswer{Member: fabric.MemberID(i + 1)})
@@ -61,7 +61,7 @@ func TestRollbackQueryAnswersThatExceedSizeLimitAreSentInTurns(t *testing.T) {
 	}
 }
 
-func TestRollbackSectionRejectsMalformedInput(t *testing.T) {
+func TestDiskRollbackStateParserRejectsMalformedInput(t *testing.T) {
 	good := RollbackSection{Querying: true, Answers: []RollbackAnswer{{Member: 1}}}
 	value := good.AppendSection(nil, 0)[fabric.SectionHeaderLen:]
 	for what, b := range map[string][]byte{
@@ -79,8 +79,8 @@ func TestRollbackSectionRejectsMalformedInput(t *testing.T) {
 	}
 }
 
-// Every section that Parse accepts must re-encode to the same bytes.
-func FuzzRollbackEncodingIsCanonical(f *testing.F) {
+// Every input that Parse accepts must re-encode to the same bytes.
+func FuzzDiskRollbackStateEncodingIsCanonical(f *testing.F) {
 	for _, s := range []RollbackSection{{}, {Querying: true, Answers: []RollbackAnswer{{Member: 1}, {Member: 2}}}, {RolledBack: true, FenceTerm: 3}} {
 		f.Add(s.AppendSection(nil, 0)[fabric.SectionHeaderLen:])
 	}

@@ -115,9 +115,10 @@ func (c *rowCell) checkSuccessorOf(old *rowCell) error {
 	return nil
 }
 
-// A RowWriter accumulates the acknowledgments emitted by a member's raft node. It is not safe for
-// concurrent use. The caller must serialize Note, AppendSection and the assignment of row versions,
-// so that a higher version never holds older state.
+// A RowWriter accumulates the acknowledgments emitted by a member's raft node in the state that the
+// member publishes (its row). It is not safe for concurrent use. The caller must serialize Note,
+// AppendSection and the assignment of row versions, so that a higher version never holds older
+// state.
 type RowWriter struct {
 	self    fabric.MemberID
 	ack, hb rowCell
@@ -126,9 +127,9 @@ type RowWriter struct {
 // NewRowWriter returns an empty RowWriter for a newly started process of the member self.
 func NewRowWriter(self fabric.MemberID) *RowWriter { return &RowWriter{self: self} }
 
-// Note records m in the row if possible, and reports whether it did. If it returns true, the row
-// has changed. Otherwise the caller must send m in a frame. m must be a message that raft passed to
-// the transport.
+// Note records m in the member's published state (its row) if possible, and reports whether it did.
+// If it returns true, the row has changed. Otherwise the caller must send m in a frame. m must be a
+// message that raft passed to the transport.
 func (w *RowWriter) Note(m *raftpb.Message) bool {
 	if !fitsRow(m) || m.GetTerm() == 0 || m.GetTo() == 0 || m.GetFrom() != uint64(w.self) {
 		return false
@@ -155,15 +156,15 @@ func (w *RowWriter) Note(m *raftpb.Message) bool {
 	return false
 }
 
-// RepeatDelay is how long the publication of a row may be delayed if its only change is a
-// MsgAppResp that repeats an acknowledged index. The row can then be combined with the next update.
-// Under load the next update comes within a millisecond, and the timer fires needlessly at most
-// once per RepeatDelay.
+// RepeatDelay is how long the publication of a member's state (its row) may be delayed if its only
+// change is a MsgAppResp that repeats an acknowledged index. The row can then be combined with the
+// next update. Under load the next update comes within a millisecond, and the timer fires
+// needlessly at most once per RepeatDelay.
 const RepeatDelay = 25 * time.Millisecond
 
-// Repeats reports whether m is a MsgAppResp that does not advance the index already in the row.
-// About half of all successful MsgAppResps are such repeats, because a follower also responds to
-// every MsgApp that only updates the commit index.
+// Repeats reports whether m is a MsgAppResp that does not advance the index already recorded for
+// publication. About half of all successful MsgAppResps are such repeats, because a follower also
+// responds to every MsgApp that only updates the commit index.
 //
 // A repeat must still be passed to Note, but its publication can be delayed by RepeatDelay, because
 // the leader waits for it only while probing the follower. Call Repeats before Note.
@@ -171,7 +172,8 @@ func (w *RowWriter) Repeats(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgAppResp && w.ack.seq > 0 && m.GetTerm() == w.ack.term && m.GetTo() == w.ack.to && m.GetIndex() <= w.ack.value
 }
 
-// fitsRow reports whether m has only fields that a row can represent.
+// fitsRow reports whether m has only fields that a member's published state (its row) can
+// represent.
 func fitsRow(m *raftpb.Message) bool {
 	return m.LogTerm == nil && m.Commit == nil && m.Vote == nil && m.Reject == nil && m.RejectHint == nil &&
 		len(m.Entries) == 0 && !needsProto(m)
@@ -180,8 +182,8 @@ func fitsRow(m *raftpb.Message) bool {
 // Empty reports whether no message has been recorded yet.
 func (w *RowWriter) Empty() bool { return w.ack.seq|w.hb.seq == 0 }
 
-// Accept returns the successful MsgAppResp that is stored in the row, and the number of such
-// responses recorded so far. m is nil if there have been none.
+// Accept returns the successful MsgAppResp that is currently recorded for publication, and the
+// number of such responses recorded so far. m is nil if there have been none.
 func (w *RowWriter) Accept() (m *raftpb.Message, seq uint64) {
 	c := &w.ack
 	if c.seq == 0 {
@@ -190,7 +192,7 @@ func (w *RowWriter) Accept() (m *raftpb.Message, seq uint64) {
 	return &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(uint64(w.self)), To: new(c.to), Term: new(c.term), Index: new(c.value)}, c.seq
 }
 
-// AppendSection appends the section, including its header, to dst.
+// AppendSection appends the recorded acknowledgments, with a section header, to dst.
 func (w *RowWriter) AppendSection(dst []byte) []byte {
 	le := binary.LittleEndian
 	value := make([]byte, 0, rowSectionLen)

@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A RowReader synthesizes raft messages from the rows of one peer. It is not safe for concurrent
-// use.
+// A RowReader synthesizes raft messages from the state that one peer publishes (its row). It is not
+// safe for concurrent use.
 //
 // Use the same reader for all rows of a peer, whichever port delivers them, for as long as raft
 // runs. A new reader treats the first row as new, so replacing the reader could make an old row
@@ -22,20 +22,22 @@ type RowReader struct {
 	slabs       slabs
 }
 
-// NewRowReader returns a reader with which the member self reads the rows of owner.
+// NewRowReader returns a reader with which the member self reads the raft acknowledgments that the
+// member owner publishes.
 func NewRowReader(self, owner fabric.MemberID) *RowReader {
 	return &RowReader{self: self, owner: owner}
 }
 
-// Observe processes a row and appends the resulting messages to dst: at most one MsgAppResp,
-// followed by at most one MsgHeartbeatResp. A message results if its sequence number has increased
-// and it is addressed to self. It has exactly the fields in the row, including the term, so raft
-// discards it if it is stale. The messages share no memory with the row.
+// Observe processes a peer's published state (its row) and appends the resulting messages to dst:
+// at most one MsgAppResp, followed by at most one MsgHeartbeatResp. A message results if its
+// sequence number has increased and it is addressed to self. It has exactly the fields in the row,
+// including the term, so raft discards it if it is stale. The messages share no memory with the
+// row.
 //
-// Observe ignores rows that are not newer than the last row accepted, and rows without the section.
-// It returns a *RefusedError, and leaves the reader unchanged, if a field changed in a way that the
-// format forbids or if the row is from an older incarnation. The latter is an error so that
-// operators can see why a member whose incarnation did not increase is being ignored.
+// Observe ignores rows that are not newer than the last row accepted, and rows that carry no raft
+// state. It returns a *RefusedError, and leaves the reader unchanged, if a field changed in a way
+// that the format forbids or if the row is from an older incarnation. The latter is an error so
+// that operators can see why a member whose incarnation did not increase is being ignored.
 func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
 	if row.Owner != r.owner {
 		return dst, Refused(r.owner, RefusedRow, "peer sent the published state of member %s as its own", row.Owner)
@@ -74,7 +76,7 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 	return dst, nil
 }
 
-// IsNewest reports whether row is the latest row that Observe has accepted.
+// IsNewest reports whether row is the peer's latest state update that Observe has accepted.
 func (r *RowReader) IsNewest(row *fabric.Row) bool {
 	return row.Incarnation == r.incarnation && row.Version == r.version
 }

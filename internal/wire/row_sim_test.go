@@ -196,7 +196,7 @@ func (s *rowSim) startRead(n *simNode) {
 	n.rn.ReadIndex([]byte(ctx))
 }
 
-// simInFlight limits the frames and the rows in flight. The oldest are dropped first.
+// simInFlight limits the frames and the state updates in flight. The oldest are dropped first.
 const simInFlight = 40
 
 // chaos performs one random action.
@@ -215,8 +215,8 @@ func (s *rowSim) chaos() error {
 	case op < 66 && len(s.rows) > 0:
 		i := s.choose("row", len(s.rows))
 		r := s.rows[i]
-		// Usually remove the delivered row. One time in four it stays in flight and is delivered
-		// again later.
+		// Usually remove the delivered state update. One time in four it stays in flight and is
+		// delivered again later.
 		if s.choose("repeat", 4) > 0 {
 			s.rows = append(s.rows[:i:i], s.rows[i+1:]...)
 		}
@@ -244,7 +244,8 @@ func (s *rowSim) chaos() error {
 	return s.settleReady(n)
 }
 
-// flush publishes every member's row and delivers all traffic, repeating until the cluster is idle.
+// flush publishes every member's state and delivers all traffic, repeating until the cluster is
+// idle.
 func (s *rowSim) flush() error {
 	for range 1000 {
 		before := make([]fabric.Row, len(s.nodes))
@@ -390,7 +391,7 @@ func runRowSim(scheme rowScheme, seed uint64, members, steps int) (err error) {
 
 var simSeeds = flag.Uint64("row-seeds", 60, "number of row acknowledgment scenarios to run for each cluster size")
 
-func TestAcksSentAsReplicatedStateKeepRaftSafeAndLive(t *testing.T) {
+func TestSendingOnlyLatestAcksKeepsRaftSafeAndLive(t *testing.T) {
 	for _, members := range []int{3, 5} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			for seed := range *simSeeds {
@@ -432,8 +433,9 @@ var (
 )
 
 // With CheckQuorum, identical heartbeat responses must keep the leader in office. The leader must
-// step down when the followers' raft nodes are stuck, even though their rows keep changing.
-func TestAcksSentAsReplicatedStatePreserveCheckQuorum(t *testing.T) {
+// step down when the followers' raft nodes are stuck, even though the followers keep publishing
+// state updates.
+func TestSendingOnlyLatestAcksPreservesCheckQuorum(t *testing.T) {
 	if led, err := checkQuorumScenario(goodScheme, false); err != nil || !led {
 		t.Errorf("with responsive followers: still leader = %v, error %v; want true", led, err)
 	}
@@ -475,7 +477,7 @@ func checkQuorumScenario(scheme rowScheme, stuck bool) (led bool, err error) {
 			continue
 		}
 		s.frames, s.rows = nil, nil
-		for _, n := range s.nodes[1:] { // Other sections of the rows keep changing.
+		for _, n := range s.nodes[1:] { // Parts of the published state that are unrelated to raft keep changing.
 			s.publish(n)
 			n.row.Sections = fabric.AppendSection(n.row.Sections, fabric.Section{ID: fabric.SectionBarrier, Value: readCounter(n.row.Version)})
 			if err := s.deliverRow(simRow{n.row, leader.id}); err != nil {

@@ -41,7 +41,8 @@ type ackReader interface {
 	Observe([]*raftpb.Message, *fabric.Row) ([]*raftpb.Message, error)
 }
 
-// rowScheme is a writer and a reader that together carry acknowledgments in rows.
+// rowScheme is a writer and a reader that together carry acknowledgments in a member's published
+// state (its row).
 type rowScheme struct {
 	name   string
 	writer func(self fabric.MemberID) ackWriter
@@ -117,7 +118,8 @@ func (w *acceptRejectionsWriter) Note(m *raftpb.Message) bool {
 	return w.RowWriter.Note(m)
 }
 
-// anyChangeReader incorrectly yields messages for every newer row.
+// anyChangeReader incorrectly yields messages for every newer state update, even if no ack has
+// changed.
 type anyChangeReader struct{ RowReader }
 
 func (r *anyChangeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
@@ -140,8 +142,8 @@ func (r *anyAddresseeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]
 	return msgs, err
 }
 
-// forgetfulReader incorrectly resets its state before each row, like a reader that is recreated for
-// each connection.
+// forgetfulReader incorrectly resets itself before each state update, like a reader that is
+// recreated for each connection.
 type forgetfulReader struct{ RowReader }
 
 func (r *forgetfulReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
@@ -171,7 +173,8 @@ var (
 // A chooser returns a value in [0, n). A scenario is fully determined by these values.
 type chooser func(what string, n int) int
 
-// rowExpectation is the reference model of a row. It keeps every message that the writer recorded.
+// rowExpectation is the reference model of the acks that a member publishes. It keeps every message
+// that the writer recorded.
 type rowExpectation struct{ ack, hb []*raftpb.Message }
 
 // expected returns the message that a reader at member to should synthesize for list, or nil if
@@ -210,8 +213,8 @@ type publishedRow struct {
 	expect rowExpectation
 }
 
-// rowModel emits both valid and unusual raft messages, and publishes rows in between. It delivers
-// the rows late, twice, out of order or not at all.
+// rowModel emits both valid and unusual raft messages, and publishes state updates (rows) in
+// between. It delivers the updates late, twice, out of order or not at all.
 type rowModel struct {
 	scheme  rowScheme
 	choose  chooser
@@ -295,9 +298,9 @@ func (m *rowModel) oddEmission(to, term uint64) *raftpb.Message {
 		a.Commit = new(uint64(1))
 		return a
 	case 1:
-		// Raft treats an explicit Reject=false like an ordinary successful response. The row must
-		// still not store it, because a message rebuilt from the row must be proto.Equal to the
-		// original (invariant R1).
+		// Raft treats an explicit Reject=false like an ordinary successful response. The writer
+		// must still not record it, because a message rebuilt from published state must be
+		// proto.Equal to the original (invariant R1).
 		a.Reject = new(false)
 		return a
 	case 2:
@@ -322,7 +325,8 @@ func (m *rowModel) oddEmission(to, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(uint64(rowOwner)), To: new(to), Term: new(term)}
 }
 
-// publish creates a new row version, in which an unrelated section has also changed.
+// publish creates a new version of the published state, in which a part unrelated to raft has also
+// changed.
 func (m *rowModel) publish() {
 	m.current.row.Version++
 	sections := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionBarrier, Value: readCounter(m.current.row.Version)})
@@ -377,7 +381,7 @@ func runRowModel(scheme rowScheme, choose chooser, steps int) error {
 			return err
 		}
 	}
-	m.publish() // Deliver the final row to every reader, as the transport would by retransmitting it.
+	m.publish() // Deliver the final state update to every reader, as the transport would by retransmitting it.
 	for _, id := range rowReaders {
 		if err := m.deliver(m.history[len(m.history)-1], id); err != nil {
 			return err
@@ -386,7 +390,7 @@ func runRowModel(scheme rowScheme, choose chooser, steps int) error {
 	return nil
 }
 
-func TestRowReaderRebuildsOnlyAcksThatRaftEmitted(t *testing.T) {
+func TestReceiverRebuildsOnlyAcksThatRaftEmitted(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		steps := rapid.IntRange(1, 60).Draw(t, "steps")
 		err := runRowModel(goodScheme, func(what string, n int) int { return rapid.IntRange(0, n-1).Draw(t, what) }, steps)
@@ -418,7 +422,7 @@ func TestAckReferenceModelDetectsInjectedBugs(t *testing.T) {
 	}
 }
 
-func TestRowWriterRecordsOnlyCumulativeAcks(t *testing.T) {
+func TestOnlyCumulativeAcksAreRecordedForPublication(t *testing.T) {
 	change := func(m *raftpb.Message, f func(*raftpb.Message)) *raftpb.Message { f(m); return m }
 	w := NewRowWriter(3)
 	if !w.Empty() {
@@ -487,7 +491,7 @@ func observe(t *testing.T, r ackReader, row *fabric.Row) string {
 	return strings.Join(s, "; ")
 }
 
-func TestRowReaderRebuildsEachNewAckOnce(t *testing.T) {
+func TestReceiverRebuildsEachNewlyPublishedAckOnce(t *testing.T) {
 	w, r := NewRowWriter(3), NewRowReader(1, 3)
 	check := func(why string, row *fabric.Row, want string) {
 		t.Helper()
@@ -529,9 +533,9 @@ func TestRowReaderRebuildsEachNewAckOnce(t *testing.T) {
 	}
 }
 
-// The reader must reject changes that a correct member never makes, and still accept a valid row
-// afterwards.
-func TestRowReaderRejectsRegressingOrInvalidAcks(t *testing.T) {
+// The reader must reject changes that a correct member never makes, and still accept a valid state
+// update afterwards.
+func TestReceiverRejectsRegressingOrInvalidAcks(t *testing.T) {
 	base := RowWriter{self: 3, ack: rowCell{5, 1, 10, 4, true}, hb: rowCell{5, 1, 7, 4, true}}
 	for name, change := range map[string]func(w *RowWriter){
 		"ack seq decreases":             func(w *RowWriter) { w.ack.seq-- },
@@ -602,9 +606,9 @@ func TestAckStateEncodingMatchesGoldenFileAndRejectsMalformedInput(t *testing.T)
 	}
 }
 
-// FuzzRowReader checks that no input makes the reader panic, and that it yields only valid
+// FuzzReadingPublishedAcks checks that no input makes the reader panic, and that it yields only valid
 // acknowledgments.
-func FuzzRowReader(f *testing.F) {
+func FuzzReadingPublishedAcks(f *testing.F) {
 	w := NewRowWriter(3)
 	w.Note(accept(3, 1, 5, 10))
 	w.Note(beat(3, 1, 5, readCounter(1)))
@@ -673,7 +677,7 @@ func BenchmarkRowAcks(b *testing.B) {
 	}
 }
 
-func TestRowWriterRecognizesAcksThatDoNotAdvanceIndex(t *testing.T) {
+func TestAcksThatDoNotAdvanceIndexAreRecognizedAsRepeats(t *testing.T) {
 	w := NewRowWriter(3)
 	if w.Repeats(accept(3, 1, 5, 10)) {
 		t.Error("Repeats() = true for the first successful MsgAppResp")
