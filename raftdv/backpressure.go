@@ -14,7 +14,7 @@ import (
 //
 //  1. A receiver calls Raft.Process on the port's goroutine (step.go). While raft is busy, the port
 //     delivers nothing more from that peer and returns no flow-control credit.
-//  2. The sending port queues frames up to a limit for each lane (streamQueueFrames and
+//  2. The sending port queues frames up to a limit per traffic class (streamQueueFrames and
 //     streamQueueBytes in ports.go, for the stream fabric). It then rejects them with
 //     fabric.ErrNoCredit.
 //  3. The sender passes rejected frames to the engine (sender.refused), and the receiver does the

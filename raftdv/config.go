@@ -119,7 +119,8 @@ type Config struct {
 	// The default is false.
 	EarlyCommit bool
 	// ConfirmLeader makes Transport.ConfirmLeader available, once all voters have it enabled. It
-	// requires Members, with Applied, and the program must call Transport.Stored and Transport.Fence.
+	// requires Members, with Applied. The program must call Transport.Stored, and must wait in
+	// Transport.Fence before it writes entries that would make an earlier leader's answers wrong.
 	// The default is false.
 	ConfirmLeader bool
 	// ProposalID enables the retries of Transport.Propose. It returns a number that identifies the
@@ -140,8 +141,8 @@ type Config struct {
 	Rollback RollbackMode
 	// LogPosition returns this member's current term and the term and index of the last entry on
 	// its disk, as they were before raft started. A program that sets it must call Transport.Stored
-	// for every Ready. If it is nil, rollbacks are not detected, and this member is not chosen as
-	// an election candidate until raft's messages have revealed its log position.
+	// for every Ready. If it is nil, disk rollbacks are not detected, and this member is not chosen
+	// as an election candidate until raft's messages have revealed its log position.
 	LogPosition func() (term, lastTerm, lastIndex uint64)
 	// OnFatal is called with a *RollbackError when this member must stop because raft would panic
 	// on its rolled-back log. If it is nil, the error is sent to Transport.ErrorC.
@@ -178,8 +179,8 @@ type Config struct {
 	// DeliveryDirect is in use: a member without it is treated as new and may vote twice.
 	ViewFile string
 	// PeerPositionsFile is the file that stores the last known log positions of the other members,
-	// so that a rollback is detected even if all members restart. Without it, only members that
-	// kept running can detect a rollback.
+	// so that a disk rollback is detected even if all members restart. Without it, only members
+	// that kept running can detect that a peer's disk was rolled back.
 	PeerPositionsFile string
 	// Audit makes members sign their votes and log contents, and expose any member that sends
 	// conflicting statements to different peers. It requires Members, and the program must call

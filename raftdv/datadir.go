@@ -153,7 +153,7 @@ func (sf *stateFiles) readPeerPositions() {
 			err = sf.driver.engine.RestorePeerPositions(saved)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			sf.lg.Warn("failed to read the saved log positions of peers; only running members can detect rollbacks",
+			sf.lg.Warn("failed to read the saved log positions of peers; only running members can detect that a peer's disk was rolled back",
 				sf.idField(), zap.String("file", file), zap.Error(err))
 		}
 	}

@@ -46,8 +46,8 @@
 //     including at the leader.
 //  9. For EarlyCommit, delay every other linearizable response until the applied index reaches
 //     [Transport.Floor].
-//  10. For ConfirmLeader, call [Transport.Fence] before writing a Ready that contains a fenced
-//     entry.
+//  10. For ConfirmLeader, call [Transport.Fence] before writing a Ready that contains a
+//     configuration change, or an entry that would make an earlier leader's answers wrong.
 //  11. For ProposalID, propose through [Transport.Propose], and follow the rules in the
 //     documentation of Config.ProposalID.
 //  12. For RollbackRecover with a StateHandler, verify the state machine and call

@@ -156,7 +156,7 @@ func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
 }
 
 // Enabling arbitrated elections in an idle cluster must not make any member suspect the leader.
-func TestEnablingElectionArbiterDoesNotSuspectHealthyLeader(t *testing.T) {
+func TestEnablingElectionStateMachineDoesNotSuspectHealthyLeader(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOff)
 	leaderOf(t, rafts)
 	for range 3 {
@@ -202,8 +202,8 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	return wrong
 }
 
-// The election arbiter must not withhold a message from raft for longer than holdLimit, even if the
-// timer loop was waiting for a later deadline (invariant E3).
+// The election state machine must not withhold a message from raft for longer than holdLimit, even
+// if the timer loop was waiting for a later deadline (invariant E3).
 func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 	n := startAlone(t, ElectionsOff)
 	g := &n.dv.driver
@@ -302,8 +302,8 @@ func TestMetricsCanBeGatheredDuringStart(t *testing.T) {
 	wg.Wait()
 }
 
-// A message that the election arbiter has withheld must reach raft before later messages from the
-// same peer.
+// A message that the election state machine has withheld must reach raft before later messages from
+// the same peer.
 func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 	n := startAlone(t, ElectionsOn)
 	g := &n.dv.driver
@@ -356,7 +356,7 @@ func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 }
 
 // A queued MsgTimeoutNow must be discarded if elections are switched off before raft receives it.
-func TestQueuedCampaignIsDroppedWhenElectionArbiterIsDisabled(t *testing.T) {
+func TestQueuedCampaignIsDroppedWhenElectionStateMachineIsDisabled(t *testing.T) {
 	n := startAlone(t, ElectionsOn)
 	entered, gate := make(chan struct{}), make(chan struct{})
 	n.raft.mu.Lock()
@@ -475,9 +475,9 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 	}
 }
 
-// A message that raft rejects must not affect the election arbiter. Otherwise a removed member
-// could raise the arbiter's term and make it suspect a healthy leader.
-func TestRemovedMemberCannotRaiseElectionArbiterTerm(t *testing.T) {
+// A message that raft rejects must not affect the transport's election state machine. Otherwise a
+// removed member could raise that state machine's term and make it suspect a healthy leader.
+func TestRemovedMemberCannotRaiseElectionStateMachineTerm(t *testing.T) {
 	n := startAlone(t, ElectionsOn)
 	lead(t, &n.dv.driver)
 	n.raft.mu.Lock()
@@ -536,7 +536,7 @@ func TestElectionModeChangeResetsRoundCount(t *testing.T) {
 
 // Config.Members must be polled while arbitrated elections are off, because they can only be turned
 // on once the membership is known.
-func TestMembershipIsPolledWhileElectionArbiterIsOff(t *testing.T) {
+func TestMembershipIsPolledWhileElectionStateMachineIsOff(t *testing.T) {
 	var asked atomic.Int32
 	nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() (m Members) {
 		asked.Add(1)
@@ -554,7 +554,7 @@ type stuckPort struct {
 	fabric.Port
 	entered chan struct{} // signaled when Publish is called
 	free    chan struct{}
-	rows    chan fabric.Row // if not nil, receives each published row, without its sections
+	rows    chan fabric.Row // if not nil, receives each published state record, with Sections removed
 }
 
 func newStuckPort() *stuckPort {
@@ -638,7 +638,7 @@ func mustReturn(t *testing.T, what string, f func()) {
 }
 
 // Send must not block while a port is blocked in Publish. Raft acks that are sent in the meantime
-// are included in the next row (the state record that Publish broadcasts).
+// are included in the next state record that Publish broadcasts.
 func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{}, port, 2)
@@ -664,8 +664,8 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	}
 }
 
-// Publishing the row (the member's state record) for ordered delivery may block on a port, so Send
-// must not do it on raft's goroutine.
+// Publishing the member's state to its peers for ordered delivery may block on a port, so Send must
+// not do it on raft's goroutine.
 func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{
@@ -715,7 +715,7 @@ func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
 	mustReturn(t, "Send blocked on the port", func() {
 		tr.Send([]*raftpb.Message{{Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5))}})
 	})
-	<-port.entered // Another goroutine publishes the row.
+	<-port.entered // Another goroutine publishes the member's state.
 }
 
 // When several fabrics report link changes concurrently, the final route must match the final link
@@ -747,7 +747,7 @@ func TestEngineTimerFiresOnTimeAfterDeadlineMovesEarlier(t *testing.T) {
 		tr.membership.refresh()
 		tr.wg.Go(g.run)
 		tr.wg.Go(g.runPublisher)
-		for range 200 { // Wait until the first five election attempts have timed out.
+		for range 200 { // Wait until the first five attempts to elect a leader have timed out.
 			g.receive(beatMsg(2, 1, 5))
 			time.Sleep(time.Millisecond)
 		}

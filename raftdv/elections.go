@@ -55,8 +55,8 @@ type ElectionState struct {
 	// LeaderSuspectAfter is how long, in milliseconds, a leader that is replicating entries may be
 	// silent before this member suspects it. It is 0 unless another member is the leader.
 	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
-	// HeldMessages is the number of received messages that the election arbiter is currently
-	// withholding from raft.
+	// HeldMessages is the number of received messages that the transport's election state machine
+	// is currently withholding from raft.
 	HeldMessages int `json:"held_messages"`
 	// Elections counts the elections that this member observed from start to finish.
 	// FalseSuspicions counts the times that a suspected member turned out to be alive.
@@ -250,8 +250,8 @@ var knownReasons = map[election.EventKind][]string{
 // An ElectionEvent reports a step in an election, or a suspicion that may lead to one. Event.Peer
 // is the member concerned, if any.
 type ElectionEvent struct {
-	// Kind names the step, for example "suspected", "started", "endorsed", "nominated" or
-	// "elected".
+	// Kind names the step, for example "suspected", "started", "endorsed" (declared support for a
+	// candidate), "nominated" (was chosen to campaign) or "elected".
 	Kind    string `json:"kind"`
 	Term    uint64 `json:"term,omitempty"`
 	Attempt int    `json:"attempt,omitempty"`

@@ -222,7 +222,7 @@ func TestCrashedLeaderIsReplacedInOneRound(t *testing.T) {
 }
 
 // Negative control: with arbitrated elections off, the transport chooses no candidate.
-func TestNoCandidateIsChosenWhenElectionArbiterIsOff(t *testing.T) {
+func TestNoCandidateIsChosenWhenElectionStateMachineIsOff(t *testing.T) {
 	wrong := crashLeader(t, 3, ElectionsOff)
 	if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
 		t.Errorf("problems without an arbiter = %q, want a missing nomination", wrong)
@@ -304,8 +304,9 @@ func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 	return sum
 }
 
-// electionEvents returns two events of the election's winner, won: its first suspicion of the old
-// leader, and its last nomination as the candidate. It considers only events numbered after since.
+// electionEvents returns two events of the election's winner, won: when it first suspected the old
+// leader, and when it was last chosen as the candidate. It considers only events numbered after
+// since.
 func electionEvents(t *testing.T, won, old *raftNode, since uint64) (suspicion, nomination ElectionEvent) {
 	t.Helper()
 	eventually(t, "the election of "+won.id.String()+" is reported", func() bool {
@@ -337,7 +338,7 @@ func electionEvents(t *testing.T, won, old *raftNode, since uint64) (suspicion, 
 }
 
 // A silent leader is suspected and replaced in the next term. On a loaded machine the first attempt
-// may time out; each later attempt uses a higher term than all earlier ones.
+// to elect a successor may time out; each later attempt uses a higher term than all earlier ones.
 func TestSilentLeaderIsReplaced(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
@@ -389,8 +390,8 @@ func TestLongerElectionTimeoutSlowsLeaderFailureDetection(t *testing.T) {
 	}
 }
 
-// Pause must also stop the member's periodic state broadcasts (rows), which would show that the
-// leader is alive. Only the leader is paused, so the followers would still accept them.
+// Pause must also stop the member's periodic state broadcasts, which would show that the leader is
+// alive. Only the leader is paused, so the followers would still accept them.
 func TestPausedLeaderIsReplaced(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
@@ -403,7 +404,7 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 
 // Arbitrated elections are off while a voter runs unmodified rafthttp, and turn on once that member
 // is no longer a voter.
-func TestUnmodifiedEtcdVoterDisablesElectionArbiter(t *testing.T) {
+func TestUnmodifiedEtcdVoterDisablesElectionStateMachine(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn, 3)
 	leaderOf(t, rafts)
 	for _, r := range rafts[:2] {
@@ -489,7 +490,7 @@ func TestObserveOnlyElectionModeStartsNoCampaign(t *testing.T) {
 	}
 }
 
-func TestElectionArbiterRequiresMembershipCallback(t *testing.T) {
+func TestElectionStateMachineRequiresMembershipCallback(t *testing.T) {
 	if err := (Config{Elections: ElectionsOn}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
 		t.Errorf("Validate() = %v, want an error about Config.Members", err)
 	}
@@ -510,7 +511,7 @@ func TestElectionArbiterRequiresMembershipCallback(t *testing.T) {
 
 // Arbitration stays off if raft's election timeout is too short for an arbitrated election to
 // finish first.
-func TestShortElectionTimeoutDisablesElectionArbiter(t *testing.T) {
+func TestShortElectionTimeoutDisablesElectionStateMachine(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{
 		Elections: ElectionsOn, ElectionTimeout: 100 * time.Millisecond,
 		Members: func() Members { return Members{Voters: []fabric.MemberID{1}} },
@@ -524,7 +525,7 @@ func TestShortElectionTimeoutDisablesElectionArbiter(t *testing.T) {
 // A voter that has long been reachable only over rafthttp disables arbitrated elections, as
 // unmodified etcd does. A voter whose other links have only just failed does not, because it may
 // have crashed.
-func TestVoterReachableOnlyOverRafthttpDisablesElectionArbiter(t *testing.T) {
+func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	p := nodes[0].dv.peer(2)
@@ -577,7 +578,7 @@ func TestPartitionedVoterIsNotMistakenForUnmodifiedEtcd(t *testing.T) {
 
 // State must keep reporting why arbitrated elections are off across repeated membership polls, for
 // as long as the cause remains.
-func TestReasonForDisabledElectionArbiterSurvivesMembershipRefresh(t *testing.T) {
+func TestReasonForDisabledElectionStateMachineSurvivesMembershipRefresh(t *testing.T) {
 	var many []fabric.MemberID
 	for i := range election.MaxMembers + 1 {
 		many = append(many, fabric.MemberID(i+1))

@@ -19,8 +19,8 @@ const (
 	// because every heartbeat wakes all peers. Such a member is suspected after three missed
 	// heartbeats.
 	idleBeat = 10 * engine.SuspectAfter / 3
-	// holdLimit is the longest time for which the election arbiter withholds a received message
-	// from raft.
+	// holdLimit is the longest time for which the election state machine withholds a received
+	// message from raft.
 	holdLimit = 100 * time.Millisecond
 	// warmUp is the period after startup during which this member is slower to suspect its leader.
 	warmUp = 3 * time.Second

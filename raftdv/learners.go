@@ -11,16 +11,17 @@ import (
 )
 
 // The transport treats a learner like any other peer for connections, routes, replication and
-// snapshots. It learns who is a learner from Members.Learners. Learners differ from voters as follows:
+// snapshots. It learns who is a learner from Members.Learners. Learners differ from voters as
+// follows:
 //
-//   - Elections: a learner never endorses a nominee and counts toward no majority
-//     (internal/election). A learner that runs stock rafthttp does not disable arbitration, whereas
-//     such a voter does (unsupportedVoter below).
+//   - Elections: a learner never declares support for a candidate and counts toward no majority
+//     (internal/election). A learner that runs stock rafthttp does not disable the transport's
+//     election state machine, whereas such a voter does (unsupportedVoter below).
 //   - Quorum reads and early commit: a learner takes no part. It reads through the leader and waits
 //     for the leader's commit index (internal/engine).
 //   - Leader confirmation: the leader asks only voters (internal/engine).
-//   - Ordered delivery: a learner belongs to no view until it is promoted (package barrier), so its
-//     messages bypass the order.
+//   - Ordered delivery: a learner belongs to no membership view until it is promoted (package
+//     barrier), so its messages bypass the order.
 
 // unsupportedVoter returns why some voter cannot take part in arbitrated elections, or "" if all
 // can. A voter cannot if it runs unmodified rafthttp, runs a version without this feature, or is

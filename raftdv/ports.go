@@ -16,8 +16,9 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/session"
 )
 
-// streamQueueFrames limits the unacknowledged frames for each lane and peer on the stream fabric.
-// It is large because raft keeps up to 512 MsgApps in flight and may send many small ones in a row.
+// streamQueueFrames limits the unacknowledged frames for each peer and traffic class on the stream
+// fabric. It is large because raft keeps up to 512 MsgApps in flight and may send many small ones
+// back to back.
 const streamQueueFrames = 1 << 16
 
 // streamQueueBytes limits the size of the unacknowledged appends to one peer. On a slow link, a

@@ -35,8 +35,8 @@ func TestStalledLeaderIsReplacedOnlyAfterFollowersCheckTheirOwnDisks(t *testing.
 	old.disk.Lock()
 	defer old.disk.Unlock()
 
-	// Wait until raft's election timers have fired at both followers. If the election arbiter did
-	// not intervene, one of them would now be elected.
+	// Wait until raft's election timers have fired at both followers. If the transport's election
+	// state machine did not intervene, one of them would now be elected.
 	eventually(t, "both followers are pre-candidates, or the term has changed", func() bool {
 		a, b := rest[0].status(), rest[1].status()
 		return a.RaftState == raft.StatePreCandidate && b.RaftState == raft.StatePreCandidate || a.GetTerm() != term

@@ -20,8 +20,9 @@ type Proposal struct {
 	// Entry has the Type and Data to commit. It must not be modified after the call.
 	Entry *raftpb.Entry
 	// Unbound proposes the same entry through raft, as raft.Node.Propose or ProposeConfChange does.
-	// The transport retries safely by making each attempt valid in only one term. When it cannot do
-	// that, it calls Unbound instead, at most once, and does not retry afterwards.
+	// The transport retries safely by making each submission of the entry valid in only one term.
+	// When it cannot do that, it calls Unbound instead, at most once, and does not retry
+	// afterwards.
 	Unbound func(context.Context) error
 	// MayRetry, if not nil, is called before each retry and after a wait for a leader. It may
 	// block. If it returns false, the proposal is abandoned and is certain never to be committed.

@@ -16,10 +16,11 @@ type rowPublisher struct {
 	handoff chan struct{} // asks runPublisher to take over the publishing
 }
 
-// publish sends this member's row to the peers that are waiting for it. The caller must hold mu,
-// which publish releases while it calls a port. If another goroutine is already publishing, publish
-// returns immediately and leaves the work to that goroutine. The caller may be raft's goroutine, so
-// publish sends only the rows that are due now and hands any further work to runPublisher.
+// publish sends this member's state record (its row) to the peers that are waiting for it. The
+// caller must hold mu, which publish releases while it calls a port. If another goroutine is
+// already publishing, publish returns immediately and leaves the work to that goroutine. The caller
+// may be raft's goroutine, so publish sends only the updates that are due now and hands any further
+// work to runPublisher.
 func (d *driver) publish(now ordered.Instant) {
 	if d.rows.active || !d.engine.HasBroadcast() && d.engine.Rows() == 0 {
 		return

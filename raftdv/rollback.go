@@ -16,8 +16,8 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// A RollbackMode selects how a Transport handles a rollback: a member restarts with a log or term
-// that is older than what it had acknowledged.
+// A RollbackMode selects how a Transport handles a disk rollback, in which a member restarts with a
+// log or term that is older than what it had acknowledged.
 type RollbackMode uint8
 
 const (
@@ -29,7 +29,7 @@ const (
 	// election timeout. Only the log is recovered. A program whose state machine can be restored
 	// separately from the log must verify it; see Config.StateHandler.
 	RollbackRecover
-	// RollbackOff disables rollback detection.
+	// RollbackOff disables the detection of disk rollbacks.
 	RollbackOff
 )
 
@@ -76,11 +76,12 @@ type RollbackState struct {
 	// vote until then. BlockedReason explains what is delaying the recovery, if that is known.
 	Recovered     bool   `json:"recovered"`
 	BlockedReason string `json:"blocked_reason,omitempty"`
-	// Count is the number of the member's rollbacks since the reporting process started.
+	// Count is the number of times that the member's disk was rolled back since the reporting
+	// process started.
 	Count uint64 `json:"count"`
 }
 
-// String describes the member's position before and after the rollback.
+// String describes the member's log position before and after its disk was rolled back.
 func (r *RollbackState) String() string {
 	if r.Previous.LastTerm == r.Current.LastTerm && r.Previous.LastIndex == r.Current.LastIndex {
 		return fmt.Sprintf("member %s was rolled back from term %d to term %d", r.Member, r.Previous.Term, r.Current.Term)
@@ -104,8 +105,8 @@ func (s LogPosition) last() string {
 	return fmt.Sprintf("%d (term %d)", s.LastIndex, s.LastTerm)
 }
 
-// A RollbackEvent reports a rollback or a step in its recovery. Event.Peer is the member that was
-// rolled back.
+// A RollbackEvent reports a disk rollback or a step in the recovery from it. Event.Peer is the
+// member whose disk was rolled back.
 type RollbackEvent struct {
 	// Kind is "detected", "recovered", "leader-transfer", "transfer-blocked", "waiting" or
 	// "leader-unsupported".
@@ -126,7 +127,7 @@ var rollbackKinds = map[engine.RollbackEventKind]struct {
 	engine.RollbackNoHandover:  {"leader-unsupported", zapcore.WarnLevel},
 }
 
-// A rollbackTracker records and reports the rollbacks that the engine detects.
+// A rollbackTracker records and reports the disk rollbacks that the engine detects.
 type rollbackTracker struct {
 	*env
 	peers    *peerSet
@@ -192,9 +193,9 @@ func rollbackText(v *engine.RollbackEvent) string {
 		return (&RollbackState{Member: v.Member.String(), Previous: LogPosition(v.Previous), Current: LogPosition(v.Current)}).String()
 	case engine.RollbackRecovered:
 		if v.Took == 0 {
-			return who + " had already recovered when this member learned of its rollback"
+			return who + " had already recovered when this member learned of its disk rollback"
 		}
-		return fmt.Sprintf("%s recovered %.1f s after its rollback", who, v.Took.Seconds())
+		return fmt.Sprintf("%s recovered %.1f s after its disk rollback", who, v.Took.Seconds())
 	case engine.RollbackHandover:
 		return fmt.Sprintf("transferring leadership to member %s so that %s can catch up", v.Other, who)
 	case engine.RollbackNoSuccessor:

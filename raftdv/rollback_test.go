@@ -19,7 +19,7 @@ import (
 
 // Both members restart, and the second one has lost log entries. Only the first member's
 // PeerPositionsFile records how long that log was.
-func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
+func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 	dir := t.TempDir()
 	live := func(index uint64, logged func(zapcore.Entry) error) []*node {
 		var options []nodeOptions
@@ -48,10 +48,10 @@ func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 
 	nodes = live(38, nil)
 	for _, n := range nodes {
-		eventually(t, "the member reports the rollback", func() bool { return len(n.dv.State().Rollbacks) > 0 })
+		eventually(t, "the member reports the disk rollback", func() bool { return len(n.dv.State().Rollbacks) > 0 })
 		r := n.dv.State().Rollbacks[0]
 		if r.Member != "2" || r.Previous != (LogPosition{2, 2, 139}) || r.Current != (LogPosition{2, 2, 38}) || r.Recovered || r.Count != 1 {
-			t.Errorf("member %s reports %+v, want one rollback of member 2 from index 139 to 38", n.id, r)
+			t.Errorf("member %s reports %+v, want one disk rollback of member 2 from index 139 to 38", n.id, r)
 		}
 		eventually(t, "the member publishes the event", func() bool {
 			events, _, _ := EventsAfter(0)
@@ -67,7 +67,7 @@ func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 	}
 	warned := make(chan struct{}, 100)
 	stop(live(38, func(e zapcore.Entry) error {
-		if e.Message == "failed to read the saved log positions of peers; only running members can detect rollbacks" {
+		if e.Message == "failed to read the saved log positions of peers; only running members can detect that a peer's disk was rolled back" {
 			warned <- struct{}{}
 		}
 		return nil
@@ -110,8 +110,8 @@ func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
 	}
 }
 
-// Each rollback event has a log message and updates the member's RollbackState.
-func TestRollbackEventsUpdateState(t *testing.T) {
+// Each disk rollback event has a log message and updates the member's RollbackState.
+func TestDiskRollbackEventsUpdateState(t *testing.T) {
 	spot := func(term, lastTerm, lastIndex uint64) wire.LogPosition {
 		return wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 	}
@@ -128,7 +128,7 @@ func TestRollbackEventsUpdateState(t *testing.T) {
 		{engine.RollbackEvent{Kind: engine.RollbackNoSuccessor}, "cannot transfer leadership to let member 2 catch up: no other voter is available", false, true},
 		{engine.RollbackEvent{Kind: engine.RollbackNoSuccessor, Other: 3, Lacks: 5000}, "cannot transfer leadership to let member 2 catch up: member 3 is 5000 entries behind", false, true},
 		{engine.RollbackEvent{Kind: engine.RollbackHandover, Other: 3}, "transferring leadership to member 3 so that member 2 can catch up", false, false},
-		{engine.RollbackEvent{Kind: engine.RollbackRecovered, Took: 420 * time.Millisecond}, "member 2 recovered 0.4 s after its rollback", true, false},
+		{engine.RollbackEvent{Kind: engine.RollbackRecovered, Took: 420 * time.Millisecond}, "member 2 recovered 0.4 s after its disk rollback", true, false},
 		{engine.RollbackEvent{Kind: engine.RollbackDetected, Previous: spot(7, 6, 38), Current: spot(6, 6, 38)}, "member 2 was rolled back from term 7 to term 6", false, false},
 	} {
 		c.event.Member = 2

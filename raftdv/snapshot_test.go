@@ -220,7 +220,7 @@ func loseSnapshot(n *node, by *fabricPort) {
 	n.dv.snapshots.settled(by, &fabric.Resolution{To: 2, Ticket: 1, Err: fabric.ErrLost})
 }
 
-// bulkFrames returns the number of frames that a fabric has sent on the bulk lane.
+// bulkFrames returns the number of frames that a fabric has sent in the bulk traffic class.
 func bulkFrames(r *fabricPort) (frames uint64) {
 	for _, l := range r.port.(fabric.StatsReporter).Stats(nil) {
 		frames += l.Lane[fabric.LaneBulk].Sent

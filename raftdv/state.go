@@ -29,7 +29,8 @@ type State struct {
 	Relays *RelayState `json:"relays,omitempty"`
 	// Follower is nil if both quorum reads and early commit are disabled.
 	Follower *FollowerState `json:"follower,omitempty"`
-	// Rollbacks lists the members whose rollback was detected while this process was running.
+	// Rollbacks lists the members for which a disk rollback was detected while this process was
+	// running.
 	Rollbacks []RollbackState `json:"rollbacks,omitempty"`
 	// Audit is nil unless Config.Audit is set.
 	Audit *AuditState `json:"audit,omitempty"`

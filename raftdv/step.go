@@ -127,7 +127,7 @@ func (st *stepper) isNewProposal(from fabric.MemberID, h *wire.ProposalHeader) b
 	return st.driver.engine.IsNew(from, h)
 }
 
-// stepped records that a proposal attempt has been passed to raft.
+// stepped notifies the engine that the proposal in m has been passed to raft.
 func (st *stepper) stepped(m *raftpb.Message) {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
@@ -182,7 +182,7 @@ func (st *stepper) stepReleased(m *raftpb.Message) {
 const maxReleaseQueue = 4096
 
 // A releaseQueue holds messages for raft that do not come straight from the network: those that the
-// election arbiter withheld and has now released, and the arbiter's own requests to campaign.
+// election state machine withheld and has now released, and its own requests to campaign.
 type releaseQueue struct {
 	// busy is set while messages are queued or being stepped. It is written under mu, and read
 	// without it for every received message.

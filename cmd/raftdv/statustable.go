@@ -200,7 +200,7 @@ func rollbackText(s *raftdv.State, now time.Time) (lines []string) {
 		r := &s.Rollbacks[i]
 		text := fmt.Sprintf("%v ago: %s", since(now, r.Time), r)
 		if r.Count > 1 {
-			text += fmt.Sprintf(" (%d rollbacks so far)", r.Count)
+			text += fmt.Sprintf(" (%d disk rollbacks so far)", r.Count)
 		}
 		switch {
 		case r.Recovered:

@@ -28,7 +28,7 @@ func (l *leaderTransfer) repair(context.Context, int, *cluster.Member) error { r
 
 // This test logs the shortest failover time that the benchmark can report, by measuring a voluntary
 // leadership transfer. The time includes the 2 ms interval between probe writes.
-func TestLeadershipTransferMeasuresFloorOfFailoverTime(t *testing.T) {
+func TestLeadershipTransferMeasuresLowerBoundOfFailoverTime(t *testing.T) {
 	p := programs(t)
 	l := &leaderTransfer{}
 	s, err := openSystem(t.Context(), Stock, p, 3, l)

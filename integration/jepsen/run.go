@@ -151,7 +151,8 @@ func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err err
 		cfg.Endpoints = append(cfg.Endpoints, workload.Endpoint{Member: m.Name, URL: m.ClientURL})
 	}
 	err = retry(ctx, recoverTimeout, func(context.Context) (err error) {
-		// The clients must outlive the context of a single attempt, so pass the outer context.
+		// The clients are used after this retried call returns and its context ends, so pass the
+		// outer context.
 		cohort, err = r.load.StartCohort(ctx, cfg)
 		return err
 	})

@@ -34,7 +34,7 @@ func newTable(title string, entries []Entry) *table {
 	return &table{[][]string{heads}, columns}
 }
 
-// row adds a row, unless all its cells are empty.
+// row adds a row to the table, unless all its cells are empty.
 func (t *table) row(name string, cell func([]*Results) string) {
 	cells := []string{name}
 	for _, c := range t.columns {

@@ -50,7 +50,7 @@ func compare(with, without times) (ratio float64, text string) {
 
 // With lookahead, idle members promise in advance not to send. Receivers must then deliver a single
 // sender's message on arrival, without waiting to hear from each other.
-func TestLookaheadReducesDeliveryLatency(t *testing.T) {
+func TestAnnouncingIdlenessInAdvanceReducesOrderedDeliveryLatency(t *testing.T) {
 	network, err := netns.NewEmulated(t.Context(), members)
 	if errors.Is(err, guard.ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.TUN()...)

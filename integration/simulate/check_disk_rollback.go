@@ -34,10 +34,10 @@ func (k *diskCheck) restarted(m *member) {
 			return
 		}
 		// Before this restart, the member already recovered by receiving an entry from a later
-		// leader. That process exited before it asked any peer about a rollback, so there is
-		// nothing left to report.
+		// leader. That process exited before it asked any peer whether its disk was rolled back, so
+		// there is nothing left to report.
 		if len(m.reportedBy) == 0 && start.LastTerm > b.previous.Term {
-			k.c.trace("%s lost its log position %v and recovered to %v before any peer detected the rollback", m.id, b.previous, start)
+			k.c.trace("%s lost its log position %v and recovered to %v before any peer detected the disk rollback", m.id, b.previous, start)
 			m.rollback = nil
 			return
 		}
@@ -49,11 +49,11 @@ func (k *diskCheck) restarted(m *member) {
 	})
 }
 
-// event checks a rollback event that n reported.
+// event checks a disk rollback event that n reported.
 func (k *diskCheck) event(n *node, e *engine.RollbackEvent) {
 	m := k.c.member(e.Member)
 	b := m.rollback
-	k.c.trace("%s reports a rollback event: %+v", n.m.id, *e)
+	k.c.trace("%s reports a disk rollback event: %+v", n.m.id, *e)
 	switch {
 	case e.Kind == engine.RollbackDetected && m.lost == nil:
 		k.c.fail(checkD1, "%s falsely reports that %s was rolled back from %v to %v", n.m.id, e.Member, e.Previous, e.Current)
@@ -81,7 +81,7 @@ func (k *diskCheck) leaderTransfer(n *node, e *engine.RollbackEvent) {
 		k.c.fail(checkD7, "%s transfers leadership to %s, whose disk was rolled back", n.m.id, next.id)
 	}
 	if s, ok := next.node.eng.RollbackState(next.id); ok && s.Querying && next.node.m.up < now-recoveryGrace {
-		k.c.fail(checkD7, "%s transfers leadership to %s, which is still querying its peers for a rollback", n.m.id, next.id)
+		k.c.fail(checkD7, "%s transfers leadership to %s, which is still asking its peers whether its disk was rolled back", n.m.id, next.id)
 	}
 	if b.transferredAt != 0 && now-b.transferredAt < recoveryGrace {
 		k.c.fail(checkD7, "leadership was transferred twice to recover %s, within %v", e.Member, now-b.transferredAt)

@@ -16,8 +16,9 @@ import (
 // docs/research/elections.md. Whether that assumption held is derived from the injected faults and
 // from the latency of frames and syncs.
 
-// A frame or disk sync that takes longer than these limits violates the timing assumption. The
-// default timeout of an election attempt, 20 ms, allows for three such frames and two such syncs.
+// A frame or disk sync that takes longer than these limits violates the timing assumption. One
+// attempt to elect a leader times out after 20 ms by default, which allows for three such frames
+// and two such syncs.
 const (
 	slowFrame = 2 * time.Millisecond
 	slowSync  = 7 * time.Millisecond
@@ -41,7 +42,7 @@ type electionRecord struct {
 	seen       time.Duration // time of the last event
 	ended      time.Duration
 	rounds     int
-	nominees   []*member // members that were endorsed or campaigned
+	nominees   []*member // members that were supported as the candidate, or campaigned
 	failed     int
 	outside    string // why the timing assumption did not hold; empty if it held
 	reported   bool

@@ -7,12 +7,13 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This file checks that a member supports (endorses) at most one candidate per election attempt,
-// even across restarts (invariant E4). A restarted member endorses nobody until the attempts from
+// This file checks that a member supports at most one candidate in each attempt to elect a leader,
+// even across restarts (invariant E4). A restarted member supports nobody until the attempts from
 // before its restart are over.
 
-// These are the byte offsets of the candidate that a member supports, and of the term and attempt,
-// within the state that the member publishes to its peers (see internal/election/section.go).
+// These are byte offsets within the election state that a member publishes to its peers (see
+// internal/election/section.go). They locate the candidate that the member supports, the term, and
+// the number of the attempt to elect a leader.
 const (
 	endorsedTerm    = 24
 	endorsedAttempt = 32

@@ -2,8 +2,9 @@ package simulate
 
 import "github.com/raftdv/dv/fabric"
 
-// delivered checks that for each sender, receiver and lane, the delivered frames are a prefix of
-// the sent frames, in order and without duplicates, except for reported gaps (invariant F1).
+// delivered checks that on each ordered channel (lane) from a sender to a receiver, the delivered
+// frames are a prefix of the sent frames, in order and without duplicates, except for reported gaps
+// (invariant F1).
 
 func (l *ledger) delivered(n *node, from fabric.MemberID, f *fabric.Frame) {
 	p := l.find(f.Stream, n.m)

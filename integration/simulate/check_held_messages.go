@@ -7,8 +7,8 @@ import "time"
 // have been passed to raft or reported as discarded. Time is measured on the member's own clock,
 // and the member's timers do not fire while it is paused or down.
 
-// timeoutFactor returns the factor by which the election state machine currently scales its attempt
-// timeout and its limit for holding messages.
+// timeoutFactor returns the factor by which the election state machine currently scales two limits:
+// how long it tries to elect one candidate, and how long it withholds a message from raft.
 func (n *node) timeoutFactor() int64 { return max(1, int64(n.attemptTimeout/electionAttemptTimeout)) }
 
 // heldCheck checks that no raft message is held back for longer than limit (invariant E3). A zero

@@ -38,7 +38,8 @@ func isFenced(e *raftpb.Entry) bool {
 	return e.GetType() != raftpb.EntryNormal || e.GetIndex()%fencedEvery == 0
 }
 
-// fence returns how long raft's loop has to wait before it writes or sends entries.
+// fence returns how long raft's loop has to wait before it writes or sends entries, so that no
+// earlier leader can still consider itself the leader.
 func (n *node) fence(entries []*raftpb.Entry) (wait time.Duration) {
 	for _, e := range entries {
 		if n.c.cfg.Leases && isFenced(e) {

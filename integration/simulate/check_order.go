@@ -35,8 +35,8 @@ type orderCheck struct {
 	// taken holds the number of frames that each incarnation has received from each member in a
 	// view.
 	taken map[incarnationView][]uint64
-	// floors holds the start timestamp of every view that a member has joined, sorted by view
-	// number.
+	// floors holds the start timestamp of every membership view that a member has joined, sorted by
+	// view number.
 	floors []viewFloor
 }
 

@@ -1,9 +1,9 @@
 package simulate
 
 // bounded checks that the unacknowledged bytes at a sender stay within the configured queue limit,
-// for each destination and lane (invariant F3). ledger.held applies the same limit to the bytes
-// that the receiver has acknowledged but not delivered. The receiver may hold one more frame to
-// fill a gap.
+// for each destination and traffic class (invariant F3). ledger.held applies the same limit to the
+// bytes that the receiver has acknowledged but not delivered. The receiver may hold one more frame
+// to fill a gap.
 
 func (l *ledger) bounded(p *sentFrame, b *laneState) {
 	if limit := l.c.checks.queue; b.openBytes > limit {

@@ -6,9 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This file checks that the ticket (the delivery receipt) of every sent frame resolves exactly once
-// and in bounded time, as acknowledged or lost (invariant F2). An acknowledged frame must be in the
-// receiver's memory.
+// This file checks that every sent frame is reported to its sender as acknowledged or lost, exactly
+// once and in bounded time (invariant F2). An acknowledged frame must be in the receiver's memory.
 
 // resolveSlack is how long after its deadline the outcome of a frame may be reported. A port only
 // notices expiry when its timer fires, and it may know that frames after a lost one have arrived.
@@ -42,7 +41,8 @@ func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 }
 
 // overdue reports whether frame p should by now have been reported as acknowledged or lost. The
-// deadline is extended while the lane makes progress and while the sender is not running.
+// deadline is extended while other frames of its traffic class make progress on the link, and while
+// the sender is not running.
 func (l *ledger) overdue(p *sentFrame) bool {
 	moved := l.lanesOf(p.from, p.to)[p.lane].moved
 	return l.c.net.Now() > fabric.ExpiryTime(max(p.at, p.from.up), moved, ticketTimeout)+resolveSlack

@@ -190,7 +190,8 @@ func TestFrameCheckerAcceptsValidDeliveries(t *testing.T) {
 	l.gap(b, 1, fabric.Gap{Lane: lane, First: 3, Count: 1})
 
 	slow := sent(c, a, b, fabric.LaneBulk)
-	l.resolved(a, resolution(b, sent(c, a, b, fabric.LaneBulk), nil)) // the lane makes progress
+	// another frame on the channel makes progress
+	l.resolved(a, resolution(b, sent(c, a, b, fabric.LaneBulk), nil))
 	l.find(slow.Stream, b.m).at -= 5 * time.Second
 	a.m.up = -time.Hour
 	l.look()
@@ -241,18 +242,18 @@ func TestRaftChecksReportViolations(t *testing.T) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"rollback loses a vote for another member", checkVotes + ": 1 votes for 2 and for 3 in term 4", func(c *cluster, a, _ *node) {
+		{"disk rollback loses a vote for another member", checkVotes + ": 1 votes for 2 and for 3 in term 4", func(c *cluster, a, _ *node) {
 			c.checks.votes.sent(a, grant(2, 4))
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"rollback loses a campaign that a peer has seen", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
+		{"disk rollback loses a campaign that a peer has seen", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
 			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"rollback loses a campaign whose term is on a dead member's disk", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
+		{"disk rollback loses a campaign whose term is on a dead member's disk", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
 			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))

@@ -61,9 +61,9 @@ type member struct {
 	// paused is the number of active faults that pause the member.
 	paused     int
 	copies     []disk           // earlier states of the disk; see faults_disk.go
-	lost       []disk           // state of the disk before each rollback
+	lost       []disk           // state of the disk before each time it was rolled back
 	rollback   *rollback        // nil unless the member is rolled back
-	reportedBy map[*member]bool // members that have reported the rollback
+	reportedBy map[*member]bool // members that have reported the disk rollback
 }
 
 // firstIndex and firstTerm are the position of the empty log that all members start with.

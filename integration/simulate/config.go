@@ -37,8 +37,8 @@ const (
 	// queueBytes is the queue limit of a port. It holds two MsgApps of the maximum size.
 	queueBytes = 2 * maxFrame
 	maxFrame   = maxSizePerMsg + 64<<10
-	// ticketTimeout is how long a sent frame may stay unacknowledged, while its lane makes no
-	// progress, before it is reported as lost.
+	// ticketTimeout is how long a sent frame may stay unacknowledged before it is reported as lost,
+	// if no other frame of its traffic class makes progress on the link.
 	ticketTimeout = 2 * time.Second
 )
 

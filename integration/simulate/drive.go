@@ -100,10 +100,10 @@ type driverState struct {
 }
 
 // A ticket records what the simulator needs when a frame is acknowledged or lost. The simulator
-// replaces the engine's ticket number with one that is unique in the run, so that the checkers can
-// identify the frame.
+// replaces the ID that the engine gave the frame with one that is unique in the run, so that the
+// checkers can identify the frame.
 type ticket struct {
-	of       uint64 // the ticket number that the engine assigned
+	of       uint64 // the frame ID that the engine assigned
 	snapshot bool
 }
 
@@ -119,8 +119,8 @@ type heldMessage struct {
 const (
 	electionHold           = 100 * time.Millisecond
 	electionAttemptTimeout = 20 * time.Millisecond
-	// electionWindow is how long election attempts from before a member's restart may remain
-	// active.
+	// electionWindow is how long an attempt to elect a leader that began before a member's restart
+	// may remain active.
 	electionWindow = 5 * electionAttemptTimeout
 	slowSuspicion  = 240 * time.Millisecond
 	slowBeat       = 20 * time.Millisecond

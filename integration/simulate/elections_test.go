@@ -262,11 +262,11 @@ func TestLateVoteRequestCountsAsRound(t *testing.T) {
 
 // The test covers which pairs of announcements violate the rule that a member supports only one
 // candidate per election attempt (invariant E4).
-func TestCheckerReportsTwoEndorsementsInOneElectionAttempt(t *testing.T) {
+func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
-		again           uint64        // incarnation of the member when it endorses a candidate for the second time
-		after           time.Duration // delay of the second endorsement
+		again           uint64        // incarnation of the member when it declares support for a candidate the second time
+		after           time.Duration // delay of the second declaration of support
 		nominee         uint64
 		term            uint64
 		attempt         uint32

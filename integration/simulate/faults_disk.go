@@ -15,10 +15,10 @@ import (
 // no new fault begins until the member has queried its peers.
 
 const (
-	// maxRollbacks is the maximum of Config.Rollbacks.
+	// maxRollbacks is the largest number of disk rollbacks that Config.Rollbacks may request.
 	maxRollbacks = 16
-	// rollbackMargin is the minimum time between the last rollback and the end of the schedule.
-	// Recovery may wait ten election timeouts after a leadership transfer.
+	// rollbackMargin is the minimum time between the last disk rollback and the end of the fault
+	// schedule. Recovery may wait ten election timeouts after a leadership transfer.
 	rollbackMargin = 20 * time.Second
 	// recoveryGrace is how long new faults are suppressed after a rolled-back member starts.
 	recoveryGrace = 2 * electionTicks * raftTick
@@ -29,14 +29,16 @@ const (
 	lastWrites = 8
 )
 
-// rollbackKinds are scheduled by Config.Rollbacks and are not part of the regular schedule.
+// rollbackKinds are the faults that roll back a disk. They are scheduled by Config.Rollbacks and
+// are not part of the regular schedule.
 var rollbackKinds = []kind{
 	{"old-disk", 2, func(s *injection) func() { return s.rollBack((*member).anyCopy) }},
 	{"empty-disk", 2, func(s *injection) func() { return s.rollBack(func(*member, *injection) disk { return disk{} }) }},
 	{"lost-writes", 2, func(s *injection) func() { return s.rollBack((*member).lateCopy) }},
 }
 
-// rollbacks returns the random rollbacks of a seed. They are numbered after the failovers.
+// rollbacks returns the random disk rollback faults of a seed. They are numbered after the
+// failovers.
 func (c *cluster) rollbacks(end time.Duration) (faults []Fault) {
 	rng := stream(c.cfg.Seed, streamRollbacks)
 	for i := range c.cfg.Rollbacks {
@@ -50,7 +52,8 @@ func (c *cluster) rollbacks(end time.Duration) (faults []Fault) {
 	return faults
 }
 
-// saveDiskCopy saves the current state of the disk for a later rollback.
+// saveDiskCopy saves the current state of the disk, so that a later fault can roll the disk back to
+// it.
 func (m *member) saveDiskCopy() {
 	if m.c.cfg.Rollbacks == 0 {
 		return
@@ -90,19 +93,19 @@ func lacks(is, was wire.LogPosition) bool {
 	return is.Term < was.Term || is.Term == was.Term && was.LastTerm == was.Term && is.Before(was)
 }
 
-// A rollback describes a rolled-back member until it has recovered.
+// A rollback describes a member whose disk was rolled back, until the member has recovered.
 type rollback struct {
-	previous      wire.LogPosition // upper bound of the position before the rollback
-	current       wire.LogPosition // position after the rollback
+	previous      wire.LogPosition // upper bound of the log position before the disk was rolled back
+	current       wire.LogPosition // log position after the disk was rolled back
 	at            time.Duration
-	transferredAt time.Duration // time of the last leadership transfer for this rollback; zero if none
+	transferredAt time.Duration // time of the last leadership transfer made to recover the member; zero if none
 }
 
 // rollBack crashes a member and later restarts it with the disk that choose returns.
 func (s *injection) rollBack(choose func(*member, *injection) disk) func() {
 	m := s.leaderOrAnyone()
-	// While a rolled-back member is down, the peers that remember its lost state must stay alive,
-	// so no further rollback may begin.
+	// While a member with a rolled-back disk is down, the peers that remember its lost state must
+	// stay alive, so no other disk may be rolled back.
 	awaited := func(o *member) bool { return !o.removed && o.dead && o.rollback != nil }
 	if m == nil || m.rollback != nil || !isVoter(m.node.conf, uint64(m.id)) || slices.ContainsFunc(s.c.members, awaited) {
 		return nil
@@ -125,7 +128,7 @@ func (s *injection) restartRolledBack(m *member, choose func(*member, *injection
 	case m.removed || !m.dead:
 		return
 	case m.rollback != nil && (!s.c.isRemembered(m) || s.c.disturbed()) && tries < 2*enough, s.c.unsafeToRollBack(m) && tries < enough:
-		// Delay the restart until a running peer can detect the rollback and no other fault is
+		// Delay the restart until a running peer can detect the disk rollback and no other fault is
 		// active. If waiting does not suffice, suppress new faults.
 		if m.rollback != nil && (len(m.reportedBy) == 0 || tries >= enough) {
 			s.c.faultsPausedUntil = s.c.net.Now() + recoveryGrace
@@ -157,8 +160,8 @@ func (s *injection) restartRolledBack(m *member, choose func(*member, *injection
 	}
 }
 
-// crashable returns the members of ms that a scheduled fault may crash. A member that has not yet
-// recovered is crashed only by its own rollback fault.
+// crashable returns the members of ms that a scheduled fault may crash. A member that is still
+// recovering from a disk rollback is crashed only by the fault that rolled its disk back.
 func crashable(ms []*member) []*member {
 	return slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == nil || m.dead || m.rollback != nil })
 }
@@ -248,7 +251,8 @@ func (c *cluster) wasLastWitness(removed, m *member) bool {
 	return knew(removed) && !slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.removed && knew(o) })
 }
 
-// holds reports whether an entry is on the member's disk or was there before a rollback.
+// holds reports whether an entry is on the member's disk, or was there before the disk was rolled
+// back.
 func (m *member) holds(index, term uint64) bool {
 	return m.disk.holds(index, term) || slices.ContainsFunc(m.lost, func(d disk) bool { return d.holds(index, term) })
 }

@@ -124,8 +124,8 @@ func (c *cluster) retire(m *member) {
 	}
 	m.removed = true
 	for _, o := range c.members {
-		// The removed member may have been the last to know of o's rollback, because members that
-		// joined while o was down have never seen its position.
+		// The removed member may have been the last to know that o's disk was rolled back, because
+		// members that joined while o was down have never seen o's log position.
 		if o.rollback != nil && o.dead && !o.removed && c.wasLastWitness(m, o) {
 			c.trace("no remaining member can detect that %s lost its log position %v", o.id, o.rollback.previous)
 			o.rollback = nil

@@ -69,7 +69,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 	case "C1", "C2", "C3", "C4":
 		return fmt.Sprintf("%d commits known early", all.EarlyCommits), true
 	case "D1", "D2", "D4":
-		return fmt.Sprintf("%d rollbacks", all.Rollbacks), true
+		return fmt.Sprintf("%d disk rollbacks", all.Rollbacks), true
 	case "D7":
 		return fmt.Sprintf("%d leadership transfers", all.LeaderTransfers), true
 	case "L1":

@@ -11,9 +11,9 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// A labPhase is a point in an election at which a participant can be crashed. Raft's own elections
-// have no endorsement and nomination phases, so its pre-vote is used in their place, or its
-// campaign if PreVote is off.
+// A labPhase is a point in an election at which a participant can be crashed. In the endorsement
+// and nomination phases, members agree on one candidate before it campaigns. Raft's own elections
+// have no such phases, so its pre-vote is used in their place, or its campaign if PreVote is off.
 type labPhase int
 
 const (

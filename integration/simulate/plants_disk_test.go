@@ -42,7 +42,7 @@ func onRollbacks(wrap func(n *node, e memberEngine) memberEngine, mute ...string
 		for _, check := range mute {
 			cfg.hooks.mute[check] = true
 		}
-		cfg.hooks.schedule = func(faults []Fault) []Fault { // add crashes without a rollback
+		cfg.hooks.schedule = func(faults []Fault) []Fault { // add crashes that leave the disk intact
 			for i := range 6 {
 				faults = append(faults, Fault{i, "crash", time.Duration(4+4*i) * time.Second, 100 * time.Millisecond})
 			}
@@ -51,14 +51,14 @@ func onRollbacks(wrap func(n *node, e memberEngine) memberEngine, mute ...string
 	}
 }
 
-// alterRollbackSection injects a bug that modifies the rollback detection data that members publish
-// to their peers.
+// alterRollbackSection injects a bug that modifies the data that members publish to their peers to
+// detect disk rollbacks.
 func alterRollbackSection(alter func(s *wire.RollbackSection), mute ...string) func(cfg *Config) {
 	return onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongRollbackSection{e, alter} }, mute...)
 }
 
-// wrongRollbackSection is an engine that modifies the rollback detection data that it publishes to
-// its peers.
+// wrongRollbackSection is an engine that modifies the data that it publishes to its peers to detect
+// disk rollbacks.
 type wrongRollbackSection struct {
 	memberEngine
 	alter func(s *wire.RollbackSection)
@@ -68,14 +68,14 @@ func (l wrongRollbackSection) NextRow(now ordered.Instant) (row fabric.Row, port
 	row, port, to, ok = altered(l.memberEngine, now)
 	var s wire.RollbackSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
-		others := len(row.Sections) - len(s.AppendSection(nil, 0)) // this section is the last one
+		others := len(row.Sections) - len(s.AppendSection(nil, 0)) // the data to alter is at the end
 		l.alter(&s)
 		row.Sections = s.AppendSection(row.Sections[:others], 0)
 	}
 	return row, port, to, ok
 }
 
-// alwaysVotes is an engine that takes part in all votes, even after a rollback.
+// alwaysVotes is an engine that takes part in all votes, even after its disk was rolled back.
 type alwaysVotes struct{ memberEngine }
 
 func isVoting(m *raftpb.Message) bool {

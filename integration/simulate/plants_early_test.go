@@ -77,7 +77,7 @@ func (l wrongEarlySection) NextRow(now ordered.Instant) (row fabric.Row, port in
 	row, port, to, ok = l.memberEngine.NextRow(now)
 	var s wire.EarlyCommitSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
-		others := len(row.Sections) - len(s.AppendSection(nil)) // this section is the last one
+		others := len(row.Sections) - len(s.AppendSection(nil)) // the data to alter is at the end
 		l.alter(l.n, &s)
 		row.Sections = s.AppendSection(bytes.Clone(row.Sections[:others]))
 	}

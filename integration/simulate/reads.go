@@ -21,7 +21,7 @@ type read struct {
 // readAgain is the interval at which etcd repeats an unanswered ReadIndex request.
 const readAgain = 500 * time.Millisecond
 
-// context returns the ReadIndex context that identifies the read and its current attempt.
+// context returns the ReadIndex context, which identifies the read and distinguishes its retries.
 func (r *read) context() []byte {
 	return binary.LittleEndian.AppendUint64(nil, r.call.number|(r.tries-1)<<48)
 }

@@ -9,8 +9,8 @@ import (
 
 const checkX1 = "X1"
 
-// retries reports whether the member retries lost proposals. Each attempt is then valid in one Raft
-// term only.
+// retries reports whether the member retries lost proposals. If so, each submission of a proposal
+// is valid in one Raft term only.
 func (m *member) retries() bool {
 	return m.c.cfg.Retries && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
 }
@@ -30,7 +30,7 @@ type proposal struct {
 	entry *raftpb.Entry
 }
 
-// attempt makes one attempt to commit a put, as raftdv.Transport.Propose does. If the engine does
+// attempt submits a put for commitment once, as raftdv.Transport.Propose does. If the engine does
 // not handle the put, it goes directly to raft, and attempt returns false if raft refuses it.
 func (n *node) attempt(p *proposal) bool {
 	own, frames, bound := n.eng.Propose(n.instant(), p.entry, n.m.clock()+callTimeout, p, nil)

@@ -18,9 +18,9 @@ func TestPreviouslyFailingSeedsPass(t *testing.T) {
 		// Checker bug: a rolled-back member received a later leader's entries before it had queried
 		// any peer.
 		"recovered before detection": {Seed: 201404, Rollbacks: 2, EarlyCommit: true, Audit: true, Only: []int{4, 14, 30, 31}},
-		// Checker bug: a rollback erased a failed campaign, and the only peer that had seen the
-		// campaign crashed.
-		"rollback erases a campaign that no peer remembers": {Seed: 600450, Rollbacks: 2, EarlyCommit: true, Audit: true, Only: []int{0, 1, 2, 14, 30, 31}},
+		// Checker bug: a disk rollback erased a failed campaign, and the only peer that had seen
+		// the campaign crashed.
+		"disk rollback erases a campaign that no peer remembers": {Seed: 600450, Rollbacks: 2, EarlyCommit: true, Audit: true, Only: []int{0, 1, 2, 14, 30, 31}},
 		// Simulator bug: one membership change kept adding a member that a concurrent change
 		// removed.
 		"concurrent membership changes": {Seed: 600365, Rollbacks: 2, EarlyCommit: true, Audit: true, Only: []int{2, 3}},

@@ -7,8 +7,9 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// The rollback checks are waived for a member only if no remaining member can detect its rollback.
-func TestPeerThatPersistedLogPositionCanStillDetectRollback(t *testing.T) {
+// The disk rollback checks are waived for a member only if no remaining member can detect that its
+// disk was rolled back.
+func TestPeerThatPersistedLogPositionCanStillDetectDiskRollback(t *testing.T) {
 	const forgot = fabric.MemberID(1)
 	had := map[fabric.MemberID]wire.LogPosition{forgot: {Term: 2}}
 	unaware := func() *member { return &member{node: &node{}} }

@@ -126,8 +126,8 @@ type realRunner struct {
 
 func (t *realRunner) Close() error { return nil }
 
-// real returns the real-process configuration, including the seed and binaries, for the
-// experiment's trial with the given number.
+// real returns the configuration, including the seed and binaries, for one execution of the
+// experiment on real processes. trial is the number of the execution.
 func (s *Spec) real(trial uint64, programs failover.Programs) failover.TrialConfig {
 	c, seed := s.trial(trial)
 	cfg := s.ofCell(c)

@@ -22,7 +22,8 @@ const (
 // ReportFile is the name of the HTML report in a run's directory.
 const ReportFile = "report.html"
 
-// A Row holds the statistics of one metric for one transport and fault.
+// A Row is one line of the report. It holds the statistics of one metric for one transport and
+// fault.
 type Row struct {
 	Transport string   `json:"transport"`
 	Fault     string   `json:"fault,omitempty"` // empty for all faults combined

@@ -12,8 +12,8 @@ import (
 // A Result holds the measurements of one trial, which is one execution of the experiment with one
 // parameter combination and seed.
 type Result struct {
-	// Trial is the trial number. Trial i uses the parameters Spec.Cells[i/Spec.Seeds] and the seed
-	// Spec.First + i%Spec.Seeds.
+	// Trial numbers the executions of the experiment. Execution i uses the parameter combination
+	// Spec.Cells[i/Spec.Seeds] and the seed Spec.First + i%Spec.Seeds.
 	Trial uint64
 	// Values holds the metrics in the order of Metrics. A missing value is NaN.
 	Values []float64

@@ -14,9 +14,9 @@ import (
 // A Runner runs an experiment's trials one at a time. A trial is one execution with one parameter
 // combination and seed. A Runner is not safe for concurrent use, so each worker has its own.
 type Runner interface {
-	// Try runs one trial to completion. An error means that the Runner is broken, not that the
-	// trial failed. The trial is then retried once on a new Runner, unless the error is
-	// ErrUnavailable.
+	// Try executes the experiment once, with one parameter combination and seed. An error means
+	// that the Runner is broken, not that the cluster under test failed. The execution is then
+	// retried once on a new Runner, unless the error is ErrUnavailable.
 	Try(trial uint64) (Result, error)
 	Close() error
 }

@@ -48,7 +48,8 @@ const (
 	maxExpect       = 1000
 )
 
-// Trials returns the total number of trials, which is one per parameter combination and seed.
+// Trials returns how many times the experiment is executed, which is once per parameter combination
+// and seed.
 func (s *Spec) Trials() uint64 { return uint64(len(s.Cells)) * s.Seeds }
 
 // A Cell is one combination of experiment parameters. It has one value for each name that

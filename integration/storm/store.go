@@ -24,7 +24,7 @@ type store struct {
 	shard   Shard
 	path    string
 	journal *journal.Journal
-	lines   map[uint64]string // lines of the results file, by trial number
+	lines   map[uint64]string // lines of the results file, by simulation number
 	added   bool
 }
 

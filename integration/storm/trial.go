@@ -14,7 +14,8 @@ import (
 // election timeout.
 const lanFactor = 10
 
-// simulated returns the simulator configuration for the experiment's trial with the given number.
+// simulated returns the simulator configuration for one execution of the experiment. trial is the
+// number of the execution.
 func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 	c, seed := s.trial(trial)
 	t := transportOf(c.Value("transport"))

@@ -140,7 +140,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	if got := newTransport(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, &rafthttp.Transport{}).Config; !got.QuorumReads || got.EarlyCommit {
 		t.Error("by default, quorum reads must be on and early commit off")
 	} else if got.PeerPositionsFile != "d/member/dv-peers" || got.OnDuplicate == nil {
-		t.Error("rollbacks are not detected by default")
+		t.Error("disk rollbacks are not detected by default")
 	}
 }
 

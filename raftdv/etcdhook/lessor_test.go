@@ -40,7 +40,7 @@ type fakeLeader struct {
 	mixed, cutOff bool          // mixed: a voter runs stock etcd; cutOff: no majority responds
 	changed       chan struct{} // closed when the leader changes
 	fresh         bool          // the value of the "fresh" argument in the last call of ConfirmLeader
-	fenced        uint64        // the term of the last call of Fence
+	fenced        uint64        // the term that was last passed to the Fence method
 	reads         atomic.Int64  // linearizable reads
 }
 

@@ -22,7 +22,7 @@ const (
 	RollbackDetect Rollback = "detect"
 	// RollbackRecover also brings the member up to date. No member serves clients before its database is verified.
 	RollbackRecover Rollback = "recover"
-	// RollbackOff disables rollback detection.
+	// RollbackOff disables the detection of disk rollbacks.
 	RollbackOff Rollback = "off"
 )
 
@@ -33,7 +33,7 @@ const unverifiedFile = "dv-unverified"
 // rejoinAdvice is the remedy that works for every kind of bad data directory.
 const rejoinAdvice = "remove this member with 'etcdctl member remove', move its data directory away, and add it again with 'etcdctl member add'"
 
-// configureRollback sets the fields of t.Config that concern rollbacks.
+// configureRollback sets the fields of t.Config that concern disk rollbacks.
 func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConfig) {
 	c := &t.Config
 	switch mode {

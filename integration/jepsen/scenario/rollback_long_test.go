@@ -18,11 +18,12 @@ import (
 )
 
 var (
-	rounds      = flag.Int("rounds", 1, "number of rounds of TestRollbacksUnderLoad")
-	resultsFile = flag.String("results", "", "file in which TestRollbacksUnderLoad records passed rounds, so that it can resume")
+	rounds      = flag.Int("rounds", 1, "number of rounds of the test that rolls back disks under load")
+	resultsFile = flag.String("results", "", "file in which the test that rolls back disks under load records passed rounds, so that it can resume")
 )
 
-// rollbacks are the ways in which a member loses data. Each leaves the member stopped.
+// rollbacks lists the ways in which a member's disk is rolled back, so that it loses data. Each
+// leaves the member stopped.
 var rollbacks = []struct {
 	name  string
 	apply func(context.Context, *loadedCluster, *cluster.Member) error
@@ -65,7 +66,7 @@ func awaitApplied(ctx context.Context, m *cluster.Member, n uint64) error {
 // No acknowledged write is lost and the history is linearizable (invariant T1) while disks are
 // rolled back. In each round, every kind of rollback hits a random member, and another member is
 // killed during the recovery.
-func TestRollbacksUnderLoadLoseNoAcknowledgedWrite(t *testing.T) {
+func TestDiskRollbacksUnderLoadLoseNoAcknowledgedWrite(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)
 	results, passed := openResults(t, dv)
 	for ; passed < *rounds && !t.Failed(); passed++ {
@@ -111,8 +112,9 @@ func openResults(t *testing.T, dv string) (results *journal.Journal, passed int)
 	return results, passed
 }
 
-// recoverDespiteCrash starts the rolled-back member m, and kills and restarts victim within the next two seconds. It
-// requires that m catches up, and that both m and witness report the rollback.
+// recoverDespiteCrash starts m, whose disk was rolled back, and kills and restarts victim within
+// the next two seconds. It requires that m catches up, and that both m and witness report the disk
+// rollback.
 func (s *loadedCluster) recoverDespiteCrash(ctx context.Context, m, victim, witness *cluster.Member) error {
 	if err := m.Start(); err != nil {
 		return err
@@ -133,7 +135,7 @@ func (s *loadedCluster) recoverDespiteCrash(ctx context.Context, m, victim, witn
 
 // A cluster that is restored from a snapshot, or reduced to one member with --force-new-cluster, starts as it does
 // with stock etcd.
-func TestRestoredClusterReportsNoRollback(t *testing.T) {
+func TestRestoredClusterReportsNoDiskRollback(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*stepTimeout)
 	defer cancel()
@@ -152,7 +154,7 @@ func TestRestoredClusterReportsNoRollback(t *testing.T) {
 			if states, err := m.States(ctx); err != nil || len(states) != 1 {
 				t.Errorf("%s: %s reports %d transports, want 1: %v", phase, m.Name, len(states), err)
 			} else if len(states[0].Rollbacks) > 0 {
-				t.Errorf("%s: %s reports rollbacks: %+v", phase, m.Name, states[0].Rollbacks)
+				t.Errorf("%s: %s reports disk rollbacks: %+v", phase, m.Name, states[0].Rollbacks)
 			}
 		}
 	}

@@ -21,10 +21,12 @@ import (
 // maxCatchUp is how long a rolled-back member may take from the start of its transport until it has caught up.
 const maxCatchUp = 2 * time.Second
 
-// recoverEnv sets --dv-rollback=recover through the environment, which stock etcd tolerates.
+// recoverEnv enables recovery from disk rollbacks (--dv-rollback=recover) through the environment,
+// because stock etcd tolerates an unknown variable.
 var recoverEnv = map[string]string{"ETCD_DV_ROLLBACK": "recover"}
 
-// startRecovering starts a cluster with --dv-rollback=recover.
+// startRecovering starts a cluster whose members recover from disk rollbacks
+// (--dv-rollback=recover).
 func startRecovering(t *testing.T, dv string) *cluster.Cluster {
 	t.Helper()
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: dv, Env: recoverEnv})
@@ -181,7 +183,8 @@ func awaitCatchUp(ctx context.Context, c *cluster.Cluster, m *cluster.Member) (t
 	}
 }
 
-// checkRollbackReported returns an error unless reporter has recorded a rollback of m since m was last started.
+// checkRollbackReported returns an error unless reporter has recorded a rollback of m's disk since
+// m was last started.
 func checkRollbackReported(ctx context.Context, m, reporter *cluster.Member) error {
 	own, err := m.States(ctx)
 	if err != nil {
@@ -196,5 +199,5 @@ func checkRollbackReported(ctx context.Context, m, reporter *cluster.Member) err
 			return nil
 		}
 	}
-	return fmt.Errorf("%s does not report the rollback of %s: %+v", reporter.Name, m.Name, reported[0].Rollbacks)
+	return fmt.Errorf("%s does not report the disk rollback of %s: %+v", reporter.Name, m.Name, reported[0].Rollbacks)
 }

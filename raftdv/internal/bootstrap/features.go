@@ -10,7 +10,7 @@ const (
 	// FeatureRowAcks means that the member accepts Raft acknowledgments as part of a peer's row,
 	// the state record that each member broadcasts, instead of as messages.
 	FeatureRowAcks Feature = 1 << iota
-	// FeatureSnapshots means that the member accepts snapshots in chunks on the bulk lane.
+	// FeatureSnapshots means that the member accepts snapshots in chunks, sent as bulk traffic.
 	FeatureSnapshots
 	// FeatureElections means that the member broadcasts its election state, and so can take part in
 	// arbitrated elections.

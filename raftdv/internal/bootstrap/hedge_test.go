@@ -12,7 +12,7 @@ import (
 )
 
 // A dial succeeds within hedgeInterval after a link recovers, however long the outage was, and
-// attempts do not accumulate.
+// pending connection attempts do not accumulate.
 func TestHedgedDialConnectsSoonAfterRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const cut = time.Minute

@@ -8,13 +8,13 @@ func describeDisk(name, help string) *prometheus.Desc {
 
 var (
 	descDiskRollbacks   = describeDisk("rollbacks_total", "Number of times that the member restarted with less state on disk than it had acknowledged.")
-	descDiskLost        = describeDisk("lost_entries", "Number of log entries that the member lost in its last rollback.")
-	descDiskUnrecovered = describeDisk("unrecovered", "1 until the member has caught up after a rollback. With --dv-rollback=recover it does not vote or count toward commits in the meantime.")
+	descDiskLost        = describeDisk("lost_entries", "Number of log entries that the member lost in its last disk rollback.")
+	descDiskUnrecovered = describeDisk("unrecovered", "1 until the member has caught up after a disk rollback. With --dv-rollback=recover it does not vote or count toward commits in the meantime.")
 
 	diskDescs = []*prometheus.Desc{descDiskRollbacks, descDiskLost, descDiskUnrecovered}
 )
 
-// Disk holds the rollback metrics of one member, which may be the local member.
+// Disk holds the disk rollback metrics of one member, which may be the local member.
 type Disk struct {
 	Member          string
 	Rollbacks, Lost uint64

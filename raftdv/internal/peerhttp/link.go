@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// maxSmall is the largest body that is sent on the control lane, where it does not wait behind
-	// log entries. Larger bodies use the bulk lane, where they do not delay heartbeats.
+	// maxSmall is the largest body that is sent in the control traffic class, where it does not
+	// wait behind log entries. Larger bodies use the bulk class, where they do not delay
+	// heartbeats.
 	maxSmall = 4 << 10
 	// controlWindow and bulkWindow limit a link's unacknowledged bytes, to leave flow-control
 	// credit for Raft. Each frame counts as its body plus frameOverhead.
@@ -90,7 +91,7 @@ type Config struct {
 type Link struct {
 	cfg           Config
 	ctx           context.Context
-	control, bulk *semaphore.Weighted // flow-control windows of the two lanes
+	control, bulk *semaphore.Weighted // flow-control windows of the two traffic classes
 
 	mu       sync.Mutex // guards the fields below
 	route    Route
@@ -149,7 +150,8 @@ func (l *Link) Receive(f *fabric.Frame) error {
 	return nil
 }
 
-// Settled records that the frame with the given ticket was acknowledged or lost.
+// Settled records that a frame was acknowledged or lost. ticket is the ID under which the frame was
+// sent.
 func (l *Link) Settled(ticket uint64, acked bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -90,7 +90,7 @@ func TestTransferSurvivesFrameLoss(t *testing.T) {
 	}
 }
 
-// A sender that has no flow-control credit pauses between attempts instead of spinning.
+// A sender that has no flow-control credit pauses between attempts to send instead of spinning.
 func TestSenderPausesWithoutFlowControlCredit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, 2)
