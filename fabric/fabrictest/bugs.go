@@ -119,13 +119,14 @@ func RunInjectedBugs(t *testing.T, f Factory) {
 	} {
 		t.Run(p.bug, func(t *testing.T) {
 			t.Parallel()
-			for _, v := range Violations(t, f.withBug(p.bug), p.name) {
+			violations := Violations(t, f.withBug(p.bug), p.name)
+			for _, v := range violations {
 				if strings.Contains(v.Message, p.want) {
 					t.Logf("detected: %s", v.Message)
 					return
 				}
 			}
-			t.Errorf("case %s did not detect the injected bug", p.name)
+			t.Errorf("case %s did not detect the injected bug; it reported %v", p.name, violations)
 		})
 	}
 }

@@ -65,3 +65,36 @@ func TestRollingRestartSwitchesOrderedDeliveryOffAndOn(t *testing.T) {
 		t.Errorf("checks failed: %v", c.report.Failures)
 	}
 }
+
+// Without relays, a cut link stalls the order but changes no view, because no majority suspects
+// either end. Raft must keep its leader and go on committing, and the order must resume afterwards.
+func TestRaftStaysAvailableWhileOrderIsStalledByCutLink(t *testing.T) {
+	for name, cutsLeader := range map[string]bool{"between followers": false, "at the leader": true} {
+		t.Run(name, func(t *testing.T) {
+			c := clusterOf(t, Config{Seed: 2, Members: 3, Ordered: true})
+			c.net.Advance(5 * time.Second)
+			leader := c.leader()
+			term, ends := leader.node.term, slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == leader })
+			if cutsLeader {
+				ends[1] = leader
+			}
+			k := &cuts{c: c}
+			k.set(between(ends, func(a, b int) bool { return false }))
+			c.net.Advance(5 * time.Second)
+			applied := leader.node.applied
+			if err := leader.node.rn.Propose(nil); err != nil {
+				t.Fatal(err)
+			}
+			c.net.Advance(500 * time.Millisecond)
+			if leader.node.term != term || leader.node.applied <= applied {
+				t.Errorf("the leader went from term %d to %d and from index %d to %d, want the same term and a higher index", term, leader.node.term, applied, leader.node.applied)
+			}
+			k.set(nil)
+			c.net.Advance(3 * time.Second)
+			before := c.report.OrderedMessages
+			if c.net.Advance(time.Second); c.report.OrderedMessages == before {
+				t.Error("ordered delivery did not resume after the link was restored")
+			}
+		})
+	}
+}

@@ -34,6 +34,16 @@ type order struct {
 	skewed   uint64 // number of peer timestamps that were too far ahead of the local clock
 	// unconfirmed holds the ordered proposals that may not have been delivered yet, oldest first.
 	unconfirmed []orderedProposal
+	// probe is one ordered message of this member that may not have been delivered everywhere yet.
+	// Its age shows whether the order makes progress.
+	probe orderProbe
+}
+
+// An orderProbe identifies an ordered message by its sequence number. The zero value means none.
+type orderProbe struct {
+	seq       uint64
+	sentAt    time.Duration
+	timestamp fabric.Timestamp // zero until this member has delivered the message to itself
 }
 
 // An orderedProposal is a forwarded proposal that was sent with ordered delivery.
@@ -177,8 +187,33 @@ func (e *Engine) takeOrder() {
 				e.rows.promptOn(p.route, id)
 			}
 		}
+		e.confirmProbe(a.Events)
 		e.confirmProposals(a.Events)
 	}
+}
+
+// confirmProbe clears the probe once all members have delivered it or its view has ended.
+func (e *Engine) confirmProbe(events []ordered.Event) {
+	p, b := &e.order.probe, e.barrier()
+	for i := range events {
+		if v := &events[i]; v.View != nil {
+			*p = orderProbe{}
+		} else if v.From == b.Self() && v.Seq == p.seq {
+			p.timestamp = v.Timestamp
+		}
+	}
+	if !p.timestamp.IsZero() && !b.Safe().Before(p.timestamp) {
+		*p = orderProbe{}
+	}
+}
+
+// orderStalled reports whether some member has failed to deliver an ordered message for half of
+// raft's election timeout, while the view has stayed the same. That happens if two members cannot
+// reach each other, even through a relay, and no majority suspects either of them. Messages then
+// bypass the order, so that raft's heartbeats arrive before its election timers fire.
+func (e *Engine) orderStalled() bool {
+	p := &e.order.probe
+	return p.seq != 0 && e.now.Mono-p.sentAt > cmp.Or(e.cfg.RaftTimeout, time.Second)/2
 }
 
 // confirmProposals stops tracking the ordered proposals that all members have delivered, and
@@ -186,7 +221,7 @@ func (e *Engine) takeOrder() {
 //
 // A proposal may be lost when the view changes, because its sender or receiver can be excluded. It
 // may also be lost while the link between the two is down, because frames that a third member has
-// forwarded are not passed to raft.
+// forwarded are not passed to raft. While the order is stalled, it may wait indefinitely.
 func (e *Engine) confirmProposals(events []ordered.Event) {
 	o := &e.order
 	if len(o.unconfirmed) == 0 {
@@ -205,7 +240,7 @@ func (e *Engine) confirmProposals(events []ordered.Event) {
 	}
 	for safe := b.Safe(); len(o.unconfirmed) > 0; o.unconfirmed = o.unconfirmed[1:] {
 		p := &o.unconfirmed[0]
-		lost := viewChanged || b.Wedged() || !b.Linked(p.to)
+		lost := viewChanged || b.Wedged() || !b.Linked(p.to) || e.orderStalled()
 		if !lost && (p.timestamp.IsZero() || safe.Before(p.timestamp)) {
 			return
 		}
@@ -320,6 +355,8 @@ func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 		return bypass("addressee")
 	case !e.barrier().CanSend():
 		return bypass("view-changes")
+	case e.orderStalled():
+		return bypass("stalled")
 	case size+agreedOverhead > e.cfg.Ports[e.stream].MaxFrame:
 		return bypass("too-large")
 	}
@@ -337,6 +374,9 @@ func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 	if ticket != 0 {
 		e.proposals.markSent(ticket)
 		o.unconfirmed = append(o.unconfirmed, orderedProposal{ticket: ticket, to: p.id, seq: seq})
+	}
+	if o.probe.seq == 0 {
+		o.probe = orderProbe{seq: seq, sentAt: e.now.Mono}
 	}
 	o.sent++
 	return true

@@ -115,7 +115,7 @@ func (m *Transport) collectOrder(ch chan<- prometheus.Metric) {
 	} {
 		emit(c.desc, prometheus.CounterValue, float64(c.n))
 	}
-	notSent := map[string]uint64{"mixed": 0, "too-large": 0, "no-view": 0, "view-changes": 0, "window": 0, "addressee": 0, "other": 0}
+	notSent := map[string]uint64{"mixed": 0, "too-large": 0, "no-view": 0, "view-changes": 0, "stalled": 0, "window": 0, "addressee": 0, "other": 0}
 	maps.Copy(notSent, f.NotSent)
 	for reason, n := range notSent {
 		emit(descOrderNotSent, prometheus.CounterValue, float64(n), reason)
