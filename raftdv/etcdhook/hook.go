@@ -97,6 +97,14 @@ func Hook[F any](stock, hook F) F {
 	return stock
 }
 
+// Current returns the process's settings, with defaults filled in. It may parse the environment,
+// so the patched server calls it when it creates a component, and not for each request. Invalid
+// settings are reported by the transport that [New] returns.
+func Current() Settings {
+	s, _ := current()
+	return s.WithDefaults()
+}
+
 // current returns the settings in force.
 func current() (Settings, error) {
 	process.Lock()

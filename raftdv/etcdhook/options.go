@@ -21,13 +21,6 @@ const (
 	flagPrefix = "dv-"
 	// EnvPrefix is the prefix of every environment variable that this package reads.
 	EnvPrefix = "ETCD_DV_"
-	// These options accept the value "on".
-	auditName       = "audit"
-	electionsName   = "elections"
-	relaysName      = "relays"
-	quorumReadsName = "quorum-reads"
-	earlyCommitName = "early-commit"
-	retryName       = "retry"
 	// priorityName is the only numeric option.
 	priorityName = "udp-priority"
 	// fileKey is the top-level key of the configuration file.
@@ -45,6 +38,9 @@ type option struct {
 
 func (o option) flag() string { return flagPrefix + o.name }
 func (o option) env() string  { return FlagToEnv(o.flag()) }
+
+// acceptsOn reports whether "on" is one of the option's values.
+func (o option) acceptsOn() bool { return slices.Contains(strings.Split(o.arg, "|"), string(SwitchOn)) }
 
 var options = []option{
 	{"mode", "auto|require|off", string(ModeAuto),
@@ -71,7 +67,7 @@ var options = []option{
 	{"liveness", "peer-url|fabric", string(LivenessPeerURL),
 		"peer-url: use udp, shm and verbs only while the peer's advertised URL responds; fabric: keep using them regardless, if their address was set explicitly.",
 		func(s *Settings, v string) error { s.Liveness = Liveness(v); return nil }},
-	{electionsName, "off|observe|on", string(defaultElections),
+	{"elections", "off|observe|on", string(defaultElections),
 		"on: a majority selects one candidate, so elections take at most three rounds, if all voters run etcd-dv; observe: only report what would be done; off: use raft's own elections.",
 		func(s *Settings, v string) error { s.Elections = Elections(v); return nil }},
 	{"suspect-after", "duration", "",
@@ -81,22 +77,37 @@ var options = []option{
 	{"delivery", "direct|ordered", raftdv.DeliveryDirect.String(),
 		"direct: each raft message is sent straight to its destination; ordered: members run views and deliver raft messages in one global order, which makes writes slower and must be set on all voters.",
 		func(s *Settings, v string) error { s.Delivery = v; return nil }},
-	{relaysName, "on|off", string(SwitchOn),
+	{"relays", "on|off", string(SwitchOn),
 		"on: members that cannot reach each other communicate through a member that reaches both; off: this member neither uses relays nor acts as one.",
 		func(s *Settings, v string) error { s.Relays = Switch(v); return nil }},
-	{retryName, "on|off", string(SwitchOn),
+	{"retry", "on|off", string(SwitchOn),
 		"on: the server retries a request that is lost in a leader change, and applies a write exactly once; off: the request fails or times out, as in stock etcd.",
 		func(s *Settings, v string) error { s.Retry = Switch(v); return nil }},
-	{quorumReadsName, "on|off", string(SwitchOn),
+	{"quorum-reads", "on|off", string(SwitchOn),
 		"on: a follower serves a linearizable read after one round trip to a majority; off: it asks the leader, as etcd does.",
 		func(s *Settings, v string) error { s.QuorumReads = Switch(v); return nil }},
-	{earlyCommitName, "on|off", string(SwitchOff),
+	{"early-commit", "on|off", string(SwitchOff),
 		"on: a write through a follower takes one round trip instead of two, if all voters have this enabled. Recommended for distant members.",
 		func(s *Settings, v string) error { s.EarlyCommit = Switch(v); return nil }},
+	{"wal-zero-fill", "on|off", string(SwitchOn),
+		"on: WAL segments are filled with zeros in the background, so that a sync need not commit the file system's journal; off: they are only preallocated, as in etcd.",
+		func(s *Settings, v string) error { s.WALZeroFill = Switch(v); return nil }},
+	{"batch-revocations", "on|off", string(SwitchOn),
+		"on: the revocation of a lease is written with the next periodic database commit; off: each one forces a commit, as in etcd.",
+		func(s *Settings, v string) error { s.BatchRevocations = Switch(v); return nil }},
+	{"grpc-tuning", "on|off", string(SwitchOn),
+		"on: client calls are served by a pool of goroutines, with fixed flow-control windows; off: gRPC's defaults apply, as in etcd.",
+		func(s *Settings, v string) error { s.GRPCTuning = Switch(v); return nil }},
+	{"pipeline", "on|off", string(SwitchOff),
+		"on: raft sends messages and applies committed entries while the WAL syncs, and each acknowledgment still waits for its sync; off: raft waits for every sync, as in etcd.",
+		func(s *Settings, v string) error { s.Pipeline = Switch(v); return nil }},
+	{"background-commit", "on|off", string(SwitchOn),
+		"on: with dv-pipeline=on, entries are applied while the periodic database commit is written; off: they wait for it, as in etcd.",
+		func(s *Settings, v string) error { s.BackgroundCommit = Switch(v); return nil }},
 	{"rollback", "detect|recover|off", string(RollbackDetect),
 		"detect: report a member whose data directory was rolled back, which exits if it cannot continue with correct data; recover: also bring it up to date, at the cost of waiting for peers at every start; off: as in etcd.",
 		func(s *Settings, v string) error { s.Rollback = Rollback(v); return nil }},
-	{auditName, "on|off", string(SwitchOn),
+	{"audit", "on|off", string(SwitchOn),
 		"on: members sign their votes and log digests, and report a member that equivocates; off: this member neither signs nor checks statements.",
 		func(s *Settings, v string) error { s.Audit = Switch(v); return nil }},
 	{"exposed", "report|quarantine", string(ExposedReport),
@@ -270,7 +281,7 @@ func scalar(name string, v any) (string, error) {
 		switch {
 		case !v:
 			return string(ModeOff), nil
-		case slices.Contains([]string{auditName, electionsName, relaysName, quorumReadsName, earlyCommitName, retryName}, name):
+		case slices.ContainsFunc(options, func(o option) bool { return o.name == name && o.acceptsOn() }):
 			return string(SwitchOn), nil
 		}
 	case []any:

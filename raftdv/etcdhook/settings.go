@@ -1,6 +1,7 @@
 package etcdhook
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -128,6 +129,19 @@ type Settings struct {
 	// EarlyCommit lets a follower commit entries that a majority has stored without waiting for the
 	// leader's announcement. The default is off.
 	EarlyCommit Switch
+	// WALZeroFill fills WAL segments with zeros before they are used. The default is on.
+	WALZeroFill Switch
+	// BatchRevocations keeps the revocation of a lease from forcing a database commit. The default
+	// is on.
+	BatchRevocations Switch
+	// GRPCTuning gives the client gRPC servers a worker pool and fixed flow-control windows. The
+	// default is on.
+	GRPCTuning Switch
+	// Pipeline lets raft continue while the WAL syncs. The default is off.
+	Pipeline Switch
+	// BackgroundCommit lets entries be applied during the periodic database commit. It has no
+	// effect unless Pipeline is on. The default is on.
+	BackgroundCommit Switch
 	// Rollback selects what happens to a member whose data directory was rolled back. The default
 	// is RollbackDetect.
 	Rollback Rollback
@@ -190,6 +204,11 @@ func (s Settings) WithDefaults() Settings {
 	if s.EarlyCommit == "" {
 		s.EarlyCommit = SwitchOff
 	}
+	s.WALZeroFill = cmp.Or(s.WALZeroFill, SwitchOn)
+	s.BatchRevocations = cmp.Or(s.BatchRevocations, SwitchOn)
+	s.GRPCTuning = cmp.Or(s.GRPCTuning, SwitchOn)
+	s.Pipeline = cmp.Or(s.Pipeline, SwitchOff)
+	s.BackgroundCommit = cmp.Or(s.BackgroundCommit, SwitchOn)
 	if s.Rollback == "" {
 		s.Rollback = RollbackDetect
 	}
@@ -228,6 +247,11 @@ func (s Settings) Validate() error {
 		oneOf("dv-retry", s.Retry, SwitchOn, SwitchOff),
 		oneOf("dv-quorum-reads", s.QuorumReads, SwitchOn, SwitchOff),
 		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
+		oneOf("dv-wal-zero-fill", s.WALZeroFill, SwitchOn, SwitchOff),
+		oneOf("dv-batch-revocations", s.BatchRevocations, SwitchOn, SwitchOff),
+		oneOf("dv-grpc-tuning", s.GRPCTuning, SwitchOn, SwitchOff),
+		oneOf("dv-pipeline", s.Pipeline, SwitchOn, SwitchOff),
+		oneOf("dv-background-commit", s.BackgroundCommit, SwitchOn, SwitchOff),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, SwitchOff),
 		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedQuarantine),
