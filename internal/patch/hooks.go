@@ -203,6 +203,20 @@ var hooks = []hook{
 		edit: redirect{call: "promoteMemberHTTP", to: "s.dvForwardPromotion"},
 	},
 	{
+		name:    "backend-hooks-field",
+		purpose: "The backend's hooks, which outlive a backend that a snapshot replaces, hold the function that waits for the WAL.",
+		flag:    "--dv-pipeline=off",
+		pkg:     "storage", in: "BackendHooks",
+		edit: addField{"dvAwaitLog dvLogWaiter"},
+	},
+	{
+		name:    "backend",
+		purpose: "The revocation of a lease forces no commit. With the pipeline, every commit first waits for the WAL, and the periodic commit runs in the background.",
+		flag:    "--dv-batch-revocations=off, with --dv-pipeline=off",
+		pkg:     "storage", in: "newBackend",
+		edit: redirect{call: "backend.New", to: "dvNewBackend"},
+	},
+	{
 		name:    "check-database",
 		purpose: "A member that starts compares its database with those of its peers, and exits if it does not belong to the cluster's log.",
 		flag:    "--dv-rollback=off",

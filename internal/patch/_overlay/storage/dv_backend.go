@@ -1,0 +1,34 @@
+package storage
+
+import (
+	"sync/atomic"
+
+	"go.etcd.io/etcd/server/v3/storage/backend"
+)
+
+// A dvLogWaiter holds the function that was passed to DVSetAwaitLog.
+type dvLogWaiter = atomic.Pointer[func()]
+
+// DVSetAwaitLog makes every commit of a backend with these hooks call wait, after the content of
+// the transaction is fixed and before any of it is written. The function must return once the WAL
+// has synced every entry that was handed to apply before the call, and must need none of the
+// server's locks. DVSetAwaitLog may be called while the backend runs.
+func (bh *BackendHooks) DVSetAwaitLog(wait func()) { bh.dvAwaitLog.Store(&wait) }
+
+// dvWait calls the function that was passed to DVSetAwaitLog, if any.
+func (bh *BackendHooks) dvWait() {
+	if wait := bh.dvAwaitLog.Load(); wait != nil {
+		(*wait)()
+	}
+}
+
+// dvNewBackend replaces backend.New.
+func dvNewBackend(cfg backend.BackendConfig) backend.Backend {
+	if bh, ok := cfg.Hooks.(*BackendHooks); ok && bh != nil {
+		cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) {
+			bh.OnPreCommitUnsafe(tx)
+			bh.dvWait()
+		})
+	}
+	return backend.New(cfg)
+}
