@@ -6,4 +6,6 @@
 //     stall: a call that a SyncGate blocks has not reached the tracepoints that the sidecar watches.
 //   - A [MemoryDisk] runs out of space.
 //   - A [Backup] rolls a member's data directory back to an earlier state.
+//
+// Package slowdisk emulates the speed of healthy disks, and power cuts.
 package fault

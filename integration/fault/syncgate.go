@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"sync"
 	"time"
 	"unsafe"
@@ -16,6 +18,10 @@ import (
 // processes that were started after Intercept. It relies on seccomp_unotify(2), which needs Linux
 // 5.8. The zero value delays nothing. A SyncGate is safe for concurrent use.
 type SyncGate struct {
+	// Latency, if not nil, returns the duration of a sync on the healthy disk. It is called for every
+	// sync, and must be set before the gate is used.
+	Latency func() time.Duration
+
 	mu      sync.Mutex
 	stalled bool
 	held    []func()      // Each function releases one blocked sync.
@@ -66,6 +72,18 @@ func (g *SyncGate) Resume() {
 // The filter also makes fallocate fail, as it does on some file systems. Otherwise the member could
 // write into preallocated space for hours before it noticed a full disk.
 func (g *SyncGate) Intercept() error {
+	return g.intercept(unix.SECCOMP_RET_ERRNO|uint32(unix.EOPNOTSUPP), 0)
+}
+
+// InterceptSyncs is like Intercept, but is meant for measurements and needs Linux 5.19. It leaves
+// fallocate alone, and does not turn on the kernel's mitigations of speculative execution. As on a
+// real disk, only a fatal signal interrupts a sync.
+func (g *SyncGate) InterceptSyncs() error {
+	return g.intercept(unix.SECCOMP_RET_ALLOW, unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV)
+}
+
+// intercept installs a filter with the given action for fallocate and the given additional flags.
+func (g *SyncGate) intercept(fallocate uint32, flags uintptr) error {
 	const is, ret = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // load the system call number
@@ -74,10 +92,10 @@ func (g *SyncGate) Intercept() error {
 		{Code: is, K: unix.SYS_FALLOCATE, Jt: 2},
 		{Code: ret, K: unix.SECCOMP_RET_ALLOW},
 		{Code: ret, K: unix.SECCOMP_RET_USER_NOTIF},
-		{Code: ret, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EOPNOTSUPP)},
+		{Code: ret, K: fallocate},
 	}
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER, uintptr(unsafe.Pointer(&program)))
+	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|flags, uintptr(unsafe.Pointer(&program)))
 	if errno != 0 {
 		return fmt.Errorf("install seccomp filter to delay fsync calls: %w (the kernel and container must allow seccomp notifications)", errno)
 	}
@@ -107,11 +125,21 @@ func (n *notification) syncsWAL() bool {
 	return filepath.Ext(path) == ".wal"
 }
 
+// A delayedSync is an intercepted call that continues at the given time.
+type delayedSync struct {
+	due     time.Time
+	release func()
+}
+
 // serve handles the notifications of one process until that process exits.
 func (g *SyncGate) serve(listener *os.File) {
 	defer listener.Close()
-	conn, _ := listener.SyscallConn() // SyscallConn fails only for a nil file.
-	// A delayed reply may be sent after the listener was closed and its descriptor was reused.
+	// Go's timers fire up to a millisecond late, so delays are timeouts of ppoll on a thread without
+	// timer slack. The thread exits with this goroutine.
+	runtime.LockOSThread()
+	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // The default slack is only 50µs.
+	conn, _ := listener.SyscallConn()                  // SyscallConn fails only for a nil file.
+	// Resume may send a reply after the listener was closed and its descriptor was reused.
 	// conn.Control does not call the function on a closed file, so the ioctl never reaches the
 	// wrong descriptor.
 	ioctl := func(request uintptr, arg unsafe.Pointer) (ok bool) {
@@ -121,9 +149,19 @@ func (g *SyncGate) serve(listener *os.File) {
 		})
 		return ok
 	}
+	var waiting []delayedSync // sorted by due
+	polled := []unix.PollFd{{Fd: int32(listener.Fd()), Events: unix.POLLIN}}
 	for {
-		polled := []unix.PollFd{{Fd: int32(listener.Fd()), Events: unix.POLLIN}}
-		if _, err := unix.Poll(polled, -1); errors.Is(err, unix.EINTR) {
+		for len(waiting) > 0 && time.Until(waiting[0].due) <= 0 {
+			waiting[0].release()
+			waiting = slices.Delete(waiting, 0, 1)
+		}
+		var timeout *unix.Timespec
+		if len(waiting) > 0 {
+			left := unix.NsecToTimespec(int64(max(0, time.Until(waiting[0].due))))
+			timeout = &left
+		}
+		if ready, err := unix.Ppoll(polled, timeout, nil); ready == 0 || errors.Is(err, unix.EINTR) {
 			continue
 		} else if err != nil || polled[0].Revents&unix.POLLHUP != 0 {
 			return
@@ -136,16 +174,28 @@ func (g *SyncGate) serve(listener *os.File) {
 		release := func() {
 			ioctl(unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&reply{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}))
 		}
-		g.mu.Lock()
-		switch {
-		case g.stalled:
-			g.held = append(g.held, release)
-		case g.delay > 0 && n.syncsWAL():
-			g.delayed++
-			time.AfterFunc(g.delay, release)
-		default:
-			release()
+		if delay, held := g.admit(&n, release); !held {
+			waiting = append(waiting, delayedSync{time.Now().Add(delay), release})
+			slices.SortFunc(waiting, func(a, b delayedSync) int { return a.due.Compare(b.due) })
 		}
-		g.mu.Unlock()
 	}
+}
+
+// admit returns the delay of an intercepted call. If the gate is stalled, admit instead keeps
+// release for Resume.
+func (g *SyncGate) admit(n *notification, release func()) (delay time.Duration, held bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.stalled {
+		g.held = append(g.held, release)
+		return 0, true
+	}
+	if g.Latency != nil {
+		delay = g.Latency()
+	}
+	if g.delay > 0 && n.syncsWAL() {
+		g.delayed++
+		delay += g.delay
+	}
+	return delay, false
 }

@@ -75,6 +75,17 @@ func Disks() []Requirement {
 	return append(Programs("mkfs.ext4", "mount", "umount", "fsfreeze"), Root(), Requirement{"ext4 on a loop device", probeDisk})
 }
 
+// SlowDisks requires loop devices, FUSE, and a kernel that lets direct writes to a FUSE file overlap.
+func SlowDisks() []Requirement {
+	return slices.Concat(Disks(), Programs("mountpoint"), []Requirement{Kernel(6, 2), {"FUSE", func() error {
+		f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+		if err != nil {
+			return err
+		}
+		return f.Close()
+	}}})
+}
+
 func probeDisk() (err error) {
 	dir, err := os.MkdirTemp("", "raftdv-needs-")
 	if err != nil {

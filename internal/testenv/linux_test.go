@@ -42,7 +42,7 @@ func TestCgroupProbeRequiresCPUController(t *testing.T) {
 // This test also logs the result of every probe, which helps to explain why other tests are
 // skipped.
 func TestKernelProbeChecksRunningKernel(t *testing.T) {
-	all := slices.Concat(Bridges(), TUN(), Disks(), CPULimits(), Debian(), []Requirement{Kernel(4, 18), IPv6()})
+	all := slices.Concat(Bridges(), TUN(), Disks(), SlowDisks(), CPULimits(), Debian(), []Requirement{Kernel(4, 18), IPv6()})
 	for _, n := range all {
 		t.Logf("%s: %v", n.Name, n.Probe())
 	}

@@ -27,6 +27,9 @@ func TUN() []Requirement { return []Requirement{linux("tun devices")} }
 // Disks requires loop devices with file systems that can be frozen.
 func Disks() []Requirement { return []Requirement{linux("ext4 on a loop device")} }
 
+// SlowDisks requires loop devices, FUSE, and a kernel that lets direct writes to a FUSE file overlap.
+func SlowDisks() []Requirement { return []Requirement{linux("FUSE")} }
+
 // CPULimits requires the cgroup CPU controller.
 func CPULimits() []Requirement {
 	return []Requirement{linux("the cgroup CPU controller")}
