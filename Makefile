@@ -95,7 +95,7 @@ test-long: ## Run the slow tests, many of which need root
 test-rdma: ## Run the RDMA tests in a virtual machine; needs Debian 12
 	@.ci/test-rdma $(TEST_ARGS)
 
-test-kubernetes: etcdctl ## Test failover under real API servers; needs root and Kubernetes
+test-kubernetes: etcdctl ## Test failover and latency under real API servers; needs root and Kubernetes
 	@mkdir -p .build
 	@PATH="$(OUT):$$PATH" .ci/test long ./integration/kubernetes -outputdir $(CURDIR)/.build $(TEST_ARGS)
 

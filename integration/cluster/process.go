@@ -56,6 +56,9 @@ func StartProcess(path string, args, env []string, logPath string, prepare func(
 	return p, nil
 }
 
+// Pid returns the process ID.
+func (p *Process) Pid() int { return p.cmd.Process.Pid }
+
 // Signal sends sig to the process. It returns os.ErrProcessDone if the process has exited.
 func (p *Process) Signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
 

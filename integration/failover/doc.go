@@ -8,6 +8,7 @@
 //   - [RunAttack] measures writes while a malicious member campaigns continuously.
 //   - [RunEtcd], [RunJoins] and [RunMessages] measure throughput, member replacement and packet
 //     counts.
+//   - [RunDisk] measures throughput and latency on emulated and real disks.
 //
 // Each run treats both systems identically, and alternates which of them goes first. A write counts
 // as the first write after a fault only if it started after the fault and was acknowledged in a

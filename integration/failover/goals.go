@@ -41,6 +41,22 @@ var sidecarGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
 // round-trip time in milliseconds.
 var latencyGoals = map[[3]any]float64{{3, 1, 50.0}: 1.15, {3, 1, 2.0}: 1.35, {5, 1, 50.0}: 1.6}
 
+// A diskGoal bounds the median ratio of a metric to that of stock etcd. The bound is an upper one
+// for latency, and a lower one for throughput.
+type diskGoal struct {
+	metric string
+	bound  float64
+}
+
+// diskGoals holds the goals for the disk and the round-trip time of DefaultDisk, by load and mode.
+var diskGoals = map[[2]any]diskGoal{
+	{loadClients32, ModeDefault}:   {opsPerSecond, 1.3},
+	{loadClients32, ModePipeline}:  {opsPerSecond, 1.5},
+	{loadKubernetes, ModeDefault}:  {"p50_ms", 0.6},
+	{loadKubernetes, ModePipeline}: {"p50_ms", 0.45},
+	{loadSlowLeader, ModePipeline}: {opsPerSecond, 2},
+}
+
 // ErrMissed is returned when a goal is missed.
 var ErrMissed = errors.New("performance goal missed")
 
@@ -103,6 +119,8 @@ func Check(r measure.Result) error {
 			most("changes", 0)
 		}
 		most("back_ms", r.Base["back_ms"]/minWriteRatio)
+	case "disk":
+		errs = checkDisk(r)
 	case "latency":
 		if bound, ok := latencyGoals[[3]any{r.Setting["members"], r.Setting["clients"], r.Setting["rtt_ms"]}]; ok {
 			most("put_slowdown", bound)
@@ -110,4 +128,27 @@ func Check(r measure.Result) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// checkDisk returns the goals that a result of RunDisk misses.
+func checkDisk(r measure.Result) []error {
+	missed := func(metric, want string, bound float64) []error {
+		return []error{fmt.Errorf("%w: %s: in the %v mode, %s is %v times that of the baseline, want at %s %v", ErrMissed, r.Name, r.Setting["mode"], metric, r.Ratio[metric], want, bound)}
+	}
+	load, mode, defaults := r.Setting["load"], r.Setting["mode"], DefaultDisk()
+	if g, ok := diskGoals[[2]any{load, mode}]; ok && r.Setting["disk"] == defaults.Disk && r.Setting["rtt_ms"] == measure.Millis(defaults.RTT) {
+		switch ratio, ok := r.Ratio[g.metric]; {
+		case !ok:
+			return []error{fmt.Errorf("%w: %s: %s was not measured", ErrMissed, r.Name, g.metric)}
+		case g.metric == opsPerSecond && ratio.Median < g.bound:
+			return missed(g.metric, "least", g.bound)
+		case g.metric != opsPerSecond && ratio.Median > g.bound:
+			return missed(g.metric, "most", g.bound)
+		}
+	}
+	// On any disk, the default mode fails if the whole confidence interval shows it to be slower.
+	if mode == ModeDefault && (load == loadClients1 || load == loadClients32 || load == loadClients256) && r.Ratio[opsPerSecond].Hi < 1 {
+		return missed(opsPerSecond, "least", 1)
+	}
+	return nil
 }

@@ -66,6 +66,28 @@ func startWriters(ctx context.Context, n int, kvs []clientv3.KV, timeout time.Du
 	return w
 }
 
+// startLoop starts a closed loop of other operations than puts, with one goroutine for each client.
+// Stopping the load does not cancel the operations in flight.
+func startLoop(ctx context.Context, conns connections, op func(context.Context, *clientv3.Client) error, acked func(ack)) *writers {
+	running, cancel := context.WithCancel(ctx)
+	w := &writers{cancel: cancel}
+	for _, cli := range conns {
+		w.wg.Go(func() {
+			for running.Err() == nil {
+				ctx, cancel := context.WithTimeout(ctx, quietTimeout)
+				begun := time.Now()
+				err := op(ctx, cli)
+				if cancel(); err != nil {
+					w.failed.Add(1)
+					return
+				}
+				acked(ack{begun: begun, done: time.Now()})
+			}
+		})
+	}
+	return w
+}
+
 func (w *writers) stop() {
 	w.cancel()
 	w.wg.Wait()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -223,46 +222,110 @@ func openPut(ctx context.Context, cfg EtcdConfig, members int, name string) (*pu
 
 // put measures writes for the duration d, after a warm-up.
 func (s *putSystem) put(ctx context.Context, clients int, d time.Duration) (measure.Numbers, error) {
-	var kvs []clientv3.KV
-	for range clients {
-		cli, err := s.cluster.Client(s.served...)
+	conns, err := s.connect(clients, s.served...)
+	if err != nil {
+		return nil, err
+	}
+	defer conns.close()
+	t, err := s.timePuts(ctx, conns, warmUpFor(d), d)
+	if err != nil {
+		return nil, err
+	}
+	return t.numbers("puts_per_s", "writes"), nil
+}
+
+// warmUpFor returns the length of the warm-up for a measurement of length d.
+func warmUpFor(d time.Duration) time.Duration { return time.Duration(warmShare * float64(d)) }
+
+// connections holds the connection of each client of a load.
+type connections []*clientv3.Client
+
+// connect returns n clients, each of which has its own connection to each of the members.
+func (s *system) connect(n int, members ...*cluster.Member) (all connections, err error) {
+	for range n {
+		cli, err := s.cluster.Client(members...)
 		if err != nil {
+			all.close()
 			return nil, err
 		}
-		defer cli.Close()
+		all = append(all, cli)
+	}
+	return all, nil
+}
+
+func (all connections) close() {
+	for _, cli := range all {
+		cli.Close()
+	}
+}
+
+// A timing is the outcome of one measurement of a load.
+type timing struct {
+	latencies measure.Values // in milliseconds
+	took      time.Duration
+	cpu       float64 // CPU time of all members in seconds
+}
+
+// numbers returns the metrics of t. The arguments name the rate and the number of operations.
+func (t timing) numbers(rate, count string) measure.Numbers {
+	n := float64(len(t.latencies))
+	return measure.Numbers{rate: n / t.took.Seconds(), "p50_ms": t.latencies.Stat("p50"), "p99_ms": t.latencies.Stat("p99"), "cpu_us": t.cpu * 1e6 / n, count: n}
+}
+
+// timed calls run, which returns latencies, and adds the elapsed time and the members' CPU time.
+func (s *system) timed(run func() (measure.Values, error)) (t timing, err error) {
+	before, err := s.cpu()
+	if err != nil {
+		return t, err
+	}
+	begin := time.Now()
+	if t.latencies, err = run(); err != nil {
+		return t, err
+	}
+	t.took = time.Since(begin)
+	after, err := s.cpu()
+	t.cpu = after - before
+	return t, err
+}
+
+// timePuts measures a closed loop of puts with one writer for each client.
+func (s *system) timePuts(ctx context.Context, conns connections, warm, d time.Duration) (timing, error) {
+	var kvs []clientv3.KV
+	for _, cli := range conns {
 		kvs = append(kvs, cli)
 	}
+	return s.timeClosedLoop(ctx, "puts", warm, d, func(acked func(ack)) *writers {
+		return startWriters(ctx, len(kvs), kvs, quietTimeout, s.ledger, acked)
+	})
+}
+
+// timeClosedLoop starts a load, lets it warm up, and measures it for the duration d. It fails if
+// any operation fails. The argument what names the operations in errors.
+func (s *system) timeClosedLoop(ctx context.Context, what string, warm, d time.Duration, start func(acked func(ack)) *writers) (timing, error) {
 	var mu sync.Mutex
 	var latencies measure.Values
-	load := startWriters(ctx, clients, kvs, quietTimeout, s.ledger, func(a ack) {
+	take := func() (taken measure.Values) {
+		mu.Lock()
+		defer mu.Unlock()
+		taken, latencies = latencies, nil
+		return taken
+	}
+	load := start(func(a ack) {
 		mu.Lock()
 		defer mu.Unlock()
 		latencies = append(latencies, measure.Millis(a.done.Sub(a.begun)))
 	})
 	defer load.stop()
-	pause(ctx, time.Duration(warmShare*float64(d)))
-	before, err := s.cpu()
-	if err != nil {
-		return nil, err
+	pause(ctx, warm)
+	t, err := s.timed(func() (measure.Values, error) {
+		take()
+		pause(ctx, d)
+		return take(), context.Cause(ctx)
+	})
+	if n := load.failed.Load(); err == nil && (n > 0 || len(t.latencies) == 0) {
+		err = fmt.Errorf("%d %s were acknowledged within %v and %d failed: the cluster is unhealthy or the duration is too short", len(t.latencies), what, d, n)
 	}
-	mu.Lock()
-	latencies = latencies[:0]
-	mu.Unlock()
-	begin := time.Now()
-	pause(ctx, d)
-	mu.Lock()
-	counted := slices.Clone(latencies)
-	mu.Unlock()
-	took := time.Since(begin).Seconds()
-	after, err := s.cpu()
-	if err := errors.Join(err, context.Cause(ctx)); err != nil {
-		return nil, err
-	}
-	if n := load.failed.Load(); n > 0 || len(counted) == 0 {
-		return nil, fmt.Errorf("%d puts were acknowledged within %v and %d failed: the cluster is unhealthy or the duration is too short", len(counted), d, n)
-	}
-	n := float64(len(counted))
-	return measure.Numbers{"puts_per_s": n / took, "p50_ms": counted.Stat("p50"), "p99_ms": counted.Stat("p99"), "cpu_us": (after - before) * 1e6 / n, "writes": n}, nil
+	return t, err
 }
 
 // cpu returns the total CPU time in seconds that the members have used so far.

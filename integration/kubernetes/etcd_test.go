@@ -21,12 +21,15 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/slowdisk"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
 const (
 	repository = "../.."
 	members    = 3
+	// dataDir is the data directory in kubeadm's manifest of etcd.
+	dataDir = "/var/lib/etcd"
 	// probeTimeout bounds one request that only checks a condition.
 	probeTimeout = 2 * time.Second
 )
@@ -65,6 +68,11 @@ func build(t *testing.T, p cluster.Program) string {
 // newSite creates size nodes and starts etcd on the first three. stockBinary is run in place of
 // kubeadm's default etcd image.
 func newSite(t *testing.T, size int, stockBinary string) *site {
+	return newSiteOnDisks(t, size, stockBinary, nil)
+}
+
+// newSiteOnDisks is like newSite, but gives each member an emulated disk if model is not nil.
+func newSiteOnDisks(t *testing.T, size int, stockBinary string, model *slowdisk.Model) *site {
 	example, err := os.ReadFile(repository + "/docs/examples/kubernetes/static-pod.yaml")
 	must(t, err)
 	s := &site{t: t, dvImage: parseContainer(t, example).Image}
@@ -73,6 +81,12 @@ func newSite(t *testing.T, size int, stockBinary string) *site {
 	s.network, err = netns.New(t.Context(), size)
 	must(t, err)
 	t.Cleanup(func() { s.network.Close() })
+	var disks *slowdisk.Set
+	if model != nil {
+		disks, err = slowdisk.New(*model)
+		must(t, err)
+		t.Cleanup(func() { must(t, disks.Close()) })
+	}
 	var peers []string
 	for i := range size {
 		name := fmt.Sprint("node", i+1)
@@ -86,6 +100,10 @@ func newSite(t *testing.T, size int, stockBinary string) *site {
 			s.shareCertificates(n)
 		}
 		n.initPhases("certs all", "etcd local")
+		if disks != nil {
+			_, err := disks.Add(n.path(dataDir))
+			must(t, err)
+		}
 		s.binaries[n.container(etcd).Image] = stockBinary
 		s.startMember(n)
 	}

@@ -57,11 +57,31 @@ func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uin
 	if err != nil {
 		return nil, err
 	}
+	l.record(key, number)
+	return resp, nil
+}
+
+// Update is like Put, but uses the transaction with which Kubernetes updates an object: it writes
+// only if the key was last modified at the given revision, which is 0 for a new key. It returns the
+// revision of the write, or an error if the comparison fails.
+func (l *Ledger) Update(ctx context.Context, kv clientv3.KV, key string, number uint64, revision int64) (int64, error) {
+	resp, err := kv.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", revision)).
+		Then(clientv3.OpPut(key, l.pad(value(key, number)))).Else(clientv3.OpGet(key)).Commit()
+	if err != nil {
+		return 0, err
+	}
+	if !resp.Succeeded {
+		return 0, fmt.Errorf("update %s: the key was not last modified at revision %d", key, revision)
+	}
+	l.record(key, number)
+	return resp.Header.Revision, nil
+}
+
+func (l *Ledger) record(key string, number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.acked[key] = max(l.acked[key], number)
 	l.writes++
-	return resp, nil
 }
 
 // value returns the value to store for number. It includes the key, so that a value stored under

@@ -32,7 +32,7 @@ limits.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		newBenchTransportCmd(), newBenchRaftCmd(), newBenchEtcdCmd(), newBenchLatencyCmd(), newBenchFailoverCmd(), newBenchQuietCmd(),
+		newBenchTransportCmd(), newBenchRaftCmd(), newBenchEtcdCmd(), newBenchDiskCmd(), newBenchLatencyCmd(), newBenchFailoverCmd(), newBenchQuietCmd(),
 		newBenchAttackCmd(), newBenchPartitionCmd(), newBenchLinksCmd(), newBenchJoinCmd(), newBenchMessagesCmd(),
 	)
 	return cmd

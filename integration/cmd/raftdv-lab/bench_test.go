@@ -210,7 +210,7 @@ func undocumentedFields(text string) (faults []string) {
 			names = append(names, name)
 		}
 	}
-	for _, m := range slices.Concat(bench.TransportMetrics, bench.RaftMetrics, failover.EtcdMetrics, failover.LatencyMetrics, failover.Metrics, failover.QuietMetrics, failover.AttackMetrics,
+	for _, m := range slices.Concat(bench.TransportMetrics, bench.RaftMetrics, failover.EtcdMetrics, failover.DiskMetrics, failover.LatencyMetrics, failover.Metrics, failover.QuietMetrics, failover.AttackMetrics,
 		failover.PartitionMetrics, failover.LinkMetrics, failover.JoinMetrics, failover.MessagesMetrics) {
 		names = append(names, m.Name)
 	}
