@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,31 +16,37 @@ import (
 func newDoctorCmd(diagnose func(context.Context) doctor.Report) *cobra.Command {
 	var asJSON bool
 	var required []string
+	var disk string
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check which fabrics this machine supports, and suggest fixes",
+		Short: "Check which fabrics this machine supports, or measure a disk",
 		Long: `Doctor checks the prerequisites of each fabric: kernel features, privileges, socket
 buffers, locked memory and a free CPU core. Each probe reports yes, no or unknown, and
 the last two come with a suggested fix. Doctor also checks whether eBPF is available
 for detecting disk stalls; that probe reports no when run without privileges.
 
 Doctor changes nothing, needs no privileges and uses only the loopback interface. It
-exits with code 1 if a fabric listed in --require is unavailable or could not be checked.`,
+exits with code 1 if a fabric listed in --require is unavailable or could not be checked.
+
+With --disk, doctor instead measures how long the sync of a WAL record takes in a
+directory, with and without the zero-filling of etcd-dv. For about four seconds it writes
+to two temporary files of 8 MiB, which it then removes. That slows down a member that
+is running on the same disk.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("disk") {
+				r, err := doctor.MeasureDisk(cmd.Context(), disk)
+				if err != nil {
+					return fmt.Errorf("--disk: %w", err)
+				}
+				return printReport(cmd.OutOrStdout(), &r, asJSON)
+			}
 			r := diagnose(cmd.Context())
 			failing, unknown := r.Failing(required)
 			if len(unknown) > 0 {
 				return fmt.Errorf("--require: unknown fabric %s: valid fabrics are %s", strings.Join(unknown, ", "), strings.Join(doctor.Fabrics(), ", "))
 			}
-			var err error
-			if asJSON {
-				enc := json.NewEncoder(cmd.OutOrStdout())
-				enc.SetIndent("", "  ")
-				err = enc.Encode(r)
-			} else {
-				err = r.Write(cmd.OutOrStdout())
-			}
+			err := printReport(cmd.OutOrStdout(), &r, asJSON)
 			if err == nil && len(failing) > 0 {
 				err = fmt.Errorf("required fabric is not available on this machine: %s: see the MISSING column", strings.Join(failing, ", "))
 			}
@@ -48,5 +55,17 @@ exits with code 1 if a fabric listed in --require is unavailable or could not be
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.Flags().StringSliceVar(&required, "require", []string{"udp", "stream"}, "exit with code 1 if any of these fabrics is unavailable")
+	cmd.Flags().StringVar(&disk, "disk", "", "measure the latency of syncs in this `directory` instead of checking the fabrics")
+	cmd.MarkFlagsMutuallyExclusive("disk", "require")
 	return cmd
+}
+
+// printReport prints one of doctor's reports as text or as JSON.
+func printReport(w io.Writer, r interface{ Write(io.Writer) error }, asJSON bool) error {
+	if !asJSON {
+		return r.Write(w)
+	}
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	return enc.Encode(r)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"os"
 	"strings"
 	"testing"
 
@@ -41,5 +42,17 @@ func TestDoctorFailsIfRequiredFabricIsUnavailable(t *testing.T) {
 	}
 	if _, err := runDoctor(doctor.Run, "--require=carrier-pigeon"); err == nil || !strings.Contains(err.Error(), "carrier-pigeon") || !strings.Contains(err.Error(), "udp") {
 		t.Errorf("error = %v, want it to name the unknown fabric and the valid ones", err)
+	}
+}
+
+func TestDoctorMeasuresADiskAndRemovesItsFiles(t *testing.T) {
+	dir := t.TempDir()
+	text, err := runDoctor(nil, "--disk", dir, "--json")
+	var r doctor.DiskReport
+	if err != nil || json.Unmarshal([]byte(text), &r) != nil || r.Preallocated.Syncs == 0 || r.Fills != (r.ZeroFilled != nil) || r.Fills != (r.Reason == "") {
+		t.Errorf("doctor returned error %v and unexpected output:\n%s", err, text)
+	}
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("the directory holds %v (error %v), want nothing", left, err)
 	}
 }

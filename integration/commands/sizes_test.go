@@ -69,6 +69,7 @@ var sizes = []size{
 	{of: "go test -bench", add: "-benchtime=1x -count=1 -o=$other/ -outputdir=$other", long: true},
 
 	{of: "raftdv doctor --require=verbs", add: "--require=stream"},
+	{of: "raftdv doctor --disk=.", add: "--disk=$other"},
 	{of: "raftdv doctor"},
 	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until", long: true}, // works without libibverbs too
 	{of: "raftdv-lab demo --stay", add: "--load=1s --stock=", until: "stays up until"},

@@ -5,4 +5,7 @@
 // with a remedy. Each fabric has required probes, which must pass for it to work, and recommended
 // probes, which only affect its performance. Probes inspect only the local machine: they use no
 // network other than loopback, change nothing, and need no privileges.
+//
+// [MeasureDisk] is separate from the probes. It writes temporary files to measure what a disk gains
+// from filling the WAL with zeros.
 package doctor

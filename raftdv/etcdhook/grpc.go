@@ -1,0 +1,37 @@
+package etcdhook
+
+import "google.golang.org/grpc"
+
+const (
+	// grpcWorkers is the number of goroutines that a gRPC server keeps for serving calls. A worker's
+	// stack has already grown, which saves CPU time. A stream occupies a worker for as long as it is
+	// open, and gRPC has no way to prevent that. If no worker is idle, gRPC starts a goroutine for
+	// the call, as it does in stock etcd, so no call waits for a worker.
+	grpcWorkers = 512
+	// maxWindowBytes is the largest flow-control window that gRPC's own estimation reaches. It is
+	// the window of a connection, which gRPC replenishes on receipt and which thus limits no memory.
+	maxWindowBytes = 16 << 20
+	// minWindowBytes bounds the window of a stream from below, so that a low limit on the size of
+	// requests does not slow down a distant client that sends many requests on one stream.
+	minWindowBytes = 1 << 20
+	// messageHeaderBytes is the size of the prefix that gRPC adds to each message.
+	messageHeaderBytes = 5
+)
+
+// TuningOptions returns the options that --dv-grpc-tuning adds to a gRPC server for clients, or nil
+// if it is off. maxRequestBytes is the size of the largest message that the server accepts.
+//
+// Fixed windows save the ping with which gRPC estimates the bandwidth-delay product whenever data
+// arrives. The window of a stream holds the largest request, up to 16 MiB, so that a distant client
+// sends it without waiting. It is no larger, because it bounds the unread data of a stream.
+func TuningOptions(maxRequestBytes uint) []grpc.ServerOption {
+	if Current().GRPCTuning != SwitchOn {
+		return nil
+	}
+	window := max(minWindowBytes, min(maxRequestBytes, maxWindowBytes-messageHeaderBytes)+messageHeaderBytes)
+	return []grpc.ServerOption{
+		grpc.NumStreamWorkers(grpcWorkers),
+		grpc.StaticStreamWindowSize(int32(window)),
+		grpc.StaticConnWindowSize(maxWindowBytes),
+	}
+}
