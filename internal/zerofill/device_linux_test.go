@@ -110,3 +110,33 @@ func TestFillingIsRefusedWhereItCannotHelp(t *testing.T) {
 		}
 	}
 }
+
+func TestSyncSucceedsAfterTheDeviceHasRefusedZeros(t *testing.T) {
+	testenv.Require(t, testenv.Disks()...)
+	// The device is a sparse image. Once its pool is full, it accepts only blocks that it has
+	// accepted before, like a thinly provisioned volume.
+	pool := mount(t, "-t", "tmpfs", "-o", "size=8M", "none")
+	image := filepath.Join(pool, "image")
+	run(t, "mkfs.ext4", "-q", "-b", "4096", "-O", "^has_journal", image, "64M")
+	f := preallocated(t, mount(t, "-o", "loop", image), aheadBytes)
+	data := write(t, f, 100)
+	check(t, unix.Syncfs(int(f.Fd())))
+	if err := os.WriteFile(filepath.Join(pool, "ballast"), make([]byte, 8<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("got error %v, want the pool to be full", err)
+	}
+
+	failed := make(chan error, 1)
+	w, err := NewWriter(f, aheadBytes, func(err error) { failed <- err })
+	check(t, err)
+	defer w.Stop()
+	select {
+	case <-failed:
+	case <-time.After(time.Minute):
+		t.Fatal("filling did not fail")
+	}
+	data = append(data, write(t, w, 100)...)
+	check(t, unix.Fdatasync(int(f.Fd())))
+	if !holds(t, f, data, aheadBytes) {
+		t.Error("the failure changed the file")
+	}
+}
