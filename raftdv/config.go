@@ -131,9 +131,10 @@ type Config struct {
 	// If the program breaks one of these rules, an entry may be committed twice:
 	//
 	//  1. It calls Transport.Stored for every Ready, including those without entries.
-	//  2. Raft.Process returns only after raft has taken the message, as raft.Node.Step does. It
-	//     does not put the message into a queue.
-	//  3. raft.Config.AsyncStorageWrites is off.
+	//  2. Raft.Process returns only after raft has taken the message, as raft.Node.Step does, so
+	//     that the message takes effect in the next Ready that raft computes.
+	//  3. Raft computes a Ready only after the previous one was passed to the transport. That is
+	//     always so if raft.Config.AsyncStorageWrites is off.
 	ProposalID func(*raftpb.Entry) uint64
 	// Rollback selects what happens when a member restarts with a log that lacks entries it had
 	// acknowledged, for example after a restore from backup. It has no effect without LogPosition.

@@ -133,8 +133,22 @@ const (
 // Stored records the snapshot and entries of a Ready. It must be called after they are on disk and
 // before the responses of that Ready are sent.
 func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
+	e.Queued(now, entries)
+	e.Synced(now, snapshot, entries)
+}
+
+// Queued is the part of Stored that does not depend on the disk. A caller that writes the log in the
+// background calls it when entries are queued, so that a leader signs its entries for the audit when
+// it sends them, however far its disk is behind.
+func (e *Engine) Queued(now ordered.Instant, entries []*raftpb.Entry) {
 	e.begin(now)
 	e.noteStored(entries)
+}
+
+// Synced is the part of Stored that must wait for the disk. It must be called before the entries
+// are acknowledged.
+func (e *Engine) Synced(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
+	e.begin(now)
 	if e.confirm != nil {
 		e.confirm.stored(entries)
 	}

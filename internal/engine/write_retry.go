@@ -211,8 +211,8 @@ func (e *Engine) Stepped(m *raftpb.Message) {
 	}
 }
 
-// Ready must be called for every Ready if Config.ProposalID is set, after the Ready is stored and
-// before raft is advanced.
+// Ready must be called for every Ready if Config.ProposalID is set, after the Ready is stored or
+// queued, and before raft is advanced.
 func (e *Engine) Ready(now ordered.Instant, rd *raft.Ready) {
 	e.begin(now)
 	a := e.attempts

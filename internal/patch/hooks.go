@@ -20,8 +20,9 @@ type hook struct {
 }
 
 const (
-	modeOff  = "--dv-mode=off"
-	retryOff = "--dv-retry=off"
+	modeOff     = "--dv-mode=off"
+	retryOff    = "--dv-retry=off"
+	pipelineOff = "--dv-pipeline=off"
 )
 
 // hooks lists every change to etcd's server. Functions and methods whose names begin with dv are
@@ -95,12 +96,40 @@ var hooks = []hook{
 		purpose: "The transport is notified of persisted entries, for quorum reads, early commit, retries, rollback detection and the audit.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "raftNode.start",
-		edit: insertAfter{call: "r.raftStorage.Append", stmt: "etcdhook.Stored(r.transport, &rd)"},
+		edit: insertAfter{call: "r.raftStorage.Append", stmt: "etcdhook.Stored(r.transport, r.dvPipeline, &rd)"},
+	},
+	{
+		name:    "pipeline-start-node",
+		purpose: "A new member gets a raft node that can continue while the WAL syncs.",
+		flag:    pipelineOff,
+		pkg:     "etcdserver", in: "bootstrappedRaft.newRaftNode",
+		edit: redirect{call: "raft.StartNode", to: "etcdhook.StartNode"},
+	},
+	{
+		name:    "pipeline-restart-node",
+		purpose: "A member that restarts gets a raft node that can continue while the WAL syncs.",
+		flag:    pipelineOff,
+		pkg:     "etcdserver", in: "bootstrappedRaft.newRaftNode",
+		edit: redirect{call: "raft.RestartNode", to: "etcdhook.RestartNode"},
+	},
+	{
+		name:    "pipeline-field",
+		purpose: "The raft loop and the server share the write pipeline.",
+		flag:    pipelineOff,
+		pkg:     "etcdserver", in: "raftNode",
+		edit: addField{"dvPipeline *etcdhook.Pipeline"},
+	},
+	{
+		name:    "pipeline",
+		purpose: "The raft loop's writes to the WAL go through the pipeline, and database commits wait for them.",
+		flag:    pipelineOff,
+		pkg:     "etcdserver", in: "NewServer",
+		edit: insertAfter{call: "tr.Start", stmt: "srv.dvStartPipeline(tr)"},
 	},
 	{
 		name:    "reads",
-		purpose: "A follower asks a majority for the index of a linearizable read, a leader waits for entries that were committed early, and a read survives a change of leader.",
-		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off and --dv-retry=off",
+		purpose: "A follower asks a majority for the index of a linearizable read, a leader waits for entries that were committed early, and a read survives a change of leader. With the pipeline, the reads of a leader overlap.",
+		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off, --dv-retry=off and --dv-pipeline=off",
 		pkg:     "etcdserver", places: 7,
 		edit: redirect{call: "s.read.LinearizableReadNotify", to: "s.dvReadNotify"},
 	},

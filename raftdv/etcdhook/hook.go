@@ -20,6 +20,7 @@ import (
 	"go.etcd.io/etcd/server/v3/config"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
@@ -206,6 +207,8 @@ func positionOf(server any) func() (term, lastTerm, lastIndex uint64) {
 type extendedTransport interface {
 	CatchUp(context.Context)
 	Stored(*raft.Ready)
+	Queued(*raft.Ready)
+	Synced([]*raftpb.Entry)
 	Read(context.Context, raftdv.StateMachine, func(context.Context) error) error
 	Floor() uint64
 	CanConfirmLeader() bool
@@ -223,10 +226,14 @@ func CatchUp(ctx context.Context, tr any) {
 	}
 }
 
-// Stored is called by the patched server after it has persisted the entries and hard state of rd.
-// See [raftdv.Transport.Stored].
-func Stored(tr any, rd *raft.Ready) {
-	if t, ok := tr.(extendedTransport); ok {
+// Stored is called by the patched server after it has saved the entries and hard state of rd. If
+// the server has a pipeline p, they may only have been queued. See [raftdv.Transport.Stored].
+func Stored(tr any, p *Pipeline, rd *raft.Ready) {
+	switch t, ok := tr.(extendedTransport); {
+	case !ok:
+	case p != nil && p.node.Pipelined():
+		t.Queued(rd)
+	default:
 		t.Stored(rd)
 	}
 	if c := checkerOf(tr); c != nil {

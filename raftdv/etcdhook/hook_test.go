@@ -509,5 +509,5 @@ func TestReadFallsBackToEtcdsOwnLinearizableRead(t *testing.T) {
 			t.Errorf("%T: %v", server, err)
 		}
 	}
-	Stored(stock, &raft.Ready{})
+	Stored(stock, nil, &raft.Ready{})
 }

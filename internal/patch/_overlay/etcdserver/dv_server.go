@@ -9,7 +9,8 @@ import (
 // PeerTransport returns the transport that etcdhook.New made for this server.
 func (s *EtcdServer) PeerTransport() any { return s.r.transport }
 
-// Position returns raft's term, and the term and index of the last entry in the log on disk.
+// Position returns raft's term, and the term and index of the last entry in the log on disk. It
+// must be called before the raft loop starts.
 func (s *EtcdServer) Position() (term, lastTerm, lastIndex uint64) {
 	hard, _, _ := s.r.raftStorage.InitialState() // MemoryStorage returns no errors here.
 	lastIndex, _ = s.r.raftStorage.LastIndex()
@@ -19,5 +20,5 @@ func (s *EtcdServer) Position() (term, lastTerm, lastIndex uint64) {
 
 // dvReadNotify returns when a linearizable read may be served.
 func (s *EtcdServer) dvReadNotify(ctx context.Context) error {
-	return etcdhook.RetryRead(ctx, s.r.transport, func() error { return etcdhook.Read(ctx, s, s.read.LinearizableReadNotify) })
+	return etcdhook.RetryRead(ctx, s.r.transport, func() error { return etcdhook.Read(ctx, s, s.dvReadIndex) })
 }

@@ -1,0 +1,83 @@
+package etcdserver
+
+import (
+	"context"
+
+	"github.com/coreos/go-semver/semver"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/errors"
+	serverstorage "go.etcd.io/etcd/server/v3/storage"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/raftdv/etcdhook"
+)
+
+// dvStartPipeline moves the writes of the raft loop to the background, if --dv-pipeline is on.
+func (s *EtcdServer) dvStartPipeline(tr etcdhook.Transport) {
+	p := etcdhook.StartPipeline(s.Cfg, s.MemberID(), s.r.Node, tr, s.r.storage.Save)
+	if p == nil {
+		return
+	}
+	s.r.dvPipeline, s.r.storage = p, dvStorage{s.r.storage, p}
+	s.beHooks.DVSetAwaitLog(p.AwaitApplied)
+}
+
+// dvStorage is the storage of a server with a write pipeline. It does not embed etcd's storage, so
+// that a method that a later etcd adds cannot bypass the pipeline unnoticed.
+type dvStorage struct {
+	wal      serverstorage.Storage
+	pipeline *etcdhook.Pipeline
+}
+
+func (d dvStorage) Save(hard *raftpb.HardState, entries []*raftpb.Entry) error {
+	d.pipeline.Save(hard, entries)
+	return nil
+}
+
+// SaveSnap first writes the queued entries and commit index, because etcd ignores the record of a
+// snapshot that is ahead of the commit index in the WAL.
+func (d dvStorage) SaveSnap(snap *raftpb.Snapshot) error {
+	d.pipeline.Flush()
+	return d.wal.SaveSnap(snap)
+}
+
+// Release need not flush, because it removes only what precedes a snapshot that has been saved.
+func (d dvStorage) Release(snap *raftpb.Snapshot) error { return d.wal.Release(snap) }
+
+func (d dvStorage) Sync() error {
+	d.pipeline.Flush()
+	return d.wal.Sync()
+}
+
+func (d dvStorage) MinimalEtcdVersion() *semver.Version {
+	d.pipeline.Flush()
+	return d.wal.MinimalEtcdVersion()
+}
+
+func (d dvStorage) Close() error {
+	d.pipeline.Close()
+	return d.wal.Close()
+}
+
+// dvReadIndex returns when raft has confirmed a read index and the server has applied it. A leader
+// with a pipeline does not wait for the requests of earlier reads.
+func (s *EtcdServer) dvReadIndex(ctx context.Context) error {
+	var index uint64
+	if s.r.dvPipeline != nil && s.isLeader() {
+		index = s.r.dvPipeline.ReadIndex(ctx)
+	}
+	if index == 0 {
+		return s.read.LinearizableReadNotify(ctx)
+	}
+	if s.AppliedIndex() >= index {
+		return nil
+	}
+	select {
+	case <-s.ApplyWait(index):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-s.done:
+		return errors.ErrStopped
+	}
+}

@@ -1,0 +1,408 @@
+package pipeline
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+const (
+	// maxWriteTicks is the number of raft ticks that one write may take before the Ready loop has to
+	// wait for it. With etcd's default heartbeat interval, that is 100 to 200 ms.
+	maxWriteTicks = 2
+	// maxQueuedBytes is the size of the entries that may queue up behind a write in progress before
+	// the Ready loop has to wait.
+	maxQueuedBytes = 32 << 20
+	// maxBatchBytes is the size at which a batch of proposals is passed to raft.
+	maxBatchBytes = 32 << 10
+	// entryOverhead is the number of bytes that an entry counts in addition to its data.
+	entryOverhead = 64
+)
+
+// A Write is an addition to the log file. The entries must be written before the hard state. It
+// need not be synced if it has no entries, because its hard state then changes only the commit
+// index.
+type Write struct {
+	HardState *raftpb.HardState // nil if unchanged
+	Entries   []*raftpb.Entry
+}
+
+func (w *Write) isEmpty() bool { return w.HardState == nil && len(w.Entries) == 0 }
+
+// startsBy reports whether w contains an entry with at most the given index.
+func (w *Write) startsBy(index uint64) bool {
+	return len(w.Entries) > 0 && w.Entries[0].GetIndex() <= index
+}
+
+// Stats describes the activity of a Core.
+type Stats struct {
+	// Pipelined and Synchronous count the Readys by the way in which they were written.
+	Pipelined, Synchronous uint64
+	// Stalls counts the pipelined Readys at which the loop had to wait for a slow disk.
+	Stalls uint64
+	// ReadRounds counts the read index requests that were made for Core.Read.
+	ReadRounds uint64
+	// Unsynced is the number of entries that are queued or being written.
+	Unsynced int
+}
+
+// A Core decides which of raft's work may proceed before the log is synced. It is not safe for
+// concurrent use.
+type Core struct {
+	id uint64
+	rn *raft.RawNode
+
+	// batch holds proposals that raft is certain to append. It is passed to raft before any other
+	// input, so raft's state cannot change between a proposal's arrival and its append.
+	batch      []*raftpb.Entry
+	batchBytes int
+	batchTerm  uint64
+	mayBatch   bool // false if raft limits the uncommitted entries, and so may drop a whole batch
+
+	// These fields describe raft's state as of the last Ready.
+	term, vote uint64
+	lastIndex  uint64
+	applied    uint64 // index of the last committed entry in any Ready
+
+	current ready // the Ready that the loop is handling
+
+	// Writes are numbered from 1. At most one is in progress, so written is started or started-1.
+	started, written uint64
+	writing          Write // the write in progress
+	writeTicks       int   // ticks since that write began
+	queued           Write // the next write
+	queuedBytes      int
+	flush            bool // queued must be written even if it has no entries
+
+	waiting  []response        // responses that wait for a write, in raft's order
+	released []*raftpb.Message // responses to peers for the next Ready
+
+	reads reads
+	stats Stats
+}
+
+// ready is the part of a Ready that the Core needs until Advance.
+type ready struct {
+	outstanding bool
+	pipelined   bool
+	write       Write
+	afterSync   []*raftpb.Message // responses that Save adds to Core.waiting
+	onAdvance   []*raftpb.Message // messages that Advance passes to the local raft
+}
+
+// A response is a message that may be delivered once the write with the given number is synced.
+type response struct {
+	m     *raftpb.Message
+	write uint64
+}
+
+// New returns a Core for a raft node with the given configuration, whose AsyncStorageWrites field
+// is ignored. Everything in cfg.Storage must be on disk already.
+func New(cfg *raft.Config) (*Core, error) {
+	async := *cfg
+	async.AsyncStorageWrites = true
+	rn, err := raft.NewRawNode(&async)
+	if err != nil {
+		return nil, err
+	}
+	lastIndex, err := cfg.Storage.LastIndex()
+	if err != nil {
+		return nil, err
+	}
+	s := rn.BasicStatus()
+	return &Core{id: cfg.ID, rn: rn, mayBatch: cfg.MaxUncommittedEntriesSize == 0, term: s.GetTerm(), vote: s.GetVote(), lastIndex: lastIndex}, nil
+}
+
+// Raft returns the raft node, after passing it the batched proposals. The caller must not keep the
+// result across other calls, and must not call its Tick, Ready or Advance methods.
+func (c *Core) Raft() *raft.RawNode {
+	if len(c.batch) > 0 {
+		// Raft drops the batch only if this leader was removed from the cluster. The proposals then
+		// time out, as they do with a raft.Node.
+		_ = c.rn.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(c.id), Entries: c.batch})
+		c.batch, c.batchBytes = nil, 0
+	}
+	return c.rn
+}
+
+// Step passes a message to raft. A leader combines consecutive proposals, so that they are sent to
+// each follower in one message.
+func (c *Core) Step(m *raftpb.Message) error {
+	if !c.joinsBatch(m) {
+		return c.Raft().Step(m)
+	}
+	c.batch = append(c.batch, m.Entries...)
+	if c.batchBytes += sizeOf(m.Entries); c.batchBytes >= maxBatchBytes {
+		c.Raft()
+	}
+	return nil
+}
+
+// joinsBatch reports whether m is a proposal that raft would append unchanged.
+func (c *Core) joinsBatch(m *raftpb.Message) bool {
+	if !c.mayBatch || m.GetType() != raftpb.MsgProp || len(m.Entries) == 0 || hasConfChange(m.Entries) {
+		return false
+	}
+	if len(c.batch) == 0 {
+		s := c.rn.BasicStatus()
+		if s.RaftState != raft.StateLeader || s.LeadTransferee != raft.None {
+			return false
+		}
+		c.batchTerm = s.GetTerm()
+	}
+	// A proposal that carries a term may be appended only in that term.
+	return m.GetTerm() == 0 || m.GetTerm() == c.batchTerm
+}
+
+// Leader returns the ID of the leader, or raft.None if raft knows of none.
+func (c *Core) Leader() uint64 {
+	if len(c.batch) > 0 {
+		return c.id
+	}
+	return c.rn.BasicStatus().Lead
+}
+
+// Tick advances raft's logical clock.
+func (c *Core) Tick() {
+	c.writeTicks++
+	c.Raft().Tick()
+}
+
+// Ready returns the next work for the Ready loop. ok is false if there is none, or if the previous
+// Ready has not been advanced. The result has the form of a Ready without AsyncStorageWrites. now is
+// the reading of a monotonic clock, which is used only to pace reads.
+func (c *Core) Ready(now time.Duration) (rd raft.Ready, ok bool) {
+	if c.current.outstanding {
+		return rd, false
+	}
+	rn := c.Raft()
+	c.beginReadRound(now)
+	if len(c.released) == 0 && !rn.HasReady() {
+		return rd, false
+	}
+	rd = rn.Ready()
+	responses, local := takeStorageMessages(&rd)
+	c.current = ready{outstanding: true, pipelined: c.mayPipeline(&rd), write: Write{Entries: rd.Entries}, onAdvance: local}
+	c.answerReads(now, &rd)
+	c.record(&rd)
+
+	switch {
+	case !c.current.pipelined:
+		// The loop sends this Ready's messages after all queued writes and its own. The waiting
+		// responses go with them, so that peers receive all responses in raft's order. A leader
+		// sends before it writes, but it has no acknowledgments for peers: those of its time as a
+		// follower left with the Ready in which it began to campaign.
+		for _, r := range c.waiting {
+			c.sendWithReady(r.m)
+		}
+		c.waiting = nil
+	case len(rd.Entries) > 0 || c.lastWrite() > c.written:
+		c.current.afterSync, responses = responses, nil
+	}
+	for _, m := range responses {
+		c.sendWithReady(m)
+	}
+	if len(c.released) > 0 {
+		rd.Messages, c.released = append(c.released, rd.Messages...), nil
+	}
+	return rd, true
+}
+
+// sendWithReady arranges for a response to be delivered with the current Ready.
+func (c *Core) sendWithReady(m *raftpb.Message) {
+	if m.GetTo() == c.id {
+		c.current.onAdvance = append(c.current.onAdvance, m)
+	} else {
+		c.released = append(c.released, m)
+	}
+}
+
+// takeStorageMessages removes the messages for raft's storage threads from rd. It returns the
+// responses that must wait for the log to be synced, and the local ones that only tell raft that
+// entries can be read from its storage or have been applied.
+func takeStorageMessages(rd *raft.Ready) (responses, local []*raftpb.Message) {
+	rd.Messages = slices.DeleteFunc(rd.Messages, func(m *raftpb.Message) bool {
+		if !raft.IsLocalMsgTarget(m.GetTo()) {
+			return false
+		}
+		for _, r := range m.Responses {
+			if raft.IsLocalMsgTarget(r.GetFrom()) {
+				local = append(local, r)
+			} else {
+				responses = append(responses, r)
+			}
+		}
+		return true
+	})
+	return responses, local
+}
+
+// mayPipeline reports whether rd does no more than append normal entries and advance the commit
+// index (invariant W2).
+func (c *Core) mayPipeline(rd *raft.Ready) bool {
+	if h := rd.HardState; !raft.IsEmptyHardState(h) && (h.GetTerm() != c.term || h.GetVote() != c.vote) {
+		return false
+	}
+	appends := len(rd.Entries) == 0 || rd.Entries[0].GetIndex() == c.lastIndex+1
+	return appends && rd.SoftState == nil && raft.IsEmptySnap(rd.Snapshot) && !hasConfChange(rd.Entries) && !hasConfChange(rd.CommittedEntries)
+}
+
+// record updates the Core's copy of raft's state from rd.
+func (c *Core) record(rd *raft.Ready) {
+	if h := rd.HardState; !raft.IsEmptyHardState(h) {
+		c.term, c.vote, c.current.write.HardState = h.GetTerm(), h.GetVote(), h
+	}
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		c.lastIndex = rd.Snapshot.GetMetadata().GetIndex()
+	}
+	if n := len(rd.Entries); n > 0 {
+		c.lastIndex = rd.Entries[n-1].GetIndex()
+	}
+	if n := len(rd.CommittedEntries); n > 0 {
+		c.applied = rd.CommittedEntries[n-1].GetIndex()
+	}
+}
+
+// Pipelined reports whether the Core writes the current Ready, as opposed to the loop.
+func (c *Core) Pipelined() bool { return c.current.pipelined }
+
+// Save queues the hard state and entries of the current Ready and returns true, if the Ready can be
+// pipelined. Otherwise it returns false, and the loop must write them itself once Blocked is false.
+func (c *Core) Save() (pipelined bool) {
+	r := &c.current
+	if !r.pipelined {
+		c.stats.Synchronous++
+		c.Flush()
+		return false
+	}
+	if r.write.HardState != nil {
+		c.queued.HardState = r.write.HardState
+	}
+	c.queued.Entries = append(c.queued.Entries, r.write.Entries...)
+	c.queuedBytes += sizeOf(r.write.Entries)
+	for _, m := range r.afterSync {
+		c.waiting = append(c.waiting, response{m, c.lastWrite()})
+	}
+	c.release() // The write that the responses waited for may have ended since Ready.
+	if c.stats.Pipelined++; c.Blocked() {
+		c.stats.Stalls++
+	}
+	return true
+}
+
+// Blocked reports whether the loop must wait after Save. That is the case while a Ready that is not
+// pipelined waits for the queued writes, and while the disk is too far behind (invariant W4).
+func (c *Core) Blocked() bool {
+	writing := c.started > c.written
+	if !c.current.pipelined {
+		return writing || !c.queued.isEmpty()
+	}
+	return writing && (c.writeTicks >= maxWriteTicks || c.queuedBytes > maxQueuedBytes)
+}
+
+// Advance records that the loop has handled the current Ready. Raft then regards its entries as
+// stable, which only means that it reads them from its storage. They count toward a commit when
+// they are acknowledged.
+func (c *Core) Advance() {
+	rn := c.Raft()
+	for _, m := range c.current.onAdvance {
+		_ = rn.Step(m) // Step fails only if this member has been removed.
+	}
+	c.current = ready{}
+}
+
+// HasWrite reports whether NextWrite would return a write. A change of the commit index alone is
+// not written until there are entries or Flush is called, because raft need not persist it.
+func (c *Core) HasWrite() bool {
+	return c.started == c.written && (len(c.queued.Entries) > 0 || c.flush)
+}
+
+// NextWrite returns everything that is queued as one write. ok is false if there is nothing to
+// write, or if Written has not been called for the previous write.
+func (c *Core) NextWrite() (w Write, ok bool) {
+	if !c.HasWrite() {
+		return w, false
+	}
+	c.started++
+	c.writing, c.writeTicks = c.queued, 0
+	c.queued, c.queuedBytes, c.flush = Write{}, 0, false
+	return c.writing, true
+}
+
+// Written records that the last result of NextWrite is on disk, and releases the responses that
+// waited for it (invariant W1).
+func (c *Core) Written() {
+	c.written, c.writing = c.started, Write{}
+	c.release()
+}
+
+// release delivers the waiting responses whose write is synced.
+func (c *Core) release() {
+	var own *raftpb.Message
+	n := 0
+	for ; n < len(c.waiting) && c.waiting[n].write <= c.written; n++ {
+		if m := c.waiting[n].m; m.GetTo() == c.id {
+			own = m // Only a leader acknowledges to itself, and its last acknowledgment covers the others.
+		} else {
+			c.released = append(c.released, m)
+		}
+	}
+	c.waiting = slices.Delete(c.waiting, 0, n)
+	if own != nil {
+		_ = c.Raft().Step(own) // Step fails only if this member has been removed.
+	}
+}
+
+// lastWrite returns the number of a write by the end of which all saved entries are synced.
+func (c *Core) lastWrite() uint64 {
+	if len(c.queued.Entries) > 0 {
+		return c.started + 1
+	}
+	return c.started
+}
+
+// Flush requests that everything that has been saved be written, including the commit index. It
+// returns the number of the write to wait for; see IsWritten.
+func (c *Core) Flush() (write uint64) {
+	if c.queued.isEmpty() {
+		return c.started
+	}
+	c.flush = true
+	return c.started + 1
+}
+
+// AppliedWrite returns the number of a write by the end of which the log on disk contains all
+// committed entries that Ready has returned so far; see IsWritten. A majority may commit an entry
+// before this member has synced it.
+func (c *Core) AppliedWrite() (write uint64) {
+	switch {
+	case c.queued.startsBy(c.applied):
+		return c.started + 1
+	case c.writing.startsBy(c.applied):
+		return c.started
+	}
+	return c.written
+}
+
+// IsWritten reports whether the write with the given number, and all earlier ones, are on disk.
+func (c *Core) IsWritten(write uint64) bool { return write <= c.written }
+
+// Stats returns the current statistics.
+func (c *Core) Stats() Stats {
+	s := c.stats
+	s.Unsynced = len(c.writing.Entries) + len(c.queued.Entries)
+	return s
+}
+
+func hasConfChange(entries []*raftpb.Entry) bool {
+	return slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
+}
+
+func sizeOf(entries []*raftpb.Entry) (size int) {
+	for _, e := range entries {
+		size += entryOverhead + len(e.GetData())
+	}
+	return size
+}

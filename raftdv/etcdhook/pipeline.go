@@ -1,0 +1,96 @@
+package etcdhook
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/config"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/raftdv/internal/metrics"
+	"github.com/raftdv/dv/raftdv/internal/raftnode"
+)
+
+// StartNode replaces raft.StartNode in the patched server. With --dv-pipeline=on, it returns a node
+// that must be passed to [StartPipeline]. Like raft.StartNode, it panics if cfg is invalid.
+func StartNode(cfg *raft.Config, peers []raft.Peer) raft.Node {
+	switch {
+	case Current().Pipeline == SwitchOn:
+		n, err := raftnode.New(cfg, peers)
+		if err != nil {
+			panic(err)
+		}
+		return n
+	case len(peers) == 0:
+		return raft.RestartNode(cfg)
+	}
+	return raft.StartNode(cfg, peers)
+}
+
+// RestartNode replaces raft.RestartNode in the patched server. See [StartNode].
+func RestartNode(cfg *raft.Config) raft.Node { return StartNode(cfg, nil) }
+
+// A Pipeline writes a server's WAL in the background, while its raft loop continues. See
+// docs/decisions/0017-write-pipeline.md. A Pipeline is safe for concurrent use.
+type Pipeline struct {
+	node            *raftnode.Node
+	electionTimeout time.Duration
+	unregister      func()
+}
+
+// StartPipeline starts the pipeline of the member id, whose transport is tr. save is the Save method
+// of the server's storage, which the server must not call itself afterwards. StartPipeline returns
+// nil if node was created with --dv-pipeline=off.
+func StartPipeline(cfg config.ServerConfig, id types.ID, node raft.Node, tr any, save func(*raftpb.HardState, []*raftpb.Entry) error) *Pipeline {
+	n, ok := node.(*raftnode.Node)
+	if !ok {
+		return nil
+	}
+	n.Start(raftnode.Log{
+		Save: func(hard *raftpb.HardState, entries []*raftpb.Entry) {
+			if err := save(hard, entries); err != nil {
+				cfg.Logger.Fatal("failed to save Raft hard state and entries", zap.Error(err))
+			}
+		},
+		Synced: tr.(extendedTransport).Synced,
+	})
+	unregister, err := metrics.RegisterPipeline(prometheus.DefaultRegisterer, id.String(), n.Stats)
+	if err != nil {
+		cfg.Logger.Warn("failed to register the metrics of the write pipeline", zap.Error(err))
+	}
+	cfg.Logger.Info("the write pipeline is enabled: raft continues while the WAL syncs", zap.Stringer("local-member-id", id))
+	return &Pipeline{node: n, electionTimeout: cfg.ElectionTimeout(), unregister: unregister}
+}
+
+// Save is called by the raft loop with the hard state and entries of each Ready. It may return
+// before they are on disk; their acknowledgments are then withheld until they are.
+func (p *Pipeline) Save(hard *raftpb.HardState, entries []*raftpb.Entry) { p.node.Save(hard, entries) }
+
+// Flush returns when everything that was passed to Save is in the WAL. The server calls it before
+// any other access to the WAL.
+func (p *Pipeline) Flush() { p.node.Flush() }
+
+// AwaitApplied returns when the WAL has synced every entry that was passed to the server's apply
+// loop. It needs none of the server's locks.
+func (p *Pipeline) AwaitApplied() { p.node.AwaitApplied() }
+
+// Close writes what is queued and releases the pipeline's resources.
+func (p *Pipeline) Close() {
+	p.node.Stop()
+	p.unregister()
+}
+
+// ReadIndex returns the index at which the leader may serve a linearizable read, without waiting
+// for earlier reads. It returns 0 if this member is not the leader, if ctx is done, or if no
+// majority responds within an election timeout. The server must then use etcd's own implementation,
+// which also chooses the error.
+func (p *Pipeline) ReadIndex(ctx context.Context) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, p.electionTimeout)
+	defer cancel()
+	return p.node.LeaderReadIndex(ctx)
+}
