@@ -4,6 +4,9 @@ import (
 	"sync/atomic"
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // A dvLogWaiter holds the function that was passed to DVSetAwaitLog.
@@ -24,11 +27,17 @@ func (bh *BackendHooks) dvWait() {
 
 // dvNewBackend replaces backend.New.
 func dvNewBackend(cfg backend.BackendConfig) backend.Backend {
-	if bh, ok := cfg.Hooks.(*BackendHooks); ok && bh != nil {
-		cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) {
-			bh.OnPreCommitUnsafe(tx)
-			bh.dvWait()
-		})
+	s := etcdhook.Current()
+	batch, pipeline := s.BatchRevocations == etcdhook.SwitchOn, s.Pipeline == etcdhook.SwitchOn
+	if !batch && !pipeline {
+		return backend.New(cfg)
 	}
-	return backend.New(cfg)
+	o := backend.DVOptions{Background: pipeline && s.BackgroundCommit == etcdhook.SwitchOn}
+	if batch {
+		o.BatchDeletes = schema.Lease
+	}
+	if bh, _ := cfg.Hooks.(*BackendHooks); bh != nil {
+		o.AwaitLog = bh.dvWait
+	}
+	return backend.DVNew(cfg, o)
 }

@@ -1,0 +1,99 @@
+package backend
+
+import (
+	"cmp"
+	"math"
+	"sync"
+	"time"
+)
+
+// DVOptions configures DVNew. With the zero value, the backend commits when etcd's would.
+type DVOptions struct {
+	// AwaitLog, if not nil, is called for every commit, after the content of the transaction is
+	// fixed and before any of it is written.
+	AwaitLog func()
+	// BatchDeletes, if not nil, is a bucket in which a delete forces no commit. Read transactions
+	// see a deleted key until the next commit, so the bucket must be read only through BatchTx.
+	BatchDeletes Bucket
+	// Background lets writers and readers continue during the periodic commit.
+	Background bool
+	// MaxOverlap replaces dvMaxOverlap if it is not zero.
+	MaxOverlap time.Duration
+}
+
+// A dvBackend wraps etcd's backend and decides when it commits. The design and its invariants, B1
+// to B7, are in docs/decisions/0018-background-commit.md.
+type dvBackend struct {
+	*backend
+	tx *dvBatchTx
+
+	// periodic is held for the duration of a periodic commit, and around the methods of etcd's
+	// backend that use its write transaction directly (B2). It is taken before all other locks.
+	periodic      sync.Mutex
+	stop, stopped chan struct{}
+}
+
+// DVNew is like New, but applies the options.
+func DVNew(cfg BackendConfig, o DVOptions) Backend {
+	o.MaxOverlap = cmp.Or(o.MaxOverlap, dvMaxOverlap)
+	if o.AwaitLog == nil {
+		o.AwaitLog = func() {}
+	}
+	t := &dvBatchTx{options: o, hooks: cfg.Hooks}
+	interval := cfg.BatchInterval
+	// The timer of etcd's backend never fires, because commitEvery takes its place.
+	cfg.Hooks, cfg.BatchInterval = NewHooks(t.onPreCommit), math.MaxInt64
+	b := &dvBackend{backend: newBackend(cfg), tx: t, stop: make(chan struct{}), stopped: make(chan struct{})}
+	t.batchTxBuffered = b.batchTx
+	go b.commitEvery(interval)
+	return b
+}
+
+func (b *dvBackend) commitEvery(interval time.Duration) {
+	defer close(b.stopped)
+	timer := time.NewTimer(interval)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+		case <-b.stop:
+			return
+		}
+		b.periodic.Lock()
+		if b.tx.options.Background {
+			b.tx.commitInBackground()
+		} else if b.tx.safePending() != 0 {
+			b.tx.Commit()
+		}
+		b.periodic.Unlock()
+		timer.Reset(interval)
+	}
+}
+
+func (b *dvBackend) BatchTx() BatchTx { return b.tx }
+
+func (b *dvBackend) ForceCommit() { b.tx.Commit() }
+
+func (b *dvBackend) Snapshot() Snapshot {
+	b.periodic.Lock()
+	defer b.periodic.Unlock()
+	return b.backend.Snapshot()
+}
+
+func (b *dvBackend) Defrag() error {
+	b.periodic.Lock()
+	defer b.periodic.Unlock()
+	return b.backend.Defrag()
+}
+
+func (b *dvBackend) SetTxPostLockInsideApplyHook(hook func()) {
+	b.periodic.Lock()
+	defer b.periodic.Unlock()
+	b.backend.SetTxPostLockInsideApplyHook(hook)
+}
+
+func (b *dvBackend) Close() error {
+	close(b.stop)
+	<-b.stopped
+	return b.backend.Close()
+}

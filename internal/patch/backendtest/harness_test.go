@@ -1,0 +1,174 @@
+//go:build patched
+
+package backendtest
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/server/v3/storage/backend"
+)
+
+// deadline bounds every wait for a condition.
+const deadline = time.Minute
+
+// A bucket stands for one of the ways in which etcd uses a bucket.
+type bucket int
+
+const (
+	revisions bucket = iota // keys ascend and are never overwritten
+	state                   // keys are overwritten
+	users                   // keys are overwritten and deleted
+	leases                  // like users, but read only through the write transaction
+	meta                    // written by the pre-commit hook
+)
+
+func (b bucket) ID() backend.BucketID    { return backend.BucketID(b) }
+func (b bucket) Name() []byte            { return []byte(b.String()) }
+func (b bucket) IsSafeRangeBucket() bool { return b == revisions }
+func (b bucket) String() string {
+	return [...]string{"revisions", "state", "users", "leases", "meta"}[b]
+}
+
+func number(n int64) []byte { return fmt.Appendf(nil, "%08d", n) }
+
+// readNumber returns the number that is stored under key, or 0.
+func readNumber(tx backend.UnsafeReader, b bucket, key string) (n int64) {
+	if _, values := tx.UnsafeRange(b, []byte(key), nil, 0); len(values) > 0 {
+		n, _ = strconv.ParseInt(string(values[0]), 10, 64)
+	}
+	return n
+}
+
+// dump returns the content of buckets. A key that is visited twice is marked.
+func dump(tx backend.UnsafeReader, buckets ...bucket) map[string]string {
+	content := map[string]string{}
+	for _, b := range buckets {
+		_ = tx.UnsafeForEach(b, func(k, v []byte) error {
+			content[b.String()+"/"+string(k)] += "=" + string(v)
+			return nil
+		})
+	}
+	return content
+}
+
+// read calls f with tx locked.
+func read[T any](tx backend.ReadTx, f func(backend.UnsafeReader) T) T {
+	tx.RLock()
+	defer tx.RUnlock()
+	return f(tx)
+}
+
+func config(path string) backend.BackendConfig {
+	return backend.BackendConfig{Path: path, BatchInterval: time.Hour, BatchLimit: 10000, MmapSize: 1 << 28, UnsafeNoFsync: true}
+}
+
+func createBuckets(b backend.Backend) {
+	tx := b.BatchTx()
+	tx.Lock()
+	for id := range meta + 1 {
+		tx.UnsafeCreateBucket(id)
+	}
+	tx.Unlock()
+	b.ForceCommit()
+}
+
+// An image is the database file as a crash would leave it.
+type image struct {
+	file   []byte
+	logged int64 // the last entry for which AwaitLog had been called
+}
+
+// A subject is a backend from DVNew whose periodic commit can be held in AwaitLog.
+type subject struct {
+	backend.Backend
+	t     *testing.T
+	path  string
+	index atomic.Int64 // the consistent index
+
+	armed         atomic.Bool
+	held, proceed chan struct{}
+	holding       bool
+
+	mu     sync.Mutex
+	logged int64
+	images []image
+}
+
+// newSubject returns a subject that commits every millisecond. The function adjust may change its
+// configuration.
+func newSubject(t *testing.T, adjust func(*subject, *backend.BackendConfig, *backend.DVOptions)) *subject {
+	s := &subject{t: t, path: filepath.Join(t.TempDir(), "db"), held: make(chan struct{}), proceed: make(chan struct{})}
+	cfg := config(s.path)
+	cfg.BatchInterval = time.Millisecond
+	cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) { tx.UnsafePut(meta, []byte("index"), number(s.index.Load())) })
+	o := backend.DVOptions{AwaitLog: s.awaitLog, BatchDeletes: leases, Background: true}
+	if adjust != nil {
+		adjust(s, &cfg, &o)
+	}
+	s.Backend = backend.DVNew(cfg, o)
+	createBuckets(s)
+	return s
+}
+
+// awaitLog records the file, which holds the result of the previous commit.
+func (s *subject) awaitLog() {
+	armed := s.armed.Swap(false)
+	file, err := os.ReadFile(s.path)
+	if err != nil {
+		s.t.Error(err)
+	}
+	s.mu.Lock()
+	s.images, s.logged = append(s.images, image{file, s.logged}), s.index.Load()
+	s.mu.Unlock()
+	if armed {
+		s.held <- struct{}{}
+		<-s.proceed
+	}
+}
+
+// hold makes the given change and returns when the periodic commit that contains it is waiting in
+// AwaitLog. The change must not force a commit.
+func (s *subject) hold(change func(backend.BatchTx)) {
+	s.ForceCommit()
+	tx := s.BatchTx()
+	tx.Lock()
+	change(tx)
+	s.armed.Store(true)
+	tx.Unlock()
+	select {
+	case <-s.held:
+		s.holding = true
+	case <-time.After(deadline):
+		s.t.Fatal("no periodic commit began")
+	}
+}
+
+// release lets a held commit continue.
+func (s *subject) release() {
+	if s.holding {
+		s.holding = false
+		s.proceed <- struct{}{}
+	}
+}
+
+// await fails the test unless f returns before the deadline.
+func await(t *testing.T, what string, f func()) {
+	t.Helper()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	select {
+	case <-done:
+	case <-time.After(deadline):
+		t.Fatalf("%s did not finish", what)
+	}
+}
