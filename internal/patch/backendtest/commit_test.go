@@ -108,3 +108,19 @@ func TestWriterWaitsForTheCommitWhenTheQueueIsFull(t *testing.T) {
 		})
 	}
 }
+
+func TestRangeAfterBackgroundCommitReturnsEachKeyOnce(t *testing.T) {
+	s := newSubject(t, nil)
+	defer s.Close()
+	count := func(tx backend.UnsafeReader) int {
+		keys, _ := tx.UnsafeRange(revisions, number(0), number(9), 0)
+		return len(keys)
+	}
+	s.hold(put(1, 1))
+	during := read(s.ConcurrentReadTx(), count) // caches a copy of the buffer
+	s.release()
+	s.apply(func(tx backend.BatchTx) { dump(tx, state) }) // waits for the commit
+	if after := read(s.ConcurrentReadTx(), count); during != 1 || after != 1 {
+		t.Errorf("got %d keys during the commit and %d after it, want 1", during, after)
+	}
+}
