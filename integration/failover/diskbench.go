@@ -63,9 +63,9 @@ func (c DiskConfig) emulated() bool { return c.Disk != DiskTmpfs && c.Disk != Di
 func (c DiskConfig) loads() ([]DiskLoad, []error) {
 	names := c.Loads
 	if len(names) == 0 {
-		names = []string{loadClients1, loadClients32, loadClients256, loadNewSegment}
+		names = []string{loadClients1, loadClients32, loadClients256}
 		if c.emulated() {
-			names = []string{loadClients32, loadKubernetes, loadSlowLeader, loadNewSegment}
+			names = []string{loadClients32, loadKubernetes, loadSlowLeader}
 		}
 	}
 	return selectByName(DiskLoads(), names)

@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// Names of the loads that have goals or are run by default.
+// Names of the loads that other code refers to.
 const (
 	loadClients1   = "clients-1"
 	loadClients32  = "clients-32"
@@ -79,8 +79,8 @@ func (s *diskSystem) putsAtSlowLeader(ctx context.Context, conns connections, d 
 	return s.puts(ctx, conns, d)
 }
 
-// putsInNewSegment measures puts while the members prepare their next WAL segment. It has no
-// warm-up, which would hide a part of that work.
+// putsInNewSegment measures puts in a WAL segment that has not been filled with zeros yet. It has no
+// warm-up, which would give the filling a head start.
 func (s *diskSystem) putsInNewSegment(ctx context.Context, conns connections, d time.Duration) (timing, error) {
 	// The comparison fails, so the transaction is written to the WAL but not to the backend.
 	never, padding := clientv3.Compare(clientv3.Version(s.key), "=", 0), clientv3.OpPut(s.key, strings.Repeat(".", paddingBytes))

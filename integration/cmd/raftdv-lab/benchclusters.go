@@ -64,12 +64,12 @@ Disks:
 
 Loads:
 ` + list.String() + `
-The default loads are clients-32, kubernetes, slow-leader and new-segment on an emulated
-disk, and clients-1, clients-32, clients-256 and new-segment on the others.
+The default loads are clients-32, kubernetes and slow-leader on an emulated disk, and
+clients-1, clients-32 and clients-256 on the others.
 
 The emulated block device and the emulated network need root. Without root, the benchmark
 is reported as skipped.`,
-		Example: `  raftdv-lab bench disk --assert                        # about four minutes
+		Example: `  raftdv-lab bench disk --assert                        # about three minutes
   raftdv-lab bench disk --disk=sync:3ms --load=clients-1,clients-256,leases
   raftdv-lab bench disk --disk=real --dir=/var/tmp --rtt=0
   raftdv-lab bench disk --disk=tmpfs --rtt=50ms --load=reads
