@@ -21,14 +21,14 @@ type DVOptions struct {
 	MaxOverlap time.Duration
 }
 
-// A dvBackend wraps etcd's backend and decides when it commits. The design and its invariants, B1
-// to B7, are in docs/decisions/0018-background-commit.md.
+// A dvBackend wraps etcd's backend and decides when it commits. The design and its invariants, K1
+// to K7, are in docs/decisions/0018-background-commit.md.
 type dvBackend struct {
 	*backend
 	tx *dvBatchTx
 
 	// periodic is held for the duration of a periodic commit, and around the methods of etcd's
-	// backend that use its write transaction directly (B2). It is taken before all other locks.
+	// backend that use its write transaction directly (K2). It is taken before all other locks.
 	periodic      sync.Mutex
 	stop, stopped chan struct{}
 }

@@ -12,7 +12,7 @@ const (
 	// backend's batch limit bounds their number.
 	dvMaxQueuedBytes = 32 << 20
 	// dvMaxOverlap is how long bbolt may work on a background commit before readers and writers
-	// wait for it. A commit that has to enlarge the memory map cannot finish before then (B6).
+	// wait for it. A commit that has to enlarge the memory map cannot finish before then (K6).
 	dvMaxOverlap = time.Second
 )
 
@@ -86,7 +86,7 @@ func (t *dvBatchTx) commitInBackground() {
 	t.Mutex.Unlock()
 }
 
-// publish makes the changes so far visible to readers during a background commit (B3).
+// publish makes the changes so far visible to readers during a background commit (K3).
 func (t *dvBatchTx) publish() {
 	r := t.backend.readTx
 	r.Lock()
@@ -96,7 +96,7 @@ func (t *dvBatchTx) publish() {
 }
 
 // join waits for the background commit, if there is one. It then leaves etcd's backend in the
-// state that it would have if it had made that commit itself, followed by the queued changes (B5).
+// state that it would have if it had made that commit itself, followed by the queued changes (K5).
 func (t *dvBatchTx) join() {
 	c := t.background
 	if c == nil {
@@ -105,7 +105,7 @@ func (t *dvBatchTx) join() {
 	<-c.logged
 
 	// bbolt cannot enlarge its memory map while a read transaction is open, so the old one has to
-	// be given up before the wait (B6).
+	// be given up before the wait (K6).
 	b, r := t.backend, t.backend.readTx
 	r.Lock()
 	old, users := r.tx, r.txWg

@@ -13,12 +13,12 @@ type dvBatchTx struct {
 	// staleReaders is set if a delete in options.BatchDeletes awaits a commit.
 	staleReaders bool
 	// background is the commit in progress, or nil. While it is set, there is no bbolt write
-	// transaction (B2).
+	// transaction (K2).
 	background *dvCommit
 }
 
 // seal calls the server's hooks, which add the consistent index. The caller must commit the
-// transaction without further changes (B1).
+// transaction without further changes (K1).
 func (t *dvBatchTx) seal() {
 	if t.hooks != nil {
 		t.hooks.OnPreCommitUnsafe(t.batchTxBuffered)
@@ -43,7 +43,7 @@ func (t *dvBatchTx) onPreCommit(UnsafeReadWriter) {
 }
 
 // LockOutsideApply also makes the read transactions agree with the write transaction in every
-// bucket. VerifyBackendConsistency compares the two, and holds the read lock while it does (B7).
+// bucket. VerifyBackendConsistency compares the two, and holds the read lock while it does (K7).
 func (t *dvBatchTx) LockOutsideApply() {
 	t.batchTxBuffered.LockOutsideApply()
 	t.join()
@@ -118,7 +118,7 @@ func (t *dvBatchTx) UnsafeForEach(bucket Bucket, visitor func(k, v []byte) error
 }
 
 // UnsafeRange does not wait for a background commit if it reads one key of a bucket whose keys are
-// never overwritten. That is how a transaction reads a revision (B4).
+// never overwritten. That is how a transaction reads a revision (K4).
 func (t *dvBatchTx) UnsafeRange(bucket Bucket, key, end []byte, limit int64) (keys, values [][]byte) {
 	if t.background == nil || end != nil || !bucket.IsSafeRangeBucket() {
 		t.join()
