@@ -28,6 +28,9 @@ const (
 	// maxWriteBytes and maxWrites bound the size of a write and the number of writes in progress. The kernel enforces both.
 	maxWriteBytes = 1 << 20
 	maxWrites     = 1024
+	// ioTimeout bounds how long a write waits for a device without power before it fails. Otherwise the owner of a Set
+	// could never exit while it waits for such a write, and so could not end the server.
+	ioTimeout = 10 * time.Second
 	// cacheSeconds is how long the kernel may cache names and attributes, which never change.
 	cacheSeconds = 1 << 20
 )
@@ -44,7 +47,7 @@ const powerSetting = 0
 
 const (
 	powerOn      = iota
-	powerCut     // Writes do not complete.
+	powerCut     // Writes fail after ioTimeout.
 	powerDiscard // Writes complete at once, but are not stored.
 )
 
@@ -69,6 +72,7 @@ type server struct {
 	fuse    uintptr // descriptor of /dev/fuse
 	start   time.Time
 	power   int64
+	changed time.Duration // when power was set
 	media   [maxDisks]medium
 	pending []write // sorted by due
 	// buffers holds the unused buffers of completed writes. Those at index i have a capacity of 1<<i bytes.
@@ -124,10 +128,10 @@ func serve(dir string) (err error) {
 // wait sleeps until a descriptor is ready, the next write is due, or a signal arrives. Go's timers are not precise enough.
 func (s *server) wait(polled []unix.PollFd) {
 	var timeout *unix.Timespec
-	if len(s.pending) > 0 && s.power == powerOn {
+	if len(s.pending) > 0 {
 		// By default, the kernel wakes a thread up to 50µs late. The goroutine may have moved to another thread.
 		_, _, _ = unix.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, 1, 0)
-		left := unix.NsecToTimespec(int64(max(0, s.pending[0].due-time.Since(s.start))))
+		left := unix.NsecToTimespec(int64(max(0, s.end(s.pending[0])-time.Since(s.start))))
 		timeout = &left
 	}
 	_, _, _ = unix.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&polled[0])), uintptr(len(polled)), uintptr(unsafe.Pointer(timeout)), 0, 0, 0)
@@ -198,7 +202,7 @@ func (s *server) transfer(h inHeader, body []byte) {
 	case m == nil && h.opcode == opWrite:
 		value, _ := take[int64](data)
 		if in.offset == powerSetting {
-			s.power = value
+			s.power, s.changed = value, time.Since(s.start)
 		} else if m := s.medium(in.offset); m != nil {
 			m.delay = time.Duration(value)
 		}
@@ -233,17 +237,32 @@ func (s *server) clone(data []byte) []byte {
 	return append(free[len(free)-1][:0], data...)
 }
 
+// end returns the time at which w completes or fails.
+func (s *server) end(w write) time.Duration {
+	switch s.power {
+	case powerOn:
+		return w.due
+	case powerCut:
+		return s.changed + ioTimeout
+	}
+	return 0
+}
+
 // complete finishes the writes that are due.
 func (s *server) complete() {
 	n := 0
 	for _, w := range s.pending {
-		if s.power == powerCut || s.power == powerOn && w.due > time.Since(s.start) {
+		if s.end(w) > time.Since(s.start) {
 			break
 		}
-		if s.power == powerOn {
+		var errno unix.Errno
+		switch s.power {
+		case powerOn:
 			copy(w.to, w.data)
+		case powerCut:
+			errno = unix.EIO
 		}
-		s.reply(w.unique, 0, bytesOf(&writeOut{size: uint32(len(w.data))}))
+		s.reply(w.unique, errno, bytesOf(&writeOut{size: uint32(len(w.data))}))
 		class := bits.TrailingZeros(uint(cap(w.data)))
 		s.buffers[class] = append(s.buffers[class], w.data)
 		n++

@@ -122,7 +122,7 @@ func (s *Set) Disk(i int) *Disk {
 }
 
 // CutPower stops all Block disks at the same instant. No write that has not completed by then is ever stored. Processes
-// keep running, but those that wait for a write block until Reboot kills them.
+// keep running, but those that wait for a write block until Reboot kills them. After ten seconds, writes fail.
 func (s *Set) CutPower() error {
 	if s.server == nil {
 		return fmt.Errorf("cut power: a %s disk cannot lose power: use a block disk", s.model)
