@@ -49,6 +49,7 @@ var sizes = []size{
 	{of: "make test-long PKG=./ordered", by: "make test-long PKG=./ordered"},
 	{of: "make test-long PKG=./internal/election", by: "make test-long PKG=./internal/election"},
 	{of: "make test-long PKG=./integration/simulate", by: "make test-long PKG=./integration/simulate"},
+	{of: "make test-long PKG=./integration/powerloss", by: "make test-long"},
 	{of: "make test-long", by: "make test-long"},
 	{of: "make test-rdma", by: "make test-rdma"},
 	{of: "make test-kubernetes", by: "make test-kubernetes"},
