@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -269,10 +270,14 @@ func (s *diskSystem) runLoad(ctx context.Context, cfg DiskConfig, l DiskLoad) (t
 	defer conns.close()
 	dialCtx, cancel := context.WithTimeout(ctx, quietTimeout)
 	defer cancel()
-	for _, cli := range conns { // a client connects on first use
-		if _, err := cli.Get(dialCtx, s.key, clientv3.WithSerializable()); err != nil {
-			return timing{}, fmt.Errorf("connect to the leader: %w", err)
-		}
+	var wg sync.WaitGroup
+	errs := make([]error, len(conns))
+	for i, cli := range conns { // a client connects on first use
+		wg.Go(func() { _, errs[i] = cli.Get(dialCtx, s.key, clientv3.WithSerializable()) })
+	}
+	wg.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return timing{}, fmt.Errorf("connect to the leader: %w", err)
 	}
 	clients := make(connections, l.clients)
 	for i := range clients {
