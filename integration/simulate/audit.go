@@ -114,7 +114,7 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 	c.clients.start()
 	c.net.Advance(faultFree)
 	n := c.member(attackerID).node
-	n.rn.TransferLeader(attackerID)
+	n.rawNode().TransferLeader(attackerID)
 	n.settle()
 	if c.net.Advance(time.Second); !n.leads || c.report.Failed() {
 		return nil, fmt.Errorf("simulate: seed %d: cluster is not ready for the attack (attacker is leader: %v, failures: %v)", cfg.Seed, n.leads, c.report.Failures)

@@ -35,6 +35,7 @@ type cluster struct {
 	// faultsPausedUntil suppresses new faults so that a restarted member can query its peers.
 	faultsPausedUntil time.Duration
 	kernelRNG         *rand.Rand
+	pipelineRNG       *rand.Rand
 	clients           *clients
 	report            Report
 	lostAt            time.Duration // when the leader crashed or was paused; -1 if it was not
@@ -76,6 +77,7 @@ func newCluster(cfg Config) (*cluster, error) {
 	c := &cluster{
 		cfg: cfg.withDefaults(), lostAt: -1, relayed: 1 << 63,
 		cut: map[[2]*member]int{}, ongoing: map[string]int{}, kernelRNG: stream(cfg.Seed, streamKernels), rng: stream(cfg.Seed, streamCluster), diskRNG: stream(cfg.Seed, streamDisk),
+		pipelineRNG: stream(cfg.Seed, streamPipeline),
 	}
 	c.report = newReport(&c.cfg)
 	var err error
@@ -196,6 +198,9 @@ func (m *member) kill() {
 	if m.c.kernelRNG.IntN(2) == 0 {
 		m.notifyClosed()
 	}
+	if p := m.node.pipe; p != nil {
+		m.c.report.UnsyncedAtCrash += p.core.Stats().Unsynced
+	}
 	m.crash()
 }
 
@@ -278,6 +283,9 @@ func (c *cluster) exercised() {
 	}
 	if c.cfg.Audit && c.cfg.Members > 1 && r.AuditPackets == 0 {
 		c.fail("exercised", "auditing is enabled, but no member sent a signed audit statement")
+	}
+	if c.cfg.Pipeline && !c.cfg.mixesPipeline() && r.Pipelined == 0 {
+		c.fail("exercised", "the write pipeline is enabled, but no entry was written in the background")
 	}
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")

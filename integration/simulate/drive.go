@@ -52,6 +52,7 @@ type memberEngine interface {
 	NextRow(ordered.Instant) (fabric.Row, int, []fabric.MemberID, bool)
 	Position(term, lastTerm, lastIndex uint64)
 	Propose(ordered.Instant, *raftpb.Entry, time.Duration, any, []engine.Frame) (*raftpb.Message, []engine.Frame, bool)
+	Queued(ordered.Instant, []*raftpb.Entry)
 	Reach(fabric.MemberID) (engine.Reach, bool)
 	ReadStep(ordered.Instant, *engine.Read, uint64) engine.ReadStep
 	Ready(ordered.Instant, *raft.Ready)
@@ -69,6 +70,7 @@ type memberEngine interface {
 	Authenticated(fabric.MemberID, uint64)
 	Stepped(*raftpb.Message)
 	Stored(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
+	Synced(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
 	Take() engine.Output
 }
 
@@ -199,7 +201,7 @@ func (n *node) newEngine() error {
 	n.must(err)
 	term, err := n.log.Term(index)
 	n.must(err)
-	n.eng.Position(n.rn.BasicStatus().GetTerm(), term, index)
+	n.eng.Position(n.rawNode().BasicStatus().GetTerm(), term, index)
 	return nil
 }
 
@@ -369,7 +371,7 @@ func (n *node) take() {
 	}
 	for _, id := range out.Unreachable {
 		n.c.report.Unreachable++
-		n.rn.ReportUnreachable(uint64(id))
+		n.rawNode().ReportUnreachable(uint64(id))
 	}
 	if n.eng.Endpoint() != nil {
 		n.c.checks.orders.acted(n)

@@ -120,7 +120,7 @@ func transfer(s *injection) func() {
 		return nil
 	}
 	s.c.trace("%s is asked to transfer leadership to %s", l.id, to.id)
-	l.node.rn.TransferLeader(uint64(to.id))
+	l.node.rawNode().TransferLeader(uint64(to.id))
 	l.node.settle()
 	return func() {}
 }

@@ -80,7 +80,7 @@ func (r *replacement) next() {
 			return
 		}
 		if len(r.steps) > 0 {
-			_ = l.node.rn.ProposeConfChange(r.steps[0]) // rejected proposals are retried
+			_ = l.node.rawNode().ProposeConfChange(r.steps[0]) // rejected proposals are retried
 			l.node.settle()
 		}
 	}

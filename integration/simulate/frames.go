@@ -130,7 +130,7 @@ func (n *node) snapshotEnds(to fabric.MemberID, arrived bool) {
 		status = raft.SnapshotFinish
 	}
 	n.sim.After(0, func() {
-		n.rn.ReportSnapshot(uint64(to), status)
+		n.rawNode().ReportSnapshot(uint64(to), status)
 		n.settle()
 	})
 }

@@ -31,7 +31,7 @@ func run(t testing.TB, cfg Config) *Report {
 
 // invariants lists the IDs that TestInvariantsHoldAndInjectedBugsAreCaught reports on. Each ID is the name of a check or the
 // prefix of several.
-var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
+var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 
@@ -45,6 +45,10 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		all.QuorumReads += z.QuorumReads
 		all.Confirmations += z.Confirmations
 		all.Retries += z.Retries + z.DropRetries
+		all.Pipelined += z.Pipelined
+		all.Flushes += z.Flushes
+		all.Stalls += z.Stalls
+		all.StateWaits += z.StateWaits
 		all.Rollbacks += z.Rollbacks
 		all.LeaderTransfers += z.LeaderTransfers
 		all.Elections += z.Elections
@@ -76,6 +80,14 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d confirmations", all.Confirmations), true
 	case "X1":
 		return fmt.Sprintf("%d retries", all.Retries), true
+	case "W1":
+		return fmt.Sprintf("%d writes in the background", all.Pipelined), true
+	case "W2":
+		return fmt.Sprintf("%d flushes", all.Flushes), true
+	case "W3":
+		return fmt.Sprintf("%d waits of the state machine", all.StateWaits), true
+	case "W4":
+		return fmt.Sprintf("%d stalls", all.Stalls), true
 	case "Q1":
 		return fmt.Sprintf("%d quorum reads", all.QuorumReads), true
 	case "B2", "O1", "O2", "O3":
@@ -94,23 +106,31 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 	broken := map[string]int{}
 	seeds, sum := 0, newSummary()
 	t.Run("seeds", func(t *testing.T) {
+		var configs []Config
 		for _, members := range testMembers {
 			for i := range *testSeeds {
-				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: members <= 5 && (i+members/2)%2 == 0, Rollbacks: 2 * (i % 2), EarlyCommit: i%2 == 0, Leases: i%2 == 0, Retries: true, Audit: true})
-				seeds++
-				sum.add(r)
-				if r.Failed() {
-					r.Write(os.Stdout)
-					t.Errorf("check failed: %v; replay with: %s", r.Failures[0], r.Replay())
-				}
-				for _, f := range r.Failures {
-					broken[f.Check]++
-				}
+				configs = append(configs, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: members <= 5 && (i+members/2)%2 == 0, Rollbacks: 2 * (i % 2), EarlyCommit: i%2 == 0, Leases: i%2 == 0, Retries: true, Audit: true})
+			}
+		}
+		for i := range *testSeeds {
+			// The seeds begin one later, so that two of them include one with a mixed cluster.
+			configs = append(configs, Config{Seed: *firstSeed + 1 + uint64(i), Members: 3 + i/2%2*2, Elections: mode, Failovers: 2, Relays: true, Rollbacks: 2 * (i % 2), EarlyCommit: i%2 == 0, Leases: i%2 == 0, Retries: true, Audit: true, Pipeline: true})
+		}
+		for _, cfg := range configs {
+			r := run(t, cfg)
+			seeds++
+			sum.add(r)
+			if r.Failed() {
+				r.Write(os.Stdout)
+				t.Errorf("check failed: %v; replay with: %s", r.Failures[0], r.Replay())
+			}
+			for _, f := range r.Failures {
+				broken[f.Check]++
 			}
 		}
 	})
 	caught, planted := map[string]int{}, map[string]int{}
-	for _, p := range slices.Concat(plants, earlyPlants, confirmPlants, retryPlants, diskPlants, auditPlants) {
+	for _, p := range slices.Concat(plants, earlyPlants, confirmPlants, retryPlants, pipelinePlants, diskPlants, auditPlants) {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")
 			planted[id]++

@@ -174,7 +174,7 @@ func (t *labTrial) run() {
 func (t *labTrial) begin() {
 	n := t.c.members[t.rng.IntN(len(t.c.members))].node
 	t.c.net.After(firstCampaign, func() {
-		_ = n.rn.Campaign()
+		_ = n.rawNode().Campaign()
 		n.settle()
 	})
 }

@@ -224,9 +224,9 @@ func termInflation(s *injection, t *labTrial) {
 	m := ms[len(ms)-1]
 	var again func()
 	again = func() {
-		if n := m.node; !m.dead && n.rn.BasicStatus().RaftState != raft.StateLeader {
-			term := n.rn.BasicStatus().GetTerm()
-			_ = n.rn.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(m.id)), To: new(uint64(m.id)), Term: &term})
+		if n := m.node; !m.dead && n.rawNode().BasicStatus().RaftState != raft.StateLeader {
+			term := n.rawNode().BasicStatus().GetTerm()
+			_ = n.rawNode().Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(m.id)), To: new(uint64(m.id)), Term: &term})
 			n.settle()
 		}
 		s.c.net.After(max(t.Election/20, time.Millisecond), again)

@@ -16,6 +16,9 @@ type read struct {
 	call    *call
 	tries   uint64        // number of distinct ReadIndex requests
 	againAt time.Duration // when to repeat the ReadIndex request; zero for never
+	// round is the write pipeline's read index round that the read waits for, or zero. The round's
+	// index must be at least committed.
+	round, committed uint64
 }
 
 // readAgain is the interval at which etcd repeats an unanswered ReadIndex request.
@@ -84,8 +87,12 @@ func (n *node) stepReads() {
 		if s.AskRaft {
 			r.tries++
 		}
-		if s.AskRaft || r.againAt != 0 && now.Mono >= r.againAt {
-			n.rn.ReadIndex(r.context())
+		switch {
+		case s.AskRaft && n.pipe != nil && n.leads:
+			n.joinRound(r)
+		case s.AskRaft || r.againAt != 0 && now.Mono >= r.againAt:
+			n.rawNode().ReadIndex(r.context())
+			r.round, r.againAt = 0, 0
 			if n.c.cfg.EarlyCommit {
 				r.againAt = now.Mono + readAgain
 			}

@@ -35,7 +35,7 @@ type proposal struct {
 func (n *node) attempt(p *proposal) bool {
 	own, frames, bound := n.eng.Propose(n.instant(), p.entry, n.m.clock()+callTimeout, p, nil)
 	if !bound {
-		return n.rn.Propose(p.entry.Data) == nil
+		return n.stepRaft(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(n.m.id)), Entries: []*raftpb.Entry{{Data: p.entry.Data}}}) == nil
 	}
 	if own != nil {
 		n.step(own)

@@ -99,6 +99,7 @@ func (c *cluster) schedule(end time.Duration) []Fault {
 	}
 	faults = append(faults, c.failovers(end)...)
 	faults = append(faults, c.rollbacks(end)...)
+	faults = append(faults, c.slowDisks(end)...)
 	if h := c.cfg.hooks.schedule; h != nil {
 		faults = h(faults)
 	}
@@ -165,7 +166,7 @@ func kindOf(name string) *kind {
 	if name == failovers.name {
 		return &failovers
 	}
-	for _, of := range [][]kind{kinds, rollbackKinds} {
+	for _, of := range [][]kind{kinds, rollbackKinds, pipelineKinds} {
 		for i := range of {
 			if of[i].name == name {
 				return &of[i]

@@ -56,6 +56,7 @@ type header struct {
 	Audit       bool `json:"audit,omitempty"`
 	Leases      bool `json:"leases,omitempty"`
 	Retries     bool `json:"retries,omitempty"`
+	Pipeline    bool `json:"pipeline,omitempty"`
 }
 
 // String describes the settings of the runs.
@@ -79,11 +80,14 @@ func (h header) String() string {
 	if h.Retries {
 		s += ", retries"
 	}
+	if h.Pipeline {
+		s += ", write pipeline"
+	}
 	return s
 }
 
 func (s *Suite) header() header {
-	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Relays, s.Config.Ordered, s.Config.Rollbacks, s.Config.EarlyCommit, s.Config.Audit, s.Config.Leases, s.Config.Retries}
+	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Relays, s.Config.Ordered, s.Config.Rollbacks, s.Config.EarlyCommit, s.Config.Audit, s.Config.Leases, s.Config.Retries, s.Config.Pipeline}
 }
 
 type runKey struct {

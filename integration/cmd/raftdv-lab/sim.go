@@ -46,6 +46,7 @@ type simOptions struct {
 	early     bool
 	leases    bool
 	retries   bool
+	pipeline  bool
 	audit     bool
 }
 
@@ -81,6 +82,7 @@ fault schedule that still fails. See docs/research/simulator.md for what is simu
 	f.BoolVar(&o.relays, "relays", true, "relay between members whose link is cut")
 	f.BoolVar(&o.ordered, "ordered", false, "run views and deliver raft messages in one global order, like --dv-delivery=ordered")
 	f.BoolVar(&o.retries, "retries", false, "bind puts to a term and retry those that are lost")
+	f.BoolVar(&o.pipeline, "pipeline", false, "write the log in the background, like --dv-pipeline=on, and add faults that slow down all disks")
 	f.BoolVar(&o.leases, "leases", false, "make leaders confirm their leadership with a quorum, as they do for etcd's leases")
 	f.BoolVar(&o.early, "early-commit", false, "enable early commit and quorum reads")
 	f.BoolVar(&o.audit, "audit", false, "enable auditing with signed statements, and check that no honest member is exposed")
@@ -115,7 +117,7 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 	}
 	suite := simulate.Suite{
 		First: o.seed, Seeds: o.seeds, Members: o.members, Results: o.results, Version: version.Version(),
-		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Relays: o.relays, Ordered: o.ordered, Rollbacks: o.rollbacks, EarlyCommit: o.early, Leases: o.leases, Retries: o.retries, Audit: o.audit},
+		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Relays: o.relays, Ordered: o.ordered, Rollbacks: o.rollbacks, EarlyCommit: o.early, Leases: o.leases, Retries: o.retries, Pipeline: o.pipeline, Audit: o.audit},
 	}
 	if o.trace {
 		suite.Config.Trace = simulate.TraceTo(out)

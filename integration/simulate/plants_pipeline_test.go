@@ -1,0 +1,117 @@
+package simulate
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/pipeline"
+)
+
+// pipelinePlants are injected bugs in the write pipeline.
+var pipelinePlants = []plant{
+	{checkW1, "a follower acknowledges before its sync", 3, onCore(acksEarly(false), checkW3, checkW4)},
+	{checkW1, "the leader acknowledges to itself before its sync", 3, onCore(acksEarly(true), checkW3, checkW4)},
+	{checkDurable, "a follower's pipeline acknowledges before its sync", 3, onCore(acksEarly(false), checkW1, checkW3, checkW4)},
+	{checkDurable, "the leader's pipeline acknowledges before its sync", 3, onCore(acksEarly(true), checkW1, checkW3, checkW4)},
+	{checkW2, "the loop writes without waiting for the queue", 3, onCore(func(_ *node, c pipelineCore) pipelineCore { return unblocked{c, false} })},
+	{checkW3, "the state machine does not wait for the log", 3, onCore(func(_ *node, c pipelineCore) pipelineCore { return noAppliedWrite{c} })},
+	{checkW3, "a snapshot is saved without a flush", 3, onCore(func(_ *node, c pipelineCore) pipelineCore { return noFlush{c} })},
+	{checkW4, "the loop ignores a hung disk", 3, onCore(func(_ *node, c pipelineCore) pipelineCore { return unblocked{c, true} })},
+	{checkRound, "a read joins a round that has begun", 3, func(cfg *Config) {
+		onCore(func(_ *node, c pipelineCore) pipelineCore { return &joinsBegunRound{pipelineCore: c} })(cfg)
+		cfg.hooks.network = func(c *sim.Config) { c.Faults.Delay = 20 * time.Millisecond }
+	}},
+}
+
+// onCore injects a bug by wrapping each write pipeline, and ignores the given checks.
+func onCore(wrap func(*node, pipelineCore) pipelineCore, mute ...string) func(*Config) {
+	return func(cfg *Config) {
+		cfg.Pipeline, cfg.hooks.core, cfg.hooks.mute = true, wrap, map[string]bool{}
+		for _, check := range mute {
+			cfg.hooks.mute[check] = true
+		}
+	}
+}
+
+func acksEarly(leader bool) func(*node, pipelineCore) pipelineCore {
+	return func(n *node, c pipelineCore) pipelineCore { return earlyWritten{c, n, leader} }
+}
+
+// earlyWritten is a pipeline that regards a write as synced as soon as it begins, either at the
+// leader or at the followers.
+type earlyWritten struct {
+	pipelineCore
+	n      *node
+	leader bool
+}
+
+func (e earlyWritten) NextWrite() (w pipeline.Write, ok bool) {
+	if e.n.pipe.syncing {
+		return w, false
+	}
+	if w, ok = e.pipelineCore.NextWrite(); ok && e.n.leads == e.leader {
+		e.Written()
+	}
+	return w, ok
+}
+
+func (e earlyWritten) Blocked() bool {
+	return e.n.pipe.syncing && !e.Pipelined() || e.pipelineCore.Blocked()
+}
+
+// unblocked is a pipeline that never blocks either the pipelined Readys or the other ones.
+type unblocked struct {
+	pipelineCore
+	pipelined bool
+}
+
+func (u unblocked) Blocked() bool { return u.Pipelined() != u.pipelined && u.pipelineCore.Blocked() }
+
+type noAppliedWrite struct{ pipelineCore }
+
+func (noAppliedWrite) AppliedWrite() uint64 { return 0 }
+
+type noFlush struct{ pipelineCore }
+
+func (noFlush) Flush() uint64 { return 0 }
+
+// joinsBegunRound is a pipeline that adds a read to the latest round for as long as it is in flight.
+type joinsBegunRound struct {
+	pipelineCore
+	latest, ended uint64
+}
+
+func (j *joinsBegunRound) Read() uint64 {
+	if j.latest <= j.ended {
+		j.latest = j.pipelineCore.Read()
+	}
+	return j.latest
+}
+
+func (j *joinsBegunRound) ReadIndexes() []pipeline.ReadIndex {
+	results := j.pipelineCore.ReadIndexes()
+	for _, r := range results {
+		j.ended = r.Round
+	}
+	return results
+}
+
+// A leader with a pipeline sends and commits entries that are not on its own disk. Its peers must
+// take that neither for a disk rollback (invariant D1) nor for a sign of a Byzantine member.
+func TestSlowDisksWithPipelineRaiseNoSuspicion(t *testing.T) {
+	cfg := Config{Seed: 1, Elections: election.On, Relays: true, Audit: true, Retries: true, Rollbacks: 1, Pipeline: true, Duration: 35 * time.Second, Proposals: 1}
+	cfg.hooks.schedule = repeated(3*time.Second, "storage-slow-all", "storage-stall", "storage-slow")
+	r := run(t, cfg)
+	if r.Failed() || len(r.Suspicions) > 0 {
+		t.Errorf("failures: %v; suspicions: %v", r.Failures, r.Suspicions)
+	}
+	if r.Stalls == 0 || r.StateWaits == 0 || r.RoundReads == 0 {
+		t.Errorf("%d stalls, %d waits of the state machine and %d reads in rounds, want some of each", r.Stalls, r.StateWaits, r.RoundReads)
+	}
+	if !strings.Contains(r.Replay(), " --pipeline") {
+		t.Errorf("the replay command %q lacks --pipeline", r.Replay())
+	}
+}
