@@ -1,6 +1,8 @@
 package simulate
 
 import (
+	"errors"
+
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
@@ -54,7 +56,12 @@ func (n *node) checkOwnAcknowledgment() {
 
 // hasSynced reports whether the entry that raft's log has at the given index is on disk.
 func (n *node) hasSynced(index uint64) bool {
-	term, _ := n.log.Term(index) // A compacted entry is in the snapshot on disk, whatever its term.
+	// A compacted entry is in the snapshot on disk, whatever its term. A leader's write may end
+	// before the loop has added its entries to raft's storage.
+	term, err := n.log.Term(index)
+	if errors.Is(err, raft.ErrUnavailable) {
+		term = n.term
+	}
 	return n.m.disk.holds(index, term)
 }
 
