@@ -263,10 +263,21 @@ type ElectionEvent struct {
 
 // text describes the event. who is the ID of the member concerned, or empty.
 func (e *ElectionEvent) text(who string) string {
-	who = cmp.Or(who, "nobody")
+	if who == "" {
+		switch e.Kind {
+		case election.EventSuspected.String():
+			return fmt.Sprintf("no leader is known in term %d after %.1f ms", e.Term, e.Duration)
+		case election.EventStarted.String():
+			return fmt.Sprintf("election started: a majority knows of no leader in term %d", e.Term)
+		case election.EventGaveUp.String():
+			return "no candidate campaigned while there was no leader; leaving the election to raft's timers for a while"
+		}
+		who = "an unknown member"
+	}
+	why := func(kind election.EventKind) string { return reasonSuffix(election.Explain(kind, e.Reason)) }
 	switch e.Kind {
 	case election.EventSuspected.String():
-		return fmt.Sprintf("%s is suspected in term %d%s (%.1f ms)", who, e.Term, reasonSuffix(e.Reason), e.Duration)
+		return fmt.Sprintf("%s is suspected in term %d%s (detected after %.1f ms)", who, e.Term, why(election.EventSuspected), e.Duration)
 	case election.EventFalseSuspicion.String():
 		return fmt.Sprintf("false suspicion: %s responded after %.1f ms", who, e.Duration)
 	case election.EventStarted.String():
@@ -274,9 +285,9 @@ func (e *ElectionEvent) text(who string) string {
 	case election.EventEndorsed.String():
 		return fmt.Sprintf("this member supports %s as the next candidate (attempt %d to replace the leader of term %d)", who, e.Attempt, e.Term)
 	case election.EventNominated.String():
-		return fmt.Sprintf("a majority chose this member as the candidate, so it starts a campaign (%s %d)", e.Reason, e.Term)
+		return fmt.Sprintf("a majority chose this member as the candidate, so it starts a campaign %s %d", election.Explain(election.EventNominated, e.Reason), e.Term)
 	case election.EventFailed.String():
-		return fmt.Sprintf("nominee %s failed%s", who, reasonSuffix(e.Reason))
+		return fmt.Sprintf("the chosen candidate %s failed%s", who, why(election.EventFailed))
 	case election.EventRound.String():
 		return fmt.Sprintf("%s campaigns for term %d", who, e.Term)
 	case election.EventElected.String():
@@ -285,11 +296,11 @@ func (e *ElectionEvent) text(who string) string {
 		}
 		return fmt.Sprintf("%s leads term %d; the election took %.1f ms, after %.1f ms to detect the failure", who, e.Term, e.Duration, e.Detection)
 	case election.EventHeldBack.String():
-		return fmt.Sprintf("delaying the campaign of %s for term %d%s", who, e.Term, reasonSuffix(e.Reason))
+		return fmt.Sprintf("delaying the campaign of %s for term %d%s", who, e.Term, why(election.EventHeldBack))
 	case election.EventDiscarded.String():
 		return fmt.Sprintf("discarded the campaign of %s for term %d", who, e.Term)
 	case election.EventAbstained.String():
-		return fmt.Sprintf("this member abstains%s", reasonSuffix(e.Reason))
+		return fmt.Sprintf("this member abstains%s", why(election.EventAbstained))
 	case election.EventGaveUp.String():
 		return fmt.Sprintf("no candidate campaigned after %s was suspected of having failed; leaving the election to raft's timers for a while", who)
 	case election.EventRefusedTerm.String():

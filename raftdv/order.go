@@ -300,7 +300,7 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	if h.Number != 0 && !od.stepper.isNewProposal(from, &h) {
 		return nil
 	}
-	p.metrics.Received(a.Header.Type, metrics.FormAgreed)
+	p.metrics.Received(a.Header.Type, metrics.FormOrdered)
 	err = od.stepper.enqueue(p, m)
 	if h.Number != 0 && errors.Is(err, errProposalsFull) {
 		od.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Return(now, from, m, h) })

@@ -288,3 +288,27 @@ func TestStatusShowsSingleMemberAsLeader(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusDescribesFirstElection(t *testing.T) {
+	s := healthy()
+	s.Elections = &raftdv.ElectionState{Mode: "on", ConfiguredMode: "on", Elections: 1,
+		Last: &raftdv.LastElection{Ended: now, Term: 2, Leader: "a", Reason: "nobody", Rounds: 1, Detection: 152.2, Duration: 2.5}}
+	want := "1 round; 152.2ms without a known leader, 2.5ms to elect a in term 2; 1 election in total, 0 false suspicions"
+	if got := strings.Join(electionText(&s, now), "\n"); !strings.HasSuffix(got, want) {
+		t.Errorf("got %q, want it to end with %q", got, want)
+	}
+}
+
+func TestStatusExplainsOrderedDelivery(t *testing.T) {
+	for want, o := range map[string]raftdv.OrderState{
+		"ordered delivery is inactive: voter b is direct":           {SuspendedReason: "voter b is direct"},
+		"waiting for the first view":                                {},
+		"not a member of view 3 (b): waiting to join the next view": {View: 3, Members: []string{"b"}},
+		"view 3 with members a, b, 7 messages delivered in order":   {View: 3, Members: []string{"a", "b"}, Member: true, DeliveredInView: 7},
+	} {
+		o.Delivery, want = "ordered", "delivery ordered; "+want
+		if got := strings.Join(orderText(&raftdv.State{Order: &o}), "\n"); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -141,15 +142,19 @@ func electionText(s *raftdv.State, now time.Time) (lines []string) {
 		lines = append(lines, fmt.Sprintf("failover: this member suspects a leader with pending work after %.0fms of silence", e.LeaderSuspectAfter))
 	}
 	if l := e.Last; l != nil {
-		text := fmt.Sprintf("last election: %v ago, %s; %s to detect the loss of leader %s, %s to elect %s in term %d", since(now, l.Ended), rounds(l.Rounds),
-			ms(l.Detection), cmp.Or(l.Previous, "(none)"), ms(l.Duration), l.Leader, l.Term)
-		if l.Reason != "" {
-			text += " (reason: " + l.Reason + ")"
+		cause := ms(l.Detection) + " without a known leader"
+		if l.Previous != "" {
+			cause = fmt.Sprintf("%s to detect the loss of leader %s", ms(l.Detection), l.Previous)
+			if l.Reason != "" {
+				cause += " (" + election.Explain(election.EventSuspected, l.Reason) + ")"
+			}
 		}
-		lines = append(lines, fmt.Sprintf("%s; %d elections in total, %d false suspicions", text, e.Elections, e.FalseSuspicions))
+		lines = append(lines, fmt.Sprintf("last election: %v ago, %s; %s, %s to elect %s in term %d; %s in total, %s",
+			since(now, l.Ended), rounds(l.Rounds), cause, ms(l.Duration), l.Leader, l.Term,
+			countOf(e.Elections, "election"), countOf(e.FalseSuspicions, "false suspicion")))
 	}
 	if e.AbstainReason != "" && !e.HasLeader {
-		lines = append(lines, "this member would not endorse a candidate now: "+e.AbstainReason)
+		lines = append(lines, "this member would not endorse a candidate now: "+election.Explain(election.EventAbstained, e.AbstainReason))
 	}
 	return lines
 }
@@ -163,12 +168,15 @@ func orderText(s *raftdv.State) (lines []string) {
 		case o.Delivery == raftdv.DeliveryDirect.String():
 		case o.NoViewReason != "":
 			first += "; no view: " + o.NoViewReason
+		case o.SuspendedReason != "" && !o.Member: // The reason follows below.
 		case o.Changing:
 			first += fmt.Sprintf("; view %d is changing", o.View)
+		case !o.Member && o.View == 0:
+			first += "; waiting for the first view"
 		case !o.Member:
 			first += fmt.Sprintf("; not a member of view %d (%s): waiting to join the next view", o.View, strings.Join(o.Members, ", "))
 		default:
-			first += fmt.Sprintf("; view %d with members %s, %d messages delivered in agreed order", o.View, strings.Join(o.Members, ", "), o.DeliveredInView)
+			first += fmt.Sprintf("; view %d with members %s, %d messages delivered in order", o.View, strings.Join(o.Members, ", "), o.DeliveredInView)
 		}
 		if o.SuspendedReason != "" {
 			first += "; ordered delivery is inactive: " + o.SuspendedReason
@@ -215,11 +223,14 @@ func rollbackText(s *raftdv.State, now time.Time) (lines []string) {
 	return lines
 }
 
-func rounds(n int) string {
-	if n == 1 {
-		return "1 round"
+func rounds(n int) string { return countOf(uint64(n), "round") }
+
+// countOf returns n followed by the noun, in the plural unless n is 1.
+func countOf(n uint64, noun string) string {
+	if n != 1 {
+		noun += "s"
 	}
-	return fmt.Sprintf("%d rounds", n)
+	return fmt.Sprintf("%d %s", n, noun)
 }
 
 func ms(v float64) string { return fmt.Sprintf("%.1fms", v) }

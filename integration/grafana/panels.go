@@ -119,7 +119,7 @@ var traffic = row{"Traffic", []panel{{
 	queries:     []query{{rate("raftdv_wire_bytes_total", `, direction="sent"`, "local, peer"), pair}},
 }, {
 	title: "Raft messages sent", width: 12, unit: units.MessagesPerSecond,
-	description: "By form of transmission: as a frame, in the row (acknowledgments), with agreed delivery, or over rafthttp.",
+	description: "By form of transmission: as a frame, in the row (acknowledgments), with ordered delivery, or over rafthttp.",
 	queries:     []query{{rate("raftdv_messages_total", `, direction="sent"`, "form"), "{{form}}"}},
 }, {
 	title: "Unacknowledged bytes", width: 12, unit: units.BytesSI,

@@ -34,11 +34,11 @@ const (
 	FormRow Form = iota
 	FormFrame
 	FormRafthttp
-	FormAgreed
+	FormOrdered
 	forms
 )
 
-var formNames = [forms]string{"row", "frame", Rafthttp, "agreed"}
+var formNames = [forms]string{"row", "frame", Rafthttp, "ordered"}
 
 const (
 	sending = iota

@@ -26,9 +26,9 @@ var (
 	descOrderChanging   = describeOrder("changing", "1 while this member cannot send ordered frames, because a view change is in progress or its disk is far behind.")
 	descOrderViews      = describeOrder("views_total", "Number of views installed on this member.")
 	descOrderExclusions = describeOrder("exclusions_total", "Number of times that this member was excluded from a view and had to rejoin.")
-	descOrderSent       = describeOrder("sent_total", "Number of frames that this member sent with agreed delivery.")
-	descOrderDelivered  = describeOrder("delivered_total", "Number of frames delivered in the agreed order on this member.")
-	descOrderNotSent    = describeOrder("not_sent_total", "Number of messages that could not use agreed delivery, by reason.", "reason")
+	descOrderSent       = describeOrder("sent_total", "Number of frames that this member sent with ordered delivery.")
+	descOrderDelivered  = describeOrder("delivered_total", "Number of frames delivered in order on this member.")
+	descOrderNotSent    = describeOrder("not_sent_total", "Number of messages that could not use ordered delivery, by reason.", "reason")
 	descOrderFaults     = describeOrder("faults_total", "Number of frames and rows from peers that violated the view or ordering protocol.")
 	descOrderSkewed     = describeOrder("skewed_timestamps_total", "Number of timestamps from peers that were too far ahead of this member's clock.")
 
