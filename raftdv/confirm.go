@@ -12,7 +12,7 @@ import (
 
 // ErrCannotConfirm is returned by Transport.ConfirmLeader if some voter does not have
 // Config.ConfirmLeader enabled, or if a majority is reached only through rafthttp.
-var ErrCannotConfirm = errors.New("raftdv: cannot confirm leadership because some voter does not support it: use a read index instead")
+var ErrCannotConfirm = errors.New("raftdv: ConfirmLeader is unavailable because it is not enabled on every voter: use a read index instead")
 
 // A confirmer holds the callers that are waiting in ConfirmLeader. driver.mu guards its state.
 type confirmer struct {

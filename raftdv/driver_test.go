@@ -411,7 +411,7 @@ func (c *stuckCore) Write(e zapcore.Entry, _ []zapcore.Field) error {
 
 // Send must not block while the logger is blocked on a message about the election mode.
 func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
-	core := &stuckCore{Core: zapcore.NewNopCore(), line: "elections are not arbitrated", entered: make(chan struct{}), gate: make(chan struct{})}
+	core := &stuckCore{Core: zapcore.NewNopCore(), line: "fast elections are disabled, so raft uses its own timers", entered: make(chan struct{}), gate: make(chan struct{})}
 	var members atomic.Pointer[Members]
 	members.Store(&Members{Voters: []fabric.MemberID{1}})
 	tr := &Transport{

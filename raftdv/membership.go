@@ -155,9 +155,9 @@ func (s *membership) explain(why string) (log func()) {
 	wanted := s.wanted
 	return func() {
 		if why != "" {
-			s.lg.Info("elections are not arbitrated", s.idField(), zap.String("reason", why))
+			s.lg.Info("fast elections are disabled, so raft uses its own timers", s.idField(), zap.String("reason", why))
 		} else {
-			s.lg.Info("elections are arbitrated", s.idField(), zap.Stringer("mode", wanted))
+			s.lg.Info("fast elections are enabled", s.idField(), zap.Stringer("mode", wanted))
 		}
 	}
 }

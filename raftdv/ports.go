@@ -192,7 +192,7 @@ func (ps *portSet) stream() *fabricPort {
 	return ps.list[slices.IndexFunc(ps.list, func(r *fabricPort) bool { return r.name == FabricStream })]
 }
 
-// relay returns the port of the relay fabric, or nil if relays are disabled.
+// relay returns the endpoint for connections through other members, or nil if relays are disabled.
 func (ps *portSet) relay() *fabricPort {
 	if r := ps.list[len(ps.list)-1]; r.name == FabricRelay && r.stream != nil {
 		return r

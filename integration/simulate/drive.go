@@ -162,8 +162,8 @@ func (n *node) memberConfig() engine.Config {
 	return cfg
 }
 
-// usesEarlyCommit reports whether the member has early commit enabled. In some seeds the first
-// member does not, like a stock etcd member.
+// usesEarlyCommit reports whether the member, as a follower, may commit entries before the leader
+// announces the commit. In some seeds the first member may not, like a stock etcd member.
 func (m *member) usesEarlyCommit() bool {
 	return m.c.cfg.EarlyCommit && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
 }

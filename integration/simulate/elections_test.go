@@ -449,7 +449,7 @@ func (w *waker) Advance(now ordered.Instant) { w.at, w.due = append(w.at, now.Mo
 
 // A message that the election state machine discards, immediately or after holding it, must no
 // longer count as held.
-func TestDiscardedVoteMessagesNoLongerCountAsDelayed(t *testing.T) {
+func TestDiscardedVoteMessagesNoLongerCountAsWithheldFromRaft(t *testing.T) {
 	c := clusterWithArbiters(t, Config{Seed: 2, Members: 5})
 	c.net.Advance(time.Second)
 	n := c.members[3].node

@@ -24,8 +24,8 @@ type statementBuilder struct {
 	signAt   time.Duration
 }
 
-// claim adds a claim about one vote, declaration of support for a candidate, log entry or frame.
-// item is the hash of the entry or frame.
+// claim adds one of this member's actions, such as a vote or an appended log entry, to the statement
+// that it will sign. For a log entry or a frame, item is its hash.
 func (n *statementBuilder) claim(c Claim, item Hash) {
 	newest := &n.newest[c.Kind]
 	same := newest.Kind != 0 && c.Term == newest.Term

@@ -136,9 +136,10 @@ func (e *Engine) CanConfirm() bool {
 	return !c.stock || reached > len(c.voters[0])/2
 }
 
-// Fence must be called before writing or sending an entry of the given term that must not be
-// committed while an earlier leader is still confirmed, such as a lease revocation. It returns the
-// time until which the caller must delay both, which may be in the past.
+// Fence returns the time until which a leader of an earlier term may rely on this member's promise
+// that it still leads. The time may be in the past. Some entries of the given term, such as lease
+// revocations, would make that leader's answers wrong. The caller must not write or send them
+// before that time.
 func (e *Engine) Fence(now ordered.Instant, term uint64) time.Duration {
 	e.begin(now)
 	c := e.confirm

@@ -70,7 +70,7 @@ func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
 		}
 		return true
 	})
-	eventually(t, "elections are arbitrated", func() bool {
+	eventually(t, "fast elections are enabled", func() bool {
 		for _, m := range members {
 			if e := m.transport.State().Elections; e == nil || e.Mode != "on" {
 				return false
