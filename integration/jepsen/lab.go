@@ -72,8 +72,13 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	}
 	args := slices.Concat(auth, frequentSnapshotFlags)
 	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Placement: l.place, Args: args}
-	if l.test.Ordered { // Stock etcd ignores the variable, whereas it would reject the flag.
-		cfg.Env = map[string]string{"ETCD_DV_DELIVERY": "ordered"}
+	// Stock etcd ignores these variables, whereas it would reject the flags.
+	cfg.Env = map[string]string{}
+	if l.test.Ordered {
+		cfg.Env["ETCD_DV_DELIVERY"] = "ordered"
+	}
+	if l.test.Pipeline {
+		cfg.Env["ETCD_DV_PIPELINE"] = "on"
 	}
 	if l.test.has(runsFirst) {
 		cfg.Args = auth // The initial processes retain as much of their raft logs as etcd does by default.

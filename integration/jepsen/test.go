@@ -41,6 +41,8 @@ type Test struct {
 	Interval time.Duration `json:"nemesis_interval"`
 	// Ordered runs etcd-dv with ordered delivery. It has no effect on stock etcd.
 	Ordered bool `json:"ordered,omitempty"`
+	// Pipeline runs etcd-dv with the write pipeline. It has no effect on stock etcd.
+	Pipeline bool `json:"pipeline,omitempty"`
 	// Availability enables authentication, and runs additional clients during each fault that count
 	// failed requests and lost lease sessions.
 	Availability bool `json:"availability,omitempty"`
@@ -136,6 +138,9 @@ func (t *Test) Command() string {
 		t.Transport, t.Members, strings.Join(t.Workloads, ","), nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds(), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
 	if t.Serializable {
 		command += " --serializable"
+	}
+	if t.Pipeline {
+		command += " --pipeline"
 	}
 	if t.Ordered {
 		command += " --ordered"

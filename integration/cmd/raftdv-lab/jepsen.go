@@ -99,6 +99,7 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f.StringVar(&o.concurrency, "concurrency", "2n", "number of clients; the suffix n multiplies it by the number of members")
 	f.IntVar(&o.test.OpsPerKey, "ops-per-key", 200, "number of operations on a register, set or key group before moving on to the next")
 	f.BoolVar(&o.test.Ordered, "ordered", false, "run etcd-dv with --dv-delivery=ordered")
+	f.BoolVar(&o.test.Pipeline, "pipeline", false, "run etcd-dv with --dv-pipeline=on")
 	f.BoolVar(&o.test.Serializable, "serializable", false, "use serializable reads, which may return stale values")
 	f.IntVar(&o.count, "test-count", 1, "number of tests to run, with consecutive seeds")
 	f.Uint64Var(&o.test.Seed, "seed", 0, "seed of the fault schedule (default: random)")
