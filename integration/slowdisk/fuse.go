@@ -33,9 +33,10 @@ const (
 
 type (
 	inHeader struct {
-		length, opcode uint32
-		unique, node   uint64
-		_              [16]byte
+		_            uint32 // length of the request
+		opcode       uint32
+		unique, node uint64
+		_            [16]byte
 	}
 	outHeader struct {
 		length uint32
