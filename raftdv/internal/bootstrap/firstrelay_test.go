@@ -39,9 +39,9 @@ func TestRelayDialUsesFirstRelayThatConnects(t *testing.T) {
 		{"first relay fails", []answer{{time.Millisecond, no}, {time.Millisecond, nil}}, 2, 2 * time.Millisecond, 2, ""},
 		{"first relay hangs", []answer{{never, nil}, {time.Millisecond, nil}}, 2, relayAfter + time.Millisecond, 2, ""},
 		{"slow first relay still wins", []answer{{relayAfter + 2*time.Millisecond, nil}, {never, nil}}, 1, relayAfter + 2*time.Millisecond, 2, ""},
-		{"all fail", []answer{{0, no}, {time.Millisecond, no}}, 0, time.Millisecond, 2, "via 2: no"},
-		{"all fail, one late", []answer{{2 * relayAfter, no}, {0, no}}, 0, 2 * relayAfter, 2, "via 1: no"},
-		{"more than maxRelays", []answer{{0, no}, {0, no}, {0, no}, {0, no}, {0, nil}}, 0, 0, maxRelays, "via 4: no"},
+		{"all fail", []answer{{0, no}, {time.Millisecond, no}}, 0, time.Millisecond, 2, "through member 2: no"},
+		{"all fail, one late", []answer{{2 * relayAfter, no}, {0, no}}, 0, 2 * relayAfter, 2, "through member 1: no"},
+		{"more than maxRelays", []answer{{0, no}, {0, no}, {0, no}, {0, no}, {0, nil}}, 0, 0, maxRelays, "through member 4: no"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
