@@ -15,6 +15,10 @@ const (
 	// maxQueuedBytes is the size of the entries that may queue up behind a write in progress before
 	// the Ready loop has to wait.
 	maxQueuedBytes = 32 << 20
+	// backoffTicks is the number of ticks for which no Ready is pipelined after the loop has had to
+	// wait. If a member kept committing far ahead of its disk, its state machine would spend most of
+	// the time waiting for AppliedWrite, and every request that waits for the state machine would too.
+	backoffTicks = 50
 	// maxBatchBytes is the size at which a batch of proposals is passed to raft.
 	maxBatchBytes = 32 << 10
 	// entryOverhead is the number of bytes that an entry counts in addition to its data.
@@ -74,6 +78,7 @@ type Core struct {
 	writeTicks       int   // ticks since that write began
 	queued           Write // the next write
 	queuedBytes      int
+	backoff          int  // ticks until Readys are pipelined again
 	flush            bool // queued must be written even if it has no entries
 
 	waiting  []response        // responses that wait for a write, in raft's order
@@ -167,6 +172,7 @@ func (c *Core) Leader() uint64 {
 // Tick advances raft's logical clock.
 func (c *Core) Tick() {
 	c.writeTicks++
+	c.backoff = max(c.backoff-1, 0)
 	c.Raft().Tick()
 }
 
@@ -184,7 +190,7 @@ func (c *Core) Ready(now time.Duration) (rd raft.Ready, ok bool) {
 	}
 	rd = rn.Ready()
 	responses, local := takeStorageMessages(&rd)
-	c.current = ready{outstanding: true, pipelined: c.mayPipeline(&rd), write: Write{Entries: rd.Entries}, onAdvance: local}
+	c.current = ready{outstanding: true, pipelined: c.backoff == 0 && c.mayPipeline(&rd), write: Write{Entries: rd.Entries}, onAdvance: local}
 	c.answerReads(now, &rd)
 	c.record(&rd)
 
@@ -288,6 +294,7 @@ func (c *Core) Save() (pipelined bool) {
 	c.release() // The write that the responses waited for may have ended since Ready.
 	if c.stats.Pipelined++; c.Blocked() {
 		c.stats.Stalls++
+		c.backoff = backoffTicks
 	}
 	return true
 }

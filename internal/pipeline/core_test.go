@@ -307,6 +307,24 @@ func TestLoopStopsWhileDiskIsFarBehind(t *testing.T) {
 	}
 }
 
+func TestReadysAreNotPipelinedForSomeTimeAfterStall(t *testing.T) {
+	m := newLeader(t)
+	m.receive(proposal(0, 1))
+	m.NextWrite()
+	for range maxWriteTicks {
+		m.Tick()
+	}
+	m.run()
+	m.sync()
+	for tick := range backoffTicks + 1 {
+		m.receive(proposal(0, 1))
+		if pipelined := m.Stats().Unsynced > 0; pipelined != (tick == backoffTicks) {
+			t.Fatalf("%d ticks after the stall, pipelined = %v", tick, pipelined)
+		}
+		m.Tick()
+	}
+}
+
 func TestLeaderSendsConsecutiveProposalsOfItsTermInOneAppend(t *testing.T) {
 	m := newLeader(t)
 	for _, term := range []uint64{0, 2, 0, 1} {

@@ -20,7 +20,8 @@
 //   - W3. If the caller waits for [Core.AppliedWrite] before it makes its state machine durable, the
 //     state machine on disk is never ahead of the log on disk because of a queued write.
 //   - W4. A member whose disk hangs stops its Ready loop after maxWriteTicks ticks, so it loses
-//     leadership as it would without the pipeline.
+//     leadership as it would without the pipeline. If the disk was only slow, the loop makes its own
+//     writes for the next backoffTicks ticks.
 //
 // # Duties of the caller
 //

@@ -45,5 +45,21 @@ func (s *EtcdServer) dvLeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiv
 
 // dvLeaseHandler returns the handler for the lease requests that other members forward.
 func (s *EtcdServer) dvLeaseHandler(l lease.Lessor, applied func() <-chan struct{}) http.Handler {
+	if s.r.dvPipeline != nil {
+		// etcd lets a forwarded request wait until everything that is committed has been applied.
+		// With the pipeline, that can take a whole sync for each of a stream's renewals. The wrapper
+		// around the lessor already waits for the entries that concern the lease.
+		done := make(chan struct{})
+		close(done)
+		renewals := leasehttp.NewHandler(l, func() <-chan struct{} { return done })
+		others := s.DVLessor().Handler(leasehttp.NewHandler(l, applied))
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == leasehttp.LeasePrefix {
+				renewals.ServeHTTP(w, r)
+			} else {
+				others.ServeHTTP(w, r)
+			}
+		})
+	}
 	return s.DVLessor().Handler(leasehttp.NewHandler(l, applied))
 }
