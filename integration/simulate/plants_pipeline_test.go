@@ -101,9 +101,25 @@ func (j *joinsBegunRound) ReadIndexes() []pipeline.ReadIndex {
 
 // A leader with a pipeline sends and commits entries that are not on its own disk. Its peers must
 // take that neither for a disk rollback (invariant D1) nor for a sign of a Byzantine member.
+//
+// A disk that stalls for seconds is different. If the leader then makes its own writes, it signs its
+// entries late and is suspected, with or without a pipeline.
 func TestSlowDisksWithPipelineRaiseNoSuspicion(t *testing.T) {
 	cfg := Config{Seed: 1, Elections: election.On, Relays: true, Audit: true, Retries: true, Rollbacks: 1, Pipeline: true, Duration: 35 * time.Second, Proposals: 1}
 	cfg.hooks.schedule = repeated(3*time.Second, "storage-slow-all", "storage-stall", "storage-slow")
+	stalled := run(t, cfg)
+	cfg.Pipeline = false
+	without := run(t, cfg)
+	if stalled.Failed() {
+		t.Errorf("failures with a stalled disk: %v", stalled.Failures)
+	}
+	for reason, n := range stalled.Suspicions {
+		if n > without.Suspicions[reason] {
+			t.Errorf("a stalled disk raised the suspicions %v with a pipeline, and %v without", stalled.Suspicions, without.Suspicions)
+		}
+	}
+
+	cfg.Pipeline, cfg.hooks.schedule = true, repeated(3*time.Second, "storage-slow-all", "storage-slow")
 	r := run(t, cfg)
 	if r.Failed() || len(r.Suspicions) > 0 {
 		t.Errorf("failures: %v; suspicions: %v", r.Failures, r.Suspicions)
