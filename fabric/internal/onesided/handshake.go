@@ -278,7 +278,7 @@ func (p *Port) checkHello(h *hello, b []byte, pe *peer, w *sessionRequest) error
 	case !verifyHelloMAC(b, w.Key):
 		return fmt.Errorf("%w: the handshake message from %s was not signed with the session key", ErrWrongPeer, h.from)
 	case h.from != pe.id || h.to != p.cfg.Self:
-		return fmt.Errorf("%w: the handshake message is from member %s to member %s, which does not match this session", ErrWrongPeer, h.from, h.to)
+		return fmt.Errorf("%w: the handshake message is from member %s to member %s, but the link connects other members", ErrWrongPeer, h.from, h.to)
 	case h.fromInc != w.PeerIncarnation || h.toInc != p.cfg.Incarnation:
 		return fmt.Errorf("%w: the handshake is from incarnation %d of %s to incarnation %d of %s, expected incarnations %d and %d", ErrStaleSession,
 			h.fromInc, h.from, h.toInc, h.to, w.PeerIncarnation, p.cfg.Incarnation)
