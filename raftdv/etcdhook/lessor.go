@@ -329,13 +329,25 @@ func (l *Lessor) mayRead(ctx context.Context, keys [][]byte) error {
 	return nil
 }
 
-// Handler wraps etcd's handler for forwarded lease requests. It rejects a LeaseTimeToLive request
-// unless this member may answer it as the leader, and the sender then retries. Forwarded renewals
-// are checked by Renew.
-func (l *Lessor) Handler(next http.Handler) http.Handler {
+// Handler returns the handler for the lease requests that other members forward. It rejects a
+// LeaseTimeToLive request unless this member may answer it as the leader, and the sender then
+// retries. Renewals are checked by Renew.
+//
+// etcd lets each forwarded request wait for applied, which returns a channel that is closed when
+// the committed entries have been applied. If the member is pipelined, that can take a whole sync
+// for each renewal of a stream, so a renewal waits only for the entries that concern its lease.
+func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}, pipelined bool) http.Handler {
+	closed := make(chan struct{})
+	close(closed)
+	waiting := leasehttp.NewHandler(lessor, applied)
+	immediate := leasehttp.NewHandler(lessor, func() <-chan struct{} { return closed })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == leasehttp.LeasePrefix && pipelined && l.transport() != nil {
+			immediate.ServeHTTP(w, r)
+			return
+		}
 		if r.URL.Path == leasehttp.LeaseInternalPrefix {
-			// The next handler reads the body again and reports any error in it.
+			// etcd's handler reads the body again and reports any error in it.
 			var body bytes.Buffer
 			_, _ = body.ReadFrom(io.LimitReader(r.Body, maxForwardedRequest+1))
 			r.Body = io.NopCloser(&body)
@@ -347,7 +359,7 @@ func (l *Lessor) Handler(next http.Handler) http.Handler {
 				}
 			}
 		}
-		next.ServeHTTP(w, r)
+		waiting.ServeHTTP(w, r)
 	})
 }
 

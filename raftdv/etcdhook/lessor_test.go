@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -131,17 +130,41 @@ func store(t *testing.T, l *Lessor, first uint64, log requests) {
 	l.Appending(entries)
 }
 
-// forward sends l a forwarded request and returns the HTTP status. 404 means that the request
-// reached the wrapped handler.
-func forward(l *Lessor, path string) int {
+// forward sends l a forwarded LeaseTimeToLive request and returns the HTTP status. 404 means that
+// the request reached etcd's handler, which did not find the lease.
+func forward(l *Lessor) int {
+	applied := make(chan struct{})
+	close(applied)
+	h := l.Handler(l, func() <-chan struct{} { return applied }, false)
+	return post(h, leasehttp.LeaseInternalPrefix, &leasepb.LeaseInternalRequest{LeaseTimeToLiveRequest: withKeys})
+}
+
+func post(h http.Handler, path string, request proto.Message) int {
 	w := httptest.NewRecorder()
-	body, _ := proto.Marshal(&leasepb.LeaseInternalRequest{LeaseTimeToLiveRequest: withKeys})
-	l.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if got, _ := io.ReadAll(r.Body); bytes.Equal(got, body) {
-			http.NotFound(w, r)
-		}
-	})).ServeHTTP(w, httptest.NewRequest(http.MethodPost, path, bytes.NewReader(body)))
+	body, _ := proto.Marshal(request)
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, path, bytes.NewReader(body)))
 	return w.Code
+}
+
+func TestForwardedRenewalAtPipelinedLeaderWaitsOnlyForItsLease(t *testing.T) {
+	for name, tc := range map[string]struct {
+		log       requests
+		pipelined bool
+		want      int
+	}{
+		"pipelined, unrelated entries":  {requests{put, grant(2)}, true, http.StatusOK},
+		"pipelined, grant of the lease": {requests{put, grant(1)}, true, http.StatusBadRequest},
+		"not pipelined":                 {requests{put, grant(2)}, false, http.StatusRequestTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := (&fakeLeader{stuck: true}).lessor()
+			store(t, l, 1, tc.log)
+			h := l.Handler(l, func() <-chan struct{} { return nil }, tc.pipelined)
+			if got := post(h, leasehttp.LeasePrefix, &pb.LeaseKeepAliveRequest{ID: 1}); got != tc.want {
+				t.Errorf("%s: status = %d while nothing is applied, want %d", name, got, tc.want)
+			}
+		})
+	}
 }
 
 // timeToLive sends l a client's LeaseTimeToLive request, for which the server returns keys.
@@ -184,8 +207,7 @@ func TestLeaseRequestWaitsOnlyForEntriesThatAffectIt(t *testing.T) {
 		l.Leases()
 		waits("a list", tc.list, true)
 		waits("a time to live", tc.ttl, timeToLive(t, l) == nil)
-		waits("a forwarded time to live", tc.ttl, forward(l, leasehttp.LeaseInternalPrefix) == http.StatusNotFound)
-		waits("a forwarded renewal, on its way to Renew,", 0, forward(l, leasehttp.LeasePrefix) == http.StatusNotFound)
+		waits("a forwarded time to live", tc.ttl, forward(l) == http.StatusNotFound)
 	}
 }
 
@@ -202,7 +224,7 @@ func TestLessorTimesOutOnUnappliedRevocation(t *testing.T) {
 		if _, err := l.Renew(2); err != nil {
 			t.Errorf("Renew() of another lease = %v, want nil", err)
 		}
-		if code := forward(l, leasehttp.LeaseInternalPrefix); code != http.StatusServiceUnavailable {
+		if code := forward(l); code != http.StatusServiceUnavailable {
 			t.Errorf("forwarded TimeToLive: status %d, want 503", code)
 		}
 		l.Leases()
@@ -221,7 +243,7 @@ func TestNewLeaderAnswersLeaseRequestsOnlyAfterCatchingUp(t *testing.T) {
 		s.deposed = true
 		l.Demote()
 		l.Demote()
-		if code := forward(l, leasehttp.LeaseInternalPrefix); code != http.StatusServiceUnavailable {
+		if code := forward(l); code != http.StatusServiceUnavailable {
 			t.Errorf("forwarded request at a deposed leader: status %d, want 503", code)
 		}
 		if err := timeToLive(t, l); err != nil {
@@ -251,7 +273,7 @@ func TestLeaderWithoutMajorityRejectsLeaseRequests(t *testing.T) {
 		if err := timeToLive(t, l); !errors.Is(err, etcderrors.ErrLeaderChanged) || !s.fresh {
 			t.Errorf("time to live with keys: %v (fresh: %v)", err, s.fresh)
 		}
-		if code := forward(l, leasehttp.LeaseInternalPrefix); code != http.StatusServiceUnavailable {
+		if code := forward(l); code != http.StatusServiceUnavailable {
 			t.Errorf("forwarded time to live: status %d", code)
 		}
 		if l.MayExpire(t.Context(), 1) == nil {
@@ -396,7 +418,7 @@ func TestLessorIsInactiveWithoutRaftdvTransport(t *testing.T) {
 	stock.Wrap(&lease.FakeLessor{}, onRafthttp{&fakeLeader{floor: 10, stuck: true}})
 	for _, l := range []*Lessor{&bare, &stock} {
 		store(t, l, 10, requests{revoke(1)})
-		if timeToLive(t, l) != nil || forward(l, leasehttp.LeaseInternalPrefix) != http.StatusNotFound {
+		if timeToLive(t, l) != nil || forward(l) != http.StatusNotFound {
 			t.Errorf("request was delayed or rejected with server %T", l.server)
 		}
 	}

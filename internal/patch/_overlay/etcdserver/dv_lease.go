@@ -6,7 +6,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
-	"go.etcd.io/etcd/server/v3/lease/leasehttp"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
@@ -45,21 +44,5 @@ func (s *EtcdServer) dvLeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiv
 
 // dvLeaseHandler returns the handler for the lease requests that other members forward.
 func (s *EtcdServer) dvLeaseHandler(l lease.Lessor, applied func() <-chan struct{}) http.Handler {
-	if s.r.dvPipeline != nil {
-		// etcd lets a forwarded request wait until everything that is committed has been applied.
-		// With the pipeline, that can take a whole sync for each of a stream's renewals. The wrapper
-		// around the lessor already waits for the entries that concern the lease.
-		done := make(chan struct{})
-		close(done)
-		renewals := leasehttp.NewHandler(l, func() <-chan struct{} { return done })
-		others := s.DVLessor().Handler(leasehttp.NewHandler(l, applied))
-		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == leasehttp.LeasePrefix {
-				renewals.ServeHTTP(w, r)
-			} else {
-				others.ServeHTTP(w, r)
-			}
-		})
-	}
-	return s.DVLessor().Handler(leasehttp.NewHandler(l, applied))
+	return s.DVLessor().Handler(l, applied, s.r.dvPipeline != nil)
 }
