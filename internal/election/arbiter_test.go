@@ -456,6 +456,32 @@ func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
 	}
 }
 
+func TestWinnerThatMayNotSendItsFirstEntriesIsNotReplaced(t *testing.T) {
+	for name, tc := range map[string]struct {
+		appendingTerm uint64
+		wantReplaced  bool
+	}{
+		"entries of its term":        {6, false},
+		"entries of an earlier term": {5, true},
+	} {
+		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+		for _, to := range []uint64{1, 3} {
+			vote := msg(raftpb.MsgVote, 2, to, 6)
+			vote.LogTerm, vote.Index, vote.Context = new(uint64(5)), new(uint64(10)), []byte("CampaignTransfer")
+			b.arbiters[0].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgTimeoutNow, 1, 2, 5)})
+			b.exchange()
+			b.arbiters[1].Sent(b.now, []*raftpb.Message{vote})
+			b.arbiters[to-1].Receive(b.now, vote)
+			b.arbiters[to-1].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgVoteResp, to, 2, 6)})
+		}
+		b.arbiters[1].Appending(b.now, tc.appendingTerm)
+		b.advance(100 * ms)
+		if replaced := b.has(2, EventStarted); replaced != tc.wantReplaced {
+			t.Errorf("%s: another election started = %v, want %v", name, replaced, tc.wantReplaced)
+		}
+	}
+}
+
 // A member that has declared support for a candidate holds back the campaigns of other members.
 func TestCompetingCampaignsAreHeldBack(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)

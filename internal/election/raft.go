@@ -26,6 +26,19 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 	a.stepIfDue()
 }
 
+// Appending records that raft has produced entries of the given term, which it may not be allowed to
+// send yet. If this member is campaigning in that term and has heard of no other leader, the entries
+// are its own, so it has won. Without this call, the members would learn that only from its first
+// message, and might give up on the campaign before.
+func (a *Arbiter) Appending(now time.Duration, term uint64) {
+	a.setNow(now)
+	if a.role == roleCampaigner && a.claim == (claim{term, a.cfg.Self, claimCampaign}) {
+		a.role = roleLeader
+		a.adoptClaim(claim{term, a.cfg.Self, claimLead})
+		a.step()
+	}
+}
+
 // observeSent updates the arbiter's model of raft from one outgoing message.
 func (a *Arbiter) observeSent(m *raftpb.Message) {
 	switch m.GetType() {

@@ -150,6 +150,10 @@ func (e *Engine) Fence(now ordered.Instant, term uint64) time.Duration {
 	if term <= c.promise.Term {
 		return 0
 	}
+	if e.arbiter != nil && e.now.Mono < c.promisedUntil {
+		e.arbiter.Appending(e.now.Mono, term)
+		e.takeArbiter()
+	}
 	return c.promisedUntil
 }
 
