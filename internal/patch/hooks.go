@@ -246,6 +246,13 @@ var hooks = []hook{
 		edit: redirect{call: "backend.New", to: "dvNewBackend"},
 	},
 	{
+		name:    "snapshot-auth",
+		purpose: "A member that applies a snapshot moves its auth store to the new database before it closes the old one, in which a permission check would otherwise panic.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "EtcdServer.applySnapshot",
+		edit: insertAfter{call: "newbe.SetTxPostLockInsideApplyHook", stmt: "if s.authStore != nil {\ns.authStore.Recover(schema.NewAuthBackend(lg, newbe))\n}"},
+	},
+	{
 		name:    "check-database",
 		purpose: "A member that starts compares its database with those of its peers, and exits if it does not belong to the cluster's log.",
 		flag:    "--dv-rollback=off",
