@@ -44,13 +44,19 @@ func TestMemberSurvivesPermissionChecksWhileItAppliesASnapshot(t *testing.T) {
 	}
 	_, err := writer.Put(c.ctx, "last", "")
 	c.check(err)
-	disks.SlowDown(syncTime)
-	c.check(behind.Resume())
 
 	reading, stop := context.WithCancel(c.ctx)
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer stop()
+	// SlowDown would not delay the syncs of the database.
+	readers.Go(func() {
+		for tick := time.Tick(syncTime); reading.Err() == nil; disks.Resume() {
+			disks.Stall()
+			<-tick
+		}
+	})
+	c.check(behind.Resume())
 	// Reads block during parts of the restoration, so none of them waits for an earlier one.
 	readers.Go(func() {
 		for tick := time.Tick(syncTime / 10); reading.Err() == nil; <-tick {
