@@ -135,7 +135,7 @@ func store(t *testing.T, l *Lessor, first uint64, log requests) {
 func forward(l *Lessor) int {
 	applied := make(chan struct{})
 	close(applied)
-	h := l.Handler(l, func() <-chan struct{} { return applied }, false)
+	h := l.Handler(&lease.FakeLessor{}, func() <-chan struct{} { return applied }, false)
 	return post(h, leasehttp.LeaseInternalPrefix, &leasepb.LeaseInternalRequest{LeaseTimeToLiveRequest: withKeys})
 }
 
