@@ -21,7 +21,8 @@ import (
 func TestMemberSurvivesPermissionChecksWhileItAppliesASnapshot(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Kernel(5, 8))
-	// The writes are more than the leader sends to a paused member, so that it needs a snapshot.
+	// The number of writes exceeds the limit on appends in flight, so the paused member will need
+	// a snapshot.
 	const writes, syncTime = 700, 50 * time.Millisecond
 	var disks fault.SyncGate
 	c := start(t, cluster.Config{Placement: placeBehind(&disks), Args: []string{"--snapshot-count=20", "--snapshot-catchup-entries=5"}})
@@ -49,7 +50,7 @@ func TestMemberSurvivesPermissionChecksWhileItAppliesASnapshot(t *testing.T) {
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer stop()
-	// SlowDown would not delay the syncs of the database.
+	// SlowDown delays only the WAL. Stalling repeatedly also delays the syncs of the database.
 	readers.Go(func() {
 		for tick := time.Tick(syncTime); reading.Err() == nil; disks.Resume() {
 			disks.Stall()
@@ -57,7 +58,8 @@ func TestMemberSurvivesPermissionChecksWhileItAppliesASnapshot(t *testing.T) {
 		}
 	})
 	c.check(behind.Resume())
-	// Reads block during parts of the restoration, so none of them waits for an earlier one.
+	// Each read has its own goroutine, so that new reads keep arriving while earlier ones are blocked
+	// by the restoration.
 	readers.Go(func() {
 		for tick := time.Tick(syncTime / 10); reading.Err() == nil; <-tick {
 			readers.Go(func() { _, _ = reader.Get(reading, "other", clientv3.WithSerializable()) })
