@@ -84,7 +84,7 @@ MODULES  := . integration integration/packaging/manifests
 check: ## Run the linters and check generated code and repository rules
 	go test -count=1 ./internal/archtest
 	for module in $(MODULES); do (cd $$module && go mod tidy -diff && $(LINT) run); done
-	for tag in byzantine unbound; do go vet -tags $$tag ./raftdv/etcdhook ./raftdv/internal/auditor; done
+	for tag in byzantine unbound; do go vet -tags $$tag ./raftdv/etcdhook ./internal/transport/auditor; done
 	for os in $(CROSS); do GOOS=$$os go vet $(PORTABLE); done
 	go generate ./...
 	git diff --exit-code -- '*.pb.go'

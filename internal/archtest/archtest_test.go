@@ -42,7 +42,7 @@ func TestRepositoryPassesAllConventionChecks(t *testing.T) {
 
 const goodPage = "Unpack it in /var/lib, or below the root/ directory.\n\n" +
 	" cmd/etcd-dv --> raftdv/etcdhook\n raftdv/etcdhook --> raftdv\n raftdv --> fabric\n\n" +
-	"1. `Send` in `raftdv/send.go`: begins.\n2. `fabric.Carry` in `fabric/carry.go`: ends.\n"
+	"1. `Send` in `internal/transport/send.go`: begins.\n2. `fabric.Carry` in `fabric/carry.go`: ends.\n"
 
 // validFiles returns a minimal tree that satisfies every rule.
 func validFiles() map[string]string {
@@ -56,7 +56,7 @@ func validFiles() map[string]string {
 		"integration/x/doc.go":              "// Package x runs clusters.\npackage x\n",
 		"internal/x/doc.go":                 "// Package x helps.\npackage x\n",
 		"docs/contributing/architecture.md": goodPage,
-		"raftdv/send.go":                    "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
+		"internal/transport/send.go":                    "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
 		"fabric/carry.go":                   "package fabric\n\nfunc Carry() {}\n",
 		"bin/etcd-dv":                       "not looked at\n",
 		".build/server/x.go":                "package    broken",
@@ -146,9 +146,9 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 		"import without an arrow":       {ImportDiagram, architecture, strings.Replace(goodPage, " raftdv/etcdhook --> raftdv\n", "", 1), "does not show that raftdv/etcdhook imports raftdv"},
 		"package not in the diagram":    {ImportDiagram, "raftdv/new/doc.go", "package new\n", "lacks package raftdv/new"},
 		"step names a missing function": {MessagePath, architecture, strings.Replace(goodPage, "fabric/carry.go", "fabric/doc.go", 1), "fabric/doc.go has no function Carry"},
-		"step is never called":          {MessagePath, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `raftdv/send.go`: ends.\n", "no earlier step calls Send"},
+		"step is never called":          {MessagePath, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `internal/transport/send.go`: ends.\n", "no earlier step calls Send"},
 		"file listed twice":             {MessagePath, architecture, goodPage + "3. `Carry` in `fabric/carry.go`: ends again.\n", "lists fabric/carry.go twice"},
-		"too few steps":                 {MessagePath, architecture, "1. `Send` in `raftdv/send.go`: all of it.\n", "the message path has 1 steps"},
+		"too few steps":                 {MessagePath, architecture, "1. `Send` in `internal/transport/send.go`: all of it.\n", "the message path has 1 steps"},
 		"no such file":                  {Paths, architecture, goodPage + "See `raftdv/gone.go`.\n", "raftdv/gone.go does not exist"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/audit"
 	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/transport/auditor"
 	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/internal/auditor"
 )
 
 // A byzantineTransport lets a simulated malicious member tamper with all outgoing raft messages. It

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv/internal/metrics"
+	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/raftdv/internal/raftnode"
 )
 

@@ -1,0 +1,260 @@
+package transport
+
+import (
+	"bufio"
+	"crypto/ecdh"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/session"
+
+	"go.etcd.io/etcd/api/v3/version"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+)
+
+// dialRaw opens a control stream to n without a transport, claiming to be member from. It calls
+// change to let the test modify the hello message, and returns the response and the connection.
+func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change func(hello map[string]any)) (*http.Response, net.Conn) {
+	t.Helper()
+	priv, err := ecdh.P256().GenerateKey(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := map[string]any{
+		"cluster": testCluster, "from": from, "to": n.id, "incarnation": 1, "instance": make([]byte, 16),
+		"wire_min": bootstrap.WireMin, "wire_max": bootstrap.WireMax, "features": bootstrap.AllFeatures, "key": priv.PublicKey().Bytes(),
+	}
+	change(h)
+	text, err := json.Marshal(h)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+bootstrap.Path, strings.NewReader("raftdv\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for k, v := range map[string]string{
+		"Connection": "Upgrade", "Upgrade": "raftdv", "X-Server-From": from.String(), "X-Server-Version": version.Version,
+		"X-Min-Cluster-Version": version.MinClusterVersion, "X-Etcd-Cluster-ID": types.ID(testCluster).String(), "X-Raft-To": n.id.String(),
+		"X-Dv-Hello": base64.StdEncoding.EncodeToString(text),
+	} {
+		req.Header.Set(k, v)
+	}
+	maps.Copy(req.Header, header)
+	conn, err := net.Dial("tcp", n.listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	if err := req.Write(conn); err != nil {
+		t.Fatal(err)
+	}
+	conn.SetReadDeadline(time.Now().Add(waitTimeout))
+	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp, conn
+}
+
+// asNewer returns a function for dialRaw that makes the hello message claim a higher incarnation
+// than n's, as if n had restarted.
+func asNewer(n *node) func(map[string]any) {
+	return func(hello map[string]any) { hello["incarnation"] = n.dv.incarnation + 1 }
+}
+
+// authenticated reports whether a has verified that b owns its peer URL.
+func authenticated(a, b *node) bool { return a.dv.peer(b.id).control.State().Authenticated }
+
+// A dialer that uses a member's ID but does not own its peer URL must not replace that member's
+// control stream.
+func TestImpostorCannotReplaceControlStream(t *testing.T) {
+	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+	onRoute(t, FabricUDP, nodes...)
+	a, b := nodes[0], nodes[1]
+	eventually(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
+	if resp, _ := dialRaw(t, a, b.id, nil, asNewer(b)); resp.StatusCode != http.StatusConflict {
+		t.Errorf("the impostor's dial returned %s, want 409", resp.Status)
+	}
+	exchange(t, nodes)
+}
+
+// blackhole is a TCP proxy that silently discards all data once swallow is closed.
+type blackhole struct {
+	net.Listener
+	target  string
+	swallow chan struct{}
+}
+
+func newBlackhole(t *testing.T, target string) *blackhole {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := &blackhole{l, target, make(chan struct{})}
+	t.Cleanup(func() { l.Close() })
+	go func() {
+		for {
+			in, err := l.Accept()
+			if err != nil {
+				return
+			}
+			t.Cleanup(func() { in.Close() })
+			go b.serve(t, in)
+		}
+	}()
+	return b
+}
+
+func (b *blackhole) serve(t *testing.T, in net.Conn) {
+	out, err := net.Dial("tcp", b.target)
+	if err != nil {
+		in.Close()
+		return
+	}
+	defer out.Close()
+	defer in.Close()
+	pipe := func(to, from net.Conn) {
+		buf := make([]byte, 32<<10)
+		for {
+			n, err := from.Read(buf)
+			if err != nil {
+				to.Close()
+				return
+			}
+			select {
+			case <-b.swallow:
+				continue
+			default:
+			}
+			if _, err := to.Write(buf[:n]); err != nil {
+				return
+			}
+		}
+	}
+	go pipe(out, in)
+	pipe(in, out)
+}
+
+// By default the udp fabric binds the same address as the peer listener.
+func TestUDPBindsPeerListenerAddress(t *testing.T) {
+	n := newNode(t, 1, nodeOptions{})
+	_, port, err := net.SplitHostPort(n.listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.start(t, nodeOptions{config: Config{PeerListener: ":" + port}})
+	t.Cleanup(n.stop)
+	got := n.dv.ports.list[0].port.(interface{ LocalAddr() netip.AddrPort }).LocalAddr()
+	if !got.Addr().IsUnspecified() || strconv.Itoa(int(got.Port())) != port {
+		t.Errorf("bound %s, want port %s of all addresses", got, port)
+	}
+}
+
+// A member behind a proxy or a port mapping offers udp only if its udp address is configured.
+func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
+	for name, c := range map[string]struct {
+		config Config
+		want   string
+	}{
+		"default address": {Config{PeerListener: "127.0.0.1:1"}, FabricStream},
+		"ListenUDP set":   {Config{PeerListener: "127.0.0.1:1", ListenUDP: "127.0.0.1:0"}, FabricUDP},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodes := startNodes(t, nodeOptions{config: c.config}, nodeOptions{})
+			onRoute(t, c.want, nodes...)
+			if err := nodes[0].dv.ports.list[0].err; errors.Is(err, session.ErrForwarded) != (c.want == FabricStream) {
+				t.Errorf("udp open error = %v, want ErrForwarded only if udp is unused", err)
+			}
+		})
+	}
+}
+
+// When a peer's URL stops responding, the transport stops using udp and shared memory with that
+// peer even though they still work. Config.TrustFabric lifts this rule if their addresses were
+// configured explicitly.
+func TestUDPAndShmAreUnusedWhilePeerURLIsDown(t *testing.T) {
+	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, FabricUDP, false) })
+	t.Run("udp is trusted", func(t *testing.T) {
+		obeysPeerURL(t, Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}, FabricUDP, true)
+	})
+	t.Run("shm", func(t *testing.T) { obeysPeerURL(t, withShm(t), FabricShm, false) })
+	t.Run("shm is trusted", func(t *testing.T) {
+		c := withShm(t)
+		c.TrustFabric = true
+		obeysPeerURL(t, c, FabricShm, true)
+	})
+	t.Run("default udp address is not trusted", func(t *testing.T) {
+		c := withShm(t)
+		c.TrustFabric, c.Fabrics = true, []string{FabricUDP, FabricShm}
+		obeysPeerURL(t, c, FabricUDP, false)
+	})
+}
+
+func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
+	config.ControlTimeout = 500 * time.Millisecond
+	o := nodeOptions{config: config}
+	a, b := newNode(t, 1, o), newNode(t, 2, o)
+	hole := newBlackhole(t, a.listener.Addr().String())
+	a.start(t, o)
+	t.Cleanup(a.stop)
+	b.start(t, o)
+	t.Cleanup(b.stop)
+	a.tr.AddPeer(b.id, []string{b.url})
+	b.tr.AddPeer(a.id, []string{"http://" + hole.Addr().String()})
+	onRoute(t, name, a, b)
+	close(hole.swallow)
+	if trusted {
+		eventually(t, "the control stream is closed", func() bool { return !b.dv.peer(1).control.Dialed() })
+		if got := b.dv.peer(1).routeName(); got != name {
+			t.Errorf("route = %s, want the trusted fabric", got)
+		}
+		return
+	}
+	eventually(t, "a stops using the fabric", func() bool { return a.dv.peer(2).routeName() != name })
+	eventually(t, "b stops using the fabric", func() bool { return b.dv.peer(1).routeName() != name })
+}
+
+// Time during which this process was stalled does not count as a peer's silence, but later silence
+// does.
+func TestLocalStallDoesNotCountAsPeerSilence(t *testing.T) {
+	p := &peer{env: &env{cfg: Config{ControlTimeout: time.Hour}}}
+	now := time.Now()
+	for _, c := range []struct {
+		name string
+		// how long ago the peer was last heard and the last local stall was detected; 0 means never
+		heard, late time.Duration
+		want        bool
+	}{
+		{"never heard", 0, time.Minute, false},
+		{"heard", time.Minute, 0, true},
+		{"silent", 2 * time.Hour, 0, false},
+		{"silent during a recent stall", time.Hour + time.Second, time.Hour - 5*time.Second, true},
+		{"silent long after a stall", 2 * time.Hour, time.Hour + time.Minute, false},
+		{"silent for longer than the stall explains", 2 * time.Hour, time.Minute, false},
+	} {
+		var heard time.Time
+		if c.heard != 0 {
+			heard = now.Add(-c.heard)
+		}
+		p.env.lastStall.Clear()
+		if c.late != 0 {
+			p.env.lastStall.Set(now.Add(-c.late))
+		}
+		if got := p.heardWithin(heard, time.Hour); got != c.want {
+			t.Errorf("%s: fresh() = %v, want the opposite", c.name, got)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package transport
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/time/rate"
+)
+
+// longWait is the delay above which CatchUp logs a message.
+const longWait = 100 * time.Millisecond
+
+// A writeGate delays client writes after a restart or a process stall, while they could be lost or
+// go unanswered. See Transport.CatchUp.
+type writeGate struct {
+	*env
+	driver     *driver
+	membership *membership
+	slowLog    rate.Sometimes // limits log messages about long waits
+}
+
+// CatchUp waits until this member is ready to accept a write. Call it before proposing an entry. It
+// returns early if ctx is done. It waits in two situations:
+//
+//   - After this process has stalled, it waits up to 50 ms for the transport to read what peers
+//     sent in the meantime. This member may have been replaced as leader without knowing it, and a
+//     proposal that it accepted now would be lost.
+//   - After startup, it waits up to a minute for the leader to learn this member's log position,
+//     and then up to half a second for a fabric to reach the leader. Otherwise the write could
+//     return to this member inside a snapshot, not as a log entry, and would never be answered.
+//     This wait requires Config.Members.
+//
+// A wait of 100 ms or more is logged.
+func (t *Transport) CatchUp(ctx context.Context) { t.writeGate.wait(ctx) }
+
+// wait implements Transport.CatchUp.
+func (w *writeGate) wait(ctx context.Context) {
+	began := time.Now()
+	defer func() {
+		if took := time.Since(began); took >= longWait {
+			w.slowLog.Do(func() {
+				w.lg.Info("write was delayed until this member caught up", w.idField(), zap.Duration("took", took))
+			})
+		}
+	}()
+	select {
+	case <-w.driver.writable:
+	default:
+		// A cluster's only voter may accept writes as soon as the engine knows the membership, so
+		// do not wait for the next poll.
+		w.membership.refreshSoon()
+		select {
+		case <-w.driver.writable:
+		case <-ctx.Done():
+		case <-w.ctx.Done():
+		}
+	}
+	w.driver.waitAfterStall(ctx)
+}
+
+// waitAfterStall waits until this member has had time to process the messages that arrived during a
+// recent stall, if there was one. It returns false if ctx is done.
+func (d *driver) waitAfterStall(ctx context.Context) bool {
+	d.mu.Lock()
+	now := d.now()
+	wait := d.engine.CaughtUp(now) - now.Mono
+	d.mu.Unlock()
+	if wait <= 0 {
+		return ctx.Err() == nil
+	}
+	t := time.NewTimer(wait)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,174 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/time/rate"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/transport/auditor"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+)
+
+// components holds the parts of a Transport. Each part owns one concern and lives in the file named
+// in its comment. A part may call only the parts that are declared above it, and assemble gives it
+// pointers to exactly those that it needs. No part refers to the Transport.
+//
+// Three kinds of callback lead back up, and each has a single entry point:
+//
+//   - Ports call a receiver (receive.go).
+//   - Control streams call a controlHandler (control.go).
+//   - The driver passes the engine's output to dispatch (dispatch.go).
+//
+// Locks are acquired in this order: peerSet.mu, membership.refreshMu, driver.mu, and last the locks
+// of single peers and queues.
+type components struct {
+	env // env.go
+
+	inner *rafthttp.Transport // etcd's own transport, the fallback for peers that no fabric reaches
+	local bootstrap.Local     // dials and accepts control streams
+	ports portSet             // ports.go: the open fabrics
+	peers peerSet             // peers.go: the other members
+
+	driver   driver           // driver.go: runs the protocol engine with a lock and a clock
+	notifier notifier         // notify.go: logs and publishes events outside the driver's lock
+	files    stateFiles       // datadir.go: everything that is written to disk
+	audit    *auditor.Service // audit.go: nil unless Config.Audit is set
+
+	stepper     stepper             // step.go: passes received messages to raft
+	unreachable unreachableReporter // backpressure.go: reports losses to raft
+	snapshots   snapshotter         // snapshot.go
+	sender      sender              // send.go: passes outgoing messages to ports
+	fallback    fallback            // rafthttp.go: decides when etcd's transport is used, and validates its input
+	requests    requestRouter       // requests.go: HTTP requests between members
+	router      router              // route.go: tracks which fabric (udp, TCP stream, ...) carries each peer's messages
+	monitor     monitor             // peer_monitor.go: detects peers whose keep-alives have stopped
+
+	elections  electionTracker // elections.go: election statistics and events
+	orderer    orderer         // order.go: group membership views and totally ordered delivery
+	rollbacks  rollbackTracker // rollback.go: reports members that restarted with an older log
+	membership membership      // membership.go: follows raft's configuration
+	writeGate  writeGate       // catchup.go: delays writes after a start or a stall
+	proposer   proposer        // propose.go: retries lost proposals
+	reads      quorumReads     // read.go: linearizable reads that ask a majority instead of the leader
+	confirmer  confirmer       // confirm.go: leader confirmation
+}
+
+// assemble connects the components to each other. It performs no I/O and starts no goroutines.
+func (t *Transport) assemble() {
+	e, ports, peers, driver := &t.env, &t.ports, &t.peers, &t.driver
+	e.cfg = t.Config.withDefaults()
+	e.lg = cmp.Or(t.Logger, zap.NewNop())
+	e.localID = t.ID
+	e.clusterID = t.ClusterID
+	e.raft = t.Raft
+	e.started = time.Now()
+	e.ctx, e.cancel = context.WithCancel(context.Background())
+
+	t.inner = t.newInner()
+	t.ports = portSet{env: e, urls: t.URLs}
+
+	driver.env = e
+	driver.ports = ports
+	driver.peers = peers
+	driver.output = t.dispatch
+	t.notifier = notifier{env: e, driver: driver, wake: newSignal()}
+	t.files = stateFiles{
+		env:           e,
+		driver:        driver,
+		viewState:     make(chan []byte, 1),
+		peerPositions: make(chan []byte, 1),
+		probes:        newSignal(),
+	}
+
+	t.stepper = stepper{env: e, peers: peers, driver: driver}
+	t.stepper.released.init()
+	t.unreachable = unreachableReporter{env: e, peers: peers, wake: newSignal()}
+	t.snapshots = snapshotter{env: e, inner: t.inner, peers: peers, driver: driver, stepper: &t.stepper}
+	t.sender = sender{env: e, inner: t.inner, ports: ports, peers: peers, driver: driver, snapshots: &t.snapshots}
+	t.fallback = fallback{env: e, inner: t.inner, peers: peers, stepper: &t.stepper}
+	t.requests.init(e, peers, driver)
+	t.router = router{env: e, ports: ports, peers: peers, driver: driver, notifier: &t.notifier, requests: &t.requests}
+	t.monitor = monitor{env: e, ports: ports, peers: peers, requests: &t.requests, router: &t.router}
+
+	t.elections = electionTracker{env: e, notifier: &t.notifier}
+	t.elections.record.init()
+	t.orderer = orderer{env: e, peers: peers, driver: driver, notifier: &t.notifier, files: &t.files, stepper: &t.stepper}
+	t.orderer.init()
+	t.rollbacks = rollbackTracker{
+		env:      e,
+		peers:    peers,
+		driver:   driver,
+		notifier: &t.notifier,
+		errorC:   t.ErrorC,
+		byMember: map[fabric.MemberID]RollbackState{},
+	}
+	t.membership = membership{
+		env:       e,
+		peers:     peers,
+		driver:    driver,
+		elections: &t.elections,
+		orderer:   &t.orderer,
+		wake:      newSignal(),
+		wanted:    e.cfg.Elections,
+	}
+	t.writeGate = writeGate{env: e, driver: driver, membership: &t.membership, slowLog: rate.Sometimes{Interval: logInterval}}
+	t.proposer = proposer{env: e, driver: driver, stepper: &t.stepper, sender: &t.sender, wake: newSignal()}
+	t.reads = quorumReads{env: e, driver: driver}
+	t.confirmer = confirmer{env: e, driver: driver}
+}
+
+// startWorkers starts the goroutines that act on the engine's output. The ports must be open.
+func (t *Transport) startWorkers() {
+	if t.cfg.Members != nil {
+		t.membership.refresh()
+		t.wg.Go(t.membership.run)
+		t.wg.Go(t.files.runProbes)
+	}
+	if t.audit != nil {
+		t.wg.Go(func() { t.audit.Run(t.ctx) })
+	}
+	t.wg.Go(t.driver.run)
+	t.wg.Go(t.driver.runPublisher)
+	t.wg.Go(t.notifier.run)
+	t.wg.Go(t.files.run)
+	t.wg.Go(t.stepper.run)
+	t.wg.Go(t.unreachable.run)
+	t.wg.Go(t.sender.run)
+	t.wg.Go(t.orderer.run)
+	t.wg.Go(t.proposer.run)
+}
+
+// newReceiver returns the handler that processes the frames, acks and link changes that arrive on
+// the given port.
+func (t *Transport) newReceiver(port *fabricPort) portHandler {
+	return &receiver{
+		env:       &t.env,
+		port:      port,
+		peers:     &t.peers,
+		driver:    &t.driver,
+		stepper:   &t.stepper,
+		snapshots: &t.snapshots,
+		router:    &t.router,
+	}
+}
+
+// newControlHandler returns the handler for the callbacks of p's control streams.
+func (t *Transport) newControlHandler(p *peer) *controlHandler {
+	return &controlHandler{
+		env:        &t.env,
+		peer:       p,
+		inner:      t.inner,
+		ports:      &t.ports,
+		driver:     &t.driver,
+		snapshots:  &t.snapshots,
+		fallback:   &t.fallback,
+		requests:   &t.requests,
+		membership: &t.membership,
+	}
+}

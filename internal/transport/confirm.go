@@ -1,0 +1,125 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/ordered"
+)
+
+// ErrCannotConfirm is returned by Transport.ConfirmLeader if some voter does not have
+// Config.ConfirmLeader enabled, or if a majority is reached only through rafthttp.
+var ErrCannotConfirm = errors.New("raftdv: ConfirmLeader is unavailable because it is not enabled on every voter: use a read index instead")
+
+// A confirmer holds the callers that are waiting in ConfirmLeader. driver.mu guards its state.
+type confirmer struct {
+	*env
+	driver  *driver
+	changed chan struct{} // closed when a confirmation may have arrived; nil if no caller is waiting
+	counts  metrics.Confirmations
+}
+
+// ConfirmLeader waits until a majority has confirmed that this member is the leader. It depends on
+// neither the disk nor the raft loop of any member.
+//
+// If it returns nil, there was a moment during the call at which no fenced entry of a later term
+// was committed (see Fence) and no later leader was confirmed. As long as calls are less than ten
+// seconds apart and a majority is reachable, it returns without a round trip. That guarantee
+// depends on the rates of the members' clocks; docs/decisions/0014-leases.md states the
+// assumptions.
+//
+// If fresh is true, the call takes one round trip and proves, without any assumption about clocks,
+// that no entry of a later term was committed before the call began.
+//
+// ConfirmLeader returns ErrCannotConfirm if CanConfirmLeader is or becomes false. At a member that
+// is not the leader or cannot reach a majority, it waits until ctx is done and returns ctx.Err().
+func (t *Transport) ConfirmLeader(ctx context.Context, fresh bool) error {
+	return t.confirmer.confirm(ctx, fresh)
+}
+
+// confirm implements Transport.ConfirmLeader.
+func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
+	var since time.Duration
+	for first := true; ; first = false {
+		var result engine.ConfirmResult
+		var changed <-chan struct{}
+		c.driver.input(func(m *engine.Engine, now ordered.Instant) {
+			if first {
+				since = now.Mono
+			}
+			switch result = m.Confirm(now, since, fresh); {
+			case result == engine.ConfirmPending:
+				if c.changed == nil {
+					c.changed = make(chan struct{})
+				}
+				changed = c.changed
+			case result == engine.Confirmed && first:
+				c.counts.Immediate++
+			case result == engine.Confirmed:
+				c.counts.Waited++
+			}
+		})
+		switch result {
+		case engine.Confirmed:
+			return nil
+		case engine.ConfirmUnavailable:
+			return ErrCannotConfirm
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			c.driver.mu.Lock()
+			defer c.driver.mu.Unlock()
+			c.counts.Failed++
+			return ctx.Err()
+		case <-c.ctx.Done():
+			return c.ctx.Err()
+		}
+	}
+}
+
+// wakeWaiters makes the waiting callers check again. The caller must hold driver.mu.
+func (c *confirmer) wakeWaiters() {
+	if c.changed != nil {
+		close(c.changed)
+		c.changed = nil
+	}
+}
+
+func (c *confirmer) stats() metrics.Confirmations {
+	c.driver.mu.Lock()
+	defer c.driver.mu.Unlock()
+	return c.counts
+}
+
+// CanConfirmLeader reports whether ConfirmLeader is available; see ErrCannotConfirm.
+func (t *Transport) CanConfirmLeader() bool {
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+	return t.driver.engine.CanConfirm()
+}
+
+// Fence waits until the leaders of earlier terms can no longer rely on this member's confirmation
+// of their leadership (see ConfirmLeader).
+//
+// A program that sets Config.ConfirmLeader chooses which entries are fenced: those that would make
+// the answers of an earlier leader wrong, and all configuration changes. If a Ready contains such
+// an entry, the program must call Fence with the entry's term before it writes the Ready or sends
+// its messages.
+//
+// Fence blocks only just after a change of leader, for at most 100 ms plus one and a half round
+// trips, and never for longer than Config.ElectionTimeout.
+func (t *Transport) Fence(term uint64) {
+	var wait time.Duration
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) { wait = m.Fence(now, term) - now.Mono })
+	if wait <= 0 {
+		return
+	}
+	select {
+	case <-time.After(wait):
+	case <-t.ctx.Done():
+	}
+}

@@ -1,0 +1,214 @@
+package transport
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/ordered"
+)
+
+// This file contains the transport's disk I/O. The table lists every file that a member writes
+// besides raft's log and snapshots. etcd-dv puts the first five in the data directory's member/.
+//
+//	Setting            Name in etcd-dv   Written by           When
+//	IncarnationFile    dv-incarnation    nextIncarnation      at every start
+//	ViewFile           dv-view           readViewState        once, with DeliveryOrdered only
+//	                                     writeViewState       before a view vote is published
+//	PeerPositionsFile  dv-peers          writePeerPositions   after peers advance, and in Stop
+//	EvidenceDir        dv-evidence/      internal/auditor     for members' keys, and for evidence
+//	(package etcdhook) dv-unverified     internal/dbcheck     when the database does not match the log
+//	LogDir             wal/dv-probe.tmp  runProbes            during a disk probe; removed at once
+//
+// Received snapshots are saved through Transport.Snapshotter, as with rafthttp.
+
+// viewRetry is the delay before a failed write of Config.ViewFile is retried.
+const viewRetry = time.Second
+
+// stateFiles reads and writes the transport's files. The engine requests writes through the
+// channels, and the goroutines run and runProbes perform them.
+type stateFiles struct {
+	*env
+	driver *driver
+
+	viewState     chan []byte   // the newest unwritten contents of Config.ViewFile
+	peerPositions chan []byte   // the newest unwritten contents of Config.PeerPositionsFile
+	probes        chan struct{} // signaled when the engine requests a disk probe
+
+	viewErr error // result of the last write of the view state; guarded by driver.mu
+}
+
+// replace puts b into c, which has capacity one, discarding any older value. It does nothing if b
+// is nil.
+func replace(c chan []byte, b []byte) {
+	if b == nil {
+		return
+	}
+	select {
+	case <-c:
+	default:
+	}
+	c <- b
+}
+
+// nextIncarnation returns this process's incarnation. If the file cannot be read or written, it
+// uses the clock alone, because the next process would reuse a number derived from the file. If the
+// clock has been set back, peers accept the lower number as soon as this process responds at its
+// peer URL.
+func (sf *stateFiles) nextIncarnation() uint64 {
+	file := sf.cfg.IncarnationFile
+	n, err := durable.NextIncarnation(file, sf.started)
+	if err == nil {
+		return n
+	}
+	sf.lg.Warn("cannot use the incarnation file, which numbers this member's restarts; deriving the number from the clock", sf.idField(), zap.Error(err))
+	_ = durable.Remove(file) // If the file was corrupt, the next start writes a new one.
+	return durable.ClockIncarnation(sf.started)
+}
+
+// run performs the requested writes, one at a time, until the transport stops.
+func (sf *stateFiles) run() {
+	for {
+		select {
+		case b := <-sf.viewState:
+			sf.writeViewState(b)
+		case b := <-sf.peerPositions:
+			sf.writePeerPositions(b)
+		case <-sf.ctx.Done():
+			return
+		}
+	}
+}
+
+// readViewState returns the contents of Config.ViewFile. If the file does not exist and the cluster
+// has more than one member, it creates the file with the state of a new member.
+func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
+	file := sf.cfg.ViewFile
+	if cfg.Epoch == 0 {
+		return nil, errNoEpoch
+	}
+	saved, err := os.ReadFile(file)
+	if err == nil {
+		return saved, nil
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read view state (this member's votes on group membership): %w: make the file readable", err)
+	}
+	if len(cfg.Voters)+len(cfg.Outgoing)+len(cfg.Learners) == 1 {
+		return nil, errAlone
+	}
+	saved, err = barrier.InitialState(barrier.Settings{
+		Self:           sf.self(),
+		Incarnation:    sf.incarnation,
+		Config:         cfg,
+		ExternalConfig: true,
+		NewMember:      true,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := durable.Write(file, saved); err != nil {
+		return nil, fmt.Errorf("persist initial view state: %w", err)
+	}
+	return saved, nil
+}
+
+func (sf *stateFiles) writeViewState(b []byte) {
+	for {
+		err := durable.Write(sf.cfg.ViewFile, b)
+		sf.driver.input(func(m *engine.Engine, now ordered.Instant) {
+			if sf.viewErr = err; err == nil {
+				m.Saved(now)
+			}
+		})
+		if err == nil {
+			return
+		}
+		sf.lg.Error("failed to write the view state; this member cannot take part in view changes",
+			sf.idField(), zap.Error(err), zap.Duration("again-in", viewRetry))
+		select {
+		case <-time.After(viewRetry):
+		case <-sf.ctx.Done():
+			return
+		}
+	}
+}
+
+// readPeerPositions reads the peers' last known log positions from Config.PeerPositionsFile and
+// passes them to the newly created engine.
+func (sf *stateFiles) readPeerPositions() {
+	if file := sf.cfg.PeerPositionsFile; file != "" {
+		saved, err := os.ReadFile(file)
+		if err == nil {
+			err = sf.driver.engine.RestorePeerPositions(saved)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			sf.lg.Warn("failed to read the saved log positions of peers; only running members can detect that a peer's disk was rolled back",
+				sf.idField(), zap.String("file", file), zap.Error(err))
+		}
+	}
+}
+
+// writePeerPositions saves the peers' log positions for the next process.
+func (sf *stateFiles) writePeerPositions(b []byte) {
+	if sf.cfg.PeerPositionsFile == "" || b == nil {
+		return
+	}
+	if err := durable.Write(sf.cfg.PeerPositionsFile, b); err != nil {
+		sf.lg.Warn("failed to save the log positions of peers", sf.idField(), zap.Error(err))
+	}
+}
+
+// flush saves the final log positions of the peers. Stop calls it after all goroutines have exited.
+func (sf *stateFiles) flush() {
+	sf.driver.mu.Lock()
+	b := sf.driver.engine.PeerPositions()
+	sf.driver.mu.Unlock()
+	sf.writePeerPositions(b)
+}
+
+// probeFile is written in Config.LogDir to probe the disk. etcd ignores files with this suffix in
+// its WAL directory.
+const probeFile = "dv-probe.tmp"
+
+// runProbes writes a small file whenever the election state machine asks whether the local disk
+// still responds. It has its own goroutine because such a probe blocks for as long as the disk
+// does.
+func (sf *stateFiles) runProbes() {
+	for {
+		select {
+		case <-sf.probes:
+		case <-sf.ctx.Done():
+			return
+		}
+		err := writeAndSync(filepath.Join(sf.cfg.LogDir, probeFile))
+		sf.driver.input(func(m *engine.Engine, now ordered.Instant) { m.DiskProbed(now) })
+		if err != nil {
+			sf.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; check the directory's free space and permissions",
+				sf.idField(), zap.Error(err))
+		}
+	}
+}
+
+// writeAndSync writes a byte to a new file, syncs it as etcd syncs its log, and removes the file.
+// A sync alone would return at once on a frozen file system.
+func writeAndSync(path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileutil.PrivateFileMode)
+	if err != nil {
+		return err
+	}
+	if _, err = f.Write([]byte{0}); err == nil {
+		err = fileutil.Fdatasync(f)
+	}
+	return errors.Join(err, f.Close(), os.Remove(path))
+}

@@ -1,0 +1,62 @@
+package transport
+
+import (
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/internal/engine"
+)
+
+// dispatch passes each part of the engine's output to the component that owns it. The driver calls
+// it with driver.mu held, so none of these calls may block.
+func (t *Transport) dispatch(out engine.Output) {
+	replace(t.files.viewState, out.Save)
+	replace(t.files.peerPositions, out.PeerPositions)
+	t.reads.answer(out.Read)
+	if out.ProbeDisk {
+		signal(t.files.probes)
+	}
+	if out.Confirm {
+		t.confirmer.wakeWaiters()
+	}
+	if len(out.Lost) > 0 {
+		t.proposer.addLost(out.Lost)
+	}
+	if out.Audit != nil {
+		t.audit.Queue(out.Audit)
+	}
+	if len(out.Raft) > 0 {
+		t.stepper.released.add(out.Raft, time.Since(t.started))
+	}
+	if len(out.Unreachable) > 0 {
+		t.unreachable.add(out.Unreachable)
+	}
+	for i := range out.Elections {
+		t.elections.handle(&out.Elections[i])
+	}
+	for i := range out.Rollbacks {
+		t.rollbacks.handle(&out.Rollbacks[i])
+	}
+	full := false
+	for i := range out.Order {
+		full = t.orderer.handle(&out.Order[i]) || full
+	}
+	for _, f := range out.Faults {
+		t.orderer.handleFault(f)
+	}
+	for _, r := range out.Routes {
+		if p := t.peers.get(types.ID(r.Peer)); p != nil {
+			t.router.follow(p, r)
+		}
+	}
+	for _, id := range out.Links {
+		if p := t.peers.get(types.ID(id)); p != nil {
+			p.control.LinkChanged()
+		}
+	}
+	if full {
+		t.driver.engine.SetFull(t.driver.now(), true)
+		t.driver.take()
+	}
+}

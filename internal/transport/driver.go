@@ -1,0 +1,152 @@
+package transport
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/ordered"
+)
+
+// A driver runs the member's protocol engine, which is a pure state machine. The driver supplies
+// the lock, the clock and the timer, and broadcasts the engine's state record, called its row
+// (publish.go). Every message, peer row and port event reaches the engine through the input method.
+//
+// The engine's output is queued while mu is held and acted on by other goroutines. This is
+// necessary because the caller of Send may be the goroutine that Raft.Process is waiting for, and
+// because ports may block on sockets.
+type driver struct {
+	*env
+	ports *portSet
+	peers *peerSet
+	// output receives the engine's output. It is called with mu held and must not block.
+	output func(engine.Output)
+
+	clock    *fabric.LocalClock
+	began    time.Duration // when clock was created, as an offset from the transport's start
+	actions  chan struct{} // signaled when the engine has actions for the sender
+	writable chan struct{} // closed once the engine accepts proposals; see CatchUp
+	// inRaft counts the messages of all peers that are waiting for raft to accept them.
+	inRaft atomic.Int32
+
+	// mu makes each input and the handling of its output atomic. It guards the fields below, and the
+	// state of other components where their comments say so.
+	mu         sync.Mutex
+	engine     *engine.Engine
+	alarm      *timing.Alarm // fires at the engine's deadline
+	isWritable bool          // whether the channel d.writable has been closed
+	rows       rowPublisher
+}
+
+// init creates the engine.
+func (d *driver) init(cfg engine.Config) (err error) {
+	d.clock = fabric.NewLocalClock()
+	d.began = time.Since(d.started)
+	d.alarm = timing.NewAlarm(d.started)
+	d.actions = newSignal()
+	d.writable = make(chan struct{})
+	d.rows.handoff = newSignal()
+	d.engine, err = engine.New(cfg, ordered.Instant{Clock: d.clock.Now()})
+	return err
+}
+
+// input calls f with the engine and the current time under mu, and then handles the engine's
+// output.
+func (d *driver) input(f func(m *engine.Engine, now ordered.Instant)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := d.begin()
+	f(d.engine, now)
+	d.finish(now)
+}
+
+// now returns the current time. The caller must hold mu. Reading the clock costs as much as a
+// typical input, so related calls share one reading.
+func (d *driver) now() ordered.Instant {
+	clock, since := d.clock.Read()
+	return ordered.Instant{Mono: d.began + since, Clock: clock}
+}
+
+// begin prepares the engine for a call and returns the current time. It tells the engine which
+// peers have messages waiting for the local raft, so that those peers are not considered silent.
+func (d *driver) begin() ordered.Instant {
+	now := d.now()
+	if d.inRaft.Load() > 0 {
+		for _, p := range d.peers.all() {
+			if p.inRaft.Load() > 0 {
+				d.engine.Pending(now, p.member)
+			}
+		}
+	}
+	return now
+}
+
+// finish handles the output that a call to the engine has produced. The caller must hold mu, which
+// finish releases while it calls ports.
+func (d *driver) finish(now ordered.Instant) {
+	d.take()
+	d.publish(now)
+	d.rearm(now)
+}
+
+func (d *driver) rearm(now ordered.Instant) {
+	d.alarm.Set(d.engine.Deadline(), now.Mono)
+}
+
+// take passes the engine's pending output to d.output and wakes the goroutines that have work. The
+// caller must hold mu.
+func (d *driver) take() {
+	if !d.engine.Idle() {
+		d.output(d.engine.Take())
+	}
+	if d.engine.Waiting() {
+		signal(d.actions)
+	}
+	if !d.isWritable && d.engine.MayPropose() {
+		d.isWritable = true
+		close(d.writable)
+	}
+}
+
+// run advances the engine at each of its deadlines, until the transport stops.
+func (d *driver) run() {
+	defer d.alarm.Stop()
+	for {
+		select {
+		case <-d.alarm.C:
+		case <-d.ctx.Done():
+			return
+		}
+		signs := d.peers.contacts()
+		d.input(func(m *engine.Engine, now ordered.Instant) {
+			d.alarm.Fired()
+			m.Observe(now, signs)
+			m.Advance(now)
+		})
+	}
+}
+
+// reach returns the state of the links to a peer. All links are down for a removed peer.
+func (d *driver) reach(p *peer) engine.Reach {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r, _ := d.engine.Reach(p.member)
+	if r.Up == nil {
+		r.Up = make([]bool, len(d.ports.list))
+	}
+	return r
+}
+
+// port calls the function choose to select the port for a frame to p. It returns nil if there is no
+// suitable port.
+func (d *driver) port(p *peer, choose func(e *engine.Engine, id fabric.MemberID) int) *fabricPort {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if i := choose(d.engine, p.member); i != engine.None {
+		return d.ports.list[i]
+	}
+	return nil
+}

@@ -1,0 +1,252 @@
+package transport
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/ordered"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// Closing the connections to a live leader must not cause an election.
+func TestClosedConnectionsDoNotDeposeLeader(t *testing.T) {
+	testenv.RetryTiming(t, maxSchedulingDelay, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
+}
+
+// Negative control: if every closed connection were treated as a crash, the leader would be
+// deposed.
+func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
+	if deposed := closeConnections(t, func(r, leader *raftNode) { r.dv.control(leader.id).Died() }); len(deposed) == 0 {
+		t.Error("the leader was not deposed although all followers considered it dead")
+	}
+}
+
+// awaitStream waits until n has accepted a control stream from the node given as the argument by.
+// Waiting for a route between the two is not enough, because n's own dial can establish one.
+func awaitStream(t *testing.T, n, by *node) {
+	t.Helper()
+	eventually(t, "the control stream is up", func() bool {
+		return by.dv.peer(n.id).control.Dialed() && n.dv.isUp(by.id, n.dv.ports.stream().index)
+	})
+}
+
+// anotherStream reports whether the control stream that the second node dialed to n has been lost
+// and re-established. It considers only events whose number is greater than since.
+func anotherStream(n, by *node, since uint64) bool {
+	lost, again := false, false
+	events, _, _ := EventsAfter(since)
+	for _, v := range events {
+		if v.Member == n.id.String() && v.Peer == by.id.String() && v.Link != nil && v.Link.Fabric == FabricStream {
+			lost, again = lost || !v.Link.Up, lost && v.Link.Up
+		}
+	}
+	return again && by.dv.peer(n.id).control.Dialed()
+}
+
+// closeConnections closes all connections that the followers dialed to the leader, and returns the
+// election activity that resulted.
+func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []string) {
+	rafts := startRafts(t, 3, ElectionsOn)
+	defer func() {
+		for _, r := range rafts {
+			r.end()
+		}
+	}()
+	leader := leaderOf(t, rafts)
+	waitArbitrated(t, rafts)
+	rest := others(rafts, leader)
+	term := leader.status().GetTerm()
+	for _, r := range rest {
+		awaitStream(t, leader.node, r.node)
+	}
+	before := LastEvent()
+	leader.conns.cut()
+	for _, r := range rest {
+		also(r, leader)
+		eventually(t, fmt.Sprintf("member %s has re-established its stream", r.id), func() bool {
+			return anotherStream(leader.node, r.node, before)
+		})
+	}
+	waitArbitrated(t, rafts)
+	events, _, _ := EventsAfter(before)
+	for _, v := range events {
+		if v.Election != nil && (v.Election.Kind == election.EventSuspected.String() || v.Election.Kind == election.EventRound.String()) {
+			wrong = append(wrong, fmt.Sprintf("member %s: %s", v.Member, &v))
+		}
+	}
+	if now := leaderOf(t, rafts); now != leader || now.status().GetTerm() != term {
+		wrong = append(wrong, fmt.Sprintf("%s leads term %d, want %s in term %d", now.id, now.status().GetTerm(), leader.id, term))
+	}
+	return wrong
+}
+
+// A leader must not be declared dead when its connections and the next dial are reset, or when its
+// listener closes while its own outgoing connection is still open.
+func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		both, refusing bool
+	}{{"inbound connection and redial reset", false, false}, {"both connections and redial reset", true, false}, {"listener closed", false, true}} {
+		t.Run(c.name, func(t *testing.T) {
+			streams := Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true, Fabrics: []string{FabricStream}}
+			var resets, done atomic.Int64
+			nodes := startNodes(t, nodeOptions{config: streams}, nodeOptions{config: streams, wrap: func(h http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if r.URL.Path == bootstrap.Path && r.Header.Get("X-Dv-Prove") == "" && resets.Add(-1) >= 0 {
+						done.Add(1)
+						panic(http.ErrAbortHandler) // closes the connection
+					}
+					h.ServeHTTP(w, r)
+				})
+			}})
+			first, second := nodes[0], nodes[1]
+			first.tr.AddPeer(3, []string{"http://127.0.0.1:1"})
+			onRoute(t, FabricStream, nodes...)
+			leadAs(t, &first.dv.driver, second)
+			awaitStream(t, second, first)
+			before := LastEvent()
+			if c.refusing {
+				second.listener.Close()
+			} else {
+				resets.Store(1)
+			}
+			if c.both {
+				first.conns.cut()
+			}
+			second.conns.cut()
+			if c.refusing {
+				eventually(t, "a dial is refused", func() bool {
+					return strings.Contains(first.dv.peer(second.id).control.State().DialError, "refused")
+				})
+				second.listen(t, second.listener.Addr().String(), nodeOptions{})
+				go second.srv.Serve(second.listener)
+			}
+			eventually(t, "the stream is re-established", func() bool { return anotherStream(second, first, before) })
+			if !c.refusing && done.Load() != 1 {
+				t.Fatal("the dial was not reset")
+			}
+			events, _, _ := EventsAfter(before)
+			for _, v := range events {
+				if v.Member == first.id.String() && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed" {
+					t.Errorf("the leader was declared dead: %s", &v)
+				}
+			}
+		})
+	}
+}
+
+// forwarder is a TCP proxy whose target can be changed.
+type forwarder struct {
+	net.Listener
+	to atomic.Pointer[string]
+	wg sync.WaitGroup
+}
+
+func newForwarder(t *testing.T) *forwarder {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &forwarder{Listener: l}
+	f.wg.Go(func() {
+		for {
+			in, err := l.Accept()
+			if err != nil {
+				return
+			}
+			f.wg.Go(func() { f.forward(in) })
+		}
+	})
+	t.Cleanup(func() {
+		l.Close()
+		f.wg.Wait()
+	})
+	return f
+}
+
+func (f *forwarder) forward(in net.Conn) {
+	defer in.Close()
+	out, err := net.Dial("tcp", *f.to.Load())
+	if err != nil {
+		return
+	}
+	defer out.Close()
+	var back sync.WaitGroup
+	back.Go(func() {
+		io.Copy(in, out)
+		in.Close()
+	})
+	io.Copy(out, in)
+	out.Close()
+	back.Wait()
+}
+
+// A leader's exit must be detected behind a proxy that keeps accepting connections, including when
+// a new incarnation starts immediately.
+func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
+	for _, again := range []bool{false, true} {
+		t.Run(fmt.Sprintf("again=%v", again), func(t *testing.T) {
+			f := newForwarder(t)
+			first := startAlone(t, ElectionsOn)
+			start := func() *node {
+				n := newNode(t, 2, nodeOptions{})
+				n.start(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true}})
+				t.Cleanup(n.stop)
+				n.tr.AddPeer(1, []string{first.url})
+				return n
+			}
+			to := func(n *node) { f.to.Store(new(n.listener.Addr().String())) }
+			second := start()
+			to(second)
+			first.tr.UpdatePeer(2, []string{"http://" + f.Addr().String()})
+			onRoute(t, FabricUDP, first, second)
+			leadAs(t, &first.dv.driver, second)
+			before := LastEvent()
+			if again {
+				to(start())
+			}
+			second.stop()
+			eventually(t, "member 1 declares member 2 dead", func() bool {
+				// A fresh heartbeat ensures that a suspicion comes from the detected exit and not
+				// from a timeout.
+				first.dv.driver.receive(beatMsg(2, 1, 5))
+				events, _, _ := EventsAfter(before)
+				return slices.ContainsFunc(events, func(v Event) bool {
+					return v.Member == first.id.String() && v.Peer == "2" && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed"
+				})
+			})
+		})
+	}
+}
+
+// leadAs makes member 2 the leader in the test's simulation, like the function lead, for tests in
+// which member 2 also runs as the real node n. It first clears the state that n has broadcast,
+// which would otherwise override the simulated state.
+func leadAs(t *testing.T, d *driver, n *node) {
+	second, third := newSimulatedPeer(t, 2), newSimulatedPeer(t, 3)
+	second.Sent(1, []*raftpb.Message{beatMsg(2, 1, 5)})
+	second.Advance(2 * time.Second)
+	third.Receive(2*time.Second, beatMsg(2, 3, 5))
+	d.receive(beatMsg(2, 1, 5))
+	var err error
+	d.input(func(e *engine.Engine, now ordered.Instant) {
+		e.Restarted(now, 2, n.dv.incarnation)
+		_, err = e.Row(now, second.row(), d.ports.stream().index, nil)
+	})
+	if err := errors.Join(err, d.row(third.row())); err != nil {
+		t.Fatal(err)
+	}
+}

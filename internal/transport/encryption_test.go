@@ -1,0 +1,168 @@
+package transport
+
+import (
+	"bytes"
+	"crypto/fips140"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/udp"
+)
+
+// A wiretap forwards the datagrams between two members and records them.
+type wiretap struct {
+	// ends[i] is the address that member i advertises.
+	ends [2]net.PacketConn
+
+	mu   sync.Mutex
+	seen []byte
+}
+
+func newWiretap(t *testing.T, nodes [2]*node) *wiretap {
+	t.Helper()
+	w := new(wiretap)
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	for i := range w.ends {
+		c, err := net.ListenPacket("udp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		w.ends[i] = c
+	}
+	for i, n := range nodes {
+		to := net.UDPAddrFromAddrPort(n.listener.Addr().(*net.TCPAddr).AddrPort())
+		wg.Go(func() {
+			b := make([]byte, 1<<16)
+			for {
+				size, _, err := w.ends[i].ReadFrom(b)
+				if err != nil {
+					return
+				}
+				w.mu.Lock()
+				w.seen = append(w.seen, b[:size]...)
+				w.mu.Unlock()
+				w.ends[1-i].WriteTo(b[:size], to)
+			}
+		})
+	}
+	return w
+}
+
+func (w *wiretap) recorded() []byte {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.seen)
+}
+
+// Behind a service mesh, peer URLs use http and only TCP is protected, so datagrams must be
+// encrypted even without peer TLS.
+func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
+	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
+	nodes := [2]*node{a, b}
+	tap := newWiretap(t, nodes)
+	for i, n := range nodes {
+		// With udp as the only fabric, every message passes through the wiretap.
+		n.start(t, nodeOptions{config: Config{Fabrics: []string{FabricUDP}, RequireFabric: true, AdvertiseUDP: tap.ends[i].LocalAddr().String()}})
+		t.Cleanup(n.stop)
+	}
+	introduce(nodes[:])
+	onRoute(t, FabricUDP, a, b)
+
+	const secret = "password=hunter2"
+	m := appendMsg(a.id, b.id, 1, strings.Repeat(secret, 100))
+	a.tr.Send([]*raftpb.Message{m})
+	arrives(t, a, b, m)
+	db := bytes.Repeat([]byte(secret), 1<<16)
+	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
+	wantSaved(t, b, 1, db)
+	if seen := tap.recorded(); len(seen) < len(db) {
+		t.Errorf("the wiretap saw %d bytes, less than the snapshot's %d", len(seen), len(db))
+	} else if n := bytes.Count(seen, []byte(secret)); n > 0 {
+		t.Errorf("the secret was sent %d times in plaintext", n)
+	}
+
+	// Negative control: the wiretap finds the secret in a plaintext datagram.
+	if _, err := tap.ends[0].WriteTo([]byte(secret), tap.ends[1].LocalAddr()); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the wiretap finds a plaintext secret", func() bool { return bytes.Contains(tap.recorded(), []byte(secret)) })
+
+	state, err := json.Marshal(a.dv.State())
+	if err != nil {
+		t.Fatal(err)
+	}
+	keys := udpKeys(a, b)
+	for _, key := range [][]byte{keys.Send, keys.Recv} {
+		for _, text := range []string{hex.EncodeToString(key), base64.StdEncoding.EncodeToString(key)} {
+			if strings.Contains(string(state), text) {
+				t.Errorf("State() exposes a key: %s", state)
+			}
+		}
+	}
+}
+
+// This test reruns itself in a process with GODEBUG=fips140=only, where any unapproved algorithm
+// fails or panics.
+func TestFIPSOnlyModeUsesTCPInsteadOfUDP(t *testing.T) {
+	const setting = "fips140=only"
+	if !fips140.Enforced() {
+		if os.Getenv("GODEBUG") == setting {
+			t.Fatalf("GODEBUG=%s has no effect", setting)
+		}
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
+		cmd.Env = append(os.Environ(), "GODEBUG="+setting)
+		if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS: "+t.Name()+"/relay")) {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		return
+	}
+	for _, tls := range []transport.TLSInfo{{}, testTLS(t)} {
+		t.Run(fmt.Sprintf("mixed cluster/tls=%v", !tls.Empty()), func(t *testing.T) { mixedFIPSCluster(t, tls) })
+	}
+	t.Run("shm", func(t *testing.T) {
+		o := nodeOptions{config: withShm(t)}
+		nodes := startNodes(t, o, o)
+		onRoute(t, FabricShm, nodes...)
+		exchange(t, nodes)
+	})
+	t.Run("claims", TestAuditReportsLogMismatch)
+	t.Run("relay", TestCutLinkIsBypassedByRelay)
+}
+
+// mixedFIPSCluster runs two members in FIPS 140-only mode and a third without enforcement.
+func mixedFIPSCluster(t *testing.T, tls transport.TLSInfo) {
+	o := nodeOptions{tls: tls, config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}} }}}
+	nodes := append(startUnconnected(t, o, o), newNode(t, 3, o))
+	fips140.WithoutEnforcement(func() { nodes[2].start(t, o) })
+	t.Cleanup(nodes[2].stop)
+	introduce(nodes)
+	onRoute(t, FabricStream, nodes...)
+	exchange(t, nodes)
+	db := randomDB(1 << 20)
+	for _, to := range nodes[1:] {
+		wantEnd(t, sendSnap(nodes[0], uint64(to.id), 1, bytes.NewReader(db), len(db)), true)
+		wantSaved(t, to, 1, db)
+	}
+	for i, n := range nodes {
+		fabrics := n.dv.State().Fabrics
+		state := fabrics[slices.IndexFunc(fabrics, func(f FabricState) bool { return f.Name == FabricUDP })]
+		if enforced := i < 2; (state.Error == udp.ErrFIPS.Error()) != enforced {
+			t.Errorf("member %s, FIPS 140-only mode %v: udp is %+v", n.id, enforced, state)
+		}
+	}
+}

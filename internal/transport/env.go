@@ -1,0 +1,72 @@
+package transport
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/transport/metrics"
+)
+
+// env holds the identity, configuration and lifetime that all components of a transport share.
+// Start fills it in before it starts any goroutine. Only lastStall changes afterwards.
+type env struct {
+	cfg         Config // with defaults applied
+	lg          *zap.Logger
+	localID     types.ID
+	clusterID   types.ID
+	incarnation uint64
+	started     time.Time
+	raft        rafthttp.Raft
+	metrics     *metrics.Transport
+
+	// lastStall is when the transport last detected that this process had been stalled, for example
+	// by SIGSTOP or CPU starvation.
+	lastStall timing.Instant
+
+	ctx    context.Context // canceled by Stop
+	cancel context.CancelFunc
+	wg     sync.WaitGroup // the goroutines that Stop waits for
+}
+
+// self returns this member's ID in the type that fabrics use.
+func (e *env) self() fabric.MemberID { return fabric.MemberID(e.localID) }
+
+// idField returns the log field that identifies this member.
+func (e *env) idField() zap.Field { return zap.String("local-member-id", e.localID.String()) }
+
+// newSignal returns a channel for use with signal.
+func newSignal() chan struct{} { return make(chan struct{}, 1) }
+
+// signal wakes the goroutine that waits on c without blocking. Signals that it has not received yet
+// are coalesced.
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+// idText formats a member ID, or returns "" for the zero ID.
+func idText(id fabric.MemberID) string {
+	if id == 0 {
+		return ""
+	}
+	return id.String()
+}

@@ -1,0 +1,106 @@
+package transport
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestEventLogKeepsNewestEvents(t *testing.T) {
+	var l eventLog
+	events, missed, changed := l.after(0)
+	if len(events) != 0 || missed != 0 {
+		t.Errorf("an empty log has %d events, %d missed", len(events), missed)
+	}
+	l.add(Event{Peer: "1"})
+	select {
+	case <-changed:
+	default:
+		t.Error("the channel was not closed by the first event")
+	}
+	for i := 2; i <= maxEvents+10; i++ {
+		l.add(Event{Peer: fmt.Sprint(i)})
+	}
+	for _, c := range []struct{ after, missed, first, count uint64 }{
+		{0, 10, 11, maxEvents},
+		{9, 1, 11, maxEvents},
+		{10, 0, 11, maxEvents},
+		{maxEvents, 0, maxEvents + 1, 10},
+		{maxEvents + 9, 0, maxEvents + 10, 1},
+		{maxEvents + 10, 0, 0, 0},
+	} {
+		events, missed, changed := l.after(c.after)
+		if uint64(len(events)) != c.count || missed != c.missed {
+			t.Errorf("after %d: %d events, %d missed, want %d and %d", c.after, len(events), missed, c.count, c.missed)
+			continue
+		}
+		for i, e := range events {
+			if want := c.first + uint64(i); e.Number != want || e.Peer != fmt.Sprint(want) {
+				t.Errorf("after %d: event %d has number %d and peer %s, want %d", c.after, i, e.Number, e.Peer, want)
+			}
+		}
+		select {
+		case <-changed:
+			t.Errorf("after %d: the channel is closed although no event was added", c.after)
+		default:
+		}
+	}
+}
+
+// A transport publishes route, link and activity events with consecutive numbers.
+func TestTransportPublishesPeerEvents(t *testing.T) {
+	before := LastEvent()
+	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+	onRoute(t, FabricUDP, nodes...)
+	a, b := nodes[0], nodes[1]
+	eventually(t, "b is active", func() bool { return !a.tr.ActiveSince(b.id).IsZero() })
+	b.stop()
+	seen := map[string]bool{}
+	after := before
+	eventually(t, "all expected events are published", func() bool {
+		events, missed, _ := EventsAfter(after)
+		if missed > 0 {
+			t.Fatalf("%d events missed", missed)
+		}
+		for _, e := range events {
+			if e.Number != after+1 {
+				t.Fatalf("event number = %d, want the successor of %d", e.Number, after)
+			}
+			after = e.Number
+			if e.Member == a.id.String() && e.Peer == b.id.String() {
+				note(seen, &e)
+			}
+		}
+		return seen["path udp"] && seen["left udp"] && seen["udp up"] && seen["udp down"] && seen["heard"] && seen["silent"]
+	})
+}
+
+func note(seen map[string]bool, e *Event) {
+	switch {
+	case e.Route != nil:
+		seen["path "+e.Route.To], seen["left "+e.Route.From] = true, true
+	case e.Link != nil && e.Link.Up:
+		seen[e.Link.Fabric+" up"] = true
+	case e.Link != nil:
+		seen[e.Link.Fabric+" down"] = true
+	case e.Activity != nil && e.Activity.Active:
+		seen["heard"] = true
+	case e.Activity != nil:
+		seen["silent"] = true
+	}
+}
+
+func TestEventStringDescribesEachKind(t *testing.T) {
+	for want, e := range map[string]Event{
+		"route to 2 is now stream, was udp: timeout": {Peer: "2", Route: &RouteEvent{"udp", "stream", "timeout"}},
+		"route to 2 is now udp, was rafthttp":        {Peer: "2", Route: &RouteEvent{From: "rafthttp", To: "udp"}},
+		"udp link to 2 is up":                        {Peer: "2", Link: &LinkEvent{Fabric: "udp", Up: true, Reason: "x"}},
+		"udp link to 2 is down: x":                   {Peer: "2", Link: &LinkEvent{Fabric: "udp", Reason: "x"}},
+		"2 is active":                                {Peer: "2", Activity: &ActivityEvent{Active: true}},
+		"2 is inactive: x":                           {Peer: "2", Activity: &ActivityEvent{Reason: "x"}},
+		"event 7 about 2":                            {Number: 7, Peer: "2"},
+	} {
+		if got := e.String(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package transport
+
+import (
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+)
+
+// The transport treats a learner like any other peer for connections, routes, replication and
+// snapshots. It learns who is a learner from Members.Learners. Learners differ from voters as
+// follows:
+//
+//   - Elections: a learner never declares support for a candidate and counts toward no majority
+//     (internal/election). A learner that runs stock rafthttp does not disable the transport's
+//     election state machine, whereas such a voter does (unsupportedVoter below).
+//   - Quorum reads and early commit: a learner takes no part. It reads through the leader and waits
+//     for the leader's commit index (internal/engine).
+//   - Leader confirmation: the leader asks only voters (internal/engine).
+//   - Ordered delivery: a learner belongs to no membership view until it is promoted (package
+//     barrier), so its messages bypass the order.
+
+// unsupportedVoter returns why some voter cannot take part in arbitrated elections, or "" if all
+// can. A voter cannot if it runs unmodified rafthttp, runs a version without this feature, or is
+// reachable only over rafthttp. A voter that has never connected is assumed to take part.
+func (s *membership) unsupportedVoter(m *election.Members) string {
+	if len(m.Voters) == 0 {
+		return "the voters are not known yet"
+	}
+	for _, id := range slices.Concat(m.Voters, m.Outgoing) {
+		if id == s.self() {
+			continue
+		}
+		p := s.peers.get(types.ID(id))
+		switch {
+		case p == nil:
+			return fmt.Sprintf("voter %s is not a peer of this transport", id)
+		case p.isStock():
+			return fmt.Sprintf("voter %s speaks rafthttp only", id)
+		case p.process().Features != 0 && p.process().Features&bootstrap.FeatureElections == 0:
+			return fmt.Sprintf("voter %s runs a version without fast elections", id)
+		case p.isRafthttpOnly():
+			return fmt.Sprintf("voter %s is reached over rafthttp only", id)
+		}
+	}
+	return ""
+}

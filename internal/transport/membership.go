@@ -1,0 +1,238 @@
+package transport
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Members is a cluster configuration that raft has applied. See Config.Members.
+type Members struct {
+	// Voters holds the voters of the current configuration, or of the incoming half of a joint one.
+	Voters []fabric.MemberID
+	// Outgoing holds the voters of the outgoing half of a joint configuration. A member may be in
+	// both Voters and Outgoing.
+	Outgoing []fabric.MemberID
+	// Learners holds the members that replicate the log but do not vote.
+	Learners []fabric.MemberID
+	// Epoch identifies the configuration. It must increase with every change and be the same at all
+	// members; the index of the entry that made the change is a suitable value. Zero means unknown.
+	// Ordered delivery requires Epoch, but elections do not.
+	Epoch uint64
+	// Applied is a log index up to which the configuration includes all changes. Read the applied
+	// index first and the configuration afterwards. Zero means unknown. Quorum reads, early commit
+	// and leader confirmation require Applied.
+	Applied uint64
+}
+
+// MembersOf converts a configuration as returned by raft.Node.ApplyConfChange or stored in a
+// snapshot. The caller sets Epoch and Applied.
+func MembersOf(c *raftpb.ConfState) Members {
+	m := election.MembersOf(c)
+	return Members{Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
+}
+
+// internal converts m to the engine's type.
+func (m Members) internal() election.Members {
+	return election.Members{Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners, Epoch: m.Epoch, Applied: m.Applied}
+}
+
+const (
+	// membersInterval is how often Config.Members is polled.
+	membersInterval = maxCheckInterval
+	// minElectionTimeout is the shortest raft election timeout with which an election that the
+	// transport starts can finish before raft's own timer fires.
+	minElectionTimeout = 2 * (engine.SuspectAfter + holdLimit)
+)
+
+var (
+	errNoMembers = errors.New("elections require the cluster membership: set Config.Members")
+	errAlone     = errors.New("this is the only member: the group membership protocol starts when a second one is added")
+	errNoEpoch   = errors.New("the version number (epoch) of the cluster configuration is unknown: a new etcd member learns it when it catches up, and other programs must set Members.Epoch")
+)
+
+// membership polls Config.Members and passes the cluster configuration to the engine. It also
+// decides whether the transport can choose election candidates, or must leave elections to raft.
+type membership struct {
+	*env
+	peers     *peerSet
+	driver    *driver
+	elections *electionTracker
+	orderer   *orderer
+	wake      chan struct{} // asks run to refresh
+
+	// refreshMu serializes refreshes, so that an older configuration cannot replace a newer one.
+	refreshMu sync.Mutex
+
+	// driver.mu guards the fields below.
+	wanted  election.Mode // the configured mode
+	mode    election.Mode // the mode in effect in the election state machine
+	members election.Members
+	refused error  // why the election state machine rejected the configuration, or nil
+	reason  string // why arbitrated elections are off although they are configured
+}
+
+// refreshSoon asks run to refresh the configuration without waiting for the next tick.
+func (s *membership) refreshSoon() { signal(s.wake) }
+
+// run refreshes the configuration until the transport stops. It has its own goroutine because
+// Config.Members may block, and that must not delay the engine's timers.
+func (s *membership) run() {
+	tick := time.NewTicker(membersInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-s.wake:
+		case <-s.ctx.Done():
+			return
+		}
+		s.refresh()
+	}
+}
+
+// refresh calls Config.Members, checks whether all voters can take part in elections, and updates
+// the engine.
+func (s *membership) refresh() {
+	s.refreshMu.Lock()
+	defer s.refreshMu.Unlock()
+	m := s.cfg.Members().internal() // Call the program without holding driver.mu.
+	stock := s.unsupportedVoter(&m)
+	m.Stock = stock != ""
+	s.orderer.configure(&m, stock)
+	log := func() {}
+	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		e.Configured(now, m)
+		if !sameMembers(&m, &s.members) {
+			if m.Stock != s.members.Stock {
+				s.elections.record.reset()
+			}
+			s.members = m
+			s.elections.record.forget(&m)
+			s.refused = e.SetMembers(now, m)
+		}
+		why := stock
+		if s.refused != nil {
+			why = s.refused.Error()
+		}
+		mode := s.wanted
+		if s.cfg.ElectionTimeout < minElectionTimeout && mode != election.Off {
+			mode = election.Off
+			why = fmt.Sprintf("raft's election timeout %v is below %v, so raft would start its own elections first", s.cfg.ElectionTimeout, minElectionTimeout)
+		}
+		if s.mode != mode {
+			s.mode = mode
+			s.elections.record.reset() // Events seen in the old mode do not belong to the next election.
+			e.SetMode(now, mode)
+		}
+		log = s.explain(why)
+	})
+	log()
+}
+
+// explain records why the transport leaves elections to raft. It returns a function that logs the
+// reason if it has changed. The caller must hold driver.mu, and must call the function after
+// releasing it, because logging may block.
+func (s *membership) explain(why string) (log func()) {
+	if s.wanted == election.Off {
+		why = ""
+	}
+	if why == s.reason {
+		return func() {}
+	}
+	s.reason = why
+	wanted := s.wanted
+	return func() {
+		if why != "" {
+			s.lg.Info("fast elections are disabled, so raft uses its own timers", s.idField(), zap.String("reason", why))
+		} else {
+			s.lg.Info("fast elections are enabled", s.idField(), zap.Stringer("mode", wanted))
+		}
+	}
+}
+
+func sameMembers(a, b *election.Members) bool {
+	return a.Stock == b.Stock && a.Epoch == b.Epoch && slices.Equal(a.Voters, b.Voters) && slices.Equal(a.Outgoing, b.Outgoing) && slices.Equal(a.Learners, b.Learners)
+}
+
+// SetElections changes this member's election mode until the next start. It returns an error if the
+// mode is unknown, or if the mode is not ElectionsOff and Config.Members is nil.
+func (t *Transport) SetElections(m ElectionMode) error { return t.membership.setMode(m) }
+
+// setMode implements Transport.SetElections.
+func (s *membership) setMode(m ElectionMode) error {
+	if err := s.checkMode(m); err != nil || s.cfg.Members == nil {
+		return err
+	}
+	s.driver.mu.Lock()
+	was := s.wanted
+	s.wanted = m
+	s.driver.mu.Unlock()
+	if was != m {
+		s.lg.Info("election mode changed", s.idField(), zap.Stringer("from", was), zap.Stringer("to", m))
+	}
+	s.refresh()
+	return nil
+}
+
+func (s *membership) checkMode(m election.Mode) error {
+	switch {
+	case m > election.On:
+		return fmt.Errorf("unknown election %v: use off, observe or on", m)
+	case m != election.Off && s.cfg.Members == nil:
+		return errNoMembers
+	}
+	return nil
+}
+
+// describeElections fills in the election fields of state and of its peers.
+func (s *membership) describeElections(state *State) {
+	if s.cfg.Members == nil {
+		return
+	}
+	s.driver.mu.Lock()
+	a, r := s.driver.engine.Arbiter().State(), &s.elections.record
+	state.Elections = &ElectionState{
+		Mode:               a.Mode.String(),
+		ConfiguredMode:     s.wanted.String(),
+		ModeReason:         s.reason,
+		Term:               a.Term,
+		LeaderOrCandidate:  idText(a.Claimant),
+		HasLeader:          a.Leads,
+		Suspected:          a.Suspects,
+		InProgress:         a.Electing,
+		AbstainReason:      a.Abstains,
+		HeldMessages:       a.Held,
+		LeaderSuspectAfter: milliseconds(a.LeaderSuspectAfter),
+		Elections:          r.ended,
+		FalseSuspicions:    r.counts[eventCount{election.EventFalseSuspicion, ""}],
+		Last:               r.last,
+	}
+	s.driver.mu.Unlock()
+	byID := map[string]election.PeerState{}
+	for _, p := range a.Peers {
+		byID[p.ID.String()] = p
+	}
+	for i := range state.Peers {
+		if p, ok := byID[state.Peers[i].Member]; ok {
+			// Report the peer as suspected only in the election modes "on" and "observe". In mode
+			// "off" a peer may run unmodified etcd, which can be silent while it is healthy.
+			if a.Mode != election.Off {
+				state.Peers[i].Suspected = p.Suspected
+				state.Peers[i].SuspectAfter = milliseconds(p.SuspectAfter)
+			}
+			state.Peers[i].ElectionMode = p.Mode.String()
+		}
+	}
+}

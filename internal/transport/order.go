@@ -1,0 +1,439 @@
+package transport
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Delivery selects how raft messages reach their destinations.
+type Delivery uint8
+
+const (
+	// DeliveryDirect sends each message to its destination at once. Members do not run the group
+	// membership protocol of DeliveryOrdered, and do not write Config.ViewFile. It is the zero
+	// value.
+	DeliveryDirect Delivery = iota
+	// DeliveryOrdered delivers all raft messages except snapshots to all voters in one global order,
+	// which costs at least one more round trip for each message. It takes effect when all voters have
+	// it enabled. Messages bypass the order while there is no view or the view is changing, and when
+	// they are sent to or by a learner. OrderState.NotSent counts them.
+	DeliveryOrdered
+)
+
+var deliveryNames = [...]string{"direct", "ordered"}
+
+// String returns the name of the delivery mode, as accepted by ParseDelivery.
+func (d Delivery) String() string {
+	if int(d) < len(deliveryNames) {
+		return deliveryNames[d]
+	}
+	return fmt.Sprintf("delivery(%d)", uint8(d))
+}
+
+// ParseDelivery is the inverse of String.
+func ParseDelivery(s string) (Delivery, error) {
+	if i := slices.Index(deliveryNames[:], s); i >= 0 {
+		return Delivery(i), nil
+	}
+	return 0, fmt.Errorf("unknown delivery mode %q: use one of %v", s, deliveryNames)
+}
+
+// An OrderedMessage is a raft message that was delivered with DeliveryOrdered. Messages are
+// delivered within a view, an agreed list of participating members. Members that stay from one view
+// to the next deliver the same messages in that view, in the same order.
+type OrderedMessage struct {
+	// View is the view's number. Origin is the configuration epoch in which views began; view
+	// numbers are reused when views restart with a new origin.
+	View      uint64
+	Origin    uint64
+	From      fabric.MemberID
+	Seq       uint64 // sequence number within the sender's incarnation
+	Timestamp fabric.Timestamp
+	Message   *raftpb.Message
+}
+
+// OrderState describes a member's ordered delivery and its view, the agreed list of members that
+// take part in the order.
+type OrderState struct {
+	// Delivery is the configured mode. All other fields are zero if it is "direct".
+	Delivery string `json:"delivery"`
+	// NoViewReason explains why this member does not belong to any membership group (view).
+	// SuspendedReason names the voter that prevents ordered delivery, and why.
+	NoViewReason    string `json:"no_view_reason,omitempty"`
+	SuspendedReason string `json:"suspended_reason,omitempty"`
+	// View is the number of the newest known view, Members lists its members, and Member reports
+	// whether this member is one of them. Changing reports that nothing can be sent in order,
+	// because a view change is in progress or this member's disk is far behind. Origin is the
+	// configuration epoch in which views began. When views restart, Origin increases and view
+	// numbers start at 1 again.
+	View     uint64   `json:"view"`
+	Origin   uint64   `json:"origin"`
+	Members  []string `json:"members"`
+	Member   bool     `json:"member"`
+	Changing bool     `json:"changing"`
+	// Views counts the membership views that this member has adopted. Exclusions counts the times
+	// that it was dropped from the group, that is, left out of a view after belonging to the
+	// previous one.
+	Views      uint64 `json:"views"`
+	Exclusions uint64 `json:"exclusions"`
+	// Sent and Delivered count ordered frames. NotSent counts the frames that could not be sent, by
+	// reason.
+	Sent      uint64            `json:"sent"`
+	Delivered uint64            `json:"delivered"`
+	NotSent   map[string]uint64 `json:"not_sent,omitempty"`
+	// DeliveredInView counts the frames delivered in the current view. Digest covers their contents and
+	// order, and is equal at all members with the same DeliveredInView.
+	DeliveredInView uint64 `json:"delivered_in_view"`
+	Digest          string `json:"digest"`
+	// Faults counts protocol violations by peers. SkewedTimestamps counts peers' timestamps that were too far
+	// ahead of this member's clock.
+	Faults           uint64 `json:"faults"`
+	SkewedTimestamps uint64 `json:"skewed_timestamps"`
+	// Error explains why the view state cannot be written or why a configuration was rejected.
+	Error string `json:"error,omitempty"`
+}
+
+// An orderer implements DeliveryOrdered in the transport. It starts the group membership protocol,
+// records the messages that the engine delivers in total order, and passes them to raft from its
+// run method.
+type orderer struct {
+	*env
+	peers    *peerSet
+	driver   *driver
+	notifier *notifier
+	files    *stateFiles
+	stepper  *stepper
+	queue    deliveries
+
+	// driver.mu guards the fields below.
+	record  orderRecord
+	stock   string // why some voter cannot take part in ordered delivery; empty if all can
+	noViews string // why this member does not run the group membership protocol
+}
+
+func (od *orderer) init() {
+	od.queue.init()
+	od.noViews = "the members are not known yet"
+}
+
+// configure passes raft's applied configuration to the engine, and starts the group membership
+// protocol if it can. The argument stock explains why some voter cannot take part in ordered
+// delivery, and is empty if all can. Calls must not overlap.
+func (od *orderer) configure(m *election.Members, stock string) {
+	if od.cfg.Delivery != DeliveryOrdered {
+		return
+	}
+	if stock == "" {
+		stock = od.directVoter(slices.Concat(m.Voters, m.Outgoing))
+	}
+	cfg := barrier.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
+	began := false
+	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		od.stock = stock
+		began, od.record.configErr = e.Endpoint() != nil, e.SetVoters(now, cfg, stock != "")
+	})
+	if began {
+		return
+	}
+	saved, err := od.files.readViewState(cfg)
+	changed := false
+	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		if err == nil {
+			if err = e.BeginViews(now, cfg, saved); err != nil {
+				err = fmt.Errorf("%s: %w", od.cfg.ViewFile, err)
+			}
+		}
+		if why := errorText(err); why != od.noViews {
+			od.noViews = why
+			changed = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errAlone)
+		}
+	})
+	if changed {
+		od.lg.Warn("cannot take part in views (the membership groups for ordered delivery)", od.idField(), zap.Error(err))
+	}
+}
+
+// directVoter returns a message that names a voter without ordered delivery, or "" if there is none.
+func (od *orderer) directVoter(voters []fabric.MemberID) string {
+	for _, id := range voters {
+		p := od.peers.get(types.ID(id))
+		if p == nil {
+			continue
+		}
+		if f := p.process().Features; f != 0 && f&bootstrap.FeatureOrdered == 0 {
+			return fmt.Sprintf("voter %s does not have ordered delivery enabled", id)
+		}
+	}
+	return ""
+}
+
+// handle records a delivery or a new view, and queues it for raft or for a report. It reports
+// whether the delivery queue has just become full. The caller must hold driver.mu.
+func (od *orderer) handle(e *ordered.Event) (full bool) {
+	r := &od.record
+	if e.View == nil {
+		r.delivered++
+		r.inView++
+		r.digest = digestOf(r.digest, e)
+		return od.queue.add(delivery{*e, r.last})
+	}
+	r.views++
+	if r.member && !e.View.Stayed {
+		r.left++
+	}
+	r.member = e.View.Member
+	r.last = e.View.View
+	r.inView = 0
+	r.digest = 0
+	view := e.View
+	od.notifier.post(func(at time.Time) { od.reportView(at, view) })
+	return false
+}
+
+func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
+	v := installed.View
+	names := instanceNames(v.Members)
+	od.lg.Info("view changed", od.idField(), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
+		zap.Strings("members", names), zap.Bool("member", installed.Member), zap.Bool("stayed", installed.Stayed))
+	processEvents.add(Event{
+		Time:   at,
+		Member: od.localID.String(),
+		View:   &ViewEvent{v.Number, names, installed.Member, installed.Stayed, v.Origin},
+	})
+}
+
+// handleFault counts a peer's protocol violation and reports it. The caller must hold driver.mu.
+func (od *orderer) handleFault(f ordered.Fault) {
+	od.record.faults++
+	od.notifier.post(func(time.Time) {
+		if p := od.peers.get(types.ID(f.Member)); p != nil {
+			p.refuse(wire.Refused(f.Member, wire.RefusedOrder, "%w", f.Err))
+		}
+	})
+}
+
+// run passes ordered messages to raft and to Config.OnOrdered. It has its own goroutine because
+// both may block.
+func (od *orderer) run() {
+	var d wire.Decoder
+	for {
+		select {
+		case <-od.queue.queued:
+		case <-od.ctx.Done():
+			return
+		}
+		for {
+			it, room, ok := od.queue.next()
+			if !ok {
+				break
+			}
+			if room {
+				od.driver.input(func(m *engine.Engine, now ordered.Instant) { m.SetFull(now, od.queue.isFull()) })
+			}
+			if err := od.deliver(&d, &it); err != nil {
+				if p := od.peers.get(types.ID(it.event.From.Member)); p != nil {
+					p.refuse(err)
+				}
+			}
+			if od.ctx.Err() != nil {
+				return
+			}
+		}
+	}
+}
+
+func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
+	from := it.event.From.Member
+	a, err := wire.ParseOrdered(from, it.event.Body)
+	if err != nil {
+		return err
+	}
+	// A message that another member forwarded on behalf of its sender keeps its position in the
+	// delivery order, but is not passed to raft, because the forwarder could have forged it. Raft
+	// treats the message as lost.
+	mine := a.Header.To == od.self() && !it.event.Relayed
+	if !mine && od.cfg.OnOrdered == nil {
+		return nil
+	}
+	m, err := a.Message(d)
+	if err != nil {
+		return err
+	}
+	if od.cfg.OnOrdered != nil {
+		od.cfg.OnOrdered(OrderedMessage{
+			View:      it.view.Number,
+			Origin:    it.view.Origin,
+			From:      from,
+			Seq:       it.event.Seq,
+			Timestamp: it.event.Timestamp,
+			Message:   m,
+		})
+	}
+	p := od.peers.get(types.ID(from))
+	if !mine || p == nil || p.paused.Load() {
+		return nil
+	}
+	if err := wire.CheckMessage(m, from); err != nil {
+		return err
+	}
+	h := a.Proposal
+	if h.Number != 0 && !od.stepper.isNewProposal(from, &h) {
+		return nil
+	}
+	p.metrics.Received(a.Header.Type, metrics.FormOrdered)
+	err = od.stepper.enqueue(p, m)
+	if h.Number != 0 && errors.Is(err, errProposalsFull) {
+		od.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Return(now, from, m, h) })
+	}
+	return err
+}
+
+// describe fills in the fields of s that concern views and ordering.
+func (od *orderer) describe(s *State) {
+	od.driver.mu.Lock()
+	defer od.driver.mu.Unlock()
+	for i := range s.Peers {
+		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
+			r, _ := od.driver.engine.Reach(fabric.MemberID(id))
+			s.Peers[i].Direct = r.Direct
+		}
+	}
+	if od.cfg.Delivery == DeliveryDirect {
+		s.Order = &OrderState{Delivery: DeliveryDirect.String(), Members: []string{}}
+		return
+	}
+	r := &od.record
+	sent, notSent, ahead := od.driver.engine.OrderCounts()
+	s.Order = &OrderState{
+		Delivery:         od.cfg.Delivery.String(),
+		NoViewReason:     od.noViews,
+		SuspendedReason:  od.stock,
+		Members:          []string{},
+		Views:            r.views,
+		Exclusions:       r.left,
+		Sent:             sent,
+		Delivered:        r.delivered,
+		NotSent:          maps.Clone(notSent),
+		DeliveredInView:  r.inView,
+		Digest:           fmt.Sprintf("%016x", r.digest),
+		Faults:           r.faults,
+		SkewedTimestamps: ahead,
+	}
+	s.Order.Error = errorText(errors.Join(od.files.viewErr, r.configErr))
+	if od.driver.engine.Endpoint() == nil {
+		return
+	}
+	b := od.driver.engine.Endpoint().Barrier()
+	v, is := b.View()
+	s.Order.View = v.Number
+	s.Order.Origin = v.Origin
+	s.Order.Member = is
+	s.Order.Changing = is && !b.CanSend()
+	s.Order.Members = append(s.Order.Members, instanceNames(v.Members)...)
+	if !is && slices.Contains(b.Config().Learners, od.self()) {
+		s.Order.NoViewReason = "a learner belongs to no view until it is promoted"
+	}
+}
+
+// orderRecord holds the statistics of views and ordered delivery.
+type orderRecord struct {
+	views, left, delivered, faults uint64
+	configErr                      error
+	// The remaining fields describe the most recently delivered view: whether this member belongs
+	// to it, and the count and digest of the frames delivered in it.
+	last   *barrier.View
+	member bool
+	inView uint64
+	digest uint64
+}
+
+// digestOf returns the running checksum d of the delivered messages, updated with the message in e.
+func digestOf(d uint64, e *ordered.Event) uint64 {
+	h := fnv.New64a()
+	var b [48]byte
+	le := binary.LittleEndian
+	for i, v := range [...]uint64{d, uint64(e.From.Member), e.From.Incarnation, e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical)} {
+		le.PutUint64(b[8*i:], v)
+	}
+	h.Write(b[:])
+	h.Write(e.Body)
+	return h.Sum64()
+}
+
+func instanceNames(instances []barrier.Instance) (names []string) {
+	for _, l := range instances {
+		names = append(names, types.ID(l.Member).String())
+	}
+	return names
+}
+
+// maxOrderedQueue limits the ordered messages that wait for raft. When it is reached, the engine
+// stops accepting ordered frames.
+const maxOrderedQueue = 4096
+
+// deliveries is the queue of ordered messages that wait for orderer.run.
+type deliveries struct {
+	mu     sync.Mutex // guards the fields below
+	items  []delivery
+	full   bool          // the engine has been told that the queue is full
+	queued chan struct{} // signaled when items is not empty
+}
+
+type delivery struct {
+	event ordered.Event
+	view  *barrier.View
+}
+
+func (q *deliveries) init() { q.queued = make(chan struct{}, 1) }
+
+// add appends a delivery and reports whether the queue has just become full.
+func (q *deliveries) add(it delivery) (full bool) {
+	q.mu.Lock()
+	q.items = append(q.items, it)
+	full = !q.full && len(q.items) >= maxOrderedQueue
+	q.full = q.full || full
+	q.mu.Unlock()
+	signal(q.queued)
+	return full
+}
+
+// next removes the oldest delivery. room reports whether a full queue has just drained to half its
+// limit.
+func (q *deliveries) next() (it delivery, room, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.items) == 0 {
+		q.items = nil
+		return it, false, false
+	}
+	it, q.items = q.items[0], q.items[1:]
+	room = q.full && len(q.items) <= maxOrderedQueue/2
+	q.full = q.full && !room
+	return it, room, true
+}
+
+func (q *deliveries) isFull() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.full
+}

@@ -1,0 +1,56 @@
+package transport
+
+import (
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Pause silently drops all traffic to and from all peers until Resume is called. It is intended for
+// tests.
+func (t *Transport) Pause() {
+	for _, p := range t.peers.all() {
+		t.pause(p, true)
+	}
+	t.inner.Pause()
+}
+
+// Resume undoes Pause.
+func (t *Transport) Resume() {
+	t.inner.Resume()
+	for _, p := range t.peers.all() {
+		t.pause(p, false)
+	}
+}
+
+// CutPeer silently drops all traffic to and from one peer until MendPeer is called. It is intended
+// for tests.
+func (t *Transport) CutPeer(id types.ID) {
+	if p := t.peers.get(id); p != nil {
+		t.pause(p, true)
+	}
+	t.inner.CutPeer(id)
+}
+
+// MendPeer undoes CutPeer.
+func (t *Transport) MendPeer(id types.ID) {
+	t.inner.MendPeer(id)
+	if p := t.peers.get(id); p != nil {
+		t.pause(p, false)
+	}
+}
+
+// pause starts or stops dropping the traffic of one peer. The periodic state broadcasts are dropped
+// too, because they would show that the member is alive.
+func (t *Transport) pause(p *peer, on bool) {
+	p.paused.Store(on)
+	t.driver.input(func(m *engine.Engine, _ ordered.Instant) { m.Pause(p.member, on) })
+	p.control.Pause(on)
+	for _, r := range t.ports.list {
+		if w, ok := r.port.(fabric.RowWithholder); ok {
+			w.WithholdRow(p.member, on)
+		}
+	}
+}

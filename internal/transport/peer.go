@@ -1,0 +1,118 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/transport/peerhttp"
+	"github.com/raftdv/dv/internal/wire"
+)
+
+// A peer holds this member's state for one other member. Its methods use only the ports and the
+// inner transport, and never call the engine. Each field is immutable, is atomic, or names its
+// owner.
+type peer struct {
+	env   *env
+	ports *portSet
+	inner *rafthttp.Transport
+
+	id                 types.ID
+	member             fabric.MemberID
+	control            *bootstrap.Peer
+	requests           *peerhttp.Link
+	metrics            *metrics.Peer
+	paused             atomic.Bool
+	snapshotUnanswered atomic.Bool // the peer did not respond to the last snapshot
+	proposals          chan *raftpb.Message
+	route              atomic.Int32 // an index into ports.list, routeRafthttp or routeNone
+	// newest is the peer's most recent handshake, or nil before the first one. Its Incarnation is
+	// zero if the peer runs unmodified etcd.
+	newest    atomic.Pointer[bootstrap.Process]
+	rafthttp  rafthttpPeer
+	refusedAt timing.Instant // when a rejected message was last logged
+	inboxes   []inbox        // receive buffers, one for each port; only that port's receiver uses its entry
+	// inRaft counts the peer's messages that are waiting for raft to accept them.
+	inRaft atomic.Int32
+
+	// lastStats is the previous sample of the counters of the link in use. Only monitor.run
+	// accesses it.
+	lastStats portStats
+	sessions  sessions
+	ctx       context.Context // canceled when the peer is removed
+
+	mu         sync.Mutex // guards the fields below
+	downReason []error    // for each port, why its link to the peer is down
+	activeFrom time.Time  // zero while the peer is inactive
+}
+
+// stop stops the goroutines that connect to the peer, and waits for them to exit.
+func (p *peer) stop() {
+	p.control.Stop()
+	p.deactivate(errors.New("peer removed"))
+	p.metrics.Close()
+}
+
+// process returns the peer's most recent handshake, or the zero value if there has been none.
+func (p *peer) process() (m bootstrap.Process) {
+	if known := p.newest.Load(); known != nil {
+		m = *known
+	}
+	return m
+}
+
+// isStock reports whether a dial has shown that the peer does not run this transport.
+func (p *peer) isStock() bool {
+	known := p.newest.Load()
+	return known != nil && known.Incarnation == 0
+}
+
+// incarnation returns the highest incarnation that the peer has announced. It is known before the
+// first frame from that incarnation arrives.
+func (p *peer) incarnation() uint64 { return p.process().Newest }
+
+func (p *peer) routeName() string { return p.ports.routeName(p.route.Load()) }
+
+// updateURLs changes the peer's URLs, and notes whether rafthttp may still be using a removed one.
+func (p *peer) updateURLs(urls types.URLs) {
+	for _, former := range p.control.URLs() {
+		if !slices.Contains(urls.StringSlice(), former) {
+			p.rafthttp.urlChanged.Set(time.Now())
+		}
+	}
+	p.control.Update(urls)
+}
+
+// logInterval is the minimum time between repetitions of a rate-limited log message.
+const logInterval = time.Second
+
+// refuse counts a rejected message and logs it, at most once per logInterval.
+func (p *peer) refuse(err error) {
+	p.metrics.Refused(wire.RefuseReasonOf(err))
+	if !p.refusedAt.Every(time.Now(), logInterval) {
+		return
+	}
+	p.env.lg.Warn("rejected a message from peer", p.env.idField(),
+		zap.String("remote-peer-id", p.id.String()), zap.Error(err))
+}
+
+// publish adds an event about the peer to the process's event log.
+func (p *peer) publish(e Event) {
+	e.Time = time.Now()
+	e.Member = p.env.localID.String()
+	e.Peer = p.id.String()
+	processEvents.add(e)
+}

@@ -1,0 +1,200 @@
+package transport
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+)
+
+// A program built on raft.RawNode may guard raft, its configuration and the transport's peers with
+// one lock. As with rafthttp, it must be able to remove a peer while a proposal from that peer is
+// waiting for the lock.
+func TestRemovePeerDoesNotWaitForProcess(t *testing.T) {
+	for name, stock := range map[string]bool{"rafthttp": true, "raftdv": false} {
+		t.Run(name, func(t *testing.T) {
+			nodes := startNodes(t, nodeOptions{stock: stock}, nodeOptions{stock: stock})
+			a, b := nodes[0], nodes[1]
+			eventually(t, "both members are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
+			if !stock {
+				// Wait for the connection, because messages that rafthttp posts during the
+				// handshake may be rejected.
+				onRoute(t, FabricUDP, nodes...)
+			}
+			var lock sync.Mutex
+			waits := make(chan struct{}, 1)
+			b.raft.update(func() {
+				b.raft.process = func(_ context.Context, m *raftpb.Message) error {
+					if m.GetType() == raftpb.MsgProp {
+						waits <- struct{}{}
+						lock.Lock()
+						defer lock.Unlock()
+					}
+					return nil
+				}
+			})
+			lock.Lock()
+			a.tr.Send([]*raftpb.Message{{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte("x")}}}})
+			<-waits
+			done := make(chan struct{})
+			// Remove the peer while its proposal is blocked, as a program does that applies a
+			// configuration change under its lock.
+			go func() { b.tr.RemovePeer(1); close(done) }()
+			select {
+			case <-done:
+			case <-time.After(3 * time.Second):
+				t.Error("deadlock: RemovePeer waits for Process, which waits for the caller's lock")
+			}
+			lock.Unlock()
+			<-done
+		})
+	}
+}
+
+// RemovePeer must not wait for a ReportUnreachable call that is blocked on the caller's lock.
+func TestRemovePeerDoesNotWaitForReportUnreachable(t *testing.T) {
+	n := newNode(t, 1, nodeOptions{})
+	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
+	t.Cleanup(n.stop)
+	r := &lockedRaft{recorder: n.raft, entered: make(chan struct{}, 1)}
+	n.dv.raft = r // Replacing the field is safe, because the transport has not used it yet.
+	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
+	r.lock.Lock()
+	n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1)})
+	<-r.entered
+	done := make(chan struct{})
+	go func() { n.tr.RemovePeer(2); close(done) }()
+	select {
+	case <-done:
+	case <-time.After(3 * time.Second):
+		t.Error("deadlock: RemovePeer waits for ReportUnreachable, which waits for the caller's lock")
+	}
+	r.lock.Unlock()
+	<-done
+}
+
+type lockedRaft struct {
+	*recorder
+	lock    sync.Mutex
+	entered chan struct{}
+}
+
+func (r *lockedRaft) ReportUnreachable(uint64) {
+	select {
+	case r.entered <- struct{}{}:
+	default:
+	}
+	r.lock.Lock()
+	defer r.lock.Unlock()
+}
+
+// A leader that joined while a member was down must be able to reach that member, which learns of
+// the leader only from its messages.
+func TestLeaderReachesMemberThatDoesNotKnowIt(t *testing.T) {
+	for name, o := range map[string]nodeOptions{"rafthttp": {stock: true}, "auto": {}, "require": {config: Config{RequireFabric: true}}} {
+		t.Run(name, func(t *testing.T) {
+			nodes := startUnconnected(t, o, o)
+			leader, away := nodes[0], nodes[1]
+			leader.tr.AddPeer(2, []string{away.url})
+			eventually(t, "a message arrives", func() bool {
+				leader.tr.Send([]*raftpb.Message{appendMsg(1, 2, 7, "add member 1")})
+				away.raft.mu.Lock()
+				defer away.raft.mu.Unlock()
+				return len(away.raft.got) > 0
+			})
+		})
+	}
+}
+
+// With RequireFabric, rafthttp is used only while the peer does not know this member. Afterwards
+// its streams must no longer be dialed, because the peer would answer each dial with 404 and log a
+// warning.
+func TestRafthttpFallbackStopsOncePeerLearnsOfThisMember(t *testing.T) {
+	for name, meet := range map[string]func(t *testing.T, a, b *node){
+		"b learns of a": func(t *testing.T, a, b *node) {
+			a.tr.AddPeer(b.id, []string{b.url})
+			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
+			b.tr.AddPeer(a.id, []string{a.url}) // as when b applies the configuration change
+		},
+		"b applies a snapshot": func(t *testing.T, a, b *node) {
+			a.tr.AddPeer(b.id, []string{b.url})
+			b.tr.AddPeer(a.id, []string{a.url})
+			onRoute(t, FabricUDP, a, b)
+			b.dv.RemoveAllPeers() // etcd removes all peers and then adds those in the snapshot.
+			time.Sleep(5 * time.Millisecond)
+			b.tr.AddPeer(a.id, []string{a.url})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var dials atomic.Int64
+			o := nodeOptions{config: Config{RequireFabric: true}, wrap: func(h http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if strings.HasPrefix(r.URL.Path, "/raft/stream") {
+						dials.Add(1)
+					}
+					h.ServeHTTP(w, r)
+				})
+			}}
+			nodes := startUnconnected(t, o, o)
+			meet(t, nodes[0], nodes[1])
+			time.Sleep(settleTime + 500*time.Millisecond)
+			onRoute(t, FabricUDP, nodes...)
+			before := dials.Load()
+			time.Sleep(2 * time.Second)
+			if n := dials.Load() - before; n > 0 {
+				t.Errorf("rafthttp streams were dialed %d times in 2s although both members use %s", n, FabricUDP)
+			}
+		})
+	}
+}
+
+// With RequireFabric, a peer that does not know this member may restart as stock etcd or with an
+// incompatible release. The temporary use of rafthttp must end then.
+func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
+	for name, answer := range map[string]http.HandlerFunc{
+		"stock": http.NotFound,
+		"incompatible": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("X-Dv-Wire", "98-99")
+			// Package bootstrap sends this response for an incompatible version.
+			http.Error(w, bootstrap.ErrWireVersion.Error(), http.StatusPreconditionFailed)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var foreign atomic.Bool
+			o := nodeOptions{config: Config{RequireFabric: true}, wrap: func(h http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if foreign.Load() && r.URL.Path == bootstrap.Path {
+						answer(w, r)
+						return
+					}
+					h.ServeHTTP(w, r)
+				})
+			}}
+			nodes := startUnconnected(t, o, o)
+			a, b := nodes[0], nodes[1]
+			a.tr.AddPeer(b.id, []string{b.url})
+			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
+			foreign.Store(true)
+			eventually(t, "a stops using rafthttp", func() bool { return !a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
+		})
+	}
+}
+
+// The rafthttp fallback must work when ServerStats and LeaderStats are nil.
+func TestServerAndLeaderStatsMayBeNil(t *testing.T) {
+	tr := &Transport{ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 1, Raft: newRecorder(), ErrorC: make(chan error, 1)}
+	if err := tr.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer tr.Stop()
+	tr.AddPeer(2, []string{"http://127.0.0.1:1"})
+	tr.Send([]*raftpb.Message{{Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: new(uint64(2))}})
+}

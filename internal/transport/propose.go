@@ -1,0 +1,154 @@
+package transport
+
+import (
+	"context"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/ordered"
+)
+
+// maxRetryWindow limits retries of a proposal whose context has no deadline. The proposal is
+// retried only if it is found to be lost within this time after it was sent.
+const maxRetryWindow = time.Minute
+
+// A Proposal is an entry for Transport.Propose.
+type Proposal struct {
+	// Entry has the Type and Data to commit. It must not be modified after the call.
+	Entry *raftpb.Entry
+	// Unbound proposes the same entry through raft, as raft.Node.Propose or ProposeConfChange does.
+	// The transport retries safely by making each submission of the entry valid in only one term.
+	// When it cannot do that, it calls Unbound instead, at most once, and does not retry
+	// afterwards.
+	Unbound func(context.Context) error
+	// MayRetry, if not nil, is called before each retry and after a wait for a leader. It may
+	// block. If it returns false, the proposal is abandoned and is certain never to be committed.
+	MayRetry func(context.Context) bool
+}
+
+// Propose proposes an entry, and proposes it again whenever it is lost for certain, until it is
+// committed or ctx is done. The entry is committed at most once (invariant X1 in docs/contributing/invariants.md).
+//
+// As with raft.Node.Propose, the caller waits for the entry to be applied after the call has returned.
+// Retries, and the wait for a leader, happen in the background, so ctx must stay alive until then.
+// Neither an error nor the end of ctx means that the entry will not be committed.
+//
+// An entry is not retried if Config.ProposalID is nil or returns 0 for it, if the leader has no
+// ProposalID or is a stock member, or if a snapshot arrives that may contain it. If ctx has no deadline,
+// an attempt that was sent is retried only if it is found lost within a minute.
+//
+// Do not use Propose for entries that are only valid while this member leads: they would be retried
+// at its successor.
+func (t *Transport) Propose(ctx context.Context, p Proposal) error {
+	return t.proposer.attempt(ctx, &proposeCall{ctx, p})
+}
+
+// RetriesEnabled reports whether Config.ProposalID is set, without which Propose never retries.
+func (t *Transport) RetriesEnabled() bool { return t.cfg.ProposalID != nil }
+
+// A proposeCall is one call of Propose. The engine keeps it with each attempt to submit the
+// proposal, and returns it if that attempt is lost.
+type proposeCall struct {
+	ctx context.Context
+	Proposal
+}
+
+// A proposer submits proposals, and submits them again when the engine reports them lost.
+type proposer struct {
+	*env
+	driver  *driver
+	stepper *stepper
+	sender  *sender
+	wake    chan struct{} // signaled when lost is not empty
+
+	// driver.mu guards the fields below.
+	lost   []engine.LostAttempt // waiting to be retried
+	counts metrics.Retries
+}
+
+// attempt submits the proposal once. ctx must be p.ctx or derived from it.
+func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	window := maxRetryWindow
+	if deadline, ok := ctx.Deadline(); ok {
+		window = time.Until(deadline)
+	}
+	var own *raftpb.Message
+	var bound bool
+	s := scratches.Get().(*scratch)
+	pr.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		own, s.frames, bound = m.Propose(now, p.Entry, now.Mono+window, p, s.frames)
+	})
+	pr.sender.transmit(s)
+	switch {
+	case !bound:
+		return p.Unbound(ctx)
+	case own != nil:
+		defer pr.stepper.stepped(own)
+		return pr.raft.Process(ctx, own)
+	}
+	return nil
+}
+
+// addLost schedules retries. The caller must hold driver.mu.
+func (pr *proposer) addLost(lost []engine.LostAttempt) {
+	pr.lost = append(pr.lost, lost...)
+	signal(pr.wake)
+}
+
+// run retries each lost proposal on a goroutine of its own, because raft may block a retry. The
+// engine bounds the number of outstanding proposals, and thus of goroutines.
+func (pr *proposer) run() {
+	for {
+		select {
+		case <-pr.wake:
+		case <-pr.ctx.Done():
+			return
+		}
+		pr.driver.mu.Lock()
+		lost := pr.lost
+		pr.lost = nil
+		pr.driver.mu.Unlock()
+		for _, l := range lost {
+			pr.wg.Go(func() { pr.retry(l) })
+		}
+	}
+}
+
+func (pr *proposer) retry(lost engine.LostAttempt) {
+	p := lost.Tag.(*proposeCall)
+	if lost.Reason == engine.RetryDropped {
+		select {
+		case <-time.After(engine.RetryPause):
+		case <-pr.ctx.Done():
+			return
+		}
+	}
+	// Stop waits for this goroutine, so it must not stay blocked in raft.
+	ctx, cancel := context.WithCancel(p.ctx)
+	defer cancel()
+	defer context.AfterFunc(pr.ctx, cancel)()
+	if ctx.Err() != nil || p.MayRetry != nil && !p.MayRetry(ctx) {
+		return
+	}
+	pr.driver.mu.Lock()
+	switch lost.Reason {
+	case engine.RetryTermEnded:
+		pr.counts.TermEnded++
+	case engine.RetryDropped:
+		pr.counts.Dropped++
+	}
+	pr.driver.mu.Unlock()
+	_ = pr.attempt(ctx, p) // Propose has already returned, so an error surfaces only as the caller's timeout.
+}
+
+func (pr *proposer) stats() metrics.Retries {
+	pr.driver.mu.Lock()
+	defer pr.driver.mu.Unlock()
+	return pr.counts
+}

@@ -1,0 +1,173 @@
+package transport
+
+import (
+	"context"
+	"net/http"
+	"path"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/version"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/wire"
+)
+
+// fallback controls when the inner rafthttp transport is connected to a peer, and checks what arrives
+// through it (rafthttp_auth.go). It is also the rafthttp.Raft that the inner transport calls. Its
+// state is the rafthttpPeer in each peer.
+type fallback struct {
+	*env
+	inner   *rafthttp.Transport
+	peers   *peerSet
+	stepper *stepper
+}
+
+func (t *Transport) newInner() *rafthttp.Transport {
+	server, leader := t.ServerStats, t.LeaderStats
+	if server == nil { // rafthttp requires non-nil statistics.
+		server = stats.NewServerStats(t.ID.String(), t.ID.String())
+	}
+	if leader == nil {
+		leader = stats.NewLeaderStats(t.lg, t.ID.String())
+	}
+	return &rafthttp.Transport{
+		Logger:             t.Logger,
+		DialTimeout:        t.DialTimeout,
+		DialRetryFrequency: t.DialRetryFrequency,
+		TLSInfo:            t.TLSInfo,
+		ID:                 t.ID,
+		URLs:               t.URLs,
+		ClusterID:          t.ClusterID,
+		Raft:               &t.fallback,
+		Snapshotter:        t.Snapshotter,
+		ServerStats:        server,
+		LeaderStats:        leader,
+		ErrorC:             t.ErrorC,
+	}
+}
+
+// Process validates a message that arrived over rafthttp and passes it on to raft.
+func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
+	from := fabric.MemberID(m.GetFrom())
+	p := fb.peers.get(types.ID(from))
+	if err := wire.CheckMessage(m, from); err != nil {
+		if p != nil {
+			p.refuse(err)
+		}
+		return postError{err}
+	}
+	if p != nil {
+		p.metrics.Received(m.GetType(), metrics.FormRafthttp)
+		p.rafthttp.lastMessage.Set(time.Now())
+	}
+	if shown, rest := splitProof(m); shown != nil {
+		m.ProtoReflect().SetUnknown(rest)
+	}
+	return fb.stepper.step(ctx, m)
+}
+
+func (fb *fallback) IsIDRemoved(id uint64) bool { return fb.raft.IsIDRemoved(id) }
+
+func (fb *fallback) ReportUnreachable(id uint64) { fb.raft.ReportUnreachable(id) }
+
+func (fb *fallback) ReportSnapshot(id uint64, status raft.SnapshotStatus) {
+	fb.raft.ReportSnapshot(id, status)
+}
+
+// rafthttpPeer holds the state that decides whether rafthttp is used with a peer, and at which URL.
+type rafthttpPeer struct {
+	// unknownToPeer is set while the peer does not know this member and therefore does not dial it.
+	// The peer learns of this member from raft's messages, so they use rafthttp until then, even
+	// with Config.RequireFabric.
+	unknownToPeer atomic.Bool
+	// urlChanged is when one of the peer's URLs was removed. Streams opened before then may still
+	// use that URL.
+	urlChanged timing.Instant
+	// noFabricSince is when the last fabric stopped reaching the peer. It is unset while a fabric
+	// reaches it.
+	noFabricSince timing.Instant
+	// lastMessage is when the last message arrived over rafthttp.
+	lastMessage timing.Instant
+}
+
+// mayUseRafthttp reports whether messages to the peer may be sent over rafthttp.
+func (p *peer) mayUseRafthttp() bool {
+	return !p.env.cfg.RequireFabric || p.rafthttp.unknownToPeer.Load()
+}
+
+// isRafthttpOnly reports whether rafthttp reaches the peer although no fabric has reached it for
+// Config.RetryInterval. The delay is needed because rafthttp may be the last to notice that a
+// process has exited. The peer must also have sent a message recently, because rafthttp considers a
+// partitioned or hung peer active for minutes.
+func (p *peer) isRafthttpOnly() bool {
+	_, off := p.rafthttp.noFabricSince.Get()
+	return off && !p.rafthttp.noFabricSince.Within(p.env.cfg.RetryInterval) && !p.inner.ActiveSince(p.id).IsZero() &&
+		(p.connected() || p.rafthttp.lastMessage.Within(p.env.cfg.RetryInterval))
+}
+
+// settleTime is how long rafthttp stays connected to a peer that has just learned of this member,
+// so that messages in flight can arrive.
+const settleTime = time.Second
+
+// disconnect removes a peer from rafthttp after settleTime, once the peer knows this member. A peer
+// with RequireFabric rejects rafthttp's streams, so rafthttp would otherwise redial them forever.
+func (fb *fallback) disconnect(p *peer) {
+	select {
+	case <-time.After(settleTime):
+	case <-p.ctx.Done(): // RemovePeer or Stop cleans up rafthttp.
+		return
+	}
+	if !p.rafthttp.unknownToPeer.Load() {
+		fb.inner.RemovePeer(p.id)
+	}
+}
+
+// reconnect makes rafthttp redial a peer that has just responded at a new URL. Otherwise rafthttp
+// would keep its streams to the old URL until the peer's process exits.
+func (fb *fallback) reconnect(p *peer) {
+	at, behind := p.rafthttp.urlChanged.Get()
+	if !behind || !p.mayUseRafthttp() {
+		return
+	}
+	p.rafthttp.urlChanged.Clear()
+	if since := fb.inner.ActiveSince(p.id); since.IsZero() || since.After(at) {
+		return
+	}
+	// Use a new goroutine to avoid a deadlock: RemovePeer holds the lock needed below while it
+	// waits for the calling goroutine.
+	fb.wg.Go(func() {
+		fb.peers.mu.Lock()
+		defer fb.peers.mu.Unlock()
+		if fb.peers.stopped || fb.peers.get(p.id) != p {
+			return
+		}
+		fb.inner.RemovePeer(p.id)
+		fb.inner.AddPeer(p.id, p.control.URLs())
+		if p.paused.Load() {
+			fb.inner.CutPeer(p.id)
+		}
+	})
+}
+
+// rejectStreams rejects rafthttp streams from peers with which rafthttp is not in use. Those peers
+// keep dialing, and rafthttp would log a warning about an unknown peer each time.
+func (fb *fallback) rejectStreams(inner http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		from, err := types.IDFromString(path.Base(r.URL.Path))
+		if p := fb.peers.get(from); err != nil || p == nil || p.mayUseRafthttp() {
+			inner.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("X-Etcd-Cluster-ID", fb.clusterID.String())
+		w.Header().Set("X-Server-Version", version.Version)
+		http.Error(w, "rafthttp is disabled on this member", http.StatusNotFound)
+	})
+}

@@ -1,0 +1,156 @@
+package transport
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/ordered"
+)
+
+// StateMachine is the part of a program that Transport.Read needs. Its methods must be safe for
+// concurrent use.
+type StateMachine interface {
+	// Lead returns the leader in raft's most recent SoftState, or 0 if there is none.
+	Lead() uint64
+	// AppliedIndex returns the index of the last applied entry.
+	AppliedIndex() uint64
+	// ApplyWait returns a channel that is closed once all entries up to index have been applied.
+	ApplyWait(index uint64) <-chan struct{}
+}
+
+// quorumReads holds the reads that are waiting for a quorum's response.
+type quorumReads struct {
+	*env
+	driver  *driver
+	waiting []*reader // guarded by driver.mu
+}
+
+// A reader is the state of one pending call of Transport.Read.
+type reader struct {
+	engine.Read
+	answer chan uint64 // receives the quorum's read index; has capacity one
+}
+
+// Floor returns the index that this member must have applied before it sends a linearizable
+// response for which it did not call Read, such as the remaining time of a lease. Followers may
+// already have committed entries up to this index early. Floor returns 0 unless Config.EarlyCommit
+// is set.
+func (t *Transport) Floor() uint64 {
+	if !t.cfg.EarlyCommit {
+		return 0
+	}
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+	return t.driver.engine.Floor()
+}
+
+// Read returns nil once p has applied enough entries for a linearizable read.
+//
+// readIndex must perform raft's standard linearizable read: request a read index and wait until it
+// is applied. Read calls it if quorum reads are disabled or unavailable, or if a quorum does not
+// respond promptly, and returns its error. readIndex may be called more than once. If it is still
+// running when Read returns, its context is canceled.
+func (t *Transport) Read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
+	if !t.cfg.QuorumReads && !t.cfg.EarlyCommit {
+		return readIndex(ctx)
+	}
+	return t.reads.read(ctx, p, readIndex)
+}
+
+// read implements Transport.Read.
+func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
+	var applied uint64
+	r := q.begin(p.Lead() == uint64(q.localID))
+	defer q.end(r)
+	var byRaft chan error
+	for {
+		applied = max(applied, p.AppliedIndex())
+		s, in := q.step(r, applied)
+		if s.Done {
+			return nil
+		}
+		if s.AskRaft && r.Question == 0 {
+			if err := readIndex(ctx); err != nil {
+				return err
+			}
+			r.Raft(0)
+			continue
+		}
+		if s.AskRaft {
+			asking, cancel := context.WithCancel(ctx)
+			defer cancel()
+			byRaft = make(chan error, 1)
+			go func(done chan<- error) { done <- readIndex(asking) }(byRaft)
+		}
+		var reached <-chan struct{}
+		if s.Applied != 0 {
+			reached = p.ApplyWait(s.Applied)
+		}
+		var again <-chan time.Time
+		if s.Until != 0 {
+			again = time.After(in)
+		}
+		select {
+		case index := <-r.answer:
+			r.Majority(index)
+		case err := <-byRaft:
+			if err != nil {
+				return err
+			}
+			r.Raft(0)
+		case <-reached:
+			applied = s.Applied
+		case <-again:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-q.ctx.Done():
+			return readIndex(ctx) // The program's own error describes the shutdown best.
+		}
+	}
+}
+
+func (q *quorumReads) begin(leads bool) *reader {
+	r := new(reader)
+	q.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		if r.Read = m.BeginRead(now, leads); r.Question != 0 {
+			r.answer = make(chan uint64, 1)
+			q.waiting = append(q.waiting, r)
+		}
+	})
+	return r
+}
+
+// step asks the engine for the next step of a read. It also returns the time after which to ask
+// again.
+func (q *quorumReads) step(r *reader, applied uint64) (s engine.ReadStep, in time.Duration) {
+	q.driver.mu.Lock()
+	defer q.driver.mu.Unlock()
+	now := q.driver.now()
+	s = q.driver.engine.ReadStep(now, &r.Read, applied)
+	return s, s.Until - now.Mono
+}
+
+func (q *quorumReads) end(r *reader) {
+	if r.Question == 0 {
+		return
+	}
+	q.driver.mu.Lock()
+	defer q.driver.mu.Unlock()
+	q.waiting = slices.DeleteFunc(q.waiting, func(o *reader) bool { return o == r })
+}
+
+// answer passes a quorum's read index to the reads that it covers. The caller must hold driver.mu.
+func (q *quorumReads) answer(a engine.ReadIndex) {
+	if a.Question == 0 {
+		return
+	}
+	q.waiting = slices.DeleteFunc(q.waiting, func(r *reader) bool {
+		if r.Question > a.Question {
+			return false
+		}
+		r.answer <- a.Index // This cannot block, because each read is answered once.
+		return true
+	})
+}

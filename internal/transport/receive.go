@@ -1,0 +1,206 @@
+package transport
+
+import (
+	"errors"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/stream"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/transport/peerhttp"
+	"github.com/raftdv/dv/internal/transport/snapshot"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// A receiver handles the callbacks of one port. They run on the port's goroutines. Its only state is
+// the port's inbox in each peer.
+type receiver struct {
+	*env
+	port      *fabricPort
+	peers     *peerSet
+	driver    *driver
+	stepper   *stepper
+	snapshots *snapshotter
+	router    *router
+}
+
+// An inbox holds the buffers that are reused between a port's callbacks for one peer.
+type inbox struct {
+	wire.Decoder
+	msgs []*raftpb.Message
+}
+
+// Deliver decodes a batch of frames, lets the engine filter the messages, and passes those that the
+// engine admits to raft. It blocks while raft does; see backpressure.go.
+func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
+	p := r.peers.get(types.ID(from))
+	if p == nil || p.paused.Load() {
+		return
+	}
+	in, direct := &p.inboxes[r.port.index], r.port.name != FabricRelay
+	in.msgs = in.msgs[:0]
+	var latest fabric.Timestamp
+	size := 0
+	for i := range frames {
+		f := &frames[i]
+		size += len(f.Prefix) + len(f.Body)
+		if f.Class >= fabric.ClassAgreed {
+			own := fabric.Frame{Header: f.Header, Body: slices.Clone(f.Body)}
+			r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AgreedFrame(now, from, &own) })
+			continue
+		}
+		if f.Has&fabric.HasTimestamp != 0 && latest.Before(f.Timestamp) {
+			latest = f.Timestamp
+		}
+		if wire.IsAuditFrame(f) {
+			r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AuditFrame(now, from, f.Body, direct) })
+		} else if m, err := r.decode(p, &in.Decoder, f); err != nil {
+			p.refuse(err)
+		} else if m != nil {
+			in.msgs = append(in.msgs, m)
+		}
+	}
+	p.metrics.ReceivedBytes(size)
+	r.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		m.Heard(now, from, latest, direct)
+		in.msgs = slices.DeleteFunc(in.msgs, func(msg *raftpb.Message) bool { return !m.Receive(now, from, msg) })
+	})
+	r.stepper.stepBatch(p, in.msgs)
+	clear(in.msgs)
+}
+
+// decode processes one frame. It returns the message to pass to raft, or nil if the frame was a
+// duplicate or has been passed to another component.
+func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Message, error) {
+	if snapshot.IsFrame(f) {
+		return nil, r.snapshots.transfers.Receive(snapshotPeer{p, r.driver}, f)
+	}
+	if peerhttp.IsFrame(f) {
+		return nil, p.receiveHTTP(f)
+	}
+	m, h, err := d.Receive(f, p.member, r.self())
+	if err != nil {
+		return nil, err
+	}
+	if h.Returned {
+		if h.Sender != r.incarnation {
+			return nil, wire.Refused(p.member, wire.RefusedUnsafe, "the peer sent back a forwarded proposal of another run of this member (incarnation %d, current incarnation %d)", h.Sender, r.incarnation)
+		}
+		r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Returned(now, p.member, m, h.Until) })
+		return nil, nil
+	}
+	if h.Number != 0 && !r.stepper.isNewProposal(p.member, &h) {
+		return nil, nil
+	}
+	p.metrics.Received(m.GetType(), metrics.FormFrame)
+	if m.GetType() != raftpb.MsgProp {
+		return m, nil
+	}
+	err = r.stepper.enqueue(p, m)
+	if h.Number != 0 && errors.Is(err, errProposalsFull) {
+		r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Return(now, p.member, m, h) })
+	}
+	return nil, err
+}
+
+// Gap counts lost frames. No other action is needed, because the sender learns of the loss too and
+// raft retransmits.
+func (r *receiver) Gap(from fabric.MemberID, gap fabric.Gap) {
+	if p := r.peers.get(types.ID(from)); p != nil {
+		p.metrics.Gap(gap)
+	}
+}
+
+// Row handles an update of a peer's row, the state record that the peer broadcasts. It reconstructs
+// the raft messages that the update stands for, such as append responses, and passes them to raft.
+func (r *receiver) Row(from fabric.MemberID, row fabric.Row) {
+	p := r.peers.get(types.ID(from))
+	if p == nil || p.paused.Load() {
+		return
+	}
+	in := &p.inboxes[r.port.index]
+	var err error
+	r.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		in.msgs, err = m.Row(now, &row, r.port.index, in.msgs[:0])
+	})
+	for _, m := range in.msgs {
+		p.metrics.Received(m.GetType(), metrics.FormRow)
+	}
+	r.stepper.stepBatch(p, in.msgs)
+	clear(in.msgs)
+	if err != nil {
+		p.refuse(err)
+	}
+}
+
+// Resolve handles a port's reports that sent frames were acknowledged or lost. Losses are always
+// reported. Acks are reported only if the sender asked for them, which it does for snapshots, HTTP
+// requests, totally ordered messages, proposals and large appends.
+func (r *receiver) Resolve(settled []fabric.Resolution) {
+	r.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		for i := range settled {
+			s := &settled[i]
+			if message := m.Settled(now, s.To, s.Ticket, !s.Acked()); !message || s.Acked() {
+				continue
+			}
+			if p := r.peers.get(types.ID(s.To)); p != nil {
+				p.metrics.Dropped(s.Lane, s.Err)
+				p.metrics.SendFailed()
+			}
+		}
+	})
+	for i := range settled {
+		switch s := &settled[i]; {
+		case peerhttp.IsTicket(s.Ticket):
+			if p := r.peers.get(types.ID(s.To)); p != nil {
+				p.requests.Settled(s.Ticket, s.Acked())
+			}
+		case s.Ticket != 0 && s.Ticket <= engine.MaxTicket:
+			r.snapshots.settled(r.port, s)
+		}
+	}
+}
+
+// Link handles a change of a link's state, which may change the peer's route.
+func (r *receiver) Link(id fabric.MemberID, state fabric.LinkState) {
+	if p := r.peers.get(types.ID(id)); p != nil {
+		r.router.linkChanged(p, r.port, state)
+	}
+}
+
+// detached is called by the stream and relay ports when a connection to a peer has closed.
+func (r *receiver) detached(id fabric.MemberID, d stream.Direction, why error) {
+	if r.port.name == FabricRelay {
+		r.relayEnded(id, d, why)
+	} else {
+		r.streamEnded(id, d, why)
+	}
+}
+
+// streamEnded logs why a control stream that this member dialed has closed. The loss of a stream
+// that the peer dialed is logged as a route change instead.
+func (r *receiver) streamEnded(id fabric.MemberID, d stream.Direction, why error) {
+	if d == stream.Receiving && r.ctx.Err() == nil {
+		if p := r.peers.get(types.ID(id)); p != nil {
+			p.control.Ended(why)
+		}
+		r.lg.Info("lost control stream with peer", r.idField(),
+			zap.String("remote-peer-id", types.ID(id).String()), zap.Error(why))
+	}
+}
+
+// relayEnded handles the closing of a relayed control stream.
+func (r *receiver) relayEnded(id fabric.MemberID, _ stream.Direction, why error) {
+	if p := r.peers.get(types.ID(id)); p != nil && r.ctx.Err() == nil {
+		p.control.LinkChanged()
+		r.lg.Info("relayed control stream closed", r.idField(),
+			zap.String("remote-peer-id", p.id.String()), zap.Error(why))
+	}
+}

@@ -1,0 +1,106 @@
+package transport
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"sync/atomic"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/peerhttp"
+	"github.com/raftdv/dv/internal/wire"
+)
+
+// RoundTripper returns a round tripper for HTTP requests to peer URLs. A request takes the same
+// route as raft's messages, including relays, and is served by the handler that the peer has passed
+// to [Transport.HandleRequests]. Requests to a peer that no fabric reaches, and to other URLs, are
+// passed to direct.
+//
+// Requests and responses are buffered. They are limited to 1 MiB and 127 MiB. A request survives a
+// change from one fabric to another. If the peer restarts, or the route changes between a fabric and
+// none, a GET is repeated and any other request fails at once; the peer may have served it.
+func (t *Transport) RoundTripper(direct http.RoundTripper) http.RoundTripper {
+	return roundTripper{&t.peers, direct}
+}
+
+// HandleRequests sets the handler for requests that peers send with [Transport.RoundTripper].
+// It is normally the handler of the peer listener. Until it is set, requests fail with status 503.
+func (t *Transport) HandleRequests(h http.Handler) { t.requests.handler.Store(&h) }
+
+type roundTripper struct {
+	peers  *peerSet
+	direct http.RoundTripper
+}
+
+func (r roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
+	target := req.URL.String()
+	for _, p := range r.peers.all() {
+		for _, u := range p.control.URLs() {
+			if strings.HasPrefix(target, u+"/") {
+				return p.requests.RoundTrip(req, r.direct)
+			}
+		}
+	}
+	return r.direct.RoundTrip(req)
+}
+
+// A requestRouter serves the HTTP requests that peers send as frames, and keeps each peer's
+// peerhttp.Link on the peer's current route. Only the monitor's goroutine updates the routes.
+type requestRouter struct {
+	*env
+	peers    *peerSet
+	driver   *driver
+	handler  atomic.Pointer[http.Handler] // set by HandleRequests
+	rerouted chan struct{}                // asks the monitor to call updateRoutes
+}
+
+// init connects the router to the other components. It leaves handler unchanged, because
+// HandleRequests may be called before Start.
+func (rr *requestRouter) init(e *env, peers *peerSet, driver *driver) {
+	rr.env = e
+	rr.peers = peers
+	rr.driver = driver
+	rr.rerouted = newSignal()
+}
+
+func (rr *requestRouter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h := rr.handler.Load()
+	if h == nil {
+		http.Error(w, "member "+rr.localID.String()+" does not serve requests yet", http.StatusServiceUnavailable)
+		return
+	}
+	(*h).ServeHTTP(w, r)
+}
+
+// updateRoutes passes each peer's current route to its peerhttp.Link. Only the monitor calls it, so
+// an older route never overwrites a newer one.
+func (rr *requestRouter) updateRoutes() {
+	for _, p := range rr.peers.all() {
+		p.requests.SetRoute(rr.routeTo(p))
+	}
+}
+
+func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
+	port := rr.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.AnswerPort(id, 0) })
+	if port == nil || p.paused.Load() {
+		return peerhttp.Route{}
+	}
+	// The stream fabric has one TCP connection for each direction. A request can be answered only
+	// if the connection that carries the peer's frames is open too.
+	twoWay := port.name != FabricStream || p.control.Dialed() || p.control.Relayed()
+	return peerhttp.Route{
+		Port:        port.port,
+		Incarnation: p.incarnation(),
+		Serves:      twoWay && p.route.Load() >= 0 && p.process().Features&bootstrap.FeatureRequests != 0,
+	}
+}
+
+func (p *peer) receiveHTTP(f *fabric.Frame) error {
+	err := p.requests.Receive(f)
+	if errors.Is(err, peerhttp.ErrBusy) {
+		return &wire.RefusedError{From: p.member, Reason: wire.RefusedBusy, Err: err}
+	}
+	return err
+}

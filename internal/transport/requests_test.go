@@ -1,0 +1,161 @@
+package transport
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// directMarker is a fake round tripper for direct connections to a peer URL. It responds with
+// directStatus, so that a test can tell that a request went this way.
+type directMarker struct{}
+
+const directStatus = http.StatusTeapot
+
+func (directMarker) RoundTrip(*http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: directStatus, Body: http.NoBody}, nil
+}
+
+// request sends a GET with an Authorization header from a to b's URL.
+func request(t *testing.T, a, b *node, path string, direct http.RoundTripper) (status int, body []byte) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.dv.peer(b.id).control.URLs()[0]+path, strings.NewReader("body"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header.Set("Authorization", "token")
+	resp, err := a.dv.RoundTripper(direct).RoundTrip(req)
+	if err != nil {
+		t.Fatalf("request from %s to %s: %v", a.id, b.id, err)
+	}
+	defer resp.Body.Close()
+	if body, err = io.ReadAll(resp.Body); err != nil {
+		t.Fatal(err)
+	}
+	return resp.StatusCode, body
+}
+
+// requestArrives checks that a's requests reach b's handler intact without a direct connection,
+// including a request whose response spans several frames.
+func requestArrives(t *testing.T, a, b *node) {
+	t.Helper()
+	padding := bytes.Repeat([]byte("0123456"), 400_000)
+	b.dv.HandleRequests(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		w.WriteHeader(http.StatusAccepted)
+		fmt.Fprintf(w, "%s %s %s", r.URL.Path, r.Header.Get("Authorization"), body)
+		if r.URL.Path == "/large" {
+			w.Write(padding)
+		}
+	}))
+	for path, want := range map[string]string{"/small": "/small token body", "/large": "/large token body" + string(padding)} {
+		var status int
+		var body []byte
+		eventually(t, "the request travels as frames", func() bool {
+			status, body = request(t, a, b, path, directMarker{})
+			return status != directStatus
+		})
+		if status != http.StatusAccepted || string(body) != want {
+			t.Errorf("%s: got status %d and %d bytes: %.40q", path, status, len(body), body)
+		}
+	}
+}
+
+func TestPeerHTTPRequestsArriveOverEveryFabric(t *testing.T) {
+	for name, config := range map[string]Config{FabricUDP: {}, FabricStream: {Fabrics: []string{FabricStream}}, FabricShm: withShm(t)} {
+		t.Run(name, func(t *testing.T) {
+			nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config})
+			onRoute(t, name, nodes...)
+			requestArrives(t, nodes[0], nodes[1])
+			if series := `raftdv_http_requests_total{form="frame",local="1",peer="2"} `; !strings.Contains(scrape(t), series) || strings.Contains(scrape(t), series+"0\n") {
+				t.Errorf("%s has not counted the requests", series)
+			}
+		})
+	}
+}
+
+func TestRequestsToUnmodifiedEtcdAndOtherURLsUsePlainHTTP(t *testing.T) {
+	nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true}, nodeOptions{})
+	a := nodes[0]
+	eventually(t, "the peer is known to be stock", a.dv.peer(2).isStock)
+	if status, _ := request(t, a, nodes[1], "/leases", directMarker{}); status != directStatus {
+		t.Errorf("stock peer: got status %d", status)
+	}
+	requestArrives(t, a, nodes[2])
+	req := &http.Request{URL: &a.dv.URLs[0]}
+	if resp, err := a.dv.RoundTripper(directMarker{}).RoundTrip(req); err != nil || resp.StatusCode != directStatus {
+		t.Errorf("own URL: got %v, %v", resp, err)
+	}
+}
+
+func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
+	for name, tc := range map[string]struct{ tls, oneWay bool }{"plaintext": {}, "tls": {tls: true}, "one-way cut": {oneWay: true}} {
+		t.Run(name, func(t *testing.T) {
+			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
+				if tc.tls {
+					o.tls = testTLS(t)
+				}
+			})
+			a, b := w.nodes[0], w.nodes[1]
+			requestArrives(t, a, b)
+
+			// The link is cut while a request is being served.
+			b.dv.HandleRequests(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+				w.links.Cut(fabric.MemberID(b.id), fabric.MemberID(a.id))
+				if !tc.oneWay {
+					w.cut(a, b, true)
+				}
+			}))
+			if status, _ := request(t, a, b, "/cut", hangingLink{}); status != http.StatusOK {
+				t.Errorf("request in flight: got status %d", status)
+			}
+			w.await(t, a, b, FabricRelay)
+			requestArrives(t, a, b)
+			requestArrives(t, b, a)
+
+			w.cut(a, b, false)
+			w.await(t, a, b, FabricStream)
+			eventually(t, "the relay is closed", func() bool { return w.nodes[2].dv.local.RelayStats().Open == 0 })
+			requestArrives(t, a, b)
+		})
+	}
+}
+
+// hangingLink is a direct connection that never responds.
+type hangingLink struct{}
+
+func (hangingLink) RoundTrip(req *http.Request) (*http.Response, error) {
+	<-req.Context().Done()
+	return nil, req.Context().Err()
+}
+
+func TestPeerHTTPRequestsCrossSeveralRelays(t *testing.T) {
+	w := startProxied(t, 5, nil)
+	for i, a := range w.nodes {
+		for _, b := range w.nodes[min(i+2, len(w.nodes)):] { // only neighbors stay linked
+			w.cut(a, b, true)
+		}
+	}
+	first, last := w.nodes[0], w.nodes[4]
+	w.await(t, first, last, FabricRelay)
+	requestArrives(t, first, last)
+}
+
+func TestTrustFabricOptionKeepsHTTPRequestsWorkingWhilePeerURLIsDown(t *testing.T) {
+	w := linkProxied(t, 2, func(_ int, o *nodeOptions) {
+		o.config = Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}
+	})
+	a, b := w.nodes[0], w.nodes[1]
+	onRoute(t, FabricUDP, a, b)
+	w.cut(a, b, true)
+	eventually(t, "the control stream is closed", func() bool { return !a.dv.peer(b.id).control.Dialed() })
+	requestArrives(t, a, b)
+}

@@ -1,0 +1,242 @@
+package transport
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/ordered"
+)
+
+// A RollbackMode selects how a Transport handles a disk rollback, in which a member restarts with a
+// log or term that is older than what it had acknowledged.
+type RollbackMode uint8
+
+const (
+	// RollbackDetect reports the member in the log, the state and the metrics. It delays nothing
+	// and never changes the leader. If raft would panic, the member calls Config.OnFatal instead.
+	RollbackDetect RollbackMode = iota
+	// RollbackRecover also prevents the member from voting until it has caught up, and transfers
+	// leadership so that it can catch up. Every starting member waits for its peers for at most one
+	// election timeout. Only the log is recovered. A program whose state machine can be restored
+	// separately from the log must verify it; see Config.StateHandler.
+	RollbackRecover
+	// RollbackOff disables the detection of disk rollbacks.
+	RollbackOff
+)
+
+// StatePath is the path under a peer URL at which Config.StateHandler is served.
+const StatePath = "/raft/dv-state"
+
+// A RollbackError reports that the leader relies on entries that this member acknowledged but no
+// longer has.
+type RollbackError struct {
+	Leader types.ID
+	// Commit is the commit index that the leader sent, and LastIndex is the last index in this
+	// member's log.
+	Commit, LastIndex uint64
+}
+
+// Error implements the error interface.
+func (e *RollbackError) Error() string {
+	return fmt.Sprintf("this member was rolled back: it had acknowledged the log up to index %d to leader %s, but its log ends at index %d",
+		e.Commit, e.Leader, e.LastIndex)
+}
+
+// SetUnverified records whether the program has yet to verify that its state machine matches the
+// cluster's log. An unverified member does not campaign. SetUnverified has no effect without
+// RollbackRecover.
+func (t *Transport) SetUnverified(unverified bool) {
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.SetUnverified(now, unverified) })
+}
+
+// RolledBack reports whether this member is known to have started from a rolled-back log.
+func (t *Transport) RolledBack() bool {
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+	return t.driver.engine.RolledBack()
+}
+
+// RollbackState describes a member's most recent rollback: a restart with an older log than it had
+// acknowledged. Previous is its log position before the restart, and Current is its position after.
+type RollbackState struct {
+	Member   string      `json:"member"`
+	Time     time.Time   `json:"time"`
+	Previous LogPosition `json:"previous"`
+	Current  LogPosition `json:"current"`
+	// Recovered reports whether the member has caught up since. With RollbackRecover, it does not
+	// vote until then. BlockedReason explains what is delaying the recovery, if that is known.
+	Recovered     bool   `json:"recovered"`
+	BlockedReason string `json:"blocked_reason,omitempty"`
+	// Count is the number of times that the member's disk was rolled back since the reporting
+	// process started.
+	Count uint64 `json:"count"`
+}
+
+// String describes the member's log position before and after its disk was rolled back.
+func (r *RollbackState) String() string {
+	if r.Previous.LastTerm == r.Current.LastTerm && r.Previous.LastIndex == r.Current.LastIndex {
+		return fmt.Sprintf("member %s was rolled back from term %d to term %d", r.Member, r.Previous.Term, r.Current.Term)
+	}
+	return fmt.Sprintf("member %s was rolled back from index %s to %s", r.Member, r.Previous.last(), r.Current.last())
+}
+
+// A LogPosition is a member's current term and the last entry on its disk.
+type LogPosition struct {
+	Term      uint64 `json:"term"`
+	LastTerm  uint64 `json:"last_term"`
+	LastIndex uint64 `json:"last_index"`
+}
+
+// last formats the term and index of the last log entry. The term is unknown if the position was
+// learned from a leader that runs unmodified etcd.
+func (s LogPosition) last() string {
+	if s.LastTerm == 0 && s.LastIndex != 0 {
+		return fmt.Sprint(s.LastIndex)
+	}
+	return fmt.Sprintf("%d (term %d)", s.LastIndex, s.LastTerm)
+}
+
+// A RollbackEvent reports a disk rollback or a step in the recovery from it. Event.Peer is the
+// member whose disk was rolled back.
+type RollbackEvent struct {
+	// Kind is "detected", "recovered", "leader-transfer", "transfer-blocked", "waiting" or
+	// "leader-unsupported".
+	Kind string `json:"kind"`
+	Text string `json:"text"`
+}
+
+// rollbackKinds maps the engine's events to their public names and log levels.
+var rollbackKinds = map[engine.RollbackEventKind]struct {
+	name  string
+	level zapcore.Level
+}{
+	engine.RollbackDetected:    {"detected", zapcore.WarnLevel},
+	engine.RollbackRecovered:   {"recovered", zapcore.InfoLevel},
+	engine.RollbackHandover:    {"leader-transfer", zapcore.InfoLevel},
+	engine.RollbackNoSuccessor: {"transfer-blocked", zapcore.WarnLevel},
+	engine.RollbackWaiting:     {"waiting", zapcore.WarnLevel},
+	engine.RollbackNoHandover:  {"leader-unsupported", zapcore.WarnLevel},
+}
+
+// A rollbackTracker records and reports the disk rollbacks that the engine detects.
+type rollbackTracker struct {
+	*env
+	peers    *peerSet
+	driver   *driver
+	notifier *notifier
+	errorC   chan<- error
+	byMember map[fabric.MemberID]RollbackState // guarded by driver.mu
+}
+
+// setPosition gives the new engine the position of this member's log, if it is known.
+func (rb *rollbackTracker) setPosition() {
+	if rb.cfg.LogPosition != nil {
+		rb.driver.engine.Position(rb.cfg.LogPosition())
+		rb.driver.engine.SetUnverified(rb.driver.now(), rb.cfg.StateHandler != nil)
+	}
+}
+
+// handle updates a member's RollbackState and schedules a report. The caller must hold driver.mu.
+func (rb *rollbackTracker) handle(v *engine.RollbackEvent) {
+	r := rb.byMember[v.Member]
+	switch text := rollbackText(v); v.Kind {
+	case engine.RollbackDetected:
+		r = RollbackState{Time: time.Now(), Previous: LogPosition(v.Previous), Current: LogPosition(v.Current), Count: r.Count + 1}
+	case engine.RollbackRecovered:
+		r.Recovered = true
+		r.BlockedReason = ""
+	case engine.RollbackHandover:
+		r.BlockedReason = ""
+	case engine.RollbackNoSuccessor, engine.RollbackWaiting, engine.RollbackNoHandover:
+		r.BlockedReason = text
+	}
+	rb.byMember[v.Member] = r
+	rb.notifier.post(func(at time.Time) { rb.report(at, v) })
+}
+
+func (rb *rollbackTracker) report(at time.Time, v *engine.RollbackEvent) {
+	if v.Kind == engine.RollbackFatal {
+		rb.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Previous.LastIndex, LastIndex: v.Current.LastIndex})
+		return
+	}
+	kind, text := rollbackKinds[v.Kind], rollbackText(v)
+	processEvents.add(Event{Time: at, Member: rb.localID.String(), Peer: v.Member.String(), Rollback: &RollbackEvent{kind.name, text}})
+	rb.lg.Log(kind.level, text, rb.idField())
+}
+
+// fatal notifies the program that this member must stop.
+func (rb *rollbackTracker) fatal(err error) {
+	if rb.cfg.OnFatal != nil {
+		rb.cfg.OnFatal(err)
+		return
+	}
+	rb.lg.Error("this member must stop because its log lacks entries that it had acknowledged", rb.idField(), zap.Error(err))
+	select {
+	case rb.errorC <- err:
+	default:
+	}
+}
+
+func rollbackText(v *engine.RollbackEvent) string {
+	who := fmt.Sprintf("member %s", v.Member)
+	switch v.Kind {
+	case engine.RollbackDetected:
+		return (&RollbackState{Member: v.Member.String(), Previous: LogPosition(v.Previous), Current: LogPosition(v.Current)}).String()
+	case engine.RollbackRecovered:
+		if v.Took == 0 {
+			return who + " had already recovered when this member learned of its disk rollback"
+		}
+		return fmt.Sprintf("%s recovered %.1f s after its disk rollback", who, v.Took.Seconds())
+	case engine.RollbackHandover:
+		return fmt.Sprintf("transferring leadership to member %s so that %s can catch up", v.Other, who)
+	case engine.RollbackNoSuccessor:
+		if v.Other == 0 {
+			return fmt.Sprintf("cannot transfer leadership to let %s catch up: no other voter is available", who)
+		}
+		return fmt.Sprintf("cannot transfer leadership to let %s catch up: member %s is %d entries behind", who, v.Other, v.Lacks)
+	case engine.RollbackWaiting:
+		var missing []string
+		for _, id := range v.Missing {
+			missing = append(missing, "member "+id.String())
+		}
+		return fmt.Sprintf("%s will not vote or acknowledge entries until it hears from %s: no other member may know its previous log position", who, strings.Join(missing, " and "))
+	}
+	return fmt.Sprintf("%s cannot catch up while member %s leads, because that member runs stock etcd or has recovery disabled: run etcdctl move-leader there", who, v.Other)
+}
+
+// states returns an entry for this member and for each peer. Count is 0 for members that were never
+// rolled back.
+func (rb *rollbackTracker) states() (all []RollbackState) {
+	ids := []fabric.MemberID{rb.self()}
+	for _, p := range rb.peers.all() {
+		ids = append(ids, p.member)
+	}
+	rb.driver.mu.Lock()
+	defer rb.driver.mu.Unlock()
+	for _, id := range ids {
+		r := rb.byMember[id]
+		r.Member = id.String()
+		all = append(all, r)
+	}
+	return all
+}
+
+func (rb *rollbackTracker) stats() (all []metrics.Disk) {
+	for _, r := range rb.states() {
+		d := metrics.Disk{Member: r.Member, Rollbacks: r.Count, Unrecovered: r.Count > 0 && !r.Recovered}
+		if r.Previous.LastIndex > r.Current.LastIndex {
+			d.Lost = r.Previous.LastIndex - r.Current.LastIndex
+		}
+		all = append(all, d)
+	}
+	return all
+}

@@ -1,0 +1,186 @@
+package transport
+
+import (
+	"errors"
+	"sync"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Send sends each message to the peer in its To field. It never blocks. As in rafthttp, messages to
+// member 0 and to unknown members are dropped. If a message cannot be sent, its peer is reported to
+// raft as unreachable.
+func (t *Transport) Send(msgs []*raftpb.Message) {
+	s := scratches.Get().(*scratch)
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		s.frames = m.Send(now, msgs, s.frames)
+		t.driver.publishInBackground()
+	})
+	t.sender.transmit(s)
+}
+
+// A sender passes outgoing messages to ports, to the snapshotter or to rafthttp, as the engine
+// directs. It has no state of its own. Its transmit method runs on the goroutine that called Send.
+type sender struct {
+	*env
+	inner     *rafthttp.Transport
+	ports     *portSet
+	peers     *peerSet
+	driver    *driver
+	snapshots *snapshotter
+}
+
+// scratch holds the buffers for one call of Send. They can be reused afterwards, because ports copy
+// what they send.
+type scratch struct {
+	frames  []engine.Frame
+	batches [8]wire.Batch // one batch for each port; there are fewer than 8 ports
+}
+
+var scratches = sync.Pool{New: func() any { return new(scratch) }}
+
+// transmit sends each frame in s over the route that the engine chose for it, and returns s to the
+// pool.
+func (sn *sender) transmit(s *scratch) {
+	numbered := false
+	var inner []*raftpb.Message
+	for i := range s.frames {
+		f := &s.frames[i]
+		p := sn.peers.get(types.ID(f.To))
+		switch {
+		case f.By == engine.UnknownPeer:
+			inner = append(inner, f.M) // The target is not a peer, but rafthttp may know it from AddRemote.
+		case p == nil:
+		case f.By == engine.ByTransfer:
+			sn.snapshots.sendEmbedded(p, f.M)
+		case f.By == engine.ByRow:
+			p.metrics.Sent(f.M.GetType(), metrics.FormRow)
+		case f.By == engine.ByOrder:
+			p.metrics.Sent(f.M.GetType(), metrics.FormOrdered)
+		case f.By == engine.NoCarrier && p.mayUseRafthttp():
+			inner = append(inner, p.withProof(f.M))
+			p.metrics.Sent(f.M.GetType(), metrics.FormRafthttp)
+			if p.route.Load() >= 0 {
+				p.metrics.Fallback(metrics.FallbackTooLarge)
+			}
+		case f.By == engine.NoCarrier:
+			p.metrics.SendFailed()
+			sn.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Lost(now, f) })
+		default:
+			size := s.batches[f.By].Add(f.To, f.M, &f.Label, i)
+			p.metrics.Sent(f.M.GetType(), metrics.FormFrame)
+			p.metrics.SentBytes(size)
+			numbered = numbered || f.Proposal.Number != 0
+		}
+	}
+	for i, port := range sn.ports.list {
+		if b := &s.batches[i]; len(b.Out) > 0 {
+			if err := port.port.Send(b.Out); err != nil {
+				sn.refused(s.frames, b, err)
+			}
+			b.Reset()
+		}
+	}
+	if numbered {
+		sn.markSent(s.frames)
+	}
+	if len(inner) > 0 {
+		sn.inner.Send(inner)
+	}
+	clear(s.frames)
+	s.frames = s.frames[:0]
+	scratches.Put(s)
+}
+
+// markSent records that the forwarded proposals in frames were passed to a port.
+func (sn *sender) markSent(frames []engine.Frame) {
+	sn.driver.mu.Lock()
+	defer sn.driver.mu.Unlock()
+	sn.driver.engine.MarkSent(frames)
+}
+
+// refused tells the engine which frames a port has rejected.
+func (sn *sender) refused(frames []engine.Frame, b *wire.Batch, err error) {
+	refused, ok := errors.AsType[*fabric.SendError](err)
+	if !ok {
+		sn.lg.Sugar().Warnf("failed to send a batch of raft messages: %v", err)
+		return
+	}
+	sn.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		for _, r := range refused.Refused {
+			f := &frames[b.Ref(r.Index, r.To)]
+			if known := m.Refused(now, f, errors.Is(r.Err, fabric.ErrNoCredit)); known {
+				continue
+			}
+			if p := sn.peers.get(types.ID(r.To)); p != nil {
+				p.metrics.Dropped(f.Lane, r.Err)
+				p.metrics.SendFailed()
+			}
+		}
+	})
+}
+
+// run sends the frames that the engine produces outside of Send, in order: ordered frames, audit
+// statements and retransmissions.
+func (sn *sender) run() {
+	for {
+		select {
+		case <-sn.driver.actions:
+		case <-sn.ctx.Done():
+			return
+		}
+		for sn.ctx.Err() == nil {
+			var a engine.Action
+			var ok bool
+			sn.driver.input(func(m *engine.Engine, now ordered.Instant) { a, ok = m.Next(now) })
+			if !ok {
+				break
+			}
+			if a.Frame != nil {
+				s := scratches.Get().(*scratch)
+				s.frames = append(s.frames, *a.Frame)
+				sn.transmit(s)
+				sn.peers.get(types.ID(a.Frame.To)).countResent(a.Frame)
+				continue
+			}
+			if a.Audit != nil {
+				// Ignore a send error, because a peer asks again for any signed audit record that
+				// it has missed.
+				_ = sn.ports.list[a.Port].port.Send([]fabric.Outgoing{*a.Audit})
+			}
+			for _, d := range a.Deliveries {
+				err := sn.ports.list[d.Port].port.Send([]fabric.Outgoing{{
+					To:        d.To,
+					Body:      a.Order.Body,
+					Lane:      fabric.LaneControl,
+					Class:     a.Order.Class,
+					Stream:    a.Order.Stream,
+					Timestamp: a.Order.Timestamp,
+					Ticket:    a.Ticket,
+				}})
+				if refused, ok := errors.AsType[*fabric.SendError](err); ok {
+					sn.driver.input(func(m *engine.Engine, now ordered.Instant) {
+						for _, r := range refused.Refused {
+							m.Settled(now, r.To, a.Ticket, true)
+						}
+					})
+				}
+			}
+		}
+	}
+}
+
+// countResent counts a retransmitted proposal. p may be nil.
+func (p *peer) countResent(f *engine.Frame) {
+	if p != nil && f.Proposal.Number != 0 {
+		p.metrics.ProposalResent()
+	}
+}

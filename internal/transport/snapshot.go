@@ -1,0 +1,175 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/transport/snapshot"
+	"github.com/raftdv/dv/ordered"
+)
+
+var errMemberNotFound = errors.New("member not found")
+
+// A snapshotter decides whether each snapshot is sent in chunks over a fabric or in one request
+// over rafthttp, and reports the result to raft. The transfers run on goroutines of package
+// snapshot.
+type snapshotter struct {
+	*env
+	inner     *rafthttp.Transport
+	peers     *peerSet
+	driver    *driver
+	stepper   *stepper
+	transfers *snapshot.Transfers
+}
+
+// start prepares for transfers. Received databases are saved with store.
+func (ss *snapshotter) start(store *snap.Snapshotter) {
+	ss.transfers = snapshot.New(snapshot.Config{
+		Self:        ss.self(),
+		Logger:      ss.lg,
+		Snapshotter: store,
+		Process:     ss.stepper.step,
+		Window:      ss.cfg.SnapshotWindow,
+		Stall:       ss.cfg.SnapshotStallTimeout,
+	})
+}
+
+// SendSnapshot sends a snapshot in the background. It reports the result to raft and closes m.
+func (t *Transport) SendSnapshot(m *snap.Message) {
+	p := t.peers.get(types.ID(m.GetTo()))
+	switch {
+	case p == nil:
+		m.CloseWithError(errMemberNotFound)
+	case !p.paused.Load() && p.canSendSnapshotFrames():
+		t.snapshots.sendFrames(p, m, m.CloseWithError)
+	case p.mayUseRafthttp():
+		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
+		m.Message = p.withProof(m.Message)
+		t.inner.SendSnapshot(m)
+	default:
+		t.snapshots.failed(p, m, m.CloseWithError, fmt.Errorf("no fabric reaches member %s", p.id))
+	}
+}
+
+// canSendSnapshotFrames reports whether a snapshot can be sent as frames, which requires a route in
+// both directions. Unless RequireFabric is set, it returns false once after the peer has failed to
+// respond to a snapshot, so that the next one uses rafthttp.
+func (p *peer) canSendSnapshotFrames() bool {
+	if p.route.Load() < 0 || p.process().Features&bootstrap.FeatureSnapshots == 0 {
+		return false
+	}
+	return p.env.cfg.RequireFabric || (p.control.Dialed() || p.control.Relayed()) && !p.snapshotUnanswered.Swap(false)
+}
+
+// sendEmbedded sends a snapshot whose data is contained in the message, as is usual for programs
+// with a small state.
+func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
+	// Without rafthttp, the transfer waits for a fabric and reports a failure if none appears.
+	if !p.canSendSnapshotFrames() && p.mayUseRafthttp() {
+		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
+		ss.inner.Send([]*raftpb.Message{p.withProof(m)})
+		return
+	}
+	ss.sendFrames(p, &snap.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
+}
+
+// sendFrames sends a snapshot in chunks over a fabric, and reports the result to raft as rafthttp
+// does.
+func (ss *snapshotter) sendFrames(p *peer, m *snap.Message, closed func(error)) {
+	start := time.Now()
+	p.metrics.Sent(raftpb.MsgSnap, metrics.FormFrame)
+	done := p.metrics.SnapshotSending()
+	ss.transfers.Send(snapshotPeer{p, ss.driver}, m, func(heard bool, err error) {
+		defer done()
+		if err != nil {
+			p.snapshotUnanswered.Store(!heard)
+			ss.failed(p, m, closed, err)
+			return
+		}
+		closed(nil)
+		ss.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
+		p.metrics.SnapshotSent(uint64(m.TotalSize), time.Since(start))
+	})
+}
+
+// failed reports a failed snapshot to raft, which will send another one after a delay.
+func (ss *snapshotter) failed(p *peer, m *snap.Message, closed func(error), err error) {
+	closed(err)
+	ss.raft.ReportUnreachable(m.GetTo())
+	ss.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
+	p.metrics.SnapshotSendFailed()
+}
+
+// settled handles the ack or loss of a snapshot frame.
+func (ss *snapshotter) settled(port *fabricPort, s *fabric.Resolution) {
+	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.name == FabricStream {
+		ss.driver.input(func(m *engine.Engine, now ordered.Instant) { m.BulkLost(now, p.member) })
+	}
+	ss.transfers.Settled(s.Ticket, !s.Acked())
+}
+
+// snapshotPeer adapts a peer to the interface that package snapshot uses.
+type snapshotPeer struct {
+	*peer
+	driver *driver
+}
+
+func (p snapshotPeer) ID() fabric.MemberID { return p.member }
+
+func (p snapshotPeer) Incarnation() uint64 { return p.incarnation() }
+
+func (p snapshotPeer) Context() context.Context { return p.ctx }
+
+func (p snapshotPeer) CanReply() bool { return p.port(fabric.LaneControl, 0) != nil }
+
+// Send sends one frame of a transfer. Responses use the current route or any link that is up. Bulk
+// frames use the port that the engine chooses for snapshots, and carry a timestamp.
+func (p snapshotPeer) Send(f fabric.Outgoing) error {
+	if p.paused.Load() {
+		return fabric.ErrLinkDown
+	}
+	port := p.port(f.Lane, len(f.Prefix[0])+len(f.Body))
+	if port == nil {
+		return fabric.ErrLinkDown
+	}
+	if f.Lane == fabric.LaneBulk {
+		p.driver.input(func(m *engine.Engine, now ordered.Instant) { _, f.Timestamp = m.Number(now, f.Class) })
+	}
+	f.To = []fabric.MemberID{p.member}
+	return port.port.Send([]fabric.Outgoing{f})
+}
+
+func (p snapshotPeer) port(lane fabric.Lane, size int) *fabricPort {
+	return p.driver.port(p.peer, func(m *engine.Engine, id fabric.MemberID) int {
+		if lane == fabric.LaneBulk {
+			return m.BulkPort(p.driver.now(), id, size)
+		}
+		return m.AnswerPort(id, size)
+	})
+}
+
+func (p snapshotPeer) Receiving() (ended func(error)) {
+	start, done := time.Now(), p.metrics.SnapshotReceiving()
+	return func(err error) {
+		defer done()
+		if err != nil {
+			p.metrics.SnapshotReceiveFailed()
+			return
+		}
+		p.metrics.SnapshotReceived(time.Since(start))
+	}
+}

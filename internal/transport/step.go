@@ -1,0 +1,247 @@
+package transport
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// A stepper passes received messages to Raft.Process. Most messages are passed on the goroutine
+// that received them. Forwarded proposals are passed by one runProposals goroutine for each peer.
+// The run goroutine passes the messages that the engine has generated itself, or has withheld and
+// then released.
+type stepper struct {
+	*env
+	peers    *peerSet
+	driver   *driver
+	released releaseQueue
+}
+
+// step passes a message to raft, unless the engine withholds or drops it.
+func (st *stepper) step(ctx context.Context, m *raftpb.Message) error {
+	return st.stepFrom(ctx, fabric.MemberID(m.GetFrom()), m)
+}
+
+// stepFrom is like step, but takes the sending peer explicitly, because the From field of a
+// forwarded proposal may name any member.
+func (st *stepper) stepFrom(ctx context.Context, from fabric.MemberID, m *raftpb.Message) error {
+	p, pass := st.peers.get(types.ID(from)), true
+	st.driver.input(func(e *engine.Engine, now ordered.Instant) { pass = e.Receive(now, from, m) })
+	if !pass {
+		return nil
+	}
+	if engine.IsAttempt(m) {
+		defer st.stepped(m)
+	}
+	return st.stepAdmitted(ctx, p, []*raftpb.Message{m})
+}
+
+// stepAdmitted passes messages to raft after the engine has let them through. It first waits until
+// all messages that were withheld earlier have reached raft, so that these do not overtake them.
+func (st *stepper) stepAdmitted(ctx context.Context, p *peer, msgs []*raftpb.Message) (failed error) {
+	// Count the messages as waiting for raft, so that their sender is not considered silent. A
+	// proposal, which is always alone in its batch, is not counted, because it may wait a long time
+	// for a leader.
+	if len(msgs) > 0 && p != nil && msgs[0].GetType() != raftpb.MsgProp {
+		p.inRaft.Add(1)
+		st.driver.inRaft.Add(1)
+		defer p.inRaft.Add(-1)
+		defer st.driver.inRaft.Add(-1)
+	}
+	for _, m := range msgs {
+		if drained := st.released.whenDrained(); drained != nil && p != nil {
+			select {
+			case <-drained:
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-st.ctx.Done():
+				return st.ctx.Err()
+			}
+		}
+		if err := st.raft.Process(ctx, m); err != nil {
+			failed = err
+		}
+	}
+	return failed
+}
+
+// stepBatch calls stepAdmitted for a peer's messages and logs any error.
+func (st *stepper) stepBatch(p *peer, msgs []*raftpb.Message) {
+	st.logError(p, st.stepAdmitted(p.ctx, p, msgs))
+}
+
+func (st *stepper) stepOne(p *peer, m *raftpb.Message) {
+	st.logError(p, st.stepFrom(p.ctx, p.member, m))
+}
+
+func (st *stepper) logError(p *peer, err error) {
+	if err != nil && p.ctx.Err() == nil {
+		st.lg.Warn("failed to process Raft message", zap.Error(err))
+	}
+}
+
+func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
+	if m.GetType() != raftpb.MsgProp {
+		st.stepOne(p, m)
+		return nil
+	}
+	select {
+	case p.proposals <- m:
+		return nil
+	default:
+		return &wire.RefusedError{From: p.member, Reason: wire.RefusedBusy, Err: errProposalsFull}
+	}
+}
+
+// runProposals passes a peer's forwarded proposals to raft. It has its own goroutine because raft
+// blocks proposals while there is no leader, and that must not delay other messages.
+func (st *stepper) runProposals(p *peer) {
+	for {
+		select {
+		case m := <-p.proposals:
+			if !st.driver.waitAfterStall(p.ctx) {
+				return
+			}
+			st.stepOne(p, m)
+		case <-p.ctx.Done():
+			return
+		}
+	}
+}
+
+func (st *stepper) isNewProposal(from fabric.MemberID, h *wire.ProposalHeader) bool {
+	st.driver.mu.Lock()
+	defer st.driver.mu.Unlock()
+	return st.driver.engine.IsNew(from, h)
+}
+
+// stepped notifies the engine that the proposal in m has been passed to raft.
+func (st *stepper) stepped(m *raftpb.Message) {
+	st.driver.mu.Lock()
+	defer st.driver.mu.Unlock()
+	st.driver.engine.Stepped(m)
+}
+
+// run passes the messages in the releaseQueue to raft. It has its own goroutine because raft may
+// block.
+func (st *stepper) run() {
+	for {
+		select {
+		case <-st.released.queued:
+		case <-st.ctx.Done():
+			return
+		}
+		for items, lost := st.released.next(); len(items) > 0; items, lost = st.released.next() {
+			if lost > 0 {
+				st.lg.Warn("dropped queued messages because raft is not accepting them; its loop or its disk may be stuck",
+					st.idField(), zap.Int("lost", lost))
+			}
+			for _, it := range items {
+				if !it.Campaign || st.mayCampaign(it.at) {
+					st.stepReleased(it.Message)
+				}
+			}
+		}
+	}
+}
+
+// mayCampaign reports whether a request to campaign, queued at the given time, is still valid. The
+// request expires when the other members stop waiting for this member's campaign, or when the
+// election mode is switched off.
+func (st *stepper) mayCampaign(since time.Duration) bool {
+	st.driver.mu.Lock()
+	defer st.driver.mu.Unlock()
+	a := st.driver.engine.Arbiter()
+	return a.State().Mode == election.On && time.Since(st.started) <= since+a.AttemptTimeout()
+}
+
+func (st *stepper) stepReleased(m *raftpb.Message) {
+	ctx := st.ctx
+	if p := st.peers.get(types.ID(m.GetFrom())); p != nil {
+		ctx = p.ctx
+	}
+	if err := st.raft.Process(ctx, m); err != nil && ctx.Err() == nil {
+		st.lg.Warn("failed to process Raft message", zap.Error(err))
+	}
+}
+
+// maxReleaseQueue limits the length of a releaseQueue. When it overflows, the oldest messages are
+// dropped, which raft tolerates.
+const maxReleaseQueue = 4096
+
+// A releaseQueue holds messages for raft that do not come straight from the network: those that the
+// election state machine withheld and has now released, and its own requests to campaign.
+type releaseQueue struct {
+	// busy is set while messages are queued or being stepped. It is written under mu, and read
+	// without it for every received message.
+	busy    atomic.Bool
+	mu      sync.Mutex // guards the fields below
+	items   []releasedMessage
+	lost    int           // messages dropped since the last call of next
+	drained chan struct{} // closed when busy is cleared; nil if no goroutine is waiting
+	queued  chan struct{} // signaled when items is not empty
+}
+
+type releasedMessage struct {
+	engine.ToRaft
+	at time.Duration
+}
+
+func (q *releaseQueue) init() { q.queued = make(chan struct{}, 1) }
+
+func (q *releaseQueue) add(msgs []engine.ToRaft, now time.Duration) {
+	q.mu.Lock()
+	for _, m := range msgs {
+		q.items = append(q.items, releasedMessage{m, now})
+	}
+	if n := len(q.items) - maxReleaseQueue; n > 0 {
+		q.items = append(q.items[:0], q.items[n:]...)
+		q.lost += n
+	}
+	q.busy.Store(true)
+	q.mu.Unlock()
+	signal(q.queued)
+}
+
+// next removes and returns the queued messages, along with the number dropped since the previous
+// call. If the queue is empty, all earlier messages have been stepped, so next marks the queue as
+// drained.
+func (q *releaseQueue) next() (items []releasedMessage, lost int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	items, lost, q.items, q.lost = q.items, q.lost, nil, 0
+	if len(items) == 0 {
+		q.busy.Store(false)
+		if q.drained != nil {
+			close(q.drained)
+			q.drained = nil
+		}
+	}
+	return items, lost
+}
+
+// whenDrained returns a channel that is closed once all queued messages have been stepped, or nil
+// if there are none.
+func (q *releaseQueue) whenDrained() <-chan struct{} {
+	if !q.busy.Load() {
+		return nil
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.busy.Load() && q.drained == nil {
+		q.drained = make(chan struct{})
+	}
+	return q.drained
+}

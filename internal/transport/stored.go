@@ -1,0 +1,50 @@
+package transport
+
+import (
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Stored records that the snapshot, entries and hard state of a Ready are on stable storage. Call
+// it for every Ready, before advancing raft and, at a member that is not the leader, before sending
+// the Ready's messages. It does nothing unless Config sets QuorumReads, EarlyCommit, ConfirmLeader,
+// LogPosition, Audit or ProposalID.
+func (t *Transport) Stored(rd *raft.Ready) {
+	written := t.tracksLog() && (!raft.IsEmptySnap(rd.Snapshot) || len(rd.Entries) > 0)
+	if !written && t.cfg.ProposalID == nil {
+		return
+	}
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		if written {
+			m.Stored(now, rd.Snapshot, rd.Entries)
+		}
+		m.Ready(now, rd)
+	})
+}
+
+// Queued takes the place of Stored for a Ready whose entries are written in the background. Such a
+// Ready must only append entries and advance the commit index. The program must call Synced when
+// the entries are on stable storage, and only then acknowledge them.
+func (t *Transport) Queued(rd *raft.Ready) {
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		m.Queued(now, rd.Entries)
+		m.Ready(now, rd)
+	})
+}
+
+// Synced records that entries of Readys that are passed to Queued are on stable storage. Calls must
+// be in the order of the log, and must precede the next call of Stored.
+func (t *Transport) Synced(entries []*raftpb.Entry) {
+	if t.tracksLog() {
+		t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Synced(now, nil, entries) })
+	}
+}
+
+// tracksLog reports whether any enabled feature needs to know which entries are on disk.
+func (t *Transport) tracksLog() bool {
+	c := &t.cfg
+	return c.QuorumReads || c.EarlyCommit || c.ConfirmLeader || c.LogPosition != nil || c.Audit
+}
