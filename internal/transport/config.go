@@ -207,6 +207,9 @@ type Config struct {
 	// ProposalQueue limits how many forwarded proposals from one peer may wait for raft. The
 	// default is 4096, as in rafthttp.
 	ProposalQueue int
+	// Frames, if not nil, receives the opaque frames of a program that runs many raft groups; see
+	// Transport.SendFrame. Relays then work without Members.
+	Frames FrameHandler
 
 	// Tests set these fields. lookup replaces the DNS resolver, and skipWarmUp disables the warm-up
 	// period.

@@ -144,6 +144,9 @@ func (h *controlHandler) reachedDirectly() bool {
 func (h *controlHandler) Died() {
 	p := h.peer
 	h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Gone(now, p.member) })
+	if h.cfg.Frames != nil {
+		h.cfg.Frames.Exited(p.member)
+	}
 }
 
 // Responded is called when a server responds at one of the peer's current URLs. If rafthttp was in

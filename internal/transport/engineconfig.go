@@ -65,8 +65,10 @@ func (t *Transport) initEngine() error {
 	if cfg.Audit = t.cfg.Audit; cfg.Audit {
 		t.audit = t.newAudit()
 	}
-	if t.cfg.Members != nil {
+	if t.cfg.Members != nil || t.cfg.Frames != nil {
 		cfg.Links = &engine.LinkConfig{SuspectAfter: engine.SuspectAfter, Heartbeat: t.cfg.Heartbeat, IdleHeartbeat: orderIdleBeat}
+	}
+	if t.cfg.Members != nil {
 		cfg.Elections = &election.Config{
 			Self:          t.self(),
 			SuspectAfter:  engine.SuspectAfter,

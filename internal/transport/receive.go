@@ -79,6 +79,9 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 // decode processes one frame. It returns the message to pass to raft, or nil if the frame was a
 // duplicate or has been passed to another component.
 func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Message, error) {
+	if isOpaque(f) {
+		return nil, r.deliverOpaque(p, f)
+	}
 	if snapshot.IsFrame(f) {
 		return nil, r.snapshots.transfers.Receive(snapshotPeer{p, r.driver}, f)
 	}
@@ -162,6 +165,8 @@ func (r *receiver) Resolve(settled []fabric.Resolution) {
 			if p := r.peers.get(types.ID(s.To)); p != nil {
 				p.requests.Settled(s.Ticket, s.Acked())
 			}
+		case isFrameTicket(s.Ticket):
+			r.cfg.Frames.Settled(s.To, s.Ticket-frameTickets, s.Acked())
 		case s.Ticket != 0 && s.Ticket <= engine.MaxTicket:
 			r.snapshots.settled(r.port, s)
 		}
