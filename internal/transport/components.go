@@ -8,8 +8,6 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/transport/auditor"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
@@ -30,10 +28,10 @@ import (
 type components struct {
 	env // env.go
 
-	inner *rafthttp.Transport // etcd's own transport, the fallback for peers that no fabric reaches
-	local bootstrap.Local     // dials and accepts control streams
-	ports portSet             // ports.go: the open fabrics
-	peers peerSet             // peers.go: the other members
+	inner Fallback        // etcd's own transport, the fallback for peers that no fabric reaches
+	local bootstrap.Local // dials and accepts control streams
+	ports portSet         // ports.go: the open fabrics
+	peers peerSet         // peers.go: the other members
 
 	driver   driver           // driver.go: runs the protocol engine with a lock and a clock
 	notifier notifier         // notify.go: logs and publishes events outside the driver's lock
@@ -70,7 +68,11 @@ func (t *Transport) assemble() {
 	e.started = time.Now()
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 
-	t.inner = t.newInner()
+	e.hasFallback = !t.opened
+	t.inner = noFallback{}
+	if e.hasFallback {
+		t.inner = t.newInner()
+	}
 	t.ports = portSet{env: e, urls: t.URLs}
 
 	driver.env = e

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
@@ -19,7 +17,7 @@ import (
 type controlHandler struct {
 	*env
 	peer       *peer
-	inner      *rafthttp.Transport
+	inner      Fallback
 	ports      *portSet
 	driver     *driver
 	snapshots  *snapshotter
@@ -108,7 +106,7 @@ func (h *controlHandler) Connected(heard bool) {
 func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
 	stranger := errors.Is(err, bootstrap.ErrUnknownMember)
-	if h.cfg.RequireFabric && stranger {
+	if h.hasFallback && h.cfg.RequireFabric && stranger {
 		h.inner.AddPeer(p.id, p.control.URLs()) // Repeated calls have no effect.
 		p.rafthttp.unknownToPeer.Store(true)
 	}

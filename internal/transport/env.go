@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/timing"
@@ -24,8 +23,9 @@ type env struct {
 	clusterID   types.ID
 	incarnation uint64
 	started     time.Time
-	raft        rafthttp.Raft
+	raft        Raft
 	metrics     *metrics.Transport
+	hasFallback bool
 
 	// lastStall is when the transport last detected that this process had been stalled, for example
 	// by SIGSTOP or CPU starvation.

@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -28,7 +27,7 @@ import (
 type peer struct {
 	env   *env
 	ports *portSet
-	inner *rafthttp.Transport
+	inner Fallback
 
 	id                 types.ID
 	member             fabric.MemberID

@@ -25,7 +25,8 @@ type peerSet struct {
 	list    atomic.Pointer[[]*peer] // sorted by id
 	mu      sync.Mutex              // serializes changes to list and guards the fields below
 	removed removedPeers
-	stopped bool // set by Stop
+	remotes []types.ID // the peers that addRemotePeer added and AddPeer has not, oldest first
+	stopped bool       // set by Stop
 }
 
 func (s *peerSet) all() []*peer {
@@ -62,6 +63,15 @@ func (s *peerSet) remove(p *peer) {
 	s.replace(func(list []*peer) []*peer { return slices.DeleteFunc(list, func(o *peer) bool { return o == p }) })
 }
 
+// dropRemote removes id from remotes and reports whether it was there. The caller must hold mu.
+func (s *peerSet) dropRemote(id types.ID) bool {
+	i := slices.Index(s.remotes, id)
+	if i >= 0 {
+		s.remotes = slices.Delete(s.remotes, i, i+1)
+	}
+	return i >= 0
+}
+
 // AddPeer adds a peer with the given URLs, unless it already exists. Like rafthttp, it panics if a
 // URL is invalid or the transport has been stopped.
 func (t *Transport) AddPeer(id types.ID, us []string) {
@@ -70,13 +80,24 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	if t.peers.stopped {
 		panic("transport stopped")
 	}
-	if t.peers.get(id) != nil {
+	p := t.peers.get(id)
+	if p != nil && !t.peers.dropRemote(id) {
 		return
 	}
 	urls, err := types.NewURLs(us)
 	if err != nil {
 		t.lg.Panic("invalid peer URLs", zap.Strings("urls", us), zap.Error(err))
 	}
+	if p == nil {
+		t.addPeer(id, urls, us)
+	} else if !slices.Equal(p.control.URLs(), urls.StringSlice()) {
+		t.audit.SetPeer(p.member, us)
+		p.updateURLs(urls)
+	}
+}
+
+// addPeer adds a new peer. urls is the parsed form of us. The caller must hold peers.mu.
+func (t *Transport) addPeer(id types.ID, urls types.URLs, us []string) {
 	if !t.cfg.RequireFabric {
 		t.inner.AddPeer(id, us)
 	}
@@ -127,8 +148,15 @@ func (t *Transport) startPeer(p *peer) {
 }
 
 // AddRemote adds a member that is not a peer yet but can help this member to catch up. It is
-// reached over rafthttp only.
-func (t *Transport) AddRemote(id types.ID, us []string) { t.inner.AddRemote(id, us) }
+// reached over the fallback only. Without a fallback, it becomes a peer until it is removed or more
+// than maxRemotes others have been added in this way.
+func (t *Transport) AddRemote(id types.ID, us []string) {
+	if t.hasFallback {
+		t.inner.AddRemote(id, us)
+		return
+	}
+	t.addRemotePeer(id, us)
+}
 
 // RemovePeer removes a peer and drops the messages in flight to it.
 func (t *Transport) RemovePeer(id types.ID) {
@@ -141,6 +169,7 @@ func (t *Transport) removePeer(id types.ID) {
 	p := t.peers.get(id)
 	if p != nil {
 		t.peers.remove(p)
+		t.peers.dropRemote(id)
 		p.stop() // Stop first, because the peer's goroutines may still open sessions.
 		for _, r := range t.ports.list {
 			r.removePeer(p.member)
@@ -214,6 +243,10 @@ func (f *removedPeers) restore(p *peer) (same bool) {
 	}
 	f.drop(p.id)
 	return same
+}
+
+func (f *removedPeers) has(id types.ID) bool {
+	return slices.ContainsFunc(f.list, func(was removedPeer) bool { return was.id == id })
 }
 
 func (f *removedPeers) drop(id types.ID) {

@@ -25,7 +25,7 @@ import (
 // state is the rafthttpPeer in each peer.
 type fallback struct {
 	*env
-	inner   *rafthttp.Transport
+	inner   Fallback
 	peers   *peerSet
 	stepper *stepper
 }

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -31,7 +30,7 @@ func (t *Transport) Send(msgs []*raftpb.Message) {
 // directs. It has no state of its own. Its transmit method runs on the goroutine that called Send.
 type sender struct {
 	*env
-	inner     *rafthttp.Transport
+	inner     Fallback
 	ports     *portSet
 	peers     *peerSet
 	driver    *driver

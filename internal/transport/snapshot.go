@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -29,7 +28,7 @@ var errMemberNotFound = errors.New("member not found")
 // snapshot.
 type snapshotter struct {
 	*env
-	inner     *rafthttp.Transport
+	inner     Fallback
 	peers     *peerSet
 	driver    *driver
 	stepper   *stepper
@@ -59,7 +58,7 @@ func (t *Transport) SendSnapshot(m *snap.Message) {
 	case p.mayUseRafthttp():
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
 		m.Message = p.withProof(m.Message)
-		t.inner.SendSnapshot(m)
+		t.inner.(interface{ SendSnapshot(*snap.Message) }).SendSnapshot(m)
 	default:
 		t.snapshots.failed(p, m, m.CloseWithError, fmt.Errorf("no fabric reaches member %s", p.id))
 	}

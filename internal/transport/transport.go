@@ -1,7 +1,10 @@
 package transport
 
 import (
+	"context"
+	"crypto/tls"
 	"fmt"
+	"net"
 	"net/http"
 	"time"
 
@@ -36,7 +39,7 @@ type Transport struct {
 	ID          types.ID
 	URLs        types.URLs
 	ClusterID   types.ID
-	Raft        rafthttp.Raft
+	Raft        Raft
 	Snapshotter *snap.Snapshotter
 	// ServerStats and LeaderStats may be nil. They count only the traffic over rafthttp, because
 	// updating them costs a lock and an allocation per message and etcd no longer exposes them. The
@@ -49,6 +52,12 @@ type Transport struct {
 
 	// Config holds the settings that rafthttp does not have.
 	Config Config
+
+	// Open sets these fields from its Network.
+	opened      bool
+	dial        func(ctx context.Context, addr string) (net.Conn, error)
+	tls         *tls.Config
+	closeServer func()
 
 	// The remaining fields are the transport's components; see components.go.
 	components
@@ -123,6 +132,9 @@ func (t *Transport) startLocal() error {
 		Features:       t.features(),
 		URLs:           t.URLs,
 		TLS:            t.TLSInfo,
+		TLSConfig:      t.tls,
+		Dial:           t.dial,
+		ReadTimeout:    rafthttp.ConnReadTimeout,
 		DialTimeout:    t.DialTimeout,
 		DialLimit:      t.DialRetryFrequency,
 		StockRetry:     t.cfg.RetryInterval,
@@ -131,7 +143,7 @@ func (t *Transport) startLocal() error {
 		Stream:         t.ports.stream().stream,
 		Logger:         t.lg,
 		IsRemoved:      t.raft.IsIDRemoved,
-		AddRemote:      t.inner.AddRemote,
+		AddRemote:      t.AddRemote,
 		ErrorC:         t.ErrorC,
 	}
 	if r := t.ports.relay(); r != nil {
@@ -196,6 +208,10 @@ func (t *Transport) Stop() {
 	t.peers.list.Store(nil)
 	t.peers.mu.Unlock()
 
+	// Close the listener first, so that a peer that sees its connection end finds this member gone.
+	if t.closeServer != nil {
+		t.closeServer()
+	}
 	unregister(t)
 	t.cancel()
 	t.local.Stop()

@@ -17,7 +17,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 )
 
 // dialLoop keeps a control stream to the peer's URL open. This member receives the peer's frames on
@@ -297,8 +296,8 @@ func (p *Peer) readResponse(resp *http.Response) (*hello, error) {
 		return nil, fmt.Errorf("%w: %s", errConnected, reason)
 	case resp.StatusCode == http.StatusNotFound:
 		return nil, fmt.Errorf("peer %s %w %s", p.id, ErrUnknownMember, p.l.cfg.ID)
-	case reason == rafthttp.ErrClusterIDMismatch.Error():
-		return nil, rafthttp.ErrClusterIDMismatch
+	case reason == ErrClusterID.Error():
+		return nil, ErrClusterID
 	case strings.HasPrefix(reason, ErrWireVersion.Error()):
 		return nil, fmt.Errorf("%w: peer %s supports %s", ErrWireVersion, p.id, resp.Header.Get(versionHeader))
 	case strings.HasPrefix(reason, ErrFeature.Error()):

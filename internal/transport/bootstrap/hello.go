@@ -99,6 +99,9 @@ var (
 	ErrFeature = errors.New("peer requires an unknown feature")
 	// ErrIdentity means that the remote member is not the one that the cluster membership lists.
 	ErrIdentity = errors.New("identity does not match the membership")
+	// ErrClusterID means that the peer belongs to another cluster. Its text is sent to the dialer,
+	// and is the same as in rafthttp.
+	ErrClusterID = errors.New("cluster ID mismatch")
 	// ErrUnknownMember means that the peer does not know this member yet.
 	ErrUnknownMember = errors.New("failed to find local node")
 	// ErrRemoved means that the peer reports that this member was removed from the cluster.

@@ -1,8 +1,11 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"fmt"
+	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -12,13 +15,12 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-// Config describes the local member and how it dials its peers. All fields except DialTimeout and
-// Relay are required.
+// Config describes the local member and how it dials its peers. TLS, TLSConfig, Dial, DialTimeout,
+// ReadTimeout and Relay are optional.
 type Config struct {
 	ID, Cluster types.ID
 	Incarnation uint64
@@ -27,6 +29,13 @@ type Config struct {
 	// URLs are this member's own peer URLs.
 	URLs types.URLs
 	TLS  transport.TLSInfo
+	// TLSConfig, if not nil, is used instead of TLS, both to dial and to accept relayed connections.
+	TLSConfig *tls.Config
+	// Dial, if not nil, connects to the host:port of a peer URL instead of TCP. HTTP proxies are not
+	// used then.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// ReadTimeout limits the wait for the response to a dial. The default is DefaultReadTimeout.
+	ReadTimeout time.Duration
 	// DialTimeout limits the time to connect to a peer. Zero means no limit.
 	DialTimeout time.Duration
 	// DialLimit limits the rate of dials to each peer.
@@ -70,12 +79,11 @@ type Local struct {
 
 // Start initializes l. It fails if the TLS configuration is invalid.
 func (l *Local) Start(cfg Config) error {
-	dialer, err := transport.NewTimeoutTransport(cfg.TLS, cfg.DialTimeout, rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout)
+	cfg.ReadTimeout = cmp.Or(cfg.ReadTimeout, DefaultReadTimeout)
+	dialer, err := cfg.newDialer()
 	if err != nil {
 		return fmt.Errorf("peer TLS: %w", err)
 	}
-	dialer.ResponseHeaderTimeout = rafthttp.ConnReadTimeout // the timeouts above do not cover the response
-	dialer.DialContext = hedgedDial(dialer.DialContext)
 	l.cfg, l.dialer, l.instance, l.peers = cfg, dialer, randomBytes(16), map[types.ID]*Peer{}
 	l.lg = cfg.Logger.With(zap.String("local-member-id", cfg.ID.String()))
 	l.refused.Interval = refuseLogEvery

@@ -211,7 +211,7 @@ func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error
 	return firstRelay(ctx, &p.l.relayConns.wg, relays, func(ctx context.Context, via *Peer) (net.Conn, error) { return via.openRelayConn(ctx, p.id, hops-1) })
 }
 
-// connect opens a plain TCP connection to the peer's URL. TLS, if any, runs end to end inside it.
+// connect opens a plain connection to the peer's URL. TLS, if any, runs end to end inside it.
 func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 	u := p.urls.pick()
 	if err := relayable(&u); err != nil {
@@ -229,7 +229,11 @@ func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 		}
 		d.LocalAddr = a
 	}
-	conn, err := hedgedDial(d.DialContext)(ctx, "tcp", u.Host)
+	dial := d.DialContext
+	if p.l.cfg.Dial != nil {
+		dial = p.l.cfg.customDial
+	}
+	conn, err := hedgedDial(dial)(ctx, "tcp", u.Host)
 	if err != nil {
 		p.urls.unreachable(u)
 	}
@@ -335,7 +339,7 @@ func (p *Peer) openRelayConn(ctx context.Context, to types.ID, hops int) (net.Co
 // through returns a RoundTripper that sends requests to the given member, using this peer as the
 // relay.
 func (p *Peer) through(to types.ID) (http.RoundTripper, error) {
-	cfg, err := p.l.cfg.TLS.ClientConfig()
+	cfg, err := p.l.cfg.clientTLS()
 	if err != nil {
 		return nil, fmt.Errorf("peer TLS: %w", err)
 	}

@@ -17,11 +17,10 @@ import (
 // The connection counts toward the relay limits until its request arrives.
 func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {
 	l := p.l
-	cfg, err := l.cfg.TLS.ServerConfig()
+	cfg, err := l.cfg.serverTLS()
 	if err != nil {
 		return refuse(http.StatusInternalServerError, "peer TLS: %w", err)
 	}
-	l.cfg.TLS.ConfigureCRLVerification(cfg)
 	rc, no := l.admitRelayConn(p.id, l.cfg.ID)
 	if no != nil {
 		return no

@@ -16,7 +16,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 )
 
 const (
@@ -81,7 +80,7 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 		return nil, nil, &refusal{http.StatusPreconditionFailed, err}
 	}
 	if r.Header.Get("X-Etcd-Cluster-ID") != l.cfg.Cluster.String() {
-		return nil, nil, &refusal{http.StatusPreconditionFailed, rafthttp.ErrClusterIDMismatch}
+		return nil, nil, &refusal{http.StatusPreconditionFailed, ErrClusterID}
 	}
 	from, err := types.IDFromString(r.Header.Get("X-Server-From"))
 	if err != nil {
