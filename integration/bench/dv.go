@@ -6,39 +6,34 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"go.uber.org/zap"
-
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/transport/etcdcompat"
 )
 
 // dvSystem returns the raftdv transport, configured with cfg and restricted to one fabric (such as
 // udp or shm), whose name is given by port.
-func dvSystem(port string, cfg raftdv.Config) *system {
+func dvSystem(port string, cfg transport.Config) *system {
 	return &system{
 		name:     port,
-		needsDir: port == raftdv.FabricShm,
+		needsDir: port == transport.FabricShm,
 		open: func(p memberParams) (rafthttp.Transporter, error) {
 			cfg := cfg
 			cfg.Fabrics = []string{port}
-			if port == raftdv.FabricShm {
+			if port == transport.FabricShm {
 				cfg.ShmDir = p.dir
 			}
-			if port == raftdv.FabricVerbs { // Each member uses its own RDMA device if there are enough.
+			if port == transport.FabricVerbs { // Each member uses its own RDMA device if there are enough.
 				devices, _ := filepath.Glob("/sys/class/infiniband/*")
 				if len(devices) > 0 {
 					cfg.RDMA.Name = filepath.Base(devices[int(p.id)%len(devices)])
 				}
 			}
-			return &raftdv.Transport{
+			return etcdcompat.New(&rafthttp.Transport{
 				DialTimeout: dialTimeout, TLSInfo: p.tls, ID: p.id, URLs: p.urls, ClusterID: clusterID, Raft: p.raft,
-				ServerStats: stats.NewServerStats(p.id.String(), p.id.String()),
-				LeaderStats: stats.NewLeaderStats(zap.NewNop(), p.id.String()),
-				ErrorC:      make(chan error, 1),
-				Config:      cfg,
-			}, nil
+				ErrorC: make(chan error, 1),
+			}, cfg), nil
 		},
 		ready:       func(m *member) error { return dvReady(m, port) },
 		diagnostics: dvDiagnostics,
@@ -48,7 +43,7 @@ func dvSystem(port string, cfg raftdv.Config) *system {
 // dvReady returns nil once member m reaches all peers over the transport named by the parameter
 // port (such as udp), and the fallback transport, rafthttp, has opened all its streams.
 func dvReady(m *member, port string) error {
-	s := m.unwrapped().(*raftdv.Transport).State()
+	s := m.unwrapped().(*etcdcompat.Transport).State()
 	errs := []error{m.streams.complete(m.peers)}
 	for _, f := range s.Fabrics {
 		if f.Name == port && f.Error != "" {
@@ -68,7 +63,7 @@ func dvReady(m *member, port string) error {
 
 // dvDiagnostics describes the frames that a member's links have lost, retransmitted or refused.
 func dvDiagnostics(m *member) (text string) {
-	for _, p := range m.unwrapped().(*raftdv.Transport).State().Peers {
+	for _, p := range m.unwrapped().(*etcdcompat.Transport).State().Peers {
 		for _, l := range p.Links {
 			for _, lane := range l.Lanes {
 				if lane.Lost+lane.NoCredit > 0 {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // A port is a transport configuration that can be compared with rafthttp.
@@ -20,14 +20,14 @@ type port struct {
 
 // ports lists all transport configurations that can be measured, in display order.
 var ports = []port{
-	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), isDefault: true},
-	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), isDefault: true},
-	{name: raftdv.FabricStream, make: dvPort(raftdv.FabricStream), isDefault: true},
+	{name: transport.FabricShm, make: dvPort(transport.FabricShm), isDefault: true},
+	{name: transport.FabricUDP, make: dvPort(transport.FabricUDP), isDefault: true},
+	{name: transport.FabricStream, make: dvPort(transport.FabricStream), isDefault: true},
 	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("second rafthttp") }},
 }
 
 func dvPort(name string) func(time.Duration) *system {
-	return func(spin time.Duration) *system { return dvSystem(name, raftdv.Config{Spin: spin}) }
+	return func(spin time.Duration) *system { return dvSystem(name, transport.Config{Spin: spin}) }
 }
 
 // findPort returns the transport configuration with the given name, and reports whether it exists.

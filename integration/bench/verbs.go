@@ -2,8 +2,8 @@
 
 package bench
 
-import "github.com/raftdv/dv/raftdv"
+import "github.com/raftdv/dv/internal/transport"
 
 func init() {
-	ports = append(ports, port{name: raftdv.FabricVerbs, make: dvPort(raftdv.FabricVerbs)})
+	ports = append(ports, port{name: transport.FabricVerbs, make: dvPort(transport.FabricVerbs)})
 }

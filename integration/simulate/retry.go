@@ -30,7 +30,7 @@ type proposal struct {
 	entry *raftpb.Entry
 }
 
-// attempt submits a put for commitment once, as raftdv.Transport.Propose does. If the engine does
+// attempt submits a put for commitment once, as transport.Transport.Propose does. If the engine does
 // not handle the put, it goes directly to raft, and attempt returns false if raft refuses it.
 func (n *node) attempt(p *proposal) bool {
 	own, frames, bound := n.eng.Propose(n.instant(), p.entry, n.m.clock()+callTimeout, p, nil)

@@ -28,7 +28,7 @@ import (
 type components struct {
 	env // env.go
 
-	inner Fallback        // etcd's own transport, the fallback for peers that no fabric reaches
+	inner Fallback        // fallback.go: carries the messages to peers that no fabric reaches
 	local bootstrap.Local // dials and accepts control streams
 	ports portSet         // ports.go: the open fabrics
 	peers peerSet         // peers.go: the other members
@@ -68,10 +68,10 @@ func (t *Transport) assemble() {
 	e.started = time.Now()
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 
-	e.hasFallback = !t.opened
-	t.inner = noFallback{}
-	if e.hasFallback {
-		t.inner = t.newInner()
+	t.inner = t.Fallback
+	if e.hasFallback = t.Fallback != nil; !e.hasFallback {
+		t.inner = noFallback{}
+		e.cfg.RequireFabric = true
 	}
 	t.ports = portSet{env: e, urls: t.URLs}
 

@@ -6,11 +6,18 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 
-// Fallback is a second transport for the peers that no fabric reaches.
+// Fallback is a second transport for the peers that no fabric reaches. Package etcdcompat implements
+// it with rafthttp. The methods without a comment have the same meaning as in rafthttp.
 type Fallback interface {
-	Start() error
+	// Start starts the fallback, which passes what it receives to host.
+	Start(host FallbackHost) error
+	// ReadTimeout returns how long a peer may be silent before it counts as inactive. The transport
+	// applies the same limit to its own connections.
+	ReadTimeout() time.Duration
 	Stop()
 	Handler() http.Handler
 	Send([]*raftpb.Message)
@@ -25,10 +32,30 @@ type Fallback interface {
 	MendPeer(id types.ID)
 }
 
+// FallbackHost is the part of a transport that its Fallback calls. It is safe for concurrent use.
+type FallbackHost interface {
+	// Raft takes the fallback's messages and reports. Its Process method returns a RefusedError for
+	// a message that must not reach raft.
+	Raft
+	// CheckPost must be called for a message on a connection that the sender has dialed, before
+	// anything is written to disk. It returns an error if the message must be rejected. from is the
+	// member that the client at addr claims to be.
+	CheckPost(m *raftpb.Message, from types.ID, addr string) error
+	// InUse reports whether the fallback may be used with a member.
+	InUse(id types.ID) bool
+}
+
+// A RefusedError is the reason why a message from a Fallback was not passed to raft.
+type RefusedError struct{ error }
+
+// Unwrap returns the reason.
+func (e RefusedError) Unwrap() error { return e.error }
+
 // noFallback is the Fallback of a transport that has none. It reaches no peer.
 type noFallback struct{}
 
-func (noFallback) Start() error                   { return nil }
+func (noFallback) ReadTimeout() time.Duration     { return bootstrap.DefaultReadTimeout }
+func (noFallback) Start(FallbackHost) error       { return nil }
 func (noFallback) Stop()                          {}
 func (noFallback) Handler() http.Handler          { return http.NotFoundHandler() }
 func (noFallback) Send([]*raftpb.Message)         {}

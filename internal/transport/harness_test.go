@@ -104,6 +104,10 @@ func (r *recorder) has(match func(*raftpb.Message) bool) bool {
 	return slices.ContainsFunc(r.got, match)
 }
 
+// WithRafthttp calls etcdcompat.New, which these tests cannot import because it imports this package.
+// It is set in etcdcompat_test.go.
+var WithRafthttp func(*rafthttp.Transport, Config) (rafthttp.Transporter, *Transport)
+
 // node is a test member: a transport and the HTTP server at its peer URL.
 type node struct {
 	id       types.ID
@@ -170,20 +174,15 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 	urls := types.MustNewURLs([]string{n.url})
 	name := n.id.String()
 	snapshotter := snap.New(n.logger, n.snapDir)
-	if o.stock {
-		n.tr = &rafthttp.Transport{
-			Logger: n.logger, ID: n.id, URLs: urls, ClusterID: testCluster, Raft: n.raft, Snapshotter: snapshotter, TLSInfo: o.tls,
-			ServerStats: stats.NewServerStats(name, name), LeaderStats: stats.NewLeaderStats(n.logger, name), ErrorC: n.errorC,
-		}
-	} else {
+	stock := &rafthttp.Transport{
+		Logger: n.logger, ID: n.id, URLs: urls, ClusterID: testCluster, Raft: n.raft, Snapshotter: snapshotter, TLSInfo: o.tls,
+		ServerStats: stats.NewServerStats(name, name), LeaderStats: stats.NewLeaderStats(n.logger, name), ErrorC: n.errorC,
+	}
+	n.tr = stock
+	if !o.stock {
 		config := o.config
 		config.lookup, config.skipWarmUp = o.lookup, !o.warmUp
-		n.dv = &Transport{
-			Logger: n.logger, ID: n.id, URLs: urls, ClusterID: testCluster, Raft: n.raft, Snapshotter: snapshotter, TLSInfo: o.tls,
-			ServerStats: stats.NewServerStats(name, name), LeaderStats: stats.NewLeaderStats(n.logger, name), ErrorC: n.errorC,
-			Config: config,
-		}
-		n.tr = n.dv
+		n.tr, n.dv = WithRafthttp(stock, config)
 	}
 	if err := n.tr.Start(); err != nil {
 		t.Fatal(err)

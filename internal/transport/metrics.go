@@ -13,14 +13,15 @@ import (
 // uses.
 func (t *Transport) newMetrics() *metrics.Transport {
 	m, err := metrics.New(metrics.Config{
-		Registry:  prometheus.DefaultRegisterer,
-		Local:     t.self(),
-		Fabrics:   knownFabrics,
-		Links:     t.ports.visitStats,
-		Elections: t.electionMetrics,
-		Order:     t.orderMetrics,
-		Disks:     t.rollbacks.stats,
-		Audit:     t.audit.Status,
+		Registry:    prometheus.DefaultRegisterer,
+		WithoutEtcd: !t.hasFallback,
+		Local:       t.self(),
+		Fabrics:     knownFabrics,
+		Links:       t.ports.visitStats,
+		Elections:   t.electionMetrics,
+		Order:       t.orderMetrics,
+		Disks:       t.rollbacks.stats,
+		Audit:       t.audit.Status,
 	})
 	if err != nil {
 		t.lg.Warn("failed to register some metrics", zap.Error(err))

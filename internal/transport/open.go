@@ -102,7 +102,6 @@ func Open(id uint64, n Network, cfg Config, r Raft, errorC chan error) (_ *Trans
 		ErrorC:    errorC,
 		Config:    n.complete(cfg),
 		dial:      n.Dial,
-		opened:    true,
 	}
 	if n.TLS != nil {
 		t.tls = n.TLS.Clone()
@@ -152,7 +151,6 @@ func (n *Network) CheckURL(u string) error {
 
 // complete returns cfg with the settings that follow from n.
 func (n *Network) complete(cfg Config) Config {
-	cfg.RequireFabric = true
 	switch {
 	case len(n.Fabrics) > 0:
 		cfg.Fabrics = slices.Clone(n.Fabrics)

@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
@@ -140,10 +139,10 @@ func (p *peer) deactivate(why error) {
 }
 
 // deactivateIfSilent marks the peer inactive if its control stream has been silent for longer than
-// rafthttp's read timeout.
+// the read timeout.
 func (p *peer) deactivateIfSilent(heard time.Time) {
-	if !heard.IsZero() && time.Since(heard) > rafthttp.ConnReadTimeout {
-		p.deactivate(errors.New("no data for " + rafthttp.ConnReadTimeout.String()))
+	if limit := p.inner.ReadTimeout(); !heard.IsZero() && time.Since(heard) > limit {
+		p.deactivate(errors.New("no data for " + limit.String()))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/transport/bootstrap"
@@ -190,7 +191,7 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 
 // The rafthttp fallback must work when ServerStats and LeaderStats are nil.
 func TestServerAndLeaderStatsMayBeNil(t *testing.T) {
-	tr := &Transport{ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 1, Raft: newRecorder(), ErrorC: make(chan error, 1)}
+	tr, _ := WithRafthttp(&rafthttp.Transport{ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 1, Raft: newRecorder(), ErrorC: make(chan error, 1)}, Config{})
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
 	}

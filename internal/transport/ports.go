@@ -108,6 +108,9 @@ func (ps *portSet) open(newHandler func(*fabricPort) portHandler) error {
 		}
 		ps.lg.Info("opened fabric", ps.idField(), zap.String("fabric", name), zap.String("address", r.addr))
 	}
+	if usable == 0 && !ps.hasFallback {
+		return fmt.Errorf("none of the fabrics %v could be opened: fix one, or add %q", ps.cfg.Fabrics, FabricStream)
+	}
 	if usable == 0 && ps.cfg.RequireFabric {
 		return fmt.Errorf("none of the fabrics %v could be opened and the rafthttp fallback is disabled: fix a fabric or allow the fallback", ps.cfg.Fabrics)
 	}

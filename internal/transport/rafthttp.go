@@ -2,15 +2,10 @@ package transport
 
 import (
 	"context"
-	"net/http"
-	"path"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -21,37 +16,13 @@ import (
 )
 
 // fallback controls when the inner rafthttp transport is connected to a peer, and checks what arrives
-// through it (rafthttp_auth.go). It is also the rafthttp.Raft that the inner transport calls. Its
+// through it (rafthttp_auth.go). It is the FallbackHost that the inner transport calls. Its
 // state is the rafthttpPeer in each peer.
 type fallback struct {
 	*env
 	inner   Fallback
 	peers   *peerSet
 	stepper *stepper
-}
-
-func (t *Transport) newInner() *rafthttp.Transport {
-	server, leader := t.ServerStats, t.LeaderStats
-	if server == nil { // rafthttp requires non-nil statistics.
-		server = stats.NewServerStats(t.ID.String(), t.ID.String())
-	}
-	if leader == nil {
-		leader = stats.NewLeaderStats(t.lg, t.ID.String())
-	}
-	return &rafthttp.Transport{
-		Logger:             t.Logger,
-		DialTimeout:        t.DialTimeout,
-		DialRetryFrequency: t.DialRetryFrequency,
-		TLSInfo:            t.TLSInfo,
-		ID:                 t.ID,
-		URLs:               t.URLs,
-		ClusterID:          t.ClusterID,
-		Raft:               &t.fallback,
-		Snapshotter:        t.Snapshotter,
-		ServerStats:        server,
-		LeaderStats:        leader,
-		ErrorC:             t.ErrorC,
-	}
 }
 
 // Process validates a message that arrived over rafthttp and passes it on to raft.
@@ -62,7 +33,7 @@ func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
 		if p != nil {
 			p.refuse(err)
 		}
-		return postError{err}
+		return RefusedError{err}
 	}
 	if p != nil {
 		p.metrics.Received(m.GetType(), metrics.FormRafthttp)
@@ -157,17 +128,8 @@ func (fb *fallback) reconnect(p *peer) {
 	})
 }
 
-// rejectStreams rejects rafthttp streams from peers with which rafthttp is not in use. Those peers
-// keep dialing, and rafthttp would log a warning about an unknown peer each time.
-func (fb *fallback) rejectStreams(inner http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		from, err := types.IDFromString(path.Base(r.URL.Path))
-		if p := fb.peers.get(from); err != nil || p == nil || p.mayUseRafthttp() {
-			inner.ServeHTTP(w, r)
-			return
-		}
-		w.Header().Set("X-Etcd-Cluster-ID", fb.clusterID.String())
-		w.Header().Set("X-Server-Version", version.Version)
-		http.Error(w, "rafthttp is disabled on this member", http.StatusNotFound)
-	})
+// InUse reports whether rafthttp may be used with a member, which need not be a peer.
+func (fb *fallback) InUse(id types.ID) bool {
+	p := fb.peers.get(id)
+	return p == nil || p.mayUseRafthttp()
 }

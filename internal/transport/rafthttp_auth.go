@@ -1,23 +1,17 @@
 package transport
 
 import (
-	"bytes"
 	"crypto/hmac"
-	"encoding/binary"
 	"fmt"
-	"io"
-	"net/http"
 
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/transport/snapshot"
 	"github.com/raftdv/dv/internal/wire"
 )
 
@@ -33,14 +27,7 @@ import (
 //   - Messages that would make raft panic are rejected regardless of their sender.
 //
 // The proof is carried in the protobuf field proofField, which raft does not define.
-const (
-	proofField = 29302
-	// maxPosted limits the size of a posted message, which may contain a whole snapshot.
-	maxPosted = 1 << 30
-	// minEntrySize is the smallest encoded size of a valid entry: a term and an index with their
-	// tags.
-	minEntrySize = 6
-)
+const proofField = 29302
 
 const proofPurpose = "post"
 
@@ -82,8 +69,21 @@ func splitProof(m *raftpb.Message) (proof, rest []byte) {
 	return proof, rest
 }
 
-// checkPost returns an error if m, posted by a client that claims to be member from, must not reach
-// raft.
+// CheckPost returns an error if m, posted by a client at addr that claims to be member from, must not
+// reach raft. It counts and logs the rejection.
+func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) error {
+	err := fb.checkPost(m, fabric.MemberID(from))
+	if err == nil {
+		return nil
+	}
+	if p := fb.peers.get(from); p != nil {
+		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", addr, err))
+	} else {
+		fb.lg.Debug("rejected a raft message that arrived by HTTP POST", zap.String("remote-addr", addr), zap.Error(err))
+	}
+	return err
+}
+
 func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 	h := wire.MessageHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
 	if err := wire.CheckHeader(&h, from, fb.self()); err != nil {
@@ -99,79 +99,3 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 	}
 	return nil
 }
-
-// authenticatePosts checks each posted message before rafthttp processes it or writes its snapshot
-// to disk.
-func (fb *fallback) authenticatePosts(inner http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodPost || r.Header.Get("X-Etcd-Cluster-ID") != fb.clusterID.String() {
-			inner.ServeHTTP(w, r) // rafthttp rejects a post from another cluster itself.
-			return
-		}
-		m, err := readPost(r)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest)
-			return
-		}
-		from := types.ID(m.GetFrom())
-		if id, err := types.IDFromString(r.Header.Get("X-Server-From")); err == nil {
-			from = id
-		}
-		if err := fb.checkPost(m, fabric.MemberID(from)); err != nil {
-			fb.refusePost(r, from, err)
-			postError{err}.WriteTo(w)
-			return
-		}
-		inner.ServeHTTP(w, r)
-	})
-}
-
-func (fb *fallback) refusePost(r *http.Request, from types.ID, err error) {
-	if p := fb.peers.get(from); p != nil {
-		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", r.RemoteAddr, err))
-		return
-	}
-	fb.lg.Debug("rejected a raft message that arrived by HTTP POST", zap.String("remote-addr", r.RemoteAddr), zap.Error(err))
-}
-
-// readPost decodes the message in a request, and restores the body so that it can be read again.
-func readPost(r *http.Request) (*raftpb.Message, error) {
-	var head bytes.Buffer
-	body := io.TeeReader(r.Body, &head)
-	size := uint64(maxPosted + 1)
-	// The body holds the message's length, the message, and then the database.
-	if r.URL.Path == rafthttp.RaftSnapshotPrefix {
-		if err := binary.Read(body, binary.BigEndian, &size); err != nil {
-			return nil, fmt.Errorf("read length of posted snapshot message: %w", err)
-		}
-		if size > snapshot.MaxMessage {
-			return nil, fmt.Errorf("posted snapshot message of %d bytes exceeds the limit of %d", size, snapshot.MaxMessage)
-		}
-	}
-	b, err := io.ReadAll(io.LimitReader(body, int64(size)))
-	if err != nil {
-		return nil, fmt.Errorf("read posted message: %w", err)
-	}
-	if len(b) > maxPosted {
-		return nil, fmt.Errorf("posted message exceeds the limit of %d bytes", maxPosted)
-	}
-	m, err := wire.Unmarshal(b, wire.MaxNested+len(b)/minEntrySize)
-	if err != nil {
-		return nil, fmt.Errorf("decode posted message: %w", err)
-	}
-	r.Body = struct {
-		io.Reader
-		io.Closer
-	}{io.MultiReader(&head, r.Body), r.Body}
-	return m, nil
-}
-
-// A postError is a rejection that rafthttp can write as an HTTP response. It uses status 409,
-// because 403 would tell the sender that it has been removed from the cluster.
-type postError struct{ error }
-
-// WriteTo writes the error as the response.
-func (e postError) WriteTo(w http.ResponseWriter) { http.Error(w, e.Error(), http.StatusConflict) }
-
-// Unwrap returns the reason for the rejection.
-func (e postError) Unwrap() error { return e.error }

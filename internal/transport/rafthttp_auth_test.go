@@ -4,14 +4,12 @@ import (
 	"bytes"
 	"encoding/binary"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/internal/transport/snapshot"
 	"github.com/raftdv/dv/internal/wire"
 
 	"google.golang.org/protobuf/proto"
@@ -134,12 +132,4 @@ func TestConnectedPeersCanPostMessagesOverRafthttp(t *testing.T) {
 
 func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}}}
-}
-
-func TestOversizedRafthttpPostErrorNamesSizeLimit(t *testing.T) {
-	body := bytes.NewReader(binary.BigEndian.AppendUint64(nil, snapshot.MaxMessage+1))
-	_, err := readPost(httptest.NewRequestWithContext(t.Context(), http.MethodPost, rafthttp.RaftSnapshotPrefix, body))
-	if err == nil || !strings.Contains(err.Error(), "exceeds the limit") || strings.Contains(err.Error(), "%!") {
-		t.Errorf("readPost() = %v, want a well-formed size limit error", err)
-	}
 }

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -36,7 +35,7 @@ type snapshotter struct {
 }
 
 // start prepares for transfers. Received databases are saved with store.
-func (ss *snapshotter) start(store *snap.Snapshotter) {
+func (ss *snapshotter) start(store snapshot.Store) {
 	ss.transfers = snapshot.New(snapshot.Config{
 		Self:        ss.self(),
 		Logger:      ss.lg,
@@ -47,20 +46,21 @@ func (ss *snapshotter) start(store *snap.Snapshotter) {
 	})
 }
 
-// SendSnapshot sends a snapshot in the background. It reports the result to raft and closes m.
-func (t *Transport) SendSnapshot(m *snap.Message) {
+// SendDatabase sends a snapshot with a separate database in the background, reports the result to
+// raft, and calls closed when it no longer reads m. If the snapshot must use the fallback, it calls
+// only fallback instead, with the message to send in place of m.Message.
+func (t *Transport) SendDatabase(m *snapshot.Message, closed func(error), fallback func(*raftpb.Message)) {
 	p := t.peers.get(types.ID(m.GetTo()))
 	switch {
 	case p == nil:
-		m.CloseWithError(errMemberNotFound)
+		closed(errMemberNotFound)
 	case !p.paused.Load() && p.canSendSnapshotFrames():
-		t.snapshots.sendFrames(p, m, m.CloseWithError)
+		t.snapshots.sendFrames(p, m, closed)
 	case p.mayUseRafthttp():
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
-		m.Message = p.withProof(m.Message)
-		t.inner.(interface{ SendSnapshot(*snap.Message) }).SendSnapshot(m)
+		fallback(p.withProof(m.Message))
 	default:
-		t.snapshots.failed(p, m, m.CloseWithError, fmt.Errorf("no fabric reaches member %s", p.id))
+		t.snapshots.failed(p, m, closed, fmt.Errorf("no fabric reaches member %s", p.id))
 	}
 }
 
@@ -83,12 +83,12 @@ func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
 		ss.inner.Send([]*raftpb.Message{p.withProof(m)})
 		return
 	}
-	ss.sendFrames(p, &snap.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
+	ss.sendFrames(p, &snapshot.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
 }
 
 // sendFrames sends a snapshot in chunks over a fabric, and reports the result to raft as rafthttp
 // does.
-func (ss *snapshotter) sendFrames(p *peer, m *snap.Message, closed func(error)) {
+func (ss *snapshotter) sendFrames(p *peer, m *snapshot.Message, closed func(error)) {
 	start := time.Now()
 	p.metrics.Sent(raftpb.MsgSnap, metrics.FormFrame)
 	done := p.metrics.SnapshotSending()
@@ -106,7 +106,7 @@ func (ss *snapshotter) sendFrames(p *peer, m *snap.Message, closed func(error)) 
 }
 
 // failed reports a failed snapshot to raft, which will send another one after a delay.
-func (ss *snapshotter) failed(p *peer, m *snap.Message, closed func(error), err error) {
+func (ss *snapshotter) failed(p *peer, m *snapshot.Message, closed func(error), err error) {
 	closed(err)
 	ss.raft.ReportUnreachable(m.GetTo())
 	ss.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)

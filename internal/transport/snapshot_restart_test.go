@@ -20,6 +20,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
 // restart replaces a member with a new incarnation at the same address.
@@ -161,7 +162,7 @@ func (p silentProcess) Send(fabric.Outgoing) error { return nil }
 func sendTo(n *node, p *peer, incarnation uint64) <-chan error {
 	end := make(chan error, 1)
 	m := &snap.Message{Message: snapMsg(uint64(n.id), uint64(p.id), 1)}
-	n.dv.snapshots.transfers.Send(silentProcess{snapshotPeer{p, &n.dv.driver}, incarnation}, m, func(_ bool, err error) { end <- err })
+	n.dv.snapshots.transfers.Send(silentProcess{snapshotPeer{p, &n.dv.driver}, incarnation}, &snapshot.Message{Message: m.Message, ReadCloser: m.ReadCloser, TotalSize: m.TotalSize}, func(_ bool, err error) { end <- err })
 	return end
 }
 

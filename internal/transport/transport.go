@@ -13,16 +13,15 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
-	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
 
 	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
-// Transport carries raft messages between members over fabrics, and over an inner
-// rafthttp.Transport to peers that no fabric reaches. The fields up to ErrorC have the same meaning
-// as in rafthttp.Transport. Set all fields before calling Start, and do not modify them afterwards.
+// Transport carries raft messages between members over fabrics, and over its Fallback, if it has one,
+// to peers that no fabric reaches. Open returns a running Transport. Alternatively, set the fields
+// and call Start, and do not modify them afterwards. The fields up to ErrorC have the same meaning as
+// in etcd's rafthttp.Transport.
 //
 // After Start, all methods are safe for concurrent use.
 type Transport struct {
@@ -36,25 +35,23 @@ type Transport struct {
 
 	TLSInfo transport.TLSInfo
 
-	ID          types.ID
-	URLs        types.URLs
-	ClusterID   types.ID
-	Raft        Raft
-	Snapshotter *snap.Snapshotter
-	// ServerStats and LeaderStats may be nil. They count only the traffic over rafthttp, because
-	// updating them costs a lock and an allocation per message and etcd no longer exposes them. The
-	// Prometheus metrics cover all traffic.
-	ServerStats *stats.ServerStats
-	LeaderStats *stats.LeaderStats
+	ID        types.ID
+	URLs      types.URLs
+	ClusterID types.ID
+	Raft      Raft
+	// Snapshotter saves the databases that peers send with SendDatabase. If it is nil, they are
+	// rejected.
+	Snapshotter snapshot.Store
 	// ErrorC receives an error when this member must stop: ErrMemberRemoved, or a *RollbackError
 	// unless Config.OnFatal is set.
 	ErrorC chan error
 
+	// Fallback may be nil, which implies Config.RequireFabric.
+	Fallback Fallback
 	// Config holds the settings that rafthttp does not have.
 	Config Config
 
 	// Open sets these fields from its Network.
-	opened      bool
 	dial        func(ctx context.Context, addr string) (net.Conn, error)
 	tls         *tls.Config
 	closeServer func()
@@ -62,11 +59,6 @@ type Transport struct {
 	// The remaining fields are the transport's components; see components.go.
 	components
 }
-
-var (
-	_ rafthttp.Transporter = (*Transport)(nil)
-	_ rafthttp.Pausable    = (*Transport)(nil)
-)
 
 // ErrMemberRemoved is sent to ErrorC when a peer reports that this member has been removed from the
 // cluster.
@@ -84,7 +76,7 @@ func (t *Transport) Start() error {
 	}
 	t.assemble()
 	t.incarnation = t.files.nextIncarnation()
-	if err := t.inner.Start(); err != nil {
+	if err := t.inner.Start(&t.fallback); err != nil {
 		return err
 	}
 	t.snapshots.start(t.Snapshotter)
@@ -134,7 +126,7 @@ func (t *Transport) startLocal() error {
 		TLS:            t.TLSInfo,
 		TLSConfig:      t.tls,
 		Dial:           t.dial,
-		ReadTimeout:    rafthttp.ConnReadTimeout,
+		ReadTimeout:    t.inner.ReadTimeout(),
 		DialTimeout:    t.DialTimeout,
 		DialLimit:      t.DialRetryFrequency,
 		StockRetry:     t.cfg.RetryInterval,
@@ -179,15 +171,11 @@ func (t *Transport) features() bootstrap.Feature {
 	return f
 }
 
-// Handler returns the handler to serve at the member's peer URLs. It serves rafthttp's endpoints
-// and the endpoint for control streams.
+// Handler returns the handler to serve at the member's peer URLs. It serves the fallback's
+// endpoints and the endpoint for control streams.
 func (t *Transport) Handler() http.Handler {
 	mux := http.NewServeMux()
-	inner := t.fallback.authenticatePosts(t.inner.Handler())
-	mux.Handle("/", inner)
-	if t.cfg.RequireFabric {
-		mux.Handle(rafthttp.RaftStreamPrefix+"/", t.fallback.rejectStreams(inner))
-	}
+	mux.Handle("/", t.inner.Handler())
 	mux.Handle(bootstrap.Path, &t.local)
 	if t.cfg.StateHandler != nil {
 		mux.Handle(StatePath, t.cfg.StateHandler)

@@ -25,6 +25,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
@@ -145,9 +146,9 @@ func serve(t *testing.T, auth Authorizer, useTLS bool) *grpc.ClientConn {
 }
 
 // startMember starts a transport without peers and returns it together with its peer URL.
-func startMember(t *testing.T, id types.ID) (*raftdv.Transport, string) {
+func startMember(t *testing.T, id types.ID) (*transport.Transport, string) {
 	t.Helper()
-	tr := &raftdv.Transport{ID: id, ClusterID: 7, Raft: noRaft{}, Config: raftdv.Config{RequireFabric: true, Fabrics: []string{raftdv.FabricStream}}}
+	tr := &transport.Transport{ID: id, ClusterID: 7, Raft: noRaft{}, Config: transport.Config{RequireFabric: true, Fabrics: []string{transport.FabricStream}}}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +220,7 @@ func TestWatchStreamsEventsInOrder(t *testing.T) {
 			t.Fatalf("Recv() = %v, want the event after number %d", r, before.GetLastEvent())
 		}
 		before.LastEvent++
-		if e.GetMember() == "a" && e.GetPeer() == b.ID.String() && e.GetRoute().GetTo() == raftdv.FabricStream {
+		if e.GetMember() == "a" && e.GetPeer() == b.ID.String() && e.GetRoute().GetTo() == transport.FabricStream {
 			break
 		}
 	}
@@ -356,9 +357,9 @@ func TestSetElectionsChangesNothingOnError(t *testing.T) {
 		t.Cleanup(func() { conn.Close() })
 		return adminpb.NewAdminClient(conn)
 	}
-	tr := &raftdv.Transport{ID: 0xc, ClusterID: 7, Raft: noRaft{}, Config: raftdv.Config{
-		RequireFabric: true, Fabrics: []string{raftdv.FabricStream}, Elections: raftdv.ElectionsObserve,
-		Members: func() raftdv.Members { return raftdv.Members{Voters: []fabric.MemberID{0xc}} },
+	tr := &transport.Transport{ID: 0xc, ClusterID: 7, Raft: noRaft{}, Config: transport.Config{
+		RequireFabric: true, Fabrics: []string{transport.FabricStream}, Elections: raftdv.ElectionsObserve,
+		Members: func() transport.Members { return transport.Members{Voters: []fabric.MemberID{0xc}} },
 	}}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)

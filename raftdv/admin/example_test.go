@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
@@ -27,16 +27,16 @@ func (idleRaft) ReportSnapshot(uint64, raft.SnapshotStatus)     {}
 
 // This example serves the admin API and queries the state of a transport through it.
 func ExampleRegister() {
-	transport := &raftdv.Transport{
+	member := &transport.Transport{
 		ID:        0xa,
 		ClusterID: 0x1000,
 		Raft:      idleRaft{},
-		Config:    raftdv.Config{Fabrics: []string{raftdv.FabricStream}},
+		Config:    transport.Config{Fabrics: []string{transport.FabricStream}},
 	}
-	if err := transport.Start(); err != nil {
+	if err := member.Start(); err != nil {
 		log.Fatal(err)
 	}
-	defer transport.Stop()
+	defer member.Stop()
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

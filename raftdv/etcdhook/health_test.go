@@ -7,18 +7,18 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // quorumReader is a server whose transport answers every read without the leader.
 type quorumReader struct {
-	raftdv.StateMachine
+	transport.StateMachine
 	extendedTransport
 }
 
 func (q quorumReader) PeerTransport() any { return q }
 
-func (quorumReader) Read(context.Context, raftdv.StateMachine, func(context.Context) error) error {
+func (quorumReader) Read(context.Context, transport.StateMachine, func(context.Context) error) error {
 	return nil
 }
 

@@ -22,7 +22,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/transport/etcdcompat"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -159,31 +160,26 @@ func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transp
 
 // newTransport creates the transport that replaces the given rafthttp transport. s must have its
 // defaults filled in.
-func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *raftdv.Transport {
-	mode, err := raftdv.ParseElectionMode(string(s.Elections))
+func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *etcdcompat.Transport {
+	mode, err := transport.ParseElectionMode(string(s.Elections))
 	if err != nil {
 		panic("raftdv: " + err.Error()) // cannot happen, because the settings were validated
 	}
-	delivery, err := raftdv.ParseDelivery(s.Delivery)
+	delivery, err := transport.ParseDelivery(s.Delivery)
 	if err != nil {
 		panic("raftdv: " + err.Error())
 	}
-	t := &raftdv.Transport{
-		Logger: stock.Logger, DialTimeout: stock.DialTimeout, DialRetryFrequency: stock.DialRetryFrequency, TLSInfo: stock.TLSInfo,
-		ID: stock.ID, URLs: stock.URLs, ClusterID: stock.ClusterID, Raft: stock.Raft, Snapshotter: stock.Snapshotter,
-		ServerStats: stock.ServerStats, LeaderStats: stock.LeaderStats, ErrorC: stock.ErrorC,
-		Config: raftdv.Config{
-			RequireFabric: s.Mode == ModeRequire, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
-			UDPPriority: s.UDPPriority, PeerListener: s.peerListener, TrustFabric: s.Liveness == LivenessFabric, ControlTimeout: s.ControlTimeout,
-			IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
-			ViewFile:        filepath.Join(cfg.MemberDir(), viewFile), Delivery: delivery, Heartbeat: s.Heartbeat, DisableRelays: s.Relays == SwitchOff,
-			SuspectAfter: s.SuspectAfter, LogDir: cfg.WALDir(),
-			Elections: mode, Members: membersOf(stock.Raft, stock.ID), PreVote: cfg.PreVote, CheckQuorum: true,
-			Audit: s.Audit == SwitchOn, Quarantine: s.Exposed == ExposedQuarantine, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),
-			QuorumReads: s.QuorumReads == SwitchOn, EarlyCommit: s.EarlyCommit == SwitchOn, ConfirmLeader: true,
-			ElectionTimeout: time.Duration(cfg.ElectionTicks) * time.Duration(cfg.TickMs) * time.Millisecond,
-		},
-	}
+	t := etcdcompat.New(stock, transport.Config{
+		RequireFabric: s.Mode == ModeRequire, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
+		UDPPriority: s.UDPPriority, PeerListener: s.peerListener, TrustFabric: s.Liveness == LivenessFabric, ControlTimeout: s.ControlTimeout,
+		IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
+		ViewFile:        filepath.Join(cfg.MemberDir(), viewFile), Delivery: delivery, Heartbeat: s.Heartbeat, DisableRelays: s.Relays == SwitchOff,
+		SuspectAfter: s.SuspectAfter, LogDir: cfg.WALDir(),
+		Elections: mode, Members: membersOf(stock.Raft, stock.ID), PreVote: cfg.PreVote, CheckQuorum: true,
+		Audit: s.Audit == SwitchOn, Quarantine: s.Exposed == ExposedQuarantine, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),
+		QuorumReads: s.QuorumReads == SwitchOn, EarlyCommit: s.EarlyCommit == SwitchOn, ConfirmLeader: true,
+		ElectionTimeout: time.Duration(cfg.ElectionTicks) * time.Duration(cfg.TickMs) * time.Millisecond,
+	})
 	if s.Retry == SwitchOn {
 		t.Config.ProposalID = proposalID
 	}
@@ -202,24 +198,24 @@ func positionOf(server any) func() (term, lastTerm, lastIndex uint64) {
 	return nil
 }
 
-// extendedTransport lists the methods of raftdv.Transport that the hooks use in addition to
+// extendedTransport lists the methods of etcdcompat.Transport that the hooks use in addition to
 // Transport.
 type extendedTransport interface {
 	CatchUp(context.Context)
 	Stored(*raft.Ready)
 	Queued(*raft.Ready)
 	Synced([]*raftpb.Entry)
-	Read(context.Context, raftdv.StateMachine, func(context.Context) error) error
+	Read(context.Context, transport.StateMachine, func(context.Context) error) error
 	Floor() uint64
 	CanConfirmLeader() bool
 	ConfirmLeader(ctx context.Context, fresh bool) error
 	Fence(term uint64)
 }
 
-var _ extendedTransport = (*raftdv.Transport)(nil)
+var _ extendedTransport = (*etcdcompat.Transport)(nil)
 
 // CatchUp is called by the patched server before it passes a client request to raft. See
-// [raftdv.Transport.CatchUp].
+// [transport.Transport.CatchUp].
 func CatchUp(ctx context.Context, tr any) {
 	if t, ok := tr.(extendedTransport); ok {
 		t.CatchUp(ctx)
@@ -227,7 +223,7 @@ func CatchUp(ctx context.Context, tr any) {
 }
 
 // Stored is called by the patched server after it has saved the entries and hard state of rd. If
-// the server has a pipeline p, they may only have been queued. See [raftdv.Transport.Stored].
+// the server has a pipeline p, they may only have been queued. See [transport.Transport.Stored].
 func Stored(tr any, p *Pipeline, rd *raft.Ready) {
 	switch t, ok := tr.(extendedTransport); {
 	case !ok:
@@ -243,13 +239,13 @@ func Stored(tr any, p *Pipeline, rd *raft.Ready) {
 
 // readServer is the part of the patched server that linearizable reads use.
 type readServer interface {
-	raftdv.StateMachine
+	transport.StateMachine
 	// PeerTransport returns the transport that New returned.
 	PeerTransport() any
 }
 
 // Read is called by the patched server before each linearizable read. notify is etcd's own
-// implementation. See [raftdv.Transport.Read].
+// implementation. See [transport.Transport.Read].
 //
 // A health check always asks the leader, as in stock etcd. A quorum read succeeds without a leader,
 // so it would report a member as healthy while no write can commit, which can last for seconds with
@@ -276,7 +272,7 @@ func isHealthCheck(ctx context.Context) bool {
 // it for every listener that serves metrics. With authentication enabled, the admin API requires a
 // user, while the debug page remains as accessible as the metrics.
 func HandleDebug(mux *http.ServeMux, server any) {
-	mux.Handle(raftdv.DebugPath, raftdv.DebugHandler())
+	mux.Handle(transport.DebugPath, transport.DebugHandler())
 	api := admin.Handler(admin.Authorizer{Read: permitUsers(server)})
 	for _, p := range admin.Paths() {
 		mux.Handle(p, api)

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
+	etcdtransport "go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/config"
@@ -32,7 +32,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/transport/etcdcompat"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
@@ -77,10 +78,10 @@ func TestModeOffDisablesEveryHook(t *testing.T) {
 }
 
 // Every field that the server sets on rafthttp.Transport must be copied to the field of the same
-// name in raftdv.Transport.
+// name. The statistics stay with rafthttp, which is the only one to use them.
 func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 	stock := &rafthttp.Transport{
-		Logger: zap.NewNop(), DialTimeout: time.Second, DialRetryFrequency: 3, TLSInfo: transport.TLSInfo{CertFile: "c"},
+		Logger: zap.NewNop(), DialTimeout: time.Second, DialRetryFrequency: 3, TLSInfo: etcdtransport.TLSInfo{CertFile: "c"},
 		ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 2, Raft: noRaft{}, Snapshotter: snap.New(nil, "d"),
 		ServerStats: stats.NewServerStats("n", "1"), LeaderStats: stats.NewLeaderStats(nil, "1"), ErrorC: make(chan error),
 	}
@@ -88,7 +89,7 @@ func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 	from := reflect.ValueOf(stock).Elem()
 	for i := range from.NumField() {
 		f := from.Type().Field(i)
-		if !f.IsExported() {
+		if !f.IsExported() || f.Name == "ServerStats" || f.Name == "LeaderStats" {
 			continue
 		}
 		if from.Field(i).IsZero() {
@@ -126,13 +127,13 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		t.Error("Config.Members is nil")
 	}
 	got.Members = nil // functions cannot be compared
-	want := raftdv.Config{
+	want := transport.Config{
 		SuspectAfter: 200 * time.Millisecond, LogDir: "d/member/wal",
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
 		RequireFabric: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
-		EarlyCommit: true, ConfirmLeader: true, Audit: true, Quarantine: true, EvidenceDir: "d/member/dv-evidence", Rollback: raftdv.RollbackOff,
-		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryOrdered, DisableRelays: true, Heartbeat: 5 * time.Millisecond,
+		EarlyCommit: true, ConfirmLeader: true, Audit: true, Quarantine: true, EvidenceDir: "d/member/dv-evidence", Rollback: transport.RollbackOff,
+		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered, DisableRelays: true, Heartbeat: 5 * time.Millisecond,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -161,7 +162,7 @@ func TestHandleDebugServesTransportState(t *testing.T) {
 	HandleDebug(mux, nil)
 	w := httptest.NewRecorder()
 	mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/debug/dv", nil))
-	var states []raftdv.State
+	var states []transport.State
 	if err := json.Unmarshal(w.Body.Bytes(), &states); err != nil || len(states) != 0 {
 		t.Errorf("%d %s: %v", w.Code, w.Body, err)
 	}
@@ -222,7 +223,7 @@ func TestHookedReturnsVersionPassedToMarkHooked(t *testing.T) {
 // Every metrics listener serves the admin API over HTTP/2, with or without TLS, and still serves
 // HTTP/1.1.
 func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
-	info, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{"127.0.0.1:0"}, 1)
+	info, err := etcdtransport.SelfCert(zap.NewNop(), t.TempDir(), []string{"127.0.0.1:0"}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,7 +232,7 @@ func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
 	} {
 		t.Run(scheme, func(t *testing.T) {
 			// Open the listener in the same way as etcd does.
-			l, err := transport.NewListenerWithOpts("127.0.0.1:0", scheme, transport.WithTLSInfo(&info))
+			l, err := etcdtransport.NewListenerWithOpts("127.0.0.1:0", scheme, etcdtransport.WithTLSInfo(&info))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -249,7 +250,7 @@ func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
 			}
 			client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 			defer client.CloseIdleConnections()
-			r, err := client.Get(scheme + "://" + l.Addr().String() + raftdv.DebugPath)
+			r, err := client.Get(scheme + "://" + l.Addr().String() + transport.DebugPath)
 			if err != nil || r.StatusCode != http.StatusOK || r.ProtoMajor != 1 {
 				t.Errorf("HTTP/1.1: %v, %v", r, err)
 			}
@@ -355,7 +356,7 @@ func (v fakeCluster) Members() []*membership.Member {
 }
 
 func TestMembersOfListsVotersAndLearners(t *testing.T) {
-	want := raftdv.Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}, Applied: 9}
+	want := transport.Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}, Applied: 9}
 	if got := membersOf(fakeCluster{}, 1)(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -363,7 +364,7 @@ func TestMembersOfListsVotersAndLearners(t *testing.T) {
 	if n, ok := countRemoved(none); n != 0 || !ok {
 		t.Errorf("countRemoved() of an empty cluster = %d, %v, want 0, true", n, ok)
 	}
-	if got := membersOf("no server", 1)(); !reflect.DeepEqual(got, raftdv.Members{}) {
+	if got := membersOf("no server", 1)(); !reflect.DeepEqual(got, transport.Members{}) {
 		t.Errorf("members of a value that is not a server = %+v, want none", got)
 	}
 }
@@ -504,7 +505,7 @@ func (r fakeReadServer) ApplyWait(uint64) <-chan struct{} { return nil }
 func TestReadFallsBackToEtcdsOwnLinearizableRead(t *testing.T) {
 	stock := &rafthttp.Transport{}
 	own := errors.New("error from the server's read")
-	for _, server := range []any{"no server", fakeReadServer{}, fakeReadServer{stock}, fakeReadServer{&raftdv.Transport{ID: 1}}} {
+	for _, server := range []any{"no server", fakeReadServer{}, fakeReadServer{stock}, fakeReadServer{etcdcompat.New(&rafthttp.Transport{ID: 1}, transport.Config{})}} {
 		if err := Read(t.Context(), server, func(context.Context) error { return own }); err != own {
 			t.Errorf("%T: %v", server, err)
 		}

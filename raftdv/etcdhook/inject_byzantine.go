@@ -18,13 +18,13 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 	"github.com/raftdv/dv/internal/audit/byzantine"
 	"github.com/raftdv/dv/internal/transport/auditor"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport/etcdcompat"
 )
 
 // A byzantineTransport lets a simulated malicious member tamper with all outgoing raft messages. It
 // is used by the command "raftdv-lab attack".
 type byzantineTransport struct {
-	*raftdv.Transport
+	*etcdcompat.Transport
 	mu   sync.Mutex // guards the field below
 	liar *byzantine.Member
 }
@@ -33,7 +33,7 @@ type byzantineTransport struct {
 // binary cannot be used by accident.
 func injectFaults(t Transport, self types.ID) Transport {
 	attack, err := byzantine.Find(os.Getenv(byzantine.Env))
-	dv, ok := t.(*raftdv.Transport)
+	dv, ok := t.(*etcdcompat.Transport)
 	if err != nil || !ok {
 		fmt.Fprintf(os.Stderr, "this etcd-dv binary injects Byzantine faults and is only for raftdv-lab attack: it requires the raftdv transport and %s: %v\n", byzantine.Env, err)
 		os.Exit(2)

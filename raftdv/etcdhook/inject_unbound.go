@@ -9,14 +9,14 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport/etcdcompat"
 )
 
 // injectFaults plants a bug for the Jepsen checkers to find. It removes the restriction that a
 // proposal is appended only in the term for which it was sent. A leader that resumes after a pause
 // can then append a proposal that was already retried, so the write is applied twice.
 func injectFaults(t Transport, _ types.ID) Transport {
-	if dv, ok := t.(*raftdv.Transport); ok {
+	if dv, ok := t.(*etcdcompat.Transport); ok {
 		dv.Raft = unbinding{dv.Raft}
 	}
 	return t

@@ -24,7 +24,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 const (
@@ -181,7 +181,7 @@ func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool)
 	defer read.Stop()
 	go func() {
 		err := l.transport().ConfirmLeader(ctx, fresh)
-		if !errors.Is(err, raftdv.ErrCannotConfirm) {
+		if !errors.Is(err, transport.ErrCannotConfirm) {
 			results <- err
 		} else if read.Stop() {
 			results <- l.server.LinearizableReadNotify(ctx)

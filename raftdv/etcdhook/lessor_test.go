@@ -24,7 +24,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // fakeLeader acts as both a leader and its transport. It records the index that the lessor waits
@@ -58,7 +58,7 @@ func (s *fakeLeader) Config() config.ServerConfig {
 
 func (s *fakeLeader) ConfirmLeader(ctx context.Context, fresh bool) error {
 	if s.fresh = fresh; s.mixed {
-		return raftdv.ErrCannotConfirm
+		return transport.ErrCannotConfirm
 	}
 	return s.reachMajority(ctx)
 }

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // clusterServer is the part of etcd's server that provides the cluster membership.
@@ -21,19 +21,19 @@ type clusterServer interface {
 
 // membersOf returns a function that reports the server's current membership. self is the local
 // member. etcd changes one member at a time, so the configuration is never joint.
-func membersOf(server any, self types.ID) func() raftdv.Members {
+func membersOf(server any, self types.ID) func() transport.Members {
 	c, ok := server.(clusterServer)
 	if !ok {
 		// With no voters reported, the transport leaves elections to raft.
-		return func() (m raftdv.Members) { return m }
+		return func() (m transport.Members) { return m }
 	}
 	q := memberCache{self: self}
-	return func() raftdv.Members {
+	return func() transport.Members {
 		// Read the index first, so that the member list is at least as recent as the index.
 		applied := c.AppliedIndex()
 		cluster := c.Cluster()
 		if cluster == nil {
-			return raftdv.Members{}
+			return transport.Members{}
 		}
 		m := q.get(cluster)
 		m.Applied = applied
@@ -67,7 +67,7 @@ type memberCache struct {
 
 	mu   sync.Mutex // guards the fields below
 	last []memberRole
-	m    raftdv.Members
+	m    transport.Members
 }
 
 // A memberRole records whether a member is a voter or a learner.
@@ -83,7 +83,7 @@ func memberRoles(cluster api.Cluster) (s []memberRole) {
 	return s
 }
 
-func (q *memberCache) get(cluster api.Cluster) raftdv.Members {
+func (q *memberCache) get(cluster api.Cluster) transport.Members {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	applied := hasApplied(cluster, q.self)
@@ -91,7 +91,7 @@ func (q *memberCache) get(cluster api.Cluster) raftdv.Members {
 	if q.m.Epoch != 0 && slices.Equal(now, q.last) {
 		return q.m
 	}
-	q.last, q.m = now, raftdv.Members{}
+	q.last, q.m = now, transport.Members{}
 	for _, s := range now {
 		if s.learner {
 			q.m.Learners = append(q.m.Learners, fabric.MemberID(s.id))

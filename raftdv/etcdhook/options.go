@@ -14,7 +14,7 @@ import (
 	yaml "go.yaml.in/yaml/v2"
 
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 const (
@@ -46,7 +46,7 @@ var options = []option{
 	{"mode", "auto|require|off", string(ModeAuto),
 		"auto: use the raftdv transport with peers that support it and rafthttp with the others; require: use rafthttp only with a peer that does not know this member yet; off: behave as stock etcd.",
 		func(s *Settings, v string) error { s.Mode = Mode(v); return nil }},
-	{"fabrics", "list", strings.Join(raftdv.DefaultFabrics(""), ","),
+	{"fabrics", "list", strings.Join(transport.DefaultFabrics(""), ","),
 		"Comma-separated fabrics to use, in order of preference: any of " + strings.Join(knownFabrics, ", ") + " (shm comes first by default if dv-shm-dir is set).",
 		func(s *Settings, v string) error { s.Fabrics = splitList(v); return nil }},
 	{"listen-udp", "host:port", "",
@@ -71,10 +71,10 @@ var options = []option{
 		"on: a majority selects one candidate, so elections take at most three rounds, if all voters run etcd-dv; observe: only report what would be done; off: use raft's own elections.",
 		func(s *Settings, v string) error { s.Elections = Elections(v); return nil }},
 	{"suspect-after", "duration", "",
-		"How long the leader may be silent before it is suspected, at least " + raftdv.MinSuspectAfter.String() + "; a leader whose process has exited is always replaced immediately (default: " +
-			raftdv.MinSuspectAfter.String() + ", but raft's own timers decide if election-timeout is above 1000).",
+		"How long the leader may be silent before it is suspected, at least " + transport.MinSuspectAfter.String() + "; a leader whose process has exited is always replaced immediately (default: " +
+			transport.MinSuspectAfter.String() + ", but raft's own timers decide if election-timeout is above 1000).",
 		func(s *Settings, v string) error { return setDuration(&s.SuspectAfter, v) }},
-	{"delivery", "direct|ordered", raftdv.DeliveryDirect.String(),
+	{"delivery", "direct|ordered", transport.DeliveryDirect.String(),
 		"direct: each raft message is sent straight to its destination; ordered: members run views and deliver raft messages in one global order, which makes writes slower and must be set on all voters.",
 		func(s *Settings, v string) error { s.Delivery = v; return nil }},
 	{"relays", "on|off", string(SwitchOn),

@@ -15,7 +15,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/transport/etcdcompat"
 )
 
 const (
@@ -27,14 +28,17 @@ const (
 	maxVacancy = 250 * time.Millisecond
 )
 
-// retrier is the part of a raftdv.Transport that retries proposals.
+// A Proposal is an entry for [Propose] to commit.
+type Proposal = transport.Proposal
+
+// retrier is the part of a etcdcompat.Transport that retries proposals.
 type retrier interface {
-	Propose(context.Context, raftdv.Proposal) error
+	Propose(context.Context, transport.Proposal) error
 	RetriesEnabled() bool
 	SilentPeers(context.Context) []types.ID
 }
 
-var _ retrier = (*raftdv.Transport)(nil)
+var _ retrier = (*etcdcompat.Transport)(nil)
 
 // Retries reports whether the transport tr was created with --dv-retry=on.
 func Retries(tr any) bool {
@@ -54,7 +58,7 @@ func Retryable(ctx context.Context) context.Context {
 // client requests and those marked with [Retryable] are retried. The server makes all other
 // proposals in its role as leader, and a deposed leader must not, for example, revoke a lease that
 // its successor has renewed.
-func Propose(ctx context.Context, tr any, p raftdv.Proposal) error {
+func Propose(ctx context.Context, tr any, p Proposal) error {
 	if _, isRPC := grpc.Method(ctx); Retries(tr) && (isRPC || ctx.Value(retryableKey{}) != nil) {
 		return tr.(retrier).Propose(ctx, p)
 	}

@@ -15,7 +15,7 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 func TestProposalIDIsTheIDThatEtcdWaitsFor(t *testing.T) {
@@ -54,7 +54,7 @@ type fakeRetrier struct {
 
 func (f *fakeRetrier) RetriesEnabled() bool { return f.on }
 
-func (f *fakeRetrier) Propose(context.Context, raftdv.Proposal) error {
+func (f *fakeRetrier) Propose(context.Context, transport.Proposal) error {
 	f.bound++
 	return nil
 }
@@ -76,7 +76,7 @@ func TestServerInitiatedProposalsAreNotRetried(t *testing.T) {
 		{"a client's request with retries off", rpc, false, false},
 	} {
 		tr, unbound := &fakeRetrier{on: c.on}, 0
-		err := Propose(c.ctx, tr, raftdv.Proposal{Unbound: func(context.Context) error { unbound++; return nil }})
+		err := Propose(c.ctx, tr, transport.Proposal{Unbound: func(context.Context) error { unbound++; return nil }})
 		if err != nil || tr.bound+unbound != 1 || (tr.bound == 1) != c.bound {
 			t.Errorf("%s: %d bound and %d unbound proposals, error %v", c.name, tr.bound, unbound, err)
 		}

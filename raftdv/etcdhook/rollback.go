@@ -9,12 +9,13 @@ import (
 
 	"go.etcd.io/etcd/server/v3/config"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/transport/etcdcompat"
 	"github.com/raftdv/dv/raftdv/internal/dbcheck"
 )
 
 // Rollback selects what happens to a member whose data directory was rolled back or restored. See
-// [raftdv.RollbackMode].
+// [transport.RollbackMode].
 type Rollback string
 
 const (
@@ -34,14 +35,14 @@ const unverifiedFile = "dv-unverified"
 const rejoinAdvice = "remove this member with 'etcdctl member remove', move its data directory away, and add it again with 'etcdctl member add'"
 
 // configureRollback sets the fields of t.Config that concern disk rollbacks.
-func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConfig) {
+func configureRollback(t *etcdcompat.Transport, mode Rollback, cfg config.ServerConfig) {
 	c := &t.Config
 	switch mode {
 	case RollbackOff:
-		c.Rollback = raftdv.RollbackOff
+		c.Rollback = transport.RollbackOff
 		return
 	case RollbackRecover:
-		c.Rollback = raftdv.RollbackRecover
+		c.Rollback = transport.RollbackRecover
 	}
 	c.PeerPositionsFile, c.LogPosition = filepath.Join(cfg.MemberDir(), peersFile), positionOf(t.Raft)
 	c.OnFatal = func(err error) {
@@ -50,7 +51,7 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 	}
 	if server, ok := t.Raft.(Database); ok {
 		c.StateHandler = dbcheck.New(dbcheck.Config{
-			Logger: t.Logger.With(zap.Stringer("local-member-id", t.ID)), Path: raftdv.StatePath, SuspectFile: filepath.Join(cfg.MemberDir(), unverifiedFile),
+			Logger: t.Logger.With(zap.Stringer("local-member-id", t.ID)), Path: transport.StatePath, SuspectFile: filepath.Join(cfg.MemberDir(), unverifiedFile),
 			Strict: mode == RollbackRecover, Alarms: cfg.CorruptCheckTime > 0, Forced: cfg.ForceNewCluster,
 			RolledBack: t.RolledBack, SetUnverified: t.SetUnverified,
 			Diverged: func(evidence string) {
@@ -84,7 +85,7 @@ type Database interface {
 
 // checkerOf returns the database checker of the transport tr, or nil if it has none.
 func checkerOf(tr any) *dbcheck.Checker {
-	t, ok := tr.(*raftdv.Transport)
+	t, ok := tr.(*etcdcompat.Transport)
 	if !ok {
 		return nil
 	}
@@ -111,7 +112,7 @@ func AwaitDatabase(tr any) bool {
 
 // exit logs one message and exits with status 1. It does not use the transport's ErrorC, because
 // etcd would then ask for the data directory to be deleted and exit with status 0.
-func exit(t *raftdv.Transport, cfg config.ServerConfig, message string, fields ...zap.Field) {
+func exit(t *etcdcompat.Transport, cfg config.ServerConfig, message string, fields ...zap.Field) {
 	lg := t.Logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel))
 	lg.Fatal(message, append(fields, zap.String("local-member-id", t.ID.String()), zap.String("data-dir", cfg.DataDir))...)
 }

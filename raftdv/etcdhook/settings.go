@@ -13,7 +13,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // A Mode selects when the raftdv transport replaces rafthttp.
@@ -42,7 +42,7 @@ const (
 )
 
 // Elections selects whether a majority agrees on one candidate before raft campaigns, which avoids
-// split votes. See [raftdv.ElectionMode] for the values.
+// split votes. See [transport.ElectionMode] for the values.
 type Elections string
 
 const (
@@ -84,7 +84,7 @@ const (
 )
 
 // knownFabrics lists the valid names of fabrics (network transports such as udp), fastest first.
-var knownFabrics = raftdv.KnownFabrics()
+var knownFabrics = transport.KnownFabrics()
 
 // Settings are the process-wide settings of the transport. A zero field selects its default.
 type Settings struct {
@@ -114,9 +114,9 @@ type Settings struct {
 	// default is ElectionsOn.
 	Elections Elections
 	// SuspectAfter is the minimum time that the leader must be silent before it is suspected. The
-	// default depends on etcd's election timeout; see [raftdv.Config].
+	// default depends on etcd's election timeout; see [transport.Config].
 	SuspectAfter time.Duration
-	// Delivery is "direct" or "ordered"; see raftdv.Delivery. The default is "direct".
+	// Delivery is "direct" or "ordered"; see transport.Delivery. The default is "direct".
 	Delivery string
 	// Relays lets members that cannot reach each other communicate through a third member. The
 	// default is on.
@@ -181,7 +181,7 @@ func (s Settings) WithDefaults() Settings {
 		s.Mode = ModeAuto
 	}
 	if len(s.Fabrics) == 0 {
-		s.Fabrics = raftdv.DefaultFabrics(s.ShmDir)
+		s.Fabrics = transport.DefaultFabrics(s.ShmDir)
 	}
 	if s.Liveness == "" {
 		s.Liveness = LivenessPeerURL
@@ -190,7 +190,7 @@ func (s Settings) WithDefaults() Settings {
 		s.Elections = defaultElections
 	}
 	if s.Delivery == "" {
-		s.Delivery = raftdv.DeliveryDirect.String()
+		s.Delivery = transport.DeliveryDirect.String()
 	}
 	if s.Relays == "" {
 		s.Relays = SwitchOn
@@ -242,7 +242,7 @@ func (s Settings) Validate() error {
 		oneOf("dv-liveness", s.Liveness, LivenessPeerURL, LivenessFabric),
 		s.validLiveness(),
 		oneOf("dv-elections", s.Elections, ElectionsOff, ElectionsObserve, ElectionsOn),
-		oneOf("dv-delivery", s.Delivery, raftdv.DeliveryDirect.String(), raftdv.DeliveryOrdered.String()),
+		oneOf("dv-delivery", s.Delivery, transport.DeliveryDirect.String(), transport.DeliveryOrdered.String()),
 		oneOf("dv-relays", s.Relays, SwitchOn, SwitchOff),
 		oneOf("dv-retry", s.Retry, SwitchOn, SwitchOff),
 		oneOf("dv-quorum-reads", s.QuorumReads, SwitchOn, SwitchOff),
@@ -263,8 +263,8 @@ func (s Settings) Validate() error {
 }
 
 func (s Settings) validSuspectAfter() error {
-	if s.SuspectAfter != 0 && s.SuspectAfter < raftdv.MinSuspectAfter {
-		return fmt.Errorf("dv-suspect-after=%v is too short: use at least %v", s.SuspectAfter, raftdv.MinSuspectAfter)
+	if s.SuspectAfter != 0 && s.SuspectAfter < transport.MinSuspectAfter {
+		return fmt.Errorf("dv-suspect-after=%v is too short: use at least %v", s.SuspectAfter, transport.MinSuspectAfter)
 	}
 	return nil
 }
@@ -324,7 +324,7 @@ func validAddress(name, addr string, forPeers bool) error {
 }
 
 func (s Settings) validUDPAddresses() error {
-	if slices.Contains(s.Fabrics, raftdv.FabricUDP) || s.ListenUDP == "" && s.AdvertiseUDP == "" {
+	if slices.Contains(s.Fabrics, transport.FabricUDP) || s.ListenUDP == "" && s.AdvertiseUDP == "" {
 		return nil
 	}
 	return errors.New("dv-listen-udp or dv-advertise-udp is set while dv-fabrics lists no udp: add udp or drop the address")
@@ -334,14 +334,14 @@ func (s Settings) validPriority() error {
 	switch {
 	case s.UDPPriority < 0 || s.UDPPriority > udp.MaxPriority:
 		return fmt.Errorf("dv-udp-priority=%d is out of range: use 0 to %d", s.UDPPriority, udp.MaxPriority)
-	case s.UDPPriority != 0 && !slices.Contains(s.Fabrics, raftdv.FabricUDP):
+	case s.UDPPriority != 0 && !slices.Contains(s.Fabrics, transport.FabricUDP):
 		return errors.New("dv-udp-priority is set while dv-fabrics lists no udp: add udp or drop the priority")
 	}
 	return nil
 }
 
 func (s Settings) validShm() error {
-	listed := slices.Contains(s.Fabrics, raftdv.FabricShm)
+	listed := slices.Contains(s.Fabrics, transport.FabricShm)
 	switch {
 	case s.ShmDir == "" && listed:
 		return errors.New("dv-fabrics lists shm while dv-shm-dir is not set: set it to a directory shared by the members on this host")
@@ -350,14 +350,14 @@ func (s Settings) validShm() error {
 	case !listed:
 		return errors.New("dv-shm-dir is set while dv-fabrics lists no shm: add shm or drop the directory")
 	}
-	if err := raftdv.ValidateShmDir(s.ShmDir); err != nil {
+	if err := transport.ValidateShmDir(s.ShmDir); err != nil {
 		return fmt.Errorf("dv-shm-dir: %w", err)
 	}
 	return nil
 }
 
 func (s Settings) validRDMA() error {
-	if s.RDMA != (verbs.Device{}) && !slices.Contains(s.Fabrics, raftdv.FabricVerbs) {
+	if s.RDMA != (verbs.Device{}) && !slices.Contains(s.Fabrics, transport.FabricVerbs) {
 		return errors.New("dv-rdma is set while dv-fabrics lists no verbs: add verbs or drop the settings")
 	}
 	return nil

@@ -22,7 +22,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
@@ -256,13 +256,13 @@ func keyOf(keys []*mvccpb.KeyValue, req lockRequest) *mvccpb.KeyValue {
 // should transfer leadership to one of them, because a transfer to an unresponsive member blocks
 // all writes for an election timeout.
 func Successors(tr any, voters []types.ID) []types.ID {
-	t, ok := tr.(interface{ State() raftdv.State })
+	t, ok := tr.(interface{ State() transport.State })
 	if !ok {
 		return voters
 	}
 	peers := t.State().Peers
 	return slices.DeleteFunc(slices.Clone(voters), func(id types.ID) bool {
-		return slices.ContainsFunc(peers, func(p raftdv.PeerState) bool { return p.Suspected && p.Member == id.String() })
+		return slices.ContainsFunc(peers, func(p transport.PeerState) bool { return p.Suspected && p.Member == id.String() })
 	})
 }
 

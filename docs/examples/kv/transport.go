@@ -2,27 +2,22 @@ package main
 
 import (
 	"path/filepath"
-	"strconv"
 
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
 
 	"github.com/raftdv/dv/raftdv" // was: "go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 )
 
 // newTransport starts the transport and adds the other members as peers.
 func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transport, error) {
-	name := strconv.FormatUint(m.id, 10)
 	t := &raftdv.Transport{ // was: &rafthttp.Transport{
-		Logger:      lg,
-		ID:          types.ID(m.id),
-		ClusterID:   0x1000,
-		Raft:        m,
-		ServerStats: stats.NewServerStats(name, name),
-		LeaderStats: stats.NewLeaderStats(lg, name),
-		ErrorC:      make(chan error, 1),
+		Logger:    lg,
+		ID:        types.ID(m.id),
+		ClusterID: 0x1000,
+		Raft:      m,
+		ErrorC:    make(chan error, 1),
 		// Config enables features that rafthttp lacks: elections in at most three rounds, relays,
 		// and reads and writes that take one round trip at every member.
 		Config: raftdv.Config{

@@ -88,7 +88,10 @@ type Transport struct {
 // Config specifies the sources of a transport's metrics.
 type Config struct {
 	Registry prometheus.Registerer
-	Local    fabric.MemberID
+	// WithoutEtcd keeps the etcd_network metrics out of Registry. In a program other than etcd, their
+	// names belong to whatever version of rafthttp the program may link.
+	WithoutEtcd bool
+	Local       fabric.MemberID
 	// Fabrics lists the names of the fabrics that a route may use.
 	Fabrics []string
 	// Links calls visit for each fabric that reports statistics. It is called only while there are
@@ -105,7 +108,11 @@ type Config struct {
 // New registers a transport's metrics with cfg.Registry. The result is usable even after an error,
 // but the registry does not export the metrics that the error names.
 func New(cfg Config) (*Transport, error) {
-	etcd, err := newEtcdNetwork(cfg.Registry)
+	etcdRegistry := cfg.Registry
+	if cfg.WithoutEtcd {
+		etcdRegistry = prometheus.NewRegistry()
+	}
+	etcd, err := newEtcdNetwork(etcdRegistry)
 	collector, err2 := registerOrReuse(cfg.Registry, newMetricsCollector())
 	m := &Transport{
 		id: cfg.Local, local: cfg.Local.String(), etcd: etcd, collector: collector, fabrics: cfg.Fabrics, links: cfg.Links, elections: cfg.Elections, order: cfg.Order, disks: cfg.Disks,

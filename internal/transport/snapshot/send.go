@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -56,12 +56,21 @@ type answer struct {
 // responses supersede it.
 const maxAnswers = 64
 
-// Send starts sending a snapshot. m.ReadCloser is nil if the message contains the whole snapshot.
+// A Message is a snapshot to send.
+type Message struct {
+	*raftpb.Message
+	// ReadCloser reads the database. It is nil if the message contains the whole snapshot.
+	ReadCloser io.ReadCloser
+	// TotalSize is the size of the encoded message plus that of the database, in bytes.
+	TotalSize int64
+}
+
+// Send starts sending a snapshot.
 //
 // The callback ended is called exactly once, from any goroutine. Its err is nil if the peer's Raft
 // accepted the snapshot, and responded reports whether the peer responded at all. After that, m is
 // no longer read, and the caller must close it.
-func (ts *Transfers) Send(to Peer, m *snap.Message, ended func(responded bool, err error)) {
+func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err error)) {
 	open, err := proto.Marshal(m.Message)
 	if err != nil {
 		ended(false, fmt.Errorf("encode the snapshot message: %w", err))

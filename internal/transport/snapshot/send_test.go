@@ -25,7 +25,7 @@ type result struct {
 func send(ts *Transfers, to *fakePeer, db io.Reader, size int) <-chan result {
 	end := make(chan result, 1)
 	m := snap.NewMessage(snapMsg(1, uint64(to.id)), io.NopCloser(db), int64(size))
-	ts.Send(to, m, func(responded bool, err error) { end <- result{responded, err} })
+	ts.Send(to, &Message{m.Message, m.ReadCloser, m.TotalSize}, func(responded bool, err error) { end <- result{responded, err} })
 	return end
 }
 
@@ -76,7 +76,7 @@ func TestTransferSurvivesFrameLoss(t *testing.T) {
 			if end := <-send(a, toB, bytes.NewReader(db), len(db)); end.err != nil || !end.responded {
 				t.Fatalf("%d%% loss: transfer failed: %+v", percent, end)
 			}
-			file, err := b.cfg.Snapshotter.DBFilePath(1)
+			file, err := b.cfg.Snapshotter.(*snap.Snapshotter).DBFilePath(1)
 			if err != nil {
 				t.Fatal(err)
 			}

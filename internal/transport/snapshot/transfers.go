@@ -3,13 +3,13 @@ package snapshot
 import (
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
-	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -30,13 +30,20 @@ type Config struct {
 	Logger *zap.Logger
 	// Snapshotter saves incoming databases. If it is nil, only snapshots without a database are
 	// accepted.
-	Snapshotter *snap.Snapshotter
+	Snapshotter Store
 	// Process passes a received snapshot message to Raft.
 	Process func(context.Context, *raftpb.Message) error
 	// Window limits the bytes in flight per transfer. It must be at least 4*Chunk.
 	Window int
 	// Stall is how long a transfer may make no progress before it fails.
 	Stall time.Duration
+}
+
+// Store saves received databases. etcd's Snapshotter implements it.
+type Store interface {
+	// SaveDBFrom durably saves the database of the snapshot with the given index, and returns the
+	// number of bytes that it has read from r.
+	SaveDBFrom(r io.Reader, index uint64) (int64, error)
 }
 
 // Peer is the member at the other end of a transfer. Its methods may be called

@@ -14,14 +14,13 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // dvPropose proposes an encoded request.
 func (s *EtcdServer) dvPropose(ctx context.Context, data []byte) error {
 	etcdhook.CatchUp(ctx, s.r.transport)
-	return etcdhook.Propose(ctx, s.r.transport, raftdv.Proposal{
+	return etcdhook.Propose(ctx, s.r.transport, etcdhook.Proposal{
 		Entry:   &raftpb.Entry{Data: data},
 		Unbound: func(ctx context.Context) error { return s.r.Propose(ctx, data) },
 	})
@@ -35,7 +34,7 @@ func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.Conf
 		return err
 	}
 	cc, _ := change.AsV1() // etcd proposes only v1 changes.
-	return etcdhook.Propose(etcdhook.Retryable(ctx), s.r.transport, raftdv.Proposal{
+	return etcdhook.Propose(etcdhook.Retryable(ctx), s.r.transport, etcdhook.Proposal{
 		Entry:   &raftpb.Entry{Type: typ.Enum(), Data: data},
 		Unbound: func(ctx context.Context) error { return s.r.ProposeConfChange(ctx, change) },
 		MayRetry: func(ctx context.Context) bool {
