@@ -461,20 +461,7 @@ func (a *Arbiter) isVoter(id fabric.MemberID) bool {
 
 // majority reports whether f holds for a majority of the voters. In a joint configuration it must
 // hold for a majority of both the incoming and the outgoing voters.
-func (a *Arbiter) majority(f func(fabric.MemberID) bool) bool {
-	for _, half := range [...][]fabric.MemberID{a.members.Voters, a.members.Outgoing} {
-		n := 0
-		for _, id := range half {
-			if f(id) {
-				n++
-			}
-		}
-		if len(half) > 0 && n <= len(half)/2 {
-			return false
-		}
-	}
-	return len(a.members.Voters) > 0
-}
+func (a *Arbiter) majority(f func(fabric.MemberID) bool) bool { return a.members.Majority(f) }
 
 // Position tells the arbiter what raft's storage contains: the current term (0 if unknown) and the
 // term and index of the last entry. Call it at startup if possible. The log may be longer while

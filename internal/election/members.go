@@ -20,3 +20,20 @@ func MembersOf(c *raftpb.ConfState) Members {
 		Learners: append(ids(c.GetLearners()...), ids(c.GetLearnersNext()...)...),
 	}
 }
+
+// Majority reports whether f holds for a majority of the voters, in both halves of a joint
+// configuration.
+func (m *Members) Majority(f func(fabric.MemberID) bool) bool {
+	for _, half := range [...][]fabric.MemberID{m.Voters, m.Outgoing} {
+		n := 0
+		for _, id := range half {
+			if f(id) {
+				n++
+			}
+		}
+		if len(half) > 0 && n <= len(half)/2 {
+			return false
+		}
+	}
+	return len(m.Voters) > 0
+}

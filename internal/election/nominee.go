@@ -169,3 +169,21 @@ func (a *Arbiter) rejectOwnPreVote() {
 		})
 	}
 }
+
+// A Standing holds what decides between two replicas that could campaign: the term and index of the
+// last log entry, and a rank that breaks ties.
+type Standing struct{ LastTerm, LastIndex, Rank uint64 }
+
+// Behind reports whether the log of s is less up to date than that of o, so that o would not vote
+// for s.
+func (s Standing) Behind(o Standing) bool {
+	return entry{s.LastTerm, s.LastIndex}.less(entry{o.LastTerm, o.LastIndex})
+}
+
+// Outranks reports whether s is the better nominee. It applies the Arbiter's rule to logs that have
+// stopped growing, with the rank in place of the member ID.
+func (s Standing) Outranks(o Standing) bool {
+	a := candidate{id: fabric.MemberID(s.Rank), lower: entry{s.LastTerm, s.LastIndex}}
+	b := candidate{id: fabric.MemberID(o.Rank), lower: entry{o.LastTerm, o.LastIndex}}
+	return a.better(&b, maxEntry(a.lower, b.lower), true)
+}

@@ -1,0 +1,300 @@
+package groups
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+)
+
+// An ID identifies a group.
+type ID uint64
+
+// A Ready is one group's part of a batch. Its Messages field is nil, because the core sends them.
+type Ready struct {
+	Group ID
+	raft.Ready
+}
+
+// Stats describes a host. The fields from Elections on are counters that never decrease.
+type Stats struct {
+	// Groups is the number of replicas on the host, of which Leaders lead their group, Leaderless
+	// have no usable leader, and Awake have a timer.
+	Groups, Leaders, Leaderless, Awake int
+	// Peers is the number of other hosts, and ReachablePeers the number of those that respond.
+	Peers, ReachablePeers int
+	// Elections counts the campaigns for which the host was nominated.
+	Elections uint64
+	// Proposals counts the accepted calls of Propose, and Retries the times that one was proposed
+	// again in a later term.
+	Proposals, Retries uint64
+	// Batches counts the batches that Ready has returned.
+	Batches uint64
+	// FramesSent and BytesSent include heartbeats but not snapshots. FramesLost counts only frames
+	// with log entries.
+	FramesSent, BytesSent, FramesLost uint64
+	// MessagesSent counts the raft messages, statuses and proposals in the frames.
+	MessagesSent                 uint64
+	SnapshotsSent, SnapshotBytes uint64
+}
+
+// never is a deadline that does not occur.
+const never = time.Duration(math.MaxInt64)
+
+// A Core runs the replicas of one host. It is not safe for concurrent use.
+type Core struct {
+	cfg Config
+	now time.Duration
+
+	byID   map[ID]*group
+	groups []*group // all groups, in an order that depends only on the calls
+	peers  []*peer  // sorted by ID
+
+	dirty    []*group // groups that have had input, oldest first
+	awake    []*group // groups that have a timer
+	nextScan time.Duration
+
+	batch      []stored // the outstanding batch
+	batchSince time.Duration
+	stalled    bool // the batch has been outstanding for Config.StallAfter
+
+	nextBeat time.Duration
+	// graceUntil is the time until which no peer is suspected, because this host was paused.
+	graceUntil time.Duration
+	resigned   []resignation
+
+	serial    uint64 // the last number given to a request, a nomination or a frame
+	frames    []Frame
+	snapshots snapshots
+	stats     Stats
+}
+
+// stored holds what Advance needs to know about a Ready.
+type stored struct {
+	group    *group
+	applied  uint64
+	messages []*raftpb.Message
+}
+
+// New returns a core without peers or groups, or an error if cfg is invalid.
+func New(cfg Config, now time.Duration) (*Core, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	return &Core{cfg: cfg.withDefaults(), now: now, byID: map[ID]*group{}, nextBeat: now}, nil
+}
+
+func (c *Core) nextSerial() uint64 {
+	c.serial++
+	return c.serial
+}
+
+// AddGroup starts a replica from rc.Storage. It fails if the replica exists, if rc needs ticks, or if
+// the storage cannot be read.
+func (c *Core) AddGroup(now time.Duration, id ID, rc raft.Config) error {
+	c.now = now
+	if c.byID[id] != nil {
+		return fmt.Errorf("group %d: %w", id, ErrGroupExists)
+	}
+	g, err := c.newGroup(id, rc)
+	if err != nil {
+		return fmt.Errorf("group %d: %w", id, err)
+	}
+	g.slot = len(c.groups)
+	c.byID[id], c.groups = g, append(c.groups, g)
+	c.resigned = slices.DeleteFunc(c.resigned, func(r resignation) bool { return r.group == id })
+	c.touch(g)
+	return nil
+}
+
+// RemoveGroup stops a replica and abandons its requests. The core does not use its storage again.
+func (c *Core) RemoveGroup(now time.Duration, id ID) error {
+	g, err := c.lookup(now, id)
+	if err != nil {
+		return err
+	}
+	c.resign(g)
+	c.snapshots.active -= g.snapshotSlots
+	last := c.groups[len(c.groups)-1]
+	c.groups[g.slot], last.slot = last, g.slot
+	c.groups = slices.Delete(c.groups, len(c.groups)-1, len(c.groups))
+	delete(c.byID, id)
+	g.removed = true
+	return nil
+}
+
+func (c *Core) lookup(now time.Duration, id ID) (*group, error) {
+	c.now = now
+	if g := c.byID[id]; g != nil {
+		return g, nil
+	}
+	return nil, fmt.Errorf("group %d: %w", id, ErrUnknownGroup)
+}
+
+// ApplyConfChange applies a committed configuration change, and returns the new configuration.
+func (c *Core) ApplyConfChange(now time.Duration, id ID, cc raftpb.ConfChangeI) (*raftpb.ConfState, error) {
+	g, err := c.lookup(now, id)
+	if err != nil {
+		return nil, err
+	}
+	cs := g.node.ApplyConfChange(cc)
+	g.members = election.MembersOf(cs)
+	c.touch(g)
+	return cs, nil
+}
+
+// TransferLeadership asks the group's leader to hand over to the given voter. It is not retried.
+func (c *Core) TransferLeadership(now time.Duration, id ID, to fabric.MemberID) error {
+	g, err := c.lookup(now, id)
+	if err != nil {
+		return err
+	}
+	g.node.TransferLeader(uint64(to))
+	c.touch(g)
+	return nil
+}
+
+// Status returns raft's status of a replica.
+func (c *Core) Status(id ID) (raft.Status, error) {
+	g, err := c.lookup(c.now, id)
+	if err != nil {
+		return raft.Status{}, err
+	}
+	return g.node.Status(), nil
+}
+
+// Stats returns the host's statistics. It takes time proportional to the number of groups.
+func (c *Core) Stats() Stats {
+	s := c.stats
+	s.Groups, s.Peers = len(c.groups), len(c.peers)
+	for _, g := range c.groups {
+		if g.election != nil {
+			s.Leaderless++
+		} else if g.state == raft.StateLeader {
+			s.Leaders++
+		}
+		if g.wakeAt != never {
+			s.Awake++
+		}
+	}
+	for _, p := range c.peers {
+		if p.reachable {
+			s.ReachablePeers++
+		}
+	}
+	return s
+}
+
+// touch schedules a group for the next call of Ready.
+func (c *Core) touch(g *group) {
+	if !g.dirty {
+		g.dirty = true
+		c.dirty = append(c.dirty, g)
+	}
+}
+
+// setTimer makes Tick schedule the group at the given time, which may be never.
+func (c *Core) setTimer(g *group, at time.Duration) {
+	if g.wakeAt = at; at == never || g.listed {
+		return
+	}
+	if len(c.awake) == 0 {
+		c.nextScan = c.now + c.cfg.TickInterval/scansPerTick
+	}
+	g.listed = true
+	c.awake = append(c.awake, g)
+}
+
+// Deadline returns the time at which to call Tick.
+func (c *Core) Deadline() time.Duration {
+	at := min(c.nextBeat, c.snapshots.deadline(&c.cfg))
+	if len(c.awake) > 0 {
+		at = min(at, c.nextScan)
+	}
+	for _, p := range c.peers {
+		if p.heard() {
+			at = min(at, c.suspectAt(p))
+		}
+	}
+	return at
+}
+
+// Tick runs the timers that are due. It may be called at any time.
+func (c *Core) Tick(now time.Duration) {
+	c.now = now
+	c.checkPeers()
+	c.resumeSnapshots()
+	if len(c.awake) == 0 || now < c.nextScan {
+		return
+	}
+	c.nextScan = now + c.cfg.TickInterval/scansPerTick
+	c.awake = slices.DeleteFunc(c.awake, func(g *group) bool {
+		if g.wakeAt <= now {
+			c.touch(g)
+		}
+		g.listed = g.wakeAt != never && !g.removed
+		return !g.listed
+	})
+}
+
+// Ready runs the groups that have had input, and returns those Readys that the program must store
+// or apply. It returns nil if there are none, or if the previous batch is outstanding. Groups take
+// turns if they have more data than fits in one batch.
+func (c *Core) Ready(now time.Duration) (batch []Ready) {
+	c.now = now
+	if len(c.batch) > 0 {
+		return nil
+	}
+	c.resumeSnapshots()
+	done, size := 0, 0
+	for ; done < len(c.dirty) && size < maxBatchBytes; done++ {
+		g := c.dirty[done]
+		// A group in the batch stays marked as dirty, and Advance puts it back into the list.
+		if rd, ok := c.run(g); ok {
+			batch = append(batch, Ready{g.id, rd})
+			size += dataSize(rd.Entries) + dataSize(rd.CommittedEntries) + len(rd.Snapshot.GetData())
+		} else {
+			g.dirty = false
+		}
+	}
+	c.dirty = slices.Delete(c.dirty, 0, done)
+	if len(batch) > 0 {
+		c.batchSince = now
+		c.stats.Batches++
+	}
+	return batch
+}
+
+func dataSize(entries []*raftpb.Entry) (n int) {
+	for _, e := range entries {
+		n += len(e.Data)
+	}
+	return n
+}
+
+// Advance records that the outstanding batch is stored and applied, and queues its messages.
+func (c *Core) Advance(now time.Duration) {
+	c.now = now
+	for _, s := range c.batch {
+		g := s.group
+		if g.removed {
+			continue
+		}
+		g.applied = cmp.Or(s.applied, g.applied)
+		for _, m := range s.messages {
+			c.send(g, m)
+		}
+		g.node.Advance(raft.Ready{})
+		c.dirty = append(c.dirty, g)
+	}
+	clear(c.batch)
+	c.batch = c.batch[:0]
+	c.setStalled(false)
+}

@@ -1,0 +1,281 @@
+package groups
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/wire"
+)
+
+// A proposal is committed at most once (G2) for these reasons:
+//
+//  1. An attempt enters the log only in its own term, because only that term's leader accepts it.
+//  2. It enters that log at most once, because the leader accepts a host's attempts in the order of
+//     their serial numbers and remembers the last one. The proposer may thus repeat an attempt freely.
+//  3. The proposer makes a new attempt only after it has seen a committed entry of a later term, and
+//     no equal entry of the attempt's term before it. Terms never decrease along a log, so the old
+//     attempt can no longer be committed. If a snapshot may contain the attempt, it is abandoned.
+//
+// Entries are recognized by their contents. An equal entry from elsewhere can hide the loss of an
+// attempt, but cannot cause a second one.
+
+// An attempt is one try to get an entry into the log.
+type attempt struct {
+	term, serial uint64 // both zero until the attempt is made
+	// after is the serial number of the proposer's previous outstanding attempt in this term, or zero.
+	// The leader waits for that attempt, since it could not accept it after this one.
+	after     uint64
+	entryType raftpb.EntryType
+	data      []byte
+}
+
+// append appends the numbers as uvarints, followed by the entry's data.
+func (a *attempt) append(b []byte) []byte {
+	return append(appendUvarints(b, a.term, a.serial, a.after, uint64(a.entryType)), a.data...)
+}
+
+func parseAttempt(b []byte) (attempt, bool) {
+	r := reader{b: b}
+	a := attempt{term: r.uvarint(), serial: r.uvarint(), after: r.uvarint(), entryType: raftpb.EntryType(r.uvarint())}
+	a.data = bytes.Clone(r.b)
+	return a, !r.failed
+}
+
+// message returns the attempt in the form in which raft takes it.
+func (a *attempt) message(from fabric.MemberID) *raftpb.Message {
+	entry := &raftpb.Entry{Type: a.entryType.Enum(), Data: a.data}
+	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(from)), Entries: []*raftpb.Entry{entry}}
+}
+
+type proposal struct {
+	attempt
+	until time.Duration
+}
+
+// A read is a call of ReadIndex. Raft knows it by a context of the core's own, so that an answer
+// cannot be mistaken for that of another read.
+type read struct {
+	serial  uint64
+	context []byte
+	term    uint64 // the term in which raft was last asked, or zero
+	until   time.Duration
+}
+
+// requests holds a replica's outstanding proposals and reads.
+type requests struct {
+	proposals []proposal // those that have been made are in the order of their serial numbers
+	reads     []read
+	repeatAt  time.Duration // when to repeat the requests, unless one finishes earlier
+	backoff   int
+	term      uint64 // the term in which the requests were last sent; zero while there is no leader
+	unsent    bool   // some request has not been sent
+}
+
+func (q *requests) deadline() time.Duration {
+	if q == nil {
+		return never
+	}
+	return q.repeatAt
+}
+
+func (c *Core) addRequest(g *group) *requests {
+	if g.requests == nil {
+		g.requests = &requests{repeatAt: c.now + c.cfg.TickInterval}
+	}
+	g.requests.unsent = true
+	c.touch(g)
+	return g.requests
+}
+
+// Propose proposes an entry, of which it uses the type and the data. The data must not be modified
+// afterwards. The core waits for a leader and retries until the given time, but the entry may still
+// be committed later.
+func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Duration) error {
+	g, err := c.lookup(now, id)
+	if err != nil {
+		return err
+	}
+	a := attempt{entryType: e.GetType(), data: e.GetData()}
+	switch limit := c.cfg.MaxFrame - frameOverhead; {
+	case len(a.data) > limit:
+		return fmt.Errorf("group %d: entry of %d bytes exceeds the limit of %d: %w", id, len(a.data), limit, ErrTooLarge)
+	case g.requests != nil && len(g.requests.proposals) >= maxRequests:
+		return fmt.Errorf("group %d: %w", id, ErrBusy)
+	case a.entryType != raftpb.EntryNormal:
+		if err := wire.CheckMessage(a.message(c.cfg.Self), c.cfg.Self); err != nil {
+			return fmt.Errorf("group %d: %w", id, err)
+		}
+	}
+	q := c.addRequest(g)
+	q.proposals = append(q.proposals, proposal{a, until})
+	c.stats.Proposals++
+	return nil
+}
+
+// ReadIndex requests a read index, and retries until the given time. At most one ReadState answers
+// the call.
+func (c *Core) ReadIndex(now time.Duration, id ID, rctx []byte, until time.Duration) error {
+	g, err := c.lookup(now, id)
+	if err != nil {
+		return err
+	}
+	if g.requests != nil && len(g.requests.reads) >= maxRequests {
+		return fmt.Errorf("group %d: %w", id, ErrBusy)
+	}
+	q := c.addRequest(g)
+	q.reads = append(q.reads, read{serial: c.nextSerial(), context: rctx, until: until})
+	return nil
+}
+
+// readContext returns raft's context for a read. It differs from those of all other hosts and
+// incarnations.
+func (c *Core) readContext(serial uint64) []byte {
+	return binary.LittleEndian.AppendUint64(appendUvarints(nil, uint64(c.cfg.Self), c.cfg.Incarnation), serial)
+}
+
+// submit sends a group's new requests to its leader, and repeats the others when that is due.
+func (c *Core) submit(g *group) {
+	q := g.requests
+	if q == nil {
+		return
+	}
+	repeat := c.now >= q.repeatAt
+	if repeat {
+		q.backoff = min(q.backoff+1, maxBackoff)
+	}
+	term := g.voteTerm // the term in which g.lead leads
+	if g.lead == 0 || g.election != nil || g.doubt && g.lead != c.cfg.Self {
+		term = 0
+	}
+	if term != q.term {
+		q.term, q.backoff, repeat = term, 0, true
+	}
+	if !repeat && !q.unsent {
+		return
+	}
+	if repeat {
+		q.repeatAt = c.now + c.cfg.TickInterval<<q.backoff
+	}
+	q.proposals = slices.DeleteFunc(q.proposals, func(p proposal) bool { return p.until < c.now })
+	q.reads = slices.DeleteFunc(q.reads, func(r read) bool { return r.until < c.now })
+	if q.unsent = false; len(q.proposals)+len(q.reads) == 0 {
+		g.requests = nil
+	} else if term != 0 {
+		c.sendRequests(g, q, repeat)
+	}
+}
+
+func (c *Core) sendRequests(g *group, q *requests, repeat bool) {
+	// A proposal that is retried keeps its place, so the order of serial numbers is restored here.
+	slices.SortStableFunc(q.proposals, func(a, b proposal) int { return compareSerials(a.serial, b.serial) })
+	var after uint64
+	for i := range q.proposals {
+		a := &q.proposals[i].attempt
+		fresh := a.term == 0 || a.term < q.term && c.cfg.Bug == BugEagerRetry
+		if fresh {
+			a.term, a.serial = q.term, c.nextSerial()
+		}
+		if a.term != q.term {
+			continue // Its outcome in the old term is not known yet.
+		}
+		a.after, after = after, a.serial
+		switch {
+		case !fresh && !repeat:
+		case g.lead == c.cfg.Self:
+			_ = c.accept(g, c.cfg.Self, c.cfg.Incarnation, a) // Propose has checked the entry.
+		default:
+			c.route(g, g.lead, record{attempt: new(*a)})
+		}
+	}
+	for i := range q.reads {
+		if r := &q.reads[i]; r.term != q.term || repeat {
+			r.term = q.term
+			g.node.ReadIndex(c.readContext(r.serial))
+		}
+	}
+}
+
+// compareSerials orders serial numbers, with zero after all others.
+func compareSerials(a, b uint64) int { return cmp.Compare(a-1, b-1) }
+
+// accept appends an attempt if this replica leads the attempt's term and has not appended it yet.
+func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, a *attempt) error {
+	// g.term is never below raft's term, so raft still leads if it did in its last Ready, unless it has
+	// been removed from the group. It drops the proposal in that case.
+	if g.state != raft.StateLeader || a.term != g.voteTerm || a.term != g.term || !g.hasMember(from) {
+		return nil
+	}
+	f := g.follower(from)
+	if incarnation > f.incarnation {
+		f.incarnation, f.serial = incarnation, 0
+	}
+	if a.serial <= f.serial && c.cfg.Bug != BugNoDeduplication || a.after > f.serial {
+		return nil
+	}
+	m := a.message(from)
+	if err := wire.CheckMessage(m, from); err != nil {
+		return err
+	}
+	if g.node.Step(m) == nil {
+		f.serial = max(f.serial, a.serial)
+	}
+	return nil
+}
+
+// settleRequests removes the requests that a Ready completes, and schedules the proposals that it
+// shows to be lost. It gives the ReadStates the program's contexts.
+func (c *Core) settleRequests(g *group, rd *raft.Ready) {
+	states := rd.ReadStates
+	rd.ReadStates = nil
+	q := g.requests
+	if q == nil {
+		return
+	}
+	before := len(q.proposals) + len(q.reads)
+	for _, s := range states {
+		if len(s.RequestCtx) < 8 {
+			continue
+		}
+		serial := binary.LittleEndian.Uint64(s.RequestCtx[len(s.RequestCtx)-8:])
+		if i := slices.IndexFunc(q.reads, func(r read) bool { return r.serial == serial }); i >= 0 && bytes.Equal(s.RequestCtx, c.readContext(serial)) {
+			rd.ReadStates = append(rd.ReadStates, raft.ReadState{Index: s.Index, RequestCtx: q.reads[i].context})
+			q.reads = slices.Delete(q.reads, i, i+1)
+		}
+	}
+	if term := rd.Snapshot.GetMetadata().GetTerm(); term != 0 {
+		q.proposals = slices.DeleteFunc(q.proposals, func(p proposal) bool { return p.term != 0 && p.term <= term })
+	}
+	for _, e := range rd.CommittedEntries {
+		i := slices.IndexFunc(q.proposals, func(p proposal) bool {
+			return p.term == e.GetTerm() && p.entryType == e.GetType() && bytes.Equal(p.data, e.GetData())
+		})
+		if i == 0 {
+			q.proposals[0], q.proposals = proposal{}, q.proposals[1:]
+		} else if i > 0 {
+			q.proposals = slices.Delete(q.proposals, i, i+1)
+		}
+	}
+	if n := len(rd.CommittedEntries); n > 0 {
+		for i := range q.proposals {
+			if p := &q.proposals[i]; p.term != 0 && p.term < rd.CommittedEntries[n-1].GetTerm() {
+				p.term, p.serial, q.unsent = 0, 0, true
+				c.stats.Retries++
+			}
+		}
+	}
+	switch left := len(q.proposals) + len(q.reads); {
+	case left == 0:
+		g.requests = nil
+	case left < before:
+		// Under steady load, a lost request is repeated only at the time that was already set.
+		q.backoff, q.repeatAt = 0, min(q.repeatAt, c.now+c.cfg.TickInterval)
+	}
+}

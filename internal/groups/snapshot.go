@@ -1,0 +1,113 @@
+package groups
+
+import (
+	"fmt"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// A Snapshot is a MsgSnap that the caller must transfer to the host in its To field.
+type Snapshot struct {
+	Group   ID
+	Message *raftpb.Message
+}
+
+// snapshots limits the number and the rate of a host's outgoing snapshots. A group that exceeds a
+// limit is refused before its snapshot is built, so waiting costs no memory.
+type snapshots struct {
+	active  int           // snapshots that raft has fetched and whose transfer has not ended
+	nextAt  time.Duration // the earliest time for another snapshot
+	waiting []*group      // the groups that were refused, oldest first
+	out     []Snapshot
+}
+
+func (s *snapshots) deadline(cfg *Config) time.Duration {
+	if len(s.waiting) == 0 || s.active >= cfg.MaxSnapshots {
+		return never
+	}
+	return s.nextAt
+}
+
+// limitedStorage applies the host's limits to a group's calls of Snapshot.
+type limitedStorage struct {
+	raft.Storage
+	core  *Core
+	group *group
+}
+
+func (l limitedStorage) Snapshot() (*raftpb.Snapshot, error) {
+	c, g, s := l.core, l.group, &l.core.snapshots
+	if s.active >= c.cfg.MaxSnapshots || c.now < s.nextAt {
+		if !g.wantsSnapshot {
+			g.wantsSnapshot, s.waiting = true, append(s.waiting, g)
+		}
+		return nil, raft.ErrSnapshotTemporarilyUnavailable
+	}
+	snap, err := l.Storage.Snapshot()
+	if err == nil {
+		s.active++
+		g.snapshotSlots++
+		s.nextAt = c.now + time.Duration(float64(len(snap.GetData()))/float64(c.cfg.SnapshotRate)*float64(time.Second))
+	}
+	return snap, err
+}
+
+// resumeSnapshots lets the groups that have waited longest ask again. Raft asks when a follower
+// answers a heartbeat.
+func (c *Core) resumeSnapshots() {
+	s := &c.snapshots
+	for len(s.waiting) > 0 && s.active < c.cfg.MaxSnapshots && c.now >= s.nextAt {
+		g := s.waiting[0]
+		s.waiting[0], s.waiting = nil, s.waiting[1:]
+		if g.wantsSnapshot = false; !g.removed {
+			g.tickAt = 0
+			c.touch(g)
+		}
+	}
+}
+
+func (c *Core) sendSnapshot(g *group, m *raftpb.Message) {
+	g.snapshotSlots--
+	c.snapshots.out = append(c.snapshots.out, Snapshot{g.id, m})
+	c.stats.SnapshotsSent++
+	c.stats.SnapshotBytes += uint64(len(m.GetSnapshot().GetData()))
+}
+
+// Snapshots returns the snapshots to send now.
+func (c *Core) Snapshots() []Snapshot {
+	out := c.snapshots.out
+	c.snapshots.out = nil
+	return out
+}
+
+// SnapshotSent reports the end of a snapshot's transfer, and whether the peer has received it.
+func (c *Core) SnapshotSent(now time.Duration, id ID, to fabric.MemberID, ok bool) {
+	c.snapshots.active--
+	g, err := c.lookup(now, id)
+	if err != nil {
+		return
+	}
+	status := raft.SnapshotFailure
+	if ok {
+		status = raft.SnapshotFinish
+	}
+	g.node.ReportSnapshot(uint64(to), status)
+	c.touch(g)
+}
+
+// ReceiveSnapshot passes a peer's MsgSnap to a group.
+func (c *Core) ReceiveSnapshot(now time.Duration, from fabric.MemberID, id ID, m *raftpb.Message) error {
+	g, err := c.lookup(now, id)
+	if err != nil {
+		return err
+	}
+	if m.GetType() != raftpb.MsgSnap {
+		return fmt.Errorf("group %d: received %v in place of a snapshot", id, m.GetType())
+	}
+	c.touch(g)
+	return c.step(g, from, m)
+}
