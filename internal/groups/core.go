@@ -287,7 +287,7 @@ func (c *Core) Advance(now time.Duration) {
 		if g.removed {
 			continue
 		}
-		g.applied = cmp.Or(s.applied, g.applied)
+		g.applied, g.reconfiguring = cmp.Or(s.applied, g.applied), false
 		for _, m := range s.messages {
 			c.send(g, m)
 		}

@@ -44,6 +44,7 @@ type group struct {
 
 	snapshotSlots int  // snapshots that raft has fetched and that no Ready has shown yet
 	wantsSnapshot bool // the group is in snapshots.waiting
+	reconfiguring bool // the outstanding batch commits a configuration change
 
 	wakeAt  time.Duration // the earliest timer, or never
 	listed  bool          // the group is in Core.awake
@@ -192,6 +193,7 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 		s := stored{group: g, applied: rd.Snapshot.GetMetadata().GetIndex()}
 		if n := len(rd.CommittedEntries); n > 0 {
 			s.applied = rd.CommittedEntries[n-1].GetIndex()
+			g.reconfiguring = slices.ContainsFunc(rd.CommittedEntries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 		}
 		idle := rd.SoftState == nil && raft.IsEmptyHardState(rd.HardState) && s.applied == 0 && len(rd.Entries)+len(rd.ReadStates) == 0
 		for _, m := range rd.Messages {

@@ -108,6 +108,11 @@ func (c *Core) ReceiveSnapshot(now time.Duration, from fabric.MemberID, id ID, m
 	if m.GetType() != raftpb.MsgSnap {
 		return fmt.Errorf("group %d: received %v in place of a snapshot", id, m.GetType())
 	}
+	if g.reconfiguring {
+		// Raft would adopt the snapshot's configuration at once, and the program would then apply an
+		// older change to it. The leader sends another snapshot if the replica still needs one.
+		return nil
+	}
 	c.touch(g)
 	return c.step(g, from, m)
 }
