@@ -1,12 +1,18 @@
 package transport
 
 import (
+	"bytes"
 	"errors"
+	"io"
+
+	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
 // This file carries opaque frames for a program that does not consist of a single raft group. The
@@ -74,6 +80,27 @@ func (t *Transport) SendFrame(to fabric.MemberID, lane fabric.Lane, body []byte,
 	}
 	p.metrics.SentBytes(len(body))
 	return true
+}
+
+// SendSnapshotData sends a MsgSnap in the background to a peer that has Config.Frames set, where it
+// is passed to Raft.Process. The snapshot's data is sent in chunks, and must not be modified until
+// done has been called with the result. Several transfers to one peer may run at the same time.
+func (t *Transport) SendSnapshotData(m *raftpb.Message, done func(error)) {
+	p := t.peers.get(types.ID(m.GetTo()))
+	if p == nil {
+		done(errMemberNotFound)
+		return
+	}
+	data := m.GetSnapshot().GetData()
+	head := &raftpb.Message{
+		Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context,
+		Snapshot: &raftpb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()},
+	}
+	t.snapshots.sendFrames(p, &snapshot.Message{
+		Message:    head,
+		ReadCloser: io.NopCloser(bytes.NewReader(data)),
+		TotalSize:  int64(proto.Size(head) + len(data)),
+	}, done)
 }
 
 // deliverOpaque passes an opaque frame to the program.

@@ -40,6 +40,7 @@ func (ss *snapshotter) start(store snapshot.Store) {
 		Self:        ss.self(),
 		Logger:      ss.lg,
 		Snapshotter: store,
+		InMemory:    ss.cfg.Frames != nil,
 		Process:     ss.stepper.step,
 		Window:      ss.cfg.SnapshotWindow,
 		Stall:       ss.cfg.SnapshotStallTimeout,

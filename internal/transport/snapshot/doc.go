@@ -48,6 +48,7 @@
 //
 //   - Memory: each end of a transfer holds at most [Config].Window bytes of the database, plus a
 //     message of at most [MaxMessage] bytes. A member receives at most 4 snapshots at a time.
+//     With [Config].InMemory, the receiver also holds the whole database.
 //   - Time: a transfer fails after [Config].Stall without progress, or after a third of that if the
 //     receiver never responds. The caller cancels transfers to a process that has exited with
 //     [Transfers.CancelSends].

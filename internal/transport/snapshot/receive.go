@@ -21,6 +21,8 @@ import (
 const (
 	// MaxMessage is the maximum size in bytes of the MsgSnap itself, as in rafthttp.
 	MaxMessage = 64 << 20
+	// MaxInMemory is the maximum size in bytes of a database if Config.InMemory is set.
+	MaxInMemory = 1 << 30
 	// savingEvery is the interval at which a receiver reports progress while it saves the database.
 	savingEvery = time.Second
 )
@@ -68,7 +70,9 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 		return nil, fmt.Errorf("snapshot transfer contains a %v instead of a valid MsgSnap", h.Type)
 	case size != noDatabase && size > math.MaxInt64:
 		return nil, fmt.Errorf("invalid snapshot size %d", size)
-	case size != noDatabase && ts.cfg.Snapshotter == nil:
+	case size != noDatabase && ts.cfg.InMemory && size > MaxInMemory:
+		return nil, fmt.Errorf("snapshot has %d bytes, the limit is %d: split the group", size, MaxInMemory)
+	case size != noDatabase && !ts.cfg.InMemory && ts.cfg.Snapshotter == nil:
 		return nil, fmt.Errorf("member %s cannot store database snapshots: no Snapshotter is configured", self)
 	}
 	lg := ts.cfg.Logger.With(zap.Stringer("local-member-id", self), zap.Stringer("remote-snapshot-sender-id", from))
@@ -118,13 +122,23 @@ func (r *receiver) save() error {
 	lg.Info("receiving database snapshot")
 	start := time.Now()
 	stop := r.startKeepAlive()
-	n, err := r.ts.cfg.Snapshotter.SaveDBFrom(r, index)
+	n, err := r.store(index)
 	stop()
 	if err != nil {
 		return fmt.Errorf("save the snapshot after %d of %d bytes: %w", n, r.size, err)
 	}
 	lg.Info("received and saved database snapshot", zap.Duration("download-took", time.Since(start)))
 	return nil
+}
+
+// store reads the database, and returns the number of bytes read.
+func (r *receiver) store(index uint64) (int64, error) {
+	if !r.ts.cfg.InMemory {
+		return r.ts.cfg.Snapshotter.SaveDBFrom(r, index)
+	}
+	r.msg.Snapshot.Data = make([]byte, r.size)
+	n, err := io.ReadFull(r, r.msg.Snapshot.Data)
+	return int64(n), err
 }
 
 // startKeepAlive periodically reports progress to the sender until stop is called. It fails the

@@ -31,6 +31,9 @@ type Config struct {
 	// Snapshotter saves incoming databases. If it is nil, only snapshots without a database are
 	// accepted.
 	Snapshotter Store
+	// InMemory stores an incoming database of at most MaxInMemory bytes in the Data field of its
+	// snapshot, and not with Snapshotter.
+	InMemory bool
 	// Process passes a received snapshot message to Raft.
 	Process func(context.Context, *raftpb.Message) error
 	// Window limits the bytes in flight per transfer. It must be at least 4*Chunk.

@@ -1,0 +1,52 @@
+// Package multiraft runs many raft groups on each of a few hosts, over one set of connections. It
+// supports go.etcd.io/raft/v3 version 3.7 only.
+//
+// A [Host] runs one replica of each group that the program adds to it. Each group may be on any
+// subset of the hosts. The host's ID is the raft ID of all its replicas. The host delivers the
+// Readys of all groups in batches, so that the program syncs its disk once for all of them.
+//
+// Hosts exchange heartbeats, and groups do not. A group without requests costs no CPU time and no
+// traffic. When a host fails, the others divide the groups that it led among themselves, and retry
+// the proposals and reads that were in flight. The program does not call Tick, Step or Campaign, and
+// does not send messages.
+//
+// # The program's duties
+//
+//  1. Receive every batch from [Host.Ready]. Write the Snapshot, Entries and HardState of each Ready,
+//     and make them visible through the group's raft.Storage.
+//  2. Sync once if any Ready has MustSync set or contains a snapshot.
+//  3. Apply each Ready's Snapshot and CommittedEntries. Pass configuration changes to
+//     [Host.ApplyConfChange].
+//  4. Call [Host.Advance] once for the batch, and only after the steps above.
+//  5. Before a linearizable read, call [Host.ReadIndex], wait for its ReadState, and wait until that
+//     index is applied.
+//  6. After a restart, call [Host.AddGroup] for every stored replica, with raft.Config.Applied. Keep
+//     the directory Network.Dir for as long as the logs.
+//  7. Make each raft.Storage safe for concurrent use, and keep its methods fast. The goroutine that
+//     calls them serves all groups and sends the host's heartbeats. Do not call the Host from those
+//     methods, or while holding a lock that they need.
+//
+// # Creating groups and moving replicas
+//
+// To create a group, give each initial replica a storage that holds the same snapshot, with an index
+// of at least 1 and a ConfState that lists the hosts. The group elects a leader once a majority of
+// them have called AddGroup.
+//
+// To add a replica, call AddGroup with an empty storage on the new host. Propose to add that host as
+// a learner, and promote it when it has caught up. It starts from a snapshot whose ConfState must
+// include it, so Storage.Snapshot should return a current one. A replica with an empty log never
+// votes.
+//
+// To remove a replica, propose its removal, and then call [Host.RemoveGroup]. When deleting its data,
+// keep the Term and Vote of its HardState, with a Commit of 0, in case the replica returns.
+//
+// # Limits
+//
+//   - An entry holds at most 1,023 KiB. A snapshot holds at most 1 GiB, and is kept in memory on both
+//     hosts. A host receives at most four snapshots at a time; further senders retry.
+//   - Every host connects to all its peers and sends them heartbeats. Hosts that cannot reach each
+//     other communicate through other hosts, provided that there are at most 32 hosts. A host that
+//     gets more than 31 peers uses only direct connections until it restarts.
+//   - CheckQuorum and lease-based reads depend on ticks, and are refused.
+//   - Early commit, auditing and the detection of rolled-back disks are not available.
+package multiraft

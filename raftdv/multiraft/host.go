@@ -1,0 +1,330 @@
+package multiraft
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/raftdv"
+)
+
+// A GroupID identifies a raft group. It must be the same on all hosts.
+type GroupID uint64
+
+// A Ready is one group's part of a batch. Its Messages field is nil, because the host sends the
+// messages itself.
+type Ready struct {
+	Group GroupID
+	raft.Ready
+}
+
+// DefaultRetryTimeout is how long a proposal or read is retried if its context has no deadline.
+const DefaultRetryTimeout = 10 * time.Second
+
+// The methods of Host return these errors, possibly wrapped. Test for them with errors.Is.
+var (
+	// ErrStopped means that Stop has been called. It is raft.ErrStopped.
+	ErrStopped = raft.ErrStopped
+	// ErrUnknownGroup means that the host has no replica of the group.
+	ErrUnknownGroup = groups.ErrUnknownGroup
+	// ErrGroupExists means that the host already has a replica of the group.
+	ErrGroupExists = groups.ErrGroupExists
+	// ErrBusy means that the group has 4,096 outstanding proposals, or as many reads, on this host.
+	ErrBusy = groups.ErrBusy
+	// ErrTooLarge means that a proposal exceeds 1,023 KiB.
+	ErrTooLarge = groups.ErrTooLarge
+)
+
+// Config configures a Host. A field that is zero takes the default stated in its comment.
+type Config struct {
+	// ID identifies the host, and is its raft ID in every group. It is required.
+	ID uint64
+	// Network describes how the hosts reach each other. Its Peers and Dir are required.
+	Network raftdv.Network
+	// Heartbeat is the interval between heartbeats to each other host. It must be the same on all
+	// hosts. A silent host is suspected after three intervals, or later if its heartbeats have been
+	// irregular. A host whose process exits is suspected at once. The default is 75ms.
+	Heartbeat time.Duration
+	// StallAfter is how long the program may take for one batch before the other hosts take over
+	// the groups that this host leads. The default is 2s.
+	StallAfter time.Duration
+	// SnapshotRate limits the snapshot data that the host sends, in bytes per second. The default is
+	// 32 MiB/s.
+	SnapshotRate int
+	// MaxSnapshots limits the snapshots that the host sends at the same time. The default is 2.
+	MaxSnapshots int
+	// Registerer, if not nil, exports the host's Stats until Stop is called. The metrics are named
+	// raftdv_multiraft_* and have the label "host". The metrics of the links between hosts are
+	// always registered with prometheus.DefaultRegisterer.
+	Registerer prometheus.Registerer
+}
+
+// A Host runs replicas of many raft groups. Its methods are safe for concurrent use. They never wait
+// for the program's Ready loop, so that loop may call them.
+type Host struct {
+	id         uint64
+	network    transport.Network
+	lg         *zap.Logger
+	started    time.Time
+	transport  *transport.Transport
+	registerer prometheus.Registerer
+	collector  *collector
+	inbox      inbox
+	readyC     chan []Ready
+	done       chan struct{} // closed when the loop has exited
+
+	// The loop's goroutine (loop.go) owns these fields.
+	core       *groups.Core
+	rejectedAt timing.Instant
+	final      groups.Stats // may be read once done is closed
+
+	// batchMu guards the fields below, and is held while the loop sends on readyC.
+	batchMu     sync.Mutex
+	outstanding bool // a batch has been sent on readyC and not advanced
+	finished    bool // readyC is closed
+
+	// peersMu serializes AddPeer, RemovePeer and Stop, and guards stopped.
+	peersMu sync.Mutex
+	stopped bool
+}
+
+// Start starts a host without groups. It does not wait for the other hosts. It fails if cfg is
+// invalid, if the host cannot listen, or if its metrics cannot be registered. Network.Listener is
+// closed in that case.
+func Start(cfg Config) (*Host, error) {
+	coreCfg := groups.Config{
+		Self:         fabric.MemberID(cfg.ID),
+		Incarnation:  1, // The transport determines the real one.
+		Heartbeat:    cfg.Heartbeat,
+		StallAfter:   cfg.StallAfter,
+		SnapshotRate: cfg.SnapshotRate,
+		MaxSnapshots: cfg.MaxSnapshots,
+	}
+	err := coreCfg.Validate()
+	if cfg.Network.Dir == "" {
+		err = errors.Join(err, errors.New("Network.Dir is empty: set a directory that is kept across restarts"))
+	}
+	if err != nil {
+		if l := cfg.Network.Listener; l != nil {
+			l.Close()
+		}
+		return nil, fmt.Errorf("multiraft: %w", err)
+	}
+	h := &Host{
+		id:      cfg.ID,
+		network: transport.Network(cfg.Network),
+		lg:      cmp.Or(cfg.Network.Logger, zap.NewNop()),
+		started: time.Now(),
+		readyC:  make(chan []Ready, 1),
+		done:    make(chan struct{}),
+	}
+	h.inbox.init()
+	// The transport logs a failure of the listener. No other error can occur that would stop it.
+	if h.transport, err = transport.Open(cfg.ID, h.network, transport.Config{Frames: &h.inbox}, snapshotReceiver{h}, nil); err != nil {
+		return nil, err
+	}
+	coreCfg.Incarnation = h.transport.Incarnation()
+	if h.core, err = groups.New(coreCfg, h.now()); err != nil {
+		h.inbox.close()
+		h.transport.Stop()
+		return nil, fmt.Errorf("multiraft: %w", err)
+	}
+	for id := range cfg.Network.Peers {
+		h.core.AddPeer(h.now(), fabric.MemberID(id))
+	}
+	go h.run()
+	if cfg.Registerer != nil {
+		h.collector = newCollector(h)
+		if err := cfg.Registerer.Register(h.collector); err != nil {
+			h.Stop()
+			return nil, fmt.Errorf("multiraft: register the metrics of host %x: %w", cfg.ID, err)
+		}
+		h.registerer = cfg.Registerer
+	}
+	return h, nil
+}
+
+// Stop stops all replicas, closes the connections and the Ready channel, and waits for the host's
+// goroutines to exit. The host does not use any storage afterwards. Further calls do nothing.
+func (h *Host) Stop() {
+	h.peersMu.Lock()
+	defer h.peersMu.Unlock()
+	if h.stopped {
+		return
+	}
+	h.stopped = true
+	if h.registerer != nil {
+		h.registerer.Unregister(h.collector)
+	}
+	h.inbox.close()
+	<-h.done
+	h.transport.Stop()
+}
+
+// AddPeer adds another host. It does nothing if the host is already a peer. Two hosts communicate
+// once each has added the other. Peers are not stored: after a restart, list them in Network.Peers.
+func (h *Host) AddPeer(id uint64, url string) error {
+	if id == 0 || id == h.id {
+		return fmt.Errorf("multiraft: cannot add a peer with the ID %x: use the nonzero ID of another host", id)
+	}
+	if err := h.network.CheckURL(url); err != nil {
+		return fmt.Errorf("multiraft: %w", err)
+	}
+	h.peersMu.Lock()
+	defer h.peersMu.Unlock()
+	err := h.do(func(c *groups.Core, now time.Duration) error {
+		c.AddPeer(now, fabric.MemberID(id))
+		return nil
+	})
+	if err == nil {
+		h.transport.AddPeer(types.ID(id), []string{url})
+	}
+	return err
+}
+
+// RemovePeer disconnects from another host. Groups that still have a replica there treat it as
+// failed. RemovePeer does nothing if the host is not a peer.
+func (h *Host) RemovePeer(id uint64) {
+	h.peersMu.Lock()
+	defer h.peersMu.Unlock()
+	err := h.do(func(c *groups.Core, now time.Duration) error {
+		c.RemovePeer(now, fabric.MemberID(id))
+		return nil
+	})
+	if err == nil {
+		h.transport.RemovePeer(types.ID(id))
+	}
+}
+
+// AddGroup starts a replica of a group from cfg.Storage, which is the only required field. Set
+// cfg.Applied after a restart. The package documentation describes how to create a group.
+//
+// The host sets ID, HeartbeatTick, PreVote and StepDownOnRemoval, and limits MaxSizePerMsg to
+// 256 KiB. It returns an error for CheckQuorum, ReadOnlyLeaseBased, AsyncStorageWrites and
+// DisableProposalForwarding, and ErrGroupExists if the replica is already running.
+func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
+	if cfg == nil {
+		return fmt.Errorf("group %d: the raft.Config is nil: pass one with a Storage", id)
+	}
+	return h.do(func(c *groups.Core, now time.Duration) error { return c.AddGroup(now, groups.ID(id), *cfg) })
+}
+
+// RemoveGroup stops a replica and abandons its requests. It does not change the group's
+// configuration. The host does not use the replica's storage afterwards, but a batch that has not
+// been advanced yet may still contain a Ready of the group.
+func (h *Host) RemoveGroup(id GroupID) error {
+	return h.do(func(c *groups.Core, now time.Duration) error { return c.RemoveGroup(now, groups.ID(id)) })
+}
+
+// Ready returns the channel on which the host delivers batches. A batch has at most one Ready for
+// each group. The next batch is delivered after Advance. Stop closes the channel.
+func (h *Host) Ready() <-chan []Ready { return h.readyC }
+
+// Advance reports that the batch last received from Ready is durable and applied. The host then
+// sends the batch's messages. Advance does nothing after Stop. Otherwise it panics unless it is
+// called exactly once for each batch, because the host would acknowledge entries that are not stored.
+func (h *Host) Advance() {
+	h.batchMu.Lock()
+	defer h.batchMu.Unlock()
+	if h.finished {
+		return
+	}
+	if !h.outstanding || len(h.readyC) > 0 {
+		panic("multiraft: Advance without a batch: call it exactly once for each batch received from Ready")
+	}
+	h.outstanding = false
+	h.inbox.add(event{kind: eventAdvance})
+}
+
+// Propose proposes to append data to a group's log. It may be called on any host with a replica, and
+// returns without waiting for a leader or for the commit. data must not be modified afterwards.
+//
+// The host retries the proposal, also at a new leader, until the deadline of ctx, or for
+// DefaultRetryTimeout if there is none. Canceling ctx after Propose has returned has no effect. The
+// entry is committed at most once, possibly after the deadline. The host recognizes an entry by its
+// data, so the loss of a proposal may go unnoticed if an equal one is committed at the same time.
+//
+// Propose returns ErrUnknownGroup, ErrBusy, ErrTooLarge, ErrStopped or the error of ctx. Nothing is
+// proposed in these cases.
+func (h *Host) Propose(ctx context.Context, id GroupID, data []byte) error {
+	return h.propose(ctx, id, &raftpb.Entry{Data: data})
+}
+
+// ProposeConfChange is like Propose, for a change of the group's configuration. Raft ignores a
+// change while an earlier one has not been applied.
+func (h *Host) ProposeConfChange(ctx context.Context, id GroupID, cc raftpb.ConfChangeI) error {
+	typ, data, err := raftpb.MarshalConfChange(cc)
+	if err != nil {
+		return fmt.Errorf("group %d: encode the configuration change: %w", id, err)
+	}
+	return h.propose(ctx, id, &raftpb.Entry{Type: typ.Enum(), Data: data})
+}
+
+func (h *Host) propose(ctx context.Context, id GroupID, e *raftpb.Entry) error {
+	until, err := h.retryUntil(ctx)
+	if err != nil {
+		return err
+	}
+	return h.do(func(c *groups.Core, now time.Duration) error { return c.Propose(now, groups.ID(id), e, until) })
+}
+
+// ReadIndex requests the index that a replica must have applied to serve a linearizable read. At
+// most one ReadState with rctx, in a later Ready of the group, answers the call. rctx must not be
+// modified afterwards. The request is retried like a proposal, and the errors are those of Propose.
+func (h *Host) ReadIndex(ctx context.Context, id GroupID, rctx []byte) error {
+	until, err := h.retryUntil(ctx)
+	if err != nil {
+		return err
+	}
+	return h.do(func(c *groups.Core, now time.Duration) error { return c.ReadIndex(now, groups.ID(id), rctx, until) })
+}
+
+// retryUntil returns the time on the core's clock until which a request is retried.
+func (h *Host) retryUntil(ctx context.Context) (time.Duration, error) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return deadline.Sub(h.started), ctx.Err()
+	}
+	return h.now() + DefaultRetryTimeout, ctx.Err()
+}
+
+// ApplyConfChange applies a committed configuration change to a group, and returns the new
+// configuration, which belongs in the group's later snapshots. Call it before Advance.
+func (h *Host) ApplyConfChange(id GroupID, cc raftpb.ConfChangeI) (cs *raftpb.ConfState, err error) {
+	err = h.do(func(c *groups.Core, now time.Duration) (err error) {
+		cs, err = c.ApplyConfChange(now, groups.ID(id), cc)
+		return err
+	})
+	return cs, err
+}
+
+// TransferLeadership asks a group's leader to hand over to the voter on the host to. It does not wait
+// for the result, and the request is not retried.
+func (h *Host) TransferLeadership(id GroupID, to uint64) error {
+	return h.do(func(c *groups.Core, now time.Duration) error {
+		return c.TransferLeadership(now, groups.ID(id), fabric.MemberID(to))
+	})
+}
+
+// Status returns raft's status of this host's replica of a group. A leader that is cut off does not
+// step down, so the status is no basis for a linearizable read.
+func (h *Host) Status(id GroupID) (s raft.Status, err error) {
+	err = h.do(func(c *groups.Core, _ time.Duration) (err error) {
+		s, err = c.Status(groups.ID(id))
+		return err
+	})
+	return s, err
+}

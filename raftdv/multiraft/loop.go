@@ -1,0 +1,129 @@
+package multiraft
+
+import (
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/timing"
+)
+
+// logInterval is the minimum time between two log messages about rejected frames.
+const logInterval = time.Second
+
+// A call is a function that runs on the loop's goroutine.
+type call struct {
+	f func(c *groups.Core, now time.Duration) error
+	// done receives the result. It is nil if no goroutine waits for the result.
+	done chan error
+}
+
+var calls = sync.Pool{New: func() any { return &call{done: make(chan error, 1)} }}
+
+// do runs f on the loop's goroutine and returns its result, or ErrStopped. The loop never waits for
+// the program or the network, so do may be called from any other goroutine.
+func (h *Host) do(f func(c *groups.Core, now time.Duration) error) error {
+	c := calls.Get().(*call)
+	c.f = f
+	err := ErrStopped
+	if h.inbox.add(event{kind: eventCall, call: c}) {
+		err = <-c.done
+	}
+	c.f = nil
+	calls.Put(c)
+	return err
+}
+
+func (h *Host) now() time.Duration { return time.Since(h.started) }
+
+// run is the loop. It owns the core until the inbox is closed.
+func (h *Host) run() {
+	defer close(h.done)
+	alarm := timing.NewAlarm(h.started)
+	defer alarm.Stop()
+	var r round
+	for {
+		select {
+		case <-h.inbox.wake:
+		case <-alarm.C:
+			alarm.Fired()
+		}
+		// Frames are handled before timers, so that a peer is not suspected because this loop was
+		// late.
+		now := h.now()
+		closed := h.inbox.take(&r)
+		h.handle(now, &r)
+		r.reset()
+		if closed {
+			h.finish()
+			return
+		}
+		if now >= h.core.Deadline() {
+			h.core.Tick(now)
+		}
+		now = h.now()
+		h.emit(now)
+		alarm.Set(h.core.Deadline(), now)
+	}
+}
+
+// handle passes the events of a round to the core.
+func (h *Host) handle(now time.Duration, r *round) {
+	bodies := r.bodies
+	for i := range r.events {
+		switch e := &r.events[i]; e.kind {
+		case eventFrame:
+			if err := h.core.Receive(now, e.peer, bodies[:e.size:e.size]); err != nil && h.rejectedAt.Every(time.Now(), logInterval) {
+				h.lg.Warn("rejected a frame from peer", zap.Stringer("remote-peer-id", e.peer), zap.Error(err))
+			}
+			bodies = bodies[e.size:]
+		case eventAcked, eventLost:
+			h.core.Settled(now, e.peer, e.ticket, e.kind == eventAcked)
+		case eventExited:
+			h.core.PeerExited(now, e.peer)
+		case eventAdvance:
+			h.core.Advance(now)
+		case eventCall:
+			if err := e.call.f(h.core, now); e.call.done != nil {
+				e.call.done <- err
+			}
+		}
+	}
+}
+
+// emit passes the core's output to the program and to the transport.
+func (h *Host) emit(now time.Duration) {
+	if rds := h.core.Ready(now); len(rds) > 0 {
+		batch := make([]Ready, len(rds))
+		for i := range rds {
+			batch[i] = Ready{Group: GroupID(rds[i].Group), Ready: rds[i].Ready}
+		}
+		h.batchMu.Lock()
+		h.outstanding = true
+		h.readyC <- batch // This cannot block, because the previous batch has been advanced.
+		h.batchMu.Unlock()
+	}
+	for _, f := range h.core.Frames(now) {
+		if !h.transport.SendFrame(f.To, f.Lane, f.Body, f.Ticket) && f.Ticket != 0 {
+			h.inbox.Settled(f.To, f.Ticket, false)
+		}
+	}
+	for _, s := range h.core.Snapshots() {
+		h.sendSnapshot(s)
+	}
+}
+
+// finish withdraws a batch that the program has not received, and closes the Ready channel.
+func (h *Host) finish() {
+	h.final = h.core.Stats()
+	h.batchMu.Lock()
+	defer h.batchMu.Unlock()
+	select {
+	case <-h.readyC:
+	default:
+	}
+	close(h.readyC)
+	h.finished = true
+}
