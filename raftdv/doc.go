@@ -1,64 +1,80 @@
-// Package raftdv is a peer transport for go.etcd.io/raft. It implements rafthttp.Transporter for
-// etcd 3.7 and later, and works with any program built on raft.
+// Package raftdv connects the members of a program that is built on go.etcd.io/raft. Its [Node] is a
+// raft.Node that carries its own messages. It replaces a failed leader within tens of milliseconds,
+// retries the proposals and reads that the failure interrupted, and relays around failed links.
 //
-// Messages travel over fabrics: UDP, TCP streams, shared memory or RDMA. For each peer, the
-// transport uses the best fabric that works, and relays through other members if none does.
-// Optional features speed up elections, reads and writes, and detect rolled-back or Byzantine
-// members; see [Config].
+// Only raft 3.7 is supported, because the message types of earlier versions differ. The package
+// does not depend on etcd's server.
 //
-// # Migrating from rafthttp
+// # Porting a program
 //
-// [Transport] has the same exported fields as rafthttp.Transport, so only the import and the type
-// name change. Peers that still run rafthttp ("stock" peers) are reached through an inner
-// rafthttp.Transport. Members can therefore be switched one at a time, in either direction.
+// Replace raft.StartNode with [StartNode], and raft.RestartNode with [RestartNode]:
 //
-// The transport differs from rafthttp in these ways:
+//	cfg := raftdv.Config{Network: raftdv.Network{
+//		ClusterID: 1,
+//		Peers:     map[uint64]string{1: "http://10.0.0.1:2380", 2: "http://10.0.0.2:2380", 3: "http://10.0.0.3:2380"},
+//		Dir:       filepath.Join(dataDir, "raftdv"),
+//	}}
+//	node, err := raftdv.StartNode(raftConfig, peers, cfg) // or raftdv.RestartNode(raftConfig, cfg)
 //
-//   - Send copies its messages, so the caller may modify them once it returns.
-//   - Losses are reported to raft from a goroutine of the transport, never from within Send.
-//   - Raft.Process is called on the goroutine that received the message. While it blocks, the
-//     sending peer runs out of flow-control credit, drops messages and reports the loss; rafthttp
-//     drops them at the receiver instead. Forwarded proposals have their own queue and goroutine.
-//   - A message is rejected if its From field does not match the member that sent it.
-//   - The program's own HTTP requests between members can use the same routes as raft's messages,
-//     including relays; see [Transport.RoundTripper].
+// If the program's ticks are not 100ms apart, also set Config.TickInterval. Then delete the
+// program's transport and its ticker. The Node listens at its own URL in Peers, sends and receives
+// all messages, including snapshots, and ticks itself. The Ready loop stays as it is:
+//
+//	for {
+//		select {
+//		case rd := <-node.Ready():
+//			save(rd.HardState, rd.Entries, rd.Snapshot) // Sync, and update raftConfig.Storage.
+//			apply(rd.Snapshot, rd.CommittedEntries)     // Call node.ApplyConfChange as before.
+//			node.Advance()
+//		case <-node.Done(): // The node has stopped or failed.
+//			return node.Err()
+//		}
+//	}
+//
+// Propose, ProposeConfChange, ReadIndex and Stop are called as before. All members must be switched
+// together, because a Node talks only to other Nodes.
+//
+// To add a member, call [Node.ProposeConfChange] with the member's URL in the change's Context. Start
+// the new member with RestartNode, an empty Storage, and the URLs of itself and the current members.
 //
 // # The caller's duties
 //
-// Every program must do the following, as with rafthttp:
+// The first six duties are raft's own. Where a duty says so, the Node detects that it was
+// neglected: it refuses to start, or it stops and reports the reason through [Node.Err].
 //
-//  1. Set the exported fields of a [Transport] and call [Transport.Start].
-//  2. Serve [Transport.Handler] at the member's peer URLs.
-//  3. Call [Transport.AddPeer], [Transport.UpdatePeer] and [Transport.RemovePeer] as the
-//     configuration changes.
-//  4. Pass the messages of every Ready to [Transport.Send].
-//  5. Stop the member when Transport.ErrorC receives an error, and call [Transport.Stop] at the
-//     end.
+//  1. Before calling Advance, write the Ready's HardState, Entries and Snapshot to disk, and sync
+//     if Ready.MustSync is set or there is a Snapshot. The Node cannot check this.
+//  2. Before calling Advance, add the Entries and the Snapshot to raft.Config.Storage. Call Advance
+//     once for each Ready. Both are checked.
+//  3. Pass every committed configuration change to [Node.ApplyConfChange], in log order. To reject
+//     a change, pass one whose NodeId is 0. This is checked. Entries may be applied after Advance,
+//     on another goroutine.
+//  4. Store the ConfState that ApplyConfChange returns with every snapshot, and with the applied
+//     index if raft.Config.Applied is used. An outdated ConfState is refused at the next start.
+//  5. Serve a linearizable read only after calling [Node.ReadIndex] and applying the log up to the
+//     Index of its ReadState. This holds at the leader too.
+//  6. Wait for a proposal to be applied, with a timeout. After a timeout its outcome is unknown.
+//  7. Keep Network.Dir for as long as the log. A directory that is in use, or that belongs to
+//     another member, is refused.
+//  8. Stop serving when [Node.Done] is closed, and call [Node.Stop] at the end.
 //
-// The optional features add duties. Neglecting the duties of an enabled feature can break
-// linearizability or commit an entry twice.
+// Lease-based reads and raft.Config.AsyncStorageWrites are refused. A snapshot travels in
+// raftpb.Snapshot.Data, so it must fit in memory.
 //
-//  6. For Elections, QuorumReads, EarlyCommit, ConfirmLeader or Audit, set Config.Members. Set
-//     Config.ElectionTimeout, PreVote and CheckQuorum to match raft, and use ReadOnlySafe.
-//  7. For QuorumReads, EarlyCommit, ConfirmLeader, LogPosition, Audit or ProposalID, call
-//     [Transport.Stored] for every Ready as soon as it is durable.
-//  8. For QuorumReads or EarlyCommit, call [Transport.Read] before every linearizable read,
-//     including at the leader.
-//  9. For EarlyCommit, delay every other linearizable response until the applied index reaches
-//     [Transport.Floor].
-//  10. For ConfirmLeader, call [Transport.Fence] before writing a Ready that contains a
-//     configuration change, or an entry that would make an earlier leader's answers wrong.
-//  11. For ProposalID, propose through [Transport.Propose], and follow the rules in the
-//     documentation of Config.ProposalID.
-//  12. For RollbackRecover with a StateHandler, verify the state machine and call
-//     [Transport.SetUnverified].
+// # Options
 //
-// Calling [Transport.CatchUp] before each proposal is optional. It avoids writes that would time
-// out after a restart or a stall. The directory docs/examples/kv contains a complete program.
+// Fast elections and retries are on by default. A retried proposal is committed at most once, but
+// may be committed after later proposals; see [Node.Propose]. [Config] also offers reads and writes
+// through followers in one round trip, recovery from rolled-back disks, detection of Byzantine
+// members, and ordered delivery. None of them adds a duty.
 //
-// # Implementation
+// [Network] accepts the program's own listener, dialer and TLS configuration. Without TLS, anyone
+// who can reach a member's URL can act as a member.
 //
-// All protocol decisions are made by a pure state machine in internal/engine. This package connects
-// it to raft, the network and the disk. Start reading at components.go, which lists each component
-// with its file.
+// # Related packages
+//
+// Package [github.com/raftdv/dv/raftdv/grpcconn] carries the connections over a program's existing
+// gRPC server, on the same port. Package [github.com/raftdv/dv/raftdv/multiraft] runs thousands of
+// raft groups on each host. The directory docs/examples/kv contains a complete program with a log on
+// disk, snapshots and membership changes.
 package raftdv

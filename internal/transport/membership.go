@@ -51,9 +51,9 @@ func (m Members) internal() election.Members {
 const (
 	// membersInterval is how often Config.Members is polled.
 	membersInterval = maxCheckInterval
-	// minElectionTimeout is the shortest raft election timeout with which an election that the
+	// MinElectionTimeout is the shortest raft election timeout with which an election that the
 	// transport starts can finish before raft's own timer fires.
-	minElectionTimeout = 2 * (engine.SuspectAfter + holdLimit)
+	MinElectionTimeout = 2 * (engine.SuspectAfter + holdLimit)
 )
 
 var (
@@ -82,6 +82,9 @@ type membership struct {
 	refused error  // why the election state machine rejected the configuration, or nil
 	reason  string // why arbitrated elections are off although they are configured
 }
+
+// MembersChanged makes the transport call Config.Members now instead of at its next poll.
+func (t *Transport) MembersChanged() { t.membership.refreshSoon() }
 
 // refreshSoon asks run to refresh the configuration without waiting for the next tick.
 func (s *membership) refreshSoon() { signal(s.wake) }
@@ -127,9 +130,9 @@ func (s *membership) refresh() {
 			why = s.refused.Error()
 		}
 		mode := s.wanted
-		if s.cfg.ElectionTimeout < minElectionTimeout && mode != election.Off {
+		if s.cfg.ElectionTimeout < MinElectionTimeout && mode != election.Off {
 			mode = election.Off
-			why = fmt.Sprintf("raft's election timeout %v is below %v, so raft would start its own elections first", s.cfg.ElectionTimeout, minElectionTimeout)
+			why = fmt.Sprintf("raft's election timeout %v is below %v, so raft would start its own elections first", s.cfg.ElectionTimeout, MinElectionTimeout)
 		}
 		if s.mode != mode {
 			s.mode = mode

@@ -27,6 +27,9 @@ type Proposal struct {
 	// MayRetry, if not nil, is called before each retry and after a wait for a leader. It may
 	// block. If it returns false, the proposal is abandoned and is certain never to be committed.
 	MayRetry func(context.Context) bool
+	// Until, if not zero, is the time at which retries end. The context of Propose then applies
+	// only to the call itself.
+	Until time.Time
 }
 
 // Propose proposes an entry, and proposes it again whenever it is lost for certain, until it is
@@ -56,6 +59,14 @@ type proposeCall struct {
 	Proposal
 }
 
+// retryContext returns the context for one retry.
+func (p *proposeCall) retryContext() (context.Context, context.CancelFunc) {
+	if p.Until.IsZero() {
+		return context.WithCancel(p.ctx)
+	}
+	return context.WithDeadline(context.Background(), p.Until)
+}
+
 // A proposer submits proposals, and submits them again when the engine reports them lost.
 type proposer struct {
 	*env
@@ -69,13 +80,15 @@ type proposer struct {
 	counts metrics.Retries
 }
 
-// attempt submits the proposal once. ctx must be p.ctx or derived from it.
+// attempt submits the proposal once. ctx must be p.ctx or a result of p.retryContext.
 func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	window := maxRetryWindow
-	if deadline, ok := ctx.Deadline(); ok {
+	if !p.Until.IsZero() {
+		window = time.Until(p.Until)
+	} else if deadline, ok := ctx.Deadline(); ok {
 		window = time.Until(deadline)
 	}
 	var own *raftpb.Message
@@ -130,7 +143,7 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 		}
 	}
 	// Stop waits for this goroutine, so it must not stay blocked in raft.
-	ctx, cancel := context.WithCancel(p.ctx)
+	ctx, cancel := p.retryContext()
 	defer cancel()
 	defer context.AfterFunc(pr.ctx, cancel)()
 	if ctx.Err() != nil || p.MayRetry != nil && !p.MayRetry(ctx) {

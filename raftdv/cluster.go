@@ -1,0 +1,344 @@
+package raftdv
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// A cluster tracks what a Node knows of the members: raft's configuration, its epoch, and the
+// members' URLs. The epoch is the index of the last configuration change, or 0 if that is unknown.
+type cluster struct {
+	self          uint64
+	net           transport.Network
+	replayed      uint64                            // index up to which raft replays old configurations
+	published     atomic.Pointer[transport.Members] // the configuration that the transport uses
+	changeApplied chan struct{}                     // signaled when pending shrinks
+	urlsChanged   chan struct{}                     // signaled when given changes
+	connected     map[uint64]string                 // the transport's peers; owned by Node.run
+
+	mu      sync.Mutex // guards the fields below
+	dir     *stateDir
+	conf    *raftpb.ConfState
+	epoch   uint64
+	changed bool              // conf has changed since it was published
+	pending []change          // committed changes that the program has yet to apply
+	given   map[uint64]string // URLs from the program, which take precedence over those in the log
+}
+
+// A change is a committed configuration change.
+type change struct {
+	index uint64
+	cc    *raftpb.ConfChangeV2
+}
+
+// openCluster locks the directory, and checks the configuration with which raft starts.
+func openCluster(self uint64, net transport.Network, pos position) (*cluster, error) {
+	dir, err := openStateDir(net.Dir, net.ClusterID, self)
+	if err != nil {
+		return nil, err
+	}
+	c := &cluster{
+		self: self, net: net, replayed: pos.commit, dir: dir, conf: pos.conf, given: map[uint64]string{},
+		changeApplied: make(chan struct{}, 1), urlsChanged: make(chan struct{}, 1),
+		epoch: dir.epochAt(pos.applied, pos.conf), changed: true,
+	}
+	maps.Copy(c.given, net.Peers)
+	c.connected = c.urls()
+	if err := c.checkStart(pos); err != nil {
+		dir.close()
+		return nil, err
+	}
+	c.publish(pos.applied)
+	return c, nil
+}
+
+func (c *cluster) checkStart(pos position) error {
+	if pos.applied > 0 && len(c.conf.GetVoters()) == 0 || c.dir.isOutdated(pos.applied, c.conf) {
+		return fmt.Errorf("Storage.InitialState returns the voters %v, which is not the configuration at the applied index %d: store the result of ApplyConfChange together with the applied index and in every snapshot",
+			c.conf.GetVoters(), pos.applied)
+	}
+	for _, id := range slices.Concat(c.conf.GetVoters(), c.conf.GetVotersOutgoing()) {
+		if id != c.self && c.connected[id] == "" && !c.dir.isRemoved(id) {
+			return fmt.Errorf("voter %d has no URL: add it to Network.Peers", id)
+		}
+	}
+	return nil
+}
+
+func (c *cluster) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dir.close()
+}
+
+// network returns the network with which the transport starts.
+func (c *cluster) network() transport.Network {
+	net := c.net
+	net.Peers = maps.Clone(c.connected)
+	if url, ok := c.net.Peers[c.self]; ok {
+		net.Peers[c.self] = url
+	}
+	return net
+}
+
+// urls returns the URLs of all other members that have not been removed. That includes members
+// outside the configuration, because this member may not have caught up. The caller must hold mu.
+func (c *cluster) urls() map[uint64]string {
+	urls := maps.Clone(c.dir.URLs)
+	maps.Copy(urls, c.given)
+	maps.DeleteFunc(urls, func(id uint64, _ string) bool { return id == c.self || c.dir.isRemoved(id) })
+	return urls
+}
+
+// connect brings the peers of t up to date.
+func (c *cluster) connect(t *transport.Transport) {
+	c.mu.Lock()
+	urls, removed := c.urls(), slices.Clone(c.dir.Removed)
+	c.mu.Unlock()
+	for id, url := range urls {
+		if c.connected[id] != url {
+			t.AddPeer(types.ID(id), []string{url})
+			t.UpdatePeer(types.ID(id), []string{url}) // The peer exists already if it has moved, or has dialed first.
+		}
+	}
+	for _, id := range removed {
+		t.RemovePeer(types.ID(id))
+	}
+	c.connected = urls
+}
+
+func (c *cluster) setURL(id uint64, url string) error {
+	if err := c.net.CheckURL(url); err != nil {
+		return fmt.Errorf("raftdv: member %d: %w", id, err)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if id == raft.None || id == c.self || c.dir.isRemoved(id) {
+		return fmt.Errorf("raftdv: cannot set the URL of member %d: use the ID of another member that has not been removed", id)
+	}
+	c.given[id] = url
+	signal(c.urlsChanged)
+	return nil
+}
+
+func (c *cluster) isRemoved(id uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.dir.isRemoved(id)
+}
+
+// members is the transport's Config.Members.
+func (c *cluster) members() transport.Members { return *c.published.Load() }
+
+// publish passes the configuration to the transport. All changes up to the index applied must have
+// been applied. It reports whether anything but the index has changed.
+func (c *cluster) publish(applied uint64) (changed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var m transport.Members
+	if changed = c.changed; changed {
+		m = transport.MembersOf(c.conf)
+	} else {
+		m = c.members()
+	}
+	// During a replay, raft's configuration may be newer than the entry that is being applied.
+	if applied >= c.replayed {
+		m.Epoch, m.Applied, c.changed = c.epoch, applied, false
+	}
+	c.published.Store(&m)
+	return changed
+}
+
+// addedBy returns the members that cc adds or promotes.
+func addedBy(cc *raftpb.ConfChangeV2) (ids []uint64) {
+	for _, s := range cc.GetChanges() {
+		if t := s.GetType(); s.GetNodeId() != raft.None && (t == raftpb.ConfChangeAddNode || t == raftpb.ConfChangeAddLearnerNode) {
+			ids = append(ids, s.GetNodeId())
+		}
+	}
+	return ids
+}
+
+// urlIn returns the member that cc adds and the URL in its Context, or 0 if there are no such two.
+func (c *cluster) urlIn(cc *raftpb.ConfChangeV2) (id uint64, url string) {
+	if ids, url := addedBy(cc), string(cc.GetContext()); len(ids) == 1 && c.net.CheckURL(url) == nil {
+		return ids[0], url
+	}
+	return raft.None, ""
+}
+
+// check returns an error if cc must not be proposed.
+func (c *cluster) check(cc *raftpb.ConfChangeV2) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	withURL, _ := c.urlIn(cc)
+	for _, id := range addedBy(cc) {
+		switch {
+		case c.dir.isRemoved(id):
+			return fmt.Errorf("raftdv: cannot add member %d, because a member with that ID was removed: use a new ID", id)
+		case id != withURL && c.given[id] == "" && c.dir.URLs[id] == "":
+			return fmt.Errorf("raftdv: cannot add member %d, because it has no valid URL: put one into the change's Context, or call SetPeerURL", id)
+		}
+	}
+	return nil
+}
+
+// expect takes the configuration from the snapshot in rd, and records the changes that the program
+// must apply. It reports whether there are any.
+func (c *cluster) expect(rd *raft.Ready) (changes bool, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		s := rd.Snapshot.GetMetadata()
+		if err := c.enter(s.GetIndex(), c.dir.epochAt(s.GetIndex(), s.GetConfState()), s.GetConfState()); err != nil {
+			return false, err
+		}
+	}
+	for _, e := range rd.CommittedEntries {
+		var cc interface {
+			proto.Message
+			raftpb.ConfChangeI
+		}
+		switch e.GetType() {
+		case raftpb.EntryConfChange:
+			cc = new(raftpb.ConfChange)
+		case raftpb.EntryConfChangeV2:
+			cc = new(raftpb.ConfChangeV2)
+		default:
+			continue
+		}
+		if err := proto.Unmarshal(e.GetData(), cc); err != nil {
+			return false, fmt.Errorf("raftdv: decode the configuration change at index %d: %w", e.GetIndex(), err)
+		}
+		c.pending = append(c.pending, change{e.GetIndex(), cc.AsV2()})
+	}
+	return len(c.pending) > 0, nil
+}
+
+// nextChange returns the index of the first change that the program has yet to apply, or 0.
+func (c *cluster) nextChange() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.pending) == 0 {
+		return 0
+	}
+	return c.pending[0].index
+}
+
+// apply implements Node.ApplyConfChange. It returns a configuration even if it fails.
+func (c *cluster) apply(cc *raftpb.ConfChangeV2, r raft.Node) (*raftpb.ConfState, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.pending) == 0 || !appliesOrRejects(cc, c.pending[0].cc) {
+		return proto.CloneOf(c.conf), fmt.Errorf("raftdv: ApplyConfChange was called with %q, which is not the next committed change: %s",
+			raftpb.ConfChangesToString(cc.GetChanges()), applyAdvice)
+	}
+	next := c.pending[0]
+	conf := r.ApplyConfChange(cc)
+	if conf == nil { // Raft has stopped.
+		return proto.CloneOf(c.conf), nil
+	}
+	if id, url := c.urlIn(next.cc); slices.Contains(addedBy(cc), id) {
+		c.dir.URLs[id] = url
+	}
+	if err := c.enter(next.index, next.index, conf); err != nil {
+		return conf, err
+	}
+	c.pending = c.pending[1:]
+	signal(c.changeApplied)
+	return conf, nil
+}
+
+// appliesOrRejects reports whether cc is the committed change, with any of its parts rejected.
+func appliesOrRejects(cc, committed *raftpb.ConfChangeV2) bool {
+	if len(cc.GetChanges()) == 1 && cc.GetChanges()[0].GetNodeId() == raft.None {
+		return true
+	}
+	return slices.EqualFunc(cc.GetChanges(), committed.GetChanges(), func(a, b *raftpb.ConfChangeSingle) bool {
+		return a.GetNodeId() == raft.None || a.GetNodeId() == b.GetNodeId() && a.GetType() == b.GetType()
+	})
+}
+
+// enter makes conf the configuration from index on. It saves the state before the program can
+// compact its log beyond index. The caller must hold mu.
+func (c *cluster) enter(index, epoch uint64, conf *raftpb.ConfState) error {
+	now := membersIn(conf)
+	for _, id := range membersIn(c.conf) {
+		if !slices.Contains(now, id) {
+			c.dir.remove(id)
+		}
+	}
+	c.conf, c.epoch, c.changed = proto.CloneOf(conf), epoch, true
+	c.dir.record(index, epoch, conf)
+	return c.dir.save()
+}
+
+func membersIn(conf *raftpb.ConfState) []uint64 {
+	return slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing(), conf.GetLearners())
+}
+
+// A snapshotNote holds what the receiver of a snapshot would have learned from the configuration
+// changes that the snapshot replaces. It is sent as JSON in the Context of the MsgSnap, which raft
+// does not use.
+type snapshotNote struct {
+	Epoch   uint64            `json:"epoch"`
+	URLs    map[uint64]string `json:"urls"`
+	Removed []uint64          `json:"removed"`
+}
+
+// describeSnapshot returns the message to send in place of the MsgSnap m.
+func (c *cluster) describeSnapshot(m *raftpb.Message) *raftpb.Message {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	meta := proto.CloneOf(m.GetSnapshot().GetMetadata())
+	note := snapshotNote{c.dir.epochAt(meta.GetIndex(), meta.GetConfState()), c.urls(), c.dir.Removed}
+	note.URLs[c.self] = c.given[c.self]
+	// Raft ignores a snapshot that was taken before its receiver was added. As a learner the
+	// receiver changes no quorum, and the entry that added it follows in the log.
+	if !slices.Contains(membersIn(meta.GetConfState()), m.GetTo()) {
+		meta.ConfState = cmp.Or(meta.ConfState, new(raftpb.ConfState))
+		meta.ConfState.Learners, note.Epoch = append(meta.ConfState.Learners, m.GetTo()), 0
+	}
+	context, _ := json.Marshal(note) // Numbers and strings always encode.
+	return &raftpb.Message{
+		Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: context,
+		Snapshot: &raftpb.Snapshot{Data: m.GetSnapshot().GetData(), Metadata: meta},
+	}
+}
+
+// receiveSnapshot records the note in the MsgSnap m. The note describes committed entries, so it is
+// valid even if raft ignores the snapshot.
+func (c *cluster) receiveSnapshot(m *raftpb.Message) error {
+	var note snapshotNote
+	if json.Unmarshal(m.GetContext(), &note) != nil {
+		return nil // The sender is not a Node. The epoch stays unknown until the next change.
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, id := range note.Removed {
+		c.dir.remove(id)
+	}
+	for id, url := range note.URLs {
+		if id != raft.None && !c.dir.isRemoved(id) && c.net.CheckURL(url) == nil {
+			c.dir.URLs[id] = url
+		}
+	}
+	if s := m.GetSnapshot().GetMetadata(); note.Epoch != 0 {
+		c.dir.record(note.Epoch, note.Epoch, s.GetConfState())
+	}
+	signal(c.urlsChanged)
+	return c.dir.save()
+}

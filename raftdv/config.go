@@ -1,0 +1,152 @@
+package raftdv
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// Config holds the settings of a [Node] that raft.Config does not have. Only Network is required.
+// The zero value of every other field selects its default.
+type Config struct {
+	// Network connects the members. Its Peers must include every member that this one knows of at
+	// its first start, and its Dir is required.
+	Network Network
+
+	// TickInterval is the duration of one raft tick, the unit of raft.Config.ElectionTick and
+	// HeartbeatTick. The Node ticks itself. The default is 100ms.
+	TickInterval time.Duration
+
+	// DisableFastElections leaves the replacement of a failed leader to raft's timers. By default,
+	// the members detect the failure and agree on one candidate, which requires an election timeout
+	// (ElectionTick times TickInterval) of at least 300ms.
+	DisableFastElections bool
+	// SuspectAfter is the minimum silence after which this member suspects the leader. A leader
+	// whose process has exited is replaced without this wait. The default and minimum is
+	// MinSuspectAfter. If the election timeout exceeds 1s, the default is the election timeout.
+	SuspectAfter time.Duration
+
+	// DisableRetry passes proposals to raft once, so that they may be lost when the leader changes.
+	// Set it if proposals must be committed in the order of the calls, or are valid only while
+	// their proposer leads. raft.Config.DisableProposalForwarding implies it.
+	DisableRetry bool
+	// RetryTimeout limits the retries of a proposal or read whose context has no deadline. The
+	// default is 10s.
+	RetryTimeout time.Duration
+
+	// ConfChangeTimeout is how long after Advance the Node waits for the program to pass that
+	// Ready's committed configuration changes to ApplyConfChange. After that the Node fails. The
+	// default is 30s.
+	ConfChangeTimeout time.Duration
+
+	// QuorumReads lets a follower obtain a read index from a majority in one round trip, wherever
+	// the leader is.
+	QuorumReads bool
+	// EarlyCommit lets followers determine on their own which entries are committed, so that a
+	// write through a follower takes one round trip. It takes effect while all voters have it set.
+	// The leader may then learn of a commit after a follower's client does, so being the leader
+	// does not make a response current; only ReadIndex does.
+	EarlyCommit bool
+
+	// Rollback selects what happens when a member restarts with a log that lacks entries it had
+	// acknowledged, for example after a restore from backup. The default is RollbackDetect.
+	Rollback RollbackMode
+	// Audit makes members sign their votes and log contents, and expose any member that sends
+	// conflicting statements to different peers. Quarantine, which requires Audit, also excludes an
+	// exposed member from elections, as long as a majority remains without it.
+	Audit, Quarantine bool
+	// OrderedDelivery delivers the raft messages of all members in one global order. In a cluster
+	// whose log began with a snapshot, it takes effect at the next configuration change.
+	OrderedDelivery bool
+}
+
+// MinSuspectAfter is the minimum value of Config.SuspectAfter.
+const MinSuspectAfter time.Duration = transport.MinSuspectAfter
+
+// A RollbackMode selects how a Node handles a disk rollback, in which a member restarts with a log
+// or term that is older than what it had acknowledged.
+type RollbackMode = transport.RollbackMode
+
+const (
+	// RollbackDetect reports the member in the log, the state and the metrics. If raft would panic,
+	// the member's Node fails with a *RollbackError instead.
+	RollbackDetect = transport.RollbackDetect
+	// RollbackRecover also keeps the member from voting until it has caught up, and transfers
+	// leadership so that it can. Every starting member waits for its peers for at most one election
+	// timeout. Only the log is recovered, so the state machine must not be newer than the log.
+	RollbackRecover = transport.RollbackRecover
+	// RollbackOff disables the detection of disk rollbacks.
+	RollbackOff = transport.RollbackOff
+)
+
+const (
+	defaultTickInterval      = 100 * time.Millisecond
+	defaultRetryTimeout      = 10 * time.Second
+	defaultConfChangeTimeout = 30 * time.Second
+)
+
+func (c Config) withDefaults(rc *raft.Config) Config {
+	c.TickInterval = cmp.Or(c.TickInterval, defaultTickInterval)
+	c.RetryTimeout = cmp.Or(c.RetryTimeout, defaultRetryTimeout)
+	c.ConfChangeTimeout = cmp.Or(c.ConfChangeTimeout, defaultConfChangeTimeout)
+	c.DisableRetry = c.DisableRetry || rc.DisableProposalForwarding
+	return c
+}
+
+func (c *Config) electionTimeout(rc *raft.Config) time.Duration {
+	return time.Duration(rc.ElectionTick) * c.TickInterval
+}
+
+// validate returns an error that lists every problem of c and rc, except for those that raft and
+// the transport report themselves.
+func (c *Config) validate(rc *raft.Config) error {
+	var errs []error
+	refuse := func(invalid bool, format string, args ...any) {
+		if invalid {
+			errs = append(errs, fmt.Errorf(format, args...))
+		}
+	}
+	refuse(c.Network.Dir == "", "Network.Dir is empty: name a directory next to raft's log")
+	refuse(min(c.TickInterval, c.RetryTimeout, c.ConfChangeTimeout) < 0,
+		"TickInterval, RetryTimeout or ConfChangeTimeout is negative: use a positive duration, or 0 for the default")
+	refuse(!c.DisableFastElections && c.electionTimeout(rc) < transport.MinElectionTimeout,
+		"the election timeout (ElectionTick times TickInterval) is %v, so raft's own elections would interrupt fast ones: use at least %v, or set DisableFastElections",
+		c.electionTimeout(rc), transport.MinElectionTimeout)
+	refuse(rc.Storage == nil, "raft.Config.Storage is nil: set it")
+	refuse(rc.ReadOnlyOption != raft.ReadOnlySafe,
+		"raft.Config.ReadOnlyOption is lease-based, but a new leader may be elected before a lease ends: use ReadOnlySafe")
+	refuse(rc.AsyncStorageWrites,
+		"raft.Config.AsyncStorageWrites is set, but the Node relies on Advance to learn what is stored: unset it")
+	return errors.Join(errs...)
+}
+
+// transport returns the transport's settings, except for the callbacks.
+func (c *Config) transport(rc *raft.Config) transport.Config {
+	t := transport.Config{
+		ElectionTimeout: c.electionTimeout(rc),
+		PreVote:         rc.PreVote,
+		CheckQuorum:     rc.CheckQuorum,
+		SuspectAfter:    c.SuspectAfter,
+		LogDir:          c.Network.Dir,
+		QuorumReads:     c.QuorumReads,
+		EarlyCommit:     c.EarlyCommit,
+		Rollback:        c.Rollback,
+		Audit:           c.Audit,
+		Quarantine:      c.Quarantine,
+	}
+	if !c.DisableFastElections {
+		t.Elections = transport.ElectionsOn
+	}
+	if !c.DisableRetry {
+		t.ProposalID = proposalID
+	}
+	if c.OrderedDelivery {
+		t.Delivery = transport.DeliveryOrdered
+	}
+	return t
+}

@@ -1,0 +1,360 @@
+package raftdv
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"log"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+const waitTimeout = 20 * time.Second
+
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
+		}
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Fatalf("got error %v, want one that contains %q", err, text)
+	}
+}
+
+func raftConfig(id uint64, s raft.Storage) *raft.Config {
+	return &raft.Config{
+		ID: id, ElectionTick: 10, HeartbeatTick: 1, Storage: s, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 256,
+		PreVote: true, Logger: &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
+	}
+}
+
+// A testCluster runs members on loopback, over connections whose traffic a test can hold back.
+type testCluster struct {
+	t       *testing.T
+	cfg     Config
+	members map[uint64]*testMember
+
+	mu    sync.Mutex // guards the fields below
+	cond  *sync.Cond
+	ids   map[string]uint64 // by address
+	holds func(from, to uint64) bool
+}
+
+// A testMember is a program that appends the data of each entry to a list. Like etcd's raftexample,
+// it applies entries on another goroutine after Advance.
+type testMember struct {
+	*Node
+	id       uint64
+	url, dir string
+	peers    map[uint64]string
+	listener net.Listener
+	storage  *raft.MemoryStorage
+	wg       sync.WaitGroup
+
+	mu          sync.Mutex // guards the fields below
+	values      []string
+	applied     uint64
+	conf        *raftpb.ConfState
+	snapshots   int
+	readIndexes map[string]uint64
+}
+
+// startCluster starts the members 1 to n, and waits until member 1 leads.
+func startCluster(t *testing.T, n uint64, cfg Config) *testCluster {
+	c := &testCluster{t: t, cfg: cfg, members: map[uint64]*testMember{}, ids: map[string]uint64{}}
+	c.cond = sync.NewCond(&c.mu)
+	var peers []raft.Peer
+	for id := uint64(1); id <= n; id++ {
+		c.newMember(id)
+		peers = append(peers, raft.Peer{ID: id})
+	}
+	for _, m := range c.members {
+		m.peers = c.urls()
+		c.run(m, func(rc *raft.Config, cfg Config) (*Node, error) { return StartNode(rc, peers, cfg) })
+	}
+	c.waitConnected()
+	first := c.members[1]
+	eventually(t, "member 1 has applied the initial configuration", func() bool { return first.Status().Applied >= n })
+	must(t, first.Campaign(t.Context()))
+	c.write(1, "first")
+	eventually(t, "member 1 leads", func() bool {
+		lead := first.Status().Lead
+		first.TransferLeadership(t.Context(), lead, 1)
+		return lead == 1
+	})
+	c.waitApplied("first")
+	return c
+}
+
+func (c *testCluster) newMember(id uint64) *testMember {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(c.t, err)
+	m := &testMember{id: id, url: "http://" + l.Addr().String(), dir: c.t.TempDir(), listener: l, storage: raft.NewMemoryStorage()}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.members[id], c.ids[l.Addr().String()] = m, id
+	return m
+}
+
+func (c *testCluster) urls() map[uint64]string {
+	urls := map[uint64]string{}
+	for id, m := range c.members {
+		urls[id] = m.url
+	}
+	return urls
+}
+
+func (c *testCluster) config(m *testMember) Config {
+	cfg := c.cfg
+	cfg.Network = Network{ClusterID: 7, Peers: m.peers, Dir: m.dir, Listener: m.listener, Dial: c.dialer(m.id)}
+	m.listener = nil // After a restart, the node listens by itself.
+	return cfg
+}
+
+func (c *testCluster) run(m *testMember, start func(*raft.Config, Config) (*Node, error)) {
+	c.t.Helper()
+	snapshot, err := m.storage.Snapshot()
+	must(c.t, err)
+	m.values, m.applied, m.readIndexes = nil, 0, map[string]uint64{}
+	m.apply(raft.Ready{Snapshot: snapshot})
+	m.Node, err = start(raftConfig(m.id, m.storage), c.config(m))
+	must(c.t, err)
+	toApply := make(chan raft.Ready, 1024)
+	m.wg.Go(func() { m.loop(c.t, toApply) })
+	m.wg.Go(func() {
+		for rd := range toApply {
+			m.apply(rd)
+		}
+	})
+	c.t.Cleanup(func() { c.hold(nil); m.stop() })
+}
+
+func (m *testMember) loop(t *testing.T, toApply chan<- raft.Ready) {
+	defer close(toApply)
+	for {
+		select {
+		case rd := <-m.Ready():
+			if len(rd.Messages) > 0 {
+				t.Errorf("member %d: a Ready contains messages", m.id)
+			}
+			save(m.storage, rd)
+			m.Advance()
+			toApply <- rd
+		case <-m.Done():
+			return
+		}
+	}
+}
+
+// save adds rd to s. A MemoryStorage rejects only snapshots that are out of date.
+func save(s *raft.MemoryStorage, rd raft.Ready) {
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		_ = s.ApplySnapshot(rd.Snapshot)
+	}
+	if !raft.IsEmptyHardState(rd.HardState) {
+		_ = s.SetHardState(rd.HardState)
+	}
+	_ = s.Append(rd.Entries)
+}
+
+func (m *testMember) apply(rd raft.Ready) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := rd.Snapshot; !raft.IsEmptySnap(s) {
+		_ = json.Unmarshal(s.GetData(), &m.values)
+		m.applied, m.conf = s.GetMetadata().GetIndex(), s.GetMetadata().GetConfState()
+		m.snapshots++
+	}
+	for _, e := range rd.CommittedEntries {
+		switch m.applied = e.GetIndex(); {
+		case e.GetType() == raftpb.EntryConfChange:
+			cc := new(raftpb.ConfChange)
+			_ = proto.Unmarshal(e.GetData(), cc)
+			m.conf = m.ApplyConfChange(cc)
+		case e.GetType() == raftpb.EntryConfChangeV2:
+			cc := new(raftpb.ConfChangeV2)
+			_ = proto.Unmarshal(e.GetData(), cc)
+			m.conf = m.ApplyConfChange(cc)
+		case len(e.GetData()) > 0:
+			m.values = append(m.values, string(e.GetData()))
+		}
+	}
+	for _, s := range rd.ReadStates {
+		m.readIndexes[string(s.RequestCtx)] = s.Index
+	}
+}
+
+func (m *testMember) stop() {
+	m.Stop()
+	m.wg.Wait()
+}
+
+// count returns how often the member has applied value.
+func (m *testMember) count(value string) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(slices.DeleteFunc(slices.Clone(m.values), func(v string) bool { return v != value }))
+}
+
+func (m *testMember) appliedIndex() uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.applied
+}
+
+// awaitRead waits for the ReadState with the context rctx, and returns its index.
+func (m *testMember) awaitRead(t *testing.T, rctx string) (index uint64) {
+	t.Helper()
+	eventually(t, "the read is answered", func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		index = m.readIndexes[rctx]
+		return index != 0
+	})
+	return index
+}
+
+// compact replaces the applied part of the member's log with a snapshot.
+func (m *testMember) compact(t *testing.T) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	data, err := json.Marshal(m.values)
+	must(t, err)
+	_, err = m.storage.CreateSnapshot(m.applied, m.conf, data)
+	must(t, err)
+	must(t, m.storage.Compact(m.applied))
+}
+
+func (c *testCluster) running() []*testMember {
+	return slices.DeleteFunc(slices.Collect(maps.Values(c.members)), func(m *testMember) bool { return m.Node == nil || m.Err() != nil })
+}
+
+// write proposes value once, and waits until the proposer has applied it.
+func (c *testCluster) write(id uint64, value string) {
+	c.t.Helper()
+	m := c.members[id]
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
+	defer cancel()
+	must(c.t, m.Propose(ctx, []byte(value)))
+	eventually(c.t, "the proposer has applied "+value, func() bool { return m.count(value) > 0 })
+}
+
+func (c *testCluster) waitApplied(value string) {
+	c.t.Helper()
+	for _, m := range c.running() {
+		eventually(c.t, "every member has applied "+value, func() bool { return m.count(value) > 0 })
+	}
+}
+
+// waitConnected waits until every running member hears all the others.
+func (c *testCluster) waitConnected() {
+	c.t.Helper()
+	for _, m := range c.running() {
+		eventually(c.t, "the members are connected", func() bool {
+			return len(slices.DeleteFunc(m.State().Peers, func(p PeerState) bool { return !p.Direct })) >= len(c.running())-1
+		})
+	}
+}
+
+// add adds a voter through member 1, and starts it.
+func (c *testCluster) add(id uint64) *testMember {
+	c.t.Helper()
+	m := c.newMember(id)
+	m.peers = map[uint64]string{1: c.members[1].url, id: m.url}
+	cc := &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: []byte(m.url)}
+	must(c.t, c.members[1].ProposeConfChange(c.t.Context(), cc))
+	c.run(m, RestartNode)
+	eventually(c.t, "the new member is a voter", func() bool { _, ok := m.Status().Config.Voters.IDs()[id]; return ok })
+	return m
+}
+
+// hold delays the traffic for which holds is true, and releases all other traffic.
+func (c *testCluster) hold(holds func(from, to uint64) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.holds = holds
+	c.cond.Broadcast()
+}
+
+// partition holds the traffic between the given members and all others.
+func (c *testCluster) partition(side ...uint64) {
+	c.hold(func(from, to uint64) bool { return slices.Contains(side, from) != slices.Contains(side, to) })
+}
+
+func (c *testCluster) dialer(self uint64) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		if err != nil {
+			return nil, err
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return &heldConn{Conn: conn, c: c, self: self, peer: c.ids[addr]}, nil
+	}
+}
+
+type heldConn struct {
+	net.Conn
+	c          *testCluster
+	self, peer uint64
+	closed     bool // guarded by c.mu
+}
+
+func (h *heldConn) wait(from, to uint64) {
+	h.c.mu.Lock()
+	defer h.c.mu.Unlock()
+	for !h.closed && h.c.holds != nil && h.c.holds(from, to) {
+		h.c.cond.Wait()
+	}
+}
+
+func (h *heldConn) Write(b []byte) (int, error) {
+	h.wait(h.self, h.peer)
+	return h.Conn.Write(b)
+}
+
+func (h *heldConn) Read(b []byte) (int, error) {
+	n, err := h.Conn.Read(b)
+	h.wait(h.peer, h.self)
+	h.c.mu.Lock()
+	defer h.c.mu.Unlock()
+	if h.closed {
+		return 0, net.ErrClosed
+	}
+	return n, err
+}
+
+func (h *heldConn) Close() error {
+	err := h.Conn.Close()
+	h.c.mu.Lock()
+	defer h.c.mu.Unlock()
+	h.closed = true
+	h.c.cond.Broadcast()
+	return err
+}

@@ -1,0 +1,285 @@
+package raftdv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/pkg/v3/wait"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// A Node is a raft.Node that is connected to the other members of its cluster. It sends and
+// receives raft's messages, and ticks, by itself. Its methods are safe for concurrent use, but one
+// goroutine should receive from Ready and call Advance.
+type Node struct {
+	cfg       Config
+	storage   raft.Storage
+	logger    interface{ Errorf(string, ...any) }
+	raft      raft.Node
+	transport *transport.Transport
+	cluster   *cluster
+	reads     reads
+
+	ctx    context.Context // its cause is the result of Err
+	cancel context.CancelCauseFunc
+	wg     sync.WaitGroup
+	done   chan struct{} // closed when all resources have been released
+
+	ready       chan raft.Ready
+	advanced    chan struct{}
+	outstanding atomic.Pointer[raft.Ready] // the Ready for which Advance is due, or nil
+	snapshots   chan *raftpb.Message       // received snapshots, which run passes to raft
+
+	// Only run writes the fields below.
+	leader    atomic.Pointer[leadership]
+	committed atomic.Uint64 // index of the last committed entry or snapshot in any Ready
+	reached   wait.WaitTime // triggered with committed
+}
+
+var _ raft.Node = (*Node)(nil)
+
+// A leadership is the leader in one of raft's SoftStates.
+type leadership struct {
+	id      uint64        // raft.None if there is no leader
+	self    bool          // this member leads
+	changed chan struct{} // closed at the next SoftState
+}
+
+// ErrMemberRemoved is the error of a Node that has stopped because a peer reported that this member
+// was removed from the cluster.
+var ErrMemberRemoved = transport.ErrMemberRemoved
+
+// A RollbackError is the error of a Node that has stopped because the leader relies on entries that
+// this member acknowledged but no longer has.
+type RollbackError = transport.RollbackError
+
+// StartNode starts a member of a new cluster, like raft.StartNode. Every member of the new cluster
+// must be given the same peers in the same order, and each needs a URL in cfg.Network.Peers.
+//
+// StartNode returns an error if a setting is invalid or unsupported, if cfg.Network.Dir is in use or
+// belongs to another member, or if the member cannot listen. cfg.Network.Listener is closed then.
+func StartNode(c *raft.Config, peers []raft.Peer, cfg Config) (*Node, error) {
+	return start(c, peers, cfg, func(c *raft.Config) raft.Node { return raft.StartNode(c, peers) })
+}
+
+// RestartNode starts a member from c.Storage, like raft.RestartNode. With an empty Storage, it starts
+// a member that joins an existing cluster. The errors are those of [StartNode].
+func RestartNode(c *raft.Config, cfg Config) (*Node, error) {
+	return start(c, nil, cfg, raft.RestartNode)
+}
+
+func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Config) raft.Node) (*Node, error) {
+	n := &Node{
+		cfg:       cfg.withDefaults(c),
+		storage:   c.Storage,
+		logger:    c.Logger,
+		done:      make(chan struct{}),
+		ready:     make(chan raft.Ready),
+		advanced:  make(chan struct{}),
+		snapshots: make(chan *raftpb.Message),
+		reached:   wait.NewTimeList(),
+	}
+	if c.Logger == nil {
+		n.logger = &raft.DefaultLogger{Logger: log.New(os.Stderr, "", log.LstdFlags)}
+	}
+	n.ctx, n.cancel = context.WithCancelCause(context.Background())
+	n.leader.Store(&leadership{changed: make(chan struct{})})
+	n.reads.init()
+	failures := make(chan error, 1)
+	if err := n.open(*c, peers, newRaft, failures); err != nil {
+		n.cancel(err)
+		if l := cfg.Network.Listener; l != nil {
+			l.Close()
+		}
+		n.release()
+		return nil, err
+	}
+	n.wg.Go(n.run)
+	go n.supervise(failures)
+	return n, nil
+}
+
+// open locks the directory and starts raft and the transport.
+func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config) raft.Node, failures chan error) error {
+	var pos position
+	err := n.cfg.validate(&c)
+	if err == nil {
+		pos, err = positionOf(&c, peers)
+	}
+	if err == nil {
+		n.cluster, err = openCluster(c.ID, transport.Network(n.cfg.Network), pos)
+	}
+	if err == nil {
+		n.raft, err = startRaft(&c, newRaft)
+	}
+	if err != nil {
+		return fmt.Errorf("raftdv: %w", err)
+	}
+	n.commit(pos.applied)
+	cfg := n.cfg.transport(&c)
+	cfg.Members = n.cluster.members
+	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) { return pos.term, pos.lastTerm, pos.lastIndex }
+	if n.transport, err = transport.Open(c.ID, n.cluster.network(), cfg, (*receiver)(n), failures); err != nil {
+		return err
+	}
+	return nil
+}
+
+// startRaft calls newRaft, and converts the panic by which raft rejects its arguments to an error.
+func startRaft(c *raft.Config, newRaft func(*raft.Config) raft.Node) (_ raft.Node, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("start raft: %v", p)
+		}
+	}()
+	return newRaft(c), nil
+}
+
+// A position describes a member's storage at its start.
+type position struct {
+	term, lastTerm, lastIndex uint64
+	applied                   uint64            // raft delivers the committed entries after this index
+	commit                    uint64            // the entries up to this index are replayed
+	conf                      *raftpb.ConfState // the configuration with which raft starts
+}
+
+func positionOf(c *raft.Config, peers []raft.Peer) (position, error) {
+	hard, conf, stateErr := c.Storage.InitialState()
+	first, firstErr := c.Storage.FirstIndex()
+	last, lastErr := c.Storage.LastIndex()
+	lastTerm, termErr := c.Storage.Term(last)
+	if err := errors.Join(stateErr, firstErr, lastErr, termErr); err != nil {
+		return position{}, fmt.Errorf("read raft.Config.Storage: %w", err)
+	}
+	pos := position{hard.GetTerm(), lastTerm, last, max(c.Applied, first-1), hard.GetCommit(), conf}
+	if last == 0 && len(peers) > 0 { // Raft bootstraps the log with one committed entry for each peer.
+		pos.commit, pos.conf = uint64(len(peers)), new(raftpb.ConfState)
+		for _, p := range peers {
+			pos.conf.Voters = append(pos.conf.Voters, p.ID)
+		}
+	}
+	return pos, nil
+}
+
+// supervise ticks raft until the node stops, and then releases its resources.
+func (n *Node) supervise(failures <-chan error) {
+	defer close(n.done)
+	ticker := time.NewTicker(n.cfg.TickInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			n.raft.Tick()
+		case err := <-failures:
+			n.fail(err)
+		case <-n.ctx.Done():
+			n.release()
+			return
+		}
+	}
+}
+
+// release stops whatever open has started. n.ctx must be done.
+func (n *Node) release() {
+	if n.raft != nil {
+		n.raft.Stop()
+	}
+	n.reads.wait()
+	n.wg.Wait()
+	if n.transport != nil {
+		n.transport.Stop()
+	}
+	if n.cluster != nil {
+		n.cluster.close()
+	}
+}
+
+// fail stops the node with err. It also logs err, because the program may not watch Done.
+func (n *Node) fail(err error) {
+	if n.ctx.Err() == nil {
+		n.logger.Errorf("member %x stops: %v", n.cluster.self, err)
+		n.cancel(err)
+	}
+}
+
+// Stop stops the node, closes its connections and its listener, and unlocks Network.Dir. It may be
+// called more than once.
+func (n *Node) Stop() {
+	n.cancel(raft.ErrStopped)
+	<-n.done
+}
+
+// Done returns a channel that is closed when the node has stopped, because Stop was called or
+// because it has failed. No Ready follows.
+func (n *Node) Done() <-chan struct{} { return n.done }
+
+// Err returns nil while the node runs, and raft.ErrStopped after Stop. If the node has failed, it
+// returns the reason: [ErrMemberRemoved], a [*RollbackError], an I/O error, or a description of the
+// duty that the program has neglected. A failure is also written to raft.Config.Logger, and is
+// returned by Propose, ProposeConfChange and ReadIndex.
+func (n *Node) Err() error { return context.Cause(n.ctx) }
+
+// Tick does nothing, because the node ticks itself every Config.TickInterval.
+func (n *Node) Tick() {}
+
+// Step returns an error, because the node receives its messages from Config.Network.
+func (n *Node) Step(context.Context, *raftpb.Message) error {
+	return errors.New("raftdv: a Node receives its messages from Config.Network: remove the call of Step")
+}
+
+// ReportUnreachable does nothing, because the node detects lost messages itself.
+func (n *Node) ReportUnreachable(id uint64) {}
+
+// ReportSnapshot does nothing, because the node sends snapshots and reports the results itself.
+func (n *Node) ReportSnapshot(id uint64, status raft.SnapshotStatus) {}
+
+// Campaign starts an election, as raft.Node.Campaign does.
+func (n *Node) Campaign(ctx context.Context) error { return n.raft.Campaign(ctx) }
+
+// TransferLeadership asks the leader lead to hand over to transferee, as
+// raft.Node.TransferLeadership does.
+func (n *Node) TransferLeadership(ctx context.Context, lead, transferee uint64) {
+	n.raft.TransferLeadership(ctx, lead, transferee)
+}
+
+// ForgetLeader makes a follower forget its leader, as raft.Node.ForgetLeader does.
+func (n *Node) ForgetLeader(ctx context.Context) error { return n.raft.ForgetLeader(ctx) }
+
+// Status returns raft's status, which is the zero value once the node has stopped.
+func (n *Node) Status() raft.Status { return n.raft.Status() }
+
+// A receiver is the view of a Node that the transport calls.
+type receiver Node
+
+func (r *receiver) Process(ctx context.Context, m *raftpb.Message) error {
+	if m.GetType() != raftpb.MsgSnap {
+		return r.raft.Step(ctx, m)
+	}
+	// A snapshot replaces raft's configuration at once. It must wait until no Ready is outstanding,
+	// or the program could apply an older configuration change on top of it.
+	select {
+	case r.snapshots <- m:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-r.ctx.Done():
+		return raft.ErrStopped
+	}
+}
+
+func (r *receiver) IsIDRemoved(id uint64) bool { return r.cluster.isRemoved(id) }
+
+func (r *receiver) ReportUnreachable(id uint64) { r.raft.ReportUnreachable(id) }
+
+func (r *receiver) ReportSnapshot(id uint64, status raft.SnapshotStatus) {
+	r.raft.ReportSnapshot(id, status)
+}

@@ -1,0 +1,89 @@
+package raftdv
+
+import (
+	"context"
+	"hash/maphash"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// Propose proposes that data be appended to the log. As with raft.Node.Propose, it blocks while
+// there is no leader, returns before the entry is committed, and keeps data, which must not be
+// modified afterwards.
+//
+// Unless Config.DisableRetry is set, a proposal that is lost for certain, because the leader failed
+// or dropped it, is proposed again in the background. Each call commits at most one entry. Retries
+// end at the deadline of ctx, or after Config.RetryTimeout if it has none. Canceling ctx after
+// Propose has returned does not end them. A retried proposal may be committed after later ones.
+//
+// A proposal can still be lost, so the program needs a timeout. In particular, it is not retried if
+// data is empty, if it may be contained in a snapshot that this member receives, or if another
+// proposal with the same data is in flight. Include a request ID in data to avoid the last case.
+func (n *Node) Propose(ctx context.Context, data []byte) error {
+	return n.propose(ctx, &raftpb.Entry{Data: data}, func(ctx context.Context) error { return n.raft.Propose(ctx, data) })
+}
+
+// ProposeConfChange proposes a configuration change, and retries it as Propose does. A change that
+// the leader drops because another one is pending is retried too.
+//
+// To add a member, put its URL into the change's Context. Every member then learns the URL from the
+// log or from a snapshot, and remembers it across restarts. If the change adds several members, or
+// the program uses Context for something else, call SetPeerURL at every member instead.
+//
+// ProposeConfChange returns an error if cc adds a member whose URL is unknown, or reuses the ID of a
+// removed member.
+func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) error {
+	typ, data, err := raftpb.MarshalConfChange(cc)
+	if err != nil {
+		return err
+	}
+	if cc != nil { // Raft takes nil as the request to leave a joint configuration.
+		if err := n.cluster.check(cc.AsV2()); err != nil {
+			return err
+		}
+	}
+	return n.propose(ctx, &raftpb.Entry{Type: typ.Enum(), Data: data}, func(ctx context.Context) error { return n.raft.ProposeConfChange(ctx, cc) })
+}
+
+// propose proposes e. once proposes the same entry through raft.
+func (n *Node) propose(ctx context.Context, e *raftpb.Entry, once func(context.Context) error) error {
+	// The transport would queue the proposal until there is a leader, but would not keep the order.
+	for l := n.leader.Load(); l.id == raft.None; l = n.leader.Load() {
+		select {
+		case <-l.changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-n.ctx.Done():
+			return n.Err()
+		}
+	}
+	n.transport.CatchUp(ctx)
+	if err := n.Err(); err != nil {
+		return err
+	}
+	return n.transport.Propose(ctx, transport.Proposal{Entry: e, Unbound: once, Until: n.retryDeadline(ctx)})
+}
+
+// retryDeadline returns the time at which the retries of a request end.
+func (n *Node) retryDeadline(ctx context.Context) time.Time {
+	if deadline, ok := ctx.Deadline(); ok {
+		return deadline
+	}
+	return time.Now().Add(n.cfg.RetryTimeout)
+}
+
+var proposalSeed = maphash.MakeSeed()
+
+// proposalID identifies a proposal by a hash of its data. Equal IDs can hide the loss of a proposal
+// but cannot cause a retry (see docs/decisions/0015-proposal-retry.md), and IDs never leave the
+// process. Entries without data have no ID, because raft appends such entries itself.
+func proposalID(e *raftpb.Entry) uint64 {
+	if len(e.GetData()) == 0 {
+		return 0
+	}
+	return maphash.Bytes(proposalSeed, e.GetData())
+}

@@ -1,0 +1,221 @@
+package raftdv
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// Ready returns the channel that delivers the node's Readys. The program handles each one as it
+// would one from raft, and then calls Advance. Messages is always empty, because the node sends the
+// messages itself. The channel is never closed; see Done.
+func (n *Node) Ready() <-chan raft.Ready { return n.ready }
+
+// Advance reports that the last Ready's HardState, Entries and Snapshot are on stable storage. The
+// node then sends the messages that depend on them, such as acknowledgements and votes. The
+// committed entries may be applied later, so a program whose state machine is slow should call
+// Advance first.
+//
+// The node fails if no Ready is outstanding, or if raft.Config.Storage lacks the Ready's Entries or
+// Snapshot.
+func (n *Node) Advance() {
+	rd := n.outstanding.Swap(nil)
+	if rd == nil {
+		n.fail(errNoReady)
+		return
+	}
+	if err := checkStored(n.storage, rd); err != nil {
+		n.fail(err)
+		return
+	}
+	select {
+	case n.advanced <- struct{}{}:
+	case <-n.ctx.Done():
+	}
+}
+
+var errNoReady = errors.New("raftdv: Advance was called without a Ready: call it once after each Ready")
+
+// checkStored returns an error unless the log in s ends with the entries or the snapshot of rd.
+func checkStored(s raft.Storage, rd *raft.Ready) error {
+	index, term := rd.Snapshot.GetMetadata().GetIndex(), rd.Snapshot.GetMetadata().GetTerm()
+	if k := len(rd.Entries); k > 0 {
+		index, term = rd.Entries[k-1].GetIndex(), rd.Entries[k-1].GetTerm()
+	}
+	if index == 0 {
+		return nil
+	}
+	stored, err := s.Term(index)
+	switch {
+	case err != nil && !errors.Is(err, raft.ErrUnavailable):
+		return fmt.Errorf("raftdv: read the term of entry %d from raft.Config.Storage: %w", index, err)
+	case err != nil || stored != term:
+		return fmt.Errorf("raftdv: Advance was called, but raft.Config.Storage lacks entry %d of term %d: store the Ready's Snapshot and Entries first", index, term)
+	}
+	return nil
+}
+
+// run passes raft's Readys to the program, one at a time, until the node stops.
+func (n *Node) run() {
+	for n.ctx.Err() == nil {
+		var err error
+		select {
+		case rd := <-n.raft.Ready():
+			err = n.handle(&rd)
+		case <-n.reads.finished:
+			err = n.deliver(raft.Ready{})
+		case m := <-n.snapshots:
+			if err = n.cluster.receiveSnapshot(m); err == nil {
+				err = n.raft.Step(n.ctx, m)
+			}
+		case <-n.cluster.urlsChanged:
+			n.cluster.connect(n.transport)
+		case <-n.ctx.Done():
+		}
+		if err != nil {
+			n.fail(err)
+		}
+	}
+}
+
+// handle takes one of raft's Readys through the program and the transport, and advances raft.
+func (n *Node) handle(rd *raft.Ready) error {
+	n.observe(rd)
+	changes, err := n.cluster.expect(rd)
+	if err != nil {
+		return err
+	}
+	for i, m := range rd.Messages {
+		if m.GetType() == raftpb.MsgSnap {
+			rd.Messages[i] = n.cluster.describeSnapshot(m)
+		}
+	}
+	forProgram := *rd
+	forProgram.Messages, forProgram.ReadStates = nil, nil
+
+	// Messages wait for the program only if they depend on its disk. A leader's do not, because raft
+	// counts the leader's own copy of an entry only after Advance (section 10.2.1 of the Raft thesis).
+	writes, leads := rd.MustSync || !raft.IsEmptySnap(rd.Snapshot), n.leader.Load().self
+	if !writes {
+		n.transport.Stored(rd)
+	}
+	if !writes || leads {
+		n.send(rd.Messages)
+	}
+	if err := n.deliver(forProgram); err != nil {
+		return err
+	}
+	if writes {
+		n.transport.Stored(rd)
+		if !leads {
+			n.send(rd.Messages)
+		}
+	}
+
+	// Raft takes Advance to mean that its configuration is up to date, and would campaign or accept
+	// the next change with the old one.
+	if changes {
+		if err := n.awaitConfChanges(); err != nil {
+			return err
+		}
+	}
+	if n.cluster.publish(n.committed.Load()) {
+		n.cluster.connect(n.transport)
+		n.transport.MembersChanged()
+	}
+	n.raft.Advance()
+	return nil
+}
+
+func (n *Node) send(msgs []*raftpb.Message) {
+	if len(msgs) > 0 {
+		n.transport.Send(msgs)
+	}
+}
+
+// observe records the leader, the commits and the read indexes in rd.
+func (n *Node) observe(rd *raft.Ready) {
+	if s := rd.SoftState; s != nil {
+		close(n.leader.Swap(&leadership{s.Lead, s.RaftState == raft.StateLeader, make(chan struct{})}).changed)
+	}
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		n.commit(rd.Snapshot.GetMetadata().GetIndex())
+	}
+	if k := len(rd.CommittedEntries); k > 0 {
+		n.commit(rd.CommittedEntries[k-1].GetIndex())
+	}
+	n.reads.answer(rd.ReadStates)
+}
+
+func (n *Node) commit(index uint64) {
+	n.committed.Store(index)
+	n.reached.Trigger(index)
+}
+
+// deliver adds the finished reads to rd, passes it to the program unless it is empty, and waits for
+// Advance.
+func (n *Node) deliver(rd raft.Ready) error {
+	rd.ReadStates = n.reads.take()
+	if rd.SoftState == nil && raft.IsEmptyHardState(rd.HardState) && raft.IsEmptySnap(rd.Snapshot) &&
+		len(rd.Entries)+len(rd.CommittedEntries)+len(rd.ReadStates) == 0 {
+		return nil
+	}
+	n.outstanding.Store(&rd)
+	select {
+	case n.ready <- rd:
+	case <-n.advanced:
+		return errNoReady
+	case <-n.ctx.Done():
+		return n.Err()
+	}
+	select {
+	case <-n.advanced:
+		return nil
+	case <-n.ctx.Done():
+		return n.Err()
+	}
+}
+
+// awaitConfChanges waits until the program has applied the last Ready's configuration changes.
+func (n *Node) awaitConfChanges() error {
+	timeout := time.NewTimer(n.cfg.ConfChangeTimeout)
+	defer timeout.Stop()
+	for index := n.cluster.nextChange(); index != 0; index = n.cluster.nextChange() {
+		select {
+		case <-n.cluster.changeApplied:
+		case <-timeout.C:
+			return fmt.Errorf("raftdv: the configuration change at index %d was not applied within %v: %s", index, n.cfg.ConfChangeTimeout, applyAdvice)
+		case <-n.ctx.Done():
+			return n.Err()
+		}
+	}
+	return nil
+}
+
+const applyAdvice = "pass every committed change to ApplyConfChange once, in log order, with a NodeId of 0 to reject it"
+
+// ApplyConfChange applies a committed configuration change and returns the resulting configuration,
+// as raft.Node.ApplyConfChange does. The node connects to added members and disconnects from
+// removed ones.
+//
+// The program must call it for every committed entry of type EntryConfChange or EntryConfChangeV2,
+// in log order. To reject a change, pass new(raftpb.ConfChange), whose NodeId is 0. The call may
+// follow Advance, but no further Ready is delivered until then. The node fails if cc is not the next
+// committed change, or if the call is overdue; see Config.ConfChangeTimeout. A node that has stopped
+// returns its last configuration.
+func (n *Node) ApplyConfChange(cc raftpb.ConfChangeI) *raftpb.ConfState {
+	conf, err := n.cluster.apply(cc.AsV2(), n.raft)
+	if err != nil {
+		n.fail(err)
+	}
+	return conf
+}
+
+// SetPeerURL sets the URL at which this member reaches member id, until the node stops. Use it when
+// a member has moved, or before adding one whose URL is not in the configuration change; see
+// [Node.ProposeConfChange]. It returns an error if the URL is malformed, or if id is 0, this member
+// or a removed member.
+func (n *Node) SetPeerURL(id uint64, url string) error { return n.cluster.setURL(id, url) }

@@ -1,0 +1,149 @@
+package raftdv
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/durable"
+)
+
+// The files that a Node keeps in Network.Dir, besides those of the transport.
+const (
+	lockFile    = "dv-lock"
+	membersFile = "dv-members"
+)
+
+const (
+	// maxConfigs limits the remembered configurations. An older snapshot has an unknown epoch.
+	maxConfigs = 256
+	// maxRemoved limits the remembered IDs of removed members.
+	maxRemoved = 1024
+)
+
+// A stateDir is a locked Network.Dir. Its exported fields are the contents of membersFile: what the
+// member has learned from committed configuration changes and must know after they are compacted.
+type stateDir struct {
+	ClusterID uint64            `json:"cluster_id"`
+	Member    uint64            `json:"member"`
+	URLs      map[uint64]string `json:"urls"`
+	Removed   []uint64          `json:"removed"` // oldest first
+	Configs   []configRecord    `json:"configs"` // sorted by index
+
+	file  string
+	saved []byte
+	lock  *fileutil.LockedFile // nil after close
+}
+
+// A configRecord describes the configuration from Index up to the next record.
+type configRecord struct {
+	Index    uint64   `json:"index"`
+	Epoch    uint64   `json:"epoch"`
+	Voters   []uint64 `json:"voters"`
+	Outgoing []uint64 `json:"outgoing,omitempty"`
+}
+
+func (r configRecord) matches(conf *raftpb.ConfState) bool {
+	return slices.Equal(r.Voters, sorted(conf.GetVoters())) && slices.Equal(r.Outgoing, sorted(conf.GetVotersOutgoing()))
+}
+
+func sorted(ids []uint64) []uint64 { return slices.Sorted(slices.Values(ids)) }
+
+// openStateDir creates or reads dir, and locks it.
+func openStateDir(dir string, clusterID, member uint64) (*stateDir, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("create Network.Dir: %w", err)
+	}
+	lock, err := fileutil.TryLockFile(filepath.Join(dir, lockFile), os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
+	if errors.Is(err, fileutil.ErrLocked) {
+		return nil, fmt.Errorf("Network.Dir %s is in use by a running member: stop that member, or give each member its own directory", dir)
+	} else if err != nil {
+		return nil, fmt.Errorf("lock Network.Dir: %w", err)
+	}
+	d := &stateDir{ClusterID: clusterID, Member: member, file: filepath.Join(dir, membersFile), lock: lock}
+	if d.saved, err = os.ReadFile(d.file); err == nil {
+		err = json.Unmarshal(d.saved, d)
+	}
+	switch {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		d.close()
+		return nil, fmt.Errorf("read %s: %w", d.file, err)
+	case d.ClusterID != clusterID || d.Member != member:
+		d.close()
+		return nil, fmt.Errorf("Network.Dir %s belongs to member %d of cluster %d, not to member %d of cluster %d: give each member its own directory",
+			dir, d.Member, d.ClusterID, member, clusterID)
+	}
+	if d.URLs == nil {
+		d.URLs = map[uint64]string{}
+	}
+	return d, nil
+}
+
+func (d *stateDir) close() {
+	d.lock.Close()
+	d.lock = nil
+}
+
+// save writes membersFile if it has changed and the directory is still locked.
+func (d *stateDir) save() error {
+	b, err := json.Marshal(d)
+	if err == nil && d.lock != nil && !bytes.Equal(b, d.saved) {
+		err = durable.Write(d.file, b)
+	}
+	if err != nil {
+		return fmt.Errorf("raftdv: save the membership: %w", err)
+	}
+	d.saved = b
+	return nil
+}
+
+func (d *stateDir) isRemoved(id uint64) bool { return slices.Contains(d.Removed, id) }
+
+func (d *stateDir) remove(id uint64) {
+	delete(d.URLs, id)
+	if !d.isRemoved(id) {
+		d.Removed = append(d.Removed, id)
+		d.Removed = d.Removed[max(len(d.Removed)-maxRemoved, 0):]
+	}
+}
+
+// upTo returns the number of records whose index is at most index.
+func (d *stateDir) upTo(index uint64) int {
+	n, _ := slices.BinarySearchFunc(d.Configs, index+1, func(r configRecord, i uint64) int { return cmp.Compare(r.Index, i) })
+	return n
+}
+
+// record records that conf, with the given epoch, is in effect at index.
+func (d *stateDir) record(index, epoch uint64, conf *raftpb.ConfState) {
+	r := configRecord{index, epoch, sorted(conf.GetVoters()), sorted(conf.GetVotersOutgoing())}
+	if n := d.upTo(index); n > 0 && d.Configs[n-1].Index == index {
+		d.Configs[n-1] = r
+	} else {
+		d.Configs = slices.Insert(d.Configs, n, r)
+	}
+	d.Configs = d.Configs[max(len(d.Configs)-maxConfigs, 0):]
+}
+
+// epochAt returns the epoch of conf, the configuration at index, or 0 if it is unknown.
+func (d *stateDir) epochAt(index uint64, conf *raftpb.ConfState) uint64 {
+	if n := d.upTo(index); n > 0 && d.Configs[n-1].matches(conf) {
+		return d.Configs[n-1].Epoch
+	}
+	return 0
+}
+
+// isOutdated reports whether conf is known to have been replaced at or before index.
+func (d *stateDir) isOutdated(index uint64, conf *raftpb.ConfState) bool {
+	current := max(d.upTo(index)-1, 0)
+	matches := func(r configRecord) bool { return r.matches(conf) }
+	return slices.ContainsFunc(d.Configs[:current], matches) && !slices.ContainsFunc(d.Configs[current:], matches)
+}
