@@ -1,6 +1,5 @@
-// Command kv is a small replicated key-value store built on go.etcd.io/raft. It shows how to
-// migrate a program from rafthttp to raftdv. The migration itself changes one import and one type
-// name in transport.go. The example also enables the optional features that rafthttp lacks.
+// Command kv is a small replicated key-value store built on raftdv.Node. It keeps its log and
+// snapshots on disk, serves linearizable reads, and adds and removes members while it runs.
 //
 // Start three members, each in its own terminal:
 //
@@ -13,6 +12,15 @@
 //	curl -X PUT http://127.0.0.1:12380/colour -d blue
 //	curl http://127.0.0.1:22380/colour
 //
-// Each member stores its log in the directory given by --dir, by default runs/kv-1 to runs/kv-3. A
-// restarted member catches up from the others. The log is never compacted.
+// Add a fourth member, start it with --join, and remove the first:
+//
+//	curl -X PUT http://127.0.0.1:12380/members/4 -d http://127.0.0.1:14379
+//	go run ./docs/examples/kv --id 4 --join --cluster http://127.0.0.1:12379,http://127.0.0.1:22379,http://127.0.0.1:32379,http://127.0.0.1:14379 --listen 127.0.0.1:14380
+//	curl -X DELETE http://127.0.0.1:22380/members/1
+//
+// Each member stores its data in the directory given by --dir, by default runs/kv-ID. A member is
+// restarted with the command that first started it.
+//
+// The file member.go has the Ready loop and the requests, log.go the storage, and main.go the HTTP
+// API.
 package main

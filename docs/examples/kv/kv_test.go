@@ -1,169 +1,176 @@
 package main
 
 import (
-	"context"
+	"errors"
+	"fmt"
+	"io"
+	stdlog "log"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/testlog"
 	"github.com/raftdv/dv/raftdv"
 )
 
-const waitTimeout = 30 * time.Second
+const snapshotEvery = 5
 
-func startCluster(t *testing.T, n int) (members []*member, cluster []string) {
-	t.Helper()
-	var listeners []net.Listener
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		listeners = append(listeners, l)
-		cluster = append(cluster, "http://"+l.Addr().String())
-	}
-	lg := testlog.New(t, zap.WarnLevel)
-	for i, l := range listeners {
-		m, err := startMember(uint64(i+1), cluster, t.TempDir(), l, lg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		members = append(members, m)
-	}
-	return members, cluster
+func TestMain(m *testing.M) {
+	raft.SetLogger(&raft.DefaultLogger{Logger: stdlog.New(io.Discard, "", 0)})
+	os.Exit(m.Run())
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
+func must(t *testing.T, err error) {
 	t.Helper()
-	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
-		}
-	}
-}
-
-// Three members replicate over fabrics. Two of them continue while the third is stopped, and the
-// third catches up after a restart.
-func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
-	members, cluster := startCluster(t, 3)
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-	defer cancel()
-	put(t, ctx, members[0], "colour", "blue")
-	for i, m := range members {
-		if v := get(t, ctx, m, "colour"); v != "blue" {
-			t.Errorf("member %d returned %q after the put completed, want blue", i+1, v)
-		}
-	}
-	eventually(t, "every pair uses a fabric", func() bool {
-		for _, m := range members {
-			for _, p := range m.transport.State().Peers {
-				if p.Route == "rafthttp" {
-					return false
-				}
-			}
-		}
-		return true
-	})
-	eventually(t, "fast elections are enabled", func() bool {
-		for _, m := range members {
-			if e := m.transport.State().Elections; e == nil || e.Mode != "on" {
-				return false
-			}
-		}
-		return true
-	})
-	members[2].stop()
-	put(t, ctx, members[1], "colour", "red")
-	if v := get(t, ctx, members[0], "colour"); v != "red" {
-		t.Errorf("member 1 returned %q after the put completed, want red", v)
-	}
-	l, err := net.Listen("tcp", strings.TrimPrefix(cluster[2], "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	lastRead := members[2].lastRequestID
-	if members[2], err = startMember(3, cluster, members[2].dir, l, members[2].lg); err != nil {
-		t.Fatal(err)
+}
+
+// newOptions returns the options of member id, and adds its URL to peers.
+func newOptions(t *testing.T, id uint64, peers map[uint64]string) options {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	peers[id] = "http://" + l.Addr().String()
+	return options{id: id, dir: t.TempDir(), snapshotEvery: snapshotEvery, network: raftdv.Network{Peers: peers, Listener: l}}
+}
+
+func start(t *testing.T, o options) *member {
+	t.Helper()
+	m, err := startMember(o)
+	must(t, err)
+	t.Cleanup(m.stop)
+	return m
+}
+
+func restart(t *testing.T, m *member) *member {
+	t.Helper()
+	m.stop()
+	o := m.options
+	o.network.Listener = nil
+	return start(t, o)
+}
+
+func startCluster(t *testing.T, n uint64) (members []*member) {
+	var all []options
+	peers := map[uint64]string{}
+	for id := range n {
+		all = append(all, newOptions(t, id+1, peers))
 	}
-	if members[2].lastRequestID <= lastRead {
-		t.Error("the restarted member reuses read request IDs, so it could accept a stale response")
+	for _, o := range all {
+		members = append(members, start(t, o))
 	}
-	eventually(t, "the restarted member catches up", func() bool { v, _ := members[2].get("colour"); return v == "red" })
-	eventually(t, "all members hear each other", func() bool {
-		for _, m := range members {
-			if p := m.transport.State().Peers; len(p) != 2 || !p[0].Direct || !p[1].Direct {
-				return false
-			}
-		}
-		return true
-	})
+	return members
+}
+
+// expect sends one request to m and checks the response, which must contain text.
+func expect(t *testing.T, m *member, method, path, body string, status int, text string) {
+	t.Helper()
+	w := httptest.NewRecorder()
+	m.handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
+	if w.Code != status || !strings.Contains(w.Body.String(), text) {
+		t.Fatalf("member %d: %s %s = %d %q, want %d %q", m.id, method, path, w.Code, w.Body, status, text)
+	}
+}
+
+// fill writes enough keys for the log to be compacted, and checkFilled reads them.
+func fill(t *testing.T, m *member) {
+	t.Helper()
+	for i := range 4 * snapshotEvery {
+		expect(t, m, "PUT", fmt.Sprint("/key", i), fmt.Sprint("value", i), http.StatusNoContent, "")
+	}
+}
+
+func checkFilled(t *testing.T, m *member) {
+	t.Helper()
+	for i := range 4 * snapshotEvery {
+		expect(t, m, "GET", fmt.Sprint("/key", i), "", http.StatusOK, fmt.Sprint("value", i))
+	}
+}
+
+func TestWritesSurviveLeaderFailureSnapshotAndRestartOfAll(t *testing.T) {
+	members := startCluster(t, 3)
+	expect(t, members[0], "PUT", "/colour", "\xffblue", http.StatusNoContent, "")
+	leader := members[0].node.Status().Lead - 1
+	members[leader].stop()
+	other := members[(leader+1)%3]
+	fill(t, other)
+	if first, _ := other.log.FirstIndex(); first <= members[leader].applied+1 {
+		t.Fatalf("the log starts at index %d, so the stopped member needs no snapshot", first)
+	}
+	members[leader] = restart(t, members[leader])
+	checkFilled(t, members[leader])
+
 	for _, m := range members {
 		m.stop()
 	}
-}
-
-func put(t *testing.T, ctx context.Context, m *member, key, value string) {
-	t.Helper()
-	retry(t, ctx, "put "+key, func(ctx context.Context) error { return m.put(ctx, key, value) })
-}
-
-func get(t *testing.T, ctx context.Context, m *member, key string) string {
-	t.Helper()
-	retry(t, ctx, "get "+key, m.read)
-	v, _ := m.get(key)
-	return v
-}
-
-// retry calls try until it succeeds, because raft drops proposals and read requests while there is
-// no leader.
-func retry(t *testing.T, ctx context.Context, what string, try func(context.Context) error) {
-	t.Helper()
-	for {
-		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-		err := try(attempt)
-		cancel()
-		if err == nil {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("%s: %v", what, err)
-		}
+	for i, m := range members {
+		members[i] = restart(t, m)
+	}
+	for _, m := range members {
+		checkFilled(t, m)
+		expect(t, m, "GET", "/colour", "", http.StatusOK, "\xffblue")
 	}
 }
 
-func TestHTTPAPIServesPutGetAndDebugState(t *testing.T) {
-	members, _ := startCluster(t, 1)
-	m := members[0]
-	defer m.stop()
-	srv := httptest.NewServer(m.handler())
-	defer srv.Close()
-	request := func(method, path, body string) int {
-		t.Helper()
-		req, err := http.NewRequestWithContext(t.Context(), method, srv.URL+path, strings.NewReader(body))
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp.Body.Close()
-		return resp.StatusCode
+// The only member is replaced by two others, which then restart with their original options.
+func TestMembersAreAddedAndRemovedThroughHTTP(t *testing.T) {
+	first := startCluster(t, 1)[0]
+	fill(t, first)
+	var added []*member
+	for _, id := range []uint64{2, 3} {
+		o := newOptions(t, id, map[uint64]string{1: first.network.Peers[1]})
+		o.join = true
+		expect(t, first, "PUT", fmt.Sprint("/members/", id), o.network.Peers[id], http.StatusNoContent, "")
+		added = append(added, start(t, o))
+		checkFilled(t, added[len(added)-1])
 	}
-	eventually(t, "a put succeeds", func() bool { return request("PUT", "/a", "1") == http.StatusNoContent })
-	if got := request("GET", "/a", ""); got != http.StatusOK {
-		t.Errorf("GET of an existing key = %d, want 200", got)
+	expect(t, added[0], "DELETE", "/members/1", "", http.StatusNoContent, "")
+	select {
+	case <-first.done:
+	case <-time.After(timeout):
+		t.Fatal("the removed member did not stop")
 	}
-	if got := request("GET", "/none", ""); got != http.StatusNotFound {
-		t.Errorf("GET of a missing key = %d, want 404", got)
+	if !errors.Is(first.err, raftdv.ErrMemberRemoved) {
+		t.Errorf("the removed member stopped with %v, want ErrMemberRemoved", first.err)
 	}
-	if got := request("GET", raftdv.DebugPath, ""); got != http.StatusOK {
-		t.Errorf("GET of the debug state = %d, want 200", got)
+	for i, m := range added {
+		added[i] = restart(t, m)
+	}
+	expect(t, added[0], "PUT", "/colour", "red", http.StatusNoContent, "")
+	expect(t, added[1], "GET", "/colour", "", http.StatusOK, "red")
+}
+
+func TestInvalidRequestsAreRefused(t *testing.T) {
+	m := startCluster(t, 1)[0]
+	expect(t, m, "GET", "/none", "", http.StatusNotFound, "")
+	expect(t, m, "PUT", "/members/0", "", http.StatusBadRequest, "positive")
+	expect(t, m, "PUT", "/members/2", "nowhere", http.StatusServiceUnavailable, "no valid URL")
+	expect(t, m, "DELETE", "/members/1", "", http.StatusServiceUnavailable, "last member")
+	expect(t, m, "PUT", "/a", "1", http.StatusNoContent, "")
+	expect(t, m, "GET", raftdv.DebugPath, "", http.StatusOK, "incarnation")
+}
+
+func TestReopenedLogLacksReplacedEntries(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "log.db")
+	l, err := openLog(file)
+	must(t, err)
+	entry := func(index, term uint64) *raftpb.Entry { return &raftpb.Entry{Index: &index, Term: &term} }
+	must(t, l.save(&raft.Ready{MustSync: true, Entries: []*raftpb.Entry{entry(1, 1), entry(2, 1), entry(3, 1)}}))
+	must(t, l.save(&raft.Ready{MustSync: true, Entries: []*raftpb.Entry{entry(2, 2)}}))
+	must(t, l.db.Close())
+	l, err = openLog(file)
+	must(t, err)
+	defer l.db.Close()
+	last, _ := l.LastIndex()
+	if term, _ := l.Term(last); last != 2 || term != 2 {
+		t.Errorf("the log ends with entry %d of term %d, want entry 2 of term 2", last, term)
 	}
 }

@@ -1,59 +1,159 @@
 package main
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
-	"path/filepath"
+	"time"
 
-	"go.uber.org/zap"
+	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/proto"
 
-	"go.etcd.io/etcd/server/v3/storage/wal"
-	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// log is the member's raft log. It is persisted in etcd's WAL format, because raft requires
-// acknowledged entries to survive a restart. Raft reads from a copy in memory.
+var (
+	entriesBucket = []byte("entries") // the entries after the snapshot, by index
+	stateBucket   = []byte("state")
+	hardStateKey  = []byte("hard-state")
+	snapshotKey   = []byte("snapshot")
+)
+
+// lockTimeout is how long openLog waits for another process to close the file.
+const lockTimeout = time.Second
+
+// A log is a member's raft log and latest snapshot. Every change is synced to a bbolt file, and is
+// then applied to the copy in memory that raft reads.
 type log struct {
 	*raft.MemoryStorage
-	disk *wal.WAL
+	db *bolt.DB
 }
 
-// openLog opens or creates the log in dir, and reports whether it contains state from an earlier
-// run.
-func openLog(dir string, lg *zap.Logger) (l *log, existed bool, err error) {
-	l = &log{MemoryStorage: raft.NewMemoryStorage()}
-	dir = filepath.Join(dir, "wal")
-	if !wal.Exist(dir) {
-		l.disk, err = wal.Create(lg, dir, nil)
-		return l, false, err
-	}
-	if l.disk, err = wal.Open(lg, dir, &walpb.Snapshot{}); err != nil {
-		return nil, false, fmt.Errorf("%s: %w", dir, err)
-	}
-	_, state, entries, err := l.disk.ReadAll()
+// openLog opens or creates the log in file.
+func openLog(file string) (*log, error) {
+	db, err := bolt.Open(file, 0o600, &bolt.Options{Timeout: lockTimeout})
 	if err != nil {
-		l.disk.Close()
-		return nil, false, fmt.Errorf("%s: %w", dir, err)
+		return nil, fmt.Errorf("open %s, which no other member may be using: %w", file, err)
 	}
-	if raft.IsEmptyHardState(state) { // The previous process exited before it saved any state.
-		return l, false, nil
+	l := &log{raft.NewMemoryStorage(), db}
+	if err := db.Update(l.load); err != nil {
+		db.Close()
+		return nil, fmt.Errorf("read %s: %w", file, err)
 	}
-	if err := l.Append(entries); err != nil {
-		return nil, false, err
-	}
-	return l, true, l.SetHardState(state)
+	return l, nil
 }
 
-// save returns once the hard state and the entries are on stable storage.
-func (l *log) save(state *raftpb.HardState, entries []*raftpb.Entry) error {
-	if err := l.disk.Save(state, entries); err != nil {
+func (l *log) load(tx *bolt.Tx) error {
+	entries, entriesErr := tx.CreateBucketIfNotExists(entriesBucket)
+	state, stateErr := tx.CreateBucketIfNotExists(stateBucket)
+	if err := errors.Join(entriesErr, stateErr); err != nil {
 		return err
 	}
-	if !raft.IsEmptyHardState(state) {
-		if err := l.SetHardState(state); err != nil {
+	rd := raft.Ready{HardState: new(raftpb.HardState), Snapshot: new(raftpb.Snapshot)}
+	err := errors.Join(
+		proto.Unmarshal(state.Get(hardStateKey), rd.HardState),
+		proto.Unmarshal(state.Get(snapshotKey), rd.Snapshot),
+		entries.ForEach(func(_, b []byte) error {
+			e := new(raftpb.Entry)
+			rd.Entries = append(rd.Entries, e)
+			return proto.Unmarshal(b, e)
+		}),
+	)
+	if err != nil {
+		return err
+	}
+	return l.remember(&rd)
+}
+
+// save returns once the snapshot, entries and hard state of rd are on stable storage.
+func (l *log) save(rd *raft.Ready) error {
+	// A new commit index alone need not be durable, because the leader repeats it.
+	if rd.MustSync || !raft.IsEmptySnap(rd.Snapshot) {
+		if err := l.db.Update(func(tx *bolt.Tx) error { return l.write(tx, rd) }); err != nil {
 			return err
 		}
 	}
-	return l.Append(entries)
+	return l.remember(rd)
+}
+
+func (l *log) write(tx *bolt.Tx, rd *raft.Ready) error {
+	entries, state := tx.Bucket(entriesBucket), tx.Bucket(stateBucket)
+	last, _ := l.LastIndex()            // A MemoryStorage does not fail.
+	if !raft.IsEmptySnap(rd.Snapshot) { // The leader's snapshot replaces the whole log.
+		if err := errors.Join(put(state, snapshotKey, rd.Snapshot), deleteEntries(entries, 0, last)); err != nil {
+			return err
+		}
+	}
+	if len(rd.Entries) > 0 { // New entries replace all those from their first index on.
+		if err := deleteEntries(entries, rd.Entries[0].GetIndex(), last); err != nil {
+			return err
+		}
+	}
+	for _, e := range rd.Entries {
+		if err := put(entries, indexKey(e.GetIndex()), e); err != nil {
+			return err
+		}
+	}
+	if raft.IsEmptyHardState(rd.HardState) {
+		return nil
+	}
+	return put(state, hardStateKey, rd.HardState)
+}
+
+// remember applies rd to the copy in memory.
+func (l *log) remember(rd *raft.Ready) error {
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		if err := l.ApplySnapshot(rd.Snapshot); err != nil {
+			return err
+		}
+	}
+	if !raft.IsEmptyHardState(rd.HardState) {
+		if err := l.SetHardState(rd.HardState); err != nil {
+			return err
+		}
+	}
+	return l.Append(rd.Entries)
+}
+
+// compact replaces the entries up to index with a snapshot. The last keep of them stay in memory,
+// so that a follower that is slightly behind does not need the snapshot.
+func (l *log) compact(index uint64, conf *raftpb.ConfState, data []byte, keep uint64) error {
+	snapshot, err := l.CreateSnapshot(index, conf, data)
+	if err != nil {
+		return err
+	}
+	hard, _, _ := l.InitialState() // The commit index on disk must not be below the snapshot.
+	err = l.db.Update(func(tx *bolt.Tx) error {
+		state := tx.Bucket(stateBucket)
+		return errors.Join(put(state, snapshotKey, snapshot), put(state, hardStateKey, hard), deleteEntries(tx.Bucket(entriesBucket), 0, index))
+	})
+	if first, _ := l.FirstIndex(); err != nil || index < first+keep {
+		return err
+	}
+	return l.Compact(index - keep)
+}
+
+func indexKey(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }
+
+func put(b *bolt.Bucket, key []byte, m proto.Message) error {
+	value, err := proto.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return b.Put(key, value)
+}
+
+// deleteEntries deletes the entries with the indexes first to last.
+func deleteEntries(b *bolt.Bucket, first, last uint64) error {
+	k, _ := b.Cursor().Seek(indexKey(first))
+	if k == nil {
+		return nil
+	}
+	for i := binary.BigEndian.Uint64(k); i <= last; i++ {
+		if err := b.Delete(indexKey(i)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

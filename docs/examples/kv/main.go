@@ -1,26 +1,31 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"os/signal"
+	"strconv"
 	"strings"
 	"time"
 
-	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv"
 )
 
-// timeout bounds how long a client request waits for the cluster.
-const timeout = 10 * time.Second
+const (
+	// timeout bounds how long a client request waits for the cluster.
+	timeout = 10 * time.Second
+	// maxBody is the maximum size of a request's body in bytes.
+	maxBody = 1 << 20
+)
 
 func main() {
 	if err := run(); err != nil {
@@ -30,81 +35,89 @@ func main() {
 }
 
 func run() error {
-	id := flag.Uint64("id", 1, "ID of this member: its position in --cluster, starting at 1")
-	clusterFlag := flag.String("cluster", "http://127.0.0.1:12379", "comma-separated peer URLs of all members")
+	o := options{network: raftdv.Network{ClusterID: 0x1000, Peers: map[uint64]string{}}}
+	flag.Uint64Var(&o.id, "id", 1, "ID of this member: its position in --cluster, starting at 1")
+	flag.BoolVar(&o.join, "join", false, "join an existing cluster, to which this member has been added")
+	flag.StringVar(&o.dir, "dir", "", "data directory (default runs/kv-ID)")
+	flag.Uint64Var(&o.snapshotEvery, "snapshot-every", 10000, "number of log entries between snapshots")
+	cluster := flag.String("cluster", "http://127.0.0.1:12379", "comma-separated peer URLs of the members 1, 2, and so on")
 	listen := flag.String("listen", "127.0.0.1:12380", "address to listen on for client requests")
-	dir := flag.String("dir", "", "data directory (default runs/kv-ID)")
 	flag.Parse()
-	cluster := strings.Split(*clusterFlag, ",")
-	if *id < 1 || *id > uint64(len(cluster)) {
-		return fmt.Errorf("invalid --id=%d: must be between 1 and %d, the size of --cluster", *id, len(cluster))
+	if o.snapshotEvery == 0 {
+		return errors.New("invalid --snapshot-every=0: use at least 1")
 	}
-	if *dir == "" {
-		*dir = fmt.Sprintf("runs/kv-%d", *id)
+	o.dir = cmp.Or(o.dir, fmt.Sprintf("runs/kv-%d", o.id))
+	for i, url := range strings.Split(*cluster, ",") {
+		o.network.Peers[uint64(i+1)] = url
 	}
-	if err := os.MkdirAll(*dir, 0o700); err != nil {
-		return err
-	}
-	u, err := url.Parse(cluster[*id-1])
-	if err != nil {
-		return fmt.Errorf("--cluster: %w", err)
-	}
-	peers, err := net.Listen("tcp", u.Host)
-	if err != nil {
-		return err
-	}
-	lg, err := zap.NewProduction()
-	if err != nil {
-		return err
-	}
-	m, err := startMember(*id, cluster, *dir, peers, lg)
+	m, err := startMember(o)
 	if err != nil {
 		return err
 	}
 	defer m.stop()
-	srv := &http.Server{Addr: *listen, Handler: m.handler()}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	context.AfterFunc(ctx, func() { srv.Close() })
+	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer cancel()
+	context.AfterFunc(ctx, m.stop)
+	srv := &http.Server{Addr: *listen, Handler: m.handler(), ReadHeaderTimeout: timeout}
+	go func() {
+		<-m.done
+		srv.Close()
+	}()
 	if err := srv.ListenAndServe(); err != http.ErrServerClosed {
 		return err
 	}
-	return nil
+	if errors.Is(m.err, raft.ErrStopped) {
+		return nil
+	}
+	return m.err
 }
 
-// handler serves GET and PUT requests for /KEY, and the transport's state at raftdv.DebugPath.
+// handler serves GET and PUT for /KEY, PUT and DELETE for /members/ID, and the transport's state at
+// raftdv.DebugPath.
 func (m *member) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET "+raftdv.DebugPath, raftdv.DebugHandler())
-	mux.HandleFunc("GET /{key}", func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), timeout)
-		defer cancel()
-		if err := m.read(ctx); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		v, ok := m.get(r.PathValue("key"))
+	mux.Handle("GET /{key}", serve(func(ctx context.Context, r *http.Request, _ string) (int, string, error) {
+		value, ok, err := m.get(ctx, r.PathValue("key"))
 		if !ok {
-			http.NotFound(w, r)
-			return
+			return http.StatusNotFound, "", err
 		}
-		_, _ = io.WriteString(w, v)
-	})
-	mux.HandleFunc("PUT /{key}", func(w http.ResponseWriter, r *http.Request) {
-		v, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxValue))
+		return http.StatusOK, value, nil
+	}))
+	mux.Handle("PUT /{key}", serve(func(ctx context.Context, r *http.Request, value string) (int, string, error) {
+		return http.StatusNoContent, "", m.put(ctx, r.PathValue("key"), value)
+	}))
+	change := func(typ raftpb.ConfChangeType) http.Handler {
+		return serve(func(ctx context.Context, r *http.Request, url string) (int, string, error) {
+			id, err := strconv.ParseUint(r.PathValue("id"), 10, 63)
+			if err != nil || id == 0 {
+				return http.StatusBadRequest, "the member ID must be a positive number\n", nil
+			}
+			return http.StatusNoContent, "", m.changeMember(ctx, typ, id, url)
+		})
+	}
+	mux.Handle("PUT /members/{id}", change(raftpb.ConfChangeAddNode))
+	mux.Handle("DELETE /members/{id}", change(raftpb.ConfChangeRemoveNode))
+	return mux
+}
+
+// serve returns a handler that reads the request's body and calls f with a timeout. An error is
+// sent with the status 503.
+func serve(f func(ctx context.Context, r *http.Request, body string) (status int, response string, err error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
-		if err := m.put(ctx, r.PathValue("key"), string(v)); err != nil {
+		status, response, err := f(ctx, r, string(body))
+		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		w.WriteHeader(http.StatusNoContent)
-	})
-	return mux
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, response)
+	}
 }
-
-func unmarshal(b []byte, m proto.Message) error { return proto.Unmarshal(b, m) }

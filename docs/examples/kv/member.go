@@ -1,232 +1,256 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
+	"encoding/gob"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
-	"net"
-	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
 	"sync"
-	"time"
 
-	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 
-	"go.etcd.io/etcd/pkg/v3/wait"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv"
 )
 
-const (
-	tick          = 100 * time.Millisecond
-	electionTicks = 10
-	maxInflight   = 256
-	maxMessage    = 1 << 20
-	// maxValue is the maximum size of a value in bytes.
-	maxValue = 1 << 20
-)
+// options holds the settings of a member.
+type options struct {
+	id            uint64
+	join          bool // the cluster exists already, and the member has been added to it
+	dir           string
+	network       raftdv.Network
+	snapshotEvery uint64 // number of entries between snapshots
+}
 
-// member is one replica of the store. Only the goroutine that runs loop writes to the log.
+// A member is one replica of the store.
 type member struct {
-	id        uint64
-	dir       string
-	node      raft.Node
-	log       *log
-	lg        *zap.Logger
-	transport *raftdv.Transport
-	peerSrv   *http.Server
-	stopc     chan struct{}
-	done      sync.WaitGroup
-	readState
+	options
+	node *raftdv.Node
+	done chan struct{} // closed when run has returned
+	err  error         // the result of run
 
-	mu      sync.Mutex     // guards the fields below
-	members raftdv.Members // the most recently applied configuration
+	// The goroutine that executes run owns the fields below.
+	log         *log
+	conf        *raftpb.ConfState
+	applied     uint64
+	snapshotted uint64           // index of the latest snapshot
+	reads       []raft.ReadState // reads that wait for their index to be applied
+
+	mu      sync.Mutex // guards the fields below
 	store   map[string]string
-	waiting map[uint64]chan struct{} // this member's unapplied proposals, by ID
+	waiting map[uint64]chan error // this member's requests, by ID
 }
 
-// write is the payload of a log entry. It is encoded as JSON after the proposal ID.
-type write struct{ Key, Value string }
-
-// idLen is the length in bytes of the proposal ID at the start of every entry.
-const idLen = 8
-
-// proposalID returns the ID of the write in an entry, or 0 if there is none.
-func proposalID(e *raftpb.Entry) uint64 {
-	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) < idLen {
-		return 0
-	}
-	return binary.BigEndian.Uint64(e.GetData())
+// A write is the payload of a log entry. ID identifies the request that waits for it.
+type write struct {
+	ID         uint64
+	Key, Value string
 }
 
-// startMember starts a member that stores its log in dir and accepts peer connections on
-// peerListener.
-func startMember(id uint64, cluster []string, dir string, peerListener net.Listener, lg *zap.Logger) (*member, error) {
-	// Read request IDs must differ from those of the previous process, because the leader may still
-	// answer its requests.
-	first := uint64(time.Now().UnixNano())
-	m := &member{
-		id: id, dir: dir, lg: lg, stopc: make(chan struct{}), store: map[string]string{}, waiting: map[uint64]chan struct{}{},
-		readState: readState{applyWait: wait.NewTimeList(), lastRequestID: first, pending: map[uint64]chan uint64{}},
+var errLastVoter = errors.New("the last member cannot be removed")
+
+func startMember(o options) (*member, error) {
+	if err := os.MkdirAll(o.dir, 0o700); err != nil {
+		return nil, err
 	}
-	var existed bool
-	var err error
-	if m.log, existed, err = openLog(dir, lg); err != nil {
-		return nil, fmt.Errorf("member %d: %w", id, err)
+	l, err := openLog(filepath.Join(o.dir, "log.db"))
+	if err != nil {
+		return nil, err
 	}
-	cfg := &raft.Config{
-		ID: id, ElectionTick: electionTicks, HeartbeatTick: 1, Storage: m.log,
-		MaxSizePerMsg: maxMessage, MaxInflightMsgs: maxInflight, PreVote: true, CheckQuorum: true,
+	m := &member{options: o, log: l, done: make(chan struct{}), store: map[string]string{}, waiting: map[uint64]chan error{}}
+	snapshot, _ := l.Snapshot() // A MemoryStorage does not fail.
+	if err = m.restore(snapshot); err == nil {
+		m.node, err = m.startNode()
 	}
-	if existed {
-		m.node = raft.RestartNode(cfg) // The store is rebuilt by replaying the whole log.
-	} else {
-		peers := make([]raft.Peer, len(cluster))
-		for i := range peers {
-			peers[i].ID = uint64(i + 1)
-		}
-		m.node = raft.StartNode(cfg, peers)
+	if err != nil {
+		l.db.Close()
+		return nil, err
 	}
-	if m.transport, err = newTransport(m, lg, cluster); err != nil {
+	go func() {
+		defer close(m.done)
+		m.err = m.run()
 		m.node.Stop()
-		m.log.disk.Close()
-		return nil, fmt.Errorf("member %d: %w", id, err)
-	}
-	m.peerSrv = &http.Server{Handler: m.transport.Handler()}
-	m.done.Go(func() { _ = m.peerSrv.Serve(peerListener) })
-	m.done.Go(m.loop)
+		l.db.Close()
+	}()
 	return m, nil
 }
 
-func (m *member) stop() {
-	close(m.stopc)
-	m.node.Stop()
-	m.transport.Stop()
-	m.peerSrv.Close()
-	m.done.Wait()
-	m.log.disk.Close()
+func (m *member) startNode() (*raftdv.Node, error) {
+	c := &raft.Config{
+		ID: m.id, ElectionTick: 10, HeartbeatTick: 1, Storage: m.log,
+		MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 256, PreVote: true, CheckQuorum: true,
+	}
+	cfg := raftdv.Config{Network: m.network, QuorumReads: true, EarlyCommit: true}
+	cfg.Network.Dir = filepath.Join(m.dir, "raftdv")
+	if last, _ := m.log.LastIndex(); last > 0 || m.join {
+		return raftdv.RestartNode(c, cfg)
+	}
+	var peers []raft.Peer
+	for _, id := range slices.Sorted(maps.Keys(m.network.Peers)) {
+		peers = append(peers, raft.Peer{ID: id})
+	}
+	return raftdv.StartNode(c, peers, cfg)
 }
 
-// loop is the standard raft loop: it ticks the node and processes each Ready.
-func (m *member) loop() {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
+func (m *member) stop() {
+	m.node.Stop()
+	<-m.done
+}
+
+// run is the Ready loop. It returns the reason why the member has stopped.
+func (m *member) run() error {
 	for {
 		select {
-		case <-m.stopc:
-			return
-		case <-ticker.C:
-			m.node.Tick()
 		case rd := <-m.node.Ready():
-			if err := m.log.save(rd.HardState, rd.Entries); err != nil {
-				// Messages must not be sent unless their state is durable.
-				m.lg.Fatal("failed to write the raft log", zap.Error(err))
+			if err := m.log.save(&rd); err != nil {
+				return fmt.Errorf("write the log: %w", err)
 			}
-			m.transport.Stored(&rd) // required by early commit, quorum reads and proposal retries
-			m.ready(&rd)
-			m.transport.Send(rd.Messages)
-			m.apply(rd.CommittedEntries)
-			m.node.Advance()
+			m.node.Advance() // The acknowledgements need not wait for the state machine.
+			if err := m.apply(&rd); err != nil {
+				return err
+			}
+		case <-m.node.Done():
+			return m.node.Err()
 		}
 	}
 }
 
-func (m *member) apply(entries []*raftpb.Entry) {
-	if len(entries) == 0 {
-		return
-	}
-	defer func() { m.applyWait.Trigger(m.AppliedIndex()) }()
+// apply updates the store, completes the requests that waited for it, and compacts the log.
+func (m *member) apply(rd *raft.Ready) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, e := range entries {
-		// Advancing the index first is safe, because readers need mu and so cannot see the store
-		// before e is applied.
-		m.applied.Store(e.GetIndex())
-		if e.GetType() == raftpb.EntryConfChange {
-			cc := new(raftpb.ConfChange)
-			if err := unmarshal(e.GetData(), cc); err == nil {
-				m.members = raftdv.MembersOf(m.node.ApplyConfChange(cc))
-				m.members.Epoch = e.GetIndex()
-			}
-			continue
+	if err := m.restore(rd.Snapshot); err != nil {
+		return err
+	}
+	for _, e := range rd.CommittedEntries {
+		if err := m.applyEntry(e); err != nil {
+			return fmt.Errorf("apply entry %d: %w", e.GetIndex(), err)
 		}
+		m.applied = e.GetIndex()
+	}
+	m.reads = slices.DeleteFunc(append(m.reads, rd.ReadStates...), func(s raft.ReadState) bool {
+		if s.Index <= m.applied {
+			m.complete(binary.BigEndian.Uint64(s.RequestCtx), nil)
+		}
+		return s.Index <= m.applied
+	})
+	if m.applied-m.snapshotted < m.snapshotEvery {
+		return nil
+	}
+	m.snapshotted = m.applied
+	if err := m.log.compact(m.applied, m.conf, encode(m.store), m.snapshotEvery); err != nil {
+		return fmt.Errorf("write a snapshot: %w", err)
+	}
+	return nil
+}
+
+// restore replaces the store with the snapshot s, unless s is empty.
+func (m *member) restore(s *raftpb.Snapshot) error {
+	if raft.IsEmptySnap(s) {
+		return nil
+	}
+	m.applied, m.snapshotted, m.conf = s.GetMetadata().GetIndex(), s.GetMetadata().GetIndex(), s.GetMetadata().GetConfState()
+	clear(m.store)
+	if err := decode(s.GetData(), &m.store); err != nil {
+		return fmt.Errorf("decode snapshot %d: %w", m.applied, err)
+	}
+	return nil
+}
+
+func (m *member) applyEntry(e *raftpb.Entry) error {
+	switch {
+	case e.GetType() == raftpb.EntryConfChange:
+		cc := new(raftpb.ConfChange)
+		if err := proto.Unmarshal(e.GetData(), cc); err != nil {
+			return err
+		}
+		var result error
+		if cc.GetType() == raftpb.ConfChangeRemoveNode && slices.Equal(m.conf.GetVoters(), []uint64{cc.GetNodeId()}) {
+			cc.NodeId, result = nil, errLastVoter // Every member rejects the change in the same way.
+		}
+		m.conf = m.node.ApplyConfChange(cc)
+		m.complete(cc.GetId(), result)
+	case len(e.GetData()) > 0: // A new leader appends an empty entry.
 		var w write
-		id := proposalID(e)
-		if id == 0 || json.Unmarshal(e.GetData()[idLen:], &w) != nil {
-			continue
+		if err := decode(e.GetData(), &w); err != nil {
+			return err
 		}
 		m.store[w.Key] = w.Value
-		if c := m.waiting[id]; c != nil {
-			close(c)
-			delete(m.waiting, id)
-		}
+		m.complete(w.ID, nil)
+	}
+	return nil
+}
+
+// complete ends the request id, if it is waiting at this member. The caller must hold mu.
+func (m *member) complete(id uint64, result error) {
+	if c := m.waiting[id]; c != nil {
+		c <- result
+		delete(m.waiting, id)
 	}
 }
 
-// membership returns the applied configuration. It is the transport's Config.Members.
-func (m *member) membership() raftdv.Members {
+// request calls submit with a new ID, and waits until the Ready loop completes that ID. The node
+// retries the request if the leader fails.
+func (m *member) request(ctx context.Context, submit func(id uint64) error) error {
+	id, result := rand.Uint64(), make(chan error, 1)
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.members.Applied = m.AppliedIndex()
-	return m.members
-}
-
-// put proposes a write and returns once this member has applied it.
-func (m *member) put(ctx context.Context, key, value string) error {
-	applied := make(chan struct{})
-	id := rand.Uint64() | 1 // The ID must be non-zero and unique across members and restarts.
-	m.mu.Lock()
-	m.waiting[id] = applied
+	m.waiting[id] = result
 	m.mu.Unlock()
 	defer func() {
 		m.mu.Lock()
+		defer m.mu.Unlock()
 		delete(m.waiting, id)
-		m.mu.Unlock()
 	}()
-	data, err := json.Marshal(write{key, value})
-	if err != nil {
+	if err := submit(id); err != nil {
 		return err
 	}
-	// Wait if this member has just started or stalled, because a write proposed then could be lost
-	// or never answered.
-	m.transport.CatchUp(ctx)
-	data = append(binary.BigEndian.AppendUint64(nil, id), data...)
-	err = m.transport.Propose(ctx, raftdv.Proposal{ // If the leader fails, the write is retried until ctx is done.
-		Entry:   &raftpb.Entry{Data: data},
-		Unbound: func(ctx context.Context) error { return m.node.Propose(ctx, data) },
-	})
-	if err != nil {
-		return fmt.Errorf("member %d: propose: %w", m.id, err)
-	}
 	select {
-	case <-applied:
-		return nil
+	case err := <-result:
+		return err
 	case <-ctx.Done():
-		return fmt.Errorf("wait for commit: %w", ctx.Err())
-	case <-m.stopc:
-		return errors.New("member stopped")
+		return fmt.Errorf("the outcome of the request is unknown: %w", ctx.Err())
+	case <-m.done:
+		return m.err
 	}
 }
 
-// get returns a value from the local store. Call read first to make the result linearizable.
-func (m *member) get(key string) (string, bool) {
+// put returns once this member has applied the write.
+func (m *member) put(ctx context.Context, key, value string) error {
+	return m.request(ctx, func(id uint64) error { return m.node.Propose(ctx, encode(write{id, key, value})) })
+}
+
+// get returns a value that reflects every write that completed before the call.
+func (m *member) get(ctx context.Context, key string) (value string, ok bool, err error) {
+	err = m.request(ctx, func(id uint64) error { return m.node.ReadIndex(ctx, binary.BigEndian.AppendUint64(nil, id)) })
+	if err != nil {
+		return "", false, err
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	v, ok := m.store[key]
-	return v, ok
+	value, ok = m.store[key]
+	return value, ok, nil
 }
 
-// The following methods implement rafthttp.Raft, which the transport calls.
+// changeMember adds the member at url, or removes a member. The nodes read the URL from the log.
+func (m *member) changeMember(ctx context.Context, typ raftpb.ConfChangeType, member uint64, url string) error {
+	return m.request(ctx, func(id uint64) error {
+		return m.node.ProposeConfChange(ctx, &raftpb.ConfChange{Id: &id, Type: &typ, NodeId: &member, Context: []byte(url)})
+	})
+}
 
-func (m *member) Process(ctx context.Context, msg *raftpb.Message) error {
-	return m.node.Step(ctx, msg)
+func encode(v any) []byte {
+	var b bytes.Buffer
+	_ = gob.NewEncoder(&b).Encode(v) // Writes and maps of strings always encode.
+	return b.Bytes()
 }
-func (m *member) IsIDRemoved(uint64) bool     { return false }
-func (m *member) ReportUnreachable(id uint64) { m.node.ReportUnreachable(id) }
-func (m *member) ReportSnapshot(id uint64, status raft.SnapshotStatus) {
-	m.node.ReportSnapshot(id, status)
-}
+
+func decode(b []byte, v any) error { return gob.NewDecoder(bytes.NewReader(b)).Decode(v) }
