@@ -42,6 +42,19 @@ type (
 	AuditVerdict = transport.AuditVerdict
 )
 
+// The names of fabrics, for Network.Fabrics and in a [State].
+const (
+	// FabricUDP carries encrypted datagrams.
+	FabricUDP = transport.FabricUDP
+	// FabricStream uses the connections to the members' URLs.
+	FabricStream = transport.FabricStream
+	// FabricVerbs uses RDMA. It requires a binary built with the verbs tag.
+	FabricVerbs = transport.FabricVerbs
+	// FabricRelay is the route to a peer through other members. It cannot be listed in
+	// Network.Fabrics.
+	FabricRelay = transport.FabricRelay
+)
+
 // An Event reports a change in a member's transport. Exactly one of its pointer fields is set.
 type Event = transport.Event
 

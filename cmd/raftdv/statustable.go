@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -165,7 +166,7 @@ func orderText(s *raftdv.State) (lines []string) {
 	if o := s.Order; o != nil {
 		first := "delivery " + o.Delivery
 		switch {
-		case o.Delivery == raftdv.DeliveryDirect.String():
+		case o.Delivery == transport.DeliveryDirect.String():
 		case o.NoViewReason != "":
 			first += "; no view: " + o.NoViewReason
 		case o.SuspendedReason != "" && !o.Member: // The reason follows below.

@@ -358,7 +358,7 @@ func TestSetElectionsChangesNothingOnError(t *testing.T) {
 		return adminpb.NewAdminClient(conn)
 	}
 	tr := &transport.Transport{ID: 0xc, ClusterID: 7, Raft: noRaft{}, Config: transport.Config{
-		RequireFabric: true, Fabrics: []string{transport.FabricStream}, Elections: raftdv.ElectionsObserve,
+		RequireFabric: true, Fabrics: []string{transport.FabricStream}, Elections: transport.ElectionsObserve,
 		Members: func() transport.Members { return transport.Members{Voters: []fabric.MemberID{0xc}} },
 	}}
 	if err := tr.Start(); err != nil {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
+	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
@@ -119,11 +120,11 @@ func (s *server) SetElections(ctx context.Context, r *adminpb.SetElectionsReques
 	if err := s.auth.Write(ctx); err != nil {
 		return nil, err
 	}
-	mode, err := raftdv.ParseElectionMode(r.GetMode())
+	mode, err := transport.ParseElectionMode(r.GetMode())
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	members, err := raftdv.SetAllElections(mode)
+	members, err := transport.SetAllElections(mode)
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}

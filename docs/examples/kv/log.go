@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -68,8 +69,10 @@ func (l *log) load(tx *bolt.Tx) error {
 
 // save returns once the snapshot, entries and hard state of rd are on stable storage.
 func (l *log) save(rd *raft.Ready) error {
-	// A new commit index alone need not be durable, because the leader repeats it.
-	if rd.MustSync || !raft.IsEmptySnap(rd.Snapshot) {
+	// A new commit index can wait for the next write, because the leader repeats it. That is not so
+	// for a configuration change, after which the leader may be gone.
+	changes := slices.ContainsFunc(rd.CommittedEntries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
+	if rd.MustSync || !raft.IsEmptySnap(rd.Snapshot) || changes {
 		if err := l.db.Update(func(tx *bolt.Tx) error { return l.write(tx, rd) }); err != nil {
 			return err
 		}
@@ -95,10 +98,11 @@ func (l *log) write(tx *bolt.Tx, rd *raft.Ready) error {
 			return err
 		}
 	}
-	if raft.IsEmptyHardState(rd.HardState) {
-		return nil
+	hard := rd.HardState
+	if raft.IsEmptyHardState(hard) {
+		hard, _, _ = l.InitialState()
 	}
-	return put(state, hardStateKey, rd.HardState)
+	return put(state, hardStateKey, hard)
 }
 
 // remember applies rd to the copy in memory.
