@@ -127,7 +127,7 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	}
 	var urls [2]string
 	for i := range urls {
-		p, err := freePort()
+		p, err := FreePort()
 		if err != nil {
 			return nil, err
 		}

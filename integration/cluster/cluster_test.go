@@ -301,13 +301,13 @@ func TestEnvironDropsEtcdVariables(t *testing.T) {
 func TestFreePortReturnsUnusedPorts(t *testing.T) {
 	seen := map[int]bool{}
 	for range 50 {
-		p, err := freePort()
+		p, err := FreePort()
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer releasePort(p)
 		if seen[p] {
-			t.Errorf("freePort() returned %d twice", p)
+			t.Errorf("FreePort() returned %d twice", p)
 		}
 		seen[p] = true
 	}
@@ -452,7 +452,7 @@ func transportOf(t *testing.T, m *Member) raftdv.State {
 // With etcd's authentication enabled, the admin API must require a token on both the client and the
 // metrics listener.
 func TestAdminAPIRequiresAuthentication(t *testing.T) {
-	port, err := freePort()
+	port, err := FreePort()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,9 +19,9 @@ var taken struct {
 	ports map[int]bool
 }
 
-// freePort returns a port on 127.0.0.1 that is free for TCP and UDP and that this process has not
+// FreePort returns a port on 127.0.0.1 that is free for TCP and UDP and that this process has not
 // already reserved.
-func freePort() (int, error) {
+func FreePort() (int, error) {
 	taken.Lock()
 	defer taken.Unlock()
 	if taken.ports == nil {

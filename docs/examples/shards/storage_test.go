@@ -1,0 +1,133 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newStorage returns shard 1 of a new host 1.
+func newStorage(t *testing.T, dir string) storage {
+	db, err := openDB(dir, 1, 4)
+	must(t, err)
+	t.Cleanup(func() { db.Close() })
+	return storage{db, 1}
+}
+
+func update(t *testing.T, s storage, f func(*replica) error) {
+	t.Helper()
+	must(t, s.db.Update(func(tx *bolt.Tx) error {
+		r, err := createReplica(tx, s.shard)
+		if err != nil {
+			return err
+		}
+		return errors.Join(f(r), r.flush())
+	}))
+}
+
+// entries returns entries with the given terms, starting at index first.
+func entries(first uint64, terms ...uint64) (list []*raftpb.Entry) {
+	for i, term := range terms {
+		list = append(list, &raftpb.Entry{Index: new(first + uint64(i)), Term: &term, Data: []byte("data")})
+	}
+	return list
+}
+
+// describe returns the answers of a raft.Storage to all questions about the indexes up to 12.
+func describe(s raft.Storage) string {
+	first, err1 := s.FirstIndex()
+	last, err2 := s.LastIndex()
+	text := fmt.Sprintln(first, last, err1, err2)
+	for i := range uint64(13) {
+		term, err := s.Term(i)
+		text += fmt.Sprintln("term", i, term, err)
+		for _, maxSize := range []uint64{0, 25, math.MaxUint64} {
+			if i <= last {
+				list, err := s.Entries(i, last+1, maxSize)
+				text += fmt.Sprintf("entries %d %d %q %v\n", i, maxSize, raft.DescribeEntries(list, nil), err)
+			}
+		}
+	}
+	return text
+}
+
+func TestStorageBehavesLikeMemoryStorage(t *testing.T) {
+	s, want := newStorage(t, t.TempDir()), raft.NewMemoryStorage()
+	check := func(step string, f func(*replica) error, wantErr error) {
+		t.Helper()
+		must(t, wantErr)
+		update(t, s, f)
+		if got, want := describe(s), describe(want); got != want {
+			t.Fatalf("after %s, got\n%s\nwant\n%s", step, got, want)
+		}
+	}
+	snap := func(index, term uint64) *raftpb.Snapshot {
+		return &raftpb.Snapshot{Data: []byte("{}"), Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term}}
+	}
+	check("the start", func(*replica) error { return nil }, want.ApplySnapshot(snap(1, 1)))
+	long, short := entries(2, 1, 1, 2, 2, 2, 2, 2, 2, 2), entries(7, 3, 3)
+	check("an append", func(r *replica) error { return r.append(long) }, want.Append(long))
+	check("a conflict", func(r *replica) error { return r.append(short) }, want.Append(short))
+	check("a compaction", func(r *replica) error { r.Applied = 7; return r.compact(2) }, want.Compact(5))
+	check("a snapshot", func(r *replica) error { return r.store(raft.Ready{Snapshot: snap(7, 4)}) }, want.ApplySnapshot(snap(7, 4)))
+}
+
+func TestSnapshotReplacesDataAndPlacement(t *testing.T) {
+	from, to := newStorage(t, t.TempDir()), newStorage(t, t.TempDir())
+	update(t, from, func(r *replica) error {
+		r.Applied, r.Placement = 3, placement{Version: 2, Voters: []uint64{1, 2, 3}, Learners: []uint64{4}}
+		return errors.Join(r.append(entries(2, 2, 2, 3)), r.data.Put([]byte("new"), []byte("1")))
+	})
+	snap, err := from.Snapshot()
+	must(t, err)
+	if m := snap.GetMetadata(); m.GetIndex() != 3 || m.GetTerm() != 2 || !slices.Equal(m.GetConfState().GetLearners(), []uint64{4}) {
+		t.Errorf("the snapshot has the metadata %v, want index 3, term 2 and learner 4", m)
+	}
+	update(t, to, func(r *replica) error { return r.data.Put([]byte("old"), []byte("1")) })
+	update(t, to, func(r *replica) error { return r.store(raft.Ready{Snapshot: snap}) })
+	must(t, to.view(func(r *replica) error {
+		if got, want := fmt.Sprint(r.Applied, r.Placement, r.read(command{Op: opScan}).Values), "3 {2 [1 2 3] [4]} map[new:1]"; got != want {
+			t.Errorf("the replica has %s, want %s", got, want)
+		}
+		return nil
+	}))
+}
+
+func TestErasedReplicaKeepsOnlyItsVote(t *testing.T) {
+	dir := t.TempDir()
+	s := newStorage(t, dir)
+	update(t, s, func(r *replica) error { r.Term, r.Vote = 5, 2; return r.erase() })
+	must(t, s.db.Close())
+	s = newStorage(t, dir)
+	if _, err := s.meta(); !errors.Is(err, errNoReplica) {
+		t.Fatalf("after a restart, the error is %v, want %v", err, errNoReplica)
+	}
+	update(t, s, func(*replica) error { return nil })
+	hs, cs, err := s.InitialState()
+	must(t, err)
+	if last, _ := s.LastIndex(); hs.GetTerm() != 5 || hs.GetVote() != 2 || hs.GetCommit() != 0 || len(cs.GetVoters()) > 0 || last != 0 {
+		t.Errorf("the new replica has %v, %v and the last index %d, want only term 5 and vote 2", hs, cs, last)
+	}
+}
+
+func TestDatabaseOfAnotherHostIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	must(t, newStorage(t, dir).db.Close())
+	if db, err := openDB(dir, 2, 4); err == nil {
+		db.Close()
+		t.Error("host 2 opened the database of host 1")
+	}
+}
