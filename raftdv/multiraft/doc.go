@@ -29,8 +29,8 @@
 // # Creating groups and moving replicas
 //
 // To create a group, give each initial replica a storage that holds the same snapshot, with an index
-// of at least 1 and a ConfState that lists the hosts. The group elects a leader once a majority of
-// them have called AddGroup.
+// of at least 1 and a ConfState that lists the hosts, and a HardState with the snapshot's term and
+// index. The group elects a leader once a majority of the hosts have called AddGroup.
 //
 // To add a replica, call AddGroup with an empty storage on the new host. Propose to add that host as
 // a learner, and promote it when it has caught up. It starts from a snapshot whose ConfState must

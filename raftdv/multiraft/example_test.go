@@ -34,13 +34,14 @@ func Example() {
 		defer host.Stop()
 		hosts[id] = host
 
-		// Every replica of a new group starts from the same snapshot.
+		// Every replica of a new group starts from the same snapshot and hard state.
 		logs := map[multiraft.GroupID]*raft.MemoryStorage{}
 		for group := range multiraft.GroupID(100) {
 			logs[group] = raft.NewMemoryStorage()
 			check(logs[group].ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{
 				Index: new(uint64(1)), Term: new(uint64(1)), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}},
 			}}))
+			check(logs[group].SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))}))
 			check(host.AddGroup(group, &raft.Config{Storage: logs[group]}))
 		}
 		go serve(host, logs, applied)

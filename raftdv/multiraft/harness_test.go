@@ -1,0 +1,240 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/raftdv"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// waitTimeout bounds how long a test waits for a condition.
+const waitTimeout = 30 * time.Second
+
+var quiet = &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}
+
+func waitFor(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	tick := time.NewTicker(2 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(waitTimeout); !ok(); <-tick.C {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A replica's state machine is the list of its entries' data.
+type replica struct {
+	log     *raft.MemoryStorage
+	applied uint64
+	conf    *raftpb.ConfState
+	values  []string
+	reads   []raft.ReadState
+}
+
+// A member is a host and its program. Its replicas survive a restart.
+type member struct {
+	*Host
+	t    *testing.T
+	cfg  Config
+	done chan struct{}
+	disk sync.Mutex // held by a test to delay the sync of a batch
+
+	mu       sync.Mutex // guards replicas and their fields
+	replicas map[GroupID]*replica
+}
+
+// newCluster starts the hosts 1 to n. configure may be nil.
+func newCluster(t *testing.T, n uint64, configure func(*Config)) map[uint64]*member {
+	peers, members := map[uint64]string{}, map[uint64]*member{}
+	for id := uint64(1); id <= n; id++ {
+		l := listen(t)
+		peers[id] = "http://" + l.Addr().String()
+		network := raftdv.Network{Peers: peers, Listener: l, Dir: t.TempDir()}
+		members[id] = &member{t: t, cfg: Config{ID: id, Network: network}, replicas: map[GroupID]*replica{}}
+	}
+	for _, m := range members {
+		if configure != nil {
+			configure(&m.cfg)
+		}
+		m.start()
+		t.Cleanup(m.stop)
+	}
+	return members
+}
+
+func listen(t *testing.T) net.Listener {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	return l
+}
+
+func (m *member) start() {
+	h, err := Start(m.cfg)
+	must(m.t, err)
+	m.Host, m.done, m.cfg.Network.Listener = h, make(chan struct{}), nil
+	for id, r := range m.replicas {
+		must(m.t, h.AddGroup(id, &raft.Config{Storage: r.log, Applied: r.applied, Logger: quiet}))
+	}
+	go m.serve()
+}
+
+func (m *member) stop() {
+	m.Stop()
+	<-m.done
+}
+
+// add adds a replica of a new group with the given voters, or an empty replica if there are none.
+func (m *member) add(id GroupID, voters ...uint64) {
+	r := &replica{log: raft.NewMemoryStorage()}
+	if len(voters) > 0 {
+		r.conf, r.applied = &raftpb.ConfState{Voters: voters}, 1
+		must(m.t, r.log.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: r.conf}}))
+		must(m.t, r.log.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))}))
+	}
+	m.mu.Lock()
+	m.replicas[id] = r
+	m.mu.Unlock()
+	must(m.t, m.AddGroup(id, &raft.Config{Storage: r.log, Logger: quiet}))
+}
+
+func addEverywhere(members map[uint64]*member, n GroupID) {
+	for id := range n {
+		for _, m := range members {
+			m.add(id, 1, 2, 3)
+		}
+	}
+}
+
+func (m *member) serve() {
+	defer close(m.done)
+	for batch := range m.Ready() {
+		m.disk.Lock()
+		m.mu.Lock()
+		for _, rd := range batch {
+			if err := m.handle(m.replicas[rd.Group], rd); err != nil && !errors.Is(err, ErrStopped) {
+				m.t.Errorf("host %d, group %d: %v", m.cfg.ID, rd.Group, err)
+			}
+		}
+		m.mu.Unlock()
+		m.disk.Unlock()
+		m.Advance()
+	}
+}
+
+func (m *member) handle(r *replica, rd Ready) (err error) {
+	if s := rd.Snapshot; !raft.IsEmptySnap(s) {
+		err = r.log.ApplySnapshot(s)
+		r.applied, r.conf, r.values = s.Metadata.GetIndex(), s.Metadata.ConfState, strings.Fields(string(s.Data))
+	}
+	if !raft.IsEmptyHardState(rd.HardState) {
+		err = errors.Join(err, r.log.SetHardState(rd.HardState))
+	}
+	if err = errors.Join(err, r.log.Append(rd.Entries)); err != nil {
+		return err
+	}
+	r.reads = append(r.reads, rd.ReadStates...)
+	for _, e := range rd.CommittedEntries {
+		r.applied = e.GetIndex()
+		if e.GetType() == raftpb.EntryNormal {
+			r.values = append(r.values, strings.Fields(string(e.Data))...)
+			continue
+		}
+		// A new replica needs a snapshot that includes it.
+		cc := new(raftpb.ConfChange)
+		if err := proto.Unmarshal(e.Data, cc); err != nil {
+			return err
+		}
+		if r.conf, err = m.ApplyConfChange(rd.Group, cc); err != nil {
+			return err
+		}
+		if _, err := r.log.CreateSnapshot(r.applied, r.conf, []byte(strings.Join(r.values, " "))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// proposeAll proposes value in the groups below n.
+func (m *member) proposeAll(n GroupID, value string) {
+	ctx, cancel := context.WithTimeout(m.t.Context(), waitTimeout)
+	defer cancel()
+	for id := range n {
+		must(m.t, m.Propose(ctx, id, []byte(value)))
+	}
+}
+
+// inspect returns the result of f for a replica.
+func (m *member) inspect(id GroupID, f func(*replica) bool) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return f(m.replicas[id])
+}
+
+// awaitAll waits until each group below n has applied exactly the given values.
+func (m *member) awaitAll(n GroupID, values ...string) {
+	m.t.Helper()
+	for id := range n {
+		waitFor(m.t, "all groups have applied the expected values", func() bool {
+			return m.inspect(id, func(r *replica) bool { return slices.Equal(r.values, values) })
+		})
+	}
+}
+
+// awaitSleep waits until the hosts reach each other and all their groups sleep.
+func awaitSleep(t *testing.T, members map[uint64]*member) {
+	t.Helper()
+	waitFor(t, "all groups sleep", func() bool {
+		for _, m := range members {
+			if s := m.Stats(); s.Awake+s.Leaderless > 0 || s.ReachablePeers < len(members)-1 {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// lead moves the leadership of a group to m.
+func (m *member) lead(id GroupID) {
+	waitFor(m.t, "the leadership has moved", func() bool {
+		s, err := m.Status(id)
+		must(m.t, errors.Join(err, m.TransferLeadership(id, m.cfg.ID)))
+		return s.RaftState == raft.StateLeader
+	})
+}
+
+// resetPeers makes the core forget its peers and add them again, without affecting the connections.
+func (m *member) resetPeers() error {
+	return m.do(func(c *groups.Core, now time.Duration) error {
+		for id := range m.cfg.Network.Peers {
+			c.RemovePeer(now, fabric.MemberID(id))
+			c.AddPeer(now, fabric.MemberID(id))
+		}
+		return nil
+	})
+}
