@@ -33,7 +33,7 @@ limits.`,
 	}
 	cmd.AddCommand(
 		newBenchTransportCmd(), newBenchRaftCmd(), newBenchEtcdCmd(), newBenchDiskCmd(), newBenchLatencyCmd(), newBenchFailoverCmd(), newBenchQuietCmd(),
-		newBenchAttackCmd(), newBenchPartitionCmd(), newBenchLinksCmd(), newBenchJoinCmd(), newBenchMessagesCmd(),
+		newBenchAttackCmd(), newBenchPartitionCmd(), newBenchLinksCmd(), newBenchJoinCmd(), newBenchMessagesCmd(), newBenchGroupsCmd(),
 	)
 	return cmd
 }
@@ -56,7 +56,7 @@ func benchCommand(cmd *cobra.Command, progress *func(string, ...any), run measur
 // clusterBench adds the common flags and the run function to a benchmark that starts clusters of
 // etcd-dv and stock etcd.
 func clusterBench(cmd *cobra.Command, p *failover.Programs, run measurement) *cobra.Command {
-	var o benchOutput
+	o := benchOutput{goals: failover.Check}
 	o.flags(cmd)
 	binaries := addBinaryFlags(cmd, p)
 	cmd.Flags().BoolVar(&o.check, "assert", false, "fail if a goal in docs/operators/performance.md is missed or etcd-dv is worse than stock etcd")
@@ -111,6 +111,7 @@ func findBinaries(ctx context.Context, p *failover.Programs) (err error) {
 type benchOutput struct {
 	asJSON, check bool
 	svg, csv      string
+	goals         func(measure.Result) error // checks a result for --assert
 }
 
 func (o *benchOutput) flags(cmd *cobra.Command) {
@@ -148,7 +149,7 @@ func (o *benchOutput) run(cmd *cobra.Command, run measurement) error {
 			errs = append(errs, out.Encode(r))
 		}
 		if o.check {
-			errs = append(errs, failover.Check(r))
+			errs = append(errs, o.goals(r))
 		}
 	})
 	errs = append(errs, err)

@@ -125,7 +125,7 @@ func TestBenchWritesSVGPlots(t *testing.T) {
 
 func TestBenchHelpMatchesGoldenFile(t *testing.T) {
 	var all strings.Builder
-	for _, name := range []string{"", "transport", "raft", "etcd", "latency", "failover", "quiet", "attack", "partition", "links", "join", "messages"} {
+	for _, name := range []string{"", "transport", "raft", "etcd", "latency", "failover", "quiet", "attack", "partition", "links", "join", "messages", "groups"} {
 		out, _, err := runBench(t, strings.Fields(name+" --help")...)
 		if err != nil {
 			t.Fatal(err)
@@ -189,7 +189,7 @@ func TestFailedBenchPrintsPartialResults(t *testing.T) {
 	}
 	// A missed performance target is an error only with --assert.
 	for _, check := range []bool{false, true} {
-		if err := run(io.Discard, benchOutput{check: check}, nil); errors.Is(err, failover.ErrMissed) != check || !check && err != nil {
+		if err := run(io.Discard, benchOutput{check: check, goals: failover.Check}, nil); errors.Is(err, failover.ErrMissed) != check || !check && err != nil {
 			t.Errorf("with assert=%v: unexpected error %v", check, err)
 		}
 	}

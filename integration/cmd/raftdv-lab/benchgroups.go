@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/raftdv/dv/integration/bench/manygroups"
+	"github.com/raftdv/dv/integration/measure"
+)
+
+func newBenchGroupsCmd() *cobra.Command {
+	cfg := manygroups.Default()
+	o := benchOutput{goals: manygroups.Check}
+	var asHost bool
+	cmd := &cobra.Command{
+		Use:   "groups",
+		Short: "Compare many raft groups per host with and without package multiraft",
+		Long: `Groups starts three host processes with a replica of every group on each. It alternates
+between package multiraft and a baseline that ticks every group every 100 ms, with an
+election timeout of 1 s and PreVote. Both use the same links, send the messages of all
+groups together, and sync a file once for each batch.
+
+Rows, and the goals that --assert checks:
+  kill  after SIGKILL to the host with the most leaders, every group commits a new
+        proposal within 300 ms in every trial
+  stop  the same after SIGSTOP, within 500 ms
+  idle  at most 2% of a CPU per host, 4 kB of heap per replica on top of a bare RawNode,
+        and the traffic of one group, with 10% allowed for noise
+  busy  the interval of the ratio of commits per second reaches 1`,
+		Example: `  raftdv-lab bench groups --assert                      # about three minutes
+  raftdv-lab bench groups --rows=kill,stop --groups=10000 --trials=3`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if asHost {
+				return manygroups.Serve(cmd.InOrStdin(), cmd.OutOrStdout())
+			}
+			self, err := os.Executable()
+			if err != nil {
+				return err
+			}
+			cfg.Command, cfg.Progress = []string{self, "bench", "groups", "--as-host"}, measure.Progress(cmd.ErrOrStderr())
+			return o.run(cmd, func(ctx context.Context, report func(measure.Result)) error { return manygroups.Run(ctx, cfg, report) })
+		},
+	}
+	o.flags(cmd)
+	f := cmd.Flags()
+	f.BoolVar(&o.check, "assert", false, "fail if a goal is missed")
+	f.StringSliceVar(&cfg.Rows, "rows", cfg.Rows, "measurements to make")
+	f.IntVar(&cfg.Groups, "groups", cfg.Groups, "number of groups for kill and stop")
+	f.IntVar(&cfg.IdleGroups, "idle-groups", cfg.IdleGroups, "number of groups for idle")
+	f.IntVar(&cfg.BusyGroups, "busy-groups", cfg.BusyGroups, "number of groups for busy")
+	f.IntVar(&cfg.Clients, "clients", cfg.Clients, "number of clients of each busy group")
+	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of clusters of each system for kill, stop and busy")
+	f.IntVar(&cfg.IdleTrials, "idle-trials", cfg.IdleTrials, "number of clusters of each system for idle")
+	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement of idle or busy")
+	f.StringVar(&cfg.Dir, "dir", "", "parent of the hosts' data directories (default: the temporary directory)")
+	f.BoolVar(&asHost, "as-host", false, "run as one of the benchmark's host processes")
+	f.Lookup("as-host").Hidden = true
+	return cmd
+}
