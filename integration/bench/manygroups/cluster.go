@@ -18,6 +18,10 @@ import (
 // hosts is the number of host processes.
 const hosts = 3
 
+// maxAdded limits the groups that are added at once, so that their elections do not overload the
+// baseline.
+const maxAdded = 1000
+
 // A process is a running host.
 type process struct {
 	cmd    *exec.Cmd
@@ -120,10 +124,16 @@ func (c cluster) commit(from, to int) error {
 
 // add adds the groups in [from, to), and commits one entry in each.
 func (c cluster) add(from, to int) error {
-	if _, err := c.do(step{Op: opAdd, From: from, To: to}); err != nil {
-		return err
+	for ; from < to; from += maxAdded {
+		end := min(from+maxAdded, to)
+		if _, err := c.do(step{Op: opAdd, From: from, To: end}); err != nil {
+			return err
+		}
+		if err := c.commit(from, end); err != nil {
+			return err
+		}
 	}
-	return c.commit(from, to)
+	return nil
 }
 
 // answers holds one answer for each host.

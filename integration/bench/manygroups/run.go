@@ -113,6 +113,11 @@ func Run(ctx context.Context, c Config, report func(measure.Result)) error {
 		err := measure.InTurn(trials, []string{ours, baseline}, func(_ int, name string) error {
 			return c.withCluster(ctx, name, groups, func(cl cluster) error {
 				n, err := one(cl)
+				if err != nil && row == Idle && name == baseline && ctx.Err() == nil {
+					// On a small machine, the baseline's heartbeats alone can prevent commits.
+					c.Progress("no idle measurement of the baseline: %v", err)
+					n, err = nil, nil
+				}
 				systems[name].Pairs = append(systems[name].Pairs, n)
 				return err
 			})

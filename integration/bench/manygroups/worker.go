@@ -28,7 +28,7 @@ import (
 
 const (
 	// stepTimeout bounds each step of a host, in addition to the step's Duration.
-	stepTimeout = 30 * time.Second
+	stepTimeout = 15 * time.Second
 	connectPoll = 5 * time.Millisecond
 	// listenerFD is the descriptor on which a host process inherits its listener.
 	listenerFD = 3
@@ -147,7 +147,10 @@ func (p *program) execute(s step) (measure.Numbers, error) {
 		for g := s.From; g < s.To; g += s.Stride {
 			clients.Go(func() error { return p.commit(ctx, g) })
 		}
-		return nil, clients.Wait()
+		if err := clients.Wait(); err != nil {
+			return nil, fmt.Errorf("commit an entry in each of the groups %d to %d: %w", s.From, s.To-1, err)
+		}
+		return nil, nil
 	case opLeaders:
 		return measure.Numbers{"leaders": float64(len(p.led()))}, nil
 	case opHeap:
