@@ -78,7 +78,7 @@ test: ## Run the tests of both modules with the race detector
 	@$(GOTESTSUM) --jsonfile .build/test.json --raw-command -- .ci/test short '$(PKG)' $(TEST_ARGS)
 
 # Packages that must also compile on the systems in CROSS, for example CROSS='darwin windows'.
-PORTABLE := ./fabric/... ./barrier ./ordered ./raftdv/... ./cmd/raftdv
+PORTABLE := ./fabric/... ./barrier ./ordered ./internal/transport/... ./raftdv/... ./cmd/raftdv
 MODULES  := . integration integration/packaging/manifests
 
 check: ## Run the linters and check generated code and repository rules

@@ -44,7 +44,7 @@ func explained(page, message string) bool {
 	return false
 }
 
-var messageDirs = []string{"raftdv", "fabric", "cmd", "internal/adminclient", "internal/doctor", "internal/durable"}
+var messageDirs = []string{"raftdv", "internal/transport", "fabric", "cmd", "internal/adminclient", "internal/doctor", "internal/durable"}
 
 func TestDocumentedMessagesExistInCode(t *testing.T) {
 	page, err := os.ReadFile(operations)

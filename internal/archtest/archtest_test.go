@@ -17,6 +17,7 @@ var rules = []rule{
 	{"TopLevel", TopLevel}, {"Sizes", Sizes}, {"Layers", Layers}, {"PackageDocs", PackageDocs},
 	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips}, {"ForbiddenText", ForbiddenText},
 	{"Installable", Installable}, {"ImportDiagram", ImportDiagram}, {"PublicAPI", PublicAPI}, {"MessagePath", MessagePath}, {"Paths", Paths},
+	{"EtcdServer", EtcdServer},
 }
 
 func TestRepositoryPassesAllConventionChecks(t *testing.T) {
@@ -47,20 +48,22 @@ const goodPage = "Unpack it in /var/lib, or below the root/ directory.\n\n" +
 // validFiles returns a minimal tree that satisfies every rule.
 func validFiles() map[string]string {
 	files := map[string]string{
-		"fabric/doc.go":                     "// Package fabric carries bytes.\npackage fabric\n",
-		"fabric/testdata/x.go":              "package    broken",
-		"raftdv/doc.go":                     "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
-		"raftdv/etcdhook/doc.go":            "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
-		"integration/x/x_test.go":           "package x\n\nimport _ \"github.com/raftdv/dv/integration/cluster\"\n",
-		"cmd/etcd-dv/doc.go":                "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
-		"integration/x/doc.go":              "// Package x runs clusters.\npackage x\n",
-		"internal/x/doc.go":                 "// Package x helps.\npackage x\n",
-		"docs/contributing/architecture.md": goodPage,
-		"internal/transport/send.go":                    "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
-		"fabric/carry.go":                   "package fabric\n\nfunc Carry() {}\n",
-		"bin/etcd-dv":                       "not looked at\n",
-		".build/server/x.go":                "package    broken",
-		"raftdv/testdata/binary":            "\x00/root/\xff",
+		"fabric/doc.go":                        "// Package fabric carries bytes.\npackage fabric\n",
+		"fabric/testdata/x.go":                 "package    broken",
+		"raftdv/doc.go":                        "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
+		"raftdv/etcdhook/doc.go":               "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
+		"integration/x/x_test.go":              "package x\n\nimport _ \"github.com/raftdv/dv/integration/cluster\"\n",
+		"cmd/etcd-dv/doc.go":                   "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
+		"integration/x/doc.go":                 "// Package x runs clusters.\npackage x\n",
+		"internal/x/doc.go":                    "// Package x helps.\npackage x\n",
+		"docs/contributing/architecture.md":    goodPage,
+		"internal/transport/send.go":           "package transport\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
+		"internal/transport/doc.go":            "// Package transport sends.\npackage transport\n",
+		"internal/transport/etcdcompat/doc.go": "// Package etcdcompat adapts.\npackage etcdcompat\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n",
+		"fabric/carry.go":                      "package fabric\n\nfunc Carry() {}\n",
+		"bin/etcd-dv":                          "not looked at\n",
+		".build/server/x.go":                   "package    broken",
+		"raftdv/testdata/binary":               "\x00/root/\xff",
 	}
 	for name, must := range top {
 		if _, dir := map[string]bool{"raftdv": true, "fabric": true, "cmd": true, "integration": true, "docs": true, "internal": true}[name]; must && !dir {
@@ -119,6 +122,8 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 		"exclude directive":             {Installable, "go.mod", "module x\n\nexclude a v1.0.0\n", "go.mod: has the directive exclude"},
 		"replace directive":             {Installable, "go.mod", "module x\n\nreplace (\n\ta => ./a\n)\n", "go.mod: has the directive replace"},
 		"raftdv imports etcdhook":       {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n", "must not import etcdhook"},
+		"transport imports etcd":        {EtcdServer, "internal/transport/x.go", "package transport\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "internal/transport: depends on etcd's server"},
+		"multiraft imports etcdcompat":  {EtcdServer, "raftdv/multiraft/x.go", "package multiraft\n\nimport _ \"github.com/raftdv/dv/internal/transport/etcdcompat\"\n", "raftdv/multiraft: depends on etcd's server through internal/transport/etcdcompat/doc.go"},
 		"helper imports fabric":         {Layers, "internal/x/up.go", "package x\n\nimport _ \"github.com/raftdv/dv/fabric\"\n", "must not import other layers"},
 		"fabric imports raft":           {Layers, "fabric/udp/raft.go", "package udp\n\nimport _ \"go.etcd.io/raft/v3/raftpb\"\n", "must not depend on raft"},
 		"barrier imports etcd":          {Layers, "barrier/etcd.go", "package barrier\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "must not depend on raft"},

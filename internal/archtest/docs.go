@@ -25,6 +25,9 @@ var (
 	named = regexp.MustCompile("`(\\w+/[\\w./-]+)`")
 )
 
+// loneNode matches a package that the diagram shows without an arrow.
+var loneNode = regexp.MustCompile(`(?m)^ +(raftdv/[\w/]+)$`)
+
 // ImportDiagram checks the import diagram in the architecture document. Every arrow must be a real
 // import, every import between two packages in the diagram must follow from the arrows, and every
 // package below raftdv must appear.
@@ -44,6 +47,9 @@ func ImportDiagram(t Tree) (faults []string, err error) {
 		if !slices.Contains(imports[m[1]], m[2]) {
 			faults = append(faults, fault(architecture, "%s does not import %s", m[1], m[2]))
 		}
+	}
+	for _, m := range loneNode.FindAllStringSubmatch(page, -1) {
+		drawn[m[1]] = append(drawn[m[1]], []string(nil)...)
 	}
 	for from := range imports {
 		_, shown := drawn[from]

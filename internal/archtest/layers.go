@@ -19,6 +19,7 @@ var rank = map[string]int{
 // form the lowest layer, "internal".
 var internalLayers = map[string]string{
 	"audit": "engine", "election": "engine", "engine": "engine", "pipeline": "engine", "reach": "engine", "wire": "engine",
+	"transport":   "raftdv",
 	"adminclient": "tools", "dashboard": "tools", "sidecar": "tools",
 }
 
@@ -36,7 +37,7 @@ func layerOf(path string) string {
 var raftless = map[string]bool{"internal": true, "fabric": true, "barrier": true, "ordered": true}
 
 // raftTypes lists the import paths that those layers must not use.
-var raftTypes = []string{"go.etcd.io/raft", "go.etcd.io/etcd/server"}
+var raftTypes = []string{"go.etcd.io/raft", etcdServer}
 
 // Layers checks that imports point down the order cmd, integration, tools, raftdv, engine, ordered,
 // barrier, fabric, and that the root module does not import the integration module.
@@ -88,7 +89,7 @@ func badImport(file, imported string) string {
 		return "helper packages in internal must not import other layers"
 	case rank[target] > rank[layer]:
 		return layer + " is a lower layer than " + target
-	case within(rest, "raftdv/etcdhook") && layer == "raftdv" && !strings.HasPrefix(file, "raftdv/etcdhook/"):
+	case within(rest, "raftdv/etcdhook") && layer == "raftdv" && !within(file, "raftdv/etcdhook"):
 		return "the transport must not import etcdhook"
 	}
 	return ""

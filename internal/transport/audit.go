@@ -85,6 +85,7 @@ func (t *Transport) newAudit() *auditor.Service {
 		Owner:      audit.Owner{Cluster: uint64(t.ClusterID), Member: t.self(), Incarnation: t.incarnation},
 		URLs:       t.URLs.StringSlice(),
 		TLS:        t.TLSInfo,
+		TLSConfig:  t.tls,
 		Dir:        t.cfg.EvidenceDir,
 		Quarantine: t.cfg.Quarantine,
 		Logger:     t.lg.With(t.idField()),

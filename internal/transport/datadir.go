@@ -19,15 +19,16 @@ import (
 )
 
 // This file contains the transport's disk I/O. The table lists every file that a member writes
-// besides raft's log and snapshots. etcd-dv puts the first five in the data directory's member/.
+// besides raft's log and snapshots. etcd-dv puts the first five in the data directory's member/, and
+// Open puts the first four in Network.Dir under the same names.
 //
 //	Setting            Name in etcd-dv   Written by           When
 //	IncarnationFile    dv-incarnation    nextIncarnation      at every start
 //	ViewFile           dv-view           readViewState        once, with DeliveryOrdered only
 //	                                     writeViewState       before a view vote is published
 //	PeerPositionsFile  dv-peers          writePeerPositions   after peers advance, and in Stop
-//	EvidenceDir        dv-evidence/      internal/auditor     for members' keys, and for evidence
-//	(package etcdhook) dv-unverified     internal/dbcheck     when the database does not match the log
+//	EvidenceDir        dv-evidence/      package auditor      for members' keys, and for evidence
+//	(package etcdhook) dv-unverified     package dbcheck      when the database does not match the log
 //	LogDir             wal/dv-probe.tmp  runProbes            during a disk probe; removed at once
 //
 // Received snapshots are saved through Transport.Snapshotter, as with rafthttp.

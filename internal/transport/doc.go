@@ -1,34 +1,20 @@
-// Package transport is a peer transport for go.etcd.io/raft. It implements rafthttp.Transporter for
-// etcd 3.7 and later, and works with any program built on raft.
+// Package transport is a peer transport for go.etcd.io/raft. The public packages raftdv and
+// raftdv/multiraft start it with [Open]. etcd-dv starts it through package etcdcompat, which adds
+// etcd's own transport, rafthttp, as a [Fallback] for peers that run unmodified etcd ("stock" peers).
+// This package does not depend on etcd's server.
 //
 // Messages travel over fabrics: UDP, TCP streams, shared memory or RDMA. For each peer, the
 // transport uses the best fabric that works, and relays through other members if none does.
 // Optional features speed up elections, reads and writes, and detect rolled-back or Byzantine
-// members; see [Config].
-//
-// # Migrating from rafthttp
-//
-// [Transport] has the same exported fields as rafthttp.Transport, so only the import and the type
-// name change. Peers that still run rafthttp ("stock" peers) are reached through an inner
-// rafthttp.Transport. Members can therefore be switched one at a time, in either direction.
-//
-// The transport differs from rafthttp in these ways:
-//
-//   - Send copies its messages, so the caller may modify them once it returns.
-//   - Losses are reported to raft from a goroutine of the transport, never from within Send.
-//   - Raft.Process is called on the goroutine that received the message. While it blocks, the
-//     sending peer runs out of flow-control credit, drops messages and reports the loss; rafthttp
-//     drops them at the receiver instead. Forwarded proposals have their own queue and goroutine.
-//   - A message is rejected if its From field does not match the member that sent it.
-//   - The program's own HTTP requests between members can use the same routes as raft's messages,
-//     including relays; see [Transport.RoundTripper].
+// members; see [Config]. The program's own HTTP requests between members can use the same routes as
+// raft's messages; see [Transport.RoundTripper].
 //
 // # The caller's duties
 //
-// Every program must do the following, as with rafthttp:
+// Every caller must do the following:
 //
-//  1. Set the exported fields of a [Transport] and call [Transport.Start].
-//  2. Serve [Transport.Handler] at the member's peer URLs.
+//  1. Call [Open], or set the exported fields of a [Transport] and call [Transport.Start].
+//  2. After Start, serve [Transport.Handler] at the member's peer URLs. Open does that itself.
 //  3. Call [Transport.AddPeer], [Transport.UpdatePeer] and [Transport.RemovePeer] as the
 //     configuration changes.
 //  4. Pass the messages of every Ready to [Transport.Send].
@@ -54,7 +40,7 @@
 //     [Transport.SetUnverified].
 //
 // Calling [Transport.CatchUp] before each proposal is optional. It avoids writes that would time
-// out after a restart or a stall. The directory docs/examples/kv contains a complete program.
+// out after a restart or a stall.
 //
 // # Implementation
 //

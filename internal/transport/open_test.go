@@ -1,14 +1,24 @@
 package transport
 
 import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
 	"net"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/testlog"
-	"go.uber.org/zap"
 )
 
 // listenAll returns the networks of members 1 to n, which listen on loopback.
@@ -67,4 +77,125 @@ func TestOpenedMemberAcceptsUnknownMember(t *testing.T) {
 	onRoute(t, FabricUDP, nodes...)
 	deliverOnce(t, nodes[1], nodes[0])
 	deliverOnce(t, nodes[0], nodes[1])
+}
+
+func TestUnknownMembersAreBoundedAndRemovedOnesStayOut(t *testing.T) {
+	tr := openAll(t, Config{}, listenAll(t, "http", 1))[0].dv
+	urls := []string{"http://127.0.0.1:1"}
+	tr.AddRemote(2, urls)
+	tr.AddPeer(2, []string{"http://127.0.0.1:2"})
+	for id := range types.ID(2 * maxRemotes) {
+		tr.AddRemote(100+id, urls)
+	}
+	if got := len(tr.peers.all()); got != maxRemotes+1 {
+		t.Errorf("the member has %d peers, want %d", got, maxRemotes+1)
+	}
+	if p := tr.peer(2); p == nil || p.control.URLs()[0] != "http://127.0.0.1:2" {
+		t.Error("the peer that the program added was evicted, or kept the URL that it had announced")
+	}
+	tr.RemovePeer(2)
+	tr.AddRemote(2, urls)
+	tr.AddRemote(3, []string{"not a URL"})
+	if tr.peer(2) != nil || tr.peer(3) != nil {
+		t.Error("a removed member or one with an invalid URL became a peer")
+	}
+}
+
+// mutualTLS returns a configuration that accepts only its own new certificate.
+func mutualTLS(t *testing.T) *tls.Config {
+	t.Helper()
+	info, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{"localhost:0"}, 1, x509.ExtKeyUsageClientAuth)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cert, err := tls.LoadX509KeyPair(info.CertFile, info.KeyFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	roots := x509.NewCertPool()
+	roots.AddCert(cert.Leaf)
+	return &tls.Config{
+		Certificates: []tls.Certificate{cert}, RootCAs: roots, ClientCAs: roots, ClientAuth: tls.RequireAndVerifyClientCert,
+		ServerName: "localhost", NextProtos: []string{"h2"},
+	}
+}
+
+// The URLs name hosts that only Dial knows, and members 1 and 2 cannot dial each other.
+func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
+	for scheme, config := range map[string]*tls.Config{"http": nil, "https": mutualTLS(t)} {
+		t.Run(scheme, func(t *testing.T) {
+			networks, addrs := listenAll(t, scheme, 3), map[string]string{}
+			for i := range networks {
+				n, name := &networks[i], fmt.Sprintf("m%d.invalid:1", i+1)
+				addrs[name], n.Peers[uint64(i+1)], n.TLS = n.Listener.Addr().String(), scheme+"://"+name, config
+				n.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+					if i != 2 && addr != "m3.invalid:1" {
+						return nil, errRefusedByTest
+					}
+					return new(net.Dialer).DialContext(ctx, "tcp", addrs[addr])
+				}
+			}
+			nodes := openAll(t, Config{Members: votersOf(1, 2, 3), Audit: true}, networks)
+			onRoute(t, FabricStream, nodes[0], nodes[2])
+			onRoute(t, FabricRelay, nodes[0], nodes[1])
+			deliverOnce(t, nodes[0], nodes[1])
+			eventually(t, "the state shows whether TLS is used", func() bool {
+				s := nodes[2].dv.State()
+				return s.Peers[0].TLS == (config != nil) && s.Audit.Certified == (config != nil)
+			})
+		})
+	}
+}
+
+func TestOpenRejectsPeerWithUnknownCertificate(t *testing.T) {
+	networks := listenAll(t, "https", 2)
+	networks[0].TLS, networks[1].TLS = mutualTLS(t), mutualTLS(t)
+	networks[1].TLS.InsecureSkipVerify = true // Member 1's listener must reject it.
+	nodes := openAll(t, Config{}, networks)
+	for _, n := range nodes {
+		eventually(t, "the dial fails because of TLS", func() bool { return strings.Contains(n.dv.State().Peers[0].DialError, "tls:") })
+	}
+}
+
+func TestOpenKeepsStateInDirAndStopClosesListener(t *testing.T) {
+	n := listenAll(t, "http", 1)[0]
+	n.Dir = filepath.Join(n.Dir, "new")
+	first := openAll(t, Config{}, []Network{n})[0]
+	first.dv.Stop()
+	if _, err := n.Listener.Accept(); !errors.Is(err, net.ErrClosed) || len(first.errorC) > 0 {
+		t.Errorf("after Stop, Accept() = %v and %d errors were reported, want net.ErrClosed and none", err, len(first.errorC))
+	}
+	if _, err := os.Stat(filepath.Join(n.Dir, "dv-incarnation")); err != nil {
+		t.Error(err)
+	}
+	n.Listener = nil
+	if second := openAll(t, Config{}, []Network{n})[0]; second.dv.incarnation <= first.dv.incarnation {
+		t.Errorf("the incarnation went from %d to %d, want an increase", first.dv.incarnation, second.dv.incarnation)
+	}
+}
+
+func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
+	n := listenAll(t, "http", 1)[0]
+	n.Peers = map[uint64]string{0: "http://a:1", 2: "https://a:2", 3: "a:3"}
+	_, err := Open(1, n, Config{}, newRecorder(), nil)
+	for _, want := range []string{"no URL for this member", "the ID 0", "Peers[2]", "Peers[3]"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Open() = %v, want an error with %q", err, want)
+		}
+	}
+	if _, err := n.Listener.Accept(); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("Accept() = %v, want net.ErrClosed", err)
+	}
+}
+
+func TestOnlyTransportWithFallbackExportsEtcdMetrics(t *testing.T) {
+	const urls = "http://127.0.0.1:1"
+	openAll(t, Config{}, listenAll(t, "http", 1))[0].dv.AddPeer(0xe7c1, []string{urls})
+	startUnconnected(t, nodeOptions{})[0].dv.AddPeer(0xe7c2, []string{urls})
+	text := scrape(t)
+	for peer, want := range map[string]bool{"e7c1": false, "e7c2": true} {
+		if got := strings.Contains(text, `etcd_network_peer_sent_bytes_total{To="`+peer+`"}`); got != want {
+			t.Errorf("peer %s has an etcd_network series: %v, want %v", peer, got, want)
+		}
+	}
 }

@@ -22,6 +22,8 @@ type Config struct {
 	// URLs are this member's peer URLs.
 	URLs []string
 	TLS  transport.TLSInfo
+	// TLSConfig, if not nil, is used instead of TLS. Its first certificate signs this member's key.
+	TLSConfig *tls.Config
 	// Dir stores evidence and the first known address of each member. If it is empty, nothing is
 	// persisted.
 	Dir        string
@@ -64,10 +66,10 @@ func (s *Service) newSigner(id fabric.MemberID) (signer *audit.Signer) {
 	var seed [32]byte
 	rand.Read(seed[:])
 	owner := s.cfg.Owner
-	if owner.Member = id; s.cfg.TLS.CertFile != "" {
-		cert, err := tls.LoadX509KeyPair(s.cfg.TLS.CertFile, s.cfg.TLS.KeyFile)
+	owner.Member = id
+	if cert, err := s.certificate(); cert != nil || err != nil {
 		if err == nil {
-			signer, err = audit.NewSigner(owner, seed, &cert)
+			signer, err = audit.NewSigner(owner, seed, cert)
 		}
 		if s.status.Certified = err == nil; err == nil {
 			return signer
@@ -76,6 +78,18 @@ func (s *Service) newSigner(id fabric.MemberID) (signer *audit.Signer) {
 	}
 	signer, _ = audit.NewSigner(owner, seed, nil) // cannot fail without a certificate
 	return signer
+}
+
+// certificate returns this member's peer certificate, or nil if it has none.
+func (s *Service) certificate() (*tls.Certificate, error) {
+	switch c := s.cfg.TLSConfig; {
+	case c != nil && len(c.Certificates) > 0:
+		return &c.Certificates[0], nil
+	case s.cfg.TLS.CertFile == "":
+		return nil, nil
+	}
+	cert, err := tls.LoadX509KeyPair(s.cfg.TLS.CertFile, s.cfg.TLS.KeyFile)
+	return &cert, err
 }
 
 // Queue submits an input for the auditor, which the engine has produced in Output.Audit. It does

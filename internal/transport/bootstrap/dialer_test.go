@@ -1,0 +1,35 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"syscall"
+	"testing"
+)
+
+func TestOnlyPromptFailuresOfCustomDialSuggestExit(t *testing.T) {
+	for name, c := range map[string]struct {
+		err   error
+		dials int // how many failed dials show that the peer has exited, or 0 if none do
+	}{
+		"refused":     {syscall.ECONNREFUSED, 1},
+		"unknown":     {errors.New("unavailable"), closedDials},
+		"timeout":     {os.ErrDeadlineExceeded, 0},
+		"canceled":    {context.Canceled, 0},
+		"unreachable": {syscall.EHOSTUNREACH, 0},
+		"lookup":      {&net.DNSError{IsNotFound: true}, 0},
+	} {
+		cfg := Config{Dial: func(context.Context, string) (net.Conn, error) { return nil, c.err }}
+		probe, got := livenessProbe{active: true}, 0
+		for i := 1; i <= probeDials && got == 0; i++ {
+			if _, err := cfg.customDial(t.Context(), "tcp", "peer:1"); probe.failed(err, false) {
+				got = i
+			}
+		}
+		if got != c.dials {
+			t.Errorf("%s: the exit was reported after %d dials, want %d", name, got, c.dials)
+		}
+	}
+}

@@ -1,0 +1,141 @@
+package grpcconn
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+const (
+	// maxChunk limits the bytes in one gRPC message.
+	maxChunk = 32 << 10
+	// linger limits how long a closed connection keeps its stream to deliver what was written.
+	linger = time.Second
+)
+
+// stream is the part of a gRPC stream that clients and servers have in common.
+type stream interface {
+	SendMsg(m any) error
+	RecvMsg(m any) error
+}
+
+// A conn is a net.Conn over a gRPC stream. The methods of a stream cannot be interrupted, so they run
+// on the goroutines send and receive. A net.Pipe in each direction connects those to Write and Read,
+// and provides the deadlines.
+type conn struct {
+	local, remote net.Addr
+
+	reader, received net.Conn // Read reads what receive writes
+	writer, written  net.Conn // Write writes what send reads
+
+	failure atomic.Pointer[error] // why the stream ended, unless the other end closed it
+	closed  atomic.Bool
+	abort   func() // ends the stream without waiting for buffered data
+}
+
+func newConn(local, remote net.Addr, abort func()) *conn {
+	c := &conn{local: local, remote: remote, abort: sync.OnceFunc(abort)}
+	c.reader, c.received = net.Pipe()
+	c.writer, c.written = net.Pipe()
+	return c
+}
+
+// send copies what is written to s until either is closed.
+func (c *conn) send(s stream) {
+	defer c.written.Close()
+	buf := make([]byte, maxChunk)
+	for {
+		n, err := c.written.Read(buf)
+		// gRPC's tracing may read a message after SendMsg has returned, so buf cannot be passed.
+		if err != nil || s.SendMsg(wrapperspb.Bytes(bytes.Clone(buf[:n]))) != nil {
+			return
+		}
+	}
+}
+
+// receive passes the data from s to Read until s ends. After Close, it discards the data.
+func (c *conn) receive(s stream) {
+	defer c.received.Close()
+	defer c.written.Close()
+	for {
+		var m wrapperspb.BytesValue
+		if err := s.RecvMsg(&m); err != nil {
+			if err != io.EOF {
+				c.failure.Store(new(fmt.Errorf("grpcconn: connection to %s broke: %w", c.remote, err)))
+			}
+			return
+		}
+		if len(m.Value) > 0 {
+			_, _ = c.received.Write(m.Value) // This fails only after Close.
+		}
+	}
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	n, err := c.reader.Read(b)
+	return n, c.explain(err)
+}
+
+func (c *conn) Write(b []byte) (int, error) {
+	n, err := c.writer.Write(b)
+	return n, c.explain(err)
+}
+
+// explain replaces the error of a closed pipe with the reason why it was closed.
+func (c *conn) explain(err error) error {
+	if err != io.EOF && !errors.Is(err, io.ErrClosedPipe) {
+		return err
+	}
+	if c.closed.Load() {
+		return net.ErrClosed
+	}
+	if failure := c.failure.Load(); failure != nil {
+		return *failure
+	}
+	return err
+}
+
+func (c *conn) Close() error {
+	if c.closed.Swap(true) {
+		return net.ErrClosed
+	}
+	time.AfterFunc(linger, c.abort)
+	return errors.Join(c.reader.Close(), c.writer.Close())
+}
+
+func (c *conn) LocalAddr() net.Addr  { return c.local }
+func (c *conn) RemoteAddr() net.Addr { return c.remote }
+
+func (c *conn) SetDeadline(t time.Time) error {
+	if err := c.SetReadDeadline(t); err != nil {
+		return err
+	}
+	return c.SetWriteDeadline(t)
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error  { return c.set(c.reader.SetReadDeadline, t) }
+func (c *conn) SetWriteDeadline(t time.Time) error { return c.set(c.writer.SetWriteDeadline, t) }
+
+// set sets a deadline of a pipe. As with a socket, that fails only if this end has been closed.
+func (c *conn) set(deadline func(time.Time) error, t time.Time) error {
+	if deadline(t) != nil && c.closed.Load() {
+		return net.ErrClosed
+	}
+	return nil
+}
+
+// An address names an end of a connection.
+type address string
+
+// unknownAddress stands for an address that gRPC does not reveal.
+const unknownAddress address = "grpc"
+
+func (address) Network() string  { return "grpc" }
+func (a address) String() string { return string(a) }

@@ -1,0 +1,17 @@
+// Package grpcconn carries the connections between raftdv members over a program's existing gRPC
+// server and client connections, so that raftdv needs no port and no credentials of its own.
+//
+// Use [Listen] for raftdv.Network.Listener and [Dialer] for raftdv.Network.Dial. Each connection is
+// one call of the streaming method [Method]. The members' URLs keep the form http://host:port, and
+// host:port selects the client connection. Leave Network.TLS nil, because gRPC's credentials and
+// interceptors apply. Any client that may call the method can claim to be a member.
+//
+// The program must
+//
+//  1. call [Listen] once for each server, before the server starts to serve;
+//  2. stop the member before it calls GracefulStop, which waits for all streams to end;
+//  3. not apply deadlines or grpc.WaitForReady to the method, because the streams last for as long as
+//     the members run, and because a failed call is how a member learns that a peer has exited; and
+//  4. limit the delay between gRPC's connection attempts with grpc.WithConnectParams. The default
+//     grows to two minutes, and a restarted peer cannot be dialed until the delay has passed.
+package grpcconn

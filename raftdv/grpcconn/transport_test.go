@@ -1,0 +1,155 @@
+package grpcconn
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/testlog"
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// A member is a transport on a gRPC server. It records what the transport reports.
+type member struct {
+	id        uint64
+	server    *server
+	transport *transport.Transport
+	received  [4]atomic.Int64 // raft messages, by sender
+	exits     [4]atomic.Int64 // by peer
+
+	mu     sync.Mutex // guards the fields below
+	dialed []net.Conn
+	killed bool
+}
+
+func (m *member) Process(_ context.Context, msg *raftpb.Message) error {
+	m.received[msg.GetFrom()].Add(1)
+	return nil
+}
+func (m *member) Exited(peer fabric.MemberID)              { m.exits[peer].Add(1) }
+func (*member) IsIDRemoved(uint64) bool                    { return false }
+func (*member) ReportUnreachable(uint64)                   {}
+func (*member) ReportSnapshot(uint64, raft.SnapshotStatus) {}
+func (*member) Deliver(fabric.MemberID, []byte)            {}
+func (*member) Settled(fabric.MemberID, uint64, bool)      {}
+
+// startMembers starts members 1 to 3. Dials between two members fail if cut returns true.
+func startMembers(t *testing.T, cut func(from, to uint64) bool) []*member {
+	var members []*member
+	peers, byAddr := map[uint64]string{}, map[string]*member{}
+	for id := uint64(1); id <= 3; id++ {
+		m := &member{id: id, server: startServer(t)}
+		members, peers[id], byAddr[m.server.addr] = append(members, m), "http://"+m.server.addr, m
+	}
+	for _, m := range members {
+		dial := Dialer(func(addr string) (grpc.ClientConnInterface, error) {
+			if cut(m.id, byAddr[addr].id) {
+				return nil, errors.New("the link is cut")
+			}
+			return byAddr[addr].server.client, nil
+		})
+		network := transport.Network{ClusterID: 7, Peers: peers, Listener: m.server.listener, Dial: m.track(dial), Logger: testlog.New(t, zap.ErrorLevel)}
+		var err error
+		if m.transport, err = transport.Open(m.id, network, transport.Config{Frames: m}, m, nil); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(m.transport.Stop)
+	}
+	return members
+}
+
+// track wraps dial so that kill can close its connections.
+func (m *member) track(dial func(context.Context, string) (net.Conn, error)) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		c, err := dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.killed {
+			c.Close()
+			return nil, net.ErrClosed
+		}
+		m.dialed = append(m.dialed, c)
+		return c, nil
+	}
+}
+
+// kill ends the member's server and connections without the transport's help, as an exit would.
+func (m *member) kill() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.killed = true
+	m.server.Stop()
+	for _, c := range m.dialed {
+		c.Close()
+	}
+}
+
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
+		}
+	}
+}
+
+// deliver waits until from uses the given route to another member, and then for a message to arrive.
+func deliver(t *testing.T, from, to *member, route string) {
+	t.Helper()
+	eventually(t, "the route is "+route, func() bool {
+		return slices.ContainsFunc(from.transport.State().Peers, func(p transport.PeerState) bool {
+			return p.Member == fabric.MemberID(to.id).String() && p.Route == route && (route == transport.FabricRelay || p.Authenticated)
+		})
+	})
+	before := to.received[from.id].Load()
+	eventually(t, "a heartbeat arrives", func() bool {
+		from.transport.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: &from.id, To: &to.id, Term: new(uint64(1))}})
+		return to.received[from.id].Load() > before
+	})
+}
+
+func TestMembersShareTheServerAndDetectItsStop(t *testing.T) {
+	members := startMembers(t, func(_, _ uint64) bool { return false })
+	for _, from := range members {
+		for _, to := range members {
+			if from != to {
+				deliver(t, from, to, transport.FabricStream)
+			}
+		}
+	}
+	a, b, c := members[0], members[1], members[2]
+	if _, err := grpc_health_v1.NewHealthClient(c.server.client).Check(t.Context(), &grpc_health_v1.HealthCheckRequest{}); err != nil {
+		t.Errorf("the program's own service on the same port failed: %v", err)
+	}
+	if n := a.exits[c.id].Load() + b.exits[c.id].Load(); n != 0 {
+		t.Fatalf("%d exits were reported for a running member", n)
+	}
+	start := time.Now()
+	c.kill()
+	// Silence never causes this report, so it shows that the broken connections were understood.
+	eventually(t, "both peers report the exit", func() bool { return a.exits[c.id].Load() > 0 && b.exits[c.id].Load() > 0 })
+	t.Logf("the exit was detected after %v", time.Since(start))
+	deliver(t, a, b, transport.FabricStream)
+}
+
+func TestMembersWithoutDirectLinkUseRelay(t *testing.T) {
+	members := startMembers(t, func(from, to uint64) bool { return from != 3 && to != 3 })
+	deliver(t, members[0], members[1], transport.FabricRelay)
+	deliver(t, members[1], members[0], transport.FabricRelay)
+}
