@@ -18,7 +18,7 @@ var rank = map[string]int{
 // internalLayers assigns packages below internal to layers. The remaining ones are helpers, which
 // form the lowest layer, "internal".
 var internalLayers = map[string]string{
-	"audit": "engine", "election": "engine", "engine": "engine", "pipeline": "engine", "reach": "engine", "wire": "engine",
+	"audit": "engine", "election": "engine", "engine": "engine", "groups": "engine", "pipeline": "engine", "reach": "engine", "wire": "engine",
 	"transport":   "raftdv",
 	"adminclient": "tools", "dashboard": "tools", "sidecar": "tools",
 }
