@@ -92,6 +92,7 @@ var sizes = []size{
 	{of: "raftdv elections", add: clientFlags},
 	// an earlier raftdv-lab sim command writes this file
 	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"},
+	{of: "raftdv-lab sim groups", add: "--seeds=1"},
 	{of: "raftdv-lab sim", add: "--seeds=1 --members=3"},
 	{of: "raftdv-lab storm --schema"},
 	{of: "raftdv-lab storm --explain"},

@@ -170,6 +170,12 @@ func (c *Core) Status(id ID) (raft.Status, error) {
 	return g.node.Status(), nil
 }
 
+// Awake reports whether the host has a replica of the group that has a timer.
+func (c *Core) Awake(id ID) bool {
+	g := c.byID[id]
+	return g != nil && g.wakeAt != never
+}
+
 // Stats returns the host's statistics. It takes time proportional to the number of groups.
 func (c *Core) Stats() Stats {
 	s := c.stats

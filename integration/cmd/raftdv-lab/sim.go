@@ -91,6 +91,7 @@ fault schedule that still fails. See docs/research/simulator.md for what is simu
 	f.BoolVar(&o.trace, "trace", false, "print faults and leader changes as they happen")
 	f.BoolVar(&o.summary, "summary", false, "print the contents of --results as a Markdown table, without running anything")
 	f.BoolVar(&o.shrink, "shrink", true, "search for the smallest fault schedule with which a failing seed still fails")
+	cmd.AddCommand(newSimGroupsCmd())
 	return cmd
 }
 

@@ -1,0 +1,88 @@
+package groupsim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	checkRounds = "election rounds"
+
+	// failoverBound limits the time from a host's failure until its groups have new leaders.
+	failoverBound = 500 * time.Millisecond
+)
+
+// checkFailover makes one host the leader of all its groups, lets them fall asleep, and kills or
+// pauses the host while no other fault is active. In some seeds, a second host exits during the
+// elections. Without any request, each group that still has a majority must elect a leader in one
+// round plus one per failed nominee, and the survivors must get similar shares of the groups.
+func (c *cluster) checkFailover() {
+	order := c.rng.Perm(numHosts)
+	victim, second := c.hosts[order[0]], c.hosts[order[1]]
+	c.await(checkLive, livenessBound, func(g *group) string {
+		r := g.replicas[victim.id]
+		if r == nil || r.leads {
+			return g.lag()
+		}
+		c.transfer(c.anyReplica(g), r)
+		return fmt.Sprintf("leadership was not transferred to host %v", victim.id)
+	})
+	c.checkQuiescence()
+	var orphans []*group
+	for _, g := range c.groups {
+		g.campaigns = 0
+		if g.size > 1 && g.leader().host == victim {
+			orphans = append(orphans, g)
+		}
+	}
+
+	kind := pick(c, "kill", "exit", "pause")
+	c.trace(nil, "failover: %s of host %v", kind, victim.id)
+	c.count("failovers")
+	if kind == "pause" {
+		defer victim.pause()()
+	} else {
+		defer victim.kill(kind == "exit")()
+	}
+	failed := 0 // nominees
+	if c.chance(0.3) {
+		failed++
+		for deadline := c.net.Now() + failoverBound; c.net.Now() < deadline && !slices.ContainsFunc(orphans, func(g *group) bool { return g.campaigns > 0 }); {
+			c.net.Step()
+		}
+		c.net.Advance(c.between(0, 2*time.Millisecond))
+		c.trace(nil, "failover: exit of host %v", second.id)
+		defer second.kill(true)()
+	}
+
+	c.await(checkLive, failoverBound, func(g *group) string {
+		if g.leader() == nil && c.hasConnectedMajority(g) {
+			return "there is no new leader"
+		}
+		return ""
+	})
+	c.net.Advance(failoverBound) // further campaigns count too
+	for _, g := range c.groups {
+		if !c.hasConnectedMajority(g) {
+			continue
+		}
+		if g.campaigns > 1+failed {
+			c.fail(checkRounds, g, "the election took %d rounds, and at most %d nominees failed", g.campaigns, failed)
+		}
+		if g.campaigns > 0 {
+			c.count(fmt.Sprintf("failover elections of %d rounds", g.campaigns))
+		}
+	}
+	if c.cfg.plant == favorHost {
+		for _, g := range orphans {
+			if r := g.replicas[second.id]; r != nil {
+				c.transfer(r, r)
+			}
+		}
+		c.net.Advance(failoverBound)
+	}
+	if failed == 0 {
+		c.checkEvenSpread(victim, orphans)
+	}
+}

@@ -1,0 +1,141 @@
+package groupsim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	checkLive = "liveness"
+
+	// livenessBound limits each wait for progress. It covers a ticket timeout, the failure
+	// detector's longest threshold and some elections.
+	livenessBound = 10 * time.Second
+)
+
+// checkMajoritiesCommit checks, while the lasting faults are in place, that every group with a
+// connected majority commits a proposal. Each replica gets one, because the core does not relay and
+// the leader may be out of some replicas' reach.
+func (c *cluster) checkMajoritiesCommit() {
+	// In half of the episodes the groups first have time to fall asleep.
+	c.net.Advance(pick(c, 0, 2*time.Second))
+	c.trace(nil, "checking that connected majorities commit")
+	proposals := map[*group][]*request{}
+	for _, g := range c.groups {
+		// Some groups are left alone, so that no request helps them to recover.
+		if c.chance(0.5) || !c.hasConnectedMajority(g) {
+			continue
+		}
+		if len(c.active) > 0 {
+			c.count("majorities checked under lasting faults")
+		}
+		for _, r := range g.replicas {
+			if r != nil && r.host.responsive() {
+				proposals[g] = append(proposals[g], c.propose(r, livenessBound))
+			}
+		}
+	}
+	c.await(checkLive, livenessBound, func(g *group) string {
+		if len(proposals[g]) == 0 || slices.ContainsFunc(proposals[g], (*request).done) || !c.hasConnectedMajority(g) {
+			return ""
+		}
+		return "a connected majority has committed nothing"
+	})
+}
+
+func (q *request) done() bool { return q.index != 0 }
+
+// hasConnectedMajority reports whether some running replicas of g all reach each other in both
+// directions, and form a majority in every configuration from the oldest that one of them uses to
+// the latest.
+func (c *cluster) hasConnectedMajority(g *group) bool {
+sets:
+	for set := 2; set < 2<<numHosts; set += 2 { // bit i stands for host i
+		oldest := g.conf().index
+		for id, r := range g.replicas {
+			if set>>id&1 == 0 {
+				continue
+			}
+			if r == nil || !r.host.responsive() || r.applied == 0 {
+				continue sets
+			}
+			for other, cuts := range c.cuts[id] {
+				if set>>other&1 != 0 && cuts > 0 {
+					continue sets
+				}
+			}
+			oldest = min(oldest, r.state.confIndex)
+		}
+		for _, conf := range g.confs {
+			if conf.index >= oldest && !(isMajority(set, conf.Voters) && isMajority(set, conf.VotersOutgoing)) {
+				continue sets
+			}
+		}
+		return true
+	}
+	return false
+}
+
+// isMajority reports whether a set of hosts includes a majority of the voters, if there are any.
+func isMajority(set int, voters []uint64) bool {
+	n := 0
+	for _, id := range voters {
+		n += set >> id & 1
+	}
+	return len(voters) == 0 || 2*n > len(voters)
+}
+
+// checkRecovery checks, when no fault is active, that every replica catches up without a new
+// request, that the groups fall asleep, and that they then serve requests.
+func (c *cluster) checkRecovery() {
+	c.trace(nil, "checking that all replicas catch up")
+	c.await(checkLive, livenessBound, (*group).lag)
+	c.checkQuiescence()
+	c.await(checkLive, 0, (*group).lag)
+
+	c.trace(nil, "checking that requests succeed")
+	requests := map[*group][]*request{}
+	for _, g := range c.groups {
+		members := g.members()
+		// The read comes first, because a proposal would repair a stale commit index.
+		requests[g] = []*request{c.read(pick(c, members...), livenessBound), c.propose(pick(c, members...), livenessBound)}
+	}
+	c.await(checkLive, livenessBound, func(g *group) string {
+		for _, q := range requests[g] {
+			if !q.done() {
+				return fmt.Sprintf("request %x at host %v has not succeeded (error: %v)", q.number, q.at.host.id, q.err)
+			}
+		}
+		return g.lag()
+	})
+}
+
+// members returns the replicas in the latest configuration, except outgoing voters.
+func (g *group) members() (members []*replica) {
+	for _, id := range slices.Concat(g.conf().Voters, g.conf().Learners) {
+		members = append(members, g.replicas[id])
+	}
+	return members
+}
+
+// lag returns "" if g has a leader whom all members know and whose whole log they have applied.
+// Otherwise it describes what is missing.
+func (g *group) lag() string {
+	leader := g.leader()
+	switch {
+	case leader == nil:
+		return "there is no leader"
+	case len(g.conf().VotersOutgoing) > 0:
+		return "the configuration is still joint"
+	}
+	for _, r := range g.members() {
+		if r.lead != uint64(leader.host.id) || r.term != leader.term {
+			return fmt.Sprintf("host %v does not follow the leader, host %v", r.host.id, leader.host.id)
+		}
+		if want := max(g.commitIndex(), leader.lastIndex()); r.applied < want {
+			return fmt.Sprintf("host %v has applied index %d of %d", r.host.id, r.applied, want)
+		}
+	}
+	return ""
+}

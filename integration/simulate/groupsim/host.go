@@ -1,0 +1,273 @@
+package groupsim
+
+import (
+	"errors"
+	"hash/crc32"
+	"math"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/groups"
+)
+
+const (
+	// maxTurnDelay bounds the time between an input and the turn that handles its results.
+	maxTurnDelay = 100 * time.Microsecond
+	// snapshotTicket marks the tickets of snapshots. The other bits are the group's ID.
+	snapshotTicket = 1 << 63
+
+	never = time.Duration(math.MaxInt64)
+)
+
+// A host is one machine. Its replicas' disks survive a crash, and its process does not.
+type host struct {
+	c           *cluster
+	id          fabric.MemberID
+	incarnation uint64
+	syncTime    time.Duration // the mean duration of a sync
+
+	// These fields count the active faults.
+	kills, pauses, slowDisks, stalledDisks, frameLosses int
+
+	process
+}
+
+// A process is the state of one incarnation of a host. It is zero while the host is down.
+type process struct {
+	core  *groups.Core
+	port  *sim.Port
+	epoch time.Duration // the virtual time at which the process's clock reads zero
+
+	batch    []groups.Ready // the batch that is being stored
+	turnDue  bool
+	timerDue time.Duration // the earliest pending call of Tick, on the process's clock
+	frames   int           // the number of frames sent
+}
+
+func (h *host) now() time.Duration { return h.c.net.Now() - h.epoch }
+
+// responsive reports whether the host is neither down nor paused.
+func (h *host) responsive() bool { return h.core != nil && h.pauses == 0 }
+
+// must fails the run if the core returned an error.
+func (h *host) must(err error) {
+	if err != nil {
+		h.c.fail(checkCore, nil, "host %v: %v", h.id, err)
+	}
+}
+
+// start starts a process, which recovers its replicas from disk.
+func (h *host) start() {
+	c := h.c
+	h.incarnation++
+	h.process = process{epoch: c.net.Now() - c.between(0, time.Hour), timerDue: never}
+	var err error
+	h.port, err = c.net.Join(h.id, h)
+	h.must(err)
+	h.core, err = groups.New(groups.Config{Self: h.id, Incarnation: h.incarnation, Heartbeat: heartbeat, MaxFrame: maxFrame, SnapshotRate: c.snapshotRate, Bug: c.cfg.bug}, h.now())
+	h.must(err)
+	for _, peer := range c.hosts {
+		if peer != h {
+			h.core.AddPeer(h.now(), peer.id)
+		}
+	}
+	for _, g := range c.groups {
+		if r := g.replicas[h.id]; r != nil {
+			r.open()
+		}
+	}
+	h.wake()
+	if h.pauses > 0 {
+		c.net.Pause(h.id)
+	}
+}
+
+// crash kills the process. The disk keeps a prefix of the batch that was being stored. If noticed
+// is true, the peers that the host can reach learn that it has exited.
+func (h *host) crash(noticed bool) {
+	c := h.c
+	if len(h.batch) > 0 {
+		c.count("crashes during a write")
+		for _, rd := range h.batch[:c.rng.IntN(len(h.batch)+1)] {
+			h.replica(rd.Group).store(&rd.Ready)
+		}
+	}
+	loseCommit := c.chance(0.5)
+	for _, g := range c.groups {
+		if r := g.replicas[h.id]; r != nil {
+			r.crash(loseCommit)
+		}
+	}
+	c.net.Kill(h.id)
+	h.process = process{}
+	for _, peer := range c.hosts {
+		if noticed && c.cuts[h.id][peer.id] == 0 {
+			peer.after(c.between(0, 4*c.link.Delay), func() { peer.core.PeerExited(peer.now(), h.id) })
+		}
+	}
+}
+
+func (h *host) replica(id groups.ID) *replica { return h.c.groups[id-1].replicas[h.id] }
+
+// after runs input in the host's process after d, or later if the host is paused. The input is
+// dropped if the host is down or crashes first.
+func (h *host) after(d time.Duration, input func()) {
+	if h.core != nil {
+		h.port.After(d, func() {
+			input()
+			h.wake()
+		})
+	}
+}
+
+// wake schedules a turn. Further inputs may arrive before it.
+func (h *host) wake() {
+	if !h.turnDue {
+		h.turnDue = true
+		h.port.After(h.c.between(0, maxTurnDelay), h.turn)
+	}
+}
+
+// turn collects the core's outputs.
+func (h *host) turn() {
+	h.turnDue = false
+	if batch := h.core.Ready(h.now()); batch != nil {
+		h.beginBatch(batch)
+	}
+	for _, f := range h.core.Frames(h.now()) {
+		h.send(fabric.Outgoing{To: []fabric.MemberID{f.To}, Lane: f.Lane, Body: f.Body, Ticket: f.Ticket})
+	}
+	for _, s := range h.core.Snapshots() {
+		body, err := proto.Marshal(s.Message)
+		h.must(err)
+		to := fabric.MemberID(s.Message.GetTo())
+		h.send(fabric.Outgoing{To: []fabric.MemberID{to}, Lane: fabric.LaneBulk, Body: body, Stream: uint64(s.Group), Ticket: snapshotTicket | uint64(s.Group)})
+	}
+	if due := h.core.Deadline(); due < h.timerDue {
+		h.timerDue = due
+		h.port.After(max(0, due-h.now()), func() {
+			if h.timerDue == due {
+				h.timerDue = never
+				h.core.Tick(h.now())
+				h.wake()
+			}
+		})
+	}
+}
+
+// beginBatch starts to store a batch, which takes one sync if any of its groups needs one.
+func (h *host) beginBatch(batch []groups.Ready) {
+	c := h.c
+	if h.batch != nil {
+		c.fail(checkCore, nil, "host %v got a batch before it had advanced the previous one", h.id)
+	}
+	c.activity++
+	h.batch = batch
+	var d time.Duration
+	for i := range batch {
+		rd := &batch[i].Ready
+		h.replica(batch[i].Group).observe(rd)
+		if d == 0 && (rd.MustSync || rd.Snapshot != nil) {
+			d = c.between(h.syncTime/2, h.syncTime*3/2)
+		}
+	}
+	if h.slowDisks > 0 {
+		d *= 100
+	}
+	h.after(d, h.endBatch)
+}
+
+// endBatch stores and applies the batch, unless the disk is stalled.
+func (h *host) endBatch() {
+	if h.stalledDisks > 0 {
+		h.after(pollInterval, h.endBatch)
+		return
+	}
+	stored := make([]*replica, len(h.batch))
+	for i := range h.batch {
+		r, rd := h.replica(h.batch[i].Group), &h.batch[i].Ready
+		r.store(rd)
+		r.apply(rd)
+		stored[i] = r
+	}
+	h.batch = nil
+	h.core.Advance(h.now())
+	for _, r := range stored {
+		r.compact()
+	}
+}
+
+// send passes a frame to the port, unless a fault loses the whole frame.
+func (h *host) send(o fabric.Outgoing) {
+	c, to, ticket := h.c, o.To[0], o.Ticket
+	c.hash(uint64(crc32.ChecksumIEEE(o.Body)))
+	h.frames++
+	if ticket != 0 {
+		c.activity++
+	}
+	if h.frameLosses > 0 && c.chance(0.3) {
+		c.count("frames dropped")
+		h.after(c.between(0, ticketTimeout/4), func() { h.settle(to, ticket, false) })
+		if c.chance(0.8) {
+			return
+		}
+		o.Ticket = 0 // The frame arrives although it is reported as lost.
+	}
+	err := h.port.Send([]fabric.Outgoing{o})
+	if errors.Is(err, fabric.ErrTooLarge) || errors.Is(err, fabric.ErrBadFrame) {
+		h.must(err)
+	}
+	if err != nil && o.Ticket != 0 {
+		c.count("frames refused")
+		h.after(0, func() { h.settle(to, ticket, false) })
+	}
+}
+
+// settle reports the outcome of a frame or a snapshot to the core.
+func (h *host) settle(to fabric.MemberID, ticket uint64, acked bool) {
+	acked = acked || h.c.cfg.plant == hideLoss
+	switch {
+	case ticket&snapshotTicket != 0:
+		h.core.SnapshotSent(h.now(), groups.ID(ticket&^snapshotTicket), to, acked)
+	case ticket != 0:
+		h.core.Settled(h.now(), to, ticket, acked)
+	}
+}
+
+// Deliver implements [fabric.Handler].
+func (h *host) Deliver(from fabric.MemberID, frames []fabric.Frame) {
+	for i := range frames {
+		f := &frames[i]
+		if f.Stream == 0 {
+			h.must(h.core.Receive(h.now(), from, f.Body))
+			continue
+		}
+		m := &raftpb.Message{}
+		h.must(proto.Unmarshal(f.Body, m))
+		if err := h.core.ReceiveSnapshot(h.now(), from, groups.ID(f.Stream), m); err != nil {
+			h.c.count("snapshots refused")
+		}
+	}
+	h.wake()
+}
+
+// Resolve implements [fabric.Handler].
+func (h *host) Resolve(settled []fabric.Resolution) {
+	for _, s := range settled {
+		h.settle(s.To, s.Ticket, s.Err == nil)
+	}
+	h.wake()
+}
+
+// Gap implements [fabric.Handler]. The core learns of losses at the sender.
+func (*host) Gap(fabric.MemberID, fabric.Gap) {}
+
+// Row implements [fabric.Handler]. The core publishes no rows.
+func (*host) Row(fabric.MemberID, fabric.Row) {}
+
+// Link implements [fabric.Handler]. The core has its own failure detector.
+func (*host) Link(fabric.MemberID, fabric.LinkState) {}

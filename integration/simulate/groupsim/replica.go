@@ -1,0 +1,199 @@
+package groupsim
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+const (
+	snapshotEvery = 12 // entries between two snapshots on disk
+	keptEntries   = 3  // entries that compaction keeps before the snapshot
+)
+
+// A replica is one group's disk and state machine on one host. It implements [raft.Storage].
+type replica struct {
+	host *host
+	g    *group
+
+	// These fields are on disk, except for a commit index above syncedCommit.
+	*raft.MemoryStorage
+	hard          *raftpb.HardState
+	syncedCommit  uint64
+	snapshotIndex uint64
+
+	// These fields are lost in a crash. The state machine restarts from the snapshot on disk.
+	applied uint64
+	state   state
+	conf    *raftpb.ConfState
+	term    uint64 // as of the latest Ready, which may not be stored yet
+	lead    uint64
+	leads   bool
+}
+
+// state is the content of a state machine.
+type state struct {
+	digest    uint64 // of all applied entries
+	confIndex uint64 // the index of the last configuration change that took effect
+}
+
+func newSnapshot(index, term uint64, conf *raftpb.ConfState, s state) *raftpb.Snapshot {
+	data := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, s.digest), s.confIndex)
+	return &raftpb.Snapshot{Data: data, Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: proto.CloneOf(conf)}}
+}
+
+func newReplica(h *host, g *group, hard *raftpb.HardState) *replica {
+	return &replica{host: h, g: g, MemoryStorage: raft.NewMemoryStorage(), hard: hard, syncedCommit: hard.GetCommit()}
+}
+
+func (r *replica) must(err error) {
+	if err != nil {
+		r.host.c.fail(checkCore, r.g, "host %v: %v", r.host.id, err)
+	}
+}
+
+func (r *replica) lastIndex() uint64 {
+	last, _ := r.LastIndex() // MemoryStorage returns no error
+	return last
+}
+
+// Snapshot implements [raft.Storage]. It returns the current state, because a new replica accepts
+// only a snapshot whose configuration includes it.
+func (r *replica) Snapshot() (*raftpb.Snapshot, error) {
+	term, err := r.Term(r.applied)
+	if err != nil {
+		return nil, raft.ErrSnapshotTemporarilyUnavailable // a newer snapshot is stored but not yet applied
+	}
+	s := r.state
+	if r.host.c.cfg.plant == alterSnapshot {
+		s.digest++
+	}
+	return newSnapshot(r.applied, term, r.conf, s), nil
+}
+
+// open recovers the replica from its disk and adds it to the core.
+func (r *replica) open() {
+	h, c := r.host, r.host.c
+	snap, err := r.MemoryStorage.Snapshot()
+	r.must(err)
+	r.restore(snap)
+	r.term = r.hard.GetTerm()
+	r.must(r.SetHardState(r.hard))
+	r.must(h.core.AddGroup(h.now(), r.g.id, raft.Config{
+		ID: uint64(h.id), ElectionTick: 10, HeartbeatTick: 1, Storage: r, Applied: r.applied, Logger: logger{r},
+		MaxSizePerMsg: c.maxMessage, MaxInflightMsgs: c.inflight,
+	}))
+}
+
+// crash discards what is not on disk.
+func (r *replica) crash(loseCommit bool) {
+	c := r.host.c
+	r.leads, r.lead = false, raft.None
+	if loseCommit && r.syncedCommit < r.hard.GetCommit() {
+		c.count("commit indexes lost")
+		r.hard = &raftpb.HardState{Term: r.hard.Term, Vote: r.hard.Vote, Commit: new(r.syncedCommit)}
+	}
+	r.syncedCommit = r.hard.GetCommit()
+	switch c.cfg.plant {
+	case forgetVote:
+		term, _ := r.Term(r.syncedCommit)
+		r.hard = &raftpb.HardState{Term: &term, Commit: r.hard.Commit}
+	case forgetEntries:
+		if last, err := r.Entries(r.syncedCommit, r.syncedCommit+1, math.MaxUint64); err == nil {
+			r.must(r.Append(last)) // truncates the log
+		}
+	}
+}
+
+// observe records the volatile state in a Ready when the core returns it.
+func (r *replica) observe(rd *raft.Ready) {
+	c := r.host.c
+	if c.detailed(r.g) {
+		c.trace(r.g, "host %v: %s", r.host.id, raft.DescribeReady(*rd, func(b []byte) string { return fmt.Sprintf("%x", b[:min(8, len(b))]) }))
+	}
+	if !raft.IsEmptyHardState(rd.HardState) {
+		if rd.GetTerm() > r.term && rd.GetVote() == uint64(r.host.id) {
+			r.g.campaigns++
+		}
+		r.term = rd.GetTerm()
+	}
+	if rd.SoftState != nil {
+		r.lead, r.leads = rd.Lead, rd.RaftState == raft.StateLeader
+	}
+	if r.leads {
+		c.checkElectionSafety(r)
+	}
+}
+
+// store writes a Ready to disk.
+func (r *replica) store(rd *raft.Ready) {
+	c := r.host.c
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		r.must(r.ApplySnapshot(rd.Snapshot))
+	}
+	entries := rd.Entries
+	if c.cfg.plant == alterEntry && r.host.id == 1 && len(entries) == 1 {
+		entries = []*raftpb.Entry{{Index: entries[0].Index, Term: entries[0].Term}}
+	}
+	r.must(r.Append(entries))
+	c.checkLogMatching(r, entries)
+	if !raft.IsEmptyHardState(rd.HardState) {
+		r.hard = rd.HardState
+	}
+	if rd.MustSync || !raft.IsEmptySnap(rd.Snapshot) {
+		r.syncedCommit = r.hard.GetCommit()
+	}
+	if r.leads {
+		c.checkLeaderCompleteness(r)
+	}
+}
+
+// restore replaces the state machine with a snapshot that is on disk.
+func (r *replica) restore(snap *raftpb.Snapshot) {
+	r.applied, r.conf, r.state = snap.GetMetadata().GetIndex(), snap.GetMetadata().GetConfState(), state{}
+	r.snapshotIndex = r.applied
+	if r.applied > 0 {
+		r.state = state{binary.LittleEndian.Uint64(snap.Data), binary.LittleEndian.Uint64(snap.Data[8:])}
+		r.host.c.checkStateMachine(r, snap.GetMetadata().GetTerm())
+	}
+}
+
+// apply applies a stored Ready to the state machine and answers its reads.
+func (r *replica) apply(rd *raft.Ready) {
+	c := r.host.c
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		c.count("snapshots installed")
+		r.restore(rd.Snapshot)
+	}
+	for _, e := range rd.CommittedEntries {
+		if e.GetIndex() != r.applied+1 {
+			c.fail(checkState, r.g, "host %v applies index %d after index %d", r.host.id, e.GetIndex(), r.applied)
+		}
+		if e.GetType() == raftpb.EntryConfChangeV2 {
+			r.applyConfChange(e)
+		} else if len(e.Data) > 0 {
+			c.checkOnce(r, c.request(e.Data), e.GetIndex())
+		}
+		r.applied, r.state.digest = e.GetIndex(), mix(r.state.digest, digest(e))
+		c.hash(r.state.digest)
+		c.checkStateMachine(r, e.GetTerm())
+	}
+	for _, s := range rd.ReadStates {
+		c.checkRead(r, c.request(s.RequestCtx), s.Index)
+	}
+}
+
+// compact saves a snapshot and discards old entries, if enough have been applied.
+func (r *replica) compact() {
+	if r.applied < r.snapshotIndex+snapshotEvery {
+		return
+	}
+	_, err := r.CreateSnapshot(r.applied, r.conf, newSnapshot(0, 0, nil, r.state).Data)
+	r.must(err)
+	r.must(r.Compact(r.applied - keptEntries))
+	r.snapshotIndex, r.syncedCommit = r.applied, r.hard.GetCommit()
+}
