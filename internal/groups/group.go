@@ -113,6 +113,9 @@ func (g *group) follower(id fabric.MemberID) *follower {
 	return &g.followers[i]
 }
 
+// match returns the last index that the leader believes a replica to have.
+func (g *group) match(id fabric.MemberID) uint64 { return g.node.Status().Progress[uint64(id)].Match }
+
 // unconfirm makes the leader send a heartbeat to a replica, which may have lost its leader or its
 // commit index.
 func (g *group) unconfirm(id fabric.MemberID) {
@@ -144,6 +147,12 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 		if g.state == raft.StateLeader && h.Term == g.term && g.hasMember(from) {
 			f := g.follower(from)
 			f.commit = max(f.commit, m.GetCommit())
+			if m.GetReject() && m.GetRejectHint() == 0 && g.match(from) > 0 {
+				// The replica is empty, so the leader has counted a late acknowledgement from a deleted
+				// replica on the same host. Raft lowers a match index only in a new term.
+				h.Term++
+				m.Term = new(h.Term)
+			}
 		}
 	}
 	if g.node.Step(m) != nil {
