@@ -38,6 +38,9 @@ type Config struct {
 	Bug Bug
 }
 
+// DefaultHeartbeat is the default of Config.Heartbeat.
+const DefaultHeartbeat = 75 * time.Millisecond
+
 // A Bug is a deliberate fault in the core. The zero value is the correct core.
 type Bug uint8
 
@@ -97,7 +100,7 @@ var (
 )
 
 func (c Config) withDefaults() Config {
-	c.Heartbeat = cmp.Or(c.Heartbeat, 75*time.Millisecond)
+	c.Heartbeat = cmp.Or(c.Heartbeat, DefaultHeartbeat)
 	c.TickInterval = cmp.Or(c.TickInterval, 100*time.Millisecond)
 	c.StallAfter = cmp.Or(c.StallAfter, 20*c.TickInterval)
 	c.MaxFrame = cmp.Or(c.MaxFrame, 1<<20)

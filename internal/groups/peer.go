@@ -113,7 +113,9 @@ func (c *Core) checkPeers() {
 	c.setStalled(len(c.batch) > 0 && c.now-c.batchSince >= c.cfg.StallAfter)
 	beat := c.now >= c.nextBeat
 	if beat {
-		c.nextBeat = c.now + c.cfg.Heartbeat
+		// Heartbeats fall on multiples of the interval. Hosts whose clocks agree then send and receive
+		// them together, and wake up less often.
+		c.nextBeat = c.now.Truncate(c.cfg.Heartbeat) + c.cfg.Heartbeat
 		c.repeatResignations()
 	}
 	for _, p := range c.peers {

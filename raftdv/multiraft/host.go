@@ -128,7 +128,7 @@ func Start(cfg Config) (*Host, error) {
 		id:      cfg.ID,
 		network: transport.Network(cfg.Network),
 		lg:      cmp.Or(cfg.Network.Logger, zap.NewNop()),
-		started: time.Now(),
+		started: clockOrigin(cmp.Or(cfg.Heartbeat, groups.DefaultHeartbeat)),
 		readyC:  make(chan []Ready, 1),
 		done:    make(chan struct{}),
 	}

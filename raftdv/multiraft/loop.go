@@ -36,6 +36,14 @@ func (h *Host) do(f func(c *groups.Core, now time.Duration) error) error {
 	return err
 }
 
+// clockOrigin returns the start of the core's clock, which is a multiple of the heartbeat interval on
+// the wall clock. The heartbeats of hosts with synchronized clocks thus coincide, which saves CPU
+// time. Nothing else depends on the wall clock.
+func clockOrigin(heartbeat time.Duration) time.Time {
+	now := time.Now()
+	return now.Add(-time.Duration(now.UnixNano()) % heartbeat)
+}
+
 func (h *Host) now() time.Duration { return time.Since(h.started) }
 
 // run is the loop. It owns the core until the inbox is closed.
