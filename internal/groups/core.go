@@ -12,6 +12,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // An ID identifies a group.
@@ -71,6 +72,7 @@ type Core struct {
 	resigned   []resignation
 
 	serial    uint64 // the last number given to a request, a nomination or a frame
+	merger    wire.Merger
 	frames    []Frame
 	snapshots snapshots
 	stats     Stats

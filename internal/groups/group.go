@@ -205,7 +205,7 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 			g.reconfiguring = slices.ContainsFunc(rd.CommittedEntries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 		}
 		idle := rd.SoftState == nil && raft.IsEmptyHardState(rd.HardState) && s.applied == 0 && len(rd.Entries)+len(rd.ReadStates) == 0
-		for _, m := range rd.Messages {
+		for _, m := range c.merger.Merge(rd.Messages) {
 			// A leader may replicate entries while it writes them (Ongaro's thesis, section 10.2.1).
 			replicates := !voted && (m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat)
 			if idle || replicates || c.cfg.Bug == BugEarlyMessages && m.GetType() != raftpb.MsgSnap {
@@ -214,6 +214,7 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 				s.messages = append(s.messages, m)
 			}
 		}
+		c.merger.Release()
 		if rd.Messages = nil; !idle {
 			c.batch = append(c.batch, s)
 			return rd, true

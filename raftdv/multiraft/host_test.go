@@ -173,6 +173,27 @@ func TestHeartbeatsAndCallsContinueWhileProgramSyncs(t *testing.T) {
 	c[1].awaitAll(1, "a")
 }
 
+func TestProposalsOfOneBatchTravelInOneMessage(t *testing.T) {
+	const n = 200
+	c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = waitTimeout })
+	addEverywhere(c, 1)
+	c[1].lead(0)
+	awaitSleep(t, c)
+
+	before := c[1].Stats().MessagesSent
+	func() {
+		c[1].disk.Lock()
+		defer c[1].disk.Unlock()
+		for range n {
+			c[1].proposeAll(1, "a")
+		}
+	}()
+	c[2].awaitAll(1, slices.Repeat([]string{"a"}, n)...)
+	if got := c[1].Stats().MessagesSent - before; got >= n {
+		t.Errorf("the leader sent %d messages for %d proposals, want far fewer", got, n)
+	}
+}
+
 func TestReadIndexAtFollowerCoversCommittedEntry(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	addEverywhere(c, 1)

@@ -41,7 +41,7 @@ func (h *Host) do(f func(c *groups.Core, now time.Duration) error) error {
 // time. Nothing else depends on the wall clock.
 func clockOrigin(heartbeat time.Duration) time.Time {
 	now := time.Now()
-	return now.Add(-time.Duration(now.UnixNano()) % heartbeat)
+	return now.Add(-now.Sub(now.Truncate(heartbeat))) // Unlike Truncate, Add keeps the monotonic reading.
 }
 
 func (h *Host) now() time.Duration { return time.Since(h.started) }
