@@ -15,8 +15,8 @@ const (
 )
 
 // checkMajoritiesCommit checks, while the lasting faults are in place, that every group with a
-// connected majority commits a proposal. Each replica gets one, because the core does not relay and
-// the leader may be out of some replicas' reach.
+// connected majority commits a proposal. Each member gets one, because the core does not relay and
+// the leader may be out of some members' reach.
 func (c *cluster) checkMajoritiesCommit() {
 	// In half of the episodes the groups first have time to fall asleep.
 	c.net.Advance(pick(c, 0, 2*time.Second))
@@ -30,8 +30,8 @@ func (c *cluster) checkMajoritiesCommit() {
 		if len(c.active) > 0 {
 			c.count("majorities checked under lasting faults")
 		}
-		for _, r := range g.replicas {
-			if r != nil && r.host.responsive() {
+		for _, r := range g.members() {
+			if r.host.responsive() {
 				proposals[g] = append(proposals[g], c.propose(r, livenessBound))
 			}
 		}

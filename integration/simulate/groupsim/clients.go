@@ -43,9 +43,6 @@ func (c *cluster) propose(r *replica, timeout time.Duration) *request {
 	h := r.host
 	return c.submit(r, "proposal", func(_ *request, data []byte) error {
 		data = append(data, make([]byte, pick(c, 0, 0, 0, 300))...)
-		if c.cfg.plant == proposeTwice {
-			h.must(h.core.Propose(h.now(), r.g.id, &raftpb.Entry{Data: data}, h.now()+timeout))
-		}
 		return h.core.Propose(h.now(), r.g.id, &raftpb.Entry{Data: data}, h.now()+timeout)
 	})
 }

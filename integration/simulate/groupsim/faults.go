@@ -29,6 +29,7 @@ type faultKind struct {
 var faultKinds = []faultKind{
 	{"kill", true, func(_ *cluster, a, _ *host) func() { return a.kill(false) }},
 	{"exit", true, func(_ *cluster, a, _ *host) func() { return a.kill(true) }},
+	{"crashes during writes", false, func(_ *cluster, a, _ *host) func() { return increment(&a.writeCrashes) }},
 	{"power loss", false, func(c *cluster, _, _ *host) func() {
 		return c.each(func(h *host) func() { return h.kill(false) })
 	}},
@@ -103,6 +104,7 @@ func (c *cluster) injectFaults() {
 	c.scheduleMoves(episodeLength)
 	c.net.Advance(episodeLength)
 	c.endFaults(func(f *fault) bool { return !f.lasting })
+	c.net.Advance(maxRestartDelay)
 }
 
 // endFaults ends the selected active faults.
@@ -124,6 +126,12 @@ func (h *host) kill(noticed bool) (undo func()) {
 	return func() {
 		if h.kills--; h.kills == 0 {
 			h.start()
+			// A replica that has lost its commit index must not answer reads from it.
+			for _, g := range h.c.groups {
+				if r := g.replicas[h.id]; r != nil && h.c.chance(0.2) {
+					h.c.read(r, requestTimeout)
+				}
+			}
 		}
 	}
 }

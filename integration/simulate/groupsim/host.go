@@ -17,6 +17,8 @@ import (
 const (
 	// maxTurnDelay bounds the time between an input and the turn that handles its results.
 	maxTurnDelay = 100 * time.Microsecond
+	// maxRestartDelay bounds the downtime after a crash during a write.
+	maxRestartDelay = 5 * time.Millisecond
 	// snapshotTicket marks the tickets of snapshots. The other bits are the group's ID.
 	snapshotTicket = 1 << 63
 
@@ -31,7 +33,7 @@ type host struct {
 	syncTime    time.Duration // the mean duration of a sync
 
 	// These fields count the active faults.
-	kills, pauses, slowDisks, stalledDisks, frameLosses int
+	kills, pauses, slowDisks, stalledDisks, frameLosses, writeCrashes int
 
 	process
 }
@@ -179,6 +181,13 @@ func (h *host) beginBatch(batch []groups.Ready) {
 		d *= 100
 	}
 	h.after(d, h.endBatch)
+	if incarnation := h.incarnation; d > 0 && h.writeCrashes > 0 && c.chance(0.3) {
+		c.net.After(c.between(0, d), func() {
+			if h.incarnation == incarnation && h.writeCrashes > 0 {
+				c.net.After(c.between(0, maxRestartDelay), h.kill(c.chance(0.5)))
+			}
+		})
+	}
 }
 
 // endBatch stores and applies the batch, unless the disk is stalled.
@@ -229,7 +238,6 @@ func (h *host) send(o fabric.Outgoing) {
 
 // settle reports the outcome of a frame or a snapshot to the core.
 func (h *host) settle(to fabric.MemberID, ticket uint64, acked bool) {
-	acked = acked || h.c.cfg.plant == hideLoss
 	switch {
 	case ticket&snapshotTicket != 0:
 		h.core.SnapshotSent(h.now(), groups.ID(ticket&^snapshotTicket), to, acked)

@@ -35,9 +35,7 @@ const (
 	forgetEntries                  // a restart loses synced entries that are not known to be committed
 	alterEntry                     // a host stores an entry with different data
 	alterSnapshot                  // a snapshot holds the wrong state
-	proposeTwice                   // a client repeats its proposal
 	readLocally                    // a read is answered from the local state
-	hideLoss                       // lost frames are reported as acknowledged
 	keepBusy                       // a host keeps sending requests when it should be idle
 	favorHost                      // after a failover, one host takes over the leadership of all its groups
 )

@@ -1,0 +1,90 @@
+package groupsim
+
+import (
+	"flag"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/internal/groups"
+)
+
+var testSeeds = flag.Int("seeds", 20, "number of seeds to run")
+
+func TestInvariantsHoldUnderAllFaults(t *testing.T) {
+	counts := Counts{}
+	err := RunMany(t.Context(), Config{Seed: 1}, *testSeeds, runtime.GOMAXPROCS(0), func(r *Report) {
+		counts.Add(r.Counts)
+		if r.Failure != nil {
+			t.Error(r)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []string{
+		"proposals committed", "reads answered", "snapshots installed", "replicas moved", "replicas returned", "frames dropped",
+		"crashes during a write", "commit indexes lost", "majorities checked under lasting faults", "failover elections of 1 rounds",
+	}
+	for _, kind := range faultKinds {
+		want = append(want, "fault: "+kind.name)
+	}
+	for _, event := range want {
+		if counts[event] == 0 {
+			t.Errorf("the runs had no %q", event)
+		}
+	}
+}
+
+func TestHashDependsOnlyOnSeed(t *testing.T) {
+	var timeline strings.Builder
+	plain, traced := Run(Config{Seed: 1}), Run(Config{Seed: 1, Trace: &timeline, TraceGroup: 1})
+	if plain.Hash != traced.Hash {
+		t.Errorf("two runs of one seed have the hashes %x and %x", plain.Hash, traced.Hash)
+	}
+	if !strings.Contains(timeline.String(), "group 1: raft: ") {
+		t.Error("the timeline lacks raft's log")
+	}
+	if Run(Config{Seed: 2}).Hash == plain.Hash {
+		t.Error("different seeds have the same hash")
+	}
+}
+
+func TestCheckersCatchPlantedBugs(t *testing.T) {
+	const maxSeeds = 100
+	for _, test := range []struct {
+		name, check string
+		cfg         Config
+	}{
+		{"a restart forgets the vote", checkElection, Config{plant: forgetVote}},
+		{"a restart forgets entries", checkComplete, Config{plant: forgetEntries}},
+		{"messages are sent before the write", checkComplete, Config{bug: groups.BugEarlyMessages}},
+		{"a host stores a different entry", checkLog, Config{plant: alterEntry}},
+		{"a snapshot has the wrong state", checkState, Config{plant: alterSnapshot}},
+		{"the leader appends repeated proposals", checkAtMostOnce, Config{bug: groups.BugNoDeduplication}},
+		{"a proposal is retried too early", checkAtMostOnce, Config{bug: groups.BugEagerRetry}},
+		{"reads use the local state", checkReads, Config{plant: readLocally}},
+		{"the leader sleeps too early", checkLive, Config{bug: groups.BugEarlySleep}},
+		{"a status is sent only once", checkLive, Config{bug: groups.BugNoStatusResend}},
+		{"leaders never sleep", checkQuiet, Config{bug: groups.BugNoSleep}},
+		{"a host keeps reading", checkQuiet, Config{plant: keepBusy}},
+		{"every replica campaigns", checkRounds, Config{bug: groups.BugNoNominee}},
+		{"one host takes all groups", checkSpread, Config{plant: favorHost}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			// Another checker may notice the bug first, so several seeds are tried.
+			others := map[string]int{}
+			for test.cfg.Seed = 1; test.cfg.Seed <= maxSeeds; test.cfg.Seed++ {
+				if r := Run(test.cfg); r.Failure != nil {
+					if r.Failure.Check == test.check {
+						t.Log(r)
+						return
+					}
+					others[r.Failure.Check]++
+				}
+			}
+			t.Errorf("the check %q passed in %d seeds; other failures: %v", test.check, maxSeeds, others)
+		})
+	}
+}
