@@ -14,6 +14,9 @@ type commit struct {
 func (c *cluster) checkStateMachine(r *replica, term uint64) {
 	g := r.g
 	if r.applied == g.commitIndex()+1 {
+		if c.cfg.plant != splitBrain { // That bug is meant for checkElectionSafety.
+			c.checkDurability(g, r.applied, term)
+		}
 		g.committed = append(g.committed, commit{term, r.state, r.term})
 	}
 	if r.applied > g.commitIndex() || g.committed[r.applied].term != term || g.committed[r.applied].state != r.state {

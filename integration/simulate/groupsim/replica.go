@@ -98,11 +98,7 @@ func (r *replica) crash(loseCommit bool) {
 		r.hard = &raftpb.HardState{Term: r.hard.Term, Vote: r.hard.Vote, Commit: new(r.syncedCommit)}
 	}
 	r.syncedCommit = r.hard.GetCommit()
-	switch c.cfg.plant {
-	case forgetVote:
-		term, _ := r.Term(r.syncedCommit)
-		r.hard = &raftpb.HardState{Term: &term, Commit: r.hard.Commit}
-	case forgetEntries:
+	if c.cfg.plant == forgetEntries {
 		if last, err := r.Entries(r.syncedCommit, r.syncedCommit+1, math.MaxUint64); err == nil {
 			r.must(r.Append(last)) // truncates the log
 		}

@@ -31,7 +31,7 @@ type Config struct {
 type plant int
 
 const (
-	forgetVote    plant = iota + 1 // a restart loses the term and the vote
+	splitBrain    plant = iota + 1 // host 1 believes that it is the only voter of its groups
 	forgetEntries                  // a restart loses synced entries that are not known to be committed
 	alterEntry                     // a host stores an entry with different data
 	alterSnapshot                  // a snapshot holds the wrong state
