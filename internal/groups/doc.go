@@ -40,7 +40,8 @@
 // # Invariants
 //
 //   - G1: Raft's safety is unaffected. The core delays and drops messages, injects MsgTimeoutNow,
-//     and sends only a leader's appends and heartbeats before their Ready is stored.
+//     passes on commit indexes, and sends only a leader's appends and heartbeats before their Ready
+//     is stored.
 //   - G2: A proposal is committed at most once.
 //   - G3: A group in which a majority of the voters reach each other elects a leader and commits.
 //   - G4: An election takes at most 1 + f campaigns if f nominees fail, provided that a campaign

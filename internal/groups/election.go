@@ -33,7 +33,12 @@ type status struct {
 	nominee    fabric.MemberID
 	nomination uint64
 	flags      uint64
+	// final is the last entry that the sender has applied. It is set only if flagVoter is not.
+	final position
 }
+
+// A position identifies a log entry.
+type position struct{ term, index uint64 }
 
 const (
 	// flagVoter means that the sender is a voter in its own configuration, and so may campaign.
@@ -44,12 +49,12 @@ const (
 
 // append appends the fields as uvarints.
 func (s *status) append(b []byte) []byte {
-	return appendUvarints(b, s.term, s.lastTerm, s.lastIndex, uint64(s.nominee), s.nomination, s.flags)
+	return appendUvarints(b, s.term, s.lastTerm, s.lastIndex, uint64(s.nominee), s.nomination, s.flags, s.final.term, s.final.index)
 }
 
 func parseStatus(b []byte) (status, bool) {
 	r := reader{b: b}
-	s := status{r.uvarint(), r.uvarint(), r.uvarint(), fabric.MemberID(r.uvarint()), r.uvarint(), r.uvarint()}
+	s := status{r.uvarint(), r.uvarint(), r.uvarint(), fabric.MemberID(r.uvarint()), r.uvarint(), r.uvarint(), position{r.uvarint(), r.uvarint()}}
 	return s, !r.failed
 }
 
@@ -148,6 +153,8 @@ func (c *Core) ownStatus(g *group) status {
 	}
 	if g.hasVoter(c.cfg.Self) {
 		s.flags |= flagVoter
+	} else {
+		s.final = g.final
 	}
 	if g.state == raft.StateCandidate {
 		s.flags |= flagCandidate
@@ -183,6 +190,21 @@ func (c *Core) receiveStatus(g *group, from fabric.MemberID, s status) {
 	if e.nominee == from && s.nominee != from && s.term >= e.pledgeTerm && (e.nomination != 0 || s.flags&flagCandidate != 0) {
 		e.release()
 	}
+	if e.nominee == 0 && g.state != raft.StateLeader && g.commit < s.final.index && s.final.index <= g.lastIndex {
+		c.learnCommit(g, from, s.final)
+	}
+}
+
+// learnCommit commits the log up to an entry that another replica has applied, if the log has that
+// entry. Otherwise a voter that does not know that a removal is committed could wait forever for the
+// vote of the removed replica, which cannot campaign and refuses to vote if its log is longer.
+func (c *Core) learnCommit(g *group, from fabric.MemberID, at position) {
+	// Raft takes a commit index only from a leader. Neither call can fail for these messages.
+	_ = g.node.Step(&raftpb.Message{
+		Type: raftpb.MsgApp.Enum(), From: new(uint64(from)), To: new(uint64(c.cfg.Self)), Term: new(g.term),
+		LogTerm: &at.term, Index: &at.index, Commit: &at.index,
+	})
+	_ = g.node.ForgetLeader()
 }
 
 // elect advances a group's election, or ends it if the group has a usable leader. Raft must have no

@@ -28,6 +28,8 @@ type group struct {
 	term, commit        uint64
 	lastTerm, lastIndex uint64
 	applied             uint64 // as of the last Advance
+	// final is the last entry that a Ready has given the program to apply.
+	final position
 	// vote is the replica's vote in voteTerm.
 	vote     fabric.MemberID
 	voteTerm uint64
@@ -90,6 +92,10 @@ func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
 	case len(cs.GetVoters()) > 0 && last == 0:
 		return nil, errors.New("the storage has voters but an empty log: start a new group from a snapshot at index 1 or above")
 	}
+	g.final.index = g.applied
+	if g.final.term, err = rc.Storage.Term(g.applied); err != nil {
+		return nil, fmt.Errorf("read the term of the applied index %d: %w", g.applied, err)
+	}
 	g.members = election.MembersOf(cs)
 	rc.Storage = limitedStorage{rc.Storage, c, g}
 	g.node, err = raft.NewRawNode(&rc)
@@ -135,6 +141,10 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 	case raftpb.MsgVote:
 		if g.lastIndex == 0 {
 			return nil // The replica may have been deleted and have forgotten what it acknowledged.
+		}
+	case raftpb.MsgReadIndex:
+		if !c.readable(g) {
+			return nil // The sender repeats the request.
 		}
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 		if fromLeader = h.Term >= g.term; fromLeader && g.election.fences(h.Term) {
@@ -231,10 +241,14 @@ func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		meta := rd.Snapshot.GetMetadata()
 		g.lastTerm, g.lastIndex = meta.GetTerm(), meta.GetIndex()
+		g.final = position{g.lastTerm, g.lastIndex}
 		g.members = election.MembersOf(meta.GetConfState())
 	}
 	if n := len(rd.Entries); n > 0 {
 		g.lastTerm, g.lastIndex = rd.Entries[n-1].GetTerm(), rd.Entries[n-1].GetIndex()
+	}
+	if n := len(rd.CommittedEntries); n > 0 {
+		g.final = position{rd.CommittedEntries[n-1].GetTerm(), rd.CommittedEntries[n-1].GetIndex()}
 	}
 	if hs := rd.HardState; !raft.IsEmptyHardState(hs) {
 		vote := fabric.MemberID(hs.GetVote())

@@ -196,11 +196,20 @@ func (c *Core) sendRequests(g *group, q *requests, repeat bool) {
 		}
 	}
 	for i := range q.reads {
-		if r := &q.reads[i]; r.term != q.term || repeat {
+		if r := &q.reads[i]; !c.readable(g) {
+			q.unsent = true
+		} else if r.term != q.term || repeat {
 			r.term = q.term
 			g.node.ReadIndex(c.readContext(r.serial))
 		}
 	}
+}
+
+// readable reports whether raft may be asked for a read index. A sole voter answers at once, even
+// if it has committed nothing in its term and its commit index may therefore be out of date.
+func (c *Core) readable(g *group) bool {
+	sole := len(g.members.Voters) == 1 && len(g.members.Outgoing) == 0 && g.members.Voters[0] == c.cfg.Self
+	return !sole || g.final.term == g.term
 }
 
 // compareSerials orders serial numbers, with zero after all others.
