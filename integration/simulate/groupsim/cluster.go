@@ -111,6 +111,9 @@ func Run(cfg Config) (report *Report) {
 	}
 	c.checkRecovery()
 	c.checkFailover()
+	if cfg.faults != nil && len(cfg.faults) == 0 {
+		return c.report
+	}
 	for range episodes {
 		c.injectFaults()
 		c.checkMajoritiesCommit()

@@ -85,8 +85,12 @@ var faultKinds = []faultKind{
 // are still active.
 func (c *cluster) injectFaults() {
 	c.trace(nil, "faults begin")
+	kinds := faultKinds
+	if c.cfg.faults != nil {
+		kinds = c.cfg.faults
+	}
 	for range 3 + c.rng.IntN(10) {
-		kind, order := pick(c, faultKinds...), c.rng.Perm(numHosts)
+		kind, order := pick(c, kinds...), c.rng.Perm(numHosts)
 		a, b := c.hosts[order[0]], c.hosts[order[1]]
 		length := c.between(0, pick(c, 20*time.Millisecond, 500*time.Millisecond, 4*time.Second))
 		f := &fault{name: fmt.Sprintf("%s (hosts %v, %v)", kind.name, a.id, b.id), lasting: kind.canLast && c.chance(0.35)}

@@ -3,13 +3,17 @@ package groupsim
 import (
 	"flag"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/raftdv/dv/internal/groups"
 )
 
-var testSeeds = flag.Int("seeds", 20, "number of seeds to run")
+// defaultSeeds is enough for every kind of fault and event to occur.
+const defaultSeeds = 20
+
+var testSeeds = flag.Int("seeds", defaultSeeds, "number of seeds to run")
 
 func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 	counts := Counts{}
@@ -30,7 +34,7 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 		want = append(want, "fault: "+kind.name)
 	}
 	for _, event := range want {
-		if counts[event] == 0 {
+		if counts[event] == 0 && *testSeeds >= defaultSeeds {
 			t.Errorf("the runs had no %q", event)
 		}
 	}
@@ -50,6 +54,11 @@ func TestHashDependsOnlyOnSeed(t *testing.T) {
 	}
 }
 
+// only returns the named kinds of faults.
+func only(names ...string) []faultKind {
+	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool { return !slices.Contains(names, k.name) })
+}
+
 func TestCheckersCatchPlantedBugs(t *testing.T) {
 	const maxSeeds = 300
 	for _, test := range []struct {
@@ -57,7 +66,7 @@ func TestCheckersCatchPlantedBugs(t *testing.T) {
 		cfg         Config
 	}{
 		{"the replicas disagree about the voters", checkElection, Config{plant: splitBrain}},
-		{"a restart forgets entries", checkComplete, Config{plant: forgetEntries}},
+		{"a restart forgets entries", checkComplete, Config{plant: forgetEntries, faults: only("power loss")}},
 		{"messages are sent before the write", checkDurable, Config{bug: groups.BugEarlyMessages}},
 		{"a host stores a different entry", checkLog, Config{plant: alterEntry}},
 		{"a snapshot has the wrong state", checkState, Config{plant: alterSnapshot}},
@@ -65,21 +74,20 @@ func TestCheckersCatchPlantedBugs(t *testing.T) {
 		{"a proposal is retried too early", checkAtMostOnce, Config{bug: groups.BugEagerRetry}},
 		{"reads use the local state", checkReads, Config{plant: readLocally}},
 		{"the leader sleeps too early", checkLive, Config{bug: groups.BugEarlySleep}},
-		{"a status is sent only once", checkLive, Config{Seed: 53, bug: groups.BugNoStatusResend}},
+		{"a status is sent only once", checkLive, Config{bug: groups.BugNoStatusResend, faults: only("frame loss everywhere", "exit")}},
 		{"leaders never sleep", checkQuiet, Config{bug: groups.BugNoSleep}},
 		{"a host keeps reading", checkQuiet, Config{plant: keepBusy}},
-		{"every replica campaigns", checkRounds, Config{Seed: 17, bug: groups.BugNoNominee}},
-		{"one host takes all groups", checkSpread, Config{plant: favorHost}},
+		{"every replica campaigns", checkRounds, Config{bug: groups.BugNoNominee, faults: only()}},
+		{"one host takes all groups", checkSpread, Config{plant: favorHost, faults: only()}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			// Another checker may notice the bug first, so several seeds are tried. For a bug that
-			// rarely shows, the search begins at a seed that has shown it before.
+			// Another checker may notice the bug first, so several seeds are tried.
 			others := map[string]int{}
 			for range maxSeeds {
 				if r := Run(test.cfg); r.Failure != nil && r.Failure.Check == test.check {
 					t.Log(r)
-					if r := Run(Config{Seed: r.Seed}); r.Failure != nil {
+					if r := Run(Config{Seed: r.Seed, faults: test.cfg.faults}); r.Failure != nil {
 						t.Errorf("the seed also fails without the bug: %v", r)
 					}
 					return

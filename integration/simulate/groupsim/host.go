@@ -17,6 +17,8 @@ import (
 const (
 	// maxTurnDelay bounds the time between an input and the turn that handles its results.
 	maxTurnDelay = 100 * time.Microsecond
+	// maxEvents ends a run that makes no progress. It is far above what a correct run needs.
+	maxEvents = 5_000_000
 	// maxRestartDelay bounds the downtime after a crash during a write.
 	maxRestartDelay = 5 * time.Millisecond
 	// snapshotTicket marks the tickets of snapshots. The other bits are the group's ID.
@@ -137,6 +139,9 @@ func (h *host) wake() {
 // turn collects the core's outputs.
 func (h *host) turn() {
 	h.turnDue = false
+	if h.c.net.Events() > maxEvents {
+		h.c.fail(checkCore, nil, "the run has had more than %d events: hosts exchange messages without end", maxEvents)
+	}
 	if batch := h.core.Ready(h.now()); batch != nil {
 		h.beginBatch(batch)
 	}

@@ -23,8 +23,9 @@ type Config struct {
 	// its writes and raft's log.
 	TraceGroup groups.ID
 
-	bug   groups.Bug // a bug to plant in the core
-	plant plant      // a bug to plant in the program around the core
+	bug    groups.Bug  // a bug to plant in the core
+	faults []faultKind // the faults to choose from; nil means all, and empty ends the run after the failover
+	plant  plant       // a bug to plant in the program around the core
 }
 
 // A plant is a bug in the simulated program, which tests use as a negative control.
