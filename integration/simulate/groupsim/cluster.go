@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -191,18 +192,19 @@ func (c *cluster) await(check string, limit time.Duration, problem func(*group) 
 
 // describe returns one line for each replica.
 func (g *group) describe() string {
-	s := fmt.Sprintf("\n    committed %d, %v", g.commitIndex(), g.conf().ConfState)
+	var b strings.Builder
+	fmt.Fprintf(&b, "\n    committed %d, %v", g.commitIndex(), g.conf().ConfState)
 	for _, r := range g.replicas {
 		if r == nil {
 			continue
 		}
-		s += fmt.Sprintf("\n    host %v: last index %d, %v", r.host.id, r.lastIndex(), r.conf)
+		fmt.Fprintf(&b, "\n    host %v: last index %d, %v", r.host.id, r.lastIndex(), r.conf)
 		if r.host.core != nil {
 			status, _ := r.host.core.Status(g.id) // the zero value is good enough for a description
-			s += fmt.Sprintf(", %v in term %d, vote %x, leader %x, commit %d %v", status.RaftState, status.GetTerm(), status.GetVote(), status.Lead, status.GetCommit(), progress(&status))
+			fmt.Fprintf(&b, ", %v in term %d, vote %x, leader %x, commit %d %v", status.RaftState, status.GetTerm(), status.GetVote(), status.Lead, status.GetCommit(), progress(&status))
 		}
 	}
-	return s
+	return b.String()
 }
 
 // progress describes a leader's view of its followers.
