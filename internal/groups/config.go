@@ -60,6 +60,10 @@ const (
 	BugNoStatusResend
 	// BugNoNominee lets every replica without a leader campaign.
 	BugNoNominee
+	// BugFixedTimeouts does not extend the timeouts of elections for slow batches.
+	BugFixedTimeouts
+	// BugEmptyVoter lets a learner become a voter before it has a log.
+	BugEmptyVoter
 )
 
 const (
@@ -85,6 +89,13 @@ const (
 	// failed attempt, at most maxBackoff times. So does the interval at which requests are repeated.
 	attemptTicks = 4
 	maxBackoff   = 4
+	// attemptBatches is the number of batches that an election attempt may have to wait for. The
+	// timeout of an attempt grows by this multiple of the slowest participant's lag.
+	attemptBatches = 5
+	// lagMemory is how long a slow batch counts towards the host's lag, as a multiple of its duration.
+	lagMemory = 3
+	// eagerTicks is the number of ticks without progress after which a leader's ticks back off.
+	eagerTicks = 10
 	// maxSuspectBeats is the upper limit for the suspicion threshold, in heartbeats.
 	maxSuspectBeats = 16
 	// scansPerTick is the resolution of the groups' timers.
@@ -96,6 +107,7 @@ var (
 	ErrUnknownGroup = errors.New("this host has no replica of the group")
 	ErrGroupExists  = errors.New("this host already has a replica of the group")
 	ErrBusy         = errors.New("the group has too many outstanding requests: wait for some to finish")
+	ErrNotLearner   = errors.New("only a learner can become a voter: add the host as a learner, and wait until this host has applied that change")
 	ErrTooLarge     = errors.New("the request is too large for one frame: split it")
 )
 

@@ -65,6 +65,8 @@ type Core struct {
 	batch      []stored // the outstanding batch
 	batchSince time.Duration
 	stalled    bool // the batch has been outstanding for Config.StallAfter
+	// slowest is the duration of the slowest recent batch, which is forgotten at slowestUntil.
+	slowest, slowestUntil time.Duration
 
 	nextBeat time.Duration
 	// graceUntil is the time until which no peer is suspected, because this host was paused.
@@ -111,7 +113,6 @@ func (c *Core) AddGroup(now time.Duration, id ID, rc raft.Config) error {
 	}
 	g.slot = len(c.groups)
 	c.byID[id], c.groups = g, append(c.groups, g)
-	c.resigned = slices.DeleteFunc(c.resigned, func(r resignation) bool { return r.group == id })
 	c.touch(g)
 	return nil
 }
@@ -290,6 +291,9 @@ func dataSize(entries []*raftpb.Entry) (n int) {
 // Advance records that the outstanding batch is stored and applied, and queues its messages.
 func (c *Core) Advance(now time.Duration) {
 	c.now = now
+	if d := now - c.batchSince; len(c.batch) > 0 && d < c.cfg.StallAfter && (d >= c.slowest || now >= c.slowestUntil) {
+		c.slowest, c.slowestUntil = d, now+lagMemory*d
+	}
 	for _, s := range c.batch {
 		g := s.group
 		if g.removed {
@@ -305,4 +309,16 @@ func (c *Core) Advance(now time.Duration) {
 	clear(c.batch)
 	c.batch = c.batch[:0]
 	c.setStalled(false)
+}
+
+// lag returns how long an input may have to wait for a batch on this host. It is the age of the
+// outstanding batch or the duration of a recent one, whichever is longer.
+func (c *Core) lag() (d time.Duration) {
+	if len(c.batch) > 0 {
+		d = min(c.now-c.batchSince, c.cfg.StallAfter)
+	}
+	if c.now < c.slowestUntil {
+		d = max(d, c.slowest)
+	}
+	return d
 }

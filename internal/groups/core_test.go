@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -33,15 +35,20 @@ type host struct {
 	applied map[ID][]string
 	reads   []string
 	down    bool
+	// batchTime is how long the host takes for a batch. The outstanding one ends at batchEnd.
+	batchTime, batchEnd time.Duration
 }
 
 var hostIDs = []fabric.MemberID{1, 2, 3}
 
-func newStore() *raft.MemoryStorage {
+func newStore() *raft.MemoryStorage { return storeAt(1, 1, 2, 3) }
+
+// storeAt returns a storage that holds a snapshot with the given index and voters.
+func storeAt(index uint64, voters ...uint64) *raft.MemoryStorage {
 	s := raft.NewMemoryStorage()
 	one := uint64(1)
-	_ = s.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &one, Term: &one, ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}})
-	_ = s.SetHardState(&raftpb.HardState{Term: &one, Commit: &one})
+	_ = s.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &one, ConfState: &raftpb.ConfState{Voters: voters}}})
+	_ = s.SetHardState(&raftpb.HardState{Term: &one, Commit: &index})
 	return s
 }
 
@@ -57,12 +64,16 @@ func newCluster(t testing.TB, groups int) *cluster {
 			h.AddPeer(0, peer)
 		}
 		for g := ID(1); g <= ID(groups); g++ {
-			h.stores[g] = newStore()
-			c.must(h.AddGroup(0, g, raft.Config{Storage: h.stores[g], Logger: quiet}))
+			c.add(id, g, newStore())
 		}
 	}
 	c.run(time.Second)
 	return c
+}
+
+func (c *cluster) add(id fabric.MemberID, g ID, s *raft.MemoryStorage) {
+	c.hosts[id].stores[g] = s
+	c.must(c.hosts[id].AddGroup(c.now, g, raft.Config{Storage: s, Logger: quiet}))
 }
 
 func (c *cluster) must(err error) {
@@ -97,8 +108,16 @@ func (c *cluster) turn(id fabric.MemberID) (busy bool) {
 	batch := h.Ready(c.now)
 	for _, rd := range batch {
 		c.must(h.stores[rd.Group].Append(rd.Entries))
+		if !raft.IsEmptyHardState(rd.HardState) {
+			c.must(h.stores[rd.Group].SetHardState(rd.HardState))
+		}
 		for _, e := range rd.CommittedEntries {
-			if len(e.Data) > 0 {
+			if e.GetType() == raftpb.EntryConfChange {
+				cc := &raftpb.ConfChange{}
+				c.must(proto.Unmarshal(e.Data, cc))
+				_, err := h.ApplyConfChange(c.now, rd.Group, cc)
+				c.must(err)
+			} else if len(e.Data) > 0 {
 				h.applied[rd.Group] = append(h.applied[rd.Group], string(e.Data))
 			}
 		}
@@ -107,6 +126,9 @@ func (c *cluster) turn(id fabric.MemberID) (busy bool) {
 		}
 	}
 	if batch != nil {
+		h.batchEnd = c.now + h.batchTime
+	}
+	if busy = len(h.batch) > 0 && c.now >= h.batchEnd; busy {
 		h.Advance(c.now)
 	}
 	frames := h.Frames(c.now)
@@ -117,7 +139,7 @@ func (c *cluster) turn(id fabric.MemberID) (busy bool) {
 		}
 		h.Settled(c.now, f.To, f.Ticket, !lost)
 	}
-	return len(batch)+len(frames) > 0
+	return busy || len(frames) > 0
 }
 
 // roles returns a group's leader and one of its followers.
@@ -274,5 +296,66 @@ func TestInvalidGroupsAndRequestsAreRefused(t *testing.T) {
 		if !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
+	}
+}
+
+func TestElectionTakesOneCampaignOnSlowDisks(t *testing.T) {
+	const ms = time.Millisecond
+	for _, times := range [][2]time.Duration{{300 * ms, 290 * ms}, {900 * ms, 950 * ms}, {1700 * ms, 1600 * ms}, {0, 1700 * ms}, {1700 * ms, 0}} {
+		c := newCluster(t, 0)
+		c.hosts[3].down = true
+		for i, id := range hostIDs[:2] {
+			c.add(id, 2, storeAt(1, uint64(id))) // This group keeps the host's disk busy.
+			c.run(time.Second)
+			c.hosts[id].batchTime = times[i]
+		}
+		c.add(1, 1, newStore())
+		c.add(2, 1, newStore())
+		c.propose(1, 1, "x")
+		for end := c.now + 12*max(times[0], times[1]); c.now < end; c.run(50 * ms) {
+			c.propose(1, 2, "load")
+			c.propose(2, 2, "load")
+		}
+		c.wantApplied(1, "x")
+		if s, _ := c.hosts[1].Status(1); s.GetTerm() != 2 {
+			t.Errorf("with batches of %v, the election ended in term %d, want 2", times, s.GetTerm())
+		}
+	}
+}
+
+func TestMessagesGrowLinearlyWithRemovedLeaders(t *testing.T) {
+	const groups = 600
+	c := newCluster(t, groups)
+	h := c.hosts[1]
+	before := h.Stats().MessagesSent
+	for g := range ID(groups) {
+		c.must(h.RemoveGroup(c.now, g+1))
+		c.turn(1)
+	}
+	if n := h.Stats().MessagesSent - before; n > 2*groups {
+		t.Errorf("removing %d replicas cost %d messages, want at most two each", groups, n)
+	}
+}
+
+func TestMessagesGrowLinearlyWithWaitingSnapshots(t *testing.T) {
+	const groups = 200
+	c := newCluster(t, 0)
+	c.hosts[3].down = true
+	for g := range ID(groups) {
+		c.add(1, g+1, storeAt(5, 1, 2, 3))
+		c.add(2, g+1, newStore())
+	}
+	c.run(time.Second)
+	h := c.hosts[1]
+	before, sent := h.Stats().MessagesSent, 0
+	for q := h.Snapshots(); len(q) > 0; q = append(q[1:], h.Snapshots()...) {
+		c.must(c.hosts[2].ReceiveSnapshot(c.now, 1, q[0].Group, q[0].Message))
+		c.must(c.hosts[2].stores[q[0].Group].ApplySnapshot(q[0].Message.Snapshot))
+		h.SnapshotSent(c.now, q[0].Group, 2, true)
+		sent++
+		c.run(0)
+	}
+	if n := h.Stats().MessagesSent - before; sent != groups || n > 20*groups {
+		t.Errorf("%d snapshots cost %d messages, want %d snapshots with at most 20 messages each", sent, n, groups)
 	}
 }

@@ -45,7 +45,7 @@
 //   - G2: A proposal is committed at most once.
 //   - G3: A group in which a majority of the voters reach each other elects a leader and commits.
 //   - G4: An election takes at most 1 + f campaigns if f nominees fail, provided that a campaign
-//     takes less than the attempt timeout.
+//     takes less than the attempt timeout. That timeout grows with the duration of the voters' batches.
 //   - G5: A group without requests, whose reachable replicas are up to date, has no timer and sends
 //     nothing.
 package groups

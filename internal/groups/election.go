@@ -78,12 +78,14 @@ type report struct {
 type contest struct {
 	reports []report
 
-	nominee     fabric.MemberID // the replica to which this one is pledged, or zero
-	nomination  uint64
-	pledgeTerm  uint64
-	pledgeUntil time.Duration
-	campaigned  bool // raft has been told to campaign for this nomination
-	failures    int  // the pledges that have timed out
+	nominee    fabric.MemberID // the replica to which this one is pledged, or zero
+	nomination uint64
+	pledgeTerm uint64
+	pledgedAt  time.Duration
+	// timeout is the time allowed for an attempt, as of the last call of elect.
+	timeout    time.Duration
+	campaigned bool // raft has been told to campaign for this nomination
+	failures   int  // the pledges that have timed out
 
 	winnableSince time.Duration // since when this replica could win, or never
 	nominateAt    time.Duration // when it nominates itself, or never
@@ -111,7 +113,7 @@ func (e *contest) deadline() time.Duration {
 	case e == nil:
 		return never
 	case e.nominee != 0:
-		return min(e.repeatAt, e.pledgeUntil)
+		return min(e.repeatAt, e.pledgedAt+e.timeout)
 	}
 	return min(e.repeatAt, e.nominateAt)
 }
@@ -136,14 +138,25 @@ func (e *contest) release() {
 	e.nominee, e.nomination, e.campaigned, e.winnableSince = 0, 0, false, never
 }
 
-func (c *Core) attemptTimeout(e *contest) time.Duration {
-	return attemptTicks * c.cfg.TickInterval << min(e.failures, maxBackoff)
+// attemptTimeout returns the time allowed for an attempt after the given number of failed ones. Each
+// step of an election waits for a batch, so the timeout depends on the slowest reachable voter.
+func (c *Core) attemptTimeout(g *group, failures int) time.Duration {
+	lag := c.lag()
+	for _, p := range c.peers {
+		if p.lag > lag && p.reachable && g.hasVoter(p.id) {
+			lag = p.lag
+		}
+	}
+	if c.cfg.Bug == BugFixedTimeouts {
+		lag = 0
+	}
+	return attemptTicks*c.cfg.TickInterval<<min(failures, maxBackoff) + attemptBatches*lag
 }
 
 func (c *Core) pledge(g *group, nominee fabric.MemberID, nomination uint64) {
 	e := c.contest(g)
 	e.nominee, e.nomination, e.pledgeTerm, e.campaigned = nominee, nomination, g.term, nomination == 0
-	e.pledgeUntil = c.now + c.attemptTimeout(e)
+	e.pledgedAt = c.now
 }
 
 func (c *Core) ownStatus(g *group) status {
@@ -210,23 +223,24 @@ func (c *Core) learnCommit(g *group, from fabric.MemberID, at position) {
 // elect advances a group's election, or ends it if the group has a usable leader. Raft must have no
 // Ready.
 func (c *Core) elect(g *group) {
-	if e := g.election; e != nil && e.nominee != 0 && c.now >= e.pledgeUntil {
+	if e := g.election; e != nil && e.nominee != 0 && c.now-e.pledgedAt >= c.attemptTimeout(g, e.failures) {
 		e.release()
 		e.failures++
 	}
 	if c.hasLeader(g) && !g.election.fences(g.term) {
 		if g.election != nil && g.state == raft.StateLeader {
-			g.tickAt = 0
+			g.tickNow()
 		}
 		g.election = nil
 		return
 	}
 	e := c.contest(g)
+	e.timeout = c.attemptTimeout(g, e.failures)
 	if g.lastIndex == 0 {
 		e.repeatAt = never // An empty replica takes no part, and waits for a leader.
 		return
 	}
-	lifetime := 2 * attemptTicks * c.cfg.TickInterval
+	lifetime := 2 * c.attemptTimeout(g, 0)
 	e.reports = slices.DeleteFunc(e.reports, func(r report) bool { return c.now-r.at > lifetime })
 	c.endorse(g, e)
 	c.nominate(g, e)
@@ -252,7 +266,7 @@ func (c *Core) endorse(g *group, e *contest) {
 		if r.nominee != r.from || r.nomination == 0 || s.Behind(own) || e.nominee == c.cfg.Self && !s.Outranks(own) {
 			continue
 		}
-		if c.now-r.at < c.attemptTimeout(e) && (best == nil || s.Outranks(best.standing(g.id, best.from))) {
+		if c.now-r.at < e.timeout && (best == nil || s.Outranks(best.standing(g.id, best.from))) {
 			best = r
 		}
 	}
@@ -284,7 +298,7 @@ func (c *Core) nominate(g *group, e *contest) {
 		case r == nil:
 			wait = max(wait, c.cfg.TickInterval)
 		case r.flags&flagVoter != 0 && r.standing(g.id, p.id).Outranks(own):
-			wait += c.attemptTimeout(e)
+			wait += e.timeout
 		}
 	}
 	if c.now < e.winnableSince+wait && c.cfg.Bug != BugNoNominee {
@@ -351,7 +365,8 @@ func (c *Core) publish(g *group, e *contest) {
 
 // A resignation is the status of a leader that RemoveGroup has stopped. Its followers may be asleep,
 // so the host repeats it with every heartbeat. By the end of that time, a follower has either
-// received it or has suspected the host.
+// received it or has suspected the host. It remains true if the replica is added again, because
+// that replica cannot lead the same term.
 type resignation struct {
 	group   ID
 	term    uint64
@@ -363,19 +378,24 @@ type resignation struct {
 // has stepped down, or has restarted, may still have such followers.
 func (c *Core) resign(g *group) {
 	if g.vote == c.cfg.Self {
-		c.resigned = append(c.resigned, resignation{g.id, g.term, g.members, c.now + 2*c.limits().Max})
-		c.nextBeat = c.now
+		r := resignation{g.id, g.term, g.members, c.now + 2*c.limits().Max}
+		c.resigned = append(c.resigned, r)
+		c.sendResignation(r)
 	}
 }
 
 func (c *Core) repeatResignations() {
 	c.resigned = slices.DeleteFunc(c.resigned, func(r resignation) bool { return r.until < c.now })
 	for _, r := range c.resigned {
-		payload := (&status{term: r.term}).append(nil)
-		for _, p := range c.peers {
-			if p.reachable && slices.Contains(slices.Concat(r.members.Voters, r.members.Outgoing, r.members.Learners), p.id) {
-				p.control = appendRecord(c.controlFrame(p, len(payload)), kindStatus, r.group, payload)
-			}
+		c.sendResignation(r)
+	}
+}
+
+func (c *Core) sendResignation(r resignation) {
+	payload := (&status{term: r.term}).append(nil)
+	for _, p := range c.peers {
+		if p.reachable && slices.Contains(slices.Concat(r.members.Voters, r.members.Outgoing, r.members.Learners), p.id) {
+			p.control = appendRecord(c.controlFrame(p, len(payload)), kindStatus, r.group, payload)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -17,14 +18,15 @@ import (
 
 // A frame consists of a header and any number of records. A frame without records is a heartbeat.
 //
-//	header  version (1 byte), lane (1), the sender's incarnation (8), and the receiver's incarnation
-//	        if the sender hears it or else zero (8); integers are little-endian
+//	header  version (1 byte), lane (1), the sender's incarnation (8), the receiver's incarnation if
+//	        the sender hears it or else zero (8), and the sender's lag in milliseconds (2); integers
+//	        are little-endian
 //	record  kind (1 byte), then as uvarints the group and the length of the payload, then the payload
 //
 // A record of an unknown kind is skipped.
 const (
 	frameVersion = 1
-	headerLen    = 18
+	headerLen    = 20
 
 	kindMessage  = 1 // a raftpb.Message in protobuf
 	kindStatus   = 2 // see status.append
@@ -39,6 +41,7 @@ var errMalformed = errors.New("malformed frame: check that all hosts run the sam
 type header struct {
 	lane               fabric.Lane
 	incarnation, hears uint64
+	lag                time.Duration
 }
 
 // A Frame holds messages of any number of groups for one host. The caller owns Body.
@@ -144,6 +147,7 @@ func (c *Core) emit(p *peer, lane fabric.Lane, b []byte, ticket uint64) {
 	if p.heard() && !c.stalled {
 		binary.LittleEndian.PutUint64(b[10:], p.incarnation)
 	}
+	binary.LittleEndian.PutUint16(b[18:], uint16(min(c.lag().Milliseconds(), math.MaxUint16)))
 	c.frames = append(c.frames, Frame{p.id, lane, b, ticket})
 	c.stats.FramesSent++
 	c.stats.BytesSent += uint64(len(b))
@@ -221,7 +225,12 @@ func (c *Core) Receive(now time.Duration, from fabric.MemberID, body []byte) err
 	if len(body) < headerLen || body[0] != frameVersion {
 		return errMalformed
 	}
-	h := header{fabric.Lane(body[1]), binary.LittleEndian.Uint64(body[2:]), binary.LittleEndian.Uint64(body[10:])}
+	h := header{
+		lane:        fabric.Lane(body[1]),
+		incarnation: binary.LittleEndian.Uint64(body[2:]),
+		hears:       binary.LittleEndian.Uint64(body[10:]),
+		lag:         time.Duration(binary.LittleEndian.Uint16(body[18:])) * time.Millisecond,
+	}
 	p := c.peer(from)
 	if p == nil || h.incarnation < p.incarnation {
 		return nil

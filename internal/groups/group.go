@@ -41,6 +41,7 @@ type group struct {
 
 	followers []follower    // empty unless the replica leads
 	tickAt    time.Duration // when the leader is ticked next, or never
+	ticks     int           // the ticks since the last sign of progress
 	election  *contest      // nil while there is a usable leader
 	requests  *requests     // nil while there are none
 
@@ -60,8 +61,10 @@ type follower struct {
 	id fabric.MemberID
 	// commit is the commit index that the follower has confirmed. Raft does not track it.
 	commit uint64
-	// incarnation and serial identify the follower's last proposal that the leader has appended.
-	incarnation, serial uint64
+	// incarnation and serials identify the follower's last proposal of each class that the leader has
+	// appended.
+	incarnation uint64
+	serials     [classes]uint64
 }
 
 func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
@@ -125,8 +128,12 @@ func (g *group) match(id fabric.MemberID) uint64 { return g.node.Status().Progre
 // unconfirm makes the leader send a heartbeat to a replica, which may have lost its leader or its
 // commit index.
 func (g *group) unconfirm(id fabric.MemberID) {
-	g.follower(id).commit, g.tickAt = 0, 0
+	g.follower(id).commit = 0
+	g.tickNow()
 }
+
+// tickNow makes a leader that waits for a follower tick when it next runs.
+func (g *group) tickNow() { g.tickAt, g.ticks = 0, 0 }
 
 // step passes a peer's message to raft.
 func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
@@ -157,6 +164,9 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 		if g.state == raft.StateLeader && h.Term == g.term && g.hasMember(from) {
 			f := g.follower(from)
 			f.commit = max(f.commit, m.GetCommit())
+			if h.Type == raftpb.MsgAppResp {
+				g.ticks = 0
+			}
 			if m.GetReject() && m.GetRejectHint() == 0 && g.match(from) > 0 {
 				// The replica is empty, so the leader has counted a late acknowledgement from a deleted
 				// replica on the same host. Raft lowers a match index only in a new term.
@@ -226,6 +236,7 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 		}
 		c.merger.Release()
 		if rd.Messages = nil; !idle {
+			g.ticks = 0
 			c.batch = append(c.batch, s)
 			return rd, true
 		}
@@ -268,24 +279,30 @@ func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 	return voted
 }
 
-// tickLeader ticks a leader that waits for a follower, and lets any other replica sleep.
+// tickLeader ticks a leader that waits for a follower, and lets any other replica sleep. The ticks
+// back off if nothing changes, for example because the follower's host does not have the replica.
 func (c *Core) tickLeader(g *group) {
 	switch {
 	case g.state != raft.StateLeader || g.election != nil || c.replicated(g):
-		g.tickAt = never
-	case g.tickAt == never:
-		g.tickAt = c.now + c.cfg.TickInterval
+		g.tickAt, g.ticks = never, 0
+		return
 	case g.tickAt <= c.now:
-		g.tickAt = c.now + c.cfg.TickInterval
+		g.tickAt = never
 		tick(g)
 	}
+	g.tickAt = min(g.tickAt, c.now+c.cfg.TickInterval<<min(max(g.ticks-eagerTicks, 0), maxBackoff))
 }
 
 // tick ticks the group if it leads. The group's own state may be out of date, and ticking a follower
 // would start raft's random election timer.
 func tick(g *group) {
-	if g.node.BasicStatus().RaftState == raft.StateLeader {
-		g.node.Tick()
+	s := g.node.BasicStatus()
+	if s.RaftState != raft.StateLeader {
+		return
+	}
+	g.node.Tick()
+	if s.LeadTransferee == raft.None { // Raft measures the timeout of a transfer in ticks.
+		g.ticks++
 	}
 }
 

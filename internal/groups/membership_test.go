@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -15,8 +16,7 @@ func TestLeaderForgetsWhatADeletedReplicaAcknowledged(t *testing.T) {
 	leader, follower := c.roles(1)
 	h := c.hosts[follower]
 	c.must(h.RemoveGroup(c.now, 1))
-	h.stores[1] = raft.NewMemoryStorage()
-	c.must(h.AddGroup(c.now, 1, raft.Config{Storage: h.stores[1], Logger: quiet}))
+	c.add(follower, 1, raft.NewMemoryStorage())
 	c.propose(leader, 1, "x")
 	c.run(time.Second)
 	var snapshots uint64
@@ -59,8 +59,7 @@ func TestSoleVoterAnswersNoReadBeforeItCommitsInItsTerm(t *testing.T) {
 	c.must(store.Append([]*raftpb.Entry{{Term: &one, Index: &two}}))
 	c.must(store.SetHardState(&raftpb.HardState{Term: &one, Commit: &one}))
 	h := c.hosts[1]
-	h.stores[1] = store
-	c.must(h.AddGroup(c.now, 1, raft.Config{Storage: store, Logger: quiet}))
+	c.add(1, 1, store)
 	c.turn(1) // It wins the election, and has not stored its first entry yet.
 	g := h.byID[1]
 	if s, _ := h.Status(1); s.RaftState != raft.StateLeader || s.GetCommit() != 1 {
@@ -71,5 +70,77 @@ func TestSoleVoterAnswersNoReadBeforeItCommitsInItsTerm(t *testing.T) {
 		if m.GetType() == raftpb.MsgReadIndexResp {
 			t.Errorf("the learner's read was answered with index %d, but index 2 is committed", m.GetIndex())
 		}
+	}
+}
+
+func TestFollowersReplaceALeaderThatReturnsEmpty(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	c.drop = func(from fabric.MemberID, _ Frame) bool { return from == leader }
+	c.must(c.hosts[leader].RemoveGroup(c.now, 1))
+	c.add(leader, 1, raft.NewMemoryStorage())
+	c.run(0)
+	c.drop = nil
+	c.propose(follower, 1, "x")
+	c.run(time.Second)
+	if len(c.hosts[follower].applied[1]) == 0 {
+		t.Error("the followers have committed nothing")
+	}
+}
+
+func TestLeaderBacksOffWhileAHostLacksItsReplica(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	c.must(c.hosts[follower].RemoveGroup(c.now, 1))
+	c.propose(leader, 1, "x")
+	c.run(10 * time.Second)
+	before := c.hosts[leader].Stats().MessagesSent
+	c.run(10 * time.Second)
+	if n := c.hosts[leader].Stats().MessagesSent - before; n > 20 {
+		t.Errorf("the leader sent %d messages in 10s, want at most 20", n)
+	}
+	c.add(follower, 1, c.hosts[follower].stores[1])
+	c.run(0)
+	c.wantApplied(1, "x")
+}
+
+func (c *cluster) change(at fabric.MemberID, typ raftpb.ConfChangeType, id uint64) error {
+	entryType, data, err := raftpb.MarshalConfChange(&raftpb.ConfChange{Type: &typ, NodeId: &id})
+	c.must(err)
+	return c.hosts[at].Propose(c.now, 1, &raftpb.Entry{Type: &entryType, Data: data}, c.now+time.Minute)
+}
+
+func TestConcurrentConfChangesAreAllApplied(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	c.must(c.change(leader, raftpb.ConfChangeAddLearnerNode, 4))
+	c.must(c.change(leader, raftpb.ConfChangeAddLearnerNode, 5))
+	c.must(c.change(follower, raftpb.ConfChangeAddLearnerNode, 6))
+	c.run(2 * time.Second)
+	if s, _ := c.hosts[leader].Status(1); len(s.Config.Learners) != 3 || c.hosts[leader].Awake(1) {
+		t.Errorf("the configuration is %v and awake is %v, want three learners and a sleeping group", s.Config, c.hosts[leader].Awake(1))
+	}
+}
+
+func TestOnlyALearnerWithALogBecomesAVoter(t *testing.T) {
+	c := newCluster(t, 0)
+	c.add(1, 1, storeAt(1, 1))
+	c.run(time.Second)
+	if err := c.change(1, raftpb.ConfChangeAddNode, 2); !errors.Is(err, ErrNotLearner) {
+		t.Fatalf("adding a voter directly returned %v, want ErrNotLearner", err)
+	}
+	c.must(c.change(1, raftpb.ConfChangeAddLearnerNode, 2))
+	c.run(time.Second)
+	c.must(c.change(1, raftpb.ConfChangeAddNode, 2))
+	c.propose(1, 1, "x")
+	c.run(time.Second)
+	h := c.hosts[1]
+	if g := h.byID[1]; g.hasVoter(2) || len(h.applied[1]) != 1 {
+		t.Fatalf("the members are %+v and %q is applied, want the promotion to wait and the later entry to be applied", g.members, h.applied[1])
+	}
+	c.add(2, 1, storeAt(1, 1))
+	c.run(5 * time.Second)
+	if g := h.byID[1]; !g.hasVoter(2) {
+		t.Errorf("the members are %+v, want the learner to be promoted once it has a log", g.members)
 	}
 }

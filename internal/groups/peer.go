@@ -16,9 +16,10 @@ type peer struct {
 	id          fabric.MemberID
 	incarnation uint64
 	monitor     suspect.Monitor
-	hearsUs     bool // the peer's latest control frame said that it hears this host
-	reachable   bool // the state of the link as the groups know it
-	beatDue     bool // a control frame must be sent even if it is empty
+	lag         time.Duration // the result of the peer's Core.lag, as of its latest control frame
+	hearsUs     bool          // the peer's latest control frame said that it hears this host
+	reachable   bool          // the state of the link as the groups know it
+	beatDue     bool          // a control frame must be sent even if it is empty
 
 	control  []byte // the control frame that is being filled, or nil
 	backlogs map[*group]*backlog
@@ -94,7 +95,7 @@ func (c *Core) heardFrom(p *peer, h header) {
 		p.monitor.Last = c.now // The delay says nothing about the peer.
 	}
 	p.monitor.Alive(c.now, c.cfg.Heartbeat, c.limits())
-	p.hearsUs = h.hears == c.cfg.Incarnation
+	p.hearsUs, p.lag = h.hears == c.cfg.Incarnation, h.lag
 	c.updatePeer(p)
 }
 

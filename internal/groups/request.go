@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -18,8 +20,9 @@ import (
 // A proposal is committed at most once (G2) for these reasons:
 //
 //  1. An attempt enters the log only in its own term, because only that term's leader accepts it.
-//  2. It enters that log at most once, because the leader accepts a host's attempts in the order of
-//     their serial numbers and remembers the last one. The proposer may thus repeat an attempt freely.
+//  2. It enters that log at most once, because the leader accepts a host's attempts of one class in
+//     the order of their serial numbers and remembers the last one. The proposer may thus repeat an
+//     attempt freely.
 //  3. The proposer makes a new attempt only after it has seen a committed entry of a later term, and
 //     no equal entry of the attempt's term before it. Terms never decrease along a log, so the old
 //     attempt can no longer be committed. If a snapshot may contain the attempt, it is abandoned.
@@ -30,11 +33,50 @@ import (
 // An attempt is one try to get an entry into the log.
 type attempt struct {
 	term, serial uint64 // both zero until the attempt is made
-	// after is the serial number of the proposer's previous outstanding attempt in this term, or zero.
-	// The leader waits for that attempt, since it could not accept it after this one.
+	// after is the serial number of the proposer's previous outstanding attempt of the same term and
+	// class, or zero. The leader waits for that attempt, since it could not accept it after this one.
 	after     uint64
 	entryType raftpb.EntryType
 	data      []byte
+}
+
+// Normal entries and configuration changes are ordered separately, so that a change that has to wait
+// does not delay the entries behind it.
+const (
+	classNormal = iota
+	classConfChange
+	classes
+)
+
+func (a *attempt) class() int {
+	if a.entryType == raftpb.EntryNormal {
+		return classNormal
+	}
+	return classConfChange
+}
+
+// newVoters returns the hosts that the attempt would add to the group's voters. Its data must have
+// passed wire.CheckMessage.
+func (a *attempt) newVoters(g *group) (ids []fabric.MemberID) {
+	var cc interface {
+		proto.Message
+		raftpb.ConfChangeI
+	}
+	switch a.entryType {
+	case raftpb.EntryConfChange:
+		cc = &raftpb.ConfChange{}
+	case raftpb.EntryConfChangeV2:
+		cc = &raftpb.ConfChangeV2{}
+	default:
+		return nil
+	}
+	_ = proto.Unmarshal(a.data, cc)
+	for _, change := range cc.AsV2().GetChanges() {
+		if id := fabric.MemberID(change.GetNodeId()); change.GetType() == raftpb.ConfChangeAddNode && id != 0 && !g.hasVoter(id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // append appends the numbers as uvarints, followed by the entry's data.
@@ -97,7 +139,8 @@ func (c *Core) addRequest(g *group) *requests {
 
 // Propose proposes an entry, of which it uses the type and the data. The data must not be modified
 // afterwards. The core waits for a leader and retries until the given time, but the entry may still
-// be committed later.
+// be committed later. A configuration change also waits for the previous change, and for the learners
+// that it promotes to have a log.
 func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Duration) error {
 	g, err := c.lookup(now, id)
 	if err != nil {
@@ -112,6 +155,11 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 	case a.entryType != raftpb.EntryNormal:
 		if err := wire.CheckMessage(a.message(c.cfg.Self), c.cfg.Self); err != nil {
 			return fmt.Errorf("group %d: %w", id, err)
+		}
+		for _, voter := range a.newVoters(g) {
+			if !g.hasMember(voter) {
+				return fmt.Errorf("group %d: host %v: %w", id, voter, ErrNotLearner)
+			}
 		}
 	}
 	q := c.addRequest(g)
@@ -176,7 +224,7 @@ func (c *Core) submit(g *group) {
 func (c *Core) sendRequests(g *group, q *requests, repeat bool) {
 	// A proposal that is retried keeps its place, so the order of serial numbers is restored here.
 	slices.SortStableFunc(q.proposals, func(a, b proposal) int { return compareSerials(a.serial, b.serial) })
-	var after uint64
+	var after [classes]uint64
 	for i := range q.proposals {
 		a := &q.proposals[i].attempt
 		fresh := a.term == 0 || a.term < q.term && c.cfg.Bug == BugEagerRetry
@@ -186,7 +234,7 @@ func (c *Core) sendRequests(g *group, q *requests, repeat bool) {
 		if a.term != q.term {
 			continue // Its outcome in the old term is not known yet.
 		}
-		a.after, after = after, a.serial
+		a.after, after[a.class()] = after[a.class()], a.serial
 		switch {
 		case !fresh && !repeat:
 		case g.lead == c.cfg.Self:
@@ -224,17 +272,24 @@ func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, a *att
 	}
 	f := g.follower(from)
 	if incarnation > f.incarnation {
-		f.incarnation, f.serial = incarnation, 0
+		f.incarnation, f.serials = incarnation, [classes]uint64{}
 	}
-	if a.serial <= f.serial && c.cfg.Bug != BugNoDeduplication || a.after > f.serial {
+	last := &f.serials[a.class()]
+	if a.serial <= *last && c.cfg.Bug != BugNoDeduplication || a.after > *last {
 		return nil
 	}
 	m := a.message(from)
 	if err := wire.CheckMessage(m, from); err != nil {
 		return err
 	}
-	if g.node.Step(m) == nil {
-		f.serial = max(f.serial, a.serial)
+	// An empty replica never votes, so a group that needed its vote could not elect a leader.
+	if slices.ContainsFunc(a.newVoters(g), func(id fabric.MemberID) bool { return g.match(id) == 0 }) && c.cfg.Bug != BugEmptyVoter {
+		return nil
+	}
+	// Raft replaces a configuration change with an empty entry while another change is pending. The
+	// attempt has not entered the log in that case, and the proposer repeats it.
+	if g.node.Step(m) == nil && m.Entries[0].GetType() == a.entryType {
+		*last = max(*last, a.serial)
 	}
 	return nil
 }

@@ -19,17 +19,18 @@ type Snapshot struct {
 // snapshots limits the number and the rate of a host's outgoing snapshots. A group that exceeds a
 // limit is refused before its snapshot is built, so waiting costs no memory.
 type snapshots struct {
-	active  int           // snapshots that raft has fetched and whose transfer has not ended
-	nextAt  time.Duration // the earliest time for another snapshot
-	waiting []*group      // the groups that were refused, oldest first
-	out     []Snapshot
+	active   int           // snapshots that raft has fetched and whose transfer has not ended
+	nextAt   time.Duration // the earliest time for another snapshot
+	resumeAt time.Duration // until when the groups that were last resumed have time to ask
+	waiting  []*group      // the groups that were refused, oldest first
+	out      []Snapshot
 }
 
 func (s *snapshots) deadline(cfg *Config) time.Duration {
 	if len(s.waiting) == 0 || s.active >= cfg.MaxSnapshots {
 		return never
 	}
-	return s.nextAt
+	return max(s.nextAt, s.resumeAt)
 }
 
 // limitedStorage applies the host's limits to a group's calls of Snapshot.
@@ -56,14 +57,19 @@ func (l limitedStorage) Snapshot() (*raftpb.Snapshot, error) {
 	return snap, err
 }
 
-// resumeSnapshots lets the groups that have waited longest ask again. Raft asks when a follower
-// answers a heartbeat.
+// resumeSnapshots lets the groups that have waited longest ask again, one for each free slot. Raft
+// asks when a follower answers a heartbeat.
 func (c *Core) resumeSnapshots() {
 	s := &c.snapshots
-	for len(s.waiting) > 0 && s.active < c.cfg.MaxSnapshots && c.now >= s.nextAt {
+	if c.now < s.deadline(&c.cfg) {
+		return
+	}
+	s.resumeAt = c.now + c.cfg.TickInterval
+	for free := c.cfg.MaxSnapshots - s.active; free > 0 && len(s.waiting) > 0; {
 		g := s.waiting[0]
 		s.waiting[0], s.waiting = nil, s.waiting[1:]
 		if g.wantsSnapshot = false; !g.removed {
+			free--
 			g.tickAt = 0
 			c.touch(g)
 		}
@@ -87,6 +93,7 @@ func (c *Core) Snapshots() []Snapshot {
 // SnapshotSent reports the end of a snapshot's transfer, and whether the peer has received it.
 func (c *Core) SnapshotSent(now time.Duration, id ID, to fabric.MemberID, ok bool) {
 	c.snapshots.active--
+	c.snapshots.resumeAt = 0
 	g, err := c.lookup(now, id)
 	if err != nil {
 		return

@@ -45,6 +45,9 @@ var (
 	ErrGroupExists = groups.ErrGroupExists
 	// ErrBusy means that the group has 4,096 outstanding proposals, or as many reads, on this host.
 	ErrBusy = groups.ErrBusy
+	// ErrNotLearner means that a configuration change makes a voter of a host that is not a learner
+	// in the configuration that this host has applied.
+	ErrNotLearner = groups.ErrNotLearner
 	// ErrTooLarge means that a proposal exceeds 1,023 KiB.
 	ErrTooLarge = groups.ErrTooLarge
 )
@@ -264,8 +267,11 @@ func (h *Host) Propose(ctx context.Context, id GroupID, data []byte) error {
 	return h.propose(ctx, id, &raftpb.Entry{Data: data})
 }
 
-// ProposeConfChange is like Propose, for a change of the group's configuration. Raft ignores a
-// change while an earlier one has not been applied.
+// ProposeConfChange is like Propose, for a change of the group's configuration. A change waits
+// until the previous one has been applied, and may be committed after later calls of Propose.
+//
+// Only a learner can become a voter, because a replica with an empty log never votes. For any other
+// host, ProposeConfChange returns ErrNotLearner. The promotion waits until the learner has a log.
 func (h *Host) ProposeConfChange(ctx context.Context, id GroupID, cc raftpb.ConfChangeI) error {
 	typ, data, err := raftpb.MarshalConfChange(cc)
 	if err != nil {

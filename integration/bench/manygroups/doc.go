@@ -5,8 +5,8 @@
 // to a file and syncs it once. Both use the same transport, and send the messages of all groups to a
 // host together. The baseline (ticked.go) ticks every RawNode every 100 ms, with a heartbeat for each
 // tick, an election timeout of 1 s, and PreVote. It loses proposals when a leader fails, so the
-// program proposes again as soon as it learns of a new leader. It sends raft's messages unchanged,
-// whereas multiraft merges a group's consecutive appends.
+// program proposes again as soon as it learns of a new leader. Both merge a group's consecutive
+// appends.
 //
 // # Measurements
 //

@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/multiraft"
 )
@@ -37,10 +38,11 @@ type tickedHost struct {
 	inputs    chan func()
 	readyC    chan []multiraft.Ready
 
-	nodes []*raft.RawNode // indexed by group
-	dirty []multiraft.GroupID
-	marks []bool            // whether a group is in dirty
-	batch []multiraft.Ready // the outstanding batch
+	nodes  []*raft.RawNode // indexed by group
+	dirty  []multiraft.GroupID
+	marks  []bool            // whether a group is in dirty
+	batch  []multiraft.Ready // the outstanding batch
+	merger wire.Merger
 	// frames holds the frame that is being filled for each host.
 	frames [hosts + 1][]byte
 }
@@ -110,7 +112,8 @@ func (h *tickedHost) collect() {
 }
 
 func (h *tickedHost) send(g multiraft.GroupID, msgs []*raftpb.Message) {
-	for _, m := range msgs {
+	defer h.merger.Release()
+	for _, m := range h.merger.Merge(msgs) {
 		to := int(m.GetTo())
 		b := binary.LittleEndian.AppendUint64(h.frames[to], uint64(g))
 		start := len(b)

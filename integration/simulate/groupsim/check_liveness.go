@@ -12,6 +12,8 @@ const (
 	// livenessBound limits each wait for progress. It covers a ticket timeout, the failure
 	// detector's longest threshold and some elections.
 	livenessBound = 10 * time.Second
+	// livenessBatches is the number of batches by which the bound grows while a disk is overloaded.
+	livenessBatches = 30
 )
 
 // checkMajoritiesCommit checks, while the lasting faults are in place, that every group with a
@@ -21,6 +23,10 @@ func (c *cluster) checkMajoritiesCommit() {
 	// In half of the episodes the groups first have time to fall asleep.
 	c.net.Advance(pick(c, 0, 2*time.Second))
 	c.trace(nil, "checking that connected majorities commit")
+	bound := livenessBound
+	if slices.ContainsFunc(c.hosts, func(h *host) bool { return h.overloadedDisks > 0 }) {
+		bound += livenessBatches * maxOverloadedBatch
+	}
 	proposals := map[*group][]*request{}
 	for _, g := range c.groups {
 		// Some groups are left alone, so that no request helps them to recover.
@@ -32,11 +38,11 @@ func (c *cluster) checkMajoritiesCommit() {
 		}
 		for _, r := range g.members() {
 			if r.host.responsive() {
-				proposals[g] = append(proposals[g], c.propose(r, livenessBound))
+				proposals[g] = append(proposals[g], c.propose(r, bound))
 			}
 		}
 	}
-	c.await(checkLive, livenessBound, func(g *group) string {
+	c.await(checkLive, bound, func(g *group) string {
 		if len(proposals[g]) == 0 || slices.ContainsFunc(proposals[g], (*request).done) || !c.hasConnectedMajority(g) {
 			return ""
 		}

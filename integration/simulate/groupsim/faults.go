@@ -43,6 +43,10 @@ var faultKinds = []faultKind{
 		return func() { c.net.Unstall(a.id) }
 	}},
 	{"slow disk", false, func(_ *cluster, a, _ *host) func() { return increment(&a.slowDisks) }},
+	{"overloaded disk", true, func(_ *cluster, a, _ *host) func() { return increment(&a.overloadedDisks) }},
+	{"overloaded disks everywhere", true, func(c *cluster, _, _ *host) func() {
+		return c.each(func(h *host) func() { return increment(&h.overloadedDisks) })
+	}},
 	{"stalled disk", false, func(_ *cluster, a, _ *host) func() { return increment(&a.stalledDisks) }},
 	{"frame loss", false, func(_ *cluster, a, _ *host) func() { return increment(&a.frameLosses) }},
 	{"frame loss everywhere", false, func(c *cluster, _, _ *host) func() {

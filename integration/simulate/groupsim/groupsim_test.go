@@ -75,6 +75,8 @@ func TestCheckersCatchPlantedBugs(t *testing.T) {
 		{"reads use the local state", checkReads, Config{plant: readLocally}},
 		{"the leader sleeps too early", checkLive, Config{bug: groups.BugEarlySleep}},
 		{"a status is sent only once", checkLive, Config{bug: groups.BugNoStatusResend, faults: only("frame loss everywhere", "exit")}},
+		{"timeouts ignore slow disks", checkLive, Config{bug: groups.BugFixedTimeouts, faults: only("overloaded disks everywhere", "exit")}},
+		{"an empty learner is promoted", checkLive, Config{bug: groups.BugEmptyVoter}},
 		{"leaders never sleep", checkQuiet, Config{bug: groups.BugNoSleep}},
 		{"a host keeps reading", checkQuiet, Config{plant: keepBusy}},
 		{"every replica campaigns", checkRounds, Config{bug: groups.BugNoNominee, faults: only()}},

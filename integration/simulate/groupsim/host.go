@@ -21,6 +21,9 @@ const (
 	maxEvents = 5_000_000
 	// maxRestartDelay bounds the downtime after a crash during a write.
 	maxRestartDelay = 5 * time.Millisecond
+	// maxOverloadedBatch bounds the duration of a batch on an overloaded disk. It is below the time
+	// after which a host counts as stalled.
+	maxOverloadedBatch = 1800 * time.Millisecond
 	// snapshotTicket marks the tickets of snapshots. The other bits are the group's ID.
 	snapshotTicket = 1 << 63
 
@@ -35,7 +38,7 @@ type host struct {
 	syncTime    time.Duration // the mean duration of a sync
 
 	// These fields count the active faults.
-	kills, pauses, slowDisks, stalledDisks, frameLosses, writeCrashes int
+	kills, pauses, slowDisks, overloadedDisks, stalledDisks, frameLosses, writeCrashes int
 
 	process
 }
@@ -184,6 +187,9 @@ func (h *host) beginBatch(batch []groups.Ready) {
 	}
 	if h.slowDisks > 0 {
 		d *= 100
+	}
+	if h.overloadedDisks > 0 {
+		d = c.between(maxOverloadedBatch/2, maxOverloadedBatch)
 	}
 	h.after(d, h.endBatch)
 	if incarnation := h.incarnation; d > 0 && h.writeCrashes > 0 && c.chance(0.3) {

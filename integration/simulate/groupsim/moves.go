@@ -17,6 +17,7 @@ const moveInterval = 100 * time.Millisecond
 type move struct {
 	from, to *host
 	joint    bool // promote and remove in one joint configuration
+	hasty    bool // propose the promotion without waiting for the learner to catch up
 	deleted  bool // the old replica is gone
 	created  bool // the new replica exists
 }
@@ -45,7 +46,7 @@ func (c *cluster) scheduleMoves(d time.Duration) {
 }
 
 func (c *cluster) beginMove(g *group) {
-	m := &move{from: c.anyReplica(g).host, joint: c.chance(0.3)}
+	m := &move{from: c.anyReplica(g).host, joint: c.chance(0.3), hasty: c.chance(0.5)}
 	for m.to = m.from; g.size < numHosts && g.replicas[m.to.id] != nil; {
 		m.to = pick(c, c.hosts...)
 	}
@@ -78,7 +79,7 @@ func (c *cluster) advanceMove(g *group, m *move) {
 		g.move = nil
 	case !slices.Contains(conf.Learners, to):
 		c.proposeConfChange(g, change(raftpb.ConfChangeAddLearnerNode, to))
-	case g.replicas[to].applied < conf.index:
+	case g.replicas[to].applied < conf.index && !m.hasty:
 		// The learner is still catching up.
 	case m.joint && from != to:
 		c.proposeConfChange(g, change(raftpb.ConfChangeAddNode, to), change(raftpb.ConfChangeRemoveNode, from))
