@@ -56,12 +56,8 @@ func (c *cluster) checkFailover() {
 		defer second.kill(true)()
 	}
 
-	c.await(checkLive, failoverBound, func(g *group) string {
-		if g.leader() == nil && c.hasConnectedMajority(g) {
-			return "there is no new leader"
-		}
-		return ""
-	})
+	c.net.Advance(failoverBound)
+	late := slices.IndexFunc(c.groups, func(g *group) bool { return g.leader() == nil && c.hasConnectedMajority(g) })
 	c.net.Advance(failoverBound) // further campaigns count too
 	for _, g := range c.groups {
 		if !c.hasConnectedMajority(g) {
@@ -73,6 +69,9 @@ func (c *cluster) checkFailover() {
 		if g.campaigns > 0 {
 			c.count(fmt.Sprintf("failover elections of %d rounds", g.campaigns))
 		}
+	}
+	if late >= 0 {
+		c.fail(checkLive, c.groups[late], "there was no new leader %v after the failure", failoverBound)
 	}
 	if c.cfg.plant == favorHost {
 		for _, g := range orphans {

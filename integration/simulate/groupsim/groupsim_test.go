@@ -75,7 +75,7 @@ func TestCheckersCatchPlantedBugs(t *testing.T) {
 		{"reads use the local state", checkReads, Config{plant: readLocally}},
 		{"the leader sleeps too early", checkLive, Config{bug: groups.BugEarlySleep}},
 		{"a status is sent only once", checkLive, Config{bug: groups.BugNoStatusResend, faults: only("frame loss everywhere", "exit")}},
-		{"timeouts ignore slow disks", checkLive, Config{bug: groups.BugFixedTimeouts, faults: only("overloaded disks everywhere", "exit")}},
+		{"timeouts ignore slow disks", checkLive, Config{Seed: 40, bug: groups.BugFixedTimeouts, faults: only("overloaded disks everywhere", "exit")}},
 		{"an empty learner is promoted", checkLive, Config{bug: groups.BugEmptyVoter}},
 		{"leaders never sleep", checkQuiet, Config{bug: groups.BugNoSleep}},
 		{"a host keeps reading", checkQuiet, Config{plant: keepBusy}},
@@ -84,7 +84,8 @@ func TestCheckersCatchPlantedBugs(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			// Another checker may notice the bug first, so several seeds are tried.
+			// Another checker may notice the bug first, so several seeds are tried. A test of a rare bug begins
+			// at a seed that is known to show it.
 			others := map[string]int{}
 			for range maxSeeds {
 				if r := Run(test.cfg); r.Failure != nil && r.Failure.Check == test.check {
