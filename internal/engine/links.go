@@ -31,9 +31,9 @@ type LinkConfig struct {
 }
 
 const (
-	// maxLinkPeers is the largest number of peers for which the link table fits into the state that
+	// MaxLinkPeers is the largest number of peers for which the link table fits into the state that
 	// a member publishes. A member that gets more peers stops using relays until it restarts.
-	maxLinkPeers = 31
+	MaxLinkPeers = 31
 	// WarmUpIdleAfter replaces Config.IdleAfter during the warm-up period. Every heartbeat wakes
 	// all peers, and members that start together are short of CPU.
 	WarmUpIdleAfter = 4 * SuspectAfter
@@ -89,7 +89,7 @@ func (e *Engine) linkPeersChanged() {
 	if t == nil {
 		return
 	}
-	if len(e.peers) > maxLinkPeers {
+	if len(e.peers) > MaxLinkPeers {
 		e.links = nil
 		for _, p := range e.peers {
 			e.setLink(p, link{known: true, direct: true})

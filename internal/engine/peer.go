@@ -131,6 +131,12 @@ func (e *Engine) RemovePeer(now ordered.Instant, id fabric.MemberID) {
 	e.linkPeersChanged()
 }
 
+// ForgetPeer discards what the engine remembers of a removed peer, so that a later peer with the
+// same ID does not inherit it.
+func (e *Engine) ForgetPeer(id fabric.MemberID) {
+	e.former = slices.DeleteFunc(e.former, func(f formerPeer) bool { return f.id == id })
+}
+
 func (e *Engine) find(id fabric.MemberID) (int, bool) {
 	return slices.BinarySearchFunc(e.peers, id, func(p *peer, id fabric.MemberID) int {
 		if p.id < id {

@@ -3,7 +3,10 @@ package transport
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
@@ -45,7 +48,26 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 	p := h.peer
 	was := p.isStock()
 	p.newest.Store(&m)
-	can := engine.Features{
+	h.passFeatures()
+	if was != p.isStock() {
+		h.membership.refreshSoon()
+	}
+}
+
+// passFeatures passes the peer's most recent handshake, if there is one, to the engine.
+func (h *controlHandler) passFeatures() {
+	p := h.peer
+	h.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		if m := p.newest.Load(); m != nil {
+			can := engineFeatures(m)
+			can.Audit = can.Audit && !p.control.IsRemote()
+			e.Handshake(now, p.member, m.Incarnation, can)
+		}
+	})
+}
+
+func engineFeatures(m *bootstrap.Process) engine.Features {
+	return engine.Features{
 		Rows:        m.Features&bootstrap.FeatureRowAcks != 0,
 		Elections:   m.Features&bootstrap.FeatureElections != 0,
 		Proposals:   m.Features&bootstrap.FeatureProposals != 0,
@@ -56,10 +78,6 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 		Rollback:    m.Features&bootstrap.FeatureRollback != 0,
 		Audit:       m.Features&bootstrap.FeatureAudit != 0,
 		Ordered:     m.Features&bootstrap.FeatureOrdered != 0,
-	}
-	h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Handshake(now, p.member, m.Incarnation, can) })
-	if was != p.isStock() {
-		h.membership.refreshSoon()
 	}
 }
 
@@ -173,9 +191,12 @@ func (h *controlHandler) Link() bootstrap.Link {
 }
 
 // Relays reports whether the peer is reachable directly, and returns the members that can relay to
-// it, best first.
+// it, best first. Remotes are left out.
 func (h *controlHandler) Relays() (direct bool, relays []fabric.MemberID) {
 	p := h.peer
 	r := h.driver.reach(p)
-	return r.Direct, r.Relays
+	return r.Direct, slices.DeleteFunc(r.Relays, func(id fabric.MemberID) bool {
+		via := h.driver.peers.get(types.ID(id))
+		return via == nil || via.control.IsRemote()
+	})
 }

@@ -1,18 +1,13 @@
 package transport
 
 import (
-	"bytes"
 	"errors"
-	"io"
-
-	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
 // This file carries opaque frames for a program that does not consist of a single raft group. The
@@ -91,16 +86,7 @@ func (t *Transport) SendSnapshotData(m *raftpb.Message, done func(error)) {
 		done(errMemberNotFound)
 		return
 	}
-	data := m.GetSnapshot().GetData()
-	head := &raftpb.Message{
-		Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context,
-		Snapshot: &raftpb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()},
-	}
-	t.snapshots.sendFrames(p, &snapshot.Message{
-		Message:    head,
-		ReadCloser: io.NopCloser(bytes.NewReader(data)),
-		TotalSize:  int64(proto.Size(head) + len(data)),
-	}, done)
+	t.snapshots.sendFrames(p, splitData(m), done)
 }
 
 // deliverOpaque passes an opaque frame to the program.

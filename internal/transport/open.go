@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -35,8 +34,7 @@ type Network struct {
 	// Dial connects to the host:port of a peer's URL. As with net.Dialer, ctx limits only the dial
 	// and not the connection. Dial must be safe for concurrent use. If it is nil, TCP is used.
 	//
-	// A peer is considered to have exited when its connections end and further dials fail at once.
-	// Dial should therefore not wait for a peer to come back.
+	// Only an error that matches syscall.ECONNREFUSED shows that no process serves addr.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// TLS, if not nil, is used both to accept and to dial connections, including relayed ones. Set
 	// its ClientAuth and ClientCAs to keep out clients that are not members.
@@ -102,6 +100,7 @@ func Open(id uint64, n Network, cfg Config, r Raft, errorC chan error) (_ *Trans
 		ErrorC:    errorC,
 		Config:    n.complete(cfg),
 		dial:      n.Dial,
+		inMemory:  true,
 	}
 	if n.TLS != nil {
 		t.tls = n.TLS.Clone()
@@ -192,29 +191,4 @@ func (t *Transport) serve(l net.Listener) {
 		default:
 		}
 	})
-}
-
-// maxRemotes limits the peers that were added because they dialed this member.
-const maxRemotes = 16
-
-// addRemotePeer makes a peer of an unknown member that has dialed this one. A member that missed a
-// configuration change needs that to hear from a leader that the change added. It does nothing if
-// the URLs are unusable, or if the program has recently removed the member.
-func (t *Transport) addRemotePeer(id types.ID, us []string) {
-	urls, err := types.NewURLs(us)
-	if err != nil || id == 0 || id == t.ID || slices.ContainsFunc(urls, func(u url.URL) bool { return u.Scheme != t.URLs[0].Scheme }) {
-		return
-	}
-	t.peers.mu.Lock()
-	defer t.peers.mu.Unlock()
-	if t.peers.stopped || t.peers.get(id) != nil || t.peers.removed.has(id) {
-		return
-	}
-	if len(t.peers.remotes) == maxRemotes {
-		oldest := t.peers.remotes[0]
-		t.removePeer(oldest)
-		t.peers.removed.drop(oldest)
-	}
-	t.addPeer(id, urls, us)
-	t.peers.remotes = append(t.peers.remotes, id)
 }

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -19,6 +20,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/testlog"
+	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
 // listenAll returns the networks of members 1 to n, which listen on loopback.
@@ -68,37 +70,19 @@ func TestOpenUsesUDPByDefault(t *testing.T) {
 	deliverOnce(t, nodes[0], nodes[1])
 }
 
-// A member that missed the addition of the leader must still hear from it.
-func TestOpenedMemberAcceptsUnknownMember(t *testing.T) {
-	networks := listenAll(t, "http", 2)
-	networks[0].Peers = map[uint64]string{1: networks[0].Peers[1]}
-	nodes := openAll(t, Config{}, networks)
-	eventually(t, "member 1 adds member 2", func() bool { return nodes[0].dv.peer(2) != nil })
-	onRoute(t, FabricUDP, nodes...)
-	deliverOnce(t, nodes[1], nodes[0])
-	deliverOnce(t, nodes[0], nodes[1])
-}
-
-func TestUnknownMembersAreBoundedAndRemovedOnesStayOut(t *testing.T) {
-	tr := openAll(t, Config{}, listenAll(t, "http", 1))[0].dv
-	urls := []string{"http://127.0.0.1:1"}
-	tr.AddRemote(2, urls)
-	tr.AddPeer(2, []string{"http://127.0.0.1:2"})
-	for id := range types.ID(2 * maxRemotes) {
-		tr.AddRemote(100+id, urls)
-	}
-	if got := len(tr.peers.all()); got != maxRemotes+1 {
-		t.Errorf("the member has %d peers, want %d", got, maxRemotes+1)
-	}
-	if p := tr.peer(2); p == nil || p.control.URLs()[0] != "http://127.0.0.1:2" {
-		t.Error("the peer that the program added was evicted, or kept the URL that it had announced")
-	}
-	tr.RemovePeer(2)
-	tr.AddRemote(2, urls)
-	tr.AddRemote(3, []string{"not a URL"})
-	if tr.peer(2) != nil || tr.peer(3) != nil {
-		t.Error("a removed member or one with an invalid URL became a peer")
-	}
+func TestOpenedMemberSendsSnapshotLargerThanMessageLimit(t *testing.T) {
+	nodes := openAll(t, Config{Fabrics: []string{FabricStream}}, listenAll(t, "http", 2))
+	onRoute(t, FabricStream, nodes...)
+	m := beatMsg(1, 2, 5)
+	m.Type, m.Context = raftpb.MsgSnap.Enum(), []byte("note")
+	m.Snapshot = &raftpb.Snapshot{Data: bytes.Repeat([]byte("abc"), snapshot.MaxMessage/3+1), Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(9))}}
+	nodes[0].dv.Send([]*raftpb.Message{m})
+	to := nodes[1].raft
+	to.wait(t, "the snapshot arrives", func() bool {
+		return to.has(func(got *raftpb.Message) bool {
+			return bytes.Equal(got.GetSnapshot().GetData(), m.Snapshot.Data) && string(got.Context) == "note"
+		})
+	})
 }
 
 // mutualTLS returns a configuration that accepts only its own new certificate.

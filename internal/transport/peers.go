@@ -25,8 +25,8 @@ type peerSet struct {
 	list    atomic.Pointer[[]*peer] // sorted by id
 	mu      sync.Mutex              // serializes changes to list and guards the fields below
 	removed removedPeers
-	remotes []types.ID // the peers that addRemotePeer added and AddPeer has not, oldest first
-	stopped bool       // set by Stop
+	remotes []*peer // oldest first; see remotes.go
+	stopped bool    // set by Stop
 }
 
 func (s *peerSet) all() []*peer {
@@ -63,13 +63,9 @@ func (s *peerSet) remove(p *peer) {
 	s.replace(func(list []*peer) []*peer { return slices.DeleteFunc(list, func(o *peer) bool { return o == p }) })
 }
 
-// dropRemote removes id from remotes and reports whether it was there. The caller must hold mu.
-func (s *peerSet) dropRemote(id types.ID) bool {
-	i := slices.Index(s.remotes, id)
-	if i >= 0 {
-		s.remotes = slices.Delete(s.remotes, i, i+1)
-	}
-	return i >= 0
+// unlistRemote removes p from remotes, if it is there. The caller must hold mu.
+func (s *peerSet) unlistRemote(p *peer) {
+	s.remotes = slices.DeleteFunc(s.remotes, func(o *peer) bool { return o == p })
 }
 
 // AddPeer adds a peer with the given URLs, unless it already exists. Like rafthttp, it panics if a
@@ -81,28 +77,31 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 		panic("transport stopped")
 	}
 	p := t.peers.get(id)
-	if p != nil && !t.peers.dropRemote(id) {
+	if p != nil && !p.control.IsRemote() {
 		return
 	}
 	urls, err := types.NewURLs(us)
 	if err != nil {
 		t.lg.Panic("invalid peer URLs", zap.Strings("urls", us), zap.Error(err))
 	}
-	if p == nil {
-		t.addPeer(id, urls, us)
-	} else if !slices.Equal(p.control.URLs(), urls.StringSlice()) {
-		t.audit.SetPeer(p.member, us)
-		p.updateURLs(urls)
+	if p != nil {
+		if slices.Equal(p.control.URLs(), urls.StringSlice()) {
+			t.promoteRemote(p)
+			return
+		}
+		t.dropRemote(p) // Whoever is at the other URL must not keep its connections.
 	}
-}
-
-// addPeer adds a new peer. urls is the parsed form of us. The caller must hold peers.mu.
-func (t *Transport) addPeer(id types.ID, urls types.URLs, us []string) {
+	t.trimRemotes(maxRemotes)
 	if !t.cfg.RequireFabric {
 		t.inner.AddPeer(id, us)
 	}
-	p := t.newPeer(id, urls)
+	p = t.newPeer(id, urls)
 	t.audit.SetPeer(p.member, us)
+	t.addPeer(p)
+}
+
+// addPeer adds and starts a new peer. The caller must hold peers.mu.
+func (t *Transport) addPeer(p *peer) {
 	same := t.peers.removed.restore(p)
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, same) })
 	t.peers.add(p)
@@ -148,14 +147,16 @@ func (t *Transport) startPeer(p *peer) {
 }
 
 // AddRemote adds a member that is not a peer yet but can help this member to catch up. It is
-// reached over the fallback only. Without a fallback, it becomes a peer until it is removed or more
-// than maxRemotes others have been added in this way.
+// reached over the fallback only. Without a fallback, it becomes a peer with the restrictions that
+// remotes.go describes. With Config.Frames it is ignored, because such a program adds every host
+// itself.
 func (t *Transport) AddRemote(id types.ID, us []string) {
-	if t.hasFallback {
+	switch {
+	case t.hasFallback:
 		t.inner.AddRemote(id, us)
-		return
+	case t.cfg.Frames == nil:
+		t.addRemote(id, us)
 	}
-	t.addRemotePeer(id, us)
 }
 
 // RemovePeer removes a peer and drops the messages in flight to it.
@@ -166,20 +167,24 @@ func (t *Transport) RemovePeer(id types.ID) {
 }
 
 func (t *Transport) removePeer(id types.ID) {
-	p := t.peers.get(id)
-	if p != nil {
-		t.peers.remove(p)
-		t.peers.dropRemote(id)
-		p.stop() // Stop first, because the peer's goroutines may still open sessions.
-		for _, r := range t.ports.list {
-			r.removePeer(p.member)
-		}
-		t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
+	if p := t.peers.get(id); p != nil {
+		t.disconnect(p)
 		t.peers.removed.remember(p)
 		t.audit.SetPeer(p.member, nil)
-		t.membership.refreshSoon()
 	}
 	t.inner.RemovePeer(id)
+}
+
+// disconnect reverses addPeer. The caller must hold peers.mu.
+func (t *Transport) disconnect(p *peer) {
+	t.peers.remove(p)
+	t.peers.unlistRemote(p)
+	p.stop() // Stop first, because the peer's goroutines may still open sessions.
+	for _, r := range t.ports.list {
+		r.removePeer(p.member)
+	}
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
+	t.membership.refreshSoon()
 }
 
 // RemoveAllPeers removes every peer.

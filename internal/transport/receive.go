@@ -60,7 +60,9 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 			latest = f.Timestamp
 		}
 		if wire.IsAuditFrame(f) {
-			r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AuditFrame(now, from, f.Body, direct) })
+			if !p.control.IsRemote() {
+				r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AuditFrame(now, from, f.Body, direct) })
+			}
 		} else if m, err := r.decode(p, &in.Decoder, f); err != nil {
 			p.refuse(err)
 		} else if m != nil {

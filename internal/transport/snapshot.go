@@ -1,9 +1,11 @@
 package transport
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -32,15 +34,18 @@ type snapshotter struct {
 	driver    *driver
 	stepper   *stepper
 	transfers *snapshot.Transfers
+	inMemory  bool
 }
 
-// start prepares for transfers. Received databases are saved with store.
-func (ss *snapshotter) start(store snapshot.Store) {
+// start prepares for transfers. Received databases are saved with store, or become the data of
+// their snapshots if inMemory is true.
+func (ss *snapshotter) start(store snapshot.Store, inMemory bool) {
+	ss.inMemory = inMemory
 	ss.transfers = snapshot.New(snapshot.Config{
 		Self:        ss.self(),
 		Logger:      ss.lg,
 		Snapshotter: store,
-		InMemory:    ss.cfg.Frames != nil,
+		InMemory:    inMemory,
 		Process:     ss.stepper.step,
 		Window:      ss.cfg.SnapshotWindow,
 		Stall:       ss.cfg.SnapshotStallTimeout,
@@ -84,7 +89,22 @@ func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
 		ss.inner.Send([]*raftpb.Message{p.withProof(m)})
 		return
 	}
-	ss.sendFrames(p, &snapshot.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
+	whole := &snapshot.Message{Message: m, TotalSize: int64(proto.Size(m))}
+	if ss.inMemory {
+		whole = splitData(m)
+	}
+	ss.sendFrames(p, whole, func(error) {})
+}
+
+// splitData returns the MsgSnap m with its data as a separate database, which may be larger than
+// snapshot.MaxMessage.
+func splitData(m *raftpb.Message) *snapshot.Message {
+	data := m.GetSnapshot().GetData()
+	head := &raftpb.Message{
+		Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context,
+		Snapshot: &raftpb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()},
+	}
+	return &snapshot.Message{Message: head, ReadCloser: io.NopCloser(bytes.NewReader(data)), TotalSize: int64(proto.Size(head) + len(data))}
 }
 
 // sendFrames sends a snapshot in chunks over a fabric, and reports the result to raft as rafthttp

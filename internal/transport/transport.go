@@ -51,7 +51,8 @@ type Transport struct {
 	// Config holds the settings that rafthttp does not have.
 	Config Config
 
-	// Open sets these fields from its Network.
+	// Open sets these fields.
+	inMemory    bool // snapshots are sent from and received into raftpb.Snapshot.Data, in chunks
 	dial        func(ctx context.Context, addr string) (net.Conn, error)
 	tls         *tls.Config
 	closeServer func()
@@ -79,7 +80,7 @@ func (t *Transport) Start() error {
 	if err := t.inner.Start(&t.fallback); err != nil {
 		return err
 	}
-	t.snapshots.start(t.Snapshotter)
+	t.snapshots.start(t.Snapshotter, t.inMemory || t.cfg.Frames != nil)
 	err := t.ports.open(t.newReceiver)
 	if err == nil {
 		err = t.initEngine()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"syscall"
 	"testing"
 	"time"
 
@@ -119,6 +120,32 @@ func TestClosedListenerRefusesDialsAndKeepsConnections(t *testing.T) {
 	}()
 	if got, err := io.ReadAll(accepted); err != nil || string(got) != "last words" {
 		t.Errorf("read %q, %v, want what was written before Close", got, err)
+	}
+}
+
+func TestDialErrorIsRefusalOnlyIfNoMemberListens(t *testing.T) {
+	for name, c := range map[string]struct {
+		breakIt func(*server)
+		refused bool
+	}{
+		"closed listener": {func(s *server) { s.listener.Close() }, true},
+		"closed client":   {func(s *server) { s.client.Close() }, false},
+		"stopped server": {func(s *server) {
+			dialed, accepted := s.connect(t) // Stop closes the port only once the server is serving.
+			s.Stop()
+			dialed.Read(make([]byte, 1))
+			dialed.Close()
+			accepted.Close()
+		}, true},
+	} {
+		s := startServer(t)
+		c.breakIt(s)
+		if _, err := s.dial(t.Context()); err == nil || errors.Is(err, syscall.ECONNREFUSED) != c.refused {
+			t.Errorf("%s: dial = %v, want an error that is a refusal: %v", name, err, c.refused)
+		}
+	}
+	if err := markRefused(status.Error(codes.Unavailable, "authentication handshake failed")); errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("%v is a refusal", err)
 	}
 }
 

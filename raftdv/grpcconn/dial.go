@@ -4,18 +4,25 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
+	"syscall"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
 // Dialer returns a function that connects to the listener that [Listen] has registered on another
 // member's server. The function is safe for concurrent use. Its context limits only the dial, and its
-// errors wrap the error from clientConn or the gRPC status.
+// errors wrap the error from clientConn or the gRPC status. If the other member's port refuses
+// connections or its listener is closed, they also match syscall.ECONNREFUSED.
 //
 // clientConn returns the program's client connection for addr, the host and port of a member's URL.
 // It is called concurrently and for every dial, so it should not create a new connection each time.
-// This package never closes the result. opts apply to every call of [Method].
+// addr may have been announced by any client that can call [Method], so clientConn should return an
+// error for a host to which it would not send its credentials. This package never closes the result.
+// opts apply to every call of [Method].
 func Dialer(clientConn func(addr string) (grpc.ClientConnInterface, error), opts ...grpc.CallOption) func(ctx context.Context, addr string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		cc, err := clientConn(addr)
@@ -24,7 +31,7 @@ func Dialer(clientConn func(addr string) (grpc.ClientConnInterface, error), opts
 		}
 		s, cancel, err := open(ctx, cc, opts)
 		if err != nil {
-			return nil, fmt.Errorf("grpcconn: dial %s: %w", addr, err)
+			return nil, fmt.Errorf("grpcconn: dial %s: %w", addr, markRefused(err))
 		}
 		c := newConn(unknownAddress, address(addr), cancel)
 		go func() {
@@ -37,6 +44,16 @@ func Dialer(clientConn func(addr string) (grpc.ClientConnInterface, error), opts
 		}()
 		return c, nil
 	}
+}
+
+// markRefused makes err match syscall.ECONNREFUSED if it shows that no member is listening. gRPC
+// keeps only the text of a failed connection attempt.
+func markRefused(err error) error {
+	s := status.Convert(err)
+	if s.Code() == codes.Unavailable && (s.Message() == stoppedMessage || strings.Contains(s.Message(), syscall.ECONNREFUSED.Error())) {
+		return fmt.Errorf("%w (%w)", err, syscall.ECONNREFUSED)
+	}
+	return err
 }
 
 // open starts a call and waits until the server has accepted it. The stream outlives ctx, and must be

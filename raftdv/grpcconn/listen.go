@@ -20,6 +20,9 @@ const Method = "/" + serviceName + "/" + methodName
 
 const serviceName, methodName = "raftdv.v1.Peer", "Connect"
 
+// stoppedMessage is the status message of a call to a closed listener. Dialers recognize it.
+const stoppedMessage = "the raftdv member on this server has stopped"
+
 // Listen registers the service on s, and returns the listener for the connections that a [Dialer]
 // opens to it. Like any registration, it must be called before s serves, and only once.
 //
@@ -54,7 +57,7 @@ func (l *listener) serve(_ any, s grpc.ServerStream) error {
 	select {
 	case l.conns <- c:
 	case <-l.closed:
-		return status.Error(codes.Unavailable, "the raftdv member on this server has stopped")
+		return status.Error(codes.Unavailable, stoppedMessage)
 	case <-s.Context().Done():
 		return status.FromContextError(s.Context().Err()).Err()
 	}

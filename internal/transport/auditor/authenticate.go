@@ -1,6 +1,7 @@
 package auditor
 
 import (
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -66,14 +67,31 @@ func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 	}
 	s.mu.Unlock()
 	// A key that came directly from its member is accepted. A forwarded key needs a certificate
-	// check, which is impossible without a CA and unsafe with a revocation list, because Verify
-	// ignores such lists.
-	if firstHand || s.cfg.TLS.TrustedCAFile == "" || s.cfg.TLS.CRLFile != "" {
-		return firstHand
+	// check.
+	if firstHand {
+		return true
 	}
-	var err error
-	r.Roots, err = tlsutil.NewCertPool([]string{s.cfg.TLS.TrustedCAFile})
-	return err == nil && k.Verify(&r) == nil
+	r.Roots = s.roots()
+	return r.Roots != nil && k.Verify(&r) == nil
+}
+
+// roots returns the CAs that certify forwarded keys, or nil if there are none. It also returns nil
+// if TLS has a revocation list or a verification callback, because Key.Verify would ignore them.
+func (s *Service) roots() *x509.CertPool {
+	if c := s.cfg.TLSConfig; c != nil {
+		if c.InsecureSkipVerify || c.VerifyPeerCertificate != nil || c.VerifyConnection != nil {
+			return nil
+		}
+		return c.RootCAs
+	}
+	if s.cfg.TLS.TrustedCAFile == "" || s.cfg.TLS.CRLFile != "" {
+		return nil
+	}
+	roots, err := tlsutil.NewCertPool([]string{s.cfg.TLS.TrustedCAFile})
+	if err != nil {
+		return nil
+	}
+	return roots
 }
 
 func (s *Service) loadAddresses() map[fabric.MemberID][]string {

@@ -22,7 +22,8 @@ type Config struct {
 	// URLs are this member's peer URLs.
 	URLs []string
 	TLS  transport.TLSInfo
-	// TLSConfig, if not nil, is used instead of TLS. Its first certificate signs this member's key.
+	// TLSConfig, if not nil, is used instead of TLS. Its first certificate signs this member's key,
+	// and its RootCAs certify the keys of others.
 	TLSConfig *tls.Config
 	// Dir stores evidence and the first known address of each member. If it is empty, nothing is
 	// persisted.

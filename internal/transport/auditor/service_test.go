@@ -1,6 +1,8 @@
 package auditor
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"os"
 	"path/filepath"
 	"testing"
@@ -69,6 +71,31 @@ func TestSigningKeyIsAcceptedOnlyFromItsOwnerOrWithUniqueCertificate(t *testing.
 		c.change(s)
 		if k := s.newSigner(2).Key; s.owns(k, true) != c.firstHand || s.owns(k, false) != c.secondHand {
 			t.Errorf("%s: owns() = %v for a direct key and %v for a relayed key", c.name, s.owns(k, true), s.owns(k, false))
+		}
+	}
+}
+
+func TestForwardedKeyIsVerifiedWithRootsOfTLSConfig(t *testing.T) {
+	info := certificate(t, "192.0.2.2:1")
+	cert, err := tls.LoadX509KeyPair(info.CertFile, info.KeyFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	roots := x509.NewCertPool()
+	roots.AddCert(cert.Leaf)
+	for name, c := range map[string]struct {
+		config *tls.Config
+		want   bool
+	}{
+		"its CA":       {&tls.Config{RootCAs: roots}, true},
+		"another CA":   {&tls.Config{RootCAs: x509.NewCertPool()}, false},
+		"system roots": {&tls.Config{}, false},
+		"callback":     {&tls.Config{RootCAs: roots, VerifyConnection: func(tls.ConnectionState) error { return nil }}, false},
+	} {
+		c.config.Certificates = []tls.Certificate{cert}
+		s := start(Config{TLSConfig: c.config})
+		if got := s.owns(s.newSigner(2).Key, false); got != c.want {
+			t.Errorf("%s: owns() = %v for a forwarded key, want %v", name, got, c.want)
 		}
 	}
 }

@@ -284,7 +284,7 @@ func (p *Peer) readResponse(resp *http.Response) (*hello, error) {
 	}
 	reason := responseText(resp)
 	switch {
-	case resp.StatusCode == http.StatusGone:
+	case resp.StatusCode == http.StatusGone && !p.IsRemote():
 		select {
 		case p.l.cfg.ErrorC <- ErrRemoved:
 		default: // The channel is full, so an error has already been reported.

@@ -61,22 +61,30 @@ func (cfg *Config) serverTLS() (*tls.Config, error) {
 func (cfg *Config) customDial(ctx context.Context, _, addr string) (net.Conn, error) {
 	conn, err := cfg.Dial(ctx, addr)
 	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return nil, err
 	case err != nil:
-		return nil, asReset(err)
+		return nil, &customDialError{err}
 	case socketUnder(conn) != nil:
 		return conn, nil
 	}
 	return &customConn{Conn: conn}, nil
 }
 
-// asReset makes an error of a custom dialer or connection match ECONNRESET, unless it is a timeout
-// or already has a meaning for the liveness probe. Such an error shows that something ended the
-// connection but not what did, so the probe requires several in a row, as it does for a proxy.
+// A customDialError is an error of Config.Dial other than a refused connection. Whatever it wraps,
+// its cause may be local, such as a missing file or a closed client, so it never shows that the peer
+// has exited.
+type customDialError struct{ error }
+
+func (e *customDialError) Unwrap() error { return e.error }
+
+// asReset makes an error of a custom connection match ECONNRESET, unless it is a timeout or already
+// has a meaning for the liveness probe. Such an error shows that something ended the connection but
+// not what did, so it starts the probe.
 func asReset(err error) error {
 	var timeout interface{ Timeout() bool }
 	_, system := errors.AsType[syscall.Errno](err)
-	_, lookup := errors.AsType[*net.DNSError](err)
-	if err == nil || err == io.EOF || system || lookup || errors.Is(err, context.Canceled) || errors.As(err, &timeout) && timeout.Timeout() {
+	if err == io.EOF || system || errors.Is(err, context.Canceled) || errors.As(err, &timeout) && timeout.Timeout() {
 		return err
 	}
 	return fmt.Errorf("%w (%w)", err, syscall.ECONNRESET)

@@ -3,19 +3,25 @@ package bootstrap
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"net"
 	"os"
 	"syscall"
 	"testing"
 )
 
-func TestOnlyPromptFailuresOfCustomDialSuggestExit(t *testing.T) {
+func TestOnlyRefusalOfCustomDialShowsExit(t *testing.T) {
 	for name, c := range map[string]struct {
 		err   error
 		dials int // how many failed dials show that the peer has exited, or 0 if none do
 	}{
 		"refused":     {syscall.ECONNREFUSED, 1},
-		"unknown":     {errors.New("unavailable"), closedDials},
+		"unknown":     {errors.New("unavailable"), 0},
+		"wrapped":     {fmt.Errorf("dial: %w", syscall.ECONNREFUSED), 1},
+		"reset":       {syscall.ECONNRESET, 0},
+		"EOF":         {io.EOF, 0},
+		"no file":     {os.ErrNotExist, 0},
 		"timeout":     {os.ErrDeadlineExceeded, 0},
 		"canceled":    {context.Canceled, 0},
 		"unreachable": {syscall.EHOSTUNREACH, 0},
@@ -24,8 +30,13 @@ func TestOnlyPromptFailuresOfCustomDialSuggestExit(t *testing.T) {
 		cfg := Config{Dial: func(context.Context, string) (net.Conn, error) { return nil, c.err }}
 		probe, got := livenessProbe{active: true}, 0
 		for i := 1; i <= probeDials && got == 0; i++ {
-			if _, err := cfg.customDial(t.Context(), "tcp", "peer:1"); probe.failed(err, false) {
+			_, err := cfg.customDial(t.Context(), "tcp", "peer:1")
+			died := probe.failed(err, false)
+			if died {
 				got = i
+			}
+			if probe.noProcess(err) != died {
+				t.Errorf("%s: noProcess() = %v after %d dials, want %v", name, !died, i, died)
 			}
 		}
 		if got != c.dials {

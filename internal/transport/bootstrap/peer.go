@@ -71,6 +71,7 @@ type Peer struct {
 	redial         chan struct{}  // signaled when the peer dials this member or its URLs change
 	refused        rate.Sometimes // limits log messages about rejected dials, which recur ten times a second
 	paused         atomic.Bool
+	remote         atomic.Bool
 	authenticating atomic.Bool
 	probe          livenessProbe
 	relay          relay
@@ -172,6 +173,13 @@ func (p *Peer) Pause(on bool) {
 		p.l.relayConns.cut(p.id)
 	}
 }
+
+// SetRemote records whether the peer is known only from its own dial. Such a peer cannot request
+// relay connections, and is not believed if it reports that this member was removed.
+func (p *Peer) SetRemote(on bool) { p.remote.Store(on) }
+
+// IsRemote returns the value last passed to SetRemote, or false.
+func (p *Peer) IsRemote() bool { return p.remote.Load() }
 
 // Update replaces the peer's URLs. Connections and keys from a former URL remain in use until the
 // peer responds at a new URL, because an operator usually restarts the peer only afterwards, for

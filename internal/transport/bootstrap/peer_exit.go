@@ -58,7 +58,7 @@ func (d *livenessProbe) answered(incarnation uint64) (died bool) {
 // peer is still connected in another way.
 func (d *livenessProbe) failed(err error, alive bool) (died bool) {
 	d.dials++
-	sign := d.active && isDeath(err)
+	sign := d.active && (isDeath(err) || isCustom(err)) // A refusal may follow either.
 	died = sign && !alive && d.noProcess(err)
 	d.active, d.reported = d.active && !died, d.reported || died
 	d.immediate = sign && !died && d.dials < probeDials
@@ -80,11 +80,16 @@ func (e *responseError) Unwrap() error { return e.error }
 // the peer died. That is the case if the connection was refused, closed or rejected, either by an
 // exiting process or by a proxy in front of it. Timeouts and routing errors are inconclusive.
 func isDeath(err error) bool {
-	if errors.Is(err, errConnected) || errors.Is(err, ErrRemoved) {
+	if errors.Is(err, errConnected) || errors.Is(err, ErrRemoved) || isCustom(err) {
 		return false
 	}
 	var answer *responseError
 	return errors.As(err, &answer) || isCutShort(err) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
+}
+
+func isCustom(err error) bool {
+	_, ok := errors.AsType[*customDialError](err)
+	return ok
 }
 
 // isCutShort reports whether a dial's connection was closed before a response arrived.

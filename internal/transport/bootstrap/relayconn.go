@@ -88,6 +88,8 @@ func (p *Peer) serveVia(w http.ResponseWriter, r *http.Request, theirs *hello) *
 		return &refusal{http.StatusForbidden, err}
 	case !proven:
 		return refuse(http.StatusForbidden, "relay request of member %s is not authenticated: retry after this member has dialed it", p.id)
+	case p.IsRemote():
+		return refuse(http.StatusForbidden, "member %s is not in the configuration of member %s: retry after that member has caught up", p.id, self)
 	case here && !p.paused.Load():
 		return p.serveInner(w, r)
 	case to == nil || to == p:

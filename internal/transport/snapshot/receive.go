@@ -71,7 +71,7 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 	case size != noDatabase && size > math.MaxInt64:
 		return nil, fmt.Errorf("invalid snapshot size %d", size)
 	case size != noDatabase && ts.cfg.InMemory && size > MaxInMemory:
-		return nil, fmt.Errorf("snapshot has %d bytes, the limit is %d: split the group", size, MaxInMemory)
+		return nil, fmt.Errorf("snapshot has %d bytes, the limit is %d: keep the state smaller, or split it among groups", size, MaxInMemory)
 	case size != noDatabase && !ts.cfg.InMemory && ts.cfg.Snapshotter == nil:
 		return nil, fmt.Errorf("member %s cannot store database snapshots: no Snapshotter is configured", self)
 	}
