@@ -10,6 +10,17 @@ import (
 
 // Network describes how a member reaches the other members of its cluster, and where the transport
 // keeps its state.
+//
+// Peers is not an access list. As with etcd's rafthttp, whoever can connect to the listener can send
+// raft messages, and can thereby read and replace the replicated data. ClusterID is not a secret. Keep
+// others out with mutual TLS from a CA that certifies only members, or with the program's own
+// authentication in Listener and Dial. A removed member is refused under its own ID, but can claim
+// another one for as long as its credentials are valid.
+//
+// A [Node] that has missed a configuration change must hear from a leader that it does not know. It
+// therefore accepts up to 16 unknown members, and dials the URLs that they announce. They take no
+// part in relays or in the audit, and are dropped within 10s if they do not respond. A host of
+// package multiraft accepts no unknown hosts. SECURITY.md has the details.
 type Network struct {
 	// ClusterID identifies the cluster. Members with different values refuse each other's
 	// connections.
@@ -21,11 +32,20 @@ type Network struct {
 	// it is nil, the member listens on the host and port of its own URL.
 	Listener net.Listener
 	// Dial opens a connection to addr, the host and port of another member's URL. It must be safe
-	// for concurrent use. If it is nil, TCP is used.
+	// for concurrent use. If it is nil, TCP is used. addr may have been announced by an unknown
+	// member; return an error to refuse it.
+	//
+	// Return an error that matches syscall.ECONNREFUSED if, and only if, no member listens at addr.
+	// The failure of that member is then detected at once. After any other error, it is detected by
+	// the member's silence.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// TLS is used both to accept and to open connections. To authenticate the members, set
-	// Certificates, RootCAs, ClientCAs and ClientAuth. If it is nil, traffic is neither encrypted
-	// nor authenticated.
+	// Certificates, RootCAs, ClientCAs and ClientAuth. ClientAuth must then be
+	// tls.RequireAndVerifyClientCert. If TLS is nil, members are not authenticated and their
+	// connections are not encrypted.
+	//
+	// The audit verifies the signing keys that a member forwards for another one with RootCAs. It
+	// accepts a key only from its owner if RootCAs is nil or verification is customized.
 	TLS *tls.Config
 	// Fabrics lists the ways to carry messages, in order of preference. The default is "udp", then
 	// "stream". If Dial is set, the default is "stream" alone, so that all traffic uses the

@@ -5,38 +5,34 @@ import (
 	"fmt"
 	"log"
 	"net"
+	"os"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// idleRaft stands in for the program's raft node.
-type idleRaft struct{}
-
-func (idleRaft) Process(context.Context, *raftpb.Message) error { return nil }
-func (idleRaft) IsIDRemoved(uint64) bool                        { return false }
-func (idleRaft) ReportUnreachable(uint64)                       {}
-func (idleRaft) ReportSnapshot(uint64, raft.SnapshotStatus)     {}
-
-// This example serves the admin API and queries the state of a transport through it.
+// This example serves the admin API and queries the state of a node through it.
 func ExampleRegister() {
-	member := &transport.Transport{
-		ID:        0xa,
-		ClusterID: 0x1000,
-		Raft:      idleRaft{},
-		Config:    transport.Config{Fabrics: []string{transport.FabricStream}},
-	}
-	if err := member.Start(); err != nil {
+	dir, err := os.MkdirTemp("", "raftdv")
+	if err != nil {
 		log.Fatal(err)
 	}
-	defer member.Stop()
+	defer os.RemoveAll(dir)
+	node, err := raftdv.StartNode(
+		&raft.Config{ID: 0xa, ElectionTick: 10, HeartbeatTick: 1, Storage: raft.NewMemoryStorage(), MaxInflightMsgs: 256},
+		[]raft.Peer{{ID: 0xa}},
+		raftdv.Config{Network: raftdv.Network{ClusterID: 0x1000, Peers: map[uint64]string{0xa: "http://127.0.0.1:0"}, Dir: dir}},
+	)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer node.Stop() // A real program also runs the node's Ready loop.
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

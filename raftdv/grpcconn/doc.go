@@ -11,7 +11,9 @@
 //  1. call [Listen] once for each server, before the server starts to serve;
 //  2. stop the member before it calls GracefulStop, which waits for all streams to end;
 //  3. not apply deadlines or grpc.WaitForReady to the method, because the streams last for as long as
-//     the members run, and because a failed call is how a member learns that a peer has exited; and
+//     the members run, and because a refused call is how a member learns that a peer has exited; and
 //  4. limit the delay between gRPC's connection attempts with grpc.WithConnectParams. The default
 //     grows to two minutes, and a restarted peer cannot be dialed until the delay has passed.
+//
+// A member closes its listener when it stops, so it can be restarted only with a new server.
 package grpcconn
