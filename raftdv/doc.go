@@ -58,8 +58,8 @@
 //     another member, is refused.
 //  8. Stop serving when [Node.Done] is closed, and call [Node.Stop] at the end.
 //
-// Lease-based reads and raft.Config.AsyncStorageWrites are refused. A snapshot travels in
-// raftpb.Snapshot.Data, so it must fit in memory.
+// Lease-based reads and raft.Config.AsyncStorageWrites are refused, and StepDownOnRemoval is always
+// on. A snapshot travels in raftpb.Snapshot.Data, so it must fit in memory and must not exceed 1 GiB.
 //
 // # Options
 //
@@ -68,8 +68,8 @@
 // through followers in one round trip, recovery from rolled-back disks, detection of Byzantine
 // members, and ordered delivery. None of them adds a duty.
 //
-// [Network] accepts the program's own listener, dialer and TLS configuration. Without TLS, anyone
-// who can reach a member's URL can act as a member.
+// [Network] accepts the program's own listener, dialer and TLS configuration. Without mutual TLS,
+// anyone who can reach a member's URL can act as a member.
 //
 // # Related packages
 //

@@ -59,6 +59,7 @@ type testCluster struct {
 	t       *testing.T
 	cfg     Config
 	members map[uint64]*testMember
+	connect func(*testMember, *Network) // if not nil, adjusts the network before each start
 
 	mu    sync.Mutex // guards the fields below
 	cond  *sync.Cond
@@ -76,6 +77,7 @@ type testMember struct {
 	listener net.Listener
 	storage  *raft.MemoryStorage
 	wg       sync.WaitGroup
+	onStop   func() // if not nil, called after the node has stopped
 
 	mu          sync.Mutex // guards the fields below
 	values      []string
@@ -87,7 +89,11 @@ type testMember struct {
 
 // startCluster starts the members 1 to n, and waits until member 1 leads.
 func startCluster(t *testing.T, n uint64, cfg Config) *testCluster {
-	c := &testCluster{t: t, cfg: cfg, members: map[uint64]*testMember{}, ids: map[string]uint64{}}
+	return startClusterOn(t, n, cfg, nil)
+}
+
+func startClusterOn(t *testing.T, n uint64, cfg Config, connect func(*testMember, *Network)) *testCluster {
+	c := &testCluster{t: t, cfg: cfg, connect: connect, members: map[uint64]*testMember{}, ids: map[string]uint64{}}
 	c.cond = sync.NewCond(&c.mu)
 	var peers []raft.Peer
 	for id := uint64(1); id <= n; id++ {
@@ -134,6 +140,9 @@ func (c *testCluster) config(m *testMember) Config {
 	cfg := c.cfg
 	cfg.Network = Network{ClusterID: 7, Peers: m.peers, Dir: m.dir, Listener: m.listener, Dial: c.dialer(m.id)}
 	m.listener = nil // After a restart, the node listens by itself.
+	if c.connect != nil {
+		c.connect(m, &cfg.Network)
+	}
 	return cfg
 }
 
@@ -213,6 +222,9 @@ func (m *testMember) apply(rd raft.Ready) {
 func (m *testMember) stop() {
 	m.Stop()
 	m.wg.Wait()
+	if m.onStop != nil {
+		m.onStop()
+	}
 }
 
 // count returns how often the member has applied value.

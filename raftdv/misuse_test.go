@@ -2,6 +2,8 @@ package raftdv
 
 import (
 	"net"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -48,6 +50,25 @@ func TestStartRefusesVoterWithoutURL(t *testing.T) {
 	rc, cfg := single(t)
 	_, err := StartNode(rc, []raft.Peer{{ID: 1}, {ID: 2}}, cfg)
 	wantError(t, err, "voter 2 has no URL")
+}
+
+// The transport panics on a malformed URL, so the node must check each source of URLs.
+func TestMalformedURLNeverReachesTransport(t *testing.T) {
+	const bad = "http://no-port"
+	c := startCluster(t, 1, Config{})
+	m := c.members[1]
+	wantError(t, m.SetPeerURL(2, bad), "invalid URL")
+
+	// Another member may have known the URL from SetPeerURL, and proposed any Context.
+	must(t, m.raft.ProposeConfChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(2)), Context: []byte(bad)}))
+	eventually(t, "the learner is added", func() bool { return len(m.cluster.members().Learners) == 1 })
+	must(t, m.cluster.receiveSnapshot(&raftpb.Message{Context: []byte(`{"urls":{"3":"` + bad + `","4":"http://127.0.0.1:1"}}`)}))
+	eventually(t, "only the valid URL is used", func() bool { p := m.State().Peers; return len(p) == 1 && p[0].Member == "4" })
+
+	m.stop()
+	must(t, os.WriteFile(filepath.Join(m.dir, membersFile), []byte(`{"urls":{"5":"`+bad+`"}}`), 0o600))
+	_, err := RestartNode(raftConfig(1, m.storage), c.config(m))
+	wantError(t, err, "invalid URL")
 }
 
 func TestDirServesOneMemberAtATime(t *testing.T) {

@@ -43,6 +43,7 @@ type Node struct {
 	leader    atomic.Pointer[leadership]
 	committed atomic.Uint64 // index of the last committed entry or snapshot in any Ready
 	reached   wait.WaitTime // triggered with committed
+	ledFrom   uint64        // index of the first entry of this member's term, or 0 unless it leads
 }
 
 var _ raft.Node = (*Node)(nil)
@@ -110,6 +111,8 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 
 // open locks the directory and starts raft and the transport.
 func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config) raft.Node, failures chan error) error {
+	// A leader that is no longer a voter would answer reads alone if one voter remains.
+	c.StepDownOnRemoval = true
 	var pos position
 	err := n.cfg.validate(&c)
 	if err == nil {

@@ -85,6 +85,64 @@ func TestReadIsAnsweredAcrossLeaderChange(t *testing.T) {
 	}
 }
 
+// A commit index need not be synced, so a restarted member may know of fewer commits than it has
+// applied. Raft answers the reads of a sole voter before it has committed an entry of its own term.
+func TestRestartedSoleVoterDoesNotAnswerReadWithOldCommitIndex(t *testing.T) {
+	c := startCluster(t, 1, Config{})
+	m := c.members[1]
+	written := m.appliedIndex()
+	m.stop()
+	hard, _, err := m.storage.InitialState()
+	must(t, err)
+	must(t, m.storage.SetHardState(&raftpb.HardState{Term: hard.Term, Vote: hard.Vote, Commit: new(written - 1)}))
+	n, err := RestartNode(raftConfig(1, m.storage), c.config(m))
+	must(t, err)
+	defer n.Stop()
+
+	// The read reaches raft while the Ready with the new leader's first entry is outstanding.
+	id, answer := n.reads.register()
+	for len(answer) == 0 {
+		rd := <-n.Ready()
+		save(m.storage, rd)
+		if len(rd.CommittedEntries) > 0 && rd.CommittedEntries[0].GetIndex() == 1 {
+			n.ApplyConfChange(&raftpb.ConfChange{NodeId: &m.id})
+		}
+		if rd.SoftState != nil && rd.RaftState == raft.StateLeader {
+			must(t, n.raft.ReadIndex(t.Context(), requestContext(id)))
+		}
+		n.Advance()
+	}
+	if got := <-answer; got < written {
+		t.Errorf("the read index is %d, but a write at index %d had completed", got, written)
+	}
+	n.Stop()
+	toLearner := &raftpb.Message{Type: raftpb.MsgReadIndexResp.Enum(), Index: new(written - 1)}
+	if n.raiseReadIndexes(&raft.Ready{Messages: []*raftpb.Message{toLearner}}); toLearner.GetIndex() < written {
+		t.Errorf("a learner's read index is %d, but a write at index %d had completed", toLearner.GetIndex(), written)
+	}
+}
+
+// Raft lets a leader answer reads alone if there is one voter, even if that is another member.
+func TestDemotedLeaderDoesNotAnswerReadsAlone(t *testing.T) {
+	c := startCluster(t, 2, Config{})
+	old := c.members[1]
+	must(t, old.ProposeConfChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: &old.id}))
+	for _, m := range c.members {
+		eventually(t, "member 1 is a learner", func() bool { return len(m.cluster.members().Learners) == 1 })
+	}
+	c.partition(1)
+	eventually(t, "member 2 leads", func() bool { return c.members[2].Status().Lead == 2 })
+	c.write(2, "unseen")
+	must(t, old.ReadIndex(t.Context(), []byte("r")))
+	if old.Status().RaftState == raft.StateLeader {
+		old.awaitRead(t, "r") // It would be answered at once.
+	}
+	c.hold(nil)
+	if got, written := old.awaitRead(t, "r"), c.members[2].appliedIndex(); got < written {
+		t.Errorf("the read index is %d, but a write at index %d had completed", got, written)
+	}
+}
+
 // commitEarly writes through member 2 until it has committed an entry before the leader did.
 func commitEarly(c *testCluster) {
 	c.t.Helper()

@@ -140,6 +140,9 @@ func (n *Node) send(msgs []*raftpb.Message) {
 func (n *Node) observe(rd *raft.Ready) {
 	if s := rd.SoftState; s != nil {
 		close(n.leader.Swap(&leadership{s.Lead, s.RaftState == raft.StateLeader, make(chan struct{})}).changed)
+		if n.ledFrom = 0; s.RaftState == raft.StateLeader {
+			n.ledFrom = firstOfLastTerm(rd.Entries)
+		}
 	}
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		n.commit(rd.Snapshot.GetMetadata().GetIndex())
@@ -147,7 +150,32 @@ func (n *Node) observe(rd *raft.Ready) {
 	if k := len(rd.CommittedEntries); k > 0 {
 		n.commit(rd.CommittedEntries[k-1].GetIndex())
 	}
+	n.raiseReadIndexes(rd)
 	n.reads.answer(rd.ReadStates)
+}
+
+// firstOfLastTerm returns the index of the first entry that has the term of the last one, or 0.
+func firstOfLastTerm(entries []*raftpb.Entry) uint64 {
+	for _, e := range entries {
+		if e.GetTerm() == entries[len(entries)-1].GetTerm() {
+			return e.GetIndex()
+		}
+	}
+	return 0
+}
+
+// raiseReadIndexes makes the read indexes in rd cover the first entry of this leader's term. Raft
+// does that itself unless there is only one voter, whose commit index may be outdated after a
+// restart.
+func (n *Node) raiseReadIndexes(rd *raft.Ready) {
+	for i := range rd.ReadStates {
+		rd.ReadStates[i].Index = max(rd.ReadStates[i].Index, n.ledFrom)
+	}
+	for _, m := range rd.Messages {
+		if m.GetType() == raftpb.MsgReadIndexResp && m.GetIndex() < n.ledFrom {
+			m.Index = new(n.ledFrom)
+		}
+	}
 }
 
 func (n *Node) commit(index uint64) {
