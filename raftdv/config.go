@@ -122,6 +122,8 @@ func (c *Config) validate(rc *raft.Config) error {
 	refuse(rc.Storage == nil, "raft.Config.Storage is nil: set it")
 	refuse(rc.ReadOnlyOption != raft.ReadOnlySafe,
 		"raft.Config.ReadOnlyOption is lease-based, but a new leader may be elected before a lease ends: use ReadOnlySafe")
+	refuse(rc.MaxSizePerMsg == 0 && rc.MaxCommittedSizePerReady == 0,
+		"raft.Config.MaxSizePerMsg and MaxCommittedSizePerReady are 0, so raft would panic at the first commit: set one, for example to 1 MiB")
 	refuse(rc.AsyncStorageWrites,
 		"raft.Config.AsyncStorageWrites is set, but the Node relies on Advance to learn what is stored: unset it")
 	return errors.Join(errs...)

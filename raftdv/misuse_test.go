@@ -25,6 +25,7 @@ func TestStartRefusesInvalidSettings(t *testing.T) {
 	for want, change := range map[string]func(*raft.Config, *Config){
 		"ReadOnlySafe":          func(rc *raft.Config, _ *Config) { rc.ReadOnlyOption, rc.CheckQuorum = raft.ReadOnlyLeaseBased, true },
 		"AsyncStorageWrites":    func(rc *raft.Config, _ *Config) { rc.AsyncStorageWrites = true },
+		"MaxSizePerMsg":         func(rc *raft.Config, _ *Config) { rc.MaxSizePerMsg = 0 },
 		"Storage is nil":        func(rc *raft.Config, _ *Config) { rc.Storage = nil },
 		"heartbeat tick":        func(rc *raft.Config, _ *Config) { rc.HeartbeatTick = 0 },
 		"DisableFastElections":  func(_ *raft.Config, c *Config) { c.TickInterval = time.Millisecond },

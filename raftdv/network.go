@@ -19,7 +19,7 @@ import (
 //
 // A [Node] that has missed a configuration change must hear from a leader that it does not know. It
 // therefore accepts up to 16 unknown members, and dials the URLs that they announce. They take no
-// part in relays or in the audit, and are dropped within 10s if they do not respond. A host of
+// part in relays or in the audit, and are dropped within 5s if they do not respond. A host of
 // package multiraft accepts no unknown hosts. SECURITY.md has the details.
 type Network struct {
 	// ClusterID identifies the cluster. Members with different values refuse each other's

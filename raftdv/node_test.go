@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -348,4 +350,42 @@ func TestMemberThatLostItsLogFailsWithRollbackError(t *testing.T) {
 	if _, ok := errors.AsType[*RollbackError](m.Err()); !ok {
 		t.Errorf("Err = %v, want a *RollbackError", m.Err())
 	}
+}
+
+// Members are stopped and restarted, the leader included, while every member proposes and reads.
+func TestStopUnderLoadEndsCallsAndDuplicatesNoProposal(t *testing.T) {
+	c := startCluster(t, 3, Config{EarlyCommit: true, QuorumReads: true})
+	var clients sync.WaitGroup
+	var serial atomic.Int64
+	load := func(n *Node) {
+		for range 2 {
+			clients.Go(func() {
+				pace := time.NewTicker(2 * time.Millisecond)
+				defer pace.Stop()
+				for ; n.Err() == nil; <-pace.C {
+					value := fmt.Append(nil, serial.Add(1))
+					_ = n.Propose(context.Background(), value)
+					_ = n.ReadIndex(context.Background(), value)
+				}
+			})
+		}
+	}
+	for _, m := range c.members {
+		load(m.Node)
+	}
+	for round := range uint64(6) {
+		m := c.members[round%3+1]
+		m.stop()
+		c.write(m.id%3+1, fmt.Sprint("round ", round))
+		c.run(m, RestartNode)
+		load(m.Node)
+		c.waitApplied(fmt.Sprint("round ", round))
+	}
+	for _, m := range c.members {
+		m.stop()
+		if distinct := len(slices.Compact(slices.Sorted(slices.Values(m.values)))); distinct != len(m.values) {
+			t.Errorf("member %d applied %d values, of which only %d are distinct", m.id, len(m.values), distinct)
+		}
+	}
+	clients.Wait()
 }
