@@ -81,6 +81,10 @@ const (
 	// RollbackRecover also keeps the member from voting until it has caught up, and transfers
 	// leadership so that it can. Every starting member waits for its peers for at most one election
 	// timeout. Only the log is recovered, so the state machine must not be newer than the log.
+	//
+	// Recovery relies on peers that remember the member's progress. If all of those are down when the
+	// member starts, it can help a lagging member to become leader, and commits can be lost. This is
+	// the only mode in which RestartNode accepts an empty Storage for a member that had a log.
 	RollbackRecover = transport.RollbackRecover
 	// RollbackOff disables the detection of disk rollbacks.
 	RollbackOff = transport.RollbackOff

@@ -45,7 +45,7 @@
 //  1. Before calling Advance, write the Ready's HardState, Entries and Snapshot to disk, and sync
 //     if Ready.MustSync is set or there is a Snapshot. The Node cannot check this.
 //  2. Before calling Advance, add the Entries and the Snapshot to raft.Config.Storage. Call Advance
-//     once for each Ready. Both are checked.
+//     once for each Ready. An early or extra call is detected. Without a call, no further Ready arrives.
 //  3. Pass every committed configuration change to [Node.ApplyConfChange], in log order. To reject
 //     a change, pass one whose NodeId is 0. This is checked. Entries may be applied after Advance,
 //     on another goroutine.
@@ -54,12 +54,15 @@
 //  5. Serve a linearizable read only after calling [Node.ReadIndex] and applying the log up to the
 //     Index of its ReadState. This holds at the leader too.
 //  6. Wait for a proposal to be applied, with a timeout. After a timeout its outcome is unknown.
-//  7. Keep Network.Dir for as long as the log. A directory that is in use, or that belongs to
-//     another member, is refused.
+//  7. Keep Network.Dir for as long as the log. A directory that is in use, that belongs to
+//     another member, or whose member has lost its log, is refused.
 //  8. Stop serving when [Node.Done] is closed, and call [Node.Stop] at the end.
 //
 // Lease-based reads and raft.Config.AsyncStorageWrites are refused, and StepDownOnRemoval is always
 // on. A snapshot travels in raftpb.Snapshot.Data, so it must fit in memory and must not exceed 1 GiB.
+//
+// If the members elect no leader, set Network.Logger, which reports wrong URLs and cluster IDs, or
+// look at the peers in [Node.State].
 //
 // # Options
 //

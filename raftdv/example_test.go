@@ -22,6 +22,10 @@ func run(node *raftdv.Node, storage *raft.MemoryStorage, applied chan<- string) 
 		select {
 		case rd := <-node.Ready():
 			// A real program first writes rd.HardState, rd.Entries and rd.Snapshot to disk, and syncs.
+			// It also applies rd.Snapshot, which is always empty here because the log is never compacted.
+			if !raft.IsEmptyHardState(rd.HardState) {
+				_ = storage.SetHardState(rd.HardState) // A MemoryStorage returns no error.
+			}
 			if err := storage.Append(rd.Entries); err != nil {
 				log.Fatal(err)
 			}

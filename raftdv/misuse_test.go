@@ -1,9 +1,11 @@
 package raftdv
 
 import (
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -87,7 +89,27 @@ func TestDirServesOneMemberAtATime(t *testing.T) {
 	c.members[1].stop()
 	wantError(t, start(2, 7), "belongs to member 1 of cluster 7")
 	wantError(t, start(1, 8), "belongs to member 1 of cluster 7")
-	must(t, start(1, 7))
+	c.run(c.members[1], RestartNode)
+}
+
+func TestStartRefusesUsedDirWithEmptyStorage(t *testing.T) {
+	c := startCluster(t, 1, Config{})
+	m := c.members[1]
+	m.stop()
+	cfg, empty := c.config(m), raftConfig(1, raft.NewMemoryStorage())
+	_, err := RestartNode(empty, cfg)
+	wantError(t, err, "had a log")
+	cfg.Rollback = RollbackRecover
+	_, err = StartNode(empty, onlyFirst, cfg)
+	wantError(t, err, "had a log")
+}
+
+func TestLargestProposalIsCommittedAndLargerOneIsRefused(t *testing.T) {
+	c := startCluster(t, 3, Config{})
+	if err := c.members[1].Propose(t.Context(), make([]byte, MaxProposal+1)); !errors.Is(err, ErrTooLarge) {
+		t.Errorf("Propose returned %v, want ErrTooLarge", err)
+	}
+	c.write(1, strings.Repeat("x", MaxProposal))
 }
 
 // The program skips entries that it has applied, but its storage does not have their configuration.

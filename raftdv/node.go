@@ -64,10 +64,12 @@ var ErrMemberRemoved = transport.ErrMemberRemoved
 type RollbackError = transport.RollbackError
 
 // StartNode starts a member of a new cluster, like raft.StartNode. Every member of the new cluster
-// must be given the same peers in the same order, and each needs a URL in cfg.Network.Peers.
+// must be given the same peers in the same order, and each needs a URL in cfg.Network.Peers. A member
+// that joins an existing cluster must use [RestartNode] instead, or its log conflicts with the cluster's.
 //
 // StartNode returns an error if a setting is invalid or unsupported, if cfg.Network.Dir is in use or
-// belongs to another member, or if the member cannot listen. cfg.Network.Listener is closed then.
+// belongs to another member, if the member has lost its log, or if it cannot listen.
+// cfg.Network.Listener is closed then.
 func StartNode(c *raft.Config, peers []raft.Peer, cfg Config) (*Node, error) {
 	return start(c, peers, cfg, func(c *raft.Config) raft.Node { return raft.StartNode(c, peers) })
 }
@@ -121,7 +123,13 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	if err == nil {
 		n.cluster, err = openCluster(c.ID, transport.Network(n.cfg.Network), pos)
 	}
+	// Only a member that recovers from rollbacks may rejoin without its log, and it must not bootstrap.
+	if err == nil && pos.term == 0 && pos.lastIndex == 0 && len(n.cluster.dir.Configs) > 0 && (len(peers) > 0 || n.cfg.Rollback != RollbackRecover) {
+		err = fmt.Errorf("raft.Config.Storage is empty, but Network.Dir %s shows that this member had a log, and a member that forgets its log can undo commits: "+
+			"restore the log, or remove the member and add one with a new ID; to start a new cluster, delete the directories of all members", n.cfg.Network.Dir)
+	}
 	if err == nil {
+		c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)
 		n.raft, err = startRaft(&c, newRaft)
 	}
 	if err != nil {

@@ -344,7 +344,7 @@ func TestMemberThatLostItsLogFailsWithRollbackError(t *testing.T) {
 	c.write(3, "acknowledged")
 	eventually(t, "the leader has the acknowledgement", func() bool { return c.members[1].Status().Progress[3].Match >= m.appliedIndex() })
 	m.stop()
-	m.storage = raft.NewMemoryStorage()
+	m.storage, m.dir = raft.NewMemoryStorage(), t.TempDir()
 	c.run(m, RestartNode)
 	eventually(t, "the member stops", func() bool { return m.Err() != nil })
 	if _, ok := errors.AsType[*RollbackError](m.Err()); !ok {

@@ -2,6 +2,8 @@ package raftdv
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"hash/maphash"
 	"time"
 
@@ -11,9 +13,16 @@ import (
 	"github.com/raftdv/dv/internal/transport"
 )
 
+// MaxProposal is the size of the largest proposal, in bytes. A Node also lowers
+// raft.Config.MaxSizePerMsg to this value, because the network could not carry a much larger message.
+const MaxProposal = 16 << 20
+
+// ErrTooLarge is returned, possibly wrapped, for a proposal that exceeds [MaxProposal].
+var ErrTooLarge = errors.New("raftdv: the proposal is too large: split it")
+
 // Propose proposes that data be appended to the log. As with raft.Node.Propose, it blocks while
 // there is no leader, returns before the entry is committed, and keeps data, which must not be
-// modified afterwards.
+// modified afterwards. It returns [ErrTooLarge] if data is longer than [MaxProposal].
 //
 // Unless Config.DisableRetry is set, a proposal that is lost for certain, because the leader failed
 // or dropped it, is proposed again in the background. Each call commits at most one entry. Retries
@@ -51,6 +60,9 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 
 // propose proposes e. once proposes the same entry through raft.
 func (n *Node) propose(ctx context.Context, e *raftpb.Entry, once func(context.Context) error) error {
+	if len(e.Data) > MaxProposal {
+		return fmt.Errorf("%w (%d bytes exceed the limit of %d)", ErrTooLarge, len(e.Data), MaxProposal)
+	}
 	// The transport would queue the proposal until there is a leader, but would not keep the order.
 	for l := n.leader.Load(); l.id == raft.None; l = n.leader.Load() {
 		select {

@@ -15,13 +15,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/transport"
 )
 
-// The files that a Node keeps in Network.Dir, besides those of the transport.
-const (
-	lockFile    = "dv-lock"
-	membersFile = "dv-members"
-)
+// membersFile is the file that a Node keeps in Network.Dir, besides those of the transport.
+const membersFile = "dv-members"
 
 const (
 	// maxConfigs limits the remembered configurations. An older snapshot has an unknown epoch.
@@ -60,14 +58,9 @@ func sorted(ids []uint64) []uint64 { return slices.Sorted(slices.Values(ids)) }
 
 // openStateDir creates or reads dir, and locks it.
 func openStateDir(dir string, clusterID, member uint64) (*stateDir, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("create Network.Dir: %w", err)
-	}
-	lock, err := fileutil.TryLockFile(filepath.Join(dir, lockFile), os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
-	if errors.Is(err, fileutil.ErrLocked) {
-		return nil, fmt.Errorf("Network.Dir %s is in use by a running member: stop that member, or give each member its own directory", dir)
-	} else if err != nil {
-		return nil, fmt.Errorf("lock Network.Dir: %w", err)
+	lock, err := transport.LockDir(dir)
+	if err != nil {
+		return nil, err
 	}
 	d := &stateDir{ClusterID: clusterID, Member: member, file: filepath.Join(dir, membersFile), lock: lock}
 	if d.saved, err = os.ReadFile(d.file); err == nil {

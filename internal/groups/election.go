@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -187,10 +188,13 @@ func (c *Core) receiveStatus(g *group, from fabric.MemberID, s status) {
 	if from == g.follows && (s.term > g.term || s.term == g.term && s.flags&flagCandidate == 0) {
 		g.doubt = true // The leader has restarted, has stepped down or has lost its majority.
 	}
+	if s.lastIndex == 0 {
+		return // The sender has no replica, or an empty one.
+	}
 	if g.state == raft.StateLeader && g.hasMember(from) && (s.term != g.term || s.nominee != c.cfg.Self) {
 		g.unconfirm(from)
 	}
-	if g.election == nil && c.hasLeader(g) || s.lastIndex == 0 || !c.reachable(from) {
+	if g.election == nil && c.hasLeader(g) || !c.reachable(from) {
 		return
 	}
 	e := c.contest(g)
@@ -398,4 +402,11 @@ func (c *Core) sendResignation(r resignation) {
 			p.control = appendRecord(c.controlFrame(p, len(payload)), kindStatus, r.group, payload)
 		}
 	}
+}
+
+// disclaim tells a peer that this host, which has no log of the group, does not lead it in any term.
+// The peer may have received a delayed append after the last resignation.
+func (c *Core) disclaim(p *peer, id ID) {
+	payload := (&status{term: math.MaxUint64}).append(nil)
+	p.control = appendRecord(c.controlFrame(p, len(payload)), kindStatus, id, payload)
 }

@@ -244,7 +244,11 @@ func (c *Core) Receive(now time.Duration, from fabric.MemberID, body []byte) err
 		if r.failed {
 			return errMalformed
 		}
-		if g := c.byID[id]; g != nil {
+		g := c.byID[id]
+		if kind[0] != kindStatus && (g == nil || g.lastIndex == 0) {
+			c.disclaim(p, id)
+		}
+		if g != nil {
 			if err := c.receiveRecord(g, p, kind[0], payload); err != nil && first == nil {
 				first = fmt.Errorf("group %d: %w", id, err)
 			}

@@ -144,3 +144,27 @@ func TestOnlyALearnerWithALogBecomesAVoter(t *testing.T) {
 		t.Errorf("the members are %+v, want the learner to be promoted once it has a log", g.members)
 	}
 }
+
+func TestFollowersReplaceARemovedLeaderWhoseAppendArrivesLate(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	var late []Frame
+	c.drop = func(from fabric.MemberID, f Frame) bool {
+		if from == leader && f.Lane == fabric.LaneAppend {
+			late = append(late, f)
+		}
+		return from == leader && len(f.Body) > headerLen // The resignations are lost.
+	}
+	c.propose(leader, 1, "x")
+	c.run(0)
+	c.must(c.hosts[leader].RemoveGroup(c.now, 1))
+	c.run(5 * time.Second)
+	c.drop = nil
+	for _, f := range late {
+		c.must(c.hosts[f.To].Receive(c.now, leader, f.Body))
+	}
+	c.run(time.Second)
+	if s, _ := c.hosts[follower].Status(1); s.Lead == 0 || s.Lead == uint64(leader) {
+		t.Errorf("the leader is %x, want a host other than %v", s.Lead, leader)
+	}
+}

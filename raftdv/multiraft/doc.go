@@ -26,6 +26,8 @@
 //     calls them serves all groups and sends the host's heartbeats. Do not call the Host from those
 //     methods, or while holding a lock that they need.
 //
+// Unlike a raftdv.Node, the host does not check that duties 1 and 3 are done.
+//
 // # Creating groups and moving replicas
 //
 // To create a group, give each initial replica a storage that holds the same snapshot, with an index

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -83,6 +84,7 @@ type Host struct {
 	network    transport.Network
 	lg         *zap.Logger
 	started    time.Time
+	lock       *fileutil.LockedFile // on Network.Dir
 	transport  *transport.Transport
 	registerer prometheus.Registerer
 	collector  *collector
@@ -106,8 +108,8 @@ type Host struct {
 }
 
 // Start starts a host without groups. It does not wait for the other hosts. It fails if cfg is
-// invalid, if the host cannot listen, or if its metrics cannot be registered. Network.Listener is
-// closed in that case.
+// invalid, if Network.Dir is in use, if the host cannot listen, or if its metrics cannot be
+// registered. Network.Listener is closed in that case.
 func Start(cfg Config) (*Host, error) {
 	coreCfg := groups.Config{
 		Self:         fabric.MemberID(cfg.ID),
@@ -121,6 +123,10 @@ func Start(cfg Config) (*Host, error) {
 	if cfg.Network.Dir == "" {
 		err = errors.Join(err, errors.New("Network.Dir is empty: set a directory that is kept across restarts"))
 	}
+	var lock *fileutil.LockedFile
+	if err == nil {
+		lock, err = transport.LockDir(cfg.Network.Dir)
+	}
 	if err != nil {
 		if l := cfg.Network.Listener; l != nil {
 			l.Close()
@@ -129,6 +135,7 @@ func Start(cfg Config) (*Host, error) {
 	}
 	h := &Host{
 		id:      cfg.ID,
+		lock:    lock,
 		network: transport.Network(cfg.Network),
 		lg:      cmp.Or(cfg.Network.Logger, zap.NewNop()),
 		started: clockOrigin(cmp.Or(cfg.Heartbeat, groups.DefaultHeartbeat)),
@@ -138,12 +145,14 @@ func Start(cfg Config) (*Host, error) {
 	h.inbox.init()
 	// The transport logs a failure of the listener. No other error can occur that would stop it.
 	if h.transport, err = transport.Open(cfg.ID, h.network, transport.Config{Frames: &h.inbox}, snapshotReceiver{h}, nil); err != nil {
+		lock.Close()
 		return nil, err
 	}
 	coreCfg.Incarnation = h.transport.Incarnation()
 	if h.core, err = groups.New(coreCfg, h.now()); err != nil {
 		h.inbox.close()
 		h.transport.Stop()
+		lock.Close()
 		return nil, fmt.Errorf("multiraft: %w", err)
 	}
 	for id := range cfg.Network.Peers {
@@ -176,6 +185,7 @@ func (h *Host) Stop() {
 	h.inbox.close()
 	<-h.done
 	h.transport.Stop()
+	h.lock.Close()
 }
 
 // AddPeer adds another host. It does nothing if the host is already a peer. Two hosts communicate

@@ -225,7 +225,10 @@ func TestProposalIsRetriedOnlyUntilItsDeadline(t *testing.T) {
 }
 
 func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
+	used := t.TempDir()
+	newCluster(t, 1, func(c *Config) { c.Network.Dir = used })
 	for want, change := range map[string]func(*Config){
+		"is in use":            func(c *Config) { c.Network.Dir = used },
 		"reserved by raft":     func(c *Config) { c.ID = 0 },
 		"no URL for this":      func(c *Config) { c.ID = 2 },
 		"Network.Dir is empty": func(c *Config) { c.Network.Dir = "" },
