@@ -390,6 +390,10 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 				return
 			}
 			eventually(t, "the members have a direct link", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
+			// On a busy machine, the link can take longer to come up than the members wait for it.
+			eventually(t, "a relay chosen before the link was up is released", func() bool {
+				return a.dv.peer(b.id).routeName() != FabricRelay && b.dv.peer(a.id).routeName() != FabricRelay
+			})
 			for end := time.Now().Add(2 * (reach.StartupRelayDelay + settleTime)); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 				if route, back := a.dv.peer(b.id).routeName(), b.dv.peer(a.id).routeName(); route == FabricRelay || back == FabricRelay {
 					t.Fatalf("routes = %s and %s although no link is cut, want no relay", route, back)

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"reflect"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -264,6 +265,17 @@ func TestWatchersAreLimitedPerClientAndInTotal(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { watchers.release(client) })
+		}
+	}
+	// A server releases a watcher some time after its client has gone.
+	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
+		watchers.mu.Lock()
+		n := watchers.total
+		watchers.mu.Unlock()
+		if n == 0 {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatalf("%d watchers of earlier tests were not released", n)
 		}
 	}
 	held("127.0.0.1", maxWatchersPerClient)
