@@ -34,6 +34,10 @@ type group struct {
 	vote     fabric.MemberID
 	voteTerm uint64
 
+	// forgottenTerm is the stored term of a replica that started without a log. A deleted replica on
+	// this host may have acknowledged entries of that term or earlier ones.
+	forgottenTerm uint64
+
 	// follows is the sender of the last append, heartbeat or snapshot that raft accepted. doubt is
 	// set if that host has since become unreachable or has said that it does not lead.
 	follows fabric.MemberID
@@ -101,7 +105,16 @@ func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
 	}
 	g.members = election.MembersOf(cs)
 	rc.Storage = limitedStorage{rc.Storage, c, g}
-	g.node, err = raft.NewRawNode(&rc)
+	if g.node, err = raft.NewRawNode(&rc); err != nil {
+		return nil, err
+	}
+	if last == 0 && g.term > 0 {
+		// The replica needs a snapshot of a later term (see step), so it makes the group leave this one.
+		// Raft adopts the term of any message, and a replica without a configuration cannot campaign.
+		g.forgottenTerm = g.term
+		g.term++
+		err = g.node.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &rc.ID, To: &rc.ID, Term: new(g.term)})
+	}
 	return g, err
 }
 
@@ -155,6 +168,11 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 		}
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 		if fromLeader = h.Term >= g.term; fromLeader && g.election.fences(h.Term) {
+			return nil
+		}
+		if h.Type == raftpb.MsgSnap && m.GetSnapshot().GetMetadata().GetTerm() <= g.forgottenTerm {
+			// The snapshot may lack entries that a deleted replica acknowledged. With it, this replica
+			// could vote for a candidate that lacks them too.
 			return nil
 		}
 		if h.Type == raftpb.MsgHeartbeat && m.GetCommit() > g.lastIndex {

@@ -168,3 +168,27 @@ func TestFollowersReplaceARemovedLeaderWhoseAppendArrivesLate(t *testing.T) {
 		t.Errorf("the leader is %x, want a host other than %v", s.Lead, leader)
 	}
 }
+
+func TestReturningReplicaAcceptsOnlyASnapshotOfALaterTerm(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	h := c.hosts[follower]
+	c.must(h.RemoveGroup(c.now, 1))
+	tombstone := raft.NewMemoryStorage()
+	c.must(tombstone.SetHardState(&raftpb.HardState{Term: new(uint64(2))}))
+	c.add(follower, 1, tombstone)
+	c.propose(leader, 1, "x")
+	c.run(time.Second)
+	s, err := c.hosts[leader].Status(1)
+	c.must(err)
+	if s.GetTerm() <= 2 {
+		t.Fatalf("the group is still in term %d", s.GetTerm())
+	}
+	for _, term := range []uint64{2, 3} {
+		snap := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &term, Term: &term, ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}}
+		c.must(h.ReceiveSnapshot(c.now, fabric.MemberID(s.Lead), 1, &raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: &s.Lead, To: new(uint64(follower)), Term: s.Term, Snapshot: snap}))
+		if s, _ := h.Status(1); (s.GetCommit() > 0) != (term > 2) {
+			t.Errorf("after a snapshot of term %d, the commit index is %d; want only a snapshot after term 2 to be accepted", term, s.GetCommit())
+		}
+	}
+}

@@ -36,11 +36,12 @@
 //
 // To add a replica, call AddGroup with an empty storage on the new host. Propose to add that host as
 // a learner, and promote it when it has caught up. It starts from a snapshot whose ConfState must
-// include it, so Storage.Snapshot should return a current one. A host that is not a learner cannot
+// include it, so Storage.Snapshot must return a current one. A host that is not a learner cannot
 // become a voter.
 //
 // To remove a replica, propose its removal, and then call [Host.RemoveGroup]. When deleting its data,
-// keep the Term and Vote of its HardState, with a Commit of 0, in case the replica returns.
+// keep the Term and Vote of its HardState, with a Commit of 0, in case the replica returns. Its
+// return then costs the group at most one election.
 //
 // # Limits
 //
