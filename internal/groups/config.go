@@ -18,7 +18,7 @@ type Config struct {
 	Incarnation uint64
 	// Heartbeat is the interval between heartbeats to each peer. It must be the same on all hosts. A
 	// peer is suspected after three intervals, or later if its heartbeats have been irregular. The
-	// default is 75ms.
+	// default is 100ms.
 	Heartbeat time.Duration
 	// TickInterval is the interval at which a group that is awake repeats its messages. The default
 	// is 100ms.
@@ -39,7 +39,7 @@ type Config struct {
 }
 
 // DefaultHeartbeat is the default of Config.Heartbeat.
-const DefaultHeartbeat = 75 * time.Millisecond
+const DefaultHeartbeat = 100 * time.Millisecond
 
 // A Bug is a deliberate fault in the core. The zero value is the correct core.
 type Bug uint8

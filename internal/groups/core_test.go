@@ -185,7 +185,7 @@ func TestSurvivorsShareTheGroupsOfAFailedHostWithOneCampaignEach(t *testing.T) {
 			c.hosts[2].PeerExited(c.now, 3)
 			c.run(0)
 		} else {
-			c.run(230 * time.Millisecond)
+			c.run(3*DefaultHeartbeat + 5*time.Millisecond)
 		}
 		for g := range ID(600) {
 			c.wantApplied(g+1, "x")

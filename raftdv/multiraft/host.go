@@ -61,7 +61,7 @@ type Config struct {
 	Network raftdv.Network
 	// Heartbeat is the interval between heartbeats to each other host. It must be the same on all
 	// hosts. A silent host is suspected after three intervals, or later if its heartbeats have been
-	// irregular. A host whose process exits is suspected at once. The default is 75ms.
+	// irregular. A host whose process exits is suspected at once. The default is 100ms.
 	Heartbeat time.Duration
 	// StallAfter is how long the program may take for one batch before the other hosts take over
 	// the groups that this host leads. The default is 2s.
