@@ -71,8 +71,8 @@ const (
 	frameTarget = 48 << 10
 	// frameOverhead bounds the bytes that a frame adds to the data of one entry.
 	frameOverhead = 1 << 10
-	// minMaxFrame is the smallest value of Config.MaxFrame.
-	minMaxFrame = 2 * frameTarget
+	// minMaxFrame and maxMaxFrame are the limits of Config.MaxFrame.
+	minMaxFrame, maxMaxFrame = 2 * frameTarget, 128 << 20
 	// peerWindow limits the unacknowledged bytes in the append lane to one peer. Further messages
 	// wait in the core, where the groups take turns.
 	peerWindow = 2 << 20
@@ -130,7 +130,7 @@ func (c Config) Validate() error {
 	f.check(c.Heartbeat >= time.Millisecond, "Heartbeat is %v: use at least 1ms", c.Heartbeat)
 	f.check(c.TickInterval >= time.Millisecond, "TickInterval is %v: use at least 1ms", c.TickInterval)
 	f.check(c.StallAfter > 0, "StallAfter is %v: use a positive duration", c.StallAfter)
-	f.check(c.MaxFrame >= minMaxFrame, "MaxFrame is %d: use at least %d bytes", c.MaxFrame, minMaxFrame)
+	f.check(c.MaxFrame >= minMaxFrame && c.MaxFrame <= maxMaxFrame, "MaxFrame is %d: use %d to %d bytes", c.MaxFrame, minMaxFrame, maxMaxFrame)
 	f.check(c.SnapshotRate > 0, "SnapshotRate is %d: use a positive number of bytes per second", c.SnapshotRate)
 	f.check(c.MaxSnapshots > 0, "MaxSnapshots is %d: use at least 1", c.MaxSnapshots)
 	return errors.Join(f...)
@@ -143,7 +143,8 @@ func (c *Config) raftConfig(rc raft.Config) (raft.Config, error) {
 	rc.HeartbeatTick = 1
 	rc.ElectionTick = cmp.Or(rc.ElectionTick, 10) // This limits only the time for a leadership transfer.
 	rc.MaxInflightMsgs = cmp.Or(rc.MaxInflightMsgs, 256)
-	rc.MaxSizePerMsg = min(cmp.Or(rc.MaxSizePerMsg, maxMessage), maxMessage, uint64(c.MaxFrame/2))
+	// Small entries take up to four times as much room in a frame as raft counts for them.
+	rc.MaxSizePerMsg = min(cmp.Or(rc.MaxSizePerMsg, maxMessage), maxMessage, uint64(c.MaxFrame/5))
 	rc.MaxInflightBytes = max(cmp.Or(rc.MaxInflightBytes, peerWindow), rc.MaxSizePerMsg)
 	rc.PreVote = true // With PreVote, a follower tells a deposed leader about the newer term.
 	rc.StepDownOnRemoval = true

@@ -75,6 +75,7 @@ type Core struct {
 
 	serial    uint64 // the last number given to a request, a nomination or a frame
 	merger    wire.Merger
+	decoder   wire.Decoder
 	frames    []Frame
 	snapshots snapshots
 	stats     Stats

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -28,12 +26,9 @@ const (
 	frameVersion = 1
 	headerLen    = 20
 
-	kindMessage  = 1 // a raftpb.Message in protobuf
+	kindMessage  = 1 // a raft message, see record.append
 	kindStatus   = 2 // see status.append
 	kindProposal = 3 // see attempt.append
-
-	// minEntrySize is the smallest encoding of an entry in a message.
-	minEntrySize = 6
 )
 
 var errMalformed = errors.New("malformed frame: check that all hosts run the same version")
@@ -72,20 +67,24 @@ type sentFrame struct {
 	groups []*group
 }
 
-func appendRecordHeader(b []byte, kind byte, id ID, size int) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(append(b, kind), uint64(id)), uint64(size))
-}
-
 func appendRecord(b []byte, kind byte, id ID, payload []byte) []byte {
-	return append(appendRecordHeader(b, kind, id, len(payload)), payload...)
+	return append(appendUvarints(append(b, kind), uint64(id), uint64(len(payload))), payload...)
 }
 
+// append appends the record. The payload of a message is the length of its prefix (2 bytes), followed
+// by the prefix and the body as package wire encodes them.
 func (r record) append(b []byte, id ID) []byte {
 	if r.attempt != nil {
 		return appendRecord(b, kindProposal, id, r.attempt.append(nil))
 	}
-	b = appendRecordHeader(b, kindMessage, id, proto.Size(r.message))
-	b, _ = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(b, r.message) // Raft's messages are always valid.
+	// The lengths are filled in afterwards. That of the payload is a uvarint that is padded to 4 bytes.
+	b = append(binary.AppendUvarint(append(b, kindMessage), uint64(id)), 0, 0, 0, 0, 0, 0)
+	start := len(b) - 2
+	b = wire.AppendPrefix(b, r.message)
+	binary.LittleEndian.PutUint16(b[start:], uint16(len(b)-start-2))
+	b = wire.AppendBody(b, r.message)
+	n := len(b) - start
+	b[start-4], b[start-3], b[start-2], b[start-1] = byte(n)|0x80, byte(n>>7)|0x80, byte(n>>14)|0x80, byte(n>>21)
 	return b
 }
 
@@ -155,7 +154,11 @@ func (c *Core) emit(p *peer, lane fabric.Lane, b []byte, ticket uint64) {
 
 // appendFrame builds one frame for the append lane. The groups contribute one record each in turn.
 func (c *Core) appendFrame(p *peer) {
-	b, sent := make([]byte, headerLen, 1024), sentFrame{ticket: c.nextSerial()}
+	size := headerLen
+	for i := 0; i < len(p.turns) && size < frameTarget; i++ {
+		size += p.turns[i].records[0].size()
+	}
+	b, sent := make([]byte, headerLen, size), sentFrame{ticket: c.nextSerial()}
 	for len(p.turns) > 0 {
 		q := p.turns[0]
 		if len(b) > headerLen && len(b)+q.records[0].size() > frameTarget {
@@ -261,7 +264,11 @@ func (c *Core) receiveRecord(g *group, p *peer, kind byte, payload []byte) error
 	c.touch(g)
 	switch kind {
 	case kindMessage:
-		m, err := wire.Unmarshal(payload, len(payload)/minEntrySize)
+		if len(payload) < 2 || int(binary.LittleEndian.Uint16(payload)) > len(payload)-2 {
+			return errMalformed
+		}
+		end := 2 + int(binary.LittleEndian.Uint16(payload))
+		m, err := c.decoder.Decode(&fabric.Frame{Prefix: payload[2:end], Body: payload[end:]})
 		if err != nil {
 			return err
 		}

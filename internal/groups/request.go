@@ -91,10 +91,10 @@ func parseAttempt(b []byte) (attempt, bool) {
 	return a, !r.failed
 }
 
-// message returns the attempt in the form in which raft takes it.
-func (a *attempt) message(from fabric.MemberID) *raftpb.Message {
-	entry := &raftpb.Entry{Type: a.entryType.Enum(), Data: a.data}
-	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(from)), Entries: []*raftpb.Entry{entry}}
+func (a *attempt) entry() *raftpb.Entry { return &raftpb.Entry{Type: a.entryType.Enum(), Data: a.data} }
+
+func proposalOf(from fabric.MemberID, entries ...*raftpb.Entry) *raftpb.Message {
+	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(from)), Entries: entries}
 }
 
 type proposal struct {
@@ -153,7 +153,7 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 	case g.requests != nil && len(g.requests.proposals) >= maxRequests:
 		return fmt.Errorf("group %d: %w", id, ErrBusy)
 	case a.entryType != raftpb.EntryNormal:
-		if err := wire.CheckMessage(a.message(c.cfg.Self), c.cfg.Self); err != nil {
+		if err := wire.CheckMessage(proposalOf(c.cfg.Self, a.entry()), c.cfg.Self); err != nil {
 			return fmt.Errorf("group %d: %w", id, err)
 		}
 		for _, voter := range a.newVoters(g) {
@@ -225,6 +225,7 @@ func (c *Core) sendRequests(g *group, q *requests, repeat bool) {
 	// A proposal that is retried keeps its place, so the order of serial numbers is restored here.
 	slices.SortStableFunc(q.proposals, func(a, b proposal) int { return compareSerials(a.serial, b.serial) })
 	var after [classes]uint64
+	local := make([]*attempt, 0, 16) // normal entries for this replica, which raft appends in one step
 	for i := range q.proposals {
 		a := &q.proposals[i].attempt
 		fresh := a.term == 0 || a.term < q.term && c.cfg.Bug == BugEagerRetry
@@ -237,11 +238,16 @@ func (c *Core) sendRequests(g *group, q *requests, repeat bool) {
 		a.after, after[a.class()] = after[a.class()], a.serial
 		switch {
 		case !fresh && !repeat:
+		case g.lead == c.cfg.Self && a.class() == classNormal:
+			local = append(local, a)
 		case g.lead == c.cfg.Self:
 			_ = c.accept(g, c.cfg.Self, c.cfg.Incarnation, a) // Propose has checked the entry.
 		default:
 			c.route(g, g.lead, record{attempt: new(*a)})
 		}
+	}
+	if len(local) > 0 {
+		_ = c.accept(g, c.cfg.Self, c.cfg.Incarnation, local...) // Normal entries are always valid.
 	}
 	for i := range q.reads {
 		if r := &q.reads[i]; !c.readable(g) {
@@ -263,33 +269,40 @@ func (c *Core) readable(g *group) bool {
 // compareSerials orders serial numbers, with zero after all others.
 func compareSerials(a, b uint64) int { return cmp.Compare(a-1, b-1) }
 
-// accept appends an attempt if this replica leads the attempt's term and has not appended it yet.
-func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, a *attempt) error {
+// accept appends the attempts that this replica has not appended yet, if it leads their term. They are
+// either normal entries of one term, in order, or a single configuration change.
+func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attempts ...*attempt) error {
 	// g.term is never below raft's term, so raft still leads if it did in its last Ready, unless it has
 	// been removed from the group. It drops the proposal in that case.
-	if g.state != raft.StateLeader || a.term != g.voteTerm || a.term != g.term || !g.hasMember(from) {
+	first := attempts[0]
+	if g.state != raft.StateLeader || first.term != g.voteTerm || first.term != g.term || !g.hasMember(from) {
 		return nil
 	}
 	f := g.follower(from)
 	if incarnation > f.incarnation {
 		f.incarnation, f.serials = incarnation, [classes]uint64{}
 	}
-	last := &f.serials[a.class()]
-	if a.serial <= *last && c.cfg.Bug != BugNoDeduplication || a.after > *last {
+	last, entries := f.serials[first.class()], make([]*raftpb.Entry, 0, len(attempts))
+	for _, a := range attempts {
+		if (a.serial > last || c.cfg.Bug == BugNoDeduplication) && a.after <= last {
+			last, entries = max(last, a.serial), append(entries, a.entry())
+		}
+	}
+	if len(entries) == 0 {
 		return nil
 	}
-	m := a.message(from)
+	m := proposalOf(from, entries...)
 	if err := wire.CheckMessage(m, from); err != nil {
 		return err
 	}
 	// An empty replica never votes, so a group that needed its vote could not elect a leader.
-	if slices.ContainsFunc(a.newVoters(g), func(id fabric.MemberID) bool { return g.match(id) == 0 }) && c.cfg.Bug != BugEmptyVoter {
+	if slices.ContainsFunc(first.newVoters(g), func(id fabric.MemberID) bool { return g.match(id) == 0 }) && c.cfg.Bug != BugEmptyVoter {
 		return nil
 	}
 	// Raft replaces a configuration change with an empty entry while another change is pending. The
 	// attempt has not entered the log in that case, and the proposer repeats it.
-	if g.node.Step(m) == nil && m.Entries[0].GetType() == a.entryType {
-		*last = max(*last, a.serial)
+	if g.node.Step(m) == nil && m.Entries[0].GetType() == first.entryType {
+		f.serials[first.class()] = last
 	}
 	return nil
 }

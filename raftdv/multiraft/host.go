@@ -227,7 +227,7 @@ func (h *Host) RemovePeer(id uint64) {
 // cfg.Applied after a restart. The package documentation describes how to create a group.
 //
 // The host sets ID, HeartbeatTick, PreVote and StepDownOnRemoval, and limits MaxSizePerMsg to
-// 256 KiB. It returns an error for CheckQuorum, ReadOnlyLeaseBased, AsyncStorageWrites and
+// about 200 KiB. It returns an error for CheckQuorum, ReadOnlyLeaseBased, AsyncStorageWrites and
 // DisableProposalForwarding, and ErrGroupExists if the replica is already running.
 func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 	if cfg == nil {
