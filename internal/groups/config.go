@@ -83,8 +83,8 @@ const (
 	maxMessage = 256 << 10
 	// maxBatchBytes is the amount of entry data at which a batch of Readys is closed.
 	maxBatchBytes = 8 << 20
-	// maxRequests limits the outstanding proposals of one group, and separately its reads.
-	maxRequests = 4096
+	// MaxRequests limits the outstanding proposals of one group, and separately its reads.
+	MaxRequests = 4096
 	// attemptTicks is the initial timeout of an election attempt, in ticks. It doubles with each
 	// failed attempt, at most maxBackoff times. So does the interval at which requests are repeated.
 	attemptTicks = 4

@@ -284,7 +284,7 @@ func TestInvalidGroupsAndRequestsAreRefused(t *testing.T) {
 			t.Errorf("AddGroup returned %v, want an error about %s", err, want)
 		}
 	}
-	for range maxRequests {
+	for range MaxRequests {
 		_ = h.Propose(0, 1, &raftpb.Entry{}, never)
 	}
 	for want, err := range map[error]error{

@@ -147,10 +147,10 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 		return err
 	}
 	a := attempt{entryType: e.GetType(), data: e.GetData()}
-	switch limit := c.cfg.MaxFrame - frameOverhead; {
+	switch limit := c.MaxEntry(); {
 	case len(a.data) > limit:
 		return fmt.Errorf("group %d: entry of %d bytes exceeds the limit of %d: %w", id, len(a.data), limit, ErrTooLarge)
-	case g.requests != nil && len(g.requests.proposals) >= maxRequests:
+	case g.requests != nil && len(g.requests.proposals) >= MaxRequests:
 		return fmt.Errorf("group %d: %w", id, ErrBusy)
 	case a.entryType != raftpb.EntryNormal:
 		if err := wire.CheckMessage(proposalOf(c.cfg.Self, a.entry()), c.cfg.Self); err != nil {
@@ -168,6 +168,18 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 	return nil
 }
 
+// MaxEntry returns the size of the largest entry that Propose accepts. Unlike the other methods, it
+// may be called concurrently.
+func (c *Core) MaxEntry() int { return c.cfg.MaxFrame - frameOverhead }
+
+// Outstanding returns the number of a group's proposals that count towards MaxRequests.
+func (c *Core) Outstanding(id ID) int {
+	if g := c.byID[id]; g != nil && g.requests != nil {
+		return len(g.requests.proposals)
+	}
+	return 0
+}
+
 // ReadIndex requests a read index, and retries until the given time. At most one ReadState answers
 // the call.
 func (c *Core) ReadIndex(now time.Duration, id ID, rctx []byte, until time.Duration) error {
@@ -175,7 +187,7 @@ func (c *Core) ReadIndex(now time.Duration, id ID, rctx []byte, until time.Durat
 	if err != nil {
 		return err
 	}
-	if g.requests != nil && len(g.requests.reads) >= maxRequests {
+	if g.requests != nil && len(g.requests.reads) >= MaxRequests {
 		return fmt.Errorf("group %d: %w", id, ErrBusy)
 	}
 	q := c.addRequest(g)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -90,6 +91,7 @@ type Host struct {
 	collector  *collector
 	inbox      inbox
 	readyC     chan []Ready
+	loads      sync.Map      // from GroupID to *load; written by the loop
 	done       chan struct{} // closed when the loop has exited
 
 	// The loop's goroutine (loop.go) owns these fields.
@@ -233,14 +235,23 @@ func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 	if cfg == nil {
 		return fmt.Errorf("group %d: the raft.Config is nil: pass one with a Storage", id)
 	}
-	return h.do(func(c *groups.Core, now time.Duration) error { return c.AddGroup(now, groups.ID(id), *cfg) })
+	return h.do(func(c *groups.Core, now time.Duration) error {
+		err := c.AddGroup(now, groups.ID(id), *cfg)
+		if err == nil {
+			h.loads.Store(id, new(load))
+		}
+		return err
+	})
 }
 
 // RemoveGroup stops a replica and abandons its requests. It does not change the group's
 // configuration. The host does not use the replica's storage afterwards, but a batch that has not
 // been advanced yet may still contain a Ready of the group.
 func (h *Host) RemoveGroup(id GroupID) error {
-	return h.do(func(c *groups.Core, now time.Duration) error { return c.RemoveGroup(now, groups.ID(id)) })
+	return h.do(func(c *groups.Core, now time.Duration) error {
+		h.loads.Delete(id)
+		return c.RemoveGroup(now, groups.ID(id))
+	})
 }
 
 // Ready returns the channel on which the host delivers batches. A batch has at most one Ready for
@@ -295,7 +306,32 @@ func (h *Host) propose(ctx context.Context, id GroupID, e *raftpb.Entry) error {
 	if err != nil {
 		return err
 	}
-	return h.do(func(c *groups.Core, now time.Duration) error { return c.Propose(now, groups.ID(id), e, until) })
+	v, ok := h.loads.Load(id)
+	if !ok {
+		return h.do(func(c *groups.Core, now time.Duration) error { return c.Propose(now, groups.ID(id), e, until) })
+	}
+	l := v.(*load)
+	f := func(c *groups.Core, now time.Duration) error {
+		err := c.Propose(now, groups.ID(id), e, until)
+		n := c.Outstanding(groups.ID(id))
+		l.bound.Add(int64(n - l.inCore - 1))
+		l.inCore = n
+		return err
+	}
+	if l.bound.Add(1) > groups.MaxRequests || e.GetType() != raftpb.EntryNormal || len(e.Data) > h.core.MaxEntry() {
+		return h.do(f)
+	}
+	// The core will accept the proposal unless the group is removed, so there is no result to wait for.
+	if !h.inbox.add(event{kind: eventCall, call: &call{f: f}}) {
+		return ErrStopped
+	}
+	return nil
+}
+
+// A load counts the outstanding proposals of one group.
+type load struct {
+	bound  atomic.Int64 // inCore plus the proposals in the inbox
+	inCore int          // the core's count after the last proposal; owned by the loop
 }
 
 // ReadIndex requests the index that a replica must have applied to serve a linearizable read. At

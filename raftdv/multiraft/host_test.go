@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/groups"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 )
@@ -344,4 +345,17 @@ func TestFullInboxBlocksDeliveryUntilLoopTakesIt(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestProposeReportsBusyGroupAtItsLimit(t *testing.T) {
+	m := newCluster(t, 1, nil)[1]
+	m.add(1, 1, 2) // The group cannot elect a leader.
+	for i := range groups.MaxRequests {
+		if err := m.Propose(t.Context(), 1, []byte("x")); err != nil {
+			t.Fatalf("proposal %d returned %v", i, err)
+		}
+	}
+	if err := m.Propose(t.Context(), 1, []byte("x")); !errors.Is(err, ErrBusy) {
+		t.Errorf("the proposal beyond the limit returned %v, want ErrBusy", err)
+	}
 }

@@ -56,7 +56,8 @@ func (r *round) reset() {
 // An inbox queues the events for the loop, in order. It implements transport.FrameHandler.
 //
 // Frames are limited by maxInboxBytes. All other events are limited by their sources: each one is
-// the result of an outstanding frame, snapshot or batch, or has a goroutine that waits for it.
+// the result of an outstanding frame, snapshot or batch, is one of a group's limited proposals, or has
+// a goroutine that waits for it.
 type inbox struct {
 	wake chan struct{} // signaled when next stops being empty, and on close
 
