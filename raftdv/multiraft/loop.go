@@ -1,7 +1,6 @@
 package multiraft
 
 import (
-	"runtime"
 	"sync"
 	"time"
 
@@ -59,8 +58,6 @@ func (h *Host) run() {
 		case <-alarm.C:
 			alarm.Fired()
 		}
-		// Goroutines that are ready to propose run first, so that their entries share a Ready.
-		runtime.Gosched()
 		// Frames are handled before timers, so that a peer is not suspected because this loop was
 		// late.
 		now := h.now()
