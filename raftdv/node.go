@@ -39,7 +39,7 @@ type Node struct {
 	outstanding atomic.Pointer[raft.Ready] // the Ready for which Advance is due, or nil
 	snapshots   chan *raftpb.Message       // received snapshots, which run passes to raft
 
-	// Only run writes the fields below.
+	// After the start, only the goroutine of Node.run writes the fields below.
 	leader    atomic.Pointer[leadership]
 	committed atomic.Uint64 // index of the last committed entry or snapshot in any Ready
 	reached   wait.WaitTime // triggered with committed

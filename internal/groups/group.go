@@ -186,8 +186,9 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 				g.ticks = 0
 			}
 			if m.GetReject() && m.GetRejectHint() == 0 && g.match(from) > 0 {
-				// The replica is empty, so the leader has counted a late acknowledgement from a deleted
-				// replica on the same host. Raft lowers a match index only in a new term.
+				// The follower's log is empty although its match index is positive, which means that the
+				// index belongs to a deleted replica on the same host. Raft resets match indexes only in a
+				// new term, so the response is given a higher term, which makes the leader step down.
 				h.Term++
 				m.Term = new(h.Term)
 			}

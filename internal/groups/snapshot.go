@@ -57,8 +57,9 @@ func (l limitedStorage) Snapshot() (*raftpb.Snapshot, error) {
 	return snap, err
 }
 
-// resumeSnapshots lets the groups that have waited longest ask again, one for each free slot. Raft
-// asks when a follower answers a heartbeat.
+// resumeSnapshots wakes the leaders that have waited longest to send a snapshot, as many as
+// Config.MaxSnapshots allows. Each sends a heartbeat, and the follower's response makes raft call
+// Storage.Snapshot again.
 func (c *Core) resumeSnapshots() {
 	s := &c.snapshots
 	if c.now < s.deadline(&c.cfg) {

@@ -113,7 +113,7 @@ func (p *program) serve() error {
 }
 
 func appendRecord(b []byte, m proto.Message) []byte {
-	b, _ = proto.MarshalOptions{}.MarshalAppend(binary.AppendUvarint(b, uint64(proto.Size(m))), m) // Raft's records are always valid.
+	b, _ = proto.MarshalOptions{}.MarshalAppend(binary.AppendUvarint(b, uint64(proto.Size(m))), m) // Marshaling an Entry or a HardState cannot fail.
 	return b
 }
 
