@@ -1,0 +1,175 @@
+package testcert
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+)
+
+// An Authority is a certificate authority. It is safe for concurrent use.
+type Authority struct {
+	// Certificate is the authority's own certificate.
+	Certificate *x509.Certificate
+
+	key    crypto.Signer
+	parent *Authority // nil for a root
+}
+
+// NewAuthority returns a root authority with the given common name and a new key.
+func NewAuthority(name string) *Authority {
+	key := newKey()
+	template := authorityTemplate(name)
+	self := &Authority{Certificate: template, key: key}
+	return &Authority{Certificate: self.sign(template, key), key: key}
+}
+
+// Intermediate returns a new authority whose certificate a has signed.
+func (a *Authority) Intermediate(name string) *Authority {
+	key := newKey()
+	return &Authority{Certificate: a.sign(authorityTemplate(name), key), key: key, parent: a}
+}
+
+// Pool returns a new pool that contains only the authority's certificate.
+func (a *Authority) Pool() *x509.CertPool {
+	pool := x509.NewCertPool()
+	pool.AddCert(a.Certificate)
+	return pool
+}
+
+// A Request describes a certificate for [Authority.IssueRequest].
+type Request struct {
+	// Hosts lists the subject's IP addresses and DNS names. The first is also its common name.
+	Hosts []string
+	// Usages lists the extended key usages. The default is client and server authentication.
+	Usages []x509.ExtKeyUsage
+	// Key is the subject's private key. The default is a new ECDSA P-256 key.
+	Key crypto.Signer
+}
+
+// Issue returns a client and server certificate for the given IP addresses and DNS names.
+func (a *Authority) Issue(hosts ...string) tls.Certificate {
+	return a.IssueRequest(Request{Hosts: hosts})
+}
+
+// IssueRequest returns the certificate that r describes. Its chain includes the intermediate
+// authorities, but not the root.
+func (a *Authority) IssueRequest(r Request) tls.Certificate {
+	if r.Key == nil {
+		r.Key = newKey()
+	}
+	if r.Usages == nil {
+		r.Usages = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
+	}
+
+	template := &x509.Certificate{KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: r.Usages}
+	if len(r.Hosts) > 0 {
+		template.Subject.CommonName = r.Hosts[0]
+	}
+	for _, host := range r.Hosts {
+		if ip := net.ParseIP(host); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, host)
+		}
+	}
+
+	leaf := a.sign(template, r.Key)
+	chain := [][]byte{leaf.Raw}
+	for issuer := a; issuer.parent != nil; issuer = issuer.parent {
+		chain = append(chain, issuer.Certificate.Raw)
+	}
+	return tls.Certificate{Certificate: chain, PrivateKey: r.Key, Leaf: leaf}
+}
+
+// Config issues a certificate for the hosts, and returns a mutual TLS configuration for clients and
+// servers that presents it and trusts only the authority.
+func (a *Authority) Config(hosts ...string) *tls.Config {
+	return &tls.Config{
+		Certificates: []tls.Certificate{a.Issue(hosts...)},
+		RootCAs:      a.Pool(),
+		ClientCAs:    a.Pool(),
+		ClientAuth:   tls.RequireAndVerifyClientCert,
+	}
+}
+
+// WriteFiles is like [Authority.Config], but returns the configuration in etcd's form. It creates
+// dir if necessary, and writes ca.pem, cert.pem and key.pem to it.
+func (a *Authority) WriteFiles(dir string, hosts ...string) (transport.TLSInfo, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return transport.TLSInfo{}, err
+	}
+
+	cert := a.Issue(hosts...)
+	key := must(x509.MarshalPKCS8PrivateKey(cert.PrivateKey))
+	info := transport.TLSInfo{
+		TrustedCAFile:  filepath.Join(dir, "ca.pem"),
+		CertFile:       filepath.Join(dir, "cert.pem"),
+		KeyFile:        filepath.Join(dir, "key.pem"),
+		ClientCertAuth: true,
+	}
+	return info, errors.Join(
+		writePEM(info.TrustedCAFile, "CERTIFICATE", a.Certificate.Raw),
+		writePEM(info.CertFile, "CERTIFICATE", cert.Certificate...),
+		writePEM(info.KeyFile, "PRIVATE KEY", key),
+	)
+}
+
+// Files calls [Authority.WriteFiles] with a temporary directory, and ends the test if that fails.
+func (a *Authority) Files(tb testing.TB, hosts ...string) transport.TLSInfo {
+	tb.Helper()
+	info, err := a.WriteFiles(tb.TempDir(), hosts...)
+	if err != nil {
+		tb.Fatalf("write certificates: %v", err)
+	}
+	return info
+}
+
+// sign sets the template's validity period, and returns it as a certificate for the subject's key.
+func (a *Authority) sign(template *x509.Certificate, subject crypto.Signer) *x509.Certificate {
+	template.NotBefore = time.Date(1999, time.January, 1, 0, 0, 0, 0, time.UTC)
+	template.NotAfter = time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
+	der := must(x509.CreateCertificate(rand.Reader, template, a.Certificate, subject.Public(), a.key))
+	return must(x509.ParseCertificate(der))
+}
+
+func authorityTemplate(name string) *x509.Certificate {
+	return &x509.Certificate{
+		Subject:               pkix.Name{CommonName: name},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
+	}
+}
+
+func newKey() crypto.Signer {
+	return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+}
+
+func writePEM(path, kind string, blocks ...[]byte) error {
+	var text []byte
+	for _, der := range blocks {
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})...)
+	}
+	return os.WriteFile(path, text, 0o600)
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(fmt.Sprintf("testcert: %v", err))
+	}
+	return v
+}
