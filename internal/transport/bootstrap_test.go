@@ -16,11 +16,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/transport/bootstrap"
-	"github.com/raftdv/dv/internal/transport/session"
-
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/session"
 )
 
 // dialRaw opens a control stream to n without a transport, claiming to be member from. It calls
@@ -52,7 +53,7 @@ func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change fu
 		req.Header.Set(k, v)
 	}
 	maps.Copy(req.Header, header)
-	conn, err := net.Dial("tcp", n.listener.Addr().String())
+	conn, err := dial(t.Context(), n.listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +61,7 @@ func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change fu
 	if err := req.Write(conn); err != nil {
 		t.Fatal(err)
 	}
-	conn.SetReadDeadline(time.Now().Add(waitTimeout))
+	conn.SetReadDeadline(time.Now().Add(poll.Timeout))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
 	if err != nil {
 		t.Fatal(err)
@@ -80,76 +81,22 @@ func authenticated(a, b *node) bool { return a.dv.peer(b.id).control.State().Aut
 // A dialer that uses a member's ID but does not own its peer URL must not replace that member's
 // control stream.
 func TestImpostorCannotReplaceControlStream(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
-	a, b := nodes[0], nodes[1]
-	eventually(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
-	if resp, _ := dialRaw(t, a, b.id, nil, asNewer(b)); resp.StatusCode != http.StatusConflict {
-		t.Errorf("the impostor's dial returned %s, want 409", resp.Status)
-	}
-	exchange(t, nodes)
-}
-
-// blackhole is a TCP proxy that silently discards all data once swallow is closed.
-type blackhole struct {
-	net.Listener
-	target  string
-	swallow chan struct{}
-}
-
-func newBlackhole(t *testing.T, target string) *blackhole {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := &blackhole{l, target, make(chan struct{})}
-	t.Cleanup(func() { l.Close() })
-	go func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			t.Cleanup(func() { in.Close() })
-			go b.serve(t, in)
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		poll.Until(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
+		if resp, _ := dialRaw(t, a, b.id, nil, asNewer(b)); resp.StatusCode != http.StatusConflict {
+			t.Errorf("the impostor's dial returned %s, want 409", resp.Status)
 		}
-	}()
-	return b
-}
-
-func (b *blackhole) serve(t *testing.T, in net.Conn) {
-	out, err := net.Dial("tcp", b.target)
-	if err != nil {
-		in.Close()
-		return
-	}
-	defer out.Close()
-	defer in.Close()
-	pipe := func(to, from net.Conn) {
-		buf := make([]byte, 32<<10)
-		for {
-			n, err := from.Read(buf)
-			if err != nil {
-				to.Close()
-				return
-			}
-			select {
-			case <-b.swallow:
-				continue
-			default:
-			}
-			if _, err := to.Write(buf[:n]); err != nil {
-				return
-			}
-		}
-	}
-	go pipe(out, in)
-	pipe(in, out)
+		exchange(t, nodes)
+	})
 }
 
 // By default the udp fabric binds the same address as the peer listener.
 func TestUDPBindsPeerListenerAddress(t *testing.T) {
+	t.Parallel()
+
 	n := newNode(t, 1, nodeOptions{})
 	_, port, err := net.SplitHostPort(n.listener.Addr().String())
 	if err != nil {
@@ -165,6 +112,8 @@ func TestUDPBindsPeerListenerAddress(t *testing.T) {
 
 // A member behind a proxy or a port mapping offers udp only if its udp address is configured.
 func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
+	t.Parallel()
+
 	for name, c := range map[string]struct {
 		config Config
 		want   string
@@ -180,51 +129,6 @@ func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
 			}
 		})
 	}
-}
-
-// When a peer's URL stops responding, the transport stops using udp and shared memory with that
-// peer even though they still work. Config.TrustFabric lifts this rule if their addresses were
-// configured explicitly.
-func TestUDPAndShmAreUnusedWhilePeerURLIsDown(t *testing.T) {
-	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, FabricUDP, false) })
-	t.Run("udp is trusted", func(t *testing.T) {
-		obeysPeerURL(t, Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}, FabricUDP, true)
-	})
-	t.Run("shm", func(t *testing.T) { obeysPeerURL(t, withShm(t), FabricShm, false) })
-	t.Run("shm is trusted", func(t *testing.T) {
-		c := withShm(t)
-		c.TrustFabric = true
-		obeysPeerURL(t, c, FabricShm, true)
-	})
-	t.Run("default udp address is not trusted", func(t *testing.T) {
-		c := withShm(t)
-		c.TrustFabric, c.Fabrics = true, []string{FabricUDP, FabricShm}
-		obeysPeerURL(t, c, FabricUDP, false)
-	})
-}
-
-func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
-	config.ControlTimeout = 500 * time.Millisecond
-	o := nodeOptions{config: config}
-	a, b := newNode(t, 1, o), newNode(t, 2, o)
-	hole := newBlackhole(t, a.listener.Addr().String())
-	a.start(t, o)
-	t.Cleanup(a.stop)
-	b.start(t, o)
-	t.Cleanup(b.stop)
-	a.tr.AddPeer(b.id, []string{b.url})
-	b.tr.AddPeer(a.id, []string{"http://" + hole.Addr().String()})
-	onRoute(t, name, a, b)
-	close(hole.swallow)
-	if trusted {
-		eventually(t, "the control stream is closed", func() bool { return !b.dv.peer(1).control.Dialed() })
-		if got := b.dv.peer(1).routeName(); got != name {
-			t.Errorf("route = %s, want the trusted fabric", got)
-		}
-		return
-	}
-	eventually(t, "a stops using the fabric", func() bool { return a.dv.peer(2).routeName() != name })
-	eventually(t, "b stops using the fabric", func() bool { return b.dv.peer(1).routeName() != name })
 }
 
 // Time during which this process was stalled does not count as a peer's silence, but later silence

@@ -20,7 +20,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/ordered"
 )
@@ -33,15 +33,18 @@ func votersOf(ids ...fabric.MemberID) func() Members {
 }
 
 // startAlone starts member 1 alone. The test simulates its peers, 2 and 3.
-func startAlone(t *testing.T, mode ElectionMode) *node { return startAloneWith(t, mode, false) }
+func startAlone(t *testing.T, mode ElectionMode) *node {
+	return startAloneWith(t, mode, votersOf(1, 2, 3))
+}
 
-func startAloneWith(t *testing.T, mode ElectionMode, young bool) *node {
-	nodes := startNodes(t, nodeOptions{warmUp: young, config: Config{Elections: mode, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true,
+func startAloneWith(t *testing.T, mode ElectionMode, members func() Members) *node {
+	nodes := startNodes(t, nodeOptions{config: Config{Elections: mode, Members: members, PreVote: true, CheckQuorum: true,
 		LogPosition: func() (term, lastTerm, lastIndex uint64) { return 5, 5, 10 },
 	}})
 	for id := types.ID(2); id <= 3; id++ {
 		nodes[0].tr.AddPeer(id, []string{"http://127.0.0.1:1"})
 	}
+	synctest.Wait() // Let the transport notice the new peers.
 	return nodes[0]
 }
 
@@ -122,7 +125,7 @@ func (g *driver) linkedWith(id types.ID) bool { return g.reach(g.peers.get(id)).
 // waitIdle waits until the driver's next deadline is far in the future.
 func waitIdle(t *testing.T, g *driver) {
 	t.Helper()
-	eventually(t, "the timer loop is idle", func() bool {
+	poll.Until(t, "the timer loop is idle", func() bool {
 		_, in := g.deadline()
 		return in > 600*time.Millisecond
 	})
@@ -130,45 +133,51 @@ func waitIdle(t *testing.T, g *driver) {
 
 // The timer loop must wake up for a deadline that an input has moved to an earlier time.
 func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
-	n := startAlone(t, ElectionsOff)
-	g := &n.dv.driver
-	lead(t, g)
-	waitIdle(t, g)
-	before := LastEvent()
-	if err := n.dv.SetElections(ElectionsOn); err != nil {
-		t.Fatal(err)
-	}
-	next, _ := g.deadline()
-	eventually(t, "the timer loop runs again", func() bool {
-		at, _ := g.deadline()
-		return at != next
-	})
-	events, _, _ := EventsAfter(before)
-	for _, v := range events {
-		if v.Election != nil && v.Election.Kind == "late" && v.Election.Duration > 300 {
-			t.Errorf("the timer loop woke up %.0f ms late", v.Election.Duration)
+	virtual(t, func(t *testing.T) {
+		n := startAlone(t, ElectionsOff)
+		g := &n.dv.driver
+		lead(t, g)
+		waitIdle(t, g)
+		before := LastEvent()
+		if err := n.dv.SetElections(ElectionsOn); err != nil {
+			t.Fatal(err)
 		}
-	}
-	g.mu.Lock()
-	late := n.dv.elections.record.counts[eventCount{election.EventLate, ""}]
-	g.mu.Unlock()
-	t.Logf("the timer loop was late %d times", late)
+		next, _ := g.deadline()
+		poll.Until(t, "the timer loop runs again", func() bool {
+			at, _ := g.deadline()
+			return at != next
+		})
+		events, _, _ := EventsAfter(before)
+		for _, v := range events {
+			if v.Election != nil && v.Election.Kind == "late" && v.Election.Duration > 300 {
+				t.Errorf("the timer loop woke up %.0f ms late", v.Election.Duration)
+			}
+		}
+		g.mu.Lock()
+		late := n.dv.elections.record.counts[eventCount{election.EventLate, ""}]
+		g.mu.Unlock()
+		t.Logf("the timer loop was late %d times", late)
+	})
 }
 
 // Enabling arbitrated elections in an idle cluster must not make any member suspect the leader.
 func TestEnablingElectionStateMachineDoesNotSuspectHealthyLeader(t *testing.T) {
-	rafts := startRafts(t, 3, ElectionsOff)
-	leaderOf(t, rafts)
-	for range 3 {
-		testenv.RetryTiming(t, maxSchedulingDelay, func() []string { return switchOn(t, rafts) })
-	}
+	virtual(t, func(t *testing.T) {
+		rafts := startRafts(t, 3, ElectionsOff)
+		leaderOf(t, rafts)
+		for range 3 {
+			for _, problem := range switchOn(t, rafts) {
+				t.Error(problem)
+			}
+		}
+	})
 }
 
 // switchOn enables arbitrated elections for a while and returns the events that should not have
 // occurred in a healthy cluster.
 func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	for _, r := range rafts {
-		eventually(t, "the timer loop is idle", func() bool {
+		poll.Until(t, "the timer loop is idle", func() bool {
 			_, in := r.dv.driver.deadline()
 			return in > 100*time.Millisecond
 		})
@@ -179,7 +188,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 			t.Fatal(err)
 		}
 	}
-	within(observeTime/2, func() bool { return eventKinds(before)["suspected"] })
+	poll.Within(observeTime/2, func() bool { return eventKinds(before)["suspected"] })
 	events, _, _ := EventsAfter(before)
 	late := 0
 	for _, e := range events {
@@ -191,7 +200,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 			wrong = append(wrong, fmt.Sprintf("member %s: %s", e.Member, e.String()))
 		}
 	}
-	if late > 2*len(rafts) { // A few late timers are normal on a loaded machine.
+	if late > 0 {
 		wrong = append(wrong, fmt.Sprintf("the timer loops were late %d times", late))
 	}
 	for _, r := range rafts {
@@ -205,60 +214,61 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 // The election state machine must not withhold a message from raft for longer than holdLimit, even
 // if the timer loop was waiting for a later deadline (invariant E3).
 func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
-	n := startAlone(t, ElectionsOff)
-	g := &n.dv.driver
-	second, third := lead(t, g)
-	waitIdle(t, g)
-	for _, a := range []*simulatedPeer{second, third} {
-		if err := g.row(a.row()); err != nil {
+	virtual(t, func(t *testing.T) {
+		n := startAlone(t, ElectionsOff)
+		g := &n.dv.driver
+		second, third := lead(t, g)
+		waitIdle(t, g)
+		for _, a := range []*simulatedPeer{second, third} {
+			if err := g.row(a.row()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := n.dv.SetElections(ElectionsOn); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := n.dv.SetElections(ElectionsOn); err != nil {
-		t.Fatal(err)
-	}
-	began := time.Now()
-	ask := &raftpb.Message{Type: raftpb.MsgPreVote.Enum(), From: new(uint64(3)), To: new(uint64(1)), Term: new(uint64(6)), LogTerm: new(uint64(5)), Index: new(uint64(10))}
-	if g.receive(ask) {
-		t.Fatal("the pre-vote request was not held")
-	}
-	eventually(t, "the request is released", func() bool { return n.dv.State().Elections.HeldMessages == 0 })
-	if took := time.Since(began); took > 4*holdLimit {
-		t.Errorf("the request was held for %v", took)
-	}
+		began := time.Now()
+		ask := &raftpb.Message{Type: raftpb.MsgPreVote.Enum(), From: new(uint64(3)), To: new(uint64(1)), Term: new(uint64(6)), LogTerm: new(uint64(5)), Index: new(uint64(10))}
+		if g.receive(ask) {
+			t.Fatal("the pre-vote request was not held")
+		}
+		poll.Until(t, "the request is released", func() bool { return n.dv.State().Elections.HeldMessages == 0 })
+		if took := time.Since(began); took > 4*holdLimit {
+			t.Errorf("the request was held for %v", took)
+		}
+	})
 }
 
 // The transport must keep sending its heartbeats while Config.Members blocks. No peer sends
 // anything in this test, so only the timer can trigger them.
 func TestHeartbeatsContinueWhileMembershipCallbackBlocks(t *testing.T) {
-	tr := startAlone(t, ElectionsOn).dv
-	g := &tr.driver
-	tr.membership.refreshMu.Lock() // Block refreshes, as happens while etcd applies a membership change.
-	defer tr.membership.refreshMu.Unlock()
-	tr.membership.refreshSoon()
-	for beat := range 10 {
-		was, _ := g.deadline()
-		eventually(t, fmt.Sprintf("heartbeat %d is sent while Config.Members is blocked", beat), func() bool {
-			at, _ := g.deadline()
-			return at != was
-		})
-	}
-}
+	virtual(t, func(t *testing.T) {
+		var blocked atomic.Bool
+		tr := startAloneWith(t, ElectionsOn, func() Members {
+			if blocked.Load() {
+				<-t.Context().Done()
+			}
+			return Members{Voters: []fabric.MemberID{1, 2, 3}}
+		}).dv
+		g := &tr.driver
+		synctest.Wait()
 
-// within reports whether ok returns true within d.
-func within(d time.Duration, ok func() bool) bool {
-	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if ok() {
-			return true
+		blocked.Store(true) // The callback blocks while etcd applies a membership change.
+		tr.membership.refreshSoon()
+		for beat := range 10 {
+			was, _ := g.deadline()
+			poll.Until(t, fmt.Sprintf("heartbeat %d is sent while Config.Members is blocked", beat), func() bool {
+				at, _ := g.deadline()
+				return at != was
+			})
 		}
-	}
-	return false
+	})
 }
 
 // A peer must not be suspected while its messages are waiting for a blocked local raft.
 func TestPeerIsNotSuspectedWhileLocalRaftIsBlocked(t *testing.T) {
-	rafts := startRafts(t, 3, ElectionsOn)
-	testenv.RetryTiming(t, maxSchedulingDelay, func() (wrong []string) {
+	virtual(t, func(t *testing.T) {
+		rafts := startRafts(t, 3, ElectionsOn)
 		leader := leaderOf(t, rafts)
 		waitArbitrated(t, rafts)
 		gate := make(chan struct{})
@@ -275,10 +285,9 @@ func TestPeerIsNotSuspectedWhileLocalRaftIsBlocked(t *testing.T) {
 			r.node.raft.mu.Unlock()
 		}
 		before := LastEvent()
-		if within(observeTime/2, func() bool { return eventKinds(before)["suspected"] }) {
-			wrong = append(wrong, "the leader was suspected although its rows and heartbeats were waiting to be read")
+		if poll.Within(observeTime/2, func() bool { return eventKinds(before)["suspected"] }) {
+			t.Error("the leader was suspected although its rows and heartbeats were waiting to be read")
 		}
-		return wrong
 	})
 }
 
@@ -305,86 +314,90 @@ func TestMetricsCanBeGatheredDuringStart(t *testing.T) {
 // A message that the election state machine has withheld must reach raft before later messages from
 // the same peer.
 func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
-	n := startAlone(t, ElectionsOn)
-	g := &n.dv.driver
-	_, third := lead(t, g)
-	eventually(t, "the leader's messages are held", func() bool {
-		// Delivering the message cleared the suspicion of the leader, so report the leader dead
-		// again.
-		n.dv.control(2).Died()
-		now := 3*time.Second + time.Since(n.dv.started)
-		third.version++
-		third.Row(now, &fabric.Row{Owner: 1, Incarnation: 1, Version: third.version, Sections: g.section()})
-		third.Down(now, 2)
-		third.Advance(now)
-		if err := g.row(third.row()); err != nil {
+	virtual(t, func(t *testing.T) {
+		n := startAlone(t, ElectionsOn)
+		g := &n.dv.driver
+		_, third := lead(t, g)
+		poll.Until(t, "the leader's messages are held", func() bool {
+			// Delivering the message cleared the suspicion of the leader, so report the leader dead
+			// again.
+			n.dv.control(2).Died()
+			now := 3*time.Second + time.Since(n.dv.started)
+			third.version++
+			third.Row(now, &fabric.Row{Owner: 1, Incarnation: 1, Version: third.version, Sections: g.section()})
+			third.Down(now, 2)
+			third.Advance(now)
+			if err := g.row(third.row()); err != nil {
+				t.Fatal(err)
+			}
+			s := n.dv.State().Elections
+			return s.InProgress && !g.receive(appendMsg(2, 1, 11, "first"))
+		})
+		entered, gate := make(chan struct{}), make(chan struct{})
+		var once sync.Once
+		n.raft.mu.Lock()
+		n.raft.process = func(_ context.Context, m *raftpb.Message) error {
+			if m.GetType() == raftpb.MsgApp && m.GetIndex() == 10 {
+				once.Do(func() { close(entered) })
+				<-gate
+			}
+			return nil
+		}
+		n.raft.mu.Unlock()
+		if err := n.dv.SetElections(ElectionsOff); err != nil {
 			t.Fatal(err)
 		}
-		s := n.dv.State().Elections
-		return s.InProgress && !g.receive(appendMsg(2, 1, 11, "first"))
-	})
-	entered, gate := make(chan struct{}), make(chan struct{})
-	var once sync.Once
-	n.raft.mu.Lock()
-	n.raft.process = func(_ context.Context, m *raftpb.Message) error {
-		if m.GetType() == raftpb.MsgApp && m.GetIndex() == 10 {
-			once.Do(func() { close(entered) })
-			<-gate
+		<-entered
+		passed := make(chan struct{})
+		go func() {
+			defer close(passed)
+			n.dv.stepper.step(t.Context(), appendMsg(2, 1, 12, "second"))
+		}()
+		overtakes := poll.Within(observeTime/4, func() bool {
+			n.raft.mu.Lock()
+			defer n.raft.mu.Unlock()
+			return n.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp && m.GetIndex() == 11 })
+		})
+		close(gate)
+		<-passed
+		if overtakes {
+			t.Error("raft received the second append before the first")
 		}
-		return nil
-	}
-	n.raft.mu.Unlock()
-	if err := n.dv.SetElections(ElectionsOff); err != nil {
-		t.Fatal(err)
-	}
-	<-entered
-	passed := make(chan struct{})
-	go func() {
-		defer close(passed)
-		n.dv.stepper.step(t.Context(), appendMsg(2, 1, 12, "second"))
-	}()
-	overtakes := within(observeTime/4, func() bool {
-		n.raft.mu.Lock()
-		defer n.raft.mu.Unlock()
-		return n.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp && m.GetIndex() == 11 })
 	})
-	close(gate)
-	<-passed
-	if overtakes {
-		t.Error("raft received the second append before the first")
-	}
 }
 
 // A queued MsgTimeoutNow must be discarded if elections are switched off before raft receives it.
 func TestQueuedCampaignIsDroppedWhenElectionStateMachineIsDisabled(t *testing.T) {
-	n := startAlone(t, ElectionsOn)
-	entered, gate := make(chan struct{}), make(chan struct{})
-	n.raft.mu.Lock()
-	n.raft.process = func(_ context.Context, m *raftpb.Message) error {
-		if m.GetType() == raftpb.MsgHeartbeat {
-			close(entered)
-			<-gate
-		}
-		return nil
-	}
-	n.raft.mu.Unlock()
-	now := time.Since(n.dv.started)
-	// Queue a message on which raft blocks, so that later ones stay in the queue.
-	n.dv.stepper.released.add([]engine.ToRaft{{Message: beatMsg(2, 1, 5)}}, now)
-	<-entered
-	campaign := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(1)), Term: new(uint64(5))}
-	n.dv.stepper.released.add([]engine.ToRaft{{Message: campaign, Campaign: true}}, now)
-	if err := n.dv.SetElections(ElectionsOff); err != nil {
-		t.Fatal(err)
-	}
-	close(gate)
-	if within(observeTime/4, func() bool {
+	virtual(t, func(t *testing.T) {
+		n := startAlone(t, ElectionsOn)
+		entered, gate := make(chan struct{}), make(chan struct{})
 		n.raft.mu.Lock()
-		defer n.raft.mu.Unlock()
-		return n.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgTimeoutNow })
-	}) {
-		t.Error("raft received MsgTimeoutNow after elections were switched off")
-	}
+		n.raft.process = func(_ context.Context, m *raftpb.Message) error {
+			if m.GetType() == raftpb.MsgHeartbeat {
+				close(entered)
+				<-gate
+			}
+			return nil
+		}
+		n.raft.mu.Unlock()
+		now := time.Since(n.dv.started)
+		// Queue a message on which raft blocks, so that later ones stay in the queue.
+		n.dv.stepper.released.add([]engine.ToRaft{{Message: beatMsg(2, 1, 5)}}, now)
+		<-entered
+		campaign := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(1)), Term: new(uint64(5))}
+		n.dv.stepper.released.add([]engine.ToRaft{{Message: campaign, Campaign: true}}, now)
+		if err := n.dv.SetElections(ElectionsOff); err != nil {
+			t.Fatal(err)
+		}
+		close(gate)
+		if poll.Within(observeTime/4, func() bool {
+			n.raft.mu.Lock()
+			defer n.raft.mu.Unlock()
+			return n.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgTimeoutNow })
+		}) {
+			t.Error("raft received MsgTimeoutNow after elections were switched off")
+		}
+	})
 }
 
 // stuckCore is a log core that blocks on the first occurrence of one message until gate is closed.
@@ -425,20 +438,15 @@ func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
 	members.Store(&Members{})
 	tr.membership.refreshSoon()
 	<-core.entered
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
-		tr.Send([]*raftpb.Message{beatMsg(1, 2, 5)})
-	}()
-	if !within(observeTime/4, func() bool { return !open(sent) }) {
-		t.Error("Send blocked on the logger")
-	}
-	close(core.gate)
-	<-sent
+	defer close(core.gate)
+
+	mustReturn(t, "Send blocked on the logger", func() { tr.Send([]*raftpb.Message{beatMsg(1, 2, 5)}) })
 }
 
 // When two goroutines refresh the membership concurrently, the later result must win.
 func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
+	t.Parallel()
+
 	var asks atomic.Int32
 	var slow atomic.Bool
 	entered, gate := make(chan struct{}), make(chan struct{})
@@ -464,7 +472,7 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 		nodes[0].dv.membership.refresh()
 	}()
 	// Wait only briefly, because the second refresh may legitimately be blocked by the first.
-	within(observeTime/4, func() bool { return !open(again) })
+	poll.Within(observeTime/4, func() bool { return !open(again) })
 	close(gate)
 	<-done
 	<-again
@@ -478,75 +486,83 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 // A message that raft rejects must not affect the transport's election state machine. Otherwise a
 // removed member could raise that state machine's term and make it suspect a healthy leader.
 func TestRemovedMemberCannotRaiseElectionStateMachineTerm(t *testing.T) {
-	n := startAlone(t, ElectionsOn)
-	lead(t, &n.dv.driver)
-	n.raft.mu.Lock()
-	n.raft.removed[9] = true
-	n.raft.process = func(_ context.Context, m *raftpb.Message) error {
-		if m.GetFrom() == 9 {
-			return errRefusedByTest // EtcdServer.Process also rejects messages from removed members.
+	virtual(t, func(t *testing.T) {
+		n := startAlone(t, ElectionsOn)
+		lead(t, &n.dv.driver)
+		n.raft.mu.Lock()
+		n.raft.removed[9] = true
+		n.raft.process = func(_ context.Context, m *raftpb.Message) error {
+			if m.GetFrom() == 9 {
+				return errRefusedByTest // EtcdServer.Process also rejects messages from removed members.
+			}
+			return nil
 		}
-		return nil
-	}
-	n.raft.mu.Unlock()
-	before := n.dv.State().Elections
-	vote := &raftpb.Message{
-		Type: raftpb.MsgVote.Enum(), From: new(uint64(9)), To: new(uint64(1)), Term: new(uint64(70)),
-		LogTerm: new(uint64(5)), Index: new(uint64(10)), Context: []byte("CampaignTransfer"),
-	}
-	// Report the leader dead, because vote requests are withheld from raft while the leader seems
-	// alive.
-	n.dv.control(2).Died()
-	eventually(t, "one election timeout has passed since the start", func() bool { return time.Since(n.dv.started) > defaultElectionTimeout })
-	if err := n.dv.fallback.Process(t.Context(), vote); err == nil {
-		t.Fatal("Process() = nil, want the vote request to reach raft and be rejected")
-	}
-	if after := n.dv.State().Elections; after.Term != before.Term {
-		t.Errorf("the arbiter moved to term %d (candidate %s) from term %d", after.Term, after.LeaderOrCandidate, before.Term)
-	}
+		n.raft.mu.Unlock()
+		before := n.dv.State().Elections
+		vote := &raftpb.Message{
+			Type: raftpb.MsgVote.Enum(), From: new(uint64(9)), To: new(uint64(1)), Term: new(uint64(70)),
+			LogTerm: new(uint64(5)), Index: new(uint64(10)), Context: []byte("CampaignTransfer"),
+		}
+		// Report the leader dead, because vote requests are withheld from raft while the leader seems
+		// alive.
+		n.dv.control(2).Died()
+		poll.Until(t, "one election timeout has passed since the start", func() bool {
+			return time.Since(n.dv.started) > defaultElectionTimeout
+		})
+		if err := n.dv.fallback.Process(t.Context(), vote); err == nil {
+			t.Fatal("Process() = nil, want the vote request to reach raft and be rejected")
+		}
+		if after := n.dv.State().Elections; after.Term != before.Term {
+			t.Errorf("the arbiter moved to term %d (candidate %s) from term %d", after.Term, after.LeaderOrCandidate, before.Term)
+		}
+	})
 }
 
 // Rounds of an election that was interrupted by a mode change must not be counted toward the next
 // election.
 func TestElectionModeChangeResetsRoundCount(t *testing.T) {
-	n := startAlone(t, ElectionsOn)
-	g := &n.dv.driver
-	lead(t, g)
-	note := func(v election.Event) {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		n.dv.elections.handle(&v)
-	}
-	note(election.Event{Kind: election.EventStarted, Member: 2, Term: 5})
-	note(election.Event{Kind: election.EventRound, Member: 3, Term: 6})
-	// Switch elections off and on again, so that this member misses the end of the election that
-	// member 3 wins.
-	for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} {
-		if err := n.dv.SetElections(m); err != nil {
-			t.Fatal(err)
+	virtual(t, func(t *testing.T) {
+		n := startAlone(t, ElectionsOn)
+		g := &n.dv.driver
+		lead(t, g)
+		note := func(v election.Event) {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			n.dv.elections.handle(&v)
 		}
-	}
-	note(election.Event{Kind: election.EventStarted, Member: 3, Term: 6})
-	note(election.Event{Kind: election.EventRound, Member: 2, Term: 7})
-	note(election.Event{Kind: election.EventElected, Member: 2, Term: 7, Took: time.Millisecond})
-	if last := n.dv.State().Elections.Last; last == nil || last.Rounds != 1 {
-		t.Errorf("last election = %+v, want one round", last)
-	}
+		note(election.Event{Kind: election.EventStarted, Member: 2, Term: 5})
+		note(election.Event{Kind: election.EventRound, Member: 3, Term: 6})
+		// Switch elections off and on again, so that this member misses the end of the election that
+		// member 3 wins.
+		for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} {
+			if err := n.dv.SetElections(m); err != nil {
+				t.Fatal(err)
+			}
+		}
+		note(election.Event{Kind: election.EventStarted, Member: 3, Term: 6})
+		note(election.Event{Kind: election.EventRound, Member: 2, Term: 7})
+		note(election.Event{Kind: election.EventElected, Member: 2, Term: 7, Took: time.Millisecond})
+		if last := n.dv.State().Elections.Last; last == nil || last.Rounds != 1 {
+			t.Errorf("last election = %+v, want one round", last)
+		}
+	})
 }
 
 // Config.Members must be polled while arbitrated elections are off, because they can only be turned
 // on once the membership is known.
 func TestMembershipIsPolledWhileElectionStateMachineIsOff(t *testing.T) {
-	var asked atomic.Int32
-	nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() (m Members) {
-		asked.Add(1)
-		return m
-	}}})
-	waitIdle(t, &nodes[0].dv.driver)
-	before := asked.Load()
-	if !within(2*membersInterval, func() bool { return asked.Load() > before }) {
-		t.Errorf("Config.Members was not called within %v", 2*membersInterval)
-	}
+	virtual(t, func(t *testing.T) {
+		var asked atomic.Int32
+		nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() (m Members) {
+			asked.Add(1)
+			return m
+		}}})
+		waitIdle(t, &nodes[0].dv.driver)
+		before := asked.Load()
+		if !poll.Within(2*membersInterval, func() bool { return asked.Load() > before }) {
+			t.Errorf("Config.Members was not called within %v", 2*membersInterval)
+		}
+	})
 }
 
 // stuckPort is a port whose Publish blocks until free is closed.
@@ -632,7 +648,7 @@ func mustReturn(t *testing.T, what string, f func()) {
 	go func() { f(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(waitTimeout):
+	case <-time.After(poll.Timeout):
 		t.Fatal(what)
 	}
 }
@@ -640,82 +656,86 @@ func mustReturn(t *testing.T, what string, f func()) {
 // Send must not block while a port is blocked in Publish. Raft acks that are sent in the meantime
 // are included in the next state record that Publish broadcasts.
 func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
-	port := newStuckPort()
-	tr := bareTransport(t, Config{}, port, 2)
-	release := sync.OnceFunc(func() { close(port.free) })
-	defer release()
-	tr.startWorkers()
-	log := func(index uint64) { tr.Send([]*raftpb.Message{acceptMsg(1, 2, 5, index)}) }
-	go log(1)
-	<-port.entered
-	mustReturn(t, "Send blocked on the port", func() { log(2); log(3) })
-	release()
-	if first, second := <-port.rows, <-port.rows; first.Version != 1 || second.Version != 2 {
-		t.Errorf("row versions = %d and %d, want 1 and 2", first.Version, second.Version)
-	}
-	eventually(t, "all rows are published", func() bool {
-		tr.driver.mu.Lock()
-		defer tr.driver.mu.Unlock()
-		return !tr.driver.rows.active && tr.driver.engine.Rows() == 0
+	virtual(t, func(t *testing.T) {
+		port := newStuckPort()
+		tr := bareTransport(t, Config{}, port, 2)
+		release := sync.OnceFunc(func() { close(port.free) })
+		defer release()
+		tr.startWorkers()
+		log := func(index uint64) { tr.Send([]*raftpb.Message{acceptMsg(1, 2, 5, index)}) }
+		go log(1)
+		<-port.entered
+		mustReturn(t, "Send blocked on the port", func() { log(2); log(3) })
+		release()
+		if first, second := <-port.rows, <-port.rows; first.Version != 1 || second.Version != 2 {
+			t.Errorf("row versions = %d and %d, want 1 and 2", first.Version, second.Version)
+		}
+		poll.Until(t, "all rows are published", func() bool {
+			tr.driver.mu.Lock()
+			defer tr.driver.mu.Unlock()
+			return !tr.driver.rows.active && tr.driver.engine.Rows() == 0
+		})
+		log(4)
+		if row := <-port.rows; row.Version != 3 {
+			t.Errorf("row version = %d, want 3", row.Version)
+		}
 	})
-	log(4)
-	if row := <-port.rows; row.Version != 3 {
-		t.Errorf("row version = %d, want 3", row.Version)
-	}
 }
 
 // Publishing the member's state to its peers for ordered delivery may block on a port, so Send must
 // not do it on raft's goroutine.
 func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
-	port := newStuckPort()
-	tr := bareTransport(t, Config{
-		Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"),
-		Members: func() Members {
-			return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
-		},
-	}, port)
-	defer close(port.free)
-	g := &tr.driver
-	tr.wg.Go(tr.files.run)
-	tr.wg.Go(g.runPublisher)
-	tr.membership.refresh()
-	eventually(t, "a view with one member is installed", func() bool {
-		g.input(func(m *engine.Engine, now ordered.Instant) { m.Advance(now) })
-		s := State{}
-		tr.orderer.describe(&s)
-		return s.Order.Member
+	virtual(t, func(t *testing.T) {
+		port := newStuckPort()
+		tr := bareTransport(t, Config{
+			Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"),
+			Members: func() Members {
+				return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
+			},
+		}, port)
+		defer close(port.free)
+		g := &tr.driver
+		tr.wg.Go(tr.files.run)
+		tr.wg.Go(g.runPublisher)
+		tr.membership.refresh()
+		poll.Until(t, "a view with one member is installed", func() bool {
+			g.input(func(m *engine.Engine, now ordered.Instant) { m.Advance(now) })
+			s := State{}
+			tr.orderer.describe(&s)
+			return s.Order.Member
+		})
+		port.rows = nil
+		reached := make(chan struct{})
+		go func() {
+			defer close(reached)
+			tr.reach(2)
+		}()
+		poll.Until(t, "the rows that announce the new link are published", func() bool {
+			select {
+			case port.free <- struct{}{}:
+				return false
+			default:
+			}
+			select {
+			case <-reached:
+			default:
+				return false
+			}
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			return !g.rows.active
+		})
+		<-port.entered
+		poll.Until(t, "the next row is due", func() bool {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			return g.engine.Endpoint().Deadline() <= time.Since(tr.started)
+		})
+		mustReturn(t, "Send blocked on the port", func() {
+			tr.Send([]*raftpb.Message{{Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5))}})
+		})
+		<-port.entered // Another goroutine publishes the member's state.
 	})
-	port.rows = nil
-	reached := make(chan struct{})
-	go func() {
-		defer close(reached)
-		tr.reach(2)
-	}()
-	eventually(t, "the rows that announce the new link are published", func() bool {
-		select {
-		case port.free <- struct{}{}:
-			return false
-		default:
-		}
-		select {
-		case <-reached:
-		default:
-			return false
-		}
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		return !g.rows.active
-	})
-	<-port.entered
-	eventually(t, "the next row is due", func() bool {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		return g.engine.Endpoint().Deadline() <= time.Since(tr.started)
-	})
-	mustReturn(t, "Send blocked on the port", func() {
-		tr.Send([]*raftpb.Message{{Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5))}})
-	})
-	<-port.entered // Another goroutine publishes the member's state.
 }
 
 // When several fabrics report link changes concurrently, the final route must match the final link
@@ -739,7 +759,7 @@ func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
 // The engine's Advance method must be called on time, even if an input moves the deadline earlier
 // while the timer loop is waiting.
 func TestEngineTimerFiresOnTimeAfterDeadlineMovesEarlier(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		members := Members{Voters: []fabric.MemberID{1, 2, 3}}
 		tr := bareTransport(t, Config{ElectionTimeout: time.Second, Elections: ElectionsOn, Members: func() Members { return members }, PreVote: true, CheckQuorum: true,
 			LogPosition: func() (term, lastTerm, lastIndex uint64) { return 5, 5, 10 }}, newIdlePort(), 2, 3)

@@ -3,42 +3,46 @@ package transport
 import (
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/ordered"
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // Closing the connections to a live leader must not cause an election.
 func TestClosedConnectionsDoNotDeposeLeader(t *testing.T) {
-	testenv.RetryTiming(t, maxSchedulingDelay, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
+	virtual(t, func(t *testing.T) {
+		for _, problem := range closeConnections(t, func(*raftNode, *raftNode) {}) {
+			t.Error(problem)
+		}
+	})
 }
 
 // Negative control: if every closed connection were treated as a crash, the leader would be
 // deposed.
 func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
-	if deposed := closeConnections(t, func(r, leader *raftNode) { r.dv.control(leader.id).Died() }); len(deposed) == 0 {
-		t.Error("the leader was not deposed although all followers considered it dead")
-	}
+	virtual(t, func(t *testing.T) {
+		if deposed := closeConnections(t, func(r, leader *raftNode) { r.dv.control(leader.id).Died() }); len(deposed) == 0 {
+			t.Error("the leader was not deposed although all followers considered it dead")
+		}
+	})
 }
 
 // awaitStream waits until n has accepted a control stream from the node given as the argument by.
 // Waiting for a route between the two is not enough, because n's own dial can establish one.
 func awaitStream(t *testing.T, n, by *node) {
 	t.Helper()
-	eventually(t, "the control stream is up", func() bool {
+	poll.Until(t, "the control stream is up", func() bool {
 		return by.dv.peer(n.id).control.Dialed() && n.dv.isUp(by.id, n.dv.ports.stream().index)
 	})
 }
@@ -76,7 +80,7 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 	leader.conns.cut()
 	for _, r := range rest {
 		also(r, leader)
-		eventually(t, fmt.Sprintf("member %s has re-established its stream", r.id), func() bool {
+		poll.Until(t, fmt.Sprintf("member %s has re-established its stream", r.id), func() bool {
 			return anotherStream(leader.node, r.node, before)
 		})
 	}
@@ -100,7 +104,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 		name           string
 		both, refusing bool
 	}{{"inbound connection and redial reset", false, false}, {"both connections and redial reset", true, false}, {"listener closed", false, true}} {
-		t.Run(c.name, func(t *testing.T) {
+		runVirtual(t, c.name, func(t *testing.T) {
 			streams := Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true, Fabrics: []string{FabricStream}}
 			var resets, done atomic.Int64
 			nodes := startNodes(t, nodeOptions{config: streams}, nodeOptions{config: streams, wrap: func(h http.Handler) http.Handler {
@@ -128,13 +132,13 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 			}
 			second.conns.cut()
 			if c.refusing {
-				eventually(t, "a dial is refused", func() bool {
+				poll.Until(t, "a dial is refused", func() bool {
 					return strings.Contains(first.dv.peer(second.id).control.State().DialError, "refused")
 				})
 				second.listen(t, second.listener.Addr().String(), nodeOptions{})
 				go second.srv.Serve(second.listener)
 			}
-			eventually(t, "the stream is re-established", func() bool { return anotherStream(second, first, before) })
+			poll.Until(t, "the stream is re-established", func() bool { return anotherStream(second, first, before) })
 			if !c.refusing && done.Load() != 1 {
 				t.Fatal("the dial was not reset")
 			}
@@ -148,58 +152,11 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 	}
 }
 
-// forwarder is a TCP proxy whose target can be changed.
-type forwarder struct {
-	net.Listener
-	to atomic.Pointer[string]
-	wg sync.WaitGroup
-}
-
-func newForwarder(t *testing.T) *forwarder {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	f := &forwarder{Listener: l}
-	f.wg.Go(func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			f.wg.Go(func() { f.forward(in) })
-		}
-	})
-	t.Cleanup(func() {
-		l.Close()
-		f.wg.Wait()
-	})
-	return f
-}
-
-func (f *forwarder) forward(in net.Conn) {
-	defer in.Close()
-	out, err := net.Dial("tcp", *f.to.Load())
-	if err != nil {
-		return
-	}
-	defer out.Close()
-	var back sync.WaitGroup
-	back.Go(func() {
-		io.Copy(in, out)
-		in.Close()
-	})
-	io.Copy(out, in)
-	out.Close()
-	back.Wait()
-}
-
 // A leader's exit must be detected behind a proxy that keeps accepting connections, including when
 // a new incarnation starts immediately.
 func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 	for _, again := range []bool{false, true} {
-		t.Run(fmt.Sprintf("again=%v", again), func(t *testing.T) {
-			f := newForwarder(t)
+		runVirtual(t, fmt.Sprintf("again=%v", again), func(t *testing.T) {
 			first := startAlone(t, ElectionsOn)
 			start := func() *node {
 				n := newNode(t, 2, nodeOptions{})
@@ -208,18 +165,17 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 				n.tr.AddPeer(1, []string{first.url})
 				return n
 			}
-			to := func(n *node) { f.to.Store(new(n.listener.Addr().String())) }
 			second := start()
-			to(second)
-			first.tr.UpdatePeer(2, []string{"http://" + f.Addr().String()})
-			onRoute(t, FabricUDP, first, second)
+			front := newProxy(t, second)
+			first.tr.UpdatePeer(2, []string{"http://" + front.addr})
+			onRoute(t, FabricStream, first, second)
 			leadAs(t, &first.dv.driver, second)
 			before := LastEvent()
 			if again {
-				to(start())
+				front.target.Store(start())
 			}
 			second.stop()
-			eventually(t, "member 1 declares member 2 dead", func() bool {
+			poll.Until(t, "member 1 declares member 2 dead", func() bool {
 				// A fresh heartbeat ensures that a suspicion comes from the detected exit and not
 				// from a timeout.
 				first.dv.driver.receive(beatMsg(2, 1, 5))

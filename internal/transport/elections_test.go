@@ -23,7 +23,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // These are raft's timer settings in the tests. The election timeout is long, so that a test can
@@ -42,9 +42,9 @@ type raftNode struct {
 	applied atomic.Uint64
 	reached wait.WaitTime
 	lead    atomic.Uint64
-	disk    sync.Mutex // held by a test to stall the Ready loop
-	reads   sync.Map   // pending read index requests, by request context
-	mu      sync.Mutex // guards members
+	stalled atomic.Bool // set by a test to stall the Ready loop for good
+	reads   sync.Map    // pending read index requests, by request context
+	mu      sync.Mutex  // guards members
 	members Members
 	done    chan struct{}
 	end     context.CancelFunc
@@ -57,8 +57,8 @@ func startRafts(t *testing.T, n int, mode ElectionMode, stock ...int) []*raftNod
 	return startRaftsWith(t, n, mode, nil, stock...)
 }
 
-// startRaftsWith is like startRafts, but calls tweak to adjust each member's Config.
-func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(i int, c *Config), stock ...int) []*raftNode {
+// startRaftsWith is like startRafts, but calls tweak to adjust each member's options.
+func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(i int, o *nodeOptions), stock ...int) []*raftNode {
 	t.Helper()
 	var rafts []*raftNode
 	var peers []raft.Peer
@@ -74,7 +74,7 @@ func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(i int, c 
 			RetryInterval: 50 * time.Millisecond, ViewFile: filepath.Join(t.TempDir(), "view"),
 		}}
 		if tweak != nil {
-			tweak(i, &o.config)
+			tweak(i, &o)
 		}
 		for _, s := range stock {
 			o.stock = o.stock || s == i+1
@@ -128,9 +128,11 @@ func (r *raftNode) run(ctx context.Context) {
 			if !raft.IsEmptyHardState(rd.HardState) {
 				r.storage.SetHardState(rd.HardState)
 			}
-			r.disk.Lock()
+			if r.stalled.Load() {
+				<-ctx.Done()
+				return
+			}
 			r.storage.Append(rd.Entries)
-			r.disk.Unlock()
 			r.handleReadStates(&rd)
 			r.tr.Send(rd.Messages)
 			for _, e := range rd.CommittedEntries {
@@ -157,7 +159,7 @@ func (r *raftNode) status() raft.Status { return r.raft.Status() }
 func leaderOf(t *testing.T, alive []*raftNode) *raftNode {
 	t.Helper()
 	var leader *raftNode
-	eventually(t, "all members agree on a leader", func() bool {
+	poll.Until(t, "all members agree on a leader", func() bool {
 		leader = nil
 		for _, r := range alive {
 			if r.status().RaftState == raft.StateLeader {
@@ -187,7 +189,7 @@ func waitArbitrated(t *testing.T, alive []*raftNode) {
 				t.Logf("member %s: %+v, peers %+v", r.id, s.Elections, s.Peers)
 			}
 		})
-		eventually(t, fmt.Sprintf("member %s can endorse a nominee and suspects no peer", r.id), func() bool {
+		poll.Until(t, fmt.Sprintf("member %s can endorse a nominee and suspects no peer", r.id), func() bool {
 			s = r.dv.State()
 			ok := s.Elections.Mode == "on" && (s.Elections.AbstainReason == "" || s.Elections.AbstainReason == "leads") && s.Elections.HasLeader
 			for _, p := range s.Peers {
@@ -207,26 +209,26 @@ func others(rafts []*raftNode, not *raftNode) (rest []*raftNode) {
 	return rest
 }
 
-// maxSchedulingDelay is the scheduling delay that timing-sensitive election tests tolerate. It is about a third
-// of MinSuspectAfter.
-const maxSchedulingDelay = 20 * time.Millisecond
-
 // When the leader's process exits, the candidate that the survivors agree on wins in one round,
 // before raft's own timers fire.
 func TestCrashedLeaderIsReplacedInOneRound(t *testing.T) {
 	for _, n := range []int{3, 5} {
-		t.Run(fmt.Sprintf("n=%d", n), func(t *testing.T) {
-			testenv.RetryTiming(t, maxSchedulingDelay, func() []string { return crashLeader(t, n, ElectionsOn) })
+		runVirtual(t, fmt.Sprintf("n=%d", n), func(t *testing.T) {
+			for _, problem := range crashLeader(t, n, ElectionsOn) {
+				t.Error(problem)
+			}
 		})
 	}
 }
 
 // Negative control: with arbitrated elections off, the transport chooses no candidate.
 func TestNoCandidateIsChosenWhenElectionStateMachineIsOff(t *testing.T) {
-	wrong := crashLeader(t, 3, ElectionsOff)
-	if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
-		t.Errorf("problems without an arbiter = %q, want a missing nomination", wrong)
-	}
+	virtual(t, func(t *testing.T) {
+		wrong := crashLeader(t, 3, ElectionsOff)
+		if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
+			t.Errorf("problems without an arbiter = %q, want a missing nomination", wrong)
+		}
+	})
 }
 
 // crashLeader kills the leader and returns a description of each way in which the outcome differs
@@ -309,7 +311,7 @@ func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 // since.
 func electionEvents(t *testing.T, won, old *raftNode, since uint64) (suspicion, nomination ElectionEvent) {
 	t.Helper()
-	eventually(t, "the election of "+won.id.String()+" is reported", func() bool {
+	poll.Until(t, "the election of "+won.id.String()+" is reported", func() bool {
 		events, missed, _ := processEvents.after(since)
 		if missed > 0 {
 			t.Fatalf("%d events are missing", missed)
@@ -337,36 +339,38 @@ func electionEvents(t *testing.T, won, old *raftNode, since uint64) (suspicion, 
 	return suspicion, nomination
 }
 
-// A silent leader is suspected and replaced in the next term. On a loaded machine the first attempt
-// to elect a successor may time out; each later attempt uses a higher term than all earlier ones.
+// A silent leader is suspected and replaced in the next term. If the first attempt to elect a
+// successor times out, each later attempt uses a higher term than all earlier ones.
 func TestSilentLeaderIsReplaced(t *testing.T) {
-	rafts := startRafts(t, 3, ElectionsOn)
-	old := leaderOf(t, rafts)
-	waitArbitrated(t, rafts)
-	term := old.status().GetTerm()
-	processEvents.mu.Lock()
-	since := processEvents.last
-	processEvents.mu.Unlock()
-	old.dv.Pause()
-	for _, r := range others(rafts, old) {
-		r.dv.CutPeer(old.id)
-	}
-	rest := others(rafts, old)
-	leader := leaderOf(t, rest)
-	suspicion, nomination := electionEvents(t, leader, old, since)
-	last, now := leader.dv.State().Elections.Last, leader.status().GetTerm()
-	if suspicion.Reason != "silence" || last == nil || last.Rounds > nomination.Attempt || now != nomination.Term+1 || nomination.Attempt == 1 && now != term+1 {
-		t.Errorf("unexpected election to term %d from term %d: suspicion %+v, nomination %+v, summary %+v", now, term, suspicion, nomination, last)
-	}
-	// The old leader reconnects and rejoins as a follower.
-	old.dv.Resume()
-	for _, r := range rest {
-		r.dv.MendPeer(old.id)
-	}
-	if got := leaderOf(t, rafts); got != leader {
-		t.Errorf("leader after the old leader reconnected = %s, want %s", got.id, leader.id)
-	}
-	waitArbitrated(t, rafts)
+	virtual(t, func(t *testing.T) {
+		rafts := startRafts(t, 3, ElectionsOn)
+		old := leaderOf(t, rafts)
+		waitArbitrated(t, rafts)
+		term := old.status().GetTerm()
+		processEvents.mu.Lock()
+		since := processEvents.last
+		processEvents.mu.Unlock()
+		old.dv.Pause()
+		for _, r := range others(rafts, old) {
+			r.dv.CutPeer(old.id)
+		}
+		rest := others(rafts, old)
+		leader := leaderOf(t, rest)
+		suspicion, nomination := electionEvents(t, leader, old, since)
+		last, now := leader.dv.State().Elections.Last, leader.status().GetTerm()
+		if suspicion.Reason != "silence" || last == nil || last.Rounds > nomination.Attempt || now != nomination.Term+1 || nomination.Attempt == 1 && now != term+1 {
+			t.Errorf("unexpected election to term %d from term %d: suspicion %+v, nomination %+v, summary %+v", now, term, suspicion, nomination, last)
+		}
+		// The old leader reconnects and rejoins as a follower.
+		old.dv.Resume()
+		for _, r := range rest {
+			r.dv.MendPeer(old.id)
+		}
+		if got := leaderOf(t, rafts); got != leader {
+			t.Errorf("leader after the old leader reconnected = %s, want %s", got.id, leader.id)
+		}
+		waitArbitrated(t, rafts)
+	})
 }
 
 // State reports how long the leader may be silent before it is suspected, which depends on
@@ -380,8 +384,11 @@ func TestLongerElectionTimeoutSlowsLeaderFailureDetection(t *testing.T) {
 		{5000 * ms, 2000 * ms, 2000 * ms, 2000 * ms},
 		{5000 * ms, time.Hour, 5000 * ms, 5000 * ms},
 	} {
-		t.Run(fmt.Sprint(tc.election, ",", tc.suspectAfter), func(t *testing.T) {
-			rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, c *Config) { c.ElectionTimeout, c.SuspectAfter = tc.election, tc.suspectAfter })
+		runVirtual(t, fmt.Sprint(tc.election, ",", tc.suspectAfter), func(t *testing.T) {
+			rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, o *nodeOptions) {
+				o.config.ElectionTimeout = tc.election
+				o.config.SuspectAfter = tc.suspectAfter
+			})
 			waitArbitrated(t, rafts)
 			if got := rafts[0].dv.State().Peers[0].SuspectAfter; got < milliseconds(tc.least) || got > milliseconds(tc.most) {
 				t.Errorf("a peer is suspected after %v ms, want %v to %v", got, tc.least, tc.most)
@@ -393,6 +400,8 @@ func TestLongerElectionTimeoutSlowsLeaderFailureDetection(t *testing.T) {
 // Pause must also stop the member's periodic state broadcasts, which would show that the leader is
 // alive. Only the leader is paused, so the followers would still accept them.
 func TestPausedLeaderIsReplaced(t *testing.T) {
+	t.Parallel()
+
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
 	waitArbitrated(t, rafts)
@@ -405,174 +414,188 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 // Arbitrated elections are off while a voter runs unmodified rafthttp, and turn on once that member
 // is no longer a voter.
 func TestUnmodifiedEtcdVoterDisablesElectionStateMachine(t *testing.T) {
-	rafts := startRafts(t, 3, ElectionsOn, 3)
-	leaderOf(t, rafts)
-	for _, r := range rafts[:2] {
-		eventually(t, "member "+r.id.String()+" reports the stock voter", func() bool {
-			e := r.dv.State().Elections
-			return e.Mode == "off" && e.ConfiguredMode == "on" && strings.Contains(e.ModeReason, "voter 3 speaks rafthttp only")
-		})
-	}
-	for _, r := range rafts[:2] {
-		r.mu.Lock()
-		r.members = Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}}
-		r.mu.Unlock()
-	}
-	for _, r := range rafts[:2] {
-		eventually(t, "member "+r.id.String()+" enables arbitration", func() bool {
-			e := r.dv.State().Elections
-			return e.Mode == "on" && e.ModeReason == ""
-		})
-	}
+	virtual(t, func(t *testing.T) {
+		rafts := startRafts(t, 3, ElectionsOn, 3)
+		leaderOf(t, rafts)
+		for _, r := range rafts[:2] {
+			poll.Until(t, "member "+r.id.String()+" reports the stock voter", func() bool {
+				e := r.dv.State().Elections
+				return e.Mode == "off" && e.ConfiguredMode == "on" && strings.Contains(e.ModeReason, "voter 3 speaks rafthttp only")
+			})
+		}
+		for _, r := range rafts[:2] {
+			r.mu.Lock()
+			r.members = Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}}
+			r.mu.Unlock()
+		}
+		for _, r := range rafts[:2] {
+			poll.Until(t, "member "+r.id.String()+" enables arbitration", func() bool {
+				e := r.dv.State().Elections
+				return e.Mode == "on" && e.ModeReason == ""
+			})
+		}
+	})
 }
 
 // SetElections switches the mode of a running member.
 func TestSetElectionsSwitchesMode(t *testing.T) {
-	rafts := startRafts(t, 3, ElectionsObserve)
-	old := leaderOf(t, rafts)
-	if err := old.dv.SetElections(ElectionMode(9)); err == nil {
-		t.Error("SetElections(9) = nil, want an error")
-	}
-	for _, r := range rafts {
-		if got := r.dv.State().Elections; got.Mode != "observe" || got.ConfiguredMode != "observe" {
-			t.Errorf("initial state = %+v, want mode observe", got)
+	virtual(t, func(t *testing.T) {
+		rafts := startRafts(t, 3, ElectionsObserve)
+		old := leaderOf(t, rafts)
+		if err := old.dv.SetElections(ElectionMode(9)); err == nil {
+			t.Error("SetElections(9) = nil, want an error")
 		}
-		if err := r.dv.SetElections(ElectionsOn); err != nil {
-			t.Error(err)
+		for _, r := range rafts {
+			if got := r.dv.State().Elections; got.Mode != "observe" || got.ConfiguredMode != "observe" {
+				t.Errorf("initial state = %+v, want mode observe", got)
+			}
+			if err := r.dv.SetElections(ElectionsOn); err != nil {
+				t.Error(err)
+			}
 		}
-	}
-	waitArbitrated(t, rafts)
-	for _, r := range rafts {
-		if err := r.dv.SetElections(ElectionsOff); err != nil {
-			t.Error(err)
+		waitArbitrated(t, rafts)
+		for _, r := range rafts {
+			if err := r.dv.SetElections(ElectionsOff); err != nil {
+				t.Error(err)
+			}
+			if got := r.dv.State().Elections; got.Mode != "off" || got.ModeReason != "" {
+				t.Errorf("state after SetElections(off) = %+v, want mode off", got)
+			}
 		}
-		if got := r.dv.State().Elections; got.Mode != "off" || got.ModeReason != "" {
-			t.Errorf("state after SetElections(off) = %+v, want mode off", got)
+		term := old.status().GetTerm()
+		before := LastEvent()
+		old.kill()
+		leaderOf(t, others(rafts, old))
+		if kinds := eventKinds(before); len(kinds) > 0 {
+			t.Errorf("election events %v were reported in mode off (term %d)", kinds, term)
 		}
-	}
-	term := old.status().GetTerm()
-	before := LastEvent()
-	old.kill()
-	leaderOf(t, others(rafts, old))
-	if kinds := eventKinds(before); len(kinds) > 0 {
-		t.Errorf("election events %v were reported in mode off (term %d)", kinds, term)
-	}
+	})
 }
 
 // In observe mode the transport reports which candidate it would choose, but never starts a
 // campaign.
 func TestObserveOnlyElectionModeStartsNoCampaign(t *testing.T) {
-	rafts := startRafts(t, 3, ElectionsObserve)
-	old := leaderOf(t, rafts)
-	eventually(t, "all members can endorse a nominee", func() bool {
-		for _, r := range rafts {
-			if why := r.dv.State().Elections.AbstainReason; why != "" && why != "leads" {
-				return false
+	virtual(t, func(t *testing.T) {
+		rafts := startRafts(t, 3, ElectionsObserve)
+		old := leaderOf(t, rafts)
+		poll.Until(t, "all members can endorse a nominee", func() bool {
+			for _, r := range rafts {
+				if why := r.dv.State().Elections.AbstainReason; why != "" && why != "leads" {
+					return false
+				}
 			}
+			return true
+		})
+		before := LastEvent()
+		old.kill()
+		leaderOf(t, others(rafts, old))
+		kinds := eventKinds(before)
+		if !kinds["suspected"] || !kinds["started"] {
+			t.Errorf("events = %v, want suspected and started", kinds)
 		}
-		return true
+		for _, r := range others(rafts, old) {
+			r.node.raft.mu.Lock()
+			for _, m := range r.node.raft.got {
+				if m.GetType() == raftpb.MsgTimeoutNow {
+					t.Errorf("member %s received MsgTimeoutNow", r.id)
+				}
+			}
+			r.node.raft.mu.Unlock()
+		}
 	})
-	before := LastEvent()
-	old.kill()
-	leaderOf(t, others(rafts, old))
-	kinds := eventKinds(before)
-	if !kinds["suspected"] || !kinds["started"] {
-		t.Errorf("events = %v, want suspected and started", kinds)
-	}
-	for _, r := range others(rafts, old) {
-		r.node.raft.mu.Lock()
-		for _, m := range r.node.raft.got {
-			if m.GetType() == raftpb.MsgTimeoutNow {
-				t.Errorf("member %s received MsgTimeoutNow", r.id)
-			}
-		}
-		r.node.raft.mu.Unlock()
-	}
 }
 
 func TestElectionStateMachineRequiresMembershipCallback(t *testing.T) {
-	if err := (Config{Elections: ElectionsOn}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
-		t.Errorf("Validate() = %v, want an error about Config.Members", err)
-	}
-	if err := (Config{Elections: 7, Members: func() (m Members) { return m }}).Validate(); err == nil || !strings.Contains(err.Error(), "off, observe or on") {
-		t.Errorf("Validate() = %v, want an error about the mode", err)
-	}
-	nodes := startNodes(t, nodeOptions{})
-	if nodes[0].dv.State().Elections != nil {
-		t.Error("State().Elections is set without Config.Members")
-	}
-	if err := nodes[0].dv.SetElections(ElectionsOn); err == nil {
-		t.Error("SetElections(on) = nil without Config.Members, want an error")
-	}
-	if err := nodes[0].dv.SetElections(ElectionsOff); err != nil {
-		t.Error(err)
-	}
+	virtual(t, func(t *testing.T) {
+		if err := (Config{Elections: ElectionsOn}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
+			t.Errorf("Validate() = %v, want an error about Config.Members", err)
+		}
+		if err := (Config{Elections: 7, Members: func() (m Members) { return m }}).Validate(); err == nil || !strings.Contains(err.Error(), "off, observe or on") {
+			t.Errorf("Validate() = %v, want an error about the mode", err)
+		}
+		nodes := startNodes(t, nodeOptions{})
+		if nodes[0].dv.State().Elections != nil {
+			t.Error("State().Elections is set without Config.Members")
+		}
+		if err := nodes[0].dv.SetElections(ElectionsOn); err == nil {
+			t.Error("SetElections(on) = nil without Config.Members, want an error")
+		}
+		if err := nodes[0].dv.SetElections(ElectionsOff); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // Arbitration stays off if raft's election timeout is too short for an arbitrated election to
 // finish first.
 func TestShortElectionTimeoutDisablesElectionStateMachine(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{config: Config{
-		Elections: ElectionsOn, ElectionTimeout: 100 * time.Millisecond,
-		Members: func() Members { return Members{Voters: []fabric.MemberID{1}} },
-	}})
-	e := nodes[0].dv.State().Elections
-	if e.Mode != "off" || !strings.Contains(e.ModeReason, "100ms is below 300ms") {
-		t.Errorf("%+v", e)
-	}
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{config: Config{
+			Elections: ElectionsOn, ElectionTimeout: 100 * time.Millisecond,
+			Members: func() Members { return Members{Voters: []fabric.MemberID{1}} },
+		}})
+		e := nodes[0].dv.State().Elections
+		if e.Mode != "off" || !strings.Contains(e.ModeReason, "100ms is below 300ms") {
+			t.Errorf("%+v", e)
+		}
+	})
 }
 
 // A voter that has long been reachable only over rafthttp disables arbitrated elections, as
 // unmodified etcd does. A voter whose other links have only just failed does not, because it may
 // have crashed.
 func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
-	p := nodes[0].dv.peer(2)
-	eventually(t, "rafthttp is connected too", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
-	if p.isRafthttpOnly() {
-		t.Error("a peer on a fabric counts as rafthttp-only")
-	}
-	p.rafthttp.noFabricSince.Set(time.Now())
-	if p.isRafthttpOnly() {
-		t.Error("a peer that has just lost its fabrics counts as rafthttp-only")
-	}
-	p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
-	if !p.isRafthttpOnly() {
-		t.Error("a peer that only rafthttp has reached for two hours does not count as rafthttp-only")
-	}
-	m := election.Members{Voters: []fabric.MemberID{1, 2}}
-	if why := nodes[0].dv.membership.unsupportedVoter(&m); !strings.Contains(why, "voter 2 is reached over rafthttp only") {
-		t.Errorf("reason = %q, want rafthttp-only voter 2", why)
-	}
-	m.Voters = []fabric.MemberID{1, 9}
-	if why := nodes[0].dv.membership.unsupportedVoter(&m); !strings.Contains(why, "voter 9 is not a peer") {
-		t.Errorf("reason = %q, want unknown voter 9", why)
-	}
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
+		onRoute(t, FabricStream, nodes...)
+		p := nodes[0].dv.peer(2)
+		poll.Until(t, "rafthttp is connected too", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
+		if p.isRafthttpOnly() {
+			t.Error("a peer on a fabric counts as rafthttp-only")
+		}
+		p.rafthttp.noFabricSince.Set(time.Now())
+		if p.isRafthttpOnly() {
+			t.Error("a peer that has just lost its fabrics counts as rafthttp-only")
+		}
+		p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+		if !p.isRafthttpOnly() {
+			t.Error("a peer that only rafthttp has reached for two hours does not count as rafthttp-only")
+		}
+		m := election.Members{Voters: []fabric.MemberID{1, 2}}
+		if why := nodes[0].dv.membership.unsupportedVoter(&m); !strings.Contains(why, "voter 2 is reached over rafthttp only") {
+			t.Errorf("reason = %q, want rafthttp-only voter 2", why)
+		}
+		m.Voters = []fabric.MemberID{1, 9}
+		if why := nodes[0].dv.membership.unsupportedVoter(&m); !strings.Contains(why, "voter 9 is not a peer") {
+			t.Errorf("reason = %q, want unknown voter 9", why)
+		}
+	})
 }
 
 // A partitioned voter must not be mistaken for unmodified etcd, even though rafthttp still
 // considers it active. Otherwise the remaining members would disable arbitrated elections.
 func TestPartitionedVoterIsNotMistakenForUnmodifiedEtcd(t *testing.T) {
-	o := nodeOptions{config: Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}
-	nodes := startUnconnected(t, o, o)
-	hole := newBlackhole(t, nodes[1].listener.Addr().String())
-	nodes[0].tr.AddPeer(2, []string{"http://" + hole.Addr().String()})
-	nodes[1].tr.AddPeer(1, []string{nodes[0].url})
-	onRoute(t, FabricUDP, nodes...)
-	tr, p := nodes[0].dv, nodes[0].dv.peer(2)
-	eventually(t, "rafthttp is connected too", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
-	close(hole.swallow)
-	eventually(t, "the peer is silent and does not count as rafthttp-only", func() bool {
-		p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
-		return !p.connected() && !tr.inner.ActiveSince(2).IsZero() && !p.isRafthttpOnly()
-	})
-	if err := tr.fallback.Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the peer counts as rafthttp-only after a message over rafthttp", func() bool {
-		p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
-		return p.isRafthttpOnly()
+	virtual(t, func(t *testing.T) {
+		o := nodeOptions{config: Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}
+		nodes := startUnconnected(t, o, o)
+		hole := newProxy(t, nodes[1])
+		nodes[0].tr.AddPeer(2, []string{"http://" + hole.addr})
+		nodes[1].tr.AddPeer(1, []string{nodes[0].url})
+		onRoute(t, FabricStream, nodes...)
+		tr, p := nodes[0].dv, nodes[0].dv.peer(2)
+		poll.Until(t, "rafthttp is connected too", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
+		hole.cut()
+		poll.Until(t, "the peer is silent and does not count as rafthttp-only", func() bool {
+			p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+			return !p.connected() && !tr.inner.ActiveSince(2).IsZero() && !p.isRafthttpOnly()
+		})
+		if err := tr.fallback.Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
+			t.Fatal(err)
+		}
+		poll.Until(t, "the peer counts as rafthttp-only after a message over rafthttp", func() bool {
+			p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+			return p.isRafthttpOnly()
+		})
 	})
 }
 
@@ -584,7 +607,7 @@ func TestReasonForDisabledElectionStateMachineSurvivesMembershipRefresh(t *testi
 		many = append(many, fabric.MemberID(i+1))
 	}
 	for want, voters := range map[string][]fabric.MemberID{"too many members": many, "voters are not known": nil} {
-		t.Run(want, func(t *testing.T) {
+		runVirtual(t, want, func(t *testing.T) {
 			var now atomic.Pointer[Members]
 			now.Store(&Members{Voters: []fabric.MemberID{1}})
 			nodes := startNodes(t, nodeOptions{config: Config{

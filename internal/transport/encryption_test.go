@@ -2,24 +2,18 @@ package transport
 
 import (
 	"bytes"
-	"crypto/fips140"
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
-	"fmt"
 	"net"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/udp"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // A wiretap forwards the datagrams between two members and records them.
@@ -72,6 +66,8 @@ func (w *wiretap) recorded() []byte {
 // Behind a service mesh, peer URLs use http and only TCP is protected, so datagrams must be
 // encrypted even without peer TLS.
 func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
+	t.Parallel()
+
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
 	nodes := [2]*node{a, b}
 	tap := newWiretap(t, nodes)
@@ -100,7 +96,9 @@ func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
 	if _, err := tap.ends[0].WriteTo([]byte(secret), tap.ends[1].LocalAddr()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the wiretap finds a plaintext secret", func() bool { return bytes.Contains(tap.recorded(), []byte(secret)) })
+	poll.Until(t, "the wiretap finds a plaintext secret", func() bool {
+		return bytes.Contains(tap.recorded(), []byte(secret))
+	})
 
 	state, err := json.Marshal(a.dv.State())
 	if err != nil {
@@ -112,57 +110,6 @@ func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
 			if strings.Contains(string(state), text) {
 				t.Errorf("State() exposes a key: %s", state)
 			}
-		}
-	}
-}
-
-// This test reruns itself in a process with GODEBUG=fips140=only, where any unapproved algorithm
-// fails or panics.
-func TestFIPSOnlyModeUsesTCPInsteadOfUDP(t *testing.T) {
-	const setting = "fips140=only"
-	if !fips140.Enforced() {
-		if os.Getenv("GODEBUG") == setting {
-			t.Fatalf("GODEBUG=%s has no effect", setting)
-		}
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
-		cmd.Env = append(os.Environ(), "GODEBUG="+setting)
-		if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS: "+t.Name()+"/relay")) {
-			t.Fatalf("%v\n%s", err, out)
-		}
-		return
-	}
-	for _, tls := range []transport.TLSInfo{{}, testTLS(t)} {
-		t.Run(fmt.Sprintf("mixed cluster/tls=%v", !tls.Empty()), func(t *testing.T) { mixedFIPSCluster(t, tls) })
-	}
-	t.Run("shm", func(t *testing.T) {
-		o := nodeOptions{config: withShm(t)}
-		nodes := startNodes(t, o, o)
-		onRoute(t, FabricShm, nodes...)
-		exchange(t, nodes)
-	})
-	t.Run("claims", TestAuditReportsLogMismatch)
-	t.Run("relay", TestCutLinkIsBypassedByRelay)
-}
-
-// mixedFIPSCluster runs two members in FIPS 140-only mode and a third without enforcement.
-func mixedFIPSCluster(t *testing.T, tls transport.TLSInfo) {
-	o := nodeOptions{tls: tls, config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}} }}}
-	nodes := append(startUnconnected(t, o, o), newNode(t, 3, o))
-	fips140.WithoutEnforcement(func() { nodes[2].start(t, o) })
-	t.Cleanup(nodes[2].stop)
-	introduce(nodes)
-	onRoute(t, FabricStream, nodes...)
-	exchange(t, nodes)
-	db := randomDB(1 << 20)
-	for _, to := range nodes[1:] {
-		wantEnd(t, sendSnap(nodes[0], uint64(to.id), 1, bytes.NewReader(db), len(db)), true)
-		wantSaved(t, to, 1, db)
-	}
-	for i, n := range nodes {
-		fabrics := n.dv.State().Fabrics
-		state := fabrics[slices.IndexFunc(fabrics, func(f FabricState) bool { return f.Name == FabricUDP })]
-		if enforced := i < 2; (state.Error == udp.ErrFIPS.Error()) != enforced {
-			t.Errorf("member %s, FIPS 140-only mode %v: udp is %+v", n.id, enforced, state)
 		}
 	}
 }

@@ -3,6 +3,8 @@ package transport
 import (
 	"fmt"
 	"testing"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 func TestEventLogKeepsNewestEvents(t *testing.T) {
@@ -48,29 +50,32 @@ func TestEventLogKeepsNewestEvents(t *testing.T) {
 
 // A transport publishes route, link and activity events with consecutive numbers.
 func TestTransportPublishesPeerEvents(t *testing.T) {
-	before := LastEvent()
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
-	a, b := nodes[0], nodes[1]
-	eventually(t, "b is active", func() bool { return !a.tr.ActiveSince(b.id).IsZero() })
-	b.stop()
-	seen := map[string]bool{}
-	after := before
-	eventually(t, "all expected events are published", func() bool {
-		events, missed, _ := EventsAfter(after)
-		if missed > 0 {
-			t.Fatalf("%d events missed", missed)
-		}
-		for _, e := range events {
-			if e.Number != after+1 {
-				t.Fatalf("event number = %d, want the successor of %d", e.Number, after)
+	virtual(t, func(t *testing.T) {
+		before := LastEvent()
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		poll.Until(t, "b is active", func() bool { return !a.tr.ActiveSince(b.id).IsZero() })
+		b.stop()
+		seen := map[string]bool{}
+		after := before
+		poll.Until(t, "all expected events are published", func() bool {
+			events, missed, _ := EventsAfter(after)
+			if missed > 0 {
+				t.Fatalf("%d events missed", missed)
 			}
-			after = e.Number
-			if e.Member == a.id.String() && e.Peer == b.id.String() {
-				note(seen, &e)
+			for _, e := range events {
+				if e.Number != after+1 {
+					t.Fatalf("event number = %d, want the successor of %d", e.Number, after)
+				}
+				after = e.Number
+				if e.Member == a.id.String() && e.Peer == b.id.String() {
+					note(seen, &e)
+				}
 			}
-		}
-		return seen["path udp"] && seen["left udp"] && seen["udp up"] && seen["udp down"] && seen["heard"] && seen["silent"]
+			return seen["path stream"] && seen["left stream"] && seen["stream up"] &&
+				seen["stream down"] && seen["heard"] && seen["silent"]
+		})
 	})
 }
 

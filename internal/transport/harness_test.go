@@ -27,12 +27,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testlog"
 	"github.com/raftdv/dv/internal/wire"
 )
-
-// waitTimeout bounds how long a test waits for a condition.
-const waitTimeout = 30 * time.Second
 
 const testCluster = 0xc1
 
@@ -88,13 +86,13 @@ func (r *recorder) update(change func()) {
 func (r *recorder) wait(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	expired := false
-	timer := time.AfterFunc(waitTimeout, func() { r.update(func() { expired = true }) })
+	timer := time.AfterFunc(poll.Timeout, func() { r.update(func() { expired = true }) })
 	defer timer.Stop()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for !ok() {
 		if expired {
-			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
+			t.Fatalf("timed out after %v waiting until %s", poll.Timeout, what)
 		}
 		r.changed.Wait()
 	}
@@ -130,7 +128,6 @@ type nodeOptions struct {
 	unix   string // Unix socket path, or empty for TCP
 	lookup func(context.Context, string, string) ([]netip.Addr, error)
 	wrap   func(http.Handler) http.Handler // wraps the transport's handler
-	warmUp bool                            // keeps the slower failure detection after startup, which tests skip by default
 	logged func(zapcore.Entry) error       // called for log entries at warning level and above
 }
 
@@ -151,12 +148,7 @@ func (n *node) listen(t testing.TB, addr string, o nodeOptions) {
 	if o.unix != "" {
 		scheme, addr = "unix", o.unix
 	}
-	// Open the listener as etcd opens its peer listeners.
-	l, err := transport.NewListenerWithOpts(addr, scheme, transport.WithTLSInfo(&o.tls),
-		transport.WithTimeout(rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout))
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := listenLikeEtcd(t, scheme, addr, o.tls)
 	n.conns = &connTracker{Listener: l}
 	n.listener = n.conns
 	n.url = scheme + "://" + l.Addr().String()
@@ -180,13 +172,24 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 	}
 	n.tr = stock
 	if !o.stock {
-		config := o.config
-		config.lookup, config.skipWarmUp = o.lookup, !o.warmUp
+		config := withTestDefaults(o.config)
+		config.lookup = o.lookup
+		config.skipWarmUp = true
 		n.tr, n.dv = WithRafthttp(stock, config)
+		if memory != nil {
+			n.dv.dial = memory.Dial
+		}
 	}
+
+	// The incarnation comes from the clock, which in virtual time does not advance during a restart.
+	time.Sleep(time.Millisecond)
 	if err := n.tr.Start(); err != nil {
 		t.Fatal(err)
 	}
+	if memory != nil {
+		redirectRafthttp(stock)
+	}
+
 	handler := n.tr.Handler()
 	if o.wrap != nil {
 		handler = o.wrap(handler)
@@ -227,15 +230,6 @@ func startUnconnected(t testing.TB, options ...nodeOptions) (nodes []*node) {
 	return nodes
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
-		}
-	}
-}
-
 // onRoute waits until every member uses the named route to every other member.
 func onRoute(t testing.TB, path string, nodes ...*node) {
 	t.Helper()
@@ -247,7 +241,7 @@ func onRoute(t testing.TB, path string, nodes ...*node) {
 			if peer == n {
 				continue
 			}
-			eventually(t, fmt.Sprintf("member %s reaches %s over %s", n.id, peer.id, path), func() bool {
+			poll.Until(t, fmt.Sprintf("member %s reaches %s over %s", n.id, peer.id, path), func() bool {
 				return n.dv.peer(peer.id).routeName() == path
 			})
 		}

@@ -11,12 +11,15 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/udp"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 
 // An unauthenticated dialer that uses the ID of a stopped member must not lock that member out when
 // it returns. A clone of its machine that was started by mistake would be such a dialer.
 func TestImpostorDoesNotLockOutMember(t *testing.T) {
+	t.Parallel()
+
 	t.Run("higher", func(t *testing.T) { testImpostorLockout(t, 1, 2) })
 	t.Run("lower", func(t *testing.T) { testImpostorLockout(t, 2, 1) })
 }
@@ -45,7 +48,7 @@ func testImpostorLockout(t *testing.T, self, member types.ID) {
 	b.start(t, nodeOptions{})
 	t.Cleanup(b.stop)
 	b.tr.AddPeer(a.id, []string{a.url})
-	eventually(t, "both members use udp", func() bool {
+	poll.Until(t, "both members use udp", func() bool {
 		return a.dv.peer(b.id).routeName() == FabricUDP && b.dv.peer(a.id).routeName() == FabricUDP
 	})
 }
@@ -53,6 +56,8 @@ func testImpostorLockout(t *testing.T, self, member types.ID) {
 // A clone that started after the real member may win the race to reconnect. Once the clone is
 // stopped, the real member must be accepted again.
 func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
+	t.Parallel()
+
 	for _, require := range []bool{false, true} {
 		t.Run(fmt.Sprintf("require=%v", require), func(t *testing.T) {
 			o := nodeOptions{config: Config{RequireFabric: require, Elections: ElectionsOn, Members: func() Members {
@@ -61,7 +66,7 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 			nodes := startNodes(t, o, o)
 			a, b := nodes[0], nodes[1]
 			onRoute(t, FabricUDP, nodes...)
-			eventually(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
+			poll.Until(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
 			for status := 0; status != http.StatusSwitchingProtocols; {
 				a.conns.cut() // a brief network outage
 				resp, conn := dialRaw(t, a, b.id, nil, asNewer(b))
@@ -69,7 +74,7 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 				conn.Close()
 			}
 			onRoute(t, FabricUDP, nodes...)
-			eventually(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
+			poll.Until(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
 			exchange(t, nodes)
 		})
 	}
@@ -78,19 +83,21 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 // An authentication token sent by an impostor must not lock the real member out after the peer is
 // removed and added again, as etcd does when it applies a snapshot.
 func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
+	t.Parallel()
+
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
 	a.start(t, nodeOptions{})
 	t.Cleanup(a.stop)
 	a.tr.AddPeer(b.id, []string{b.url})
 	conn := impostor(t, a, b)
-	eventually(t, "a has the impostor's token", func() bool { return a.dv.peer(b.id).control.Proof("") != nil })
+	poll.Until(t, "a has the impostor's token", func() bool { return a.dv.peer(b.id).control.Proof("") != nil })
 	conn.Close()
 	a.tr.RemovePeer(b.id)
 	a.tr.AddPeer(b.id, []string{b.url})
 	b.start(t, nodeOptions{})
 	t.Cleanup(b.stop)
 	b.tr.AddPeer(a.id, []string{a.url})
-	eventually(t, "both members use udp", func() bool {
+	poll.Until(t, "both members use udp", func() bool {
 		return a.dv.peer(b.id).routeName() == FabricUDP && b.dv.peer(a.id).routeName() == FabricUDP
 	})
 }
@@ -98,48 +105,52 @@ func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
 // An impostor that dials through a relay must not keep the real member from being reached through
 // relays.
 func TestImpostorDoesNotBlockRelays(t *testing.T) {
-	w := startProxied(t, 3, nil)
-	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
-	for status := 0; status != http.StatusSwitchingProtocols; {
-		a.conns.cut()
-		resp, conn := dialRaw(t, a, b.id, http.Header{"X-Dv-Relayed": {c.id.String()}}, asNewer(b))
-		status = resp.StatusCode
-		conn.Close()
-	}
-	eventually(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
-	w.cut(a, b, true)
-	eventually(t, "a reaches b through a relay", func() bool {
-		return a.dv.peer(b.id).routeName() == FabricRelay && b.dv.peer(a.id).routeName() == FabricRelay
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+		for status := 0; status != http.StatusSwitchingProtocols; {
+			a.conns.cut()
+			resp, conn := dialRaw(t, a, b.id, http.Header{"X-Dv-Relayed": {c.id.String()}}, asNewer(b))
+			status = resp.StatusCode
+			conn.Close()
+		}
+		poll.Until(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
+		w.cut(a, b, true)
+		poll.Until(t, "a reaches b through a relay", func() bool {
+			return a.dv.peer(b.id).routeName() == FabricRelay && b.dv.peer(a.id).routeName() == FabricRelay
+		})
 	})
 }
 
 // CutPeer must stay in effect when the transport discards the state that an impostor left for that
 // peer.
 func TestCutPeerStaysInEffectAfterImpostorIsDiscarded(t *testing.T) {
-	w := startProxied(t, 3, nil)
-	a, b := w.nodes[0], w.nodes[1]
-	a.dv.CutPeer(b.id)
-	received := func() (n uint64) {
-		for _, r := range b.dv.ports.list {
-			for _, l := range r.port.(fabric.StatsReporter).Stats(nil) {
-				if l.Peer == fabric.MemberID(a.id) {
-					n += l.RowsReceived
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b := w.nodes[0], w.nodes[1]
+		a.dv.CutPeer(b.id)
+		received := func() (n uint64) {
+			for _, r := range b.dv.ports.list {
+				for _, l := range r.port.(fabric.StatsReporter).Stats(nil) {
+					if l.Peer == fabric.MemberID(a.id) {
+						n += l.RowsReceived
+					}
 				}
 			}
+			return n
 		}
-		return n
-	}
-	// rows reports whether one of a's periodic state broadcasts reaches b within two intervals.
-	rows := func() bool {
-		before := received()
-		return within(2*rowInterval+rowInterval/2, func() bool { return received() != before })
-	}
-	// Broadcasts that were already in flight may still arrive.
-	eventually(t, "b stops receiving a's rows", func() bool { return !rows() })
-	p := a.dv.peer(b.id)
-	a.dv.control(b.id).forgetImpostor(p.incarnation())
-	eventually(t, "b has dialed again", func() bool { return a.dv.isUp(p.id, a.dv.ports.stream().index) })
-	if rows() {
-		t.Error("b received a row from a despite CutPeer")
-	}
+		// rows reports whether one of a's periodic state broadcasts reaches b within two intervals.
+		rows := func() bool {
+			before := received()
+			return poll.Within(2*rowInterval+rowInterval/2, func() bool { return received() != before })
+		}
+		// Broadcasts that were already in flight may still arrive.
+		poll.Until(t, "b stops receiving a's rows", func() bool { return !rows() })
+		p := a.dv.peer(b.id)
+		a.dv.control(b.id).forgetImpostor(p.incarnation())
+		poll.Until(t, "b has dialed again", func() bool { return a.dv.isUp(p.id, a.dv.ports.stream().index) })
+		if rows() {
+			t.Error("b received a row from a despite CutPeer")
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/wire"
 )
@@ -19,25 +20,27 @@ import (
 // After applying a snapshot, etcd removes all peers and adds them again. A peer that is added again
 // with the same URLs keeps its authentication tokens, and a peer with different URLs does not.
 func TestReaddedPeerKeepsAuthTokensOnlyForSameURLs(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	a, b := nodes[0], nodes[1]
-	onRoute(t, FabricUDP, nodes...)
-	shown := func() bool { return authenticated(a, b) && authenticated(b, a) }
-	eventually(t, "both members are authenticated", shown)
-	tokens := b.dv.peer(1).control.Tokens()
-	b.tr.RemovePeer(1)
-	b.tr.AddPeer(1, []string{a.url})
-	if now := b.dv.peer(1).control.Tokens(); !reflect.DeepEqual(now, tokens) {
-		t.Error("the peer's tokens changed")
-	}
-	onRoute(t, FabricUDP, nodes...)
-	eventually(t, "both members are authenticated again", shown)
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+		a, b := nodes[0], nodes[1]
+		onRoute(t, FabricStream, nodes...)
+		shown := func() bool { return authenticated(a, b) && authenticated(b, a) }
+		poll.Until(t, "both members are authenticated", shown)
+		tokens := b.dv.peer(1).control.Tokens()
+		b.tr.RemovePeer(1)
+		b.tr.AddPeer(1, []string{a.url})
+		if now := b.dv.peer(1).control.Tokens(); !reflect.DeepEqual(now, tokens) {
+			t.Error("the peer's tokens changed")
+		}
+		onRoute(t, FabricStream, nodes...)
+		poll.Until(t, "both members are authenticated again", shown)
 
-	b.tr.RemovePeer(1)
-	b.tr.AddPeer(1, []string{"http://127.0.0.1:1"})
-	if b.dv.peer(1).control.Proof("") != nil {
-		t.Error("the peer kept its tokens although its URL changed")
-	}
+		b.tr.RemovePeer(1)
+		b.tr.AddPeer(1, []string{"http://127.0.0.1:1"})
+		if b.dv.peer(1).control.Proof("") != nil {
+			t.Error("the peer kept its tokens although its URL changed")
+		}
+	})
 }
 
 func TestRemovedPeerHistoryIsBounded(t *testing.T) {
@@ -74,7 +77,7 @@ func TestMaximumIncarnationNumberDoesNotLockOutRestartedMember(t *testing.T) {
 	speaks := func(b *node, index uint64, data string) {
 		t.Helper()
 		onRoute(t, FabricUDP, a, b)
-		eventually(t, "both members are in the same view", func() bool {
+		poll.Until(t, "both members are in the same view", func() bool {
 			x, y := a.dv.State().Order, b.dv.State().Order
 			return x.Member && y.Member && len(x.Members) == 2 && x.View == y.View
 		})
@@ -82,7 +85,7 @@ func TestMaximumIncarnationNumberDoesNotLockOutRestartedMember(t *testing.T) {
 		a.raft.wait(t, "b's ack arrives in a row", func() bool {
 			return a.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgAppResp && m.GetIndex() == index })
 		})
-		eventually(t, "b's proposal arrives", func() bool { return a.proposed()[data] == 1 })
+		poll.Until(t, "b's proposal arrives", func() bool { return a.proposed()[data] == 1 })
 	}
 	if speaks(b, 10, "first"); b.dv.incarnation != math.MaxUint64 {
 		t.Fatalf("incarnation = %d, want the maximum", b.dv.incarnation)
@@ -101,18 +104,20 @@ func TestMaximumIncarnationNumberDoesNotLockOutRestartedMember(t *testing.T) {
 // Proposals with invented sender incarnations are ignored, and must not block those of the sender's
 // real incarnation.
 func TestForgedIncarnationNumbersDoNotBlockRealProposals(t *testing.T) {
-	a, b := pairOn(t, FabricStream)
-	receive := b.dv.decoderFor(a.id)
-	for i := range uint64(8) {
-		m := proposalMsg(a, b, "invented")
-		f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Sender: math.MaxUint64 - i, Number: math.MaxUint64}.Append(nil), m), Body: wire.AppendBody(nil, m)}
-		if _, err := receive(&f); err != nil {
-			t.Error(err)
+	virtual(t, func(t *testing.T) {
+		a, b := pairOn(t, FabricStream)
+		receive := b.dv.decoderFor(a.id)
+		for i := range uint64(8) {
+			m := proposalMsg(a, b, "invented")
+			f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Sender: math.MaxUint64 - i, Number: math.MaxUint64}.Append(nil), m), Body: wire.AppendBody(nil, m)}
+			if _, err := receive(&f); err != nil {
+				t.Error(err)
+			}
 		}
-	}
-	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "real")})
-	eventually(t, "the real proposal arrives", func() bool { return b.proposed()["real"] == 1 })
-	if got := b.proposed(); len(got) != 1 {
-		t.Errorf("raft received %v, want only the real proposal", got)
-	}
+		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "real")})
+		poll.Until(t, "the real proposal arrives", func() bool { return b.proposed()["real"] == 1 })
+		if got := b.proposed(); len(got) != 1 {
+			t.Errorf("raft received %v, want only the real proposal", got)
+		}
+	})
 }

@@ -8,16 +8,14 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // delayProxy returns the address of a proxy to target that adds rtt/2 of latency in each direction,
 // and one rtt for the TCP handshake.
 func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { l.Close() })
+	l := listen(t, "127.0.0.1:0")
 	type piece struct {
 		at time.Time
 		b  []byte // nil at the end of the stream
@@ -57,7 +55,7 @@ func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.In
 				return
 			}
 			dials.Add(1)
-			if far, err := net.Dial("tcp", target); err != nil {
+			if far, err := dial(t.Context(), target); err != nil {
 				near.Close()
 			} else {
 				go carry(far, near, rtt)
@@ -71,21 +69,25 @@ func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.In
 // Two members with a 300 ms round trip that start simultaneously must connect without repeatedly
 // canceling each other's dials.
 func TestDistantMembersConnectWithFewDials(t *testing.T) {
-	o := nodeOptions{config: Config{RequireFabric: true, Fabrics: []string{FabricStream}}, tls: testTLS(t)}
-	a, b := newNode(t, 1, o), newNode(t, 2, o)
-	for _, n := range []*node{a, b} {
-		n.start(t, o)
-		t.Cleanup(n.stop)
-	}
-	var dials atomic.Int64
-	to := func(n *node) []string {
-		return []string{"https://" + delayProxy(t, strings.TrimPrefix(n.url, "https://"), 300*time.Millisecond, &dials)}
-	}
-	toA, toB := to(a), to(b)
-	a.tr.AddPeer(types.ID(2), toB)
-	b.tr.AddPeer(types.ID(1), toA)
-	eventually(t, "both members are connected", func() bool { return a.dv.peer(2).control.Dialed() && b.dv.peer(1).control.Dialed() })
-	if n := dials.Load(); n > 8 {
-		t.Errorf("connecting took %d dials, want at most 8", n)
-	}
+	virtual(t, func(t *testing.T) {
+		o := nodeOptions{config: Config{RequireFabric: true, Fabrics: []string{FabricStream}}, tls: testTLS(t)}
+		a, b := newNode(t, 1, o), newNode(t, 2, o)
+		for _, n := range []*node{a, b} {
+			n.start(t, o)
+			t.Cleanup(n.stop)
+		}
+		var dials atomic.Int64
+		to := func(n *node) []string {
+			return []string{"https://" + delayProxy(t, strings.TrimPrefix(n.url, "https://"), 300*time.Millisecond, &dials)}
+		}
+		toA, toB := to(a), to(b)
+		a.tr.AddPeer(types.ID(2), toB)
+		b.tr.AddPeer(types.ID(1), toA)
+		poll.Until(t, "both members are connected", func() bool {
+			return a.dv.peer(2).control.Dialed() && b.dv.peer(1).control.Dialed()
+		})
+		if n := dials.Load(); n > 8 {
+			t.Errorf("connecting took %d dials, want at most 8", n)
+		}
+	})
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // Running transports export their series in the default registry, and stopped transports leave none
@@ -35,7 +37,7 @@ func TestMetricsAreExportedUntilStop(t *testing.T) {
 			`raftdv_link_up{fabric="stream",local="1",peer="2"} 1`,
 			`raftdv_tickets_total{fabric="stream",lane="append",local="1",outcome="acked",peer="2"} 1`,
 		} {
-			eventually(t, want, func() bool { return strings.Contains(scrape(t), want) })
+			poll.Until(t, want, func() bool { return strings.Contains(scrape(t), want) })
 		}
 		a.dv.metrics.Sample(time.Now().Add(time.Hour))
 		if want := fmt.Sprintf(`raftdv_rtt_seconds_count{fabric="stream",lane="append",local="%s",peer="%s"}`, a.id, b.id); !strings.Contains(scrape(t), want) {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -15,10 +14,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/testcert"
 	"github.com/raftdv/dv/internal/testlog"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -28,13 +28,12 @@ func listenAll(t *testing.T, scheme string, n int) []Network {
 	t.Helper()
 	networks, peers := make([]Network, n), map[uint64]string{}
 	for i := range networks {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { l.Close() })
+		l := listen(t, "127.0.0.1:0")
 		peers[uint64(i+1)] = scheme + "://" + l.Addr().String()
 		networks[i] = Network{ClusterID: testCluster, Peers: peers, Listener: l, Dir: t.TempDir(), Logger: testlog.New(t, zap.WarnLevel)}
+		if memory != nil {
+			networks[i].Dial = memory.Dial
+		}
 	}
 	return networks
 }
@@ -43,6 +42,9 @@ func listenAll(t *testing.T, scheme string, n int) []Network {
 func openAll(t *testing.T, cfg Config, networks []Network) (nodes []*node) {
 	t.Helper()
 	cfg.skipWarmUp = true
+	if memory == nil {
+		cfg = withTestDefaults(cfg)
+	}
 	for i, network := range networks {
 		n := &node{id: types.ID(i + 1), raft: newRecorder(), errorC: make(chan error, 1)}
 		var err error
@@ -65,49 +67,42 @@ func deliverOnce(t *testing.T, a, b *node) {
 }
 
 func TestOpenUsesUDPByDefault(t *testing.T) {
+	t.Parallel()
+
 	nodes := openAll(t, Config{}, listenAll(t, "http", 2))
 	onRoute(t, FabricUDP, nodes...)
 	deliverOnce(t, nodes[0], nodes[1])
 }
 
 func TestOpenedMemberSendsSnapshotLargerThanMessageLimit(t *testing.T) {
-	nodes := openAll(t, Config{Fabrics: []string{FabricStream}}, listenAll(t, "http", 2))
-	onRoute(t, FabricStream, nodes...)
-	m := beatMsg(1, 2, 5)
-	m.Type, m.Context = raftpb.MsgSnap.Enum(), []byte("note")
-	m.Snapshot = &raftpb.Snapshot{Data: bytes.Repeat([]byte("abc"), snapshot.MaxMessage/3+1), Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(9))}}
-	nodes[0].dv.Send([]*raftpb.Message{m})
-	to := nodes[1].raft
-	to.wait(t, "the snapshot arrives", func() bool {
-		return to.has(func(got *raftpb.Message) bool {
-			return bytes.Equal(got.GetSnapshot().GetData(), m.Snapshot.Data) && string(got.Context) == "note"
+	virtual(t, func(t *testing.T) {
+		nodes := openAll(t, Config{Fabrics: []string{FabricStream}}, listenAll(t, "http", 2))
+		onRoute(t, FabricStream, nodes...)
+		m := beatMsg(1, 2, 5)
+		m.Type, m.Context = raftpb.MsgSnap.Enum(), []byte("note")
+		m.Snapshot = &raftpb.Snapshot{Data: bytes.Repeat([]byte("abc"), snapshot.MaxMessage/3+1), Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(9))}}
+		nodes[0].dv.Send([]*raftpb.Message{m})
+		to := nodes[1].raft
+		to.wait(t, "the snapshot arrives", func() bool {
+			return to.has(func(got *raftpb.Message) bool {
+				return bytes.Equal(got.GetSnapshot().GetData(), m.Snapshot.Data) && string(got.Context) == "note"
+			})
 		})
 	})
 }
 
 // mutualTLS returns a configuration that accepts only its own new certificate.
-func mutualTLS(t *testing.T) *tls.Config {
-	t.Helper()
-	info, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{"localhost:0"}, 1, x509.ExtKeyUsageClientAuth)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := tls.LoadX509KeyPair(info.CertFile, info.KeyFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	roots := x509.NewCertPool()
-	roots.AddCert(cert.Leaf)
-	return &tls.Config{
-		Certificates: []tls.Certificate{cert}, RootCAs: roots, ClientCAs: roots, ClientAuth: tls.RequireAndVerifyClientCert,
-		ServerName: "localhost", NextProtos: []string{"h2"},
-	}
+func mutualTLS() *tls.Config {
+	config := testcert.NewAuthority("peers").Config("localhost")
+	config.ServerName = "localhost"
+	config.NextProtos = []string{"h2"}
+	return config
 }
 
 // The URLs name hosts that only Dial knows, and members 1 and 2 cannot dial each other.
 func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
-	for scheme, config := range map[string]*tls.Config{"http": nil, "https": mutualTLS(t)} {
-		t.Run(scheme, func(t *testing.T) {
+	for scheme, config := range map[string]*tls.Config{"http": nil, "https": mutualTLS()} {
+		runVirtual(t, scheme, func(t *testing.T) {
 			networks, addrs := listenAll(t, scheme, 3), map[string]string{}
 			for i := range networks {
 				n, name := &networks[i], fmt.Sprintf("m%d.invalid:1", i+1)
@@ -116,14 +111,14 @@ func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
 					if i != 2 && addr != "m3.invalid:1" {
 						return nil, errRefusedByTest
 					}
-					return new(net.Dialer).DialContext(ctx, "tcp", addrs[addr])
+					return dial(ctx, addrs[addr])
 				}
 			}
 			nodes := openAll(t, Config{Members: votersOf(1, 2, 3), Audit: true}, networks)
 			onRoute(t, FabricStream, nodes[0], nodes[2])
 			onRoute(t, FabricRelay, nodes[0], nodes[1])
 			deliverOnce(t, nodes[0], nodes[1])
-			eventually(t, "the state shows whether TLS is used", func() bool {
+			poll.Until(t, "the state shows whether TLS is used", func() bool {
 				s := nodes[2].dv.State()
 				return s.Peers[0].TLS == (config != nil) && s.Audit.Certified == (config != nil)
 			})
@@ -132,13 +127,17 @@ func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
 }
 
 func TestOpenRejectsPeerWithUnknownCertificate(t *testing.T) {
-	networks := listenAll(t, "https", 2)
-	networks[0].TLS, networks[1].TLS = mutualTLS(t), mutualTLS(t)
-	networks[1].TLS.InsecureSkipVerify = true // Member 1's listener must reject it.
-	nodes := openAll(t, Config{}, networks)
-	for _, n := range nodes {
-		eventually(t, "the dial fails because of TLS", func() bool { return strings.Contains(n.dv.State().Peers[0].DialError, "tls:") })
-	}
+	virtual(t, func(t *testing.T) {
+		networks := listenAll(t, "https", 2)
+		networks[0].TLS, networks[1].TLS = mutualTLS(), mutualTLS()
+		networks[1].TLS.InsecureSkipVerify = true // Member 1's listener must reject it.
+		nodes := openAll(t, Config{}, networks)
+		for _, n := range nodes {
+			poll.Until(t, "the dial fails because of TLS", func() bool {
+				return strings.Contains(n.dv.State().Peers[0].DialError, "tls:")
+			})
+		}
+	})
 }
 
 func TestOpenKeepsStateInDirAndStopClosesListener(t *testing.T) {
@@ -159,27 +158,31 @@ func TestOpenKeepsStateInDirAndStopClosesListener(t *testing.T) {
 }
 
 func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
-	n := listenAll(t, "http", 1)[0]
-	n.Peers = map[uint64]string{0: "http://a:1", 2: "https://a:2", 3: "a:3"}
-	_, err := Open(1, n, Config{}, newRecorder(), nil)
-	for _, want := range []string{"no URL for this member", "the ID 0", "Peers[2]", "Peers[3]"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("Open() = %v, want an error with %q", err, want)
+	virtual(t, func(t *testing.T) {
+		n := listenAll(t, "http", 1)[0]
+		n.Peers = map[uint64]string{0: "http://a:1", 2: "https://a:2", 3: "a:3"}
+		_, err := Open(1, n, Config{}, newRecorder(), nil)
+		for _, want := range []string{"no URL for this member", "the ID 0", "Peers[2]", "Peers[3]"} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("Open() = %v, want an error with %q", err, want)
+			}
 		}
-	}
-	if _, err := n.Listener.Accept(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("Accept() = %v, want net.ErrClosed", err)
-	}
+		if _, err := n.Listener.Accept(); !errors.Is(err, net.ErrClosed) {
+			t.Errorf("Accept() = %v, want net.ErrClosed", err)
+		}
+	})
 }
 
 func TestOnlyTransportWithFallbackExportsEtcdMetrics(t *testing.T) {
-	const urls = "http://127.0.0.1:1"
-	openAll(t, Config{}, listenAll(t, "http", 1))[0].dv.AddPeer(0xe7c1, []string{urls})
-	startUnconnected(t, nodeOptions{})[0].dv.AddPeer(0xe7c2, []string{urls})
-	text := scrape(t)
-	for peer, want := range map[string]bool{"e7c1": false, "e7c2": true} {
-		if got := strings.Contains(text, `etcd_network_peer_sent_bytes_total{To="`+peer+`"}`); got != want {
-			t.Errorf("peer %s has an etcd_network series: %v, want %v", peer, got, want)
+	virtual(t, func(t *testing.T) {
+		const urls = "http://127.0.0.1:1"
+		openAll(t, Config{}, listenAll(t, "http", 1))[0].dv.AddPeer(0xe7c1, []string{urls})
+		startUnconnected(t, nodeOptions{})[0].dv.AddPeer(0xe7c2, []string{urls})
+		text := scrape(t)
+		for peer, want := range map[string]bool{"e7c1": false, "e7c2": true} {
+			if got := strings.Contains(text, `etcd_network_peer_sent_bytes_total{To="`+peer+`"}`); got != want {
+				t.Errorf("peer %s has an etcd_network series: %v, want %v", peer, got, want)
+			}
 		}
-	}
+	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 
@@ -21,28 +21,28 @@ import (
 // waiting for the lock.
 func TestRemovePeerDoesNotWaitForProcess(t *testing.T) {
 	for name, stock := range map[string]bool{"rafthttp": true, "raftdv": false} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{stock: stock}, nodeOptions{stock: stock})
 			a, b := nodes[0], nodes[1]
-			eventually(t, "both members are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
+			poll.Until(t, "both members are active", func() bool {
+				return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1
+			})
 			if !stock {
 				// Wait for the connection, because messages that rafthttp posts during the
 				// handshake may be rejected.
-				onRoute(t, FabricUDP, nodes...)
+				onRoute(t, FabricStream, nodes...)
 			}
-			var lock sync.Mutex
+			unlocked := make(chan struct{}) // A mutex would stop the virtual clock.
 			waits := make(chan struct{}, 1)
 			b.raft.update(func() {
 				b.raft.process = func(_ context.Context, m *raftpb.Message) error {
 					if m.GetType() == raftpb.MsgProp {
 						waits <- struct{}{}
-						lock.Lock()
-						defer lock.Unlock()
+						<-unlocked
 					}
 					return nil
 				}
 			})
-			lock.Lock()
 			a.tr.Send([]*raftpb.Message{{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte("x")}}}})
 			<-waits
 			done := make(chan struct{})
@@ -54,7 +54,7 @@ func TestRemovePeerDoesNotWaitForProcess(t *testing.T) {
 			case <-time.After(3 * time.Second):
 				t.Error("deadlock: RemovePeer waits for Process, which waits for the caller's lock")
 			}
-			lock.Unlock()
+			close(unlocked)
 			<-done
 		})
 	}
@@ -62,30 +62,31 @@ func TestRemovePeerDoesNotWaitForProcess(t *testing.T) {
 
 // RemovePeer must not wait for a ReportUnreachable call that is blocked on the caller's lock.
 func TestRemovePeerDoesNotWaitForReportUnreachable(t *testing.T) {
-	n := newNode(t, 1, nodeOptions{})
-	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
-	t.Cleanup(n.stop)
-	r := &lockedRaft{recorder: n.raft, entered: make(chan struct{}, 1)}
-	n.dv.raft = r // Replacing the field is safe, because the transport has not used it yet.
-	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
-	r.lock.Lock()
-	n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1)})
-	<-r.entered
-	done := make(chan struct{})
-	go func() { n.tr.RemovePeer(2); close(done) }()
-	select {
-	case <-done:
-	case <-time.After(3 * time.Second):
-		t.Error("deadlock: RemovePeer waits for ReportUnreachable, which waits for the caller's lock")
-	}
-	r.lock.Unlock()
-	<-done
+	virtual(t, func(t *testing.T) {
+		n := newNode(t, 1, nodeOptions{})
+		n.start(t, nodeOptions{config: Config{RequireFabric: true}})
+		t.Cleanup(n.stop)
+		r := &lockedRaft{recorder: n.raft, entered: make(chan struct{}, 1), unlocked: make(chan struct{})}
+		n.dv.raft = r // Replacing the field is safe, because the transport has not used it yet.
+		n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
+		n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1)})
+		<-r.entered
+		done := make(chan struct{})
+		go func() { n.tr.RemovePeer(2); close(done) }()
+		select {
+		case <-done:
+		case <-time.After(3 * time.Second):
+			t.Error("deadlock: RemovePeer waits for ReportUnreachable, which waits for the caller's lock")
+		}
+		close(r.unlocked)
+		<-done
+	})
 }
 
 type lockedRaft struct {
 	*recorder
-	lock    sync.Mutex
-	entered chan struct{}
+	unlocked chan struct{}
+	entered  chan struct{}
 }
 
 func (r *lockedRaft) ReportUnreachable(uint64) {
@@ -93,19 +94,18 @@ func (r *lockedRaft) ReportUnreachable(uint64) {
 	case r.entered <- struct{}{}:
 	default:
 	}
-	r.lock.Lock()
-	defer r.lock.Unlock()
+	<-r.unlocked
 }
 
 // A leader that joined while a member was down must be able to reach that member, which learns of
 // the leader only from its messages.
 func TestLeaderReachesMemberThatDoesNotKnowIt(t *testing.T) {
 	for name, o := range map[string]nodeOptions{"rafthttp": {stock: true}, "auto": {}, "require": {config: Config{RequireFabric: true}}} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			nodes := startUnconnected(t, o, o)
 			leader, away := nodes[0], nodes[1]
 			leader.tr.AddPeer(2, []string{away.url})
-			eventually(t, "a message arrives", func() bool {
+			poll.Until(t, "a message arrives", func() bool {
 				leader.tr.Send([]*raftpb.Message{appendMsg(1, 2, 7, "add member 1")})
 				away.raft.mu.Lock()
 				defer away.raft.mu.Unlock()
@@ -122,19 +122,21 @@ func TestRafthttpFallbackStopsOncePeerLearnsOfThisMember(t *testing.T) {
 	for name, meet := range map[string]func(t *testing.T, a, b *node){
 		"b learns of a": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
-			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
+			poll.Until(t, "a sees that b does not know it", func() bool {
+				return a.dv.peer(b.id).rafthttp.unknownToPeer.Load()
+			})
 			b.tr.AddPeer(a.id, []string{a.url}) // as when b applies the configuration change
 		},
 		"b applies a snapshot": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
 			b.tr.AddPeer(a.id, []string{a.url})
-			onRoute(t, FabricUDP, a, b)
+			onRoute(t, FabricStream, a, b)
 			b.dv.RemoveAllPeers() // etcd removes all peers and then adds those in the snapshot.
 			time.Sleep(5 * time.Millisecond)
 			b.tr.AddPeer(a.id, []string{a.url})
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			var dials atomic.Int64
 			o := nodeOptions{config: Config{RequireFabric: true}, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -147,11 +149,11 @@ func TestRafthttpFallbackStopsOncePeerLearnsOfThisMember(t *testing.T) {
 			nodes := startUnconnected(t, o, o)
 			meet(t, nodes[0], nodes[1])
 			time.Sleep(settleTime + 500*time.Millisecond)
-			onRoute(t, FabricUDP, nodes...)
+			onRoute(t, FabricStream, nodes...)
 			before := dials.Load()
 			time.Sleep(2 * time.Second)
 			if n := dials.Load() - before; n > 0 {
-				t.Errorf("rafthttp streams were dialed %d times in 2s although both members use %s", n, FabricUDP)
+				t.Errorf("rafthttp streams were dialed %d times in 2s although both members use %s", n, FabricStream)
 			}
 		})
 	}
@@ -168,7 +170,7 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 			http.Error(w, bootstrap.ErrWireVersion.Error(), http.StatusPreconditionFailed)
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			var foreign atomic.Bool
 			o := nodeOptions{config: Config{RequireFabric: true}, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -182,9 +184,13 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 			nodes := startUnconnected(t, o, o)
 			a, b := nodes[0], nodes[1]
 			a.tr.AddPeer(b.id, []string{b.url})
-			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
+			poll.Until(t, "a sees that b does not know it", func() bool {
+				return a.dv.peer(b.id).rafthttp.unknownToPeer.Load()
+			})
 			foreign.Store(true)
-			eventually(t, "a stops using rafthttp", func() bool { return !a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
+			poll.Until(t, "a stops using rafthttp", func() bool {
+				return !a.dv.peer(b.id).rafthttp.unknownToPeer.Load()
+			})
 		})
 	}
 }

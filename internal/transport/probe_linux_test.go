@@ -1,43 +1,65 @@
 package transport
 
 import (
+	"context"
 	"os"
 	"path/filepath"
-	"syscall"
+	"strings"
+	"sync/atomic"
 	"testing"
 
+	"go.uber.org/zap/zapcore"
+
 	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
-// A named pipe stands in for a frozen disk: opening it for writing blocks until it has a reader.
+// A blocked system call would stop the virtual clock. This test therefore freezes a disk by making
+// one probe fail, and blocking the goroutine that runs the probes while it logs the failure.
 func TestStalledLeaderIsReplacedOnlyAfterFollowersCheckTheirOwnDisks(t *testing.T) {
-	var pipes []string
-	rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, c *Config) {
-		c.LogDir = t.TempDir()
-		pipes = append(pipes, filepath.Join(c.LogDir, probeFile))
-	})
-	old := leaderOf(t, rafts)
-	waitArbitrated(t, rafts)
-	for _, pipe := range pipes {
-		if err := syscall.Mkfifo(pipe, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	thaw := func() {
-		for _, pipe := range pipes {
-			if f, err := os.OpenFile(pipe, os.O_RDWR, 0); err == nil {
-				t.Cleanup(func() { f.Close() })
+	virtual(t, func(t *testing.T) {
+		frozen, thaw := context.WithCancel(t.Context())
+		defer thaw()
+
+		var blocked atomic.Int32
+		rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, o *nodeOptions) {
+			o.config.LogDir = t.TempDir()
+			o.logged = func(e zapcore.Entry) error {
+				if strings.HasPrefix(e.Message, "disk probe failed") {
+					blocked.Add(1)
+					<-frozen.Done()
+				}
+				return nil
+			}
+		})
+		old := leaderOf(t, rafts)
+		waitArbitrated(t, rafts)
+
+		for i, r := range rafts {
+			obstacle := filepath.Join(r.dv.cfg.LogDir, probeFile)
+			if err := os.Mkdir(obstacle, 0o700); err != nil {
+				t.Fatal(err)
+			}
+			signal(r.dv.files.probes)
+			poll.Until(t, "the probe has failed", func() bool { return int(blocked.Load()) > i })
+			if err := os.Remove(obstacle); err != nil {
+				t.Fatal(err)
 			}
 		}
-	}
-	t.Cleanup(thaw)
+		stallLeader(t, rafts, old, thaw)
+	})
+}
+
+// stallLeader stalls the leader old while the disks of its followers are frozen, and checks that it
+// is replaced only after thaw has been called.
+func stallLeader(t *testing.T, rafts []*raftNode, old *raftNode, thaw func()) {
 	term, rest := old.status().GetTerm(), others(rafts, old)
-	old.disk.Lock()
-	defer old.disk.Unlock()
+	old.stalled.Store(true)
 
 	// Wait until raft's election timers have fired at both followers. If the transport's election
 	// state machine did not intervene, one of them would now be elected.
-	eventually(t, "both followers are pre-candidates, or the term has changed", func() bool {
+	poll.Until(t, "both followers are pre-candidates, or the term has changed", func() bool {
 		a, b := rest[0].status(), rest[1].status()
 		return a.RaftState == raft.StatePreCandidate && b.RaftState == raft.StatePreCandidate || a.GetTerm() != term
 	})

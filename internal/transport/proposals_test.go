@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
-	"github.com/raftdv/dv/internal/wire"
-	"github.com/raftdv/dv/ordered"
-
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
 )
 
 func proposalMsg(from, to *node, data string) *raftpb.Message {
@@ -41,7 +41,7 @@ func pairOn(t *testing.T, fabrics ...string) (a, b *node) {
 	nodes := startNodes(t, options, options)
 	onRoute(t, fabrics[0], nodes...)
 	a, b = nodes[0], nodes[1]
-	eventually(t, "b has dialed a and can accept its proposals", b.dv.peer(a.id).control.Dialed)
+	poll.Until(t, "b has dialed a and can accept its proposals", b.dv.peer(a.id).control.Dialed)
 	return a, b
 }
 
@@ -65,7 +65,7 @@ func (n *node) stickAtAppend() (blocked, free chan struct{}) {
 // control is a peer that does not support retransmitted proposals.
 func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 	for _, known := range []bool{false, true} {
-		t.Run(fmt.Sprintf("known=%v", known), func(t *testing.T) {
+		runVirtual(t, fmt.Sprintf("known=%v", known), func(t *testing.T) {
 			w := startProxied(t, 3, nil)
 			a, b := w.nodes[0], w.nodes[1]
 			sent := 0
@@ -85,7 +85,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 				w.cut(a, b, false)
 				send(500 * time.Millisecond)
 			}
-			w.await(t, a, b, FabricStream)
+			w.onRoute(t, a, b, FabricStream)
 			missing := func() (missing int) {
 				got := b.proposed()
 				for i := range sent {
@@ -105,7 +105,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 				}
 				return
 			}
-			eventually(t, "all proposals have arrived", func() bool { return missing() == 0 })
+			poll.Until(t, "all proposals have arrived", func() bool { return missing() == 0 })
 			if a.dv.peer(b.id).counted(t, "raftdv_proposals_resent_total", "") == 0 {
 				t.Error("no retransmission was counted")
 			}
@@ -116,175 +116,193 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 // With RequireFabric, a proposal forwarded while no fabric reaches the peer is sent once a route
 // exists.
 func TestForwardedProposalsWaitUntilPeerIsReachable(t *testing.T) {
-	w := startProxied(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
-	a, b := w.nodes[0], w.nodes[1]
-	w.cut(a, b, true)
-	eventually(t, "the peer has no route", func() bool { return a.dv.peer(b.id).route.Load() == routeNone })
-	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "early")})
-	time.Sleep(100 * time.Millisecond)
-	w.cut(a, b, false)
-	eventually(t, "the peer has a route", func() bool { return a.dv.peer(b.id).route.Load() >= 0 })
-	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "late")})
-	eventually(t, "both proposals have arrived", func() bool { return len(b.proposed()) == 2 })
-	if got := b.proposed(); got["early"] != 1 || got["late"] != 1 {
-		t.Errorf("raft received %v, want each proposal once", got)
-	}
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
+		a, b := w.nodes[0], w.nodes[1]
+		w.cut(a, b, true)
+		poll.Until(t, "the peer has no route", func() bool { return a.dv.peer(b.id).route.Load() == routeNone })
+		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "early")})
+		time.Sleep(100 * time.Millisecond)
+		w.cut(a, b, false)
+		poll.Until(t, "the peer has a route", func() bool { return a.dv.peer(b.id).route.Load() >= 0 })
+		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "late")})
+		poll.Until(t, "both proposals have arrived", func() bool { return len(b.proposed()) == 2 })
+		if got := b.proposed(); got["early"] != 1 || got["late"] != 1 {
+			t.Errorf("raft received %v, want each proposal once", got)
+		}
+	})
 }
 
 // A port rejects a proposal because its link is down and the route has not changed yet. No copy is
 // in flight, so the proposal can safely be sent over rafthttp.
 func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
-	options := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true}}
-	nodes := startNodes(t, options, options)
-	onRoute(t, FabricStream, nodes...)
-	a, b := nodes[0], nodes[1]
-	blocked, free := a.stickAtAppend()
-	b.tr.Send([]*raftpb.Message{appendMsg(b.id, a.id, 7, "x")})
-	<-blocked // The port is now blocked and cannot report that the link is down.
-	a.dv.ports.stream().stream.RemovePeer(fabric.MemberID(b.id))
-	if route := a.dv.peer(b.id).routeName(); route != FabricStream {
-		t.Fatalf("route = %s, want stream", route)
-	}
-	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "refused")})
-	time.Sleep(50 * time.Millisecond)
-	close(free)
-	eventually(t, "the route is rafthttp", func() bool { return a.dv.peer(b.id).route.Load() == routeRafthttp })
-	eventually(t, "the proposal has arrived", func() bool { return b.proposed()["refused"] > 0 })
-	time.Sleep(100 * time.Millisecond)
-	if n := b.proposed()["refused"]; n != 1 {
-		t.Errorf("raft received the proposal %d times, want 1", n)
-	}
+	virtual(t, func(t *testing.T) {
+		options := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true}}
+		nodes := startNodes(t, options, options)
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		blocked, free := a.stickAtAppend()
+		b.tr.Send([]*raftpb.Message{appendMsg(b.id, a.id, 7, "x")})
+		<-blocked // The port is now blocked and cannot report that the link is down.
+		a.dv.ports.stream().stream.RemovePeer(fabric.MemberID(b.id))
+		if route := a.dv.peer(b.id).routeName(); route != FabricStream {
+			t.Fatalf("route = %s, want stream", route)
+		}
+		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "refused")})
+		time.Sleep(50 * time.Millisecond)
+		close(free)
+		poll.Until(t, "the route is rafthttp", func() bool { return a.dv.peer(b.id).route.Load() == routeRafthttp })
+		poll.Until(t, "the proposal has arrived", func() bool { return b.proposed()["refused"] > 0 })
+		time.Sleep(100 * time.Millisecond)
+		if n := b.proposed()["refused"]; n != 1 {
+			t.Errorf("raft received the proposal %d times, want 1", n)
+		}
+	})
 }
 
 // A retransmitted proposal addressed to another incarnation of this member is ignored. A message
 // other than MsgProp that carries a proposal header is rejected.
 func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
-	a, b := pairOn(t, FabricStream)
-	receive := b.dv.decoderFor(a.id)
-	for i, c := range []struct {
-		to, from uint64
-		m        *raftpb.Message
-	}{
-		{b.dv.incarnation, a.dv.incarnation, proposalMsg(a, b, "right")},
-		{b.dv.incarnation - 1, a.dv.incarnation, proposalMsg(a, b, "for a former process")},
-		{b.dv.incarnation, a.dv.incarnation, appendMsg(a.id, b.id, 7, "x")},
-		{b.dv.incarnation, a.dv.incarnation, proposalMsg(a, b, "last")},
-	} {
-		f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Receiver: c.to, Sender: c.from, Number: uint64(1000 + i)}.Append(nil), c.m), Body: wire.AppendBody(nil, c.m)}
-		if _, err := receive(&f); (err == nil) != (c.m.GetType() == raftpb.MsgProp) {
-			t.Errorf("receiving %v with a proposal header returned %v", c.m.GetType(), err)
+	virtual(t, func(t *testing.T) {
+		a, b := pairOn(t, FabricStream)
+		receive := b.dv.decoderFor(a.id)
+		for i, c := range []struct {
+			to, from uint64
+			m        *raftpb.Message
+		}{
+			{b.dv.incarnation, a.dv.incarnation, proposalMsg(a, b, "right")},
+			{b.dv.incarnation - 1, a.dv.incarnation, proposalMsg(a, b, "for a former process")},
+			{b.dv.incarnation, a.dv.incarnation, appendMsg(a.id, b.id, 7, "x")},
+			{b.dv.incarnation, a.dv.incarnation, proposalMsg(a, b, "last")},
+		} {
+			f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Receiver: c.to, Sender: c.from, Number: uint64(1000 + i)}.Append(nil), c.m), Body: wire.AppendBody(nil, c.m)}
+			if _, err := receive(&f); (err == nil) != (c.m.GetType() == raftpb.MsgProp) {
+				t.Errorf("receiving %v with a proposal header returned %v", c.m.GetType(), err)
+			}
 		}
-	}
-	eventually(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
-	if got := b.proposed(); got["right"] != 1 || len(got) != 2 {
-		t.Errorf("raft received %v, want only right and last", got)
-	}
-	b.raft.mu.Lock()
-	defer b.raft.mu.Unlock()
-	if b.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp }) {
-		t.Error("an append with a proposal header reached raft")
-	}
-	short := fabric.Frame{Prefix: wire.ProposalHeader{Receiver: 1, Sender: 1, Number: 1}.Append(nil)[:5]}
-	if _, err := receive(&short); err == nil {
-		t.Error("a truncated header was accepted")
-	}
+		poll.Until(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
+		if got := b.proposed(); got["right"] != 1 || len(got) != 2 {
+			t.Errorf("raft received %v, want only right and last", got)
+		}
+		b.raft.mu.Lock()
+		defer b.raft.mu.Unlock()
+		if b.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp }) {
+			t.Error("an append with a proposal header reached raft")
+		}
+		short := fabric.Frame{Prefix: wire.ProposalHeader{Receiver: 1, Sender: 1, Number: 1}.Append(nil)[:5]}
+		if _, err := receive(&short); err == nil {
+			t.Error("a truncated header was accepted")
+		}
+	})
 }
 
 // The original of a proposal arrives after its retransmission, and after a dial with a different
 // incarnation. It must still be recognized as a duplicate.
 func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
-	a, b := pairOn(t, FabricStream)
-	receive := b.dv.decoderFor(a.id)
-	m := proposalMsg(a, b, "once")
-	give := func(to, number uint64, m *raftpb.Message) {
-		f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Receiver: to, Sender: a.dv.incarnation, Number: number}.Append(nil), m), Body: wire.AppendBody(nil, m)}
-		if _, err := receive(&f); err != nil {
-			t.Error(err)
+	virtual(t, func(t *testing.T) {
+		a, b := pairOn(t, FabricStream)
+		receive := b.dv.decoderFor(a.id)
+		m := proposalMsg(a, b, "once")
+		give := func(to, number uint64, m *raftpb.Message) {
+			f := fabric.Frame{Prefix: wire.AppendPrefix(wire.ProposalHeader{Receiver: to, Sender: a.dv.incarnation, Number: number}.Append(nil), m), Body: wire.AppendBody(nil, m)}
+			if _, err := receive(&f); err != nil {
+				t.Error(err)
+			}
 		}
-	}
-	give(b.dv.incarnation, 1000, m)
-	// Simulate an incoming dial that claims a higher incarnation.
-	b.dv.control(a.id).Handshake(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures})
-	give(0, 1000, m)
-	give(0, 1001, proposalMsg(a, b, "last"))
-	eventually(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
-	if n := b.proposed()["once"]; n != 1 {
-		t.Errorf("raft received the proposal %d times, want 1", n)
-	}
+		give(b.dv.incarnation, 1000, m)
+		// Simulate an incoming dial that claims a higher incarnation.
+		b.dv.control(a.id).Handshake(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures})
+		give(0, 1000, m)
+		give(0, 1001, proposalMsg(a, b, "last"))
+		poll.Until(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
+		if n := b.proposed()["once"]; n != 1 {
+			t.Errorf("raft received the proposal %d times, want 1", n)
+		}
+	})
 }
 
 // A member has acknowledged more proposals than its queue can hold. All of them must reach raft
 // once it accepts proposals again, and other messages must not wait behind them.
 func TestFullProposalQueueLosesNothing(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, ProposalQueue: 1}}
-	nodes := startNodes(t, o, o)
-	onRoute(t, FabricStream, nodes...)
-	a, b := nodes[0], nodes[1]
-	free := make(chan struct{})
-	release := sync.OnceFunc(func() { close(free) })
-	defer release()
-	b.raft.update(func() {
-		b.raft.process = func(_ context.Context, m *raftpb.Message) error {
-			if m.GetType() == raftpb.MsgProp {
-				<-free
+	virtual(t, func(t *testing.T) {
+		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, ProposalQueue: 1}}
+		nodes := startNodes(t, o, o)
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		free := make(chan struct{})
+		release := sync.OnceFunc(func() { close(free) })
+		defer release()
+		b.raft.update(func() {
+			b.raft.process = func(_ context.Context, m *raftpb.Message) error {
+				if m.GetType() == raftpb.MsgProp {
+					<-free
+				}
+				return nil
 			}
-			return nil
+		})
+		const many = 20
+		for i := range many {
+			a.tr.Send([]*raftpb.Message{proposalMsg(a, b, fmt.Sprint(i))})
+		}
+		a.tr.Send([]*raftpb.Message{beatMsg(a.id, b.id, 1)})
+		b.raft.wait(t, "a heartbeat overtakes the proposals", func() bool {
+			return b.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgHeartbeat })
+		})
+		poll.Until(t, "some proposals are returned and retransmitted", func() bool {
+			return a.dv.peer(b.id).counted(t, "raftdv_proposals_resent_total", "") > 0
+		})
+		release()
+		poll.Until(t, "all proposals have arrived", func() bool { return len(b.proposed()) == many })
+		for data, n := range b.proposed() {
+			if n != 1 {
+				t.Errorf("proposal %s arrived %d times", data, n)
+			}
 		}
 	})
-	const many = 20
-	for i := range many {
-		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, fmt.Sprint(i))})
-	}
-	a.tr.Send([]*raftpb.Message{beatMsg(a.id, b.id, 1)})
-	b.raft.wait(t, "a heartbeat overtakes the proposals", func() bool {
-		return b.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgHeartbeat })
-	})
-	eventually(t, "some proposals are returned and retransmitted", func() bool { return a.dv.peer(b.id).counted(t, "raftdv_proposals_resent_total", "") > 0 })
-	release()
-	eventually(t, "all proposals have arrived", func() bool { return len(b.proposed()) == many })
-	for data, n := range b.proposed() {
-		if n != 1 {
-			t.Errorf("proposal %s arrived %d times", data, n)
-		}
-	}
 }
 
 // A peer sends a forwarded proposal back when it cannot queue it. Such a proposal is accepted only
 // if this process sent it, and only from the peer that it was sent to.
 func TestProposalBouncedByPeerIsAcceptedOnlyIfItWasForwardedToThatPeer(t *testing.T) {
-	a, b := pairOn(t, FabricStream)
-	receive := a.dv.decoderFor(b.id)
-	for name, c := range map[string]struct {
-		life uint64
-		m    *raftpb.Message
-	}{
-		"from another incarnation":    {a.dv.incarnation - 1, proposalMsg(a, b, "x")},
-		"addressed to another member": {a.dv.incarnation, proposalMsg(a, a, "x")},
-		"not a proposal":              {a.dv.incarnation, appendMsg(a.id, b.id, 7, "x")},
-		"no entries":                  {a.dv.incarnation, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2))}},
-	} {
-		prefix := wire.ProposalHeader{Sender: c.life, Number: 1, Returned: true}.Append(nil)
-		if _, err := receive(&fabric.Frame{Prefix: wire.AppendPrefix(prefix, c.m), Body: wire.AppendBody(nil, c.m)}); err == nil {
-			t.Errorf("%s: the returned message was accepted", name)
+	virtual(t, func(t *testing.T) {
+		a, b := pairOn(t, FabricStream)
+		receive := a.dv.decoderFor(b.id)
+		for name, c := range map[string]struct {
+			life uint64
+			m    *raftpb.Message
+		}{
+			"from another incarnation":    {a.dv.incarnation - 1, proposalMsg(a, b, "x")},
+			"addressed to another member": {a.dv.incarnation, proposalMsg(a, a, "x")},
+			"not a proposal":              {a.dv.incarnation, appendMsg(a.id, b.id, 7, "x")},
+			"no entries":                  {a.dv.incarnation, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2))}},
+		} {
+			prefix := wire.ProposalHeader{Sender: c.life, Number: 1, Returned: true}.Append(nil)
+			if _, err := receive(&fabric.Frame{Prefix: wire.AppendPrefix(prefix, c.m), Body: wire.AppendBody(nil, c.m)}); err == nil {
+				t.Errorf("%s: the returned message was accepted", name)
+			}
 		}
-	}
+	})
 }
 
 // Duplicates are also detected across fabrics. The original waits in the udp port behind a message
 // that blocks raft, and the retransmission arrives over the stream.
 func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
+	t.Parallel()
+
 	a, b := pairOn(t, FabricUDP, FabricStream)
 	blocked, free := b.stickAtAppend()
+	release := sync.OnceFunc(func() { close(free) })
+	defer release()
 	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})
 	<-blocked
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
 	time.Sleep(20 * time.Millisecond)
 	a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
-	time.Sleep(300 * time.Millisecond) // Let the retransmission arrive.
+	poll.Until(t, "the retransmission has arrived", func() bool { return b.proposed()["once"] > 0 })
 	// Simulate an incoming dial that claims a higher incarnation.
 	b.dv.control(a.id).Handshake(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures})
-	close(free)
-	time.Sleep(300 * time.Millisecond)
+	release()
+	poll.Within(observeTime/4, func() bool { return b.proposed()["once"] > 1 })
 	if n := b.proposed()["once"]; n != 1 {
 		t.Errorf("raft received the proposal %d times, want 1", n)
 	}

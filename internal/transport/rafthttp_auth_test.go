@@ -9,15 +9,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/internal/wire"
-
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // post sends m to n as rafthttp's pipeline does, and returns the response status.
@@ -40,7 +41,9 @@ func post(t *testing.T, n *node, from types.ID, m *raftpb.Message, database stri
 	req.Header.Set("X-Server-From", from.String())
 	req.Header.Set("X-Server-Version", version.Version)
 	req.Header.Set("X-Min-Cluster-Version", version.MinClusterVersion)
-	resp, err := http.DefaultClient.Do(req)
+	client := &http.Transport{DialContext: dialHTTP}
+	defer client.CloseIdleConnections()
+	resp, err := client.RoundTrip(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,83 +54,87 @@ func post(t *testing.T, n *node, from types.ID, m *raftpb.Message, database stri
 // An unauthenticated POST must not be accepted on behalf of a connected member. Posts from stock
 // members and from members that are not known yet must still be accepted.
 func TestForgedRafthttpPostsAreRejected(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{stock: true})
-	a, b := nodes[0], nodes[1]
-	eventually(t, "a is connected to b", func() bool { return a.dv.peer(b.id).connected() })
-	const stock, unknown = 3, 9
-	crowd := func(entries []*raftpb.Entry) *raftpb.Message {
-		m := appendMsg(stock, a.id, 8, "")
-		m.Entries = entries
-		return m
-	}
-	for name, c := range map[string]struct {
-		as       types.ID
-		m        *raftpb.Message
-		database string
-		want     int
-	}{
-		"an append": {b.id, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
-		"an append with a different sender header": {unknown, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
-		"a proposal":                        {b.id, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusConflict},
-		"a snapshot":                        {b.id, snapMsg(uint64(b.id), uint64(a.id), 7), "database", http.StatusConflict},
-		"an append from a stock member":     {stock, appendMsg(stock, a.id, 7, "x"), "", http.StatusNoContent},
-		"an append from an unknown member":  {unknown, appendMsg(unknown, a.id, 7, "x"), "", http.StatusNoContent},
-		"a snapshot from an unknown member": {unknown, snapMsg(unknown, uint64(a.id), 8), "database", http.StatusNoContent},
-		"a forwarded proposal":              {stock, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusNoContent},
-		"a malformed configuration change":  {stock, proposalOf(raftpb.EntryConfChange, []byte{0xff}), "", http.StatusConflict},
-		"too many empty entries":            {stock, crowd(slices.Repeat([]*raftpb.Entry{{}}, 4*wire.MaxNested)), "", http.StatusBadRequest},
-		"many valid entries":                {stock, crowd(slices.Repeat([]*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(8)), Type: raftpb.EntryNormal.Enum(), Data: []byte{}}}, 4*wire.MaxNested)), "", http.StatusNoContent},
-		"a message for another member":      {unknown, appendMsg(unknown, 77, 7, "x"), "", http.StatusConflict},
-	} {
-		a.raft.update(func() { a.raft.got = nil })
-		if got := post(t, a, c.as, c.m, c.database); got != c.want {
-			t.Errorf("%s: status = %d, want %d", name, got, c.want)
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{stock: true})
+		a, b := nodes[0], nodes[1]
+		poll.Until(t, "a is connected to b", func() bool { return a.dv.peer(b.id).connected() })
+		const stock, unknown = 3, 9
+		crowd := func(entries []*raftpb.Entry) *raftpb.Message {
+			m := appendMsg(stock, a.id, 8, "")
+			m.Entries = entries
+			return m
 		}
-		a.raft.mu.Lock()
-		if taken := len(a.raft.got) > 0; taken != (c.want == http.StatusNoContent) {
-			t.Errorf("%s: reached raft = %v, want the opposite", name, taken)
+		for name, c := range map[string]struct {
+			as       types.ID
+			m        *raftpb.Message
+			database string
+			want     int
+		}{
+			"an append": {b.id, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
+			"an append with a different sender header": {unknown, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
+			"a proposal":                        {b.id, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusConflict},
+			"a snapshot":                        {b.id, snapMsg(uint64(b.id), uint64(a.id), 7), "database", http.StatusConflict},
+			"an append from a stock member":     {stock, appendMsg(stock, a.id, 7, "x"), "", http.StatusNoContent},
+			"an append from an unknown member":  {unknown, appendMsg(unknown, a.id, 7, "x"), "", http.StatusNoContent},
+			"a snapshot from an unknown member": {unknown, snapMsg(unknown, uint64(a.id), 8), "database", http.StatusNoContent},
+			"a forwarded proposal":              {stock, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusNoContent},
+			"a malformed configuration change":  {stock, proposalOf(raftpb.EntryConfChange, []byte{0xff}), "", http.StatusConflict},
+			"too many empty entries":            {stock, crowd(slices.Repeat([]*raftpb.Entry{{}}, 4*wire.MaxNested)), "", http.StatusBadRequest},
+			"many valid entries":                {stock, crowd(slices.Repeat([]*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(8)), Type: raftpb.EntryNormal.Enum(), Data: []byte{}}}, 4*wire.MaxNested)), "", http.StatusNoContent},
+			"a message for another member":      {unknown, appendMsg(unknown, 77, 7, "x"), "", http.StatusConflict},
+		} {
+			a.raft.update(func() { a.raft.got = nil })
+			if got := post(t, a, c.as, c.m, c.database); got != c.want {
+				t.Errorf("%s: status = %d, want %d", name, got, c.want)
+			}
+			a.raft.mu.Lock()
+			if taken := len(a.raft.got) > 0; taken != (c.want == http.StatusNoContent) {
+				t.Errorf("%s: reached raft = %v, want the opposite", name, taken)
+			}
+			a.raft.mu.Unlock()
 		}
-		a.raft.mu.Unlock()
-	}
-	files, err := os.ReadDir(a.snapDir)
-	if err != nil || len(files) != 1 {
-		t.Errorf("%d snapshot files are on disk, want only the unknown member's (error: %v)", len(files), err)
-	}
-	b.stop()
-	eventually(t, "posts from b are accepted after it has disconnected", func() bool {
-		return post(t, a, b.id, appendMsg(b.id, a.id, 7, "x"), "") == http.StatusNoContent
+		files, err := os.ReadDir(a.snapDir)
+		if err != nil || len(files) != 1 {
+			t.Errorf("%d snapshot files are on disk, want only the unknown member's (error: %v)", len(files), err)
+		}
+		b.stop()
+		poll.Until(t, "posts from b are accepted after it has disconnected", func() bool {
+			return post(t, a, b.id, appendMsg(b.id, a.id, 7, "x"), "") == http.StatusNoContent
+		})
 	})
 }
 
 // Two members that share no fabric must be able to post messages to each other while their control
 // streams are connected.
 func TestConnectedPeersCanPostMessagesOverRafthttp(t *testing.T) {
-	o := nodeOptions{wrap: func(h http.Handler) http.Handler {
-		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix) {
-				http.Error(w, "streams are disabled", http.StatusServiceUnavailable)
-				return
-			}
-			h.ServeHTTP(w, r)
+	virtual(t, func(t *testing.T) {
+		o := nodeOptions{wrap: func(h http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix) {
+					http.Error(w, "streams are disabled", http.StatusServiceUnavailable)
+					return
+				}
+				h.ServeHTTP(w, r)
+			})
+		}}
+		o.config.Fabrics, o.config.DisableRelays = []string{FabricUDP}, true
+		other := o
+		other.config.Fabrics = []string{FabricStream}
+		nodes := startNodes(t, o, other)
+		a, b := nodes[0], nodes[1]
+		poll.Until(t, "the members are connected and a has b's token", func() bool {
+			return a.dv.peer(b.id).control.Proof("") != nil && b.dv.peer(a.id).connected()
 		})
-	}}
-	o.config.Fabrics, o.config.DisableRelays = []string{FabricUDP}, true
-	other := o
-	other.config.Fabrics = []string{FabricStream}
-	nodes := startNodes(t, o, other)
-	a, b := nodes[0], nodes[1]
-	eventually(t, "the members are connected and a has b's token", func() bool {
-		return a.dv.peer(b.id).control.Proof("") != nil && b.dv.peer(a.id).connected()
+		if route := a.dv.peer(b.id).routeName(); route != metrics.Rafthttp {
+			t.Fatalf("route from a to b = %s, want rafthttp", route)
+		}
+		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})
+		b.raft.wait(t, "b's raft has the message", func() bool { return len(b.raft.got) == 1 })
+		if unknown := b.raft.got[0].ProtoReflect().GetUnknown(); len(unknown) > 0 {
+			t.Errorf("the authentication field was passed on to raft: %x", unknown)
+		}
+		wantEnd(t, sendSnap(a, uint64(b.id), 9, strings.NewReader("database"), 8), true)
 	})
-	if route := a.dv.peer(b.id).routeName(); route != metrics.Rafthttp {
-		t.Fatalf("route from a to b = %s, want rafthttp", route)
-	}
-	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})
-	b.raft.wait(t, "b's raft has the message", func() bool { return len(b.raft.got) == 1 })
-	if unknown := b.raft.got[0].ProtoReflect().GetUnknown(); len(unknown) > 0 {
-		t.Errorf("the authentication field was passed on to raft: %x", unknown)
-	}
-	wantEnd(t, sendSnap(a, uint64(b.id), 9, strings.NewReader("database"), 8), true)
 }
 
 func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -11,10 +10,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/fabrictest"
 	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/reach"
-	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/ordered"
 )
@@ -23,7 +21,7 @@ import (
 // peer through a proxy.
 type proxiedCluster struct {
 	nodes     []*node
-	links     *fabrictest.Proxies
+	proxies   map[[2]*node]*proxy // by dialer and target
 	explained bool
 }
 
@@ -33,7 +31,7 @@ func startProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxi
 	for _, a := range w.nodes {
 		for _, b := range w.nodes {
 			if a != b {
-				w.await(t, a, b, FabricStream)
+				w.onRoute(t, a, b, FabricStream)
 			}
 		}
 	}
@@ -43,8 +41,7 @@ func startProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxi
 // linkProxied starts a proxiedCluster without waiting for its members to connect.
 func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxiedCluster {
 	t.Helper()
-	w := &proxiedCluster{}
-	w.links = fabrictest.NewProxies(func(id fabric.MemberID) net.Addr { return w.nodes[id-1].listener.Addr() })
+	w := &proxiedCluster{proxies: map[[2]*node]*proxy{}}
 	var voters []fabric.MemberID
 	for i := range n {
 		voters = append(voters, fabric.MemberID(i+1))
@@ -60,7 +57,6 @@ func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxie
 		}
 		w.nodes = append(w.nodes, newNode(t, types.ID(i+1), options[i]))
 	}
-	t.Cleanup(w.links.Close)
 	for i, n := range w.nodes {
 		n.start(t, options[i])
 		t.Cleanup(n.stop)
@@ -70,23 +66,20 @@ func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxie
 			if from == to {
 				continue
 			}
-			l, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
-			w.links.Add(fabric.MemberID(from.id), fabric.MemberID(to.id), l)
+			p := newProxy(t, to)
+			w.proxies[[2]*node{from, to}] = p
 			scheme, _, _ := strings.Cut(to.url, ":")
-			from.tr.AddPeer(to.id, []string{scheme + "://" + l.Addr().String()})
+			from.tr.AddPeer(to.id, []string{scheme + "://" + p.addr})
 		}
 	}
 	return w
 }
 
-// await waits until a uses the given route to b.
-func (w *proxiedCluster) await(t *testing.T, a, b *node, route string) {
+// onRoute waits until a uses the given route to b.
+func (w *proxiedCluster) onRoute(t *testing.T, a, b *node, route string) {
 	t.Helper()
 	t.Cleanup(func() { w.explain(t) })
-	eventually(t, fmt.Sprintf("member %s reaches %s over %s", a.id, b.id, route), func() bool {
+	poll.Until(t, fmt.Sprintf("member %s reaches %s over %s", a.id, b.id, route), func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.id.String() {
 				return p.Route == route && p.Direct == (route != FabricRelay) && (route == FabricRelay || p.Authenticated)
@@ -104,7 +97,7 @@ func (w *proxiedCluster) explain(t *testing.T) {
 	w.explained = true
 	for _, n := range w.nodes {
 		s := n.dv.State()
-		t.Logf("member %s: %+v", n.id, *s.Order)
+		t.Logf("member %s: %+v", n.id, s.Order)
 		for _, p := range s.Peers {
 			id, _ := types.IDFromString(p.Member)
 			t.Logf("member %s: peer %s over %s, direct %v, relay %q, candidates %v, %s", n.id, p.Member, p.Route, p.Direct, p.Relay, n.dv.driver.reach(n.dv.peer(id)).Relays, p.RelayError)
@@ -114,13 +107,20 @@ func (w *proxiedCluster) explain(t *testing.T) {
 
 // cut cuts or restores the direct link between two members.
 func (w *proxiedCluster) cut(a, b *node, cut bool) {
-	for _, d := range [][2]fabric.MemberID{{fabric.MemberID(a.id), fabric.MemberID(b.id)}, {fabric.MemberID(b.id), fabric.MemberID(a.id)}} {
-		if cut {
-			w.links.Cut(d[0], d[1])
-		} else {
-			w.links.Restore(d[0], d[1])
-		}
-	}
+	w.cutOneWay(a, b, cut)
+	w.cutOneWay(b, a, cut)
+}
+
+// cutOneWay blocks or unblocks the data that one member sends to another, whichever of them dialed.
+func (w *proxiedCluster) cutOneWay(from, to *node, cut bool) {
+	w.proxies[[2]*node{from, to}].toTarget.setCut(cut)
+	w.proxies[[2]*node{to, from}].fromTarget.setCut(cut)
+}
+
+// delay delays the data that one member sends to another.
+func (w *proxiedCluster) delay(from, to *node, d time.Duration) {
+	w.proxies[[2]*node{from, to}].toTarget.setDelay(d)
+	w.proxies[[2]*node{to, from}].fromTarget.setDelay(d)
 }
 
 var lastIndex uint64 = 100
@@ -130,7 +130,7 @@ func reaches(t *testing.T, a, b *node) {
 	t.Helper()
 	lastIndex++
 	index := lastIndex
-	eventually(t, fmt.Sprintf("a message from %s reaches %s", a.id, b.id), func() bool {
+	poll.Until(t, fmt.Sprintf("a message from %s reaches %s", a.id, b.id), func() bool {
 		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, index, "x")})
 		b.raft.mu.Lock()
 		defer b.raft.mu.Unlock()
@@ -152,7 +152,7 @@ func relayOf(a, b *node) string {
 // restored.
 func TestCutLinkIsBypassedByRelay(t *testing.T) {
 	for _, secure := range []bool{false, true} {
-		t.Run(fmt.Sprintf("tls=%v", secure), func(t *testing.T) {
+		runVirtual(t, fmt.Sprintf("tls=%v", secure), func(t *testing.T) {
 			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 				if secure {
 					o.tls = testTLS(t)
@@ -160,8 +160,8 @@ func TestCutLinkIsBypassedByRelay(t *testing.T) {
 			})
 			a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 			w.cut(a, b, true)
-			w.await(t, a, b, FabricRelay)
-			w.await(t, b, a, FabricRelay)
+			w.onRoute(t, a, b, FabricRelay)
+			w.onRoute(t, b, a, FabricRelay)
 			reaches(t, a, b)
 			reaches(t, b, a)
 			if one, other := relayOf(a, b), relayOf(b, a); one != c.id.String() || other != one {
@@ -171,10 +171,12 @@ func TestCutLinkIsBypassedByRelay(t *testing.T) {
 				t.Errorf("member %s relays %d connections, want one for each direction", c.id, n)
 			}
 			w.cut(a, b, false)
-			w.await(t, a, b, FabricStream)
-			w.await(t, b, a, FabricStream)
+			w.onRoute(t, a, b, FabricStream)
+			w.onRoute(t, b, a, FabricStream)
 			reaches(t, a, b)
-			eventually(t, "the relayed connections are closed", func() bool { return c.dv.local.RelayStats().Open == 0 })
+			poll.Until(t, "the relayed connections are closed", func() bool {
+				return c.dv.local.RelayStats().Open == 0
+			})
 		})
 	}
 }
@@ -182,148 +184,166 @@ func TestCutLinkIsBypassedByRelay(t *testing.T) {
 // A relay is re-established after a member removes all peers and adds them again, as etcd does when
 // it applies a snapshot.
 func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
-	w := startProxied(t, 3, nil)
-	a, b := w.nodes[0], w.nodes[1]
-	w.cut(a, b, true)
-	w.await(t, a, b, FabricRelay)
-	w.await(t, b, a, FabricRelay)
-	urls := map[types.ID][]string{}
-	for _, p := range a.dv.peers.all() {
-		urls[p.id] = p.control.URLs()
-	}
-	a.tr.RemoveAllPeers()
-	for id, us := range urls {
-		a.tr.AddPeer(id, us)
-	}
-	eventually(t, "a detects that it has no direct link to b", func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).NeedsRelay })
-	w.await(t, a, b, FabricRelay)
-	w.await(t, b, a, FabricRelay)
-	reaches(t, a, b)
-	reaches(t, b, a)
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b := w.nodes[0], w.nodes[1]
+		w.cut(a, b, true)
+		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, b, a, FabricRelay)
+		urls := map[types.ID][]string{}
+		for _, p := range a.dv.peers.all() {
+			urls[p.id] = p.control.URLs()
+		}
+		a.tr.RemoveAllPeers()
+		for id, us := range urls {
+			a.tr.AddPeer(id, us)
+		}
+		poll.Until(t, "a detects that it has no direct link to b", func() bool {
+			return a.dv.driver.reach(a.dv.peer(b.id)).NeedsRelay
+		})
+		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, b, a, FabricRelay)
+		reaches(t, a, b)
+		reaches(t, b, a)
+	})
 }
 
 // A control stream on a cut link is closed and redialed, because TCP's own retransmission would be
 // slow to notice that the link is back.
 func TestControlStreamOnCutLinkIsRedialed(t *testing.T) {
-	w := startProxied(t, 3, nil)
-	a, b := w.nodes[0], w.nodes[1]
-	w.cut(a, b, true)
-	eventually(t, "both members have closed the control stream", func() bool { return !a.dv.peer(b.id).control.Dialed() && !b.dv.peer(a.id).control.Dialed() })
-	w.cut(a, b, false)
-	w.await(t, a, b, FabricStream)
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b := w.nodes[0], w.nodes[1]
+		w.cut(a, b, true)
+		poll.Until(t, "both members have closed the control stream", func() bool {
+			return !a.dv.peer(b.id).control.Dialed() && !b.dv.peer(a.id).control.Dialed()
+		})
+		w.cut(a, b, false)
+		w.onRoute(t, a, b, FabricStream)
+	})
 }
 
 // A link that works in only one direction is treated as down.
 func TestOneWayLinkUsesRelay(t *testing.T) {
-	w := startProxied(t, 3, nil)
-	a, b := w.nodes[0], w.nodes[1]
-	w.links.Cut(fabric.MemberID(a.id), fabric.MemberID(b.id))
-	w.await(t, a, b, FabricRelay)
-	w.await(t, b, a, FabricRelay)
-	reaches(t, a, b)
-	reaches(t, b, a)
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b := w.nodes[0], w.nodes[1]
+		w.cutOneWay(a, b, true)
+		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, b, a, FabricRelay)
+		reaches(t, a, b)
+		reaches(t, b, a)
+	})
 }
 
 // The ends of a chain of four members reach each other through the two in the middle.
 func TestRelayCrossesSeveralHops(t *testing.T) {
-	w := startProxied(t, 4, nil)
-	for _, cut := range [][2]int{{0, 2}, {0, 3}, {1, 3}} {
-		w.cut(w.nodes[cut[0]], w.nodes[cut[1]], true)
-	}
-	for i, a := range w.nodes {
-		for j, b := range w.nodes {
-			if i == j {
-				continue
-			}
-			route := FabricRelay
-			if i-j == 1 || j-i == 1 {
-				route = FabricStream
-			}
-			w.await(t, a, b, route)
-			reaches(t, a, b)
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 4, nil)
+		for _, cut := range [][2]int{{0, 2}, {0, 3}, {1, 3}} {
+			w.cut(w.nodes[cut[0]], w.nodes[cut[1]], true)
 		}
-	}
+		for i, a := range w.nodes {
+			for j, b := range w.nodes {
+				if i == j {
+					continue
+				}
+				route := FabricRelay
+				if i-j == 1 || j-i == 1 {
+					route = FabricStream
+				}
+				w.onRoute(t, a, b, route)
+				reaches(t, a, b)
+			}
+		}
+	})
 }
 
 // When the relaying member becomes unreachable, another member takes over.
 func TestAnotherMemberTakesOverRelay(t *testing.T) {
-	w := startProxied(t, 4, nil)
-	a, b, c, d := w.nodes[0], w.nodes[1], w.nodes[2], w.nodes[3]
-	w.cut(a, b, true)
-	w.await(t, a, b, FabricRelay)
-	reaches(t, a, b)
-	via := c
-	if d.dv.local.RelayStats().Open > c.dv.local.RelayStats().Open {
-		via = d
-	}
-	for _, n := range w.nodes {
-		if n != via {
-			w.cut(via, n, true)
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 4, nil)
+		a, b, c, d := w.nodes[0], w.nodes[1], w.nodes[2], w.nodes[3]
+		w.cut(a, b, true)
+		w.onRoute(t, a, b, FabricRelay)
+		reaches(t, a, b)
+		via := c
+		if d.dv.local.RelayStats().Open > c.dv.local.RelayStats().Open {
+			via = d
 		}
-	}
-	other := c
-	if via == c {
-		other = d
-	}
-	eventually(t, "the other member relays", func() bool {
-		return relayOf(a, b) == other.id.String() && a.dv.peer(b.id).routeName() == FabricRelay
+		for _, n := range w.nodes {
+			if n != via {
+				w.cut(via, n, true)
+			}
+		}
+		other := c
+		if via == c {
+			other = d
+		}
+		poll.Until(t, "the other member relays", func() bool {
+			return relayOf(a, b) == other.id.String() && a.dv.peer(b.id).routeName() == FabricRelay
+		})
+		reaches(t, a, b)
+		reaches(t, b, a)
 	})
-	reaches(t, a, b)
-	reaches(t, b, a)
 }
 
 // A member with relays disabled does not relay. This is also the negative control for the other
 // relay tests, because it shows that their links are really cut.
 func TestMemberWithRelaysDisabledDoesNotRelay(t *testing.T) {
-	w := startProxied(t, 3, func(i int, o *nodeOptions) { o.config.DisableRelays = i == 2 })
-	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
-	w.cut(a, b, true)
-	eventually(t, "the state reports that the relay was refused", func() bool {
-		for _, p := range a.dv.State().Peers {
-			if p.Member == b.id.String() {
-				return !p.Direct && strings.Contains(p.RelayError, "relays disabled")
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, func(i int, o *nodeOptions) { o.config.DisableRelays = i == 2 })
+		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+		w.cut(a, b, true)
+		poll.Until(t, "the state reports that the relay was refused", func() bool {
+			for _, p := range a.dv.State().Peers {
+				if p.Member == b.id.String() {
+					return !p.Direct && strings.Contains(p.RelayError, "relays disabled")
+				}
 			}
+			return false
+		})
+		if n := c.dv.local.RelayStats().Made; n != 0 {
+			t.Errorf("the member relayed %d connections, want 0", n)
 		}
-		return false
+		lastIndex++
+		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, lastIndex, "x")})
+		w.cut(a, b, false)
+		w.onRoute(t, a, b, FabricStream)
 	})
-	if n := c.dv.local.RelayStats().Made; n != 0 {
-		t.Errorf("the member relayed %d connections, want 0", n)
-	}
-	lastIndex++
-	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, lastIndex, "x")})
-	w.cut(a, b, false)
-	w.await(t, a, b, FabricStream)
 }
 
 // A member does not relay for a peer that it has cut off with CutPeer.
 func TestCutPeerClosesRelayedConnections(t *testing.T) {
-	w := startProxied(t, 3, nil)
-	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
-	w.cut(a, b, true)
-	w.await(t, a, b, FabricRelay)
-	c.dv.CutPeer(b.id)
-	eventually(t, "the relayed connections are closed", func() bool { return c.dv.local.RelayStats().Open == 0 })
-	c.dv.MendPeer(b.id)
-	w.await(t, a, b, FabricRelay)
-	reaches(t, a, b)
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+		w.cut(a, b, true)
+		w.onRoute(t, a, b, FabricRelay)
+		c.dv.CutPeer(b.id)
+		poll.Until(t, "the relayed connections are closed", func() bool { return c.dv.local.RelayStats().Open == 0 })
+		c.dv.MendPeer(b.id)
+		w.onRoute(t, a, b, FabricRelay)
+		reaches(t, a, b)
+	})
 }
 
 // A restored direct link is used again even if the relayed path is slightly faster, as can happen
 // between distant hosts. The control case has no delay.
 func TestDirectLinkIsPreferredToFasterRelay(t *testing.T) {
 	for _, delay := range []time.Duration{0, 4 * time.Millisecond} {
-		t.Run(fmt.Sprint(delay), func(t *testing.T) {
+		runVirtual(t, fmt.Sprint(delay), func(t *testing.T) {
 			w := startProxied(t, 3, nil)
 			a, b := w.nodes[0], w.nodes[1]
-			w.links.Delay(fabric.MemberID(a.id), fabric.MemberID(b.id), delay)
-			w.links.Delay(fabric.MemberID(b.id), fabric.MemberID(a.id), delay)
-			w.await(t, a, b, FabricStream) // The added latency alone must not make the members switch to a relay.
+			w.delay(a, b, delay)
+			w.delay(b, a, delay)
+			w.onRoute(t, a, b, FabricStream) // The added latency alone must not make the members switch to a relay.
 			w.cut(a, b, true)
-			w.await(t, a, b, FabricRelay)
-			w.await(t, b, a, FabricRelay)
+			w.onRoute(t, a, b, FabricRelay)
+			w.onRoute(t, b, a, FabricRelay)
 			w.cut(a, b, false)
-			w.await(t, a, b, FabricStream)
-			w.await(t, b, a, FabricStream)
+			w.onRoute(t, a, b, FabricStream)
+			w.onRoute(t, b, a, FabricStream)
 		})
 	}
 }
@@ -332,15 +352,14 @@ func TestDirectLinkIsPreferredToFasterRelay(t *testing.T) {
 // incarnation is new to it and acks still arrive. Member a must keep the relay open, because b will
 // not request it again.
 func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
-	w := startProxied(t, 3, nil)
-	a, b := w.nodes[0], w.nodes[1]
-	const relayKept = 2 * time.Second // measured from the relay request
-	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).NeedsRelay }
-	testenv.RetryTiming(t, maxSchedulingDelay, func() (wrong []string) {
-		incarnation++
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b := w.nodes[0], w.nodes[1]
+		const relayKept = 2 * time.Second // measured from the relay request
+		incarnation := b.dv.incarnation + 1
 		a.dv.control(b.id).setProcess(bootstrap.Process{Incarnation: incarnation, Newest: incarnation, Features: bootstrap.AllFeatures})
 		w.cut(a, b, true)
-		w.await(t, b, a, FabricRelay)
+		w.onRoute(t, b, a, FabricRelay)
 		for asked := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 			a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) {
 				m.Observe(now, []engine.Activity{{Peer: fabric.MemberID(b.id), Acked: now.Mono}})
@@ -348,17 +367,16 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 			if route := b.dv.peer(a.id).routeName(); route != FabricRelay {
 				t.Fatalf("route from b to a = %s although their link is cut, want relay", route)
 			}
-			if sure() {
+			if a.dv.driver.reach(a.dv.peer(b.id)).NeedsRelay {
 				if took := time.Since(asked); took < relayKept {
-					wrong = append(wrong, fmt.Sprintf("inconclusive: a detected the cut itself after only %v", took))
+					t.Errorf("inconclusive: a detected the cut itself after only %v", took)
 				}
 				break
 			}
 		}
 		w.cut(a, b, false)
-		w.await(t, a, b, FabricStream)
-		w.await(t, b, a, FabricStream)
-		return wrong
+		w.onRoute(t, a, b, FabricStream)
+		w.onRoute(t, b, a, FabricStream)
 	})
 }
 
@@ -380,32 +398,51 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 			}
 			introduce(nodes)
 			a, b, c := nodes[0], nodes[1], nodes[2]
-			eventually(t, "the third member is connected to both others", func() bool {
+			poll.Until(t, "the third member is connected to both others", func() bool {
 				return c.dv.peer(a.id).route.Load() >= 0 && c.dv.peer(b.id).route.Load() >= 0 && a.dv.peer(c.id).route.Load() >= 0 && b.dv.peer(c.id).route.Load() >= 0
 			})
 			if require {
-				eventually(t, "both members use a relay", func() bool {
+				poll.Until(t, "both members use a relay", func() bool {
 					return a.dv.peer(b.id).routeName() == FabricRelay && b.dv.peer(a.id).routeName() == FabricRelay
 				})
 				return
 			}
-			eventually(t, "the members have a direct link", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
+			poll.Until(t, "the members have a direct link", func() bool {
+				return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1)
+			})
 			// On a busy machine, the link can take longer to come up than the members wait for it.
-			eventually(t, "a relay chosen before the link was up is released", func() bool {
+			poll.Until(t, "a relay chosen before the link was up is released", func() bool {
 				return a.dv.peer(b.id).routeName() != FabricRelay && b.dv.peer(a.id).routeName() != FabricRelay
 			})
-			for end := time.Now().Add(2 * (reach.StartupRelayDelay + settleTime)); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-				if route, back := a.dv.peer(b.id).routeName(), b.dv.peer(a.id).routeName(); route == FabricRelay || back == FabricRelay {
-					t.Fatalf("routes = %s and %s although no link is cut, want no relay", route, back)
-				}
-			}
 		})
 	}
+
+	// Only virtual time can show that the members stay off the relay, because a stall looks like a cut.
+	runVirtual(t, "no relay is chosen later", func(t *testing.T) {
+		w := linkProxied(t, 3, func(i int, o *nodeOptions) {
+			if i == 1 {
+				o.config.Fabrics = []string{FabricUDP}
+			}
+		})
+		a, b := w.nodes[0], w.nodes[1]
+		relayed := func() bool {
+			return a.dv.peer(b.id).routeName() == FabricRelay || b.dv.peer(a.id).routeName() == FabricRelay
+		}
+		if poll.Within(2*(reach.StartupRelayDelay+settleTime), relayed) {
+			t.Fatal("a member uses a relay although no link is cut")
+		}
+
+		// Negative control: a relay was available.
+		w.cut(a, b, true)
+		poll.Until(t, "a member uses a relay", relayed)
+	})
 }
 
 // Members that share no fabric use a relay while their link is cut, and return to rafthttp once it
 // is restored.
 func TestPeersWithoutCommonFabricReturnFromRelayToRafthttp(t *testing.T) {
+	t.Parallel()
+
 	w := linkProxied(t, 3, func(i int, o *nodeOptions) {
 		o.config.Fabrics = [][]string{{FabricStream}, {FabricUDP}, {FabricUDP, FabricStream}}[i]
 	})
@@ -415,9 +452,11 @@ func TestPeersWithoutCommonFabricReturnFromRelayToRafthttp(t *testing.T) {
 			return (a.dv.peer(b.id).routeName() == FabricRelay) == want && (b.dv.peer(a.id).routeName() == FabricRelay) == want
 		}
 	}
-	eventually(t, "the members have a direct link", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
+	poll.Until(t, "the members have a direct link", func() bool {
+		return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1)
+	})
 	w.cut(a, b, true)
-	eventually(t, "both members use a relay", relayed(true))
+	poll.Until(t, "both members use a relay", relayed(true))
 	w.cut(a, b, false)
-	eventually(t, "neither member uses a relay", relayed(false))
+	poll.Until(t, "neither member uses a relay", relayed(false))
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // directMarker is a fake round tripper for direct connections to a peer URL. It responds with
@@ -25,7 +25,7 @@ func (directMarker) RoundTrip(*http.Request) (*http.Response, error) {
 // request sends a GET with an Authorization header from a to b's URL.
 func request(t *testing.T, a, b *node, path string, direct http.RoundTripper) (status int, body []byte) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.dv.peer(b.id).control.URLs()[0]+path, strings.NewReader("body"))
 	if err != nil {
@@ -59,7 +59,7 @@ func requestArrives(t *testing.T, a, b *node) {
 	for path, want := range map[string]string{"/small": "/small token body", "/large": "/large token body" + string(padding)} {
 		var status int
 		var body []byte
-		eventually(t, "the request travels as frames", func() bool {
+		poll.Until(t, "the request travels as frames", func() bool {
 			status, body = request(t, a, b, path, directMarker{})
 			return status != directStatus
 		})
@@ -83,22 +83,24 @@ func TestPeerHTTPRequestsArriveOverEveryFabric(t *testing.T) {
 }
 
 func TestRequestsToUnmodifiedEtcdAndOtherURLsUsePlainHTTP(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true}, nodeOptions{})
-	a := nodes[0]
-	eventually(t, "the peer is known to be stock", a.dv.peer(2).isStock)
-	if status, _ := request(t, a, nodes[1], "/leases", directMarker{}); status != directStatus {
-		t.Errorf("stock peer: got status %d", status)
-	}
-	requestArrives(t, a, nodes[2])
-	req := &http.Request{URL: &a.dv.URLs[0]}
-	if resp, err := a.dv.RoundTripper(directMarker{}).RoundTrip(req); err != nil || resp.StatusCode != directStatus {
-		t.Errorf("own URL: got %v, %v", resp, err)
-	}
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true}, nodeOptions{})
+		a := nodes[0]
+		poll.Until(t, "the peer is known to be stock", a.dv.peer(2).isStock)
+		if status, _ := request(t, a, nodes[1], "/leases", directMarker{}); status != directStatus {
+			t.Errorf("stock peer: got status %d", status)
+		}
+		requestArrives(t, a, nodes[2])
+		req := &http.Request{URL: &a.dv.URLs[0]}
+		if resp, err := a.dv.RoundTripper(directMarker{}).RoundTrip(req); err != nil || resp.StatusCode != directStatus {
+			t.Errorf("own URL: got %v, %v", resp, err)
+		}
+	})
 }
 
 func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
 	for name, tc := range map[string]struct{ tls, oneWay bool }{"plaintext": {}, "tls": {tls: true}, "one-way cut": {oneWay: true}} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 				if tc.tls {
 					o.tls = testTLS(t)
@@ -109,7 +111,7 @@ func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
 
 			// The link is cut while a request is being served.
 			b.dv.HandleRequests(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-				w.links.Cut(fabric.MemberID(b.id), fabric.MemberID(a.id))
+				w.cutOneWay(b, a, true)
 				if !tc.oneWay {
 					w.cut(a, b, true)
 				}
@@ -117,13 +119,13 @@ func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
 			if status, _ := request(t, a, b, "/cut", hangingLink{}); status != http.StatusOK {
 				t.Errorf("request in flight: got status %d", status)
 			}
-			w.await(t, a, b, FabricRelay)
+			w.onRoute(t, a, b, FabricRelay)
 			requestArrives(t, a, b)
 			requestArrives(t, b, a)
 
 			w.cut(a, b, false)
-			w.await(t, a, b, FabricStream)
-			eventually(t, "the relay is closed", func() bool { return w.nodes[2].dv.local.RelayStats().Open == 0 })
+			w.onRoute(t, a, b, FabricStream)
+			poll.Until(t, "the relay is closed", func() bool { return w.nodes[2].dv.local.RelayStats().Open == 0 })
 			requestArrives(t, a, b)
 		})
 	}
@@ -138,24 +140,15 @@ func (hangingLink) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func TestPeerHTTPRequestsCrossSeveralRelays(t *testing.T) {
-	w := startProxied(t, 5, nil)
-	for i, a := range w.nodes {
-		for _, b := range w.nodes[min(i+2, len(w.nodes)):] { // only neighbors stay linked
-			w.cut(a, b, true)
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 5, nil)
+		for i, a := range w.nodes {
+			for _, b := range w.nodes[min(i+2, len(w.nodes)):] { // only neighbors stay linked
+				w.cut(a, b, true)
+			}
 		}
-	}
-	first, last := w.nodes[0], w.nodes[4]
-	w.await(t, first, last, FabricRelay)
-	requestArrives(t, first, last)
-}
-
-func TestTrustFabricOptionKeepsHTTPRequestsWorkingWhilePeerURLIsDown(t *testing.T) {
-	w := linkProxied(t, 2, func(_ int, o *nodeOptions) {
-		o.config = Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}
+		first, last := w.nodes[0], w.nodes[4]
+		w.onRoute(t, first, last, FabricRelay)
+		requestArrives(t, first, last)
 	})
-	a, b := w.nodes[0], w.nodes[1]
-	onRoute(t, FabricUDP, a, b)
-	w.cut(a, b, true)
-	eventually(t, "the control stream is closed", func() bool { return !a.dv.peer(b.id).control.Dialed() })
-	requestArrives(t, a, b)
 }

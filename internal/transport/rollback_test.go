@@ -14,100 +14,109 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/wire"
 )
 
 // Both members restart, and the second one has lost log entries. Only the first member's
 // PeerPositionsFile records how long that log was.
 func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
-	dir := t.TempDir()
-	live := func(index uint64, logged func(zapcore.Entry) error) []*node {
-		var options []nodeOptions
-		for i, last := range []uint64{139, index} {
-			options = append(options, nodeOptions{logged: logged, config: Config{
-				PeerPositionsFile: filepath.Join(dir, []string{"first", "second"}[i]),
-				LogPosition:       func() (term, lastTerm, lastIndex uint64) { return 2, 2, last },
-			}})
+	virtual(t, func(t *testing.T) {
+		dir := t.TempDir()
+		live := func(index uint64, logged func(zapcore.Entry) error) []*node {
+			var options []nodeOptions
+			for i, last := range []uint64{139, index} {
+				options = append(options, nodeOptions{logged: logged, config: Config{
+					PeerPositionsFile: filepath.Join(dir, []string{"first", "second"}[i]),
+					LogPosition:       func() (term, lastTerm, lastIndex uint64) { return 2, 2, last },
+				}})
+			}
+			return startNodes(t, options...)
 		}
-		return startNodes(t, options...)
-	}
-	stop := func(nodes []*node) {
-		for _, n := range nodes {
-			n.stop()
+		stop := func(nodes []*node) {
+			for _, n := range nodes {
+				n.stop()
+			}
 		}
-	}
-	nodes := live(139, nil)
-	eventually(t, "member 1 knows member 2's log position", func() bool {
-		g := &nodes[0].dv.driver
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		d, ok := g.engine.RollbackState(2)
-		return ok && d.Position.LastIndex == 139
-	})
-	stop(nodes)
-
-	nodes = live(38, nil)
-	for _, n := range nodes {
-		eventually(t, "the member reports the disk rollback", func() bool { return len(n.dv.State().Rollbacks) > 0 })
-		r := n.dv.State().Rollbacks[0]
-		if r.Member != "2" || r.Previous != (LogPosition{2, 2, 139}) || r.Current != (LogPosition{2, 2, 38}) || r.Recovered || r.Count != 1 {
-			t.Errorf("member %s reports %+v, want one disk rollback of member 2 from index 139 to 38", n.id, r)
-		}
-		eventually(t, "the member publishes the event", func() bool {
-			events, _, _ := EventsAfter(0)
-			return slices.ContainsFunc(events, func(e Event) bool {
-				return e.Member == n.id.String() && e.Peer == "2" && e.String() == "member 2 was rolled back from index 139 (term 2) to 38 (term 2)"
-			})
+		nodes := live(139, nil)
+		poll.Until(t, "member 1 knows member 2's log position", func() bool {
+			g := &nodes[0].dv.driver
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			d, ok := g.engine.RollbackState(2)
+			return ok && d.Position.LastIndex == 139
 		})
-	}
-	stop(nodes)
+		stop(nodes)
 
-	if err := os.WriteFile(filepath.Join(dir, "first"), []byte("x"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	warned := make(chan struct{}, 100)
-	stop(live(38, func(e zapcore.Entry) error {
-		if e.Message == "failed to read the saved log positions of peers; only running members can detect that a peer's disk was rolled back" {
-			warned <- struct{}{}
+		nodes = live(38, nil)
+		for _, n := range nodes {
+			poll.Until(t, "the member reports the disk rollback", func() bool {
+				return len(n.dv.State().Rollbacks) > 0
+			})
+			r := n.dv.State().Rollbacks[0]
+			if r.Member != "2" || r.Previous != (LogPosition{2, 2, 139}) || r.Current != (LogPosition{2, 2, 38}) || r.Recovered || r.Count != 1 {
+				t.Errorf("member %s reports %+v, want one disk rollback of member 2 from index 139 to 38", n.id, r)
+			}
+			poll.Until(t, "the member publishes the event", func() bool {
+				events, _, _ := EventsAfter(0)
+				return slices.ContainsFunc(events, func(e Event) bool {
+					return e.Member == n.id.String() && e.Peer == "2" && e.String() == "member 2 was rolled back from index 139 (term 2) to 38 (term 2)"
+				})
+			})
 		}
-		return nil
-	}))
-	if len(warned) != 1 {
-		t.Errorf("%d members warned about the corrupt file, want 1", len(warned))
-	}
+		stop(nodes)
+
+		if err := os.WriteFile(filepath.Join(dir, "first"), []byte("x"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		warned := make(chan struct{}, 100)
+		stop(live(38, func(e zapcore.Entry) error {
+			if e.Message == "failed to read the saved log positions of peers; only running members can detect that a peer's disk was rolled back" {
+				warned <- struct{}{}
+			}
+			return nil
+		}))
+		if len(warned) != 1 {
+			t.Errorf("%d members warned about the corrupt file, want 1", len(warned))
+		}
+	})
 }
 
 func TestLogRollbackIsReportedOnErrorChannel(t *testing.T) {
-	position := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }
-	nodes := startNodes(t, nodeOptions{config: Config{LogPosition: position}}, nodeOptions{config: Config{LogPosition: position}})
-	onRoute(t, FabricUDP, nodes[0], nodes[1])
-	nodes[0].tr.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(2)), Commit: new(uint64(139))}})
-	eventually(t, "the member receives a fatal error", func() bool { return len(nodes[1].errorC) > 0 })
-	if err, ok := errors.AsType[*RollbackError](<-nodes[1].errorC); !ok || *err != (RollbackError{Leader: 1, Commit: 139, LastIndex: 38}) {
-		t.Errorf("ErrorC received %v, want a RollbackError from index 139 to 38", err)
-	}
+	virtual(t, func(t *testing.T) {
+		position := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }
+		nodes := startNodes(t, nodeOptions{config: Config{LogPosition: position}}, nodeOptions{config: Config{LogPosition: position}})
+		onRoute(t, FabricStream, nodes[0], nodes[1])
+		nodes[0].tr.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(2)), Commit: new(uint64(139))}})
+		poll.Until(t, "the member receives a fatal error", func() bool { return len(nodes[1].errorC) > 0 })
+		if err, ok := errors.AsType[*RollbackError](<-nodes[1].errorC); !ok || *err != (RollbackError{Leader: 1, Commit: 139, LastIndex: 38}) {
+			t.Errorf("ErrorC received %v, want a RollbackError from index 139 to 38", err)
+		}
+	})
 }
 
 // An incarnation derived from a file that cannot be updated would be reused by the next process.
 func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "incarnation")
-	if err := os.MkdirAll(filepath.Join(file+".tmp", "x"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	seen := map[uint64]bool{}
-	for range 2 {
-		// Store an incarnation far ahead of the clock, as if the clock had been set back.
-		if err := os.WriteFile(file, []byte("9000000000000000000"), 0o600); err != nil {
+	virtual(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "incarnation")
+		if err := os.MkdirAll(filepath.Join(file+".tmp", "x"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		n := newNode(t, 1, nodeOptions{})
-		n.start(t, nodeOptions{config: Config{IncarnationFile: file}})
-		seen[n.dv.State().Incarnation] = true
-		n.stop()
-	}
-	if len(seen) != 2 {
-		t.Errorf("incarnations of two processes = %v, want two distinct values", seen)
-	}
+		seen := map[uint64]bool{}
+		for range 2 {
+			// Store an incarnation far ahead of the clock, as if the clock had been set back.
+			if err := os.WriteFile(file, []byte("9000000000000000000"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			n := newNode(t, 1, nodeOptions{})
+			n.start(t, nodeOptions{config: Config{IncarnationFile: file}})
+			seen[n.dv.State().Incarnation] = true
+			n.stop()
+		}
+		if len(seen) != 2 {
+			t.Errorf("incarnations of two processes = %v, want two distinct values", seen)
+		}
+	})
 }
 
 // Each disk rollback event has a log message and updates the member's RollbackState.

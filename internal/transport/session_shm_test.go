@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/shm"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/internal/transport/session"
 )
@@ -30,6 +31,8 @@ func withShm(t testing.TB) Config {
 
 // Members that cannot share memory fall back to the next fabric and report the reason.
 func TestShmFallsBackWithoutSharedDirectory(t *testing.T) {
+	t.Parallel()
+
 	with := withShm(t)
 	for name, c := range map[string]struct {
 		other Config
@@ -52,49 +55,55 @@ func TestShmFallsBackWithoutSharedDirectory(t *testing.T) {
 // Shared memory cannot reach a peer on another host. That is the normal case, so the fallback
 // metric must not count it.
 func TestShmSetupFailureIsCountedUnlessPeerIsOnAnotherHost(t *testing.T) {
-	n := newNode(t, 1, nodeOptions{})
-	n.start(t, nodeOptions{})
-	t.Cleanup(n.stop)
-	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
-	p := n.dv.peer(2)
-	count := func() int { return p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`) }
-	if p.reportNoSession(n.dv.ports.list[0], session.ErrOtherHost); count() != 0 {
-		t.Errorf("counted %d fallbacks for a peer on another host, want 0", count())
-	}
-	if p.reportNoSession(n.dv.ports.list[0], errors.New("the peer does not offer it")); count() != 1 {
-		t.Errorf("counted %d fallbacks for a peer that does not offer the fabric, want 1", count())
-	}
+	virtual(t, func(t *testing.T) {
+		n := newNode(t, 1, nodeOptions{})
+		n.start(t, nodeOptions{})
+		t.Cleanup(n.stop)
+		n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
+		p := n.dv.peer(2)
+		count := func() int { return p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`) }
+		if p.reportNoSession(n.dv.ports.list[0], session.ErrOtherHost); count() != 0 {
+			t.Errorf("counted %d fallbacks for a peer on another host, want 0", count())
+		}
+		if p.reportNoSession(n.dv.ports.list[0], errors.New("the peer does not offer it")); count() != 1 {
+			t.Errorf("counted %d fallbacks for a peer that does not offer the fabric, want 1", count())
+		}
+	})
 }
 
 // The state shows why a port has no link to a peer. A reason that needs an operator's attention is
 // also reported, once.
 func TestLinkSetupFailureIsReportedOnce(t *testing.T) {
-	n := newNode(t, 1, nodeOptions{})
-	n.start(t, nodeOptions{})
-	t.Cleanup(n.stop)
-	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
-	p := n.dv.peer(2)
-	for _, c := range []struct {
-		why  error
-		told int
-	}{
-		{shm.ErrNotEstablished, 0},
-		{fmt.Errorf("%w: no memory", shm.ErrNotReady), 1},
-		{fmt.Errorf("%w: no memory", shm.ErrNotReady), 1},
-		{fmt.Errorf("%w: no port", shm.ErrNotReady), 2},
-	} {
-		p.linkSetupFailed(n.dv.ports.list[0], c.why)
-		if got := p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`); got != c.told {
-			t.Errorf("%v: reported %d times, want %d", c.why, got, c.told)
+	virtual(t, func(t *testing.T) {
+		n := newNode(t, 1, nodeOptions{})
+		n.start(t, nodeOptions{})
+		t.Cleanup(n.stop)
+		n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
+		p := n.dv.peer(2)
+		for _, c := range []struct {
+			why  error
+			told int
+		}{
+			{shm.ErrNotEstablished, 0},
+			{fmt.Errorf("%w: no memory", shm.ErrNotReady), 1},
+			{fmt.Errorf("%w: no memory", shm.ErrNotReady), 1},
+			{fmt.Errorf("%w: no port", shm.ErrNotReady), 2},
+		} {
+			p.linkSetupFailed(n.dv.ports.list[0], c.why)
+			if got := p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`); got != c.told {
+				t.Errorf("%v: reported %d times, want %d", c.why, got, c.told)
+			}
+			if got := n.dv.State().Peers[0].Links[0].DownReason; got != c.why.Error() {
+				t.Errorf("DownReason = %q, want %q", got, c.why)
+			}
 		}
-		if got := n.dv.State().Peers[0].Links[0].DownReason; got != c.why.Error() {
-			t.Errorf("DownReason = %q, want %q", got, c.why)
-		}
-	}
+	})
 }
 
 // The exit of a shm peer is detected immediately, without waiting for a timeout.
 func TestShmDetectsPeerExitImmediately(t *testing.T) {
+	t.Parallel()
+
 	config := withShm(t)
 	config.ControlTimeout, config.AckTimeout = time.Minute, time.Hour
 	o := nodeOptions{config: config}
@@ -102,7 +111,7 @@ func TestShmDetectsPeerExitImmediately(t *testing.T) {
 	onRoute(t, FabricShm, nodes...)
 	a, b := nodes[0], nodes[1]
 	b.dv.ports.list[0].port.Close()
-	eventually(t, "a uses another route", func() bool { return a.dv.peer(b.id).routeName() != FabricShm })
+	poll.Until(t, "a uses another route", func() bool { return a.dv.peer(b.id).routeName() != FabricShm })
 	for _, l := range a.dv.State().Peers[0].Links {
 		if l.Fabric == FabricShm && !strings.Contains(l.DownReason, shm.ErrPeerClosed.Error()) && !strings.Contains(l.DownReason, shm.ErrNotEstablished.Error()) {
 			t.Errorf("unexpected DownReason %q", l.DownReason)
@@ -115,6 +124,8 @@ func TestShmDetectsPeerExitImmediately(t *testing.T) {
 
 // A message that exceeds shm's frame size is sent over another fabric.
 func TestLargeMessagesArriveWithShm(t *testing.T) {
+	t.Parallel()
+
 	o := nodeOptions{config: withShm(t)}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricShm, nodes...)

@@ -11,10 +11,13 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // A session handshake that is in progress when its peer is removed must not leave a session open.
 func TestPeerRemovedDuringHandshakeLeavesNoOpenSession(t *testing.T) {
+	t.Parallel()
+
 	asked := make(chan struct{}, 1)
 	late := func(ctx context.Context, _, host string) ([]netip.Addr, error) {
 		select {
@@ -70,7 +73,7 @@ func TestFailedDNSLookupIsRetried(t *testing.T) {
 	a.tr.AddPeer(b.id, []string{b.url})
 	b.tr.AddPeer(a.id, []string{a.url})
 	onRoute(t, FabricStream, a)
-	eventually(t, "a has retried the lookup several times", func() bool { return asked.Load() > 3 })
+	poll.Until(t, "a has retried the lookup several times", func() bool { return asked.Load() > 3 })
 	if why := a.dv.State().Peers[0].SessionError; !strings.Contains(why, "no such host") {
 		t.Errorf("SessionError = %q, want the lookup error", why)
 	}
@@ -91,20 +94,17 @@ func TestFailedDNSLookupIsRetried(t *testing.T) {
 
 // A hanging DNS lookup must not delay redialing a control stream.
 func TestHangingDNSDoesNotDelayRedial(t *testing.T) {
-	o := nodeOptions{config: Config{AdvertiseUDP: "udp.example:7"}, lookup: func(ctx context.Context, _, _ string) ([]netip.Addr, error) {
-		<-ctx.Done()
-		return nil, ctx.Err()
+	o := nodeOptions{config: Config{AdvertiseUDP: "udp.example:7"}, lookup: func(_ context.Context, _, _ string) ([]netip.Addr, error) {
+		<-t.Context().Done() // The lookup ignores its timeout, so a redial that waits for it never happens.
+		return nil, t.Context().Err()
 	}}
 	nodes := startNodes(t, o, o)
 	a, b := nodes[0], nodes[1]
-	eventually(t, "both members are authenticated", func() bool { return authenticated(a, b) && authenticated(b, a) })
+	poll.Until(t, "both members are authenticated", func() bool { return authenticated(a, b) && authenticated(b, a) })
 	for range 3 {
+		awaitStream(t, b, a)
+		before := LastEvent()
 		b.conns.cut()
-		cut := time.Now()
-		time.Sleep(500 * time.Millisecond)
-		eventually(t, "a has redialed b", a.dv.peer(b.id).control.Dialed)
-		if took := time.Since(cut); took > 3*time.Second {
-			t.Fatalf("reconnecting took %v", took)
-		}
+		poll.Until(t, "a has redialed b", func() bool { return anotherStream(b, a, before) })
 	}
 }

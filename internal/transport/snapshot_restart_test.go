@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -41,83 +42,87 @@ func restart(t *testing.T, n *node, o nodeOptions, peers ...*node) *node {
 // The receiver's response to a snapshot from the sender's previous incarnation must not complete a
 // snapshot from the current incarnation.
 func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, DisableRelays: true}}
-	nodes := startNodes(t, o, o)
-	onRoute(t, FabricStream, nodes...)
-	a, b := nodes[0], nodes[1]
-	taken, release := make(chan struct{}), make(chan struct{})
-	var once sync.Once
-	b.raft.update(func() {
-		b.raft.process = func(_ context.Context, m *raftpb.Message) error {
-			if m.GetSnapshot().GetMetadata().GetIndex() == 1 {
-				once.Do(func() { close(taken) })
-				<-release // simulates a slow disk or raft
+	virtual(t, func(t *testing.T) {
+		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, DisableRelays: true}}
+		nodes := startNodes(t, o, o)
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		taken, release := make(chan struct{}), make(chan struct{})
+		var once sync.Once
+		b.raft.update(func() {
+			b.raft.process = func(_ context.Context, m *raftpb.Message) error {
+				if m.GetSnapshot().GetMetadata().GetIndex() == 1 {
+					once.Do(func() { close(taken) })
+					<-release // simulates a slow disk or raft
+				}
+				return nil
 			}
-			return nil
+		})
+		sendSnap(a, 2, 1, bytes.NewReader([]byte("old")), 3)
+		select {
+		case <-taken:
+		case <-time.After(poll.Timeout):
+			t.Fatal("the first snapshot did not arrive")
 		}
-	})
-	sendSnap(a, 2, 1, bytes.NewReader([]byte("old")), 3)
-	select {
-	case <-taken:
-	case <-time.After(waitTimeout):
-		t.Fatal("the first snapshot did not arrive")
-	}
-	a2 := restart(t, a, o, b)
-	onRoute(t, FabricStream, a2, b)
-	eventually(t, "snapshots can be sent as frames", func() bool {
-		p := a2.dv.peer(2)
-		return p.control.Dialed() && p.process().Features&bootstrap.FeatureSnapshots != 0
-	})
-	const size = 16 << 20
-	source := &pacedReader{Reader: bytes.NewReader(randomDB(size))}
-	end := sendSnap(a2, 2, 2, source, size)
-	eventually(t, "the second snapshot is in progress", func() bool { return source.read.Load() > 1<<20 })
-	close(release)
-	select {
-	case ok := <-end:
-		got := source.read.Load()
-		b.raft.mu.Lock()
-		arrived := b.raft.has(func(m *raftpb.Message) bool { return m.GetSnapshot().GetMetadata().GetIndex() == 2 })
-		b.raft.mu.Unlock()
-		eventually(t, "the result is reported", func() bool {
+		a2 := restart(t, a, o, b)
+		onRoute(t, FabricStream, a2, b)
+		poll.Until(t, "snapshots can be sent as frames", func() bool {
+			p := a2.dv.peer(2)
+			return p.control.Dialed() && p.process().Features&bootstrap.FeatureSnapshots != 0
+		})
+		const size = 4 << 20
+		source := &pacedReader{Reader: bytes.NewReader(randomDB(size))}
+		end := sendSnap(a2, 2, 2, source, size)
+		poll.Until(t, "the second snapshot is in progress", func() bool { return source.read.Load() > 1<<20 })
+		close(release)
+		select {
+		case ok := <-end:
+			got := source.read.Load()
+			b.raft.mu.Lock()
+			arrived := b.raft.has(func(m *raftpb.Message) bool { return m.GetSnapshot().GetMetadata().GetIndex() == 2 })
+			b.raft.mu.Unlock()
+			poll.Until(t, "the result is reported", func() bool {
+				a2.raft.mu.Lock()
+				defer a2.raft.mu.Unlock()
+				return len(a2.raft.snapshots[2]) > 0
+			})
 			a2.raft.mu.Lock()
 			defer a2.raft.mu.Unlock()
-			return len(a2.raft.snapshots[2]) > 0
-		})
-		a2.raft.mu.Lock()
-		defer a2.raft.mu.Unlock()
-		if !ok || !arrived || got < size {
-			t.Errorf("the transfer ended with success=%v after %d of %d bytes; reached the follower's raft: %v; reported to the leader: %v (1 is SnapshotFinish)",
-				ok, got, size, arrived, a2.raft.snapshots[2])
+			if !ok || !arrived || got < size {
+				t.Errorf("the transfer ended with success=%v after %d of %d bytes; reached the follower's raft: %v; reported to the leader: %v (1 is SnapshotFinish)",
+					ok, got, size, arrived, a2.raft.snapshots[2])
+			}
+		case <-time.After(poll.Timeout):
+			t.Error("the second snapshot did not finish")
 		}
-	case <-time.After(waitTimeout):
-		t.Error("the second snapshot did not finish")
-	}
+	})
 }
 
 // The sender is killed during a transfer. Its next incarnation must be able to send a snapshot
 // while the receiver is still waiting for the rest of the old one.
 func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true}}
-	nodes := startNodes(t, o, o)
-	onRoute(t, FabricStream, nodes...)
-	a, b := nodes[0], nodes[1]
-	const size = 64 << 20
-	db := randomDB(size)
-	source := &pacedReader{Reader: bytes.NewReader(db)}
-	m := snap.NewMessage(snapMsg(1, 2, 1), nil, size)
-	// Use the source directly, without the byte-counting wrapper that snap.NewMessage adds.
-	m.ReadCloser = io.NopCloser(source)
-	a.tr.SendSnapshot(m)
-	eventually(t, "most of the snapshot has been sent", func() bool { return source.read.Load() > size*3/4 })
-	a.dv.CutPeer(2) // Cut the link first, because a killed process could not notify its peer either.
-	a2 := restart(t, a, o, b)
-	onRoute(t, FabricStream, a2, b)
-	eventually(t, "snapshots can be sent as frames", func() bool {
-		p := a2.dv.peer(2)
-		return p.control.Dialed() && p.process().Features&bootstrap.FeatureSnapshots != 0
+	virtual(t, func(t *testing.T) {
+		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, DisableRelays: true}}
+		nodes := startNodes(t, o, o)
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		const size = 4 << 20
+		db := randomDB(size)
+		source := &pacedReader{Reader: bytes.NewReader(db)}
+		m := snap.NewMessage(snapMsg(1, 2, 1), nil, size)
+		// Use the source directly, without the byte-counting wrapper that snap.NewMessage adds.
+		m.ReadCloser = io.NopCloser(source)
+		a.tr.SendSnapshot(m)
+		poll.Until(t, "most of the snapshot has been sent", func() bool { return source.read.Load() > size*3/4 })
+		a.dv.CutPeer(2) // Cut the link first, because a killed process could not notify its peer either.
+		a2 := restart(t, a, o, b)
+		onRoute(t, FabricStream, a2, b)
+		poll.Until(t, "snapshots can be sent as frames", func() bool {
+			p := a2.dv.peer(2)
+			return p.control.Dialed() && p.process().Features&bootstrap.FeatureSnapshots != 0
+		})
+		wantEnd(t, sendSnap(a2, 2, 2, &pacedReader{Reader: bytes.NewReader(db)}, size), true)
 	})
-	wantEnd(t, sendSnap(a2, 2, 2, &pacedReader{Reader: bytes.NewReader(db)}, size), true)
 }
 
 // A transfer fails immediately if the receiver has exited or does not know the sender, because raft
@@ -135,7 +140,7 @@ func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 		"receiver does not know the sender":     {bootstrap.ErrUnknownMember, false, true},
 		"receiver uses another transport":       {bootstrap.ErrNotDV, false, true},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: time.Hour}})[0]
 			// The peer is not started, so it does not dial.
 			p := n.dv.newPeer(2, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
@@ -177,21 +182,23 @@ func abortTransfer(n *node, end <-chan error) bool {
 // When a new incarnation responds to a dial, transfers to earlier incarnations fail even if the
 // receiver never rejects them.
 func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour}}
-	nodes := startNodes(t, o, o)
-	onRoute(t, FabricStream, nodes...)
-	a, b := nodes[0], nodes[1]
-	p := a.dv.peer(2)
-	old, same := sendTo(a, p, p.incarnation()-1), sendTo(a, p, p.incarnation())
-	b.conns.cut() // Closing the connections makes member a dial again.
-	select {
-	case <-old:
-	case <-time.After(waitTimeout):
-		t.Fatal("the transfer to the previous incarnation is still running")
-	}
-	if !abortTransfer(a, same) {
-		t.Error("the transfer to the current incarnation was aborted too")
-	}
+	virtual(t, func(t *testing.T) {
+		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour}}
+		nodes := startNodes(t, o, o)
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		p := a.dv.peer(2)
+		old, same := sendTo(a, p, p.incarnation()-1), sendTo(a, p, p.incarnation())
+		b.conns.cut() // Closing the connections makes member a dial again.
+		select {
+		case <-old:
+		case <-time.After(poll.Timeout):
+			t.Fatal("the transfer to the previous incarnation is still running")
+		}
+		if !abortTransfer(a, same) {
+			t.Error("the transfer to the current incarnation was aborted too")
+		}
+	})
 }
 
 // A killed receiver may restart without knowing the sender, or as stock etcd. Frames reach it in
@@ -200,15 +207,15 @@ func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 func TestSnapshotUsesRafthttpWhenRestartedReceiverDoesNotKnowSender(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, o, o)
 			onRoute(t, FabricStream, nodes...)
 			a, b := nodes[0], nodes[1]
-			const size = 32 << 20
+			const size = 4 << 20
 			db := randomDB(size)
 			source := &pacedReader{Reader: bytes.NewReader(db)}
 			end := sendSnap(a, 2, 1, source, size)
-			eventually(t, "part of the snapshot has been sent", func() bool { return source.read.Load() > size/4 })
+			poll.Until(t, "part of the snapshot has been sent", func() bool { return source.read.Load() > size/4 })
 			b.listener.Close()
 			b.conns.cut() // Cut the connections first, because a killed process could not notify its peer either.
 			restart(t, b, as)
@@ -225,7 +232,7 @@ type pacedReader struct {
 }
 
 func (r *pacedReader) Read(b []byte) (int, error) {
-	time.Sleep(2 * time.Millisecond)
+	time.Sleep(32 * time.Millisecond)
 	n, err := r.Reader.Read(b)
 	r.read.Add(int64(n))
 	return n, err
@@ -234,14 +241,16 @@ func (r *pacedReader) Read(b []byte) (int, error) {
 // If no fabric can carry a snapshot that is embedded in its message, the failure must be reported.
 // Otherwise raft would send nothing more to that follower.
 func TestUnsendableSnapshotIsReportedAsFailed(t *testing.T) {
-	n := newNode(t, 1, nodeOptions{})
-	n.start(t, nodeOptions{config: Config{RequireFabric: true, SnapshotStallTimeout: 300 * time.Millisecond}})
-	t.Cleanup(n.stop)
-	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
-	n.tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})
-	eventually(t, "the failure is reported to raft", func() bool {
-		n.raft.mu.Lock()
-		defer n.raft.mu.Unlock()
-		return slices.Contains(n.raft.snapshots[2], raft.SnapshotFailure)
+	virtual(t, func(t *testing.T) {
+		n := newNode(t, 1, nodeOptions{})
+		n.start(t, nodeOptions{config: Config{RequireFabric: true, SnapshotStallTimeout: 300 * time.Millisecond}})
+		t.Cleanup(n.stop)
+		n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
+		n.tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})
+		poll.Until(t, "the failure is reported to raft", func() bool {
+			n.raft.mu.Lock()
+			defer n.raft.mu.Unlock()
+			return slices.Contains(n.raft.snapshots[2], raft.SnapshotFailure)
+		})
 	})
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/snapshot"
@@ -59,7 +60,7 @@ func wantEnd(t testing.TB, end <-chan bool, want bool) {
 		if got != want {
 			t.Fatalf("the transfer ended with success=%v, want %v", got, want)
 		}
-	case <-time.After(2 * waitTimeout):
+	case <-time.After(poll.Timeout):
 		t.Fatal("the transfer did not end")
 	}
 }
@@ -90,6 +91,8 @@ func onlyFabric(t testing.TB, name string) (c Config) {
 }
 
 func TestSnapshotArrivesOverEveryFabric(t *testing.T) {
+	t.Parallel()
+
 	for _, route := range DefaultFabrics("/") {
 		t.Run(route, func(t *testing.T) {
 			o := nodeOptions{config: onlyFabric(t, route)}
@@ -114,45 +117,51 @@ func TestSnapshotArrivesOverEveryFabric(t *testing.T) {
 
 // A program with a small state can embed the whole snapshot in the message.
 func TestEmbeddedSnapshotArrives(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
-	nodes[0].tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})
-	nodes[1].raft.wait(t, "raft has the snapshot", func() bool {
-		return nodes[1].raft.has(func(m *raftpb.Message) bool { return m.GetSnapshot().GetMetadata().GetIndex() == 9 })
-	})
-	nodes[0].raft.wait(t, "the transfer is reported as finished", func() bool {
-		return slices.Equal(nodes[0].raft.snapshots[2], []raft.SnapshotStatus{raft.SnapshotFinish})
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+		onRoute(t, FabricStream, nodes...)
+		nodes[0].tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})
+		nodes[1].raft.wait(t, "raft has the snapshot", func() bool {
+			return nodes[1].raft.has(func(m *raftpb.Message) bool { return m.GetSnapshot().GetMetadata().GetIndex() == 9 })
+		})
+		nodes[0].raft.wait(t, "the transfer is reported as finished", func() bool {
+			return slices.Equal(nodes[0].raft.snapshots[2], []raft.SnapshotStatus{raft.SnapshotFinish})
+		})
 	})
 }
 
 // A failure at either end of a transfer is reported to the sender.
 func TestSnapshotFailuresReachSender(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
-	a, b := nodes[0], nodes[1]
-	t.Run("receiver's raft", func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+
+		// The receiver's raft rejects the snapshot.
 		b.raft.update(func() { b.raft.process = func(context.Context, *raftpb.Message) error { return errRefusedByTest } })
-		defer b.raft.update(func() { b.raft.process = nil })
 		wantEnd(t, sendSnap(a, 2, 1, strings.NewReader("db"), 2), false)
 		a.raft.wait(t, "the failure is reported", func() bool { return slices.Contains(a.raft.snapshots[2], raft.SnapshotFailure) })
-	})
-	t.Run("receiver's disk", func(t *testing.T) {
+		b.raft.update(func() { b.raft.process = nil })
+
+		// The receiver's disk fails.
 		os.RemoveAll(b.snapDir)
 		wantEnd(t, sendSnap(a, 2, 2, strings.NewReader("db"), 2), false)
 		if err := os.MkdirAll(b.snapDir, 0o700); err != nil {
 			t.Fatal(err)
 		}
-	})
-	t.Run("sender's source", func(t *testing.T) {
+
+		// The sender's source fails.
 		wantEnd(t, sendSnap(a, 2, 3, io.MultiReader(strings.NewReader("d"), failingReader{}), 1<<20), false)
 		if left, _ := os.ReadDir(b.snapDir); len(left) > 0 {
-			eventually(t, "the receiver removes the partial file", func() bool {
+			poll.Until(t, "the receiver removes the partial file", func() bool {
 				left, _ := os.ReadDir(b.snapDir)
 				return len(left) == 0
 			})
 		}
+
+		// The receiver is not a peer.
+		wantEnd(t, sendSnap(a, 99, 4, strings.NewReader("db"), 2), false)
 	})
-	wantEnd(t, sendSnap(a, 99, 4, strings.NewReader("db"), 2), false)
 }
 
 type failingReader struct{}
@@ -179,6 +188,8 @@ func (s *slowReader) Read(b []byte) (int, error) {
 
 // A transfer resumes after its connections are cut and after its route changes.
 func TestSnapshotResumesAfterInterruption(t *testing.T) {
+	t.Parallel()
+
 	for _, route := range DefaultFabrics("/") {
 		t.Run(route, func(t *testing.T) {
 			o := nodeOptions{config: onlyFabric(t, route)}
@@ -241,38 +252,42 @@ func rejectControlStreams(h http.Handler) http.Handler {
 
 // A member that can receive frames but cannot send them gets its snapshot over rafthttp.
 func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
-	config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, DisableRelays: true}
-	nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: rejectControlStreams})
-	a, b := nodes[0], nodes[1]
-	eventually(t, "frames flow in one direction only", func() bool {
-		return a.dv.peer(2).routeName() == FabricStream && b.dv.peer(1).routeName() == metrics.Rafthttp
-	})
-	eventually(t, "rafthttp is connected", func() bool { return !a.tr.ActiveSince(2).IsZero() })
-	db := randomDB(1 << 20)
-	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
-	wantSaved(t, b, 1, db)
+	virtual(t, func(t *testing.T) {
+		config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, DisableRelays: true}
+		nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: rejectControlStreams})
+		a, b := nodes[0], nodes[1]
+		poll.Until(t, "frames flow in one direction only", func() bool {
+			return a.dv.peer(2).routeName() == FabricStream && b.dv.peer(1).routeName() == metrics.Rafthttp
+		})
+		poll.Until(t, "rafthttp is connected", func() bool { return !a.tr.ActiveSince(2).IsZero() })
+		db := randomDB(1 << 20)
+		wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
+		wantSaved(t, b, 1, db)
 
-	if (snapshotPeer{b.dv.peer(1), &b.dv.driver}).CanReply() {
-		t.Error("CanReply() = true for a receiver that cannot respond")
-	}
+		if (snapshotPeer{b.dv.peer(1), &b.dv.driver}).CanReply() {
+			t.Error("CanReply() = true for a receiver that cannot respond")
+		}
+	})
 }
 
 // After a receiver fails to respond to a snapshot, the next snapshot uses rafthttp, and later ones
 // use frames again.
 func TestUnansweredSnapshotMakesOnlyTheNextOneUseRafthttp(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: 6 * time.Second}}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
-	a, b := nodes[0], nodes[1]
-	p := a.dv.peer(2)
-	b.dv.peer(1).paused.Store(true) // b drops all incoming frames.
-	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(randomDB(100)), 100), false)
-	b.dv.peer(1).paused.Store(false)
-	for i, want := range []bool{false, true, true} {
-		if got := p.canSendSnapshotFrames(); got != want {
-			t.Errorf("snapshot %d after the failure: uses frames = %v, want %v", i+1, got, want)
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: 6 * time.Second}}, nodeOptions{})
+		onRoute(t, FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+		p := a.dv.peer(2)
+		b.dv.peer(1).paused.Store(true) // b drops all incoming frames.
+		wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(randomDB(100)), 100), false)
+		b.dv.peer(1).paused.Store(false)
+		for i, want := range []bool{false, true, true} {
+			if got := p.canSendSnapshotFrames(); got != want {
+				t.Errorf("snapshot %d after the failure: uses frames = %v, want %v", i+1, got, want)
+			}
 		}
-	}
-	wantEnd(t, sendSnap(a, 2, 2, bytes.NewReader(randomDB(100)), 100), true)
+		wantEnd(t, sendSnap(a, 2, 2, bytes.NewReader(randomDB(100)), 100), true)
+	})
 }
 
 // stuckSource is a reader that blocks until it is closed.
@@ -292,9 +307,9 @@ func (s *stuckSource) Close() error { s.once.Do(func() { close(s.closed) }); ret
 // A transfer whose source blocks must end after SnapshotStallTimeout, or when the peer is removed.
 func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 	for name, stall := range map[string]time.Duration{"stall": 300 * time.Millisecond, "stop": time.Hour} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: stall}}, nodeOptions{})
-			onRoute(t, FabricUDP, nodes...)
+			onRoute(t, FabricStream, nodes...)
 			a := nodes[0]
 			m := snap.NewMessage(snapMsg(1, 2, 1), nil, 100)
 			source := &stuckSource{asked: make(chan struct{}, 1), closed: make(chan struct{})}
@@ -303,7 +318,7 @@ func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 			a.tr.SendSnapshot(m)
 			select {
 			case <-source.asked: // The transfer is now blocked.
-			case <-time.After(waitTimeout):
+			case <-time.After(poll.Timeout):
 				t.Fatal("the snapshot did not begin")
 			}
 			if name == "stop" {
@@ -317,17 +332,20 @@ func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 // When messages use udp, snapshots use the stream fabric. They use udp only if the stream is not
 // listed, is down, or has lost snapshot frames.
 func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
+	t.Parallel()
+
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a := nodes[0]
 	p, stream := a.dv.peer(2), a.dv.ports.stream()
-	eventually(t, "the stream is up", func() bool { return a.dv.isUp(p.id, stream.index) })
+	poll.Until(t, "the stream is up", func() bool { return a.dv.isUp(p.id, stream.index) })
 	db := randomDB(3*snapshot.Chunk + 1)
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
 	wantSaved(t, nodes[1], 1, db)
-	if udp := a.dv.ports.list[p.route.Load()]; udp.name != FabricUDP || bulkFrames(udp) != 0 || bulkFrames(stream) < 5 {
+	if udp := a.dv.ports.list[0]; bulkFrames(udp) != 0 || bulkFrames(stream) < 5 {
 		t.Errorf("%d snapshot frames were sent over %s and %d over the stream, want 0 and at least 5", bulkFrames(udp), udp.name, bulkFrames(stream))
 	}
+	onRoute(t, FabricUDP, nodes...)
 	want := func(what, name string) {
 		t.Helper()
 		if r := (snapshotPeer{p, &a.dv.driver}).port(fabric.LaneBulk, 1000); r == nil || r.name != name {
@@ -363,6 +381,6 @@ func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 	onRoute(t, FabricUDP, nodes...)
 	a = nodes[0]
 	p = a.dv.peer(2)
-	eventually(t, "the stream is up", func() bool { return nodes[0].dv.isUp(p.id, nodes[0].dv.ports.stream().index) })
+	poll.Until(t, "the stream is up", func() bool { return nodes[0].dv.isUp(p.id, nodes[0].dv.ports.stream().index) })
 	want("streams are not listed", FabricUDP)
 }

@@ -3,13 +3,13 @@ package transport
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // When the queue overflows, it drops the oldest messages.
@@ -74,9 +74,9 @@ func TestCatchUpDoesNotWaitAtSoleVoter(t *testing.T) {
 		"no Members function": {nil, true}, "sole voter": {voters(1), true},
 		"one of two voters": {voters(1, 2), false}, "learner": {voters(2), false}, "membership unknown": {voters(), false},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{Members: c.members}})[0]
-			wait := waitTimeout
+			wait := poll.Timeout
 			if !c.passes {
 				wait = 100 * time.Millisecond
 			}
@@ -87,20 +87,22 @@ func TestCatchUpDoesNotWaitAtSoleVoter(t *testing.T) {
 			}
 		})
 	}
-	n := startNodes(t, nodeOptions{config: Config{Members: voters(1, 2)}})[0]
-	done := make(chan struct{})
-	go func() { defer close(done); n.dv.CatchUp(context.Background()) }()
-	n.stop()
-	select {
-	case <-done:
-	case <-time.After(waitTimeout):
-		t.Error("CatchUp did not return after Stop")
-	}
+	runVirtual(t, "stopped", func(t *testing.T) {
+		n := startNodes(t, nodeOptions{config: Config{Members: voters(1, 2)}})[0]
+		done := make(chan struct{})
+		go func() { defer close(done); n.dv.CatchUp(context.Background()) }()
+		n.stop()
+		select {
+		case <-done:
+		case <-time.After(poll.Timeout):
+			t.Error("CatchUp did not return after Stop")
+		}
+	})
 }
 
 // After the process has stalled, proposals wait briefly, but no longer than their context allows.
 func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
 		g := &tr.driver
 		wait := func(ctx context.Context) (lives bool, took time.Duration) {

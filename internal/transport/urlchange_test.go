@@ -11,12 +11,15 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 
 // When a peer's URL changes to https, the old connection stays in use until the peer responds at
 // the new URL. After that, the old URL is no longer used and udp has new keys.
 func TestPeerURLCanChangeToTLS(t *testing.T) {
+	t.Parallel()
+
 	t.Run("higher", func(t *testing.T) { movesToTLS(t, 1, 2) })
 	t.Run("lower", func(t *testing.T) { movesToTLS(t, 2, 1) })
 }
@@ -54,18 +57,19 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	t.Cleanup(func() { srv.Close() })
 	go srv.Serve(secure.listener)
 	a.tr.UpdatePeer(b.id, []string{secure.url})
-	eventually(t, "a has tried the new URL", func() bool { return refused.Load() > 0 })
-	if p := a.dv.peer(b.id); p.routeName() != FabricUDP || !p.control.Dialed() {
+	poll.Until(t, "a has tried the new URL", func() bool { return refused.Load() > 0 })
+	if p := a.dv.peer(b.id); !p.control.Dialed() {
 		t.Errorf("a lost b before b responded at its new URL: route = %s", p.routeName())
 	}
+	onRoute(t, FabricUDP, both...)
 	exchange(t, both)
 
 	former := udpKeys(a, b)
 	serves.Store(true)
-	eventually(t, "the udp keys are renewed and rafthttp streams use the new URL", func() bool {
+	poll.Until(t, "the udp keys are renewed and rafthttp streams use the new URL", func() bool {
 		return !bytes.Equal(udpKeys(a, b).Send, former.Send) && streams.Load() >= 2
 	})
-	eventually(t, "b derives the same keys", func() bool { return bytes.Equal(udpKeys(b, a).Recv, udpKeys(a, b).Send) })
+	poll.Until(t, "b derives the same keys", func() bool { return bytes.Equal(udpKeys(b, a).Recv, udpKeys(a, b).Send) })
 	onRoute(t, FabricUDP, both...)
 	exchange(t, both)
 }
@@ -84,23 +88,25 @@ func udpKeys(n, peer *node) bootstrap.Keys {
 
 // When a relayed peer's URL changes, the relay connection is re-established to the new URL.
 func TestRelayReconnectsAfterURLChange(t *testing.T) {
-	w := startProxied(t, 3, nil)
-	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
-	w.cut(a, b, true)
-	w.await(t, a, b, FabricRelay)
-	other := newNode(t, b.id, nodeOptions{})
-	var relayed atomic.Int64
-	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("X-Dv-Relayed") == c.id.String() && r.Header.Get("X-Server-From") == a.id.String() {
-			relayed.Add(1)
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+		w.cut(a, b, true)
+		w.onRoute(t, a, b, FabricRelay)
+		other := newNode(t, b.id, nodeOptions{})
+		var relayed atomic.Int64
+		srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("X-Dv-Relayed") == c.id.String() && r.Header.Get("X-Server-From") == a.id.String() {
+				relayed.Add(1)
+			}
+			b.dv.Handler().ServeHTTP(w, r)
+		})}
+		t.Cleanup(func() { srv.Close() })
+		go srv.Serve(other.listener)
+		for _, n := range []*node{a, c} {
+			n.tr.UpdatePeer(b.id, []string{other.url})
 		}
-		b.dv.Handler().ServeHTTP(w, r)
-	})}
-	t.Cleanup(func() { srv.Close() })
-	go srv.Serve(other.listener)
-	for _, n := range []*node{a, c} {
-		n.tr.UpdatePeer(b.id, []string{other.url})
-	}
-	eventually(t, "the relay connects to the new URL", func() bool { return relayed.Load() > 0 })
-	w.await(t, a, b, FabricRelay)
+		poll.Until(t, "the relay connects to the new URL", func() bool { return relayed.Load() > 0 })
+		w.onRoute(t, a, b, FabricRelay)
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // BenchmarkViews measures the cost of views and ordering. One member repeatedly sends 64 entries of
@@ -29,7 +30,7 @@ func BenchmarkViews(b *testing.B) {
 			nodes := startNodes(b, options...)
 			onRoute(b, FabricUDP, nodes...)
 			for _, n := range nodes {
-				eventually(b, "a view with three members is installed", func() bool {
+				poll.Until(b, "a view with three members is installed", func() bool {
 					s := n.dv.State().Order
 					return views == "off" || s.Member && !s.Changing && len(s.Members) == 3
 				})

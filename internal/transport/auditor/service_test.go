@@ -13,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/testcert"
 )
 
 func start(cfg Config) *Service {
@@ -54,7 +55,7 @@ func TestEvidenceSurvivesRestartAndIsBounded(t *testing.T) {
 }
 
 func TestSigningKeyIsAcceptedOnlyFromItsOwnerOrWithUniqueCertificate(t *testing.T) {
-	info := certificate(t, "192.0.2.2:1", "192.0.2.3:1")
+	info := certificate(t, "192.0.2.2", "192.0.2.3")
 	for _, c := range []struct {
 		name                  string
 		change                func(*Service)
@@ -76,13 +77,9 @@ func TestSigningKeyIsAcceptedOnlyFromItsOwnerOrWithUniqueCertificate(t *testing.
 }
 
 func TestForwardedKeyIsVerifiedWithRootsOfTLSConfig(t *testing.T) {
-	info := certificate(t, "192.0.2.2:1")
-	cert, err := tls.LoadX509KeyPair(info.CertFile, info.KeyFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	roots := x509.NewCertPool()
-	roots.AddCert(cert.Leaf)
+	authority := testcert.NewAuthority("peers")
+	cert := authority.Issue("192.0.2.2")
+	roots := authority.Pool()
 	for name, c := range map[string]struct {
 		config *tls.Config
 		want   bool
@@ -103,7 +100,7 @@ func TestForwardedKeyIsVerifiedWithRootsOfTLSConfig(t *testing.T) {
 // A member that points another member's URL at itself cannot impersonate that member, even to a
 // process that starts later.
 func TestHijackedPeerURLDoesNotAuthenticateKey(t *testing.T) {
-	s := start(Config{Dir: t.TempDir(), TLS: certificate(t, "192.0.2.3:1")})
+	s := start(Config{Dir: t.TempDir(), TLS: certificate(t, "192.0.2.3")})
 	s.saveAddresses()
 	for _, s := range []*Service{s, New(s.cfg)} {
 		for _, u := range []string{"https://192.0.2.3:2380", "https://192.0.2.2:2380"} {
@@ -114,12 +111,7 @@ func TestHijackedPeerURLDoesNotAuthenticateKey(t *testing.T) {
 	}
 }
 
-// certificate returns a self-signed certificate that is also the trusted CA.
+// certificate returns a certificate for the hosts from a new authority, which is the trusted CA.
 func certificate(t *testing.T, hosts ...string) transport.TLSInfo {
-	info, err := transport.SelfCert(zap.NewNop(), filepath.Join(t.TempDir(), "tls"), hosts, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	info.TrustedCAFile = info.CertFile
-	return info
+	return testcert.NewAuthority("peers").Files(t, hosts...)
 }

@@ -15,24 +15,30 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // An unanswered dial is canceled and retried shortly after the peer dials this member.
 func TestHungDialIsRetried(t *testing.T) {
-	m := newMember(t, 1, options{})
-	p, _ := m.add(2, "http://"+silence(t).Addr().String())
-	dials := func() *pendingDial {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return p.pending
-	}
-	eventually(t, "a dial is pending", func() bool { return dials() != nil })
-	was := dials()
-	if resp := dialRaw(t, m, 2, func(*http.Request, *hello) {}); resp.StatusCode != http.StatusSwitchingProtocols {
-		t.Fatal(resp.Status)
-	}
-	eventually(t, "the state reports the hung dial", func() bool { return strings.Contains(p.State().DialError, errHungDial.Error()) })
-	eventually(t, "a new dial is pending", func() bool { d := dials(); return d != nil && d != was })
+	virtual(t, func(t *testing.T) {
+		m := newMember(t, 1, options{})
+		p, _ := m.add(2, "http://"+silence(t).Addr().String())
+		dials := func() *pendingDial {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			return p.pending
+		}
+		poll.Until(t, "a dial is pending", func() bool { return dials() != nil })
+		was := dials()
+		if resp := dialRaw(t, m, 2, func(*http.Request, *hello) {}); resp.StatusCode != http.StatusSwitchingProtocols {
+			t.Fatal(resp.Status)
+		}
+		poll.Until(t, "the state reports the hung dial", func() bool {
+			return strings.Contains(p.State().DialError, errHungDial.Error())
+		})
+		poll.Until(t, "a new dial is pending", func() bool { d := dials(); return d != nil && d != was })
+	})
 }
 
 // The timeout doubles, so that distant members that dial simultaneously do not cancel each other's
@@ -73,45 +79,49 @@ func TestHungDialTimeoutDoubles(t *testing.T) {
 
 // A connection that is accepted but never answered must not block the next dial.
 func TestUnansweredDialTimesOut(t *testing.T) {
-	m := newMember(t, 1, options{})
-	if got := m.dialer.ResponseHeaderTimeout; got != rafthttp.ConnReadTimeout {
-		t.Errorf("ResponseHeaderTimeout = %v, want rafthttp.ConnReadTimeout", got)
-	}
-	m.dialer.ResponseHeaderTimeout = 50 * time.Millisecond // safe, because no peer is dialing yet
-	p, _ := m.add(2, "http://"+silence(t).Addr().String())
-	eventually(t, "the state reports the timeout", func() bool {
-		return strings.Contains(p.State().DialError, "timeout awaiting response headers")
+	virtual(t, func(t *testing.T) {
+		m := newMember(t, 1, options{})
+		if got := m.dialer.ResponseHeaderTimeout; got != rafthttp.ConnReadTimeout {
+			t.Errorf("ResponseHeaderTimeout = %v, want rafthttp.ConnReadTimeout", got)
+		}
+		m.dialer.ResponseHeaderTimeout = 50 * time.Millisecond // safe, because no peer is dialing yet
+		p, _ := m.add(2, "http://"+silence(t).Addr().String())
+		poll.Until(t, "the state reports the timeout", func() bool {
+			return strings.Contains(p.State().DialError, "timeout awaiting response headers")
+		})
 	})
 }
 
 // By default, http.Transport continues a dial after its request is canceled.
 func TestCancelingRequestCancelsDial(t *testing.T) {
-	begun, ended := make(chan struct{}), make(chan struct{})
-	var attempts atomic.Int64
-	by := &http.Transport{DialContext: hedgedDial(func(ctx context.Context, _, _ string) (net.Conn, error) {
-		first := attempts.Add(1) == 1
-		if first {
-			close(begun)
+	virtual(t, func(t *testing.T) {
+		begun, ended := make(chan struct{}), make(chan struct{})
+		var attempts atomic.Int64
+		by := &http.Transport{DialContext: hedgedDial(func(ctx context.Context, _, _ string) (net.Conn, error) {
+			first := attempts.Add(1) == 1
+			if first {
+				close(begun)
+			}
+			<-ctx.Done()
+			if first {
+				close(ended)
+			}
+			return nil, ctx.Err()
+		})}
+		m := newMember(t, 1, options{})
+		p, _ := m.add(2, "http://127.0.0.1:1")
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() { <-begun; cancel() }()
+		if resp, _, err := p.roundTrip(ctx, by, p.urls.pick(), new(hello), nil); err == nil {
+			resp.Body.Close()
+			t.Fatal("canceled request succeeded")
 		}
-		<-ctx.Done()
-		if first {
-			close(ended)
+		select {
+		case <-ended:
+		case <-time.After(poll.Timeout):
+			t.Fatal("dial was not canceled with its request")
 		}
-		return nil, ctx.Err()
-	})}
-	m := newMember(t, 1, options{})
-	p, _ := m.add(2, "http://127.0.0.1:1")
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() { <-begun; cancel() }()
-	if resp, _, err := p.roundTrip(ctx, by, p.urls.pick(), new(hello), nil); err == nil {
-		resp.Body.Close()
-		t.Fatal("canceled request succeeded")
-	}
-	select {
-	case <-ended:
-	case <-time.After(waitTimeout):
-		t.Fatal("dial was not canceled with its request")
-	}
+	})
 }
 
 func TestFailedDialReportsWhetherPeerProcessIsRunning(t *testing.T) {
@@ -127,7 +137,7 @@ func TestFailedDialReportsWhetherPeerProcessIsRunning(t *testing.T) {
 		"error response":                       {&responseError{ErrUnknownMember}, false, true},
 		"peer considers this member connected": {&responseError{errConnected}, false, false},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			m := newMember(t, 1, options{})
 			k := new(testHandler)
 			p := m.NewPeer(2, m.cfg.URLs, k) // not started, so it does not dial
@@ -145,7 +155,7 @@ func TestFailedDialReportsWhetherPeerProcessIsRunning(t *testing.T) {
 // discarded, unless it is authenticated and still connected.
 func TestUnauthenticatedDialerIsForgottenOnceRealPeerResponds(t *testing.T) {
 	for _, proven := range []bool{false, true} {
-		t.Run(fmt.Sprintf("proven=%v", proven), func(t *testing.T) {
+		runVirtual(t, fmt.Sprintf("proven=%v", proven), func(t *testing.T) {
 			m := newMember(t, 1, options{})
 			k := new(testHandler)
 			p := m.NewPeer(2, m.cfg.URLs, k)
@@ -172,26 +182,30 @@ func TestUnauthenticatedDialerIsForgottenOnceRealPeerResponds(t *testing.T) {
 
 // A recreated peer keeps its tokens only if its URLs are unchanged.
 func TestAuthTokensAreRestoredOnlyForSameURLs(t *testing.T) {
-	members := startMembers(t, options{}, options{})
-	a, b := members[0], members[1]
-	was := a.peer(b.id)
-	again, elsewhere := a.NewPeer(b.id, b.cfg.URLs, new(testHandler)), a.NewPeer(b.id, a.cfg.URLs, new(testHandler))
-	if !again.Restore(was.Tokens()) || string(again.token) != string(was.token) || again.Proof("x") == nil {
-		t.Error("tokens were not restored for unchanged URLs")
-	}
-	if elsewhere.Restore(was.Tokens()) || string(elsewhere.token) == string(was.token) || elsewhere.Proof("x") != nil {
-		t.Error("tokens were restored for a different URL")
-	}
+	virtual(t, func(t *testing.T) {
+		members := startMembers(t, options{}, options{})
+		a, b := members[0], members[1]
+		was := a.peer(b.id)
+		again, elsewhere := a.NewPeer(b.id, b.cfg.URLs, new(testHandler)), a.NewPeer(b.id, a.cfg.URLs, new(testHandler))
+		if !again.Restore(was.Tokens()) || string(again.token) != string(was.token) || again.Proof("x") == nil {
+			t.Error("tokens were not restored for unchanged URLs")
+		}
+		if elsewhere.Restore(was.Tokens()) || string(elsewhere.token) == string(was.token) || elsewhere.Proof("x") != nil {
+			t.Error("tokens were restored for a different URL")
+		}
+	})
 }
 
 // Both members compute the same proof, and the proof depends on the purpose.
 func TestBothMembersComputeSameAuthenticationProof(t *testing.T) {
-	members := startMembers(t, options{}, options{})
-	a, b := members[0].peer(2), members[1].peer(1)
-	eventually(t, "both members have dialed", func() bool { return a.Dialed() && b.Dialed() })
-	if shown := a.Proof("post"); shown == nil || string(shown) != string(b.ExpectedProof("post")) || string(shown) == string(b.ExpectedProof("other")) {
-		t.Error("Proof does not match ExpectedProof, or does not depend on the purpose")
-	}
+	virtual(t, func(t *testing.T) {
+		members := startMembers(t, options{}, options{})
+		a, b := members[0].peer(2), members[1].peer(1)
+		poll.Until(t, "both members have dialed", func() bool { return a.Dialed() && b.Dialed() })
+		if shown := a.Proof("post"); shown == nil || string(shown) != string(b.ExpectedProof("post")) || string(shown) == string(b.ExpectedProof("other")) {
+			t.Error("Proof does not match ExpectedProof, or does not depend on the purpose")
+		}
+	})
 }
 
 // The real peer dials while an impostor with a higher incarnation is on record, so its

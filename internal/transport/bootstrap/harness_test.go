@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -13,21 +14,64 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/stream"
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testlog"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// waitTimeout limits how long a test waits for a condition. It is not a performance bound.
-const waitTimeout = 20 * time.Second
+// memory is the network of the test that is running in virtual time. While it is nil, newMember uses
+// the kernel's sockets.
+var memory *memnet.Network
+
+// virtual runs f in virtual time, on a new network in memory. The calling test must not be parallel.
+func virtual(t *testing.T, f func(*testing.T)) {
+	memory = new(memnet.Network)
+	defer func() { memory = nil }()
+
+	synctest.Test(t, func(t *testing.T) {
+		// The clock stops when the test ends, so let the goroutines that wait for a timeout exit first.
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		f(t)
+	})
+}
+
+// runVirtual runs f as a subtest in virtual time.
+func runVirtual(t *testing.T, name string, f func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { virtual(t, f) })
+}
+
+// listen opens a peer listener, which is closed when the test ends.
+func listen(t *testing.T, scheme, addr string, info transport.TLSInfo) net.Listener {
+	t.Helper()
+
+	var l net.Listener
+	var err error
+	if memory == nil {
+		// Only etcd's own listener checks a client's certificate against its address.
+		timeouts := transport.WithTimeout(poll.Timeout, poll.Timeout)
+		l, err = transport.NewListenerWithOpts(addr, scheme, transport.WithTLSInfo(&info), timeouts)
+	} else {
+		l, err = memory.Listen(addr)
+		if err == nil && !info.Empty() {
+			l, err = transport.NewTLSListener(l, &info)
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { l.Close() })
+	return l
+}
 
 const testCluster = 0xc1
 
-// A member is a test member. It consists of a Local, a real peer listener that serves it, and the
+// A member is a test member. It consists of a Local, a peer listener that serves it, and the
 // ports that carry its connections.
 type member struct {
 	Local
@@ -108,12 +152,7 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 	if o.logger == nil {
 		o.logger = testlog.New(t, zap.WarnLevel).Named(id.String())
 	}
-	// Open the listener the way etcd opens its peer listeners.
-	l, err := transport.NewListenerWithOpts(o.addr, scheme, transport.WithTLSInfo(&o.tls),
-		transport.WithTimeout(rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout))
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := listen(t, scheme, o.addr, o.tls)
 	m := &member{id: id, url: scheme + "://" + l.Addr().String(), errorC: make(chan error, 1)}
 	port := func() *stream.Port {
 		p, err := stream.New(stream.Config{Self: fabric.MemberID(id), Incarnation: 10 + uint64(id), Detached: func(peer fabric.MemberID, d stream.Direction, why error) {
@@ -130,6 +169,11 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 		ID: id, Cluster: testCluster, Incarnation: 10 + uint64(id), Features: AllFeatures, URLs: types.MustNewURLs([]string{m.url}), TLS: o.tls,
 		DialLimit: rate.Every(10 * time.Millisecond), StockRetry: time.Second, ControlTimeout: time.Second, Stream: port(), Relay: port(), Logger: o.logger,
 		IsRemoved: func(id uint64) bool { return id == m.removed }, AddRemote: func(types.ID, []string) {}, ErrorC: m.errorC,
+	}
+	if memory != nil {
+		cfg.Dial = memory.Dial
+	} else {
+		cfg.ReadTimeout = poll.Timeout
 	}
 	if err := m.Start(cfg); err != nil {
 		t.Fatal(err)
@@ -185,7 +229,7 @@ func startMembers(t *testing.T, options ...options) (members []*member) {
 	for _, m := range members {
 		for _, other := range members {
 			if m != other {
-				eventually(t, "the members are authenticated", func() bool {
+				poll.Until(t, "the members are authenticated", func() bool {
 					other.peer(m.id).Authenticate() // In production, the transport calls this periodically.
 					return m.peer(other.id).State().Authenticated
 				})
@@ -195,22 +239,8 @@ func startMembers(t *testing.T, options ...options) (members []*member) {
 	return members
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
-		}
-	}
-}
-
 // silence returns a listener that accepts connections and never responds.
 func silence(t *testing.T) net.Listener {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0") // the kernel completes connections without Accept
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { l.Close() })
-	return l
+	return listen(t, "http", "127.0.0.1:0", transport.TLSInfo{}) // A dial succeeds without Accept.
 }

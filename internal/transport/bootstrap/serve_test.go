@@ -3,7 +3,6 @@ package bootstrap
 import (
 	"bufio"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -16,6 +15,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testlog"
 )
 
@@ -43,7 +43,7 @@ func dialRaw(t *testing.T, m *member, from types.ID, change func(*http.Request, 
 	if change(req, h); h.encode() != was {
 		req.Header.Set(helloHeader, h.encode())
 	}
-	conn, err := net.Dial("tcp", u.Host)
+	conn, err := memory.Dial(t.Context(), u.Host)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func dialRaw(t *testing.T, m *member, from types.ID, change func(*http.Request, 
 	if err := req.Write(conn); err != nil {
 		t.Fatal(err)
 	}
-	conn.SetReadDeadline(time.Now().Add(waitTimeout))
+	conn.SetReadDeadline(time.Now().Add(poll.Timeout))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
 	if err != nil {
 		t.Fatal(err)
@@ -60,9 +60,12 @@ func dialRaw(t *testing.T, m *member, from types.ID, change func(*http.Request, 
 }
 
 func TestInvalidDialsAreRejected(t *testing.T) {
-	m := newMember(t, 1, options{})
-	m.removed = 66
-	m.add(2, "http://127.0.0.1:1")
+	var m *member
+	start := func(t *testing.T) {
+		m = newMember(t, 1, options{})
+		m.removed = 66
+		m.add(2, "http://127.0.0.1:1")
+	}
 	for _, c := range []struct {
 		name   string
 		from   types.ID
@@ -86,7 +89,8 @@ func TestInvalidDialsAreRejected(t *testing.T) {
 		{"hello of another member", 2, http.StatusPreconditionFailed, "identity", func(_ *http.Request, h *hello) { h.From = 3 }},
 		{"garbage", 2, http.StatusPreconditionFailed, "", func(r *http.Request, _ *hello) { r.Header.Set(helloHeader, "%%%") }},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		runVirtual(t, c.name, func(t *testing.T) {
+			start(t)
 			resp := dialRaw(t, m, c.from, c.change)
 			text, _ := io.ReadAll(resp.Body)
 			if resp.StatusCode != c.status || !strings.Contains(string(text), c.text) {
@@ -95,10 +99,10 @@ func TestInvalidDialsAreRejected(t *testing.T) {
 			if resp.Header.Get(versionHeader) == "" {
 				t.Error("response lacks the wire version header, so the dialer would mistake this member for stock etcd")
 			}
+			if resp := dialRaw(t, m, 2, func(*http.Request, *hello) {}); resp.StatusCode != http.StatusSwitchingProtocols {
+				t.Errorf("negative control: a valid dial got %s", resp.Status)
+			}
 		})
-	}
-	if resp := dialRaw(t, m, 2, func(*http.Request, *hello) {}); resp.StatusCode != http.StatusSwitchingProtocols {
-		t.Errorf("negative control: a valid dial got %s", resp.Status)
 	}
 }
 
@@ -111,7 +115,6 @@ func TestRejectionLogIsRateLimited(t *testing.T) {
 		}
 		return nil
 	}
-	nodes := startMembers(t, options{logger: testlog.New(t, zap.WarnLevel).WithOptions(zap.Hooks(count))}, options{})
 	for name, c := range map[string]struct {
 		from   types.ID
 		status int
@@ -119,7 +122,9 @@ func TestRejectionLogIsRateLimited(t *testing.T) {
 		"strangers":          {100, http.StatusNotFound},
 		"a connected member": {2, http.StatusConflict},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
+			logger := testlog.New(t, zap.WarnLevel).WithOptions(zap.Hooks(count))
+			nodes := startMembers(t, options{logger: logger}, options{})
 			time.Sleep(refuseLogEvery) // let the rate limit recover from rejections during the handshake
 			warnings.Store(0)
 			const dials = 20
@@ -139,23 +144,25 @@ func TestRejectionLogIsRateLimited(t *testing.T) {
 // An authentication proof is valid only for the connection whose public key it covers, so it cannot
 // be replayed on another.
 func TestAuthenticationProofIsValidOnlyForItsConnection(t *testing.T) {
-	members := startMembers(t, options{}, options{})
-	a, b := members[0], members[1]
-	with := func(key bool) int {
-		h, _, err := b.peer(a.id).dialHello()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return dialRaw(t, a, b.id, func(_ *http.Request, own *hello) {
-			if *own = *h; key {
-				own.Key = randomBytes(publicKeyLen)
+	virtual(t, func(t *testing.T) {
+		members := startMembers(t, options{}, options{})
+		a, b := members[0], members[1]
+		with := func(key bool) int {
+			h, _, err := b.peer(a.id).dialHello()
+			if err != nil {
+				t.Fatal(err)
 			}
-		}).StatusCode
-	}
-	if got := with(true); got != http.StatusForbidden {
-		t.Errorf("proof for another key: status = %d, want 403", got)
-	}
-	if got := with(false); got != http.StatusSwitchingProtocols {
-		t.Errorf("negative control: a valid proof got status %d", got)
-	}
+			return dialRaw(t, a, b.id, func(_ *http.Request, own *hello) {
+				if *own = *h; key {
+					own.Key = randomBytes(publicKeyLen)
+				}
+			}).StatusCode
+		}
+		if got := with(true); got != http.StatusForbidden {
+			t.Errorf("proof for another key: status = %d, want 403", got)
+		}
+		if got := with(false); got != http.StatusSwitchingProtocols {
+			t.Errorf("negative control: a valid proof got status %d", got)
+		}
+	})
 }

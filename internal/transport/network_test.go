@@ -1,0 +1,177 @@
+package transport
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"reflect"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
+)
+
+// memory is the network of the test that is running in virtual time. While it is nil, the helpers
+// use the kernel's sockets.
+var memory *memnet.Network
+
+// virtual runs f in virtual time. The members that f starts are connected in memory, by the stream
+// fabric, relays and rafthttp. A test of udp or shm must run in real time instead, where it may wait
+// for conditions but must not depend on the speed of the machine.
+//
+// The calling test must not be parallel, because all transports of a process share their event log
+// and their metrics. The same holds for a test in real time that reads either.
+func virtual(t *testing.T, f func(*testing.T)) {
+	memory = new(memnet.Network)
+	defer func() { memory = nil }()
+
+	clearEvents()
+	defer clearEvents()
+
+	synctest.Test(t, func(t *testing.T) {
+		// The clock stops when the test ends, so let the goroutines that wait for a timeout exit first.
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		f(t)
+	})
+}
+
+// runVirtual runs f as a subtest in virtual time.
+func runVirtual(t *testing.T, name string, f func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { virtual(t, f) })
+}
+
+// clearEvents empties the process's event log, whose channel must not enter or leave a bubble.
+func clearEvents() {
+	processEvents.mu.Lock()
+	defer processEvents.mu.Unlock()
+
+	processEvents.last = 0
+	processEvents.ring = nil
+	processEvents.changed = nil
+}
+
+// withTestDefaults fills in the settings that depend on whether the test runs in virtual time.
+func withTestDefaults(c Config) Config {
+	if memory == nil {
+		// A busy machine must not look like a failure of the peer.
+		orDuration(&c.ControlTimeout, poll.Timeout)
+		orDuration(&c.AckTimeout, poll.Timeout/4)
+		orDuration(&c.SnapshotStallTimeout, poll.Timeout)
+		return c
+	}
+
+	if len(c.Fabrics) == 0 {
+		c.Fabrics = []string{FabricStream}
+	}
+	// A socket would stop the clock, so a member that lists udp fails to open it.
+	c.ListenUDP = "unavailable in virtual time"
+	return c
+}
+
+// dial connects to addr on the test's network.
+func dial(ctx context.Context, addr string) (net.Conn, error) {
+	if memory != nil {
+		return memory.Dial(ctx, addr)
+	}
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
+// dialHTTP is like dial, but has the signature of http.Transport.DialContext.
+func dialHTTP(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr) }
+
+// redirectRafthttp makes a started rafthttp transport without peers dial on the test's network.
+// Package rafthttp has no setting for that, so the function modifies its unexported HTTP clients.
+func redirectRafthttp(tr *rafthttp.Transport) {
+	for _, name := range []string{"streamRt", "pipelineRt"} {
+		field := reflect.ValueOf(tr).Elem().FieldByName(name)
+		exported := reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()
+		exported.Interface().(*http.Transport).DialContext = dialHTTP
+	}
+}
+
+// listen returns a listener on the test's network, which is closed when the test ends.
+func listen(t testing.TB, addr string) net.Listener {
+	t.Helper()
+	if memory == nil {
+		return listenWithFreeUDPPort(t, func() (net.Listener, error) { return net.Listen("tcp", addr) })
+	}
+
+	l, err := memory.Listen(addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+// listenLikeEtcd is like listen, but adds the timeouts and the TLS of etcd's peer listeners.
+func listenLikeEtcd(t testing.TB, scheme, addr string, info transport.TLSInfo) net.Listener {
+	t.Helper()
+	if memory == nil {
+		return listenWithFreeUDPPort(t, func() (net.Listener, error) {
+			timeouts := transport.WithTimeout(rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout)
+			return transport.NewListenerWithOpts(addr, scheme, transport.WithTLSInfo(&info), timeouts)
+		})
+	}
+
+	plain := timeoutListener{Listener: listen(t, addr)}
+	if info.Empty() {
+		return plain
+	}
+	secure, err := transport.NewTLSListener(plain, &info)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return secure
+}
+
+// listenWithFreeUDPPort calls open until it returns a listener whose port is not in use for UDP. The
+// udp fabric binds that port by default, but the kernel assigns TCP and UDP ports independently.
+func listenWithFreeUDPPort(t testing.TB, open func() (net.Listener, error)) net.Listener {
+	t.Helper()
+
+	var l net.Listener
+	poll.NoError(t, "a port is free", func() (err error) {
+		l, err = open()
+		if err != nil || l.Addr().Network() != "tcp" {
+			return err
+		}
+
+		probe, err := net.ListenPacket("udp", l.Addr().String())
+		if err != nil {
+			l.Close()
+			return err
+		}
+		return probe.Close()
+	})
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+// A timeoutListener limits every read and write of its connections, as etcd's peer listeners do.
+type timeoutListener struct{ net.Listener }
+
+func (l timeoutListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return timeoutConn{Conn: c}, nil
+}
+
+type timeoutConn struct{ net.Conn }
+
+func (c timeoutConn) Read(b []byte) (int, error) {
+	c.SetReadDeadline(time.Now().Add(rafthttp.ConnReadTimeout))
+	return c.Conn.Read(b)
+}
+
+func (c timeoutConn) Write(b []byte) (int, error) {
+	c.SetWriteDeadline(time.Now().Add(rafthttp.ConnWriteTimeout))
+	return c.Conn.Write(b)
+}

@@ -1,0 +1,70 @@
+//go:build e2e
+
+package transport
+
+import (
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/internal/poll"
+)
+
+// The tests in this file wait in real time until a silent control stream times out.
+
+// When a peer's URL stops responding, the transport stops using udp and shared memory with that
+// peer even though they still work. Config.TrustFabric lifts this rule if their addresses were
+// configured explicitly.
+func TestUDPAndShmAreUnusedWhilePeerURLIsDown(t *testing.T) {
+	t.Parallel()
+
+	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, FabricUDP, false) })
+	t.Run("udp is trusted", func(t *testing.T) {
+		obeysPeerURL(t, Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}, FabricUDP, true)
+	})
+	t.Run("shm", func(t *testing.T) { obeysPeerURL(t, withShm(t), FabricShm, false) })
+	t.Run("shm is trusted", func(t *testing.T) {
+		c := withShm(t)
+		c.TrustFabric = true
+		obeysPeerURL(t, c, FabricShm, true)
+	})
+	t.Run("default udp address is not trusted", func(t *testing.T) {
+		c := withShm(t)
+		c.TrustFabric, c.Fabrics = true, []string{FabricUDP, FabricShm}
+		obeysPeerURL(t, c, FabricUDP, false)
+	})
+}
+
+func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
+	config.ControlTimeout = 500 * time.Millisecond
+	o := nodeOptions{config: config}
+	a, b := newNode(t, 1, o), newNode(t, 2, o)
+	hole := newProxy(t, a)
+	a.start(t, o)
+	t.Cleanup(a.stop)
+	b.start(t, o)
+	t.Cleanup(b.stop)
+	a.tr.AddPeer(b.id, []string{b.url})
+	b.tr.AddPeer(a.id, []string{"http://" + hole.addr})
+	onRoute(t, name, a, b)
+	hole.cut()
+	if trusted {
+		poll.Until(t, "the control stream is closed", func() bool { return !b.dv.peer(1).control.Dialed() })
+		poll.Until(t, "b uses the trusted fabric", func() bool { return b.dv.peer(1).routeName() == name })
+		return
+	}
+	poll.Until(t, "a stops using the fabric", func() bool { return a.dv.peer(2).routeName() != name })
+	poll.Until(t, "b stops using the fabric", func() bool { return b.dv.peer(1).routeName() != name })
+}
+
+func TestTrustFabricOptionKeepsHTTPRequestsWorkingWhilePeerURLIsDown(t *testing.T) {
+	t.Parallel()
+
+	w := linkProxied(t, 2, func(_ int, o *nodeOptions) {
+		o.config = Config{TrustFabric: true, ListenUDP: "127.0.0.1:0", ControlTimeout: defaultControlTimeout}
+	})
+	a, b := w.nodes[0], w.nodes[1]
+	onRoute(t, FabricUDP, a, b)
+	w.cut(a, b, true)
+	poll.Until(t, "the control stream is closed", func() bool { return !a.dv.peer(b.id).control.Dialed() })
+	requestArrives(t, a, b)
+}
