@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -25,6 +26,9 @@ type Config struct {
 	Listen string
 	// Listener, if not nil, is used instead of Listen. The port closes it.
 	Listener net.Listener
+	// Dial opens a connection to the address of a peer. It must be safe for concurrent use, and its
+	// context limits only the dial. The default uses TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Peers maps the IDs of the other members to their addresses. Use [Port.SetPeers] to change
 	// them later.
 	Peers map[fabric.MemberID]string
@@ -61,6 +65,9 @@ type Config struct {
 var ErrConfig = errors.New("mesh: invalid configuration")
 
 func (c Config) withDefaults() Config {
+	if c.Dial == nil {
+		c.Dial = dialTCP
+	}
 	c.DialTimeout = cmp.Or(c.DialTimeout, time.Second)
 	c.RedialAfter = cmp.Or(c.RedialAfter, 10*time.Millisecond)
 	c.MaxRedialAfter = cmp.Or(c.MaxRedialAfter, max(time.Second, c.RedialAfter))

@@ -237,9 +237,15 @@ func (p *Port) dialLoop(ctx context.Context, id fabric.MemberID, addr string) {
 	}
 }
 
+func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	var d net.Dialer
+	return d.DialContext(ctx, "tcp", addr)
+}
+
 func (p *Port) dial(ctx context.Context, id fabric.MemberID, addr string) (<-chan struct{}, error) {
-	d := net.Dialer{Timeout: p.cfg.DialTimeout}
-	raw, err := d.DialContext(ctx, "tcp", addr)
+	dialCtx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
+	raw, err := p.cfg.Dial(dialCtx, addr)
+	cancel()
 	if err != nil {
 		return nil, err
 	}
