@@ -91,6 +91,7 @@ type Host struct {
 	collector  *collector
 	inbox      inbox
 	readyC     chan []Ready
+	calls      sync.Pool     // of *call; not global, because a channel cannot leave its synctest bubble
 	loads      sync.Map      // from GroupID to *load; written by the loop
 	done       chan struct{} // closed when the loop has exited
 
@@ -142,6 +143,7 @@ func Start(cfg Config) (*Host, error) {
 		lg:      cmp.Or(cfg.Network.Logger, zap.NewNop()),
 		started: clockOrigin(cmp.Or(cfg.Heartbeat, groups.DefaultHeartbeat)),
 		readyC:  make(chan []Ready, 1),
+		calls:   sync.Pool{New: newCall},
 		done:    make(chan struct{}),
 	}
 	h.inbox.init()

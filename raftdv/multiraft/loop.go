@@ -1,7 +1,6 @@
 package multiraft
 
 import (
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -20,19 +19,19 @@ type call struct {
 	done chan error
 }
 
-var calls = sync.Pool{New: func() any { return &call{done: make(chan error, 1)} }}
+func newCall() any { return &call{done: make(chan error, 1)} }
 
 // do runs f on the loop's goroutine and returns its result, or ErrStopped. The loop never waits for
 // the program or the network, so do may be called from any other goroutine.
 func (h *Host) do(f func(c *groups.Core, now time.Duration) error) error {
-	c := calls.Get().(*call)
+	c := h.calls.Get().(*call)
 	c.f = f
 	err := ErrStopped
 	if h.inbox.add(event{kind: eventCall, call: c}) {
 		err = <-c.done
 	}
 	c.f = nil
-	calls.Put(c)
+	h.calls.Put(c)
 	return err
 }
 
