@@ -36,9 +36,10 @@ type machine struct {
 
 func thisMachine() *machine {
 	return &machine{
-		option: setOption, buffer: receiveBuffer, exchange: exchange, memory: shareMemory, peerUser: ownPeerUser, uid: os.Getuid(),
+		option: setOption, buffer: receiveBuffer, memory: shareMemory, peerUser: ownPeerUser, uid: os.Getuid(),
 		files: os.DirFS("/"), access: func(name string) error { return unix.Access(name, unix.R_OK|unix.W_OK) }, locked: lockedMemoryLimit,
 		cores: runtime.GOMAXPROCS(0), load: loadAverage, syncs: fsync.Probe, gcm: tryGCM,
+		exchange: func(network string) error { return exchange(network, probeTimeout/2) },
 	}
 }
 
@@ -182,9 +183,9 @@ func receiveBuffer(size int) (int, error) {
 	return got / 2, err
 }
 
-// exchange sends a few bytes over the loopback interface and receives them.
-func exchange(network string) error {
-	until := time.Now().Add(probeTimeout / 2)
+// exchange sends a few bytes over the loopback interface and receives them within timeout.
+func exchange(network string, timeout time.Duration) error {
+	until := time.Now().Add(timeout)
 	if network == "udp" {
 		conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 		if err != nil {
