@@ -47,7 +47,8 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	m, err := start(*id, addresses, *dir, *isNew, slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	network := mesh.Config{Listen: addresses[*id-1], Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))}
+	m, err := start(*id, addresses, *dir, *isNew, network)
 	if err != nil {
 		return err
 	}
@@ -74,16 +75,27 @@ type member struct {
 	err  error         // the result of run
 }
 
-func start(id int, addresses []string, dir string, isNew bool, log *slog.Logger) (*member, error) {
+// start starts a member. It adds the member's identity and peers to network.
+func start(id int, addresses []string, dir string, isNew bool, network mesh.Config) (*member, error) {
 	m := &member{table: newTable(), done: make(chan struct{})}
-	cfg := ordered.GroupConfig{Self: fabric.MemberID(id), Dir: dir, NewMember: isNew, Snapshot: m.save, Restore: m.restore, Logger: log}
+	cfg := ordered.GroupConfig{
+		Self:      fabric.MemberID(id),
+		Dir:       dir,
+		NewMember: isNew,
+		Snapshot:  m.save,
+		Restore:   m.restore,
+		Logger:    network.Logger,
+	}
 	peers := map[fabric.MemberID]string{}
 	for i, a := range addresses {
 		peers[fabric.MemberID(i+1)] = a
 		cfg.Voters = append(cfg.Voters, fabric.MemberID(i+1))
 	}
 	cfg.Attach = func(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
-		return mesh.New(mesh.Config{Self: cfg.Self, Incarnation: incarnation, Listen: addresses[id-1], Peers: peers, Logger: log}, h)
+		network.Self = cfg.Self
+		network.Incarnation = incarnation
+		network.Peers = peers
+		return mesh.New(network, h)
 	}
 	g, err := ordered.Open(cfg)
 	if err != nil {
