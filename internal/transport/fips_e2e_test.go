@@ -18,13 +18,15 @@ import (
 )
 
 // This test reruns itself in a process with GODEBUG=fips140=only, where any unapproved algorithm
-// fails or panics.
+// fails or panics. It cannot use virtual time, because that mode draws entropy from the clock's jitter.
 func TestFIPSOnlyModeUsesTCPInsteadOfUDP(t *testing.T) {
 	const setting = "fips140=only"
 	if !fips140.Enforced() {
 		if os.Getenv("GODEBUG") == setting {
 			t.Fatalf("GODEBUG=%s has no effect", setting)
 		}
+		t.Parallel()
+
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
 		cmd.Env = append(os.Environ(), "GODEBUG="+setting)
 		if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS: "+t.Name()+"/relay")) {
@@ -41,8 +43,9 @@ func TestFIPSOnlyModeUsesTCPInsteadOfUDP(t *testing.T) {
 		onRoute(t, FabricShm, nodes...)
 		exchange(t, nodes)
 	})
-	t.Run("claims", TestAuditReportsLogMismatch)
-	t.Run("relay", TestCutLinkIsBypassedByRelay)
+	t.Run("claims", testAuditReportsLogMismatch)
+	t.Run("relay", func(t *testing.T) { testRelayBypassesCut(t, false) })
+	t.Run("relay with TLS", func(t *testing.T) { testRelayBypassesCut(t, true) })
 }
 
 // mixedFIPSCluster runs two members in FIPS 140-only mode and a third without enforcement.

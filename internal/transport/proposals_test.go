@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -291,19 +292,46 @@ func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 
 	a, b := pairOn(t, FabricUDP, FabricStream)
 	blocked, free := b.stickAtAppend()
-	release := sync.OnceFunc(func() { close(free) })
-	defer release()
 	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})
 	<-blocked
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
-	time.Sleep(20 * time.Millisecond)
 	a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
-	poll.Until(t, "the retransmission has arrived", func() bool { return b.proposed()["once"] > 0 })
+
+	// There is no retransmission if the original was acknowledged before the link went down.
+	arrived := func() bool { return b.proposed()["once"] > 0 }
+	poll.Within(observeTime, arrived)
+
 	// Simulate an incoming dial that claims a higher incarnation.
 	b.dv.control(a.id).Handshake(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures})
-	release()
+	close(free)
+
+	poll.Until(t, "the proposal has arrived", arrived)
 	poll.Within(observeTime/4, func() bool { return b.proposed()["once"] > 1 })
 	if n := b.proposed()["once"]; n != 1 {
 		t.Errorf("raft received the proposal %d times, want 1", n)
 	}
+}
+
+// The original of a proposal arrives over the stream, but its ack is lost, so a copy follows through
+// a relay.
+func TestRelayedCopyOfProposalIsDropped(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b := w.nodes[0], w.nodes[1]
+		w.links.Cut(fabric.MemberID(b.id), fabric.MemberID(a.id))
+		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
+		synctest.Wait()
+		if b.proposed()["once"] == 0 {
+			t.Fatal("the original did not arrive")
+		}
+
+		w.onRoute(t, a, b, FabricRelay)
+		time.Sleep(observeTime)
+		if a.dv.peer(b.id).counted(t, "raftdv_proposals_resent_total", "") == 0 {
+			t.Error("no retransmission was counted")
+		}
+		if n := b.proposed()["once"]; n != 1 {
+			t.Errorf("raft received the proposal %d times, want 1", n)
+		}
+	})
 }

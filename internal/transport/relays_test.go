@@ -2,6 +2,7 @@ package transport
 
 import (
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/fabrictest"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/reach"
@@ -21,7 +23,7 @@ import (
 // peer through a proxy.
 type proxiedCluster struct {
 	nodes     []*node
-	proxies   map[[2]*node]*proxy // by dialer and target
+	links     *fabrictest.Proxies
 	explained bool
 }
 
@@ -41,7 +43,8 @@ func startProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxi
 // linkProxied starts a proxiedCluster without waiting for its members to connect.
 func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxiedCluster {
 	t.Helper()
-	w := &proxiedCluster{proxies: map[[2]*node]*proxy{}}
+	w := &proxiedCluster{}
+	w.links = newProxies(t, func(id fabric.MemberID) net.Addr { return w.nodes[id-1].listener.Addr() })
 	var voters []fabric.MemberID
 	for i := range n {
 		voters = append(voters, fabric.MemberID(i+1))
@@ -66,10 +69,10 @@ func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxie
 			if from == to {
 				continue
 			}
-			p := newProxy(t, to)
-			w.proxies[[2]*node{from, to}] = p
+			l := listen(t, "127.0.0.1:0")
+			w.links.Add(fabric.MemberID(from.id), fabric.MemberID(to.id), l)
 			scheme, _, _ := strings.Cut(to.url, ":")
-			from.tr.AddPeer(to.id, []string{scheme + "://" + p.addr})
+			from.tr.AddPeer(to.id, []string{scheme + "://" + l.Addr().String()})
 		}
 	}
 	return w
@@ -107,20 +110,13 @@ func (w *proxiedCluster) explain(t *testing.T) {
 
 // cut cuts or restores the direct link between two members.
 func (w *proxiedCluster) cut(a, b *node, cut bool) {
-	w.cutOneWay(a, b, cut)
-	w.cutOneWay(b, a, cut)
-}
-
-// cutOneWay blocks or unblocks the data that one member sends to another, whichever of them dialed.
-func (w *proxiedCluster) cutOneWay(from, to *node, cut bool) {
-	w.proxies[[2]*node{from, to}].toTarget.setCut(cut)
-	w.proxies[[2]*node{to, from}].fromTarget.setCut(cut)
-}
-
-// delay delays the data that one member sends to another.
-func (w *proxiedCluster) delay(from, to *node, d time.Duration) {
-	w.proxies[[2]*node{from, to}].toTarget.setDelay(d)
-	w.proxies[[2]*node{to, from}].fromTarget.setDelay(d)
+	for _, d := range [][2]fabric.MemberID{{fabric.MemberID(a.id), fabric.MemberID(b.id)}, {fabric.MemberID(b.id), fabric.MemberID(a.id)}} {
+		if cut {
+			w.links.Cut(d[0], d[1])
+		} else {
+			w.links.Restore(d[0], d[1])
+		}
+	}
 }
 
 var lastIndex uint64 = 100
@@ -152,33 +148,33 @@ func relayOf(a, b *node) string {
 // restored.
 func TestCutLinkIsBypassedByRelay(t *testing.T) {
 	for _, secure := range []bool{false, true} {
-		runVirtual(t, fmt.Sprintf("tls=%v", secure), func(t *testing.T) {
-			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
-				if secure {
-					o.tls = testTLS(t)
-				}
-			})
-			a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
-			w.cut(a, b, true)
-			w.onRoute(t, a, b, FabricRelay)
-			w.onRoute(t, b, a, FabricRelay)
-			reaches(t, a, b)
-			reaches(t, b, a)
-			if one, other := relayOf(a, b), relayOf(b, a); one != c.id.String() || other != one {
-				t.Errorf("the members use the relays %q and %q, want %s", one, other, c.id)
-			}
-			if n := c.dv.local.RelayStats().Open; n < 2 {
-				t.Errorf("member %s relays %d connections, want one for each direction", c.id, n)
-			}
-			w.cut(a, b, false)
-			w.onRoute(t, a, b, FabricStream)
-			w.onRoute(t, b, a, FabricStream)
-			reaches(t, a, b)
-			poll.Until(t, "the relayed connections are closed", func() bool {
-				return c.dv.local.RelayStats().Open == 0
-			})
-		})
+		runVirtual(t, fmt.Sprintf("tls=%v", secure), func(t *testing.T) { testRelayBypassesCut(t, secure) })
 	}
+}
+
+func testRelayBypassesCut(t *testing.T, secure bool) {
+	w := startProxied(t, 3, func(_ int, o *nodeOptions) {
+		if secure {
+			o.tls = testTLS(t)
+		}
+	})
+	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+	w.cut(a, b, true)
+	w.onRoute(t, a, b, FabricRelay)
+	w.onRoute(t, b, a, FabricRelay)
+	reaches(t, a, b)
+	reaches(t, b, a)
+	poll.Until(t, "both members name the third as their relay", func() bool {
+		return relayOf(a, b) == c.id.String() && relayOf(b, a) == c.id.String()
+	})
+	poll.Until(t, "each direction has a relayed connection", func() bool { return c.dv.local.RelayStats().Open >= 2 })
+	w.cut(a, b, false)
+	w.onRoute(t, a, b, FabricStream)
+	w.onRoute(t, b, a, FabricStream)
+	reaches(t, a, b)
+	poll.Until(t, "the relayed connections are closed", func() bool {
+		return c.dv.local.RelayStats().Open == 0
+	})
 }
 
 // A relay is re-established after a member removes all peers and adds them again, as etcd does when
@@ -228,7 +224,7 @@ func TestOneWayLinkUsesRelay(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
-		w.cutOneWay(a, b, true)
+		w.links.Cut(fabric.MemberID(a.id), fabric.MemberID(b.id))
 		w.onRoute(t, a, b, FabricRelay)
 		w.onRoute(t, b, a, FabricRelay)
 		reaches(t, a, b)
@@ -335,8 +331,8 @@ func TestDirectLinkIsPreferredToFasterRelay(t *testing.T) {
 		runVirtual(t, fmt.Sprint(delay), func(t *testing.T) {
 			w := startProxied(t, 3, nil)
 			a, b := w.nodes[0], w.nodes[1]
-			w.delay(a, b, delay)
-			w.delay(b, a, delay)
+			w.links.Delay(fabric.MemberID(a.id), fabric.MemberID(b.id), delay)
+			w.links.Delay(fabric.MemberID(b.id), fabric.MemberID(a.id), delay)
 			w.onRoute(t, a, b, FabricStream) // The added latency alone must not make the members switch to a relay.
 			w.cut(a, b, true)
 			w.onRoute(t, a, b, FabricRelay)

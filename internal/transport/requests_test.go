@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/poll"
 )
 
@@ -44,10 +45,10 @@ func request(t *testing.T, a, b *node, path string, direct http.RoundTripper) (s
 }
 
 // requestArrives checks that a's requests reach b's handler intact without a direct connection,
-// including a request whose response spans several frames.
+// including a request whose response does not fit into one frame.
 func requestArrives(t *testing.T, a, b *node) {
 	t.Helper()
-	padding := bytes.Repeat([]byte("0123456"), 400_000)
+	padding := bytes.Repeat([]byte("0123456"), 160_000)
 	b.dv.HandleRequests(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		w.WriteHeader(http.StatusAccepted)
@@ -111,7 +112,7 @@ func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
 
 			// The link is cut while a request is being served.
 			b.dv.HandleRequests(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-				w.cutOneWay(b, a, true)
+				w.links.Cut(fabric.MemberID(b.id), fabric.MemberID(a.id))
 				if !tc.oneWay {
 					w.cut(a, b, true)
 				}

@@ -90,7 +90,10 @@ func arrives(t *testing.T, from, to *node, want *raftpb.Message) {
 	reported := 0
 	poll.Until(t, fmt.Sprintf("member %s has received %v of term %d from %s", to.id, want.GetType(), want.GetTerm(), from.id), func() bool {
 		to.raft.mu.Lock()
-		here := to.raft.has(func(m *raftpb.Message) bool { return proto.Equal(m, want) })
+		here := to.raft.has(func(m *raftpb.Message) bool {
+			// Comparing whole messages is slow, so rule out most of them first.
+			return m.GetIndex() == want.GetIndex() && m.GetTerm() == want.GetTerm() && proto.Equal(m, want)
+		})
 		to.raft.mu.Unlock()
 		from.raft.mu.Lock()
 		again := from.raft.unreachable[uint64(to.id)] > reported
