@@ -1,0 +1,60 @@
+package memnet
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/nettest"
+)
+
+func TestConnectionsConformToNetConn(t *testing.T) {
+	nettest.TestConn(t, func() (net.Conn, net.Conn, func(), error) {
+		client, server := newConnPair(netip.AddrPort{}, netip.AddrPort{})
+		stop := func() {
+			client.Close()
+			server.Close()
+		}
+		return client, server, stop, nil
+	})
+}
+
+func TestNetworkReturnsErrorsOfSocketsInVirtualTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		expect := func(what string, got, want error) {
+			t.Helper()
+			if !errors.Is(got, want) {
+				t.Fatalf("%s: got error %v, want %v", what, got, want)
+			}
+		}
+
+		var n Network
+		l, err := n.Listen("127.0.0.2:0")
+		expect("listen", err, nil)
+		addr := l.Addr().String()
+		_, err = n.Listen(addr)
+		expect("listen twice", err, syscall.EADDRINUSE)
+
+		c, err := n.Dial(t.Context(), addr)
+		expect("dial", err, nil)
+		c.SetDeadline(time.Now().Add(time.Hour))
+		_, err = c.Write(make([]byte, bufferSize+1))
+		expect("write to a peer that does not read", err, os.ErrDeadlineExceeded)
+
+		l.Close()
+		c.SetDeadline(time.Time{})
+		_, err = c.Write([]byte{0})
+		expect("write to a closed peer", err, syscall.EPIPE)
+		_, err = l.Accept()
+		expect("accept after Close", err, net.ErrClosed)
+		_, err = n.Dial(t.Context(), addr)
+		expect("dial after Close", err, syscall.ECONNREFUSED)
+		_, err = n.Listen(addr)
+		expect("listen after Close", err, nil)
+	})
+}
