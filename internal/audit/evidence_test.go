@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/testcert"
 )
 
 func must[T any](v T, err error) T {
@@ -66,33 +67,18 @@ func TestContradictsDetectsOnlyConflictingClaims(t *testing.T) {
 	}
 }
 
-// authority issues certificates.
-type authority struct {
-	cert *x509.Certificate
-	key  crypto.Signer
-}
-
 func newKey() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
 
-// newAuthority returns a certificate authority, which is a root if parent is nil.
-func newAuthority(name string, parent *authority) *authority {
-	a := &authority{&x509.Certificate{IsCA: true, BasicConstraintsValid: true, NotAfter: time.Now().Add(time.Hour)}, newKey()}
-	if a.cert.Subject.CommonName = name; parent == nil {
-		parent = a
+func issue(ca *testcert.Authority, key crypto.Signer, usage x509.ExtKeyUsage, hosts ...string) *tls.Certificate {
+	return new(ca.IssueRequest(testcert.Request{Hosts: hosts, Usages: []x509.ExtKeyUsage{usage}, Key: key}))
+}
+
+func rosterOf(ca *testcert.Authority) *Roster {
+	return &Roster{
+		Cluster: 7,
+		Roots:   ca.Pool(),
+		URLs:    map[fabric.MemberID][]string{1: {"https://a.example:2380"}, 2: {"https://b.example:2380"}},
 	}
-	a.cert = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, a.cert, parent.cert, a.key.Public(), parent.key))))
-	return a
-}
-
-func (a *authority) issue(key crypto.Signer, usage x509.ExtKeyUsage, hosts ...string) *tls.Certificate {
-	c := &x509.Certificate{DNSNames: hosts, NotAfter: a.cert.NotAfter, ExtKeyUsage: []x509.ExtKeyUsage{usage}}
-	return &tls.Certificate{Certificate: [][]byte{must(x509.CreateCertificate(rand.Reader, c, a.cert, key.Public(), a.key)), a.cert.Raw}, PrivateKey: key}
-}
-
-func (a *authority) roster() *Roster {
-	r := &Roster{Cluster: 7, Roots: x509.NewCertPool(), URLs: map[fabric.MemberID][]string{1: {"https://a.example:2380"}, 2: {"https://b.example:2380"}}}
-	r.Roots.AddCert(a.cert)
-	return r
 }
 
 func verdictOn(file []byte, r *Roster) string {
@@ -111,8 +97,8 @@ func verdictOn(file []byte, r *Roster) string {
 
 func TestKeyIsAttributedToMemberOnlyIfCertificateMatchesNoOtherMember(t *testing.T) {
 	const server = x509.ExtKeyUsageServerAuth
-	ca := newAuthority("root", nil)
-	own := ca.issue(newKey(), server, "a.example")
+	ca := testcert.NewAuthority("root")
+	own := issue(ca, newKey(), server, "a.example")
 	for _, c := range []struct {
 		name   string
 		cert   *tls.Certificate
@@ -120,23 +106,23 @@ func TestKeyIsAttributedToMemberOnlyIfCertificateMatchesNoOtherMember(t *testing
 		want   string
 	}{
 		{"ECDSA", own, nil, "proven"},
-		{"RSA", ca.issue(must(rsa.GenerateKey(rand.Reader, 2048)), server, "a.example"), nil, "proven"},
-		{"Ed25519", ca.issue(ed25519.NewKeyFromSeed(make([]byte, 32)), server, "a.example"), nil, "proven"},
-		{"an intermediate authority", newAuthority("between", ca).issue(newKey(), server, "a.example"), nil, "proven"},
+		{"RSA", issue(ca, must(rsa.GenerateKey(rand.Reader, 2048)), server, "a.example"), nil, "proven"},
+		{"Ed25519", issue(ca, ed25519.NewKeyFromSeed(make([]byte, 32)), server, "a.example"), nil, "proven"},
+		{"an intermediate authority", issue(ca.Intermediate("between"), newKey(), server, "a.example"), nil, "proven"},
 		{"no TLS", nil, nil, "undecided"},
-		{"certificate shared by two members", ca.issue(newKey(), server, "a.example", "b.example"), nil, "undecided"},
-		{"a wildcard", ca.issue(newKey(), server, "*.example"), nil, "undecided"},
+		{"certificate shared by two members", issue(ca, newKey(), server, "a.example", "b.example"), nil, "undecided"},
+		{"a wildcard", issue(ca, newKey(), server, "*.example"), nil, "undecided"},
 		{"two members on one host", own, func(r *Roster) { r.URLs[2] = []string{"https://a.example:2381"} }, "undecided"},
-		{"expired", own, func(r *Roster) { r.At = time.Now().Add(2 * time.Hour) }, "undecided"},
+		{"expired", own, func(r *Roster) { r.At = own.Leaf.NotAfter.Add(time.Hour) }, "undecided"},
 		{"removed", own, func(r *Roster) { delete(r.URLs, 1) }, "undecided"},
 		{"no authority", own, func(r *Roster) { r.Roots = nil }, "undecided"},
 		{"another cluster", own, func(r *Roster) { r.Cluster++ }, "not"},
-		{"another member's certificate", ca.issue(newKey(), server, "b.example"), nil, "not"},
-		{"a client's certificate", ca.issue(newKey(), x509.ExtKeyUsageClientAuth, "a.example"), nil, "not"},
+		{"another member's certificate", issue(ca, newKey(), server, "b.example"), nil, "not"},
+		{"a client's certificate", issue(ca, newKey(), x509.ExtKeyUsageClientAuth, "a.example"), nil, "not"},
 		{"the certificate without its key", &tls.Certificate{Certificate: own.Certificate, PrivateKey: newKey()}, nil, "not"},
-		{"another authority", newAuthority("root", nil).issue(newKey(), server, "a.example"), nil, "not"},
+		{"another authority", issue(testcert.NewAuthority("root"), newKey(), server, "a.example"), nil, "not"},
 	} {
-		r := ca.roster()
+		r := rosterOf(ca)
 		if c.change != nil {
 			c.change(r)
 		}
@@ -147,8 +133,8 @@ func TestKeyIsAttributedToMemberOnlyIfCertificateMatchesNoOtherMember(t *testing
 }
 
 func TestAnyBitFlipInvalidatesEvidence(t *testing.T) {
-	ca := newAuthority("root", nil)
-	file, r := twoVotes(signerOf(1, 1, ca.issue(newKey(), x509.ExtKeyUsageServerAuth, "a.example"))).Bytes(), ca.roster()
+	ca := testcert.NewAuthority("root")
+	file, r := twoVotes(signerOf(1, 1, issue(ca, newKey(), x509.ExtKeyUsageServerAuth, "a.example"))).Bytes(), rosterOf(ca)
 	for i := range 8 * len(file) {
 		changed := slices.Clone(file)
 		if changed[i/8] ^= 1 << (i % 8); verdictOn(changed, r) != "not" || verdictOn(file[:i/8], r) != "not" {

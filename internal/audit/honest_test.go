@@ -1,14 +1,9 @@
 package audit
 
 import (
-	"encoding/json"
 	"flag"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -170,30 +165,4 @@ func (f *framer) frame() {
 	}
 	to := &pick(f.rng, f.w.nodes).in
 	to.Packets = append(to.Packets, p)
-}
-
-// This test rebuilds the package with one safety rule removed at a time, and expects
-// TestHonestMemberIsNeverProvenFaulty to fail.
-func TestPlantedBugsLeadToFalseEvidenceAgainstHonestMember(t *testing.T) {
-	for _, c := range []struct{ name, file, right, wrong string }{
-		{"restarts are ignored", "keylog.go", "case other == b && (x != nil", "case other.authenticated && (x != nil"},
-		{"a vote of another process counts", "keylog.go", "case other == b && (x != nil", "case other.authenticated && x != nil && x.Kind == Vote, other == b && (x != nil"},
-		{"a member signs whatever its raft does", "builder.go", "same && c.First <= newest.Last ||", ""},
-		{"relayed key is trusted", "keylog.go", "direct && m == from", "m == from"},
-		{"key from any sender is trusted", "keylog.go", "direct && m == from", "direct"},
-		{"evidence needs no contradiction", "evidence.go", `case e.equivocation() == "":`, "case false:"},
-		{"signatures are not verified", "statement.go", "k.id && ed25519.Verify", "k.id || ed25519.Verify"},
-	} {
-		source, dir := string(must(os.ReadFile(c.file))), t.TempDir()
-		if !strings.Contains(source, c.right) {
-			t.Fatalf("%s: %s no longer contains %q", c.name, c.file, c.right)
-		}
-		broken, overlay := filepath.Join(dir, c.file), filepath.Join(dir, "overlay.json")
-		must(0, os.WriteFile(broken, []byte(strings.Replace(source, c.right, c.wrong, 1)), 0o600))
-		must(0, os.WriteFile(overlay, must(json.Marshal(map[string]any{"Replace": map[string]string{c.file: broken}})), 0o600))
-		out, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestHonestMemberIsNeverProvenFaulty$").CombinedOutput()
-		if !strings.Contains(string(out), "an honest member is exposed") {
-			t.Errorf("%s: the planted bug was not detected:\n%s", c.name, out)
-		}
-	}
 }

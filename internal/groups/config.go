@@ -34,37 +34,10 @@ type Config struct {
 	SnapshotRate int
 	// MaxSnapshots limits the snapshots that the host sends at the same time. The default is 2.
 	MaxSnapshots int
-	// Bug plants a bug, so that the simulator can show that its checkers work.
-	Bug Bug
 }
 
 // DefaultHeartbeat is the default of Config.Heartbeat.
 const DefaultHeartbeat = 100 * time.Millisecond
-
-// A Bug is a deliberate fault in the core. The zero value is the correct core.
-type Bug uint8
-
-// The bugs that can be planted.
-const (
-	// BugEarlyMessages sends votes and acknowledgements before they are stored.
-	BugEarlyMessages Bug = 1 + iota
-	// BugNoDeduplication appends a proposal each time that it is sent.
-	BugNoDeduplication
-	// BugEagerRetry proposes again in a new term without waiting for the outcome of the old one.
-	BugEagerRetry
-	// BugEarlySleep lets a leader sleep before its followers have confirmed the commit index.
-	BugEarlySleep
-	// BugNoSleep keeps leaders awake.
-	BugNoSleep
-	// BugNoStatusResend sends each election status only once.
-	BugNoStatusResend
-	// BugNoNominee lets every replica without a leader campaign.
-	BugNoNominee
-	// BugFixedTimeouts does not extend the timeouts of elections for slow batches.
-	BugFixedTimeouts
-	// BugEmptyVoter lets a learner become a voter before it has a log.
-	BugEmptyVoter
-)
 
 const (
 	// frameTarget is the size at which a frame is closed. A larger message has a frame of its own.

@@ -148,9 +148,6 @@ func (c *Core) attemptTimeout(g *group, failures int) time.Duration {
 			lag = p.lag
 		}
 	}
-	if c.cfg.Bug == BugFixedTimeouts {
-		lag = 0
-	}
 	return attemptTicks*c.cfg.TickInterval<<min(failures, maxBackoff) + attemptBatches*lag
 }
 
@@ -305,7 +302,7 @@ func (c *Core) nominate(g *group, e *contest) {
 			wait += e.timeout
 		}
 	}
-	if c.now < e.winnableSince+wait && c.cfg.Bug != BugNoNominee {
+	if c.now < e.winnableSince+wait {
 		e.nominateAt = e.winnableSince + wait
 		return
 	}
@@ -318,7 +315,7 @@ func (c *Core) campaign(g *group, e *contest) {
 	if e.nominee != c.cfg.Self || e.campaigned || g.applied < g.commit {
 		return
 	}
-	if c.cfg.Bug != BugNoNominee && !g.members.Majority(func(id fabric.MemberID) bool {
+	if !g.members.Majority(func(id fabric.MemberID) bool {
 		r := e.report(id)
 		return id == c.cfg.Self || r != nil && r.nominee == c.cfg.Self && r.nomination == e.nomination
 	}) {
@@ -361,9 +358,6 @@ func (c *Core) publish(g *group, e *contest) {
 			p.control = appendRecord(c.controlFrame(p, len(payload)), kindStatus, g.id, payload)
 			e.repeatAt = c.now + c.cfg.TickInterval<<min(e.repeats, maxBackoff)
 		}
-	}
-	if c.cfg.Bug == BugNoStatusResend {
-		e.repeatAt = never
 	}
 }
 

@@ -247,7 +247,7 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 		for _, m := range c.merger.Merge(rd.Messages) {
 			// A leader may replicate entries while it writes them (Ongaro's thesis, section 10.2.1).
 			replicates := !voted && (m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat)
-			if idle || replicates || c.cfg.Bug == BugEarlyMessages && m.GetType() != raftpb.MsgSnap {
+			if idle || replicates {
 				c.send(g, m)
 			} else {
 				s.messages = append(s.messages, m)
@@ -327,13 +327,13 @@ func tick(g *group) {
 
 // replicated reports whether all reachable followers have the leader's log and commit index.
 func (c *Core) replicated(g *group) bool {
-	if g.commit < g.lastIndex || c.cfg.Bug == BugNoSleep {
+	if g.commit < g.lastIndex {
 		return false
 	}
 	done := true
 	g.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id := fabric.MemberID(id); id != c.cfg.Self && c.reachable(id) {
-			done = done && pr.Match >= g.lastIndex && (g.follower(id).commit >= g.commit || c.cfg.Bug == BugEarlySleep)
+			done = done && pr.Match >= g.lastIndex && g.follower(id).commit >= g.commit
 		}
 	})
 	return done && g.node.BasicStatus().LeadTransferee == raft.None

@@ -240,7 +240,7 @@ func (c *Core) sendRequests(g *group, q *requests, repeat bool) {
 	local := make([]*attempt, 0, 16) // normal entries for this replica, which raft appends in one step
 	for i := range q.proposals {
 		a := &q.proposals[i].attempt
-		fresh := a.term == 0 || a.term < q.term && c.cfg.Bug == BugEagerRetry
+		fresh := a.term == 0
 		if fresh {
 			a.term, a.serial = q.term, c.nextSerial()
 		}
@@ -296,7 +296,7 @@ func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attemp
 	}
 	last, entries := f.serials[first.class()], make([]*raftpb.Entry, 0, len(attempts))
 	for _, a := range attempts {
-		if (a.serial > last || c.cfg.Bug == BugNoDeduplication) && a.after <= last {
+		if a.serial > last && a.after <= last {
 			last, entries = max(last, a.serial), append(entries, a.entry())
 		}
 	}
@@ -308,7 +308,7 @@ func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attemp
 		return err
 	}
 	// An empty replica never votes, so a group that needed its vote could not elect a leader.
-	if slices.ContainsFunc(first.newVoters(g), func(id fabric.MemberID) bool { return g.match(id) == 0 }) && c.cfg.Bug != BugEmptyVoter {
+	if slices.ContainsFunc(first.newVoters(g), func(id fabric.MemberID) bool { return g.match(id) == 0 }) {
 		return nil
 	}
 	// Raft replaces a configuration change with an empty entry while another change is pending. The

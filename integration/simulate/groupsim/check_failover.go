@@ -73,7 +73,7 @@ func (c *cluster) checkFailover() {
 	if late >= 0 {
 		c.fail(checkLive, c.groups[late], "there was no new leader %v after the failure", failoverBound)
 	}
-	if c.cfg.plant == favorHost {
+	if c.cfg.bug == favorHost {
 		for _, g := range orphans {
 			if r := g.replicas[second.id]; r != nil {
 				c.transfer(r, r)

@@ -22,7 +22,7 @@ func (c *cluster) checkQuiescence() {
 		for _, h := range c.hosts {
 			h.frames = 0
 		}
-		if c.cfg.plant == keepBusy {
+		if c.cfg.bug == keepBusy {
 			c.read(c.anyReplica(c.groups[0]), requestTimeout)
 		}
 		c.net.Advance(quietWindow)

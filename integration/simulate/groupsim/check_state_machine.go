@@ -14,7 +14,7 @@ type commit struct {
 func (c *cluster) checkStateMachine(r *replica, term uint64) {
 	g := r.g
 	if r.applied == g.commitIndex()+1 {
-		if c.cfg.plant != splitBrain { // That bug is meant for checkElectionSafety.
+		if c.cfg.bug != splitBrain { // That bug is meant for checkElectionSafety.
 			c.checkDurability(g, r.applied, term)
 		}
 		g.committed = append(g.committed, commit{term, r.state, r.term})

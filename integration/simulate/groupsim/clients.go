@@ -50,7 +50,7 @@ func (c *cluster) propose(r *replica, timeout time.Duration) *request {
 func (c *cluster) read(r *replica, timeout time.Duration) *request {
 	h := r.host
 	return c.submit(r, "read", func(q *request, data []byte) error {
-		if c.cfg.plant == readLocally {
+		if c.cfg.bug == readLocally {
 			c.checkRead(r, q, r.applied)
 			return nil
 		}

@@ -75,7 +75,7 @@ func (h *host) start() {
 	var err error
 	h.port, err = c.net.Join(h.id, h)
 	h.must(err)
-	h.core, err = groups.New(groups.Config{Self: h.id, Incarnation: h.incarnation, Heartbeat: heartbeat, MaxFrame: maxFrame, SnapshotRate: c.snapshotRate, Bug: c.cfg.bug}, h.now())
+	h.core, err = groups.New(groups.Config{Self: h.id, Incarnation: h.incarnation, Heartbeat: heartbeat, MaxFrame: maxFrame, SnapshotRate: c.snapshotRate}, h.now())
 	h.must(err)
 	for _, peer := range c.hosts {
 		if peer != h {

@@ -69,7 +69,7 @@ func (r *replica) Snapshot() (*raftpb.Snapshot, error) {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable // a newer snapshot is stored but not yet applied
 	}
 	s := r.state
-	if r.host.c.cfg.plant == alterSnapshot {
+	if r.host.c.cfg.bug == alterSnapshot {
 		s.digest++
 	}
 	return newSnapshot(r.applied, term, r.conf, s), nil
@@ -98,7 +98,7 @@ func (r *replica) crash(loseCommit bool) {
 		r.hard = &raftpb.HardState{Term: r.hard.Term, Vote: r.hard.Vote, Commit: new(r.syncedCommit)}
 	}
 	r.syncedCommit = r.hard.GetCommit()
-	if c.cfg.plant == forgetEntries {
+	if c.cfg.bug == forgetEntries {
 		if last, err := r.Entries(r.syncedCommit, r.syncedCommit+1, math.MaxUint64); err == nil {
 			r.must(r.Append(last)) // truncates the log
 		}
@@ -132,7 +132,7 @@ func (r *replica) store(rd *raft.Ready) {
 		r.must(r.ApplySnapshot(rd.Snapshot))
 	}
 	entries := rd.Entries
-	if c.cfg.plant == alterEntry && r.host.id == 1 && len(entries) == 1 {
+	if c.cfg.bug == alterEntry && r.host.id == 1 && len(entries) == 1 {
 		entries = []*raftpb.Entry{{Index: entries[0].Index, Term: entries[0].Term}}
 	}
 	r.must(r.Append(entries))

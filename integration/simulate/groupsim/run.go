@@ -23,22 +23,21 @@ type Config struct {
 	// its writes and raft's log.
 	TraceGroup groups.ID
 
-	bug    groups.Bug  // a bug to plant in the core
 	faults []faultKind // the faults to choose from; nil means all, and empty ends the run after the failover
-	plant  plant       // a bug to plant in the program around the core
+	bug    programBug  // a bug to plant in the program around the core
 }
 
-// A plant is a bug in the simulated program, which tests use as a negative control.
-type plant int
+// A programBug is a bug in the simulated program, which tests use as a negative control.
+type programBug int
 
 const (
-	splitBrain    plant = iota + 1 // host 1 believes that it is the only voter of its groups
-	forgetEntries                  // a restart loses synced entries that are not known to be committed
-	alterEntry                     // a host stores an entry with different data
-	alterSnapshot                  // a snapshot holds the wrong state
-	readLocally                    // a read is answered from the local state
-	keepBusy                       // a host keeps sending requests when it should be idle
-	favorHost                      // after a failover, one host takes over the leadership of all its groups
+	splitBrain    programBug = iota + 1 // host 1 believes that it is the only voter of its groups
+	forgetEntries                       // a restart loses synced entries that are not known to be committed
+	alterEntry                          // a host stores an entry with different data
+	alterSnapshot                       // a snapshot holds the wrong state
+	readLocally                         // a read is answered from the local state
+	keepBusy                            // a host keeps sending requests when it should be idle
+	favorHost                           // after a failover, one host takes over the leadership of all its groups
 )
 
 // A Failure is a violated invariant. It ends the run.

@@ -1,0 +1,161 @@
+package groupsim
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/raftdv/dv/internal/plant"
+)
+
+// coreDir contains the source of the core.
+const coreDir = "../../../internal/groups/"
+
+// A plantedBug is a negative control for one checker.
+type plantedBug struct {
+	name  string
+	check string // the checker that must report the bug
+	// cfg configures the first run of the search. The search for a rare bug begins at a seed that is
+	// known to show it.
+	cfg Config
+	// edits plant the bug in the core. They are nil if cfg plants it in the simulated program.
+	edits []plant.Edit
+}
+
+var plantedBugs = []plantedBug{
+	{
+		name:  "the replicas disagree about the voters",
+		check: checkElection,
+		cfg:   Config{bug: splitBrain},
+	},
+	{
+		name:  "a restart forgets entries",
+		check: checkComplete,
+		cfg:   Config{bug: forgetEntries, faults: only("power loss")},
+	},
+	{
+		name:  "a host stores a different entry",
+		check: checkLog,
+		cfg:   Config{bug: alterEntry},
+	},
+	{
+		name:  "a snapshot has the wrong state",
+		check: checkState,
+		cfg:   Config{bug: alterSnapshot},
+	},
+	{
+		name:  "reads use the local state",
+		check: checkReads,
+		cfg:   Config{bug: readLocally},
+	},
+	{
+		name:  "a host keeps reading",
+		check: checkQuiet,
+		cfg:   Config{bug: keepBusy},
+	},
+	{
+		name:  "one host takes all groups",
+		check: checkSpread,
+		cfg:   Config{bug: favorHost, faults: only()},
+	},
+	{
+		name:  "messages are sent before the write",
+		check: checkDurable,
+		edits: []plant.Edit{{
+			File: coreDir + "group.go",
+			Old:  "if idle || replicates {",
+			New:  "if idle || replicates || m.GetType() != raftpb.MsgSnap {",
+		}},
+	},
+	{
+		name:  "the leader appends repeated proposals",
+		check: checkAtMostOnce,
+		edits: []plant.Edit{{
+			File: coreDir + "request.go",
+			Old:  "a.serial > last && a.after <= last",
+			New:  "a.after <= last",
+		}},
+	},
+	{
+		name:  "a proposal is retried too early",
+		check: checkAtMostOnce,
+		edits: []plant.Edit{{
+			File: coreDir + "request.go",
+			Old:  "fresh := a.term == 0",
+			New:  "fresh := a.term == 0 || a.term < q.term",
+		}},
+	},
+	{
+		name:  "the leader sleeps too early",
+		check: checkLive,
+		edits: []plant.Edit{{
+			File: coreDir + "group.go",
+			Old:  "pr.Match >= g.lastIndex && g.follower(id).commit >= g.commit",
+			New:  "pr.Match >= g.lastIndex",
+		}},
+	},
+	{
+		name:  "a status is sent only once",
+		check: checkLive,
+		cfg:   Config{faults: only("frame loss everywhere", "exit")},
+		edits: []plant.Edit{{
+			File: coreDir + "election.go",
+			Old:  "e.repeatAt = c.now + c.cfg.TickInterval<<min(e.repeats, maxBackoff)",
+			New:  "e.repeatAt = never",
+		}},
+	},
+	{
+		name:  "timeouts ignore slow disks",
+		check: checkLive,
+		cfg:   Config{Seed: 40, faults: only("overloaded disks everywhere", "exit")},
+		edits: []plant.Edit{{
+			File: coreDir + "election.go",
+			Old:  "attemptBatches*lag",
+			New:  "0*lag",
+		}},
+	},
+	{
+		name:  "an empty learner is promoted",
+		check: checkLive,
+		edits: []plant.Edit{{
+			File: coreDir + "request.go",
+			Old:  "return g.match(id) == 0",
+			New:  "return false",
+		}},
+	},
+	{
+		name:  "leaders never sleep",
+		check: checkQuiet,
+		edits: []plant.Edit{{
+			File: coreDir + "group.go",
+			Old:  "done := true",
+			New:  "done := false",
+		}},
+	},
+	{
+		name:  "every replica campaigns",
+		check: checkRounds,
+		cfg:   Config{faults: only()},
+		edits: []plant.Edit{{
+			File: coreDir + "election.go",
+			Old:  "if c.now < e.winnableSince+wait {",
+			New:  "if false {",
+		}, {
+			File: coreDir + "election.go",
+			Old:  "return id == c.cfg.Self || r != nil && r.nominee",
+			New:  "return true || r != nil && r.nominee",
+		}},
+	},
+}
+
+// only returns the named kinds of faults.
+func only(names ...string) []faultKind {
+	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool { return !slices.Contains(names, k.name) })
+}
+
+// The search for the bugs is a long test. This test notices at once when the core has changed so
+// that a bug can no longer be planted.
+func TestPlantedBugsMatchSource(t *testing.T) {
+	for _, bug := range plantedBugs {
+		plant.Overlay(t, bug.edits...)
+	}
+}
