@@ -1,7 +1,7 @@
 version: "2"
 
 run:
-  build-tags: [long]
+  build-tags: [e2e, long]
 
 linters:
   default: standard # errcheck, govet, ineffassign, staticcheck, unused

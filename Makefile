@@ -22,10 +22,11 @@ MODFILE := -modfile=.build/go.mod
 # Tools are pinned in their own modules, which keeps their dependencies out of go.mod.
 GOTESTSUM := go tool -modfile=$(CURDIR)/internal/tools/go.mod gotestsum
 LINT      := go tool -modfile=$(CURDIR)/internal/tools/lint/go.mod golangci-lint
+LINT_PATH := go tool -n -modfile=$(CURDIR)/internal/tools/lint/go.mod golangci-lint
 LICENSES  := go tool -modfile=$(CURDIR)/internal/tools/licenses/go.mod go-licenses
 
 .PHONY: help build lab stock etcdctl etcdutl demo clean
-.PHONY: test check test-long test-rdma test-kubernetes package-test etcd-suites-smoke robustness
+.PHONY: test test-e2e check test-long test-rdma test-kubernetes package-test etcd-suites-smoke robustness
 .PHONY: install uninstall notices dist
 
 ##@ Build and run
@@ -69,27 +70,36 @@ demo: build stock ## Compare a leader failover with stock etcd (DEMO=--help for 
 clean: ## Remove bin and .build
 	rm -rf bin .build
 
-##@ Test (test and test-long accept PKG=./dir RUN=regexp TESTFLAGS=...)
+##@ Test (test, test-e2e and test-long accept PKG=./dir RUN=regexp TESTFLAGS=...)
 
 TEST_ARGS = $(if $(RUN),-run '$(value RUN)') $(TESTFLAGS)
 
-test: ## Run the tests of both modules with the race detector
+test: ## Run the fast tests, which need neither root nor an idle machine
 	@$(PATCH)
 	@$(GOTESTSUM) --jsonfile .build/test.json --raw-command -- .ci/test short '$(PKG)' $(TEST_ARGS)
 
+test-e2e: ## Run the tests with real processes, some of which need root
+	@$(PATCH)
+	@$(GOTESTSUM) --jsonfile .build/test-e2e.json --raw-command -- .ci/test e2e '$(PKG)' $(TEST_ARGS)
+
 # Packages that must also compile on the systems in CROSS, for example CROSS='darwin windows'.
 PORTABLE := ./fabric/... ./barrier ./ordered ./internal/transport/... ./raftdv/... ./cmd/raftdv
+# Packages with files that have the build tag patched.
+PATCHED  := ./cmd/etcd-dv ./internal/patch/...
 MODULES  := . integration integration/packaging/manifests
 
 check: ## Run the linters and check generated code and repository rules
 	go test -count=1 ./internal/archtest
 	for module in $(MODULES); do (cd $$module && go mod tidy -diff && $(LINT) run); done
-	for tag in byzantine unbound; do go vet -tags $$tag ./raftdv/etcdhook ./internal/transport/auditor; done
+	$(PATCH)
+	lint=$$($(LINT_PATH)) && GOFLAGS="$$(go env GOFLAGS) $(MODFILE)" $$lint run --build-tags patched $(PATCHED)
+	go vet -tags byzantine ./raftdv/etcdhook ./internal/transport/auditor
 	for os in $(CROSS); do GOOS=$$os go vet $(PORTABLE); done
 	go generate ./...
 	git diff --exit-code -- '*.pb.go'
 
 test-long: ## Run the slow tests, many of which need root
+	@$(PATCH)
 	@.ci/test long '$(PKG)' $(TEST_ARGS)
 
 test-rdma: ## Run the RDMA tests in a virtual machine; needs Debian 12

@@ -1,10 +1,14 @@
+//go:build e2e
+
 package clients
 
 import (
 	"context"
 	"errors"
 	"flag"
+	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +18,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -23,7 +28,6 @@ const (
 	size = 3
 	// testTimeout bounds a test, not counting the build.
 	testTimeout = 2 * time.Minute
-	pollEvery   = 20 * time.Millisecond
 )
 
 // A testCluster is a cluster and the test that it belongs to.
@@ -115,23 +119,24 @@ func (c *testCluster) isolate(m *cluster.Member, cut bool) {
 	c.net.Set(shape, netns.Around(slices.Index(c.Members(), m), size)...)
 }
 
+// countInLog returns how often text occurs in the member's log.
+func (c *testCluster) countInLog(m *cluster.Member, text string) int {
+	c.t.Helper()
+	log, err := os.ReadFile(m.LogPath())
+	c.check(err)
+	return strings.Count(string(log), text)
+}
+
 // await polls until done returns true. Each call has a short deadline of its own.
 func (c *testCluster) await(what string, done func(ctx context.Context) bool) {
 	c.t.Helper()
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
-	for {
+	succeeded := poll.Within(testTimeout, func() bool {
 		ctx, cancel := context.WithTimeout(c.ctx, time.Second)
-		ok := done(ctx)
-		cancel()
-		if ok {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-c.ctx.Done():
-			c.t.Fatalf("timed out waiting for %s", what)
-		}
+		defer cancel()
+		return done(ctx)
+	})
+	if !succeeded {
+		c.t.Fatalf("timed out waiting for %s", what)
 	}
 }
 

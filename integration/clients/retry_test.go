@@ -1,3 +1,5 @@
+//go:build e2e
+
 package clients
 
 import (
@@ -69,15 +71,15 @@ func (c *testCluster) expectWrittenOnce(cli *clientv3.Client, prefix string, n i
 	}
 }
 
-// expectRetries checks that m has retried a proposal for the given reason.
-func (c *testCluster) expectRetries(m *cluster.Member, reason string) {
-	c.t.Helper()
+// retried reports whether m has retried a proposal for the given reason.
+func (c *testCluster) retried(m *cluster.Member, reason string) bool {
 	for line := range strings.Lines(c.metrics(c.ctx, m)) {
-		if strings.HasPrefix(line, "raftdv_proposal_retries_total") && strings.Contains(line, reason) && !strings.HasSuffix(line, " 0\n") {
-			return
+		counter := strings.HasPrefix(line, "raftdv_proposal_retries_total") && strings.Contains(line, reason)
+		if counter && !strings.HasSuffix(line, " 0\n") {
+			return true
 		}
 	}
-	c.t.Errorf("%s reports no retry with the reason %s", m.Name, reason)
+	return false
 }
 
 // TestRequestsInFlightSucceedWhenLeaderHangs sends one request of each type while the leader is paused.
@@ -122,7 +124,9 @@ func TestRequestsInFlightSucceedWhenLeaderHangs(t *testing.T) {
 	c.check(leader.Resume())
 	atLeader.wg.Wait()
 	c.expectWrittenOnce(old, "k/", 5)
-	c.expectRetries(followers[0], "term_ended")
+	if !c.retried(followers[0], "term_ended") {
+		t.Errorf("%s reports no retry after the end of a term", followers[0].Name)
+	}
 }
 
 // The test transfers leadership to a paused member. Raft drops all proposals until it aborts the
@@ -140,20 +144,27 @@ func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 	var move sync.WaitGroup
 	defer move.Wait()
 	defer cancel()
-	// MoveLeader blocks until it is canceled, because the transfer cannot complete.
-	move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) })
 
-	// Keep writing until the transfer has delayed a write.
-	n := 0
-	for slowest := time.Duration(0); slowest < 500*time.Millisecond && !t.Failed(); n += 2 {
-		r, began := &requests{c: c}, time.Now()
-		r.put(atLeader, fmt.Sprint("k/", n))
-		r.put(atFollower, fmt.Sprint("k/", n+1))
+	// The duration of a write does not show whether raft dropped it, so the test asks the members. A
+	// write misses the transfer only if this process stalls for an election timeout.
+	written := 0
+	for !c.retried(leader, "dropped") || !c.retried(followers[0], "dropped") {
+		const started = "transfer leadership to"
+		before := c.countInLog(leader, started)
+		// MoveLeader blocks until it is canceled, because the transfer cannot complete.
+		move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) })
+		c.await("the transfer", func(context.Context) bool { return c.countInLog(leader, started) > before })
+
+		r := &requests{c: c}
+		r.put(atLeader, fmt.Sprint("k/", written))
+		r.put(atFollower, fmt.Sprint("k/", written+1))
 		r.wg.Wait()
-		slowest = time.Since(began)
+		if t.Failed() {
+			return
+		}
+		written += 2
 	}
-	c.expectWrittenOnce(atLeader, "k/", n)
-	c.expectRetries(followers[0], "dropped")
+	c.expectWrittenOnce(atLeader, "k/", written)
 }
 
 // TestRetriedMembershipChangeRepeatsQuorumCheck requests membership changes while the leader hangs, so that

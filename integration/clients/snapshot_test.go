@@ -1,9 +1,9 @@
+//go:build e2e
+
 package clients
 
 import (
-	"bytes"
 	"context"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -65,11 +65,7 @@ func TestMemberSurvivesPermissionChecksWhileItAppliesASnapshot(t *testing.T) {
 			readers.Go(func() { _, _ = reader.Get(reading, "other", clientv3.WithSerializable()) })
 		}
 	})
-	logged := func(text string) bool {
-		log, err := os.ReadFile(behind.LogPath())
-		c.check(err)
-		return bytes.Contains(log, []byte(text))
-	}
+	logged := func(text string) bool { return c.countInLog(behind, text) > 0 }
 	c.await("the snapshot", func(context.Context) bool { return logged(`"applied snapshot"`) || logged("\npanic: ") })
 	if logged("\npanic: ") {
 		t.Fatalf("the member panicked:\n%s", behind.LogTail())

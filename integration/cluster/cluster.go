@@ -140,7 +140,7 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	certs := c.tls
 	if certs != nil && place.Host != "" {
 		var err error
-		if certs, err = c.tls.issue(name+"-", net.ParseIP(place.Host)); err != nil {
+		if certs, err = issue(c.tls.issuer, filepath.Join(c.dir, "tls", name), net.ParseIP(place.Host)); err != nil {
 			return nil, fmt.Errorf("issue certificate for %s: %w", name, err)
 		}
 	}

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package cluster
 
 import (
@@ -26,6 +28,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
@@ -65,21 +68,14 @@ func newCluster(t *testing.T, cfg Config) *Cluster {
 
 func put(t *testing.T, cli *clientv3.Client, key string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for {
+	poll.NoError(t, "a put of "+key+" succeeds", func() error {
 		// Each attempt has its own timeout, because a put that was forwarded to a dead leader never
 		// completes.
-		try, stop := context.WithTimeout(ctx, time.Second)
-		_, err := cli.Put(try, key, key)
-		stop()
-		if err == nil {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("put %s: %v", key, err)
-		}
-	}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := cli.Put(ctx, key, key)
+		return err
+	})
 }
 
 func count(t *testing.T, m *Member) int64 {
@@ -345,7 +341,7 @@ func TestMembersExitWithParent(t *testing.T) {
 		t.Fatal(err)
 	}
 	var pid int
-	waitFor(t, "a member to start", func() bool {
+	poll.Until(t, "a member has started", func() bool {
 		text, _ := os.ReadFile(pidFile)
 		pid, _ = strconv.Atoi(string(text))
 		return pid != 0
@@ -355,7 +351,7 @@ func TestMembersExitWithParent(t *testing.T) {
 	}
 	cmd.Process.Signal(syscall.SIGKILL)
 	cmd.Wait()
-	waitFor(t, "the member to exit", func() bool { return exited(pid) })
+	poll.Until(t, "the member has exited", func() bool { return exited(pid) })
 }
 
 // parent runs when parentEnv is set. It starts a cluster, writes the member's pid to a file, and
@@ -372,18 +368,6 @@ func parent(bin string) {
 		panic(err)
 	}
 	<-make(chan struct{})
-}
-
-// waitFor polls cond and fails the test if it is not true within a minute.
-func waitFor(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for !cond() {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-		time.Sleep(probeEvery)
-	}
 }
 
 // A running cluster must stay available while its members move from http to https peer URLs one at
@@ -420,7 +404,7 @@ func TestRollingMigrationToPeerTLS(t *testing.T) {
 	}
 	for _, m := range c.Members() {
 		var s raftdv.State
-		waitFor(t, m.Name+" to reach all peers over udp with TLS", func() bool {
+		poll.Until(t, m.Name+" reaches all peers over udp with TLS", func() bool {
 			s = transportOf(t, m)
 			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return p.Route != raftdv.FabricUDP || !p.TLS })
 		})

@@ -1,3 +1,5 @@
+//go:build long
+
 package commands
 
 import (
@@ -8,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -20,24 +21,11 @@ import (
 )
 
 const (
-	root = "../.."
 	// commandTimeout bounds the run time of one command.
 	commandTimeout = 5 * time.Minute
 	// cleanupTimeout is the time that a command gets to clean up after it has timed out.
 	cleanupTimeout = 30 * time.Second
 )
-
-// If long is true, only the commands that are slow or need root are tested. Otherwise only the
-// remaining commands are. The build tag "long" sets it.
-var long bool
-
-// pages lists the documents whose commands are tested. The decision records are left out because
-// their commands are historical. A command that appears on several pages runs only with the first,
-// so pages on which one command uses the output of another must come first.
-var pages = []string{
-	"docs/research/simulator.md", "docs/research/storm.md", "docs/library/multiraft.md", "docs/library/ordered.md", "README.md", "CONTRIBUTING.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/disks.md", "docs/operators/performance.md",
-	"docs/operators/audit.md", "docs/operators/revisions.md", "docs/research/jepsen.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/operators/rdma.md", "docs/research/elections.md", "docs/research/time-triggered.md", "docs/research/coordination.md", "docs/contributing/invariants.md", "docs/operators/status.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md",
-}
 
 // A runner runs documented commands against freshly built binaries.
 type runner struct {
@@ -124,28 +112,15 @@ func (r *runner) run(c command, until string) error {
 	return nil
 }
 
-// check runs a documented command with a minimal workload, or verifies that CI already runs it.
+// check runs a documented command with a minimal workload, unless CI runs it elsewhere.
 func (r *runner) check(c command) error {
-	switch s := sizeOf(c); {
-	case s == nil:
-		return fmt.Errorf("no test runs %s: add an entry to sizes_test.go", c)
-	case s.by != "":
-		return errors.Join(checkRunByCI(s.by), checkSelectsTests(c))
-	default:
+	if err := checkCovered(c); err != nil {
+		return err
+	}
+	if s := sizeOf(c); s.by == "" {
 		return r.run(c.with(s.add), s.until)
 	}
-}
-
-// targets returns a command for each target that make help lists.
-func targets(t *testing.T) (all []command) {
-	out, err := exec.CommandContext(t.Context(), "make", "-C", root, "help").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range regexp.MustCompile(`(?m)^  (make \S+)`).FindAllStringSubmatch(string(out), -1) {
-		all = append(all, parse(m[1]))
-	}
-	return all
+	return nil
 }
 
 // This test runs each documented command once. Commands on the same page run in order, and pages
@@ -153,23 +128,15 @@ func targets(t *testing.T) (all []command) {
 func TestDocumentedCommandsSucceed(t *testing.T) {
 	r := newRunner(t)
 	r.startCluster(t)
-	all := map[string][]command{"make help": targets(t)}
-	for _, p := range pages {
-		text, err := os.ReadFile(filepath.Join(root, p))
-		if err != nil {
-			t.Fatal(err)
-		}
-		all[p] = extractCommands(string(text))
-	}
-	done, needed := map[string]bool{}, map[*size]bool{}
+	all := documentedCommands(t)
+	done := map[string]bool{}
 	for _, p := range append(pages, "make help") {
 		mine := slices.DeleteFunc(all[p], func(c command) bool {
 			s, text := sizeOf(c), c.String()
-			needed[s] = true
 			if s != nil {
 				text = c.with(s.add).String()
 			}
-			other := done[text] || s != nil && (s.long || s.root) != long
+			other := done[text]
 			done[text] = true
 			return other
 		})
@@ -186,11 +153,6 @@ func TestDocumentedCommandsSucceed(t *testing.T) {
 				})
 			}
 		})
-	}
-	for i := range sizes {
-		if !needed[&sizes[i]] {
-			t.Errorf("the documentation no longer shows %s: remove its entry from sizes_test.go", sizes[i].of)
-		}
 	}
 }
 

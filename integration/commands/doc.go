@@ -5,7 +5,7 @@
 // gives the arguments that reduce a command to its smallest size, or names the CI command that
 // already covers it. A command without an entry fails the test.
 //
-// Commands that are slow or need root run only with the build tag long:
+// make test checks only that every command has an entry. Running the commands is a long test:
 //
 //	make test-long PKG=./integration/commands
 package commands

@@ -18,8 +18,8 @@ type size struct {
 	add string
 	// until is the output after which to interrupt a command that runs until Ctrl-C.
 	until string
-	// long marks a command that is too slow for make test. root marks one that also needs root.
-	long, root bool
+	// root marks a command that needs root.
+	root bool
 	// by names a command in .ci/run or a GitHub workflow that already exercises the documented
 	// command. If this field is set, the test does not run the documented command again.
 	by string
@@ -30,21 +30,22 @@ const clientFlags = "--endpoints=$endpoints --cacert=$cacert --cert=$cert --key=
 
 var sizes = []size{
 	{of: "make help"},
-	{of: "make build VARIANT=verbs", long: true},
+	{of: "make build VARIANT=verbs"},
 	{of: "make build"},
 	{of: "make lab"},
 	{of: "make stock"},
-	{of: "make etcdctl", long: true},
-	{of: "make etcdutl", long: true},
-	{of: "make notices", add: "BIN=$other", long: true},
+	{of: "make etcdctl"},
+	{of: "make etcdutl"},
+	{of: "make notices", add: "BIN=$other"},
 	{of: "make install", add: "DESTDIR=$other"},
 	{of: "make uninstall", add: "DESTDIR=$other"},
 	{of: "make clean", add: "-C $other -f $root/Makefile"},
-	{of: "make demo DEMO=--sidecar", long: true},
+	{of: "make demo DEMO=--sidecar"},
 	{of: "make demo DEMO=--links", add: "DEMO+=--load=2s", root: true},
 	{of: "make demo", add: "DEMO+=--load=1s DEMO+=--deadline=2s"},
 	{of: "make check", by: "make check"},
 	{of: "make test", by: "make test"},
+	{of: "make test-e2e", by: "make test-e2e"},
 	{of: "make test-long PKG=./barrier", by: "make test-long PKG=./barrier"},
 	{of: "make test-long PKG=./ordered", by: "make test-long PKG=./ordered"},
 	{of: "make test-long PKG=./internal/election", by: "make test-long PKG=./internal/election"},
@@ -66,13 +67,13 @@ var sizes = []size{
 	{of: "go test ./ordered -run TestDeliveryTakesOneNetworkDelayIfIdleMembersPromiseNotToSend", by: "make test"},
 	{of: "go test ./ordered -run TestPromiseNotToSendShortensPauseWhenIdleMemberFails", by: "make test"},
 	{of: "go test -kills", add: "-kills=10"},
-	{of: "go test -bench Growth", add: "-bench=Growth/ethernet/3$ -o=$other/", long: true},
-	{of: "go test -bench", add: "-benchtime=1x -count=1 -o=$other/ -outputdir=$other", long: true},
+	{of: "go test -bench Growth", add: "-bench=Growth/ethernet/3$ -o=$other/"},
+	{of: "go test -bench", add: "-benchtime=1x -count=1 -o=$other/ -outputdir=$other"},
 
 	{of: "raftdv doctor --require=verbs", add: "--require=stream"},
 	{of: "raftdv doctor --disk=.", add: "--disk=$other"},
 	{of: "raftdv doctor"},
-	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until", long: true}, // works without libibverbs too
+	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until"}, // works without libibverbs too
 	{of: "raftdv-lab demo --stay", add: "--load=1s --stock=", until: "stays up until"},
 	{of: "raftdv status --watch", add: clientFlags, until: "liveness"},
 	{of: "raftdv status", add: clientFlags},
@@ -89,7 +90,7 @@ var sizes = []size{
 	// an earlier raftdv-lab attack command writes these files
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"},
 	{of: "raftdv evidence", add: clientFlags},
-	{of: "raftdv revision", by: "make test"}, // integration/etcddv runs it on clusters that have a history
+	{of: "raftdv revision", by: "make test-e2e"}, // integration/etcddv runs it on clusters that have a history
 	{of: "raftdv elections", add: clientFlags},
 	// an earlier raftdv-lab sim command writes this file
 	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"},
@@ -105,21 +106,21 @@ var sizes = []size{
 
 	{of: "raftdv-lab bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
 	{of: "raftdv-lab bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
-	{of: "raftdv-lab bench groups", add: "--groups=9 --idle-groups=30 --busy-groups=3 --trials=1 --idle-trials=1 --duration=300ms --assert=false", long: true},
+	{of: "raftdv-lab bench groups", add: "--groups=9 --idle-groups=30 --busy-groups=3 --trials=1 --idle-trials=1 --duration=300ms --assert=false"},
 	{of: "raftdv-lab bench ordered", add: "--message=1 --state=64 --batches=20 --trials=1 --assert=false", root: true},
 	{of: "raftdv-lab bench --help"},
 	{of: "raftdv-lab bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},
-	{of: "raftdv-lab bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1", long: true},
+	{of: "raftdv-lab bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1"},
 	{of: "raftdv-lab bench disk", add: "--load=clients-1 --modes=default --turns=1 --duration=500ms --assert=false", root: true},
 	{of: "raftdv-lab bench latency", add: "--members=3 --rtt=2ms --pairs=1 --assert=false --results=", root: true},
-	{of: "raftdv-lab bench failover --sidecar", add: "--fault=kill --trials=1", long: true},
+	{of: "raftdv-lab bench failover --sidecar", add: "--fault=kill --trials=1"},
 	{of: "raftdv-lab bench quiet", add: "--duration=2s", root: true},
-	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1", long: true},
+	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1"},
 	{of: "raftdv-lab bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // with all faults
 	{of: "raftdv-lab bench failover", add: "--members=3 --trials=1 --deadline=2s --fault?=kill", root: true},
 	{of: "raftdv-lab bench partition", add: "--scenario?=followers --trials=1 --duration=2s", root: true},
 	{of: "raftdv-lab bench links", add: "--links=rate-10 --pairs=1 --duration=5s --assert=false --results=", root: true},
-	{of: "raftdv-lab bench join", add: "--trials=1 --size=4 --writers=1", long: true},
+	{of: "raftdv-lab bench join", add: "--trials=1 --size=4 --writers=1"},
 	{of: "raftdv-lab bench messages", add: "--members=3 --writers=1 --trials=1 --duration=1s", root: true},
 }
 

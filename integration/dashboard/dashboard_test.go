@@ -1,3 +1,5 @@
+//go:build e2e
+
 package dashboard
 
 import (
@@ -14,9 +16,8 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/internal/adminclient"
 	"github.com/raftdv/dv/internal/dashboard"
+	"github.com/raftdv/dv/internal/poll"
 )
-
-const waitTimeout = time.Minute
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -71,16 +72,19 @@ func get(t *testing.T, url string) *http.Response {
 // await polls the dashboard's JSON view of the cluster until the function is returns true for it.
 func await(t *testing.T, d *dashboard.Dashboard, what string, is func(*dashboard.View) bool) *dashboard.View {
 	t.Helper()
-	for tick, end := time.Tick(100*time.Millisecond), time.Now().Add(waitTimeout); ; <-tick {
-		v, resp := new(dashboard.View), get(t, d.URL()+"view?window=1m")
+	var v *dashboard.View
+	poll.NoError(t, "the view shows "+what, func() error {
+		resp := get(t, d.URL()+"view?window=1m")
+		defer resp.Body.Close()
+
+		v = new(dashboard.View)
 		check(t, json.NewDecoder(resp.Body).Decode(v))
-		if resp.Body.Close(); is(v) {
-			return v
+		if !is(v) {
+			return fmt.Errorf("the view is %+v", v)
 		}
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting for %s; last view:\n%+v", what, v)
-		}
-	}
+		return nil
+	})
+	return v
 }
 
 func roles(v *dashboard.View) string {

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package demo
 
 import (
@@ -13,7 +15,6 @@ import (
 // Members whose link is cut must communicate through a third member. The test tolerates an
 // availability below the demo's goal, because a busy machine can cause that.
 func TestCutLinkDemoShowsRelayedRoutes(t *testing.T) {
-	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second}, &out)
 	if err != nil && !errors.Is(err, failover.ErrMissed) {
@@ -32,7 +33,6 @@ func TestCutLinkDemoShowsRelayedRoutes(t *testing.T) {
 
 // This is the negative control. With relays disabled, the peers must be reported as cut off.
 func TestCutLinkDemoShowsUnreachablePeersWhenRelayingIsDisabled(t *testing.T) {
-	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second, Args: []string{"--dv-relays=off"}}, &out)
 	if err != nil && !errors.Is(err, failover.ErrMissed) {

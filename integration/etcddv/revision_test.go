@@ -1,3 +1,5 @@
+//go:build e2e
+
 package etcddv
 
 import (
@@ -14,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/fault"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -77,18 +80,18 @@ func (c *indexedCluster) revision(at time.Time, members ...*cluster.Member) outp
 // response does not change their answers.
 func (c *indexedCluster) awaitRecorded(revision int64, members ...*cluster.Member) time.Time {
 	c.t.Helper()
-	for deadline, successes := time.Now().Add(indexTimeout), 0; ; {
-		at := time.Now()
-		out := c.revision(at, members...) // The command waits for the next read of each member.
-		if out.stdout == fmt.Sprintln(revision) && !strings.Contains(out.stderr, "warning") {
-			if successes++; successes == 2 {
-				return at
+	var at time.Time
+	for range 2 {
+		poll.NoError(c.t, fmt.Sprintf("revision %d is recorded", revision), func() error {
+			at = time.Now()
+			out := c.revision(at, members...) // The command waits for the next read of each member.
+			if out.stdout != fmt.Sprintln(revision) || strings.Contains(out.stderr, "warning") {
+				return fmt.Errorf("the command returned %+v", out)
 			}
-		}
-		if at.After(deadline) {
-			c.t.Fatalf("revision %d was not recorded: %+v", revision, out)
-		}
+			return nil
+		})
 	}
+	return at
 }
 
 func (c *indexedCluster) wantError(out output, text string) {

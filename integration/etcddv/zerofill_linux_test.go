@@ -9,13 +9,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -89,16 +89,14 @@ const filledBytes = 3 << 20
 
 func (m *filledMember) awaitZeros(wantSegments int) {
 	m.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; {
+	poll.NoError(m.t, fmt.Sprintf("segment %d is filled", wantSegments), func() error {
 		m.put(10, 100)
 		segments, zeros := m.zerosAhead()
-		if segments == wantSegments && zeros >= filledBytes {
-			return
+		if segments != wantSegments || zeros < filledBytes {
+			return fmt.Errorf("segment %d has %d zeros after its records, want %d", segments, zeros, filledBytes)
 		}
-		if time.Now().After(deadline) {
-			m.t.Fatalf("segment %d has %d zeros after its records, want segment %d to have %d", segments, zeros, wantSegments, filledBytes)
-		}
-	}
+		return nil
+	})
 }
 
 func TestWALIsFilledAfterStartCutAndCrashAndStockEtcdReadsIt(t *testing.T) {

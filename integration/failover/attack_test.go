@@ -1,3 +1,5 @@
+//go:build e2e
+
 package failover
 
 import (
@@ -44,17 +46,6 @@ func TestAttackerPostsVoteRequestThatBypassesLeaderLease(t *testing.T) {
 	if err := c.post(t.Context(), srv.URL, m); err == nil {
 		t.Error("post() = nil after the server refused the message, want an error")
 	}
-}
-
-func TestAttackBenchmarkMeasuresStockEtcdAndEtcdDV(t *testing.T) {
-	p := programs(t)
-	cfg := DefaultAttack()
-	cfg.Programs, cfg.Duration = p, time.Second
-	got := results(t, RunAttack, cfg)
-	if len(got) != 1 || got[0].Base["sent"] == 0 || got[0].Ours["sent"] == 0 || got[0].Ours["writes"] == 0 || got[0].Fabrics == "" {
-		t.Errorf("%+v", got)
-	}
-	checkCleanedUp(t, p.Dir)
 }
 
 // RunQuiet expects to count no leader changes. This negative control shows that a leader change

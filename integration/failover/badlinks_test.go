@@ -1,3 +1,5 @@
+//go:build e2e
+
 package failover
 
 import (
@@ -11,7 +13,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/testenv"
 )
 
 // Check must fail if etcd-dv performs worse than stock etcd.
@@ -114,19 +115,6 @@ func TestLinkConfigReportsAllErrors(t *testing.T) {
 	for _, want := range []string{"rubber", "invalid duration 1s", "-1 pairs", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in the error, got %v", want, err)
-		}
-	}
-}
-
-// On real clusters, the link delay must limit the number of writes.
-func TestBadLinkBenchmarkThroughputIsLimitedByLinkDelay(t *testing.T) {
-	p := programs(t)
-	r := result(t, p, RunLinks, LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1}, testenv.TUN()...)
-	// at most 16 clients per member, and each write takes at least one round trip
-	most := 3 * 16 * minLinkDuration.Seconds() / 0.1
-	for _, n := range []measure.Numbers{r.Base, r.Ours} {
-		if n["writes"] == 0 || n["writes"] > most || n["longest_gap_ms"] <= 0 {
-			t.Errorf("%+v", r)
 		}
 	}
 }

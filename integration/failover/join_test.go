@@ -1,3 +1,5 @@
+//go:build e2e
+
 package failover
 
 import (
@@ -9,22 +11,6 @@ import (
 
 	"github.com/raftdv/dv/integration/measure"
 )
-
-// Each cluster must replace a member without losing a write.
-func TestMemberReplacementBenchmarkMeasuresSnapshotTransfer(t *testing.T) {
-	p := programs(t)
-	got := results(t, RunJoins, JoinConfig{Programs: p, Members: 3, Size: 16, Writers: 2, Trials: 1})
-	if len(got) != 1 {
-		t.Fatalf("got %d results, want 1", len(got))
-	}
-	r := got[0]
-	for _, n := range []measure.Numbers{r.Base, r.Ours} {
-		if n["snapshot_p50_ms"] <= 0 || n["ready_p50_ms"] < n["snapshot_p50_ms"] || n["writes"] == 0 {
-			t.Errorf("%+v", r)
-		}
-	}
-	checkCleanedUp(t, p.Dir)
-}
 
 // If a cluster does not start, the run must fail and leave no files behind.
 func TestMemberReplacementBenchmarkCleansUpAfterFailedStart(t *testing.T) {

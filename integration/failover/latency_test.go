@@ -1,3 +1,5 @@
+//go:build e2e
+
 package failover
 
 import (
@@ -10,7 +12,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/testenv"
 )
 
 // Requests during the warm-up must not be counted, and a leader change must invalidate all samples.
@@ -83,29 +84,5 @@ func TestLatencyConfigReportsAllErrors(t *testing.T) {
 	cfg := DefaultLatency()
 	if cfg.Stock, cfg.DV = self, self; cfg.Validate() != nil {
 		t.Errorf("the default configuration is invalid: %v", cfg.Validate())
-	}
-}
-
-// On real clusters, every request takes at least one round trip, and at least two through a
-// follower of stock etcd.
-func TestRunLatencyReflectsRoundTripTime(t *testing.T) {
-	const rtt = 20 * time.Millisecond
-	p := programs(t)
-	r := result(t, p, RunLatency, LatencyConfig{Programs: p, Members: []int{3}, Clients: []int{2}, RTTs: []time.Duration{rtt}, Pairs: 1, Turns: 2, Duration: 100 * time.Millisecond}, testenv.TUN()...)
-	trip := measure.Millis(rtt)
-	for _, kind := range []string{"put", "get"} {
-		for _, n := range []measure.Numbers{r.Ours, r.Base} {
-			if n[kind+"_leader_ms"] < trip || n[kind+"_followers_ms"] < trip || n[kind+"_slowdown"] <= 0 {
-				t.Errorf("%s: %+v", kind, n)
-			}
-			for _, name := range []string{kind + "_leader_per_s", kind + "_followers_per_s"} {
-				if most := 2 / rtt.Seconds(); n[name] < 1 || n[name] > most {
-					t.Errorf("%s is %v, want up to %v", name, n[name], most)
-				}
-			}
-		}
-		if r.Base[kind+"_followers_ms"] < 2*trip {
-			t.Errorf("%s through a stock follower took less than two round trips: %+v", kind, r.Base)
-		}
 	}
 }

@@ -77,3 +77,97 @@ func TestFaultFreeBenchmarkWritesWithAndWithoutCPULimit(t *testing.T) {
 		checkCleanedUp(t, p.Dir)
 	}
 }
+
+func TestAttackBenchmarkMeasuresStockEtcdAndEtcdDV(t *testing.T) {
+	p := programs(t)
+	cfg := DefaultAttack()
+	cfg.Programs, cfg.Duration = p, time.Second
+	got := results(t, RunAttack, cfg)
+	if len(got) != 1 || got[0].Base["sent"] == 0 || got[0].Ours["sent"] == 0 || got[0].Ours["writes"] == 0 || got[0].Fabrics == "" {
+		t.Errorf("%+v", got)
+	}
+	checkCleanedUp(t, p.Dir)
+}
+
+// On real clusters, the link delay must limit the number of writes.
+func TestBadLinkBenchmarkThroughputIsLimitedByLinkDelay(t *testing.T) {
+	p := programs(t)
+	r := result(t, p, RunLinks, LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1}, testenv.TUN()...)
+	// at most 16 clients per member, and each write takes at least one round trip
+	most := 3 * 16 * minLinkDuration.Seconds() / 0.1
+	for _, n := range []measure.Numbers{r.Base, r.Ours} {
+		if n["writes"] == 0 || n["writes"] > most || n["longest_gap_ms"] <= 0 {
+			t.Errorf("%+v", r)
+		}
+	}
+}
+
+// Each cluster must replace a member without losing a write.
+func TestMemberReplacementBenchmarkMeasuresSnapshotTransfer(t *testing.T) {
+	p := programs(t)
+	got := results(t, RunJoins, JoinConfig{Programs: p, Members: 3, Size: 16, Writers: 2, Trials: 1})
+	if len(got) != 1 {
+		t.Fatalf("got %d results, want 1", len(got))
+	}
+	r := got[0]
+	for _, n := range []measure.Numbers{r.Base, r.Ours} {
+		if n["snapshot_p50_ms"] <= 0 || n["ready_p50_ms"] < n["snapshot_p50_ms"] || n["writes"] == 0 {
+			t.Errorf("%+v", r)
+		}
+	}
+	checkCleanedUp(t, p.Dir)
+}
+
+// On real clusters, every request takes at least one round trip, and at least two through a
+// follower of stock etcd.
+func TestRunLatencyReflectsRoundTripTime(t *testing.T) {
+	const rtt = 20 * time.Millisecond
+	p := programs(t)
+	r := result(t, p, RunLatency, LatencyConfig{Programs: p, Members: []int{3}, Clients: []int{2}, RTTs: []time.Duration{rtt}, Pairs: 1, Turns: 2, Duration: 100 * time.Millisecond}, testenv.TUN()...)
+	trip := measure.Millis(rtt)
+	for _, kind := range []string{"put", "get"} {
+		for _, n := range []measure.Numbers{r.Ours, r.Base} {
+			if n[kind+"_leader_ms"] < trip || n[kind+"_followers_ms"] < trip || n[kind+"_slowdown"] <= 0 {
+				t.Errorf("%s: %+v", kind, n)
+			}
+			for _, name := range []string{kind + "_leader_per_s", kind + "_followers_per_s"} {
+				if most := 2 / rtt.Seconds(); n[name] < 1 || n[name] > most {
+					t.Errorf("%s is %v, want up to %v", name, n[name], most)
+				}
+			}
+		}
+		if r.Base[kind+"_followers_ms"] < 2*trip {
+			t.Errorf("%s through a stock follower took less than two round trips: %+v", kind, r.Base)
+		}
+	}
+}
+
+func TestTrafficBenchmarkCountsPacketsPerWrite(t *testing.T) {
+	p := programs(t)
+	cfg := MessagesConfig{Programs: p, Members: []int{3}, Writers: []int{0, 1}, Duration: time.Second, Trials: 1}
+	got := results(t, RunMessages, cfg)
+	checkCleanedUp(t, p.Dir)
+	if len(got) > 0 && got[0].Skipped != "" {
+		testenv.SkipOrFail(t, got[0].Skipped, testenv.Bridges()...)
+	}
+	if len(got) != 2 {
+		t.Fatalf("%+v", got)
+	}
+	for _, n := range []measure.Numbers{got[1].Base, got[1].Ours} {
+		// A write needs at least one message to a follower and one response.
+		if x := n["packets_per_write"]; n["writes_per_s"] <= 0 || x < 2 || n["packets_per_write_min"] != x || n["packets_per_write_max"] != x || n["bytes_per_write"] < 100 {
+			t.Errorf("%+v", n)
+		}
+	}
+	for _, n := range []measure.Numbers{got[0].Base, got[0].Ours} {
+		if n["packets_per_s"] <= 0 || n["writes_per_s"] != 0 || n["packets_per_write"] != 0 {
+			t.Errorf("without load: %+v", n)
+		}
+	}
+	cfg.Writers = []int{0} // a run without any writes must pass verification
+	if got := results(t, RunMessages, cfg); len(got) != 1 {
+		t.Errorf("want one result for an idle cluster, got %+v", got)
+	}
+}
+
+func TestRunMeasuresConcurrentClusters(t *testing.T) { runFault(t, programs(t), Kill, true) }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package failover
 
 import (
@@ -60,7 +62,6 @@ func itoa(n int) string { return strconv.Itoa(n) }
 
 func programs(t *testing.T) Programs {
 	t.Helper()
-	testenv.SkipIfShort(t, "starts clusters of processes")
 	p := Programs{Dir: testenv.ShortTempDir(t), Progress: t.Logf}
 	var err error
 	if p.Stock, err = cluster.Build(t.Context(), cluster.Etcd); err != nil {
@@ -87,8 +88,6 @@ func checkCleanedUp(t *testing.T, dir string) {
 // On real processes, a failover must advance the term and lose no write. The other faults are
 // slower and are covered by a long test.
 func TestRunMeasuresFailoverAfterKill(t *testing.T) { runFault(t, programs(t), Kill, false) }
-
-func TestRunMeasuresConcurrentClusters(t *testing.T) { runFault(t, programs(t), Kill, true) }
 
 func runFault(t *testing.T, p Programs, fault string, together bool) {
 	p.Dir, p.Progress = t.TempDir(), t.Logf

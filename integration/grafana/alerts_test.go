@@ -22,6 +22,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
 	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -154,7 +155,7 @@ func (w *watched) pending(want ...string) {
 	w.t.Helper()
 	var descriptions []string
 	since := time.Now()
-	w.eventually(func() error {
+	poll.NoError(w.t, "the alerts are as expected", func() error {
 		var got []string
 		descriptions = nil
 		for _, r := range w.rules() {

@@ -25,6 +25,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -114,7 +115,7 @@ func (w *watched) startPrometheus(targets []string) {
 	}
 	t.Cleanup(func() { cmd.Wait() })
 	listening := regexp.MustCompile(`msg="Listening on".* address=(\S+)\s`)
-	w.eventually(func() error {
+	poll.NoError(w.t, "Prometheus has started", func() error {
 		said := must(os.ReadFile(log.Name()))(t)
 		m := listening.FindSubmatch(said)
 		if m == nil {
@@ -142,24 +143,10 @@ func (w *watched) get(path string, args url.Values, data any) error {
 	return nil
 }
 
-// eventually calls f until it succeeds.
-func (w *watched) eventually(f func() error) {
-	w.t.Helper()
-	for end, tick := time.Now().Add(waitTimeout), time.Tick(pollEvery); ; <-tick {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			w.t.Fatal(err)
-		}
-	}
-}
-
 // until waits until the query returns at least one series.
 func (w *watched) until(expr string) {
 	w.t.Helper()
-	w.eventually(func() error {
+	poll.NoError(w.t, "the query has a result", func() error {
 		var data struct{ Result model.Vector }
 		err := w.get("query", url.Values{"query": {expr}}, &data)
 		if err == nil && len(data.Result) == 0 {

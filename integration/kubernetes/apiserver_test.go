@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // A server is an API server on a node, with a client for it.
@@ -165,7 +167,7 @@ func (s *server) renewedLease(since time.Time) error {
 // replaced with a new one.
 func (s *server) keptLease(since time.Time) (kept bool) {
 	s.t.Helper()
-	eventually(s.t, "the controller manager renews its lease or exits", func() error {
+	poll.NoError(s.t, "the controller manager renews its lease or exits", func() error {
 		if kept = s.processes[controllerManager].Running(); !kept {
 			return nil
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
 	"github.com/raftdv/dv/integration/slowdisk"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -175,7 +176,7 @@ func (n *node) memberStatus() (status *clientv3.StatusResponse, err error) {
 
 func (s *site) leader() (leader *node) {
 	s.t.Helper()
-	eventually(s.t, "a member leads", func() error {
+	poll.NoError(s.t, "a member leads", func() error {
 		for _, leader = range s.members {
 			if status, err := leader.memberStatus(); err == nil && status.Leader == status.Header.MemberId {
 				return nil

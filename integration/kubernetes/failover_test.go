@@ -3,6 +3,7 @@
 package kubernetes
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 var (
@@ -145,7 +147,7 @@ func newExperiment(t *testing.T, topology string, results *report) *experiment {
 func (e *experiment) awaitRecovery() {
 	e.t.Helper()
 	since := time.Now()
-	eventually(e.t, "all API servers serve normally", func() (err error) {
+	poll.NoError(e.t, "all API servers serve normally", func() (err error) {
 		for _, l := range e.loads {
 			if away := l.usesOwnMember(); away != nil {
 				since = time.Now()
@@ -223,7 +225,9 @@ func (e *experiment) trial(system string, f fault) {
 	begin := time.Now()
 	must(e.t, f.inject(e.site, victim))
 	var unrecovered []role
-	poll(maxFault, func() error {
+	faulty, cancel := context.WithTimeout(e.t.Context(), maxFault)
+	defer cancel()
+	poll.Retry(faulty, func() error {
 		unrecovered = nil
 		err := elapsed(begin, minFault)
 		for _, l := range e.loads {

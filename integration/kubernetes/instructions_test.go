@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/internal/toolchain"
 )
@@ -51,7 +52,7 @@ func TestDocumentedMigrationToEtcdDVAndBackWorks(t *testing.T) {
 		n.awaitMember()
 	}
 	s.awaitStorageVersion("3.7.0")
-	eventually(t, "the API server is ready", func() error { return api.get("/readyz", nil) })
+	poll.NoError(t, "the API server is ready", func() error { return api.get("/readyz", nil) })
 	api.create(configMaps, object("after-swap"))
 	s.checkKubeadmUpgrade(api, image)
 	s.checkOldManifestFails(s.members[1], old[s.members[1]])
@@ -68,7 +69,7 @@ func TestDocumentedMigrationToEtcdDVAndBackWorks(t *testing.T) {
 	if status := api.etcdctl("endpoint status --cluster"); strings.Count(status, ", "+previousEtcd+", ") != members {
 		t.Errorf("not all members run etcd %s:\n%s", previousEtcd, status)
 	}
-	eventually(t, "the API server finds all objects", func() error {
+	poll.NoError(t, "the API server finds all objects", func() error {
 		return errors.Join(api.get(configMaps+"/before-swap", nil), api.get(configMaps+"/after-swap", nil))
 	})
 	api.create(configMaps, object("after-going-back"))
@@ -116,7 +117,7 @@ func (s *site) checkOldManifestFails(n *node, old []byte) {
 	current := n.read(manifestPath(etcd))
 	n.write(manifestPath(etcd), old)
 	s.restartMember(n)
-	eventually(s.t, "etcd "+previousEtcd+" refuses the data of 3.7", func() error {
+	poll.NoError(s.t, "etcd "+previousEtcd+" refuses the data of 3.7", func() error {
 		if n.processes[etcd].Running() {
 			return errors.New("etcd is still running")
 		}

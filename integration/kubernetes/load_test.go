@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // Operations start at random times and do not wait for each other, so a stalled
@@ -146,7 +148,7 @@ func (l *load) healthy(period time.Duration) error {
 func (l *load) count(t *tally, from, to time.Time) {
 	l.t.Helper()
 	var found []request
-	eventually(l.t, "all requests have ended", func() error {
+	poll.NoError(l.t, "all requests have ended", func() error {
 		found = l.during(from, to)
 		if slices.ContainsFunc(found, func(r request) bool { return r.end.IsZero() }) {
 			return fmt.Errorf("a request to the API server on %s has not finished yet", l.name)

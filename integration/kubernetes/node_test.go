@@ -21,12 +21,12 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 const (
-	// waitTimeout bounds every wait for a condition, and pollEvery is the polling interval.
+	// waitTimeout bounds the run time of a command.
 	waitTimeout = 2 * time.Minute
-	pollEvery   = 100 * time.Millisecond
 	// gracePeriod is how long a kubelet waits between SIGTERM and SIGKILL.
 	gracePeriod = 30 * time.Second
 	// tailBytes is how much of a log is shown when a process exits unexpectedly.
@@ -192,7 +192,7 @@ func (n *node) logTail(component string) string {
 // await waits until ready returns nil. It fails the test if the component exits.
 func (n *node) await(component string, ready func() error) {
 	n.t.Helper()
-	eventually(n.t, component+" on "+n.name+" is ready", func() error {
+	poll.NoError(n.t, component+" on "+n.name+" is ready", func() error {
 		if !n.processes[component].Running() {
 			n.t.Fatalf("%s on %s exited:\n%s", component, n.name, n.logTail(component))
 		}
@@ -204,22 +204,5 @@ func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// poll calls try until it returns nil or limit has passed, and returns its last result.
-func poll(limit time.Duration, try func() error) error {
-	deadline := time.Now().Add(limit)
-	for tick := time.Tick(pollEvery); ; <-tick {
-		if err := try(); err == nil || time.Now().After(deadline) {
-			return err
-		}
-	}
-}
-
-func eventually(t *testing.T, what string, try func() error) {
-	t.Helper()
-	if err := poll(waitTimeout, try); err != nil {
-		t.Fatalf("timed out after %v waiting until %s: %v", waitTimeout, what, err)
 	}
 }

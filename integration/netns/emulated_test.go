@@ -1,3 +1,5 @@
+//go:build e2e
+
 package netns
 
 import (
@@ -6,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/guard"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -32,7 +35,7 @@ func TestEmulatedAppliesDelayAndLoss(t *testing.T) {
 	l := emulated(t, 3)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
 	for _, k := range []Link{{0, 1}, {1, 2}, {2, 0}} {
-		if !waitFor(func() bool { number++; return e.ask(k, number, 100) }) {
+		if !poll.Within(poll.Timeout, func() bool { number++; return e.ask(k, number, 100) }) {
 			t.Fatalf("no reply over link %v", k)
 		}
 	}
@@ -56,7 +59,7 @@ func TestSenderAdaptsToPathMTU(t *testing.T) {
 	l := emulated(t, 2)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
 	answered := func() bool { number++; return e.ask(Link{0, 1}, number, 1300) }
-	if !waitFor(answered) {
+	if !poll.Within(poll.Timeout, answered) {
 		t.Fatal("no reply over an unimpaired link")
 	}
 	l.Set(Shape{UDPMax: 1250})
@@ -64,7 +67,7 @@ func TestSenderAdaptsToPathMTU(t *testing.T) {
 		t.Error("a datagram larger than UDPMax was delivered")
 	}
 	l.Set(Shape{MTU: 1200})
-	if !waitFor(answered) {
+	if !poll.Within(poll.Timeout, answered) {
 		t.Error("the sender did not adapt to the smaller MTU")
 	}
 }

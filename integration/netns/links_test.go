@@ -1,9 +1,12 @@
+//go:build e2e
+
 package netns
 
 import (
 	"context"
 	"testing"
-	"time"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // A cut link must drop all packets in its direction, and must not affect other links.
@@ -22,7 +25,7 @@ func TestCuttingLinksLeavesOtherLinksWorking(t *testing.T) {
 			t.Fatal(err)
 		}
 		for k, want := range c.want {
-			if got := waitFor(func() bool { number++; return e.ask(k, number, 100) == want }); !got {
+			if got := poll.Within(poll.Timeout, func() bool { number++; return e.ask(k, number, 100) == want }); !got {
 				t.Errorf("with %v cut: reply received over %v = %v, want the opposite", c.cut, k, !want)
 			}
 		}
@@ -44,15 +47,4 @@ func TestCutWaitsUntilExactlyTheGivenLinksDropPackets(t *testing.T) {
 	if err := l.Cut(t.Context(), Both(0, 1)); err != nil || l.await(ended, []Link{{0, 1}}) == nil {
 		t.Errorf("await() reported a cut link as working (Cut returned %v)", err)
 	}
-}
-
-// waitFor retries ok briefly, because batched ip commands take effect asynchronously.
-func waitFor(ok func() bool) bool {
-	for range 20 {
-		if ok() {
-			return true
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-	return false
 }

@@ -71,7 +71,7 @@ func testMember(t *testing.T, r *rig) {
 	members := r.start(t, behind, starts, nil, args)
 	for _, m := range members {
 		m.Status = []string{"--endpoints=https://127.0.0.1:2379", "--cacert=/etc/etcd-dv/ca.crt", "--cert=/etc/etcd-dv/server.crt", "--key=/etc/etcd-dv/server.key"}
-		eventually(t, members, "member is healthy", func(ctx context.Context) error {
+		awaitContainers(t, members, "member is healthy", func(ctx context.Context) error {
 			_, err := m.Exec(ctx, m.Check...)
 			return err
 		})
@@ -156,7 +156,7 @@ func testStaticPod(t *testing.T, r *rig) {
 	members := r.start(t, r.hosts, starts, nil, []string{"--volume", r.certificates(t) + ":" + mounted + ":ro"})
 	pod := members[0]
 	for _, path := range []string{"/readyz", "/livez"} {
-		eventually(t, members, path, func(ctx context.Context) error { return pod.Host.get(ctx, "http://127.0.0.1:2381"+path) })
+		awaitContainers(t, members, path, func(ctx context.Context) error { return pod.Host.get(ctx, "http://127.0.0.1:2381"+path) })
 	}
 	ctl := []string{"etcdctl", "--endpoints=https://127.0.0.1:2379", "--cacert=" + mounted + "/ca.crt", "--cert=" + mounted + "/server.crt", "--key=" + mounted + "/server.key"}
 	if out, err := pod.Exec(t.Context(), append(ctl, "put", "key", "value")...); err != nil || out != "OK" {

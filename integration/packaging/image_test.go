@@ -18,6 +18,7 @@ import (
 
 	"github.com/raftdv/dv/internal/golden"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -26,8 +27,7 @@ const (
 	// buildTimeout bounds the image build, which compiles the etcd server and both of etcd's tools.
 	buildTimeout = 18 * time.Minute
 	// waitTimeout bounds each wait for a cluster to reach a state.
-	waitTimeout  = time.Minute
-	pollInterval = 200 * time.Millisecond
+	waitTimeout = time.Minute
 	// grace is a member's shutdown grace period in seconds, the same as in the examples.
 	grace = 30
 )
@@ -160,7 +160,7 @@ func testCompose(t *testing.T, r *rig) {
 	}
 	members := r.start(t, r.hosts, services, nil, nil)
 	for _, m := range members {
-		eventually(t, members, "member is healthy", func(ctx context.Context) error {
+		awaitContainers(t, members, "member is healthy", func(ctx context.Context) error {
 			_, err := m.Exec(ctx, m.Check...)
 			return err
 		})
@@ -174,7 +174,7 @@ func testCompose(t *testing.T, r *rig) {
 	if err := blocked.Host.Firewall(t.Context(), strings.Replace(rules, first, "udp dport 2380 drop; "+first, 1)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, members, "route falls back to stream", func(ctx context.Context) error { return checkRoute(ctx, blocked, "stream") })
+	awaitContainers(t, members, "route falls back to stream", func(ctx context.Context) error { return checkRoute(ctx, blocked, "stream") })
 	writeAndRead(t, members, "two")
 	checkDownReason(t, blocked, members)
 	if err := blocked.Host.Firewall(t.Context(), rules); err != nil {
@@ -200,7 +200,7 @@ func checkDownReason(t *testing.T, blocked *Container, members []*Container) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, members, "status explains why udp is down", func(ctx context.Context) error {
+	awaitContainers(t, members, "status explains why udp is down", func(ctx context.Context) error {
 		s, err := blocked.State(ctx)
 		if err != nil {
 			return err
@@ -292,7 +292,7 @@ func testStatefulSet(t *testing.T, r *rig) {
 	})
 	for _, m := range members {
 		for _, path := range []string{"/readyz", "/livez"} {
-			eventually(t, members, path, func(ctx context.Context) error { return m.Host.get(ctx, "http://127.0.0.1:2381"+path) })
+			awaitContainers(t, members, path, func(ctx context.Context) error { return m.Host.get(ctx, "http://127.0.0.1:2381"+path) })
 		}
 	}
 	writeAndRead(t, members, "one")
@@ -351,26 +351,23 @@ func (r *rig) start(t *testing.T, on []*Host, starts []ProcessSpec, names, args 
 	return members
 }
 
-func eventually(t *testing.T, members []*Container, what string, f func(context.Context) error) {
+// awaitContainers waits until check succeeds. If it does not, the test logs the state of the members
+// and ends.
+func awaitContainers(t *testing.T, members []*Container, what string, check func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	ask := time.NewTicker(pollInterval)
-	defer ask.Stop()
-	for {
-		err := f(ctx)
-		if err == nil {
-			return
+
+	// The last check runs after waitTimeout, and its error should name the cause.
+	checking, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
+	defer cancel()
+
+	if err := poll.Retry(ctx, func() error { return check(checking) }); err != nil {
+		for _, m := range members {
+			s, _ := m.State(t.Context())
+			t.Logf("%s: %+v", m.Name, s)
 		}
-		select {
-		case <-ctx.Done():
-			for _, m := range members {
-				s, _ := m.State(context.Background())
-				t.Logf("%s: %+v", m.Name, s)
-			}
-			t.Fatalf("waiting until %s: timed out after %v: %v", what, waitTimeout, err)
-		case <-ask.C:
-		}
+		t.Fatalf("waiting until %s: timed out after %v: %v", what, waitTimeout, err)
 	}
 }
 
@@ -391,7 +388,7 @@ func writeAndRead(t *testing.T, members []*Container, value string) {
 func waitForRoute(t *testing.T, members []*Container, path string) {
 	t.Helper()
 	for _, m := range members {
-		eventually(t, members, "peers are reached over "+path, func(ctx context.Context) error { return checkRoute(ctx, m, path) })
+		awaitContainers(t, members, "peers are reached over "+path, func(ctx context.Context) error { return checkRoute(ctx, m, path) })
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -77,18 +78,18 @@ func (b *writeLog) verify(m *cluster.Member) {
 // or stream.
 func (b *writeLog) awaitFabric(m *cluster.Member, fabric string) {
 	b.t.Helper()
-	var peers []raftdv.PeerState
-	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+	poll.NoError(b.t, m.Name+" uses "+fabric, func() error {
 		states, err := m.States(b.t.Context())
 		if err != nil || len(states) == 0 {
-			continue // the member is still starting
+			return fmt.Errorf("the member is still starting: %v", err)
 		}
-		peers = states[0].Peers
-		if len(peers) == 2 && !slices.ContainsFunc(peers, func(p raftdv.PeerState) bool { return p.Route != fabric }) {
-			return
+
+		peers := states[0].Peers
+		if len(peers) != 2 || slices.ContainsFunc(peers, func(p raftdv.PeerState) bool { return p.Route != fabric }) {
+			return fmt.Errorf("its peers are %+v", peers)
 		}
-	}
-	b.t.Fatalf("%s did not switch to the %s transport: %+v", m.Name, fabric, peers)
+		return nil
+	})
 }
 
 func run(t *testing.T, command string) {

@@ -58,25 +58,23 @@ func TestAnnouncingIdlenessInAdvanceReducesOrderedDeliveryLatency(t *testing.T) 
 	check(t, err)
 	t.Cleanup(func() { network.Close() })
 	network.Set(netns.Shape{Delay: roundTrip / 2})
-	testenv.RetryTiming(t, roundTrip, func() []string {
-		var with, without times
-		for pair := range pairs {
-			run := map[bool]times{}
-			for _, ahead := range []bool{pair%2 == 0, pair%2 != 0} {
-				run[ahead] = measure(t, network, ahead)
-			}
-			_, text := compare(run[true], run[false])
-			t.Logf("pair %d: %s", pair+1, text)
-			with.add(run[true])
-			without.add(run[false])
+
+	var with, without times
+	for pair := range pairs {
+		run := map[bool]times{}
+		for _, ahead := range []bool{pair%2 == 0, pair%2 != 0} {
+			run[ahead] = measure(t, network, ahead)
 		}
-		ratio, text := compare(with, without)
-		t.Logf("medians of %d messages each, round trip %v: %s", len(with.sender), roundTrip, text)
-		if ratio > maxRatio {
-			return []string{fmt.Sprintf("the ratio of the delivery latencies with and without lookahead is %.2f, want at most %v", ratio, maxRatio)}
-		}
-		return nil
-	})
+		_, text := compare(run[true], run[false])
+		t.Logf("pair %d: %s", pair+1, text)
+		with.add(run[true])
+		without.add(run[false])
+	}
+	ratio, text := compare(with, without)
+	t.Logf("medians of %d messages each, round trip %v: %s", len(with.sender), roundTrip, text)
+	if ratio > maxRatio {
+		t.Errorf("the ratio of the delivery latencies with and without lookahead is %.2f, want at most %v", ratio, maxRatio)
+	}
 }
 
 // measure opens a new group and returns the latencies of messages from its first member.

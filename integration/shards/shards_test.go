@@ -1,3 +1,5 @@
+//go:build e2e
+
 package shards
 
 import (
@@ -16,8 +18,6 @@ import (
 
 	"github.com/anishathalye/porcupine"
 	"go.uber.org/goleak"
-
-	"github.com/raftdv/dv/internal/testenv"
 )
 
 const (
@@ -41,7 +41,6 @@ type run struct {
 
 // startRun starts hosts and clients. The clients append query to the path of each read.
 func startRun(t *testing.T, query string) *run {
-	testenv.SkipIfShort(t, "builds and starts a cluster")
 	r := &run{hosts: startHosts(t), history: newHistory()}
 	r.ctx, r.cancel = context.WithCancel(t.Context())
 	t.Cleanup(r.workers.Wait)

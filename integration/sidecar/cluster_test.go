@@ -1,3 +1,5 @@
+//go:build e2e
+
 package sidecar
 
 import (
@@ -20,6 +22,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/sidecar"
 	"github.com/raftdv/dv/internal/testlog"
 )
@@ -116,15 +119,6 @@ func (o *testCluster) sum(name, label string) (n int) {
 	return n
 }
 
-func (o *testCluster) eventually(what string, ok func() bool) {
-	o.Helper()
-	for begin, tick := time.Now(), time.Tick(20*time.Millisecond); !ok(); <-tick {
-		if time.Since(begin) > waitTimeout {
-			o.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
-		}
-	}
-}
-
 func (o *testCluster) leader() *cluster.Member {
 	o.Helper()
 	ctx, cancel := context.WithTimeout(o.Context(), waitTimeout)
@@ -138,7 +132,7 @@ func (o *testCluster) leader() *cluster.Member {
 
 func (o *testCluster) waitReady() {
 	o.Helper()
-	o.eventually("all sidecars are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("peers_reachable", "") == 6 })
+	poll.Until(o, "all sidecars are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("peers_reachable", "") == 6 })
 }
 
 // failLeader injects the fault into successive leaders until a sidecar has asked its member to
@@ -147,7 +141,7 @@ func (o *testCluster) waitReady() {
 func (o *testCluster) failLeader(result string, fault func(*cluster.Member) error) {
 	o.Helper()
 	before := o.sum("campaign_requests_total", result)
-	o.eventually("a campaign request has the result "+result, func() bool {
+	poll.Until(o, "a campaign request has the result "+result, func() bool {
 		o.waitReady()
 		was := o.leader()
 		if err := fault(was); err != nil {
@@ -220,7 +214,7 @@ func TestSidecarsStandByWhileAllVotersRunEtcdDV(t *testing.T) {
 		return p, nil
 	}}, false)
 	stock := o.Members()[0]
-	o.eventually("an etcd-dv member is elected at a sidecar's request", func() bool {
+	poll.Until(o, "an etcd-dv member is elected at a sidecar's request", func() bool {
 		o.failLeader(resultSent, kill)
 		return o.leader() != stock
 	})
@@ -228,7 +222,7 @@ func TestSidecarsStandByWhileAllVotersRunEtcdDV(t *testing.T) {
 	if stock.SetBinary(dv); stock.Restart(t.Context()) != nil {
 		t.Fatal(stock.LogTail())
 	}
-	o.eventually("all sidecars are on standby", func() bool { return o.sum("standby", "") == 3 && o.sum("ready", "") == 0 })
+	poll.Until(o, "all sidecars are on standby", func() bool { return o.sum("standby", "") == 3 && o.sum("ready", "") == 0 })
 	stock.Stop()
 	if stock.SetBinary(build(t, cluster.Etcd)); stock.Restart(t.Context()) != nil {
 		t.Fatal(stock.LogTail())

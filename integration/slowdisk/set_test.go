@@ -16,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -34,20 +35,6 @@ func newSet(t *testing.T, m Model) (s *Set, dir string) {
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })
 	return s, dir
-}
-
-// waitFor waits until f reports true.
-func waitFor(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	err := retryWhileBusy(t.Context(), func() error {
-		if !f() {
-			return syscall.EBUSY
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatalf("wait until %s: %v", what, err)
-	}
 }
 
 // shell starts a script in the directory of d. The returned function reads what the script has printed.
@@ -75,7 +62,7 @@ func TestSyncTakesAtLeastTheDelayOfItsOwnDisk(t *testing.T) {
 			s.Disk(1).SetDelay(0)
 			begin := time.Now()
 			p, output := shell(t, s.Disk(0), "fallocate -l 4096 file; echo x >>file; sync file; echo done")
-			waitFor(t, "the script has ended", func() bool { return !p.Running() })
+			poll.Until(t, "the script has ended", func() bool { return !p.Running() })
 			if took := time.Since(begin); output() != "done\n" || took < delay*8/10 {
 				t.Errorf("the script printed %q after %v", output(), took)
 			}
@@ -88,20 +75,20 @@ func TestPowerCutKeepsOnlyWhatWasSynced(t *testing.T) {
 	d, err := s.Add(dir)
 	must(t, err)
 	p, output := shell(t, d, "echo x >synced; sync synced .")
-	waitFor(t, "the script has ended", func() bool { return !p.Running() })
+	poll.Until(t, "the script has ended", func() bool { return !p.Running() })
 	if output() != "" {
 		t.Fatal(output())
 	}
 	must(t, s.CutPower())
 	p, output = shell(t, d, "echo x >late; echo $$; exec sync late .")
 	var pid int
-	waitFor(t, "the sync blocks", func() bool {
+	poll.Until(t, "the sync blocks", func() bool {
 		_, _ = fmt.Sscan(output(), &pid)
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		return strings.Contains(string(stat), "(sync) D")
 	})
 	must(t, s.Reboot(t.Context(), pid, 0))
-	waitFor(t, "the process has been reaped", func() bool { return !p.Running() })
+	poll.Until(t, "the process has been reaped", func() bool { return !p.Running() })
 	files, _ := filepath.Glob(filepath.Join(dir, "*"))
 	text, err := os.ReadFile(filepath.Join(dir, "synced"))
 	if string(text) != "x\n" || len(files) != 1 {
@@ -147,12 +134,12 @@ func TestDisksAreRemovedIfTheirOwnerIsKilled(t *testing.T) {
 			return strings.Contains(string(text), dir)
 		})
 	}
-	waitFor(t, "the owner syncs", func() bool {
+	poll.Until(t, "the owner syncs", func() bool {
 		text, _ := os.ReadFile(log)
 		return string(text) == "syncing\n" && inUse()
 	})
 	must(t, p.Signal(syscall.SIGKILL))
-	waitFor(t, "all is removed", func() bool { return !p.Running() && !inUse() })
+	poll.Until(t, "all is removed", func() bool { return !p.Running() && !inUse() })
 }
 
 func TestPlaceKeepsTheNetworkAndReplacesDisksWhenClusterStartsOver(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -15,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -88,7 +91,7 @@ func TestWrapperProcessKillsTestWhenItsParentExits(t *testing.T) {
 			}
 			lifeR.Close()
 			reportW.Close()
-			waitFor(t, func() bool { return exists(filepath.Join(b.dir, "orphan")) })
+			poll.Until(t, "the orphan has started", func() bool { return exists(filepath.Join(b.dir, "orphan")) })
 			main, child := readPid(t, filepath.Join(b.dir, "orphan")), readPid(t, filepath.Join(b.dir, "child"))
 			if !alive(main) || !alive(child) {
 				t.Fatal("the test or its child exited prematurely")

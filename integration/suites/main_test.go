@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -16,7 +18,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 func TestMain(m *testing.M) {
@@ -56,7 +58,6 @@ type bench struct {
 
 func newBench(t *testing.T, names ...string) *bench {
 	t.Helper()
-	testenv.SkipIfShort(t, "builds and runs a test program")
 	program, err := fakeProgram()
 	if err != nil {
 		t.Fatal(err)
@@ -272,7 +273,9 @@ func TestInterruptKeepsCompletedResults(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go func() {
-		waitFor(t, func() bool { return exists(filepath.Join(b.dir, "hang")) })
+		if !poll.Within(poll.Timeout, func() bool { return exists(filepath.Join(b.dir, "hang")) }) {
+			t.Error("the hanging test did not start")
+		}
 		cancel()
 	}()
 	status, table := b.execute(ctx)
@@ -296,16 +299,4 @@ func TestTimeLimitEndsRunAsIncomplete(t *testing.T) {
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
-}
-
-// waitFor fails the test if cond does not become true within a minute.
-func waitFor(t *testing.T, cond func() bool) {
-	deadline := time.Now().Add(time.Minute)
-	for !cond() {
-		if time.Now().After(deadline) {
-			t.Error("timed out after a minute")
-			return
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
 }

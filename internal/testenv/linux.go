@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -141,61 +140,6 @@ func probeCgroup(root string) error {
 	defer os.Remove(dir)
 	_, err := os.Stat(filepath.Join(dir, file))
 	return err
-}
-
-// userHz is the unit of the times in /proc/stat. It is the same on every architecture that Go
-// supports.
-const userHz = time.Second / 100
-
-// watchOtherLoad starts measuring the CPU usage of other processes, including time stolen by other
-// virtual machines. The returned function reports that usage as a fraction of all CPUs, or 0 if it
-// is unknown.
-func watchOtherLoad() (share func() float64) {
-	begin, all, own, err := sampleCPU()
-	return func() float64 {
-		end, allNow, ownNow, err2 := sampleCPU()
-		wall := end.Sub(begin).Seconds()
-		if err != nil || err2 != nil || wall <= 0 {
-			return 0
-		}
-		// Clamp the result, because the kernel's 10ms resolution distorts short intervals.
-		return min(1, max(0, ((allNow-all)-(ownNow-own)).Seconds()/wall))
-	}
-}
-
-// sampleCPU returns the current time and the CPU time used so far by the whole machine and by this
-// process, each divided by the number of CPUs.
-func sampleCPU() (at time.Time, all, own time.Duration, err error) {
-	text, err := os.ReadFile("/proc/stat")
-	if err != nil {
-		return at, 0, 0, err
-	}
-	var use syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &use); err != nil {
-		return at, 0, 0, err
-	}
-	busy, processors, err := busyTime(string(text))
-	if err != nil {
-		return at, 0, 0, err
-	}
-	mine := time.Duration(use.Utime.Nano() + use.Stime.Nano())
-	return time.Now(), busy / time.Duration(processors), mine / time.Duration(processors), nil
-}
-
-// busyTime parses /proc/stat and returns the total CPU time other than idle and iowait, and the
-// number of CPUs. Guest time is not added because the user and nice fields already include it.
-func busyTime(stat string) (busy time.Duration, processors int, err error) {
-	processors = strings.Count(stat, "\ncpu")
-	first, _, _ := strings.Cut(stat, "\n")
-	var f [8]int64
-	_, err = fmt.Sscanf(first, "cpu %d %d %d %d %d %d %d %d", &f[0], &f[1], &f[2], &f[3], &f[4], &f[5], &f[6], &f[7])
-	if err == nil && processors == 0 {
-		err = errors.New("no CPUs listed")
-	}
-	if err != nil {
-		return 0, 0, fmt.Errorf("parse /proc/stat line %q: %w", first, err)
-	}
-	return time.Duration(f[0]+f[1]+f[2]+f[5]+f[6]+f[7]) * userHz, processors, nil
 }
 
 // RDMA requires the given number of active RDMA ports, and the commands that configure them.

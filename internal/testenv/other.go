@@ -34,6 +34,3 @@ func SlowDisks() []Requirement { return []Requirement{linux("FUSE")} }
 func CPULimits() []Requirement {
 	return []Requirement{linux("the cgroup CPU controller")}
 }
-
-// watchOtherLoad always reports 0, because the load of other processes is measured only on Linux.
-func watchOtherLoad() (share func() float64) { return func() float64 { return 0 } }

@@ -54,14 +54,6 @@ func SkipOrFail(tb testing.TB, reason string, all ...Requirement) {
 	}
 }
 
-// SkipIfShort skips a slow test if -short is set. The argument completes the sentence "the test
-// ...".
-func SkipIfShort(tb testing.TB, what string) {
-	tb.Helper()
-	if testing.Short() {
-		skip(tb, []string{"time"}, "time (-short is set, and the test "+what+")")
-	}
-}
 
 // missing returns the names of the requirements that are not met, and a description that includes
 // their probes' errors.
@@ -103,6 +95,17 @@ func Programs(names ...string) []Requirement {
 		}}
 	}
 	return all
+}
+
+// RaceDetector requires that the go command can build programs with -race, for which it needs cgo.
+func RaceDetector() Requirement {
+	return Requirement{Name: "the race detector", Probe: func() error {
+		out, err := exec.Command("go", "build", "-race", "runtime/race").CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
+		}
+		return nil
+	}}
 }
 
 // Modules requires access to a Go module proxy. The probe lists the versions of a module, which the

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -10,7 +12,6 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/testenv"
 )
 
 // Invalid flags are reported before any binary is built.
@@ -39,7 +40,6 @@ func TestBenchFailoverRejectsInvalidFlags(t *testing.T) {
 // The test measures one failover of each system on real processes, with every output format
 // enabled.
 func TestBenchFailoverWritesJSONCSVAndSVG(t *testing.T) {
-	testenv.SkipIfShort(t, "starts clusters of processes")
 	var paths []string
 	for _, p := range []cluster.Program{cluster.Etcd, cluster.EtcdDV} {
 		path, err := cluster.Build(t.Context(), p)

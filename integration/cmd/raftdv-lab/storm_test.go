@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -9,10 +11,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/raftdv/dv/integration/packaging"
 	"github.com/raftdv/dv/internal/cli/clitest"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // stormSpec writes an experiment specification with four combinations of transport and fault, and
@@ -92,15 +94,10 @@ func TestStormCommandExitCodeReflectsExperimentOutcome(t *testing.T) {
 // awaitLines waits until the run in dir has at least n results.
 func awaitLines(t *testing.T, dir string, n int) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	poll.Until(t, fmt.Sprintf("%s has %d results", dir, n), func() bool {
 		b, _ := os.ReadFile(filepath.Join(dir, "results.csv"))
-		if strings.Count(string(b), "\n") > n {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: timed out waiting for %d results", dir, n)
-		}
-	}
+		return strings.Count(string(b), "\n") > n
+	})
 }
 
 // A run that is killed and resumed, and a run that is split into four shards, produce the same

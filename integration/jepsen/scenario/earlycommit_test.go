@@ -1,3 +1,5 @@
+//go:build e2e
+
 package scenario
 
 import (
@@ -15,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // leaseTTL is the TTL of the tests' leases in seconds. It is longer than any test.
@@ -108,9 +111,16 @@ func (s *loadedCluster) roleClients(ctx context.Context) (atLeader, atFollower *
 	return connect(leader), connect(follower)
 }
 
+// transferLeadership makes a follower the leader. Raft abandons a transfer that takes longer than an
+// election timeout, and etcd does not report that, so the request is repeated.
 func (s *loadedCluster) transferLeadership(ctx context.Context) error {
+	const attemptTimeout = 5 * time.Second
 	_, follower := s.roles(ctx)
-	return s.cluster.MoveLeader(ctx, follower)
+	return poll.Retry(ctx, func() error {
+		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+		defer cancel()
+		return s.cluster.MoveLeader(attempt, follower)
+	})
 }
 
 // killLeader kills the leader, waits until the other members accept writes, and restarts the former leader.

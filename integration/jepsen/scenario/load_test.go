@@ -1,7 +1,10 @@
+//go:build e2e
+
 package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -17,6 +20,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -27,8 +31,6 @@ const (
 	stepTimeout = time.Minute
 	// checkTimeout bounds one run of the checkers.
 	checkTimeout = 5 * time.Minute
-	// pollInterval is the time between two checks of a condition that a test waits for.
-	pollInterval = 10 * time.Millisecond
 )
 
 // build returns the path of a server binary.
@@ -126,16 +128,13 @@ func (s *loadedCluster) step(name string, do func(context.Context) error) {
 // awaitWrites lets the clients run for at least d, and until at least one more write has been acknowledged.
 func (s *loadedCluster) awaitWrites(ctx context.Context, d time.Duration) error {
 	before := s.load.Writes()
-	for wait := d; ; wait = pollInterval {
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("wait for an acknowledged write: %w", context.Cause(ctx))
-		case <-time.After(wait):
+	time.Sleep(d)
+	return poll.Retry(ctx, func() error {
+		if s.load.Writes() == before {
+			return errors.New("no write was acknowledged before the deadline")
 		}
-		if s.load.Writes() > before {
-			return nil
-		}
-	}
+		return nil
+	})
 }
 
 // finish stops the clients and the members, requires that the history is valid, and returns the history.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package scenario
 
 import (
@@ -14,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/fault"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // Messages that members log when they exit or continue after a restore.
@@ -102,10 +105,8 @@ func (s *restoreCluster) logged(m *cluster.Member, text string) bool {
 
 func (s *restoreCluster) await(m *cluster.Member, what string, ok func() bool) {
 	s.Helper()
-	for ; !ok(); time.Sleep(pollInterval) {
-		if s.ctx.Err() != nil {
-			s.Fatalf("%s: timed out waiting for %s\n%s", m.Name, what, m.LogTail())
-		}
+	if !poll.Within(poll.Timeout, ok) {
+		s.Fatalf("%s: timed out waiting for %s\n%s", m.Name, what, m.LogTail())
 	}
 }
 

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package scenario
 
 import (
@@ -16,6 +18,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/fault"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // maxCatchUp is how long a rolled-back member may take from the start of its transport until it has caught up.
@@ -91,12 +94,14 @@ func TestRolledBackFollowerOfStockLeaderLogsRemedy(t *testing.T) {
 	leader.SetBinary(stock)
 	must(t, leader.Restart(ctx), c.MoveLeader(ctx, leader))
 	must(t, restoreOldCopy(ctx, m, func() error { return write(ctx, leader, 100) }), m.Start())
-	for found := false; !found; time.Sleep(pollInterval) {
-		text, err := os.ReadFile(m.LogPath())
-		if found = bytes.Contains(text, []byte("run etcdctl move-leader")); err != nil || ctx.Err() != nil || m.Pid() == 0 {
-			t.Fatalf("%s exited or did not log the remedy: %v\n%s", m.Name, err, m.LogTail())
+	poll.Until(t, m.Name+" logs the remedy", func() bool {
+		if m.Pid() == 0 {
+			t.Fatalf("%s exited:\n%s", m.Name, m.LogTail())
 		}
-	}
+		text, err := os.ReadFile(m.LogPath())
+		must(t, err)
+		return bytes.Contains(text, []byte("run etcdctl move-leader"))
+	})
 	must(t, c.MoveLeader(ctx, next))
 	_, err := awaitCatchUp(ctx, c, m)
 	must(t, err, checkRollbackReported(ctx, m, next))

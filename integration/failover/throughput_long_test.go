@@ -1,3 +1,5 @@
+//go:build long
+
 package failover
 
 import (
@@ -124,14 +126,5 @@ func TestPutFailsOnUnresponsiveCluster(t *testing.T) {
 	}
 	if err := member.Resume(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestEtcdConfigReportsAllErrors(t *testing.T) {
-	err := EtcdConfig{Programs: Programs{Stock: "/no/such/etcd"}, Members: []int{0}, Clients: []int{-1}, Pairs: -1, Turns: -1, Duration: -1}.Validate()
-	for _, want := range []string{"stock etcd: ", "etcd-dv: ", "0 members", "-1 clients", "-1 pairs", "-1 turns", "must not be negative"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("want %q in the error, got %v", want, err)
-		}
 	}
 }

@@ -1,5 +1,0 @@
-//go:build long
-
-package commands
-
-func init() { long = true }
