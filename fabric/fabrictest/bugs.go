@@ -117,8 +117,10 @@ func RunInjectedBugs(t *testing.T, f Factory) {
 		{"tickets do not time out", "tickets/stuck receiver", "not resolved"},
 		{"link failure is not reported", "member/kill", "report the link as down"},
 	} {
-		t.Run(p.bug, func(t *testing.T) {
-			t.Parallel()
+		f.subtest(t, p.bug, func(t *testing.T) {
+			if !f.Synctest {
+				t.Parallel() // Many of the cases wait for a timeout.
+			}
 			violations := Violations(t, f.withBug(p.bug), p.name)
 			for _, v := range violations {
 				if strings.Contains(v.Message, p.want) {

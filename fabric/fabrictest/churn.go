@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,7 +37,12 @@ var churnCase = testCase{
 	members:  2,
 	// These limits are tight on purpose. Frames time out while a handler is slow, and the largest
 	// frames fill most of a queue.
-	opt: Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 80 << 10, MaxFrame: 50 << 10},
+	opt: Options{
+		TicketTimeout: 300 * time.Millisecond,
+		IdleTimeout:   2 * time.Second,
+		QueueBytes:    80 << 10,
+		MaxFrame:      50 << 10,
+	},
 }
 
 // RunChurn runs randomized scenarios in which two members exchange frames and state updates while
@@ -48,7 +54,7 @@ var churnCase = testCase{
 // take several runs (-run TestChurn/seed_2 -count 20).
 func RunChurn(t *testing.T, f Factory) {
 	for seed := range uint64(*churnWorlds) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+		f.subtest(t, fmt.Sprint("seed ", seed), func(t *testing.T) {
 			c := churnCase
 			c.fn = func(e *env) { newChurn(e, seed).run() }
 			c.run(t, f)
@@ -83,9 +89,18 @@ func newChurn(e *env, seed uint64) *churn {
 func (c *churn) slowDown(m *member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	// Each member has one peer, but a faulty port may still make concurrent calls.
+	var mu sync.Mutex
+	rng := rand.New(rand.NewPCG(c.rng.Uint64(), 0))
 	m.delay = func() {
-		if c.slow.Load() && rand.IntN(10) == 0 {
-			time.Sleep(rand.N(40 * time.Millisecond))
+		mu.Lock()
+		delayed := rng.IntN(10) == 0
+		delay := time.Duration(rng.Int64N(int64(40 * time.Millisecond)))
+		mu.Unlock()
+
+		if delayed && c.slow.Load() {
+			time.Sleep(delay)
 		}
 	}
 }

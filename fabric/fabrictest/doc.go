@@ -5,6 +5,10 @@
 // sets Advance, the suite drives it from a single goroutine by calling Advance. Otherwise the suite
 // waits for conditions with deadlines.
 //
+// A few checks assume that the ports get CPU time when they need it. To test a port reliably on a
+// busy machine, run the suite twice: on real sockets with [Factory.TolerateStalls], which relaxes
+// those checks, and over an in-memory network with [Factory.Synctest], where the assumption holds.
+//
 // Each case quotes the part of the contract that it checks. Failure messages start with one of
 // these identifiers from the documentation of package fabric:
 //

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // env holds the cluster of one test case and a record of every frame sent in it.
@@ -20,7 +21,6 @@ type env struct {
 	faultsInjected bool // if true, frames may legitimately be lost
 
 	closeOnce sync.Once
-	wake      chan struct{}
 
 	mu           sync.Mutex
 	done         bool
@@ -40,7 +40,7 @@ func newEnv(tb testing.TB, f *Factory, c *testCase) *env {
 		n = 3
 	}
 	e := &env{
-		tb: tb, f: f, opt: c.options(), ids: memberIDs(n), wake: make(chan struct{}, 1),
+		tb: tb, f: f, opt: c.options(f), ids: memberIDs(n),
 		members: make(map[fabric.MemberID]*member),
 	}
 	handlers := make(map[fabric.MemberID]fabric.Handler)
@@ -108,13 +108,6 @@ func (e *env) violateLocked(format string, args ...any) {
 	e.tb.Errorf("%s: %s", e.f.Name, fmt.Sprintf(format, args...))
 }
 
-func (e *env) changed() {
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
-}
-
 // virtualStep is how far virtual time advances between two checks of a condition.
 const virtualStep = 250 * time.Microsecond
 
@@ -130,25 +123,7 @@ func (e *env) eventually(within time.Duration, cond func() bool) bool {
 		}
 		return true
 	}
-	deadline := time.NewTimer(within)
-	defer deadline.Stop()
-	look := time.NewTicker(2 * time.Millisecond) // polls conditions that do not signal e.wake
-	defer look.Stop()
-	for {
-		start := time.Now()
-		if cond() {
-			return true
-		}
-		// Pause in proportion to the cost of the check, to leave CPU time for the ports under test.
-		rest := 4 * time.Since(start)
-		select {
-		case <-e.wake:
-			time.Sleep(rest)
-		case <-look.C:
-		case <-deadline.C:
-			return cond()
-		}
-	}
+	return poll.Within(within, cond)
 }
 
 // mustEventually is like eventually, but stops the case with a failure on timeout.
@@ -227,9 +202,27 @@ func (e *env) stall(id fabric.MemberID, peers ...fabric.MemberID) {
 	}
 	m.blockDeliver()
 	for _, p := range peers {
-		e.push(p, msg{to: one(id), lane: fabric.LaneControl, size: 1})
+		e.deliverOne(p, id)
 	}
-	e.mustEventually("D3: the receiver is blocked in Deliver", e.f.Timeout, func() bool { return m.blockedCalls() == len(peers) })
+}
+
+// deliverOne waits until a frame from one member is delivered to another whose Deliver blocks. It
+// sends a frame, and replaces it whenever it is lost, as happens if a short ack timeout expires.
+func (e *env) deliverOne(from, to fabric.MemberID) {
+	e.tb.Helper()
+	frame := msg{to: one(to), lane: fabric.LaneControl, size: 1}
+	last := e.push(from, frame)
+
+	e.mustEventually("D3: the receiver enters Deliver", e.f.Timeout, func() bool {
+		if e.member(to).isBlockedOn(from) {
+			return true
+		}
+		if state := e.stateOf(last, to); state == lost || state == refused {
+			frames, _ := e.send(from, frame)
+			last = frames[0]
+		}
+		return false
+	})
 }
 
 func (e *env) unstall(id fabric.MemberID) {

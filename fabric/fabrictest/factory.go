@@ -16,11 +16,19 @@ type Factory struct {
 	// creates.
 	New func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster
 	// Slack is added to TicketTimeout when the suite waits in real time for frames to be reported
-	// as acked or lost. The default is 5s.
+	// as acked or lost. The default is 5s, or 2m with TolerateStalls.
 	Slack time.Duration
 	// Timeout limits the wait for events that have no deadline in the contract, such as a link
-	// coming up or a state update arriving. The default is 15s.
+	// coming up or a state update arriving. The default is 15s, or 2m with TolerateStalls.
 	Timeout time.Duration
+
+	// TolerateStalls makes the result independent of the machine's speed. The ports get long
+	// timeouts, except in the cases that wait for a timeout to expire. Those cases accept that a
+	// healthy peer times out too.
+	TolerateStalls bool
+	// Synctest runs each case in a [testing/synctest] bubble. The ports must neither use sockets nor
+	// busy-poll. A caller of [Violations] or [MixedLoadViolations] must create the bubble itself.
+	Synctest bool
 
 	faultless bool // set by MixedLoadViolations
 }
@@ -31,6 +39,9 @@ type Options struct {
 	// TicketTimeout is how long a frame may wait for its ack. The port's Capabilities should report
 	// this value.
 	TicketTimeout time.Duration
+	// IdleTimeout is how long a peer may be silent before its link is reported as down. A port that
+	// detects a dead peer by other means ignores it.
+	IdleTimeout time.Duration
 	// QueueBytes limits, per peer and lane, both the frames that were sent but not yet acked or
 	// lost and the frames that were received but not delivered. Every frame counts as at least 16
 	// bytes, even if it is empty.
@@ -64,6 +75,12 @@ type Cluster struct {
 	// in Deliver. Unstall reverses a Stall. Leave both nil for ports that run in real time, and the
 	// suite blocks in Deliver instead.
 	Stall, Unstall func(fabric.MemberID)
+
+	// Arrived reports whether the frames that one member has sent to another in the control and
+	// append lanes have left the network, although the receiver is blocked in Deliver. Set it if
+	// those frames can overtake a backlog only at the receiver. If it is nil, the suite allows them
+	// a fixed time.
+	Arrived func(from, to fabric.MemberID) bool
 
 	// Sessions is required by RunChurn, but not by Run.
 	Sessions Sessions

@@ -18,6 +18,7 @@ var handlerCases = []testCase{
 	{
 		name:     "handler/serial",
 		contract: "calls of Deliver, Gap, Row and Link for one peer are never concurrent",
+		opt:      Options{IdleTimeout: shortTimeouts.IdleTimeout},
 		fn:       handlerSerial,
 	},
 }
@@ -110,25 +111,30 @@ var memberCases = []testCase{
 	{
 		name:     "member/kill",
 		contract: "Link reports when a peer becomes reachable, and when and why it becomes unreachable",
-		opt:      shortTicket,
+		opt:      shortTimeouts,
 		fn:       memberKilled,
+	},
+	{
+		name:     "member/others unaffected",
+		contract: "F3: the death of one member neither delays nor loses frames between the others",
+		fn:       memberUnaffected,
 	},
 	{
 		name:     "member/sender restarts",
 		contract: "D4: incarnations increase with each start, and frames of an earlier incarnation are dropped",
-		opt:      shortTicket,
+		opt:      shortTimeouts,
 		fn:       memberSenderRestarts,
 	},
 	{
 		name:     "member/receiver restarts",
 		contract: "F1: frames are delivered at most once across a receiver restart, which resets link sequence numbers to 1",
-		opt:      shortTicket,
+		opt:      shortTimeouts,
 		fn:       memberReceiverRestarts,
 	},
 	{
 		name:     "member/closed and restarted",
 		contract: "D4: a member's incarnation increases with each start",
-		opt:      shortTicket,
+		opt:      shortTimeouts,
 		fn:       memberClosedRestarts,
 	},
 }
@@ -138,11 +144,30 @@ func memberKilled(e *env) {
 	e.kill(c)
 	for _, id := range []fabric.MemberID{a, b} {
 		e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(id, c).Up })
-		if !e.linkOf(id, e.others(c)[1-e.rank(id)]).Up {
+		if !e.f.TolerateStalls && !e.linkOf(id, e.others(c)[1-e.rank(id)]).Up {
 			e.violate("P4: killing %s took down the link between two other members", c)
 		}
 	}
 	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, prefix: -1})
+}
+
+// memberUnaffected waits for no timeout, so its checks hold even if the process stalls.
+func memberUnaffected(e *env) {
+	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	e.kill(c)
+	for range 40 {
+		e.send(a, msg{to: []fabric.MemberID{c, b}, lane: fabric.LaneAppend, size: 100, prefix: -1})
+	}
+
+	e.mustEventually("F3: all frames to the surviving member are acked", e.f.Timeout, func() bool {
+		return e.count(func(_ *sentFrame, d *destination) bool { return d.to == b && d.state != acked }) == 0
+	})
+	if !e.linkOf(a, b).Up || !e.linkOf(b, a).Up {
+		e.violate("P4: killing %s took down the link between two other members", c)
+	}
+
+	e.awaitAckedDelivered()
+	e.closePort(a) // This resolves the frames to the dead member.
 }
 
 func memberSenderRestarts(e *env) {
@@ -210,7 +235,9 @@ func memberClosedRestarts(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, prefix: -1})
 	e.closePort(a)
-	e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(b, a).Up })
+	for _, id := range e.others(a) {
+		e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(id, a).Up })
+	}
 	e.restart(a)
 	e.awaitRestart(a)
 	e.checkAccounted(a, b, fabric.LaneAppend)
@@ -230,7 +257,13 @@ func closeLeaks(e *env) {
 	}
 	inner.closePort(inner.ids[1])
 	inner.finish()
-	if err := goleak.Find(before); err != nil {
+
+	var err error
+	e.eventually(e.f.Timeout, func() bool {
+		err = goleak.Find(before)
+		return err == nil
+	})
+	if err != nil {
 		e.violate("Close leaked goroutines: %v", err)
 	}
 }

@@ -177,10 +177,14 @@ func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
 	return frames, err
 }
 
-// scribble overwrites a buffer that the port must no longer use.
+// garbage is what scribble writes.
+var garbage = bytes.Repeat([]byte{0xdb}, 4096)
+
+// scribble overwrites a buffer that the port must no longer use. It copies whole blocks, because
+// the race detector makes a loop over bytes very slow.
 func scribble(b []byte) {
-	for i := range b {
-		b[i] = 0xdb
+	for len(b) > 0 {
+		b = b[copy(b, garbage):]
 	}
 }
 
@@ -329,8 +333,11 @@ func (e *env) count(want func(*sentFrame, *destination) bool) int {
 // pending reports whether the sender of s is running and is still waiting to learn whether s
 // reached d.
 func (e *env) pending(s *sentFrame, d *destination) bool {
+	if d.state != offered || s.noTicket {
+		return false
+	}
 	m := e.members[s.from]
-	return d.state == offered && !s.noTicket && s.gen == m.gen && !m.stopped
+	return s.gen == m.gen && !m.stopped
 }
 
 // resolveAll waits until every frame has been reported as acked or lost, which must happen in

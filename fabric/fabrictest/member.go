@@ -18,7 +18,6 @@ type member struct {
 
 	stalled bool // the test has blocked delivery to this member with Cluster.Stall
 	gate    chan struct{}
-	inGate  int
 
 	// These hooks let a case act inside handler calls. They run without locks held. delay runs at
 	// the start of every Deliver, Gap, Row and Link call.
@@ -29,8 +28,9 @@ type member struct {
 
 // peerView records what a member has received from one peer.
 type peerView struct {
-	inside string // name of the handler method that is running for this peer, if any
-	gen    int    // latest incarnation of the peer that has been seen
+	inside string        // name of the handler method that is running for this peer, if any
+	gate   chan struct{} // the member's gate when Deliver was last called for this peer
+	gen    int           // latest incarnation of the peer that has been seen
 	lanes  [fabric.Lanes]laneView
 	order  []uint64     // IDs of the frames of all lanes, in delivery order
 	rows   []fabric.Row // in delivery order
@@ -96,11 +96,12 @@ func (m *member) unblockDeliverLocked() {
 	}
 }
 
-// blockedCalls returns the number of Deliver calls that are currently blocked.
-func (m *member) blockedCalls() int {
+// isBlockedOn reports whether a Deliver call for the given peer is blocked.
+func (m *member) isBlockedOn(peer fabric.MemberID) bool {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
-	return m.inGate
+	gate := m.peer(peer).gate
+	return gate != nil && gate == m.gate
 }
 
 // begin records the start of a handler call for a peer, and returns a function that records its
@@ -127,7 +128,6 @@ func (m *member) begin(call string, peer fabric.MemberID) (end func()) {
 			p.inside = ""
 		}
 		e.mu.Unlock()
-		e.changed()
 	}
 }
 
@@ -139,9 +139,7 @@ func (m *member) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 		m.delivered(from, &frames[i])
 	}
 	gate, hook := m.gate, m.onDeliver
-	if gate != nil {
-		m.inGate++
-	}
+	m.peer(from).gate = gate
 	m.e.mu.Unlock()
 	if hook != nil {
 		hook(from, frames)
@@ -149,11 +147,9 @@ func (m *member) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	if gate == nil {
 		return
 	}
-	m.e.changed()
 	<-gate
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
-	m.inGate--
 	// Check the frames again, because their bytes must stay valid until Deliver returns (rule D2).
 	for i := range frames {
 		if s := m.e.frame(frames[i].Stream); s != nil {
@@ -292,7 +288,6 @@ func (m *member) Resolve(settled []fabric.Resolution) {
 	if hook != nil {
 		hook(settled)
 	}
-	m.e.changed()
 }
 
 // Link implements fabric.Handler.

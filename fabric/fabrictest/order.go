@@ -66,6 +66,10 @@ func orderSizes(e *env) {
 	e.resolveAll()
 	e.awaitAckedDelivered() // acked frames occupy the receiver's flow-control window until they are delivered
 	// An idle link must have enough credit for the largest frame.
+	if e.c.Advance == nil { // The last flow-control update may still be in flight.
+		e.push(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, prefix: -1})
+		return
+	}
 	if _, err := e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, prefix: -1}); err != nil {
 		e.violate("F3: an idle link refused a frame of Capabilities.MaxFrame bytes: %v", err)
 	}
@@ -195,6 +199,9 @@ func orderLanes(e *env) {
 		e.violate("F3: each lane must have its own credit, but an append frame was refused behind a bulk backlog: %v", err)
 	}
 	e.elapse(5 * time.Millisecond)
+	if e.c.Arrived != nil {
+		e.mustEventually("lanes: frames reach a blocked receiver", e.f.Timeout, func() bool { return e.c.Arrived(a, b) })
+	}
 	looks := 0
 	e.eventually(readTime, func() bool {
 		if e.hasRead(b, a) {
@@ -233,6 +240,7 @@ func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accept
 	weight := max(size, 16)
 	bound := 2*e.opt.QueueBytes + weight // the sender and the receiver may each buffer QueueBytes
 	batch := slices.Repeat([]msg{{to: one(to), lane: lane, size: size, prefix: -1}}, max(1, e.opt.QueueBytes/weight/fillSends))
+	start := time.Now()
 	for {
 		var frames []*sentFrame
 		var err error
@@ -246,6 +254,9 @@ func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accept
 			return accepted
 		}
 		if accepted*weight > bound && e.buffered(from, to, lane)*weight > bound {
+			if e.f.TolerateStalls && time.Since(start) >= e.opt.TicketTimeout {
+				return accepted // Frames may have expired whose loss has not been reported yet.
+			}
 			e.tb.Fatalf("%s: F3: %d frames of %d bytes were accepted for a stalled receiver, want at most %d bytes buffered on each side",
 				e.f.Name, accepted, size, e.opt.QueueBytes)
 		}

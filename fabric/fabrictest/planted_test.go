@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // plantedBug names a bug in the reference port, the case that must detect it, and a substring of
@@ -77,6 +79,7 @@ var planted = []plantedBug{
 
 	{"a peer crash is not reported", "member/kill", "report the link as down"},
 	{"a link is down without a reason", "member/kill", "without a reason"},
+	{"one destination without credit blocks the others", "member/others unaffected", "surviving member"},
 	{"frames of an earlier incarnation arrive", "member/sender restarts", "earlier incarnation"},
 	{"frames of a dead receiver go to its next incarnation", "member/receiver restarts", "twice"},
 
@@ -108,33 +111,24 @@ func TestSuiteFindsPlantedBugs(t *testing.T) {
 		if raceEnabled && races[p.bug] {
 			continue // covered by TestWithoutRaceDetectorSuiteFindsRacyPlantedBugs
 		}
-		t.Run(p.bug+" - "+p.name, func(t *testing.T) {
-			if p.name != "close/leaks" { // that case counts goroutines, so it must run alone
-				t.Parallel()
-			}
-			p.find(t)
-		})
+		t.Run(p.bug+" - "+p.name, p.find)
 	}
 }
 
-// maxAttempts lists the bugs that show only when two events coincide, and how many times to run
-// their case. The events are two concurrent sends, or Close while a frame is waiting for the
-// handler.
-var maxAttempts = map[string]int{"a frame is numbered before it is queued": 5, "delivers after Close": 5}
-
 // find runs the case for the planted bug and fails if it does not report the expected message.
 func (p *plantedBug) find(t *testing.T) {
-	var found []Violation
-	for range max(1, maxAttempts[p.bug]) {
-		found = Violations(t, refFactory(p.bug), p.name)
+	synctest.Test(t, func(t *testing.T) {
+		found := Violations(t, refFactory(p.bug), p.name)
+		time.Sleep(time.Minute) // Some bugs leave handler calls running after Close.
+
 		for _, v := range found {
 			if strings.Contains(v.Message, p.want) {
 				t.Logf("detected: %s", v.Message)
 				return
 			}
 		}
-	}
-	t.Errorf("case %s did not detect bug %q: want a failure containing %q, got %q", p.name, p.bug, p.want, found)
+		t.Errorf("case %s did not detect bug %q: want a failure containing %q, got %q", p.name, p.bug, p.want, found)
+	})
 }
 
 // Every case needs a planted bug, to prove that the case can fail.

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // Opener opens a port for the tests that use two processes. Both members receive the same place
@@ -247,7 +248,7 @@ func (c *reader) Link(_ fabric.MemberID, s fabric.LinkState) {
 // await waits until cond returns true. It fails the test on a timeout or a recorded failure.
 func (c *reader) await(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	deadline := time.NewTimer(30 * time.Second)
+	deadline := time.NewTimer(poll.Timeout)
 	defer deadline.Stop()
 	for {
 		c.mu.Lock()
@@ -330,6 +331,9 @@ func RunStoppedWriter(t *testing.T, open Opener, place string) {
 	}
 	for begin := time.Now(); time.Since(begin) < 2*p.Capabilities().TicketTimeout; {
 		send()
+	}
+	for begin := time.Now(); refused == 0 && time.Since(begin) < poll.Timeout; {
+		send() // A slow machine has not filled the queue yet.
 	}
 	if refused == 0 {
 		t.Error("Send never ran out of credit while the peer was suspended")

@@ -12,6 +12,10 @@ import (
 // proxy per dialer and target. It can silently block one direction or simulate a dead host, which
 // lets a [Factory] implement Cut, Restore and Kill. It is safe for concurrent use.
 type Proxies struct {
+	// Dial connects a proxy to its target. NewProxies sets it to [net.Dial]. It must not be changed
+	// after the first call of Add.
+	Dial func(network, address string) (net.Conn, error)
+
 	// target returns the address at which a member currently listens.
 	target func(fabric.MemberID) net.Addr
 
@@ -45,7 +49,14 @@ func (l *proxiedConn) end() { l.once.Do(func() { close(l.gone) }) }
 // NewProxies returns an empty set of proxies. For every new connection, target is called to look up
 // the address of the member being dialed.
 func NewProxies(target func(fabric.MemberID) net.Addr) *Proxies {
-	return &Proxies{target: target, proxies: map[[2]fabric.MemberID]*proxy{}, cut: map[[2]fabric.MemberID]bool{}, delay: map[[2]fabric.MemberID]time.Duration{}, changed: make(chan struct{})}
+	return &Proxies{
+		Dial:    net.Dial,
+		target:  target,
+		proxies: map[[2]fabric.MemberID]*proxy{},
+		cut:     map[[2]fabric.MemberID]bool{},
+		delay:   map[[2]fabric.MemberID]time.Duration{},
+		changed: make(chan struct{}),
+	}
 }
 
 // Add starts a proxy that accepts connections from member from on l and forwards them to member to.
@@ -147,7 +158,7 @@ func (s *Proxies) await(from, to fabric.MemberID, gone <-chan struct{}) {
 func (r *proxy) connect(near net.Conn) {
 	defer near.Close()
 	target := r.all.target(r.to)
-	far, err := net.Dial(target.Network(), target.String())
+	far, err := r.all.Dial(target.Network(), target.String())
 	if err != nil {
 		return
 	}
@@ -190,9 +201,18 @@ func (r *proxy) pump(l *proxiedConn, dst, src net.Conn, from, to fabric.MemberID
 			}
 		}
 		if err != nil {
-			dst.(interface{ CloseWrite() error }).CloseWrite()
+			closeWrite(dst)
 			return
 		}
+	}
+}
+
+// closeWrite closes the sending direction of c, or both directions if c cannot close only one.
+func closeWrite(c net.Conn) {
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
+		half.CloseWrite()
+	} else {
+		c.Close()
 	}
 }
 

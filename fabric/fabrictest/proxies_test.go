@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // Close must also close a connection that is still being dialed, even if its direction is cut.
@@ -39,14 +40,11 @@ func TestProxiesCloseConnectionBeingDialed(t *testing.T) {
 	r := s.list()[0]
 	done := make(chan struct{})
 	go func() { s.Close(); close(done) }()
-	for { // wait until Close has closed the existing connections
+	poll.Until(t, "Close has closed the existing connections", func() bool {
 		r.mu.Lock()
-		closed := r.closed
-		r.mu.Unlock()
-		if closed {
-			break
-		}
-	}
+		defer r.mu.Unlock()
+		return r.closed
+	})
 	close(closing)
 	<-done // hangs if Close misses the new connection
 }

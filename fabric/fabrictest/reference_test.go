@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -13,8 +12,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// refNet is a minimal in-memory fabric that runs in real time. If bug is not empty, its ports have
-// the named bug (see TestSuiteFindsPlantedBugs).
+// refNet is a minimal in-memory fabric that runs in a synctest bubble. If bug is not empty, its
+// ports have the named bug (see TestSuiteFindsPlantedBugs).
 type refNet struct {
 	bug string
 	opt Options
@@ -98,7 +97,7 @@ func newRefNet(bug string, ids []fabric.MemberID, opt Options) *refNet {
 // empty.
 func refFactory(bug string) Factory {
 	return Factory{
-		Name: "reference", Slack: 400 * time.Millisecond, Timeout: time.Second,
+		Name: "reference", Slack: 400 * time.Millisecond, Timeout: time.Second, Synctest: true,
 		New: func(tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster {
 			if bug != "" { // speed up the detection of bugs that show as timeouts
 				opt.TicketTimeout = min(opt.TicketTimeout, 1500*time.Millisecond)
@@ -430,9 +429,9 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, prefix []byte)
 	q := &p.out[to].lanes[lane]
 	q.link++
 	link := q.link
-	if p.n.is("a frame is numbered before it is queued") {
+	if p.n.everyNth("a frame is numbered before it is queued", 7) {
 		p.n.mu.Unlock()
-		runtime.Gosched()
+		time.Sleep(time.Microsecond)
 		p.n.mu.Lock()
 	}
 	f := fabric.Frame{Header: fabric.Header{Kind: o.Kind, Class: o.Class, Lane: lane, Link: link, Stream: o.Stream, Timestamp: o.Timestamp}}
@@ -561,7 +560,7 @@ func (p *refPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	}
 	if p.n.is("concurrent Publish calls race") {
 		p.n.mu.Unlock()
-		time.Sleep(50 * time.Microsecond)
+		time.Sleep(time.Millisecond / time.Duration(row.Version)) // Later versions overtake earlier ones.
 		p.n.mu.Lock()
 	}
 	if !p.n.is("Publish retains the caller's buffer") {
@@ -603,7 +602,7 @@ func (p *refPort) WithholdRow(id fabric.MemberID, on bool) {
 
 // timer expires old frames and sends state updates that are due.
 func (p *refPort) timer() {
-	t := time.NewTicker(time.Millisecond)
+	t := time.NewTicker(10 * time.Millisecond)
 	defer t.Stop()
 	for {
 		select {

@@ -1,15 +1,18 @@
 package fabrictest
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // testCase checks one statement of the port contract.
@@ -23,6 +26,7 @@ type testCase struct {
 
 var defaultOptions = Options{
 	TicketTimeout: 5 * time.Second,
+	IdleTimeout:   2 * time.Second,
 	QueueBytes:    256 << 10,
 	MaxFrame:      64 << 10,
 	RowInterval:   20 * time.Millisecond,
@@ -31,21 +35,28 @@ var defaultOptions = Options{
 // shortTicket sets a short ack timeout, for cases that wait for frames to time out.
 var shortTicket = Options{TicketTimeout: 500 * time.Millisecond}
 
-func (c *testCase) options() Options {
-	o, d := c.opt, defaultOptions
-	if o.TicketTimeout == 0 {
-		o.TicketTimeout = d.TicketTimeout
+// shortTimeouts also sets a short idle timeout, for cases that wait until a dead peer is detected.
+var shortTimeouts = Options{TicketTimeout: shortTicket.TicketTimeout, IdleTimeout: time.Second}
+
+// longTimeout is longer than a busy machine stalls a process, but shorter than the suite waits if
+// it tolerates stalls.
+const longTimeout = poll.Timeout / 2
+
+// options returns the limits with which the case runs the ports of f.
+func (c *testCase) options(f *Factory) Options {
+	defaults := defaultOptions
+	if f.TolerateStalls {
+		defaults.TicketTimeout = longTimeout
+		defaults.IdleTimeout = longTimeout
 	}
-	if o.QueueBytes == 0 {
-		o.QueueBytes = d.QueueBytes
+
+	return Options{
+		TicketTimeout: cmp.Or(c.opt.TicketTimeout, defaults.TicketTimeout),
+		IdleTimeout:   cmp.Or(c.opt.IdleTimeout, defaults.IdleTimeout),
+		QueueBytes:    cmp.Or(c.opt.QueueBytes, defaults.QueueBytes),
+		MaxFrame:      cmp.Or(c.opt.MaxFrame, defaults.MaxFrame),
+		RowInterval:   cmp.Or(c.opt.RowInterval, defaults.RowInterval),
 	}
-	if o.MaxFrame == 0 {
-		o.MaxFrame = d.MaxFrame
-	}
-	if o.RowInterval == 0 {
-		o.RowInterval = d.RowInterval
-	}
-	return o
 }
 
 func allCases() []testCase {
@@ -65,8 +76,19 @@ func caseNames() []string {
 // given, it runs all cases.
 func Run(t *testing.T, f Factory, names ...string) {
 	for _, c := range named(t, names) {
-		t.Run(c.name, func(t *testing.T) { c.run(t, f) })
+		f.subtest(t, c.name, func(t *testing.T) { c.run(t, f) })
 	}
+}
+
+// subtest runs test as a subtest of t, within a bubble if f requires one.
+func (f Factory) subtest(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) {
+		if f.Synctest {
+			synctest.Test(t, test)
+		} else {
+			test(t)
+		}
+	})
 }
 
 func named(tb testing.TB, names []string) []testCase {
@@ -82,12 +104,14 @@ func named(tb testing.TB, names []string) []testCase {
 }
 
 func (c *testCase) run(tb testing.TB, f Factory) {
-	if f.Slack == 0 {
-		f.Slack = 5 * time.Second
+	if f.TolerateStalls {
+		f.Slack = cmp.Or(f.Slack, poll.Timeout)
+		f.Timeout = cmp.Or(f.Timeout, poll.Timeout)
+	} else {
+		f.Slack = cmp.Or(f.Slack, 5*time.Second)
+		f.Timeout = cmp.Or(f.Timeout, 15*time.Second)
 	}
-	if f.Timeout == 0 {
-		f.Timeout = 15 * time.Second
-	}
+
 	tb.Logf("contract: %s", c.contract)
 	e := newEnv(tb, &f, c)
 	c.fn(e)

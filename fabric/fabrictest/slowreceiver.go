@@ -11,10 +11,9 @@ const (
 	// steadyFrame is the body size in bytes. It is small enough that a receiver may consume many
 	// frames before it sends an ack.
 	steadyFrame = 4000
-	// On a busy machine, a send queue may make no progress for a whole ack timeout through no fault
-	// of the port. The case therefore runs up to steadyTries times, multiplying the timeout by
-	// steadyTimeoutFactor each time.
-	steadyTries, steadyTimeoutFactor = 3, 4
+	// steadyRealTimeout is the ack timeout if frames must not expire in real time. Even an idle
+	// machine may pause for longer than the case's usual timeout.
+	steadyRealTimeout = 5 * time.Second
 	// The receiving port is expected to fill its buffer within the ack timeout divided by
 	// steadyFillDivisor.
 	steadyFillDivisor = 8
@@ -23,19 +22,25 @@ const (
 var steadyCase = testCase{
 	name:     "tickets/steady receiver",
 	contract: "F2: a frame expires only when its lane has made no progress for the ticket timeout, even if it has waited longer",
-	opt:      Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 1 << 20},
-	fn:       ticketsSteady,
+	// The queue is so long that the receiver consumes a batch of frames in a fraction of the timeout.
+	// Otherwise a single lost packet could stop the lane's progress for a whole timeout.
+	opt: Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 2 << 20},
+	fn:  ticketsSteady,
 }
 
 func ticketsSteady(e *env) {
-	for try := 1; e.steady() > 0; try++ {
-		if try == steadyTries {
-			e.violate("F2: tickets timed out although the receiver kept consuming frames (%s)", e.lossReasons())
-			return
-		}
+	if e.f.TolerateStalls {
+		e.steady() // A stall stops the lane's progress, so frames may expire.
+		return
+	}
+
+	if e.c.Advance == nil && !e.f.Synctest {
 		longer := e.opt
-		longer.TicketTimeout *= steadyTimeoutFactor
+		longer.TicketTimeout = steadyRealTimeout
 		e = newEnv(e.tb, e.f, &testCase{opt: longer, members: len(e.ids)})
+	}
+	if e.steady() > 0 {
+		e.violate("F2: tickets timed out although the receiver kept consuming frames (%s)", e.lossReasons())
 	}
 }
 
@@ -67,7 +72,11 @@ func (e *env) steady() (losses int) {
 	if e.c.Advance == nil {
 		e.unstall(b)
 	}
-	e.mustEventually("F2: tickets resolve in bounded time", fabric.MaxTimeoutFactor*timeout, func() bool {
+	limit := fabric.MaxTimeoutFactor * timeout
+	if e.f.TolerateStalls {
+		limit += e.f.Slack
+	}
+	e.mustEventually("F2: tickets resolve in bounded time", limit, func() bool {
 		if e.c.Advance != nil && now() >= due {
 			e.unstall(b)
 		}

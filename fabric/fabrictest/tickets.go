@@ -3,6 +3,7 @@ package fabrictest
 import (
 	"errors"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -89,6 +90,10 @@ func (e *env) slowHandler(id fabric.MemberID, d time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	m.delay = func() {
+		if e.f.Synctest {
+			time.Sleep(d) // The clock of a bubble stands still while a goroutine spins.
+			return
+		}
 		for until := time.Now().Add(d); time.Now().Before(until); {
 			runtime.Gosched()
 		}
@@ -106,6 +111,9 @@ func ticketsDead(e *env) {
 		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: -1})
 	}
 	e.resolveAll()
+	if e.f.TolerateStalls {
+		return // A stall makes any frame expire. memberUnaffected checks the rest with long timeouts.
+	}
 	if n := e.count(func(_ *sentFrame, d *destination) bool { return d.to == c && d.state == lost }); n > 0 {
 		e.violate("F3: killing one destination caused the loss of %d frames to another", n)
 	}
@@ -129,7 +137,7 @@ func ticketsStuck(e *env) {
 func ticketsLoss(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	for _, lane := range allLanes {
-		e.push(a, msg{to: one(b), lane: lane, size: 100, prefix: -1})
+		e.checkAccounted(a, b, lane) // The last frame is acked, so the link is up when it is cut.
 	}
 	e.resolveAll()
 	e.cut(a, b)
@@ -235,16 +243,19 @@ var closeCases = []testCase{
 	{
 		name:     "close/receiver",
 		contract: "after Close, no handler method is called even if peers keep sending",
+		opt:      shortTicket,
 		fn:       closeReceiver,
 	},
 	{
 		name:     "close/waits",
 		contract: "Close waits for running handler calls",
+		opt:      shortTicket,
 		fn:       closeWaits,
 	},
 	{
 		name:     "close/leaks",
 		contract: "a closed port leaks no goroutines",
+		opt:      shortTicket,
 		fn:       closeLeaks,
 	},
 }
@@ -254,16 +265,26 @@ func closeUnderLoad(e *env) {
 	e.faultsInjected = true
 	e.stall(c, a) // keep some frames unacknowledged
 	e.fill(a, c, fabric.LaneAppend, 1024)
+
+	const sendsBeforeClose = 50
 	var stop atomic.Bool
+	loaded := make(chan struct{})
+	signalLoaded := sync.OnceFunc(func() { close(loaded) })
 	load := func(i int) {
 		if i == 3 {
-			e.elapse(2 * time.Millisecond)
+			<-loaded
+			if e.c.Advance != nil {
+				e.elapse(2 * time.Millisecond)
+			}
 			e.closePort(a)
 			stop.Store(true)
 			return
 		}
 		for n := range 100_000 {
-			if stop.Load() || e.c.Advance != nil && n >= 50 {
+			if n == sendsBeforeClose {
+				signalLoaded()
+			}
+			if stop.Load() || (e.c.Advance != nil && n == sendsBeforeClose) {
 				return
 			}
 			e.send(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.Lane(i), size: 500, prefix: -1, strand: i})
@@ -320,9 +341,6 @@ func closeAfterwards(e *env) {
 	})
 	p.Capabilities()
 	p.Now()
-	for _, id := range []fabric.MemberID{b, c} {
-		e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(id, a).Up })
-	}
 }
 
 func (e *env) linkOf(id, peer fabric.MemberID) fabric.LinkState {
