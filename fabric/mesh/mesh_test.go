@@ -1,14 +1,9 @@
 package mesh
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"strings"
 	"sync"
@@ -19,57 +14,23 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/testcert"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// certificate returns a certificate for a member, signed by the test CA, and a pool with that CA.
-func certificate(tb testing.TB, id fabric.MemberID) (tls.Certificate, *x509.CertPool) {
-	authority := root()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: new(big.Int).Add(new(big.Int).SetUint64(uint64(id)), big.NewInt(2)), NotAfter: time.Now().Add(time.Hour), DNSNames: []string{fmt.Sprintf("member-%v", id)},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, authority.cert, &key.PublicKey, authority.key)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	pool := x509.NewCertPool()
-	pool.AddCert(authority.cert)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, pool
-}
+var authority = testcert.NewAuthority("mesh")
 
-type ca struct {
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
+// memberTLS returns a TLS configuration whose certificate names the given member.
+func memberTLS(id fabric.MemberID) *tls.Config {
+	return authority.Config(fmt.Sprintf("member-%v", id), "127.0.0.1")
 }
-
-var root = sync.OnceValue(func() ca {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		panic(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		panic(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		panic(err)
-	}
-	return ca{cert, key}
-})
 
 var errOther = errors.New("the certificate names another member")
 
-func secure(tb testing.TB, cfg *Config) {
-	cert, pool := certificate(tb, cfg.Self)
-	cfg.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: pool, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert}
+func secure(cfg *Config) {
+	cfg.TLS = memberTLS(cfg.Self)
 	cfg.Verify = func(id fabric.MemberID, end tls.ConnectionState) error {
 		if want := fmt.Sprintf("member-%v", id); len(end.PeerCertificates) == 0 || end.PeerCertificates[0].DNSNames[0] != want {
 			return fmt.Errorf("%w: want %s", errOther, want)
@@ -78,13 +39,13 @@ func secure(tb testing.TB, cfg *Config) {
 	}
 }
 
-// cluster is a set of ports whose addresses persist across restarts.
+// cluster is a set of ports that reach each other through proxies, whose addresses persist across
+// restarts.
 type cluster struct {
 	tb     testing.TB
 	ids    []fabric.MemberID
 	cfg    Config
 	secure bool
-	addr   map[fabric.MemberID]string
 	relays *fabrictest.Proxies
 
 	mu    sync.Mutex
@@ -97,7 +58,7 @@ func (c *cluster) start(id fabric.MemberID, h fabric.Handler) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.inc[id]++
-	cfg.Self, cfg.Incarnation, cfg.Cluster, cfg.Listen = id, c.inc[id], 7, c.addr[id]
+	cfg.Self, cfg.Incarnation, cfg.Cluster, cfg.Listen = id, c.inc[id], 7, "127.0.0.1:0"
 	cfg.Peers = map[fabric.MemberID]string{}
 	for _, other := range c.ids {
 		if other != id {
@@ -105,7 +66,7 @@ func (c *cluster) start(id fabric.MemberID, h fabric.Handler) {
 		}
 	}
 	if c.secure {
-		secure(c.tb, &cfg)
+		secure(&cfg)
 	}
 	p, err := New(cfg, h)
 	if err != nil {
@@ -121,7 +82,7 @@ func (c *cluster) port(id fabric.MemberID) *Port {
 }
 
 func newCluster(tb testing.TB, ids []fabric.MemberID, secure bool, cfg Config) *cluster {
-	c := &cluster{tb: tb, ids: ids, cfg: cfg, secure: secure, addr: map[fabric.MemberID]string{}, ports: map[fabric.MemberID]*Port{}, inc: map[fabric.MemberID]uint64{}}
+	c := &cluster{tb: tb, ids: ids, cfg: cfg, secure: secure, ports: map[fabric.MemberID]*Port{}, inc: map[fabric.MemberID]uint64{}}
 	listen := func() net.Listener {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -130,19 +91,11 @@ func newCluster(tb testing.TB, ids []fabric.MemberID, secure bool, cfg Config) *
 		return l
 	}
 	c.relays = fabrictest.NewProxies(func(id fabric.MemberID) net.Addr {
-		a, err := net.ResolveTCPAddr("tcp", c.addr[id])
-		if err != nil {
-			panic(err)
+		if p := c.port(id); p != nil {
+			return p.Addr()
 		}
-		return a
+		return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} // Port 0 refuses connections.
 	})
-	for _, id := range ids { // Reserve free addresses.
-		l := listen()
-		defer l.Close()
-		c.addr[id] = l.Addr().String()
-	}
-	// Create the proxies only after all member addresses are known, because a leftover member of an
-	// earlier test cluster may dial a proxy as soon as it listens.
 	for _, id := range ids {
 		for _, from := range ids {
 			if from != id {
@@ -154,67 +107,74 @@ func newCluster(tb testing.TB, ids []fabric.MemberID, secure bool, cfg Config) *
 }
 
 func TestConformance(t *testing.T) {
-	for _, secure := range []bool{false, true} {
-		name := map[bool]string{false: "clear", true: "tls"}[secure]
-		t.Run(name, func(t *testing.T) {
-			fabrictest.Run(t, fabrictest.Factory{
-				Name: "mesh/" + name,
-				New: func(tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
-					cfg := Config{RedialAfter: 2 * time.Millisecond, MaxRedialAfter: 20 * time.Millisecond}
-					cfg.Stream.MaxFrame, cfg.Stream.TicketTimeout, cfg.Stream.RowInterval = opt.MaxFrame, opt.TicketTimeout, opt.RowInterval
-					cfg.Stream.KeepAlive, cfg.Stream.IdleTimeout = 20*time.Millisecond, 2*time.Second
-					for l := range cfg.Stream.Queues {
-						cfg.Stream.Queues[l].Bytes = opt.QueueBytes
-					}
-					c := newCluster(tb, ids, secure, cfg)
-					for _, id := range ids {
-						c.start(id, handlers[id])
-					}
-					c.connected()
-					return &fabrictest.Cluster{
-						Port:    func(id fabric.MemberID) fabric.Port { return c.port(id) },
-						Restart: c.start,
-						Kill: func(id fabric.MemberID) {
-							c.relays.Blackhole(id)
-							c.port(id).Close()
-						},
-						Cut:     c.relays.Cut,
-						Restore: c.relays.Restore,
-						Close: func() {
-							for _, id := range ids {
-								c.port(id).Close()
-							}
-							c.relays.Close()
-						},
-					}
+	t.Run("clear", func(t *testing.T) { fabrictest.Run(t, factory(false)) })
+}
+
+func factory(secure bool) fabrictest.Factory {
+	return fabrictest.Factory{
+		Name:           "mesh",
+		TolerateStalls: true,
+		New: func(tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
+			cfg := Config{RedialAfter: 2 * time.Millisecond, MaxRedialAfter: 20 * time.Millisecond}
+			cfg.Stream.MaxFrame, cfg.Stream.TicketTimeout, cfg.Stream.RowInterval = opt.MaxFrame, opt.TicketTimeout, opt.RowInterval
+			cfg.DialTimeout = opt.IdleTimeout
+			cfg.Stream.KeepAlive = 100 * time.Millisecond
+			cfg.Stream.IdleTimeout = opt.IdleTimeout
+			for l := range cfg.Stream.Queues {
+				cfg.Stream.Queues[l].Bytes = opt.QueueBytes
+			}
+			c := newCluster(tb, ids, secure, cfg)
+			for _, id := range ids {
+				c.start(id, handlers[id])
+			}
+			poll.Until(tb, "all members are connected", c.connected)
+			return &fabrictest.Cluster{
+				Port:    func(id fabric.MemberID) fabric.Port { return c.port(id) },
+				Restart: c.start,
+				Kill: func(id fabric.MemberID) {
+					c.relays.Blackhole(id)
+					c.port(id).Close()
 				},
-			})
-		})
+				Cut:     c.relays.Cut,
+				Restore: c.relays.Restore,
+				Close: func() {
+					for _, id := range ids {
+						c.port(id).Close()
+					}
+					c.relays.Close()
+				},
+			}
+		},
 	}
 }
 
-// connected waits until all members have both connections to all others.
-func (c *cluster) connected() {
-	whole := func() bool {
-		for _, id := range c.ids {
-			p := c.port(id)
-			for _, s := range p.Stats(nil) {
-				if !s.Up || p.LastKeepAlive(s.Peer).IsZero() {
-					return false
-				}
+// connected reports whether all members have both connections to all others.
+func (c *cluster) connected() bool {
+	for _, id := range c.ids {
+		p := c.port(id)
+		for _, s := range p.Stats(nil) {
+			if !s.Up || p.LastKeepAlive(s.Peer).IsZero() {
+				return false
 			}
 		}
-		return true
 	}
-	for deadline := time.Now().Add(20 * time.Second); !whole(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.tb.Fatal("not connected within 20 s")
-		}
+	return true
+}
+
+// acceptorConfig configures member 1 for a test that dials it in the role of member 2.
+func acceptorConfig() Config {
+	return Config{
+		Self:        1,
+		Incarnation: 1,
+		Cluster:     7,
+		Listen:      "127.0.0.1:0",
+		Peers:       map[fabric.MemberID]string{2: "127.0.0.1:1"},
+		DialTimeout: poll.Timeout / 2,
 	}
 }
 
 func TestInvalidHandshakeIsRefusedWithReason(t *testing.T) {
-	p, err := New(Config{Self: 1, Incarnation: 1, Cluster: 7, Listen: "127.0.0.1:0", Peers: map[fabric.MemberID]string{2: "127.0.0.1:1"}}, nopHandler{})
+	p, err := New(acceptorConfig(), nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +189,7 @@ func TestInvalidHandshakeIsRefusedWithReason(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn.SetDeadline(time.Now().Add(5 * time.Second))
+		conn.SetDeadline(time.Now().Add(poll.Timeout))
 		if _, err := conn.Write(c.h.append(nil)); err != nil {
 			t.Fatal(err)
 		}
@@ -243,7 +203,7 @@ func TestInvalidHandshakeIsRefusedWithReason(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(5 * time.Second))
+	conn.SetDeadline(time.Now().Add(poll.Timeout))
 	if _, err := conn.Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
@@ -253,20 +213,21 @@ func TestInvalidHandshakeIsRefusedWithReason(t *testing.T) {
 }
 
 func TestCertificateOfAnotherMemberIsRefused(t *testing.T) {
-	cfg := Config{Self: 1, Incarnation: 1, Cluster: 7, Listen: "127.0.0.1:0", Peers: map[fabric.MemberID]string{2: "127.0.0.1:1"}}
-	secure(t, &cfg)
+	cfg := acceptorConfig()
+	secure(&cfg)
 	p, err := New(cfg, nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
 	for id, want := range map[fabric.MemberID]string{2: "", 3: errOther.Error()} {
-		cert, pool := certificate(t, id)
-		conn, err := tls.Dial("tcp", p.Addr().String(), &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: pool, ServerName: "member-1"})
+		client := memberTLS(id)
+		client.ServerName = "member-1"
+		conn, err := tls.Dial("tcp", p.Addr().String(), client)
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn.SetDeadline(time.Now().Add(5 * time.Second))
+		conn.SetDeadline(time.Now().Add(poll.Timeout))
 		h := hello{7, 2, 1, 1}
 		if _, err := conn.Write(h.append(nil)); err != nil {
 			t.Fatal(err)
@@ -306,7 +267,7 @@ func TestTLSNeedsServerAndClientCertificate(t *testing.T) {
 		{&tls.Config{Certificates: make([]tls.Certificate, 1)}, ""},
 	} {
 		cfg := Config{Self: 1, Incarnation: 1, Listen: "127.0.0.1:0"}
-		secure(t, &cfg)
+		secure(&cfg)
 		c.tls.ClientAuth = cfg.TLS.ClientAuth
 		cfg.TLS = c.tls
 		if err := cfg.Validate(); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package shm
 
 import (
@@ -7,29 +9,23 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
 )
 
-// These flags limit the test that kills a peer process. For a full run, use -kills 10000 -killtime
-// 1h -timeout 2h.
+// These flags limit the test that kills a peer process. For a full run, use -tags e2e
+// -kills 10000 -killtime 1h -timeout 2h.
 var (
-	kills    = flag.Int("kills", 150, "number of writer processes that the kill test kills")
+	kills    = flag.Int("kills", 10, "number of writer processes that the kill test kills")
 	killTime = flag.Duration("killtime", 9*time.Second, "time limit for the kill test")
 	killSeed = flag.Uint64("killseed", 1, "random seed for the kill test")
 )
 
-// openMember is the fabrictest.Opener for the tests that use two processes.
-func openMember(dir string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
-	p, err := New(Config{Dir: dir, Options: Options{Self: self, Incarnation: incarnation}}, h)
-	return p, func(peer fabric.MemberID, incarnation uint64) error {
-		return p.Connect(peer, Session{PeerIncarnation: incarnation, Key: []byte("a key for two processes")})
-	}, err
-}
+func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) { killPeers(t, *kills, *killTime) }
 
-func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) {
+// killPeers kills the given number of peers, unless the time runs out, and then checks for leaks.
+func killPeers(t *testing.T, kills int, limit time.Duration) {
 	dir, files := testDir(t), openFiles(t)
-	fabrictest.RunKilledWriter(t, openMember, dir, *kills, *killTime, *killSeed)
+	fabrictest.RunKilledWriter(t, openMember, dir, kills, limit, *killSeed)
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil {
 		t.Fatal(err)

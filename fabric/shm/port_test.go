@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"errors"
 	"os"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 const (
@@ -65,7 +65,7 @@ func (l *listener) await(cond func() bool) {
 }
 
 func config(dir string, id fabric.MemberID) Config {
-	return Config{Dir: dir, Options: Options{Self: id, Incarnation: 1, MaxFrame: 64 << 10}}
+	return Config{Dir: dir, Options: Options{Self: id, Incarnation: 1, MaxFrame: 64 << 10, TicketTimeout: time.Hour}}
 }
 
 func mustPort(tb testing.TB, cfg Config, h fabric.Handler) *Port {
@@ -154,16 +154,16 @@ func TestOneWakeupWakesAllSleepingGoroutines(t *testing.T) {
 			woken <- struct{}{}
 		}()
 	}
-	for both := false; !both; runtime.Gosched() {
+	poll.Until(t, "both goroutines sleep", func() bool {
 		b.mu.Lock()
-		both = b.sleepers == 2
-		b.mu.Unlock()
-	}
+		defer b.mu.Unlock()
+		return b.sleepers == 2
+	})
 	b.Wake()
 	for n := range 2 {
 		select {
 		case <-woken:
-		case <-time.After(20 * time.Second):
+		case <-time.After(poll.Timeout):
 			t.Fatalf("%d of 2 sleepers were woken", n)
 		}
 	}
@@ -199,10 +199,9 @@ func TestCorruptedWakeupCountersDoNotStopDelivery(t *testing.T) {
 		}
 	}()
 	for n := range 10 {
-		// retry, because the sender may not see the link as up yet
-		for err := errors.ErrUnsupported; err != nil; runtime.Gosched() {
-			err = a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Lane: fabric.LaneAppend}})
-		}
+		poll.NoError(t, "the sender sees the link as up", func() error {
+			return a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Lane: fabric.LaneAppend}})
+		})
 		at.await(func() bool { return len(at.bodies) == n+1 })
 	}
 	close(stop)

@@ -4,18 +4,14 @@ package shm
 
 import (
 	"errors"
-	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/internal/onesided"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // A hello with invalid file descriptors is refused, and the descriptors are closed.
@@ -50,15 +46,12 @@ func TestInvalidDescriptorsAreRefusedAndClosed(t *testing.T) {
 			if err := q.Connect(self, Session{PeerIncarnation: 1, Key: testKey, Address: p.Socket()}); err != nil {
 				t.Fatal(err)
 			}
-			for {
-				err := q.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}}})
-				if errors.Is(err, onesided.ErrRefused) {
-					if !strings.Contains(err.Error(), tc.want) {
-						t.Errorf("Send() = %v, want an error containing %q", err, tc.want)
-					}
-					return
-				}
-				runtime.Gosched()
+			poll.Until(t, "the handshake is refused", func() bool {
+				err = q.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}}})
+				return errors.Is(err, onesided.ErrRefused)
+			})
+			if !strings.Contains(err.Error(), tc.want) {
+				t.Errorf("Send() = %v, want an error containing %q", err, tc.want)
 			}
 		})
 	}
@@ -163,32 +156,5 @@ func TestSocketIsExclusiveAndReplacedAfterCrash(t *testing.T) {
 	second.Close()
 	if _, err := os.Stat(second.Socket()); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("Stat(socket) after Close = %v, want ErrNotExist", err)
-	}
-}
-
-func TestPeerRunningAsOtherUserIsRejected(t *testing.T) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer unix.Close(fds[1])
-	f := os.NewFile(uintptr(fds[0]), "pair")
-	c, err := net.FileConn(f)
-	f.Close()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	if err := checkUser(c.(*net.UnixConn)); err != nil {
-		t.Errorf("checkUser() for this process = %v, want nil", err)
-	}
-	testenv.Require(t, testenv.Root()) // changing the user ID requires root
-	// The peer credentials remain those of the user that created the socket pair.
-	done := make(chan error)
-	go func() { // asUser needs a goroutine whose thread can be discarded
-		done <- asUser(12345, func() error { return checkUser(c.(*net.UnixConn)) })
-	}()
-	if err := <-done; !errors.Is(err, ErrForeignUser) {
-		t.Errorf("checkUser() as another user = %v, want ErrForeignUser", err)
 	}
 }

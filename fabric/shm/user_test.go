@@ -1,10 +1,18 @@
-//go:build linux
+//go:build e2e && linux
 
 package shm
 
 import (
+	"errors"
+	"net"
+	"os"
 	"runtime"
 	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // asUser calls f with the effective user ID of the current thread set to uid.
@@ -14,4 +22,31 @@ func asUser(uid int, f func() error) error {
 		return errno
 	}
 	return f()
+}
+
+func TestPeerRunningAsOtherUserIsRejected(t *testing.T) {
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(fds[1])
+	f := os.NewFile(uintptr(fds[0]), "pair")
+	c, err := net.FileConn(f)
+	f.Close()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := checkUser(c.(*net.UnixConn)); err != nil {
+		t.Errorf("checkUser() for this process = %v, want nil", err)
+	}
+	testenv.Require(t, testenv.Root()) // changing the user ID requires root
+	// The peer credentials remain those of the user that created the socket pair.
+	done := make(chan error)
+	go func() { // asUser needs a goroutine whose thread can be discarded
+		done <- asUser(12345, func() error { return checkUser(c.(*net.UnixConn)) })
+	}()
+	if err := <-done; !errors.Is(err, ErrForeignUser) {
+		t.Errorf("checkUser() as another user = %v, want ErrForeignUser", err)
+	}
 }

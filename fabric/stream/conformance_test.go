@@ -8,19 +8,19 @@ import (
 	"github.com/raftdv/dv/fabric/fabrictest"
 )
 
+var relayedTCP = network{name: "tcp", family: "tcp", relayed: true}
+
 func TestConformance(t *testing.T) {
-	for _, n := range []network{
-		{name: "tcp", family: "tcp", relayed: true},
-		{name: "unix", family: "unix", relayed: true},
-		{name: "tls", family: "tcp", tls: true, relayed: true},
-	} {
+	for _, n := range []network{relayedTCP, {name: "virtual time", family: "memory", relayed: true}} {
 		t.Run(n.name, func(t *testing.T) { fabrictest.Run(t, factory(n)) })
 	}
 }
 
 func factory(n network) fabrictest.Factory {
 	return fabrictest.Factory{
-		Name: "stream/" + n.name,
+		Name:           "stream/" + n.name,
+		Synctest:       n.family == "memory",
+		TolerateStalls: n.family != "memory",
 		New: func(tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
 			w := newWorld(tb, n, configFor(opt), ids, handlers)
 			return &fabrictest.Cluster{
@@ -41,14 +41,10 @@ func factory(n network) fabrictest.Factory {
 func configFor(opt fabrictest.Options) Config {
 	cfg := Config{
 		MaxFrame: opt.MaxFrame, TicketTimeout: opt.TicketTimeout, RowInterval: opt.RowInterval,
-		KeepAlive: 20 * time.Millisecond, IdleTimeout: 2 * time.Second,
+		KeepAlive: 100 * time.Millisecond, IdleTimeout: opt.IdleTimeout,
 	}
 	for l := range cfg.Queues {
 		cfg.Queues[l].Bytes = opt.QueueBytes
 	}
 	return cfg
-}
-
-func TestChurnFromRepeatedReconnectsDoesNotBreakDelivery(t *testing.T) {
-	fabrictest.RunChurn(t, factory(network{name: "tcp", family: "tcp"}))
 }

@@ -2,15 +2,10 @@ package stream
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/binary"
 	"errors"
 	"io"
-	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -22,6 +17,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/testcert"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -29,7 +27,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // network describes the kind of connections between members.
 type network struct {
 	name    string
-	family  string // tcp or unix
+	family  string // tcp, unix, or memory for tests in virtual time
 	tls     bool
 	relayed bool // connect through a proxy that can be cut
 	writer  bool // only the writer goroutine writes, never the caller of Send
@@ -63,16 +61,7 @@ func (n network) session(incarnation uint64, conn net.Conn) Session {
 }
 
 var certificate = sync.OnceValue(func() tls.Certificate {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		panic(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		panic(err)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+	return testcert.NewAuthority("stream").Issue("127.0.0.1")
 })
 
 // world is a set of members on one network, each with a port.
@@ -86,6 +75,7 @@ type world struct {
 	members map[fabric.MemberID]*node
 	starts  map[fabric.MemberID]uint64
 	relays  *fabrictest.Proxies
+	memory  memnet.Network // used if the family is memory
 	closing sync.Once
 }
 
@@ -113,6 +103,7 @@ func newWorld(tb testing.TB, n network, cfg Config, ids []fabric.MemberID, handl
 		members: map[fabric.MemberID]*node{}, starts: map[fabric.MemberID]uint64{},
 	}
 	w.relays = fabrictest.NewProxies(func(id fabric.MemberID) net.Addr { return w.node(id).listener.Addr() })
+	w.relays.Dial = func(_, address string) (net.Conn, error) { return w.dial(context.Background(), address) }
 	for _, id := range ids {
 		w.listen(id)
 	}
@@ -120,7 +111,7 @@ func newWorld(tb testing.TB, n network, cfg Config, ids []fabric.MemberID, handl
 		w.start(id, handlers[id])
 	}
 	tb.Cleanup(w.close)
-	await(tb, "all members are connected", w.connected)
+	poll.Until(tb, "all members are connected", w.connected)
 	return w
 }
 
@@ -139,26 +130,29 @@ func (w *world) connected() bool {
 	return true
 }
 
-// await polls until cond returns true.
-func await(tb testing.TB, what string, cond func() bool) {
-	tb.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !cond(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			tb.Fatalf("timed out after 20s waiting for: %s", what)
-		}
-	}
-}
-
 func (w *world) listenOn(name string) net.Listener {
-	addr := "127.0.0.1:0"
-	if w.net.family == "unix" {
-		addr = filepath.Join(w.dir, name)
+	var l net.Listener
+	var err error
+	switch w.net.family {
+	case "memory":
+		l, err = w.memory.Listen("127.0.0.1:0")
+	case "unix":
+		l, err = net.Listen("unix", filepath.Join(w.dir, name))
+	default:
+		l, err = net.Listen("tcp", "127.0.0.1:0")
 	}
-	l, err := net.Listen(w.net.family, addr)
 	if err != nil {
 		w.tb.Fatal(err)
 	}
 	return l
+}
+
+func (w *world) dial(ctx context.Context, address string) (net.Conn, error) {
+	if w.net.family == "memory" {
+		return w.memory.Dial(ctx, address)
+	}
+	var d net.Dialer
+	return d.DialContext(ctx, w.net.family, address)
 }
 
 // listen opens the listener for a member's next incarnation. On the first start it also creates the
@@ -231,8 +225,6 @@ func (n *node) accept() {
 	}
 }
 
-const handshakeTimeout = time.Second
-
 // hello returns the test handshake, which holds the member's ID and incarnation.
 func (n *node) hello() []byte {
 	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, uint64(n.id)), n.incarnation)
@@ -245,7 +237,7 @@ func readHello(c net.Conn) (id fabric.MemberID, incarnation uint64, err error) {
 }
 
 func (n *node) serve(conn net.Conn) error {
-	conn.SetDeadline(time.Now().Add(handshakeTimeout))
+	conn.SetDeadline(time.Now().Add(n.port.cfg.IdleTimeout))
 	peer, incarnation, err := readHello(conn)
 	if err != nil {
 		return err
@@ -276,15 +268,14 @@ func (n *node) dialLoop(peer fabric.MemberID) {
 }
 
 func (n *node) dial(peer fabric.MemberID) (<-chan struct{}, error) {
-	var d net.Dialer
-	c, err := d.DialContext(n.ctx, n.w.net.family, n.w.address(n.id, peer))
+	c, err := n.w.dial(n.ctx, n.w.address(n.id, peer))
 	if err != nil {
 		return nil, err
 	}
 	stop := context.AfterFunc(n.ctx, func() { c.Close() })
 	defer stop()
 	conn := n.w.net.client(c)
-	conn.SetDeadline(time.Now().Add(handshakeTimeout))
+	conn.SetDeadline(time.Now().Add(n.port.cfg.IdleTimeout))
 	if _, err := conn.Write(n.hello()); err != nil {
 		conn.Close()
 		return nil, err

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"math"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // These tests check that a peer that violates the protocol loses its connection with a specific
@@ -83,26 +86,28 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			r := &recorder{}
-			p := newTestPort(t, Config{MaxFrame: 1 << 20}, r)
-			far, done := attachReceive(t, p, Session{PeerIncarnation: 1, Checksum: true}, nil)
-			go drain(far)
-			valid := w.encode(fabric.KindCredit, 0, 0, prefaceBody(1))
-			for link := range uint64(3) {
-				valid = append(valid, frame(link+1)...)
-			}
-			for _, b := range append([][]byte{valid}, c.lies...) {
-				far.Write(b) // may fail once the port has closed
-			}
-			<-done
-			checkEnd(t, r, Receiving, c.want)
-			if got := r.snapshot().events; len(got) != 3 {
-				t.Errorf("handler got %+v, want the 3 frames before the invalid frame", got)
-			}
-			if s := p.Stats(nil)[0]; s.Refused != 1 {
-				t.Errorf("Refused is %d, want 1", s.Refused)
-			}
-			p.mustReceive(t, r) // A new connection must work.
+			synctest.Test(t, func(t *testing.T) {
+				r := &recorder{}
+				p := newTestPort(t, Config{MaxFrame: 1 << 20}, r)
+				far, done := attachReceive(t, p, Session{PeerIncarnation: 1, Checksum: true}, nil)
+				go drain(far)
+				valid := w.encode(fabric.KindCredit, 0, 0, prefaceBody(1))
+				for link := range uint64(3) {
+					valid = append(valid, frame(link+1)...)
+				}
+				for _, b := range append([][]byte{valid}, c.lies...) {
+					far.Write(b) // may fail once the port has closed
+				}
+				<-done
+				checkEnd(t, r, Receiving, c.want)
+				if got := r.snapshot().events; len(got) != 3 {
+					t.Errorf("handler got %+v, want the 3 frames before the invalid frame", got)
+				}
+				if s := p.Stats(nil)[0]; s.Refused != 1 {
+					t.Errorf("Refused is %d, want 1", s.Refused)
+				}
+				p.mustReceive(t, r) // A new connection must work.
+			})
 		})
 	}
 }
@@ -151,23 +156,25 @@ func TestInvalidPrefaceClosesConnection(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			r := &recorder{}
-			p := newTestPort(t, Config{}, r)
-			s := Session{PeerIncarnation: 1, Checksum: true}
-			good := append(w.encode(fabric.KindCredit, 0, 0, prefaceBody(2)), w.encode(fabric.KindData, fabric.LaneAppend, 1, nil)...)
-			far, done := attachReceive(t, p, s, good)
-			go drain(far)
-			r.until(t, "frame 1 arrives", func() bool { return len(r.events) == 1 })
-			far.Close()
-			<-done
-			r.with(func() { r.ended = nil })
-			far, done = attachReceive(t, p, s, c.first)
-			go drain(far)
-			<-done
-			checkEnd(t, r, Receiving, c.want)
-			if got := r.snapshot().events; len(got) != 1 {
-				t.Errorf("handler got %+v, want frame 1 alone", got)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				r := &recorder{}
+				p := newTestPort(t, Config{}, r)
+				s := Session{PeerIncarnation: 1, Checksum: true}
+				good := append(w.encode(fabric.KindCredit, 0, 0, prefaceBody(2)), w.encode(fabric.KindData, fabric.LaneAppend, 1, nil)...)
+				far, done := attachReceive(t, p, s, good)
+				go drain(far)
+				r.until(t, "frame 1 arrives", func() bool { return len(r.events) == 1 })
+				far.Close()
+				<-done
+				r.with(func() { r.ended = nil })
+				far, done = attachReceive(t, p, s, c.first)
+				go drain(far)
+				<-done
+				checkEnd(t, r, Receiving, c.want)
+				if got := r.snapshot().events; len(got) != 1 {
+					t.Errorf("handler got %+v, want frame 1 alone", got)
+				}
+			})
 		})
 	}
 }
@@ -211,27 +218,29 @@ func TestInvalidAcksCloseConnection(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			r := &recorder{}
-			p := newTestPort(t, Config{}, r)
-			far, done := attachSend(t, p, Session{PeerIncarnation: 1, Checksum: true})
-			in := &wire{tb: t, c: far}
-			for i := range uint64(3) {
-				mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, []byte("body")))
-			}
-			for range 3 {
-				in.next(fabric.KindData)
-			}
-			go drain(far)
-			far.Write(encodeAck(func(*ack) {}))
-			r.until(t, "two frames are acked", func() bool { return len(r.resolutions) == 2 })
-			far.Write(c.lie)
-			<-done
-			checkEnd(t, r, Sending, c.want)
-			r.until(t, "the link is down", func() bool { return len(r.links) == 2 })
-			if last := r.snapshot().links[1]; last.Up || !errors.Is(last.Err, c.want) {
-				t.Errorf("link is %+v, want down with %v", last, c.want)
-			}
-			checkThirdLost(t, r, c.want)
+			synctest.Test(t, func(t *testing.T) {
+				r := &recorder{}
+				p := newTestPort(t, Config{}, r)
+				far, done := attachSend(t, p, Session{PeerIncarnation: 1, Checksum: true})
+				in := &wire{tb: t, c: far}
+				for i := range uint64(3) {
+					mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, []byte("body")))
+				}
+				for range 3 {
+					in.next(fabric.KindData)
+				}
+				go drain(far)
+				far.Write(encodeAck(func(*ack) {}))
+				r.until(t, "two frames are acked", func() bool { return len(r.resolutions) == 2 })
+				far.Write(c.lie)
+				<-done
+				checkEnd(t, r, Sending, c.want)
+				r.until(t, "the link is down", func() bool { return len(r.links) == 2 })
+				if last := r.snapshot().links[1]; last.Up || !errors.Is(last.Err, c.want) {
+					t.Errorf("link is %+v, want down with %v", last, c.want)
+				}
+				checkThirdLost(t, r, c.want)
+			})
 		})
 	}
 }
@@ -254,30 +263,33 @@ func checkThirdLost(t *testing.T, r *recorder, want error) {
 // Valid acks must not close the connection. This shows that TestInvalidAcksCloseConnection does not
 // pass merely because every ack is rejected.
 func TestValidAcksKeepConnectionOpen(t *testing.T) {
-	r := &recorder{}
-	p := newTestPort(t, Config{}, r)
-	far, _ := attachSend(t, p, Session{PeerIncarnation: 1, Checksum: true})
-	w := &wire{tb: t, c: far, has: fabric.HasCRC}
-	o, ok := parsePreface(w.next(fabric.KindCredit).Body)
-	if !ok || o.lane[fabric.LaneAppend] != (lanePreface{1, defaultAppendWindow, defaultFrames}) {
-		t.Fatalf("preface = %+v, want sequence number 1 and the default limits", o)
-	}
-	echo := w.next(fabric.KindKeepalive)
-	a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}
-	for i := range uint64(50) {
-		mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, []byte("body")))
-		f := w.next(fabric.KindData)
-		a.lane[fabric.LaneAppend].next = f.Link + 1
-		a.lane[fabric.LaneAppend].bytes += uint64(fabric.FrameSize(&f.Header, f.Prefix, f.Body))
-		w.write(fabric.KindAck, 0, 0, a.append(nil))
-	}
-	w.write(fabric.KindKeepalive, 0, 0, echo.Body)
-	r.until(t, "all are acked", func() bool { return len(r.resolutions) == 50 && r.lost() == 0 })
-	if got := r.snapshot().ended; len(got) != 0 {
-		t.Errorf("connections closed unexpectedly: %v", got)
-	}
-	await(t, "round trips are measured", func() bool {
-		s := p.Stats(nil)[0]
-		return s.RTT > 0 && s.Lane[fabric.LaneAppend].RTT > 0
+	synctest.Test(t, func(t *testing.T) {
+		r := &recorder{}
+		p := newTestPort(t, Config{}, r)
+		far, _ := attachSend(t, p, Session{PeerIncarnation: 1, Checksum: true})
+		w := &wire{tb: t, c: far, has: fabric.HasCRC}
+		o, ok := parsePreface(w.next(fabric.KindCredit).Body)
+		if !ok || o.lane[fabric.LaneAppend] != (lanePreface{1, defaultAppendWindow, defaultFrames}) {
+			t.Fatalf("preface = %+v, want sequence number 1 and the default limits", o)
+		}
+		echo := w.next(fabric.KindKeepalive)
+		a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}
+		for i := range uint64(50) {
+			mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, []byte("body")))
+			f := w.next(fabric.KindData)
+			a.lane[fabric.LaneAppend].next = f.Link + 1
+			a.lane[fabric.LaneAppend].bytes += uint64(fabric.FrameSize(&f.Header, f.Prefix, f.Body))
+			time.Sleep(time.Millisecond) // Give the round trip a duration.
+			w.write(fabric.KindAck, 0, 0, a.append(nil))
+		}
+		w.write(fabric.KindKeepalive, 0, 0, echo.Body)
+		r.until(t, "all are acked", func() bool { return len(r.resolutions) == 50 && r.lost() == 0 })
+		if got := r.snapshot().ended; len(got) != 0 {
+			t.Errorf("connections closed unexpectedly: %v", got)
+		}
+		poll.Until(t, "round trips are measured", func() bool {
+			s := p.Stats(nil)[0]
+			return s.RTT > 0 && s.Lane[fabric.LaneAppend].RTT > 0
+		})
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 func TestRawWriterNeverBlocks(t *testing.T) {
@@ -40,7 +41,7 @@ func TestRawWriterNeverBlocks(t *testing.T) {
 				t.Errorf("write made %v allocations, want 0", n)
 			}
 			far.Close()
-			await(t, "a broken connection is an error", func() bool { _, err := w.write(block[:1]); return err != nil })
+			poll.Until(t, "a broken connection is an error", func() bool { _, err := w.write(block[:1]); return err != nil })
 			near.Close()
 			if _, err := w.write(block[:1]); err == nil {
 				t.Error("write to a closed connection succeeded")
@@ -57,7 +58,7 @@ func TestRawWriterNeverBlocks(t *testing.T) {
 func TestPartialWritesToFullSocketKeepFrameOrder(t *testing.T) {
 	near, far := socketPair(t, network{family: "unix"})
 	r := &recorder{}
-	p := newTestPort(t, Config{}, r)
+	p := newTestPort(t, Config{TicketTimeout: time.Hour, IdleTimeout: time.Hour}, r)
 	if _, err := p.AttachSend(remote, checksumSession, near, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // recorder is a handler that records all events.
@@ -99,7 +100,7 @@ func (r *recorder) with(f func()) {
 // until waits for a condition on what was recorded.
 func (r *recorder) until(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
-	await(tb, what, func() bool {
+	poll.Until(tb, what, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return cond()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // slowCloseConn delays Close, as happens on a busy machine because shutdown closes the connection
@@ -29,7 +30,7 @@ func TestReaderExitsWhenClosedUnderLoad(t *testing.T) {
 	}
 	defer l.Close()
 	r := &recorder{deliver: func(fabric.MemberID, []fabric.Frame) {}}
-	p, err := New(Config{Self: self, Incarnation: 1}, r)
+	p, err := New(Config{Self: self, Incarnation: 1, IdleTimeout: time.Hour}, r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,12 +64,12 @@ func TestReaderExitsWhenClosedUnderLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(20 * time.Millisecond)
+	r.until(t, "frames arrive", func() bool { return len(r.frames) >= 10 })
 	p.RemovePeer(remote)
 	select {
 	case <-done:
-	case <-time.After(3 * time.Second):
-		t.Fatal("the reader is still running 3s after its connection was closed")
+	case <-time.After(poll.Timeout):
+		t.Fatal("the reader is still running long after its connection was closed")
 	}
 	p.Close()
 }

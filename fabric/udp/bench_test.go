@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -101,12 +102,7 @@ func benchStar(tb testing.TB, n int, edit func(*Config)) (h *benchHandler, recei
 		}
 		receivers, ids = append(receivers, r), append(ids, id)
 	}
-	for deadline := time.Now().Add(5 * time.Second); h.up.Load() < int64(n); {
-		if time.Now().After(deadline) {
-			tb.Fatal("timed out waiting for the links to come up")
-		}
-		time.Sleep(time.Millisecond)
-	}
+	poll.Until(tb, "the links are up", func() bool { return h.up.Load() >= int64(n) })
 	time.Sleep(20 * time.Millisecond) // Let path MTU discovery finish.
 	return h, receivers, ids
 }

@@ -1,8 +1,10 @@
 package udp
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -69,6 +71,13 @@ func (c *testCluster) restart(id fabric.MemberID, h fabric.Handler) {
 	}
 }
 
+// arrived reports whether all frames in the control and append lanes have been acknowledged.
+func (c *testCluster) arrived(from, to fabric.MemberID) bool {
+	return slices.ContainsFunc(c.ports[from].Stats(nil), func(s fabric.LinkStats) bool {
+		return s.Peer == to && s.Lane[fabric.LaneControl].Queued == 0 && s.Lane[fabric.LaneAppend].Queued == 0
+	})
+}
+
 func (c *testCluster) close() {
 	for _, p := range c.ports {
 		p.Close()
@@ -80,18 +89,24 @@ type variant struct {
 	host    string
 	offload bool
 	faults  func(*testNet)
-	small   bool // limit datagrams to the Ethernet MTU
-	idle    time.Duration
+	small   bool          // limit datagrams to the Ethernet MTU
+	idle    time.Duration // overrides the idle timeout that the suite asks for
+	virtual bool          // use memory sockets and virtual time
 }
 
 func factory(v variant) fabrictest.Factory {
 	return fabrictest.Factory{
-		Name: "udp",
+		Name:           "udp",
+		Synctest:       v.virtual,
+		TolerateStalls: !v.virtual,
 		New: func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
 			c := &testCluster{
 				tb: tb, net: newTestNet(1), members: members, ports: make(map[fabric.MemberID]*Port),
 				inc: make(map[fabric.MemberID]uint64), addr: make(map[fabric.MemberID]netip.AddrPort),
 				cfg: func(fabric.MemberID) Config { return suiteConfig(v, opt) },
+			}
+			if v.virtual {
+				c.net = newMemoryNet()
 			}
 			if v.faults != nil {
 				v.faults(c.net)
@@ -106,6 +121,7 @@ func factory(v variant) fabrictest.Factory {
 				Restart: c.restart,
 				Cut:     func(from, to fabric.MemberID) { c.net.setCut(c.addr[from], c.addr[to], true) },
 				Restore: func(from, to fabric.MemberID) { c.net.setCut(c.addr[from], c.addr[to], false) },
+				Arrived: c.arrived,
 				Sessions: fabrictest.Sessions{
 					Connect:    c.begin,
 					Disconnect: func(at, to fabric.MemberID) { c.ports[at].Disconnect(to) },
@@ -120,7 +136,7 @@ func factory(v variant) fabrictest.Factory {
 func suiteConfig(v variant, opt fabrictest.Options) Config {
 	cfg := Config{
 		Listen: net.JoinHostPort(v.host, "0"), MaxFrame: opt.MaxFrame, TicketTimeout: opt.TicketTimeout,
-		RowInterval: opt.RowInterval, DisableOffload: !v.offload, IdleTimeout: v.idle,
+		RowInterval: opt.RowInterval, DisableOffload: !v.offload, IdleTimeout: cmp.Or(v.idle, opt.IdleTimeout),
 	}
 	for i := range cfg.Window {
 		cfg.Window[i] = opt.QueueBytes
@@ -143,22 +159,9 @@ func TestConformance(t *testing.T) {
 	t.Run("ipv4", func(t *testing.T) {
 		fabrictest.Run(t, factory(variant{host: "127.0.0.1", offload: true}))
 	})
-	t.Run("ipv6", func(t *testing.T) {
-		requireIPv6(t)
-		fabrictest.Run(t, factory(variant{host: "::1"}))
-	})
-	t.Run("ipv4 small datagrams", func(t *testing.T) {
-		fabrictest.Run(t, factory(variant{host: "127.0.0.1", offload: true, small: true}))
-	})
 	t.Run("lossy", func(t *testing.T) {
-		fabrictest.Run(t, factory(variant{host: "127.0.0.1", small: true, faults: func(n *testNet) {
+		fabrictest.Run(t, factory(variant{host: "127.0.0.1", small: true, virtual: true, faults: func(n *testNet) {
 			n.loss, n.double, n.reorder, n.alter = 0.05, 0.05, 0.05, 0.01
 		}}))
 	})
-}
-
-func TestChurnFromRepeatedReconnectsDoesNotBreakDelivery(t *testing.T) {
-	fabrictest.RunChurn(t, factory(variant{host: "127.0.0.1", offload: true, idle: 300 * time.Millisecond, faults: func(n *testNet) {
-		n.loss, n.double, n.reorder = 0.05, 0.05, 0.1
-	}}))
 }

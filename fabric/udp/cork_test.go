@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -48,34 +49,38 @@ func TestSmallFramesAreCoalescedOnHighLatencyPath(t *testing.T) {
 // An update of a member's published state must be sent immediately even while the link holds frames
 // back to coalesce them.
 func TestFrameCoalescingDoesNotDelayStateUpdates(t *testing.T) {
-	ra, rb := newRecorder(), newRecorder()
-	a, b := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, nil), mustPort(t, Config{Self: 2, Listen: "127.0.0.1:0"}, rb, nil)
-	defer a.Close()
-	defer b.Close()
-	at, there := testKeys(1, 2, 1, 1, 0)
-	at.Addr, there.Addr = b.LocalAddr(), a.LocalAddr()
-	if err := errors.Join(a.Connect(2, at), b.Connect(1, there)); err != nil {
-		t.Fatal(err)
-	}
-	ra.await(t, "up", ra.isUp)
-	rb.await(t, "up", rb.isUp)
-	pe := a.peers.Load().byID[2]
-	// Make the link hold frames back forever, by waiting for the acknowledgement of a packet that
-	// is never sent.
-	pe.mu.Lock()
-	pe.link.cork.number, pe.link.cork.until = math.MaxUint64, farFuture
-	pe.mu.Unlock()
-	if err := a.Send([]fabric.Outgoing{frameTo(2, fabric.LaneAppend, "waits", 1)}); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.Publish(fabric.Row{Owner: 1, Incarnation: 1, Version: 1}, []fabric.MemberID{2}); err != nil {
-		t.Fatal(err)
-	}
-	pe.mu.Lock()
-	forgotten := pe.link.rowPending() && !pe.queued && !pe.flushing
-	pe.mu.Unlock()
-	if forgotten {
-		t.Error("the row was not scheduled for immediate transmission")
-	}
-	rb.await(t, "the row", func() bool { return len(rb.rows) == 1 })
+	synctest.Test(t, func(t *testing.T) {
+		ra, rb := newRecorder(), newRecorder()
+		network := newMemoryNet()
+		a := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, network)
+		b := mustPort(t, Config{Self: 2, Listen: "127.0.0.1:0"}, rb, network)
+		defer a.Close()
+		defer b.Close()
+		at, there := testKeys(1, 2, 1, 1, 0)
+		at.Addr, there.Addr = b.LocalAddr(), a.LocalAddr()
+		if err := errors.Join(a.Connect(2, at), b.Connect(1, there)); err != nil {
+			t.Fatal(err)
+		}
+		ra.await(t, "up", ra.isUp)
+		rb.await(t, "up", rb.isUp)
+		pe := a.peers.Load().byID[2]
+		// Make the link hold frames back forever, by waiting for the acknowledgement of a packet that
+		// is never sent.
+		pe.mu.Lock()
+		pe.link.cork.number, pe.link.cork.until = math.MaxUint64, farFuture
+		pe.mu.Unlock()
+		if err := a.Send([]fabric.Outgoing{frameTo(2, fabric.LaneAppend, "waits", 1)}); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.Publish(fabric.Row{Owner: 1, Incarnation: 1, Version: 1}, []fabric.MemberID{2}); err != nil {
+			t.Fatal(err)
+		}
+		pe.mu.Lock()
+		forgotten := pe.link.rowPending() && !pe.queued && !pe.flushing
+		pe.mu.Unlock()
+		if forgotten {
+			t.Error("the row was not scheduled for immediate transmission")
+		}
+		rb.await(t, "the row", func() bool { return len(rb.rows) == 1 })
+	})
 }

@@ -1,11 +1,10 @@
 package udp
 
 import (
-	"bytes"
 	"net/netip"
-	"runtime"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -15,24 +14,19 @@ import (
 // notifyAsync has finished delivering and is transmitting when a frame arrives, so the reader
 // starts to deliver. The first goroutine must not clear peer.delivering afterwards.
 func TestHandlerCallsForOnePeerAreSerialized(t *testing.T) {
-	for range 10 {
-		if raceReaderAndNotifier(t) {
-			return
-		}
-	}
-	t.Error("test is ineffective: the race never occurred in 10 attempts")
+	synctest.Test(t, raceReaderAndNotifier)
 }
 
 // raceReaderAndNotifier makes a frame arrive while a goroutine started by notifyAsync is
-// transmitting, and checks that the handler is not called concurrently. It reports whether it
-// achieved that timing.
-func raceReaderAndNotifier(t *testing.T) bool {
+// transmitting, and checks that the handler is not called concurrently.
+func raceReaderAndNotifier(t *testing.T) {
 	h := &blockingHandler{recorder: newRecorder(), wasDown: make(chan struct{}), deliver: make(chan struct{}), entered: make(chan struct{}, 9)}
 	ha := newRecorder()
-	a := mustPort(t, Config{Self: idA, Listen: "127.0.0.1:0"}, ha, nil)
+	network := newMemoryNet()
+	a := mustPort(t, Config{Self: idA, Listen: "127.0.0.1:0"}, ha, network)
 	defer a.Close()
 	cfg := Config{Self: idB, Listen: "127.0.0.1:0"}.withDefaults()
-	c, err := openSocket(&cfg)
+	c, err := network.open(&cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,6 +38,7 @@ func raceReaderAndNotifier(t *testing.T) bool {
 	p.bothUp(t)
 	h.await(t, "b is up", h.isUp)
 
+	synctest.Wait()
 	h.armed.Store(true)
 	p.b.SetGate(idA, false) // This starts a goroutine that reports the link as down and blocks in Handler.Link.
 	p.b.SetGate(idA, true)
@@ -52,7 +47,7 @@ func raceReaderAndNotifier(t *testing.T) bool {
 	// Wait until the link is idle, so that the next packet is sent by the goroutine that is blocked
 	// in Handler.Link.
 	h.await(t, "both links are idle", func() bool { return a.isQuiet(idB) && p.b.isQuiet(idA) })
-	var missed atomic.Bool
+	synctest.Wait()
 	h.sending = func() {
 		if err := a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, "x", 0)}); err != nil {
 			t.Error(err)
@@ -60,15 +55,12 @@ func raceReaderAndNotifier(t *testing.T) bool {
 		select {
 		case <-h.entered:
 		case <-time.After(time.Second):
-			missed.Store(true) // The reader sent the packet, so the race did not occur.
+			t.Error("test is ineffective: the reader sent the packet, so the race did not occur")
 		}
 	}
 	close(h.wasDown)
 	h.await(t, "the first frame", func() bool { return h.inside > 0 })
-	if missed.Load() {
-		return false
-	}
-	h.await(t, "the second goroutine has exited or entered Deliver", func() bool { return h.inside > 1 || !delivererRuns() })
+	synctest.Wait() // The second goroutine exits or enters Deliver.
 	// A second reader has replaced the reader that is blocked in Deliver. Send two more frames. By
 	// the time the second is acknowledged, a wrongly concurrent Deliver call for the first would
 	// have begun.
@@ -79,7 +71,6 @@ func raceReaderAndNotifier(t *testing.T) bool {
 			t.Errorf("%d concurrent Deliver calls for one peer, want 1", h.inside)
 		}
 	})
-	return true
 }
 
 // isQuiet reports whether the port has nothing to send to a peer for 100 ms.
@@ -88,12 +79,6 @@ func (p *Port) isQuiet(id fabric.MemberID) bool {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	return !pe.flushing && !pe.queued && pe.link.deadline()-p.now() > int64(100*time.Millisecond)
-}
-
-// delivererRuns reports whether a goroutine started by notifyAsync is still running.
-func delivererRuns() bool {
-	b := make([]byte, 1<<20)
-	return bytes.Contains(b[:runtime.Stack(b, true)], []byte("(*deliverer).run("))
 }
 
 type blockingHandler struct {

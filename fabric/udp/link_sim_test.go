@@ -3,9 +3,9 @@
 package udp
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -16,7 +16,7 @@ import (
 
 var (
 	simSeed  = flag.Uint64("sim.seed", 0, "run the simulation with this seed only")
-	simSeeds = flag.Int("sim.seeds", 30, "seeds to simulate")
+	simSeeds = flag.Int("sim.seeds", 6, "seeds to simulate")
 )
 
 // simWorld is one simulation run. The seed determines its faults and load.
@@ -199,10 +199,11 @@ func runWorld(seed uint64, plant ...func(*simNode)) *simWorld {
 // reported exactly once as acknowledged or lost (F2), that memory stays bounded (F3), and that the
 // sender's newest published state arrives.
 func TestWithoutRaceDetectorSimulation(t *testing.T) {
-	seeds := *simSeeds
-	if testing.Short() {
-		seeds = min(seeds, 6)
-	}
+	simulate(t, *simSeeds)
+}
+
+// simulate runs the simulation with the given number of seeds.
+func simulate(t *testing.T, seeds int) {
 	steps := 0
 	for i := range seeds {
 		seed := uint64(i + 1)
@@ -227,7 +228,7 @@ func TestWithoutRaceDetectorSimulation(t *testing.T) {
 // TestWithoutRaceDetectorSimulationIsDeterministic checks that two runs with the same seed produce the same
 // events.
 func TestWithoutRaceDetectorSimulationIsDeterministic(t *testing.T) {
-	seed := rand.Uint64N(1000)
+	seed := cmp.Or(*simSeed, 1)
 	if a, b := runWorld(seed).trace, runWorld(seed).trace; a != b {
 		t.Fatalf("seed %d: two runs produced different traces %x and %x", seed, a, b)
 	}

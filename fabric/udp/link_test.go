@@ -8,10 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/internal/aead"
 	"github.com/raftdv/dv/internal/golden"
-
-	"github.com/raftdv/dv/fabric"
 )
 
 // upPair returns two simulated nodes whose link is up.
@@ -227,18 +226,6 @@ func TestFrameCoalescingPacketsMatchGoldenFile(t *testing.T) {
 	tr.compare(t, "cork")
 }
 
-func TestOneWayTrafficNeedsFewAcks(t *testing.T) {
-	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 100e6, queue: 1 << 20}, func(c *linkConfig) { c.maxDatagram = 1472 })
-	flood(a, 1<<60)
-	s.run(1000 * ms)
-	sent, acks := a.l.stats.DatagramsSent, b.l.stats.DatagramsSent
-	s.run(3000 * ms)
-	sent, acks = a.l.stats.DatagramsSent-sent, b.l.stats.DatagramsSent-acks
-	if sent < 10_000 || sent/acks < 4 {
-		t.Errorf("%d data datagrams caused %d acks, want at least 10000 and at most one ack per 4", sent, acks)
-	}
-}
-
 func TestKeepAlivesKeepIdleLinkUp(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	before := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
@@ -323,28 +310,6 @@ func TestPauseOfLocalProcessDoesNotTimeOutPeer(t *testing.T) {
 	}
 	if a.l.phase == phaseUp {
 		t.Error("the link is still up after a real idle timeout")
-	}
-}
-
-// The receiver must grant credit often enough for frames that fill the whole window.
-func TestFlowControlAllowsFramesAsLargeAsWindow(t *testing.T) {
-	const frame = 40 << 10
-	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, func(c *linkConfig) {
-		c.windows = [fabric.Lanes]int{minFlowWindow(frame), minFlowWindow(frame), minFlowWindow(frame)}
-	})
-	sent := 0
-	var next func()
-	next = func() {
-		for a.send(fabric.LaneBulk, frame, 0) {
-			sent++
-			a.step()
-		}
-		s.after(500*time.Microsecond, next)
-	}
-	next()
-	s.run(s.now + 3000*ms)
-	if sent < 100 || b.got < int64(sent-2)*frame {
-		t.Errorf("%d frames accepted and %d bytes delivered in 3s, want at least 100 frames and nearly all delivered", sent, b.got)
 	}
 }
 

@@ -9,11 +9,14 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // testNet sits between ports and their sockets, and drops, duplicates, reorders and corrupts
 // datagrams.
 type testNet struct {
+	open func(*Config) (socket, error) // opens the underlying sockets
+
 	mu      sync.Mutex
 	rng     *rand.Rand
 	cut     map[[2]netip.AddrPort]bool
@@ -26,8 +29,20 @@ type testNet struct {
 	rename  func(from netip.AddrPort) netip.AddrPort // rewrites source addresses, like a NAT
 }
 
+// newTestNet returns a network of kernel sockets.
 func newTestNet(seed uint64) *testNet {
-	return &testNet{rng: rand.New(rand.NewPCG(seed, 1)), cut: make(map[[2]netip.AddrPort]bool), late: make(map[netip.AddrPort][]byte)}
+	return &testNet{
+		open: openSocket,
+		rng:  rand.New(rand.NewPCG(seed, 1)),
+		cut:  make(map[[2]netip.AddrPort]bool),
+		late: make(map[netip.AddrPort][]byte),
+	}
+}
+
+// tolerateStalls sets timeouts that do not expire merely because the machine is busy.
+func tolerateStalls(cfg *Config) {
+	cfg.TicketTimeout = poll.Timeout / 2
+	cfg.IdleTimeout = poll.Timeout / 2
 }
 
 func (n *testNet) wrap(c socket) socket { return &testSocket{c, n} }
@@ -147,7 +162,7 @@ func openPort(cfg Config, h fabric.Handler, n *testNet) (*Port, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	c, err := openSocket(&cfg)
+	c, err := n.open(&cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestWithoutRaceDetectorSendDoesNotAllocatePerFrame(t *testing.T) {
-	h, receivers, ids := benchStar(t, 2, nil)
+	h, receivers, ids := benchStar(t, 2, tolerateStalls)
 	frames := make([]fabric.Outgoing, 16)
 	prefixes := [][]byte{make([]byte, 72), make([]byte, 72)}
 	for i := range frames {

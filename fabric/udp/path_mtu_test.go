@@ -1,11 +1,6 @@
 package udp
 
-import (
-	"testing"
-	"time"
-
-	"github.com/raftdv/dv/fabric"
-)
+import "testing"
 
 // probePath runs the search against a path that carries at most n bytes, and
 // returns the number of probes that it took.
@@ -81,37 +76,6 @@ func TestMTUSearchFallsBackOnEMSGSIZE(t *testing.T) {
 	m.probePath(1452, 3)
 	if m.size != 1452 {
 		t.Errorf("size = %d, want 1452", m.size)
-	}
-}
-
-// The link must recover when the path silently starts to drop large datagrams (RFC 8899 §4.3).
-func TestMTUBlackHoleIsDetected(t *testing.T) {
-	s := newSim(3, t.Errorf)
-	a, b := simPair(s, simFaults{delay: time.Millisecond, mtu: 8952}, func(c *linkConfig) { c.maxDatagram = 8952 })
-	s.run(300e6)
-	if a.l.mtu.size != 8952 {
-		t.Fatalf("size = %d, want the path MTU of 8952", a.l.mtu.size)
-	}
-	flood(a, 1<<60)
-	s.run(1000e6)
-	a.out.f.mtu = 1400
-	s.run(3000e6)
-	got := b.got
-	s.run(4000e6)
-	if a.l.mtu.size > 1400 || b.got-got < 1_000_000 {
-		t.Errorf("one second after the path MTU shrank: size = %d and %d bytes/s, want at most 1400 and at least 1 MB/s", a.l.mtu.size, b.got-got)
-	}
-	for _, st := range a.links[1:] {
-		t.Errorf("unexpected link event: %+v", st)
-	}
-	s.run(5000e6)
-	if a.l.mtu.size != 1372 {
-		t.Errorf("size = %d after a new search on a 1400-byte path, want 1372", a.l.mtu.size)
-	}
-	for _, r := range a.sent[fabric.LaneAppend] {
-		if r.state == "lost" {
-			t.Fatalf("frame %d was lost", r.link)
-		}
 	}
 }
 

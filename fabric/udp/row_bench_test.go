@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -44,9 +45,7 @@ func BenchmarkRowAfterPause(b *testing.B) {
 				}
 				ids = append(ids, id)
 			}
-			for h.up.Load() < int64(n) {
-				time.Sleep(time.Millisecond)
-			}
+			poll.Until(b, "the links are up", func() bool { return h.up.Load() >= int64(n) })
 			row := fabric.Row{Owner: 1, Incarnation: 1, Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionElection, Version: 1, Value: make([]byte, 180)})}
 			var took []time.Duration
 			cpu := testenv.CPUTime()

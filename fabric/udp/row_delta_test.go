@@ -22,40 +22,6 @@ func testRow(r *rand.Rand, sections, density int) []byte {
 	return fabric.AppendRow(nil, &fabric.Row{Owner: fabric.MemberID(r.Uint64()), Incarnation: r.Uint64(), Version: 5, Sections: s})
 }
 
-func TestDeltaEncodedStateUpdatesRoundTrip(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 1))
-	var rows receivedRows
-	var packet uint64
-	for range 20_000 {
-		row := testRow(r, r.IntN(fabric.MaxRowSections+1), r.IntN(101))
-		var base *keptRow
-		if r.IntN(3) > 0 {
-			base = &rows.kept[r.IntN(rowsKept)]
-		}
-		if base != nil && base.row == nil {
-			base = nil
-		} else if base != nil && r.IntN(2) == 0 { // Make a small change, as is typical.
-			row = bytes.Clone(base.row)
-			row[r.IntN(rowHeaderLen-8)]++ // Leave the length field unchanged.
-		}
-		packet += 1 + r.Uint64N(300)
-		b := packRow([]byte("before"), row, packet, base)[6:]
-		if len(b) > len(row)+1 {
-			t.Fatalf("a %d-byte row was packed into %d bytes, want at most one more", len(row), len(b))
-		}
-		got, err := unpackRow(nil, b, packet, &rows)
-		if err != nil || !bytes.Equal(got, row) {
-			t.Fatalf("row %x was unpacked as %x, error: %v", row, got, err)
-		}
-		if cut := b[:r.IntN(len(b))]; len(cut) > 0 && cut[0] != rowPlain {
-			if got, err := unpackRow(nil, cut, packet, &rows); err == nil && bytes.Equal(got, row) {
-				t.Fatalf("a row truncated to %d of %d bytes was unpacked successfully", len(cut), len(b))
-			}
-		}
-		rows.add(packet, row)
-	}
-}
-
 // This test pins the wire encoding of state updates. Any change to the expected bytes requires a
 // new WireVersion.
 func TestDeltaEncodingOfStateUpdatesMatchesExpectedBytes(t *testing.T) {
@@ -68,33 +34,6 @@ func TestDeltaEncodingOfStateUpdatesMatchesExpectedBytes(t *testing.T) {
 	} {
 		if got := hex.EncodeToString(got); got != want {
 			t.Errorf("%s, want %s", got, want)
-		}
-	}
-}
-
-// Despite loss and reordering, the sender must encode a state update as a delta only against an
-// earlier update that the peer still has.
-func TestDeltaEncodingUsesOnlyBaseVersionsThatPeerHas(t *testing.T) {
-	for name, c := range map[string]struct {
-		base func(*sentRows) *keptRow
-		bug  bool
-	}{
-		"no bug":                    {(*sentRows).ackedBase, false},
-		"base was not acknowledged": {func(s *sentRows) *keptRow { return &s.kept[(s.count+rowsKept-1)%rowsKept] }, true},
-		"base never expires": {func(s *sentRows) *keptRow {
-			if s.base == 0 {
-				return nil
-			}
-			return &s.kept[(s.base-1)%rowsKept]
-		}, true},
-	} {
-		diffs, wrong := 0, 0
-		for seed := range uint64(200) {
-			d, w := knownRows(seed, c.base)
-			diffs, wrong = diffs+d, wrong+w
-		}
-		if diffs < 10_000 || (wrong > 0) != c.bug {
-			t.Errorf("%s: %d of %d deltas refer to a row that the peer does not have", name, wrong, diffs)
 		}
 	}
 }

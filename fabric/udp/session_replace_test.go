@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -95,7 +96,7 @@ func (n *sequenceRecorder) checkLog(t *testing.T, last uint64) {
 // blockedPair returns a pair in which b's handler is blocked while delivering frame 1.
 func blockedPair(t *testing.T) (p *pair, n *sequenceRecorder, release func()) {
 	wait := make(chan struct{})
-	p = newPairOf(t, nil, func(r *recorder, peer fabric.MemberID) fabric.Handler {
+	p = newPairOf(t, newMemoryNet(), nil, func(r *recorder, peer fabric.MemberID) fabric.Handler {
 		if peer != idA {
 			return r
 		}
@@ -113,62 +114,68 @@ func blockedPair(t *testing.T) (p *pair, n *sequenceRecorder, release func()) {
 // Sequence numbers must stay contiguous when sessions are replaced while the handler is blocked.
 func TestFrameOrderIsKeptWhenSessionIsReplacedDuringHandlerCall(t *testing.T) {
 	t.Run("the peer restarts", func(t *testing.T) {
-		p, n, release := blockedPair(t)
-		p.connect(t, 1, 1, 1)
-		p.bothUp(t)
-		p.sendAcked(t, 2)
-		// Simulate a restart of member a by giving member b a session with incarnation 2.
-		_, atB := testKeys(idA, idB, 2, 1, 0)
-		atB.Addr = p.a.LocalAddr()
-		if err := p.b.Connect(idA, atB); err != nil {
-			t.Fatal(err)
-		}
-		release()
-		p.hb.await(t, "frame 2", func() bool { return len(p.hb.bodies[fabric.LaneAppend]) == 2 })
-		p.hb.note(func() {
-			if got := fmt.Sprint(n.log); got != "[frame 1 frame 2]" {
-				t.Errorf("%s, want [frame 1 frame 2]", got)
+		synctest.Test(t, func(t *testing.T) {
+			p, n, release := blockedPair(t)
+			p.connect(t, 1, 1, 1)
+			p.bothUp(t)
+			p.sendAcked(t, 2)
+			// Simulate a restart of member a by giving member b a session with incarnation 2.
+			_, atB := testKeys(idA, idB, 2, 1, 0)
+			atB.Addr = p.a.LocalAddr()
+			if err := p.b.Connect(idA, atB); err != nil {
+				t.Fatal(err)
 			}
+			release()
+			p.hb.await(t, "frame 2", func() bool { return len(p.hb.bodies[fabric.LaneAppend]) == 2 })
+			p.hb.note(func() {
+				if got := fmt.Sprint(n.log); got != "[frame 1 frame 2]" {
+					t.Errorf("%s, want [frame 1 frame 2]", got)
+				}
+			})
 		})
 	})
 	t.Run("many sessions", func(t *testing.T) {
-		p, n, release := blockedPair(t)
-		last := uint64(1)
-		for i := range uint64(maxRetiredLinks + 3) {
-			p.connect(t, 1, 1, 1+i)
-			p.tryToSend(t, &last)
-		}
-		release()
-		p.bothUp(t)
-		last++
-		p.sendAcked(t, last)
-		p.hb.await(t, "the last frame", func() bool {
-			b := p.hb.bodies[fabric.LaneAppend]
-			return b[len(b)-1] == fmt.Sprint(last)
-		})
-		p.ha.note(func() {
-			for _, s := range p.ha.settled {
-				if s.Acked() && !slices.Contains(p.hb.bodies[fabric.LaneAppend], fmt.Sprint(s.Ticket)) {
-					t.Errorf("ticket %d was acked, and its frame is missing", s.Ticket)
-				}
+		synctest.Test(t, func(t *testing.T) {
+			p, n, release := blockedPair(t)
+			last := uint64(1)
+			for i := range uint64(maxRetiredLinks + 3) {
+				p.connect(t, 1, 1, 1+i)
+				p.tryToSend(t, &last)
 			}
+			release()
+			p.bothUp(t)
+			last++
+			p.sendAcked(t, last)
+			p.hb.await(t, "the last frame", func() bool {
+				b := p.hb.bodies[fabric.LaneAppend]
+				return b[len(b)-1] == fmt.Sprint(last)
+			})
+			p.ha.note(func() {
+				for _, s := range p.ha.settled {
+					if s.Acked() && !slices.Contains(p.hb.bodies[fabric.LaneAppend], fmt.Sprint(s.Ticket)) {
+						t.Errorf("ticket %d was acked, and its frame is missing", s.Ticket)
+					}
+				}
+			})
+			p.hb.note(func() { n.checkLog(t, last) })
 		})
-		p.hb.note(func() { n.checkLog(t, last) })
 	})
 	t.Run("the newest row", func(t *testing.T) {
-		p, _, release := blockedPair(t)
-		p.connect(t, 1, 1, 1)
-		p.bothUp(t)
-		if err := p.a.Publish(fabric.Row{Owner: idA, Incarnation: 1, Version: 7}, []fabric.MemberID{idB}); err != nil {
-			t.Fatal(err)
-		}
-		p.hb.await(t, "the row is there", func() bool { return p.b.Stats(nil)[0].RowsReceived == 1 })
-		last := uint64(1)
-		for i := range uint64(maxRetiredLinks + 3) {
-			p.connect(t, 1, 1, 2+i)
-			p.tryToSend(t, &last)
-		}
-		release()
-		p.hb.await(t, "the row is delivered", func() bool { return len(p.hb.rows) == 1 })
+		synctest.Test(t, func(t *testing.T) {
+			p, _, release := blockedPair(t)
+			p.connect(t, 1, 1, 1)
+			p.bothUp(t)
+			if err := p.a.Publish(fabric.Row{Owner: idA, Incarnation: 1, Version: 7}, []fabric.MemberID{idB}); err != nil {
+				t.Fatal(err)
+			}
+			p.hb.await(t, "the row is there", func() bool { return p.b.Stats(nil)[0].RowsReceived == 1 })
+			last := uint64(1)
+			for i := range uint64(maxRetiredLinks + 3) {
+				p.connect(t, 1, 1, 2+i)
+				p.tryToSend(t, &last)
+			}
+			release()
+			p.hb.await(t, "the row is delivered", func() bool { return len(p.hb.rows) == 1 })
+		})
 	})
 }

@@ -3,7 +3,6 @@ package udp
 import (
 	"bytes"
 	"container/heap"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -472,14 +471,17 @@ func (n *simNode) gap(g fabric.Gap) {
 	n.next[g.Lane] = g.First + g.Count
 }
 
+// simPattern is the random data from which all simulated payloads are sliced.
+var simPattern = func() []byte {
+	b := make([]byte, 4<<20)
+	rand.NewChaCha8([32]byte{}).Read(b)
+	return b
+}()
+
+// simBytes returns n bytes that depend on the seed. The caller must not modify them.
 func simBytes(seed uint64, n int) []byte {
-	b := make([]byte, 0, n+8)
-	for x := seed*0x9e3779b97f4a7c15 + 1; len(b) < n; x ^= x << 13 {
-		x ^= x >> 7
-		x ^= x << 17
-		b = binary.LittleEndian.AppendUint64(b, x)
-	}
-	return b[:n]
+	start := int(seed * 0x9e3779b97f4a7c15 >> 44) // within the first MiB
+	return simPattern[start : start+n : start+n]
 }
 
 // send offers one frame and reports whether it was accepted.
@@ -506,7 +508,7 @@ func (n *simNode) send(lane fabric.Lane, size, prefix int) bool {
 // simRow returns the contents of the state that a simulated member publishes. They change slightly
 // with each version and completely every 50 versions.
 func simRow(version uint64) []byte {
-	b := simBytes(version/50, int(version/50*97%700))
+	b := bytes.Clone(simBytes(version/50, int(version/50*97%700)))
 	for i := range min(3, len(b)/8) {
 		b[int(version)*(i+7)%len(b)] ^= byte(version)
 	}

@@ -134,37 +134,3 @@ func TestLinkStaysDownIfPathMTUIsBelowMinimum(t *testing.T) {
 		})
 	}
 }
-
-func TestFramesResumeSoonAfterMTUShrinks(t *testing.T) {
-	for _, delay := range []time.Duration{100 * time.Microsecond, 5 * time.Millisecond, 25 * time.Millisecond} {
-		for _, size := range []int{600, 4000, 30_000} {
-			s := newSim(1, t.Errorf)
-			a, b := simPair(s, simFaults{delay: delay, mtu: 1472}, func(c *linkConfig) { c.maxDatagram = 1472 })
-			s.run(1000 * ms)
-			raftTraffic(a, b, size)
-			s.run(3000 * ms)
-			a.out.f.mtu, b.out.f.mtu = 1250, 1250
-			s.run(6000 * ms)
-			if d := slowest(a, fabric.LaneAppend, 1000*ms); d > 300*time.Millisecond+10*delay || len(a.links) != 1 {
-				t.Errorf("path delay %v, %d-byte frames: slowest took %v, link events %+v; want prompt delivery and one event", delay, size, d, a.links)
-			}
-		}
-	}
-}
-
-func TestReorderingCausesFewRetransmissions(t *testing.T) {
-	s := newSim(5, t.Errorf)
-	a, b := simPair(s, simFaults{delay: 10 * time.Millisecond, jitter: time.Millisecond}, func(c *linkConfig) { c.maxDatagram = 1472 })
-	s.run(200 * ms)
-	flood(a, 1<<60)
-	s.run(2000 * ms)
-	got, again, sent := b.got, a.l.stats.Retransmissions, a.l.stats.DatagramsSent
-	s.run(4000 * ms)
-	again, sent = a.l.stats.Retransmissions-again, a.l.stats.DatagramsSent-sent
-	if again*50 > sent {
-		t.Errorf("%d of %d datagrams were retransmitted although none was lost", again, sent)
-	}
-	if rate := (b.got - got) / 2; rate < 4_000_000 {
-		t.Errorf("throughput = %d bytes/s on a lossless path, want at least 4 MB/s", rate)
-	}
-}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -65,16 +66,17 @@ func (r *faultyReceiver) recv(b []byte, wait bool) (int, int, netip.AddrPort, er
 	return r.receiver.recv(b, wait)
 }
 
-// faultyPair returns a connected pair in which member a has a faultySocket.
+// faultyPair returns a connected pair in which member a has a faultySocket. The caller must run in
+// a synctest bubble.
 func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 	t.Helper()
-	p := &pair{ha: newRecorder(), hb: newRecorder(), net: newTestNet(1)}
+	p := &pair{ha: newRecorder(), hb: newRecorder(), net: newMemoryNet()}
 	cfg := Config{Self: idA, Listen: "127.0.0.1:0"}
 	if edit != nil {
 		edit(&cfg)
 	}
 	full := cfg.withDefaults()
-	c, err := openSocket(&full)
+	c, err := p.net.open(&full)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +84,7 @@ func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 	p.a = newPort(&full, p.ha, m)
 	t.Cleanup(func() { p.a.Close() })
 	cfg.Self = idB
-	p.b = mustPort(t, cfg, p.hb, nil)
+	p.b = mustPort(t, cfg, p.hb, p.net)
 	t.Cleanup(func() { p.b.Close() })
 	p.connect(t, 1, 1, 0)
 	p.awaitUp(t)
@@ -92,64 +94,72 @@ func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 // When the socket buffer is full, the background sender must wait for space, and no frame may be
 // lost or duplicated.
 func TestFullSocketBufferLosesNoFrames(t *testing.T) {
-	p, m := faultyPair(t, func(c *Config) { c.MaxDatagram = minDatagram })
-	const n = 300
-	for i := range n {
-		m.full.Store(i%10 < 5)
-		body := fmt.Sprintf("%04d%s", i, strings.Repeat("z", 700))
-		if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, body, 1)}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		p, m := faultyPair(t, func(c *Config) { c.MaxDatagram = minDatagram })
+		const n = 300
+		for i := range n {
+			m.full.Store(i%10 < 5)
+			body := fmt.Sprintf("%04d%s", i, strings.Repeat("z", 700))
+			if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, body, 1)}); err != nil {
+				t.Fatal(err)
+			}
+			if i%7 == 0 {
+				time.Sleep(100 * time.Microsecond) // Pause so that the link becomes idle.
+			}
 		}
-		if i%7 == 0 {
-			time.Sleep(100 * time.Microsecond) // Pause so that the link becomes idle.
+		m.full.Store(false)
+		p.hb.await(t, "all arrive", func() bool { return len(p.hb.bodies[fabric.LaneAppend]) == n })
+		p.hb.mu.Lock()
+		defer p.hb.mu.Unlock()
+		for i, b := range p.hb.bodies[fabric.LaneAppend] {
+			if b[:4] != fmt.Sprintf("%04d", i) {
+				t.Fatalf("F1: got frame %s, want %d", b[:4], i)
+			}
 		}
-	}
-	m.full.Store(false)
-	p.hb.await(t, "all arrive", func() bool { return len(p.hb.bodies[fabric.LaneAppend]) == n })
-	p.hb.mu.Lock()
-	defer p.hb.mu.Unlock()
-	for i, b := range p.hb.bodies[fabric.LaneAppend] {
-		if b[:4] != fmt.Sprintf("%04d", i) {
-			t.Fatalf("F1: got frame %s, want %d", b[:4], i)
+		if m.fulls.Load() == 0 || m.waits.Load() == 0 {
+			t.Errorf("test is ineffective: the socket was full %d times, with %d blocking sends", m.fulls.Load(), m.waits.Load())
 		}
-	}
-	if m.fulls.Load() == 0 || m.waits.Load() == 0 {
-		t.Errorf("test is ineffective: the socket was full %d times, with %d blocking sends", m.fulls.Load(), m.waits.Load())
-	}
+	})
 }
 
 // The link must shrink its datagrams when the kernel rejects the current size.
 func TestDatagramSizeFollowsInterfaceMTU(t *testing.T) {
-	p, m := faultyPair(t, nil)
-	pe := p.a.peers.Load().byID[idB]
-	size := func() int {
-		pe.mu.Lock()
-		defer pe.mu.Unlock()
-		return pe.link.mtu.size
-	}
-	p.ha.await(t, "path MTU", func() bool { return size() > 9000 })
-	m.mtu.Store(4000)
-	for i := range 5 {
-		if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneBulk, strings.Repeat("w", 100_000), uint64(i+1))}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		p, m := faultyPair(t, nil)
+		pe := p.a.peers.Load().byID[idB]
+		size := func() int {
+			pe.mu.Lock()
+			defer pe.mu.Unlock()
+			return pe.link.mtu.size
 		}
-	}
-	p.hb.await(t, "all arrive", func() bool { return len(p.hb.bodies[fabric.LaneBulk]) == 5 })
-	if n := size(); n > 4000 {
-		t.Errorf("datagram size = %d, want at most the interface limit of 4000", n)
-	}
+		p.ha.await(t, "path MTU", func() bool { return size() > 9000 })
+		m.mtu.Store(4000)
+		for i := range 5 {
+			if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneBulk, strings.Repeat("w", 100_000), uint64(i+1))}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		p.hb.await(t, "all arrive", func() bool { return len(p.hb.bodies[fabric.LaneBulk]) == 5 })
+		if n := size(); n > 4000 {
+			t.Errorf("datagram size = %d, want at most the interface limit of 4000", n)
+		}
+	})
 }
 
 func TestReaderSurvivesReadErrors(t *testing.T) {
-	p, m := faultyPair(t, nil)
-	m.broken.Store(5)
-	p.exchange(t, "through")
-	p.ha.await(t, "errors happened", func() bool { return m.broken.Load() < 0 })
+	synctest.Test(t, func(t *testing.T) {
+		p, m := faultyPair(t, nil)
+		m.broken.Store(5)
+		p.exchange(t, "through")
+		p.ha.await(t, "errors happened", func() bool { return m.broken.Load() < 0 })
+	})
 }
 
 func TestWildcardSocketServesIPv4AndIPv6(t *testing.T) {
 	h := newRecorder()
-	center := mustPort(t, Config{Self: 1, Listen: ":0"}, h, nil)
+	cfg := Config{Self: 1, Listen: ":0"}
+	tolerateStalls(&cfg)
+	center := mustPort(t, cfg, h, nil)
 	defer center.Close()
 	port := center.LocalAddr().Port()
 	for i, host := range []string{"127.0.0.1", "::1"} {
@@ -158,7 +168,9 @@ func TestWildcardSocketServesIPv4AndIPv6(t *testing.T) {
 		}
 		id := fabric.MemberID(i + 2)
 		hp := newRecorder()
-		p := mustPort(t, Config{Self: id, Listen: net.JoinHostPort(host, "0")}, hp, nil)
+		cfg.Self = id
+		cfg.Listen = net.JoinHostPort(host, "0")
+		p := mustPort(t, cfg, hp, nil)
 		defer p.Close()
 		at, there := testKeys(1, id, 1, 1, 0)
 		at.Addr = p.LocalAddr()
@@ -181,7 +193,7 @@ func TestWildcardSocketServesIPv4AndIPv6(t *testing.T) {
 func TestDeliveryWithAndWithoutOffload(t *testing.T) {
 	for _, off := range []bool{false, true} {
 		t.Run(fmt.Sprintf("disabled=%v", off), func(t *testing.T) {
-			p := newPair(t, func(c *Config) { c.DisableOffload, c.MaxDatagram = off, 1400 })
+			p := newKernelPair(t, func(c *Config) { c.DisableOffload, c.MaxDatagram = off, 1400 })
 			if got := p.a.info.gso; got && off || !got && !off && gsoSupported() {
 				t.Errorf("gso = %v, which does not match DisableOffload", got)
 			}
@@ -196,7 +208,7 @@ func TestDeliveryWithAndWithoutOffload(t *testing.T) {
 }
 
 func TestBusyPollingReaderDeliversFramesAndExitsOnClose(t *testing.T) {
-	p := newPair(t, func(c *Config) { c.Spin = 30 * time.Microsecond })
+	p := newKernelPair(t, func(c *Config) { c.Spin = 30 * time.Microsecond })
 	for i := range 50 {
 		p.exchange(t, fmt.Sprint("round ", i))
 	}
@@ -209,7 +221,7 @@ func TestBusyPollingReaderDeliversFramesAndExitsOnClose(t *testing.T) {
 // This test calls all methods from many goroutines. It gives the race detector something to find,
 // and checks that frames are still delivered in order.
 func TestConcurrentUseKeepsFrameOrder(t *testing.T) {
-	p := newPairOf(t, func(c *Config) {
+	p := newPairOf(t, newTestNet(1), func(c *Config) {
 		c.IdleTimeout, c.TicketTimeout, c.StuckAfter = 500*time.Millisecond, 500*time.Millisecond, time.Millisecond
 		c.MaxFrame = 32 << 10
 		c.Window = [fabric.Lanes]int{64 << 10, 128 << 10, 64 << 10}

@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
 	"github.com/raftdv/dv/fabric/internal/onesided"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // limitedCluster starts three members, of which the second has a limit of one peer.
@@ -43,24 +44,24 @@ func (c *cluster) stats(at, of fabric.MemberID) fabric.LinkStats {
 // up waits until both members report their link as up.
 func (c *cluster) up(a, b fabric.MemberID) {
 	c.tb.Helper()
-	eventually(c.tb, func() string {
+	poll.NoError(c.tb, "the link is up", func() error {
 		x, y := c.stats(a, b), c.stats(b, a)
 		if x.Up && y.Up {
-			return ""
+			return nil
 		}
-		return fmt.Sprintf("the link between %s and %s is down: %v, %v", a, b, x.DownReason, y.DownReason)
+		return fmt.Errorf("the link between %s and %s is down: %v, %v", a, b, x.DownReason, y.DownReason)
 	})
 }
 
 // down waits until a member reports a link as down with the given error and text.
 func (c *cluster) down(at, to fabric.MemberID, why error, text string) {
 	c.tb.Helper()
-	eventually(c.tb, func() string {
+	poll.NoError(c.tb, "the link is down", func() error {
 		s := c.stats(at, to)
 		if !s.Up && errors.Is(s.DownReason, why) && strings.Contains(s.DownReason.Error(), text) {
-			return ""
+			return nil
 		}
-		return fmt.Sprintf("%s and %s: up: %v, %v; want %v", at, to, s.Up, s.DownReason, why)
+		return fmt.Errorf("%s and %s: up: %v, %v; want %v", at, to, s.Up, s.DownReason, why)
 	})
 }
 

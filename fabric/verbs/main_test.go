@@ -3,7 +3,6 @@ package verbs
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -30,19 +29,6 @@ func openMember(place string, self fabric.MemberID, incarnation uint64, h fabric
 	return p, func(peer fabric.MemberID, incarnation uint64) error {
 		return p.Connect(peer, Session{PeerIncarnation: incarnation, Address: place, Key: []byte("a key for two processes")})
 	}, err
-}
-
-// eventually calls the function wrong until it returns "". After 20s, it fails the test with the
-// function's last result.
-func eventually(t testing.TB, wrong func() string) {
-	t.Helper()
-	for begin := time.Now(); ; time.Sleep(time.Millisecond) {
-		if text := wrong(); text == "" {
-			return
-		} else if time.Since(begin) > 20*time.Second {
-			t.Fatal(text)
-		}
-	}
 }
 
 // nopHandler ignores all events.

@@ -40,6 +40,13 @@ func (all *nics) cut(from, to *nic, on bool) {
 	all.cuts[[2]*nic{from, to}] = on
 }
 
+// idle reports whether all writes have landed.
+func (all *nics) idle() bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return !slices.ContainsFunc(all.pairs, func(p *nicPair) bool { return p.running })
+}
+
 func (all *nics) tap(f func(line []byte)) {
 	all.mu.Lock()
 	defer all.mu.Unlock()

@@ -19,6 +19,7 @@ import (
 	"github.com/raftdv/dv/fabric/fabrictest"
 	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // readerAddress is an address on the second emulated host.
@@ -48,12 +49,12 @@ func resourceUsage(t *testing.T) string {
 // awaitNoLeak waits until resourceUsage returns its earlier value.
 func awaitNoLeak(t *testing.T, before string) {
 	t.Helper()
-	eventually(t, func() string {
+	poll.NoError(t, "all resources are released", func() error {
 		after := resourceUsage(t)
 		if after == before {
-			return ""
+			return nil
 		}
-		return fmt.Sprintf("before:\n%s\nafter:\n%s", before, after)
+		return fmt.Errorf("before:\n%s\nafter:\n%s", before, after)
 	})
 }
 
@@ -79,11 +80,11 @@ func TestReconnectsLeakNothing(t *testing.T) {
 			}
 		}
 		if n%4 > 0 { // otherwise disconnect during the handshake
-			eventually(t, func() string {
+			poll.NoError(t, "both ends are up", func() error {
 				if ports[0].Stats(nil)[0].Up && ports[1].Stats(nil)[0].Up {
-					return ""
+					return nil
 				}
-				return fmt.Sprintf("session %d was not established", n)
+				return fmt.Errorf("session %d was not established", n)
 			})
 			_ = ports[0].Send(batch) // may fail if a late handshake of the previous session ends this one
 		}
@@ -141,11 +142,11 @@ func newAckWaiter(tb testing.TB, open fabrictest.Opener, place string) *ackWaite
 			h.port = p
 		}
 	}
-	eventually(tb, func() string {
+	poll.NoError(tb, "the link is up", func() error {
 		if up(h.port) {
-			return ""
+			return nil
 		}
-		return "the link did not come up"
+		return errors.New("the link did not come up")
 	})
 	return h
 }
@@ -166,11 +167,11 @@ func TestLinkRecoversAfterPortDown(t *testing.T) {
 	defer link("up")
 	for range 20 {
 		link("down")
-		eventually(t, func() string {
+		poll.NoError(t, "Send fails", func() error {
 			if h.port.Send(frames(1)) == nil {
-				return "frames are accepted though the port is down"
+				return errors.New("frames are accepted though the port is down")
 			}
-			return ""
+			return nil
 		})
 		for range 3 { // flap the port during the handshake
 			link("up")
@@ -179,11 +180,11 @@ func TestLinkRecoversAfterPortDown(t *testing.T) {
 		}
 		link("up")
 		before := h.acked.Load()
-		eventually(t, func() string {
+		poll.NoError(t, "a frame is acked", func() error {
 			if _ = h.port.Send(frames(1)); h.acked.Load() > before {
-				return ""
+				return nil
 			}
-			return "nothing is acked though the port is up"
+			return errors.New("nothing is acked though the port is up")
 		})
 	}
 }
@@ -193,18 +194,18 @@ func TestLinkRecoversAfterDeviceRemoval(t *testing.T) {
 	h := newAckWaiter(t, openMember, readerAddress)
 	for _, card := range []int{1, 2, 1} {
 		run(t, "rdma link delete rxe%d", card) // blocks until the device is closed
-		eventually(t, func() string {
+		poll.NoError(t, "the device is reported as missing", func() error {
 			if err := h.port.Send(frames(1)); err == nil || !strings.Contains(err.Error(), onesided.ErrNotReady.Error()) {
-				return fmt.Sprintf("got %v, want %v", err, onesided.ErrNotReady)
+				return fmt.Errorf("got %v, want %v", err, onesided.ErrNotReady)
 			}
-			return ""
+			return nil
 		})
 		run(t, "rdma link add rxe%d type rxe netdev host%d", card, card)
-		eventually(t, func() string {
+		poll.NoError(t, "the link is up again", func() error {
 			if h.port.(fabric.StatsReporter).Stats(nil)[0].Up {
-				return ""
+				return nil
 			}
-			return "the link did not recover"
+			return errors.New("the link did not recover")
 		})
 		h.send(t, frames(8))
 	}
@@ -221,15 +222,15 @@ func (h linkCount) Link(fabric.MemberID, fabric.LinkState) { h.n.Add(1) }
 // noLink waits until Send fails with the given error.
 func noLink(t *testing.T, p fabric.Port, batch []fabric.Outgoing, why error) {
 	t.Helper()
-	eventually(t, func() string {
+	poll.NoError(t, "Send reports the reason", func() error {
 		err := p.Send(batch)
 		if err == nil {
 			t.Fatal("Send() = nil, want the link to be down")
 		}
 		if strings.Contains(err.Error(), why.Error()) {
-			return ""
+			return nil
 		}
-		return fmt.Sprintf("got %v, want %v", err, why)
+		return fmt.Errorf("got %v, want %v", err, why)
 	})
 }
 
@@ -265,11 +266,11 @@ func TestLinkStaysDownWithoutRDMAPath(t *testing.T) {
 				t.Error("the link came up on a network that drops RDMA packets")
 			}
 			spoil(false)
-			eventually(t, func() string {
+			poll.NoError(t, "both handlers see the link", func() error {
 				if a.n.Load() == 1 && b.n.Load() == 1 {
-					return ""
+					return nil
 				}
-				return "the link does not come up"
+				return errors.New("the link does not come up")
 			})
 		})
 	}

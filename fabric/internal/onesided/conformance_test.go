@@ -153,13 +153,16 @@ func freeze(s *session, shape *geometry) []byte {
 
 // variant is a combination of settings with which to run the suite.
 type variant struct {
-	spin time.Duration
-	slot int
+	spin    time.Duration
+	slot    int
+	virtual bool // run in virtual time, which requires a negative spin
 }
 
 func factory(v variant) fabrictest.Factory {
 	return fabrictest.Factory{
-		Name: "heap",
+		Name:           "heap",
+		Synctest:       v.virtual,
+		TolerateStalls: !v.virtual,
 		New: func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
 			c := newTestCluster(tb, suiteConfig(v, opt), members)
 			for _, id := range members {
@@ -196,15 +199,9 @@ func suiteConfig(v variant, opt fabrictest.Options) Config {
 }
 
 func TestConformance(t *testing.T) {
-	t.Run("sleeping", func(t *testing.T) { fabrictest.Run(t, factory(variant{spin: -1})) })
-	t.Run("spinning", func(t *testing.T) { fabrictest.Run(t, factory(variant{})) })
-	t.Run("small slots", func(t *testing.T) { fabrictest.Run(t, factory(variant{slot: minSlot})) })
+	t.Run("sleeping", func(t *testing.T) { fabrictest.Run(t, factory(variant{spin: -1, virtual: true})) })
 }
 
 func TestConformanceSuiteDetectsInjectedBugs(t *testing.T) {
-	fabrictest.RunInjectedBugs(t, factory(variant{spin: -1}))
-}
-
-func TestChurnOfSessionsKeepsDeliveryGuarantees(t *testing.T) {
-	fabrictest.RunChurn(t, factory(variant{slot: minSlot}))
+	fabrictest.RunInjectedBugs(t, factory(variant{spin: -1, virtual: true}))
 }

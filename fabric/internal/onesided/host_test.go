@@ -159,9 +159,11 @@ const (
 
 var testKey = []byte("a key of some length")
 
-// openPort opens a port on h and closes it when the test ends.
+// openPort opens a port on h and closes it when the test ends. The port does not busy-poll,
+// because that would stop the clock of a synctest bubble.
 func openPort(tb testing.TB, h *host, cfg Config, handler fabric.Handler) *Port {
 	tb.Helper()
+	cfg.Spin = -1
 	if err := cfg.Validate(); err != nil {
 		tb.Fatal(err)
 	}

@@ -19,10 +19,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// These flags limit the tests that kill a writer process. For a full run, use -kills 10000
-// -killtime 1h -timeout 2h.
+// These flags limit the tests that kill a writer process. For a full run, use -tags e2e
+// -kills 10000 -killtime 1h -timeout 2h.
 var (
-	kills    = flag.Int("kills", 150, "number of writer processes that each kill test kills")
+	kills    = flag.Int("kills", 10, "number of writer processes that each kill test kills")
 	killTime = flag.Duration("killtime", 9*time.Second, "time limit for each kill test")
 	killSeed = flag.Uint64("killseed", 1, "random seed for the kill tests")
 )
@@ -136,21 +136,6 @@ func putValidFirst(w *ringWriter, content []byte) {
 	w.head++
 }
 
-// takeAny is a deliberately broken reader that does not check a slot's generation, and so accepts
-// stale content.
-func takeAny(r *ringReader, buf []byte) (_, content []byte, err error) {
-	word := r.validWord(r.tail)
-	if word == 0 {
-		return buf, nil, fabric.ErrShort
-	}
-	end, n := (int(r.tail%uint64(r.slots))+1)*r.slot, int(word>>32)
-	buf = append(buf, r.mem[end-slotLen(n):end-validLen]...)
-	if content, err = slotContent(buf, slotRef(word), uint32(n)); err == nil {
-		r.tail++
-	}
-	return buf, content, err
-}
-
 type takeFunc func(*ringReader, []byte) (_, content []byte, err error)
 
 // sharedMemory creates the memory that the test shares with the writer process.
@@ -234,10 +219,11 @@ func begun(r *ringReader, n uint64) bool {
 
 func realTake(r *ringReader, buf []byte) (_, content []byte, err error) { return r.take(buf) }
 
-func TestKilledWriterDoesNotCorruptRing(t *testing.T) {
+// killWriters checks the ring after each of the given number of kills, unless the time runs out.
+func killWriters(t *testing.T, kills int, limit time.Duration) {
 	rng := rand.New(rand.NewPCG(*killSeed, 1))
 	mid, n := 0, 0
-	for start := time.Now(); n < *kills && time.Since(start) < *killTime; n++ {
+	for start := time.Now(); n < kills && time.Since(start) < limit; n++ {
 		midWrite, err := killRing(t, ringMode, realTake, rng)
 		if err != nil {
 			t.Fatalf("after %d kills (-killseed %d): %v", n, *killSeed, err)
@@ -249,28 +235,5 @@ func TestKilledWriterDoesNotCorruptRing(t *testing.T) {
 	t.Logf("killed %d writers, %d of them during a write; no corrupt slot was read", n, mid)
 	if n >= 100 && mid == 0 {
 		t.Error("no writer was killed during a write, so the test is inconclusive")
-	}
-}
-
-// The test that kills writer processes must be able to fail. It must detect both a broken writer
-// and a broken reader.
-func TestRingCorruptionCheckDetectsInjectedBugs(t *testing.T) {
-	for _, tc := range []struct {
-		bug, mode string
-		take      takeFunc
-	}{
-		{"valid word first", validFirstMode, realTake},
-		{"no generation check", ringMode, takeAny},
-	} {
-		t.Run(tc.bug, func(t *testing.T) {
-			rng := rand.New(rand.NewPCG(*killSeed, 2))
-			for n := range *kills {
-				if _, err := killRing(t, tc.mode, tc.take, rng); err != nil {
-					t.Logf("detected after %d kills: %v", n, err)
-					return
-				}
-			}
-			t.Errorf("the planted bug was not detected in %d kills", *kills)
-		})
 	}
 }

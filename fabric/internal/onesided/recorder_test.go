@@ -5,15 +5,14 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // recorder is a handler that records all events.
 type recorder struct {
 	mu       sync.Mutex
-	changed  chan struct{}
 	frames   []fabric.Frame
 	gaps     []fabric.Gap
 	rows     []fabric.Row
@@ -24,17 +23,13 @@ type recorder struct {
 	onDeliver func(from fabric.MemberID)
 }
 
-func newRecorder() *recorder { return &recorder{changed: make(chan struct{}, 1)} }
+func newRecorder() *recorder { return &recorder{} }
 
 func (r *recorder) note(f func(), format string, args ...any) {
 	r.mu.Lock()
 	f()
 	r.log = append(r.log, fmt.Sprintf(format, args...))
 	r.mu.Unlock()
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
 }
 
 func (r *recorder) Deliver(from fabric.MemberID, frames []fabric.Frame) {
@@ -70,28 +65,18 @@ func (r *recorder) Link(_ fabric.MemberID, s fabric.LinkState) {
 	r.note(func() { r.links = append(r.links, s) }, "link up %v of %d: %v", s.Up, s.Incarnation, s.Err)
 }
 
-// await waits until cond returns true. It calls cond with mu held.
+// await polls cond with r.mu held, and reports the recorded events if it never returns true.
 func (r *recorder) await(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
-	deadline := time.NewTimer(20 * time.Second)
-	defer deadline.Stop()
-	look := time.NewTicker(5 * time.Millisecond) // polls conditions that do not signal r.changed
-	defer look.Stop()
-	for {
+	met := poll.Within(poll.Timeout, func() bool {
 		r.mu.Lock()
-		ok := cond()
-		r.mu.Unlock()
-		if ok {
-			return
-		}
-		select {
-		case <-r.changed:
-		case <-look.C:
-		case <-deadline.C:
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			tb.Fatalf("timed out after 20s waiting for %s; events: %q", what, r.log)
-		}
+		defer r.mu.Unlock()
+		return cond()
+	})
+	if !met {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		tb.Fatalf("timed out waiting for %s; events: %q", what, r.log)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/internal/port"
@@ -72,19 +73,31 @@ func (w *ringWriter) put(content []byte) {
 func TestRingReadSucceedsWhileSlotsArriveConcurrently(t *testing.T) {
 	w, r := testRing(1)
 	r.arrived = new(atomic.Uint64)
+
+	// The two goroutines take turns, which is very slow unless both have a CPU. The test therefore
+	// also ends after a fixed time.
 	const slots = 200_000
+	var stop atomic.Bool
+	defer stop.Store(true)
+	timer := time.AfterFunc(time.Second, func() { stop.Store(true) })
+	defer timer.Stop()
+
 	var taken atomic.Uint64
 	go func() {
 		for n := range uint64(slots) {
 			w.put(nil)
 			r.arrived.Add(1)
 			for taken.Load() == n {
+				if stop.Load() {
+					return
+				}
 				runtime.Gosched()
 			}
 		}
 	}()
+
 	var buf []byte
-	for r.tail < slots {
+	for r.tail < slots && !stop.Load() {
 		var err error
 		if buf, _, err = r.take(buf[:0]); err != nil && !errors.Is(err, fabric.ErrShort) {
 			t.Fatal(err)

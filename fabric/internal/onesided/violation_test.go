@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -146,55 +147,59 @@ func (l *faultyPeer) fragments(total uint64, parts ...[]byte) {
 func TestProtocolViolationClosesLink(t *testing.T) {
 	for _, tc := range violations {
 		t.Run(tc.name, func(t *testing.T) {
-			r := newRecorder()
-			h := newHost()
-			p := openPort(t, h, Config{Self: self, Incarnation: 1, MaxFrame: 64 << 10}, r)
-			if err := p.connectLocal(dialer, Session{PeerIncarnation: 1, Key: testKey}); err != nil {
-				t.Fatal(err)
-			}
-			l := newFaultyPeer(t, h, p)
-			l.frame(0, fabric.Header{Link: 1}, nil, []byte("a valid frame"))
-			l.WakePeer()
-			r.await(t, "the valid frame", func() bool { return len(r.frames) == 1 })
-			tc.inject(l)
-			l.WakePeer()
-			r.await(t, "the link goes down", func() bool { return len(r.links) == 2 })
-			s := p.Stats(nil)
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			down := r.link()
-			if down.Up || !errors.Is(down.Err, tc.want) || !errors.Is(down.Err, ErrProtocol) || !errors.Is(down.Err, fabric.ErrLinkDown) {
-				t.Errorf("link state = %+v, want down with %v", down, tc.want)
-			}
-			if !strings.Contains(down.Err.Error(), dialer.String()) {
-				t.Errorf("the error does not name the peer: %v", down.Err)
-			}
-			if len(r.frames) != 1 || len(r.gaps) != 0 || len(r.rows) != 0 {
-				t.Errorf("handler events = %q, want one frame and no gaps or rows", r.log)
-			}
-			if len(s) != 1 || s[0].Refused != 1 || s[0].Up {
-				t.Errorf("Stats() = %+v, want one link that is down with Refused = 1", s)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				r := newRecorder()
+				h := newHost()
+				p := openPort(t, h, Config{Self: self, Incarnation: 1, MaxFrame: 64 << 10}, r)
+				if err := p.connectLocal(dialer, Session{PeerIncarnation: 1, Key: testKey}); err != nil {
+					t.Fatal(err)
+				}
+				l := newFaultyPeer(t, h, p)
+				l.frame(0, fabric.Header{Link: 1}, nil, []byte("a valid frame"))
+				l.WakePeer()
+				r.await(t, "the valid frame", func() bool { return len(r.frames) == 1 })
+				tc.inject(l)
+				l.WakePeer()
+				r.await(t, "the link goes down", func() bool { return len(r.links) == 2 })
+				s := p.Stats(nil)
+				r.mu.Lock()
+				defer r.mu.Unlock()
+				down := r.link()
+				if down.Up || !errors.Is(down.Err, tc.want) || !errors.Is(down.Err, ErrProtocol) || !errors.Is(down.Err, fabric.ErrLinkDown) {
+					t.Errorf("link state = %+v, want down with %v", down, tc.want)
+				}
+				if !strings.Contains(down.Err.Error(), dialer.String()) {
+					t.Errorf("the error does not name the peer: %v", down.Err)
+				}
+				if len(r.frames) != 1 || len(r.gaps) != 0 || len(r.rows) != 0 {
+					t.Errorf("handler events = %q, want one frame and no gaps or rows", r.log)
+				}
+				if len(s) != 1 || s[0].Refused != 1 || s[0].Up {
+					t.Errorf("Stats() = %+v, want one link that is down with Refused = 1", s)
+				}
+			})
 		})
 	}
 }
 
 // Send enforces the receiver's MaxFrame when it is lower than the sender's.
 func TestSendRespectsPeerMaxFrame(t *testing.T) {
-	h := newHost()
-	ra, rb := newRecorder(), newRecorder()
-	a := openPort(t, h, Config{Self: dialer, Incarnation: 1}, ra)
-	b := openPort(t, h, Config{Self: self, Incarnation: 1, MaxFrame: 8000, SlotSize: minSlot, Slots: [fabric.Lanes]int{6, 7, 8}}, rb)
-	for _, err := range []error{a.connectLocal(self, Session{PeerIncarnation: 1, Key: testKey}), b.connectLocal(dialer, Session{PeerIncarnation: 1, Key: testKey})} {
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost()
+		ra, rb := newRecorder(), newRecorder()
+		a := openPort(t, h, Config{Self: dialer, Incarnation: 1}, ra)
+		b := openPort(t, h, Config{Self: self, Incarnation: 1, MaxFrame: 8000, SlotSize: minSlot, Slots: [fabric.Lanes]int{6, 7, 8}}, rb)
+		for _, err := range []error{a.connectLocal(self, Session{PeerIncarnation: 1, Key: testKey}), b.connectLocal(dialer, Session{PeerIncarnation: 1, Key: testKey})} {
+			if err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	ra.await(t, "link up", func() bool { return ra.link().Up })
-	sendOne(t, a, self, 0, 1, make([]byte, 8000))
-	err := a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Ticket: 2, Body: make([]byte, 8001)}})
-	if !errors.Is(err, fabric.ErrTooLarge) {
-		t.Errorf("Send(8001 bytes) = %v, want ErrTooLarge", err)
-	}
-	rb.await(t, "the frame", func() bool { return len(rb.frames) == 1 && len(rb.frames[0].Body) == 8000 })
+		ra.await(t, "link up", func() bool { return ra.link().Up })
+		sendOne(t, a, self, 0, 1, make([]byte, 8000))
+		err := a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Ticket: 2, Body: make([]byte, 8001)}})
+		if !errors.Is(err, fabric.ErrTooLarge) {
+			t.Errorf("Send(8001 bytes) = %v, want ErrTooLarge", err)
+		}
+		rb.await(t, "the frame", func() bool { return len(rb.frames) == 1 && len(rb.frames[0].Body) == 8000 })
+	})
 }
