@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -87,7 +88,9 @@ func Example() {
 	}
 
 	// Propose waits for a leader, and retries in the background if that leader fails.
-	if err := nodes[0].Propose(context.Background(), []byte("hello")); err != nil {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	if err := nodes[0].Propose(ctx, []byte("hello")); err != nil {
 		log.Fatal(err)
 	}
 	for range nodes {

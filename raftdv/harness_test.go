@@ -1,6 +1,7 @@
 package raftdv
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -11,27 +12,18 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-const waitTimeout = 20 * time.Second
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
-		}
-	}
-}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -54,12 +46,16 @@ func raftConfig(id uint64, s raft.Storage) *raft.Config {
 	}
 }
 
-// A testCluster runs members on loopback, over connections whose traffic a test can hold back.
+// A testCluster runs members over in-memory connections whose traffic a test can hold back. It must
+// be used in a synctest bubble, unless listen and connect replace those connections.
 type testCluster struct {
-	t       *testing.T
-	cfg     Config
-	members map[uint64]*testMember
-	connect func(*testMember, *Network) // if not nil, adjusts the network before each start
+	t            *testing.T
+	cfg          Config
+	electionTick int // if not 0, replaces the value from raftConfig
+	members      map[uint64]*testMember
+	network      memnet.Network
+	listen       func(addr string) (net.Listener, error)
+	connect      func(*testMember, *Network) // if not nil, adjusts the network before each start
 
 	mu    sync.Mutex // guards the fields below
 	cond  *sync.Cond
@@ -87,14 +83,24 @@ type testMember struct {
 	readIndexes map[string]uint64
 }
 
-// startCluster starts the members 1 to n, and waits until member 1 leads.
+// startCluster returns a running cluster of n members, which member 1 leads.
 func startCluster(t *testing.T, n uint64, cfg Config) *testCluster {
-	return startClusterOn(t, n, cfg, nil)
+	c := newCluster(t, cfg)
+	c.start(n)
+	return c
 }
 
-func startClusterOn(t *testing.T, n uint64, cfg Config, connect func(*testMember, *Network)) *testCluster {
-	c := &testCluster{t: t, cfg: cfg, connect: connect, members: map[uint64]*testMember{}, ids: map[string]uint64{}}
+// newCluster returns a cluster without members.
+func newCluster(t *testing.T, cfg Config) *testCluster {
+	c := &testCluster{t: t, cfg: cfg, members: map[uint64]*testMember{}, ids: map[string]uint64{}}
 	c.cond = sync.NewCond(&c.mu)
+	c.listen = c.network.Listen
+	return c
+}
+
+// start starts the members 1 to n, and waits until member 1 leads.
+func (c *testCluster) start(n uint64) {
+	t := c.t
 	var peers []raft.Peer
 	for id := uint64(1); id <= n; id++ {
 		c.newMember(id)
@@ -106,20 +112,19 @@ func startClusterOn(t *testing.T, n uint64, cfg Config, connect func(*testMember
 	}
 	c.waitConnected()
 	first := c.members[1]
-	eventually(t, "member 1 has applied the initial configuration", func() bool { return first.Status().Applied >= n })
+	poll.Until(t, "member 1 has applied the initial configuration", func() bool { return first.Status().Applied >= n })
 	must(t, first.Campaign(t.Context()))
 	c.write(1, "first")
-	eventually(t, "member 1 leads", func() bool {
+	poll.Until(t, "member 1 leads", func() bool {
 		lead := first.Status().Lead
 		first.TransferLeadership(t.Context(), lead, 1)
 		return lead == 1
 	})
 	c.waitApplied("first")
-	return c
 }
 
 func (c *testCluster) newMember(id uint64) *testMember {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := c.listen("127.0.0.1:0")
 	must(c.t, err)
 	m := &testMember{id: id, url: "http://" + l.Addr().String(), dir: c.t.TempDir(), listener: l, storage: raft.NewMemoryStorage()}
 	c.mu.Lock()
@@ -137,9 +142,15 @@ func (c *testCluster) urls() map[uint64]string {
 }
 
 func (c *testCluster) config(m *testMember) Config {
+	if m.listener == nil {
+		l, err := c.listen(strings.TrimPrefix(m.url, "http://"))
+		must(c.t, err)
+		m.listener = l
+	}
+
 	cfg := c.cfg
 	cfg.Network = Network{ClusterID: 7, Peers: m.peers, Dir: m.dir, Listener: m.listener, Dial: c.dialer(m.id)}
-	m.listener = nil // After a restart, the node listens by itself.
+	m.listener = nil // The node closes the listener when it stops.
 	if c.connect != nil {
 		c.connect(m, &cfg.Network)
 	}
@@ -152,8 +163,12 @@ func (c *testCluster) run(m *testMember, start func(*raft.Config, Config) (*Node
 	must(c.t, err)
 	m.values, m.applied, m.readIndexes = nil, 0, map[string]uint64{}
 	m.apply(raft.Ready{Snapshot: snapshot})
-	m.Node, err = start(raftConfig(m.id, m.storage), c.config(m))
+
+	rc := raftConfig(m.id, m.storage)
+	rc.ElectionTick = cmp.Or(c.electionTick, rc.ElectionTick)
+	m.Node, err = start(rc, c.config(m))
 	must(c.t, err)
+
 	toApply := make(chan raft.Ready, 1024)
 	m.wg.Go(func() { m.loop(c.t, toApply) })
 	m.wg.Go(func() {
@@ -243,7 +258,7 @@ func (m *testMember) appliedIndex() uint64 {
 // awaitRead waits for the ReadState with the context rctx, and returns its index.
 func (m *testMember) awaitRead(t *testing.T, rctx string) (index uint64) {
 	t.Helper()
-	eventually(t, "the read is answered", func() bool {
+	poll.Until(t, "the read is answered", func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		index = m.readIndexes[rctx]
@@ -271,16 +286,16 @@ func (c *testCluster) running() []*testMember {
 func (c *testCluster) write(id uint64, value string) {
 	c.t.Helper()
 	m := c.members[id]
-	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(c.t.Context(), poll.Timeout)
 	defer cancel()
 	must(c.t, m.Propose(ctx, []byte(value)))
-	eventually(c.t, "the proposer has applied "+value, func() bool { return m.count(value) > 0 })
+	poll.Until(c.t, "the proposer has applied "+value, func() bool { return m.count(value) > 0 })
 }
 
 func (c *testCluster) waitApplied(value string) {
 	c.t.Helper()
 	for _, m := range c.running() {
-		eventually(c.t, "every member has applied "+value, func() bool { return m.count(value) > 0 })
+		poll.Until(c.t, "every member has applied "+value, func() bool { return m.count(value) > 0 })
 	}
 }
 
@@ -288,7 +303,7 @@ func (c *testCluster) waitApplied(value string) {
 func (c *testCluster) waitConnected() {
 	c.t.Helper()
 	for _, m := range c.running() {
-		eventually(c.t, "the members are connected", func() bool {
+		poll.Until(c.t, "the members are connected", func() bool {
 			return len(slices.DeleteFunc(m.State().Peers, func(p PeerState) bool { return !p.Direct })) >= len(c.running())-1
 		})
 	}
@@ -302,7 +317,10 @@ func (c *testCluster) add(id uint64) *testMember {
 	cc := &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: []byte(m.url)}
 	must(c.t, c.members[1].ProposeConfChange(c.t.Context(), cc))
 	c.run(m, RestartNode)
-	eventually(c.t, "the new member is a voter", func() bool { _, ok := m.Status().Config.Voters.IDs()[id]; return ok })
+	poll.Until(c.t, "the new member is a voter", func() bool {
+		_, ok := m.Status().Config.Voters.IDs()[id]
+		return ok
+	})
 	return m
 }
 
@@ -321,7 +339,7 @@ func (c *testCluster) partition(side ...uint64) {
 
 func (c *testCluster) dialer(self uint64) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		conn, err := c.network.Dial(ctx, addr)
 		if err != nil {
 			return nil, err
 		}

@@ -2,23 +2,32 @@ package raftdv
 
 import (
 	"errors"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // single returns valid settings for member 1 of a cluster without other members.
 func single(t *testing.T) (*raft.Config, Config) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	var network memnet.Network
+	l, err := network.Listen("127.0.0.1:0")
 	must(t, err)
-	return raftConfig(1, raft.NewMemoryStorage()),
-		Config{Network: Network{Peers: map[uint64]string{1: "http://" + l.Addr().String()}, Listener: l, Dir: t.TempDir()}}
+
+	return raftConfig(1, raft.NewMemoryStorage()), Config{Network: Network{
+		Peers:    map[uint64]string{1: "http://" + l.Addr().String()},
+		Listener: l,
+		Dial:     network.Dial,
+		Dir:      t.TempDir(),
+	}}
 }
 
 var onlyFirst = []raft.Peer{{ID: 1}}
@@ -57,79 +66,92 @@ func TestStartRefusesVoterWithoutURL(t *testing.T) {
 
 // The transport panics on a malformed URL, so the node must check each source of URLs.
 func TestMalformedURLNeverReachesTransport(t *testing.T) {
-	const bad = "http://no-port"
-	c := startCluster(t, 1, Config{})
-	m := c.members[1]
-	wantError(t, m.SetPeerURL(2, bad), "invalid URL")
+	synctest.Test(t, func(t *testing.T) {
+		const bad = "http://no-port"
+		c := startCluster(t, 1, Config{})
+		m := c.members[1]
+		wantError(t, m.SetPeerURL(2, bad), "invalid URL")
 
-	// Another member may have known the URL from SetPeerURL, and proposed any Context.
-	must(t, m.raft.ProposeConfChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(2)), Context: []byte(bad)}))
-	eventually(t, "the learner is added", func() bool { return len(m.cluster.members().Learners) == 1 })
-	must(t, m.cluster.receiveSnapshot(&raftpb.Message{Context: []byte(`{"urls":{"3":"` + bad + `","4":"http://127.0.0.1:1"}}`)}))
-	eventually(t, "only the valid URL is used", func() bool { p := m.State().Peers; return len(p) == 1 && p[0].Member == "4" })
+		// Another member may have known the URL from SetPeerURL, and proposed any Context.
+		must(t, m.raft.ProposeConfChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(2)), Context: []byte(bad)}))
+		poll.Until(t, "the learner is added", func() bool { return len(m.cluster.members().Learners) == 1 })
+		must(t, m.cluster.receiveSnapshot(&raftpb.Message{Context: []byte(`{"urls":{"3":"` + bad + `","4":"http://127.0.0.1:1"}}`)}))
+		poll.Until(t, "only the valid URL is used", func() bool {
+			p := m.State().Peers
+			return len(p) == 1 && p[0].Member == "4"
+		})
 
-	m.stop()
-	must(t, os.WriteFile(filepath.Join(m.dir, membersFile), []byte(`{"urls":{"5":"`+bad+`"}}`), 0o600))
-	_, err := RestartNode(raftConfig(1, m.storage), c.config(m))
-	wantError(t, err, "invalid URL")
+		m.stop()
+		must(t, os.WriteFile(filepath.Join(m.dir, membersFile), []byte(`{"urls":{"5":"`+bad+`"}}`), 0o600))
+		_, err := RestartNode(raftConfig(1, m.storage), c.config(m))
+		wantError(t, err, "invalid URL")
+	})
 }
 
 func TestDirServesOneMemberAtATime(t *testing.T) {
-	c := startCluster(t, 1, Config{})
-	start := func(id, clusterID uint64) error {
-		rc, cfg := single(t)
-		rc.ID, cfg.Network.ClusterID, cfg.Network.Dir = id, clusterID, c.members[1].dir
-		n, err := RestartNode(rc, cfg)
-		if err == nil {
-			n.Stop()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1, Config{})
+		start := func(id, clusterID uint64) error {
+			rc, cfg := single(t)
+			rc.ID, cfg.Network.ClusterID, cfg.Network.Dir = id, clusterID, c.members[1].dir
+			n, err := RestartNode(rc, cfg)
+			if err == nil {
+				n.Stop()
+			}
+			return err
 		}
-		return err
-	}
-	wantError(t, start(1, 7), "in use")
-	c.members[1].stop()
-	wantError(t, start(2, 7), "belongs to member 1 of cluster 7")
-	wantError(t, start(1, 8), "belongs to member 1 of cluster 7")
-	c.run(c.members[1], RestartNode)
+		wantError(t, start(1, 7), "in use")
+		c.members[1].stop()
+		wantError(t, start(2, 7), "belongs to member 1 of cluster 7")
+		wantError(t, start(1, 8), "belongs to member 1 of cluster 7")
+		c.run(c.members[1], RestartNode)
+	})
 }
 
 func TestStartRefusesUsedDirWithEmptyStorage(t *testing.T) {
-	c := startCluster(t, 1, Config{})
-	m := c.members[1]
-	m.stop()
-	cfg, empty := c.config(m), raftConfig(1, raft.NewMemoryStorage())
-	_, err := RestartNode(empty, cfg)
-	wantError(t, err, "had a log")
-	cfg.Rollback = RollbackRecover
-	_, err = StartNode(empty, onlyFirst, cfg)
-	wantError(t, err, "had a log")
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1, Config{})
+		m := c.members[1]
+		m.stop()
+		cfg, empty := c.config(m), raftConfig(1, raft.NewMemoryStorage())
+		_, err := RestartNode(empty, cfg)
+		wantError(t, err, "had a log")
+		cfg.Rollback = RollbackRecover
+		_, err = StartNode(empty, onlyFirst, cfg)
+		wantError(t, err, "had a log")
+	})
 }
 
 func TestLargestProposalIsCommittedAndLargerOneIsRefused(t *testing.T) {
-	c := startCluster(t, 3, Config{})
-	if err := c.members[1].Propose(t.Context(), make([]byte, MaxProposal+1)); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("Propose returned %v, want ErrTooLarge", err)
-	}
-	c.write(1, strings.Repeat("x", MaxProposal))
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, Config{})
+		if err := c.members[1].Propose(t.Context(), make([]byte, MaxProposal+1)); !errors.Is(err, ErrTooLarge) {
+			t.Errorf("Propose returned %v, want ErrTooLarge", err)
+		}
+		c.write(1, strings.Repeat("x", MaxProposal))
+	})
 }
 
 // The program skips entries that it has applied, but its storage does not have their configuration.
 func TestRestartRefusesOutdatedConfState(t *testing.T) {
-	c := startCluster(t, 3, Config{})
-	m := c.members[1]
-	restart := func() error {
-		m.stop()
-		rc := raftConfig(1, m.storage)
-		rc.Applied = m.appliedIndex()
-		_, err := RestartNode(rc, c.config(m))
-		return err
-	}
-	wantError(t, restart(), "returns the voters []")
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, Config{})
+		m := c.members[1]
+		restart := func() error {
+			m.stop()
+			rc := raftConfig(1, m.storage)
+			rc.Applied = m.appliedIndex()
+			_, err := RestartNode(rc, c.config(m))
+			return err
+		}
+		wantError(t, restart(), "returns the voters []")
 
-	m.compact(t)
-	c.run(m, RestartNode)
-	c.add(4)
-	c.write(1, "grown")
-	wantError(t, restart(), "returns the voters [1 2 3]")
+		m.compact(t)
+		c.run(m, RestartNode)
+		c.add(4)
+		c.write(1, "grown")
+		wantError(t, restart(), "returns the voters [1 2 3]")
+	})
 }
 
 // The first Ready of a new cluster contains an entry that adds member 1, and commits it.
@@ -146,38 +168,42 @@ func TestNodeFailsWhenReadyLoopNeglectsDuty(t *testing.T) {
 		{"change applied twice", "not the next committed change", func(n *Node, _ func()) { n.ApplyConfChange(add(1)); n.ApplyConfChange(add(1)) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			rc, cfg := single(t)
-			cfg.ConfChangeTimeout = 200 * time.Millisecond
-			n, err := StartNode(rc, onlyFirst, cfg)
-			must(t, err)
-			defer n.Stop()
-			rd := <-n.Ready()
-			tt.handle(n, func() { save(rc.Storage.(*raft.MemoryStorage), rd) })
-			select {
-			case <-n.Done():
-			case <-n.Ready():
-				t.Fatal("the node delivered another Ready")
-			case <-time.After(waitTimeout):
-				t.Fatal("the node did not stop")
-			}
-			wantError(t, n.Err(), tt.want)
-			wantError(t, n.Propose(t.Context(), []byte("x")), tt.want)
-			wantError(t, n.ReadIndex(t.Context(), nil), tt.want)
+			synctest.Test(t, func(t *testing.T) {
+				rc, cfg := single(t)
+				cfg.ConfChangeTimeout = 200 * time.Millisecond
+				n, err := StartNode(rc, onlyFirst, cfg)
+				must(t, err)
+				defer n.Stop()
+				rd := <-n.Ready()
+				tt.handle(n, func() { save(rc.Storage.(*raft.MemoryStorage), rd) })
+				select {
+				case <-n.Done():
+				case <-n.Ready():
+					t.Fatal("the node delivered another Ready")
+				case <-time.After(poll.Timeout):
+					t.Fatal("the node did not stop")
+				}
+				wantError(t, n.Err(), tt.want)
+				wantError(t, n.Propose(t.Context(), []byte("x")), tt.want)
+				wantError(t, n.ReadIndex(t.Context(), nil), tt.want)
+			})
 		})
 	}
 }
 
 func TestRejectedConfChangeIsAcceptedAfterAdvance(t *testing.T) {
-	rc, cfg := single(t)
-	n, err := StartNode(rc, onlyFirst, cfg)
-	must(t, err)
-	defer n.Stop()
-	save(rc.Storage.(*raft.MemoryStorage), <-n.Ready())
-	n.Advance()
-	if applied := n.Status().Applied; applied != 0 {
-		t.Errorf("raft's applied index is %d before ApplyConfChange, want 0", applied)
-	}
-	n.ApplyConfChange(new(raftpb.ConfChange))
-	eventually(t, "raft has advanced", func() bool { return n.Status().Applied == 1 })
-	wantError(t, n.Step(t.Context(), new(raftpb.Message)), "remove the call of Step")
+	synctest.Test(t, func(t *testing.T) {
+		rc, cfg := single(t)
+		n, err := StartNode(rc, onlyFirst, cfg)
+		must(t, err)
+		defer n.Stop()
+		save(rc.Storage.(*raft.MemoryStorage), <-n.Ready())
+		n.Advance()
+		if applied := n.Status().Applied; applied != 0 {
+			t.Errorf("raft's applied index is %d before ApplyConfChange, want 0", applied)
+		}
+		n.ApplyConfChange(new(raftpb.ConfChange))
+		poll.Until(t, "raft has advanced", func() bool { return n.Status().Applied == 1 })
+		wantError(t, n.Step(t.Context(), new(raftpb.Message)), "remove the call of Step")
+	})
 }

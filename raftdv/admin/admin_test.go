@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"reflect"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -26,13 +25,11 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
-
-// waitTimeout bounds how long a test waits for a condition.
-const waitTimeout = 30 * time.Second
 
 // fill recursively sets every field of v to a non-zero value. It increments n so that the values
 // differ.
@@ -196,7 +193,7 @@ func TestReflectionListsAdminService(t *testing.T) {
 }
 
 func TestWatchStreamsEventsInOrder(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	client := adminpb.NewAdminClient(serveHandler(t, false))
 	a, urlOfA := startMember(t, 0xa)
@@ -268,16 +265,11 @@ func TestWatchersAreLimitedPerClientAndInTotal(t *testing.T) {
 		}
 	}
 	// A server releases a watcher some time after its client has gone.
-	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
+	poll.Until(t, "the watchers of earlier tests are released", func() bool {
 		watchers.mu.Lock()
-		n := watchers.total
-		watchers.mu.Unlock()
-		if n == 0 {
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatalf("%d watchers of earlier tests were not released", n)
-		}
-	}
+		defer watchers.mu.Unlock()
+		return watchers.total == 0
+	})
 	held("127.0.0.1", maxWatchersPerClient)
 	if err := watch(""); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("Watch over the limit of an address = %v, want ResourceExhausted", err)

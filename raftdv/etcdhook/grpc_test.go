@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // serveTuned starts a server with the health service and the options of the given setting.
@@ -61,7 +63,7 @@ func TestWorkersEndWhenTheServerStops(t *testing.T) {
 		earlier := goleak.IgnoreCurrent()
 		s, _ := serveTuned(t, SwitchOn, 2<<20)
 		stop(s)
-		goleak.VerifyNone(t, earlier)
+		poll.NoError(t, "the workers have ended", func() error { return goleak.Find(earlier) })
 	}
 }
 

@@ -32,6 +32,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/testcert"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/internal/transport/etcdcompat"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
@@ -223,10 +224,8 @@ func TestHookedReturnsVersionPassedToMarkHooked(t *testing.T) {
 // Every metrics listener serves the admin API over HTTP/2, with or without TLS, and still serves
 // HTTP/1.1.
 func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
-	info, err := etcdtransport.SelfCert(zap.NewNop(), t.TempDir(), []string{"127.0.0.1:0"}, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	files := testcert.NewAuthority("metrics").Files(t, "127.0.0.1")
+	info := etcdtransport.TLSInfo{CertFile: files.CertFile, KeyFile: files.KeyFile}
 	for scheme, creds := range map[string]credentials.TransportCredentials{
 		"http": insecure.NewCredentials(), "https": credentials.NewTLS(&tls.Config{InsecureSkipVerify: true}),
 	} {

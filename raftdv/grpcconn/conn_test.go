@@ -7,6 +7,7 @@ import (
 	"net"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/nettest"
@@ -16,10 +17,10 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
-)
 
-// waitTimeout bounds how long a test waits for a condition.
-const waitTimeout = 30 * time.Second
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
+)
 
 // A server is a program's gRPC server, with a service of its own and a client connection to it.
 type server struct {
@@ -29,20 +30,40 @@ type server struct {
 	client   *grpc.ClientConn
 }
 
-func startServer(t *testing.T) *server {
+// startServer starts a server on an in-memory network.
+func startServer(t *testing.T, network *memnet.Network) *server {
+	t.Helper()
+	socket, err := network.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return serve(t, socket, grpc.WithContextDialer(network.Dial))
+}
+
+// startTCPServer starts a server on a socket of the operating system.
+func startTCPServer(t *testing.T) *server {
 	t.Helper()
 	socket, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+	return serve(t, socket)
+}
+
+func serve(t *testing.T, socket net.Listener, opts ...grpc.DialOption) *server {
+	t.Helper()
 	s := &server{Server: grpc.NewServer(), addr: socket.Addr().String()}
 	grpc_health_v1.RegisterHealthServer(s, health.NewServer())
 	s.listener = Listen(s)
 	go s.Serve(socket)
 	t.Cleanup(s.Stop)
-	if s.client, err = grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
+
+	opts = append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	client, err := grpc.NewClient("passthrough:///"+s.addr, opts...)
+	if err != nil {
 		t.Fatal(err)
 	}
+	s.client = client
 	t.Cleanup(func() { s.client.Close() })
 	return s
 }
@@ -59,7 +80,7 @@ func (s *server) connect(t *testing.T) (dialed, accepted net.Conn) {
 		c, _ := s.listener.Accept()
 		conns <- c
 	}()
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	dialed, err := s.dial(ctx)
 	if err != nil {
@@ -69,7 +90,7 @@ func (s *server) connect(t *testing.T) (dialed, accepted net.Conn) {
 }
 
 func TestBothEndsBehaveAsNetConn(t *testing.T) {
-	s := startServer(t)
+	s := startTCPServer(t)
 	for name, swap := range map[string]bool{"dialed": false, "accepted": true} {
 		t.Run(name, func(t *testing.T) {
 			nettest.TestConn(t, func() (a, b net.Conn, stop func(), err error) {
@@ -83,46 +104,51 @@ func TestBothEndsBehaveAsNetConn(t *testing.T) {
 }
 
 func TestStoppedServerBreaksConnectionsAndDials(t *testing.T) {
-	s := startServer(t)
-	dialed, accepted := s.connect(t)
-	s.Stop()
-	for _, c := range []net.Conn{dialed, accepted} {
-		c.SetDeadline(time.Now().Add(waitTimeout))
-		if _, err := c.Read(make([]byte, 1)); status.Code(err) != codes.Unavailable && status.Code(err) != codes.Canceled {
-			t.Errorf("Read() = %v, want the status of the broken stream", err)
+	synctest.Test(t, func(t *testing.T) {
+		s := startServer(t, new(memnet.Network))
+		dialed, accepted := s.connect(t)
+		s.Stop()
+		for _, c := range []net.Conn{dialed, accepted} {
+			c.SetDeadline(time.Now().Add(poll.Timeout))
+			if _, err := c.Read(make([]byte, 1)); status.Code(err) != codes.Unavailable && status.Code(err) != codes.Canceled {
+				t.Errorf("Read() = %v, want the status of the broken stream", err)
+			}
+			if _, err := c.Write([]byte("x")); err == nil {
+				t.Error("Write() succeeded on a broken connection")
+			}
+			c.Close()
+			if _, err := c.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
+				t.Errorf("Read() after Close = %v, want net.ErrClosed", err)
+			}
 		}
-		if _, err := c.Write([]byte("x")); err == nil {
-			t.Error("Write() succeeded on a broken connection")
+		if _, err := s.dial(t.Context()); status.Code(err) != codes.Unavailable {
+			t.Errorf("dial = %v, want Unavailable", err)
 		}
-		c.Close()
-		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("Read() after Close = %v, want net.ErrClosed", err)
-		}
-	}
-	if _, err := s.dial(t.Context()); status.Code(err) != codes.Unavailable {
-		t.Errorf("dial = %v, want Unavailable", err)
-	}
+	})
 }
 
 func TestClosedListenerRefusesDialsAndKeepsConnections(t *testing.T) {
-	s := startServer(t)
-	dialed, accepted := s.connect(t)
-	s.listener.Close()
-	if _, err := s.listener.Accept(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("Accept() = %v, want net.ErrClosed", err)
-	}
-	if _, err := s.dial(t.Context()); status.Code(err) != codes.Unavailable {
-		t.Errorf("dial = %v, want Unavailable", err)
-	}
-	go func() {
-		dialed.Write([]byte("last words"))
-		dialed.Close()
-	}()
-	if got, err := io.ReadAll(accepted); err != nil || string(got) != "last words" {
-		t.Errorf("read %q, %v, want what was written before Close", got, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := startServer(t, new(memnet.Network))
+		dialed, accepted := s.connect(t)
+		s.listener.Close()
+		if _, err := s.listener.Accept(); !errors.Is(err, net.ErrClosed) {
+			t.Errorf("Accept() = %v, want net.ErrClosed", err)
+		}
+		if _, err := s.dial(t.Context()); status.Code(err) != codes.Unavailable {
+			t.Errorf("dial = %v, want Unavailable", err)
+		}
+		go func() {
+			dialed.Write([]byte("last words"))
+			dialed.Close()
+		}()
+		if got, err := io.ReadAll(accepted); err != nil || string(got) != "last words" {
+			t.Errorf("read %q, %v, want what was written before Close", got, err)
+		}
+	})
 }
 
+// The test uses TCP, because a refusal is recognized by the text of the operating system's error.
 func TestDialErrorIsRefusalOnlyIfNoMemberListens(t *testing.T) {
 	for name, c := range map[string]struct {
 		breakIt func(*server)
@@ -138,7 +164,7 @@ func TestDialErrorIsRefusalOnlyIfNoMemberListens(t *testing.T) {
 			accepted.Close()
 		}, true},
 	} {
-		s := startServer(t)
+		s := startTCPServer(t)
 		c.breakIt(s)
 		if _, err := s.dial(t.Context()); err == nil || errors.Is(err, syscall.ECONNREFUSED) != c.refused {
 			t.Errorf("%s: dial = %v, want an error that is a refusal: %v", name, err, c.refused)
@@ -150,26 +176,30 @@ func TestDialErrorIsRefusalOnlyIfNoMemberListens(t *testing.T) {
 }
 
 func TestDialEndsWithItsContext(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if _, err := startServer(t).dial(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("dial without Accept = %v, want context.DeadlineExceeded", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		if _, err := startServer(t, new(memnet.Network)).dial(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("dial without Accept = %v, want context.DeadlineExceeded", err)
+		}
+	})
 }
 
 // Close must release the stream even if the other end has stopped reading, or GracefulStop would hang.
 func TestCloseEndsStreamWithUnreadData(t *testing.T) {
-	s := startServer(t)
-	dialed, accepted := s.connect(t)
-	defer accepted.Close()
-	for err := error(nil); err == nil; {
-		dialed.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
-		_, err = dialed.Write(make([]byte, 1<<20))
-	}
-	dialed.Close()
-	hung := time.AfterFunc(waitTimeout, s.Stop)
-	s.GracefulStop()
-	if !hung.Stop() {
-		t.Error("the stream was still open after", waitTimeout)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := startServer(t, new(memnet.Network))
+		dialed, accepted := s.connect(t)
+		defer accepted.Close()
+		for err := error(nil); err == nil; {
+			dialed.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
+			_, err = dialed.Write(make([]byte, 1<<20))
+		}
+		dialed.Close()
+		hung := time.AfterFunc(poll.Timeout, s.Stop)
+		s.GracefulStop()
+		if !hung.Stop() {
+			t.Error("the stream was still open after", poll.Timeout)
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -18,6 +19,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testlog"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -48,10 +51,11 @@ func (*member) Settled(fabric.MemberID, uint64, bool)      {}
 
 // startMembers starts members 1 to 3. Dials between two members fail if cut returns true.
 func startMembers(t *testing.T, cut func(from, to uint64) bool) []*member {
+	var sockets memnet.Network
 	var members []*member
 	peers, byAddr := map[uint64]string{}, map[string]*member{}
 	for id := uint64(1); id <= 3; id++ {
-		m := &member{id: id, server: startServer(t)}
+		m := &member{id: id, server: startServer(t, &sockets)}
 		members, peers[id], byAddr[m.server.addr] = append(members, m), "http://"+m.server.addr, m
 	}
 	for _, m := range members {
@@ -100,56 +104,53 @@ func (m *member) kill() {
 	}
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
-		}
-	}
-}
-
 // deliver waits until from uses the given route to another member, and then for a message to arrive.
 func deliver(t *testing.T, from, to *member, route string) {
 	t.Helper()
-	eventually(t, "the route is "+route, func() bool {
+	poll.Until(t, "the route is "+route, func() bool {
 		return slices.ContainsFunc(from.transport.State().Peers, func(p transport.PeerState) bool {
 			return p.Member == fabric.MemberID(to.id).String() && p.Route == route && (route == transport.FabricRelay || p.Authenticated)
 		})
 	})
 	before := to.received[from.id].Load()
-	eventually(t, "a heartbeat arrives", func() bool {
+	poll.Until(t, "a heartbeat arrives", func() bool {
 		from.transport.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: &from.id, To: &to.id, Term: new(uint64(1))}})
 		return to.received[from.id].Load() > before
 	})
 }
 
 func TestMembersShareTheServerAndDetectItsStop(t *testing.T) {
-	members := startMembers(t, func(_, _ uint64) bool { return false })
-	for _, from := range members {
-		for _, to := range members {
-			if from != to {
-				deliver(t, from, to, transport.FabricStream)
+	synctest.Test(t, func(t *testing.T) {
+		members := startMembers(t, func(_, _ uint64) bool { return false })
+		for _, from := range members {
+			for _, to := range members {
+				if from != to {
+					deliver(t, from, to, transport.FabricStream)
+				}
 			}
 		}
-	}
-	a, b, c := members[0], members[1], members[2]
-	if _, err := grpc_health_v1.NewHealthClient(c.server.client).Check(t.Context(), &grpc_health_v1.HealthCheckRequest{}); err != nil {
-		t.Errorf("the program's own service on the same port failed: %v", err)
-	}
-	if n := a.exits[c.id].Load() + b.exits[c.id].Load(); n != 0 {
-		t.Fatalf("%d exits were reported for a running member", n)
-	}
-	start := time.Now()
-	c.kill()
-	// Silence never causes this report, so it shows that the broken connections were understood.
-	eventually(t, "both peers report the exit", func() bool { return a.exits[c.id].Load() > 0 && b.exits[c.id].Load() > 0 })
-	t.Logf("the exit was detected after %v", time.Since(start))
-	deliver(t, a, b, transport.FabricStream)
+		a, b, c := members[0], members[1], members[2]
+		if _, err := grpc_health_v1.NewHealthClient(c.server.client).Check(t.Context(), &grpc_health_v1.HealthCheckRequest{}); err != nil {
+			t.Errorf("the program's own service on the same port failed: %v", err)
+		}
+		if n := a.exits[c.id].Load() + b.exits[c.id].Load(); n != 0 {
+			t.Fatalf("%d exits were reported for a running member", n)
+		}
+		start := time.Now()
+		c.kill()
+		// Silence never causes this report, so it shows that the broken connections were understood.
+		poll.Until(t, "both peers report the exit", func() bool {
+			return a.exits[c.id].Load() > 0 && b.exits[c.id].Load() > 0
+		})
+		t.Logf("the exit was detected after %v", time.Since(start))
+		deliver(t, a, b, transport.FabricStream)
+	})
 }
 
 func TestMembersWithoutDirectLinkUseRelay(t *testing.T) {
-	members := startMembers(t, func(from, to uint64) bool { return from != 3 && to != 3 })
-	deliver(t, members[0], members[1], transport.FabricRelay)
-	deliver(t, members[1], members[0], transport.FabricRelay)
+	synctest.Test(t, func(t *testing.T) {
+		members := startMembers(t, func(from, to uint64) bool { return from != 3 && to != 3 })
+		deliver(t, members[0], members[1], transport.FabricRelay)
+		deliver(t, members[1], members[0], transport.FabricRelay)
+	})
 }

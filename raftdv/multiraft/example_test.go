@@ -6,6 +6,7 @@ import (
 	"log"
 	"net"
 	"os"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -48,7 +49,9 @@ func Example() {
 	}
 
 	// The proposal waits for a leader, on whichever host that is.
-	check(hosts[1].Propose(context.Background(), 42, []byte("hello")))
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	check(hosts[1].Propose(ctx, 42, []byte("hello")))
 	for range hosts {
 		fmt.Println(<-applied)
 	}

@@ -20,26 +20,14 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/raftdv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// waitTimeout bounds how long a test waits for a condition.
-const waitTimeout = 30 * time.Second
-
 var quiet = &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}
-
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(waitTimeout); !ok(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -60,41 +48,80 @@ type replica struct {
 // A member is a host and its program. Its replicas survive a restart.
 type member struct {
 	*Host
-	t    *testing.T
-	cfg  Config
-	done chan struct{}
-	disk sync.Mutex // held by a test to delay the sync of a batch
+	t      *testing.T
+	cfg    Config
+	done   chan struct{}
+	listen listenFunc
+
+	// disk holds a value while a batch is synced or a test delays that. It is not a mutex, because
+	// waiting for a mutex would stop the virtual clock.
+	disk chan struct{}
 
 	mu       sync.Mutex // guards replicas and their fields
 	replicas map[GroupID]*replica
 }
 
-// newCluster starts the hosts 1 to n. configure may be nil.
+// newCluster starts the hosts 1 to n on an in-memory network. It must be called in a synctest
+// bubble. configure may be nil.
 func newCluster(t *testing.T, n uint64, configure func(*Config)) map[uint64]*member {
-	peers, members := map[uint64]string{}, map[uint64]*member{}
-	for id := uint64(1); id <= n; id++ {
-		l := listen(t)
-		peers[id] = "http://" + l.Addr().String()
-		network := raftdv.Network{Peers: peers, Listener: l, Dir: t.TempDir()}
-		members[id] = &member{t: t, cfg: Config{ID: id, Network: network}, replicas: map[GroupID]*replica{}}
-	}
-	for _, m := range members {
+	var network memnet.Network
+	return newClusterOn(t, n, network.Listen, func(cfg *Config) {
+		cfg.Network.Dial = network.Dial
 		if configure != nil {
-			configure(&m.cfg)
+			configure(cfg)
 		}
+	})
+}
+
+// A listenFunc opens a listener at a host and port.
+type listenFunc func(addr string) (net.Listener, error)
+
+// newClusterOn starts the hosts 1 to n with listeners from listen.
+func newClusterOn(t *testing.T, n uint64, listen listenFunc, configure func(*Config)) map[uint64]*member {
+	peers := map[uint64]string{}
+	members := map[uint64]*member{}
+	for id := uint64(1); id <= n; id++ {
+		l, err := listen("127.0.0.1:0")
+		must(t, err)
+		peers[id] = "http://" + l.Addr().String()
+		members[id] = &member{
+			t:        t,
+			cfg:      Config{ID: id, Network: raftdv.Network{Peers: peers, Listener: l, Dir: t.TempDir()}},
+			listen:   listen,
+			disk:     make(chan struct{}, 1),
+			replicas: map[GroupID]*replica{},
+		}
+	}
+
+	for _, m := range members {
+		configure(&m.cfg)
 		m.start()
 		t.Cleanup(m.stop)
 	}
 	return members
 }
 
-func listen(t *testing.T) net.Listener {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+// single returns a valid configuration for host 1 of an in-memory network without other hosts.
+func single(t *testing.T) Config {
+	var network memnet.Network
+	l, err := network.Listen("127.0.0.1:0")
 	must(t, err)
-	return l
+
+	return Config{ID: 1, Network: raftdv.Network{
+		Peers:    map[uint64]string{1: "http://" + l.Addr().String()},
+		Listener: l,
+		Dial:     network.Dial,
+		Dir:      t.TempDir(),
+	}}
 }
 
 func (m *member) start() {
+	if m.cfg.Network.Listener == nil {
+		l, err := m.listen(strings.TrimPrefix(m.cfg.Network.Peers[m.cfg.ID], "http://"))
+		must(m.t, err)
+		m.cfg.Network.Listener = l
+	}
+
 	h, err := Start(m.cfg)
 	must(m.t, err)
 	m.Host, m.done, m.cfg.Network.Listener = h, make(chan struct{}), nil
@@ -131,10 +158,16 @@ func addEverywhere(members map[uint64]*member, n GroupID) {
 	}
 }
 
+// holdDisk takes exclusive use of the disk until the first call of release.
+func (m *member) holdDisk() (release func()) {
+	m.disk <- struct{}{}
+	return sync.OnceFunc(func() { <-m.disk })
+}
+
 func (m *member) serve() {
 	defer close(m.done)
 	for batch := range m.Ready() {
-		m.disk.Lock()
+		release := m.holdDisk()
 		m.mu.Lock()
 		for _, rd := range batch {
 			if err := m.handle(m.replicas[rd.Group], rd); err != nil && !errors.Is(err, ErrStopped) {
@@ -142,7 +175,7 @@ func (m *member) serve() {
 			}
 		}
 		m.mu.Unlock()
-		m.disk.Unlock()
+		release()
 		m.Advance()
 	}
 }
@@ -182,7 +215,7 @@ func (m *member) handle(r *replica, rd Ready) (err error) {
 
 // proposeAll proposes value in the groups below n.
 func (m *member) proposeAll(n GroupID, value string) {
-	ctx, cancel := context.WithTimeout(m.t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(m.t.Context(), poll.Timeout)
 	defer cancel()
 	for id := range n {
 		must(m.t, m.Propose(ctx, id, []byte(value)))
@@ -200,41 +233,58 @@ func (m *member) inspect(id GroupID, f func(*replica) bool) bool {
 func (m *member) awaitAll(n GroupID, values ...string) {
 	m.t.Helper()
 	for id := range n {
-		waitFor(m.t, "all groups have applied the expected values", func() bool {
+		poll.Until(m.t, "all groups have applied the expected values", func() bool {
 			return m.inspect(id, func(r *replica) bool { return slices.Equal(r.values, values) })
 		})
 	}
 }
 
-// awaitSleep waits until the hosts reach each other and all their groups sleep.
+// asleep reports whether the hosts reach each other and all their groups sleep.
+func asleep(members map[uint64]*member) bool {
+	for _, m := range members {
+		if s := m.Stats(); s.Awake+s.Leaderless > 0 || s.ReachablePeers < len(members)-1 {
+			return false
+		}
+	}
+	return true
+}
+
 func awaitSleep(t *testing.T, members map[uint64]*member) {
 	t.Helper()
-	waitFor(t, "all groups sleep", func() bool {
-		for _, m := range members {
-			if s := m.Stats(); s.Awake+s.Leaderless > 0 || s.ReachablePeers < len(members)-1 {
-				return false
-			}
-		}
-		return true
-	})
+	poll.Until(t, "all groups sleep", func() bool { return asleep(members) })
 }
 
 // lead moves the leadership of a group to m.
 func (m *member) lead(id GroupID) {
-	waitFor(m.t, "the leadership has moved", func() bool {
+	poll.Until(m.t, "the leadership has moved", func() bool {
 		s, err := m.Status(id)
 		must(m.t, errors.Join(err, m.TransferLeadership(id, m.cfg.ID)))
 		return s.RaftState == raft.StateLeader
 	})
 }
 
-// resetPeers makes the core forget its peers and add them again, without affecting the connections.
-func (m *member) resetPeers() error {
-	return m.do(func(c *groups.Core, now time.Duration) error {
-		for id := range m.cfg.Network.Peers {
-			c.RemovePeer(now, fabric.MemberID(id))
-			c.AddPeer(now, fabric.MemberID(id))
-		}
-		return nil
-	})
+// resetPeers makes every core forget its peers and add them again, without affecting the connections.
+// No core continues until all have done so, because a host answers a heartbeat at once only if it did
+// not hear the sender before.
+func resetPeers(t *testing.T, members map[uint64]*member) {
+	var calls, resets sync.WaitGroup
+	resets.Add(len(members))
+	for _, m := range members {
+		calls.Go(func() {
+			err := m.do(func(c *groups.Core, now time.Duration) error {
+				for id := range members {
+					c.RemovePeer(now, fabric.MemberID(id))
+					c.AddPeer(now, fabric.MemberID(id))
+				}
+				resets.Done()
+				resets.Wait()
+				return nil
+			})
+			if err != nil {
+				t.Error(err)
+				resets.Done()
+			}
+		})
+	}
+	calls.Wait()
 }

@@ -18,42 +18,56 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv"
 )
 
 func TestGroupsFailOverAndRestartedHostCatchesUp(t *testing.T) {
-	const n = 60
-	c := newCluster(t, 3, nil)
-	addEverywhere(c, n)
-	c[1].proposeAll(n, "a")
-	c[1].awaitAll(n, "a")
-	c[3].lead(0)
+	synctest.Test(t, func(t *testing.T) {
+		const n = 60
+		c := newCluster(t, 3, nil)
+		addEverywhere(c, n)
+		c[1].proposeAll(n, "a")
+		c[1].awaitAll(n, "a")
+		c[3].lead(0)
 
-	c[3].stop()
-	c[1].proposeAll(n, "b")
-	c[2].awaitAll(n, "a", "b")
+		c[3].stop()
+		c[1].proposeAll(n, "b")
+		c[2].awaitAll(n, "a", "b")
 
-	c[3].start()
-	c[3].awaitAll(n, "a", "b")
-	c[3].proposeAll(n, "c")
-	for _, m := range c {
-		m.awaitAll(n, "a", "b", "c")
-	}
-	awaitSleep(t, c)
+		c[3].start()
+		c[3].awaitAll(n, "a", "b")
+		c[3].proposeAll(n, "c")
+		for _, m := range c {
+			m.awaitAll(n, "a", "b", "c")
+		}
+		awaitSleep(t, c)
+	})
 }
 
-// The heartbeats are so slow that only the report of the exit can explain a failover.
 func TestExitOfLeaderIsDetectedWithoutTimeout(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *Config) { cfg.Heartbeat = waitTimeout })
+	synctest.Test(t, func(t *testing.T) {
+		checkFailoverAfterExit(t, newCluster(t, 3, slowHeartbeats), transport.FabricStream)
+	})
+}
+
+// slowHeartbeats makes the heartbeats so slow that only the report of an exit can explain a failover.
+func slowHeartbeats(cfg *Config) { cfg.Heartbeat = poll.Timeout }
+
+// checkFailoverAfterExit waits until three hosts use the given route, and stops a group's leader.
+func checkFailoverAfterExit(t *testing.T, c map[uint64]*member, route string) {
 	for _, m := range c {
 		for id := range c {
-			waitFor(t, "the hosts are connected", func() bool { return id == m.cfg.ID || m.route(id) == transport.FabricUDP })
+			poll.Until(t, "the hosts are connected", func() bool { return id == m.cfg.ID || m.route(id) == route })
 		}
 	}
-	for _, m := range c { // Adding a peer sends it a heartbeat.
-		must(t, m.resetPeers())
-	}
+
+	// Adding a peer sends it a heartbeat. A heartbeat may be lost, and the next regular one is far off.
+	poll.Until(t, "the hosts hear each other", func() bool {
+		resetPeers(t, c)
+		return poll.Within(time.Second, func() bool { return asleep(c) })
+	})
+
 	addEverywhere(c, 1)
 	c[3].lead(0)
 	c[3].stop()
@@ -72,6 +86,8 @@ func (m *member) route(to uint64) string {
 
 // A cutter is a dialer whose connections can be cut.
 type cutter struct {
+	connect func(ctx context.Context, addr string) (net.Conn, error)
+
 	mu    sync.Mutex
 	cut   map[string]bool
 	conns map[string][]net.Conn
@@ -83,7 +99,7 @@ func (c *cutter) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if c.cut[addr] {
 		return nil, errors.New("the link is cut")
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	conn, err := c.connect(ctx, addr)
 	if err == nil {
 		c.conns[addr] = append(c.conns[addr], conn)
 	}
@@ -101,234 +117,256 @@ func (c *cutter) cutOff(url string) {
 }
 
 func TestGroupCommitsThroughRelayWhenItsOnlyLinkIsCut(t *testing.T) {
-	dialers := map[uint64]*cutter{}
-	c := newCluster(t, 3, func(cfg *Config) {
-		dialers[cfg.ID] = &cutter{cut: map[string]bool{}, conns: map[string][]net.Conn{}}
-		cfg.Network.Dial = dialers[cfg.ID].dial
-	})
-	c[1].add(0, 1, 2)
-	c[2].add(0, 1, 2)
-	c[1].proposeAll(1, "a")
-	c[2].awaitAll(1, "a")
+	synctest.Test(t, func(t *testing.T) {
+		dialers := map[uint64]*cutter{}
+		c := newCluster(t, 3, func(cfg *Config) {
+			dialers[cfg.ID] = &cutter{connect: cfg.Network.Dial, cut: map[string]bool{}, conns: map[string][]net.Conn{}}
+			cfg.Network.Dial = dialers[cfg.ID].dial
+		})
+		c[1].add(0, 1, 2)
+		c[2].add(0, 1, 2)
+		c[1].proposeAll(1, "a")
+		c[2].awaitAll(1, "a")
 
-	peers := c[1].cfg.Network.Peers
-	dialers[1].cutOff(peers[2])
-	dialers[2].cutOff(peers[1])
-	c[1].proposeAll(1, "b")
-	c[2].awaitAll(1, "a", "b")
-	if got := c[1].route(2); got != transport.FabricRelay {
-		t.Errorf("route = %q, want a relay", got)
-	}
+		peers := c[1].cfg.Network.Peers
+		dialers[1].cutOff(peers[2])
+		dialers[2].cutOff(peers[1])
+		c[1].proposeAll(1, "b")
+		c[2].awaitAll(1, "a", "b")
+		if got := c[1].route(2); got != transport.FabricRelay {
+			t.Errorf("route = %q, want a relay", got)
+		}
+	})
 }
 
 func TestNewHostReceivesSnapshotsOfSeveralGroups(t *testing.T) {
-	const n = 6
-	c := newCluster(t, 2, func(cfg *Config) {
-		cfg.MaxSnapshots = n // more than a host receives at a time
-		cfg.SnapshotRate = 1 << 40
-		cfg.Network.Peers = map[uint64]string{cfg.ID: cfg.Network.Peers[cfg.ID]}
-	})
-	// Each snapshot is different, and spans several chunks.
-	value := func(id GroupID) string { return strings.Repeat(fmt.Sprint(id), 300<<10) }
-	for id := range GroupID(n) {
-		c[1].add(id, 1)
-		c[2].add(id)
-		must(t, c[1].Propose(t.Context(), id, []byte(value(id))))
-		waitFor(t, "the entry is applied", func() bool { return c[1].inspect(id, func(r *replica) bool { return len(r.values) == 1 }) })
-		must(t, c[1].ProposeConfChange(t.Context(), id, &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(2))}))
-		waitFor(t, "the learner is added", func() bool { return c[1].inspect(id, func(r *replica) bool { return len(r.conf.Learners) == 1 }) })
-	}
-	must(t, c[1].AddPeer(2, c[2].cfg.Network.Peers[2]))
-	must(t, c[2].AddPeer(1, c[1].cfg.Network.Peers[1]))
-	for id := range GroupID(n) {
-		waitFor(t, "the snapshot is applied", func() bool {
-			return c[2].inspect(id, func(r *replica) bool { return slices.Equal(r.values, []string{value(id)}) })
+	synctest.Test(t, func(t *testing.T) {
+		const n = 6
+		c := newCluster(t, 2, func(cfg *Config) {
+			cfg.MaxSnapshots = n // more than a host receives at a time
+			cfg.SnapshotRate = 1 << 40
+			cfg.Network.Peers = map[uint64]string{cfg.ID: cfg.Network.Peers[cfg.ID]}
 		})
-	}
-	if got := c[1].Stats().SnapshotsSent; got < n {
-		t.Errorf("SnapshotsSent = %d, want at least %d", got, n)
-	}
-	c[1].RemovePeer(2)
-	waitFor(t, "the removed host notices", func() bool { return c[2].Stats().ReachablePeers == 0 })
+		// Each snapshot is different, and spans several chunks.
+		value := func(id GroupID) string { return strings.Repeat(fmt.Sprint(id), 300<<10) }
+		for id := range GroupID(n) {
+			c[1].add(id, 1)
+			c[2].add(id)
+			must(t, c[1].Propose(t.Context(), id, []byte(value(id))))
+			poll.Until(t, "the entry is applied", func() bool {
+				return c[1].inspect(id, func(r *replica) bool { return len(r.values) == 1 })
+			})
+			must(t, c[1].ProposeConfChange(t.Context(), id, &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(2))}))
+			poll.Until(t, "the learner is added", func() bool {
+				return c[1].inspect(id, func(r *replica) bool { return len(r.conf.Learners) == 1 })
+			})
+		}
+		must(t, c[1].AddPeer(2, c[2].cfg.Network.Peers[2]))
+		must(t, c[2].AddPeer(1, c[1].cfg.Network.Peers[1]))
+		for id := range GroupID(n) {
+			poll.Until(t, "the snapshot is applied", func() bool {
+				return c[2].inspect(id, func(r *replica) bool { return slices.Equal(r.values, []string{value(id)}) })
+			})
+		}
+		if got := c[1].Stats().SnapshotsSent; got < n {
+			t.Errorf("SnapshotsSent = %d, want at least %d", got, n)
+		}
+		c[1].RemovePeer(2)
+		poll.Until(t, "the removed host notices", func() bool { return c[2].Stats().ReachablePeers == 0 })
+	})
 }
 
 func TestHeartbeatsAndCallsContinueWhileProgramSyncs(t *testing.T) {
-	c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = waitTimeout })
-	addEverywhere(c, 1)
-	c[1].lead(0)
-	awaitSleep(t, c)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = poll.Timeout })
+		addEverywhere(c, 1)
+		c[1].lead(0)
+		awaitSleep(t, c)
 
-	c[1].disk.Lock()
-	release := sync.OnceFunc(c[1].disk.Unlock)
-	defer release()
-	before := c[1].Stats()
-	c[1].proposeAll(1, "a")
-	waitFor(t, "the host has sent ten heartbeats to each peer, and still hears both", func() bool {
-		s := c[1].Stats()
-		return s.FramesSent >= before.FramesSent+20 && s.ReachablePeers == 2
+		release := c[1].holdDisk()
+		defer release()
+		before := c[1].Stats()
+		c[1].proposeAll(1, "a")
+		poll.Until(t, "the host has sent ten heartbeats to each peer, and still hears both", func() bool {
+			s := c[1].Stats()
+			return s.FramesSent >= before.FramesSent+20 && s.ReachablePeers == 2
+		})
+		if got := c[1].Stats().Batches - before.Batches; got > 1 {
+			t.Errorf("the host delivered %d batches without Advance, want 1", got)
+		}
+		release()
+		c[1].awaitAll(1, "a")
 	})
-	if got := c[1].Stats().Batches - before.Batches; got > 1 {
-		t.Errorf("the host delivered %d batches without Advance, want 1", got)
-	}
-	release()
-	c[1].awaitAll(1, "a")
 }
 
 func TestProposalsOfOneBatchTravelInOneMessage(t *testing.T) {
-	const n = 200
-	c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = waitTimeout })
-	addEverywhere(c, 1)
-	c[1].lead(0)
-	awaitSleep(t, c)
+	synctest.Test(t, func(t *testing.T) {
+		const n = 200
+		c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = poll.Timeout })
+		addEverywhere(c, 1)
+		c[1].lead(0)
+		awaitSleep(t, c)
 
-	before := c[1].Stats().MessagesSent
-	func() {
-		c[1].disk.Lock()
-		defer c[1].disk.Unlock()
-		for range n {
-			c[1].proposeAll(1, "a")
+		before := c[1].Stats().MessagesSent
+		func() {
+			release := c[1].holdDisk()
+			defer release()
+			for range n {
+				c[1].proposeAll(1, "a")
+			}
+		}()
+		c[2].awaitAll(1, slices.Repeat([]string{"a"}, n)...)
+		if got := c[1].Stats().MessagesSent - before; got >= n {
+			t.Errorf("the leader sent %d messages for %d proposals, want far fewer", got, n)
 		}
-	}()
-	c[2].awaitAll(1, slices.Repeat([]string{"a"}, n)...)
-	if got := c[1].Stats().MessagesSent - before; got >= n {
-		t.Errorf("the leader sent %d messages for %d proposals, want far fewer", got, n)
-	}
+	})
 }
 
 func TestReadIndexAtFollowerCoversCommittedEntry(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	addEverywhere(c, 1)
-	c[1].lead(0)
-	c[1].proposeAll(1, "a")
-	c[1].awaitAll(1, "a")
-	s, err := c[1].Status(0)
-	must(t, err)
-	must(t, c[2].ReadIndex(t.Context(), 0, []byte("read")))
-	waitFor(t, "the read is answered", func() bool {
-		return c[2].inspect(0, func(r *replica) bool {
-			return len(r.reads) == 1 && string(r.reads[0].RequestCtx) == "read" && r.reads[0].Index >= s.GetCommit()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		addEverywhere(c, 1)
+		c[1].lead(0)
+		c[1].proposeAll(1, "a")
+		c[1].awaitAll(1, "a")
+		s, err := c[1].Status(0)
+		must(t, err)
+		must(t, c[2].ReadIndex(t.Context(), 0, []byte("read")))
+		poll.Until(t, "the read is answered", func() bool {
+			return c[2].inspect(0, func(r *replica) bool {
+				return len(r.reads) == 1 && string(r.reads[0].RequestCtx) == "read" && r.reads[0].Index >= s.GetCommit()
+			})
 		})
 	})
 }
 
 func TestProposalIsRetriedOnlyUntilItsDeadline(t *testing.T) {
-	c := newCluster(t, 2, nil)
-	c[1].add(0, 1, 2)
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	if err := c[1].Propose(ctx, 0, []byte("expired")); err != nil && ctx.Err() == nil {
-		t.Fatal(err)
-	}
-	c[1].proposeAll(1, "patient")
-	<-ctx.Done()
-	c[2].add(0, 1, 2)
-	c[2].awaitAll(1, "patient")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2, nil)
+		c[1].add(0, 1, 2)
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		if err := c[1].Propose(ctx, 0, []byte("expired")); err != nil && ctx.Err() == nil {
+			t.Fatal(err)
+		}
+		c[1].proposeAll(1, "patient")
+		<-ctx.Done()
+		time.Sleep(time.Nanosecond) // A retry at the deadline itself is allowed.
+		c[2].add(0, 1, 2)
+		c[2].awaitAll(1, "patient")
+	})
 }
 
 func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
-	used := t.TempDir()
-	newCluster(t, 1, func(c *Config) { c.Network.Dir = used })
-	for want, change := range map[string]func(*Config){
-		"is in use":            func(c *Config) { c.Network.Dir = used },
-		"reserved by raft":     func(c *Config) { c.ID = 0 },
-		"no URL for this":      func(c *Config) { c.ID = 2 },
-		"Network.Dir is empty": func(c *Config) { c.Network.Dir = "" },
-		"SnapshotRate":         func(c *Config) { c.SnapshotRate = -1 },
-		"Heartbeat":            func(c *Config) { c.Heartbeat = time.Microsecond },
-	} {
-		l := listen(t)
-		cfg := Config{ID: 1, Network: raftdv.Network{Peers: map[uint64]string{1: "http://" + l.Addr().String()}, Listener: l, Dir: t.TempDir()}}
-		change(&cfg)
-		if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("Start() = %v, want an error with %q", err, want)
+	synctest.Test(t, func(t *testing.T) {
+		used := t.TempDir()
+		newCluster(t, 1, func(c *Config) { c.Network.Dir = used })
+		for want, change := range map[string]func(*Config){
+			"is in use":            func(c *Config) { c.Network.Dir = used },
+			"reserved by raft":     func(c *Config) { c.ID = 0 },
+			"no URL for this":      func(c *Config) { c.ID = 2 },
+			"Network.Dir is empty": func(c *Config) { c.Network.Dir = "" },
+			"SnapshotRate":         func(c *Config) { c.SnapshotRate = -1 },
+			"Heartbeat":            func(c *Config) { c.Heartbeat = time.Microsecond },
+		} {
+			cfg := single(t)
+			change(&cfg)
+			if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("Start() = %v, want an error with %q", err, want)
+			}
+			if cfg.Network.Listener.Close() == nil {
+				t.Errorf("%s: the listener was still open", want)
+			}
 		}
-		if l.Close() == nil {
-			t.Errorf("%s: the listener was still open", want)
-		}
-	}
+	})
 }
 
 func TestMisuseIsRefused(t *testing.T) {
-	m := newCluster(t, 1, nil)[1]
-	m.add(0, 1)
-	storage := raft.NewMemoryStorage()
-	for want, err := range map[string]error{
-		"CheckQuorum":  m.AddGroup(1, &raft.Config{Storage: storage, CheckQuorum: true}),
-		"ReadOnlySafe": m.AddGroup(1, &raft.Config{Storage: storage, ReadOnlyOption: raft.ReadOnlyLeaseBased}),
-		"is nil":       m.AddGroup(1, nil),
-		"invalid URL":  m.AddPeer(2, "localhost"),
-		"another host": m.AddPeer(1, "http://127.0.0.1:1"),
-	} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want an error with %q", err, want)
+	synctest.Test(t, func(t *testing.T) {
+		m := newCluster(t, 1, nil)[1]
+		m.add(0, 1)
+		storage := raft.NewMemoryStorage()
+		for want, err := range map[string]error{
+			"CheckQuorum":  m.AddGroup(1, &raft.Config{Storage: storage, CheckQuorum: true}),
+			"ReadOnlySafe": m.AddGroup(1, &raft.Config{Storage: storage, ReadOnlyOption: raft.ReadOnlyLeaseBased}),
+			"is nil":       m.AddGroup(1, nil),
+			"invalid URL":  m.AddPeer(2, "localhost"),
+			"another host": m.AddPeer(1, "http://127.0.0.1:1"),
+		} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want an error with %q", err, want)
+			}
 		}
-	}
-	is := func(err, want error) {
-		t.Helper()
-		if !errors.Is(err, want) {
-			t.Errorf("got %v, want %v", err, want)
+		is := func(err, want error) {
+			t.Helper()
+			if !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
 		}
-	}
-	canceled, cancel := context.WithCancel(t.Context())
-	cancel()
-	is(m.Propose(canceled, 0, nil), context.Canceled)
-	is(m.AddGroup(0, &raft.Config{Storage: storage}), ErrGroupExists)
-	is(m.Propose(t.Context(), 0, make([]byte, 1023<<10+1)), ErrTooLarge)
-	is(m.RemoveGroup(0), nil)
-	is(m.Propose(t.Context(), 0, nil), ErrUnknownGroup)
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		is(m.Propose(canceled, 0, nil), context.Canceled)
+		is(m.AddGroup(0, &raft.Config{Storage: storage}), ErrGroupExists)
+		is(m.Propose(t.Context(), 0, make([]byte, 1023<<10+1)), ErrTooLarge)
+		is(m.RemoveGroup(0), nil)
+		is(m.Propose(t.Context(), 0, nil), ErrUnknownGroup)
 
-	m.add(2, 1)
-	m.stop()
-	is(m.Propose(t.Context(), 2, nil), ErrStopped)
-	is(m.AddPeer(2, "http://127.0.0.1:1"), ErrStopped)
-	m.RemovePeer(2)
-	m.Advance()
-	if got := m.Stats().Groups; got != 1 {
-		t.Errorf("after Stop, Stats().Groups = %d, want 1", got)
-	}
+		m.add(2, 1)
+		m.stop()
+		is(m.Propose(t.Context(), 2, nil), ErrStopped)
+		is(m.AddPeer(2, "http://127.0.0.1:1"), ErrStopped)
+		m.RemovePeer(2)
+		m.Advance()
+		if got := m.Stats().Groups; got != 1 {
+			t.Errorf("after Stop, Stats().Groups = %d, want 1", got)
+		}
+	})
 }
 
 func TestAdvancePanicsUnlessBatchWasReceived(t *testing.T) {
-	l := listen(t)
-	h, err := Start(Config{ID: 1, Network: raftdv.Network{Peers: map[uint64]string{1: "http://" + l.Addr().String()}, Listener: l, Dir: t.TempDir()}})
-	must(t, err)
-	defer h.Stop()
-	panics := func() (panicked bool) {
-		defer func() { panicked = recover() != nil }()
-		h.Advance()
-		return false
-	}
-	if !panics() {
-		t.Error("Advance before the first batch did not panic")
-	}
-	(&member{Host: h, t: t, replicas: map[GroupID]*replica{}}).add(0, 1)
-	waitFor(t, "a batch is ready", func() bool { return len(h.Ready()) > 0 })
-	if !panics() {
-		t.Error("Advance for a batch that was not received did not panic")
-	}
-	if <-h.Ready(); panics() {
-		t.Error("Advance for a received batch panicked")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		h, err := Start(single(t))
+		must(t, err)
+		defer h.Stop()
+		panics := func() (panicked bool) {
+			defer func() { panicked = recover() != nil }()
+			h.Advance()
+			return false
+		}
+		if !panics() {
+			t.Error("Advance before the first batch did not panic")
+		}
+		(&member{Host: h, t: t, replicas: map[GroupID]*replica{}}).add(0, 1)
+		poll.Until(t, "a batch is ready", func() bool { return len(h.Ready()) > 0 })
+		if !panics() {
+			t.Error("Advance for a batch that was not received did not panic")
+		}
+		if <-h.Ready(); panics() {
+			t.Error("Advance for a received batch panicked")
+		}
+	})
 }
 
 func TestMetricsArePerHostAndEndWithStop(t *testing.T) {
-	registry := prometheus.NewPedanticRegistry()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.Registerer = registry })
-	addEverywhere(c, 5)
-	c[3].stop()
-	families, err := registry.Gather()
-	must(t, err)
-	if len(families) != len(metrics) {
-		t.Errorf("got %d metrics, want %d", len(families), len(metrics))
-	}
-	for _, f := range families {
-		if len(f.Metric) != 2 {
-			t.Errorf("%s has %d series, want one for each running host", f.GetName(), len(f.Metric))
+	synctest.Test(t, func(t *testing.T) {
+		registry := prometheus.NewPedanticRegistry()
+		c := newCluster(t, 3, func(cfg *Config) { cfg.Registerer = registry })
+		addEverywhere(c, 5)
+		c[3].stop()
+		families, err := registry.Gather()
+		must(t, err)
+		if len(families) != len(metrics) {
+			t.Errorf("got %d metrics, want %d", len(families), len(metrics))
 		}
-		if got := f.Metric[0].GetGauge().GetValue(); f.GetName() == "raftdv_multiraft_groups" && got != 5 {
-			t.Errorf("%s = %v, want 5", f.GetName(), got)
+		for _, f := range families {
+			if len(f.Metric) != 2 {
+				t.Errorf("%s has %d series, want one for each running host", f.GetName(), len(f.Metric))
+			}
+			if got := f.Metric[0].GetGauge().GetValue(); f.GetName() == "raftdv_multiraft_groups" && got != 5 {
+				t.Errorf("%s = %v, want 5", f.GetName(), got)
+			}
 		}
-	}
+	})
 }
 
 func TestFullInboxBlocksDeliveryUntilLoopTakesIt(t *testing.T) {
@@ -348,14 +386,16 @@ func TestFullInboxBlocksDeliveryUntilLoopTakesIt(t *testing.T) {
 }
 
 func TestProposeReportsBusyGroupAtItsLimit(t *testing.T) {
-	m := newCluster(t, 1, nil)[1]
-	m.add(1, 1, 2) // The group cannot elect a leader.
-	for i := range groups.MaxRequests {
-		if err := m.Propose(t.Context(), 1, []byte("x")); err != nil {
-			t.Fatalf("proposal %d returned %v", i, err)
+	synctest.Test(t, func(t *testing.T) {
+		m := newCluster(t, 1, nil)[1]
+		m.add(1, 1, 2) // The group cannot elect a leader.
+		for i := range groups.MaxRequests {
+			if err := m.Propose(t.Context(), 1, []byte("x")); err != nil {
+				t.Fatalf("proposal %d returned %v", i, err)
+			}
 		}
-	}
-	if err := m.Propose(t.Context(), 1, []byte("x")); !errors.Is(err, ErrBusy) {
-		t.Errorf("the proposal beyond the limit returned %v, want ErrBusy", err)
-	}
+		if err := m.Propose(t.Context(), 1, []byte("x")); !errors.Is(err, ErrBusy) {
+			t.Errorf("the proposal beyond the limit returned %v, want ErrBusy", err)
+		}
+	})
 }

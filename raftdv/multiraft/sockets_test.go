@@ -1,0 +1,15 @@
+//go:build e2e
+
+package multiraft
+
+import (
+	"net"
+	"testing"
+
+	"github.com/raftdv/dv/internal/transport"
+)
+
+func TestExitOfLeaderIsDetectedWithoutTimeoutOverUDP(t *testing.T) {
+	listen := func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+	checkFailoverAfterExit(t, newClusterOn(t, 3, listen, slowHeartbeats), transport.FabricUDP)
+}
