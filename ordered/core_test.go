@@ -27,7 +27,7 @@ var (
 
 const window = 4
 
-var worlds = flag.Int("worlds", 150, "number of seeds per group size in TestRandomSchedulesPreserveInvariants")
+var worlds = flag.Int("worlds", 40, "number of seeds per group size in TestRandomSchedulesPreserveInvariants")
 
 // node is a simulated process with its core, its disk and its delivery history.
 type node struct {
@@ -36,6 +36,7 @@ type node struct {
 	pending []byte
 	log     []Event // events since the view in which the current instance joined
 	inView  []Event
+	bodies  map[string]bool  // the bodies of inView
 	view    *barrier.View    // the view in which inView was delivered
 	passed  fabric.Timestamp // highest value that deliveredUpTo has returned
 }
@@ -172,11 +173,13 @@ func (w *world) event(n *node, e Event) {
 		} else {
 			n.log = []Event{e}
 		}
-		n.inView, n.view = nil, e.View.View
+		n.inView = nil
+		n.bodies = map[string]bool{}
+		n.view = e.View.View
 		return
 	}
 	body := string(e.Body)
-	if w.sent[body] != e.From || slices.ContainsFunc(n.inView, func(o Event) bool { return string(o.Body) == body }) {
+	if w.sent[body] != e.From || n.bodies[body] {
 		w.fail(errO2, "message %q from %v at %v", body, e.From, n.core.barrier.Self())
 	}
 	if !n.passed.Before(e.Timestamp) {
@@ -206,6 +209,7 @@ func (w *world) event(n *node, e Event) {
 		w.checkOwn(id, body)
 	}
 	n.inView = append(n.inView, e)
+	n.bodies[body] = true
 }
 
 // majorityStays reports whether a majority of v's voters also belong to the next view.

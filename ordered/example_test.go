@@ -45,6 +45,11 @@ func Example() {
 			Voters:    voters,
 			Dir:       filepath.Join(dir, fmt.Sprint(id)),
 			NewMember: true, // only on the first start
+			// The default timeouts are much shorter. These suit a machine that may be overloaded.
+			Endpoint: ordered.EndpointConfig{
+				Detector:   barrier.DetectorConfig{SuspectAfter: 10 * time.Second},
+				StallAfter: 20 * time.Second,
+			},
 			Attach: func(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
 				return mesh.New(mesh.Config{Self: id, Incarnation: incarnation, Listener: listeners[id], Peers: addresses}, h)
 			},

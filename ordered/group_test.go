@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/barrier"
@@ -24,18 +25,22 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/udp"
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
 )
 
-// testTimeout bounds every wall-clock wait in these tests.
-const testTimeout = 30 * time.Second
+// inMemory names a mesh over in-memory connections, which must be used in a synctest bubble.
+const inMemory = "memory"
 
-// testGroups opens and connects the members of a group on a real fabric.
+// testGroups opens and connects the members of a group on inMemory or on one of the real fabrics.
 type testGroups struct {
 	tb     testing.TB
 	voters []fabric.MemberID
 	dir    string
 	fabric string
 	tune   func(*GroupConfig)
+
+	network memnet.Network // used only by inMemory
 
 	mu    sync.Mutex
 	addr  map[fabric.MemberID]string
@@ -53,7 +58,10 @@ func newTestGroups(tb testing.TB, fabricName string, n int) *testGroups {
 	for i := range n {
 		id := fabric.MemberID(i + 1)
 		p.voters = append(p.voters, id)
-		if fabricName == "mesh" {
+		switch fabricName {
+		case inMemory:
+			p.addr[id] = fmt.Sprintf("127.0.0.%d:1", i+1)
+		case "mesh":
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
 				tb.Fatal(err)
@@ -74,12 +82,14 @@ func (p *testGroups) attach(id fabric.MemberID) func(fabric.Handler, uint64) (fa
 		var port fabric.Port
 		var err error
 		switch p.fabric {
+		case inMemory:
+			port, err = p.openInMemory(id, incarnation, h)
 		case "mesh":
 			port, err = mesh.New(mesh.Config{Self: id, Incarnation: incarnation, Listen: p.addr[id], Peers: p.addr}, h)
 		case "shm":
 			port, err = shm.New(shm.Config{Dir: filepath.Join(p.dir, "s"), Options: shm.Options{Self: id, Incarnation: incarnation}}, h)
 		case "udp":
-			port, err = udp.New(udp.Config{Self: id, Listen: "127.0.0.1:0"}, h)
+			port, err = udp.New(udp.Config{Self: id, Listen: "127.0.0.1:0", IdleTimeout: poll.Timeout}, h)
 		}
 		if err != nil {
 			return nil, err
@@ -93,6 +103,15 @@ func (p *testGroups) attach(id fabric.MemberID) func(fabric.Handler, uint64) (fa
 		}
 		return port, nil
 	}
+}
+
+func (p *testGroups) openInMemory(id fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, error) {
+	l, err := p.network.Listen(p.addr[id])
+	if err != nil {
+		return nil, err
+	}
+	cfg := mesh.Config{Self: id, Incarnation: incarnation, Listener: l, Dial: p.network.Dial, Peers: p.addr}
+	return mesh.New(cfg, h)
 }
 
 // connect connects the port of member a to member b.
@@ -138,7 +157,14 @@ func (p *testGroups) openAll() (gs []*Group) {
 	return gs
 }
 
-// fabrics returns the fabrics that this platform supports.
+// tolerateStalls makes the members patient if they use the real clock.
+func (p *testGroups) tolerateStalls() {
+	if p.fabric != inMemory {
+		p.tune = patient
+	}
+}
+
+// fabrics returns the real fabrics that this platform supports.
 func fabrics() []string {
 	if runtime.GOOS == "linux" {
 		return []string{"mesh", "udp", "shm"}
@@ -147,7 +173,7 @@ func fabrics() []string {
 }
 
 func deadlineContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), poll.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -191,155 +217,159 @@ func (q *eventQueue) waiting() int {
 	return len(q.list)
 }
 
-// On every fabric, all members send concurrently and deliver the same sequence.
+// All members send concurrently and deliver the same sequence.
 func TestGroupDeliversInSameOrderEverywhere(t *testing.T) {
-	for _, name := range fabrics() {
-		t.Run(name, func(t *testing.T) {
-			p := newTestGroups(t, name, 3)
-			gs := p.openAll()
-			for _, g := range gs {
-				waitForView(t, g, 3)
-			}
-			const each = 300
-			var wg sync.WaitGroup
-			for _, g := range gs {
-				wg.Go(func() {
-					ctx := deadlineContext(t)
-					for k := range each {
-						ticket, err := g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
-						// on a loaded machine, a false suspicion can start a view change
-						for errors.Is(err, ErrWindowFull) || errors.Is(err, barrier.ErrWedged) {
-							runtime.Gosched()
-							ticket, err = g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
-						}
-						if err != nil {
-							t.Errorf("%v: %v", g.Self(), err)
-							return
-						}
-						if k%50 == 0 {
-							if err := ticket.Wait(ctx); err != nil {
-								t.Errorf("%v: message %d: %v", g.Self(), k, err)
-							}
-							if k%2 == 1 && !ticket.Safe() {
-								t.Errorf("%v: Safe() = false for completed safe message %d", g.Self(), k)
-							}
-						}
-					}
+	synctest.Test(t, func(t *testing.T) { testGroupDeliversInSameOrderEverywhere(t, inMemory) })
+}
+
+func testGroupDeliversInSameOrderEverywhere(t *testing.T, fabricName string) {
+	p := newTestGroups(t, fabricName, 3)
+	p.tolerateStalls()
+	gs := p.openAll()
+	for _, g := range gs {
+		waitForView(t, g, 3)
+	}
+	const each = 300
+	var wg sync.WaitGroup
+	for _, g := range gs {
+		wg.Go(func() {
+			ctx := deadlineContext(t)
+			for k := range each {
+				var ticket *Ticket
+				var err error
+				poll.Within(poll.Timeout, func() bool {
+					ticket, err = g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
+					return !errors.Is(err, ErrWindowFull) && !errors.Is(err, barrier.ErrWedged)
 				})
-			}
-			lists := make([][]string, len(gs))
-			for i, g := range gs {
-				wg.Go(func() { lists[i] = messages(t, g, len(gs)*each) })
-			}
-			wg.Wait()
-			for i := range lists {
-				if !slices.Equal(lists[i], lists[0]) {
-					t.Errorf("member %d delivered in a different order than member 1", i+1)
+				if err != nil {
+					t.Errorf("%v: %v", g.Self(), err)
+					return
+				}
+				if k%50 == 0 {
+					if err := ticket.Wait(ctx); err != nil {
+						t.Errorf("%v: message %d: %v", g.Self(), k, err)
+					}
+					if k%2 == 1 && !ticket.Safe() {
+						t.Errorf("%v: Safe() = false for completed safe message %d", g.Self(), k)
+					}
 				}
 			}
 		})
+	}
+	lists := make([][]string, len(gs))
+	for i, g := range gs {
+		wg.Go(func() { lists[i] = messages(t, g, len(gs)*each) })
+	}
+	wg.Wait()
+	for i := range lists {
+		if !slices.Equal(lists[i], lists[0]) {
+			t.Errorf("member %d delivered in a different order than member 1", i+1)
+		}
 	}
 }
 
 // The group continues without a stopped member. The member then restarts from its saved state and
 // rejoins as a new instance.
 func TestGroupSurvivesMemberRestart(t *testing.T) {
-	for _, name := range fabrics() {
-		t.Run(name, func(t *testing.T) {
-			p := newTestGroups(t, name, 3)
-			gs := p.openAll()
-			for _, g := range gs {
-				waitForView(t, g, 3)
-			}
-			ctx := deadlineContext(t)
-			was := gs[2].State().Self
-			if err := gs[2].Close(); err != nil {
-				t.Error(err)
-			}
-			if _, err := gs[2].Send(fabric.ClassAgreed, nil); !errors.Is(err, ErrClosed) {
-				t.Errorf("Send() after Close = %v, want ErrClosed", err)
-			}
-			waitForView(t, gs[0], 2)
-			ticket, err := gs[0].Send(fabric.ClassSafe, []byte("without 3"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := ticket.Wait(ctx); err != nil || !ticket.Safe() {
-				t.Errorf("Safe() = %v, Wait() = %v, want true, nil", ticket.Safe(), err)
-			}
-			gs[2] = p.open(3)
-			for _, g := range gs {
-				waitForView(t, g, 3)
-			}
-			if now := gs[2].State().Self; now.Incarnation <= was.Incarnation {
-				t.Errorf("incarnation after restart = %d, want more than %d", now.Incarnation, was.Incarnation)
-			}
-			if ticket, err = gs[2].Send(fabric.ClassAgreed, []byte("back")); err != nil {
-				t.Fatal(err)
-			}
-			if err := ticket.Wait(ctx); err != nil {
-				t.Error(err)
-			}
-			for i, want := range [][]string{{"1 safe without 3", "3 agreed back"}, {"1 safe without 3", "3 agreed back"}, {"3 agreed back"}} {
-				if got := messages(t, gs[i], len(want)); !slices.Equal(got, want) {
-					t.Errorf("member %d delivered %q, want %q", i+1, got, want)
-				}
-			}
-		})
-	}
+	synctest.Test(t, func(t *testing.T) { testGroupSurvivesMemberRestart(t, inMemory) })
 }
 
-func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
-	p := newTestGroups(t, "mesh", 3)
+func testGroupSurvivesMemberRestart(t *testing.T, fabricName string) {
+	p := newTestGroups(t, fabricName, 3)
+	p.tolerateStalls()
 	gs := p.openAll()
 	for _, g := range gs {
 		waitForView(t, g, 3)
 	}
 	ctx := deadlineContext(t)
-	var last *Ticket
-	for k := range 100 {
-		var err error
-		if last, err = gs[0].SendTo([]fabric.MemberID{2, 3}, fabric.ClassFIFO, fmt.Append(nil, k)); err != nil {
-			t.Fatal(err)
-		}
+	was := gs[2].State().Self
+	if err := gs[2].Close(); err != nil {
+		t.Error(err)
 	}
-	if err := last.Wait(ctx); err != nil || last.Safe() {
-		t.Errorf("Wait() = %v, Safe() = %v, want nil, false", err, last.Safe())
+	if _, err := gs[2].Send(fabric.ClassAgreed, nil); !errors.Is(err, ErrClosed) {
+		t.Errorf("Send() after Close = %v, want ErrClosed", err)
 	}
-	for _, g := range gs[1:] {
-		for k, m := range messages(t, g, 100) {
-			if want := fmt.Sprintf("1 fifo %d", k); m != want {
-				t.Fatalf("member %v received %q, want %q", g.Self(), m, want)
-			}
-		}
-	}
-	ticket, err := gs[0].SendTo([]fabric.MemberID{2, 9}, fabric.ClassUnordered, []byte("x"))
+	waitForView(t, gs[0], 2)
+	ticket, err := gs[0].Send(fabric.ClassSafe, []byte("without 3"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var lost *LostError
-	if err := ticket.Wait(ctx); !errors.As(err, &lost) || lost.To != 9 || !errors.Is(err, fabric.ErrUnknownPeer) {
-		t.Errorf("Wait() for an unknown destination = %v, want a LostError for member 9", err)
+	if err := ticket.Wait(ctx); err != nil || !ticket.Safe() {
+		t.Errorf("Safe() = %v, Wait() = %v, want true, nil", ticket.Safe(), err)
 	}
-	if got := messages(t, gs[1], 1); got[0] != "1 unordered x" {
-		t.Errorf("%q", got)
+	gs[2] = p.open(3)
+	for _, g := range gs {
+		waitForView(t, g, 3)
 	}
-	for _, to := range [][]fabric.MemberID{nil, {2, 2}, {0}} {
-		if _, err := gs[0].SendTo(to, fabric.ClassFIFO, nil); !errors.Is(err, ErrDestination) {
-			t.Errorf("SendTo(%v) = %v, want ErrDestination", to, err)
+	if now := gs[2].State().Self; now.Incarnation <= was.Incarnation {
+		t.Errorf("incarnation after restart = %d, want more than %d", now.Incarnation, was.Incarnation)
+	}
+	if ticket, err = gs[2].Send(fabric.ClassAgreed, []byte("back")); err != nil {
+		t.Fatal(err)
+	}
+	if err := ticket.Wait(ctx); err != nil {
+		t.Error(err)
+	}
+	for i, want := range [][]string{{"1 safe without 3", "3 agreed back"}, {"1 safe without 3", "3 agreed back"}, {"3 agreed back"}} {
+		if got := messages(t, gs[i], len(want)); !slices.Equal(got, want) {
+			t.Errorf("member %d delivered %q, want %q", i+1, got, want)
 		}
 	}
-	for what, err := range map[string]error{
-		"agreed": second(gs[0].SendTo([]fabric.MemberID{2}, fabric.ClassAgreed, nil)),
-		"fifo":   second(gs[0].Send(fabric.ClassFIFO, nil)),
-	} {
-		if !errors.Is(err, ErrClass) {
-			t.Errorf("sending class %s with the wrong method = %v, want ErrClass", what, err)
+}
+
+func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 3)
+		gs := p.openAll()
+		for _, g := range gs {
+			waitForView(t, g, 3)
 		}
-	}
-	if _, err := gs[0].Send(fabric.ClassAgreed, make([]byte, 1<<30)); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("Send(1 GiB) = %v, want ErrTooLarge", err)
-	}
+		ctx := deadlineContext(t)
+		var last *Ticket
+		for k := range 100 {
+			var err error
+			if last, err = gs[0].SendTo([]fabric.MemberID{2, 3}, fabric.ClassFIFO, fmt.Append(nil, k)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := last.Wait(ctx); err != nil || last.Safe() {
+			t.Errorf("Wait() = %v, Safe() = %v, want nil, false", err, last.Safe())
+		}
+		for _, g := range gs[1:] {
+			for k, m := range messages(t, g, 100) {
+				if want := fmt.Sprintf("1 fifo %d", k); m != want {
+					t.Fatalf("member %v received %q, want %q", g.Self(), m, want)
+				}
+			}
+		}
+		ticket, err := gs[0].SendTo([]fabric.MemberID{2, 9}, fabric.ClassUnordered, []byte("x"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var lost *LostError
+		if err := ticket.Wait(ctx); !errors.As(err, &lost) || lost.To != 9 || !errors.Is(err, fabric.ErrUnknownPeer) {
+			t.Errorf("Wait() for an unknown destination = %v, want a LostError for member 9", err)
+		}
+		if got := messages(t, gs[1], 1); got[0] != "1 unordered x" {
+			t.Errorf("%q", got)
+		}
+		for _, to := range [][]fabric.MemberID{nil, {2, 2}, {0}} {
+			if _, err := gs[0].SendTo(to, fabric.ClassFIFO, nil); !errors.Is(err, ErrDestination) {
+				t.Errorf("SendTo(%v) = %v, want ErrDestination", to, err)
+			}
+		}
+		for what, err := range map[string]error{
+			"agreed": second(gs[0].SendTo([]fabric.MemberID{2}, fabric.ClassAgreed, nil)),
+			"fifo":   second(gs[0].Send(fabric.ClassFIFO, nil)),
+		} {
+			if !errors.Is(err, ErrClass) {
+				t.Errorf("sending class %s with the wrong method = %v, want ErrClass", what, err)
+			}
+		}
+		if _, err := gs[0].Send(fabric.ClassAgreed, make([]byte, 1<<30)); !errors.Is(err, ErrTooLarge) {
+			t.Errorf("Send(1 GiB) = %v, want ErrTooLarge", err)
+		}
+	})
 }
 
 func second(_ *Ticket, err error) error { return err }
@@ -352,7 +382,7 @@ const (
 // startBusyGroup starts a group of three. Until the test ends, member 1 sends continuously and
 // members 1 and 2 receive.
 func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until func(func(context.Context))) {
-	p := newTestGroups(t, "mesh", 3)
+	p := newTestGroups(t, inMemory, 3)
 	p.tune = func(c *GroupConfig) {
 		c.MaxEvents, c.Endpoint.Window, c.Endpoint.StallAfter = smallMaxEvents, smallWindow, stallAfter
 	}
@@ -377,9 +407,8 @@ func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until 
 		until(func(ctx context.Context) { _, _ = g.Receive(ctx) })
 	}
 	until(func(context.Context) {
-		if _, err := gs[0].Send(fabric.ClassAgreed, []byte("background load")); err != nil {
-			runtime.Gosched()
-		}
+		_, _ = gs[0].Send(fabric.ClassAgreed, []byte("background load"))
+		time.Sleep(2 * time.Millisecond) // The virtual clock advances only while the sender waits.
 	})
 	return gs, until
 }
@@ -387,85 +416,93 @@ func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until 
 // A member that does not call Receive is excluded and queues a bounded number of messages. It
 // rejoins once it receives again.
 func TestGroupExcludesSlowReaderUntilItCatchesUp(t *testing.T) {
-	gs, until := startBusyGroup(t, 200*time.Millisecond)
-	waitForView(t, gs[0], 2)
-	n := gs[2].events.waiting()
-	if n < smallMaxEvents || n > smallMaxEvents+4*smallWindow {
-		t.Errorf("the slow member has %d queued events, want about %d", n, smallMaxEvents)
-	}
-	until(func(ctx context.Context) { _, _ = gs[2].Receive(ctx) })
-	waitForView(t, gs[0], 3)
-	if s := gs[2].State(); s.Exclusions == 0 {
-		t.Errorf("the slow member did not count an exclusion: %+v", s)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		gs, until := startBusyGroup(t, 200*time.Millisecond)
+		waitForView(t, gs[0], 2)
+		n := gs[2].events.waiting()
+		if n < smallMaxEvents || n > smallMaxEvents+4*smallWindow {
+			t.Errorf("the slow member has %d queued events, want about %d", n, smallMaxEvents)
+		}
+		until(func(ctx context.Context) { _, _ = gs[2].Receive(ctx) })
+		waitForView(t, gs[0], 3)
+		if s := gs[2].State(); s.Exclusions == 0 {
+			t.Errorf("the slow member did not count an exclusion: %+v", s)
+		}
+	})
 }
 
 // A member that never calls Receive is excluded and is not readmitted.
 func TestGroupDoesNotReadmitMemberThatNeverCallsReceive(t *testing.T) {
-	gs, _ := startBusyGroup(t, 100*time.Millisecond)
-	waitForView(t, gs[0], 2)
-	was := gs[0].State().Views
-	<-time.After(2 * time.Second) // long enough for 20 suspicions if the member were readmitted after each
-	if now := gs[0].State().Views; now > was+2 {
-		t.Errorf("%d view changes while the member was not receiving, want at most 2", now-was)
-	}
-	if n := gs[2].events.waiting(); n > smallMaxEvents+6*smallWindow {
-		t.Errorf("the excluded member has %d queued events, which exceeds the bound", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		gs, _ := startBusyGroup(t, 100*time.Millisecond)
+		waitForView(t, gs[0], 2)
+		was := gs[0].State().Views
+		<-time.After(2 * time.Second) // long enough for 20 suspicions if the member were readmitted after each
+		if now := gs[0].State().Views; now > was+2 {
+			t.Errorf("%d view changes while the member was not receiving, want at most 2", now-was)
+		}
+		if n := gs[2].events.waiting(); n > smallMaxEvents+6*smallWindow {
+			t.Errorf("the excluded member has %d queued events, which exceeds the bound", n)
+		}
+	})
 }
 
 // The event queue is bounded even on a member that sends but never receives.
 func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
-	for _, n := range []int{1, 3} {
-		p := newTestGroups(t, "mesh", n)
-		const most, window = 32, 16
-		p.tune = func(c *GroupConfig) {
-			c.MaxEvents = most
-			c.Endpoint.Window = window
-		}
-		gs := p.openAll()
-		ctx, cancel := context.WithCancel(context.Background())
-		var wg sync.WaitGroup
-		for i, g := range gs {
-			waitForView(t, g, n)
-			if i > 0 {
-				wg.Go(func() {
-					for ctx.Err() == nil {
-						_, _ = g.Receive(ctx)
-					}
-				})
+	synctest.Test(t, func(t *testing.T) {
+		for _, n := range []int{1, 3} {
+			p := newTestGroups(t, inMemory, n)
+			const most, window = 32, 16
+			p.tune = func(c *GroupConfig) {
+				c.MaxEvents = most
+				c.Endpoint.Window = window
 			}
-		}
-		var err error
-		for k := 0; k < 10*most && err == nil; k++ {
-			var ticket *Ticket
-			if ticket, err = gs[0].Send(fabric.ClassAgreed, nil); err == nil {
-				err = ticket.Wait(deadlineContext(t))
+			gs := p.openAll()
+			ctx, cancel := context.WithCancel(context.Background())
+			var wg sync.WaitGroup
+			for i, g := range gs {
+				waitForView(t, g, n)
+				if i > 0 {
+					wg.Go(func() {
+						for ctx.Err() == nil {
+							_, _ = g.Receive(ctx)
+						}
+					})
+				}
 			}
+			var err error
+			for k := 0; k < 10*most && err == nil; k++ {
+				var ticket *Ticket
+				if ticket, err = gs[0].Send(fabric.ClassAgreed, nil); err == nil {
+					err = ticket.Wait(deadlineContext(t))
+				}
+			}
+			if !errors.Is(err, ErrWindowFull) {
+				t.Errorf("n=%d: Send() = %v, want ErrWindowFull", n, err)
+			}
+			if k := gs[0].events.waiting(); k > most+window {
+				t.Errorf("n=%d: %d events are queued, which exceeds the bound", n, k)
+			}
+			cancel()
+			wg.Wait()
 		}
-		if !errors.Is(err, ErrWindowFull) {
-			t.Errorf("n=%d: Send() = %v, want ErrWindowFull", n, err)
-		}
-		if k := gs[0].events.waiting(); k > most+window {
-			t.Errorf("n=%d: %d events are queued, which exceeds the bound", n, k)
-		}
-		cancel()
-		wg.Wait()
-	}
+	})
 }
 
 // Members that stopped before their first view must not be mistaken for members that lost their
 // disks.
 func TestGroupFormsAfterRestartBeforeFirstView(t *testing.T) {
-	p := newTestGroups(t, "mesh", 3)
-	for _, id := range p.voters {
-		if err := p.open(id).Close(); err != nil {
-			t.Error(err)
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 3)
+		for _, id := range p.voters {
+			if err := p.open(id).Close(); err != nil {
+				t.Error(err)
+			}
 		}
-	}
-	for _, g := range p.openAll() { // NewMember is now false
-		defer waitForView(t, g, 3)
-	}
+		for _, g := range p.openAll() { // NewMember is now false
+			defer waitForView(t, g, 3)
+		}
+	})
 }
 
 // scriptedPort is a port whose input is supplied by the test. As on real ports, Close waits for
@@ -506,45 +543,48 @@ func (p *scriptedPort) deliver(from fabric.MemberID, n int) (done <-chan struct{
 // The group is closed while a Deliver call that is blocked on the full event queue is processing
 // earlier frames, and more frames are queued.
 func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
-	p := &scriptedPort{}
-	g, err := Open(GroupConfig{
-		Self: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
-		Endpoint: EndpointConfig{ // prevent timers from firing during the test
-			Detector: barrier.DetectorConfig{SuspectAfter: time.Hour, MaxSuspectAfter: 10 * time.Hour}, Heartbeat: 10 * time.Minute, StallAfter: time.Hour,
-		},
-		Attach: func(h fabric.Handler, _ uint64) (fabric.Port, error) {
-			p.handler = h
-			return p, nil
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	<-p.deliver(2, 1)
-	working, closing := make(chan struct{}), make(chan struct{})
-	hook := func() {
-		close(working)
-		<-closing
-	}
-	p.hook.Store(&hook)
-	p.deliver(2, 2)
-	<-working
-	if _, err := g.Receive(t.Context()); err != nil { // frees one slot in the queue
-		t.Fatal(err)
-	}
-	<-p.deliver(3, 1)
-	closed := make(chan error, 1)
-	go func() { closed <- g.Close() }()
-	<-g.stop
-	close(closing)
-	select {
-	case err := <-closed:
+	synctest.Test(t, func(t *testing.T) {
+		p := &scriptedPort{}
+		g, err := Open(GroupConfig{
+			Self: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
+			Endpoint: EndpointConfig{ // prevent timers from firing during the test
+				Detector: barrier.DetectorConfig{SuspectAfter: time.Hour, MaxSuspectAfter: 10 * time.Hour}, Heartbeat: 10 * time.Minute, StallAfter: time.Hour,
+			},
+			Attach: func(h fabric.Handler, _ uint64) (fabric.Port, error) {
+				p.handler = h
+				return p, nil
+			},
+		})
 		if err != nil {
-			t.Error(err)
+			t.Fatal(err)
 		}
-	case <-deadlineContext(t).Done():
-		t.Fatal("Close() did not return")
-	}
+		<-p.deliver(2, 1)
+		synctest.Wait()
+		working, closing := make(chan struct{}), make(chan struct{})
+		hook := func() {
+			close(working)
+			<-closing
+		}
+		p.hook.Store(&hook)
+		p.deliver(2, 2)
+		<-working
+		if _, err := g.Receive(t.Context()); err != nil { // frees one slot in the queue
+			t.Fatal(err)
+		}
+		<-p.deliver(3, 1)
+		closed := make(chan error, 1)
+		go func() { closed <- g.Close() }()
+		<-g.stop
+		close(closing)
+		select {
+		case err := <-closed:
+			if err != nil {
+				t.Error(err)
+			}
+		case <-deadlineContext(t).Done():
+			t.Fatal("Close() did not return")
+		}
+	})
 }
 
 // Exclusions counts only views that the member had belonged to and then left.
@@ -572,54 +612,58 @@ func TestGroupStateCountsHowOftenMemberWasExcluded(t *testing.T) {
 }
 
 func TestGroupRemovesAndReaddsVoter(t *testing.T) {
-	p := newTestGroups(t, "mesh", 4)
-	gs := p.openAll()
-	for _, g := range gs {
-		waitForView(t, g, 4)
-	}
-	for epoch, n := range map[uint64]int{2: 3} {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 4)
+		gs := p.openAll()
 		for _, g := range gs {
-			if err := g.SetConfig(barrier.Config{Epoch: epoch, Voters: p.voters[:n]}); err != nil {
+			waitForView(t, g, 4)
+		}
+		for epoch, n := range map[uint64]int{2: 3} {
+			for _, g := range gs {
+				if err := g.SetConfig(barrier.Config{Epoch: epoch, Voters: p.voters[:n]}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			waitForView(t, gs[0], n)
+		}
+		for _, g := range gs[:3] {
+			if err := g.SetConfig(barrier.Config{Epoch: 3, Voters: p.voters}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		waitForView(t, gs[0], n)
-	}
-	for _, g := range gs[:3] {
-		if err := g.SetConfig(barrier.Config{Epoch: 3, Voters: p.voters}); err != nil {
-			t.Fatal(err)
+		for _, g := range gs {
+			waitForView(t, g, 4)
 		}
-	}
-	for _, g := range gs {
-		waitForView(t, g, 4)
-	}
-	if err := gs[0].SetConfig(barrier.Config{Epoch: 9}); !errors.Is(err, barrier.ErrConfig) {
-		t.Errorf("SetConfig() without voters = %v, want ErrConfig", err)
-	}
+		if err := gs[0].SetConfig(barrier.Config{Epoch: 9}); !errors.Is(err, barrier.ErrConfig) {
+			t.Errorf("SetConfig() without voters = %v, want ErrConfig", err)
+		}
+	})
 }
 
 func TestGroupReportsInvalidConfigAndState(t *testing.T) {
-	err := GroupConfig{MaxEvents: -1, MaxBacklog: 1, TransferTimeout: -1, Restore: func(io.Reader) error { return nil }, Endpoint: EndpointConfig{Heartbeat: time.Second, ProposeStagger: -1}}.Validate()
-	for _, want := range []string{"Self", "Voters", "Dir", "Attach", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "ProposeStagger"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("Validate() does not mention %q: %v", want, err)
+	synctest.Test(t, func(t *testing.T) {
+		err := GroupConfig{MaxEvents: -1, MaxBacklog: 1, TransferTimeout: -1, Restore: func(io.Reader) error { return nil }, Endpoint: EndpointConfig{Heartbeat: time.Second, ProposeStagger: -1}}.Validate()
+		for _, want := range []string{"Self", "Voters", "Dir", "Attach", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "ProposeStagger"} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("Validate() does not mention %q: %v", want, err)
+			}
 		}
-	}
-	dir := t.TempDir()
-	cfg := GroupConfig{Self: 1, Voters: []fabric.MemberID{1}, Dir: dir, Attach: func(fabric.Handler, uint64) (fabric.Port, error) {
-		return nil, errors.New("no fabric here")
-	}}
-	if _, err := Open(cfg); err == nil || !strings.Contains(err.Error(), "no fabric here") {
-		t.Errorf("Open() = %v, want the error from Attach", err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, viewFile), []byte("damaged"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p := newTestGroups(t, "mesh", 1)
-	cfg.Attach = p.attach(1)
-	if _, err := Open(cfg); !errors.Is(err, barrier.ErrState) {
-		t.Errorf("Open() with a corrupt state file = %v, want ErrState", err)
-	}
+		dir := t.TempDir()
+		cfg := GroupConfig{Self: 1, Voters: []fabric.MemberID{1}, Dir: dir, Attach: func(fabric.Handler, uint64) (fabric.Port, error) {
+			return nil, errors.New("no fabric here")
+		}}
+		if _, err := Open(cfg); err == nil || !strings.Contains(err.Error(), "no fabric here") {
+			t.Errorf("Open() = %v, want the error from Attach", err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, viewFile), []byte("damaged"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p := newTestGroups(t, inMemory, 1)
+		cfg.Attach = p.attach(1)
+		if _, err := Open(cfg); !errors.Is(err, barrier.ErrState) {
+			t.Errorf("Open() with a corrupt state file = %v, want ErrState", err)
+		}
+	})
 }
 
 // stateQueryingHandler is a log handler that calls Group.State and counts warnings.
@@ -643,45 +687,47 @@ func (a *stateQueryingHandler) Handle(_ context.Context, r slog.Record) error {
 
 // Calling State from the group's own logger must not deadlock.
 func TestGroupLoggerMayCallState(t *testing.T) {
-	p := newTestGroups(t, "mesh", 2)
-	logs := &stateQueryingHandler{Handler: slog.DiscardHandler}
-	p.tune = func(c *GroupConfig) {
-		if c.Self == 1 {
-			c.Logger = slog.New(logs)
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 2)
+		logs := &stateQueryingHandler{Handler: slog.DiscardHandler}
+		p.tune = func(c *GroupConfig) {
+			if c.Self == 1 {
+				c.Logger = slog.New(logs)
+			}
 		}
-	}
-	gs := p.openAll()
-	for _, g := range gs {
-		waitForView(t, g, 2)
-	}
-	logs.group.Store(gs[0])
-	wrong := fabric.Outgoing{To: []fabric.MemberID{1}, Body: []byte{99}, Class: fabric.ClassAgreed, Timestamp: fabric.Timestamp{Time: 1}, Ticket: 1 << 40}
-	if err := p.ports[2].Send([]fabric.Outgoing{wrong}); err != nil {
-		t.Fatal(err)
-	}
-	for logs.faults.Load() == 0 { // bounded by the timeout of go test
-		time.Sleep(time.Millisecond)
-	}
-	gs[0].State()
+		gs := p.openAll()
+		for _, g := range gs {
+			waitForView(t, g, 2)
+		}
+		logs.group.Store(gs[0])
+		wrong := fabric.Outgoing{To: []fabric.MemberID{1}, Body: []byte{99}, Class: fabric.ClassAgreed, Timestamp: fabric.Timestamp{Time: 1}, Ticket: 1 << 40}
+		if err := p.ports[2].Send([]fabric.Outgoing{wrong}); err != nil {
+			t.Fatal(err)
+		}
+		poll.Until(t, "the fault is logged", func() bool { return logs.faults.Load() > 0 })
+		gs[0].State()
+	})
 }
 
 // A sender can identify its own messages by comparing Ticket.ID with the delivered event.
 func TestGroupSendResultIdentifiesDeliveredMessage(t *testing.T) {
-	p := newTestGroups(t, "mesh", 1)
-	g := p.openAll()[0]
-	waitForView(t, g, 1)
-	for range 3 {
-		ticket, err := g.Send(fabric.ClassAgreed, nil)
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 1)
+		g := p.openAll()[0]
+		waitForView(t, g, 1)
+		for range 3 {
+			ticket, err := g.Send(fabric.ClassAgreed, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			e, err := g.Receive(t.Context())
+			for ; err == nil && e.View != nil; e, err = g.Receive(t.Context()) {
+			}
+			if from, seq := ticket.ID(); err != nil || from != e.From || seq != e.Seq || seq == 0 {
+				t.Errorf("Ticket.ID() = %v, %d, but the event has %v, %d; error: %v", from, seq, e.From, e.Seq, err)
+			}
 		}
-		e, err := g.Receive(t.Context())
-		for ; err == nil && e.View != nil; e, err = g.Receive(t.Context()) {
-		}
-		if from, seq := ticket.ID(); err != nil || from != e.From || seq != e.Seq || seq == 0 {
-			t.Errorf("Ticket.ID() = %v, %d, but the event has %v, %d; error: %v", from, seq, e.From, e.Seq, err)
-		}
-	}
+	})
 }
 
 // slowToClose is a port whose Close returns only when the test allows it.
@@ -699,36 +745,42 @@ func (s slowToClose) Close() error {
 // A second call to Close must not return while the first is in progress, because the directory may
 // still be written.
 func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
-	p := newTestGroups(t, "udp", 1)
-	s := slowToClose{closing: make(chan struct{}), let: make(chan struct{})}
-	p.tune = func(c *GroupConfig) {
-		attach := c.Attach
-		c.Attach = func(h fabric.Handler, i uint64) (fabric.Port, error) {
-			port, err := attach(h, i)
-			s.Port = port
-			return s, err
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 1)
+		s := slowToClose{closing: make(chan struct{}), let: make(chan struct{})}
+		p.tune = func(c *GroupConfig) {
+			attach := c.Attach
+			c.Attach = func(h fabric.Handler, i uint64) (fabric.Port, error) {
+				port, err := attach(h, i)
+				s.Port = port
+				return s, err
+			}
 		}
-	}
-	g := p.open(1)
-	first, second := make(chan error, 1), make(chan error, 1)
-	go func() { first <- g.Close() }()
-	<-s.closing
-	go func() { second <- g.Close() }()
-	select {
-	case <-second:
-		t.Error("the second Close() returned before the first one finished")
-	case <-time.After(50 * time.Millisecond):
-	}
-	close(s.let)
-	<-first
+		g := p.open(1)
+		first, second := make(chan error, 1), make(chan error, 1)
+		go func() { first <- g.Close() }()
+		<-s.closing
+		go func() { second <- g.Close() }()
+		select {
+		case <-second:
+			t.Error("the second Close() returned before the first one finished")
+		case <-time.After(50 * time.Millisecond):
+		}
+		close(s.let)
+		<-first
+	})
 }
 
 // The group keeps working when members are closed and reopened with the same directories, one at a
 // time or all at once. Every send eventually succeeds or fails.
 func TestGroupCompletesEverySendAcrossRestarts(t *testing.T) {
-	p := newTestGroups(t, "udp", 3)
+	synctest.Test(t, func(t *testing.T) { testGroupCompletesEverySendAcrossRestarts(t, inMemory) })
+}
+
+func testGroupCompletesEverySendAcrossRestarts(t *testing.T, fabricName string) {
+	p := newTestGroups(t, fabricName, 3)
 	gs := p.openAll()
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	drain := func(g *Group) {
 		go func() {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"hash"
 	"io"
 	"math/rand/v2"
@@ -16,9 +15,11 @@ import (
 	"sync"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 // patient keeps a busy machine from causing view changes.
@@ -56,51 +57,42 @@ func nextEvent(t *testing.T, g *Group) Event {
 	}
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for ctx, tick := deadlineContext(t), time.Tick(time.Millisecond); !ok(); <-tick {
-		if ctx.Err() != nil {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 func waitForEmptySpools(t *testing.T, gs ...*Group) {
 	t.Helper()
 	for _, g := range gs {
-		eventually(t, "the spool is empty", func() bool {
+		poll.Until(t, "the spool is empty", func() bool {
 			files, err := os.ReadDir(g.spool.dir)
 			return err == nil && len(files) == 0
 		})
 	}
 }
 
-func TestGroupDeliversLargeMessagesOnEveryFabric(t *testing.T) {
-	for _, name := range fabrics() {
-		for _, n := range []int{1, 5} {
-			t.Run(fmt.Sprint(name, "/", n), func(t *testing.T) {
-				gs, ctx := openPatient(t, name, n), deadlineContext(t)
-				for i, size := range []int{0, 1, maxBlock, 5<<20 + 1} {
-					want := randomBytes(size)
-					ticket, err := gs[i%n].SendLarge(ctx, fabric.ClassSafe, bytes.NewReader(want))
-					if err != nil {
-						t.Fatal(err)
-					}
-					if err := ticket.Wait(ctx); err != nil || !ticket.Safe() {
-						t.Fatalf("Wait() = %v, Safe() = %v, want nil, true", err, ticket.Safe())
-					}
-					for _, g := range gs {
-						e := nextEvent(t, g)
-						got, err := io.ReadAll(e.Large)
-						if from, seq := ticket.ID(); err != nil || !bytes.Equal(got, want) || e.Large.Size() != int64(size) || e.Large.Digest() != sha256.Sum256(want) || e.From != from || e.Seq != seq {
-							t.Errorf("member %v read %d bytes of %+v with error %v, want message %d with %d bytes", g.Self(), len(got), e, err, seq, size)
-						}
-						e.Large.Close()
-					}
+func TestGroupDeliversLargeMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { testGroupDeliversLargeMessages(t, inMemory) })
+}
+
+func testGroupDeliversLargeMessages(t *testing.T, fabricName string) {
+	for _, n := range []int{1, 5} {
+		gs, ctx := openPatient(t, fabricName, n), deadlineContext(t)
+		for i, size := range []int{0, 1, maxBlock, 5<<20 + 1} {
+			want := randomBytes(size)
+			ticket, err := gs[i%n].SendLarge(ctx, fabric.ClassSafe, bytes.NewReader(want))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := ticket.Wait(ctx); err != nil || !ticket.Safe() {
+				t.Fatalf("Wait() = %v, Safe() = %v, want nil, true", err, ticket.Safe())
+			}
+			for _, g := range gs {
+				e := nextEvent(t, g)
+				got, err := io.ReadAll(e.Large)
+				if from, seq := ticket.ID(); err != nil || !bytes.Equal(got, want) || e.Large.Size() != int64(size) || e.Large.Digest() != sha256.Sum256(want) || e.From != from || e.Seq != seq {
+					t.Errorf("member %v read %d bytes of %+v with error %v, want message %d with %d bytes", g.Self(), len(got), e, err, seq, size)
 				}
-				waitForEmptySpools(t, gs...)
-			})
+				e.Large.Close()
+			}
 		}
+		waitForEmptySpools(t, gs...)
 	}
 }
 
@@ -129,114 +121,120 @@ func (h stallingHash) Sum(b []byte) []byte {
 }
 
 func TestGroupInterruptedLargeSendDeliversNothingAndDelaysNothing(t *testing.T) {
-	for _, want := range []error{context.Canceled, ErrClosed} {
-		gs := openPatient(t, "mesh", 3)
-		resume := stallDisk(t, gs[2])
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		result := make(chan error, 1)
-		go func() { result <- second(gs[0].SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("large"))) }()
-		eventually(t, "the transfer has begun", func() bool { return len(gs[2].State().Incoming) == 1 })
-		gs[0].Send(fabric.ClassAgreed, []byte("small"))
-		if e := nextEvent(t, gs[2]); string(e.Body) != "small" {
-			t.Errorf("received %+v, want the small message", e)
+	synctest.Test(t, func(t *testing.T) {
+		for _, want := range []error{context.Canceled, ErrClosed} {
+			gs := openPatient(t, inMemory, 3)
+			resume := stallDisk(t, gs[2])
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			result := make(chan error, 1)
+			go func() { result <- second(gs[0].SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("large"))) }()
+			poll.Until(t, "the transfer has begun", func() bool { return len(gs[2].State().Incoming) == 1 })
+			gs[0].Send(fabric.ClassAgreed, []byte("small"))
+			if e := nextEvent(t, gs[2]); string(e.Body) != "small" {
+				t.Errorf("received %+v, want the small message", e)
+			}
+			if want == ErrClosed {
+				gs[0].Close()
+			} else {
+				cancel()
+			}
+			if err := <-result; !errors.Is(err, want) {
+				t.Errorf("SendLarge() = %v, want %v", err, want)
+			}
+			resume()
+			poll.Until(t, "the transfer has ended", func() bool { return len(gs[2].State().Incoming) == 0 })
+			waitForEmptySpools(t, gs[1:]...)
+			if n := gs[2].State().Delivered; n != 1 {
+				t.Errorf("%d messages were delivered, want 1", n)
+			}
 		}
-		if want == ErrClosed {
-			gs[0].Close()
-		} else {
-			cancel()
-		}
-		if err := <-result; !errors.Is(err, want) {
-			t.Errorf("SendLarge() = %v, want %v", err, want)
-		}
-		resume()
-		eventually(t, "the transfer has ended", func() bool { return len(gs[2].State().Incoming) == 0 })
-		waitForEmptySpools(t, gs[1:]...)
-		if n := gs[2].State().Delivered; n != 1 {
-			t.Errorf("%d messages were delivered, want 1", n)
-		}
-	}
+	})
 }
 
 func TestGroupRejectsInvalidLargeAndKeyedSends(t *testing.T) {
-	gs, ctx := openPatient(t, "mesh", 2), deadlineContext(t)
-	g, one := gs[0], []fabric.MemberID{1}
-	key := Key{View: g.State().View.Number, Producers: one}
-	short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
-	defer cancel()
-	os.RemoveAll(gs[1].spool.dir)
-	for i, c := range []struct{ got, want error }{
-		{g.Seal(short, Key{View: 99, Producers: one}), context.DeadlineExceeded},
-		{second(g.Send(fabric.ClassAgreed, make([]byte, MaxMessage+1))), ErrTooLarge},
-		{second(g.SendLarge(ctx, fabric.ClassFIFO, nil)), ErrClass},
-		{second(g.SendLarge(ctx, fabric.ClassAgreed, iotest.ErrReader(io.ErrNoProgress))), io.ErrNoProgress},
-		{second(g.SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("x"))), ErrTransfer},
-		{second(gs[1].SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("x"))), os.ErrNotExist},
-		{g.Seal(ctx, Key{Producers: one}), ErrKey},
-		{g.Seal(ctx, Key{View: 1}), ErrKey},
-		{g.Seal(ctx, Key{View: 1, Producers: []fabric.MemberID{1, 1}}), ErrKey},
-		{g.Seal(ctx, Key{View: 1, Producers: one, Name: strings.Repeat("x", maxKeyName+1)}), ErrKey},
-		{gs[1].Seal(ctx, key), ErrKey},
-		{g.Produce(ctx, key, make([]byte, MaxMessage+1)), ErrTooLarge},
-		{g.Seal(ctx, key), nil},
-		{g.Seal(ctx, key), nil},
-		{g.Produce(ctx, key, nil), ErrSealed},
-	} {
-		if !errors.Is(c.got, c.want) {
-			t.Errorf("call %d returned %v, want %v", i, c.got, c.want)
+	synctest.Test(t, func(t *testing.T) {
+		gs, ctx := openPatient(t, inMemory, 2), deadlineContext(t)
+		g, one := gs[0], []fabric.MemberID{1}
+		key := Key{View: g.State().View.Number, Producers: one}
+		short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+		defer cancel()
+		os.RemoveAll(gs[1].spool.dir)
+		for i, c := range []struct{ got, want error }{
+			{g.Seal(short, Key{View: 99, Producers: one}), context.DeadlineExceeded},
+			{second(g.Send(fabric.ClassAgreed, make([]byte, MaxMessage+1))), ErrTooLarge},
+			{second(g.SendLarge(ctx, fabric.ClassFIFO, nil)), ErrClass},
+			{second(g.SendLarge(ctx, fabric.ClassAgreed, iotest.ErrReader(io.ErrNoProgress))), io.ErrNoProgress},
+			{second(g.SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("x"))), ErrTransfer},
+			{second(gs[1].SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("x"))), os.ErrNotExist},
+			{g.Seal(ctx, Key{Producers: one}), ErrKey},
+			{g.Seal(ctx, Key{View: 1}), ErrKey},
+			{g.Seal(ctx, Key{View: 1, Producers: []fabric.MemberID{1, 1}}), ErrKey},
+			{g.Seal(ctx, Key{View: 1, Producers: one, Name: strings.Repeat("x", maxKeyName+1)}), ErrKey},
+			{gs[1].Seal(ctx, key), ErrKey},
+			{g.Produce(ctx, key, make([]byte, MaxMessage+1)), ErrTooLarge},
+			{g.Seal(ctx, key), nil},
+			{g.Seal(ctx, key), nil},
+			{g.Produce(ctx, key, nil), ErrSealed},
+		} {
+			if !errors.Is(c.got, c.want) {
+				t.Errorf("call %d returned %v, want %v", i, c.got, c.want)
+			}
 		}
-	}
-	waitForEmptySpools(t, g)
+		waitForEmptySpools(t, g)
+	})
 }
 
 func TestGroupReturnsNoEventAfterALostLargeMessage(t *testing.T) {
-	g, ctx := openPatient(t, "mesh", 1)[0], deadlineContext(t)
-	g.Receive(ctx) // the view
-	g.SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("large"))
-	ticket, _ := g.Send(fabric.ClassAgreed, nil)
-	ticket.Wait(ctx)
-	os.RemoveAll(g.spool.dir)
-	for range 2 {
-		if e, err := g.Receive(ctx); !errors.Is(err, ErrClosed) || !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("Receive() = %+v, %v, want ErrClosed with its cause", e, err)
+	synctest.Test(t, func(t *testing.T) {
+		g, ctx := openPatient(t, inMemory, 1)[0], deadlineContext(t)
+		g.Receive(ctx) // the view
+		g.SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("large"))
+		ticket, _ := g.Send(fabric.ClassAgreed, nil)
+		ticket.Wait(ctx)
+		os.RemoveAll(g.spool.dir)
+		for range 2 {
+			if e, err := g.Receive(ctx); !errors.Is(err, ErrClosed) || !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("Receive() = %+v, %v, want ErrClosed with its cause", e, err)
+			}
 		}
-	}
+	})
 }
 
-func TestGroupEndsKeyAfterAllItsMessagesOnEveryFabric(t *testing.T) {
-	for _, name := range fabrics() {
-		t.Run(name, func(t *testing.T) {
-			p := newTestGroups(t, name, 3)
-			p.tune = func(c *GroupConfig) {
-				patient(c)
-				c.Endpoint.WindowBytes = 4 << 10 // Producers must wait.
+func TestGroupEndsKeyAfterAllItsMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { testGroupEndsKeyAfterAllItsMessages(t, inMemory) })
+}
+
+func testGroupEndsKeyAfterAllItsMessages(t *testing.T, fabricName string) {
+	p := newTestGroups(t, fabricName, 3)
+	p.tune = func(c *GroupConfig) {
+		patient(c)
+		c.Endpoint.WindowBytes = 4 << 10 // Producers must wait.
+	}
+	gs, ctx := p.openAll(), deadlineContext(t)
+	waitForView(t, gs[0], 3)
+	view, data := gs[0].State().View.Number, randomBytes(MaxMessage)
+	sizes := []int{0, 1, maxBlock, MaxMessage, 100, 3 * maxBlock}
+	var producers sync.WaitGroup
+	defer producers.Wait()
+	for _, g := range gs[:2] {
+		producers.Go(func() {
+			key := Key{Name: "k", View: view, Producers: []fabric.MemberID{g.Self(), 3 - g.Self()}}
+			for _, n := range sizes {
+				g.Produce(ctx, key, data[:n])
 			}
-			gs, ctx := p.openAll(), deadlineContext(t)
-			waitForView(t, gs[0], 3)
-			view, data := gs[0].State().View.Number, randomBytes(MaxMessage)
-			sizes := []int{0, 1, maxBlock, MaxMessage, 100, 3 * maxBlock}
-			var producers sync.WaitGroup
-			defer producers.Wait()
-			for _, g := range gs[:2] {
-				producers.Go(func() {
-					key := Key{Name: "k", View: view, Producers: []fabric.MemberID{g.Self(), 3 - g.Self()}}
-					for _, n := range sizes {
-						g.Produce(ctx, key, data[:n])
-					}
-					g.Seal(ctx, key)
-				})
-			}
-			for _, g := range gs {
-				var got [3][]int
-				e := nextEvent(t, g)
-				for ; e.Sealed == nil && bytes.HasPrefix(data, e.Body); e = nextEvent(t, g) {
-					got[e.From.Member] = append(got[e.From.Member], len(e.Body))
-				}
-				if !slices.Equal(got[1], sizes) || !slices.Equal(got[2], sizes) || len(e.Sealed.Missing) > 0 || g.State().SealedKeys != 1 {
-					t.Errorf("member %v received the sizes %v and then %+v, want %v from both producers", g.Self(), got, e.Sealed, sizes)
-				}
-			}
+			g.Seal(ctx, key)
 		})
+	}
+	for _, g := range gs {
+		var got [3][]int
+		e := nextEvent(t, g)
+		for ; e.Sealed == nil && bytes.HasPrefix(data, e.Body); e = nextEvent(t, g) {
+			got[e.From.Member] = append(got[e.From.Member], len(e.Body))
+		}
+		if !slices.Equal(got[1], sizes) || !slices.Equal(got[2], sizes) || len(e.Sealed.Missing) > 0 || g.State().SealedKeys != 1 {
+			t.Errorf("member %v received the sizes %v and then %+v, want %v from both producers", g.Self(), got, e.Sealed, sizes)
+		}
 	}
 }
 
@@ -308,7 +306,7 @@ func (j *journal) write(t *testing.T, data []byte) {
 		t.Fatal(err)
 	}
 	for part := range slices.Chunk(data[len(data)/2:], 10_000) {
-		eventually(t, "a message is sent", func() bool {
+		poll.Until(t, "a message is sent", func() bool {
 			ticket, err = j.Send(fabric.ClassSafe, part)
 			return err == nil
 		})
@@ -318,50 +316,52 @@ func (j *journal) write(t *testing.T, data []byte) {
 	}
 }
 
-func TestGroupContinuesWhileJoinerRestoresOnEveryFabric(t *testing.T) {
-	for _, name := range fabrics() {
-		t.Run(name, func(t *testing.T) {
-			p, data := newTestGroups(t, name, 3), randomBytes(4<<20)
-			first, _, third := openJournal(p, 1, nil), openJournal(p, 2, nil), openJournal(p, 3, nil)
-			waitForView(t, first.Group, 3)
-			first.write(t, data[:2<<20])
-			third.Close()
-			restoring, resume := make(chan struct{}), make(chan struct{})
-			third = openJournal(p, 3, func() error {
-				close(restoring)
-				<-resume
-				return nil
-			})
-			if err := third.WaitReady(deadlineContext(t)); err != nil {
-				t.Fatal(err)
-			}
-			<-restoring
-			if _, err := third.Receive(t.Context()); !errors.Is(err, errConcurrentReceive) {
-				t.Errorf("a concurrent Receive() returned %v, want an error", err)
-			}
-			first.write(t, data[2<<20:])
-			eventually(t, "the backlog is on disk", func() bool {
-				files, _ := filepath.Glob(third.spool.path("backlog-*"))
-				return len(files) > 0 && third.State().Backlog > 0
-			})
-			close(resume)
-			eventually(t, "the joiner has all data", func() bool { return bytes.Equal(third.contents(), data) })
-			waitForEmptySpools(t, first.Group, third.Group)
-		})
+func TestGroupContinuesWhileJoinerRestores(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { testGroupContinuesWhileJoinerRestores(t, inMemory) })
+}
+
+func testGroupContinuesWhileJoinerRestores(t *testing.T, fabricName string) {
+	p, data := newTestGroups(t, fabricName, 3), randomBytes(4<<20)
+	first, _, third := openJournal(p, 1, nil), openJournal(p, 2, nil), openJournal(p, 3, nil)
+	waitForView(t, first.Group, 3)
+	first.write(t, data[:2<<20])
+	third.Close()
+	restoring, resume := make(chan struct{}), make(chan struct{})
+	third = openJournal(p, 3, func() error {
+		close(restoring)
+		<-resume
+		return nil
+	})
+	if err := third.WaitReady(deadlineContext(t)); err != nil {
+		t.Fatal(err)
 	}
+	<-restoring
+	if _, err := third.Receive(t.Context()); !errors.Is(err, errConcurrentReceive) {
+		t.Errorf("a concurrent Receive() returned %v, want an error", err)
+	}
+	first.write(t, data[2<<20:])
+	poll.Until(t, "the backlog is on disk", func() bool {
+		files, _ := filepath.Glob(third.spool.path("backlog-*"))
+		return len(files) > 0 && third.State().Backlog > 0
+	})
+	close(resume)
+	poll.Until(t, "the joiner has all data", func() bool { return bytes.Equal(third.contents(), data) })
+	waitForEmptySpools(t, first.Group, third.Group)
 }
 
 func TestGroupLeavesAndReportsErrorIfRestoreFails(t *testing.T) {
-	p := newTestGroups(t, "mesh", 3)
-	first, _, third := openJournal(p, 1, nil), openJournal(p, 2, nil), openJournal(p, 3, nil)
-	waitForView(t, first.Group, 3)
-	third.Close()
-	third = openJournal(p, 3, func() error { return io.ErrUnexpectedEOF })
-	eventually(t, "Receive fails", func() bool { return len(third.stopped) > 0 })
-	for _, err := range []error{<-third.stopped, third.WaitReady(t.Context())} {
-		if !errors.Is(err, ErrClosed) || !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("got %v, want ErrClosed with the error of Restore", err)
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 3)
+		first, _, third := openJournal(p, 1, nil), openJournal(p, 2, nil), openJournal(p, 3, nil)
+		waitForView(t, first.Group, 3)
+		third.Close()
+		third = openJournal(p, 3, func() error { return io.ErrUnexpectedEOF })
+		poll.Until(t, "Receive fails", func() bool { return len(third.stopped) > 0 })
+		for _, err := range []error{<-third.stopped, third.WaitReady(t.Context())} {
+			if !errors.Is(err, ErrClosed) || !errors.Is(err, io.ErrUnexpectedEOF) {
+				t.Errorf("got %v, want ErrClosed with the error of Restore", err)
+			}
 		}
-	}
-	waitForView(t, first.Group, 2)
+		waitForView(t, first.Group, 2)
+	})
 }

@@ -1,11 +1,9 @@
 package ordered
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
@@ -57,69 +55,24 @@ func stormOf(seed uint64, r *rand.Rand) sim.Config {
 	return sim.Config{Seed: seed, Faults: f, TicketTimeout: time.Duration(1+r.IntN(2)*50) * 50 * time.Millisecond}
 }
 
-// Each planted bug must trigger the expected checker within a few seeds.
-func TestRandomFaultSimulationDetectsPlantedBugs(t *testing.T) {
-	lossy := func(c *sim.Config) { c.TicketTimeout, c.Faults.Loss = 5*time.Millisecond, 0.5 }
-	for _, b := range []struct {
-		name  string
-		how   []error // acceptable failures; empty if no bug is planted
-		plant func(*cluster)
-		cfg   EndpointConfig
-		net   func(*sim.Config)
-	}{
-		{name: "no bug, heavy loss", net: lossy},
-		{name: "stalled ballots never time out", how: []error{errV2}, cfg: EndpointConfig{BallotTimeout: time.Hour}},
-		{name: "a sender does not wait for a majority", how: []error{errO4}, plant: func(c *cluster) {
-			c.tamperActions = func(m *member, a *Actions) {
-				k := m.core
-				for s := k.nextDeliverable(nil); k.rank >= 0 && s == &k.streams[k.rank] && !k.barrier.Barrier().Before(s.messages[s.delivered].timestamp); s = k.nextDeliverable(nil) {
-					k.deliverNext(s, false)
-				}
-				a.Events, k.output.Events = append(a.Events, k.output.Events...), nil
-			}
-		}},
-		{name: "lost frames are not retransmitted", how: []error{errV2, errLoss}, plant: func(c *cluster) { c.ignoreLosses = true }, net: lossy},
-		{name: "lagging members are not sent the view", how: []error{errV2}, plant: func(c *cluster) {
-			c.tamperActions = func(_ *member, a *Actions) {
-				a.Sends = slices.DeleteFunc(a.Sends, func(s Send) bool { return s.Body[0] == flagView })
-			}
-		}},
-		{name: "row publications are suppressed", how: []error{errV2}, plant: func(c *cluster) {
-			c.tamperActions = func(m *member, a *Actions) { a.Publish = a.Publish && m.driver.version%2 == 0 }
-		}, cfg: EndpointConfig{Heartbeat: 19 * time.Millisecond, IdleHeartbeat: 330 * time.Millisecond}},
-		{name: "stalled members are not excluded", how: []error{errV2, errLoss}, plant: func(c *cluster) {
-			c.tamperActions = func(m *member, a *Actions) {
-				if m.id == 1 && c.net.Now() > 5*time.Second {
-					m.driver.endpoint.core.full = true
-				}
-			}
-		}, cfg: EndpointConfig{StallAfter: time.Hour}},
-	} {
-		t.Run(b.name, func(t *testing.T) {
-			for seed := uint64(1); seed < 30 && (len(b.how) > 0 || seed < 5); seed++ {
-				r := rand.New(rand.NewPCG(seed, 3))
-				b.cfg.Window = 16
-				storm := stormOf(seed, r)
-				if b.net != nil {
-					b.net(&storm)
-				}
-				c := newCluster(expectedFailure{t}, 3, storm, b.cfg)
-				if b.plant != nil {
-					b.plant(c)
-				}
-				c.storm(r, 10*time.Second)
-				c.checkRecovery(10 * time.Second)
-				if slices.ContainsFunc(b.how, func(e error) bool { return errors.Is(c.err, e) }) {
-					return
-				}
-				if c.err != nil {
-					t.Fatalf("seed %d failed with %v, want %v", seed, c.err, b.how)
-				}
-			}
-			if len(b.how) > 0 {
-				t.Errorf("no seed failed with %v", b.how)
-			}
-		})
+// lossy makes a network lose half of all frames and report each loss early.
+func lossy(c *sim.Config) {
+	c.TicketTimeout = 5 * time.Millisecond
+	c.Faults.Loss = 0.5
+}
+
+func TestRandomFaultsWithHeavyLossKeepInvariants(t *testing.T) {
+	for seed := uint64(1); seed < 5; seed++ {
+		r := rand.New(rand.NewPCG(seed, 3))
+		storm := stormOf(seed, r)
+		lossy(&storm)
+
+		c := newCluster(t, 3, storm, EndpointConfig{Settings: Settings{Window: 16}})
+		c.storm(r, 10*time.Second)
+		c.checkRecovery(10 * time.Second)
+		if c.err != nil {
+			t.Fatalf("seed %d: %v", seed, c.err)
+		}
 	}
 }
 

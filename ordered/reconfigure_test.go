@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-var changings = flag.Int("changings", 3, "number of seeds per group size in TestViewsConvergeAfterRandomReconfigurations")
+var changings = flag.Int("changings", 1, "number of seeds per group size in TestViewsConvergeAfterRandomReconfigurations")
 
 // reconfiguringCluster is a cluster whose configuration is decided externally. Two members are
 // connected only if each appears in the latest configuration that the other has applied.

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"flag"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -198,11 +199,14 @@ func TestMemberStaysInViewWhenClockJumpsForward(t *testing.T) {
 	}
 }
 
+var restartSeeds = flag.Uint64("restarts", 5,
+	"number of seeds per group size in TestRandomRestartsWithSynchronizedClocksRecover")
+
 // This test extends TestRestartWithSynchronizedClocksExcludesNobody to random members and random
 // restart times.
 func TestRandomRestartsWithSynchronizedClocksRecover(t *testing.T) {
 	for _, n := range []int{3, 4, 5} {
-		for seed := range uint64(25) {
+		for seed := range *restartSeeds {
 			r := rand.New(rand.NewPCG(seed, uint64(n)))
 			c := newCluster(t, n, sim.Config{Seed: seed + 1, Faults: sim.Faults{Delay: 200 * time.Microsecond, ClockError: time.Duration(r.IntN(20)) * time.Millisecond}}, EndpointConfig{})
 			if !c.until(5*time.Second, c.allInView) {

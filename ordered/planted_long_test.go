@@ -1,0 +1,194 @@
+//go:build long
+
+package ordered
+
+import (
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric/sim"
+)
+
+// Each planted bug must trigger the expected checker within a few seeds.
+func TestRandomFaultSimulationDetectsPlantedBugs(t *testing.T) {
+	for _, b := range []struct {
+		name  string
+		how   []error // acceptable failures
+		plant func(*cluster)
+		cfg   EndpointConfig
+		net   func(*sim.Config)
+	}{
+		{name: "stalled ballots never time out", how: []error{errV2}, cfg: EndpointConfig{BallotTimeout: time.Hour}},
+		{name: "a sender does not wait for a majority", how: []error{errO4}, plant: func(c *cluster) {
+			c.tamperActions = func(m *member, a *Actions) {
+				k := m.core
+				for s := k.nextDeliverable(nil); k.rank >= 0 && s == &k.streams[k.rank] && !k.barrier.Barrier().Before(s.messages[s.delivered].timestamp); s = k.nextDeliverable(nil) {
+					k.deliverNext(s, false)
+				}
+				a.Events, k.output.Events = append(a.Events, k.output.Events...), nil
+			}
+		}},
+		{name: "lost frames are not retransmitted", how: []error{errV2, errLoss}, plant: func(c *cluster) { c.ignoreLosses = true }, net: lossy},
+		{name: "lagging members are not sent the view", how: []error{errV2}, plant: func(c *cluster) {
+			c.tamperActions = func(_ *member, a *Actions) {
+				a.Sends = slices.DeleteFunc(a.Sends, func(s Send) bool { return s.Body[0] == flagView })
+			}
+		}},
+		{name: "row publications are suppressed", how: []error{errV2}, plant: func(c *cluster) {
+			c.tamperActions = func(m *member, a *Actions) { a.Publish = a.Publish && m.driver.version%2 == 0 }
+		}, cfg: EndpointConfig{Heartbeat: 19 * time.Millisecond, IdleHeartbeat: 330 * time.Millisecond}},
+		{name: "stalled members are not excluded", how: []error{errV2, errLoss}, plant: func(c *cluster) {
+			c.tamperActions = func(m *member, a *Actions) {
+				if m.id == 1 && c.net.Now() > 5*time.Second {
+					m.driver.endpoint.core.full = true
+				}
+			}
+		}, cfg: EndpointConfig{StallAfter: time.Hour}},
+	} {
+		t.Run(b.name, func(t *testing.T) {
+			for seed := uint64(1); seed < 30; seed++ {
+				r := rand.New(rand.NewPCG(seed, 3))
+				b.cfg.Window = 16
+				storm := stormOf(seed, r)
+				if b.net != nil {
+					b.net(&storm)
+				}
+				c := newCluster(expectedFailure{t}, 3, storm, b.cfg)
+				if b.plant != nil {
+					b.plant(c)
+				}
+				c.storm(r, 10*time.Second)
+				c.checkRecovery(10 * time.Second)
+				if slices.ContainsFunc(b.how, func(e error) bool { return errors.Is(c.err, e) }) {
+					return
+				}
+				if c.err != nil {
+					t.Fatalf("seed %d failed with %v, want %v", seed, c.err, b.how)
+				}
+			}
+			t.Errorf("no seed failed with %v", b.how)
+		})
+	}
+}
+
+var plantedServiceBugs = []struct {
+	name   string
+	want   error
+	before func(*host)
+	after  func(*host, *serviceOutput)
+}{
+	{name: "the snapshot is taken one message late", want: errG1, before: func(h *host) {
+		if q := h.queue; len(q) > 1 && q[0].callback != nil && q[0].callback.upload != 0 && q[1].Class >= fabric.ClassAgreed {
+			h.sim.checkEvent(h, &q[1])
+			h.queue = slices.Delete(q, 1, 2)
+		}
+	}},
+	{name: "a rejoining member keeps its old state", want: errG1, after: func(h *host, out *serviceOutput) {
+		for _, e := range out.ready {
+			if e.callback != nil && e.callback.upload == 0 && h.app.count > 0 {
+				h.files[e.callback.restore.name] = nil
+			}
+		}
+	}},
+	{name: "a joiner drops messages during the transfer", want: errO1, before: func(h *host) {
+		if b := &h.backlog; openSegment(b.held) != nil {
+			b.held = b.held[:len(b.held)-1]
+		}
+	}},
+	{name: "a joiner replays messages from before the second donor's snapshot", want: errG1, before: func(h *host) {
+		if b := &h.backlog; len(b.held) > 0 && len(h.downloads) == 0 {
+			b.held[0].mark = h.state.position
+		}
+	}},
+	{name: "delayed messages are reported as passed", want: errB2, after: func(h *host, _ *serviceOutput) {
+		h.backlog.passed = h.endpoint.core.deliveredUpTo()
+	}},
+	{name: "a failed donor is not replaced", want: errStuck, before: func(h *host) {
+		for _, t := range h.uploads {
+			t.ending = t.ending || t.isSnapshot() && t.err != nil
+		}
+	}},
+	{name: "a large message ignores members that joined meanwhile", want: errStopped, before: func(h *host) {
+		for _, t := range h.uploads {
+			for _, m := range h.lacking(t) {
+				if t.flow != nil && !slices.Contains(t.flow.receivers, m) {
+					t.stored = append(t.stored, m)
+				}
+			}
+		}
+	}},
+	{name: "one member skips large messages", want: errO1, after: func(h *host, out *serviceOutput) {
+		h.sim.stateful = false // Leave the detection to the comparison of deliveries.
+		out.ready = slices.DeleteFunc(out.ready, func(e Event) bool { return h.id == 2 && e.Large != nil })
+	}},
+	{name: "digests are not verified", want: errG2, before: func(h *host) {
+		for _, t := range h.downloads {
+			if t.err == errDigest && t.at == (position{}) {
+				t.err, t.verified = nil, true
+			}
+		}
+	}},
+	{name: "a sender reads its file without limit", want: errF3, before: func(h *host) {
+		for _, t := range h.uploads {
+			if t.flow != nil && !t.reading {
+				t.flow.write(h.files[t.file.name][t.offset:])
+				t.offset = t.file.size
+			}
+		}
+	}},
+	{name: "files are not removed", want: errLeak, after: func(_ *host, out *serviceOutput) {
+		out.disk = slices.DeleteFunc(out.disk, func(op *diskOp) bool { return op.kind == diskRemove })
+	}},
+	{name: "lost blocks are not retransmitted", want: errStuck, before: func(h *host) {
+		for _, c := range h.keyed.channels {
+			c.out.deadline = never
+		}
+	}},
+	{name: "keyed messages are delivered twice", want: errG3, after: func(_ *host, out *serviceOutput) {
+		if n := len(out.ready); n > 1 && out.ready[n-1].Key != nil && out.ready[n-1].Sealed == nil {
+			out.ready = append(out.ready, out.ready[n-1])
+		}
+	}},
+	{name: "a key ends at its first seal", want: errG4, after: func(h *host, out *serviceOutput) {
+		for _, id := range slices.Sorted(maps.Keys(h.keyed.open)) {
+			if k := h.keyed.open[id]; len(k.waiting)+len(k.missing) < len(k.key.Producers) {
+				k.waiting = nil
+				h.completeKey(id, k)
+			}
+		}
+		out.ready = append(out.ready, h.out.ready...)
+	}},
+	{name: "leaving counts as sealing", want: errG4, after: func(_ *host, out *serviceOutput) {
+		for _, e := range out.ready {
+			if e.Sealed != nil {
+				e.Sealed.Missing = nil
+			}
+		}
+	}},
+	{name: "all producers are reported missing", want: errG4, after: func(_ *host, out *serviceOutput) {
+		for _, e := range out.ready {
+			if e.Sealed != nil {
+				e.Sealed.Missing = e.Key.Producers
+			}
+		}
+	}},
+}
+
+func TestServiceSimulationDetectsPlantedBugs(t *testing.T) {
+	const seeds = 60
+	for _, b := range plantedServiceBugs {
+		t.Run(b.name, func(t *testing.T) {
+			for seed := range uint64(seeds) {
+				if w := runServiceFaults(t, 1+seed, func(w *serviceSim) { w.before, w.after = b.before, b.after }); errors.Is(w.err, b.want) {
+					t.Logf("seed %d: %.150v", 1+seed, w.err)
+					return
+				}
+			}
+			t.Errorf("none of %d seeds failed with %q", seeds, b.want)
+		})
+	}
+}
