@@ -5,18 +5,19 @@ import (
 	"fmt"
 	"io"
 	stdlog "log"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/memnet"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -34,38 +35,53 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// newOptions returns the options of member id, and adds its URL to peers.
-func newOptions(t *testing.T, id uint64, peers map[uint64]string) options {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	peers[id] = "http://" + l.Addr().String()
-	return options{id: id, dir: t.TempDir(), snapshotEvery: snapshotEvery, network: raftdv.Network{Peers: peers, Listener: l}}
+// A cluster runs members on an in-memory network. It must be used in a synctest bubble.
+type cluster struct {
+	t       *testing.T
+	network memnet.Network
 }
 
-func start(t *testing.T, o options) *member {
-	t.Helper()
+// address returns the host and port of member id.
+func address(id uint64) string { return fmt.Sprintf("127.0.0.%d:2380", id) }
+
+// newOptions returns the options of member id, and adds its URL to peers.
+func (c *cluster) newOptions(id uint64, peers map[uint64]string) options {
+	peers[id] = "http://" + address(id)
+	return options{
+		id:            id,
+		dir:           c.t.TempDir(),
+		snapshotEvery: snapshotEvery,
+		network:       raftdv.Network{Peers: peers, Dial: c.network.Dial},
+	}
+}
+
+func (c *cluster) start(o options) *member {
+	c.t.Helper()
+	l, err := c.network.Listen(address(o.id))
+	must(c.t, err)
+	o.network.Listener = l
+
 	m, err := startMember(o)
-	must(t, err)
-	t.Cleanup(m.stop)
+	must(c.t, err)
+	c.t.Cleanup(m.stop)
 	return m
 }
 
-func restart(t *testing.T, m *member) *member {
-	t.Helper()
+func (c *cluster) restart(m *member) *member {
+	c.t.Helper()
 	m.stop()
-	o := m.options
-	o.network.Listener = nil
-	return start(t, o)
+	return c.start(m.options)
 }
 
-func startCluster(t *testing.T, n uint64) (members []*member) {
+// bootstrap starts the members 1 to n.
+func (c *cluster) bootstrap(n uint64) (members []*member) {
 	var all []options
 	peers := map[uint64]string{}
 	for id := range n {
-		all = append(all, newOptions(t, id+1, peers))
+		all = append(all, c.newOptions(id+1, peers))
 	}
 	for _, o := range all {
-		members = append(members, start(t, o))
+		members = append(members, c.start(o))
 	}
 	return members
 }
@@ -96,66 +112,75 @@ func checkFilled(t *testing.T, m *member) {
 }
 
 func TestWritesSurviveLeaderFailureSnapshotAndRestartOfAll(t *testing.T) {
-	members := startCluster(t, 3)
-	expect(t, members[0], "PUT", "/colour", "\xffblue", http.StatusNoContent, "")
-	leader := members[0].node.Status().Lead - 1
-	members[leader].stop()
-	other := members[(leader+1)%3]
-	fill(t, other)
-	if first, _ := other.log.FirstIndex(); first <= members[leader].applied+1 {
-		t.Fatalf("the log starts at index %d, so the stopped member needs no snapshot", first)
-	}
-	members[leader] = restart(t, members[leader])
-	checkFilled(t, members[leader])
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t}
+		members := c.bootstrap(3)
+		expect(t, members[0], "PUT", "/colour", "\xffblue", http.StatusNoContent, "")
+		leader := members[0].node.Status().Lead - 1
+		members[leader].stop()
+		other := members[(leader+1)%3]
+		fill(t, other)
+		if first, _ := other.log.FirstIndex(); first <= members[leader].applied+1 {
+			t.Fatalf("the log starts at index %d, so the stopped member needs no snapshot", first)
+		}
+		members[leader] = c.restart(members[leader])
+		checkFilled(t, members[leader])
 
-	for _, m := range members {
-		m.stop()
-	}
-	for i, m := range members {
-		members[i] = restart(t, m)
-	}
-	for _, m := range members {
-		checkFilled(t, m)
-		expect(t, m, "GET", "/colour", "", http.StatusOK, "\xffblue")
-	}
+		for _, m := range members {
+			m.stop()
+		}
+		for i, m := range members {
+			members[i] = c.restart(m)
+		}
+		for _, m := range members {
+			checkFilled(t, m)
+			expect(t, m, "GET", "/colour", "", http.StatusOK, "\xffblue")
+		}
+	})
 }
 
 // The only member is replaced by two others, which then restart with their original options.
 func TestMembersAreAddedAndRemovedThroughHTTP(t *testing.T) {
-	first := startCluster(t, 1)[0]
-	fill(t, first)
-	var added []*member
-	for _, id := range []uint64{2, 3} {
-		o := newOptions(t, id, map[uint64]string{1: first.network.Peers[1]})
-		o.join = true
-		expect(t, first, "PUT", fmt.Sprint("/members/", id), o.network.Peers[id], http.StatusNoContent, "")
-		added = append(added, start(t, o))
-		checkFilled(t, added[len(added)-1])
-	}
-	expect(t, added[0], "DELETE", "/members/1", "", http.StatusNoContent, "")
-	select {
-	case <-first.done:
-	case <-time.After(timeout):
-		t.Fatal("the removed member did not stop")
-	}
-	if !errors.Is(first.err, raftdv.ErrMemberRemoved) {
-		t.Errorf("the removed member stopped with %v, want ErrMemberRemoved", first.err)
-	}
-	for i, m := range added {
-		added[i] = restart(t, m)
-	}
-	expect(t, added[0], "PUT", "/colour", "red", http.StatusNoContent, "")
-	expect(t, added[1], "GET", "/colour", "", http.StatusOK, "red")
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t}
+		first := c.bootstrap(1)[0]
+		fill(t, first)
+		var added []*member
+		for _, id := range []uint64{2, 3} {
+			o := c.newOptions(id, map[uint64]string{1: first.network.Peers[1]})
+			o.join = true
+			expect(t, first, "PUT", fmt.Sprint("/members/", id), o.network.Peers[id], http.StatusNoContent, "")
+			added = append(added, c.start(o))
+			checkFilled(t, added[len(added)-1])
+		}
+		expect(t, added[0], "DELETE", "/members/1", "", http.StatusNoContent, "")
+		select {
+		case <-first.done:
+		case <-time.After(timeout):
+			t.Fatal("the removed member did not stop")
+		}
+		if !errors.Is(first.err, raftdv.ErrMemberRemoved) {
+			t.Errorf("the removed member stopped with %v, want ErrMemberRemoved", first.err)
+		}
+		for i, m := range added {
+			added[i] = c.restart(m)
+		}
+		expect(t, added[0], "PUT", "/colour", "red", http.StatusNoContent, "")
+		expect(t, added[1], "GET", "/colour", "", http.StatusOK, "red")
+	})
 }
 
 func TestInvalidRequestsAreRefused(t *testing.T) {
-	m := startCluster(t, 1)[0]
-	expect(t, m, "GET", "/none", "", http.StatusNotFound, "")
-	expect(t, m, "PUT", "/members/0", "", http.StatusBadRequest, "positive")
-	expect(t, m, "PUT", "/members/2", "nowhere", http.StatusServiceUnavailable, "no valid URL")
-	expect(t, m, "DELETE", "/members/1", "", http.StatusServiceUnavailable, "last member")
-	expect(t, m, "PUT", "/a", "1", http.StatusNoContent, "")
-	expect(t, m, "GET", raftdv.DebugPath, "", http.StatusOK, "incarnation")
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t}
+		m := c.bootstrap(1)[0]
+		expect(t, m, "GET", "/none", "", http.StatusNotFound, "")
+		expect(t, m, "PUT", "/members/0", "", http.StatusBadRequest, "positive")
+		expect(t, m, "PUT", "/members/2", "nowhere", http.StatusServiceUnavailable, "no valid URL")
+		expect(t, m, "DELETE", "/members/1", "", http.StatusServiceUnavailable, "last member")
+		expect(t, m, "PUT", "/a", "1", http.StatusNoContent, "")
+		expect(t, m, "GET", raftdv.DebugPath, "", http.StatusOK, "incarnation")
+	})
 }
 
 func TestReopenedLogLacksReplacedEntries(t *testing.T) {

@@ -11,15 +11,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
+	"testing/synctest"
 
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/raftdv"
 )
 
-// patience bounds the wait for a cluster to become available.
-const patience = 30 * time.Second
-
-// A cluster is four servers in the test's process.
+// A cluster is four servers on an in-memory network. It must be used in a synctest bubble.
 type cluster struct {
 	t       *testing.T
 	dir     string
@@ -27,24 +26,35 @@ type cluster struct {
 	stops   [5]func()
 }
 
-// startCluster starts the hosts on new ports, with their data below dir.
+// startCluster starts the hosts on a new network, with their data below dir.
 func startCluster(t *testing.T, dir string) *cluster {
 	c, peers := &cluster{t: t, dir: dir}, map[uint64]string{}
+	var sockets memnet.Network
 	var apis []string
 	var peerListeners, apiListeners [5]net.Listener
 	for id := uint64(1); id <= 4; id++ {
 		for _, l := range []*net.Listener{&peerListeners[id], &apiListeners[id]} {
 			var err error
-			*l, err = net.Listen("tcp", "127.0.0.1:0")
+			*l, err = sockets.Listen("127.0.0.1:0")
 			must(t, err)
 		}
 		peers[id] = "http://" + peerListeners[id].Addr().String()
 		apis = append(apis, "http://"+apiListeners[id].Addr().String())
 	}
 	for id := uint64(1); id <= 4; id++ {
-		network := raftdv.Network{ClusterID: 1, Peers: peers, Listener: peerListeners[id], Dir: fmt.Sprintf("%s/%d", dir, id)}
+		network := raftdv.Network{
+			ClusterID: 1,
+			Peers:     peers,
+			Listener:  peerListeners[id],
+			Dial:      sockets.Dial,
+			Dir:       fmt.Sprintf("%s/%d", dir, id),
+		}
 		s, err := newServer(config{id: id, network: network, apis: apis, keepLog: 2})
 		must(t, err)
+		s.client.Transport.(*http.Transport).DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
+			return sockets.Dial(ctx, addr)
+		}
+
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error)
 		go func() { done <- s.serve(ctx, apiListeners[id]) }()
@@ -56,12 +66,12 @@ func startCluster(t *testing.T, dir string) *cluster {
 		})
 		t.Cleanup(c.stops[id])
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+
 	for _, s := range c.servers[1:] {
-		for _, err := s.scan(ctx, ""); err != nil; _, err = s.scan(ctx, "") {
-			must(t, ctx.Err())
-		}
+		poll.NoError(t, "every shard is available", func() error {
+			_, err := s.scan(t.Context(), "")
+			return err
+		})
 	}
 	return c
 }
@@ -88,53 +98,59 @@ var keyInShardOne = func() string {
 }()
 
 func TestEveryHostServesEveryKeyAcrossRestart(t *testing.T) {
-	c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
-	c.expect(4, "GET "+key, "", http.StatusNotFound, "")
-	c.expect(4, "PUT "+key+"?if=", "blue", http.StatusNoContent, "")
-	c.expect(1, "PUT "+key+"?if=green", "black", http.StatusPreconditionFailed, "")
-	c.expect(2, "PUT "+key+"?if=blue", "red", http.StatusNoContent, "")
-	c.expect(3, "PUT "+key, "\xff", http.StatusBadRequest, "UTF-8")
-	c.expect(3, "PUT /keys/empty", "", http.StatusNoContent, "")
-	for i := range 4 {
-		c.expect(1+i, fmt.Sprint("PUT /keys/a", i), fmt.Sprint(i), http.StatusNoContent, "")
-	}
-	for _, stop := range c.stops[1:] {
-		stop()
-	}
-	c = startCluster(t, c.dir)
-	for id := 1; id <= 4; id++ {
-		c.expect(id, "GET "+key, "", http.StatusOK, "red")
-		c.expect(id, "GET /keys/empty", "", http.StatusOK, "")
-		c.expect(id, "GET /keys?prefix=a", "", http.StatusOK, `{"a0":"0","a1":"1","a2":"2","a3":"3"}`)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
+		c.expect(4, "GET "+key, "", http.StatusNotFound, "")
+		c.expect(4, "PUT "+key+"?if=", "blue", http.StatusNoContent, "")
+		c.expect(1, "PUT "+key+"?if=green", "black", http.StatusPreconditionFailed, "")
+		c.expect(2, "PUT "+key+"?if=blue", "red", http.StatusNoContent, "")
+		c.expect(3, "PUT "+key, "\xff", http.StatusBadRequest, "UTF-8")
+		c.expect(3, "PUT /keys/empty", "", http.StatusNoContent, "")
+		for i := range 4 {
+			c.expect(1+i, fmt.Sprint("PUT /keys/a", i), fmt.Sprint(i), http.StatusNoContent, "")
+		}
+		for _, stop := range c.stops[1:] {
+			stop()
+		}
+		c = startCluster(t, c.dir)
+		for id := 1; id <= 4; id++ {
+			c.expect(id, "GET "+key, "", http.StatusOK, "red")
+			c.expect(id, "GET /keys/empty", "", http.StatusOK, "")
+			c.expect(id, "GET /keys?prefix=a", "", http.StatusOK, `{"a0":"0","a1":"1","a2":"2","a3":"3"}`)
+		}
+	})
 }
 
 func TestMoveCopiesShardAndDeletesOldReplica(t *testing.T) {
-	c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
-	c.expect(1, "PUT "+key, "blue", http.StatusNoContent, "")
-	c.expect(1, "DELETE /shards/1/replicas/2", "", http.StatusBadRequest, "fewer than 3 voters")
-	for range 2 {
-		c.expect(4, "POST /shards/1/move/2", "", http.StatusNoContent, "")
-		c.expect(2, "GET /shards", "", http.StatusOK, `"1":{"version":4,"voters":[1,3,4]}`)
-	}
-	c.expect(4, "GET /metrics", "", http.StatusOK, "shards_snapshots_restored_total 1")
-	if _, err := c.servers[2].storage(1).meta(); !errors.Is(err, errNoReplica) {
-		t.Errorf("at the old host, the error is %v, want %v", err, errNoReplica)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
+		c.expect(1, "PUT "+key, "blue", http.StatusNoContent, "")
+		c.expect(1, "DELETE /shards/1/replicas/2", "", http.StatusBadRequest, "fewer than 3 voters")
+		for range 2 {
+			c.expect(4, "POST /shards/1/move/2", "", http.StatusNoContent, "")
+			c.expect(2, "GET /shards", "", http.StatusOK, `"1":{"version":4,"voters":[1,3,4]}`)
+		}
+		c.expect(4, "GET /metrics", "", http.StatusOK, "shards_snapshots_restored_total 1")
+		if _, err := c.servers[2].storage(1).meta(); !errors.Is(err, errNoReplica) {
+			t.Errorf("at the old host, the error is %v, want %v", err, errNoReplica)
+		}
 
-	// The shard returns to host 2. Delayed steps of the first move must not affect it.
-	c.expect(2, "POST /shards/1/move/1", "", http.StatusNoContent, "")
-	c.expect(2, "POST /internal/1/discard", "4", http.StatusOK, "")
-	c.expect(3, "POST /internal/1/execute", `{"op":"remove","host":2,"version":3}`, http.StatusOK, `"ok":false`)
-	c.expect(2, "POST /internal/1/execute", fmt.Sprintf(`{"op":"get","key":%q}`, keyInShardOne), http.StatusOK, "blue")
+		// The shard returns to host 2. Delayed steps of the first move must not affect it.
+		c.expect(2, "POST /shards/1/move/1", "", http.StatusNoContent, "")
+		c.expect(2, "POST /internal/1/discard", "4", http.StatusOK, "")
+		c.expect(3, "POST /internal/1/execute", `{"op":"remove","host":2,"version":3}`, http.StatusOK, `"ok":false`)
+		c.expect(2, "POST /internal/1/execute", fmt.Sprintf(`{"op":"get","key":%q}`, keyInShardOne), http.StatusOK, "blue")
+	})
 }
 
 func TestFailedWriteSaysWhetherItMayTakeEffect(t *testing.T) {
-	c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
-	c.stops[1]()
-	c.stops[2]()
-	c.expect(3, "PUT "+key, "blue", http.StatusGatewayTimeout, "")
-	c.stops[3]()
-	c.servers[4].client.CloseIdleConnections()
-	c.expect(4, "PUT "+key, "red", http.StatusServiceUnavailable, "")
+	synctest.Test(t, func(t *testing.T) {
+		c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
+		c.stops[1]()
+		c.stops[2]()
+		c.expect(3, "PUT "+key, "blue", http.StatusGatewayTimeout, "")
+		c.stops[3]()
+		c.servers[4].client.CloseIdleConnections()
+		c.expect(4, "PUT "+key, "red", http.StatusServiceUnavailable, "")
+	})
 }

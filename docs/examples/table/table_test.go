@@ -6,10 +6,7 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -17,46 +14,57 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const testTimeout = 30 * time.Second
+// beat is the interval between the writes of a client. Without one, the virtual clock would stand still.
+const beat = 20 * time.Millisecond
 
-func addresses(t *testing.T, n int) (list []string) {
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		list = append(list, l.Addr().String())
-	}
-	return list
+// nextBeat fires at the next multiple of beat. Work takes no virtual time, so only actions that begin
+// at the same instant can overlap.
+func nextBeat() <-chan time.Time {
+	return time.After(time.Until(time.Now().Truncate(beat).Add(beat)))
 }
 
-func startMember(t *testing.T, dir string, id int, at []string, isNew bool) *member {
-	t.Helper()
-	m, err := start(id, at, filepath.Join(dir, fmt.Sprint(id)), isNew, slog.New(slog.DiscardHandler))
+// A cluster runs members on an in-memory network. It must be used in a synctest bubble.
+type cluster struct {
+	t         *testing.T
+	dir       string
+	addresses []string
+	network   memnet.Network
+}
+
+func newCluster(t *testing.T, n int) *cluster {
+	c := &cluster{t: t, dir: t.TempDir()}
+	for i := range n {
+		c.addresses = append(c.addresses, fmt.Sprintf("127.0.0.%d:1", i+1))
+	}
+	return c
+}
+
+func (c *cluster) start(id int, isNew bool) *member {
+	c.t.Helper()
+	l, err := c.network.Listen(c.addresses[id-1])
 	if err != nil {
-		t.Fatal(err)
+		c.t.Fatal(err)
+	}
+
+	dir := filepath.Join(c.dir, fmt.Sprint(id))
+	m, err := start(id, c.addresses, dir, isNew, mesh.Config{Listener: l, Dial: c.network.Dial})
+	if err != nil {
+		c.t.Fatal(err)
 	}
 	return m
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting until %s", testTimeout, what)
-		}
-	}
 }
 
 func (m *member) copy() (map[string]string, bool) {
@@ -68,117 +76,96 @@ func (m *member) copy() (map[string]string, bool) {
 // Members restart during a stream of writes. Eventually all members must have the same table,
 // including every acknowledged write.
 func TestRestartedMembersRecoverAllWrites(t *testing.T) {
-	dir, at := t.TempDir(), addresses(t, 3)
-	var members [3]*member
-	for i := range members {
-		members[i] = startMember(t, dir, i+1, at, true)
-	}
-	defer func() {
-		for _, m := range members {
-			if err := m.close(); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		var members [3]*member
+		for i := range members {
+			members[i] = c.start(i+1, true)
+		}
+		defer func() {
+			for _, m := range members {
+				if err := m.close(); err != nil {
+					t.Error(err)
+				}
+			}
+		}()
+		ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
+		defer cancel()
+		written := map[string]string{}
+		var count atomic.Int64
+		var wg sync.WaitGroup
+		stop := make(chan struct{})
+		wg.Go(func() { // write through member 1, which is never restarted
+			for k := 0; ; k++ {
+				select {
+				case <-stop:
+					return
+				case <-nextBeat():
+				}
+				key, value := fmt.Sprint("key ", k%100), fmt.Sprint(k)
+				if err := members[0].put(ctx, key, value); err != nil {
+					t.Errorf("write %d: %v", k, err)
+					return
+				}
+				written[key] = value
+				count.Add(1)
+			}
+		})
+		for round := range 4 {
+			i := 1 + round%2
+			whole := func() bool { _, ok := members[i].copy(); return ok }
+			poll.Until(t, "the member has the table", whole)
+			<-nextBeat()
+			if err := members[i].close(); err != nil {
 				t.Error(err)
 			}
+			members[i] = c.start(i+1, false)
 		}
-	}()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
-	defer cancel()
-	written := map[string]string{}
-	var count atomic.Int64
-	var wg sync.WaitGroup
-	stop := make(chan struct{})
-	wg.Go(func() { // write through member 1, which is never restarted
-		for k := 0; ; k++ {
-			select {
-			case <-stop:
-				return
-			default:
-			}
-			key, value := fmt.Sprint("key ", k%100), fmt.Sprint(k)
-			err := members[0].put(ctx, key, value)
-			for errors.Is(err, ordered.ErrUncertain) { // on a slow machine, the member may be excluded briefly
-				err = members[0].put(ctx, key, value)
-			}
-			if err != nil {
-				t.Errorf("write %d: %v", k, err)
-				return
-			}
-			written[key] = value
-			count.Add(1)
+		for i, m := range members {
+			poll.Until(t, fmt.Sprintf("member %d has the table", i+1), func() bool {
+				_, ok := m.copy()
+				return ok
+			})
 		}
-	})
-	for round := range 4 {
-		i := 1 + round%2
-		whole := func() bool { _, ok := members[i].copy(); return ok }
-		eventually(t, "the member has the table", whole)
-		if err := members[i].close(); err != nil {
-			t.Error(err)
+		poll.Until(t, "200 writes have completed", func() bool { return count.Load() >= 200 || t.Failed() })
+		close(stop)
+		wg.Wait()
+		for i, m := range members {
+			poll.Until(t, fmt.Sprintf("member %d has all %d writes", i+1, len(written)), func() bool {
+				cells, _ := m.copy()
+				return maps.Equal(cells, written)
+			})
 		}
-		members[i] = startMember(t, dir, i+1, at, false)
-	}
-	for i, m := range members {
-		eventually(t, fmt.Sprintf("member %d has the table", i+1), func() bool { _, ok := m.copy(); return ok })
-	}
-	eventually(t, "200 writes have completed", func() bool { return count.Load() >= 200 || t.Failed() })
-	close(stop)
-	wg.Wait()
-	for i, m := range members {
-		eventually(t, fmt.Sprintf("member %d has all %d writes", i+1, len(written)), func() bool {
-			cells, _ := m.copy()
-			return maps.Equal(cells, written)
-		})
-	}
-}
-
-func TestJoiningMemberReceivesTableLargerThanAFrame(t *testing.T) {
-	dir, at := t.TempDir(), addresses(t, 3)
-	first := startMember(t, dir, 1, at, true)
-	defer first.close()
-	defer startMember(t, dir, 2, at, true).close()
-	want := strings.Repeat("\xff", 33<<20)
-	eventually(t, "the value is written", func() bool { return first.put(t.Context(), "k", want) == nil })
-	joiner := startMember(t, dir, 3, at, true)
-	defer joiner.close()
-	eventually(t, "the joiner has the value", func() bool {
-		got, _, _ := joiner.get("k")
-		return got == want
 	})
 }
 
 func TestHTTPPutAndGet(t *testing.T) {
-	at := addresses(t, 1)
-	m := startMember(t, t.TempDir(), 1, at, true)
-	defer m.close()
-	server := httptest.NewServer(m)
-	defer server.Close()
-	call := func(method, path, body string) (int, string) {
-		req, err := http.NewRequestWithContext(t.Context(), method, server.URL+path, strings.NewReader(body))
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		m := c.start(1, true)
+		defer m.close()
+		call := func(method, path, body string) (int, string) {
+			w := httptest.NewRecorder()
+			m.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
+			return w.Code, strings.TrimSpace(w.Body.String())
 		}
-		resp, err := server.Client().Do(req)
-		if err != nil {
-			t.Fatal(err)
+		if code, text := call(http.MethodPut, "/colour", "blue"); code != http.StatusNoContent {
+			t.Fatalf("PUT returned %d %s, want 204", code, text)
 		}
-		defer resp.Body.Close()
-		b, err := io.ReadAll(resp.Body)
-		if err != nil {
-			t.Fatal(err)
+		poll.Until(t, "the write is visible", func() bool {
+			code, text := call(http.MethodGet, "/colour", "")
+			return code == http.StatusOK && text == "blue"
+		})
+		if code, _ := call(http.MethodGet, "/size", ""); code != http.StatusNotFound {
+			t.Errorf("GET of a missing key returned %d, want 404", code)
 		}
-		return resp.StatusCode, strings.TrimSpace(string(b))
-	}
-	if code, text := call(http.MethodPut, "/colour", "blue"); code != http.StatusNoContent {
-		t.Fatalf("PUT returned %d %s, want 204", code, text)
-	}
-	eventually(t, "the write is visible", func() bool {
-		code, text := call(http.MethodGet, "/colour", "")
-		return code == http.StatusOK && text == "blue"
+		if code, _ := call(http.MethodPost, "/colour", ""); code != http.StatusMethodNotAllowed {
+			t.Errorf("POST returned %d, want 405", code)
+		}
 	})
-	if code, _ := call(http.MethodGet, "/size", ""); code != http.StatusNotFound {
-		t.Errorf("GET of a missing key returned %d, want 404", code)
-	}
-	if code, _ := call(http.MethodPost, "/colour", ""); code != http.StatusMethodNotAllowed {
-		t.Errorf("POST returned %d, want 405", code)
-	}
+}
+
+func TestInvalidArgumentsAreRefused(t *testing.T) {
 	for _, args := range [][]string{{"--id", "4", "--peers", "a,b"}, {"--id", "1", "--peers", "127.0.0.1:1", "--listen", "127.0.0.1:0"}, {"--what"}} {
 		if err := run(args); err == nil {
 			t.Errorf("run(%q) succeeded, want an error", args)
@@ -189,58 +176,60 @@ func TestHTTPPutAndGet(t *testing.T) {
 // During concurrent writes, snapshots of the same instant are equal on all members, and snapshots
 // of different instants differ. Snapshots also complete when there are no writes.
 func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
-	dir, at := t.TempDir(), addresses(t, 3)
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	var members [3]*member
-	for i := range members {
-		members[i] = startMember(t, dir, i+1, at, true)
-		defer members[i].close()
-	}
-	writing, stop := context.WithCancel(ctx)
-	var writers sync.WaitGroup
-	defer writers.Wait()
-	defer stop()
-	for i, m := range members {
-		eventually(t, "the member has the table", func() bool { _, ok := m.copy(); return ok })
-		writers.Go(func() {
-			for k := 0; writing.Err() == nil; k++ {
-				_ = m.put(writing, fmt.Sprint(i), fmt.Sprint(k))
-			}
-		})
-	}
-	snapshot := func() map[string]string {
-		// retry, because on a slow machine a request may be too late or a member may be excluded
-		// briefly
-		for ctx.Err() == nil {
-			instant := time.Now().Add(time.Second)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
+		defer cancel()
+		var members [3]*member
+		for i := range members {
+			members[i] = c.start(i+1, true)
+			defer members[i].close()
+		}
+		writing, stop := context.WithCancel(ctx)
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		defer stop()
+		for i, m := range members {
+			poll.Until(t, "the member has the table", func() bool {
+				_, ok := m.copy()
+				return ok
+			})
+			writers.Go(func() {
+				for k := 0; writing.Err() == nil; k++ {
+					_ = m.put(writing, fmt.Sprint(i), fmt.Sprint(k))
+					<-nextBeat()
+				}
+			})
+		}
+		snapshot := func() map[string]string {
+			<-nextBeat()
+			instant := time.Now().Add(time.Second) // Writes race with this instant.
 			var cells [3]map[string]string
 			var errs [3]error
 			var all sync.WaitGroup
 			for i, m := range members {
 				all.Go(func() { cells[i], errs[i] = m.snapshot(ctx, instant) })
 			}
-			if all.Wait(); errors.Join(errs[:]...) != nil {
-				t.Log(errs)
-				continue
+			all.Wait()
+
+			if err := errors.Join(errs[:]...); err != nil {
+				t.Fatal(err)
 			}
 			if !maps.Equal(cells[0], cells[1]) || !maps.Equal(cells[0], cells[2]) {
 				t.Fatalf("snapshots of one instant differ: %v", cells)
 			}
 			return cells[0]
 		}
-		t.Fatal("timed out waiting for a snapshot")
-		return nil
-	}
-	if first := snapshot(); maps.Equal(first, snapshot()) {
-		t.Errorf("nothing was written between two snapshots: %v", first)
-	}
-	stop()
-	writers.Wait()
-	snapshot()
-	if _, err := members[0].snapshot(ctx, time.Now().Add(-time.Minute)); !errors.Is(err, errPast) {
-		t.Errorf("snapshot() of a minute ago = %v, want errPast", err)
-	}
+		if first := snapshot(); maps.Equal(first, snapshot()) {
+			t.Errorf("nothing was written between two snapshots: %v", first)
+		}
+		stop()
+		writers.Wait()
+		snapshot()
+		if _, err := members[0].snapshot(ctx, time.Now().Add(-time.Minute)); !errors.Is(err, errPast) {
+			t.Errorf("snapshot() of a minute ago = %v, want errPast", err)
+		}
+	})
 }
 
 // Group.WaitDelivered can return after Receive has returned the last write before the instant but

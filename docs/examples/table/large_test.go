@@ -1,0 +1,29 @@
+//go:build e2e
+
+package main
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/raftdv/dv/internal/poll"
+)
+
+// Under the race detector, the copies of the value take several seconds of CPU time.
+func TestJoiningMemberReceivesTableLargerThanAFrame(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		first := c.start(1, true)
+		defer first.close()
+		defer c.start(2, true).close()
+		want := strings.Repeat("\xff", 33<<20)
+		poll.Until(t, "the value is written", func() bool { return first.put(t.Context(), "k", want) == nil })
+		joiner := c.start(3, true)
+		defer joiner.close()
+		poll.Until(t, "the joiner has the value", func() bool {
+			got, _, _ := joiner.get("k")
+			return got == want
+		})
+	})
+}
