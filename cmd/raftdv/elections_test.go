@@ -71,7 +71,7 @@ func runElectionsCmd(t *testing.T, args ...string) (string, error) {
 	var out strings.Builder
 	cmd.SetOut(&out)
 	cmd.SetErr(&out)
-	cmd.SetArgs(append([]string{"elections"}, args...))
+	cmd.SetArgs(append([]string{"elections", patientFlag}, args...))
 	err := cmd.ExecuteContext(t.Context())
 	return out.String(), err
 }

@@ -99,7 +99,7 @@ func TestRevisionPrintsOnlyTheNumberDespiteSkewAndDeadEndpoint(t *testing.T) {
 		cmd := newRootCmd()
 		cmd.SetOut(&stdout)
 		cmd.SetErr(&stderr)
-		cmd.SetArgs(append([]string{"revision", endpoints}, strings.Fields(c.args)...))
+		cmd.SetArgs(append([]string{"revision", patientFlag, endpoints}, strings.Fields(c.args)...))
 		err := cmd.ExecuteContext(t.Context())
 		if stdout.String() != c.stdout || (err != nil) != (c.stdout == "") || !strings.Contains(fmt.Sprint(&stderr, err), c.message) {
 			t.Errorf("%+v: got stdout %q, stderr %q and error %v", c, &stdout, &stderr, err)

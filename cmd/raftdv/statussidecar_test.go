@@ -3,14 +3,15 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/sidecar"
 )
 
@@ -51,7 +52,7 @@ func TestSidecarThatCannotFindItsEtcdMemberReportsNotReady(t *testing.T) {
 	_, port, _ := net.SplitHostPort(udp.LocalAddr().String())
 	l.Close()
 	udp.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
@@ -63,18 +64,26 @@ func TestSidecarThatCannotFindItsEtcdMemberReportsNotReady(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	for {
+
+	poll.NoError(t, "the sidecar reports that its member is missing", func() error {
+		if ctx.Err() != nil {
+			t.Fatal("the sidecar has exited")
+		}
 		out, err := runStatusCmd(t, "--json", "--endpoints", at)
+		if err != nil {
+			return err
+		}
+
 		var got []endpointStatus
-		if err == nil && json.Unmarshal([]byte(out), &got) == nil && strings.Contains(got[0].Sidecar.NotReadyReason, "no process listens at 127.0.0.1:1") {
-			break
+		if err := json.Unmarshal([]byte(out), &got); err != nil {
+			return err
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
-			t.Fatalf("status returned error %v and unexpected output:\n%s", err, out)
+		if !strings.Contains(got[0].Sidecar.NotReadyReason, "no process listens at 127.0.0.1:1") {
+			return fmt.Errorf("unexpected output:\n%s", out)
 		}
-	}
+		return nil
+	})
+
 	resp, err := http.Get("http://" + at + "/metrics")
 	if err != nil {
 		t.Fatal(err)

@@ -14,12 +14,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
-
-const waitTimeout = 30 * time.Second
 
 // fakeAdmin is an admin server that streams the events that a test sends to it.
 type fakeAdmin struct {
@@ -133,7 +132,7 @@ func (o *output) String() string {
 
 func (o *output) wait(t *testing.T, what string, count int) {
 	t.Helper()
-	deadline := time.After(waitTimeout)
+	deadline := time.After(poll.Timeout)
 	for strings.Count(o.String(), what) < count {
 		select {
 		case <-o.changed:
@@ -151,7 +150,7 @@ func startWatch(t *testing.T, args ...string) (out *output, end func() error) {
 	out = newOutput()
 	cmd.SetOut(out)
 	cmd.SetErr(out)
-	cmd.SetArgs(append([]string{"status", "--watch"}, args...))
+	cmd.SetArgs(append([]string{"status", "--watch", patientFlag}, args...))
 	done := make(chan error, 1)
 	go func() { done <- cmd.ExecuteContext(ctx) }()
 	return out, func() error {

@@ -8,10 +8,12 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/internal/fsync"
+	"github.com/raftdv/dv/internal/poll"
 )
 
 var errUnexpected = errors.New("unexpected error")
@@ -143,72 +145,78 @@ func answers(m *machine) map[string]Finding {
 
 // Every probe can report all three answers, and a fault for one probe does not affect the others.
 func TestEveryProbeReportsYesNoAndUnknown(t *testing.T) {
-	if len(probeFaults) != len(probes) {
-		t.Errorf("there are %d probes, but faults for %d", len(probes), len(probeFaults))
-	}
-	for _, p := range probes {
-		b, ok := probeFaults[p.name]
-		if !ok {
-			t.Errorf("probe %s has no faults defined", p.name)
-			continue
+	synctest.Test(t, func(t *testing.T) {
+		if len(probeFaults) != len(probes) {
+			t.Errorf("there are %d probes, but faults for %d", len(probes), len(probeFaults))
 		}
-		for want, change := range map[Answer]func(*machine){Yes: func(*machine) {}, No: b.no, Unknown: b.unknown} {
-			m := capableMachine()
-			change(m)
-			for name, f := range answers(m) {
-				expected := Yes
-				if name == p.name {
-					expected = want
-				}
-				if f.Answer != expected || (f.Remedy == "") != (expected == Yes) {
-					t.Errorf("with probe %s forced to %s: finding = %+v, want answer %s", p.name, want, f, expected)
+		for _, p := range probes {
+			b, ok := probeFaults[p.name]
+			if !ok {
+				t.Errorf("probe %s has no faults defined", p.name)
+				continue
+			}
+			for want, change := range map[Answer]func(*machine){Yes: func(*machine) {}, No: b.no, Unknown: b.unknown} {
+				m := capableMachine()
+				change(m)
+				for name, f := range answers(m) {
+					expected := Yes
+					if name == p.name {
+						expected = want
+					}
+					if f.Answer != expected || (f.Remedy == "") != (expected == Yes) {
+						t.Errorf("with probe %s forced to %s: finding = %+v, want answer %s", p.name, want, f, expected)
+					}
 				}
 			}
 		}
-	}
+	})
 }
 
 func TestTransportVerdictDependsOnRequiredAndRecommendedProbes(t *testing.T) {
-	built := []fabric{{name: "x", required: []string{udpSocket}, recommended: []string{udpGRO}}}
-	for name, c := range map[string]struct {
-		change func(*machine)
-		want   State
-		miss   []string
-	}{
-		"all":                       {func(*machine) {}, Works, nil},
-		"recommended probe fails":   {probeFaults[udpGRO].no, Limited, nil},
-		"recommended probe unknown": {probeFaults[udpGRO].unknown, Limited, nil},
-		"required probe fails":      {probeFaults[udpSocket].no, Fails, []string{udpSocket}},
-		"required probe unknown":    {probeFaults[udpSocket].unknown, Undecided, []string{udpSocket}},
-		"both probes fail":          {func(m *machine) { probeFaults[udpSocket].no(m); probeFaults[udpGRO].no(m) }, Fails, []string{udpSocket}},
-		"unrelated probe fails":     {probeFaults[peerUser].no, Works, nil},
-	} {
-		m := capableMachine()
-		c.change(m)
-		r := runProbes(t.Context(), m, probes, built)
-		if v := r.Verdicts[0]; v.State != c.want || !slices.Equal(v.Missing, c.miss) {
-			t.Errorf("%s: verdict = %+v, want state %s and missing %v", name, v, c.want, c.miss)
+	synctest.Test(t, func(t *testing.T) {
+		built := []fabric{{name: "x", required: []string{udpSocket}, recommended: []string{udpGRO}}}
+		for name, c := range map[string]struct {
+			change func(*machine)
+			want   State
+			miss   []string
+		}{
+			"all":                       {func(*machine) {}, Works, nil},
+			"recommended probe fails":   {probeFaults[udpGRO].no, Limited, nil},
+			"recommended probe unknown": {probeFaults[udpGRO].unknown, Limited, nil},
+			"required probe fails":      {probeFaults[udpSocket].no, Fails, []string{udpSocket}},
+			"required probe unknown":    {probeFaults[udpSocket].unknown, Undecided, []string{udpSocket}},
+			"both probes fail":          {func(m *machine) { probeFaults[udpSocket].no(m); probeFaults[udpGRO].no(m) }, Fails, []string{udpSocket}},
+			"unrelated probe fails":     {probeFaults[peerUser].no, Works, nil},
+		} {
+			m := capableMachine()
+			c.change(m)
+			r := runProbes(t.Context(), m, probes, built)
+			if v := r.Verdicts[0]; v.State != c.want || !slices.Equal(v.Missing, c.miss) {
+				t.Errorf("%s: verdict = %+v, want state %s and missing %v", name, v, c.want, c.miss)
+			}
+			failing, unknown := r.Failing([]string{"x", "nonsense"})
+			if wantFail := c.want == Fails || c.want == Undecided; (len(failing) == 1) != wantFail || !slices.Equal(unknown, []string{"nonsense"}) {
+				t.Errorf("%s: unexpected Failing() = %v, %v", name, failing, unknown)
+			}
 		}
-		failing, unknown := r.Failing([]string{"x", "nonsense"})
-		if wantFail := c.want == Fails || c.want == Undecided; (len(failing) == 1) != wantFail || !slices.Equal(unknown, []string{"nonsense"}) {
-			t.Errorf("%s: unexpected Failing() = %v, %v", name, failing, unknown)
+		// A probe that did not run counts as Unknown.
+		if v := built[0].verdict(nil); v.State != Undecided {
+			t.Errorf("verdict(nil) = %+v, want state undecided", v)
 		}
-	}
-	// A probe that did not run counts as Unknown.
-	if v := built[0].verdict(nil); v.State != Undecided {
-		t.Errorf("verdict(nil) = %+v, want state undecided", v)
-	}
+	})
 }
 
 // A machine without an RDMA device reports only the device as missing, not its ports and addresses.
 func TestMissingRDMADeviceSkipsDependentProbes(t *testing.T) {
-	m := capableMachine()
-	probeFaults[rdmaDevice].no(m)
-	for _, v := range runProbes(t.Context(), m, probes, fabrics).Verdicts {
-		if v.Fabric == "verbs" && (v.State != Fails || !slices.Equal(v.Missing, []string{rdmaDevice})) {
-			t.Errorf("verdict = %+v, want only the device to be missing", v)
+	synctest.Test(t, func(t *testing.T) {
+		m := capableMachine()
+		probeFaults[rdmaDevice].no(m)
+		for _, v := range runProbes(t.Context(), m, probes, fabrics).Verdicts {
+			if v.Fabric == "verbs" && (v.State != Fails || !slices.Equal(v.Missing, []string{rdmaDevice})) {
+				t.Errorf("verdict = %+v, want only the device to be missing", v)
+			}
 		}
-	}
+	})
 }
 
 func TestStuckProbeReportsUnknown(t *testing.T) {
@@ -249,17 +257,24 @@ func TestEveryProbeExistsAndIsUsed(t *testing.T) {
 
 // The other tests in this repository rely on the TCP (stream) and UDP transports.
 func TestStreamAndUDPWorkOnThisMachine(t *testing.T) {
-	r := Run(t.Context())
-	if failing, unknown := r.Failing([]string{"stream", "udp"}); len(failing)+len(unknown) > 0 {
-		t.Errorf("Failing() = %v, %v, want none; findings: %+v", failing, unknown, r.Findings)
-	}
-	var b strings.Builder
-	if err := r.Write(&b); err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range probes {
-		if !skipped(p.name, r.Findings) && !strings.Contains(b.String(), p.name) {
-			t.Errorf("report does not mention probe %s:\n%s", p.name, b.String())
+	synctest.Test(t, func(t *testing.T) {
+		// The virtual clock stands still while a probe is in a system call, so no probe times out. The
+		// deadlines of sockets use the real clock.
+		m := thisMachine()
+		m.exchange = func(network string) error { return exchange(network, poll.Timeout) }
+
+		r := runProbes(t.Context(), m, probes, fabrics)
+		if failing, unknown := r.Failing([]string{"stream", "udp"}); len(failing)+len(unknown) > 0 {
+			t.Errorf("Failing() = %v, %v, want none; findings: %+v", failing, unknown, r.Findings)
 		}
-	}
+		var b strings.Builder
+		if err := r.Write(&b); err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range probes {
+			if !skipped(p.name, r.Findings) && !strings.Contains(b.String(), p.name) {
+				t.Errorf("report does not mention probe %s:\n%s", p.name, b.String())
+			}
+		}
+	})
 }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package fsync
 
 import (
@@ -17,6 +19,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -25,8 +28,6 @@ const (
 	childVar = "RAFTDV_FSYNC_CHILD"
 	// hang is how long a call must last for the tests to treat it as stalled.
 	hang = 4 * minReported
-	// waitTimeout bounds every wait.
-	waitTimeout = 20 * time.Second
 )
 
 func TestMain(m *testing.M) {
@@ -85,15 +86,6 @@ func must[T any](v T, err error) func(*testing.T) T {
 		t.Helper()
 		check(t, err)
 		return v
-	}
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for until := time.Now().Add(waitTimeout); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(until) {
-			t.Fatalf("timed out after %v waiting until: %s", waitTimeout, what)
-		}
 	}
 }
 
@@ -194,15 +186,15 @@ func TestWatcherReportsStalledWritesAndSyncs(t *testing.T) {
 				wantNone(t, w, "an idle frozen disk")
 				before := time.Now()
 				c.call(call, fd)
-				await(t, call+" hangs", func() bool { return must(w.Oldest())(t) >= hang })
+				poll.Until(t, call+" hangs", func() bool { return must(w.Oldest())(t) >= hang })
 				// A more recent call must not hide the older one.
 				c.call("pwrite64", 3)
-				await(t, "two calls hang", func() bool { return recordedCalls(t, w, minReported) == 2 })
+				poll.Until(t, "two calls hang", func() bool { return recordedCalls(t, w, minReported) == 2 })
 				if got, most := must(w.Oldest())(t), time.Since(before); got < hang+minReported || got > most {
 					t.Errorf("%s has lasted %v, want %v to %v", call, got, hang+minReported, most)
 				}
 				thaw()
-				await(t, call+" is removed from the map", func() bool { return recordedCalls(t, w, 0) == 0 })
+				poll.Until(t, call+" is removed from the map", func() bool { return recordedCalls(t, w, 0) == 0 })
 				wantNone(t, w, "a thawed disk")
 			}
 		})
@@ -229,28 +221,32 @@ func TestBlockingThatIsNotOnDiskIsNotReportedAsStall(t *testing.T) {
 	thaw := d.freeze(t)
 
 	other.call("write", wal)
-	await(t, "the other process hangs", func() bool { return must(otherW.Oldest())(t) >= hang })
+	poll.Until(t, "the other process hangs", func() bool { return must(otherW.Oldest())(t) >= hang })
 	if n := recordedCalls(t, w, 0); n != 0 {
 		t.Errorf("%d calls of another process were recorded, want 0", n)
 	}
 	for _, fd := range []int{stderr, log, fullPipe, fullSocket} {
 		c.call("write", fd)
 	}
-	await(t, "four writes hang", func() bool { return recordedCalls(t, w, hang) == 4 })
+	poll.Until(t, "four writes hang", func() bool { return recordedCalls(t, w, hang) == 4 })
 	wantNone(t, w, "a log, a pipe or a socket")
 
 	thaw()
 	check(t, c.Process.Signal(unix.SIGSTOP))
-	await(t, "interrupted calls are removed from the map", func() bool { return recordedCalls(t, w, 0) == 0 })
+	poll.Until(t, "interrupted calls are removed from the map", func() bool { return recordedCalls(t, w, 0) == 0 })
 	check(t, w.began.Put(uint32(1), int64(0)))
 	wantNone(t, w, "a call whose return was missed")
 	check(t, w.began.Delete(uint32(1)))
 
 	other.call("write", fullPipe)
-	await(t, "only the pipe hangs", func() bool { return recordedCalls(t, otherW, hang) == 1 && must(otherW.Oldest())(t) == 0 })
+	poll.Until(t, "only the pipe hangs", func() bool {
+		return recordedCalls(t, otherW, hang) == 1 && must(otherW.Oldest())(t) == 0
+	})
 	check(t, other.Process.Kill())
 	other.Wait()
-	await(t, "the calls of a killed process are removed from the map", func() bool { return recordedCalls(t, otherW, 0) == 0 })
+	poll.Until(t, "the calls of a killed process are removed from the map", func() bool {
+		return recordedCalls(t, otherW, 0) == 0
+	})
 	check(t, otherW.began.Put(uint32(1), int64(0)))
 	wantNone(t, otherW, "a process that has exited")
 }

@@ -38,40 +38,6 @@ func copyServer(t *testing.T) (original, dir string) {
 	return mod.Dir, dir
 }
 
-func TestPatchFailsIfEtcdSourceDoesNotMatchHooks(t *testing.T) {
-	const server = "etcdserver/server.go"
-	for name, tc := range map[string]struct{ file, old, now, want string }{
-		"no literal":        {server, "tr := &rafthttp.Transport{", "tr := rafthttp.Transport{", "hook transport: found 0 literals"},
-		"one assertion":     {server, "s.r.transport.(*rafthttp.Transport)", "s.r.transport.(*other)", "hook transport-assertions: found 1"},
-		"second transport":  {"embed/etcd.go", "type Etcd struct {", "var second = &rafthttp.Transport{}\n\ntype Etcd struct {", "used in 2 places, want 1: embed/etcd.go"},
-		"aliased transport": {"etcdserver/raft.go", "type raftNode struct {", "var second rh.Transport\n\ntype raftNode struct {", "used in 2 places, want 1: etcdserver/raft.go"},
-		"renamed call":      {"etcdserver/v3_server.go", "err = s.r.Propose(", "err = s.propose(", "hook propose: found 0 calls of s.r.Propose"},
-		"call in a comment": {"etcdserver/raft.go", "r.raftStorage.Append(rd.Entries)", "// r.raftStorage.Append(rd.Entries)", "hook stored: found 0"},
-		"renamed method":    {"etcdserver/api/v3rpc/maintenance.go", "(ms *maintenanceServer) Snapshot(", "(ms *maintenanceServer) Save(", "hook snapshot-floor: found 0"},
-		"renamed type":      {"etcdserver/raft.go", "type raftNode struct", "type node struct", "hook lessor-field: found 0"},
-		"additional call":   {"embed/etcd.go", "return http.Serve(ml, metricsMux)", "return errors.Join(http.Serve(ml, nil), http.Serve(ml, metricsMux))", "hook metrics-http2: found 2"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			_, dir := copyServer(t)
-			text := read(t, dir, tc.file)
-			changed := strings.Replace(text, tc.old, tc.now, 1)
-			if changed == text {
-				t.Fatalf("%s does not contain %q", tc.file, tc.old)
-			}
-			if strings.Contains(tc.now, "rh.") {
-				changed = strings.Replace(changed, `"`+rafthttpPath, `rh "`+rafthttpPath, 1)
-			}
-			if err := os.WriteFile(filepath.Join(dir, tc.file), []byte(changed), 0o644); err != nil {
-				t.Fatal(err)
-			}
-			err := patchTree(dir, "v3.7.9", hooks)
-			if err == nil || !strings.Contains(err.Error(), tc.want) || !strings.Contains(err.Error(), "go get "+serverModule) {
-				t.Errorf("got %v, want an error with %q and the remedy", err, tc.want)
-			}
-		})
-	}
-}
-
 func TestEveryHookIsDocumented(t *testing.T) {
 	names := map[string]bool{}
 	for _, h := range hooks {

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -48,17 +49,12 @@ func filledFile(t *testing.T, dir string) (*os.File, *Writer) {
 	w, err := NewWriter(f, 1<<30, mustNotFail(t))
 	check(t, err)
 	defer w.Stop()
-	deadline, tick := time.After(time.Minute), time.Tick(time.Millisecond)
-	for filled := int64(0); filled != 2*chunkBytes; {
-		select {
-		case <-deadline:
-			t.Fatalf("the zeros end at %d, want %d", filled, 2*chunkBytes)
-		case <-tick:
-		}
+
+	poll.Until(t, "the zeros reach the end of the file", func() bool {
 		w.mu.Lock()
-		filled = w.filled
-		w.mu.Unlock()
-	}
+		defer w.mu.Unlock()
+		return w.filled == 2*chunkBytes
+	})
 	return f, w
 }
 

@@ -51,9 +51,10 @@ func mustNotFail(t *testing.T) func(error) {
 	return func(err error) { t.Errorf("filling failed: %v", err) }
 }
 
+// write writes n bytes that are not zero, and returns them.
 func write(t *testing.T, w io.Writer, n int) []byte {
 	t.Helper()
-	p := bytes.Repeat([]byte{byte(1 + rand.N(255))}, n)
+	p := bytes.Repeat([]byte{byte(1 + n%255)}, n)
 	_, err := w.Write(p)
 	check(t, err)
 	return p
@@ -69,10 +70,11 @@ func holds(t *testing.T, f *os.File, data []byte, size int) bool {
 
 // appendsSurvive appends to a file that already holds data while the device of newDevice fills it.
 // It reports whether the file ends up as it would without filling.
-func appendsSurvive(t *testing.T, newDevice func(*os.File) (device, int64)) bool {
+func appendsSurvive(t *testing.T, seed uint64, newDevice func(*os.File) (device, int64)) bool {
 	const size = 2<<20 + 100
+	rng := rand.New(rand.NewPCG(seed, 0))
 	f := preallocated(t, t.TempDir(), size)
-	data := write(t, f, 1+rand.N(3*testBlock))
+	data := write(t, f, 1+rng.IntN(3*testBlock))
 	dev, blockBytes := newDevice(f)
 	defer dev.Close()
 	entered := make(chan struct{}, size/testBlock)
@@ -82,15 +84,16 @@ func appendsSurvive(t *testing.T, newDevice func(*os.File) (device, int64)) bool
 	}), blockBytes, size, mustNotFail(t))
 	<-entered // The first appends race with the first chunk.
 	for len(data) < size-4*testBlock {
-		data = append(data, write(t, w, []int{8, 300, testBlock, testBlock - len(data)%testBlock, rand.N(3 * testBlock)}[rand.N(5)])...)
+		sizes := []int{8, 300, testBlock, testBlock - len(data)%testBlock, rng.IntN(3 * testBlock)}
+		data = append(data, write(t, w, sizes[rng.IntN(len(sizes))])...)
 	}
 	w.Stop()
 	return holds(t, f, data, size)
 }
 
 func TestFileIsTheSameAsWithoutFilling(t *testing.T) {
-	for range 10 {
-		if !appendsSurvive(t, func(f *os.File) (device, int64) {
+	for seed := range uint64(10) {
+		if !appendsSurvive(t, seed, func(f *os.File) (device, int64) {
 			dev, blockBytes, err := openDevice(f)
 			if errors.Is(err, errors.ErrUnsupported) {
 				return buffered(f), testBlock
@@ -98,13 +101,13 @@ func TestFileIsTheSameAsWithoutFilling(t *testing.T) {
 			check(t, err)
 			return dev, blockBytes
 		}) {
-			t.Fatal("filling changed the file")
+			t.Fatalf("seed %d: filling changed the file", seed)
 		}
 	}
 }
 
 func TestZerosThatBeginOneBlockEarlyAreDetected(t *testing.T) {
-	if appendsSurvive(t, func(f *os.File) (device, int64) {
+	if appendsSurvive(t, 0, func(f *os.File) (device, int64) {
 		return funcDevice(func(off, n int64) error { return buffered(f)(off-testBlock, n) }), testBlock
 	}) {
 		t.Error("the check missed zeros that replaced data")

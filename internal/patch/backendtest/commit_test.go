@@ -3,11 +3,12 @@
 package backendtest
 
 import (
-	"runtime"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
+
+	"github.com/raftdv/dv/internal/poll"
 )
 
 func put(n int64, size int) func(backend.BatchTx) {
@@ -75,12 +76,8 @@ func TestBackgroundCommitEnlargesTheMemoryMap(t *testing.T) {
 					}
 				}
 			})
-			await(t, "the commit", func() {
-				for s.Size() < size {
-					runtime.Gosched()
-				}
-				s.Close()
-			})
+			poll.Until(t, "the commit has enlarged the file", func() bool { return s.Size() >= size })
+			await(t, "Close", func() { s.Close() })
 		})
 	}
 }
