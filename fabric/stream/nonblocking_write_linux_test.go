@@ -41,7 +41,10 @@ func TestRawWriterNeverBlocks(t *testing.T) {
 				t.Errorf("write made %v allocations, want 0", n)
 			}
 			far.Close()
-			poll.Until(t, "a broken connection is an error", func() bool { _, err := w.write(block[:1]); return err != nil })
+			poll.Until(t, "a broken connection is an error", func() bool {
+				_, err := w.write(block[:1])
+				return err != nil
+			})
 			near.Close()
 			if _, err := w.write(block[:1]); err == nil {
 				t.Error("write to a closed connection succeeded")

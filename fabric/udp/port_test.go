@@ -304,7 +304,8 @@ func TestKeyUpdatesSucceedUnderPacketLoss(t *testing.T) {
 		p.net.mu.Unlock()
 		const frames = 2000
 		for i := range frames {
-			sendWithCredit(t, p.a, frameTo(idB, fabric.LaneAppend, fmt.Sprintf("%04d%s", i, strings.Repeat("x", 1000)), 1))
+			body := fmt.Sprintf("%04d%s", i, strings.Repeat("x", 1000))
+			sendWithCredit(t, p.a, frameTo(idB, fabric.LaneAppend, body, 1))
 		}
 		p.hb.await(t, "all arrive", func() bool { return len(p.hb.bodies[fabric.LaneAppend]) == frames })
 		pe := p.a.peers.Load().byID[idB]
@@ -351,7 +352,8 @@ func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 		h.mu.Unlock()
 		send := func(id fabric.MemberID, n int) {
 			for i := range n {
-				sendWithCredit(t, ports[id], frameTo(1, fabric.LaneAppend, fmt.Sprintf("%d from %v", i, id), uint64(i+1)))
+				body := fmt.Sprintf("%d from %v", i, id)
+				sendWithCredit(t, ports[id], frameTo(1, fabric.LaneAppend, body, uint64(i+1)))
 			}
 		}
 		const n = 200
