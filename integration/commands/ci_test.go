@@ -1,7 +1,9 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
+	"go/build"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,7 +16,7 @@ import (
 var (
 	// shellSeparator matches the text that may precede a command in a script or workflow.
 	shellSeparator = regexp.MustCompile(`&&|\|\||\brun: `)
-	testFunction   = regexp.MustCompile(`(?m)^func (Test\w*)\(`)
+	testFunction   = regexp.MustCompile(`(?m)^func ((?:Test|Benchmark)\w*)\(`)
 	// runAlternatives splits a -run pattern of the form prefix(a|b)suffix.
 	runAlternatives = regexp.MustCompile(`^([^()]*)\(([^()]*)\)([^()]*)$`)
 )
@@ -53,28 +55,65 @@ func checkRunByCI(words string) error {
 	return nil
 }
 
-// variable returns the value of the make variable name in c, or "" if c does not set it.
+// variable returns the value of the make variable or flag name in c, or "" if c does not set it.
 func (c command) variable(name string) string {
-	for _, w := range c {
+	for i, w := range c {
 		if value, ok := strings.CutPrefix(w, name+"="); ok {
 			return value
+		}
+		if w == name && i+1 < len(c) {
+			return c[i+1]
 		}
 	}
 	return ""
 }
 
-// checkSelectsTests verifies that the directory in PKG exists, and that each alternative in RUN
-// matches a test in it. go test succeeds silently when a renamed test no longer matches.
+// targetTags holds the build tags that each make target for tests uses.
+var targetTags = map[string][]string{
+	"test":            {"patched"},
+	"test-e2e":        {"patched", "e2e"},
+	"test-long":       {"patched", "e2e", "long"},
+	"test-kubernetes": {"patched", "e2e", "long"},
+	"package-test":    {"patched", "e2e", "long"},
+	"test-rdma":       {"verbs"},
+}
+
+// A selection describes the tests or benchmarks that a command runs.
+type selection struct {
+	pkg  string // pattern relative to the repository's root; the first if the command has several
+	run  string // regular expression for their names
+	tags []string
+}
+
+// selection returns what c selects. The fields pkg and run are empty if c does not select tests.
+func (c command) selection() selection {
+	if !c.contains([]string{"go", "test"}) {
+		return selection{pkg: c.variable("PKG"), run: c.variable("RUN"), tags: targetTags[c[1]]}
+	}
+
+	s := selection{
+		run:  cmp.Or(c.variable("-bench"), c.variable("-run")),
+		tags: strings.Split(c.variable("-tags"), ","),
+	}
+	if i := slices.IndexFunc(c, func(w string) bool { return strings.HasPrefix(w, "./") }); i >= 0 {
+		s.pkg = filepath.Join(c.variable("-C"), c[i])
+	}
+	return s
+}
+
+// checkSelectsTests verifies that the package that c selects exists, and that each alternative in its
+// pattern matches a test there. go test succeeds silently when a test has been renamed, or has moved
+// to a file with another build tag.
 func checkSelectsTests(c command) error {
-	pkg, run := c.variable("PKG"), c.variable("RUN")
-	if pkg == "" && run == "" {
+	s := c.selection()
+	if s.pkg == "" && s.run == "" {
 		return nil
 	}
-	tests, err := testNames(filepath.Join(root, strings.TrimSuffix(pkg, "...")))
+	tests, err := testNames(filepath.Join(root, strings.TrimSuffix(s.pkg, "...")), s.tags)
 	if err != nil {
 		return fmt.Errorf("%s: %w", c, err)
 	}
-	run, _, _ = strings.Cut(run, "/")
+	run, _, _ := strings.Cut(s.run, "/")
 	prefix, suffix := "", ""
 	if m := runAlternatives.FindStringSubmatch(run); m != nil {
 		prefix, run, suffix = m[1], m[2], m[3]
@@ -91,8 +130,12 @@ func checkSelectsTests(c command) error {
 	return nil
 }
 
-// testNames returns the names of the test functions in dir and its subdirectories.
-func testNames(dir string) (names []string, err error) {
+// testNames returns the names of the tests and benchmarks in dir and its subdirectories that are
+// compiled with the given build tags.
+func testNames(dir string, tags []string) (names []string, err error) {
+	target := build.Default
+	target.BuildTags = tags
+
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && path != dir && strings.HasPrefix(d.Name(), ".") {
 			return fs.SkipDir
@@ -100,6 +143,10 @@ func testNames(dir string) (names []string, err error) {
 		if err != nil || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}
+		if compiled, err := target.MatchFile(filepath.Split(path)); !compiled {
+			return err
+		}
+
 		text, err := os.ReadFile(path)
 		for _, m := range testFunction.FindAllSubmatch(text, -1) {
 			names = append(names, string(m[1]))
@@ -127,6 +174,8 @@ func TestStaleTestSelectionInCommandIsDetected(t *testing.T) {
 		"make test-long RUN=TestMissing$":                                  "no test matches TestMissing$",
 		"make test PKG=./integration/commands RUN=^Test(Stale.*|Missing)$": "no test matches ^TestMissing$",
 		"make test PKG=./internal/version RUN=TestStaleTestSelection":      "no test matches",
+		"make test PKG=./integration/etcddv RUN=TestHooksHaveNoDataRace":   "no test matches",
+		"go test -C integration ./etcddv -run TestHooksHaveNoDataRace":     "no test matches",
 	} {
 		if err := checkSelectsTests(parse(line)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("checkSelectsTests(%q) = %v, want an error with %q", line, err, want)

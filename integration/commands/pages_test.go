@@ -52,7 +52,7 @@ func checkCovered(c command) error {
 		return fmt.Errorf("no test runs %s: add an entry to sizes_test.go", c)
 	}
 	if s.by == "" {
-		return nil
+		return checkSelectsTests(c)
 	}
 	return errors.Join(checkRunByCI(s.by), checkSelectsTests(c))
 }

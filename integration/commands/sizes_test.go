@@ -63,7 +63,6 @@ var sizes = []size{
 	{of: "go run ./internal/patch"},
 	{of: "go run -C integration ./grafana", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "make test"},
-	{of: "go test -run LowerBound", by: "make test"},
 	{of: "go test ./ordered -run TestDeliveryTakesOneNetworkDelayIfIdleMembersPromiseNotToSend", by: "make test"},
 	{of: "go test ./ordered -run TestPromiseNotToSendShortensPauseWhenIdleMemberFails", by: "make test"},
 	{of: "go test -kills", add: "-kills=10"},

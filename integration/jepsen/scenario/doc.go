@@ -15,7 +15,7 @@
 //
 // The files named *_long_test.go need the build tag "long":
 //
-//	go test -tags long -v -timeout 30m ./jepsen/scenario
+//	make test-long PKG=./integration/jepsen/scenario
 //
 // The flag -from names an older etcd-dv for the rolling swap. The flags -rounds and -results repeat
 // the test of rollbacks under load and make it resumable.
