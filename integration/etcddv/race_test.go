@@ -60,6 +60,7 @@ func runUnderRaceDetector(t *testing.T, p cluster.Program, cfg cluster.Config, f
 	reports := t.TempDir()
 	defer readReports(t, reports, found)
 
+	binary(t, cluster.Tool) // The build would otherwise compete with the members for the CPUs.
 	cfg.Binary = binary(t, p)
 	cfg.Env = map[string]string{"GORACE": "atexit_sleep_ms=0 log_path=" + filepath.Join(reports, "race")}
 	cfg.Args = append(cfg.Args, fmt.Sprint("--snapshot-count=", snapshotCount), "--snapshot-catchup-entries=5")

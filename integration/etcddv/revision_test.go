@@ -20,9 +20,6 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// indexTimeout bounds the wait for a member to record a revision.
-const indexTimeout = time.Minute
-
 // An indexedCluster is a cluster on which a test runs raftdv revision.
 type indexedCluster struct {
 	*cluster.Cluster
@@ -34,6 +31,7 @@ func startIndexed(t *testing.T, cfg cluster.Config) *indexedCluster {
 	t.Parallel()
 	c := &indexedCluster{t: t}
 	var err error
+	binary(t, cluster.Tool) // The build must not count toward the timeout of a later wait.
 	cfg.Binary = binary(t, cluster.EtcdDV)
 	c.Cluster, err = cluster.New(t.Context(), cfg)
 	c.check(err)

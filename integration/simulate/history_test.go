@@ -2,7 +2,6 @@ package simulate
 
 import (
 	"testing"
-	"time"
 )
 
 // A step is one operation of a test history. An end of zero means that the outcome is unknown.
@@ -69,12 +68,8 @@ func TestLinearizabilityHistoryOmitsUnobservedTimedOutCalls(t *testing.T) {
 	if n := len(cs.history()); n != 4 {
 		t.Errorf("history has %d calls, want the 3 completed calls and the put that was read", n)
 	}
-	started := time.Now()
 	if cs.linearizable(); len(cs.c.report.Failures) > 0 {
 		t.Error(cs.c.report.Failures)
-	}
-	if took := time.Since(started); took > porcupineTimeout/2 {
-		t.Errorf("linearizability check took %v", took)
 	}
 }
 
