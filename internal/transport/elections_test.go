@@ -58,7 +58,7 @@ func startRafts(t *testing.T, n int, mode ElectionMode, stock ...int) []*raftNod
 }
 
 // startRaftsWith is like startRafts, but calls tweak to adjust each member's options.
-func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(i int, o *nodeOptions), stock ...int) []*raftNode {
+func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(int, *nodeOptions), stock ...int) []*raftNode {
 	t.Helper()
 	var rafts []*raftNode
 	var peers []raft.Peer

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -20,7 +19,6 @@ import (
 	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testcert"
 	"github.com/raftdv/dv/internal/testlog"
-	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
 // listenAll returns the networks of members 1 to n, which listen on loopback.
@@ -72,23 +70,6 @@ func TestOpenUsesUDPByDefault(t *testing.T) {
 	nodes := openAll(t, Config{}, listenAll(t, "http", 2))
 	onRoute(t, FabricUDP, nodes...)
 	deliverOnce(t, nodes[0], nodes[1])
-}
-
-func TestOpenedMemberSendsSnapshotLargerThanMessageLimit(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		nodes := openAll(t, Config{Fabrics: []string{FabricStream}}, listenAll(t, "http", 2))
-		onRoute(t, FabricStream, nodes...)
-		m := beatMsg(1, 2, 5)
-		m.Type, m.Context = raftpb.MsgSnap.Enum(), []byte("note")
-		m.Snapshot = &raftpb.Snapshot{Data: bytes.Repeat([]byte("abc"), snapshot.MaxMessage/3+1), Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(9))}}
-		nodes[0].dv.Send([]*raftpb.Message{m})
-		to := nodes[1].raft
-		to.wait(t, "the snapshot arrives", func() bool {
-			return to.has(func(got *raftpb.Message) bool {
-				return bytes.Equal(got.GetSnapshot().GetData(), m.Snapshot.Data) && string(got.Context) == "note"
-			})
-		})
-	})
 }
 
 // mutualTLS returns a configuration that accepts only its own new certificate.

@@ -424,6 +424,12 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 		relayed := func() bool {
 			return a.dv.peer(b.id).routeName() == FabricRelay || b.dv.peer(a.id).routeName() == FabricRelay
 		}
+
+		// If a member dials before its peer has added it, the two may use a relay at first.
+		time.Sleep(2 * dialInterval)
+		poll.Until(t, "the members use their direct link", func() bool {
+			return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) && !relayed()
+		})
 		if poll.Within(2*(reach.StartupRelayDelay+settleTime), relayed) {
 			t.Fatal("a member uses a relay although no link is cut")
 		}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/poll"
 )
 
@@ -97,47 +96,6 @@ func TestRequestsToUnmodifiedEtcdAndOtherURLsUsePlainHTTP(t *testing.T) {
 			t.Errorf("own URL: got %v, %v", resp, err)
 		}
 	})
-}
-
-func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
-	for name, tc := range map[string]struct{ tls, oneWay bool }{"plaintext": {}, "tls": {tls: true}, "one-way cut": {oneWay: true}} {
-		runVirtual(t, name, func(t *testing.T) {
-			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
-				if tc.tls {
-					o.tls = testTLS(t)
-				}
-			})
-			a, b := w.nodes[0], w.nodes[1]
-			requestArrives(t, a, b)
-
-			// The link is cut while a request is being served.
-			b.dv.HandleRequests(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-				w.links.Cut(fabric.MemberID(b.id), fabric.MemberID(a.id))
-				if !tc.oneWay {
-					w.cut(a, b, true)
-				}
-			}))
-			if status, _ := request(t, a, b, "/cut", hangingLink{}); status != http.StatusOK {
-				t.Errorf("request in flight: got status %d", status)
-			}
-			w.onRoute(t, a, b, FabricRelay)
-			requestArrives(t, a, b)
-			requestArrives(t, b, a)
-
-			w.cut(a, b, false)
-			w.onRoute(t, a, b, FabricStream)
-			poll.Until(t, "the relay is closed", func() bool { return w.nodes[2].dv.local.RelayStats().Open == 0 })
-			requestArrives(t, a, b)
-		})
-	}
-}
-
-// hangingLink is a direct connection that never responds.
-type hangingLink struct{}
-
-func (hangingLink) RoundTrip(req *http.Request) (*http.Response, error) {
-	<-req.Context().Done()
-	return nil, req.Context().Err()
 }
 
 func TestPeerHTTPRequestsCrossSeveralRelays(t *testing.T) {

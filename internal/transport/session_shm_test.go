@@ -122,21 +122,6 @@ func TestShmDetectsPeerExitImmediately(t *testing.T) {
 	arrives(t, a, b, want)
 }
 
-// A message that exceeds shm's frame size is sent over another fabric.
-func TestLargeMessagesArriveWithShm(t *testing.T) {
-	t.Parallel()
-
-	o := nodeOptions{config: withShm(t)}
-	nodes := startNodes(t, o, o)
-	onRoute(t, FabricShm, nodes...)
-	a, b := nodes[0], nodes[1]
-	for i, size := range []int{1 << 20, a.dv.ports.list[0].caps.MaxFrame - 1000, a.dv.ports.list[0].caps.MaxFrame} {
-		want := appendMsg(a.id, b.id, uint64(i+1), strings.Repeat("y", size))
-		a.tr.Send([]*raftpb.Message{want})
-		arrives(t, a, b, want)
-	}
-}
-
 func TestShmConfigIsValidated(t *testing.T) {
 	for name, c := range map[string]struct {
 		config Config

@@ -102,7 +102,8 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 // while the receiver is still waiting for the rest of the old one.
 func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, DisableRelays: true}}
+		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true}}
+		o.config.SnapshotWindow = minSnapshotWindow
 		nodes := startNodes(t, o, o)
 		onRoute(t, FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]

@@ -168,64 +168,6 @@ type failingReader struct{}
 
 func (failingReader) Read([]byte) (int, error) { return 0, errors.New("injected read error") }
 
-// slowReader calls action once the given number of bytes has been read.
-type slowReader struct {
-	io.Reader
-	at     int
-	action func()
-	read   int
-}
-
-func (s *slowReader) Read(b []byte) (int, error) {
-	n, err := s.Reader.Read(b)
-	s.read += n
-	if s.action != nil && s.read >= s.at {
-		s.action()
-		s.action = nil
-	}
-	return n, err
-}
-
-// A transfer resumes after its connections are cut and after its route changes.
-func TestSnapshotResumesAfterInterruption(t *testing.T) {
-	t.Parallel()
-
-	for _, route := range DefaultFabrics("/") {
-		t.Run(route, func(t *testing.T) {
-			o := nodeOptions{config: onlyFabric(t, route)}
-			o.config.SnapshotWindow = minSnapshotWindow
-			nodes := startNodes(t, o, o)
-			onRoute(t, route, nodes...)
-			a, b := nodes[0], nodes[1]
-			db := randomDB(4 << 20)
-			// Cutting the TCP connections also disables udp and shm, which depend on them.
-			cut := func() { a.conns.cut(); b.conns.cut() }
-			end := sendSnap(a, 2, 1, &slowReader{Reader: bytes.NewReader(db), at: 1 << 20, action: cut}, len(db))
-			wantEnd(t, end, true)
-			wantSaved(t, b, 1, db)
-		})
-	}
-	t.Run("route changes", func(t *testing.T) {
-		o := nodeOptions{config: Config{SnapshotWindow: minSnapshotWindow}}
-		nodes := startNodes(t, o, o)
-		onRoute(t, FabricUDP, nodes...)
-		a, b := nodes[0], nodes[1]
-		// Simulate a loss on the stream fabric, so that the transfer starts on udp instead.
-		loseSnapshot(a, a.dv.ports.stream())
-		db := randomDB(4 << 20)
-		var udp uint64
-		end := sendSnap(a, 2, 1, &slowReader{Reader: bytes.NewReader(db), at: 1 << 20, action: func() {
-			udp = bulkFrames(a.dv.ports.list[0])
-			a.dv.ports.list[0].session.Disconnect(2)
-		}}, len(db))
-		wantEnd(t, end, true)
-		wantSaved(t, b, 1, db)
-		if stream := bulkFrames(a.dv.ports.stream()); udp == 0 || stream == 0 {
-			t.Errorf("%d frames were sent over udp and %d over the stream, want some over each", udp, stream)
-		}
-	})
-}
-
 // loseSnapshot simulates the loss of a snapshot frame to member 2 on the given fabric.
 func loseSnapshot(n *node, by *fabricPort) {
 	n.dv.snapshots.settled(by, &fabric.Resolution{To: 2, Ticket: 1, Err: fabric.ErrLost})

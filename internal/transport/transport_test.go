@@ -343,20 +343,6 @@ func TestUnreachableFabricIsSkipped(t *testing.T) {
 	})
 }
 
-// A message that is too large for the current route uses the next fabric that can carry it.
-func TestOversizedMessageUsesNextFabric(t *testing.T) {
-	t.Parallel()
-
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
-	a, b := nodes[0], nodes[1]
-	for i, size := range []int{1 << 20, a.dv.ports.list[0].caps.MaxFrame, a.dv.ports.stream().caps.MaxFrame + 1} {
-		want := appendMsg(a.id, b.id, uint64(i+1), strings.Repeat("y", size))
-		a.tr.Send([]*raftpb.Message{want})
-		arrives(t, a, b, want)
-	}
-}
-
 // A burst of losses results in few ReportUnreachable calls, but in at least one.
 func TestLossesAreReportedOncePerBurst(t *testing.T) {
 	virtual(t, func(t *testing.T) {

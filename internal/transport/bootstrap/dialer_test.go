@@ -44,3 +44,19 @@ func TestOnlyRefusalOfCustomDialShowsExit(t *testing.T) {
 		}
 	}
 }
+
+// The errors of a socket need no translation.
+func TestSocketOfCustomDialIsNotWrapped(t *testing.T) {
+	socket := new(net.TCPConn)
+	cfg := Config{Dial: func(context.Context, string) (net.Conn, error) { return socket, nil }}
+	if conn, err := cfg.customDial(t.Context(), "tcp", "peer:1"); conn != socket || err != nil {
+		t.Errorf("customDial() = %T, %v, want the socket itself", conn, err)
+	}
+}
+
+func TestUnknownErrorOfCustomConnectionCountsAsReset(t *testing.T) {
+	cause := errors.New("the tunnel broke")
+	if err := asReset(cause); !errors.Is(err, syscall.ECONNRESET) || !errors.Is(err, cause) {
+		t.Errorf("asReset() = %v, want an error that matches both ECONNRESET and its cause", err)
+	}
+}
