@@ -64,7 +64,7 @@ func withTestDefaults(c Config) Config {
 		// A busy machine must not look like a failure of the peer.
 		orDuration(&c.ControlTimeout, poll.Timeout)
 		orDuration(&c.AckTimeout, poll.Timeout/4)
-		orDuration(&c.SnapshotStallTimeout, poll.Timeout)
+		orDuration(&c.SnapshotStallTimeout, poll.Timeout/4) // A lost response costs an eighth of this.
 		return c
 	}
 
