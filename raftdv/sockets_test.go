@@ -6,18 +6,16 @@ import (
 	"net"
 	"testing"
 	"time"
-
-	"github.com/raftdv/dv/internal/poll"
 )
 
-// The members use the default dialer and fabrics. Their election timeout is longer than the test
-// waits, so only the detection of the exit can explain the failover.
+// The members use the default dialer and fabrics. Their election timeout is long, so that a busy
+// machine causes no election.
 func TestClusterFailsOverAndSendsSnapshotOnSockets(t *testing.T) {
 	const tick = 100 * time.Millisecond
 	secure := overTLS(mutualTLS())
 
 	c := newCluster(t, Config{Audit: true, TickInterval: tick})
-	c.electionTick = int(2 * poll.Timeout / tick)
+	c.electionTick = int(20 * time.Second / tick)
 	c.listen = func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
 	c.connect = func(m *testMember, n *Network) {
 		secure(m, n)

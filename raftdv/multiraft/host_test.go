@@ -62,14 +62,14 @@ func checkFailoverAfterExit(t *testing.T, c map[uint64]*member, route string) {
 		}
 	}
 
-	// Adding a peer sends it a heartbeat. A heartbeat may be lost, and the next regular one is far off.
-	poll.Until(t, "the hosts hear each other", func() bool {
-		resetPeers(t, c)
-		return poll.Within(time.Second, func() bool { return asleep(c) })
-	})
+	resetPeers(t, c) // Adding a peer sends it a heartbeat.
+	awaitSleep(t, c)
 
 	addEverywhere(c, 1)
 	c[3].lead(0)
+
+	// A frame that arrives after the report of the exit would revoke that report.
+	awaitSleep(t, c)
 	c[3].stop()
 	c[1].proposeAll(1, "a")
 	c[2].awaitAll(1, "a")
