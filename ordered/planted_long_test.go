@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 )
 
