@@ -54,7 +54,6 @@ func SkipOrFail(tb testing.TB, reason string, all ...Requirement) {
 	}
 }
 
-
 // missing returns the names of the requirements that are not met, and a description that includes
 // their probes' errors.
 func missing(all []Requirement) (gone []string, why string) {
