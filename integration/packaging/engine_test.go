@@ -135,6 +135,10 @@ func (e *Engine) GoBase(ctx context.Context, debian bool) (volumes []string, err
 	if err != nil {
 		return nil, err
 	}
+	if err := copyTrustedAuthorities(rootfs); err != nil {
+		return nil, err
+	}
+
 	const text = "FROM scratch\nCOPY . /\nENV PATH=/go/root/bin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/go GOROOT=/go/root GOTOOLCHAIN=local GOMODCACHE=/go/mod GOCACHE=/go/build\n"
 	file := e.path("base.Dockerfile")
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
@@ -158,6 +162,12 @@ func layOutBase(rootfs string) error {
 			return err
 		}
 	}
+	return nil
+}
+
+// copyTrustedAuthorities lets a build in rootfs trust the same certificate authorities as this
+// machine, whose module proxy may have a private one.
+func copyTrustedAuthorities(rootfs string) error {
 	const certificates = "etc/ssl/certs/ca-certificates.crt"
 	text, err := os.ReadFile("/" + certificates)
 	if err != nil {
