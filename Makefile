@@ -92,7 +92,9 @@ check: ## Run the linters and check generated code and repository rules
 	go test -count=1 ./internal/archtest
 	for module in $(MODULES); do (cd $$module && go mod tidy -diff && $(LINT) run); done
 	$(PATCH)
-	lint=$$($(LINT_PATH)) && GOFLAGS="$$(go env GOFLAGS) $(MODFILE)" $$lint run --build-tags patched $(PATCHED)
+	@# The linter does not support -modfile, so a workspace links the patched server.
+	{ sed -n '/^go /p; s|=> ./.build/|=> ./|p' .build/go.mod; echo 'use ..'; } >.build/lint.work
+	lint=$$($(LINT_PATH)) && GOWORK=$(CURDIR)/.build/lint.work $$lint run --build-tags patched $(PATCHED)
 	go vet -tags byzantine ./raftdv/etcdhook ./internal/transport/auditor
 	for os in $(CROSS); do GOOS=$$os go vet $(PORTABLE); done
 	go generate ./...

@@ -24,10 +24,12 @@ jobs:
           - name: long tests
             packages: prometheus chromium
             run: make test-long
+          - name: long tests with the race detector
+            run: make test-long PKG=./internal/transport TESTFLAGS=-race && make test-long PKG=./integration/failover TESTFLAGS=-race
           - name: view exploration
             run: make test-long PKG=./barrier TESTFLAGS='-deep -states=1500000 -worlds=2000'
           - name: ordered delivery
-            run: make test-long PKG=./ordered TESTFLAGS='-storms=180 -seeds=1000'
+            run: make test-long PKG=./ordered RUN=MoreSeeds TESTFLAGS='-storms=180 -seeds=1000'
           - name: elections
             run: make test-long PKG=./internal/election RUN=TestBatchOfElections TESTFLAGS=-elections=6000
           - name: invariants

@@ -109,28 +109,34 @@ func TestSleepingReceiverMissesNoWakeups(t *testing.T) {
 	defer b.release()
 	var other ringer
 	other.attach(b.mem, b.event)
-	const rounds = 20000
-	turn, lost := make(chan struct{}), 0
-	go func() {
-		for range rounds {
-			<-turn
+
+	// A sleeper that misses a wakeup sleeps until this deadline, instead of for at most maxSleep.
+	b.deadline = time.Now().Add(time.Hour)
+	if err := b.file.SetReadDeadline(b.deadline); err != nil {
+		t.Fatal(err)
+	}
+
+	turn := make(chan struct{})
+	var waker sync.WaitGroup
+	defer waker.Wait()
+	defer close(turn)
+	waker.Go(func() {
+		for range turn {
 			other.Wake()
 		}
-	}()
-	for range rounds {
+	})
+
+	const rounds = 20000
+	for round := range rounds {
+		rescue := time.AfterFunc(poll.Timeout, b.event.set)
 		seen := b.Wakeups()
 		turn <- struct{}{}
-		start := time.Now()
 		for b.Wakeups() == seen {
 			b.Sleep(seen)
-			if b.Wakeups() != seen && time.Since(start) >= maxSleep {
-				lost++
-			}
 		}
-	}
-	t.Logf("%d of %d sleeps ran until the timeout", lost, rounds)
-	if lost == rounds {
-		t.Error("ringing the doorbell never woke the sleeper")
+		if !rescue.Stop() {
+			t.Fatalf("the sleeper missed the wakeup of round %d", round)
+		}
 	}
 }
 

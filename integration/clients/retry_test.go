@@ -147,8 +147,13 @@ func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 
 	// The duration of a write does not show whether raft dropped it, so the test asks the members. A
 	// write misses the transfer only if this process stalls for an election timeout.
+	const maxTransfers = 5
 	written := 0
 	for !c.retried(leader, "dropped") || !c.retried(followers[0], "dropped") {
+		if written == 2*maxTransfers {
+			t.Fatalf("not both members report a retry with the reason dropped after %d transfers", maxTransfers)
+		}
+
 		const started = "transfer leadership to"
 		before := c.countInLog(leader, started)
 		// MoveLeader blocks until it is canceled, because the transfer cannot complete.

@@ -26,10 +26,9 @@ import (
 )
 
 const (
-	// snapshotCount is the number of entries after which a member takes a snapshot.
+	// snapshotCount is the number of entries after which a member takes a snapshot and compacts
+	// its log.
 	snapshotCount = 20
-	// compactionWrites is enough writes for etcd to compact its log, which it does every 100 entries.
-	compactionWrites = 120
 	// loadInterval is the pause between two bursts of one kind of request.
 	loadInterval = 250 * time.Millisecond
 	// shortTTL lets a lease expire during a test, and longTTL does not. Both are in seconds.
@@ -38,12 +37,13 @@ const (
 )
 
 // The race detector sees only code that runs, and only accesses that nothing happens to order. The
-// test therefore sends every kind of request that passes a hook, concurrently and to every member,
+// test therefore sends many kinds of requests, concurrently and to every member,
 // while the cluster goes through the events that the hooks handle.
 func TestHooksHaveNoDataRace(t *testing.T) {
 	for name, cfg := range map[string]cluster.Config{
-		"default":  {TLS: true},
-		"pipeline": {Args: []string{"--dv-pipeline=on"}},
+		"default":       {TLS: true},
+		"pipeline":      {Args: []string{"--dv-pipeline=on"}},
+		"other options": {Args: []string{"--dv-early-commit=on", "--dv-rollback=recover"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runUnderRaceDetector(t, cluster.EtcdDVRace, cfg, func(report string) {
@@ -64,6 +64,9 @@ func runUnderRaceDetector(t *testing.T, p cluster.Program, cfg cluster.Config, f
 	cfg.Binary = binary(t, p)
 	cfg.Env = map[string]string{"GORACE": "atexit_sleep_ms=0 log_path=" + filepath.Join(reports, "race")}
 	cfg.Args = append(cfg.Args, fmt.Sprint("--snapshot-count=", snapshotCount), "--snapshot-catchup-entries=5")
+	cfg.Args = append(cfg.Args, "--listen-metrics-urls=http://127.0.0.1:0")
+	cfg.StopTimeout = poll.Timeout
+
 	c := startCluster(t, cfg)
 	defer c.Close()
 	defer c.requireNoCrash()
@@ -74,10 +77,14 @@ func runUnderRaceDetector(t *testing.T, p cluster.Program, cfg cluster.Config, f
 	defer stopLoad()
 
 	c.expireLeases()
+	c.addAndRemoveLearner()
+	if cfg.TLS {
+		// This must follow the promotion, with which etcd does not forward a certificate's identity.
+		c.enableAuth()
+	}
 	c.pauseLeader()
 	c.killLeaderAndSendSnapshot()
 	c.maintain()
-	c.addAndRemoveLearner()
 	c.restartLeader()
 
 	stopLoad()
@@ -116,6 +123,21 @@ func (c *testCluster) log(m *cluster.Member) string {
 	text, err := os.ReadFile(m.LogPath())
 	c.check(err)
 	return string(text)
+}
+
+// enableAuth enables authentication. The clients become root by the common name of their certificate.
+func (c *testCluster) enableAuth() {
+	cli := c.client()
+	for _, user := range []string{"root", "localhost"} {
+		c.repeat(user+" has the root role", func(ctx context.Context) error {
+			_, addErr := cli.UserAddWithOptions(ctx, user, "", &clientv3.UserAddOptions{NoPassword: true})
+			if _, err := cli.UserGrantRole(ctx, user, "root"); err != nil {
+				return errors.Join(addErr, err)
+			}
+			return nil
+		})
+	}
+	c.repeat("authentication is enabled", func(ctx context.Context) error { return errorOf(cli.AuthEnable(ctx)) })
 }
 
 // startLoad sends requests to every member until stop is called. It returns when each kind of request
@@ -160,6 +182,9 @@ func (c *testCluster) requests(m *cluster.Member, lease clientv3.LeaseID) map[st
 		},
 		"a read": func(ctx context.Context) error {
 			return errorOf(cli.Get(clientv3.WithRequireLeader(ctx), "any"))
+		},
+		"a read-only transaction": func(ctx context.Context) error {
+			return errorOf(cli.Txn(ctx).Then(clientv3.OpGet("any")).Commit())
 		},
 		"a watch": func(ctx context.Context) error {
 			response := <-cli.Watch(ctx, c.ledger.Prefix(), clientv3.WithPrefix(), clientv3.WithCreatedNotify())
@@ -228,7 +253,16 @@ func (c *testCluster) killLeaderAndSendSnapshot() {
 	leader, followers := c.roles()
 	leader.Kill()
 	before := strings.Count(c.log(leader), applied)
-	c.write(compactionWrites, followers[0])
+
+	// etcd does not compact its log for 30 seconds after it has sent a snapshot.
+	skipped := func() int {
+		return strings.Count(c.log(followers[0])+c.log(followers[1]), "skip compaction")
+	}
+	poll.Until(c.t, "the survivors have compacted their logs", func() bool {
+		earlier := skipped()
+		c.write(2*snapshotCount, followers...)
+		return skipped() == earlier
+	})
 
 	c.check(leader.Restart(c.t.Context()))
 	poll.Until(c.t, leader.Name+" has applied a snapshot", func() bool {
@@ -263,13 +297,22 @@ func (c *testCluster) maintain() {
 		}
 	}
 
-	status := []string{"status"}
+	c.runTool("status")
+	c.runTool("revision", "--at="+time.Now().Format(time.RFC3339Nano))
+}
+
+// runTool runs a raftdv command against the cluster.
+func (c *testCluster) runTool(args ...string) {
 	for name, value := range c.Flags() {
-		status = append(status, "--"+name+"="+value)
+		args = append(args, "--"+name+"="+value)
 	}
 	tool := binary(c.t, cluster.Tool)
-	c.repeat("raftdv status succeeds", func(ctx context.Context) error {
-		return exec.CommandContext(ctx, tool, status...).Run()
+
+	c.repeat("raftdv "+args[0]+" succeeds", func(ctx context.Context) error {
+		if out, err := exec.CommandContext(ctx, tool, args...).CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
 	})
 }
 
@@ -344,6 +387,10 @@ func (c *testCluster) restartLeader() {
 	c.write(1, leader)
 
 	leader.Stop()
+	if !strings.Contains(c.log(leader), `"closed etcd server"`) {
+		c.t.Errorf("%s did not complete its shutdown:\n%s", leader.Name, leader.LogTail())
+	}
+
 	c.check(leader.Restart(c.t.Context()))
 	c.write(1, c.Members()...)
 }

@@ -63,7 +63,7 @@ func (bug plantedBug) search(t *testing.T) uint64 {
 
 // searchInEditedBuild runs search in a test binary whose core has the bug.
 func (bug plantedBug) searchInEditedBuild(t *testing.T) (seed uint64) {
-	out := plant.GoTest(t, bug.edits, "-tags=long", "-timeout=0", "-run=^"+t.Name()+"$", "-edited")
+	out := plant.GoTest(t, bug.edits, "-tags=e2e,long", "-timeout=0", "-run=^"+t.Name()+"$", "-edited")
 
 	_, rest, _ := strings.Cut(out, detectedPrefix)
 	if _, err := fmt.Sscan(rest, &seed); err != nil {
