@@ -90,7 +90,8 @@ func checkCleanedUp(t *testing.T, dir string) {
 func TestRunMeasuresFailoverAfterKill(t *testing.T) { runFault(t, programs(t), Kill, false) }
 
 func runFault(t *testing.T, p Programs, fault string, together bool) {
-	p.Dir, p.Progress = t.TempDir(), t.Logf
+	p.Dir = testenv.ShortTempDir(t)
+	p.Progress = t.Logf
 	cfg := DefaultConfig()
 	cfg.Programs, cfg.Faults, cfg.Members, cfg.Trials, cfg.Together = p, []string{fault}, []int{3}, 2, together
 	cfg.Deadline = shortDeadline
