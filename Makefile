@@ -32,7 +32,7 @@ LICENSES  := go tool -modfile=$(CURDIR)/internal/tools/licenses/go.mod go-licens
 ##@ Build and run
 
 help: ## Print this list
-	@awk -F ':.*## ' '/^##@/ {print substr($$0, 5)} /^[a-z-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' Makefile
+	@awk -F ':.*## ' '/^##@/ {print substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' Makefile
 
 # Without libibverbs-dev, the RDMA test runner provides the headers from Debian's packages.
 VERBS_CFLAGS = $(if $(wildcard /usr/include/infiniband/verbs.h),,$$(go run -C integration ./vm/run -cflags))

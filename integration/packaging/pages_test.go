@@ -14,8 +14,8 @@ var (
 	linkTo     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	ourFlag    = regexp.MustCompile(`--(dv-[a-z-]*[a-z])`)
 	ourVar     = regexp.MustCompile(`\bETCD_DV_[A-Z_]*[A-Z]`)
-	makeTarget = regexp.MustCompile("(?m)(?:`| {4})(?:sudo )?(?:[A-Z_0-9]+=\\S+ )?make ([a-z][a-z-]*)")
-	target     = regexp.MustCompile(`(?m)^([a-z-]+):`)
+	makeTarget = regexp.MustCompile("(?m)(?:`| {4})(?:sudo )?(?:[A-Z_0-9]+=\\S+ )?make ([a-z][a-z0-9-]*)")
+	target     = regexp.MustCompile(`(?m)^([a-z0-9-]+):`)
 )
 
 // CheckPage reports the stale references in a documentation page: broken links, and transport
