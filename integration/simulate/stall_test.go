@@ -35,6 +35,30 @@ func newStallRun(t *testing.T, cfg Config) *stallRun {
 	return &stallRun{c, t, append([]*member{l}, followers...), l.node.rn.BasicStatus().GetTerm()}
 }
 
+// newDetectionRun starts a cluster under load whose members have the timers of etcd-dv.
+func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
+	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Relays: true}
+	cfg.hooks.member = func(c *engine.Config) {
+		c.WarmUp = 3 * time.Second
+		c.Elections.SuspectAfter, c.Elections.IdleBeat = engine.SuspectAfter, 10*engine.SuspectAfter/3
+		c.Links.Heartbeat, c.Links.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
+	}
+	c := clusterOf(t, cfg)
+	c.clients.start()
+	c.net.Advance(4*time.Second + time.Duration(seed)*13*time.Millisecond)
+	r := &stallRun{cluster: c, t: t}
+	r.findLeader()
+	return r
+}
+
+// findLeader moves the current leader to the front of r.ordered and records its term, from which
+// newTerms counts.
+func (r *stallRun) findLeader() {
+	l := r.mustLead(r.t)
+	r.ordered = append([]*member{l}, slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return m == l })...)
+	r.term = l.node.rn.BasicStatus().GetTerm()
+}
+
 // freeze blocks the disk of the i-th member during the given interval, which is relative to the
 // current time.
 func (r *stallRun) freeze(i int, from, until time.Duration) {

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package simulate
 
 import (
@@ -8,35 +10,10 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/engine"
 )
 
 // fastFailover is how soon a lost leader must be replaced, whatever happened before.
 const fastFailover = 250 * time.Millisecond
-
-// newDetectionRun starts a cluster under load whose members have the timers of etcd-dv.
-func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
-	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Relays: true}
-	cfg.hooks.member = func(c *engine.Config) {
-		c.WarmUp = 3 * time.Second
-		c.Elections.SuspectAfter, c.Elections.IdleBeat = engine.SuspectAfter, 10*engine.SuspectAfter/3
-		c.Links.Heartbeat, c.Links.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
-	}
-	c := clusterOf(t, cfg)
-	c.clients.start()
-	c.net.Advance(4*time.Second + time.Duration(seed)*13*time.Millisecond)
-	r := &stallRun{cluster: c, t: t}
-	r.findLeader()
-	return r
-}
-
-// findLeader moves the current leader to the front of r.ordered and records its term, from which
-// newTerms counts.
-func (r *stallRun) findLeader() {
-	l := r.mustLead(r.t)
-	r.ordered = append([]*member{l}, slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return m == l })...)
-	r.term = l.node.rn.BasicStatus().GetTerm()
-}
 
 // during advances simulated time by d, and then ends the given fault.
 func (r *stallRun) during(d time.Duration, end func()) {
