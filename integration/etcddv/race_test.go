@@ -53,8 +53,8 @@ func TestHooksHaveNoDataRace(t *testing.T) {
 	}
 }
 
-// runUnderRaceDetector takes a cluster through faults under load. It calls found with the output of
-// each process in which the race detector found a race, even if the test ends early.
+// runUnderRaceDetector takes a cluster through faults under load. It calls found with each report
+// of the race detector, even if the test ends early.
 func runUnderRaceDetector(t *testing.T, p cluster.Program, cfg cluster.Config, found func(report string)) {
 	testenv.Require(t, testenv.RaceDetector())
 	reports := t.TempDir()
@@ -100,11 +100,13 @@ func readReports(t *testing.T, dir string, found func(report string)) {
 		t.Fatal(err)
 	}
 	for _, file := range files {
-		report, err := os.ReadFile(filepath.Join(dir, file.Name()))
+		output, err := os.ReadFile(filepath.Join(dir, file.Name()))
 		if err != nil {
 			t.Fatal(err)
 		}
-		found(string(report))
+		for _, report := range raceReports(string(output)) {
+			found(report)
+		}
 	}
 }
 
