@@ -40,7 +40,7 @@ reads only ` + raftdv.DebugPath + `.
 An endpoint can also be the --listen-metrics address of "raftdv sidecar". Status then
 prints the state of the sidecar, which does not support --watch.
 
-With --watch, status keeps running until interrupted and prints events as they occur:
+With --watch, status needs client URLs. It runs until interrupted and prints events:
 route changes, links going up or down, peers becoming active or inactive, suspicions
 and elections. It reconnects to members that become unreachable.`,
 		Args: cobra.NoArgs,

@@ -58,9 +58,9 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 		case ctx.Err() != nil:
 			return nil
 		case status.Code(err) == codes.Unimplemented:
-			return fmt.Errorf("%s: admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls or --listen-metrics-urls", endpoint)
+			return fmt.Errorf("%s: admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls", endpoint)
 		case status.Code(err) == codes.Unauthenticated:
-			return fmt.Errorf("%s: %s: use a client URL and pass --user", endpoint, status.Convert(err).Message())
+			return fmt.Errorf("%s: %s: pass --user", endpoint, status.Convert(err).Message())
 		case errors.Is(err, adminclient.ErrLogin):
 			return fmt.Errorf("%s: %w", endpoint, err)
 		case err.Error() != lastError: // print a repeated error only once
@@ -82,6 +82,7 @@ func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string)
 		if _, why := w.DebugStatus(ctx, endpoint); why != nil {
 			return why
 		}
+		return fmt.Errorf("%w; note that --watch needs one of --listen-client-urls, not a metrics URL", err)
 	}
 	if err != nil {
 		return err

@@ -433,8 +433,8 @@ func transportOf(t *testing.T, m *Member) raftdv.State {
 	return all[0]
 }
 
-// With etcd's authentication enabled, the admin API must require a token on both the client and the
-// metrics listener.
+// With etcd's authentication enabled, the admin API must require a token. The metrics listener,
+// which is often open to anyone, must serve no gRPC at all.
 func TestAdminAPIRequiresAuthentication(t *testing.T) {
 	port, err := FreePort()
 	if err != nil {
@@ -461,10 +461,11 @@ func TestAdminAPIRequiresAuthentication(t *testing.T) {
 		return status.Code(err)
 	}
 	clients := strings.TrimPrefix(c.Members()[0].ClientURL, "http://")
-	for _, addr := range []string{clients, metrics} {
-		if code := ask(addr, ""); code != codes.OK {
-			t.Errorf("with authentication disabled, %s returned %v, want OK", addr, code)
-		}
+	if code := ask(clients, ""); code != codes.OK {
+		t.Errorf("with authentication disabled, the client listener returned %v, want OK", code)
+	}
+	if code := ask(metrics, ""); code != codes.Unavailable {
+		t.Errorf("the metrics listener returned %v, want Unavailable", code)
 	}
 	for _, do := range []func() error{
 		func() error { _, err := cli.UserAdd(t.Context(), "root", "secret"); return err },
@@ -479,12 +480,10 @@ func TestAdminAPIRequiresAuthentication(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, addr := range []string{clients, metrics} {
-		if code := ask(addr, ""); code != codes.Unauthenticated {
-			t.Errorf("without a token, %s returned %v, want Unauthenticated", addr, code)
-		}
-		if code := ask(addr, r.Token); code != codes.OK {
-			t.Errorf("with a valid token, %s returned %v, want OK", addr, code)
-		}
+	if code := ask(clients, ""); code != codes.Unauthenticated {
+		t.Errorf("without a token, the client listener returned %v, want Unauthenticated", code)
+	}
+	if code := ask(clients, r.Token); code != codes.OK {
+		t.Errorf("with a valid token, the client listener returned %v, want OK", code)
 	}
 }

@@ -32,7 +32,7 @@ func (c *Config) credentials() (name, password string, err error) {
 }
 
 // Login authenticates with etcd and returns a token. The token is empty if no user is configured,
-// authentication is disabled, or the endpoint serves only metrics. Logging in appends an entry to
+// authentication is disabled, or the endpoint is not an etcd server. Logging in appends an entry to
 // the raft log, so it requires a leader.
 func (c *Client) Login(ctx context.Context, conn *grpc.ClientConn) (token string, err error) {
 	name, password, err := c.credentials()

@@ -380,10 +380,10 @@ var hooks = []hook{
 	},
 	{
 		name:    "debug-handler",
-		purpose: "Every listener that serves the health endpoints also serves /debug/dv and the admin API.",
+		purpose: "Every listener that serves the health endpoints also serves /debug/dv.",
 		flag:    modeOff,
 		pkg:     "etcdserver/api/etcdhttp", in: "HandleHealth",
-		edit: insertAfter{call: "installReadyzEndpoints", stmt: "etcdhook.HandleDebug(mux, srv)"},
+		edit: insertAfter{call: "installReadyzEndpoints", stmt: "etcdhook.HandleDebug(mux)"},
 	},
 	{
 		name:    "admin-service",
@@ -391,12 +391,5 @@ var hooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver/api/v3rpc", in: "Server",
 		edit: insertAfter{call: "serverMetrics.InitializeMetrics", stmt: "etcdhook.HandleServices(grpcServer, s)"},
-	},
-	{
-		name:    "metrics-http2",
-		purpose: "The metrics listeners accept HTTP/2, which the admin API needs.",
-		flag:    modeOff,
-		pkg:     "embed", in: "Etcd.serveMetrics",
-		edit: redirect{call: "http.Serve", to: "etcdhook.ServeMetrics"},
 	},
 }

@@ -21,7 +21,7 @@ func TestPatchFailsIfEtcdSourceDoesNotMatchHooks(t *testing.T) {
 		"call in a comment": {"etcdserver/raft.go", "r.raftStorage.Append(rd.Entries)", "// r.raftStorage.Append(rd.Entries)", "hook stored: found 0"},
 		"renamed method":    {"etcdserver/api/v3rpc/maintenance.go", "(ms *maintenanceServer) Snapshot(", "(ms *maintenanceServer) Save(", "hook snapshot-floor: found 0"},
 		"renamed type":      {"etcdserver/raft.go", "type raftNode struct", "type node struct", "hook lessor-field: found 0"},
-		"additional call":   {"embed/etcd.go", "return http.Serve(ml, metricsMux)", "return errors.Join(http.Serve(ml, nil), http.Serve(ml, metricsMux))", "hook metrics-http2: found 2"},
+		"additional call":   {server, "s.r.ProposeConfChange(ctx, cc)", "cmp.Or(s.r.ProposeConfChange(ctx, nil), s.r.ProposeConfChange(ctx, cc))", "hook propose-member-change: found 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, dir := copyServer(t)

@@ -2,11 +2,8 @@ package admin
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"net/http/httptest"
 	"reflect"
 	"strings"
@@ -15,11 +12,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/peer"
-	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -108,34 +102,19 @@ func TestEventRoundTripsThroughProto(t *testing.T) {
 	}
 }
 
-// serveHandler serves Handler with the default authorization, as a metrics listener does, and
-// returns a connection to it.
-func serveHandler(t *testing.T, useTLS bool) *grpc.ClientConn {
+// serve serves the admin API, and returns a connection to it.
+func serve(t *testing.T, auth Authorizer) *grpc.ClientConn {
 	t.Helper()
-	return serve(t, Authorizer{}, useTLS)
-}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := grpc.NewServer(grpc.WaitForHandlers(true))
+	Register(s, auth)
+	go s.Serve(l)
+	t.Cleanup(s.Stop)
 
-func serve(t *testing.T, auth Authorizer, useTLS bool) *grpc.ClientConn {
-	t.Helper()
-	mux, api := http.NewServeMux(), Handler(auth)
-	for _, p := range Paths() {
-		mux.Handle(p, api)
-	}
-	s := httptest.NewUnstartedServer(mux)
-	s.Config.Protocols = new(http.Protocols)
-	s.Config.Protocols.SetHTTP1(true)
-	s.Config.Protocols.SetHTTP2(true)
-	s.Config.Protocols.SetUnencryptedHTTP2(true)
-	creds := insecure.NewCredentials()
-	if useTLS {
-		s.EnableHTTP2 = true
-		s.StartTLS()
-		creds = credentials.NewTLS(&tls.Config{InsecureSkipVerify: true})
-	} else {
-		s.Start()
-	}
-	t.Cleanup(s.Close)
-	conn, err := grpc.NewClient("passthrough:///"+s.Listener.Addr().String(), grpc.WithTransportCredentials(creds))
+	conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,46 +135,23 @@ func startMember(t *testing.T, id types.ID) (*transport.Transport, string) {
 }
 
 func TestStatusListsAllTransports(t *testing.T) {
-	for _, useTLS := range []bool{false, true} {
-		t.Run(fmt.Sprintf("tls=%v", useTLS), func(t *testing.T) {
-			conn := serveHandler(t, useTLS)
-			startMember(t, 0xb)
-			startMember(t, 0xa)
-			r, err := adminpb.NewAdminClient(conn).Status(t.Context(), &adminpb.StatusRequest{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if len(r.GetMembers()) != 2 || r.GetMembers()[0].GetMember() != "a" || r.GetMembers()[1].GetCluster() != "7" {
-				t.Errorf("Status() = %v, want members a and b of cluster 7", r)
-			}
-			h, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{Service: "raftdv.v1.Admin"})
-			if err != nil || h.GetStatus() != healthpb.HealthCheckResponse_SERVING {
-				t.Errorf("health Check() = %v, %v, want SERVING", h, err)
-			}
-		})
-	}
-}
+	conn := serve(t, Authorizer{})
+	startMember(t, 0xb)
+	startMember(t, 0xa)
 
-// Generic clients such as grpcurl need reflection to call the service.
-func TestReflectionListsAdminService(t *testing.T) {
-	stream, err := reflectionpb.NewServerReflectionClient(serveHandler(t, false)).ServerReflectionInfo(t.Context())
+	r, err := adminpb.NewAdminClient(conn).Status(t.Context(), &adminpb.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	ask := &reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}}
-	if err := stream.Send(ask); err != nil {
-		t.Fatal(err)
-	}
-	r, err := stream.Recv()
-	if err != nil || !strings.Contains(r.String(), "raftdv.v1.Admin") {
-		t.Errorf("ListServices = %v, %v, want raftdv.v1.Admin", r, err)
+	if len(r.GetMembers()) != 2 || r.GetMembers()[0].GetMember() != "a" || r.GetMembers()[1].GetCluster() != "7" {
+		t.Errorf("Status() = %v, want members a and b of cluster 7", r)
 	}
 }
 
 func TestWatchStreamsEventsInOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
-	client := adminpb.NewAdminClient(serveHandler(t, false))
+	client := adminpb.NewAdminClient(serve(t, Authorizer{}))
 	a, urlOfA := startMember(t, 0xa)
 	b, urlOfB := startMember(t, 0xb)
 	before, err := client.Status(ctx, &adminpb.StatusRequest{})
@@ -236,7 +192,7 @@ func drain(stream grpc.ServerStreamingClient[adminpb.WatchResponse]) (n int, err
 }
 
 func TestWatchRejectsFutureEventNumber(t *testing.T) {
-	client := adminpb.NewAdminClient(serveHandler(t, false))
+	client := adminpb.NewAdminClient(serve(t, Authorizer{}))
 	stream, err := client.Watch(t.Context(), &adminpb.WatchRequest{After: raftdv.LastEvent() + 1000})
 	if err == nil {
 		_, err = stream.Recv()
@@ -250,7 +206,7 @@ func TestWatchRejectsFutureEventNumber(t *testing.T) {
 func TestWatchersAreLimitedPerClientAndInTotal(t *testing.T) {
 	watch := func(client string) error {
 		auth := Authorizer{Read: func(context.Context) (string, error) { return client, nil }}
-		stream, err := adminpb.NewAdminClient(serve(t, auth, false)).Watch(t.Context(), &adminpb.WatchRequest{After: raftdv.LastEvent() + 1000})
+		stream, err := adminpb.NewAdminClient(serve(t, auth)).Watch(t.Context(), &adminpb.WatchRequest{After: raftdv.LastEvent() + 1000})
 		if err == nil {
 			_, err = stream.Recv() // A watcher within the limits fails with OutOfRange.
 		}
@@ -315,7 +271,7 @@ func (a stringAddr) String() string { return string(a) }
 func TestQueriesRequireReadPermission(t *testing.T) {
 	client := adminpb.NewAdminClient(serve(t, Authorizer{Read: func(context.Context) (string, error) {
 		return "", status.Error(codes.Unauthenticated, "no credentials")
-	}}, false))
+	}}))
 	if _, err := client.Status(t.Context(), &adminpb.StatusRequest{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("Status() = %v, want Unauthenticated", err)
 	}
@@ -328,20 +284,6 @@ func TestQueriesRequireReadPermission(t *testing.T) {
 	}
 	if status.Code(err) != codes.Unauthenticated {
 		t.Errorf("Watch() = %v, want Unauthenticated", err)
-	}
-}
-
-// An HTTP/1.1 client receives an error that explains that HTTP/2 is required.
-func TestHTTP1IsRefused(t *testing.T) {
-	s := httptest.NewServer(Handler(Authorizer{}))
-	t.Cleanup(s.Close)
-	r, err := http.Post(s.URL+Paths()[0]+"Status", "application/grpc", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Body.Close()
-	if text, _ := io.ReadAll(r.Body); r.StatusCode == http.StatusOK || !strings.Contains(string(text), "HTTP/2") {
-		t.Errorf("response = %s %q, want an error that mentions HTTP/2", r.Status, text)
 	}
 }
 

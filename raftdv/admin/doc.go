@@ -2,8 +2,7 @@
 // the service, raftdv.v1.Admin.
 //
 // [Register] adds the service to an existing gRPC server; etcd-dv does this on its client
-// listeners. [Handler] serves it together with grpc.health.v1 and reflection from an HTTP/2 server;
-// etcd-dv does this on its metrics listeners.
+// listeners. Do not serve it through grpc.Server.ServeHTTP, which buffers requests without limit.
 //
 // The API exposes no secrets: the metrics and /debug/dv report the same information. By default
 // every caller that can reach the listener may read, and no caller may make changes. Pass an

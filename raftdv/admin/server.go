@@ -2,14 +2,10 @@ package admin
 
 import (
 	"context"
-	"net/http"
 	"strconv"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/health"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/internal/revindex"
@@ -46,24 +42,6 @@ func Register(r grpc.ServiceRegistrar, auth Authorizer) {
 		}
 	}
 	adminpb.RegisterAdminServer(r, &server{auth: auth})
-}
-
-// Paths returns the http.ServeMux patterns under which to register Handler.
-func Paths() []string {
-	paths := []string{"/" + adminpb.Admin_ServiceDesc.ServiceName + "/", "/" + healthpb.Health_ServiceDesc.ServiceName + "/"}
-	return append(paths, "/grpc.reflection.v1.ServerReflection/", "/grpc.reflection.v1alpha.ServerReflection/")
-}
-
-// Handler returns a handler that serves the admin API, gRPC health checks and gRPC reflection. The
-// HTTP server must support HTTP/2.
-func Handler(auth Authorizer) http.Handler {
-	s := grpc.NewServer()
-	Register(s, auth)
-	h := health.NewServer()
-	h.SetServingStatus(adminpb.Admin_ServiceDesc.ServiceName, healthpb.HealthCheckResponse_SERVING)
-	healthpb.RegisterHealthServer(s, h)
-	reflection.Register(s)
-	return s
 }
 
 // Status implements adminpb.AdminServer.

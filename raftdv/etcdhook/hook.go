@@ -3,7 +3,6 @@ package etcdhook
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"path/filepath"
 	"sync"
@@ -268,15 +267,13 @@ func isHealthCheck(ctx context.Context) bool {
 	return !isRPC && ctx.Value(http.ServerContextKey) != nil
 }
 
-// HandleDebug registers the debug page and the read-only admin API on mux. The patched server calls
-// it for every listener that serves metrics. With authentication enabled, the admin API requires a
-// user, while the debug page remains as accessible as the metrics.
-func HandleDebug(mux *http.ServeMux, server any) {
+// HandleDebug registers the debug page on mux. The patched server calls it for every listener that
+// serves metrics, and the page is as accessible as they are.
+//
+// The admin API must not be served here. These listeners often need no credentials, and gRPC buffers a
+// request without limit if it arrives through an HTTP handler.
+func HandleDebug(mux *http.ServeMux) {
 	mux.Handle(transport.DebugPath, transport.DebugHandler())
-	api := admin.Handler(admin.Authorizer{Read: permitUsers(server)})
-	for _, p := range admin.Paths() {
-		mux.Handle(p, api)
-	}
 }
 
 // HandleServices registers the admin API on s. The patched server calls it for every gRPC server
@@ -331,17 +328,6 @@ func permitRoot(server any) func(context.Context) error {
 		}
 		return nil
 	}
-}
-
-// ServeMetrics replaces http.Serve on the metrics listeners of the patched server. It also accepts
-// HTTP/2, with or without TLS, which gRPC requires.
-func ServeMetrics(l net.Listener, h http.Handler) error {
-	var p http.Protocols
-	p.SetHTTP1(true)
-	p.SetHTTP2(true)
-	p.SetUnencryptedHTTP2(true)
-	s := http.Server{Handler: h, Protocols: &p}
-	return s.Serve(l)
 }
 
 // A failedTransport is a transport whose Start method returns err.

@@ -2,7 +2,6 @@ package etcdhook
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -15,8 +14,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	etcdtransport "go.etcd.io/etcd/client/pkg/v3/transport"
@@ -32,10 +29,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/testcert"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/internal/transport/etcdcompat"
-	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
 // reset clears the process-wide settings for the duration of a test.
@@ -160,7 +155,7 @@ func TestValidSettingsYieldValidTransportConfig(t *testing.T) {
 
 func TestHandleDebugServesTransportState(t *testing.T) {
 	mux := http.NewServeMux()
-	HandleDebug(mux, nil)
+	HandleDebug(mux)
 	w := httptest.NewRecorder()
 	mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/debug/dv", nil))
 	var states []transport.State
@@ -218,49 +213,6 @@ func TestHookedReturnsVersionPassedToMarkHooked(t *testing.T) {
 	MarkHooked("v3.7.3")
 	if v, ok := Hooked(); !ok || v != "v3.7.3" {
 		t.Errorf("got %q, %v", v, ok)
-	}
-}
-
-// Every metrics listener serves the admin API over HTTP/2, with or without TLS, and still serves
-// HTTP/1.1.
-func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
-	files := testcert.NewAuthority("metrics").Files(t, "127.0.0.1")
-	info := etcdtransport.TLSInfo{CertFile: files.CertFile, KeyFile: files.KeyFile}
-	for scheme, creds := range map[string]credentials.TransportCredentials{
-		"http": insecure.NewCredentials(), "https": credentials.NewTLS(&tls.Config{InsecureSkipVerify: true}),
-	} {
-		t.Run(scheme, func(t *testing.T) {
-			// Open the listener in the same way as etcd does.
-			l, err := etcdtransport.NewListenerWithOpts("127.0.0.1:0", scheme, etcdtransport.WithTLSInfo(&info))
-			if err != nil {
-				t.Fatal(err)
-			}
-			mux := http.NewServeMux()
-			HandleDebug(mux, fakeAuthServer{})
-			served := make(chan error, 1)
-			go func() { served <- ServeMetrics(l, mux) }()
-			conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(creds))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
-			if _, err := adminpb.NewAdminClient(conn).Status(t.Context(), &adminpb.StatusRequest{}); err != nil {
-				t.Errorf("gRPC: %v", err)
-			}
-			client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
-			defer client.CloseIdleConnections()
-			r, err := client.Get(scheme + "://" + l.Addr().String() + transport.DebugPath)
-			if err != nil || r.StatusCode != http.StatusOK || r.ProtoMajor != 1 {
-				t.Errorf("HTTP/1.1: %v, %v", r, err)
-			}
-			if err == nil {
-				r.Body.Close()
-			}
-			l.Close()
-			if err := <-served; err == nil {
-				t.Error("ServeMetrics() = nil after the listener was closed, want an error")
-			}
-		})
 	}
 }
 
