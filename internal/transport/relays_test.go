@@ -204,18 +204,42 @@ func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
 	})
 }
 
-// A control stream on a cut link is closed and redialed, because TCP's own retransmission would be
-// slow to notice that the link is back.
-func TestControlStreamOnCutLinkIsRedialed(t *testing.T) {
+// TCP backs off on a broken link, so a new connection notices a recovery sooner than the old one.
+func TestSilentControlStreamIsReplacedBeforeItTimesOut(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		w.cut(a, b, true)
-		poll.Until(t, "both members have closed the control stream", func() bool {
-			return !a.dv.peer(b.id).control.Dialed() && !b.dv.peer(a.id).control.Dialed()
-		})
+		w.onRoute(t, a, b, FabricRelay)
+
+		// Only the connections that are dialed from now on work.
+		w.links.Blackhole(fabric.MemberID(b.id))
 		w.cut(a, b, false)
+		began := time.Now()
 		w.onRoute(t, a, b, FabricStream)
+		if took, limit := time.Since(began), a.dv.inner.ReadTimeout()/2; took > limit {
+			t.Errorf("the direct route returned after %v, want at most %v", took, limit)
+		}
+	})
+}
+
+// No connection can be established while DNS is down, or after the certificates have expired.
+func TestConnectionsSurviveShortCutIfNoNewOnesArePossible(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b := w.nodes[0], w.nodes[1]
+		for _, n := range w.nodes {
+			n.listener.Close()
+		}
+
+		w.cut(a, b, true)
+		time.Sleep(2 * time.Second)
+		w.cut(a, b, false)
+
+		w.onRoute(t, a, b, FabricStream)
+		w.onRoute(t, b, a, FabricStream)
+		reaches(t, a, b)
+		reaches(t, b, a)
 	})
 }
 

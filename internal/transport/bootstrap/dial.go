@@ -33,10 +33,12 @@ func (p *Peer) dialLoop() {
 		switch {
 		case err == nil:
 			current = next
-		case current != nil:
-			p.newURLFailed(err)
-		default:
+		case current == nil:
 			p.dialFailed(err)
+		case p.urls.has(current.url):
+			p.lg.Debug("failed to replace a silent control stream, which stays open", zap.Error(err))
+		default:
+			p.newURLFailed(err)
 		}
 		if err == nil || Incompatible(err) {
 			p.h.Responded()
@@ -60,8 +62,8 @@ func (p *Peer) dialLoop() {
 }
 
 // awaitClose waits until s, which this member dialed, is closed, and returns true. It returns false
-// without waiting further if the peer's URLs have changed so that it must be dialed again, or if
-// the peer is stopped.
+// without waiting further if s must be replaced, because it is silent or the peer's URLs have
+// changed, or if the peer is stopped.
 func (p *Peer) awaitClose(s *controlStream) bool {
 	for {
 		var again <-chan time.Time
@@ -74,7 +76,7 @@ func (p *Peer) awaitClose(s *controlStream) bool {
 		case <-again:
 			return false
 		case <-p.redial:
-			if !p.urls.has(s.url) {
+			if !p.urls.has(s.url) || p.isSilent(s) {
 				return false
 			}
 		case <-p.ctx.Done():

@@ -68,7 +68,7 @@ type Peer struct {
 	h              Handler
 	lg             *zap.Logger
 	urls           urlPicker
-	redial         chan struct{}  // signaled when the peer dials this member or its URLs change
+	redial         chan struct{}  // signaled when the peer dials this member, its URLs change, or its stream is silent
 	refused        rate.Sometimes // limits log messages about rejected dials, which recur ten times a second
 	paused         atomic.Bool
 	remote         atomic.Bool

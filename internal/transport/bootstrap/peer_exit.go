@@ -51,6 +51,7 @@ func (d *livenessProbe) streamEnded() { d.active, d.dials = d.closed.Swap(false)
 func (d *livenessProbe) answered(incarnation uint64) (died bool) {
 	died = d.last != 0 && d.last != incarnation && !d.reported
 	d.active, d.immediate, d.reported, d.last = false, false, false, incarnation
+	d.closed.Store(false) // The peer closes the stream that the new one replaces.
 	return died
 }
 

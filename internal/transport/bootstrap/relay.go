@@ -73,7 +73,7 @@ func (p *Peer) relayLoop() {
 func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan struct{}) {
 	link := p.h.Link()
 	if link.NeedsRelay {
-		p.closeIfSilent()
+		p.replaceIfSilent()
 	}
 	r := &p.relay
 	r.mu.Lock()
@@ -131,21 +131,26 @@ func (r *relay) shouldReplace(leads bool, now time.Time) bool {
 	return !leads && now.Sub(r.unusableSince) >= relayGrace
 }
 
-// closeIfSilent closes the direct control stream if keep-alives have stopped arriving on it.
-func (p *Peer) closeIfSilent() {
-	heard, limit := p.l.cfg.Stream.LastKeepAlive(p.member()), max(redialAfter, p.Timeout()/2)
+// replaceIfSilent makes dialLoop dial a new direct control stream if keep-alives have stopped
+// arriving on the current one.
+//
+// The current stream stays open until its replacement is established. It may still recover, whereas
+// no new connection may be possible, for example because DNS is down or a certificate has expired.
+func (p *Peer) replaceIfSilent() {
 	p.mu.Lock()
 	s := p.in
-	if s == nil || s.closedAsSilent || time.Since(heard) < limit || time.Since(s.opened) < limit {
-		p.mu.Unlock()
-		return
-	}
-	s.closedAsSilent = true
 	p.mu.Unlock()
-	if socket := socketUnder(s.conn); socket != nil {
-		socket.Close() // close the socket first, because TLS would block on sending close_notify
+
+	if s.isOpen() && p.isSilent(s) {
+		signal(p.redial)
 	}
-	s.conn.Close()
+}
+
+// isSilent reports whether keep-alives have stopped arriving on s, which this member dialed directly.
+func (p *Peer) isSilent(s *controlStream) bool {
+	heard := p.l.cfg.Stream.LastKeepAlive(p.member())
+	limit := max(redialAfter, p.Timeout()/2)
+	return time.Since(heard) >= limit && time.Since(s.opened) >= limit
 }
 
 // dialRelayed dials the peer through one of the given members, and returns the delay before the

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -68,38 +67,26 @@ func TestRelayDoesNotBypassProxy(t *testing.T) {
 	})
 }
 
-// A silent control stream is closed and a working one is not. The silence of a previous stream does
-// not count against a new one.
-func TestControlStreamIsClosedOnlyIfKeepAlivesStop(t *testing.T) {
+// The silence of a previous stream does not count against a new one.
+func TestControlStreamIsSilentOnlyIfKeepAlivesStop(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		members := startMembers(t, options{}, options{})
+		old := &controlStream{opened: time.Now().Add(-time.Minute)}
+
 		p := members[0].peer(2)
-		poll.Until(t, "the stream is open", p.Dialed)
-		p.mu.Lock()
-		works := p.in
-		works.opened = time.Now().Add(-time.Minute)
-		p.mu.Unlock()
 		poll.Until(t, "a keep-alive has arrived", func() bool {
 			return time.Since(p.l.cfg.Stream.LastKeepAlive(2)) < redialAfter/2
 		})
-		if p.closeIfSilent(); works.closedAsSilent {
-			t.Error("a working control stream was closed")
+		if p.isSilent(old) {
+			t.Error("a working control stream is silent")
 		}
 
-		silent := newMember(t, 1, options{}).NewPeer(2, members[1].cfg.URLs, new(testHandler))
-		here, there := net.Pipe()
-		defer there.Close()
-		s := &controlStream{conn: here, opened: time.Now()}
-		silent.in = s
-		if silent.closeIfSilent(); s.closedAsSilent {
-			t.Error("a new control stream was closed immediately")
+		unheard := newMember(t, 1, options{}).NewPeer(2, members[1].cfg.URLs, new(testHandler))
+		if unheard.isSilent(&controlStream{opened: time.Now()}) {
+			t.Error("a new control stream is silent")
 		}
-		s.opened = time.Now().Add(-time.Minute)
-		if silent.closeIfSilent(); !s.closedAsSilent {
-			t.Error("a control stream that was silent for a minute was not closed")
-		}
-		if _, err := there.Read(make([]byte, 1)); err != io.EOF {
-			t.Errorf("Read() = %v, want EOF", err)
+		if !unheard.isSilent(old) {
+			t.Error("a control stream without a keep-alive for a minute is not silent")
 		}
 	})
 }

@@ -31,9 +31,8 @@ type controlStream struct {
 	secret        []byte
 	noSession     error // why no session keys can be derived, or nil
 
-	opened         time.Time       // when the stream was attached to its port
-	done           <-chan struct{} // closed when the stream ends
-	closedAsSilent bool            // this member closed the stream because keep-alives stopped; guarded by Peer.mu
+	opened time.Time       // when the stream was attached to its port
+	done   <-chan struct{} // closed when the stream ends
 }
 
 // isOpen reports whether the stream is attached to a port and has not ended. It returns false for a
