@@ -130,7 +130,7 @@ UNITDIR ?= $(PREFIX)/lib/systemd/system
 DOCDIR  ?= $(PREFIX)/share/doc/raftdv
 
 UNITS   := docs/examples/systemd
-DROPINS := etcd.service.d/etcd-dv.conf etcd-dv.service.d/rdma.conf
+DROPINS := etcd-dv.service.d/rdma.conf
 
 # install-unit installs the systemd file $1 in the directory $2, with its commands in BINDIR.
 install-unit = sed 's|/usr/local/bin/|$(BINDIR)/|' $(UNITS)/$1 | install -D -m 644 /dev/stdin "$(DESTDIR)$2/$1"
@@ -145,7 +145,7 @@ install: ## Install what make build produced (PREFIX=/usr/local DESTDIR=...)
 
 uninstall: ## Remove the installed files, but not settings or data
 	rm -f "$(DESTDIR)$(BINDIR)"/{etcd-dv,etcd-dv-verbs,raftdv} "$(DESTDIR)$(UNITDIR)/etcd-dv.service"
-	rm -rf "$(DESTDIR)$(DOCDIR)"/{LICENSE,THIRD-PARTY,etcd-dv.default,etcd.service.d,etcd-dv.service.d}
+	rm -rf "$(DESTDIR)$(DOCDIR)"/{LICENSE,THIRD-PARTY,etcd-dv.default,etcd-dv.service.d}
 	[ ! -d "$(DESTDIR)$(DOCDIR)" ] || rmdir --ignore-fail-on-non-empty "$(DESTDIR)$(DOCDIR)"
 
 # The commands whose licenses make notices collects. The integration module can resolve all of them.

@@ -146,7 +146,7 @@ func TestInvalidExamplesAreRejected(t *testing.T) {
 		member  = "compose/member.yaml"
 		unit    = "systemd/etcd-dv.service"
 		def     = "systemd/etcd-dv.default"
-		dropIn  = "systemd/etcd.service.d/etcd-dv.conf"
+		dropIn  = "systemd/etcd-dv.service.d/rdma.conf"
 		job     = "storm/job.yaml"
 		array   = "storm/array.sbatch"
 	)
@@ -183,7 +183,7 @@ func TestInvalidExamplesAreRejected(t *testing.T) {
 		"unknown variable in unit":             {unit, "ETCD_DATA_DIR", "ETCD_DATADIR", "ETCD_DATADIR does not correspond to a flag"},
 		"unknown variable in environment file": {def, "ETCD_PEER_KEY_FILE", "ETCD_PEER_KEYFILE", "ETCD_PEER_KEYFILE does not correspond to a flag"},
 		"invalid URL in environment file":      {def, "ETCD_LISTEN_PEER_URLS=https://10.0.0.11:2380", "ETCD_LISTEN_PEER_URLS=10.0.0.11:2380", "ETCD_LISTEN_PEER_URLS"},
-		"unknown mode in drop-in":              {dropIn, "ETCD_DV_MODE=auto", "ETCD_DV_MODE=atuo", `dv-mode="atuo" is unknown`},
+		"unknown mode in drop-in":              {dropIn, "PrivateDevices=no", "Environment=ETCD_DV_MODE=atuo", `dv-mode="atuo" is unknown`},
 		"fewer completions than shards":        {job, "completions: 8", "completions: 7", "needs completions: 8"},
 		"shards without indexes":               {job, "completionMode: Indexed", "completionMode: NonIndexed", "needs completionMode: Indexed"},
 		"job always restarts":                  {job, "restartPolicy: Never", "restartPolicy: Always", "want Never or OnFailure"},
@@ -192,7 +192,7 @@ func TestInvalidExamplesAreRejected(t *testing.T) {
 		"script syntax error":                  {array, "dir=${2:?", "dir=$(${2:?", "array.sbatch"},
 		"misspelt field in patch":              {rdma, "dnsPolicy", "dnsPolice", `unknown field "spec.template.spec.dnsPolice"`},
 		"unknown fabric in patch":              {rdma, "value: verbs", "value: verb", `"verb" is unknown`},
-		"unknown flag in drop-in":              {dropIn, "etcd-dv $DAEMON_ARGS", "etcd-dv --dv-mood=auto", "flag provided but not defined: -dv-mood"},
+		"unknown flag in drop-in":              {dropIn, "etcd-dv-verbs $DAEMON_ARGS", "etcd-dv-verbs --dv-mood=auto", "flag provided but not defined: -dv-mood"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := checkExample(t, mutatedExample(t, c.file, c.old, c.new))

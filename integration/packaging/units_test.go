@@ -15,21 +15,6 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// distribution is a minimal version of the etcd.service unit that Linux distributions ship.
-const distribution = `[Unit]
-Description=etcd
-
-[Service]
-Environment=DAEMON_ARGS=
-Environment=ETCD_DATA_DIR=/var/lib/etcd/default
-EnvironmentFile=-/etc/default/%p
-Type=notify
-ExecStart=/bin/true $DAEMON_ARGS
-
-[Install]
-WantedBy=multi-user.target
-`
-
 func needsSystemd(t *testing.T) {
 	t.Helper()
 	testenv.Require(t, testenv.Programs("systemd-analyze")...)
@@ -50,21 +35,20 @@ func units(t *testing.T, change func(string) string) string {
 		}
 	}
 	program := strings.NewReplacer("/usr/local/bin/etcd-dv-verbs", "/bin/true", "/usr/local/bin/etcd-dv", "/bin/true", "/usr/local/bin/raftdv", "/bin/true")
-	for _, name := range []string{"etcd-dv.service", "etcd.service.d/etcd-dv.conf", "etcd-dv.service.d/rdma.conf", "raftdv-sidecar.service"} {
+	for _, name := range []string{"etcd-dv.service", "etcd-dv.service.d/rdma.conf", "raftdv-sidecar.service"} {
 		text, err := os.ReadFile(filepath.Join(root, "docs/examples/systemd", name))
 		if err != nil {
 			t.Fatal(err)
 		}
 		write(name, change(program.Replace(string(text))))
 	}
-	write("etcd.service", distribution)
 	return dir
 }
 
 func TestSystemdUnitsAreValid(t *testing.T) {
 	needsSystemd(t)
 	dir := units(t, func(text string) string { return text })
-	for _, unit := range []string{"etcd-dv.service", "etcd.service", "raftdv-sidecar.service"} {
+	for _, unit := range []string{"etcd-dv.service", "raftdv-sidecar.service"} {
 		if err := VerifyUnit(t.Context(), dir, unit); err != nil {
 			t.Error(err)
 		}
@@ -74,14 +58,13 @@ func TestSystemdUnitsAreValid(t *testing.T) {
 func TestInvalidSystemdUnitsAreRejected(t *testing.T) {
 	needsSystemd(t)
 	for name, c := range map[string]struct{ unit, old, new, want string }{
-		"misspelt setting":          {"etcd-dv.service", "RestartSec=", "RestratSec=", "RestratSec"},
-		"misspelt section":          {"etcd-dv.service", "[Service]", "[Servcie]", "Servcie"},
-		"invalid value":             {"etcd-dv.service", "Type=notify", "Type=notifies", "notifies"},
-		"unknown system call set":   {"etcd-dv.service", "@system-service", "@system-services", "@system-services"},
-		"missing binary":            {"etcd-dv.service", "/bin/true", "/bin/untrue", "/bin/untrue is not executable"},
-		"two ExecStart commands":    {"etcd.service", "ExecStart=\n", "", "more than one ExecStart"},
-		"misspelt drop-in":          {"etcd.service", "Environment=", "Enviroment=", "Enviroment"},
-		"missing binary in drop-in": {"etcd.service", "/bin/true", "/bin/untrue", "/bin/untrue is not executable"},
+		"misspelt setting":        {"etcd-dv.service", "RestartSec=", "RestratSec=", "RestratSec"},
+		"misspelt section":        {"etcd-dv.service", "[Service]", "[Servcie]", "Servcie"},
+		"invalid value":           {"etcd-dv.service", "Type=notify", "Type=notifies", "notifies"},
+		"unknown system call set": {"etcd-dv.service", "@system-service", "@system-services", "@system-services"},
+		"missing binary":          {"etcd-dv.service", "/bin/true", "/bin/untrue", "/bin/untrue is not executable"},
+		"two ExecStart commands":  {"etcd-dv.service", "ExecStart=\n", "", "more than one ExecStart"},
+		"misspelt drop-in":        {"etcd-dv.service", "DeviceAllow=", "DeviceAlow=", "DeviceAlow"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := units(t, func(text string) string { return strings.Replace(text, c.old, c.new, 1) })
