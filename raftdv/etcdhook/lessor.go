@@ -236,8 +236,8 @@ func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
 }
 
 // MayPropose returns nil if this member is confirmed as the leader and may therefore make
-// leader-only proposals. The check is needed because raft forwards a deposed leader's proposals to
-// its successor, which would accept them.
+// leader-only proposals. The member can be deposed before it makes them, so they must also be
+// restricted to its term; see [ProposeOnce].
 func (l *Lessor) MayPropose(ctx context.Context) error {
 	if l.transport() == nil {
 		return nil

@@ -27,6 +27,10 @@ func (s *EtcdServer) dvMayCheckpoint() bool {
 
 // dvRevokeExpired revokes a lease that this member found to have expired.
 func (s *EtcdServer) dvRevokeExpired(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	ctx, err := etcdhook.AsLeader(ctx, s.r.Node)
+	if err != nil {
+		return nil, err
+	}
 	if err := s.DVLessor().MayExpire(ctx, lease.LeaseID(r.ID)); err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ func (s *EtcdServer) dvPropose(ctx context.Context, data []byte) error {
 	etcdhook.CatchUp(ctx, s.r.transport)
 	return etcdhook.Propose(ctx, s.r.transport, etcdhook.Proposal{
 		Entry:   &raftpb.Entry{Data: data},
-		Unbound: func(ctx context.Context) error { return s.r.Propose(ctx, data) },
+		Unbound: func(ctx context.Context) error { return etcdhook.ProposeOnce(ctx, s.r.Node, data) },
 	})
 }
 
