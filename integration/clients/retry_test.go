@@ -12,7 +12,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -170,38 +169,6 @@ func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 		written += 2
 	}
 	c.expectWrittenOnce(atLeader, "k/", written)
-}
-
-// TestRetriedMembershipChangeRepeatsQuorumCheck requests membership changes while the leader hangs, so that
-// they have to be retried. A retry must repeat etcd's quorum check: removing the other follower was
-// safe when the request arrived, but would now cost the quorum.
-func TestRetriedMembershipChangeRepeatsQuorumCheck(t *testing.T) {
-	t.Parallel()
-	c := start(t, cluster.Config{Args: []string{"--dv-suspect-after=300ms"}})
-	leader, followers := c.roles()
-	cli := c.connected(followers[0])
-	other, err := followers[1].Status(c.ctx)
-	c.check(err)
-	// etcd allows membership changes only after the members have been connected for five seconds.
-	c.await("a healthy cluster", func(ctx context.Context) bool {
-		states, err := followers[0].States(ctx)
-		return err == nil && time.Since(states[0].Started) > 7*time.Second
-	})
-	remove := func(id uint64) func(context.Context) error {
-		// use the raw RPC, because clientv3 would retry a refused request
-		return func(ctx context.Context) error {
-			return rpctypes.Error(errorOf(pb.NewClusterClient(cli.ActiveConnection()).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})))
-		}
-	}
-
-	c.check(leader.Pause())
-	r := &requests{c: c}
-	r.expect("removal of a live member", rpctypes.ErrUnhealthy, remove(other.Header.MemberId))
-	r.expect("update of a member", nil, func(ctx context.Context) error {
-		return errorOf(cli.MemberUpdate(ctx, other.Header.MemberId, []string{followers[1].PeerURL}))
-	})
-	r.wg.Wait()
-	c.check(errorOf(cli.Put(c.ctx, "k", "v")))
 }
 
 // TestWritesSucceedWhileLeaderIsRemoved shrinks a cluster to one member by removing the leader.

@@ -22,11 +22,12 @@ type SyncGate struct {
 	// sync, and must be set before the gate is used.
 	Latency func() time.Duration
 
-	mu      sync.Mutex
-	stalled bool
-	held    []func()      // Each function releases one blocked sync.
-	delay   time.Duration // added to every sync of the WAL
-	delayed int           // number of syncs since delay was set
+	mu              sync.Mutex
+	stalled         bool
+	databaseStalled bool
+	held            []func()      // Each function releases one blocked sync.
+	delay           time.Duration // added to every sync of the WAL
+	delayed         int           // number of syncs since delay was set
 }
 
 // SlowDown delays every sync of the write-ahead log until Resume is called. Other syncs stay fast,
@@ -45,8 +46,16 @@ func (g *SyncGate) Stall() {
 	g.stalled = true
 }
 
-// Delayed returns nil if a sync has been blocked or delayed since the last call of Stall or
-// SlowDown, and an error otherwise.
+// StallDatabase makes every sync of etcd's database block until Resume is called. The member then
+// stops applying entries, as during a defragmentation, while its write-ahead log keeps working.
+func (g *SyncGate) StallDatabase() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.databaseStalled = true
+}
+
+// Delayed returns nil if a sync has been blocked or delayed since the last call of Stall,
+// StallDatabase or SlowDown, and an error otherwise.
 func (g *SyncGate) Delayed() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -64,6 +73,7 @@ func (g *SyncGate) Resume() {
 		release()
 	}
 	g.stalled, g.held, g.delay, g.delayed = false, nil, 0, 0
+	g.databaseStalled = false
 }
 
 // Intercept installs a seccomp filter on the calling thread, which must then start the member. All
@@ -119,10 +129,15 @@ type (
 )
 
 // syncsWAL reports whether the intercepted call is on a file of etcd's write-ahead log.
-func (n *notification) syncsWAL() bool {
-	// Readlink fails only if the process has exited.
+func (n *notification) syncsWAL() bool { return filepath.Ext(n.path()) == ".wal" }
+
+// syncsDatabase reports whether the intercepted call is on etcd's database.
+func (n *notification) syncsDatabase() bool { return filepath.Base(n.path()) == "db" }
+
+// path returns the name of the file of the intercepted call, or "" if the process has exited.
+func (n *notification) path() string {
 	path, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", n.pid, n.args[0]))
-	return filepath.Ext(path) == ".wal"
+	return path
 }
 
 // A delayedSync is an intercepted call that continues at the given time.
@@ -186,7 +201,7 @@ func (g *SyncGate) serve(listener *os.File) {
 func (g *SyncGate) admit(n *notification, release func()) (delay time.Duration, held bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.stalled {
+	if g.stalled || (g.databaseStalled && n.syncsDatabase()) {
 		g.held = append(g.held, release)
 		return 0, true
 	}

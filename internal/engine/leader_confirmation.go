@@ -32,8 +32,8 @@ type confirmer struct {
 	voters [2][]fabric.MemberID
 	stock  bool // some voter cannot confirm a leader, for example because it runs stock etcd
 	// voters reflects the log up to index applied. changed is the index of the last configuration
-	// change that this process has stored.
-	applied, changed uint64
+	// change that this process has stored, and changedBefore is the index of the one before it.
+	applied, changed, changedBefore uint64
 
 	request     wire.Confirmation // this member's latest request to be confirmed as the leader
 	wantedUntil time.Duration     // when the leader stops repeating its request
@@ -97,6 +97,10 @@ func (e *Engine) Confirm(now ordered.Instant, since time.Duration, fresh bool) C
 	}
 	c.wantedUntil = e.now.Mono + requestFor
 	if c.leads == 0 || c.leads != c.term {
+		return ConfirmPending
+	}
+	// A majority of voters that are two changes old need not intersect a majority of the newest.
+	if c.changedBefore > c.applied {
 		return ConfirmPending
 	}
 	if e.now.Mono >= e.requestDue() || fresh && c.request.Time < since {
@@ -171,9 +175,14 @@ func (c *confirmer) isIndispensable(self fabric.MemberID) bool {
 // stored records the configuration changes among entries.
 func (c *confirmer) stored(entries []*raftpb.Entry) {
 	for _, entry := range entries {
-		if entry.GetType() != raftpb.EntryNormal {
-			c.changed = entry.GetIndex()
+		if entry.GetType() == raftpb.EntryNormal {
+			continue
 		}
+		// A change at the same or an earlier index replaces the last one.
+		if entry.GetIndex() > c.changed {
+			c.changedBefore = c.changed
+		}
+		c.changed = entry.GetIndex()
 	}
 }
 

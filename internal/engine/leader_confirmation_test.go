@@ -238,6 +238,30 @@ func TestLeaderOfTwoVotersIsConfirmedWithoutAskingFollower(t *testing.T) {
 	}
 }
 
+func TestLeaderIsNotConfirmedByVotersThatAreTwoChangesOld(t *testing.T) {
+	n := newConfirmNet(t, 3, ms)
+	n.await(1, false)
+	p := n.members[1]
+	storeChange := func(index uint64) {
+		p.Stored(p.now(), nil, []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: new(uint64(5)), Index: &index}})
+	}
+
+	storeChange(9)
+	if !n.confirmed(1) {
+		t.Error("the leader is not confirmed by voters that are one change old")
+	}
+
+	storeChange(10)
+	if n.confirmed(1) {
+		t.Error("the leader is confirmed by voters that are two changes old")
+	}
+
+	p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1, 2, 3}, Applied: 9})
+	if !n.confirmed(1) {
+		t.Error("the leader is not confirmed after it has learned of the first change")
+	}
+}
+
 func TestIdleLeaderStopsRequestingLeadershipConfirmations(t *testing.T) {
 	n := newConfirmNet(t, 3, ms)
 	n.await(1, false)

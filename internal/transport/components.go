@@ -88,7 +88,7 @@ func (t *Transport) assemble() {
 		probes:        newSignal(),
 	}
 
-	t.stepper = stepper{env: e, peers: peers, driver: driver}
+	t.stepper = stepper{env: e, peers: peers, driver: driver, changes: make(chan queuedChange, maxQueuedChanges)}
 	t.stepper.released.init()
 	t.unreachable = unreachableReporter{env: e, peers: peers, wake: newSignal()}
 	t.snapshots = snapshotter{env: e, inner: t.inner, peers: peers, driver: driver, stepper: &t.stepper}
@@ -140,6 +140,7 @@ func (t *Transport) startWorkers() {
 	t.wg.Go(t.notifier.run)
 	t.wg.Go(t.files.run)
 	t.wg.Go(t.stepper.run)
+	t.wg.Go(t.stepper.runChanges)
 	t.wg.Go(t.unreachable.run)
 	t.wg.Go(t.sender.run)
 	t.wg.Go(t.orderer.run)

@@ -123,6 +123,10 @@ type Config struct {
 	// Transport.Fence before it writes entries that would make an earlier leader's answers wrong.
 	// The default is false.
 	ConfirmLeader bool
+	// HoldsConfChanges means that Raft.Process may block on a proposed configuration change. Forwarded
+	// changes then reach it from a goroutine of their own, with a deadline of 4 s, and the sender's
+	// later proposals may overtake them.
+	HoldsConfChanges bool
 	// ProposalID enables the retries of Transport.Propose. It returns a number that identifies the
 	// proposal in an entry among those of all members and all restarts, or 0 if the entry has none.
 	// It is called for most entries with a lock held, so it must be fast, and it must not panic on

@@ -75,6 +75,13 @@ func (r *recorder) ReportSnapshot(id uint64, s raft.SnapshotStatus) {
 	r.update(func() { r.snapshots[id] = append(r.snapshots[id], s) })
 }
 
+// received is like has, for a caller that does not hold r.mu.
+func (r *recorder) received(match func(*raftpb.Message) bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.has(match)
+}
+
 func (r *recorder) update(change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -203,43 +202,4 @@ func (t *Transport) ActivePeers() int {
 		}
 	}
 	return n
-}
-
-// silencePollInterval is how often SilentPeers checks the peers.
-const silencePollInterval = 20 * time.Millisecond
-
-// SilentPeers returns the peers that are inactive, or that send nothing within
-// Config.ControlTimeout of the call. It returns as soon as all other peers have been heard from, or
-// when ctx is done. A stock peer is judged by ActiveSince alone.
-//
-// A hung leader is replaced long before its connections time out and ActiveSince changes. A program
-// that retries a configuration change should therefore use SilentPeers to check that the change
-// preserves a quorum.
-func (t *Transport) SilentPeers(ctx context.Context) (silent []types.ID) {
-	ctx, cancel := context.WithTimeout(ctx, t.cfg.ControlTimeout)
-	defer cancel()
-	began := time.Since(t.started)
-	tick := time.NewTicker(silencePollInterval)
-	defer tick.Stop()
-	for {
-		silent = silent[:0]
-		certain := true
-		for _, s := range t.peers.contacts() {
-			switch p := t.peers.get(types.ID(s.Peer)); {
-			case p == nil:
-			case p.activeSince().IsZero():
-				silent = append(silent, p.id)
-			case s.Heard < began && !p.isStock():
-				silent, certain = append(silent, p.id), false
-			}
-		}
-		if certain {
-			return silent
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return silent
-		}
-	}
 }

@@ -24,9 +24,9 @@ type Proposal struct {
 	// When it cannot do that, it calls Unbound instead, at most once, and does not retry
 	// afterwards.
 	Unbound func(context.Context) error
-	// MayRetry, if not nil, is called before each retry and after a wait for a leader. It may
-	// block. If it returns false, the proposal is abandoned and is certain never to be committed.
-	MayRetry func(context.Context) bool
+	// Lost, if not nil, is called in place of a retry when the entry was sent and is certain never to
+	// be committed. Set it for an entry whose validity depends on the time at which it was proposed.
+	Lost func()
 	// Until, if not zero, is the time at which retries end. The context of Propose then applies
 	// only to the call itself.
 	Until time.Time
@@ -135,6 +135,10 @@ func (pr *proposer) run() {
 
 func (pr *proposer) retry(lost engine.LostAttempt) {
 	p := lost.Tag.(*proposeCall)
+	if p.Lost != nil && lost.Reason != engine.RetryNotSent {
+		p.Lost()
+		return
+	}
 	if lost.Reason == engine.RetryDropped {
 		select {
 		case <-time.After(engine.RetryPause):
@@ -146,7 +150,7 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 	ctx, cancel := p.retryContext()
 	defer cancel()
 	defer context.AfterFunc(pr.ctx, cancel)()
-	if ctx.Err() != nil || p.MayRetry != nil && !p.MayRetry(ctx) {
+	if ctx.Err() != nil {
 		return
 	}
 	pr.driver.mu.Lock()

@@ -19,14 +19,16 @@ import (
 )
 
 // A stepper passes received messages to Raft.Process. Most messages are passed on the goroutine
-// that received them. Forwarded proposals are passed by one runProposals goroutine for each peer.
-// The run goroutine passes the messages that the engine has generated itself, or has withheld and
-// then released.
+// that received them. Forwarded proposals are passed by one runProposals goroutine for each peer,
+// except configuration changes that the program may hold, which runChanges passes. The run
+// goroutine passes the messages that the engine has generated itself, or has withheld and then
+// released.
 type stepper struct {
 	*env
 	peers    *peerSet
 	driver   *driver
 	released releaseQueue
+	changes  chan queuedChange
 }
 
 // step passes a message to raft, unless the engine withholds or drops it.

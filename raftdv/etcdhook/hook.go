@@ -177,7 +177,8 @@ func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport
 		Elections: mode, Members: membersOf(stock.Raft, stock.ID), PreVote: cfg.PreVote, CheckQuorum: true,
 		Audit: s.Audit == SwitchOn, Quarantine: s.Exposed == ExposedQuarantine, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),
 		QuorumReads: s.QuorumReads == SwitchOn, EarlyCommit: s.EarlyCommit == SwitchOn, ConfirmLeader: true,
-		ElectionTimeout: time.Duration(cfg.ElectionTicks) * time.Duration(cfg.TickMs) * time.Millisecond,
+		HoldsConfChanges: true,
+		ElectionTimeout:  time.Duration(cfg.ElectionTicks) * time.Duration(cfg.TickMs) * time.Millisecond,
 	})
 	if s.Retry == SwitchOn {
 		t.Config.ProposalID = proposalID

@@ -16,9 +16,13 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/raftnode"
 )
 
-// StartNode replaces raft.StartNode in the patched server. With --dv-pipeline=on, it returns a node
-// that must be passed to [StartPipeline]. Like raft.StartNode, it panics if cfg is invalid.
+// StartNode replaces raft.StartNode in the patched server. The server must pass the result to
+// [GuardMemberChanges] and [StartPipeline]. Like raft.StartNode, it panics if cfg is invalid.
 func StartNode(cfg *raft.Config, peers []raft.Peer) raft.Node {
+	return &guardedNode{Node: newNode(cfg, peers)}
+}
+
+func newNode(cfg *raft.Config, peers []raft.Peer) raft.Node {
 	switch {
 	case Current().Pipeline == SwitchOn:
 		n, err := raftnode.New(cfg, peers)
@@ -47,6 +51,9 @@ type Pipeline struct {
 // of the server's storage, which the server must not call itself afterwards. StartPipeline returns
 // nil if node was created with --dv-pipeline=off.
 func StartPipeline(cfg config.ServerConfig, id types.ID, node raft.Node, tr any, save func(*raftpb.HardState, []*raftpb.Entry) error) *Pipeline {
+	if guarded, ok := node.(*guardedNode); ok {
+		node = guarded.Node
+	}
 	n, ok := node.(*raftnode.Node)
 	if !ok {
 		return nil

@@ -3,7 +3,6 @@ package etcdhook
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -35,7 +34,6 @@ type Proposal = transport.Proposal
 type retrier interface {
 	Propose(context.Context, transport.Proposal) error
 	RetriesEnabled() bool
-	SilentPeers(context.Context) []types.ID
 }
 
 var _ retrier = (*etcdcompat.Transport)(nil)
@@ -63,22 +61,6 @@ func Propose(ctx context.Context, tr any, p Proposal) error {
 		return tr.(retrier).Propose(ctx, p)
 	}
 	return p.Unbound(ctx)
-}
-
-// KeepsQuorum reports whether a majority of the new voters would be responsive after a membership
-// change. The patched server calls it before it retries such a change. added is the number of new
-// voters that have not been started yet and are not listed in voters.
-func KeepsQuorum(ctx context.Context, tr any, voters []types.ID, added int) bool {
-	silent := tr.(retrier).SilentPeers(ctx)
-	responding := 0
-	for _, id := range voters {
-		if !slices.Contains(silent, id) {
-			responding++
-		}
-	}
-	// etcd allows a healthy single-member cluster to grow, although it loses its quorum
-	// temporarily.
-	return responding == len(voters) || responding > (len(voters)+added)/2
 }
 
 // The numbers of the protobuf fields that hold the ID of a request.

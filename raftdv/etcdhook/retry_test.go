@@ -139,24 +139,3 @@ func TestRequestWaitsForNewLeaderOnlyShortlyAfterLeaderLoss(t *testing.T) {
 		expect("during an election", 2, maxVacancy/2)
 	})
 }
-
-func (f *fakeRetrier) SilentPeers(context.Context) []types.ID { return []types.ID{9} }
-
-func TestRetriedMemberChangeMustKeepARespondingMajority(t *testing.T) {
-	for _, c := range []struct {
-		voters []types.ID // member 9 is silent
-		added  int
-		want   bool
-	}{
-		{[]types.ID{1, 2}, 0, true},
-		{[]types.ID{1, 9}, 0, false},
-		{[]types.ID{1, 2, 3, 9}, 0, true},
-		{[]types.ID{1, 2, 9}, 1, false},
-		{[]types.ID{1, 2, 3, 9}, 1, true},
-		{[]types.ID{1}, 1, true},
-	} {
-		if got := KeepsQuorum(t.Context(), new(fakeRetrier), c.voters, c.added); got != c.want {
-			t.Errorf("voters %v and %d new ones keep the quorum: %v, want %v", c.voters, c.added, got, c.want)
-		}
-	}
-}

@@ -12,6 +12,12 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
+// dvStartNode connects the raft node that etcdhook.StartNode has made to the server.
+func (s *EtcdServer) dvStartNode(tr etcdhook.Transport) {
+	etcdhook.GuardMemberChanges(s.Cfg, s.r.Node, s)
+	s.dvStartPipeline(tr)
+}
+
 // dvStartPipeline moves the writes of the raft loop to the background, if --dv-pipeline is on.
 func (s *EtcdServer) dvStartPipeline(tr etcdhook.Transport) {
 	p := etcdhook.StartPipeline(s.Cfg, s.MemberID(), s.r.Node, tr, s.r.storage.Save)

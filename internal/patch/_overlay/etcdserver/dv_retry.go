@@ -2,16 +2,11 @@ package etcdserver
 
 import (
 	"context"
-	"encoding/json"
-	"slices"
 
-	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
-	"go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
@@ -26,60 +21,47 @@ func (s *EtcdServer) dvPropose(ctx context.Context, data []byte) error {
 	})
 }
 
-// dvProposeConfChange proposes a membership change. If the proposal is lost and etcd would no
-// longer accept the change, the waiting request fails with the reason.
+// dvProposeConfChange proposes a member change.
+//
+// A change of the voters is never proposed twice, because another change may have been committed since
+// etcd checked that it preserves the quorum. If it is lost, the waiting request fails at once.
 func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.ConfChangeI) error {
 	typ, data, err := raftpb.MarshalConfChange(change)
 	if err != nil {
 		return err
 	}
-	cc, _ := change.AsV1() // etcd proposes only v1 changes.
-	return etcdhook.Propose(etcdhook.Retryable(ctx), s.r.transport, etcdhook.Proposal{
+	proposal := etcdhook.Proposal{
 		Entry:   &raftpb.Entry{Type: typ.Enum(), Data: data},
 		Unbound: func(ctx context.Context) error { return s.r.ProposeConfChange(ctx, change) },
-		MayRetry: func(ctx context.Context) bool {
-			err := s.dvMayReconfigure(ctx, cc)
-			if err != nil && ctx.Err() == nil {
-				s.Logger().Warn("a member change was lost and cannot be retried safely; it was not applied, even if etcd's next log message says so",
-					zap.String("raft-conf-change", cc.GetType().String()), zap.String("raft-conf-change-node-id", types.ID(cc.GetNodeId()).String()), zap.Error(err))
-				advanced := make(chan struct{})
-				close(advanced)
-				s.w.Trigger(cc.GetId(), &confChangeResponse{raftAdvanceC: advanced, err: err})
-			}
-			return err == nil
-		},
-	})
+	}
+
+	cc, _ := change.AsV1() // etcd proposes only v1 changes.
+	if s.dvChangesVoters(cc) {
+		id := cc.GetId()
+		proposal.Lost = func() { s.dvFailConfChange(id) }
+	}
+	return etcdhook.Propose(etcdhook.Retryable(ctx), s.r.transport, proposal)
 }
 
-// dvMayReconfigure repeats the checks that etcd made before it first proposed cc, after applying
-// the changes that were committed in the meantime. etcd's checks count a member that has just
-// stalled as active, so a change of the voters must also pass etcdhook.KeepsQuorum.
-func (s *EtcdServer) dvMayReconfigure(ctx context.Context, cc *raftpb.ConfChange) error {
-	err := s.dvReadNotify(ctx)
-	if err != nil || cc.GetType() == raftpb.ConfChangeUpdateNode {
-		return err
+// dvChangesVoters reports whether cc adds, promotes or removes a voter.
+func (s *EtcdServer) dvChangesVoters(cc *raftpb.ConfChange) bool {
+	if cc.GetType() == raftpb.ConfChangeRemoveNode {
+		member := s.cluster.Member(types.ID(cc.GetNodeId()))
+		return member == nil || !member.IsLearner
 	}
-	var change membership.ConfigChangeContext
-	if cc.GetType() != raftpb.ConfChangeRemoveNode {
-		if err := json.Unmarshal(cc.Context, &change); err != nil {
-			return err
-		}
+	return cc.GetType() == raftpb.ConfChangeAddNode
+}
+
+// dvFailConfChange fails the request that waits for the member change with the given request ID.
+func (s *EtcdServer) dvFailConfChange(id uint64) {
+	if !s.w.IsRegistered(id) {
+		return
 	}
-	id, voters, added := types.ID(cc.GetNodeId()), s.cluster.VotingMemberIDs(), 0
-	switch {
-	case cc.GetType() == raftpb.ConfChangeRemoveNode:
-		err, voters = s.mayRemoveMember(id), slices.DeleteFunc(voters, func(v types.ID) bool { return v == id })
-	case change.IsPromote:
-		err, voters = s.mayPromoteMember(id), append(voters, id)
-	case change.IsLearner:
-		return s.mayAddMember(change.Member)
-	default:
-		err, added = s.mayAddMember(change.Member), 1
-	}
-	if err == nil && s.Cfg.StrictReconfigCheck && !etcdhook.KeepsQuorum(ctx, s.r.transport, voters, added) {
-		return errors.ErrUnhealthy
-	}
-	return err
+	s.Logger().Warn("a change of the voters was lost; it was not applied, even if etcd's next log message says so")
+
+	advanced := make(chan struct{})
+	close(advanced)
+	s.w.Trigger(id, &confChangeResponse{raftAdvanceC: advanced, err: etcdhook.ErrMemberChangeLost})
 }
 
 // dvPublish announces this member's name and client URLs.
