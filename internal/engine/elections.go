@@ -92,6 +92,17 @@ func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 // Receive processes a raft message from a peer and reports whether the caller should pass it to
 // raft now.
 func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
+	if e.rollback != nil && !IsAttempt(m) && !e.isQuarantined(from) {
+		e.noteMessageTerm(from, m)
+	}
+	return e.ReceiveUnidentified(now, from, m)
+}
+
+// ReceiveUnidentified is like Receive, for a message that may come from a process of the peer whose
+// handshake has not arrived yet. Such a message does not count towards the peer's log position.
+// Otherwise the new process would seem to have started behind its predecessor, as after a disk
+// rollback.
+func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	e.begin(now)
 	// A retryable proposal carries the term in which it may be appended, which implies nothing
 	// about the sender's own term or log.
@@ -108,9 +119,6 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 	}
 	if e.isQuarantined(from) {
 		return e.receive(from, m)
-	}
-	if e.rollback != nil {
-		e.noteMessageTerm(from, m)
 	}
 	// This also applies to unknown senders, because a rolled-back member may not know all its
 	// peers.

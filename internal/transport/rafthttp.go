@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/timing"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/wire"
@@ -39,8 +40,16 @@ func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
 		p.metrics.Received(m.GetType(), metrics.FormRafthttp)
 		p.rafthttp.lastMessage.Set(time.Now())
 	}
-	if shown, rest := splitProof(m); shown != nil {
+
+	shown, rest := splitProof(m)
+	if shown != nil {
 		m.ProtoReflect().SetUnknown(rest)
+	}
+
+	// rafthttp does not tell which process of the peer has sent a message. That matters unless the
+	// process is stock etcd, which sends no proof field. The encoding of appends drops that field.
+	if shown != nil || m.GetType() == raftpb.MsgApp {
+		return fb.stepper.stepVia(ctx, from, m, (*engine.Engine).ReceiveUnidentified)
 	}
 	return fb.stepper.step(ctx, m)
 }
@@ -67,6 +76,8 @@ type rafthttpPeer struct {
 	noFabricSince timing.Instant
 	// lastMessage is when the last message arrived over rafthttp.
 	lastMessage timing.Instant
+	// lastTrustedPost is when the last post was accepted because the peer was not connected.
+	lastTrustedPost timing.Instant
 }
 
 // mayUseRafthttp reports whether messages to the peer may be sent over rafthttp.

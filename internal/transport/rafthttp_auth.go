@@ -3,6 +3,7 @@ package transport
 import (
 	"crypto/hmac"
 	"fmt"
+	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -24,19 +25,26 @@ import (
 //     message when no fabric can carry it.
 //   - Posts from stock members, disconnected peers and members that are not known yet are trusted,
 //     because posting may be their only way to reach this member.
+//   - A peer that has just become connected may still post what it queued before it had the token.
+//     Raft repeats all of those messages except proposals, which are therefore trusted for postGrace.
 //   - Messages that would make raft panic are rejected regardless of their sender.
 //
-// The proof is carried in the protobuf field proofField, which raft does not define.
+// The proof is carried in the protobuf field proofField, which raft does not define. A member that has
+// no token yet sends an empty field, which tells the receiver that the sender is not stock etcd.
 const proofField = 29302
 
 const proofPurpose = "post"
 
-// withProof returns a copy of m that includes an HMAC that authenticates this member as its sender,
-// or m itself if the peer has not issued the key (token) for it yet. It does not modify m, which
-// belongs to raft.
+// postGrace is how long proposals need no proof after the last post that a peer made while it was
+// disconnected. It equals rafthttp's default timeout for one post.
+const postGrace = 5 * time.Second
+
+// withProof returns a copy of m that includes an HMAC that authenticates this member as its sender.
+// The HMAC is empty if the peer has not issued the key (token) for it yet. withProof returns m itself
+// for a stock peer. It does not modify m, which belongs to raft.
 func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
 	shown := p.control.Proof(proofPurpose)
-	if shown == nil {
+	if shown == nil && p.isStock() {
 		return m
 	}
 	_, rest := splitProof(m)
@@ -90,9 +98,18 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 		return err
 	}
 	p := fb.peers.get(types.ID(from))
-	if p == nil || !p.connected() {
+	if p == nil {
 		return nil
 	}
+	if !p.connected() {
+		p.rafthttp.lastTrustedPost.Set(time.Now())
+		return nil
+	}
+	isWrite := m.GetType() == raftpb.MsgProp && !IsConfChange(m)
+	if isWrite && p.rafthttp.lastTrustedPost.Within(postGrace) {
+		return nil
+	}
+
 	want := p.control.ExpectedProof(proofPurpose)
 	if shown, _ := splitProof(m); want != nil && !hmac.Equal(shown, want) {
 		return wire.Refused(from, wire.RefusedSender, "%v sent by HTTP POST is not authenticated, which is required while the claimed sender is connected", m.GetType())

@@ -7,7 +7,9 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,6 +19,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/wire"
 )
@@ -139,4 +142,84 @@ func TestConnectedPeersCanPostMessagesOverRafthttp(t *testing.T) {
 
 func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}}}
+}
+
+// withoutHandshakes returns a wrapper for a member's handler that fails all handshakes while blocked
+// is set, so that only rafthttp reaches the member.
+func withoutHandshakes(blocked *atomic.Bool) func(http.Handler) http.Handler {
+	return func(h http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == bootstrap.Path && blocked.Load() {
+				http.Error(w, "handshakes are disabled", http.StatusServiceUnavailable)
+				return
+			}
+			h.ServeHTTP(w, r)
+		})
+	}
+}
+
+// Raft never repeats a proposal, so its client would wait for a timeout if it were rejected.
+func TestWritesThatWereQueuedBeforeHandshakeAreAccepted(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		var blocked atomic.Bool
+		blocked.Store(true)
+		o := nodeOptions{wrap: withoutHandshakes(&blocked)}
+		nodes := startNodes(t, o, o)
+		a, b := nodes[0], nodes[1]
+		expect := func(what string, m *raftpb.Message, want int) {
+			if got := post(t, a, b.id, m, ""); got != want {
+				t.Errorf("%s: status = %d, want %d", what, got, want)
+			}
+		}
+		write := proposalOf(raftpb.EntryNormal, []byte("x"))
+		expect("a write before the handshake", write, http.StatusNoContent)
+
+		blocked.Store(false)
+		poll.Until(t, "a is connected to b", a.dv.peer(b.id).connected)
+		expect("a write just after the handshake", write, http.StatusNoContent)
+		expect("an append", appendMsg(b.id, a.id, 7, "x"), http.StatusConflict)
+		expect("a configuration change", confChangeProposal(t), http.StatusConflict)
+
+		time.Sleep(postGrace)
+		expect("a later write", write, http.StatusConflict)
+	})
+}
+
+// A member restarts and learns the current term over rafthttp before its handshake succeeds. Its
+// response must not be attributed to its previous process, which never had that term.
+func TestMessageOverRafthttpFromRestartedPeerIsNotMistakenForDiskRollback(t *testing.T) {
+	for name, wasStock := range map[string]bool{"after a restart": false, "after the switch from stock etcd": true} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				cfg := Config{LogPosition: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }}
+				var blocked atomic.Bool
+				o := nodeOptions{config: cfg, wrap: withoutHandshakes(&blocked)}
+				nodes := startNodes(t, o, nodeOptions{config: cfg, stock: wasStock})
+				a, b := nodes[0], nodes[1]
+				time.Sleep(3 * time.Second) // The members connect.
+
+				blocked.Store(true)
+				b.stop()
+				restarted := &node{id: b.id, raft: newRecorder(), errorC: make(chan error, 4), snapDir: t.TempDir()}
+				restarted.listen(t, b.listener.Addr().String(), o)
+				restarted.start(t, o)
+				t.Cleanup(restarted.stop)
+				restarted.tr.AddPeer(a.id, []string{a.url})
+
+				response := beatMsg(b.id, a.id, 3)
+				response.Type = raftpb.MsgHeartbeatResp.Enum()
+				poll.Until(t, "the response arrives over rafthttp", func() bool {
+					restarted.tr.Send([]*raftpb.Message{response})
+					return a.raft.received(func(m *raftpb.Message) bool { return m.GetTerm() == 3 })
+				})
+
+				blocked.Store(false)
+				poll.Until(t, "a is connected to the new process", a.dv.peer(b.id).connected)
+				time.Sleep(3 * time.Second)
+				if reports := a.dv.State().Rollbacks; len(reports) > 0 {
+					t.Errorf("a healthy member is reported as rolled back: %+v", reports)
+				}
+			})
+		})
+	}
 }

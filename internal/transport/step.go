@@ -39,9 +39,21 @@ func (st *stepper) step(ctx context.Context, m *raftpb.Message) error {
 // stepFrom is like step, but takes the sending peer explicitly, because the From field of a
 // forwarded proposal may name any member.
 func (st *stepper) stepFrom(ctx context.Context, from fabric.MemberID, m *raftpb.Message) error {
+	return st.stepVia(ctx, from, m, (*engine.Engine).Receive)
+}
+
+// A receiveFunc is Engine.Receive or Engine.ReceiveUnidentified.
+type receiveFunc func(*engine.Engine, ordered.Instant, fabric.MemberID, *raftpb.Message) bool
+
+// stepVia is like stepFrom, but shows the message to the engine by calling receive.
+func (st *stepper) stepVia(ctx context.Context, from fabric.MemberID, m *raftpb.Message, receive receiveFunc) error {
 	p, pass := st.peers.get(types.ID(from)), true
-	st.driver.input(func(e *engine.Engine, now ordered.Instant) { pass = e.Receive(now, from, m) })
+	st.driver.input(func(e *engine.Engine, now ordered.Instant) { pass = receive(e, now, from, m) })
 	if !pass {
+		return nil
+	}
+	if st.cfg.HoldsConfChanges && IsConfChange(m) {
+		st.queueChange(p, m)
 		return nil
 	}
 	if engine.IsAttempt(m) {

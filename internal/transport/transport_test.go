@@ -157,6 +157,7 @@ func TestPeerLeavesRafthttpAfterUpgradeFromUnmodifiedEtcd(t *testing.T) {
 		poll.Until(t, "both members are active", func() bool {
 			return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1
 		})
+		poll.Until(t, "a knows that b runs stock etcd", a.dv.peer(b.id).isStock)
 		exchange(t, nodes)
 		if got := a.dv.peer(b.id).routeName(); got != metrics.Rafthttp {
 			t.Errorf("route to a stock peer = %s, want rafthttp", got)
