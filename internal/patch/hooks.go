@@ -128,7 +128,7 @@ var hooks = []hook{
 	},
 	{
 		name:    "member-changes",
-		purpose: "The raft node learns of a committed member change before any follower does. Until the change is applied, the node accepts no other and does not campaign.",
+		purpose: "The raft node learns of a committed member change before any follower does. Until the change is applied, the node accepts no other, and does not campaign if another follows in its log.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "raftNode.start",
 		edit: insertBefore{call: "updateCommittedIndex", stmt: "etcdhook.BeginReady(r.Node, &rd)"},

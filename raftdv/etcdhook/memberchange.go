@@ -279,7 +279,10 @@ func keepsQuorum(status *raft.Status, m *raftpb.Message) bool {
 
 	responding := 0
 	for id := range voters {
-		if id == status.ID || status.Progress[id].RecentActive {
+		// Raft marks a new member as active before it has responded.
+		progress := status.Progress[id]
+		responds := progress.RecentActive && progress.Match > 0
+		if id == status.ID || responds {
 			responding++
 		}
 	}

@@ -354,3 +354,18 @@ func TestLeaderRefusesMemberChangeThatWouldCostTheQuorum(t *testing.T) {
 		})
 	}
 }
+
+func TestVoterThatHasNotStartedDoesNotCountTowardsTheQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestLeader(t, 2, true, 3, 4)
+		first := l.propose(raftpb.ConfChangeAddNode, 3)
+		l.run(0)
+		l.check(<-first)
+
+		second := l.propose(raftpb.ConfChangeAddNode, 4)
+		l.run(2 * time.Second)
+		if err := <-second; !errors.Is(err, servererrors.ErrUnhealthy) {
+			t.Errorf("the second addition returned %v, want ErrUnhealthy", err)
+		}
+	})
+}
