@@ -83,6 +83,10 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 				send(200 * time.Millisecond)
 				w.cut(a, b, true)
 				send(gone)
+				if gone > time.Second {
+					// A connection that survives the cut delivers its data late, and loses nothing.
+					w.links.Blackhole(fabric.MemberID(a.id))
+				}
 				w.cut(a, b, false)
 				send(500 * time.Millisecond)
 			}

@@ -129,6 +129,8 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		RequireFabric: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
 		EarlyCommit: true, ConfirmLeader: true, Audit: true, Quarantine: true, EvidenceDir: "d/member/dv-evidence", Rollback: transport.RollbackOff,
+		HoldsConfChanges: true,
+
 		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered, DisableRelays: true, Heartbeat: 5 * time.Millisecond,
 	}
 	if !reflect.DeepEqual(got, want) {
