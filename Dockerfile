@@ -2,7 +2,7 @@
 # out like etcd's own image. kubeadm requires the image to be named etcd, and
 # parses its tag as the etcd version:
 #
-#   docker build -t localhost/raftdv/etcd:3.7.3-dv .
+#   docker build -t localhost/raftdv/etcd:3.7.5-dv .
 #
 # GO_IMAGE must provide go, make, git, bash and CA certificates.
 ARG GO_IMAGE=golang:1.26-bookworm

@@ -62,7 +62,7 @@ func patchTree(dir, version string, hooks []hook) error {
 	if faults != nil {
 		return fmt.Errorf(`cannot patch %s@%s, because it differs from the server that the hooks were written for:
   %s
-Build with a supported version (go get %[1]s@v3.7.3), or adapt internal/patch/hooks.go to this one`, serverModule, version, strings.Join(faults, "\n  "))
+Build with a supported version (go get %[1]s@v3.7.5), or adapt internal/patch/hooks.go to this one`, serverModule, version, strings.Join(faults, "\n  "))
 	}
 	for _, f := range files {
 		if err := f.rewrite(dir); err != nil {

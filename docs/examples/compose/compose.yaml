@@ -1,6 +1,6 @@
 # A three-member cluster on one host. From the root of the repository:
 #
-#   docker build -t localhost/raftdv/etcd:3.7.3-dv .
+#   docker build -t localhost/raftdv/etcd:3.7.5-dv .
 #   docker compose -f docs/examples/compose/compose.yaml up
 #
 # Clients on this host connect to http://127.0.0.1:2379, 22379 and 32379. Peers
@@ -9,7 +9,7 @@
 name: etcd-dv
 
 x-member: &member
-  image: ${ETCD_DV_IMAGE:-localhost/raftdv/etcd:3.7.3-dv}
+  image: ${ETCD_DV_IMAGE:-localhost/raftdv/etcd:3.7.5-dv}
   restart: unless-stopped
   stop_grace_period: 30s # gives a leader time to transfer leadership
   networks: [peers]

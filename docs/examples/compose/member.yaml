@@ -16,7 +16,7 @@ name: etcd-dv
 
 services:
   etcd:
-    image: ${ETCD_DV_IMAGE:-localhost/raftdv/etcd:3.7.3-dv}
+    image: ${ETCD_DV_IMAGE:-localhost/raftdv/etcd:3.7.5-dv}
     restart: unless-stopped
     stop_grace_period: 30s
     environment:

@@ -17,7 +17,7 @@ spec:
       containers:
         - name: etcd
           # Built with docker build --target verbs.
-          image: localhost/raftdv-verbs/etcd:3.7.3-dv
+          image: localhost/raftdv-verbs/etcd:3.7.5-dv
           env:
             - name: ETCD_DV_FABRICS
               value: verbs,udp,stream

@@ -25,7 +25,7 @@ spec:
       hostPID: true
       containers:
         - name: sidecar
-          image: localhost/raftdv/etcd:3.7.3-dv
+          image: localhost/raftdv/etcd:3.7.5-dv
           imagePullPolicy: IfNotPresent
           command:
             - raftdv

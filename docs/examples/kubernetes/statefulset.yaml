@@ -4,7 +4,7 @@
 #   kubectl -n etcd apply -f docs/examples/kubernetes/statefulset.yaml
 #
 # Build the image, push it to a registry that your nodes can reach, and replace
-# "localhost/raftdv/etcd:3.7.3-dv" below. Peers and clients do not use TLS. The
+# "localhost/raftdv/etcd:3.7.5-dv" below. Peers and clients do not use TLS. The
 # NetworkPolicy at the end restricts the peer port to members, if your network
 # plugin enforces policies.
 #
@@ -84,7 +84,7 @@ spec:
                 matchLabels: {app: etcd-dv}
       containers:
         - name: etcd
-          image: localhost/raftdv/etcd:3.7.3-dv
+          image: localhost/raftdv/etcd:3.7.5-dv
           imagePullPolicy: IfNotPresent
           command: [etcd-dv]
           env:

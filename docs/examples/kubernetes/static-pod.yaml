@@ -26,7 +26,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: etcd
-      image: localhost/raftdv/etcd:3.7.3-dv
+      image: localhost/raftdv/etcd:3.7.5-dv
       imagePullPolicy: IfNotPresent
       command:
         - etcd

@@ -7,7 +7,7 @@
 #   kubectl -n storm apply -f docs/examples/storm/merge.yaml
 #
 # Build the Dockerfile's target "lab", push it to a registry that your nodes can
-# reach, and replace "localhost/raftdv-lab/etcd:3.7.3-dv" below. When a pod is
+# reach, and replace "localhost/raftdv-lab/etcd:3.7.5-dv" below. When a pod is
 # evicted or fails, its replacement resumes the shard and repeats only the trials
 # that were in progress.
 #
@@ -52,7 +52,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: storm
-          image: localhost/raftdv-lab/etcd:3.7.3-dv
+          image: localhost/raftdv-lab/etcd:3.7.5-dv
           command:
             - raftdv-lab
             - storm

@@ -22,7 +22,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: merge
-          image: localhost/raftdv-lab/etcd:3.7.3-dv
+          image: localhost/raftdv-lab/etcd:3.7.5-dv
           command:
             - raftdv-lab
             - storm
