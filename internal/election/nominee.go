@@ -18,6 +18,7 @@ func (a *Arbiter) canBeNominee(p *peer) bool {
 type candidate struct {
 	id           fabric.MemberID
 	lower, upper entry
+	applyStalled bool
 	endorsed     int // number of members that support it in this election attempt
 }
 
@@ -25,8 +26,25 @@ type candidate struct {
 // most up-to-date log, then the member with the most supporters so far, then the lowest ID. If
 // settled is false, some logs may still be growing, and choose compares the upper bounds of their
 // last entries.
+//
+// A member that cannot apply entries is the last resort. It is not chosen while another member can
+// win, even one that has failed in this election, nor while the old leader may return.
 func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
-	best, highest := candidate{}, a.position.highest()
+	applies := func(c candidate) bool { return !c.applyStalled }
+	mustApply := a.leaderMayReturn() || a.bestCandidate(attempt, settled, applies) != 0
+
+	return a.bestCandidate(attempt, settled, func(c candidate) bool {
+		if mustApply && c.applyStalled {
+			return false
+		}
+		return !slices.Contains(a.excluded, c.id)
+	})
+}
+
+// bestCandidate returns the best of the eligible members that can win, or 0 if there is none.
+func (a *Arbiter) bestCandidate(attempt uint32, settled bool, eligible func(candidate) bool) fabric.MemberID {
+	var best candidate
+	highest := a.position.highest()
 	for _, p := range a.peers {
 		if a.isVoter(p.id) && a.canBeNominee(p) {
 			highest = maxEntry(highest, p.row.upper)
@@ -38,7 +56,7 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 		}
 		for _, id := range half {
 			c, ok := a.candidate(id)
-			if !ok || slices.Contains(a.excluded, id) {
+			if !ok || !eligible(c) {
 				continue
 			}
 			if reach := c.logEnd(settled); reach.less(a.position.highest()) {
@@ -94,7 +112,8 @@ func (c *candidate) better(o *candidate, highest entry, settled bool) bool {
 
 func (a *Arbiter) candidate(id fabric.MemberID) (candidate, bool) {
 	if id == a.cfg.Self {
-		return candidate{id: id, lower: a.position.lower, upper: a.position.highest()}, a.role != roleLeader
+		self := candidate{id: id, lower: a.position.lower, upper: a.position.highest(), applyStalled: a.applyStalled}
+		return self, a.role != roleLeader
 	}
 	p := a.peer(id)
 	if !a.canBeNominee(p) || !a.isPresent(p) || !a.majority(func(o fabric.MemberID) bool { return o == id || p.row.hears(o) }) {
@@ -103,7 +122,7 @@ func (a *Arbiter) candidate(id fabric.MemberID) (candidate, bool) {
 	// A leader that is alive but suspected by a majority is stuck and must not be chosen as the
 	// candidate again.
 	stuck := a.claim.kind == claimLead && a.claim.member == id && !p.row.is(flagSuspects)
-	return candidate{id: id, lower: p.row.lower, upper: p.row.upper}, !stuck
+	return candidate{id: id, lower: p.row.lower, upper: p.row.upper, applyStalled: p.row.is(flagApplyStalled)}, !stuck
 }
 
 // endorsers returns the number of peers that support id as the next candidate in the given election

@@ -35,6 +35,8 @@ type State struct {
 type PeerState struct {
 	ID        fabric.MemberID
 	Suspected bool
+	// ApplyStalled reports whether the peer has announced that it cannot apply entries.
+	ApplyStalled bool
 	// SuspectAfter is the silence after which the peer is suspected. It is adapted to observed
 	// delays and is at least Config.LeaderTimeout.
 	SuspectAfter time.Duration
@@ -63,6 +65,7 @@ func (a *Arbiter) State() State {
 	}
 	for _, p := range a.peers {
 		ps := PeerState{ID: p.id, Suspected: p.suspected(), SuspectAfter: max(p.SuspectAfter, a.cfg.LeaderTimeout), LastHeard: p.Last, Heard: p.Heard}
+		ps.ApplyStalled = p.seen && p.row.is(flagApplyStalled)
 		if p.Silent && !p.Down && a.now < p.lastMessageAt+a.patience() {
 			ps.Suspected = false
 		}

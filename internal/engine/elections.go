@@ -53,6 +53,14 @@ func (e *Engine) DiskProbed(now ordered.Instant) {
 	e.takeArbiter()
 }
 
+// SetApplyStalled records whether this member is unable to apply committed entries. See
+// [election.Arbiter.SetApplyStalled].
+func (e *Engine) SetApplyStalled(stalled bool) {
+	if e.arbiter != nil {
+		e.arbiter.SetApplyStalled(stalled)
+	}
+}
+
 // SetMembers passes the configuration that raft has applied to the election state machine.
 func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 	e.begin(now)

@@ -127,6 +127,10 @@ type Config struct {
 	// changes then reach it from a goroutine of their own, with a deadline of 4 s, and the sender's
 	// later proposals may overtake them.
 	HoldsConfChanges bool
+	// ApplyStalled reports whether the program is unable to apply committed entries at the moment. Fast
+	// elections avoid such a member. It is called several times a second with a lock held, so it must
+	// not block. The default is nil: the member can always apply.
+	ApplyStalled func() bool
 	// ProposalID enables the retries of Transport.Propose. It returns a number that identifies the
 	// proposal in an entry among those of all members and all restarts, or 0 if the entry has none.
 	// It is called for most entries with a lock held, so it must be fast, and it must not panic on

@@ -159,7 +159,10 @@ func (h *controlHandler) reachedDirectly() bool {
 // Died reports the peer's exit to the engine, which would otherwise have to wait for a timeout.
 func (h *controlHandler) Died() {
 	p := h.peer
-	h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Gone(now, p.member) })
+	h.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		h.driver.checkApply()
+		m.Gone(now, p.member)
+	})
 	if h.cfg.Frames != nil {
 		h.cfg.Frames.Exited(p.member)
 	}

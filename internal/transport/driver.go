@@ -123,9 +123,17 @@ func (d *driver) run() {
 		signs := d.peers.contacts()
 		d.input(func(m *engine.Engine, now ordered.Instant) {
 			d.alarm.Fired()
+			d.checkApply()
 			m.Observe(now, signs)
 			m.Advance(now)
 		})
+	}
+}
+
+// checkApply tells the engine whether the program can apply entries. The caller must hold mu.
+func (d *driver) checkApply() {
+	if d.cfg.ApplyStalled != nil {
+		d.engine.SetApplyStalled(d.cfg.ApplyStalled())
 	}
 }
 

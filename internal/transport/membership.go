@@ -11,6 +11,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"
@@ -238,4 +240,23 @@ func (s *membership) describeElections(state *State) {
 			state.Peers[i].ElectionMode = p.Mode.String()
 		}
 	}
+}
+
+// PeerHealth reports whether a peer is suspected of having failed, and whether it has announced that
+// it cannot apply entries. Both are false while fast elections are off.
+func (t *Transport) PeerHealth(id types.ID) (suspected, applyStalled bool) {
+	if t.cfg.Members == nil {
+		return false, false
+	}
+
+	t.driver.mu.Lock()
+	state := t.driver.engine.Arbiter().State()
+	t.driver.mu.Unlock()
+
+	for _, p := range state.Peers {
+		if p.ID == fabric.MemberID(id) && state.Mode != election.Off {
+			return p.Suspected, p.ApplyStalled
+		}
+	}
+	return false, false
 }

@@ -1,0 +1,98 @@
+package election
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// stallFollowers makes the n followers with the lowest IDs unable to apply. With equal logs, they would
+// be the preferred nominees.
+func stallFollowers(w *world, leader *node, n int) {
+	followers := slices.DeleteFunc(slices.Clone(w.nodes), func(m *node) bool { return m == leader })
+	for _, follower := range followers[:n] {
+		follower.arb.SetApplyStalled(true)
+	}
+}
+
+func TestMemberThatCannotApplyIsElectedOnlyIfNoOtherCanWin(t *testing.T) {
+	for _, tc := range []struct{ voters, stalled int }{
+		{voters: 3, stalled: 1},
+		{voters: 3, stalled: 2},
+		{voters: 5, stalled: 1},
+		{voters: 5, stalled: 3},
+		{voters: 5, stalled: 4},
+	} {
+		for seed := range uint64(30) {
+			allStalled := tc.stalled == tc.voters-1
+			run := scenario(seed, tc.voters, On)
+			run.plan = nil
+			run.unequal = false
+			run.slow = false
+
+			var w *world
+			run.before = func(started *world, leader *node, _ time.Duration) {
+				w = started
+				stallFollowers(w, leader, tc.stalled)
+			}
+
+			// Raft's own timers replace a silent leader if no follower can apply.
+			run.skipBoundCheck = allStalled && run.silent
+			result, err := run.run()
+			if err != nil {
+				t.Fatalf("%+v, seed %d: %v", tc, seed, err)
+			}
+			if w.leader().arb.applyStalled && !allStalled {
+				t.Errorf("%+v, seed %d: the new leader cannot apply", tc, seed)
+			}
+
+			limit := raftElect * raftTick / 2
+			if run.skipBoundCheck {
+				limit = 2 * raftElect * raftTick
+			}
+			if result.took > limit {
+				t.Errorf("%+v, seed %d: the election took %v, want at most %v", tc, seed, result.took, limit)
+			}
+		}
+	}
+}
+
+func TestCrashedLeaderIsReplacedInOneRoundWhateverTheLogOfTheStalledMember(t *testing.T) {
+	for _, voters := range []int{3, 5} {
+		for seed := range uint64(60) {
+			run := scenario(seed, voters, On)
+			run.plan = nil
+			run.unequal = true
+			run.slow = false
+			run.silent = false
+			run.before = func(w *world, leader *node, _ time.Duration) { stallFollowers(w, leader, 1) }
+
+			if _, err := run.run(); err != nil {
+				t.Errorf("%d voters, seed %d: %v", voters, seed, err)
+			}
+		}
+	}
+}
+
+func TestPausedLeaderIsNotReplacedByMemberThatCannotApply(t *testing.T) {
+	for stalled, wantReplaced := range map[int]bool{1: true, 2: false} {
+		w := newWorld(setup{seed: 1, voters: 3, mode: On, preVote: true, checkQuorum: true})
+		leader := w.nodes[0]
+		w.at(time.Millisecond, func() {
+			must(leader.rn.Campaign())
+			w.pump(leader)
+		})
+		w.run(time.Second, nil)
+
+		stallFollowers(w, leader, stalled)
+		leader.pausedUntil = w.now + 700*time.Millisecond
+		w.run(w.now+3*time.Second, nil)
+
+		if err := w.err(); err != nil {
+			t.Fatal(err)
+		}
+		if replaced := w.leader() != leader; replaced != wantReplaced {
+			t.Errorf("with %d stalled followers, leader replaced = %v, want %v", stalled, replaced, wantReplaced)
+		}
+	}
+}
