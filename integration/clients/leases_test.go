@@ -22,8 +22,8 @@ import (
 // longTTL is a lease TTL, in seconds, that outlasts any test.
 const longTTL = 600
 
-// etcd serves the lease renewals of a keep-alive stream one at a time. If each renewal waited for a
-// disk sync, most of the leases in this test would expire before being renewed.
+// If each renewal of a stream waited for a disk sync of its own, most of the leases in this test would
+// expire before being renewed.
 func TestRenewedLeasesDoNotExpireWhenDiskIsSlow(t *testing.T) {
 	const leases, ttl, syncTime = 40, 4, 400 * time.Millisecond
 	testenv.Require(t, testenv.Kernel(5, 8))

@@ -183,6 +183,13 @@ var hooks = []hook{
 		edit: redirect{call: "s.ensureLeadership", to: "s.dvMayRenew"},
 	},
 	{
+		name:    "lease-batches",
+		purpose: "The renewals of a stream are served in batches, so that a wait is not multiplied by the number of leases.",
+		flag:    modeOff,
+		pkg:     "etcdserver/api/v3rpc", in: "LeaseServer.LeaseKeepAlive",
+		edit: redirect{call: "ls.leaseKeepAlive", to: "ls.dvKeepAlive"},
+	},
+	{
 		name:    "lease-time-to-live",
 		purpose: "The leader reports a lease's time to live only while it is confirmed.",
 		flag:    modeOff,
@@ -191,7 +198,7 @@ var hooks = []hook{
 	},
 	{
 		name:    "lease-handler",
-		purpose: "The leader answers forwarded time-to-live requests only while its leadership is confirmed.",
+		purpose: "The leader serves forwarded renewals in batches and without waiting for unrelated entries, and answers time-to-live requests only while its leadership is confirmed.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "EtcdServer.LeaseHandler",
 		edit: redirect{call: "leasehttp.NewHandler", to: "s.dvLeaseHandler"},
@@ -317,17 +324,10 @@ var hooks = []hook{
 	},
 	{
 		name:    "shutdown-transfer",
-		purpose: "A leader whose leadership transfer has failed does not wait for a successor a second time.",
+		purpose: "A leader that shuts down prefers a healthy successor. It waits neither for one that has exited, nor a second time.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "EtcdServer.Stop",
 		edit: redirect{call: "s.TryTransferLeadershipOnShutdown", to: "s.DVHandOver"},
-	},
-	{
-		name:    "shutdown-successor",
-		purpose: "A leader that shuts down prefers a successor that it does not suspect.",
-		flag:    modeOff,
-		pkg:     "etcdserver", in: "EtcdServer.TryTransferLeadershipOnShutdown",
-		edit: redirect{call: "longestConnected", to: "dvSuccessor"},
 	},
 	{
 		name:    "shutdown-silent",

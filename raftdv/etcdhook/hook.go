@@ -178,6 +178,7 @@ func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport
 		Audit: s.Audit == SwitchOn, Quarantine: s.Exposed == ExposedQuarantine, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),
 		QuorumReads: s.QuorumReads == SwitchOn, EarlyCommit: s.EarlyCommit == SwitchOn, ConfirmLeader: true,
 		HoldsConfChanges: true,
+		ApplyStalled:     applyStalledOf(stock.Raft),
 		ElectionTimeout:  time.Duration(cfg.ElectionTicks) * time.Duration(cfg.TickMs) * time.Millisecond,
 	})
 	if s.Retry == SwitchOn {

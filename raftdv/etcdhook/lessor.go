@@ -7,11 +7,10 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -28,9 +27,6 @@ import (
 )
 
 const (
-	// These are the protobuf field numbers of lease grants and revocations in etcd's
-	// InternalRaftRequest.
-	fieldLeaseGrant, fieldLeaseRevoke = 8, 9
 	// maxFloorWait bounds the wait for entries to be applied. It equals etcd's own timeout for
 	// that.
 	maxFloorWait = time.Second
@@ -49,6 +45,9 @@ type LeaseServer interface {
 	Config() config.ServerConfig
 	LeaderChangedNotify() <-chan struct{}
 	LinearizableReadNotify(context.Context) error
+	// DVHoldDatabase waits until the database is not being defragmented, and keeps it so until release
+	// is called.
+	DVHoldDatabase() (release func())
 }
 
 // Lessor wraps the lessor of the patched server so that a leader never returns stale information
@@ -67,23 +66,22 @@ type Lessor struct {
 	server          LeaseServer
 	electionTimeout time.Duration
 	requestTimeout  time.Duration
+	changes         leaseChanges
+	batched         *semaphore.Weighted // counts the renewals in the batches that are being served
 
-	mu       sync.Mutex
+	mu       sync.Mutex // guards promoted
 	promoted chan struct{}
-	changes  []leaseChange // in log order; applied changes are dropped at the next append
-}
-
-// A leaseChange is an entry that grants or revokes a lease.
-type leaseChange struct {
-	index uint64
-	id    lease.LeaseID
 }
 
 // Wrap initializes l with etcd's lessor and returns the lessor that the patched server must use.
 func (l *Lessor) Wrap(lessor lease.Lessor, s LeaseServer) lease.Lessor {
 	cfg := s.Config()
-	l.Lessor, l.server, l.promoted = lessor, s, make(chan struct{})
-	l.electionTimeout, l.requestTimeout = cfg.ElectionTimeout(), cfg.ReqTimeout()
+	l.Lessor = lessor
+	l.server = s
+	l.electionTimeout = cfg.ElectionTimeout()
+	l.requestTimeout = cfg.ReqTimeout()
+	l.batched = semaphore.NewWeighted(maxBatchedLeases)
+	l.promoted = make(chan struct{})
 	return l
 }
 
@@ -95,65 +93,24 @@ func (l *Lessor) Appending(entries []*raftpb.Entry) {
 	if t == nil || len(entries) == 0 {
 		return
 	}
-	if term := l.recordChanges(entries); term != 0 {
+	if term := l.changes.record(entries, l.server.AppliedIndex()); term != 0 {
 		t.Fence(term)
 	}
 }
 
-// recordChanges updates l.changes. It returns the term of the last lease or configuration change
-// among entries, or 0 if there is none.
-func (l *Lessor) recordChanges(entries []*raftpb.Entry) (fenced uint64) {
-	applied := l.server.AppliedIndex()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for len(l.changes) > 0 && l.changes[0].index <= applied {
-		l.changes = l.changes[1:]
-	}
-	// Drop the changes that the new entries overwrite.
-	for len(l.changes) > 0 && l.changes[len(l.changes)-1].index >= entries[0].GetIndex() {
-		l.changes = l.changes[:len(l.changes)-1]
-	}
-	for _, e := range entries {
-		id, ok := changedLease(e)
-		if ok {
-			l.changes = append(l.changes, leaseChange{e.GetIndex(), id})
-		}
-		if ok || e.GetType() != raftpb.EntryNormal {
-			fenced = e.GetTerm()
-		}
-	}
-	return fenced
+// Grant is called by the apply loop. etcd's lessor would wait for a defragmentation while it holds
+// the lock that all renewals need, so Grant waits first.
+func (l *Lessor) Grant(id lease.LeaseID, ttl int64) (*lease.Lease, error) {
+	release := l.server.DVHoldDatabase()
+	defer release()
+	return l.Lessor.Grant(id, ttl)
 }
 
-// changedLease returns the lease that e grants or revokes, if any. Other entries, which may be
-// large, are not decoded.
-func changedLease(e *raftpb.Entry) (lease.LeaseID, bool) {
-	for rest := e.GetData(); e.GetType() == raftpb.EntryNormal && len(rest) > 0; {
-		field, _, n := protowire.ConsumeField(rest)
-		if n < 0 {
-			break
-		}
-		if field == fieldLeaseGrant || field == fieldLeaseRevoke {
-			var r pb.InternalRaftRequest
-			err := proto.Unmarshal(rest[:n], &r)
-			return lease.LeaseID(cmp.Or(r.GetLeaseGrant().GetID(), r.GetLeaseRevoke().GetID())), err == nil
-		}
-		rest = rest[n:]
-	}
-	return 0, false
-}
-
-// lastChange returns the log index of the last grant or revocation of a lease for which wanted is
-// true, or 0 if there is none.
-func (l *Lessor) lastChange(wanted func(lease.LeaseID) bool) uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, c := range slices.Backward(l.changes) {
-		if wanted(c.id) {
-			return c.index
-		}
-	}
-	return 0
+// Checkpoint is called by the apply loop. It waits for a defragmentation in the same way as Grant.
+func (l *Lessor) Checkpoint(id lease.LeaseID, remainingTTL int64) error {
+	release := l.server.DVHoldDatabase()
+	defer release()
+	return l.Lessor.Checkpoint(id, remainingTTL)
 }
 
 // Confirms reports whether Renew itself verifies leadership with a majority. If not, the server
@@ -202,17 +159,29 @@ func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool)
 	return etcderrors.ErrLeaderChanged
 }
 
-// awaitLease returns nil when this member may answer a request about a lease as the leader.
-//
-// It waits only for the grants and revocations of that lease. etcd serves the renewals of a stream
-// one at a time, so a client's leases would expire if each renewal waited for unrelated entries.
-func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) error {
+// awaitLeadership returns nil when this member is confirmed as the leader. Its errors are those of
+// confirm. It also returns lease.ErrNotPrimary if entries of earlier terms are not applied yet.
+func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
 	if l.Confirms() {
 		if err := l.confirm(ctx, l.electionTimeout, fresh); err != nil {
 			return err
 		}
 	}
-	if index := l.lastChange(func(changed lease.LeaseID) bool { return changed == id }); index != 0 && !l.await(ctx, index) {
+	if l.transport() != nil && l.server.AppliedIndex() < l.changes.firstOfTerm() {
+		return lease.ErrNotPrimary
+	}
+	return nil
+}
+
+// awaitLease returns nil when this member may answer a request about a lease as the leader.
+//
+// Of the entries of its own term, it waits only for the grants and revocations of that lease. Leases
+// therefore survive a slow disk or a defragmentation of the leader.
+func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) error {
+	if err := l.awaitLeadership(ctx, fresh); err != nil {
+		return err
+	}
+	if index := l.changes.last(id); index != 0 && !l.await(ctx, index) {
 		return lease.ErrNotPrimary
 	}
 	return nil
@@ -221,18 +190,27 @@ func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) e
 // Renew renews a lease, for a client of this member or for another member. After
 // lease.ErrNotPrimary, etcd retries at the current leader.
 func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
-	// Only the response has to wait. Extending the lease early is safe, and keeps it from expiring
-	// during the wait.
-	extend := time.AfterFunc(slowConfirmation, func() {
-		if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
-			_, _ = l.Lessor.Renew(id)
-		}
-	})
+	extension := time.AfterFunc(slowConfirmation, func() { l.extend(id) })
 	err := l.awaitLease(context.Background(), id, false)
-	if extend.Stop(); err != nil {
+	extension.Stop()
+	if err != nil {
 		return -1, err
 	}
 	return l.Lessor.Renew(id)
+}
+
+// extend renews those of the leases that have not expired, for renewals that cannot be answered yet.
+// Only the response has to wait. Extending a lease early is safe, and keeps it from expiring meanwhile.
+func (l *Lessor) extend(ids ...lease.LeaseID) {
+	began := time.Now()
+	for _, id := range ids {
+		if time.Since(began) > maxRenewalAge {
+			return
+		}
+		if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
+			_, _ = l.Lessor.Renew(id)
+		}
+	}
 }
 
 // MayPropose returns nil if this member is confirmed as the leader and may therefore make
@@ -264,7 +242,7 @@ var errExtended = errors.New("the lease is no longer expired, because a leader c
 // committed before this leader did. If those are not applied within one second, Leases returns the
 // local state, as stock etcd always does.
 func (l *Lessor) Leases() []*lease.Lease {
-	l.await(context.Background(), min(l.floor(), l.lastChange(func(lease.LeaseID) bool { return true })))
+	l.await(context.Background(), min(l.floor(), l.changes.lastOfAny()))
 	return l.Lessor.Leases()
 }
 
@@ -273,6 +251,9 @@ func (l *Lessor) Leases() []*lease.Lease {
 // after the request, and waits until all entries that followers may have committed are applied.
 func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) error {
 	if l.transport() != nil && !l.leads() {
+		return lease.ErrNotPrimary
+	}
+	if !l.await(ctx, l.changes.firstOfTerm()) {
 		return lease.ErrNotPrimary
 	}
 	if err := l.awaitLease(ctx, lease.LeaseID(r.GetID()), r.GetKeys()); err != nil {
@@ -334,16 +315,20 @@ func (l *Lessor) mayRead(ctx context.Context, keys [][]byte) error {
 // retries. Renewals are checked by Renew.
 //
 // etcd lets each forwarded request wait for applied, which returns a channel that is closed when
-// the committed entries have been applied. If the member is pipelined, that can take a whole sync
-// for each renewal of a stream, so a renewal waits only for the entries that concern its lease.
-func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}, pipelined bool) http.Handler {
+// the committed entries have been applied. That can take a whole defragmentation, so a renewal
+// waits only for the entries that concern its lease.
+func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) http.Handler {
 	closed := make(chan struct{})
 	close(closed)
 	waiting := leasehttp.NewHandler(lessor, applied)
 	immediate := leasehttp.NewHandler(lessor, func() <-chan struct{} { return closed })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == leasehttp.LeasePrefix && pipelined && l.transport() != nil {
-			immediate.ServeHTTP(w, r)
+		if r.URL.Path == leasehttp.LeasePrefix && l.transport() != nil {
+			if r.Method == batchMethod {
+				l.serveBatch(w, r)
+			} else {
+				immediate.ServeHTTP(w, r)
+			}
 			return
 		}
 		if r.URL.Path == leasehttp.LeaseInternalPrefix {
@@ -376,7 +361,7 @@ func (l *Lessor) floor() uint64 {
 }
 
 // await reports whether the server applies index within maxFloorWait and before ctx is done. A new
-// leader also waits for Promote, which implies that it has applied all entries of earlier terms.
+// leader also waits for Promote.
 func (l *Lessor) await(ctx context.Context, index uint64) bool {
 	if l.transport() == nil {
 		return true
@@ -414,7 +399,8 @@ func (l *Lessor) promotion() <-chan struct{} {
 	return l.promoted
 }
 
-// Promote is called by the server when it has applied the first entry of a term that it leads.
+// Promote is called by the server when it leads and has applied an empty entry. That is usually
+// the first entry of its term, but it can be an older one.
 func (l *Lessor) Promote(extend time.Duration) {
 	l.Lessor.Promote(extend)
 	l.setPromoted(true)

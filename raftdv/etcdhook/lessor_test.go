@@ -49,6 +49,7 @@ func (s *fakeLeader) MemberID() types.ID                   { return 1 }
 func (s *fakeLeader) AuthStore() auth.AuthStore            { return s.users }
 func (s *fakeLeader) AppliedIndex() uint64                 { return s.applied }
 func (s *fakeLeader) CanConfirmLeader() bool               { return !s.mixed }
+func (s *fakeLeader) DVHoldDatabase() func()               { return func() {} }
 func (s *fakeLeader) Fence(term uint64)                    { s.fenced = term }
 func (s *fakeLeader) LeaderChangedNotify() <-chan struct{} { return s.changed }
 
@@ -135,7 +136,7 @@ func store(t *testing.T, l *Lessor, first uint64, log requests) {
 func forward(l *Lessor) int {
 	applied := make(chan struct{})
 	close(applied)
-	h := l.Handler(&lease.FakeLessor{}, func() <-chan struct{} { return applied }, false)
+	h := l.Handler(&lease.FakeLessor{}, func() <-chan struct{} { return applied })
 	return post(h, leasehttp.LeaseInternalPrefix, &leasepb.LeaseInternalRequest{LeaseTimeToLiveRequest: withKeys})
 }
 
@@ -146,20 +147,18 @@ func post(h http.Handler, path string, request proto.Message) int {
 	return w.Code
 }
 
-func TestForwardedRenewalAtPipelinedLeaderWaitsOnlyForItsLease(t *testing.T) {
+func TestForwardedRenewalWaitsOnlyForItsLease(t *testing.T) {
 	for name, tc := range map[string]struct {
-		log       requests
-		pipelined bool
-		want      int
+		log  requests
+		want int
 	}{
-		"pipelined, unrelated entries":  {requests{put, grant(2)}, true, http.StatusOK},
-		"pipelined, grant of the lease": {requests{put, grant(1)}, true, http.StatusBadRequest},
-		"not pipelined":                 {requests{put, grant(2)}, false, http.StatusRequestTimeout},
+		"unrelated entries":  {log: requests{put, grant(2)}, want: http.StatusOK},
+		"grant of the lease": {log: requests{put, grant(1)}, want: http.StatusBadRequest},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := (&fakeLeader{stuck: true}).lessor()
 			store(t, l, 1, tc.log)
-			h := l.Handler(l, func() <-chan struct{} { return nil }, tc.pipelined)
+			h := l.Handler(l, func() <-chan struct{} { return nil })
 			if got := post(h, leasehttp.LeasePrefix, &pb.LeaseKeepAliveRequest{ID: 1}); got != tc.want {
 				t.Errorf("%s: status = %d while nothing is applied, want %d", name, got, tc.want)
 			}
@@ -401,10 +400,10 @@ func TestLessorForgetsLeaseChangesOnceApplied(t *testing.T) {
 	s := &fakeLeader{}
 	l := s.lessor()
 	for ; s.applied < 100; s.applied++ {
-		store(t, l, s.applied+2, requests{grant(1)})
+		store(t, l, s.applied+2, requests{grant(int64(s.applied))})
 	}
-	if len(l.changes) != 2 {
-		t.Errorf("%d changes are kept, want the 2 that were not applied", len(l.changes))
+	if len(l.changes.log) != 2 || len(l.changes.latest) != 2 {
+		t.Errorf("%d changes are kept, want the 2 that were not applied", len(l.changes.latest))
 	}
 }
 

@@ -17,12 +17,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
-	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
@@ -156,34 +154,46 @@ type streamWithContext struct {
 func (s streamWithContext) Context() context.Context { return s.ctx }
 
 // A renewalStream counts each renewal of a lease as a request, because some clients open a stream
-// for a single renewal and do not repeat it. etcd serves the renewals of a stream one at a time.
+// for a single renewal and do not repeat it. Renewals are answered in order.
 type renewalStream struct {
 	grpc.ServerStream
 	drain *Drain
 
-	mu      sync.Mutex      // guards renewal, because etcd's handler returns while RecvMsg still runs
-	renewal *sync.WaitGroup // nil between renewals
+	mu       sync.Mutex        // guards renewals
+	renewals []*sync.WaitGroup // one for each unanswered renewal; KeepAliveStream bounds their number
 }
 
 func (s *renewalStream) RecvMsg(m any) error {
-	s.finish()
 	err := s.ServerStream.RecvMsg(m)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil && s.Context().Err() == nil {
-		s.renewal = s.drain.begin()
+		s.renewals = append(s.renewals, s.drain.begin())
 	}
 	return err
 }
 
-// finish records that the current renewal, if there is one, has been served.
+func (s *renewalStream) SendMsg(m any) error {
+	err := s.ServerStream.SendMsg(m)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.renewals) > 0 {
+		s.renewals[0].Done()
+		s.renewals = s.renewals[1:]
+	}
+	return err
+}
+
+// finish records that the remaining renewals will not be answered.
 func (s *renewalStream) finish() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.renewal != nil {
-		s.renewal.Done()
-		s.renewal = nil
+	for _, renewal := range s.renewals {
+		renewal.Done()
 	}
+	s.renewals = nil
 }
 
 // A lockRequest is the request of Lock or Campaign.
@@ -250,20 +260,6 @@ func keyOf(keys []*mvccpb.KeyValue, req lockRequest) *mvccpb.KeyValue {
 		return keys[i]
 	}
 	return nil
-}
-
-// Successors returns the voters that the transport tr does not suspect. A leader that shuts down
-// should transfer leadership to one of them, because a transfer to an unresponsive member blocks
-// all writes for an election timeout.
-func Successors(tr any, voters []types.ID) []types.ID {
-	t, ok := tr.(interface{ State() transport.State })
-	if !ok {
-		return voters
-	}
-	peers := t.State().Peers
-	return slices.DeleteFunc(slices.Clone(voters), func(id types.ID) bool {
-		return slices.ContainsFunc(peers, func(p transport.PeerState) bool { return p.Suspected && p.Member == id.String() })
-	})
 }
 
 // CloseSilent returns a listener whose Close also closes the connections that have sent nothing yet.

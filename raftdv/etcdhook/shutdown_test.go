@@ -22,6 +22,7 @@ type readyStream struct {
 }
 
 func (s readyStream) Context() context.Context { return s.ctx }
+func (readyStream) SendMsg(any) error          { return nil }
 func (readyStream) RecvMsg(any) error          { return nil }
 
 func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
@@ -35,6 +36,7 @@ func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
 				select {
 				case <-time.After(renewalTime):
 					renewed++
+					_ = ss.SendMsg(nil)
 				case <-ss.Context().Done():
 					return ss.Context().Err()
 				}

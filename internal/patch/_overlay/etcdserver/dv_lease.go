@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
@@ -48,5 +49,24 @@ func (s *EtcdServer) dvLeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiv
 
 // dvLeaseHandler returns the handler for the lease requests that other members forward.
 func (s *EtcdServer) dvLeaseHandler(l lease.Lessor, applied func() <-chan struct{}) http.Handler {
-	return s.DVLessor().Handler(l, applied, s.r.dvPipeline != nil)
+	return s.DVLessor().Handler(l, applied)
+}
+
+// DVRenewBatch renews a prefix of the leases for the client that ctx identifies.
+func (s *EtcdServer) DVRenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
+	batch := etcdhook.Batch{IDs: ids, Permit: s.checkLeaseRenew, Peers: s.peerRt}
+	if leader := s.cluster.Member(s.Leader()); leader != nil {
+		batch.LeaderURLs = leader.PeerURLs
+	}
+	return s.DVLessor().RenewBatch(ctx, batch)
+}
+
+// DVRevision returns the current revision, even during a defragmentation.
+func (s *EtcdServer) DVRevision() int64 { return mvcc.DVRevision(s.KV()) }
+
+// DVHoldDatabase waits until the database is not being defragmented, and keeps it so until release is
+// called.
+func (s *EtcdServer) DVHoldDatabase() (release func()) {
+	s.bemu.RLock()
+	return s.bemu.RUnlock
 }

@@ -22,3 +22,12 @@ func (s *EtcdServer) Position() (term, lastTerm, lastIndex uint64) {
 func (s *EtcdServer) dvReadNotify(ctx context.Context) error {
 	return etcdhook.RetryRead(ctx, s.r.transport, func() error { return etcdhook.Read(ctx, s, s.dvReadIndex) })
 }
+
+// DVDatabaseLocked reports whether the database is being defragmented or replaced by a snapshot.
+func (s *EtcdServer) DVDatabaseLocked() bool {
+	if !s.bemu.TryRLock() {
+		return true
+	}
+	s.bemu.RUnlock()
+	return false
+}

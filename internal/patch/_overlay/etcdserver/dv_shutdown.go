@@ -1,10 +1,8 @@
 package etcdserver
 
 import (
+	"context"
 	"sync/atomic"
-
-	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
@@ -25,16 +23,22 @@ func (s *EtcdServer) DVHandOver() error {
 	if s.dvShutdown.handOverFailed.Load() {
 		return nil
 	}
-	err := s.TryTransferLeadershipOnShutdown()
+	peers, ok := s.r.transport.(etcdhook.PeerMonitor)
+	if !ok || !s.isLeader() || !s.hasMultipleVotingMembers() {
+		return s.TryTransferLeadershipOnShutdown() // etcd logs why no transfer is needed.
+	}
+
+	ctx, cancel := context.WithTimeout(s.ctx, s.Cfg.ReqTimeout())
+	defer cancel()
+
+	handOver := etcdhook.HandOver{
+		Self:       s.MemberID(),
+		Voters:     s.cluster.VotingMemberIDs(),
+		Transport:  peers,
+		Leader:     s.Leader,
+		MoveLeader: s.MoveLeader,
+	}
+	err := handOver.Run(ctx)
 	s.dvShutdown.handOverFailed.Store(err != nil)
 	return err
-}
-
-// dvSuccessor chooses the target of a leadership transfer. It falls back to etcd's choice if all
-// voters are suspected.
-func dvSuccessor(tr rafthttp.Transporter, voters []types.ID) (types.ID, bool) {
-	if id, ok := longestConnected(tr, etcdhook.Successors(tr, voters)); ok {
-		return id, true
-	}
-	return longestConnected(tr, voters)
 }

@@ -1,0 +1,31 @@
+package v3rpc
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.etcd.io/etcd/server/v3/lease"
+
+	"github.com/raftdv/dv/raftdv/etcdhook"
+)
+
+// dvKeepAlive runs etcd's own loop on a stream that renews leases in batches.
+func (ls *LeaseServer) dvKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+	batches := etcdhook.NewKeepAliveStream(stream, ls.le.(*etcdserver.EtcdServer))
+
+	server := *ls
+	server.le = dvBatchLessor{Lessor: ls.le, batches: batches}
+	server.hdr.rev = batches.Revision
+	return server.leaseKeepAlive(batches)
+}
+
+// A dvBatchLessor takes the results of renewals from one stream's batches.
+type dvBatchLessor struct {
+	etcdserver.Lessor
+	batches *etcdhook.KeepAliveStream
+}
+
+func (l dvBatchLessor) LeaseRenew(ctx context.Context, id lease.LeaseID) (int64, error) {
+	return l.batches.LeaseRenew(ctx, id)
+}

@@ -1,0 +1,142 @@
+package etcdhook
+
+import (
+	"cmp"
+	"sync"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// These are the protobuf field numbers of lease grants and revocations in etcd's InternalRaftRequest.
+const (
+	fieldLeaseGrant  = 8
+	fieldLeaseRevoke = 9
+)
+
+// leaseChanges tracks the grants and revocations that are in the log and may not be applied yet. The
+// zero value is ready for use, and its methods may be called concurrently.
+type leaseChanges struct {
+	mu     sync.Mutex
+	log    []leaseChange            // in log order; applied changes are dropped at the next append
+	latest map[lease.LeaseID]uint64 // the index of each lease's last change in log
+
+	// term is the term of the last entry. termStart is the index of the last empty entry with which a
+	// leader began its term.
+	term      uint64
+	termStart uint64
+}
+
+// A leaseChange is an entry that grants or revokes a lease.
+type leaseChange struct {
+	index uint64
+	id    lease.LeaseID
+}
+
+// record notes entries that are being appended to the log, of which there must be at least one. It
+// returns the term of the last lease or configuration change among them, or 0 if there is none.
+func (c *leaseChanges) record(entries []*raftpb.Entry, applied uint64) (fenced uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.dropThrough(applied)
+	c.dropFrom(entries[0].GetIndex())
+
+	for _, e := range entries {
+		if e.GetTerm() != c.term && len(e.GetData()) == 0 {
+			c.termStart = e.GetIndex()
+		}
+		c.term = e.GetTerm()
+
+		id, ok := changedLease(e)
+		if ok {
+			c.add(leaseChange{index: e.GetIndex(), id: id})
+		}
+		if ok || e.GetType() != raftpb.EntryNormal {
+			fenced = e.GetTerm()
+		}
+	}
+	return fenced
+}
+
+func (c *leaseChanges) add(change leaseChange) {
+	if c.latest == nil {
+		c.latest = make(map[lease.LeaseID]uint64)
+	}
+	c.log = append(c.log, change)
+	c.latest[change.id] = change.index
+}
+
+// dropThrough forgets the changes up to and including index.
+func (c *leaseChanges) dropThrough(index uint64) {
+	for len(c.log) > 0 && c.log[0].index <= index {
+		first := c.log[0]
+		if c.latest[first.id] == first.index {
+			delete(c.latest, first.id)
+		}
+		c.log = c.log[1:]
+	}
+}
+
+// dropFrom forgets the changes at index and later, which a new leader has overwritten.
+func (c *leaseChanges) dropFrom(index uint64) {
+	old := c.log
+	if len(old) == 0 || old[len(old)-1].index < index {
+		return
+	}
+
+	c.log = nil
+	c.latest = nil
+	for _, change := range old {
+		if change.index < index {
+			c.add(change)
+		}
+	}
+}
+
+// last returns the index of the last change of a lease, or 0 if none is tracked.
+func (c *leaseChanges) last(id lease.LeaseID) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.latest[id]
+}
+
+// lastOfAny returns the index of the last change of any lease, or 0 if none is tracked.
+func (c *leaseChanges) lastOfAny() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.log) == 0 {
+		return 0
+	}
+	return c.log[len(c.log)-1].index
+}
+
+// firstOfTerm returns, at a leader, the index of the first entry of its term. Earlier changes may be
+// untracked, because they precede a restart or are part of a snapshot.
+func (c *leaseChanges) firstOfTerm() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.termStart
+}
+
+// changedLease returns the lease that e grants or revokes, if any. Other entries, which may be
+// large, are not decoded.
+func changedLease(e *raftpb.Entry) (lease.LeaseID, bool) {
+	for rest := e.GetData(); e.GetType() == raftpb.EntryNormal && len(rest) > 0; {
+		field, _, n := protowire.ConsumeField(rest)
+		if n < 0 {
+			break
+		}
+		if field == fieldLeaseGrant || field == fieldLeaseRevoke {
+			var r pb.InternalRaftRequest
+			err := proto.Unmarshal(rest[:n], &r)
+			return lease.LeaseID(cmp.Or(r.GetLeaseGrant().GetID(), r.GetLeaseRevoke().GetID())), err == nil
+		}
+		rest = rest[n:]
+	}
+	return 0, false
+}
