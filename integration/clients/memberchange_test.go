@@ -27,12 +27,14 @@ func (c *testCluster) idOf(m *cluster.Member) uint64 {
 
 // startFiveForShrinking starts five members that can be removed at once. It returns the leader's disk
 // and the followers.
-func startFiveForShrinking(t *testing.T, args ...string) (*testCluster, *fault.SyncGate, []*cluster.Member) {
+func startFiveForShrinking(t *testing.T, pipeline string) (*testCluster, *fault.SyncGate, []*cluster.Member) {
 	testenv.Require(t, testenv.Kernel(5, 8))
 	disks := make([]fault.SyncGate, 5)
 	c := start(t, cluster.Config{
 		Size: len(disks),
-		Args: append(args, "--strict-reconfig-check=false", "--dv-elections=off"),
+		Args: []string{"--strict-reconfig-check=false"},
+		// Stock etcd ignores these variables, whereas it would reject the flags.
+		Env: map[string]string{"ETCD_DV_ELECTIONS": "off", "ETCD_DV_PIPELINE": pipeline},
 		Placement: func(i int, dir string) (cluster.Placement, error) {
 			return placeBehind(&disks[i])(i, dir)
 		},
@@ -47,7 +49,7 @@ func startFiveForShrinking(t *testing.T, args ...string) (*testCluster, *fault.S
 // A leader that accepted the second removal would count five voters while its followers count three.
 func TestLeaderThatCannotApplyHoldsSecondMemberChange(t *testing.T) {
 	t.Parallel()
-	c, disk, followers := startFiveForShrinking(t)
+	c, disk, followers := startFiveForShrinking(t, "off")
 	cli := c.connected(followers[0])
 	first, second := c.idOf(followers[2]), c.idOf(followers[3])
 
@@ -76,7 +78,7 @@ func TestConsecutiveMemberChangesSucceedThroughFollower(t *testing.T) {
 	for _, pipeline := range []string{"off", "on"} {
 		t.Run("pipeline="+pipeline, func(t *testing.T) {
 			t.Parallel()
-			c, disk, followers := startFiveForShrinking(t, "--dv-pipeline="+pipeline)
+			c, disk, followers := startFiveForShrinking(t, pipeline)
 			cli := c.connected(followers[0])
 			ids := []uint64{c.idOf(followers[2]), c.idOf(followers[3])}
 

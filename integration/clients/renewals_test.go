@@ -76,18 +76,11 @@ func TestEachRenewalOfStreamNeedsPermission(t *testing.T) {
 	foreign := c.grant(admin)
 	c.check(errorOf(admin.Put(c.ctx, "secret", "", clientv3.WithLease(foreign))))
 	c.check(errorOf(admin.UserAdd(c.ctx, "user", "password")))
-	c.check(errorOf(admin.UserAdd(c.ctx, "root", "password")))
-	c.check(errorOf(admin.UserGrantRole(c.ctx, "root", "root")))
-
-	var endpoints []string
-	for _, m := range c.Members() {
-		endpoints = append(endpoints, c.client(m).Endpoints()...)
-	}
-	c.check(errorOf(admin.AuthEnable(c.ctx)))
+	c.enableAuth(admin)
 
 	const permitted = 100
 	ids := append(slices.Repeat([]clientv3.LeaseID{own}, permitted), foreign, own)
-	for _, endpoint := range endpoints {
+	for _, endpoint := range c.Endpoints() {
 		cli, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Username: "user", Password: "password"})
 		c.check(err)
 		ttls, err := c.renewTogether(cli, ids...)
@@ -139,7 +132,7 @@ func TestLeasesAreRenewedWhileLeaderDefragments(t *testing.T) {
 	defragment(leader)
 	c.grant(forwarding)
 
-	for _, cli := range []*clientv3.Client{direct, forwarding} {
+	for _, cli := range []*clientv3.Client{forwarding, direct} {
 		for _, n := range []int{1, 100} {
 			ttls, err := c.renewTogether(cli, slices.Repeat([]clientv3.LeaseID{lease}, n)...)
 			if err != nil || slices.Min(ttls) != longTTL {

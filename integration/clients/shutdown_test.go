@@ -389,3 +389,23 @@ func TestRestartsOfLeadersFailNoRequest(t *testing.T) {
 		t.Errorf("%d writes were sent but %d were applied, want equal numbers", writes.Load(), got)
 	}
 }
+
+// This is what the leader can see when all members are stopped at once.
+func TestLeaderDoesNotWaitForSuccessorThatHasExited(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{})
+	leader, followers := c.roles()
+	for _, m := range followers {
+		c.check(m.Pause())
+		c.check(m.WaitPaused(c.ctx))
+	}
+
+	wait := c.terminate(leader, requestTimeout)
+	c.await("the leadership transfer", func(context.Context) bool {
+		return c.countInLog(leader, "leadership transfer") > 0
+	})
+	for _, m := range followers {
+		m.Kill()
+	}
+	wait()
+}

@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// Stock etcd 3.7.3 closes its old database before it moves the auth store to the one from the
+// Stock etcd 3.7.5 closes its old database before it moves the auth store to the one from the
 // snapshot, and panics if it checks a permission in between. Slow syncs prolong that interval.
 func TestMemberSurvivesPermissionChecksWhileItAppliesASnapshot(t *testing.T) {
 	t.Parallel()

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -175,6 +176,25 @@ func sendBursts(ctx context.Context, request func(context.Context) error) {
 	}
 }
 
+// renewInBatch sends several renewals on one stream before it reads the responses.
+func renewInBatch(ctx context.Context, cli *clientv3.Client, lease clientv3.LeaseID) error {
+	const renewals = 4
+	stream, err := pb.NewLeaseClient(cli.ActiveConnection()).LeaseKeepAlive(ctx)
+	if err != nil {
+		return err
+	}
+
+	for range renewals {
+		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease)}) // Recv reports the error.
+	}
+	for range renewals {
+		if _, err := stream.Recv(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // requests returns the kinds of requests of the load on m, by name.
 func (c *testCluster) requests(m *cluster.Member, lease clientv3.LeaseID) map[string]func(context.Context) error {
 	cli := c.client(m)
@@ -194,6 +214,9 @@ func (c *testCluster) requests(m *cluster.Member, lease clientv3.LeaseID) map[st
 		},
 		"a renewal": func(ctx context.Context) error {
 			return errorOf(cli.KeepAliveOnce(ctx, lease))
+		},
+		"a batch of renewals": func(ctx context.Context) error {
+			return renewInBatch(ctx, cli, lease)
 		},
 		"a lease's time to live": func(ctx context.Context) error {
 			return errorOf(cli.TimeToLive(ctx, lease))

@@ -9,7 +9,8 @@
 //
 // # Building
 //
-// The modules tests, etcdctl and etcdutl are downloaded at the version of the server in go.mod. The
+// The modules etcdctl and etcdutl are downloaded at the version of the server in go.mod, and the
+// module tests at its version in integration/go.mod, which can be an earlier patch release. The
 // test module is copied to ROOT/.build/suites and adapted there. One file that needs an unpublished
 // module is removed, symbolic links to the certificates are restored, and the robustness tests are
 // changed to read their fault from an environment variable.

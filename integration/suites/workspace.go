@@ -30,13 +30,14 @@ var failpointChoice []byte
 // A workspace is the directory for all generated files and binaries. Its contents are never
 // committed.
 type workspace struct {
-	root    string // directory of the main module
-	dir     string
-	version string // version of the etcd server in the main module's go.mod
-	tests   string // the copy of etcd's test module
+	root         string // directory of the main module
+	dir          string
+	version      string // version of the etcd server in the main module's go.mod
+	testsVersion string // version of etcd's test module in the laboratory's go.mod
+	tests        string // the copy of etcd's test module
 }
 
-// openWorkspace copies etcd's test module at the server's version, and writes one go.mod file for
+// openWorkspace copies etcd's test module, and writes one go.mod file for
 // stock etcd and one for etcd-dv. It is idempotent, and a file lock serializes concurrent calls.
 func openWorkspace(ctx context.Context, root, dir string) (*workspace, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -53,6 +54,13 @@ func openWorkspace(ctx context.Context, root, dir string) (*workspace, error) {
 		return nil, err
 	}
 	w.version = strings.TrimSpace(string(out))
+
+	out, err = toolchain.Go(ctx, filepath.Join(root, "integration"), "list", "-m", "-f", "{{.Version}}", testsModule)
+	if err != nil {
+		return nil, err
+	}
+	w.testsVersion = strings.TrimSpace(string(out))
+
 	if err := w.copyTests(ctx); err != nil {
 		return nil, fmt.Errorf("copy %s: %w", testsModule, err)
 	}
@@ -69,14 +77,14 @@ func (w *workspace) modFile(k kind) string { return filepath.Join(w.dir, string(
 // copyTests makes a writable, adapted copy of the test module. The complete copy is moved into
 // place atomically.
 func (w *workspace) copyTests(ctx context.Context) error {
-	src, err := w.download(ctx, testsModule+"@"+w.version)
+	src, err := w.download(ctx, testsModule+"@"+w.testsVersion)
 	if err != nil {
 		return err
 	}
 	key := sha256.New()
 	fmt.Fprintln(key, src.Sum, copyFormat)
 	key.Write(failpointChoice)
-	w.tests = filepath.Join(w.dir, "tests-"+w.version+"-"+hex.EncodeToString(key.Sum(nil))[:8])
+	w.tests = filepath.Join(w.dir, "tests-"+w.testsVersion+"-"+hex.EncodeToString(key.Sum(nil))[:8])
 	if _, err := os.Stat(w.tests); err == nil {
 		return nil
 	}
@@ -141,7 +149,7 @@ func (w *workspace) writeModFile(ctx context.Context, k kind) error {
 	}
 	args := []string{
 		"run", "./internal/patch", "-q", "-out", w.modFile(k),
-		"-require", testsModule + "/...@" + w.version,
+		"-require", testsModule + "/...@" + w.testsVersion,
 		"-require", etcdModule + "etcdctl/v3@" + w.version,
 		"-require", etcdModule + "etcdutl/v3@" + w.version,
 		"-replace", testsModule + "=" + tests,

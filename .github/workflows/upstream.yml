@@ -1,0 +1,42 @@
+name: Upstream
+
+on:
+  schedule:
+    - cron: "43 5 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  newest-etcd:
+    name: newest patch release of etcd
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: .ci/update-etcd
+      - run: make build
+      - run: make test
+      - run: make test-e2e PKG=./integration/clients
+      - name: Fail if go.mod is behind
+        run: git diff --exit-code go.mod
+
+  vulnerabilities:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: go install golang.org/x/vuln/cmd/govulncheck@latest
+      # The scan uses the unpatched server, because advisories do not match a local copy of a module.
+      - run: govulncheck ./...
