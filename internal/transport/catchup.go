@@ -56,13 +56,13 @@ func (w *writeGate) wait(ctx context.Context) {
 		case <-w.ctx.Done():
 		}
 	}
-	w.driver.waitAfterStall(ctx)
+	w.driver.waitAfterStall(ctx, w.driver.lockForRequest)
 }
 
 // waitAfterStall waits until this member has had time to process the messages that arrived during a
-// recent stall, if there was one. It returns false if ctx is done.
-func (d *driver) waitAfterStall(ctx context.Context) bool {
-	d.mu.Lock()
+// recent stall, if there was one. It returns false if ctx is done. The function lock must lock d.mu.
+func (d *driver) waitAfterStall(ctx context.Context, lock func()) bool {
+	lock()
 	now := d.now()
 	wait := d.engine.CaughtUp(now) - now.Mono
 	d.mu.Unlock()

@@ -46,7 +46,7 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 	for first := true; ; first = false {
 		var result engine.ConfirmResult
 		var changed <-chan struct{}
-		c.driver.input(func(m *engine.Engine, now ordered.Instant) {
+		c.driver.request(func(m *engine.Engine, now ordered.Instant) {
 			if first {
 				since = now.Mono
 			}
@@ -71,7 +71,7 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			c.driver.mu.Lock()
+			c.driver.lockForRequest()
 			defer c.driver.mu.Unlock()
 			c.counts.Failed++
 			return ctx.Err()
@@ -97,7 +97,7 @@ func (c *confirmer) stats() metrics.Confirmations {
 
 // CanConfirmLeader reports whether ConfirmLeader is available; see ErrCannotConfirm.
 func (t *Transport) CanConfirmLeader() bool {
-	t.driver.mu.Lock()
+	t.driver.lockForRequest()
 	defer t.driver.mu.Unlock()
 	return t.driver.engine.CanConfirm()
 }

@@ -32,6 +32,9 @@ type driver struct {
 	// inRaft counts the messages of all peers that are waiting for raft to accept them.
 	inRaft atomic.Int32
 
+	// callers is held by the one goroutine that waits for mu on behalf of a request; see lockForRequest.
+	callers sync.Mutex
+
 	// mu makes each input and the handling of its output atomic. It guards the fields below, and the
 	// state of other components where their comments say so.
 	mu         sync.Mutex
@@ -58,9 +61,29 @@ func (d *driver) init(cfg engine.Config) (err error) {
 func (d *driver) input(f func(m *engine.Engine, now ordered.Instant)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.inputLocked(f)
+}
+
+// request is like input, for a goroutine that serves one of the program's requests.
+func (d *driver) request(f func(m *engine.Engine, now ordered.Instant)) {
+	d.lockForRequest()
+	defer d.mu.Unlock()
+	d.inputLocked(f)
+}
+
+func (d *driver) inputLocked(f func(m *engine.Engine, now ordered.Instant)) {
 	now := d.begin()
 	f(d.engine, now)
 	d.finish(now)
+}
+
+// lockForRequest locks mu for a goroutine that serves one of the program's requests. An overloaded
+// member has thousands of those. Only one of them waits for mu at a time, because heartbeats and raft's
+// messages would otherwise wait behind them all, and the member would be suspected.
+func (d *driver) lockForRequest() {
+	d.callers.Lock()
+	defer d.callers.Unlock()
+	d.mu.Lock()
 }
 
 // now returns the current time. The caller must hold mu. Reading the clock costs as much as a

@@ -94,7 +94,7 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	var own *raftpb.Message
 	var bound bool
 	s := scratches.Get().(*scratch)
-	pr.driver.input(func(m *engine.Engine, now ordered.Instant) {
+	pr.driver.request(func(m *engine.Engine, now ordered.Instant) {
 		own, s.frames, bound = m.Propose(now, p.Entry, now.Mono+window, p, s.frames)
 	})
 	pr.sender.transmit(s)
@@ -102,10 +102,17 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	case !bound:
 		return p.Unbound(ctx)
 	case own != nil:
-		defer pr.stepper.stepped(own)
+		defer pr.stepped(own)
 		return pr.raft.Process(ctx, own)
 	}
 	return nil
+}
+
+// stepped notifies the engine that this leader's own proposal m has been passed to raft.
+func (pr *proposer) stepped(m *raftpb.Message) {
+	pr.driver.lockForRequest()
+	defer pr.driver.mu.Unlock()
+	pr.driver.engine.Stepped(m)
 }
 
 // addLost schedules retries. The caller must hold driver.mu.
@@ -153,7 +160,7 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 	if ctx.Err() != nil {
 		return
 	}
-	pr.driver.mu.Lock()
+	pr.driver.lockForRequest()
 	switch lost.Reason {
 	case engine.RetryTermEnded:
 		pr.counts.TermEnded++

@@ -30,7 +30,8 @@ type quorumReads struct {
 // A reader is the state of one pending call of Transport.Read.
 type reader struct {
 	engine.Read
-	answer chan uint64 // receives the quorum's read index; has capacity one
+	answer   chan uint64 // receives the quorum's read index; has capacity one
+	answered bool        // whether the index was received, so that the read is no longer in the waiting list
 }
 
 // Floor returns the index that this member must have applied before it sends a linearizable
@@ -41,7 +42,7 @@ func (t *Transport) Floor() uint64 {
 	if !t.cfg.EarlyCommit {
 		return 0
 	}
-	t.driver.mu.Lock()
+	t.driver.lockForRequest()
 	defer t.driver.mu.Unlock()
 	return t.driver.engine.Floor()
 }
@@ -94,6 +95,7 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 		}
 		select {
 		case index := <-r.answer:
+			r.answered = true
 			r.Majority(index)
 		case err := <-byRaft:
 			if err != nil {
@@ -113,7 +115,7 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 
 func (q *quorumReads) begin(leads bool) *reader {
 	r := new(reader)
-	q.driver.input(func(m *engine.Engine, now ordered.Instant) {
+	q.driver.request(func(m *engine.Engine, now ordered.Instant) {
 		if r.Read = m.BeginRead(now, leads); r.Question != 0 {
 			r.answer = make(chan uint64, 1)
 			q.waiting = append(q.waiting, r)
@@ -125,7 +127,7 @@ func (q *quorumReads) begin(leads bool) *reader {
 // step asks the engine for the next step of a read. It also returns the time after which to ask
 // again.
 func (q *quorumReads) step(r *reader, applied uint64) (s engine.ReadStep, in time.Duration) {
-	q.driver.mu.Lock()
+	q.driver.lockForRequest()
 	defer q.driver.mu.Unlock()
 	now := q.driver.now()
 	s = q.driver.engine.ReadStep(now, &r.Read, applied)
@@ -133,10 +135,10 @@ func (q *quorumReads) step(r *reader, applied uint64) (s engine.ReadStep, in tim
 }
 
 func (q *quorumReads) end(r *reader) {
-	if r.Question == 0 {
+	if r.Question == 0 || r.answered {
 		return
 	}
-	q.driver.mu.Lock()
+	q.driver.lockForRequest()
 	defer q.driver.mu.Unlock()
 	q.waiting = slices.DeleteFunc(q.waiting, func(o *reader) bool { return o == r })
 }

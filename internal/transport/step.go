@@ -125,7 +125,7 @@ func (st *stepper) runProposals(p *peer) {
 	for {
 		select {
 		case m := <-p.proposals:
-			if !st.driver.waitAfterStall(p.ctx) {
+			if !st.driver.waitAfterStall(p.ctx, st.driver.mu.Lock) {
 				return
 			}
 			st.stepOne(p, m)

@@ -107,7 +107,7 @@ func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
 		g := &tr.driver
 		wait := func(ctx context.Context) (lives bool, took time.Duration) {
 			begin := time.Now()
-			return g.waitAfterStall(ctx), time.Since(begin)
+			return g.waitAfterStall(ctx, g.mu.Lock), time.Since(begin)
 		}
 		if lives, took := wait(t.Context()); !lives || took != 0 {
 			t.Errorf("waited %v without a stall, want 0", took)
