@@ -41,7 +41,7 @@ type Arbiter struct {
 	position     position
 	progress     uint64
 	own          ownProgress
-	applyStalled bool   // see SetApplyStalled
+	apply        applyState
 	preVoteTerm  uint64 // term of raft's last pre-vote
 	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
 
@@ -510,7 +510,7 @@ func (a *Arbiter) section() (s section) {
 	set(a.mode() == On, flagActs)
 	set(a.idle(), flagIdle)
 	set(a.unanswered(), flagUnanswered)
-	set(a.applyStalled, flagApplyStalled)
+	set(a.apply.stalled, flagApplyStalled)
 	for i, id := range a.voterIDs {
 		if a.hears(id) {
 			s.heard |= 1 << i

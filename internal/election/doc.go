@@ -5,7 +5,8 @@
 // An Arbiter is a deterministic state machine without goroutines, clocks or I/O. It observes the
 // messages that raft sends and receives, and decides when a received message may be passed to raft.
 // It creates messages only for the local raft node: MsgTimeoutNow, preceded by rejections of the
-// node's pre-vote if one is in progress. Raft itself is unmodified.
+// node's pre-vote if one is in progress, and MsgTransferLeader if the node was elected although it
+// cannot apply entries. Raft itself is unmodified.
 //
 // # Terms
 //
@@ -43,8 +44,8 @@
 //   - E1: An election takes at most 1 + f rounds if f nominees fail, under the assumptions in
 //     docs/research/elections.md. A round is one campaign.
 //   - E2: Raft's safety is unaffected. The arbiter only delays or drops messages and injects
-//     MsgTimeoutNow and pre-vote rejections, all of which raft tolerates. Lease-based reads are
-//     unsafe with forced campaigns, so raft must use ReadOnlySafe.
+//     MsgTimeoutNow, MsgTransferLeader and pre-vote rejections, all of which raft tolerates.
+//     Lease-based reads are unsafe with forced campaigns, so raft must use ReadOnlySafe.
 //   - E3: No message is held for longer than Config.Hold, or Config.MaxHold on a slow network.
 //   - E4: A member gives at most one endorsement per attempt. After a restart it abstains until
 //     every attempt in which it may have endorsed is over.

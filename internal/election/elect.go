@@ -45,6 +45,7 @@ func (a *Arbiter) step() {
 			a.closeAttempt()
 			a.endorse()
 			a.nominate()
+			a.handOverIfStalled()
 		}
 		if !a.reviewHeld() {
 			break

@@ -95,7 +95,7 @@ type Output struct {
 	Discard []*raftpb.Message
 	// Rejections must be stepped into raft just before Inject. They end raft's pre-vote.
 	Rejections []*raftpb.Message
-	// Inject is a MsgTimeoutNow to step into raft, or nil.
+	// Inject is a MsgTimeoutNow or MsgTransferLeader to step into raft, or nil.
 	Inject *raftpb.Message
 	// Publish asks the caller to send this member's current state (its row) to its peers.
 	Publish bool

@@ -112,7 +112,7 @@ func (c *candidate) better(o *candidate, highest entry, settled bool) bool {
 
 func (a *Arbiter) candidate(id fabric.MemberID) (candidate, bool) {
 	if id == a.cfg.Self {
-		self := candidate{id: id, lower: a.position.lower, upper: a.position.highest(), applyStalled: a.applyStalled}
+		self := candidate{id: id, lower: a.position.lower, upper: a.position.highest(), applyStalled: a.apply.stalled}
 		return self, a.role != roleLeader
 	}
 	p := a.peer(id)

@@ -1,14 +1,35 @@
 package election
 
+import (
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
 // This file keeps leadership away from a member that cannot apply entries, for example because it
 // defragments its database. Such a member replicates and votes as usual. As the leader, it could do
 // nothing that depends on its state machine: etcd would renew no lease. See "Members that cannot
 // apply" in docs/decisions/0003-elections.md.
 
+// handOverShare determines how long a new leader waits for its stall to end before it transfers
+// leadership: Config.StallAfter / handOverShare.
+const handOverShare = 4
+
+// applyState is what an arbiter knows about its member's ability to apply entries.
+type applyState struct {
+	stalled bool
+
+	ledTerm  uint64        // the latest term in which this member has led
+	ledSince time.Duration // when it began to lead that term
+	// mustHandOver is set if the member has been stalled ever since then, and has not yet asked raft
+	// for a transfer.
+	mustHandOver bool
+}
+
 // SetApplyStalled records whether this member is unable to apply committed entries. The peers learn
 // of a change with the next call of Advance.
 func (a *Arbiter) SetApplyStalled(stalled bool) {
-	a.applyStalled = stalled
+	a.apply.stalled = stalled
 }
 
 // leaderMayReturn reports whether the suspected leader may still be alive, and raft by itself would
@@ -22,4 +43,50 @@ func (a *Arbiter) leaderMayReturn() bool {
 	resigned := leader.seen && leader.row.claim == a.claim && leader.row.is(flagSuspects)
 	raftTimedOut := a.own.raftTimedOutAt > leader.progressAt
 	return !resigned && !raftTimedOut
+}
+
+// handOverIfStalled transfers leadership, once, if this member was elected although it cannot apply.
+// That happens if it alone had the longest log. Its first entry brings the other logs up to date.
+//
+// A leader that stalls only after its election stays. The cause may be load, which would follow the
+// leadership from member to member.
+func (a *Arbiter) handOverIfStalled() {
+	if a.role != roleLeader || a.mode() != On {
+		return
+	}
+
+	s := &a.apply
+	if s.ledTerm != a.term {
+		s.ledTerm = a.term
+		s.ledSince = a.now
+		s.mustHandOver = true
+	}
+	if !s.stalled {
+		s.mustHandOver = false
+	}
+	if !s.mustHandOver || a.now < s.ledSince+a.cfg.StallAfter/handOverShare {
+		return
+	}
+
+	for _, p := range a.peers {
+		if !a.canTakeOver(p) {
+			continue
+		}
+		s.mustHandOver = false
+		a.output.Inject = &raftpb.Message{
+			Type: raftpb.MsgTransferLeader.Enum(),
+			From: new(uint64(p.id)), // Raft takes the successor from this field.
+			To:   new(uint64(a.cfg.Self)),
+			Term: new(a.term), // Raft ignores the request in a later term, instead of forwarding it.
+		}
+		return
+	}
+}
+
+// canTakeOver reports whether a peer is a healthy voter that has stored an entry of this leader's term.
+func (a *Arbiter) canTakeOver(p *peer) bool {
+	if !a.isVoter(p.id) || !a.canEndorse(p.id) {
+		return false
+	}
+	return !p.row.is(flagApplyStalled) && p.row.lower.term == a.term
 }

@@ -42,7 +42,7 @@ func TestMemberThatCannotApplyIsElectedOnlyIfNoOtherCanWin(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%+v, seed %d: %v", tc, seed, err)
 			}
-			if w.leader().arb.applyStalled && !allStalled {
+			if w.leader().arb.apply.stalled && !allStalled {
 				t.Errorf("%+v, seed %d: the new leader cannot apply", tc, seed)
 			}
 
@@ -57,33 +57,65 @@ func TestMemberThatCannotApplyIsElectedOnlyIfNoOtherCanWin(t *testing.T) {
 	}
 }
 
-func TestCrashedLeaderIsReplacedInOneRoundWhateverTheLogOfTheStalledMember(t *testing.T) {
+func TestStalledMemberWithLongestLogHandsOverAfterItsElection(t *testing.T) {
+	elected := 0
 	for _, voters := range []int{3, 5} {
-		for seed := range uint64(60) {
+		for seed := range uint64(30) {
 			run := scenario(seed, voters, On)
 			run.plan = nil
 			run.unequal = true
-			run.slow = false
-			run.silent = false
-			run.before = func(w *world, leader *node, _ time.Duration) { stallFollowers(w, leader, 1) }
+			run.skipBoundCheck = true // The transfer is a second round.
 
+			var w *world
+			run.before = func(started *world, leader *node, _ time.Duration) {
+				w = started
+				stallFollowers(w, leader, 1)
+			}
 			if _, err := run.run(); err != nil {
-				t.Errorf("%d voters, seed %d: %v", voters, seed, err)
+				t.Fatalf("%d voters, seed %d: %v", voters, seed, err)
+			}
+
+			w.run(w.now+2*time.Second, nil)
+			if w.err() != nil || w.leader().arb.apply.stalled {
+				t.Errorf("%d voters, seed %d: the leader cannot apply, or the run failed: %v", voters, seed, w.err())
+			}
+			for _, id := range w.leaders {
+				if w.node(id).arb.apply.stalled {
+					elected++
+				}
 			}
 		}
+	}
+	if elected == 0 {
+		t.Error("the stalled member was never elected, so nothing was tested")
+	}
+}
+
+// stableWorld returns a cluster of three whose leader was elected a second ago.
+func stableWorld() (*world, *node) {
+	w := newWorld(setup{seed: 1, voters: 3, mode: On, preVote: true, checkQuorum: true})
+	leader := w.nodes[0]
+	w.at(time.Millisecond, func() {
+		must(leader.rn.Campaign())
+		w.pump(leader)
+	})
+	w.run(time.Second, nil)
+	return w, leader
+}
+
+func TestLeaderThatStallsAfterItsElectionStays(t *testing.T) {
+	w, leader := stableWorld()
+	leader.arb.SetApplyStalled(true)
+	w.run(w.now+3*time.Second, nil)
+
+	if w.leader() != leader {
+		t.Error("the leader was replaced")
 	}
 }
 
 func TestPausedLeaderIsNotReplacedByMemberThatCannotApply(t *testing.T) {
 	for stalled, wantReplaced := range map[int]bool{1: true, 2: false} {
-		w := newWorld(setup{seed: 1, voters: 3, mode: On, preVote: true, checkQuorum: true})
-		leader := w.nodes[0]
-		w.at(time.Millisecond, func() {
-			must(leader.rn.Campaign())
-			w.pump(leader)
-		})
-		w.run(time.Second, nil)
-
+		w, leader := stableWorld()
 		stallFollowers(w, leader, stalled)
 		leader.pausedUntil = w.now + 700*time.Millisecond
 		w.run(w.now+3*time.Second, nil)
