@@ -1,13 +1,14 @@
 package etcdhook
 
 import (
-	"cmp"
 	"sync"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -22,8 +23,8 @@ const (
 // zero value is ready for use, and its methods may be called concurrently.
 type leaseChanges struct {
 	mu     sync.Mutex
-	log    []leaseChange            // in log order; applied changes are dropped at the next append
-	latest map[lease.LeaseID]uint64 // the index of each lease's last change in log
+	log    []leaseChange                 // in log order; applied changes are dropped at the next append
+	latest map[lease.LeaseID]leaseChange // each lease's last change in log
 
 	// term is the term of the last entry. termStart is the index of the last empty entry with which a
 	// leader began its term.
@@ -33,8 +34,10 @@ type leaseChanges struct {
 
 // A leaseChange is an entry that grants or revokes a lease.
 type leaseChange struct {
-	index uint64
-	id    lease.LeaseID
+	index    uint64
+	id       lease.LeaseID
+	appended time.Time
+	revoker  *auth.AuthInfo // the user who revokes the lease, or nil for a grant
 }
 
 // record notes entries that are being appended to the log, of which there must be at least one. It
@@ -52,9 +55,9 @@ func (c *leaseChanges) record(entries []*raftpb.Entry, applied uint64) (fenced u
 		}
 		c.term = e.GetTerm()
 
-		id, ok := changedLease(e)
+		change, ok := decodeLeaseChange(e)
 		if ok {
-			c.add(leaseChange{index: e.GetIndex(), id: id})
+			c.add(change)
 		}
 		if ok || e.GetType() != raftpb.EntryNormal {
 			fenced = e.GetTerm()
@@ -65,17 +68,17 @@ func (c *leaseChanges) record(entries []*raftpb.Entry, applied uint64) (fenced u
 
 func (c *leaseChanges) add(change leaseChange) {
 	if c.latest == nil {
-		c.latest = make(map[lease.LeaseID]uint64)
+		c.latest = make(map[lease.LeaseID]leaseChange)
 	}
 	c.log = append(c.log, change)
-	c.latest[change.id] = change.index
+	c.latest[change.id] = change
 }
 
 // dropThrough forgets the changes up to and including index.
 func (c *leaseChanges) dropThrough(index uint64) {
 	for len(c.log) > 0 && c.log[0].index <= index {
 		first := c.log[0]
-		if c.latest[first.id] == first.index {
+		if c.latest[first.id].index == first.index {
 			delete(c.latest, first.id)
 		}
 		c.log = c.log[1:]
@@ -98,8 +101,8 @@ func (c *leaseChanges) dropFrom(index uint64) {
 	}
 }
 
-// last returns the index of the last change of a lease, or 0 if none is tracked.
-func (c *leaseChanges) last(id lease.LeaseID) uint64 {
+// last returns the last change of a lease. Its index is 0 if none is tracked.
+func (c *leaseChanges) last(id lease.LeaseID) leaseChange {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.latest[id]
@@ -123,20 +126,27 @@ func (c *leaseChanges) firstOfTerm() uint64 {
 	return c.termStart
 }
 
-// changedLease returns the lease that e grants or revokes, if any. Other entries, which may be
+// decodeLeaseChange returns the grant or revocation in e, if there is one. Other entries, which may be
 // large, are not decoded.
-func changedLease(e *raftpb.Entry) (lease.LeaseID, bool) {
-	for rest := e.GetData(); e.GetType() == raftpb.EntryNormal && len(rest) > 0; {
-		field, _, n := protowire.ConsumeField(rest)
-		if n < 0 {
-			break
-		}
-		if field == fieldLeaseGrant || field == fieldLeaseRevoke {
-			var r pb.InternalRaftRequest
-			err := proto.Unmarshal(rest[:n], &r)
-			return lease.LeaseID(cmp.Or(r.GetLeaseGrant().GetID(), r.GetLeaseRevoke().GetID())), err == nil
-		}
-		rest = rest[n:]
+func decodeLeaseChange(e *raftpb.Entry) (leaseChange, bool) {
+	has := func(field protowire.Number) bool { return findField(e.GetData(), field, protowire.BytesType) != nil }
+	if e.GetType() != raftpb.EntryNormal || (!has(fieldLeaseGrant) && !has(fieldLeaseRevoke)) {
+		return leaseChange{}, false
 	}
-	return 0, false
+
+	var request pb.InternalRaftRequest
+	if proto.Unmarshal(e.GetData(), &request) != nil {
+		return leaseChange{}, false
+	}
+
+	change := leaseChange{index: e.GetIndex(), appended: time.Now()}
+	if grant := request.GetLeaseGrant(); grant != nil {
+		change.id = lease.LeaseID(grant.GetID())
+		return change, true
+	}
+
+	header := request.GetHeader()
+	change.id = lease.LeaseID(request.GetLeaseRevoke().GetID())
+	change.revoker = &auth.AuthInfo{Username: header.GetUsername(), Revision: header.GetAuthRevision()}
+	return change, true
 }

@@ -42,6 +42,7 @@ type LeaseServer interface {
 	readServer
 	authServer
 	MemberID() types.ID
+	CommittedIndex() uint64
 	Config() config.ServerConfig
 	LeaderChangedNotify() <-chan struct{}
 	LinearizableReadNotify(context.Context) error
@@ -173,25 +174,74 @@ func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
 	return nil
 }
 
-// awaitLease returns nil when this member may answer a request about a lease as the leader.
+// awaitRenewal returns nil when this member may renew a lease as the leader.
 //
 // Of the entries of its own term, it waits only for the grants and revocations of that lease. Leases
 // therefore survive a slow disk or a defragmentation of the leader.
-func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) error {
-	if err := l.awaitLeadership(ctx, fresh); err != nil {
+func (l *Lessor) awaitRenewal(id lease.LeaseID) error {
+	if err := l.awaitLeadership(context.Background(), false); err != nil {
 		return err
 	}
-	if index := l.changes.last(id); index != 0 && !l.await(ctx, index) {
-		return lease.ErrNotPrimary
+	change := l.changes.last(id)
+	if change.index == 0 {
+		return nil
 	}
-	return nil
+
+	for range maxFloorWait / maxApplyDelay {
+		if l.isOverdueRevocation(change) {
+			return lease.ErrLeaseNotFound
+		}
+
+		ctx, cancel := context.WithTimeout(context.Background(), maxApplyDelay)
+		applied := l.await(ctx, change.index)
+		cancel()
+		if applied {
+			return nil
+		}
+	}
+	return lease.ErrNotPrimary
+}
+
+// isOverdueRevocation reports whether change is a committed revocation that this member is slow to
+// apply. The lease is then reported as gone, so that the other renewals of its stream need not wait.
+func (l *Lessor) isOverdueRevocation(change leaseChange) bool {
+	if change.revoker == nil || time.Since(change.appended) < maxApplyDelay {
+		return false
+	}
+
+	// The raft loop records a Ready's entries before its commit index. If the change is still
+	// recorded afterwards, then it is the entry that was committed.
+	committed := change.index <= l.server.CommittedIndex() && l.changes.last(change.id) == change
+	if !committed || change.index <= l.server.AppliedIndex() {
+		return false
+	}
+	return l.mayRevoke(change.revoker, change.id)
+}
+
+// mayRevoke anticipates the permission check that etcd makes when it applies a revocation.
+func (l *Lessor) mayRevoke(user *auth.AuthInfo, id lease.LeaseID) bool {
+	store := l.server.AuthStore()
+	if store.IsAdminPermitted(user) == nil {
+		return true
+	}
+
+	found := l.Lookup(id)
+	if found == nil {
+		return false
+	}
+	for _, key := range found.Keys() {
+		if store.IsPutPermitted(user, []byte(key)) != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // Renew renews a lease, for a client of this member or for another member. After
 // lease.ErrNotPrimary, etcd retries at the current leader.
 func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
 	extension := time.AfterFunc(slowConfirmation, func() { l.extend(id) })
-	err := l.awaitLease(context.Background(), id, false)
+	err := l.awaitRenewal(id)
 	extension.Stop()
 	if err != nil {
 		return -1, err
@@ -256,12 +306,13 @@ func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReque
 	if !l.await(ctx, l.changes.firstOfTerm()) {
 		return lease.ErrNotPrimary
 	}
-	if err := l.awaitLease(ctx, lease.LeaseID(r.GetID()), r.GetKeys()); err != nil {
+	if err := l.awaitLeadership(ctx, r.GetKeys()); err != nil {
 		return err
 	}
-	index := uint64(0)
+
+	index := l.changes.last(lease.LeaseID(r.GetID())).index
 	if r.GetKeys() {
-		index = l.floor()
+		index = max(index, l.floor())
 	}
 	if !l.await(ctx, index) {
 		return lease.ErrNotPrimary

@@ -33,6 +33,7 @@ type fakeLeader struct {
 	extendedTransport
 	users          auth.AuthStore
 	floor, applied uint64
+	committed      uint64
 	stuck, deposed bool
 	awaited        uint64
 
@@ -50,6 +51,7 @@ func (s *fakeLeader) AuthStore() auth.AuthStore            { return s.users }
 func (s *fakeLeader) AppliedIndex() uint64                 { return s.applied }
 func (s *fakeLeader) CanConfirmLeader() bool               { return !s.mixed }
 func (s *fakeLeader) DVHoldDatabase() func()               { return func() {} }
+func (s *fakeLeader) CommittedIndex() uint64               { return s.committed }
 func (s *fakeLeader) Fence(term uint64)                    { s.fenced = term }
 func (s *fakeLeader) LeaderChangedNotify() <-chan struct{} { return s.changed }
 
@@ -186,7 +188,7 @@ func TestLeaseRequestWaitsOnlyForEntriesThatAffectIt(t *testing.T) {
 		"grant of the lease":                  {log: requests{put, grant(1), put}, floor: 3, renewal: 2, list: 2, ttl: 3},
 		"revocation of the lease":             {log: requests{grant(1), revoke(1), grant(2)}, floor: 3, renewal: 2, list: 3, ttl: 3},
 		"other leases":                        {log: requests{grant(1), grant(2), revoke(3)}, applied: 1, floor: 3, list: 3, ttl: 3},
-		"change beyond the floor":             {log: requests{revoke(1), put, grant(1)}, floor: 2, renewal: 3, list: 2, ttl: 2},
+		"change beyond the floor":             {log: requests{revoke(1), put, grant(1)}, floor: 2, renewal: 3, list: 2, ttl: 3},
 		"change that a new leader may commit": {log: requests{revoke(1)}, renewal: 1, ttl: 1},
 		"overwritten":                         {log: requests{grant(2), revoke(1)}, overwrites: requests{put, put}, floor: 3, list: 1, ttl: 3},
 	} {

@@ -139,7 +139,13 @@ func (l *Lessor) renewPrefix(ids []lease.LeaseID, deadline time.Time) []int64 {
 		if time.Now().After(deadline) {
 			break
 		}
-		if l.changes.last(id) > l.server.AppliedIndex() {
+
+		change := l.changes.last(id)
+		if l.isOverdueRevocation(change) {
+			ttls = append(ttls, 0)
+			continue
+		}
+		if change.index > l.server.AppliedIndex() {
 			break
 		}
 		if found := l.Lookup(id); found != nil && found.Remaining() <= 0 {

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/auth"
 	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/etcd/server/v3/lease"
@@ -21,7 +22,7 @@ import (
 
 // A recordingLessor answers with each lease's ID as its TTL, and records when it was last renewed.
 type recordingLessor struct {
-	immortalLessor
+	lease.FakeLessor
 	missing lease.LeaseID
 	slow    lease.LeaseID // the first renewal of this lease takes a second
 
@@ -36,6 +37,22 @@ func (r *recordingLessor) Renew(id lease.LeaseID) (int64, error) {
 		time.Sleep(time.Second)
 	}
 	return int64(id), nil
+}
+
+func (*recordingLessor) Lookup(id lease.LeaseID) *lease.Lease {
+	found := lease.NewLease(id, 10)
+	found.SetLeaseItem(lease.LeaseItem{Key: "key"})
+	return found
+}
+
+// ownerAuthStore lets only the user "owner" write.
+type ownerAuthStore struct{ oneKeyAuthStore }
+
+func (ownerAuthStore) IsPutPermitted(user *auth.AuthInfo, _ []byte) error {
+	if user.Username != "owner" {
+		return auth.ErrPermissionDenied
+	}
+	return nil
 }
 
 // A handlerTransport passes requests directly to a handler.
@@ -110,6 +127,34 @@ func TestBatchAcknowledgesOnlyRenewalsThatNeedNotWait(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestCommittedRevocationDoesNotBlockStreamOfLeaderThatIsBehind(t *testing.T) {
+	for name, tc := range map[string]struct {
+		user      string
+		committed uint64
+		wantErr   error
+		want      []int64
+	}{
+		"committed":     {user: "owner", committed: 1, wantErr: lease.ErrLeaseNotFound, want: []int64{1, 0, 3, 4}},
+		"not committed": {user: "owner", wantErr: lease.ErrNotPrimary, want: []int64{1}},
+		"not permitted": {user: "stranger", committed: 1, wantErr: lease.ErrNotPrimary, want: []int64{1}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := new(Lessor)
+			l.Wrap(&recordingLessor{}, &fakeLeader{stuck: true, committed: tc.committed, users: ownerAuthStore{}})
+			revocation := revoke(2)
+			revocation.Header = &pb.RequestHeader{Username: tc.user}
+			store(t, l, 1, requests{revocation})
+
+			if _, err := l.Renew(2); !errors.Is(err, tc.wantErr) {
+				t.Errorf("%s: Renew() = %v, want %v", name, err, tc.wantErr)
+			}
+			if ttls, err := l.RenewBatch(t.Context(), fourLeases(0, nil)); !slices.Equal(ttls, tc.want) {
+				t.Errorf("%s: RenewBatch() = %v, %v, want %v", name, ttls, err, tc.want)
+			}
+		})
 	}
 }
 
