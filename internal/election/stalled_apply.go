@@ -51,7 +51,8 @@ func (a *Arbiter) leaderMayReturn() bool {
 // A leader that stalls only after its election stays. The cause may be load, which would follow the
 // leadership from member to member.
 func (a *Arbiter) handOverIfStalled() {
-	if a.role != roleLeader || a.mode() != On {
+	leads := a.role == roleLeader && a.claim == claim{term: a.term, member: a.cfg.Self, kind: claimLead}
+	if !leads || a.mode() != On {
 		return
 	}
 
