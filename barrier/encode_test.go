@@ -355,3 +355,19 @@ func TestParseClearsReusedDestination(t *testing.T) {
 		}
 	}
 }
+
+func FuzzParseView(f *testing.F) {
+	w := newWorld(3, budget{})
+	w.settle()
+	f.Add(AppendView(nil, w.nodes[0].core.view))
+
+	f.Fuzz(func(t *testing.T, b []byte) {
+		v, err := ParseView(b)
+		if err != nil {
+			return
+		}
+		if _, err := ParseView(AppendView(nil, v)); err != nil {
+			t.Errorf("%x decodes to %+v, whose encoding is invalid: %v", b, v, err)
+		}
+	})
+}

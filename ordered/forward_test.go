@@ -76,3 +76,22 @@ func TestInvalidForwardedPeerStateIsRejectedWithReason(t *testing.T) {
 		}
 	}
 }
+
+func FuzzForwardedFrames(f *testing.F) {
+	f.Add(fabric.AppendRow([]byte{flagRow}, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1}))
+	f.Add([]byte{flagForwardTo, 3, 0, 0, 0, 0, 0, 0, 0, flagForwarded})
+	f.Add([]byte{flagView})
+
+	f.Fuzz(func(t *testing.T, b []byte) {
+		frame := &fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp}, Body: b}
+		if row, _ := parseForwardedRow(2, frame); row != nil && row.Owner == 2 {
+			t.Error("a member forwarded its own row")
+		}
+		if to, body := parseForwardTo(frame); to != 0 && body[0] != flagForwarded {
+			t.Errorf("accepted a request to forward %x", body)
+		}
+		if _, err := parseView(2, frame); err != nil && !errors.Is(err, ErrMalformed) {
+			t.Errorf("parseView() = %v, want ErrMalformed", err)
+		}
+	})
+}

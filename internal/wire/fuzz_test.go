@@ -106,3 +106,48 @@ func hasProtoEntries(body []byte) bool {
 	}
 	return false
 }
+
+func FuzzReceive(f *testing.F) {
+	for _, m := range codecSamples() {
+		frame := encodeFrame(m)
+		f.Add(frame.Prefix, frame.Body, m.GetFrom(), m.GetTo())
+		f.Add(append(ProposalHeader{Number: 1}.Append(nil), frame.Prefix...), frame.Body, m.GetFrom(), m.GetTo())
+	}
+	f.Fuzz(func(t *testing.T, prefix, body []byte, peer, self uint64) {
+		frame := &fabric.Frame{Prefix: prefix, Body: body}
+		m, _, err := new(Decoder).Receive(frame, fabric.MemberID(peer), fabric.MemberID(self))
+		if err == nil && m == nil {
+			t.Error("Receive returned neither a message nor an error")
+		}
+	})
+}
+
+func FuzzOrderedMessage(f *testing.F) {
+	for _, m := range codecSamples() {
+		f.Add(AppendOrdered(nil, m, ProposalHeader{}), m.GetFrom())
+		f.Add(AppendOrdered(nil, m, ProposalHeader{Number: 1}), m.GetFrom())
+	}
+	f.Fuzz(func(t *testing.T, b []byte, from uint64) {
+		ordered, err := ParseOrdered(fabric.MemberID(from), b)
+		if err != nil {
+			return
+		}
+		if m, err := ordered.Message(new(Decoder)); err == nil && m.GetType() != ordered.Header.Type {
+			t.Errorf("the header of a %v was checked, but the message is %v", ordered.Header.Type, m)
+		}
+	})
+}
+
+func FuzzLinks(f *testing.F) {
+	f.Add([]byte{1, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0})
+	f.Fuzz(func(t *testing.T, b []byte) {
+		links, err := ParseLinks(1, b)
+		if err != nil {
+			return
+		}
+		again, _ := fabric.FindSection(links.AppendSection(nil), fabric.SectionLinks)
+		if !bytes.HasPrefix(b, again.Value) {
+			t.Errorf("%x is encoded again as %x", b, again.Value)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package onesided
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -199,5 +200,27 @@ func FuzzHello(f *testing.F) {
 			t.Error("re-encoding the hello produced different bytes")
 		}
 		verifyHelloMAC(b, testKey)
+	})
+}
+
+func FuzzForgedCiphertext(f *testing.F) {
+	f.Add(bytes.Repeat([]byte{1}, creditLen), uint64(messagesPerKey))
+	f.Fuzz(func(t *testing.T, b []byte, number uint64) {
+		ciphers, err := newCipherStates(testKey, nil, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		segment := make([]byte, pageSize)
+		copy(segment, b)
+		credit := creditReader{cipher: ciphers[creditKey]}
+		if n := credit.consumed(segment, 0); n != 0 {
+			t.Errorf("a forged record frees %d slots", n)
+		}
+
+		rows := ciphers[rowKey]
+		if _, err := rows.decrypt(bytes.Clone(b), nil, number); err == nil || rows.key.Generation != 0 {
+			t.Error("a forged message was accepted, or changed the key")
+		}
 	})
 }

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"bytes"
 	"testing"
 )
 
@@ -33,4 +34,16 @@ func flip(b []byte, at int, bits byte) []byte {
 	c := append([]byte(nil), b...)
 	c[at] ^= bits
 	return c
+}
+
+func FuzzPrefix(f *testing.F) {
+	for k := kindOpen; k <= kindAbort; k++ {
+		f.Add(appendPrefix(nil, header{kind: k, transfer: 1, total: 4}, []byte("body")), []byte("body"))
+	}
+	f.Fuzz(func(t *testing.T, prefix, body []byte) {
+		h, err := parsePrefix(prefix, body)
+		if err == nil && !bytes.Equal(appendPrefix(nil, h, body), prefix) {
+			t.Errorf("%x decodes to %+v, which has another encoding", prefix, h)
+		}
+	})
 }

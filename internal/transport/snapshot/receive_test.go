@@ -212,3 +212,22 @@ func TestSmallFramesArePackedIntoChunks(t *testing.T) {
 		t.Errorf("%d bytes are queued in %d chunks of %d bytes, want 3 chunks", r.queued, len(r.queue), Chunk)
 	}
 }
+
+// No frame of a transfer makes the receiver panic or hang.
+func FuzzTransfer(f *testing.F) {
+	seed, err := proto.Marshal(snapMsg(1, 2))
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(seed, uint64(4), byte(kindData), uint64(0), []byte("data"))
+
+	f.Fuzz(func(t *testing.T, message []byte, total uint64, k byte, offset uint64, body []byte) {
+		synctest.Test(t, func(t *testing.T) {
+			ts := newTransfers(t, 2)
+			p := newPeer(t, 1)
+			_ = p.sendTo(ts, header{kind: kindOpen, transfer: 7, total: total}, message)
+			_ = p.sendTo(ts, header{kind: kind(k), transfer: 7, offset: offset, total: total}, body)
+			synctest.Wait()
+		})
+	})
+}
