@@ -6,7 +6,9 @@
 // [Session]. The wire format is specified in docs/protocol.md.
 //
 // The keys and indices of a session must be random and must never be reused, because reuse would
-// repeat AES-GCM nonces. Connect rejects the keys of recent sessions.
+// let an attacker replay packets. Connect rejects the keys of recent sessions. Packet numbers
+// continue from one session to the next, so a port repeats no AES-GCM nonce even under older keys.
+// A new port that is given old keys does repeat nonces.
 //
 // # Packets and streams
 //

@@ -176,6 +176,13 @@ func newLink(cfg *linkConfig, now int64) (*link, error) {
 	return l, nil
 }
 
+// numberFrom sets the number of the link's first packet. The link must not have sent any.
+func (l *link) numberFrom(first uint64) {
+	l.sent.first = first
+	l.sendKeys.first = first
+	l.firstProbe = first
+}
+
 func (l *link) setDownReason(why error) { l.downReason, l.downErr = why, linkDown(why) }
 
 // accept queues one frame, or returns the reason why the frame is refused.

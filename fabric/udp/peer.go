@@ -193,7 +193,7 @@ func (pe *peer) notifyAsync(ev *events) {
 }
 
 // replace closes the current session, if any, and installs l as the new link unless l is nil. pe.mu
-// must be held.
+// and the port's mu must be held.
 func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *events) {
 	now := pe.port.now()
 	if old := pe.link; old != nil {
@@ -201,12 +201,14 @@ func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *eve
 		if notifyPeer {
 			pe.transmit(1, false)
 		}
+		pe.port.firstPacket = max(pe.port.firstPacket, old.sent.next())
 		pe.retire(old)
 	}
 	pe.link, pe.batchBlocked = l, false
 	if l == nil {
 		return
 	}
+	l.numberFrom(pe.port.firstPacket)
 	if pe.sequences.incarnation != s.PeerIncarnation {
 		pe.sequences, pe.lastRow = sequenceState{incarnation: s.PeerIncarnation}, fabric.Row{}
 	}

@@ -46,6 +46,9 @@ type Port struct {
 	used      map[[16]byte]bool
 	usedOrder [][16]byte // keys of used, oldest first
 	row       port.OwnRow
+	// firstPacket is the first packet number of the next session. It exceeds the numbers of all
+	// sessions that have ended, so no nonce repeats even under keys that are no longer in used.
+	firstPacket uint64
 
 	pump    pump
 	reader  atomic.Pointer[reader]

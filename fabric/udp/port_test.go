@@ -729,3 +729,37 @@ func TestPublishRejectsMalformedStateAndStateOfOtherMembers(t *testing.T) {
 		}
 	})
 }
+
+func TestForgottenKeysAreNotUsedWithOldPacketNumbers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, nil)
+		p.exchange(t, "one")
+		pe := p.a.peers.Load().byID[idB]
+		old := pe.link
+
+		p.a.Disconnect(idB)
+		clear(p.a.used) // This has the effect of maxUsedSessions further sessions.
+		if err := p.a.Connect(idB, p.atA); err != nil {
+			t.Fatal(err)
+		}
+
+		pe.mu.Lock()
+		defer pe.mu.Unlock()
+		if first := pe.link.sent.first; first < old.sent.next() {
+			t.Errorf("the session starts at packet %d, but its key has encrypted %d packets", first, old.sent.next())
+		}
+	})
+}
+
+func TestSessionWorksFromAHighPacketNumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, nil)
+		p.a.firstPacket = 1 << 50
+		p.b.firstPacket = 1<<40 - 1
+
+		p.connect(t, 1, 3, 1)
+		time.Sleep(time.Second)
+		p.awaitUp(t)
+		p.exchange(t, "one")
+	})
+}

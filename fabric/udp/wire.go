@@ -16,7 +16,7 @@ import (
 //	     2     1  flags: bit 0 requests an immediate acknowledgement
 //	     3     1  key generation, modulo 256
 //	     4     8  session index of the receiver
-//	    12     8  packet number: starts at 0 in each session and direction
+//	    12     8  packet number: starts above those of the sender's closed sessions
 //	    20     -  encrypted payload
 //	  last    16  AES-GCM tag, with the header as associated data
 //
@@ -48,8 +48,9 @@ const (
 
 	// WireVersion is the version of the datagram format. Datagrams of any other version are
 	// dropped. Version 2 added delta encoding of state updates, version 3 added path validation,
-	// and version 4 removed the option of a plaintext payload.
-	WireVersion = 4
+	// version 4 removed the option of a plaintext payload, and version 5 changed the first packet
+	// number and the transport's derivation of the keys.
+	WireVersion = 5
 
 	flagAckNow = 1
 	knownFlags = flagAckNow

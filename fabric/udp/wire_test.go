@@ -26,7 +26,7 @@ func TestDatagramEncodingMatchesExpectedBytes(t *testing.T) {
 	b = binary.LittleEndian.AppendUint64(append(b, chunkChallenge), 8)
 	b = binary.LittleEndian.AppendUint64(append(b, chunkResponse), 9)
 	b = append(b, chunkClose, chunkPadding)
-	want := "640401030807060504030201" + "1817161514131211" + // header
+	want := "640501030807060504030201" + "1817161514131211" + // header
 		"01" + // ping
 		// ack: delay 300µs, largest packet 9, two more ranges; acknowledges 9, 5-6 and 0-2
 		"02ac020902" + "00" + "0101" + "0102" +

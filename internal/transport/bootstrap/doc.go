@@ -42,7 +42,8 @@
 //     that the lower ID dialed, bound to that stream's TLS session. The second is the token that
 //     the higher ID sent to the lower one. If only one of the two streams uses TLS, the keys come
 //     from that stream and from the token of the other dial. If the TLS session is inaccessible,
-//     there are no session keys.
+//     there are no session keys. The hellos of both streams are mixed in, so each new stream
+//     yields new keys.
 //   - Without TLS, the keys are as secure as the control streams. They are secret from an
 //     eavesdropper, and also from an active attacker if a service mesh or VPN protects the peer
 //     URLs.
@@ -65,6 +66,7 @@
 //
 // # Limits
 //
+//	request header                64 KiB
 //	hello size                    16 KiB
 //	dials per peer                Config.DialLimit; up to 6 more, 2 ms apart, as liveness probes
 //	unanswered dial               5 s; 0.5 to 8 s once the peer has dialed this member

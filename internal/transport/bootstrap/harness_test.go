@@ -168,6 +168,7 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 	cfg := Config{
 		ID: id, Cluster: testCluster, Incarnation: 10 + uint64(id), Features: AllFeatures, URLs: types.MustNewURLs([]string{m.url}), TLS: o.tls,
 		DialLimit: rate.Every(10 * time.Millisecond), StockRetry: time.Second, ControlTimeout: time.Second, Stream: port(), Relay: port(), Logger: o.logger,
+		Offers:    map[string]Offer{"udp": {}},
 		IsRemoved: func(id uint64) bool { return id == m.removed }, AddRemote: func(types.ID, []string) {}, ErrorC: m.errorC,
 	}
 	if memory != nil {

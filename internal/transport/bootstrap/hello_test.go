@@ -158,6 +158,7 @@ func TestSessionKeysDeriveFromTheConnectionThatUsesTLS(t *testing.T) {
 				in:  &controlStream{theirs: goodHello(t), encrypted: dialed},
 				out: &controlStream{theirs: goodHello(t), encrypted: !dialed, authenticated: true},
 			}
+			p.out.theirs.Token = p.theirs.token
 			if s := p.Agreed().stream; s == nil || !s.encrypted {
 				t.Errorf("member %s (TLS on its own dial: %v): keys do not derive from the TLS stream", self, dialed)
 			}

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
@@ -49,8 +50,14 @@ func streamSecret(own *ecdh.PrivateKey, peerKey, exporter []byte, request, answe
 	if err != nil {
 		return nil, fmt.Errorf("peer's session key: %w", err)
 	}
-	transcript := sha256.Sum256([]byte(request + "\n" + answer))
+	transcript := hashHellos(request, answer)
 	return hkdf.Extract(sha256.New, append(shared, exporter...), transcript[:])
+}
+
+// hashHellos returns the hash of a stream's handshake messages. Each contains an ephemeral public
+// key, so neither member alone can make the hash repeat.
+func hashHellos(request, answer string) [sha256.Size]byte {
+	return sha256.Sum256([]byte(request + "\n" + answer))
 }
 
 // Keys holds the session keys of one fabric between two members.
@@ -60,11 +67,11 @@ type Keys struct {
 }
 
 // deriveKeys derives a fabric's session keys from two inputs: the secret of the stream that the
-// member with the lower ID dialed, and the token that the member with the higher ID issued. Apart
-// from the two dialers, only the holder of the higher member's certificate knows the secret, and
-// only the owner of the lower member's peer URL knows the token.
-func deriveKeys(secret, token []byte, fabric string, self, peer types.ID) (Keys, error) {
-	prk, err := hkdf.Extract(sha256.New, secret, token)
+// member with the lower ID dialed, and a salt with the token that the member with the higher ID
+// issued. Apart from the two dialers, only the holder of the higher member's certificate knows the
+// secret, and only the owner of the lower member's peer URL knows the token.
+func deriveKeys(secret, salt []byte, fabric string, self, peer types.ID) (Keys, error) {
+	prk, err := hkdf.Extract(sha256.New, secret, salt)
 	if err != nil {
 		return Keys{}, err
 	}
@@ -87,10 +94,14 @@ func deriveKeys(secret, token []byte, fabric string, self, peer types.ID) (Keys,
 // Agreed is the key material for udp, shm and verbs sessions that the two control streams with a
 // peer have established. The zero value means that there is none yet. Equal values yield equal
 // sessions.
+//
+// The value depends only on the two streams, and both members contribute fresh randomness to each
+// stream. Keys that have been replaced therefore never return, whatever the peer sends.
 type Agreed struct {
-	url    url.URL // the URL at which the peer was reached
-	stream *controlStream
-	token  string
+	url     url.URL        // the URL at which the peer was reached
+	stream  *controlStream // provides the secret
+	reverse *controlStream // the stream in the other direction, whose dialer sent the token
+	token   string
 }
 
 // Session holds the parameters of a udp, shm or verbs session with a peer.
@@ -116,7 +127,8 @@ func (a Agreed) Session(fabric string) (Session, error) {
 	if !ok {
 		return Session{}, errNotOffered
 	}
-	keys, err := deriveKeys(s.secret, []byte(a.token), fabric, types.ID(s.theirs.To), types.ID(s.theirs.From))
+	salt := slices.Concat([]byte(a.token), a.reverse.transcript[:])
+	keys, err := deriveKeys(s.secret, salt, fabric, types.ID(s.theirs.To), types.ID(s.theirs.From))
 	return Session{Incarnation: s.theirs.Incarnation, Offer: offer, Host: a.url.Hostname(), Keys: keys}, err
 }
 
@@ -138,9 +150,9 @@ func (p *Peer) Agreed() Agreed {
 	case !dialed && p.out.authenticated:
 		// Use a stream that the peer dialed only after it has been authenticated. Otherwise the
 		// udp, shm and verbs sessions could record an incarnation number that an impostor made up.
-		return Agreed{p.in.url, p.out, string(p.in.token)}
-	case dialed && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
-		return Agreed{p.in.url, p.in, string(p.theirs.token)}
+		return Agreed{url: p.in.url, stream: p.out, reverse: p.in, token: string(p.in.token)}
+	case dialed && len(p.out.theirs.Token) == tokenLen && p.out.theirs.Incarnation == p.in.theirs.Incarnation:
+		return Agreed{url: p.in.url, stream: p.in, reverse: p.out, token: string(p.out.theirs.Token)}
 	}
 	return Agreed{}
 }

@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"crypto/ecdh"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -23,11 +24,12 @@ type controlStream struct {
 	via           types.ID // the relay, or 0 for a direct stream
 	ours          *hello   // the handshake message that this member sent when it dialed
 	theirs        *hello
-	token         []byte // the authentication secret that this member sent when it dialed
-	sentProof     []byte // the last authentication HMAC sent for this stream; guarded by Peer.mu
-	authenticated bool   // the peer dialed this stream and proved that it owns its URL; guarded by Peer.mu
-	tls           bool   // the peer URL has a TLS scheme
-	encrypted     bool   // the connection actually uses TLS
+	token         []byte            // the authentication secret that this member sent when it dialed
+	sentProof     []byte            // the last authentication HMAC sent for this stream; guarded by Peer.mu
+	authenticated bool              // the peer dialed this stream and proved that it owns its URL; guarded by Peer.mu
+	tls           bool              // the peer URL has a TLS scheme
+	encrypted     bool              // the connection actually uses TLS
+	transcript    [sha256.Size]byte // the hash of both handshake messages
 	secret        []byte
 	noSession     error // why no session keys can be derived, or nil
 
@@ -55,6 +57,8 @@ func (s *controlStream) secure() bool { return s.tls || s.encrypted }
 // agree derives the stream's shared secret from the two members' handshake messages, exactly as
 // they were sent. session is the TLS session, or nil.
 func (s *controlStream) agree(own *ecdh.PrivateKey, session *tls.ConnectionState, request, answer string) {
+	s.transcript = hashHellos(request, answer)
+
 	var keying []byte
 	if s.encrypted = session != nil; s.secure() {
 		if keying, s.noSession = exporter(session); s.noSession != nil {

@@ -39,7 +39,8 @@ func sharedKey(t *testing.T, a, b *member, not []byte) (key []byte) {
 	keys := func(p *Peer) (k Keys) {
 		p.Authenticate()
 		if agreed := p.Agreed(); agreed != (Agreed{}) {
-			k, _ = deriveKeys(agreed.stream.secret, []byte(agreed.token), "udp", p.l.cfg.ID, p.id)
+			session, _ := agreed.Session("udp")
+			k = session.Keys
 		}
 		return k
 	}
