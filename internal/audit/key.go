@@ -116,6 +116,8 @@ type Roster struct {
 	Roots *x509.CertPool
 	// At is the time at which certificates must be valid. The zero value means now.
 	At time.Time
+	// Allows reports whether a member may use a certificate that is otherwise valid. Nil allows all.
+	Allows func(*x509.Certificate) bool
 }
 
 // ErrUndecided means that a signing key may belong to the member named in it, but that someone else
@@ -140,6 +142,9 @@ func (k *Key) Verify(r *Roster) error {
 	leaf, err := k.certificate(r)
 	if err != nil {
 		return err
+	}
+	if r.Allows != nil && !r.Allows(leaf) {
+		return fmt.Errorf("the key's certificate (%s) has none of the names that are allowed for peers", leaf.Subject)
 	}
 	fits := func(peerURL string) bool {
 		u, err := url.Parse(peerURL)

@@ -73,7 +73,7 @@ func (t *Transport) assemble() {
 		t.inner = noFallback{}
 		e.cfg.RequireFabric = true
 	}
-	t.ports = portSet{env: e, urls: t.URLs}
+	t.ports = portSet{env: e, urls: t.URLs, cipherSuites: t.cipherSuites()}
 
 	driver.env = e
 	driver.ports = ports

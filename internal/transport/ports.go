@@ -78,6 +78,8 @@ type portSet struct {
 	*env
 	urls types.URLs    // this member's peer URLs
 	list []*fabricPort // in order of preference
+
+	cipherSuites []uint16 // the suites that peer TLS allows, or empty for all
 }
 
 // open opens the configured fabrics. It always opens the stream fabric, even if that is not listed,
@@ -127,6 +129,9 @@ func (ps *portSet) openPort(r *fabricPort, h portHandler) error {
 				r.addr = relayAddress
 			}
 		}
+		return err
+	}
+	if err := checkCipher(r.name, ps.cipherSuites); err != nil {
 		return err
 	}
 	s, err := ps.openSessionPort(r.name, h)

@@ -72,7 +72,19 @@ func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 		return true
 	}
 	r.Roots = s.roots()
+	r.Allows = s.hasAllowedName
 	return r.Roots != nil && k.Verify(&r) == nil
+}
+
+// hasAllowedName applies etcd's --peer-cert-allowed-cn and --peer-cert-allowed-hostname to cert.
+func (s *Service) hasAllowedName(cert *x509.Certificate) bool {
+	if names := s.cfg.TLS.AllowedCNs; len(names) > 0 {
+		return slices.Contains(names, cert.Subject.CommonName)
+	}
+	if hosts := s.cfg.TLS.AllowedHostnames; len(hosts) > 0 {
+		return slices.ContainsFunc(hosts, func(host string) bool { return cert.VerifyHostname(host) == nil })
+	}
+	return true
 }
 
 // roots returns the CAs that certify forwarded keys, or nil if there are none. It also returns nil

@@ -65,6 +65,10 @@ func TestSigningKeyIsAcceptedOnlyFromItsOwnerOrWithUniqueCertificate(t *testing.
 		{"scheme changed to https", func(s *Service) { s.SetPeer(2, []string{"https://192.0.2.2:2380"}) }, true, true},
 		{"certificate shared by two members", func(s *Service) { s.SetPeer(3, []string{"https://192.0.2.3:2380"}) }, true, false},
 		{"certificate shared with a removed member", func(s *Service) { s.SetPeer(3, []string{"https://192.0.2.3:2380"}); s.SetPeer(3, nil) }, true, false},
+		{"allowed common name", func(s *Service) { s.cfg.TLS.AllowedCNs = []string{"192.0.2.2"} }, true, true},
+		{"forbidden common name", func(s *Service) { s.cfg.TLS.AllowedCNs = []string{"peer"} }, true, false},
+		{"allowed host", func(s *Service) { s.cfg.TLS.AllowedHostnames = []string{"192.0.2.3"} }, true, true},
+		{"forbidden host", func(s *Service) { s.cfg.TLS.AllowedHostnames = []string{"peer"} }, true, false},
 		{"revocation list configured", func(s *Service) { s.cfg.TLS.CRLFile = "revoked" }, true, false},
 		{"moved to an address in its certificate", func(s *Service) { s.SetPeer(2, []string{"https://192.0.2.3:2380"}) }, true, true},
 	} {
