@@ -95,5 +95,5 @@ func EventsAfter(number uint64) (events []Event, missed uint64, changed <-chan s
 const DebugPath = transport.DebugPath
 
 // DebugHandler returns a handler that serves [States] as JSON. It performs no access control, so
-// serve it only where metrics are served.
+// serve it only to callers that may know the members' addresses.
 func DebugHandler() http.Handler { return transport.DebugHandler() }

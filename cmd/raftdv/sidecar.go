@@ -10,16 +10,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
+	"golang.org/x/net/netutil"
 
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 
+	"github.com/raftdv/dv/internal/limit"
 	"github.com/raftdv/dv/internal/sidecar"
 )
 
@@ -27,8 +28,8 @@ import (
 // not expose the password to other users of the host.
 const userEnv = "RAFTDV_USER"
 
-// metricsHeaderTimeout bounds how long a client of --listen-metrics may take to send its headers.
-const metricsHeaderTimeout = 10 * time.Second
+// maxMetricsConnections limits the connections to --listen-metrics. Further clients wait.
+const maxMetricsConnections = 64
 
 // sidecarOptions holds the flags of "raftdv sidecar".
 type sidecarOptions struct {
@@ -132,9 +133,9 @@ func (o *sidecarOptions) run(cmd *cobra.Command, flags []string) (err error) {
 		registry, mux := prometheus.NewRegistry(), http.NewServeMux()
 		registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 		mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-		server := &http.Server{Handler: mux, ReadHeaderTimeout: metricsHeaderTimeout}
+		server := limit.Server(mux)
 		defer server.Close()
-		go func() { _ = server.Serve(l) }()
+		go func() { _ = server.Serve(netutil.LimitListener(l, maxMetricsConnections)) }()
 		o.Metrics, o.Pages = registry, mux
 	}
 	return sidecar.Run(cmd.Context(), o.Config)

@@ -34,8 +34,8 @@ is not in use. It fails if any endpoint does not respond.
 
 An endpoint is one of a member's --listen-client-urls or --listen-metrics-urls. Status
 calls the gRPC service raftdv.v1.Admin and falls back to ` + raftdv.DebugPath + `. If etcd
-authentication is enabled, the gRPC service requires --user; without --user, status
-reads only ` + raftdv.DebugPath + `.
+authentication is enabled or clients use TLS, pass a client URL and the same
+credentials as to etcdctl.
 
 An endpoint can also be the --listen-metrics address of "raftdv sidecar". Status then
 prints the state of the sidecar, which does not support --watch.

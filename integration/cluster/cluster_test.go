@@ -486,4 +486,12 @@ func TestAdminAPIRequiresAuthentication(t *testing.T) {
 	if code := ask(clients, r.Token); code != codes.OK {
 		t.Errorf("with a valid token, the client listener returned %v, want OK", code)
 	}
+
+	if _, err := c.Members()[0].States(t.Context()); err == nil {
+		t.Error("the debug page was served without a token")
+	}
+	c.SetAuthToken(r.Token)
+	if states, err := c.Members()[0].States(t.Context()); len(states) != 1 {
+		t.Errorf("with a valid token, the debug page shows no member: %v", err)
+	}
 }

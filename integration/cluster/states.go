@@ -30,6 +30,14 @@ func (m *Member) States(ctx context.Context) (states []raftdv.State, err error) 
 	if err != nil {
 		return nil, err
 	}
+
+	m.cluster.mu.Lock()
+	token := m.cluster.authToken
+	m.cluster.mu.Unlock()
+	if token != "" {
+		req.Header.Set("Authorization", token)
+	}
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("get transport state of %s: %w", m.Name, err)

@@ -162,7 +162,7 @@ func testStaticPod(t *testing.T, r *rig) {
 	if out, err := pod.Exec(t.Context(), append(ctl, "put", "key", "value")...); err != nil || out != "OK" {
 		t.Errorf("put: %q, %v", out, err)
 	}
-	pod.Status = []string{"--endpoints=http://127.0.0.1:2381"}
+	pod.Status = ctl[1:]
 	if s, err := pod.State(t.Context()); err != nil || len(s.Peers) != 0 ||
 		!slices.ContainsFunc(s.Fabrics, func(f raftdv.FabricState) bool { return f.Name == "udp" && f.Error == "" }) {
 		t.Errorf("State() = %+v, %v; want no peers and a working UDP transport", s, err)

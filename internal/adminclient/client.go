@@ -39,6 +39,9 @@ const (
 
 	hintUseHTTP  = "the endpoint does not use TLS: use http://"
 	hintUseHTTPS = "the endpoint requires TLS: use https:// with --cacert, --cert and --key, as for etcdctl"
+
+	hintLogIn        = "authentication is required: pass --cert and --key, or --user with the client URL of a voter"
+	hintUseClientURL = "the endpoint refuses the request: use one of the member's --listen-client-urls with https://"
 )
 
 // ErrNotFound is returned when an endpoint responds with HTTP 404, as stock etcd does when asked
@@ -144,9 +147,8 @@ func withScheme(endpoint string, cfg Config) string {
 // States returns the states of the transports at an endpoint.
 //
 // It tries the gRPC admin API first and falls back to raftdv.DebugPath. The fallback is needed if
-// the endpoint serves only HTTP, if authentication is enabled and no user is configured, or if the
-// member refuses gRPC calls, as learners do and as members do that have had no leader since they
-// started.
+// the endpoint serves only HTTP, or if the member refuses gRPC calls, as learners do and as members
+// do that have had no leader since they started.
 func (c *Client) States(ctx context.Context, endpoint string) ([]raftdv.State, error) {
 	members, _, err := c.AdminStatus(ctx, endpoint)
 	switch {
@@ -222,7 +224,7 @@ func (c *Client) DebugStatus(ctx context.Context, endpoint string) (members []ra
 }
 
 // Get sends an HTTP GET request for path and returns the response body. It returns ErrNotFound for
-// status 404.
+// status 404. The request carries the token that WithToken has attached to ctx.
 func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error) {
 	u, err := parse(endpoint)
 	if err != nil {
@@ -234,6 +236,9 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 	}
 	// Compressing the response would cost the member more CPU than producing it.
 	req.Header.Set("Accept-Encoding", "identity")
+	if token := tokenOf(ctx); token != "" {
+		req.Header.Set("Authorization", token)
+	}
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, WithHint(err)
@@ -244,6 +249,10 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 		return io.ReadAll(http.MaxBytesReader(nil, resp.Body, maxResponseSize))
 	case http.StatusNotFound:
 		return nil, ErrNotFound
+	case http.StatusUnauthorized:
+		return nil, errors.New(hintLogIn)
+	case http.StatusForbidden:
+		return nil, errors.New(hintUseClientURL)
 	}
 	if text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodySize)); strings.Contains(string(text), "HTTP request to an HTTPS server") {
 		return nil, errors.New(hintUseHTTPS)

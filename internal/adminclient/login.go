@@ -59,3 +59,12 @@ func WithToken(ctx context.Context, token string) context.Context {
 	}
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 }
+
+// tokenOf returns the token that WithToken has attached to ctx, or "" if there is none.
+func tokenOf(ctx context.Context) string {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	if tokens := md.Get(rpctypes.TokenFieldNameGRPC); len(tokens) > 0 {
+		return tokens[0]
+	}
+	return ""
+}

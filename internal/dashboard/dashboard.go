@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/raftdv/dv/internal/adminclient"
+	"github.com/raftdv/dv/internal/limit"
 )
 
 const (
@@ -29,10 +30,7 @@ const (
 	viewerTimeout = 3 * time.Second
 
 	// maxConnections bounds the number of concurrent HTTP connections; further clients wait.
-	// httpTimeout closes connections that are slow or idle.
 	maxConnections = 64
-	httpTimeout    = 10 * time.Second
-	maxHeader      = 64 << 10
 )
 
 // Config configures a Dashboard.
@@ -83,7 +81,7 @@ func Start(cfg Config) (*Dashboard, error) {
 		client: client, address: l.Addr().(*net.TCPAddr), hosts: append([]string{"localhost", host}, cfg.Hosts...),
 		stop: stop, needLogin: make(chan struct{}, 1), model: newModel(client.Endpoints, time.Now()),
 	}
-	d.server = &http.Server{Handler: d.handler(), ReadTimeout: httpTimeout, WriteTimeout: httpTimeout, MaxHeaderBytes: maxHeader}
+	d.server = limit.Server(d.handler())
 	d.running.Go(func() { _ = d.server.Serve(netutil.LimitListener(l, maxConnections)) })
 	d.running.Go(func() { d.run(ctx) })
 	d.running.Go(func() { d.keepLoggedIn(ctx) })

@@ -387,10 +387,10 @@ var hooks = []hook{
 	},
 	{
 		name:    "debug-handler",
-		purpose: "Every listener that serves the health endpoints also serves /debug/dv.",
+		purpose: "Every listener that serves the health endpoints also serves /debug/dv, to callers that may list the members.",
 		flag:    modeOff,
 		pkg:     "etcdserver/api/etcdhttp", in: "HandleHealth",
-		edit: insertAfter{call: "installReadyzEndpoints", stmt: "etcdhook.HandleDebug(mux)"},
+		edit: insertAfter{call: "installReadyzEndpoints", stmt: "etcdhook.HandleDebug(mux, srv)"},
 	},
 	{
 		name:    "admin-service",

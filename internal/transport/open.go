@@ -12,13 +12,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/limit"
 )
 
 // Network describes how a member that is started with Open reaches its peers.
@@ -60,9 +61,6 @@ type Raft interface {
 	// ReportSnapshot reports the result of sending a snapshot to a member.
 	ReportSnapshot(id uint64, status raft.SnapshotStatus)
 }
-
-// requestHeaderTimeout limits how long an accepted connection may take to send its request.
-const requestHeaderTimeout = 10 * time.Second
 
 // Open starts the transport of member id without a fallback, adds the peers and serves the listener.
 // r may be called before Open returns. errorC, which may be nil, is used as Transport.ErrorC, and
@@ -175,7 +173,8 @@ func (t *Transport) serve(l net.Listener) {
 	if t.tls != nil {
 		l = tls.NewListener(l, t.tls)
 	}
-	server := &http.Server{Handler: t.Handler(), ReadHeaderTimeout: requestHeaderTimeout, ErrorLog: zap.NewStdLog(t.lg)}
+	server := limit.Server(t.Handler())
+	server.ErrorLog = zap.NewStdLog(t.lg)
 	t.closeServer = func() {
 		server.Close()
 		l.Close() // The server does not know l until Serve has started.

@@ -5,11 +5,13 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -164,6 +166,27 @@ func TestOnlyTransportWithFallbackExportsEtcdMetrics(t *testing.T) {
 			if got := strings.Contains(text, `etcd_network_peer_sent_bytes_total{To="`+peer+`"}`); got != want {
 				t.Errorf("peer %s has an etcd_network series: %v, want %v", peer, got, want)
 			}
+		}
+	})
+}
+
+func TestOpenClosesConnectionsThatAreIdleOrWithholdTheirBody(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		networks := listenAll(t, "http", 1)
+		openAll(t, Config{}, networks)
+
+		for _, length := range []int{0, 1} {
+			conn, err := dial(t.Context(), networks[0].Listener.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			conn.SetDeadline(time.Now().Add(time.Minute))
+
+			fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: m\r\nContent-Length: %d\r\n\r\n", length)
+			if _, err := io.ReadAll(conn); err != nil {
+				t.Errorf("with a body of %d bytes, the member kept the connection: %v", length, err)
+			}
+			conn.Close()
 		}
 	})
 }

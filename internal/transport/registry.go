@@ -65,7 +65,7 @@ func SetAllElections(m ElectionMode) (members []string, err error) {
 }
 
 // DebugHandler returns a handler that serves States as JSON. It performs no access control, so
-// serve it only where metrics are served.
+// serve it only to callers that may know the members' addresses.
 func DebugHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {

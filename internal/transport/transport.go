@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/internal/limit"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -172,6 +173,9 @@ func (t *Transport) features() bootstrap.Feature {
 	return f
 }
 
+// stateTimeout limits a request to Config.StateHandler, which may read a whole database.
+const stateTimeout = 10 * time.Minute
+
 // Handler returns the handler to serve at the member's peer URLs. It serves the fallback's
 // endpoints and the endpoint for control streams.
 func (t *Transport) Handler() http.Handler {
@@ -179,7 +183,7 @@ func (t *Transport) Handler() http.Handler {
 	mux.Handle("/", t.inner.Handler())
 	mux.Handle(bootstrap.Path, &t.local)
 	if t.cfg.StateHandler != nil {
-		mux.Handle(StatePath, t.cfg.StateHandler)
+		mux.Handle(StatePath, limit.Handler(t.cfg.StateHandler, stateTimeout))
 	}
 	return mux
 }

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -214,17 +215,15 @@ func TestWatchersAreLimitedPerClientAndInTotal(t *testing.T) {
 	}
 	held := func(client string, n int) {
 		for range n {
-			if err := watchers.acquire(client); err != nil {
+			if err := watchers.Acquire(client); err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(func() { watchers.release(client) })
+			t.Cleanup(func() { watchers.Release(client) })
 		}
 	}
 	// A server releases a watcher some time after its client has gone.
 	poll.Until(t, "the watchers of earlier tests are released", func() bool {
-		watchers.mu.Lock()
-		defer watchers.mu.Unlock()
-		return watchers.total == 0
+		return watchers.InUse() == 0
 	})
 	held("127.0.0.1", maxWatchersPerClient)
 	if err := watch(""); status.Code(err) != codes.ResourceExhausted {
@@ -243,8 +242,8 @@ func TestWatchersAreLimitedPerClientAndInTotal(t *testing.T) {
 	if err := watch("bob"); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("Watch over the total limit = %v, want ResourceExhausted", err)
 	}
-	if watchers.total != maxWatchers || watchers.perClient["user bob"] != 0 {
-		t.Errorf("watcher count = %d, want %d; per client: %v", watchers.total, maxWatchers, watchers.perClient)
+	if used := watchers.InUse(); used != maxWatchers {
+		t.Errorf("watcher count = %d, want %d", used, maxWatchers)
 	}
 }
 
@@ -339,5 +338,39 @@ func TestSetElectionsChangesNothingOnError(t *testing.T) {
 	}
 	if got := tr.State().Elections.ConfiguredMode; got != "on" {
 		t.Errorf("mode of the other member after the failed call = %s, want on", got)
+	}
+}
+
+func TestConcurrentQueriesAreLimited(t *testing.T) {
+	client := adminpb.NewAdminClient(serve(t, Authorizer{}))
+	for range maxQueriesPerClient {
+		if err := queries.Acquire("127.0.0.1"); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { queries.Release("127.0.0.1") })
+	}
+
+	if _, err := client.Status(t.Context(), &adminpb.StatusRequest{}); status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("Status() = %v, want ResourceExhausted", err)
+	}
+}
+
+func TestAnonymousWatchEndsWhenAuthenticationIsEnabled(t *testing.T) {
+	var enabled atomic.Bool
+	client := adminpb.NewAdminClient(serve(t, Authorizer{Read: func(context.Context) (string, error) {
+		if enabled.Swap(true) {
+			return "", status.Error(codes.Unauthenticated, "no credentials")
+		}
+		return "", nil
+	}}))
+
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
+	defer cancel()
+	stream, err := client.Watch(ctx, &adminpb.WatchRequest{After: raftdv.LastEvent()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := stream.Recv(); status.Code(err) != codes.Unauthenticated {
+		t.Errorf("Watch() = %v, want Unauthenticated", err)
 	}
 }

@@ -4,7 +4,7 @@
 // [Register] adds the service to an existing gRPC server; etcd-dv does this on its client
 // listeners. Do not serve it through grpc.Server.ServeHTTP, which buffers requests without limit.
 //
-// The API exposes no secrets: the metrics and /debug/dv report the same information. By default
+// The API exposes no keys or values, but it shows the addresses of the members. By default
 // every caller that can reach the listener may read, and no caller may make changes. Pass an
 // [Authorizer] to change either default.
 package admin

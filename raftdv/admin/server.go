@@ -46,9 +46,12 @@ func Register(r grpc.ServiceRegistrar, auth Authorizer) {
 
 // Status implements adminpb.AdminServer.
 func (s *server) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
-	if _, err := s.auth.Read(ctx); err != nil {
+	_, release, err := s.admit(ctx, &queries)
+	if err != nil {
 		return nil, err
 	}
+	defer release()
+
 	// Read the event number before the states, so that a watch from this number may repeat a change
 	// but cannot miss one.
 	r := &adminpb.StatusResponse{LastEvent: raftdv.LastEvent()}
@@ -60,21 +63,26 @@ func (s *server) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb
 
 // Watch implements adminpb.AdminServer.
 func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServer[adminpb.WatchResponse]) error {
-	user, err := s.auth.Read(stream.Context())
+	user, release, err := s.admit(stream.Context(), &watchers)
 	if err != nil {
 		return err
 	}
-	client := clientOf(stream.Context(), user)
-	if err := watchers.acquire(client); err != nil {
-		return err
-	}
-	defer watchers.release(client)
+	defer release()
+
 	after := r.GetAfter()
 	if last := raftdv.LastEvent(); after > last {
 		return status.Errorf(codes.OutOfRange, "cannot watch from event %d because the latest event is %d: the process was restarted; call Status again", after, last)
 	}
 	for {
 		events, missed, changed := raftdv.EventsAfter(after)
+
+		// An anonymous watch ends once authentication has been enabled.
+		if user == "" {
+			if _, err := s.auth.Read(stream.Context()); err != nil {
+				return err
+			}
+		}
+
 		if missed > 0 {
 			after += missed
 			if err := stream.Send(&adminpb.WatchResponse{What: &adminpb.WatchResponse_Missed{Missed: missed}}); err != nil {
@@ -113,9 +121,12 @@ func (s *server) SetElections(ctx context.Context, r *adminpb.SetElectionsReques
 
 // Revisions implements adminpb.AdminServer.
 func (s *server) Revisions(ctx context.Context, _ *adminpb.RevisionsRequest) (*adminpb.RevisionsResponse, error) {
-	if _, err := s.auth.Read(ctx); err != nil {
+	_, release, err := s.admit(ctx, &queries)
+	if err != nil {
 		return nil, err
 	}
+	defer release()
+
 	r := new(adminpb.RevisionsResponse)
 	for _, x := range revindex.Snapshots() {
 		m := &adminpb.RevisionIndex{

@@ -269,15 +269,6 @@ func isHealthCheck(ctx context.Context) bool {
 	return !isRPC && ctx.Value(http.ServerContextKey) != nil
 }
 
-// HandleDebug registers the debug page on mux. The patched server calls it for every listener that
-// serves metrics, and the page is as accessible as they are.
-//
-// The admin API must not be served here. These listeners often need no credentials, and gRPC buffers a
-// request without limit if it arrives through an HTTP handler.
-func HandleDebug(mux *http.ServeMux) {
-	mux.Handle(transport.DebugPath, transport.DebugHandler())
-}
-
 // HandleServices registers the admin API on s. The patched server calls it for every gRPC server
 // that serves clients. With authentication enabled, reads require a user and changes require the
 // root role.

@@ -2,10 +2,7 @@ package etcdhook
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"net/http"
-	"net/http/httptest"
 	"reflect"
 	"strings"
 	"testing"
@@ -152,17 +149,6 @@ func TestValidSettingsYieldValidTransportConfig(t *testing.T) {
 		if err := newTransport(s.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{}).Config.Validate(); err != nil {
 			t.Errorf("%+v: %v", s, err)
 		}
-	}
-}
-
-func TestHandleDebugServesTransportState(t *testing.T) {
-	mux := http.NewServeMux()
-	HandleDebug(mux)
-	w := httptest.NewRecorder()
-	mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/debug/dv", nil))
-	var states []transport.State
-	if err := json.Unmarshal(w.Body.Bytes(), &states); err != nil || len(states) != 0 {
-		t.Errorf("%d %s: %v", w.Code, w.Body, err)
 	}
 }
 

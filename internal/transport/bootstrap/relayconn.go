@@ -125,7 +125,7 @@ func parseVia(text string) (to types.ID, hops int, err error) {
 		hops, err = strconv.Atoi(rest)
 	}
 	if err != nil || hops < 0 || hops > maxHops {
-		return 0, 0, fmt.Errorf("header %s is %q, want a member ID and a hop count from 0 to %d", viaHeader, text, maxHops)
+		return 0, 0, fmt.Errorf("header %s is %.64q, want a member ID and a hop count from 0 to %d", viaHeader, text, maxHops)
 	}
 	return to, hops, nil
 }

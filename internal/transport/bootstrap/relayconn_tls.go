@@ -7,6 +7,8 @@ import (
 	"net/http"
 
 	"go.uber.org/zap"
+
+	"github.com/raftdv/dv/internal/limit"
 )
 
 // serveInner accepts a relay connection whose destination is this member, and serves the TLS
@@ -31,14 +33,17 @@ func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {
 	}
 	mux := http.NewServeMux()
 	mux.Handle(Path, l)
-	s := http.Server{Handler: mux, ReadHeaderTimeout: upgradeTimeout, ErrorLog: zap.NewStdLog(l.lg), ConnState: func(_ net.Conn, s http.ConnState) {
+	s := limit.Server(mux)
+	s.ReadHeaderTimeout = upgradeTimeout
+	s.ErrorLog = zap.NewStdLog(l.lg)
+	s.ConnState = func(_ net.Conn, s http.ConnState) {
 		switch s {
 		case http.StateHijacked: // the connection is now a control stream
 			l.relayConns.forget(rc)
 		case http.StateClosed:
 			l.relayConns.end(rc)
 		}
-	}}
+	}
 	s.SetKeepAlivesEnabled(false)
 	// Serve returns immediately, and the connection is served in the background
 	_ = s.Serve(&oneConn{conn: tls.Server(&readAhead{conn, rest}, cfg)})

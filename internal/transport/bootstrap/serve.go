@@ -16,6 +16,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/internal/limit"
 )
 
 const (
@@ -39,6 +41,11 @@ func refuse(status int, format string, args ...any) *refusal {
 // requests and duplicate probes.
 func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	maps.Copy(w.Header(), l.header())
+	if headerSize(r.Header) > limit.MaxHeaderBytes {
+		// etcd's server allows far larger headers, parts of which would be stored and logged.
+		http.Error(w, "the request's header is too large", http.StatusRequestHeaderFieldsTooLarge)
+		return
+	}
 	if l.serveDuplicateProbe(w, r) {
 		return
 	}
@@ -68,6 +75,17 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		limiter.Do(func() { lg.Warn("refused a peer's control stream") })
 	}
 	http.Error(w, bad.err.Error(), bad.status)
+}
+
+// headerSize returns the total length of the names and values in h.
+func headerSize(h http.Header) int {
+	size := 0
+	for name, values := range h {
+		for _, value := range values {
+			size += len(name) + len(value)
+		}
+	}
+	return size
 }
 
 // admit validates a peer's connection request with the checks that rafthttp applies to its stream

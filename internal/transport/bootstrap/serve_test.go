@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/internal/limit"
 	"github.com/raftdv/dv/internal/poll"
 	"github.com/raftdv/dv/internal/testlog"
 )
@@ -163,6 +165,19 @@ func TestAuthenticationProofIsValidOnlyForItsConnection(t *testing.T) {
 		}
 		if got := with(false); got != http.StatusSwitchingProtocols {
 			t.Errorf("negative control: a valid proof got status %d", got)
+		}
+	})
+}
+
+func TestRequestWithOversizedHeaderIsRefused(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		r := httptest.NewRequest(http.MethodGet, Path, nil)
+		r.Header.Set("X-PeerURLs", strings.Repeat("x", limit.MaxHeaderBytes))
+		w := httptest.NewRecorder()
+
+		newMember(t, 1, options{}).ServeHTTP(w, r)
+		if w.Code != http.StatusRequestHeaderFieldsTooLarge {
+			t.Errorf("status = %d, want 431", w.Code)
 		}
 	})
 }

@@ -1,0 +1,2 @@
+// Package limit bounds the number, size and duration of requests from the network.
+package limit

@@ -1,0 +1,97 @@
+package etcdhook
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/config"
+
+	"github.com/raftdv/dv/internal/limit"
+	"github.com/raftdv/dv/internal/transport"
+)
+
+var (
+	errNeedsTLS  = errors.New("the member's clients use TLS, so its state is served only with TLS: use a client URL")
+	errNeedsUser = errors.New("authentication is on, only users may read this: send a valid token or client certificate")
+)
+
+// debugServer is the part of etcd's server that decides who may read the debug page.
+type debugServer interface {
+	authServer
+	Config() config.ServerConfig
+	AppliedIndex() uint64
+}
+
+// HandleDebug registers the debug page on mux, if server is etcd's server. The patched server calls
+// it for every listener that serves metrics. The page shows the members' addresses, so it requires
+// the same credentials as etcd's member list.
+//
+// The admin API must not be served here. These listeners often need no credentials, and gRPC buffers a
+// request without limit if it arrives through an HTTP handler.
+func HandleDebug(mux *http.ServeMux, server any) {
+	s, ok := server.(debugServer)
+	if !ok {
+		return
+	}
+
+	page := &debugPage{server: s, needsTLS: slices.ContainsFunc(s.Config().ClientURLs, usesTLS)}
+	mux.Handle(transport.DebugPath, limit.Handler(page, limit.RequestTimeout))
+}
+
+func usesTLS(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }
+
+// A debugPage serves the state of the transports to the callers that may read it.
+type debugPage struct {
+	server debugServer
+	// needsTLS keeps a plain metrics listener from bypassing the check of client certificates. A
+	// metrics listener with TLS makes the same check as the client listeners.
+	needsTLS bool
+}
+
+func (p *debugPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if p.needsTLS && r.TLS == nil {
+		http.Error(w, errNeedsTLS.Error(), http.StatusForbidden)
+		return
+	}
+
+	if _, err := permitUsers(p.server)(p.callContext(r)); err != nil {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+		http.Error(w, errNeedsUser.Error(), http.StatusUnauthorized)
+		return
+	}
+
+	transport.DebugHandler().ServeHTTP(w, r)
+}
+
+// callContext returns the context that a gRPC call with the credentials of r would have.
+func (p *debugPage) callContext(r *http.Request) context.Context {
+	md := metadata.MD{}
+	if token := r.Header.Get("Authorization"); token != "" && !p.isFromFuture(token) {
+		md.Set(rpctypes.TokenFieldNameGRPC, token)
+	}
+
+	ctx := metadata.NewIncomingContext(r.Context(), md)
+	if r.TLS != nil {
+		ctx = peer.NewContext(ctx, &peer.Peer{AuthInfo: credentials.TLSInfo{State: *r.TLS}})
+	}
+	return ctx
+}
+
+// isFromFuture reports whether token is one of etcd's simple tokens, and names a log index that has
+// not been applied. etcd keeps a waiter for each such index even after the request has ended, so
+// made-up tokens would fill the member's memory.
+func (p *debugPage) isFromFuture(token string) bool {
+	_, suffix, _ := strings.Cut(token, ".")
+	index, err := strconv.ParseUint(suffix, 10, 64)
+	return err == nil && index > p.server.AppliedIndex()
+}
