@@ -9,12 +9,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/raftdv/dv/internal/limit"
 )
 
 const (
@@ -26,11 +29,16 @@ const (
 	redialInterval = 200 * time.Millisecond
 	// maxSubscribers bounds the incoming connections that receive reports.
 	maxSubscribers = 128
+	// maxConnections and maxConnectionsPerHost bound the incoming connections, including those whose
+	// handshake is incomplete.
+	maxConnections        = 512
+	maxConnectionsPerHost = 32
 )
 
 // links carries reports as QUIC datagrams. As in rafthttp, the side that dials is the receiver. The
 // sender of a report must have a certificate for the host of the member's peer URL, and the
-// receiver must have a valid peer certificate.
+// receiver must have a certificate that the member's peer listener would accept. Neither
+// certificate may be revoked.
 type links struct {
 	quic *quic.Transport
 	// files returns the member's peer TLS files. They are read for each connection, so renewed
@@ -39,6 +47,9 @@ type links struct {
 	// selfSigned is used if the member has no peer certificate. Peers are then not authenticated,
 	// as in etcd.
 	selfSigned tls.Certificate
+	// refused is called when a client's certificate is revoked or is for another address.
+	refused     func(why error)
+	connections limit.Counter
 
 	mu          sync.Mutex
 	subscribers map[chan []byte]bool // each channel holds the latest unsent report
@@ -59,7 +70,31 @@ func newLinks(at *net.UDPAddr, files func() transport.TLSInfo) (*links, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on the sidecar port: %w: check whether a sidecar is already running, or use another --port on all sidecars", err)
 	}
-	return &links{quic: &quic.Transport{Conn: conn}, files: files, selfSigned: tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: private}, subscribers: map[chan []byte]bool{}}, nil
+
+	l := &links{
+		files:       files,
+		selfSigned:  tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: private},
+		refused:     func(error) {},
+		connections: limit.Counter{Name: "connections", Total: maxConnections, PerClient: maxConnectionsPerHost},
+		subscribers: map[chan []byte]bool{},
+	}
+	l.quic = &quic.Transport{
+		Conn:        conn,
+		ConnContext: l.admit,
+		// A forged source address must not use up the connections of the host that owns it.
+		VerifySourceAddress: func(net.Addr) bool { return true },
+	}
+	return l, nil
+}
+
+// admit counts an incoming connection until ctx is done, or refuses it.
+func (l *links) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
+	client := limit.Client(info.RemoteAddr.String())
+	if err := l.connections.Acquire(client); err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { l.connections.Release(client) })
+	return ctx, nil
 }
 
 func (l *links) close() {
@@ -67,15 +102,42 @@ func (l *links) close() {
 	l.quic.Conn.Close()
 }
 
-func (l *links) serverTLS(*tls.ClientHelloInfo) (c *tls.Config, err error) {
+func (l *links) serverTLS(hello *tls.ClientHelloInfo) (c *tls.Config, err error) {
 	c = &tls.Config{Certificates: []tls.Certificate{l.selfSigned}}
 	if files := l.files(); !files.Empty() {
 		if c, err = files.ServerConfig(); err != nil {
 			return nil, err
 		}
+		c.VerifyConnection = func(state tls.ConnectionState) error {
+			err := verifyClient(files, hello, state)
+			if err != nil {
+				l.refused(err)
+			}
+			return err
+		}
 	}
 	c.NextProtos, c.SessionTicketsDisabled = []string{protocol}, true
 	return c, nil
+}
+
+// verifyClient makes the checks that etcd's peer listener adds to those of its TLS configuration.
+func verifyClient(files transport.TLSInfo, hello *tls.ClientHelloInfo, state tls.ConnectionState) error {
+	var revocation tls.Config
+	files.ConfigureCRLVerification(&revocation)
+	if revocation.VerifyConnection != nil {
+		if err := revocation.VerifyConnection(state); err != nil {
+			return err
+		}
+	}
+
+	if files.SkipClientSANVerify || len(state.PeerCertificates) == 0 {
+		return nil
+	}
+	from, err := netip.ParseAddrPort(hello.Conn.RemoteAddr().String())
+	if err != nil {
+		return err
+	}
+	return verifyAddress(hello.Context(), net.DefaultResolver, state.PeerCertificates[0], from.Addr())
 }
 
 // clientTLS returns the TLS configuration that the member itself uses to dial peers.
@@ -165,6 +227,8 @@ func (l *links) receive(ctx context.Context, address string, take func([]byte) e
 	if err != nil {
 		return err
 	}
+	// etcd checks only its clients for revocation, but a sidecar acts on what its servers report.
+	l.files().ConfigureCRLVerification(secure)
 	secure.NextProtos = []string{protocol}
 	secure.ServerName, _, _ = net.SplitHostPort(address)
 	conn, err := l.quic.Dial(ctx, at, secure, quicConfig)

@@ -110,6 +110,7 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer r.links.close()
+	r.links.refused = func(why error) { r.warn("refused the certificate of another sidecar", why) }
 	if r.links.files().Empty() {
 		r.Logger.Warn("the member has no peer certificate, so sidecars cannot authenticate each other: let only members reach this UDP port, even in a service mesh", zap.Stringer("udp", at))
 	}
@@ -143,7 +144,8 @@ func Run(ctx context.Context, cfg Config) error {
 
 // parseSettings validates the settings and returns the sidecar's timeouts and listen address.
 func (r *runner) parseSettings() (id identity, at *net.UDPAddr, err error) {
-	var errs [3]error
+	var errs [4]error
+	errs[3] = r.Settings.checkTLSVersion()
 	if id.suspectAfter = r.SuspectAfter; r.SuspectAfter < 0 {
 		errs[2] = fmt.Errorf("--suspect-after=%v is negative: use a duration like 50ms, or leave it out", r.SuspectAfter)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
@@ -22,17 +23,31 @@ import (
 // process.
 type Settings map[string]string
 
-// defaults holds etcd's default for each flag that the sidecar reads. None of these flags is
-// boolean.
+// skipSANFlag disables the check of a peer's certificate against its address. oldSkipSANFlag is its
+// name in etcd 3.5.
+const (
+	skipSANFlag    = "peer-skip-client-san-verification"
+	oldSkipSANFlag = "experimental-" + skipSANFlag
+)
+
+// defaults holds etcd's default for each flag that the sidecar reads. The boolean flags are those
+// with the default "false".
 var defaults = Settings{
 	"name": "default", "config-file": "", "election-timeout": "1000",
 	"listen-peer-urls": "http://localhost:2380", "listen-client-urls": "http://localhost:2379", "listen-client-http-urls": "", "listen-metrics-urls": "",
 	"cert-file": "", "key-file": "", "trusted-ca-file": "",
 	"peer-cert-file": "", "peer-key-file": "", "peer-client-cert-file": "", "peer-client-key-file": "", "peer-trusted-ca-file": "",
-	"peer-cert-allowed-cn": "", "peer-cert-allowed-hostname": "",
+	"peer-cert-allowed-cn": "", "peer-cert-allowed-hostname": "", "peer-crl-file": "", "tls-max-version": "",
+	"peer-client-cert-auth": "false", skipSANFlag: "false", oldSkipSANFlag: "false",
 }
 
 func (s Settings) get(name string) string { return cmp.Or(s[name], defaults[name]) }
+
+// enabled reports whether a boolean flag is true.
+func (s Settings) enabled(name string) bool {
+	on, _ := strconv.ParseBool(s.get(name)) // etcd does not start with an invalid value.
+	return on
+}
 
 // FromFlags parses etcd's command line and environment. As in etcd, a configuration file overrides
 // both. within translates a path of the etcd process into a path of this process, and may be nil.
@@ -46,7 +61,11 @@ func FromFlags(args, env []string, within func(string) string) (Settings, error)
 	}
 	for i, arg := range args {
 		name, value, joined := strings.Cut(strings.TrimLeft(arg, "-"), "=")
-		if !joined && i+1 < len(args) {
+		switch {
+		case joined:
+		case defaults[name] == "false":
+			value = "true"
+		case i+1 < len(args):
 			value = args[i+1]
 		}
 		if strings.HasPrefix(arg, "-") {
@@ -213,7 +232,20 @@ func (s Settings) peerTLS(pid int) transport.TLSInfo {
 		CertFile: file("peer-cert-file"), KeyFile: file("peer-key-file"), TrustedCAFile: file("peer-trusted-ca-file"),
 		ClientCertFile: file("peer-client-cert-file"), ClientKeyFile: file("peer-client-key-file"),
 		AllowedCNs: list("peer-cert-allowed-cn"), AllowedHostnames: list("peer-cert-allowed-hostname"),
+
+		CRLFile:             file("peer-crl-file"),
+		ClientCertAuth:      s.enabled("peer-client-cert-auth"),
+		SkipClientSANVerify: s.enabled(skipSANFlag) || s.enabled(oldSkipSANFlag),
 	}
+}
+
+// checkTLSVersion returns an error if the member's peer TLS excludes the version that QUIC requires.
+func (s Settings) checkTLSVersion() error {
+	if s.get("peer-cert-file") == "" || s.get("tls-max-version") != string(tlsutil.TLSVersion12) {
+		return nil
+	}
+	return errors.New("etcd's tls-max-version is TLS1.2, but sidecars communicate over QUIC, which requires " +
+		"TLS 1.3 and its cipher suites: allow TLS1.3, or use etcd-dv instead of the sidecar")
 }
 
 // inProcess translates a path of the process pid, which may run in a container, into a path of this

@@ -56,3 +56,20 @@ func FuzzParseReport(f *testing.F) {
 		}
 	})
 }
+
+func TestTLSPolicyIsReadFromFlags(t *testing.T) {
+	args := []string{"--" + skipSANFlag, "--peer-crl-file", "/crl", "--peer-cert-file=c", "--tls-max-version=TLS1.2"}
+	s, err := FromFlags(args, nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if got := s.peerTLS(7); !got.SkipClientSANVerify || got.CRLFile != "/proc/7/root/crl" {
+		t.Errorf("peerTLS() = %#v, want the revocation list and no check of addresses", got)
+	}
+
+	r := &runner{Config: Config{Settings: s}}
+	if _, _, err := r.parseSettings(); err == nil || !strings.Contains(err.Error(), "TLS 1.3") {
+		t.Errorf("parseSettings() = %v, want an error about the TLS version", err)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -138,6 +139,26 @@ func (a *Authority) Files(tb testing.TB, hosts ...string) transport.TLSInfo {
 	return info
 }
 
+// Revoke writes a revocation list with the certificates of the given configurations to a temporary
+// file, and returns the file's path.
+func (a *Authority) Revoke(tb testing.TB, revoked ...transport.TLSInfo) string {
+	tb.Helper()
+
+	list := &x509.RevocationList{Number: big.NewInt(1)}
+	for _, info := range revoked {
+		leaf := must(tls.LoadX509KeyPair(info.CertFile, info.KeyFile)).Leaf
+		entry := x509.RevocationListEntry{SerialNumber: leaf.SerialNumber, RevocationTime: leaf.NotBefore}
+		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries, entry)
+	}
+
+	path := filepath.Join(tb.TempDir(), "revoked.crl")
+	der := must(x509.CreateRevocationList(rand.Reader, list, a.Certificate, a.key))
+	if err := os.WriteFile(path, der, 0o600); err != nil {
+		tb.Fatalf("write the revocation list: %v", err)
+	}
+	return path
+}
+
 // sign sets the template's validity period, and returns it as a certificate for the subject's key.
 func (a *Authority) sign(template *x509.Certificate, subject crypto.Signer) *x509.Certificate {
 	template.NotBefore = time.Date(1999, time.January, 1, 0, 0, 0, 0, time.UTC)
@@ -151,7 +172,7 @@ func authorityTemplate(name string) *x509.Certificate {
 		Subject:               pkix.Name{CommonName: name},
 		IsCA:                  true,
 		BasicConstraintsValid: true,
-		KeyUsage:              x509.KeyUsageCertSign,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 }
 
