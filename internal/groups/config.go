@@ -71,6 +71,9 @@ const (
 	eagerTicks = 10
 	// maxSuspectBeats is the upper limit for the suspicion threshold, in heartbeats.
 	maxSuspectBeats = 16
+	// startTicks is how long the replicas of a host that has started wait for an existing leader. It
+	// equals raft's usual election timeout.
+	startTicks = 10
 	// scansPerTick is the resolution of the groups' timers.
 	scansPerTick = 4
 )
@@ -82,6 +85,10 @@ var (
 	ErrBusy         = errors.New("the group has too many outstanding requests: wait for some to finish")
 	ErrNotLearner   = errors.New("only a learner can become a voter: add the host as a learner, and wait until this host has applied that change")
 	ErrTooLarge     = errors.New("the request is too large for one frame: split it")
+
+	ErrReplicaStopped = errors.New("this host's replica has stopped")
+	ErrLostEntries    = errors.New("the replica has lost entries, and its vote could undo commits: " +
+		"do not start it from this storage again, but remove it from the group and add an empty one")
 )
 
 func (c Config) withDefaults() Config {

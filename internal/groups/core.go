@@ -22,6 +22,8 @@ type ID uint64
 type Ready struct {
 	Group ID
 	raft.Ready
+	// Err, if not nil, is why the replica has stopped. The raft.Ready is empty then.
+	Err error
 }
 
 // Stats describes a host. The fields from Elections on are counters that never decrease.
@@ -29,6 +31,8 @@ type Stats struct {
 	// Groups is the number of replicas on the host, of which Leaders lead their group, Leaderless
 	// have no usable leader, and Awake have a timer.
 	Groups, Leaders, Leaderless, Awake int
+	// Stopped is the number of replicas that have stopped. They do not count as Groups.
+	Stopped int
 	// Peers is the number of other hosts, and ReachablePeers the number of those that respond.
 	Peers, ReachablePeers int
 	// Elections counts the campaigns for which the host was nominated.
@@ -57,6 +61,11 @@ type Core struct {
 	byID   map[ID]*group
 	groups []*group // all groups, in an order that depends only on the calls
 	peers  []*peer  // sorted by ID
+
+	stopped    map[ID]error // why each replica has stopped, until RemoveGroup; these are not in byID
+	unreported []*group     // the stopped replicas that no batch has reported yet
+
+	startingUntil time.Duration // see startTicks
 
 	dirty    []*group // groups that have had input, oldest first
 	awake    []*group // groups that have a timer
@@ -93,7 +102,16 @@ func New(cfg Config, now time.Duration) (*Core, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	return &Core{cfg: cfg.withDefaults(), now: now, byID: map[ID]*group{}, nextBeat: now}, nil
+
+	cfg = cfg.withDefaults()
+	return &Core{
+		cfg:           cfg,
+		now:           now,
+		byID:          map[ID]*group{},
+		stopped:       map[ID]error{},
+		startingUntil: now + startTicks*cfg.TickInterval,
+		nextBeat:      now,
+	}, nil
 }
 
 func (c *Core) nextSerial() uint64 {
@@ -105,13 +123,17 @@ func (c *Core) nextSerial() uint64 {
 // the storage cannot be read.
 func (c *Core) AddGroup(now time.Duration, id ID, rc raft.Config) error {
 	c.now = now
-	if c.byID[id] != nil {
+	if c.byID[id] != nil || c.stopped[id] != nil {
 		return fmt.Errorf("group %d: %w", id, ErrGroupExists)
 	}
-	g, err := c.newGroup(id, rc)
-	if err != nil {
+
+	var g *group
+	var err error
+	panicked := catch(func() { g, err = c.newGroup(id, rc) })
+	if err := cmp.Or(panicked, err); err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
 	}
+
 	g.slot = len(c.groups)
 	c.byID[id], c.groups = g, append(c.groups, g)
 	c.touch(g)
@@ -120,24 +142,37 @@ func (c *Core) AddGroup(now time.Duration, id ID, rc raft.Config) error {
 
 // RemoveGroup stops a replica and abandons its requests. The core does not use its storage again.
 func (c *Core) RemoveGroup(now time.Duration, id ID) error {
+	if c.stopped[id] != nil {
+		c.forgetStopped(id)
+		return nil
+	}
+
 	g, err := c.lookup(now, id)
 	if err != nil {
 		return err
 	}
+	c.detach(g)
+	return nil
+}
+
+// detach takes a replica out of service, without calling raft.
+func (c *Core) detach(g *group) {
 	c.resign(g)
 	c.snapshots.active -= g.snapshotSlots
 	last := c.groups[len(c.groups)-1]
 	c.groups[g.slot], last.slot = last, g.slot
 	c.groups = slices.Delete(c.groups, len(c.groups)-1, len(c.groups))
-	delete(c.byID, id)
+	delete(c.byID, g.id)
 	g.removed = true
-	return nil
 }
 
 func (c *Core) lookup(now time.Duration, id ID) (*group, error) {
 	c.now = now
 	if g := c.byID[id]; g != nil {
 		return g, nil
+	}
+	if err := c.stopped[id]; err != nil {
+		return nil, err
 	}
 	return nil, fmt.Errorf("group %d: %w", id, ErrUnknownGroup)
 }
@@ -148,7 +183,12 @@ func (c *Core) ApplyConfChange(now time.Duration, id ID, cc raftpb.ConfChangeI) 
 	if err != nil {
 		return nil, err
 	}
-	cs := g.node.ApplyConfChange(cc)
+
+	var cs *raftpb.ConfState
+	c.guard(g, func() { cs = g.node.ApplyConfChange(cc) })
+	if g.err != nil {
+		return nil, g.err
+	}
 	g.members = election.MembersOf(cs)
 	c.touch(g)
 	return cs, nil
@@ -160,9 +200,9 @@ func (c *Core) TransferLeadership(now time.Duration, id ID, to fabric.MemberID) 
 	if err != nil {
 		return err
 	}
-	g.node.TransferLeader(uint64(to))
 	c.touch(g)
-	return nil
+	c.guard(g, func() { g.node.TransferLeader(uint64(to)) })
+	return g.err
 }
 
 // Status returns raft's status of a replica.
@@ -184,6 +224,7 @@ func (c *Core) Awake(id ID) bool {
 func (c *Core) Stats() Stats {
 	s := c.stats
 	s.Groups, s.Peers = len(c.groups), len(c.peers)
+	s.Stopped = len(c.stopped)
 	for _, g := range c.groups {
 		if g.election != nil {
 			s.Leaderless++
@@ -266,15 +307,20 @@ func (c *Core) Ready(now time.Duration) (batch []Ready) {
 	done, size := 0, 0
 	for ; done < len(c.dirty) && size < maxBatchBytes; done++ {
 		g := c.dirty[done]
+		var rd raft.Ready
+		var ok bool
+		c.guard(g, func() { rd, ok = c.run(g) })
+
 		// A group in the batch stays marked as dirty, and Advance puts it back into the list.
-		if rd, ok := c.run(g); ok {
-			batch = append(batch, Ready{g.id, rd})
+		if ok {
+			batch = append(batch, Ready{Group: g.id, Ready: rd})
 			size += dataSize(rd.Entries) + dataSize(rd.CommittedEntries) + len(rd.Snapshot.GetData())
 		} else {
 			g.dirty = false
 		}
 	}
 	c.dirty = slices.Delete(c.dirty, 0, done)
+	batch = c.reportStopped(batch)
 	if len(batch) > 0 {
 		c.batchSince = now
 		c.stats.Batches++
@@ -304,7 +350,7 @@ func (c *Core) Advance(now time.Duration) {
 		for _, m := range s.messages {
 			c.send(g, m)
 		}
-		g.node.Advance(raft.Ready{})
+		c.guard(g, func() { g.node.Advance(raft.Ready{}) })
 		c.dirty = append(c.dirty, g)
 	}
 	clear(c.batch)

@@ -34,6 +34,7 @@ type host struct {
 	stores  map[ID]*raft.MemoryStorage
 	applied map[ID][]string
 	reads   []string
+	errs    []error // the reasons for which replicas have stopped
 	down    bool
 	// batchTime is how long the host takes for a batch. The outstanding one ends at batchEnd.
 	batchTime, batchEnd time.Duration
@@ -107,6 +108,9 @@ func (c *cluster) turn(id fabric.MemberID) (busy bool) {
 	}
 	batch := h.Ready(c.now)
 	for _, rd := range batch {
+		if rd.Err != nil {
+			h.errs = append(h.errs, rd.Err)
+		}
 		c.must(h.stores[rd.Group].Append(rd.Entries))
 		if !raft.IsEmptyHardState(rd.HardState) {
 			c.must(h.stores[rd.Group].SetHardState(rd.HardState))

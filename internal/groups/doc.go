@@ -28,6 +28,11 @@
 // appended twice (request.go). It is proposed in a new term only when an entry of a later term has
 // been committed without it. See docs/decisions/0015-proposal-retry.md.
 //
+// # Stopped replicas
+//
+// Where plain raft would panic, the core stops the one replica and reports that in a Ready (stop.go).
+// That includes a replica whose log lacks entries that it has acknowledged (lost_entries.go).
+//
 // # The caller's duties
 //
 //  1. Serialize all calls and pass a monotonic time.

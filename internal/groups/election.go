@@ -188,6 +188,7 @@ func (c *Core) receiveStatus(g *group, from fabric.MemberID, s status) {
 	if s.lastIndex == 0 {
 		return // The sender has no replica, or an empty one.
 	}
+	c.checkFollowerLog(g, from, s.lastIndex)
 	if g.state == raft.StateLeader && g.hasMember(from) && (s.term != g.term || s.nominee != c.cfg.Self) {
 		g.unconfirm(from)
 	}
@@ -237,14 +238,18 @@ func (c *Core) elect(g *group) {
 	}
 	e := c.contest(g)
 	e.timeout = c.attemptTimeout(g, e.failures)
-	if g.lastIndex == 0 {
-		e.repeatAt = never // An empty replica takes no part, and waits for a leader.
+	if g.abstains() {
+		e.repeatAt = never // The replica waits for a leader.
 		return
 	}
 	lifetime := 2 * c.attemptTimeout(g, 0)
 	e.reports = slices.DeleteFunc(e.reports, func(r report) bool { return c.now-r.at > lifetime })
-	c.endorse(g, e)
-	c.nominate(g, e)
+	if c.awaitsLeader(g, e) {
+		e.nominateAt = c.startingUntil
+	} else {
+		c.endorse(g, e)
+		c.nominate(g, e)
+	}
 	c.campaign(g, e)
 	c.publish(g, e)
 }

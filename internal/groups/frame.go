@@ -272,19 +272,25 @@ func (c *Core) receiveRecord(g *group, p *peer, kind byte, payload []byte) error
 		if err != nil {
 			return err
 		}
-		return c.step(g, p.id, m)
+		if m.GetType() == raftpb.MsgSnap {
+			return errMalformed // Snapshots must pass the checks of ReceiveSnapshot.
+		}
+		c.guard(g, func() { err = c.step(g, p.id, m) })
+		return err
 	case kindStatus:
 		s, ok := parseStatus(payload)
 		if !ok {
 			return errMalformed
 		}
-		c.receiveStatus(g, p.id, s)
+		c.guard(g, func() { c.receiveStatus(g, p.id, s) })
 	case kindProposal:
 		a, ok := parseAttempt(payload)
 		if !ok {
 			return errMalformed
 		}
-		return c.accept(g, p.id, p.incarnation, &a)
+		var err error
+		c.guard(g, func() { err = c.accept(g, p.id, p.incarnation, &a) })
+		return err
 	}
 	return nil
 }

@@ -37,6 +37,8 @@ type group struct {
 	// forgottenTerm is the stored term of a replica that started without a log. A deleted replica on
 	// this host may have acknowledged entries of that term or earlier ones.
 	forgottenTerm uint64
+	// forgottenIndex is the last committed entry that such a replica is known to have acknowledged.
+	forgottenIndex uint64
 
 	// follows is the sender of the last append, heartbeat or snapshot that raft accepted. doubt is
 	// set if that host has since become unreachable or has said that it does not lead.
@@ -56,7 +58,8 @@ type group struct {
 	wakeAt  time.Duration // the earliest timer, or never
 	listed  bool          // the group is in Core.awake
 	dirty   bool          // the group is in Core.dirty or Core.batch
-	removed bool
+	removed bool          // the replica was removed or has stopped
+	err     error         // why the replica has stopped, or nil
 }
 
 // A follower is what a leader knows, in its current term, about a replica beyond raft's progress.
@@ -159,24 +162,26 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 	case raftpb.MsgProp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
 		return fmt.Errorf("received %v, which no host sends", h.Type)
 	case raftpb.MsgVote:
-		if g.lastIndex == 0 {
-			return nil // The replica may have been deleted and have forgotten what it acknowledged.
+		if g.abstains() {
+			return nil
 		}
 	case raftpb.MsgReadIndex:
 		if !c.readable(g) {
 			return nil // The sender repeats the request.
 		}
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-		if fromLeader = h.Term >= g.term; fromLeader && g.election.fences(h.Term) {
+		if err := g.checkLeaderMessage(m); err != nil {
+			c.stop(g, err)
+			return nil
+		}
+		fromLeader = h.Term >= g.term
+		if fromLeader && g.election.fences(h.Term) {
 			return nil
 		}
 		if h.Type == raftpb.MsgSnap && m.GetSnapshot().GetMetadata().GetTerm() <= g.forgottenTerm {
 			// The snapshot may lack entries that a deleted replica acknowledged. With it, this replica
 			// could vote for a candidate that lacks them too.
 			return nil
-		}
-		if h.Type == raftpb.MsgHeartbeat && m.GetCommit() > g.lastIndex {
-			m.Commit = nil // The heartbeat is for a deleted replica, and raft would panic.
 		}
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		if g.state == raft.StateLeader && h.Term == g.term && g.hasMember(from) {
@@ -189,6 +194,8 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 				// The follower's log is empty although its match index is positive, which means that the
 				// index belongs to a deleted replica on the same host. Raft resets match indexes only in a
 				// new term, so the response is given a higher term, which makes the leader step down.
+				// The follower first learns how much of the log it needs in order to vote.
+				c.checkFollowerLog(g, from, 0)
 				h.Term++
 				m.Term = new(h.Term)
 			}
@@ -200,6 +207,19 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 	g.term = max(g.term, h.Term)
 	if fromLeader {
 		g.follows, g.doubt = from, !c.reachable(from)
+	}
+	return nil
+}
+
+// checkLeaderMessage returns an error if the replica must stop because of m.
+func (g *group) checkLeaderMessage(m *raftpb.Message) error {
+	switch {
+	case m.GetTerm() < g.term:
+		return nil // Raft ignores the contents.
+	case m.GetType() == raftpb.MsgApp:
+		return checkAppend(m)
+	case m.GetType() == raftpb.MsgHeartbeat:
+		return g.checkHeartbeat(m)
 	}
 	return nil
 }

@@ -26,6 +26,9 @@ func TestLeaderForgetsWhatADeletedReplicaAcknowledged(t *testing.T) {
 	if snapshots == 0 {
 		t.Error("no leader sent a snapshot to the empty replica")
 	}
+	if got := h.byID[1].forgottenIndex; got != 2 {
+		t.Errorf("the empty replica abstains until it has index %d, want 2", got)
+	}
 }
 
 func TestVoterLearnsCommitIndexFromRemovedReplica(t *testing.T) {

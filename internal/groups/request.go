@@ -55,9 +55,9 @@ func (a *attempt) class() int {
 	return classConfChange
 }
 
-// newVoters returns the hosts that the attempt would add to the group's voters. Its data must have
+// changes returns the parts of the attempt's configuration change, if it is one. Its data must have
 // passed wire.CheckMessage.
-func (a *attempt) newVoters(g *group) (ids []fabric.MemberID) {
+func (a *attempt) changes() []*raftpb.ConfChangeSingle {
 	var cc interface {
 		proto.Message
 		raftpb.ConfChangeI
@@ -71,7 +71,32 @@ func (a *attempt) newVoters(g *group) (ids []fabric.MemberID) {
 		return nil
 	}
 	_ = proto.Unmarshal(a.data, cc)
-	for _, change := range cc.AsV2().GetChanges() {
+	return cc.AsV2().GetChanges()
+}
+
+// removesAllVoters reports whether the attempt would leave the group without voters.
+func (a *attempt) removesAllVoters(g *group) bool {
+	changes := a.changes()
+	if len(changes) == 0 {
+		return false
+	}
+
+	voters := slices.Clone(g.members.Voters)
+	for _, change := range changes {
+		id := fabric.MemberID(change.GetNodeId())
+		switch change.GetType() {
+		case raftpb.ConfChangeAddNode:
+			voters = append(voters, id)
+		case raftpb.ConfChangeRemoveNode, raftpb.ConfChangeAddLearnerNode:
+			voters = slices.DeleteFunc(voters, func(voter fabric.MemberID) bool { return voter == id })
+		}
+	}
+	return len(voters) == 0
+}
+
+// newVoters returns the hosts that the attempt would add to the group's voters.
+func (a *attempt) newVoters(g *group) (ids []fabric.MemberID) {
+	for _, change := range a.changes() {
 		if id := fabric.MemberID(change.GetNodeId()); change.GetType() == raftpb.ConfChangeAddNode && id != 0 && !g.hasVoter(id) {
 			ids = append(ids, id)
 		}
@@ -309,6 +334,10 @@ func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attemp
 	}
 	// An empty replica never votes, so a group that needed its vote could not elect a leader.
 	if slices.ContainsFunc(first.newVoters(g), func(id fabric.MemberID) bool { return g.match(id) == 0 }) {
+		return nil
+	}
+	// A removal that has waited for another one may now concern the last voter. No replica could apply it.
+	if first.removesAllVoters(g) {
 		return nil
 	}
 	// Raft replaces a configuration change with an empty entry while another change is pending. The

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -122,5 +123,6 @@ func (c *Core) ReceiveSnapshot(now time.Duration, from fabric.MemberID, id ID, m
 		return nil
 	}
 	c.touch(g)
-	return c.step(g, from, m)
+	c.guard(g, func() { err = c.step(g, from, m) })
+	return cmp.Or(g.err, err)
 }

@@ -25,6 +25,7 @@
 //  7. Make each raft.Storage safe for concurrent use, and keep its methods fast. The goroutine that
 //     calls them serves all groups and sends the host's heartbeats. Do not call the Host from those
 //     methods, or while holding a lock that they need.
+//  8. Check Ready.Err, which reports that a replica has stopped.
 //
 // Unlike a raftdv.Node, the host does not check that duties 1 and 3 are done.
 //
@@ -43,6 +44,18 @@
 // keep the Term and Vote of its HardState, with a Commit of 0, in case the replica returns. Its
 // return then costs the group at most one election.
 //
+// # Stopped replicas
+//
+// Where plain raft would panic, the host stops the one replica, and its other groups continue. The
+// causes are a log that lacks acknowledged entries, a malformed append, a failure of the raft.Storage,
+// and an invalid configuration change. The replica's last Ready has the reason in Err, and calls for
+// the group return that error until [Host.RemoveGroup]. The other hosts treat the replica as failed.
+//
+// After [ErrLostEntries], never add the replica from the same storage again, not even after a restart.
+// Only the leader that received the lost acknowledgements can detect the loss, and without it the
+// replica would vote. Remove the replica from the group, and add an empty one. After other errors,
+// repair the cause and call RemoveGroup and AddGroup.
+//
 // # Limits
 //
 //   - An entry holds at most 1,023 KiB. A snapshot holds at most 1 GiB, and is kept in memory on both
@@ -51,5 +64,5 @@
 //     other communicate through other hosts, provided that there are at most 32 hosts. A host that
 //     gets more than 31 peers uses only direct connections until it restarts.
 //   - CheckQuorum and lease-based reads depend on ticks, and are refused.
-//   - Early commit, auditing and the detection of rolled-back disks are not available.
+//   - Early commit, auditing and the recovery from rolled-back disks are not available.
 package multiraft

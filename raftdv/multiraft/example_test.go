@@ -65,6 +65,7 @@ func Example() {
 func serve(host *multiraft.Host, logs map[multiraft.GroupID]*raft.MemoryStorage, applied chan<- string) {
 	for batch := range host.Ready() {
 		for _, rd := range batch {
+			check(rd.Err) // A real program replaces the stopped replica, and serves its other groups.
 			if !raft.IsEmptySnap(rd.Snapshot) {
 				check(logs[rd.Group].ApplySnapshot(rd.Snapshot))
 			}

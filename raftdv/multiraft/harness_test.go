@@ -43,6 +43,7 @@ type replica struct {
 	conf    *raftpb.ConfState
 	values  []string
 	reads   []raft.ReadState
+	err     error // from the last Ready
 }
 
 // A member is a host and its program. Its replicas survive a restart.
@@ -181,6 +182,7 @@ func (m *member) serve() {
 }
 
 func (m *member) handle(r *replica, rd Ready) (err error) {
+	r.err = rd.Err
 	if s := rd.Snapshot; !raft.IsEmptySnap(s) {
 		err = r.log.ApplySnapshot(s)
 		r.applied, r.conf, r.values = s.Metadata.GetIndex(), s.Metadata.ConfState, strings.Fields(string(s.Data))

@@ -32,6 +32,9 @@ type GroupID uint64
 type Ready struct {
 	Group GroupID
 	raft.Ready
+	// Err is nil unless the replica has stopped. It then wraps ErrReplicaStopped and the reason, the
+	// raft.Ready is empty, and no further Ready of the replica follows.
+	Err error
 }
 
 // DefaultRetryTimeout is how long a proposal or read is retried if its context has no deadline.
@@ -52,6 +55,11 @@ var (
 	ErrNotLearner = groups.ErrNotLearner
 	// ErrTooLarge means that a proposal exceeds 1,023 KiB.
 	ErrTooLarge = groups.ErrTooLarge
+	// ErrReplicaStopped means that the host has stopped its replica of the group; see Ready.Err.
+	ErrReplicaStopped = groups.ErrReplicaStopped
+	// ErrLostEntries accompanies ErrReplicaStopped if the replica's log lacks entries that it has
+	// acknowledged, for example because it was restored from a backup.
+	ErrLostEntries = groups.ErrLostEntries
 )
 
 // Config configures a Host. A field that is zero takes the default stated in its comment.
@@ -232,7 +240,7 @@ func (h *Host) RemovePeer(id uint64) {
 //
 // The host sets ID, HeartbeatTick, PreVote and StepDownOnRemoval, and limits MaxSizePerMsg to
 // about 200 KiB. It returns an error for CheckQuorum, ReadOnlyLeaseBased, AsyncStorageWrites and
-// DisableProposalForwarding, and ErrGroupExists if the replica is already running.
+// DisableProposalForwarding, and ErrGroupExists if the replica was added and not removed since.
 func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 	if cfg == nil {
 		return fmt.Errorf("group %d: the raft.Config is nil: pass one with a Storage", id)
@@ -284,8 +292,8 @@ func (h *Host) Advance() {
 // entry is committed at most once, possibly after the deadline. The host recognizes an entry by its
 // data, so the loss of a proposal may go unnoticed if an equal one is committed at the same time.
 //
-// Propose returns ErrUnknownGroup, ErrBusy, ErrTooLarge, ErrStopped or the error of ctx. Nothing is
-// proposed in these cases.
+// Propose returns ErrUnknownGroup, ErrReplicaStopped, ErrBusy, ErrTooLarge, ErrStopped or the error
+// of ctx. Nothing is proposed in these cases.
 func (h *Host) Propose(ctx context.Context, id GroupID, data []byte) error {
 	return h.propose(ctx, id, &raftpb.Entry{Data: data})
 }
@@ -295,6 +303,7 @@ func (h *Host) Propose(ctx context.Context, id GroupID, data []byte) error {
 //
 // Only a learner can become a voter, because a replica with an empty log never votes. For any other
 // host, ProposeConfChange returns ErrNotLearner. The promotion waits until the learner has a log.
+// A change is not committed while it would leave the group without voters.
 func (h *Host) ProposeConfChange(ctx context.Context, id GroupID, cc raftpb.ConfChangeI) error {
 	typ, data, err := raftpb.MarshalConfChange(cc)
 	if err != nil {
@@ -357,6 +366,9 @@ func (h *Host) retryUntil(ctx context.Context) (time.Duration, error) {
 
 // ApplyConfChange applies a committed configuration change to a group, and returns the new
 // configuration, which belongs in the group's later snapshots. Call it before Advance.
+//
+// It returns ErrReplicaStopped if raft cannot apply the change, or if the replica has stopped since
+// the batch was delivered. Neither this entry nor the group's later ones may be applied then.
 func (h *Host) ApplyConfChange(id GroupID, cc raftpb.ConfChangeI) (cs *raftpb.ConfState, err error) {
 	err = h.do(func(c *groups.Core, now time.Duration) (err error) {
 		cs, err = c.ApplyConfChange(now, groups.ID(id), cc)

@@ -105,7 +105,11 @@ func (h *Host) emit(now time.Duration) {
 	if rds := h.core.Ready(now); len(rds) > 0 {
 		batch := make([]Ready, len(rds))
 		for i := range rds {
-			batch[i] = Ready{Group: GroupID(rds[i].Group), Ready: rds[i].Ready}
+			batch[i] = Ready{Group: GroupID(rds[i].Group), Ready: rds[i].Ready, Err: rds[i].Err}
+			if err := rds[i].Err; err != nil {
+				h.lg.Error("stopped a replica", zap.Error(err))
+				h.loads.Delete(batch[i].Group) // Propose then waits for the core's error.
+			}
 		}
 		h.batchMu.Lock()
 		h.outstanding = true

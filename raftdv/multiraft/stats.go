@@ -14,6 +14,9 @@ type Stats struct {
 	// Groups is the number of replicas on the host, of which Leaders lead their group, Leaderless
 	// have no usable leader, and Awake are waiting for something.
 	Groups, Leaders, Leaderless, Awake int
+	// Stopped is the number of replicas that have stopped and have not been removed; see Ready.Err.
+	// They do not count as Groups.
+	Stopped int
 	// Peers is the number of other hosts, and ReachablePeers the number of those that respond.
 	Peers, ReachablePeers int
 	// Elections counts the campaigns for which the host was nominated.
@@ -61,6 +64,7 @@ var metrics = []struct {
 	{"leaders", "Replicas that lead their group.", gauge, func(s *Stats) float64 { return float64(s.Leaders) }},
 	{"leaderless_groups", "Replicas without a usable leader.", gauge, func(s *Stats) float64 { return float64(s.Leaderless) }},
 	{"awake_groups", "Replicas that are waiting for something.", gauge, func(s *Stats) float64 { return float64(s.Awake) }},
+	{"stopped_groups", "Replicas that have stopped.", gauge, func(s *Stats) float64 { return float64(s.Stopped) }},
 	{"peers", "Other hosts.", gauge, func(s *Stats) float64 { return float64(s.Peers) }},
 	{"reachable_peers", "Other hosts that respond.", gauge, func(s *Stats) float64 { return float64(s.ReachablePeers) }},
 	{"elections_total", "Campaigns for which the host was nominated.", counter, func(s *Stats) float64 { return float64(s.Elections) }},

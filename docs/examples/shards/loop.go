@@ -54,6 +54,12 @@ func (s *server) between(ctx context.Context, f func() error) error {
 // handle stores and applies the Readys of all shards in one transaction, and then answers the
 // requests that they complete.
 func (s *server) handle(batch []multiraft.Ready) error {
+	for _, rd := range batch {
+		if rd.Err != nil {
+			return rd.Err // All shards share the database, so the others cannot be trusted either.
+		}
+	}
+
 	results := map[string]result{}
 	if slices.ContainsFunc(batch, changesState) {
 		err := s.db.Update(func(tx *bolt.Tx) error {

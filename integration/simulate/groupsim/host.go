@@ -179,6 +179,7 @@ func (h *host) beginBatch(batch []groups.Ready) {
 	h.batch = batch
 	var d time.Duration
 	for i := range batch {
+		h.must(batch[i].Err)
 		rd := &batch[i].Ready
 		h.replica(batch[i].Group).observe(rd)
 		if d == 0 && (rd.MustSync || rd.Snapshot != nil) {
