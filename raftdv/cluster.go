@@ -26,7 +26,7 @@ type cluster struct {
 	replayed      uint64                            // index up to which raft replays old configurations
 	published     atomic.Pointer[transport.Members] // the configuration that the transport uses
 	changeApplied chan struct{}                     // signaled when pending shrinks
-	urlsChanged   chan struct{}                     // signaled when given changes
+	urlsChanged   chan struct{}                     // signaled when given or readmitted changes
 	connected     map[uint64]string                 // the transport's peers; owned by Node.run
 
 	mu      sync.Mutex // guards the fields below
@@ -36,6 +36,8 @@ type cluster struct {
 	changed bool              // conf has changed since it was published
 	pending []change          // committed changes that the program has yet to apply
 	given   map[uint64]string // URLs from the program, which take precedence over those in the log
+
+	readmitted map[uint64]bool // removed members that may connect; see removal.go
 }
 
 // A change is a committed configuration change.
@@ -54,6 +56,7 @@ func openCluster(self uint64, net transport.Network, pos position) (*cluster, er
 		self: self, net: net, replayed: pos.commit, dir: dir, conf: pos.conf, given: map[uint64]string{},
 		changeApplied: make(chan struct{}, 1), urlsChanged: make(chan struct{}, 1),
 		epoch: dir.epochAt(pos.applied, pos.conf), changed: true,
+		readmitted: map[uint64]bool{},
 	}
 	maps.Copy(c.given, net.Peers)
 	c.connected = c.urls()
@@ -71,7 +74,7 @@ func (c *cluster) checkStart(pos position) error {
 			c.conf.GetVoters(), pos.applied)
 	}
 	for _, id := range slices.Concat(c.conf.GetVoters(), c.conf.GetVotersOutgoing()) {
-		if id != c.self && c.connected[id] == "" && !c.dir.isRemoved(id) {
+		if id != c.self && c.connected[id] == "" && !c.dir.wasRemoved(id) {
 			return fmt.Errorf("voter %d has no URL: add it to Network.Peers", id)
 		}
 	}
@@ -99,7 +102,7 @@ func (c *cluster) network() transport.Network {
 func (c *cluster) urls() map[uint64]string {
 	urls := maps.Clone(c.dir.URLs)
 	maps.Copy(urls, c.given)
-	maps.DeleteFunc(urls, func(id uint64, _ string) bool { return id == c.self || c.dir.isRemoved(id) })
+	maps.DeleteFunc(urls, func(id uint64, _ string) bool { return id == c.self || c.isRemoved(id) })
 	return urls
 }
 
@@ -115,7 +118,11 @@ func (c *cluster) connect(t *transport.Transport) {
 		}
 	}
 	for _, id := range removed {
-		t.RemovePeer(types.ID(id))
+		if c.refuses(id) {
+			t.RemovePeer(types.ID(id))
+		} else {
+			t.ForgetRemoval(types.ID(id))
+		}
 	}
 	c.connected = urls
 }
@@ -126,18 +133,12 @@ func (c *cluster) setURL(id uint64, url string) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if id == raft.None || id == c.self || c.dir.isRemoved(id) {
+	if id == raft.None || id == c.self || c.isRemoved(id) {
 		return fmt.Errorf("raftdv: cannot set the URL of member %d: use the ID of another member that has not been removed", id)
 	}
 	c.given[id] = url
 	signal(c.urlsChanged)
 	return nil
-}
-
-func (c *cluster) isRemoved(id uint64) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.dir.isRemoved(id)
 }
 
 // members is the transport's Config.Members.
@@ -187,7 +188,7 @@ func (c *cluster) check(cc *raftpb.ConfChangeV2) error {
 	withURL, _ := c.urlIn(cc)
 	for _, id := range addedBy(cc) {
 		switch {
-		case c.dir.isRemoved(id):
+		case c.isRemoved(id):
 			return fmt.Errorf("raftdv: cannot add member %d, because a member with that ID was removed: use a new ID", id)
 		case id != withURL && c.given[id] == "" && c.dir.URLs[id] == "":
 			return fmt.Errorf("raftdv: cannot add member %d, because it has no valid URL: put one into the change's Context, or call SetPeerURL", id)
@@ -208,24 +209,36 @@ func (c *cluster) expect(rd *raft.Ready) (changes bool, err error) {
 		}
 	}
 	for _, e := range rd.CommittedEntries {
-		var cc interface {
-			proto.Message
-			raftpb.ConfChangeI
+		cc, err := confChangeIn(e)
+		if err != nil {
+			return false, err
 		}
-		switch e.GetType() {
-		case raftpb.EntryConfChange:
-			cc = new(raftpb.ConfChange)
-		case raftpb.EntryConfChangeV2:
-			cc = new(raftpb.ConfChangeV2)
-		default:
-			continue
+		if cc != nil {
+			c.pending = append(c.pending, change{index: e.GetIndex(), cc: cc})
 		}
-		if err := proto.Unmarshal(e.GetData(), cc); err != nil {
-			return false, fmt.Errorf("raftdv: decode the configuration change at index %d: %w", e.GetIndex(), err)
-		}
-		c.pending = append(c.pending, change{e.GetIndex(), cc.AsV2()})
 	}
 	return len(c.pending) > 0, nil
+}
+
+// confChangeIn returns the configuration change in e, or nil if e is a normal entry.
+func confChangeIn(e *raftpb.Entry) (*raftpb.ConfChangeV2, error) {
+	var cc interface {
+		proto.Message
+		raftpb.ConfChangeI
+	}
+	switch e.GetType() {
+	case raftpb.EntryConfChange:
+		cc = new(raftpb.ConfChange)
+	case raftpb.EntryConfChangeV2:
+		cc = new(raftpb.ConfChangeV2)
+	default:
+		return nil, nil
+	}
+
+	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
+		return nil, fmt.Errorf("raftdv: decode the configuration change at index %d: %w", e.GetIndex(), err)
+	}
+	return cc.AsV2(), nil
 }
 
 // nextChange returns the index of the first change that the program has yet to apply, or 0.
@@ -278,7 +291,7 @@ func (c *cluster) enter(index, epoch uint64, conf *raftpb.ConfState) error {
 	now := membersIn(conf)
 	for _, id := range membersIn(c.conf) {
 		if !slices.Contains(now, id) {
-			c.dir.remove(id)
+			c.dir.remove(id, now)
 		}
 	}
 	c.conf, c.epoch, c.changed = proto.CloneOf(conf), epoch, true
@@ -304,7 +317,11 @@ func (c *cluster) describeSnapshot(m *raftpb.Message) *raftpb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	meta := proto.CloneOf(m.GetSnapshot().GetMetadata())
-	note := snapshotNote{c.dir.epochAt(meta.GetIndex(), meta.GetConfState()), c.urls(), c.dir.Removed}
+	note := snapshotNote{
+		Epoch:   c.dir.epochAt(meta.GetIndex(), meta.GetConfState()),
+		URLs:    c.urls(),
+		Removed: slices.DeleteFunc(slices.Clone(c.dir.Removed), func(id uint64) bool { return !c.isRemoved(id) }),
+	}
 	note.URLs[c.self] = c.given[c.self]
 	// Raft ignores a snapshot that was taken before its receiver was added. As a learner the
 	// receiver changes no quorum, and the entry that added it follows in the log.
@@ -329,10 +346,10 @@ func (c *cluster) receiveSnapshot(m *raftpb.Message) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range note.Removed {
-		c.dir.remove(id)
+		c.dir.remove(id, membersIn(c.conf))
 	}
 	for id, url := range note.URLs {
-		if id != raft.None && !c.dir.isRemoved(id) && c.net.CheckURL(url) == nil {
+		if id != raft.None && c.net.CheckURL(url) == nil {
 			c.dir.URLs[id] = url
 		}
 	}

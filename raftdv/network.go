@@ -14,8 +14,8 @@ import (
 // Peers is not an access list. As with etcd's rafthttp, whoever can connect to the listener can send
 // raft messages, and can thereby read and replace the replicated data. ClusterID is not a secret. Keep
 // others out with mutual TLS from a CA that certifies only members, or with the program's own
-// authentication in Listener and Dial. A removed member is refused under its own ID, but can claim
-// another one for as long as its credentials are valid.
+// authentication in Listener and Dial. A removed member is refused under its own ID while the cluster
+// has a leader, but can claim another one for as long as its credentials are valid.
 //
 // A [Node] that has missed a configuration change must hear from a leader that it does not know. It
 // therefore accepts up to 16 unknown members, and dials the URLs that they announce. They take no

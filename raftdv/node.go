@@ -38,12 +38,17 @@ type Node struct {
 	advanced    chan struct{}
 	outstanding atomic.Pointer[raft.Ready] // the Ready for which Advance is due, or nil
 	snapshots   chan *raftpb.Message       // received snapshots, which run passes to raft
+	readmitted  chan struct{}              // signaled when a removed member has been readmitted
+	catchingUp  chan struct{}              // holds a value while catchUp runs
 
 	// After the start, only the goroutine of Node.run writes the fields below.
 	leader    atomic.Pointer[leadership]
 	committed atomic.Uint64 // index of the last committed entry or snapshot in any Ready
 	reached   wait.WaitTime // triggered with committed
 	ledFrom   uint64        // index of the first entry of this member's term, or 0 unless it leads
+
+	configured  wait.WaitTime // triggered with committed once the changes up to it are applied
+	lastRemoval atomic.Uint64 // highest index of an entry or snapshot that may have removed a member
 }
 
 var _ raft.Node = (*Node)(nil)
@@ -56,7 +61,7 @@ type leadership struct {
 }
 
 // ErrMemberRemoved is the error of a Node that has stopped because a peer reported that this member
-// was removed from the cluster.
+// was removed from the cluster. A peer does so only when a majority has confirmed its configuration.
 var ErrMemberRemoved = transport.ErrMemberRemoved
 
 // A RollbackError is the error of a Node that has stopped because the leader relies on entries that
@@ -90,6 +95,10 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 		advanced:  make(chan struct{}),
 		snapshots: make(chan *raftpb.Message),
 		reached:   wait.NewTimeList(),
+
+		configured: wait.NewTimeList(),
+		readmitted: make(chan struct{}, 1),
+		catchingUp: make(chan struct{}, 1),
 	}
 	if c.Logger == nil {
 		n.logger = &raft.DefaultLogger{Logger: log.New(os.Stderr, "", log.LstdFlags)}
@@ -107,6 +116,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 		return nil, err
 	}
 	n.wg.Go(n.run)
+	n.wg.Go(n.reviewReadmissions)
 	go n.supervise(failures)
 	return n, nil
 }
@@ -136,6 +146,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 		return fmt.Errorf("raftdv: %w", err)
 	}
 	n.commit(pos.applied)
+	n.configured.Trigger(pos.applied)
 	cfg := n.cfg.transport(&c)
 	cfg.Members = n.cluster.members
 	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) { return pos.term, pos.lastTerm, pos.lastIndex }
@@ -287,7 +298,7 @@ func (r *receiver) Process(ctx context.Context, m *raftpb.Message) error {
 	}
 }
 
-func (r *receiver) IsIDRemoved(id uint64) bool { return r.cluster.isRemoved(id) }
+func (r *receiver) IsIDRemoved(id uint64) bool { return (*Node)(r).confirmRemoval(id) }
 
 func (r *receiver) ReportUnreachable(id uint64) { r.raft.ReportUnreachable(id) }
 

@@ -33,35 +33,51 @@ var ErrTooLarge = errors.New("raftdv: the proposal is too large: split it")
 // data is empty, if it may be contained in a snapshot that this member receives, or if another
 // proposal with the same data is in flight. Include a request ID in data to avoid the last case.
 func (n *Node) Propose(ctx context.Context, data []byte) error {
-	return n.propose(ctx, &raftpb.Entry{Data: data}, func(ctx context.Context) error { return n.raft.Propose(ctx, data) })
+	return n.propose(ctx, transport.Proposal{
+		Entry:   &raftpb.Entry{Data: data},
+		Unbound: func(ctx context.Context) error { return n.raft.Propose(ctx, data) },
+	})
 }
 
 // ProposeConfChange proposes a configuration change, and retries it as Propose does. A change that
-// the leader drops because another one is pending is retried too.
+// the leader drops because another one is pending is retried too. Retries end if the log gains a
+// removal that was not committed before the call: a promotion could otherwise add the removed member
+// again, and a second removal could destroy the majority.
 //
 // To add a member, put its URL into the change's Context. Every member then learns the URL from the
 // log or from a snapshot, and remembers it across restarts. If the change adds several members, or
 // the program uses Context for something else, call SetPeerURL at every member instead.
 //
 // ProposeConfChange returns an error if cc adds a member whose URL is unknown, or reuses the ID of a
-// removed member.
+// removed member. If raft adds such an ID nevertheless, as in a log that plain raft wrote, the ID is
+// an ordinary member again.
 func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) error {
 	typ, data, err := raftpb.MarshalConfChange(cc)
 	if err != nil {
 		return err
 	}
+
+	known := n.committed.Load()
 	if cc != nil { // Raft takes nil as the request to leave a joint configuration.
 		if err := n.cluster.check(cc.AsV2()); err != nil {
 			return err
 		}
 	}
-	return n.propose(ctx, &raftpb.Entry{Type: typ.Enum(), Data: data}, func(ctx context.Context) error { return n.raft.ProposeConfChange(ctx, cc) })
+
+	return n.propose(ctx, transport.Proposal{
+		Entry:   &raftpb.Entry{Type: typ.Enum(), Data: data},
+		Unbound: func(ctx context.Context) error { return n.raft.ProposeConfChange(ctx, cc) },
+		MayRetry: func(ctx context.Context) bool {
+			// The read makes a follower that lags learn of a removal first.
+			return n.askRaft(ctx) == nil && n.lastRemoval.Load() <= known
+		},
+	})
 }
 
-// propose proposes e. once proposes the same entry through raft.
-func (n *Node) propose(ctx context.Context, e *raftpb.Entry, once func(context.Context) error) error {
-	if len(e.Data) > MaxProposal {
-		return fmt.Errorf("%w (%d bytes exceed the limit of %d)", ErrTooLarge, len(e.Data), MaxProposal)
+// propose proposes p, whose field Until it sets.
+func (n *Node) propose(ctx context.Context, p transport.Proposal) error {
+	if size := len(p.Entry.Data); size > MaxProposal {
+		return fmt.Errorf("%w (%d bytes exceed the limit of %d)", ErrTooLarge, size, MaxProposal)
 	}
 	// The transport would queue the proposal until there is a leader, but would not keep the order.
 	for l := n.leader.Load(); l.id == raft.None; l = n.leader.Load() {
@@ -77,7 +93,8 @@ func (n *Node) propose(ctx context.Context, e *raftpb.Entry, once func(context.C
 	if err := n.Err(); err != nil {
 		return err
 	}
-	return n.transport.Propose(ctx, transport.Proposal{Entry: e, Unbound: once, Until: n.retryDeadline(ctx)})
+	p.Until = n.retryDeadline(ctx)
+	return n.transport.Propose(ctx, p)
 }
 
 // retryDeadline returns the time at which the retries of a request end.

@@ -126,6 +126,7 @@ func (n *Node) handle(rd *raft.Ready) error {
 		n.cluster.connect(n.transport)
 		n.transport.MembersChanged()
 	}
+	n.configured.Trigger(n.committed.Load())
 	n.raft.Advance()
 	return nil
 }
@@ -136,8 +137,9 @@ func (n *Node) send(msgs []*raftpb.Message) {
 	}
 }
 
-// observe records the leader, the commits and the read indexes in rd.
+// observe records the leader, the commits, the removals and the read indexes in rd.
 func (n *Node) observe(rd *raft.Ready) {
+	n.noteRemovals(rd)
 	if s := rd.SoftState; s != nil {
 		close(n.leader.Swap(&leadership{s.Lead, s.RaftState == raft.StateLeader, make(chan struct{})}).changed)
 		if n.ledFrom = 0; s.RaftState == raft.StateLeader {

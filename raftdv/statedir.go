@@ -34,7 +34,7 @@ type stateDir struct {
 	ClusterID uint64            `json:"cluster_id"`
 	Member    uint64            `json:"member"`
 	URLs      map[uint64]string `json:"urls"`
-	Removed   []uint64          `json:"removed"` // oldest first
+	Removed   []uint64          `json:"removed"` // oldest first; includes IDs that were added again
 	Configs   []configRecord    `json:"configs"` // sorted by index
 
 	file  string
@@ -99,13 +99,21 @@ func (d *stateDir) save() error {
 	return nil
 }
 
-func (d *stateDir) isRemoved(id uint64) bool { return slices.Contains(d.Removed, id) }
+func (d *stateDir) wasRemoved(id uint64) bool { return slices.Contains(d.Removed, id) }
 
-func (d *stateDir) remove(id uint64) {
-	delete(d.URLs, id)
-	if !d.isRemoved(id) {
-		d.Removed = append(d.Removed, id)
-		d.Removed = d.Removed[max(len(d.Removed)-maxRemoved, 0):]
+// remove records the removal of id. Its URL is kept, because a change that adds it again may have none.
+// members lists the IDs whose URLs are in use.
+func (d *stateDir) remove(id uint64, members []uint64) {
+	if d.wasRemoved(id) {
+		return
+	}
+
+	d.Removed = append(d.Removed, id)
+	if len(d.Removed) > maxRemoved {
+		if oldest := d.Removed[0]; !slices.Contains(members, oldest) {
+			delete(d.URLs, oldest)
+		}
+		d.Removed = d.Removed[1:]
 	}
 }
 

@@ -54,7 +54,8 @@ type Network struct {
 type Raft interface {
 	// Process passes a received message to raft.
 	Process(ctx context.Context, m *raftpb.Message) error
-	// IsIDRemoved reports whether a member has been removed from the cluster for good.
+	// IsIDRemoved reports whether a member has been removed from the cluster for good. It is called
+	// during that member's handshake, and may block briefly.
 	IsIDRemoved(id uint64) bool
 	// ReportUnreachable reports that a message to a member may have been lost.
 	ReportUnreachable(id uint64)

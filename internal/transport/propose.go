@@ -27,6 +27,9 @@ type Proposal struct {
 	// Lost, if not nil, is called in place of a retry when the entry was sent and is certain never to
 	// be committed. Set it for an entry whose validity depends on the time at which it was proposed.
 	Lost func()
+	// MayRetry, if not nil, is called before an entry that was sent is retried, and ends the retries by
+	// returning false. It may block until its context is done.
+	MayRetry func(context.Context) bool
 	// Until, if not zero, is the time at which retries end. The context of Propose then applies
 	// only to the call itself.
 	Until time.Time
@@ -158,6 +161,9 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 	defer cancel()
 	defer context.AfterFunc(pr.ctx, cancel)()
 	if ctx.Err() != nil {
+		return
+	}
+	if p.MayRetry != nil && lost.Reason != engine.RetryNotSent && !p.MayRetry(ctx) {
 		return
 	}
 	pr.driver.lockForRequest()

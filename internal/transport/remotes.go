@@ -51,6 +51,13 @@ func (t *Transport) addRemote(id types.ID, us []string) {
 	t.wg.Go(func() { t.expireRemote(p) })
 }
 
+// ForgetRemoval allows a member that was passed to RemovePeer to become a remote.
+func (t *Transport) ForgetRemoval(id types.ID) {
+	t.peers.mu.Lock()
+	defer t.peers.mu.Unlock()
+	t.peers.removed.drop(id)
+}
+
 // trimRemotes prepares for one more peer. It drops remotes until at most keep are left and they
 // cannot overflow the link table, which would disable relays. Remotes that do not respond go first,
 // and otherwise the oldest. The caller must hold peers.mu.
