@@ -50,6 +50,9 @@ func TestMemberThatRaftAddsAgainIsAccepted(t *testing.T) {
 		first.stop()
 		c.run(first, RestartNode)
 		c.write(1, "compacted")
+
+		time.Sleep(3 * confirmRemovalTimeout)
+		must(t, m.Err())
 	})
 }
 
