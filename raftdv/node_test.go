@@ -380,6 +380,40 @@ func TestMemberThatLostItsLogFailsWithRollbackError(t *testing.T) {
 	})
 }
 
+// The leader is slow to reach the two restarted members, but faster than raft's election timeout.
+func TestMemberWithOldLogStopsBeforeAFastElectionUsesItsVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, Config{})
+		lagging := c.members[2]
+		damaged := c.members[3]
+		lagging.stop()
+
+		damaged.compact(t)
+		snapshot, err := damaged.storage.Snapshot()
+		must(t, err)
+		hard, _, err := damaged.storage.InitialState()
+		must(t, err)
+		backup := raft.NewMemoryStorage()
+		save(backup, raft.Ready{Snapshot: snapshot, HardState: hard})
+
+		c.write(1, "acknowledged")
+		damaged.stop()
+		damaged.storage = backup
+
+		c.partition(1)
+		c.run(damaged, RestartNode)
+		c.run(lagging, RestartNode)
+		time.Sleep(600 * time.Millisecond)
+		if lead := lagging.Status().Lead; lead != raft.None {
+			t.Fatalf("member %d was elected without the acknowledged write", lead)
+		}
+
+		c.hold(nil)
+		poll.Until(t, "the member with the old log stops", func() bool { return damaged.Err() != nil })
+		c.waitApplied("acknowledged")
+	})
+}
+
 // Members are stopped and restarted, the leader included, while every member proposes and reads.
 func TestStopUnderLoadEndsCallsAndDuplicatesNoProposal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

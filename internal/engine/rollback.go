@@ -154,8 +154,12 @@ func (e *Engine) reportOwnRollback() {
 }
 
 // abstain tells the election state machine whether this member must stay out of elections, and why.
+//
+// That applies without Config.Recover too, although raft's own elections then continue. Raft's timer
+// gives an existing leader the time to stop a rolled-back member before it votes, and a fast election
+// would not.
 func (e *Engine) abstain() {
-	if e.arbiter == nil || !e.cfg.Recover {
+	if e.arbiter == nil {
 		return
 	}
 	why := ""

@@ -40,19 +40,18 @@ func commitUpTo(term, commit uint64) *raftpb.Message {
 
 func TestDiskRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
 	p := newDetectingEngine(t, after)
-	check := func(when string) {
+	check := func(when, abstains string) {
 		t.Helper()
 		if p.send(accept(1, 5, 38)) == nil || p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) == nil || !p.admits(vote(1, 7, 5, 139)) {
 			t.Errorf("%s, a message was withheld", when)
 		}
-		// The election state machine abstains with the reason "restarted" after every restart,
-		// whether or not the disk was rolled back.
-		if why := p.Arbiter().State().Abstains; why != "" && why != "restarted" {
-			t.Errorf("%s, the member abstains from elections: %s", when, why)
+		// The member leaves elections to raft's timers.
+		if why := p.Arbiter().State().Abstains; why != abstains {
+			t.Errorf("%s, the member abstains from fast elections for the reason %q, want %q", when, why, abstains)
 		}
 	}
 	p.SetUnverified(p.now(), true)
-	check("before any peer has answered")
+	check("before any peer has answered", "rollback check")
 
 	p = newDetectingEngine(t, after)
 	p.receiveAnswer(1, before, before)
@@ -60,7 +59,7 @@ func TestDiskRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
 	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) || !p.RolledBack() {
 		t.Errorf("got events %v, want RollbackDetected", got)
 	}
-	check("after the disk rollback was reported")
+	check("after the disk rollback was reported", "rolled back")
 	p.Stored(p.now(), nil, []*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(139))}})
 	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackRecovered}) {
 		t.Errorf("got events %v after the log reached its previous position, want RollbackRecovered", got)
