@@ -51,6 +51,7 @@ func TestMemberThatRaftAddsAgainIsAccepted(t *testing.T) {
 		c.run(first, RestartNode)
 		c.write(1, "compacted")
 
+		c.run(c.members[2], RestartNode) // The others could now confirm a removal.
 		time.Sleep(3 * confirmRemovalTimeout)
 		must(t, m.Err())
 	})
