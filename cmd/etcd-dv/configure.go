@@ -53,6 +53,7 @@ func settings(cl commandLine) (etcdhook.Settings, error) {
 	if err != nil {
 		err = fmt.Errorf("--config-file %s: %w", path, err)
 	}
+	s.SetPeerListener(embed.DefaultListenPeerURLs)
 	return s, err
 }
 

@@ -102,7 +102,7 @@ func TestUDPBindsPeerListenerAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.start(t, nodeOptions{config: Config{PeerListener: ":" + port}})
+	n.start(t, nodeOptions{config: Config{PeerListeners: []string{":" + port}}})
 	t.Cleanup(n.stop)
 	got := n.dv.ports.list[0].port.(interface{ LocalAddr() netip.AddrPort }).LocalAddr()
 	if !got.Addr().IsUnspecified() || strconv.Itoa(int(got.Port())) != port {
@@ -118,8 +118,8 @@ func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
 		config Config
 		want   string
 	}{
-		"default address": {Config{PeerListener: "127.0.0.1:1"}, FabricStream},
-		"ListenUDP set":   {Config{PeerListener: "127.0.0.1:1", ListenUDP: "127.0.0.1:0"}, FabricUDP},
+		"default address": {Config{PeerListeners: []string{"127.0.0.1:1"}}, FabricStream},
+		"ListenUDP set":   {Config{PeerListeners: []string{"127.0.0.1:1"}, ListenUDP: "127.0.0.1:0"}, FabricUDP},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: c.config}, nodeOptions{})

@@ -52,14 +52,14 @@ type Config struct {
 	// RDMA selects and configures the device of the verbs fabric. It requires a binary built with
 	// the verbs tag.
 	RDMA verbs.Device
-	// ListenUDP is the host:port that the udp fabric binds. The default is PeerListener or, if that
-	// cannot be bound, its port on all addresses. If no peer URL has that port and AdvertiseUDP is
+	// ListenUDP is the host:port that the udp fabric binds. The default is the one of PeerListeners
+	// that peers are most likely to reach. If no peer URL has a listener's port and AdvertiseUDP is
 	// empty, udp is not used by default, because peers then connect through a proxy or port mapping
 	// that may not forward UDP.
 	ListenUDP string
-	// PeerListener is the host:port on which Transport.Handler is served. The default is the host
-	// and port of the first of Transport.URLs.
-	PeerListener string
+	// PeerListeners holds each host:port on which Transport.Handler is served. If it is nil, the hosts
+	// and ports of Transport.URLs are assumed. An empty slice means that there is no TCP listener.
+	PeerListeners []string
 	// AdvertiseUDP is the host:port to which peers send datagrams. The default is the host of the
 	// peer URL with the port that the udp fabric has bound.
 	AdvertiseUDP string

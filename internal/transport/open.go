@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -158,7 +157,7 @@ func (n *Network) complete(cfg Config) Config {
 	}
 	if n.Listener != nil {
 		if addr, ok := n.Listener.Addr().(*net.TCPAddr); ok {
-			cfg.PeerListener = cmp.Or(cfg.PeerListener, addr.String())
+			cfg.PeerListeners = []string{addr.String()}
 		}
 	}
 	if n.Dir != "" {

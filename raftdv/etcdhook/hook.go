@@ -170,7 +170,7 @@ func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport
 	}
 	t := etcdcompat.New(stock, transport.Config{
 		RequireFabric: s.Mode == ModeRequire, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
-		UDPPriority: s.UDPPriority, PeerListener: s.peerListener, TrustFabric: s.Liveness == LivenessFabric, ControlTimeout: s.ControlTimeout,
+		UDPPriority: s.UDPPriority, PeerListeners: s.peerListeners, TrustFabric: s.Liveness == LivenessFabric, ControlTimeout: s.ControlTimeout,
 		IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
 		ViewFile:        filepath.Join(cfg.MemberDir(), viewFile), Delivery: delivery, Heartbeat: s.Heartbeat, DisableRelays: s.Relays == SwitchOff,
 		SuspectAfter: s.SuspectAfter, LogDir: cfg.WALDir(),

@@ -50,7 +50,7 @@ var options = []option{
 		"Comma-separated fabrics to use, in order of preference: any of " + strings.Join(knownFabrics, ", ") + " (shm comes first by default if dv-shm-dir is set).",
 		func(s *Settings, v string) error { s.Fabrics = splitList(v); return nil }},
 	{"listen-udp", "host:port", "",
-		"Address that the udp fabric binds (default: host and port of the first peer listener).",
+		"Address that the udp fabric binds (default: host and port of a peer listener).",
 		func(s *Settings, v string) error { s.ListenUDP = v; return nil }},
 	{"advertise-udp", "host:port", "",
 		"Address that peers send to, behind NAT or in containers (default: as bound).",
@@ -232,7 +232,7 @@ func FromConfigFile(text []byte) (Settings, error) {
 	var errs []error
 	seen := map[string]bool{}
 	for _, top := range file {
-		if urls, ok := top.Value.(string); ok && top.Key == listenKey {
+		if urls, ok := top.Value.(string); ok && top.Key == listenKey && urls != "" {
 			s.SetPeerListener(urls)
 		}
 		if key, ok := top.Key.(string); ok && strings.HasPrefix(key, flagPrefix) {

@@ -160,19 +160,24 @@ type Settings struct {
 	// verbs are suspended for that peer. The default is 1s.
 	ControlTimeout time.Duration
 
-	// peerListener is the host:port of the first peer listener. If it is empty, the first
-	// advertised peer URL is used.
-	peerListener string
+	// peerListeners holds the host:port of each TCP listener for peers. If it is nil, the advertised
+	// peer URLs are used.
+	peerListeners []string
 }
 
 // SetPeerListener records the value of etcd's --listen-peer-urls, which the server does not pass to
-// its transport. Invalid URLs are ignored, because etcd reports them.
+// its transport. Invalid URLs are ignored, because etcd reports them. It has no effect if a value has
+// already been recorded, as [FromConfigFile] may have done.
 func (s *Settings) SetPeerListener(urls string) {
+	if s.peerListeners != nil {
+		return
+	}
+
+	s.peerListeners = []string{}
 	for text := range strings.SplitSeq(urls, ",") {
 		u, err := url.Parse(strings.TrimSpace(text))
 		if err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Port() != "" {
-			s.peerListener = net.JoinHostPort(u.Hostname(), u.Port())
-			return
+			s.peerListeners = append(s.peerListeners, net.JoinHostPort(u.Hostname(), u.Port()))
 		}
 	}
 }

@@ -90,18 +90,20 @@ func TestValidateReportsAllErrors(t *testing.T) {
 	}
 }
 
-func TestSetPeerListenerUsesFirstTCPListener(t *testing.T) {
+func TestSetPeerListenerRecordsAllTCPListeners(t *testing.T) {
 	for urls, want := range map[string]string{
 		"":                               "",
 		"http://localhost:2380":          "localhost:2380",
+		"http://[::1]:1,http://[::2]:1":  "[::1]:1,[::2]:1",
 		"https://[::1]:2380":             "[::1]:2380",
 		"unix://m1:0, http://0.0.0.0:99": "0.0.0.0:99",
 		"http://10.0.0.1,http://:1":      ":1",
 		"://,%zz,http://a:b":             "", // etcd reports invalid URLs
 	} {
 		var s Settings
-		if s.SetPeerListener(urls); s.peerListener != want {
-			t.Errorf("SetPeerListener(%q) set %q, want %q", urls, s.peerListener, want)
+		s.SetPeerListener(urls)
+		if s.peerListeners == nil || strings.Join(s.peerListeners, ",") != want {
+			t.Errorf("SetPeerListener(%q) set %q, want %q", urls, s.peerListeners, want)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strings"
 
@@ -71,6 +72,10 @@ type Offer struct {
 	// Addr is host:port for udp and verbs, where an empty host means the host of the peer URL. For
 	// shm it is the path of the socket.
 	Addr string `json:"addr"`
+	// Bound is the address of the udp socket, unless that is a wildcard. Listeners holds the addresses
+	// of the member's peer listeners. A peer that reaches the member at one of those sends to Bound.
+	Bound     netip.Addr   `json:"bound,omitzero"`
+	Listeners []netip.Addr `json:"listeners,omitempty"`
 	// Wire is the version of the udp datagram format.
 	Wire int `json:"wire,omitempty"`
 	// Host, User and MaxFrame apply to shm. They are the host's ID, the member's user ID, and the

@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"net/url"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -91,6 +92,8 @@ type Agreed struct {
 	url    url.URL // the URL at which the peer was reached
 	stream *controlStream
 	token  string
+
+	reached netip.Addr // see Session.Reached
 }
 
 // Session holds the parameters of a udp, shm or verbs session with a peer.
@@ -100,6 +103,8 @@ type Session struct {
 	Offer       Offer // the address and parameters that the peer advertised for this fabric
 	// Host is the host of the URL at which the peer was reached.
 	Host string
+	// Reached is the remote address of the connection to that URL, if it is known. It may be a proxy's.
+	Reached netip.Addr
 	Keys
 }
 
@@ -117,7 +122,7 @@ func (a Agreed) Session(fabric string) (Session, error) {
 		return Session{}, errNotOffered
 	}
 	keys, err := deriveKeys(s.secret, []byte(a.token), fabric, types.ID(s.theirs.To), types.ID(s.theirs.From))
-	return Session{Incarnation: s.theirs.Incarnation, Offer: offer, Host: a.url.Hostname(), Keys: keys}, err
+	return Session{Incarnation: s.theirs.Incarnation, Offer: offer, Host: a.url.Hostname(), Reached: a.reached, Keys: keys}, err
 }
 
 // Agreed returns the current key material, or the zero value while the handshake is incomplete. The
@@ -138,9 +143,9 @@ func (p *Peer) Agreed() Agreed {
 	case !dialed && p.out.authenticated:
 		// Use a stream that the peer dialed only after it has been authenticated. Otherwise the
 		// udp, shm and verbs sessions could record an incarnation number that an impostor made up.
-		return Agreed{p.in.url, p.out, string(p.in.token)}
+		return Agreed{p.in.url, p.out, string(p.in.token), p.in.remoteIP()}
 	case dialed && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
-		return Agreed{p.in.url, p.in, string(p.theirs.token)}
+		return Agreed{p.in.url, p.in, string(p.theirs.token), p.in.remoteIP()}
 	}
 	return Agreed{}
 }

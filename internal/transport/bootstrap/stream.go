@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"net/netip"
 	"net/url"
 	"time"
 
@@ -47,6 +48,14 @@ func (s *controlStream) isOpen() bool {
 	default:
 		return true
 	}
+}
+
+// remoteIP returns the address of the other end of the connection, or the zero value if that is not TCP.
+func (s *controlStream) remoteIP() netip.Addr {
+	if addr, ok := s.conn.RemoteAddr().(*net.TCPAddr); ok {
+		return addr.AddrPort().Addr()
+	}
+	return netip.Addr{}
 }
 
 // secure reports whether the stream uses TLS or is supposed to.

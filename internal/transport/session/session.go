@@ -48,10 +48,11 @@ type Config struct {
 	// RDMA selects the device that verbs uses.
 	RDMA verbs.Device
 
-	// ListenUDP and AdvertiseUDP are empty unless they were configured. PeerListener is the address
-	// of the peer listener, or empty if it is unknown.
-	ListenUDP, AdvertiseUDP, PeerListener string
-	URLs                                  types.URLs
+	// ListenUDP and AdvertiseUDP are empty unless they were configured.
+	ListenUDP, AdvertiseUDP string
+	// PeerListeners holds the host:port of each TCP listener for peers. It is nil if they are unknown.
+	PeerListeners []string
+	URLs          types.URLs
 	// UDPPriority is the socket priority of outgoing datagrams. Zero leaves it unset.
 	UDPPriority int
 	// Lookup resolves a host name to IP addresses.

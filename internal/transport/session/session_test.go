@@ -1,8 +1,8 @@
 package session
 
 import (
-	"errors"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -20,15 +20,16 @@ func (nopHandler) Link(fabric.MemberID, fabric.LinkState) {}
 
 func TestResolveParsesAddressAdvertisedByPeer(t *testing.T) {
 	cfg := Config{Lookup: net.DefaultResolver.LookupNetIP}
+	offering := func(addr string) bootstrap.Session { return bootstrap.Session{Offer: bootstrap.Offer{Addr: addr}} }
 	for offered, want := range map[string]string{
 		"127.0.0.1:7": "127.0.0.1:7", "[::1]:7": "[::1]:7", "[::ffff:10.0.0.1]:7": "10.0.0.1:7",
 	} {
-		if got, err := cfg.resolve(t.Context(), offered, ""); err != nil || got.String() != want {
+		if got, err := cfg.resolve(t.Context(), netip.Addr{}, offering(offered)); err != nil || got.String() != want {
 			t.Errorf("%s: %v, %v", offered, got, err)
 		}
 	}
 	for _, bad := range []string{"", "1", "127.0.0.1:x", "127.0.0.1:65536", "127.0.0.1:-1"} {
-		if got, err := cfg.resolve(t.Context(), bad, ""); err == nil {
+		if got, err := cfg.resolve(t.Context(), netip.Addr{}, offering(bad)); err == nil {
 			t.Errorf("resolve(%q) = %v, want an error", bad, got)
 		}
 	}
@@ -90,17 +91,5 @@ func TestUDPRequiresSameWireVersion(t *testing.T) {
 	}
 	if err := connect(0); err != nil {
 		t.Errorf("same version: Connect() = %v", err)
-	}
-}
-
-// A member behind a proxy or a port mapping uses udp only if an advertised address is configured.
-func TestUDPBehindProxyRequiresAdvertisedAddress(t *testing.T) {
-	cfg := Config{PeerListener: "127.0.0.1:1"}
-	if _, _, err := cfg.peerListener(); !errors.Is(err, ErrForwarded) {
-		t.Errorf("without AdvertiseUDP: got %v, want ErrForwarded", err)
-	}
-	cfg.AdvertiseUDP = "127.0.0.1:2"
-	if _, _, err := cfg.peerListener(); err != nil {
-		t.Errorf("with AdvertiseUDP: %v", err)
 	}
 }

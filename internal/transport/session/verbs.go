@@ -58,7 +58,7 @@ func (s *verbsPort) Offer() bootstrap.Offer {
 }
 
 func (s *verbsPort) Connect(ctx context.Context, peer fabric.MemberID, with bootstrap.Session) error {
-	addr, err := s.cfg.resolve(ctx, with.Offer.Addr, with.Host)
+	addr, err := s.cfg.resolve(ctx, netip.Addr{}, with)
 	if err != nil {
 		return err
 	}
