@@ -126,7 +126,8 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	// Only a member that recovers from rollbacks may rejoin without its log, and it must not bootstrap.
 	if err == nil && pos.term == 0 && pos.lastIndex == 0 && len(n.cluster.dir.Configs) > 0 && (len(peers) > 0 || n.cfg.Rollback != RollbackRecover) {
 		err = fmt.Errorf("raft.Config.Storage is empty, but Network.Dir %s shows that this member had a log, and a member that forgets its log can undo commits: "+
-			"restore the log, or remove the member and add one with a new ID; to start a new cluster, delete the directories of all members", n.cfg.Network.Dir)
+			"restore the log, or remove the member and add one with a new ID; "+
+			"to start a new cluster, save the directories of all members by moving them away", n.cfg.Network.Dir)
 	}
 	if err == nil {
 		c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)

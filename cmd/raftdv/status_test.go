@@ -71,6 +71,7 @@ func degraded() raftdv.State {
 		AbstainReason: "position unknown",
 	}
 	s.Peers[1].Suspected = true
+	s.DatabaseDifference = "member 91bc3c398fb3c146 has other keys or values at revision 51"
 	s.Rollbacks = []raftdv.RollbackState{
 		{Member: "91bc3c398fb3c146", Time: *at(time.Second), Previous: raftdv.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}, Current: raftdv.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}, Count: 1},
 		{Member: "fd422379fda50e48", Time: *at(time.Hour), Previous: raftdv.LogPosition{Term: 7, LastTerm: 2, LastIndex: 38}, Current: raftdv.LogPosition{Term: 6, LastTerm: 2, LastIndex: 38}, Recovered: true, Count: 3},

@@ -203,8 +203,12 @@ func orderText(s *raftdv.State) (lines []string) {
 	return lines
 }
 
-// rollbackText returns a line for each member whose disk was rolled back.
+// rollbackText returns a line for each member whose disk was rolled back, and one if databases differ.
 func rollbackText(s *raftdv.State, now time.Time) (lines []string) {
+	if s.DatabaseDifference != "" {
+		lines = append(lines, "DATABASES DIFFER: "+s.DatabaseDifference+
+			". Save every member's data with 'etcdctl snapshot save' before you replace any member")
+	}
 	for i := range s.Rollbacks {
 		r := &s.Rollbacks[i]
 		text := fmt.Sprintf("%v ago: %s", since(now, r.Time), r)

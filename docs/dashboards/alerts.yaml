@@ -20,6 +20,15 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": the entries or frames that member {{ $labels.member }} signed differ from those that another member received.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvauditmismatch
           summary: Members may have inconsistent data.
+      - alert: raftdvDatabasesDiffer
+        expr: raftdv_database_differs == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer''s.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdatabasesdiffer
+          summary: Members have inconsistent data.
       - alert: raftdvDiskRolledBack
         expr: max without (instance, pod, local) (increase(raftdv_disk_rollbacks_total[1h])) > 0
         for: 1m

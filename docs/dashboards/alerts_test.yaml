@@ -36,6 +36,16 @@ tests:
       - {eval_time: 60m, expr: *firing, exp_samples: *mismatch}
       - {eval_time: 66m, expr: *firing}
 
+  - name: a lasting difference between databases fires the alert, and a brief one does not
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_database_differs{job="etcd", local="a"}', values: 0 1x4 0}
+      - {series: 'raftdv_database_differs{job="healthy", local="a"}', values: 0 1 0x4}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDatabasesDiffer", job="etcd", local="a"}'}]}
+      - {eval_time: 7m, expr: *firing}
+
   - name: a rollback fires the alert, and a counter reset does not
     interval: 1m
     input_series:

@@ -17,6 +17,11 @@ var alerts = []alert{{
 	summary:     "Members may have inconsistent data.",
 	description: "the entries or frames that member {{ $labels.member }} signed differ from those that another member received.",
 }, {
+	name: "raftdvDatabasesDiffer", severity: "critical", lasts: "1m",
+	expr:        `raftdv_database_differs == 1`,
+	summary:     "Members have inconsistent data.",
+	description: "the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer's.",
+}, {
 	name: "raftdvDiskRolledBack", severity: "warning", lasts: "1m",
 	expr:        `max without (instance, pod, local) (increase(raftdv_disk_rollbacks_total[1h])) > 0`,
 	summary:     "A member's disk was rolled back.",

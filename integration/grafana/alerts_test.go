@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/integration/netns"
 	"github.com/raftdv/dv/internal/audit/byzantine"
 	"github.com/raftdv/dv/internal/poll"
@@ -71,6 +72,27 @@ var faults = map[string]struct {
 		followers[1].Kill()
 		w.restarted = true
 		w.must(followers[0].Start())
+		return w
+	}},
+	"members are restored from different snapshots": {want: []string{"raftdvDatabasesDiffer"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
+		leader, _ := w.roles()
+		client := must(leader.Client())(t)
+		defer client.Close()
+
+		backups := map[*cluster.Member]*fault.Backup{}
+		for _, m := range w.Members() {
+			must(client.Put(t.Context(), "snapshot", m.Name))(t)
+			backups[m] = must(fault.SaveSnapshot(t.Context(), w.Cluster, leader))(t)
+		}
+		for m, backup := range backups {
+			w.must(backup.Restore(m))
+		}
+
+		w.restarted = true
+		for _, m := range w.Members() {
+			w.must(m.Start())
+		}
 		return w
 	}},
 	"members pause repeatedly": {want: []string{"raftdvFailoverSlow"}, do: func(t *testing.T) *watched {

@@ -31,9 +31,9 @@ type Report struct {
 func (r *Report) String() string {
 	switch r.Verdict {
 	case Exposed:
-		return "EXPOSED: " + r.Text + ". Stop it, then run: etcdctl member remove " + r.Member
+		return "EXPOSED: " + r.Text + ". Stop it, save its data, then run: etcdctl member remove " + r.Member
 	case Quarantined:
-		return r.Text + ". To end the quarantine, stop it, then run: etcdctl member remove " + r.Member
+		return r.Text + ". To end the quarantine, stop it, save its data, then run: etcdctl member remove " + r.Member
 	case Released:
 		return r.Text
 	}

@@ -156,7 +156,7 @@ func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 			for _, r := range s.answers[1:] {
 				r.state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
 			}
-		}, healthy + " | According to m1, m2: EXPOSED: m0 lied. Stop it, then run: etcdctl member remove " + id(0) + "!"},
+		}, healthy + " | According to m1, m2: EXPOSED: m0 lied. Stop it, save its data, then run: etcdctl member remove " + id(0) + "!"},
 		"expired audit suspicion": {func(s *fixture) {
 			s.answers[1].state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
 		}, healthy + " | According to m1: suspicion (missing), no evidence: none"},

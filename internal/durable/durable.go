@@ -88,7 +88,7 @@ func NextIncarnation(file string, now time.Time) (uint64, error) {
 	case err == nil:
 		last, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 		if err != nil {
-			return 0, fmt.Errorf("incarnation file %s contains %q, not a number: if this member's clock has never been set back, delete the file and restart", file, text)
+			return 0, fmt.Errorf("incarnation file %s contains %q, not a number: if this member's clock has never been set back, move the file to a safe place and restart", file, text)
 		}
 		next = max(next, last+1)
 	case !errors.Is(err, fs.ErrNotExist):

@@ -3,6 +3,7 @@ package transport
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -56,6 +57,12 @@ func (e *RollbackError) Error() string {
 // RollbackRecover.
 func (t *Transport) SetUnverified(unverified bool) {
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.SetUnverified(now, unverified) })
+}
+
+// SetDatabaseDifference records how the program's state machine differs from those of its peers, for
+// the state and the metrics. An empty description means that no difference is known.
+func (t *Transport) SetDatabaseDifference(description string) {
+	t.rollbacks.difference.Store(description)
 }
 
 // RolledBack reports whether this member is known to have started from a rolled-back log.
@@ -135,6 +142,13 @@ type rollbackTracker struct {
 	notifier *notifier
 	errorC   chan<- error
 	byMember map[fabric.MemberID]RollbackState // guarded by driver.mu
+
+	difference atomic.Value // the string that was last passed to SetDatabaseDifference
+}
+
+func (rb *rollbackTracker) databaseDifference() string {
+	description, _ := rb.difference.Load().(string)
+	return description
 }
 
 // setPosition gives the new engine the position of this member's log, if it is known.
@@ -236,6 +250,7 @@ func (rb *rollbackTracker) stats() (all []metrics.Disk) {
 		if r.Previous.LastIndex > r.Current.LastIndex {
 			d.Lost = r.Previous.LastIndex - r.Current.LastIndex
 		}
+		d.DatabaseDiffers = r.Member == rb.self().String() && rb.databaseDifference() != ""
 		all = append(all, d)
 	}
 	return all

@@ -32,6 +32,9 @@ type State struct {
 	// Rollbacks lists the members for which a disk rollback was detected while this process was
 	// running.
 	Rollbacks []RollbackState `json:"rollbacks,omitempty"`
+	// DatabaseDifference describes how an etcd member's database differs from those of its peers. It
+	// is empty if no difference is known.
+	DatabaseDifference string `json:"database_difference,omitempty"`
 	// Audit is nil unless Config.Audit is set.
 	Audit *AuditState `json:"audit,omitempty"`
 	Peers []PeerState `json:"peers"`
@@ -175,6 +178,7 @@ func (t *Transport) State() State {
 			s.Rollbacks = append(s.Rollbacks, r)
 		}
 	}
+	s.DatabaseDifference = t.rollbacks.databaseDifference()
 	s.Audit = auditState(t.audit)
 	t.membership.describeElections(&s)
 	t.orderer.describe(&s)

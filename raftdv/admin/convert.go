@@ -52,6 +52,7 @@ func StateToProto(s *raftdv.State) *adminpb.MemberStatus {
 			m.Audit.Reports = append(m.Audit.Reports, fromReport(&c.Reports[i]))
 		}
 	}
+	m.DatabaseDifference = s.DatabaseDifference
 	for _, r := range s.Rollbacks {
 		m.Rollbacks = append(m.Rollbacks, &adminpb.RollbackStatus{
 			Member:        r.Member,
@@ -315,6 +316,7 @@ func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 			s.Audit.Reports = append(s.Audit.Reports, *toReport(r))
 		}
 	}
+	s.DatabaseDifference = m.GetDatabaseDifference()
 	for _, r := range m.GetRollbacks() {
 		s.Rollbacks = append(s.Rollbacks, raftdv.RollbackState{
 			Member:        r.GetMember(),

@@ -19,7 +19,7 @@ import (
 type Rollback string
 
 const (
-	// RollbackDetect reports the member, which exits if it cannot continue with correct data.
+	// RollbackDetect reports the member, which exits if raft would panic or a majority agrees on other data.
 	RollbackDetect Rollback = "detect"
 	// RollbackRecover also brings the member up to date. No member serves clients before its database is verified.
 	RollbackRecover Rollback = "recover"
@@ -32,7 +32,9 @@ const (
 const unverifiedFile = "dv-unverified"
 
 // rejoinAdvice is the remedy that works for every kind of bad data directory.
-const rejoinAdvice = "remove this member with 'etcdctl member remove', move its data directory away, and add it again with 'etcdctl member add'"
+const rejoinAdvice = "save this member's data directory by moving it to a safe place, " +
+	"because it may hold writes that no other member has; " +
+	"then remove the member with 'etcdctl member remove', and add it again with 'etcdctl member add'"
 
 // configureRollback sets the fields of t.Config that concern disk rollbacks.
 func configureRollback(t *etcdcompat.Transport, mode Rollback, cfg config.ServerConfig) {
@@ -51,13 +53,20 @@ func configureRollback(t *etcdcompat.Transport, mode Rollback, cfg config.Server
 	}
 	if server, ok := t.Raft.(Database); ok {
 		c.StateHandler = dbcheck.New(dbcheck.Config{
-			Logger: t.Logger.With(zap.Stringer("local-member-id", t.ID)), Path: transport.StatePath, SuspectFile: filepath.Join(cfg.MemberDir(), unverifiedFile),
-			Strict: mode == RollbackRecover, Alarms: cfg.CorruptCheckTime > 0, Forced: cfg.ForceNewCluster,
-			RolledBack: t.RolledBack, SetUnverified: t.SetUnverified,
+			Logger:        t.Logger.With(zap.Stringer("local-member-id", t.ID)),
+			Path:          transport.StatePath,
+			SuspectFile:   filepath.Join(cfg.MemberDir(), unverifiedFile),
+			Strict:        mode == RollbackRecover,
+			Forced:        cfg.ForceNewCluster,
+			RolledBack:    t.RolledBack,
+			SetUnverified: t.SetUnverified,
+			SetDifference: t.SetDatabaseDifference,
 			Diverged: func(evidence string) {
 				exit(t, cfg, "this member's database does not belong to the cluster's log: "+evidence+
-					". It was probably restored from a snapshot, or left over from before a restore. To repair it, "+rejoinAdvice+
-					". To restore the whole cluster, stop all members and restore each from the same snapshot")
+					". It was restored or rolled back, and a majority of the voters agrees on other data"+
+					". To repair it, "+rejoinAdvice+
+					". To restore the whole cluster, stop all members, save their data directories, "+
+					"and restore each from the same snapshot")
 			},
 		}, server)
 	}
@@ -94,8 +103,8 @@ func checkerOf(tr any) *dbcheck.Checker {
 }
 
 // CheckDatabase compares the member's database with those of its peers, and exits the process if
-// the database does not belong to the cluster's log. The patched server runs it in a separate
-// goroutine at startup.
+// the member was restored or rolled back and a majority agrees on other data. The patched server runs
+// it in a separate goroutine at startup.
 func CheckDatabase(ctx context.Context, server Database) {
 	if c := checkerOf(server.PeerTransport()); c != nil {
 		c.Run(ctx)

@@ -39,7 +39,8 @@
 // include it, so Storage.Snapshot must return a current one. A host that is not a learner cannot
 // become a voter.
 //
-// To remove a replica, propose its removal, and then call [Host.RemoveGroup]. When deleting its data,
+// To remove a replica, propose its removal, and then call [Host.RemoveGroup]. Save its data before
+// deleting it, unless the remaining voters have applied the removal. In either case,
 // keep the Term and Vote of its HardState, with a Commit of 0, in case the replica returns. Its
 // return then costs the group at most one election.
 //

@@ -24,6 +24,7 @@ const (
 	logRolledBack = "this member was rolled back"
 	logDiverged   = "this member's database does not belong to the cluster's log"
 	logVerified   = "verified that the database belongs to the cluster's log"
+	logDiffers    = "this member's database differs from a peer's"
 	logServing    = "ready to serve client requests"
 )
 
@@ -198,14 +199,19 @@ func TestTwoRestoredMembersDoNotOutvoteTheThird(t *testing.T) {
 		s.start(s.leader, s.a)
 		s.await(s.a, "the member to exit or to be reported as rolled back", func() bool { return s.a.Pid() == 0 || s.logged(s.a, "was rolled back from index") })
 		s.start(s.b)
-		s.await(s.a, "one of the restored members to exit", func() bool { return s.a.Pid() == 0 || s.b.Pid() == 0 })
+		s.await(s.a, "a restored member to report the difference", func() bool {
+			return s.logged(s.a, logDiffers) || s.logged(s.b, logDiffers)
+		})
+		if s.logged(s.a, logDiverged) || s.logged(s.b, logDiverged) {
+			s.Error("a restored member exited although no majority agrees on other data")
+		}
 		if s.leader.Pid() == 0 || s.logged(s.a, logVerified) || s.logged(s.b, logVerified) {
 			s.Errorf("the intact member exited, or a restored member passed verification:\n%s", s.leader.LogTail())
 		}
 	})
 }
 
-func TestMemberWithDataFromBeforeClusterRestoreExits(t *testing.T) {
+func TestMemberWithDataFromBeforeClusterRestoreReportsDifference(t *testing.T) {
 	inBothModes(t, func(s *restoreCluster) {
 		db := s.backup()
 		s.leader.Kill()
@@ -214,8 +220,10 @@ func TestMemberWithDataFromBeforeClusterRestoreExits(t *testing.T) {
 		s.start(s.a, s.b)
 		s.requireAgreement(s.a, s.b)
 		s.start(s.leader)
-		s.requireExit(s.leader, logDiverged)
-		s.requireAgreement(s.a, s.b)
+		s.awaitLog(s.leader, logDiffers)
+		if s.logged(s.leader, logDiverged) || s.logged(s.leader, logVerified) {
+			s.Errorf("the only member with the latest writes exited or passed verification:\n%s", s.leader.LogTail())
+		}
 	})
 }
 

@@ -11,7 +11,10 @@ var (
 	descDiskLost        = describeDisk("lost_entries", "Number of log entries that the member lost in its last disk rollback.")
 	descDiskUnrecovered = describeDisk("unrecovered", "1 until the member has caught up after a disk rollback. With --dv-rollback=recover it does not vote or count toward commits in the meantime.")
 
-	diskDescs = []*prometheus.Desc{descDiskRollbacks, descDiskLost, descDiskUnrecovered}
+	descDatabaseDiffers = prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "database", "differs"),
+		"1 while this member's database is known to differ from a peer's.", []string{"local"}, nil)
+
+	diskDescs = []*prometheus.Desc{descDiskRollbacks, descDiskLost, descDiskUnrecovered, descDatabaseDiffers}
 )
 
 // Disk holds the disk rollback metrics of one member, which may be the local member.
@@ -19,6 +22,8 @@ type Disk struct {
 	Member          string
 	Rollbacks, Lost uint64
 	Unrecovered     bool
+	// DatabaseDiffers is known only for the local member.
+	DatabaseDiffers bool
 }
 
 func (m *Transport) collectDisks(ch chan<- prometheus.Metric) {
@@ -29,5 +34,8 @@ func (m *Transport) collectDisks(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(descDiskRollbacks, prometheus.CounterValue, float64(d.Rollbacks), m.local, d.Member)
 		ch <- prometheus.MustNewConstMetric(descDiskLost, prometheus.GaugeValue, float64(d.Lost), m.local, d.Member)
 		ch <- prometheus.MustNewConstMetric(descDiskUnrecovered, prometheus.GaugeValue, bit(d.Unrecovered), m.local, d.Member)
+		if d.Member == m.local {
+			ch <- prometheus.MustNewConstMetric(descDatabaseDiffers, prometheus.GaugeValue, bit(d.DatabaseDiffers), m.local)
+		}
 	}
 }

@@ -147,9 +147,11 @@ type MemberStatus struct {
 	// The members, including this one, whose rollback was detected while the process was running.
 	Rollbacks []*RollbackStatus `protobuf:"bytes,16,rep,name=rollbacks,proto3" json:"rollbacks,omitempty"`
 	// Absent if the audit is disabled.
-	Audit         *AuditStatus `protobuf:"bytes,17,opt,name=audit,proto3" json:"audit,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Audit *AuditStatus `protobuf:"bytes,17,opt,name=audit,proto3" json:"audit,omitempty"`
+	// How the member's database differs from those of its peers. Empty if no difference is known.
+	DatabaseDifference string `protobuf:"bytes,18,opt,name=database_difference,json=databaseDifference,proto3" json:"database_difference,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *MemberStatus) Reset() {
@@ -299,6 +301,13 @@ func (x *MemberStatus) GetAudit() *AuditStatus {
 		return x.Audit
 	}
 	return nil
+}
+
+func (x *MemberStatus) GetDatabaseDifference() string {
+	if x != nil {
+		return x.DatabaseDifference
+	}
+	return ""
 }
 
 // AuditStatus describes what a member has found in the statements that members sign.
@@ -2757,7 +2766,7 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x0eStatusResponse\x121\n" +
 	"\amembers\x18\x01 \x03(\v2\x17.raftdv.v1.MemberStatusR\amembers\x12\x1d\n" +
 	"\n" +
-	"last_event\x18\x02 \x01(\x04R\tlastEvent\"\xd1\x05\n" +
+	"last_event\x18\x02 \x01(\x04R\tlastEvent\"\x82\x06\n" +
 	"\fMemberStatus\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12 \n" +
@@ -2776,7 +2785,8 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x06relays\x18\x0e \x01(\v2\x16.raftdv.v1.RelayStatusR\x06relays\x125\n" +
 	"\bfollower\x18\x0f \x01(\v2\x19.raftdv.v1.FollowerStatusR\bfollower\x127\n" +
 	"\trollbacks\x18\x10 \x03(\v2\x19.raftdv.v1.RollbackStatusR\trollbacks\x12,\n" +
-	"\x05audit\x18\x11 \x01(\v2\x16.raftdv.v1.AuditStatusR\x05audit\"}\n" +
+	"\x05audit\x18\x11 \x01(\v2\x16.raftdv.v1.AuditStatusR\x05audit\x12/\n" +
+	"\x13database_difference\x18\x12 \x01(\tR\x12databaseDifference\"}\n" +
 	"\vAuditStatus\x12\x1c\n" +
 	"\tcertified\x18\x01 \x01(\bR\tcertified\x12\x1e\n" +
 	"\n" +

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/schema"
@@ -23,10 +24,9 @@ const (
 	// member becomes ready. Before that it is capped at maxStartPause, because an election may be
 	// waiting for the next round.
 	minPause, maxStartPause, maxPause = 10 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second
-	// disputeTimeout is how long a member whose database may have diverged waits for a majority to
-	// agree with it, before it accepts the leader's database as the correct one. Without
-	// Config.Strict, it also limits how long that member's clients wait.
-	disputeTimeout = 10 * time.Second
+	// maxClientDelay limits how long the clients of a member whose database has probably diverged wait
+	// for a verdict, unless Config.Strict is set.
+	maxClientDelay = 10 * time.Second
 	// warnEvery is the interval between warnings about a check that reaches no verdict.
 	warnEvery = 10 * time.Second
 )
@@ -42,12 +42,8 @@ type Config struct {
 	SuspectFile string
 	// Strict makes the member compare all keys, and serve no clients until its database is
 	// verified. Otherwise a member compares all keys only if its database was restored or has
-	// diverged before.
+	// diverged before, or with a peer that is known to differ.
 	Strict bool
-	// Alarms is true if etcd's periodic corruption check is enabled. A difference from a peer that
-	// applies the same log is then left to that check, unless Strict is set or this member was
-	// restored from a snapshot.
-	Alarms bool
 	// Forced is true for a member that starts with --force-new-cluster, whose database is the cluster's by definition.
 	Forced bool
 	// RolledBack reports whether this member restarted with a shorter log than its peers had seen
@@ -55,7 +51,10 @@ type Config struct {
 	RolledBack func() bool
 	// SetUnverified is called with true if the member should not lead, and with false if it may.
 	SetUnverified func(bool)
-	// Diverged is called with the evidence if the database does not belong to the cluster's log. It must stop the member.
+	// SetDifference is called with a description of how peers' databases differ, or with "" if none does.
+	SetDifference func(string)
+	// Diverged is called with the evidence if this member was restored or rolled back, and a majority
+	// of the voters agrees on other data. It must stop the member.
 	Diverged func(evidence string)
 }
 
@@ -77,8 +76,13 @@ type Checker struct {
 	// asking and answering are semaphores that each allow one scan of the whole database at a time.
 	// The first is for this member's own comparisons, and the second for those that peers request.
 	asking, answering chan struct{}
+	// requests and scanRequests are semaphores that each admit maxRequests of the peers' requests.
+	requests, scanRequests chan struct{}
 
-	disputedAt time.Time // owned by Run; zero if no peer contradicts this member
+	// The remaining fields are owned by Run.
+	began      time.Time
+	dispute    dispute
+	logDispute rate.Sometimes
 }
 
 // New returns the checker of a server that has opened its database and has not started yet.
@@ -86,6 +90,9 @@ func New(cfg Config, server Server) *Checker {
 	c := &Checker{
 		cfg: cfg, server: server, ready: make(chan struct{}), verified: make(chan struct{}),
 		asking: make(chan struct{}, 1), answering: make(chan struct{}, 1),
+		requests:     make(chan struct{}, maxRequests),
+		scanRequests: make(chan struct{}, maxRequests),
+		logDispute:   rate.Sometimes{Interval: warnEvery},
 	}
 	var term uint64
 	server.DVWithBackend(func(b backend.Backend) { c.startIndex, term = schema.ReadConsistentIndex(b.ReadTx()) })
@@ -118,7 +125,7 @@ func (c *Checker) Ready() bool {
 		if !c.divergedBefore && !(c.suspect.Load() && c.cfg.RolledBack()) {
 			return true
 		}
-		timeout = time.After(disputeTimeout)
+		timeout = time.After(maxClientDelay)
 	}
 	select {
 	case <-c.verified:
@@ -129,109 +136,154 @@ func (c *Checker) Ready() bool {
 	return true
 }
 
-func (c *Checker) isReady() bool {
+func (c *Checker) isReady() bool { return isClosed(c.ready) }
+
+func (c *Checker) isVerified() bool { return isClosed(c.verified) }
+
+func isClosed(ch <-chan struct{}) bool {
 	select {
-	case <-c.ready:
+	case <-ch:
 		return true
 	default:
 		return false
 	}
 }
 
-// Run compares the database with the peers' until there is a verdict or ctx ends.
+// Run compares the database with the peers' until it is verified and no peer is known to differ, the
+// member must exit, or ctx ends.
 func (c *Checker) Run(ctx context.Context) {
+	c.began = time.Now()
+	if c.cfg.Forced {
+		c.accept()
+		return
+	}
 	if c.suspect.Load() && !c.divergedBefore {
 		c.markSuspect("")
 	}
-	began, warn := time.Now(), rate.Sometimes{Interval: warnEvery}
-	for pause, ready := minPause, c.ready; ; pause = min(2*pause, maxPause) {
-		v := verdict{verified: true}
-		if !c.cfg.Forced {
-			v = c.round(ctx)
+
+	warn := rate.Sometimes{Interval: warnEvery}
+	ready := c.ready
+	for pause := minPause; ; pause = min(2*pause, maxPause) {
+		exit := c.round(ctx)
+		if ctx.Err() != nil {
+			return
 		}
-		switch {
-		case ctx.Err() != nil:
+		if exit {
+			c.markSuspect(c.dispute.String())
+			c.cfg.Diverged(c.dispute.String())
 			return
-		case v.verified:
-			c.accept(time.Since(began))
+		}
+
+		c.report()
+		if c.isVerified() && !c.dispute.open() {
 			return
-		case v.diverged:
-			c.markSuspect(v.dispute)
-			c.cfg.Diverged(v.dispute)
-			return
-		case v.dispute != "" && time.Since(c.disputedAt) >= maxPause:
-			// The difference has lasted long enough that a diverged peer would usually have exited
-			// by now, so alert the operator.
-			warn.Do(func() {
-				c.cfg.Logger.Error("this member's database differs from a peer's: start any members that are down, "+
-					"compare all with 'etcdctl endpoint hashkv --cluster', and replace the one that differs", zap.String("difference", v.dispute))
-			})
-		case c.cfg.Strict && c.isReady() && time.Since(began) >= warnEvery:
+		}
+		delaysClients := c.cfg.Strict && !c.isVerified() && (c.isReady() || c.dispute.open())
+		if delaysClients && time.Since(c.began) >= warnEvery {
 			warn.Do(func() {
 				c.cfg.Logger.Warn("this member serves no clients until a majority has confirmed its database: " +
 					"make the other members reachable, or restart this one with --dv-rollback=detect")
 			})
 		}
+
 		if ready != nil {
 			pause = min(pause, maxStartPause)
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(max(pause, c.dispute.pause(time.Now()))):
 		case <-ready:
-			pause, ready = minPause, nil
+			pause = minPause
+			ready = nil
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// round compares this member with all other voters in parallel, and returns as soon as the results
-// allow a verdict.
-func (c *Checker) round(ctx context.Context) verdict {
-	id, leader := c.server.MemberID(), c.server.Leader()
-	self := standing{suspect: c.suspect.Load(), leader: leader == id, overdue: !c.disputedAt.IsZero() && time.Since(c.disputedAt) > disputeTimeout}
-	peers := slices.DeleteFunc(c.server.Cluster().Members(), func(m *membership.Member) bool {
-		self.voter = self.voter || m.ID == id && !m.IsLearner
-		return m.ID == id || m.IsLearner
+// report publishes the state of the dispute.
+func (c *Checker) report() {
+	c.cfg.SetDifference(c.dispute.String())
+	if !c.dispute.open() {
+		return
+	}
+	c.logDispute.Do(func() {
+		c.cfg.Logger.Error("this member's database differs from a peer's, so clients may get inconsistent results: "+
+			"save every member's data with 'etcdctl snapshot save', and compare their keys before you replace any member, "+
+			"because even a majority may lack writes", zap.String("difference", c.dispute.String()))
 	})
-	// A member that is still replaying its log may not know of the other members yet.
-	if len(peers) == 0 && !c.isReady() {
+}
+
+// peersToCompare returns the other voters, and whether this member is a voter. Once the database is
+// verified, it returns only the peers that are known to differ.
+func (c *Checker) peersToCompare() (peers []*membership.Member, voter bool) {
+	for _, m := range c.server.Cluster().Members() {
+		switch {
+		case m.IsLearner:
+		case m.ID == c.server.MemberID():
+			voter = true
+		case !c.isVerified() || c.dispute.includes(m.ID):
+			peers = append(peers, m)
+		}
+	}
+	return peers, voter
+}
+
+// round compares this member with its peers in parallel, and reports whether it must exit. It acts on
+// each result as it arrives, so that a peer that is down delays no verdict.
+func (c *Checker) round(ctx context.Context) (exit bool) {
+	peers, voter := c.peersToCompare()
+	c.dispute.retain(func(id types.ID) bool {
+		return slices.ContainsFunc(peers, func(m *membership.Member) bool { return m.ID == id })
+	})
+	if len(peers) == 0 {
 		c.cfg.SetUnverified(false)
-		return verdict{}
+		// A member that is still replaying its log may not know of the other members yet.
+		if voter && c.isReady() && !c.isVerified() {
+			c.accept()
+		}
+		return false
 	}
-	type answer struct {
-		i int
-		finding
-	}
-	answers := make(chan answer, len(peers))
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for i, p := range peers {
-		wg.Go(func() { answers <- answer{i, c.compareWith(ctx, p)} })
+	scanCtx, cancelScans := context.WithCancel(ctx)
+	defer cancelScans()
+
+	self := standing{suspect: c.suspect.Load(), rolledBack: c.cfg.RolledBack(), voter: voter}
+	leader := c.server.Leader()
+	answers := make(chan finding, len(peers))
+	for _, p := range peers {
+		// Only a scan ends a dispute, because new writes push a difference out of the recent changes.
+		scan := c.cfg.Strict || self.suspect || c.dispute.includes(p.ID)
+		wg.Go(func() { answers <- c.compareWith(ctx, scanCtx, p, scan) })
 	}
+
+	agree := func(a, b finding) bool { return c.peersAgree(ctx, a, b) }
 	findings := make([]finding, len(peers))
-	v := decide(self, findings)
-	for range peers {
-		a := <-answers
-		a.leads = a.peer == leader
-		findings[a.i] = a.finding
-		if v = decide(self, findings); v.verified || v.diverged {
-			return v
+	for i := range findings {
+		f := <-answers
+		f.leads = f.peer == leader
+		findings[i] = f
+		c.dispute.record(time.Now(), f)
+		if c.isVerified() || ctx.Err() != nil {
+			continue
 		}
-		// Allow this member to lead right away, without waiting for peers that may be down.
-		if v.mayLead && !self.suspect {
+
+		switch v := decide(self, findings); {
+		case v.verified:
+			c.accept()
+			cancelScans()
+		case f.result == different && mustExit(self, findings, agree):
+			return true
+		case i == len(findings)-1:
+			c.cfg.SetUnverified(!v.mayLead)
+		case v.mayLead && !self.suspect:
 			c.cfg.SetUnverified(false)
 		}
 	}
-	c.cfg.SetUnverified(!v.mayLead)
-	if v.dispute == "" {
-		c.disputedAt = time.Time{}
-	} else if c.disputedAt.IsZero() {
-		c.disputedAt = time.Now()
-	}
-	return v
+	return false
 }
 
 func (c *Checker) markSuspect(evidence string) {
@@ -240,8 +292,8 @@ func (c *Checker) markSuspect(evidence string) {
 	}
 }
 
-func (c *Checker) accept(took time.Duration) {
-	c.cfg.Logger.Info("verified that the database belongs to the cluster's log", zap.Duration("took", took))
+func (c *Checker) accept() {
+	c.cfg.Logger.Info("verified that the database belongs to the cluster's log", zap.Duration("took", time.Since(c.began)))
 	wasSuspect := c.suspect.Swap(false)
 	c.cfg.SetUnverified(false)
 	close(c.verified)

@@ -43,7 +43,7 @@ type Server interface {
 	// DVPeerClient returns the client for requests to peer URLs.
 	DVPeerClient() *http.Client
 	// DVPeerHashKV asks the peer at url for the hash that etcd's own corruption check uses.
-	DVPeerHashKV(ctx context.Context, url string, revision int64) (*pb.HashKVResponse, error)
+	DVPeerHashKV(ctx context.Context, client *http.Client, url string, revision int64) (*pb.HashKVResponse, error)
 }
 
 const (
@@ -64,13 +64,16 @@ func (c *Checker) sample() sample {
 	s.Revision, s.Compacted = c.server.KV().Rev(), c.server.KV().FirstRev()
 	s.AuthRevision = int64(c.server.AuthStore().Revision())
 	s.High, s.Logged = max(c.server.DVConsistentIndex(), s.Low), min(s.Low, c.committed.Load())
+	if s.Ready {
+		s.ReadyRevision = c.readyRevision
+	}
 	return s
 }
 
 // digest computes the checksums that the query selects. It fails if the revisions are not yet in
 // the database or have been compacted.
 func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
-	if now := c.sample(); q.Index > now.Logged || q.Revision > now.Revision || q.From < max(q.Revision-recentRevisions, 0) {
+	if now := c.sample(); q.Index > now.Logged || q.Revision > now.Revision {
 		return d, fmt.Errorf("database checksum query %+v is out of range", q)
 	}
 	d.Entry = entrySum(c.server.DVLog(), q.Index)

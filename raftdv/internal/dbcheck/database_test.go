@@ -14,8 +14,14 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// newStore returns a store that commits only on request, filled with more keys than keysPerRead.
-func newStore(t *testing.T, lastValue string) (mvcc.KV, backend.Backend) {
+// unwatched stands in for a store with watchers, which would poll throughout a test's virtual time.
+type unwatched struct {
+	mvcc.KV
+	mvcc.Watchable
+}
+
+// newEmptyStore returns a store that commits only on request.
+func newEmptyStore(t testing.TB) (mvcc.WatchableKV, backend.Backend) {
 	cfg := backend.DefaultBackendConfig(zap.NewNop())
 	cfg.Path, cfg.BatchInterval, cfg.UnsafeNoFsync = filepath.Join(t.TempDir(), "db"), time.Hour, true
 	b := backend.New(cfg)
@@ -24,6 +30,12 @@ func newStore(t *testing.T, lastValue string) (mvcc.KV, backend.Backend) {
 		kv.Close()
 		b.Close()
 	})
+	return unwatched{KV: kv}, b
+}
+
+// newStore returns a store that is filled with more keys than keysPerRead.
+func newStore(t *testing.T, lastValue string) (mvcc.KV, backend.Backend) {
+	kv, b := newEmptyStore(t)
 	for i := range 3 * keysPerRead {
 		kv.Put(fmt.Append(nil, i%(2*keysPerRead)), []byte("v"), lease.NoLease)
 	}

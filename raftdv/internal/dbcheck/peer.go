@@ -23,83 +23,32 @@ const (
 	scanTimeout    = 10 * time.Minute
 	// downgradePath is the only endpoint of etcd's peer API that makes a linearizable read.
 	downgradePath = "/downgrade/enabled"
-	// maxMessage limits the size of a JSON request or response.
-	maxMessage = 4 << 10
 )
-
-// A request is what one member's checker sends to another. The response is a sample (the peer's
-// indexes and revisions), or a digest (checksums) if the request has a query.
-type request struct {
-	Cluster, From, To types.ID
-	Query             *query `json:",omitempty"`
-}
 
 // errNoChecker means that the peer is unmodified etcd, or runs with --dv-rollback=off.
 var errNoChecker = errors.New("the peer does not support the database comparison, or has it disabled")
 
-// ServeHTTP answers the requests of other members' checkers.
-func (c *Checker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var req request
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&req); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
+// scans reports whether q, which may be nil, reads the whole database.
+func (q *query) scans() bool { return q != nil && q.AllKeys }
+
+// timeout returns the time limit of a request with the query q, which may be nil.
+func (q *query) timeout() time.Duration {
+	if q.scans() {
+		return scanTimeout
 	}
-	if req.Cluster != c.server.Cluster().ID() || req.To != c.server.MemberID() || c.server.IsIDRemoved(uint64(req.From)) {
-		http.Error(w, "the request is for another member or cluster, or its sender was removed", http.StatusPreconditionFailed)
-		return
-	}
-	var response any
-	var err error
-	done := make(chan struct{})
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
-	// GoAttach keeps the server from closing its database until this function has returned.
-	c.server.GoAttach(func() {
-		defer close(done)
-		response, err = c.answer(ctx, req.Query)
-	})
-	select {
-	case <-done:
-	case <-c.server.StoppingNotify():
-		http.Error(w, "the server is stopping", http.StatusServiceUnavailable)
-		return
-	}
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
-	}
-	_ = json.NewEncoder(w).Encode(response) // on failure, the peer retries
+	return requestTimeout
 }
 
-func (c *Checker) answer(ctx context.Context, q *query) (any, error) {
-	if q == nil {
-		return c.sample(), nil
-	}
-	if q.AllKeys {
-		if !acquire(ctx, c.answering) {
-			return nil, ctx.Err()
-		}
-		defer func() { <-c.answering }()
-	}
-	return c.digest(ctx, *q)
-}
-
-func acquire(ctx context.Context, semaphore chan struct{}) bool {
-	select {
-	case semaphore <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+// client returns the client for all requests to peers.
+func (c *Checker) client() *http.Client {
+	client := *c.server.DVPeerClient()
+	client.Transport = limitedTransport{next: client.Transport}
+	return &client
 }
 
 // ask sends a request to one of a peer's URLs.
-func (c *Checker) ask(ctx context.Context, to types.ID, url string, q *query, response any) error {
-	timeout := requestTimeout
-	if q != nil && q.AllKeys {
-		timeout = scanTimeout
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (c *Checker) ask(ctx context.Context, to types.ID, url string, q *query, response message) error {
+	ctx, cancel := context.WithTimeout(ctx, q.timeout())
 	defer cancel()
 	body, err := json.Marshal(request{c.server.Cluster().ID(), c.server.MemberID(), to, q})
 	if err != nil {
@@ -109,91 +58,108 @@ func (c *Checker) ask(ctx context.Context, to types.ID, url string, q *query, re
 	if err != nil {
 		return err
 	}
-	resp, err := c.server.DVPeerClient().Do(req)
+	resp, err := c.client().Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	switch body, err = io.ReadAll(io.LimitReader(resp.Body, maxMessage)); {
-	case err != nil:
-		return err
-	case resp.StatusCode == http.StatusNotFound:
-		return errNoChecker
-	case resp.StatusCode != http.StatusOK:
-		return fmt.Errorf("%s: %s", resp.Status, body)
+
+	switch resp.StatusCode {
+	case http.StatusOK:
+		return decode(resp.Body, response)
+	case http.StatusNotFound:
+		err = errNoChecker
+	default:
+		err = fmt.Errorf("member %s responded with %s", to, resp.Status)
 	}
-	return json.Unmarshal(body, response)
+	_, _ = io.Copy(io.Discard, resp.Body) // Reading the body lets the client reuse the connection.
+	return err
 }
 
-// compareWith compares this member with a peer, through the first of its URLs that answers.
-func (c *Checker) compareWith(ctx context.Context, peer *membership.Member) finding {
+// compareWith compares this member with a peer, through the first of its URLs that answers. If scan
+// is true, the two are equal only if all their keys are. Canceling scanCtx aborts only that part.
+func (c *Checker) compareWith(ctx, scanCtx context.Context, peer *membership.Member, scan bool) finding {
 	for _, url := range peer.PeerURLs {
-		x := exchange{before: c.sample(), strict: c.cfg.Strict, alarms: c.cfg.Alarms}
-		switch err := c.ask(ctx, peer.ID, url, nil, &x.peer); {
-		case err == nil:
-			return c.compareDigests(ctx, url, &x)
+		x := exchange{before: c.sample()}
+		err := c.ask(ctx, peer.ID, url, nil, &x.peer)
+
+		var f finding
+		switch {
+		case err == nil && x.peer.Member == peer.ID:
+			f = c.compareRecent(ctx, url, &x)
+			if scan && f.result == equal {
+				f = c.compareAllKeys(scanCtx, url, &x)
+			}
 		case errors.Is(err, errNoChecker):
-			return c.compareHashKV(ctx, peer.ID, url)
+			f = finding{peer: peer.ID, result: undecided, hashOnly: true}
+			if scan {
+				f = c.compareHashKV(scanCtx, peer.ID, url)
+			}
+		default:
+			continue
 		}
+		f.url = url
+		return f
 	}
 	return finding{peer: peer.ID, result: unreachable}
 }
 
-// scansAll reports whether verifying the database requires comparing all keys with a peer.
-// Otherwise comparing the recent changes is enough.
-func (c *Checker) scansAll() bool { return c.cfg.Strict || c.suspect.Load() }
+// fetchDigests stores both members' checksums for x.query in x.
+func (c *Checker) fetchDigests(ctx context.Context, url string, x *exchange) (err error) {
+	asked := make(chan error, 1)
+	go func() { asked <- c.ask(ctx, x.peer.Member, url, &x.query, &x.theirs) }()
+	x.ours, err = c.digest(ctx, x.query)
+	return errors.Join(err, <-asked)
+}
 
-// compareDigests fetches and compares the checksums of both databases, and returns the result.
-// x.before and x.peer must be set. It reads the whole database only if all cheaper comparisons
-// match.
-func (c *Checker) compareDigests(ctx context.Context, url string, x *exchange) finding {
-	if x.query = common(x.before, x.peer); x.before.Ready {
-		x.readyRevision = c.readyRevision
-	}
-	fetch := func() bool {
-		asked := make(chan error, 1)
-		go func() { asked <- c.ask(ctx, x.peer.Member, url, &x.query, &x.theirs) }()
-		var err error
-		x.ours, err = c.digest(ctx, x.query)
-		return errors.Join(err, <-asked) == nil
-	}
-	fetched := fetch()
-	x.after = c.sample()
-	if !fetched {
+// compareRecent compares the logs, the counters and the recent changes. x.before and x.peer must be set.
+func (c *Checker) compareRecent(ctx context.Context, url string, x *exchange) finding {
+	x.query = common(x.before, x.peer)
+	if c.fetchDigests(ctx, url, x) != nil {
 		return x.undecided()
 	}
-	f := x.compare()
-	if f.result != equal || !c.scansAll() {
-		return f
-	}
-	if f.result = undecided; !acquire(ctx, c.asking) {
-		return f
+	x.after = c.sample()
+	return x.compare()
+}
+
+// compareAllKeys continues an exchange in which compareRecent has found the members equal.
+func (c *Checker) compareAllKeys(ctx context.Context, url string, x *exchange) finding {
+	failed := x.undecided()
+	failed.sameLog = true
+	if !acquire(ctx, c.asking) {
+		return failed
 	}
 	defer func() { <-c.asking }()
+
 	// Reuse the log checksum from the first comparison, because the log may have been compacted by
 	// the time the full scan finishes.
 	entry := x.ours.Entry
-	if x.query.AllKeys = true; !fetch() {
-		return f
+	x.query.AllKeys = true
+	if c.fetchDigests(ctx, url, x) != nil {
+		return failed
 	}
-	x.ours.Entry, x.theirs.Entry = entry, entry
-	return x.compare()
+	x.ours.Entry = entry
+	x.theirs.Entry = entry
+
+	f := x.compare()
+	f.scanned = true
+	return f
 }
 
 // compareHashKV compares this member with a peer that has no checker, as etcd's own corruption check does. That stalls the peer's
 // backend while it reads, so only a member that has to compare all keys does it.
 func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) finding {
 	f, self := finding{peer: peer, result: undecided, hashOnly: true}, c.sample()
-	if !self.Ready || !c.scansAll() || !acquire(ctx, c.asking) {
+	if !self.Ready || !acquire(ctx, c.asking) {
 		return f
 	}
 	defer func() { <-c.asking }()
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
-	theirs, err := c.server.DVPeerHashKV(ctx, url, self.Revision)
+	theirs, err := c.server.DVPeerHashKV(ctx, c.client(), url, self.Revision)
 	// The peer may merely be slow. After a linearizable read, it has applied every entry that this member had applied.
 	if errors.Is(err, rpctypes.ErrFutureRev) && c.catchUp(ctx, url) {
-		if theirs, err = c.server.DVPeerHashKV(ctx, url, self.Revision); errors.Is(err, rpctypes.ErrFutureRev) {
+		if theirs, err = c.server.DVPeerHashKV(ctx, c.client(), url, self.Revision); errors.Is(err, rpctypes.ErrFutureRev) {
 			f.result, f.why = different, fmt.Sprintf("this member has revision %d, which member %s does not reach with the same entries", self.Revision, peer)
 		}
 	}
@@ -206,7 +172,7 @@ func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) 
 		return f
 	}
 	if ours.Hash == theirs.Hash {
-		if theirs.GetHeader().GetRevision() == self.Revision || self.Revision > c.readyRevision {
+		if theirs.GetHeader().GetRevision() == self.Revision || self.Revision > self.ReadyRevision {
 			f.result = equal
 		}
 		return f
@@ -227,7 +193,7 @@ func (c *Checker) catchUp(ctx context.Context, url string) bool {
 	if err != nil {
 		return false
 	}
-	resp, err := c.server.DVPeerClient().Do(req)
+	resp, err := c.client().Do(req)
 	if err != nil {
 		return false
 	}

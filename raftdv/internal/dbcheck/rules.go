@@ -20,6 +20,8 @@ type sample struct {
 	// Ready is true once the member has applied an entry that its current process proposed, which
 	// shows that it has caught up with the cluster's log.
 	Ready bool
+	// ReadyRevision is the member's revision at the time it became ready.
+	ReadyRevision int64
 	// Suspect is true if the database was restored or has diverged before, and has not been
 	// verified since.
 	Suspect bool
@@ -58,9 +60,6 @@ const (
 	pending     result = iota // the peer has not answered yet
 	unreachable               // the peer did not respond
 	undecided                 // the states cannot be compared yet
-	// the states appear to differ, but the evidence does not justify stopping a member that was
-	// never restored
-	doubtful
 	different
 	equal
 )
@@ -68,8 +67,9 @@ const (
 // A finding is the result of comparing this member's database with one peer's.
 type finding struct {
 	peer   types.ID
+	url    string // the URL at which the peer answered
 	result result
-	why    string // describes the difference if result is doubtful or different
+	why    string // describes the difference if result is different
 	// sameLog is true if both members have applied the same request at the same index.
 	sameLog bool
 	// suspect is true if the peer's database was restored or has diverged, and is not verified yet.
@@ -78,6 +78,8 @@ type finding struct {
 	// leads is true if the peer is this member's leader. hashOnly is true if the peer offers only
 	// etcd's HashKV, so that the two logs cannot be compared.
 	leads, hashOnly bool
+	// scanned is true if the recent changes were equal, and the result comes from comparing all keys.
+	scanned bool
 }
 
 // An exchange holds the data of one comparison between this member's database and a peer's.
@@ -86,11 +88,6 @@ type exchange struct {
 	before, peer, after sample
 	query               query
 	ours, theirs        digest
-	// readyRevision is this member's revision at the time it had caught up and began to serve
-	// clients.
-	readyRevision int64
-	// strict and alarms are copied from Config.
-	strict, alarms bool
 }
 
 // undecided returns an inconclusive comparison result, filled in with what the peer has reported
@@ -121,17 +118,12 @@ func (x *exchange) compare() finding {
 	}
 	if f.why != "" {
 		f.result = different
-		// If a member that was never restored differs from a peer with the same log, its data is
-		// corrupted and not rolled back. That case is left to etcd's corruption alarm.
-		if f.sameLog && !x.before.Suspect && !x.strict && (onlyValues || x.alarms) {
-			f.result = doubtful
-		}
 		return f
 	}
 	// The databases are comparable if the peer was sampled at an index at which this member had the
 	// same revision, or if both have since made the same changes.
 	idle := x.before.Revision == x.after.Revision && x.before.High <= x.peer.Low && x.peer.High <= x.after.Low
-	busy := x.query.Revision > max(x.readyRevision, x.query.From)
+	busy := x.query.Revision > max(x.before.ReadyRevision, x.query.From)
 	if f.sameLog && x.before.Ready && (idle || busy) {
 		f.result = equal
 	}
@@ -163,71 +155,118 @@ func inconsistent(a, b sample, lead int64) bool {
 	return uint64(lead) > a.High-min(a.High, b.Low)
 }
 
-// standing holds facts about this member, such as its raft role. The function decide needs them in
-// addition to the comparisons with peers.
+// samplesAgree reports whether equal digests would show that two peers have the same data. They would
+// not if one peer might lack the other's last changes, as opposed to being about to apply them.
+func samplesAgree(a, b sample) bool {
+	if !a.Ready || !b.Ready || inconsistent(a, b, a.Revision-b.Revision) {
+		return false
+	}
+	changedSinceReady := min(a.Revision, b.Revision) > max(a.ReadyRevision, b.ReadyRevision)
+	return a.Revision == b.Revision || changedSinceReady
+}
+
+// digestsAgree reports whether two peers' answers to one query describe the same data.
+func digestsAgree(a, b digest) bool {
+	otherLog := a.Entry != 0 && b.Entry != 0 && a.Entry != b.Entry
+	return !otherLog && a.Changes == b.Changes && a.Keys == b.Keys
+}
+
+// standing holds the facts about this member that the rules need in addition to the findings.
 type standing struct {
-	suspect, voter, leader bool
-	// overdue is true if some peer has contradicted this member for longer than disputeTimeout.
-	overdue bool
+	suspect, rolledBack, voter bool
+}
+
+// votes returns how much this member counts toward a majority.
+func (s standing) votes() int {
+	if s.voter {
+		return 1
+	}
+	return 0
+}
+
+// quorum returns the size of a majority, given the number of other voters.
+func (s standing) quorum(others int) int { return (others+s.votes())/2 + 1 }
+
+// mustExit reports whether this member is known to have been restored or rolled back, and a majority
+// of the voters differs from it and agrees on other data. That majority keeps the cluster available.
+// There is one finding for each other voter, and agree compares two of them with each other.
+//
+// A majority alone is not enough, because its members may all have lost the same writes.
+func mustExit(self standing, findings []finding, agree func(a, b finding) bool) bool {
+	if !self.suspect && !self.rolledBack {
+		return false
+	}
+
+	var opponents []finding
+	for _, f := range findings {
+		// A restored peer that has applied this member's log says nothing about this member's database.
+		replayed := f.sameLog && f.suspect && !self.suspect
+		if f.result == different && !replayed {
+			opponents = append(opponents, f)
+		}
+	}
+
+	// Split off those that agree with the first opponent, until too few remain.
+	quorum := self.quorum(len(findings))
+	for len(opponents) >= quorum {
+		var rest []finding
+		for _, f := range opponents[1:] {
+			if !agree(opponents[0], f) {
+				rest = append(rest, f)
+			}
+		}
+		if len(opponents)-len(rest) >= quorum {
+			return true
+		}
+		opponents = rest
+	}
+	return false
 }
 
 // A verdict is the conclusion about this member's database from all comparisons with peers so far.
 type verdict struct {
-	verified, diverged bool
+	verified bool
 	// mayLead is true if no comparison so far disqualifies this member from becoming the leader.
 	mayLead bool
-	// dispute describes a difference with some peer; it is "" if there is none.
-	dispute string
 }
 
 // decide computes the verdict on this member's database from the comparisons with the other voters,
 // one finding for each.
 //
-// A majority decides, with one exception. Two members that were restored from the same snapshot and
-// then received the third member's log agree with each other, but are both wrong. Among members
-// that apply the same log, restored (suspect) members therefore never outvote a member that was not
-// restored.
+// A majority verifies a database, with one exception. Two members that were restored from the same
+// snapshot and then received the third member's log agree with each other, but are both wrong. A
+// suspect therefore needs the agreement of a member that was not restored, if one applies the same log.
 func decide(self standing, findings []finding) verdict {
-	var v verdict
-	own := 0
-	if self.voter {
-		own = 1
-	}
-	quorum := (len(findings)+own)/2 + 1
-	var all, witnesses [equal + 1]int
-	witnessed, established, leaderUnconfirmed := false, false, false
+	var count [equal + 1]int
+	var witnessed, confirmed, established, leaderUnconfirmed bool
 	for _, f := range findings {
-		if f.why != "" {
-			v.dispute = f.why
-		}
-		if f.result == different && f.sameLog && f.suspect && !self.suspect {
-			continue
-		}
-		all[f.result]++
-		// Count the peers whose result is authoritative for a restored member: those that apply the
-		// same log and were not restored themselves. A difference from the leader counts even if
-		// the two logs cannot be compared, because this member applies the leader's log.
-		if f.sameLog && !f.suspect || f.leads && f.hashOnly && f.result == different {
-			witnesses[f.result]++
+		count[f.result]++
+
+		// A difference from the leader counts even if the two logs cannot be compared, because this
+		// member applies the leader's log.
+		stockLeaderDiffers := f.leads && f.hashOnly && f.result == different
+		if (f.sameLog && !f.suspect) || stockLeaderDiffers {
 			witnessed = true
+			confirmed = confirmed || f.result == equal
+		}
+		if f.leads && f.result != equal && !f.suspect {
+			leaderUnconfirmed = true
 		}
 		established = established || f.established
-		leaderUnconfirmed = leaderUnconfirmed || f.leads && f.result != equal && !f.suspect
 	}
-	v.mayLead = own+all[undecided]+all[equal] >= quorum && !(self.suspect && established)
+
+	quorum := self.quorum(len(findings))
+	agreeing := self.votes() + count[equal]
+	v := verdict{mayLead: agreeing+count[undecided] >= quorum && !(self.suspect && established)}
 	switch {
-	case self.suspect && witnessed:
-		v.verified = witnesses[equal] > 0
-		v.diverged = !v.verified && witnesses[different] > 0
-	case own+all[equal] >= quorum:
-		// A majority agrees. A restored member still waits for the remaining peers and for its
-		// leader, because a peer that was not restored could overrule that majority.
-		v.verified = !self.suspect || all[pending] == 0 && !leaderUnconfirmed
-	case all[different] >= quorum:
-		v.diverged = true
+	case !self.suspect:
+		v.verified = agreeing >= quorum
+	case witnessed:
+		v.verified = confirmed
 	default:
-		// Members that were restored from different snapshots may have no majority. The leader's database then prevails.
-		v.diverged = self.suspect && self.overdue && !self.leader && all[equal] == 0 && v.dispute != ""
+		// A restored member waits for the remaining peers and for its leader, because a peer that
+		// was not restored could overrule the majority.
+		v.verified = agreeing >= quorum && count[pending] == 0 && !leaderUnconfirmed
 	}
 	return v
 }

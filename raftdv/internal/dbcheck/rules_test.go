@@ -6,7 +6,7 @@ import (
 )
 
 func at(index uint64, revision int64) sample {
-	return sample{Low: index, High: index, Logged: index, Revision: revision, Ready: true}
+	return sample{Low: index, High: index, Logged: index, Revision: revision, Ready: true, ReadyRevision: 100}
 }
 
 func with(s sample, change func(*sample)) sample {
@@ -38,30 +38,26 @@ func TestCompareTellsMatchingFromDivergedDatabases(t *testing.T) {
 		"auth revision of a restored database":   {with(at(110, 1), func(s *sample) { s.Suspect, s.AuthRevision = true, 7 }), at(110, 1), same, same, different},
 		"auth revision that has drifted":         {with(at(110, 1), func(s *sample) { s.AuthRevision = 7 }), at(110, 1), same, same, equal},
 	} {
-		x := exchange{before: c.self, peer: c.peer, after: c.self, query: common(c.self, c.peer), ours: c.ours, theirs: c.theirs, readyRevision: 100, strict: true}
+		x := exchange{before: c.self, peer: c.peer, after: c.self, query: common(c.self, c.peer), ours: c.ours, theirs: c.theirs}
 		if f := x.compare(); f.result != c.want || (f.why != "") != (c.want == different) {
 			t.Errorf("%s: got %+v, want result %d", name, f, c.want)
 		}
 	}
 }
 
-func TestCorruptionWithoutRestoreIsLeftToEtcdCorruptionAlarm(t *testing.T) {
-	suspect := with(at(110, 100), func(s *sample) { s.Suspect = true })
+func TestPeersAgreeOnlyIfNeitherMayLackChanges(t *testing.T) {
 	for name, c := range map[string]struct {
-		self   sample
-		ours   digest
-		alarms bool
-		want   result
+		a, b sample
+		want bool
 	}{
-		"other values":                    {at(110, 100), digest{Entry: 1, Changes: 1}, false, doubtful},
-		"other values after a restore":    {suspect, digest{Entry: 1, Changes: 1}, true, different},
-		"another revision":                {at(110, 102), digest{Entry: 1}, false, different},
-		"another revision, with an alarm": {at(110, 102), digest{Entry: 1}, true, doubtful},
-		"another log, with an alarm":      {at(110, 100), digest{Entry: 3}, true, different},
+		"idle":                       {at(110, 100), at(111, 100), true},
+		"busy":                       {at(120, 110), at(125, 114), true},
+		"an offset":                  {at(120, 110), at(120, 114), false},
+		"a lag could hide an offset": {at(110, 100), at(125, 114), false},
+		"still replaying":            {at(110, 100), with(at(110, 100), func(s *sample) { s.Ready = false }), false},
 	} {
-		x := exchange{before: c.self, peer: at(110, 100), after: c.self, ours: c.ours, theirs: digest{Entry: 1}, alarms: c.alarms}
-		if f := x.compare(); f.result != c.want || f.why == "" {
-			t.Errorf("%s: got %+v, want result %d", name, f, c.want)
+		if got := samplesAgree(c.a, c.b); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }
@@ -100,7 +96,6 @@ func TestPeerComparisonsDecideWhetherDatabaseIsVerifiedOrDiverged(t *testing.T) 
 	var (
 		ordinary = standing{voter: true}
 		restored = standing{voter: true, suspect: true}
-		overdue  = standing{voter: true, suspect: true, overdue: true}
 
 		agrees         = finding{result: equal, sameLog: true, established: true}
 		differs        = finding{result: different, why: "x", sameLog: true, established: true}
@@ -125,17 +120,17 @@ func TestPeerComparisonsDecideWhetherDatabaseIsVerifiedOrDiverged(t *testing.T) 
 		"a restart does not wait for a dead peer":                {ordinary, []finding{agrees, silent}, verified},
 		"one differing peer is outvoted":                         {ordinary, []finding{agrees, differs}, verified},
 		"a tie gives no verdict":                                 {ordinary, []finding{differs, down}, waits},
-		"a tie in a two-member cluster gives no verdict":         {standing{voter: true, overdue: true}, []finding{differs}, waits},
-		"a majority decides":                                     {ordinary, []finding{differs, differs}, diverged},
+		"a tie in a two-member cluster gives no verdict":         {ordinary, []finding{differs}, waits},
+		"a majority does not stop an ordinary member":            {ordinary, []finding{differs, differs}, waits},
 		"two of five are no majority":                            {ordinary, []finding{differs, differs, lags, down}, waits},
 		"two of five do not verify":                              {ordinary, []finding{agrees, lags, lags, down}, leads},
 		"a learner does not count itself":                        {standing{}, []finding{agrees, down, down}, waits},
-		"an unrestored member of a restored cluster diverges":    {ordinary, []finding{otherLog, otherLog}, diverged},
+		"an unrestored member of a restored cluster runs":        {ordinary, []finding{otherLog, otherLog}, waits},
 		"an unrestored member does not stop restored ones":       {restored, []finding{otherLog, suspectAgrees}, verified},
-		"restored into a running cluster":                        {restored, []finding{differs, down}, diverged},
+		"one peer does not stop a restored member":               {restored, []finding{differs, down}, waits},
 		"restored and not compared yet":                          {restored, []finding{lags, lags}, waits},
 		"two restored members do not outvote an established one": {ordinary, []finding{suspectDiffers, suspectDiffers}, waits},
-		"two restored members yield to an established one":       {restored, []finding{suspectAgrees, differs}, diverged},
+		"an established member overrules two restored ones":      {restored, []finding{suspectAgrees, differs}, waits},
 		"two restored members wait for the third to respond":     {restored, []finding{suspectAgrees, silent}, leads},
 		"two restored members wait for the third's comparison":   {restored, []finding{suspectAgrees, lags}, waits},
 		"a restored cluster may elect a leader":                  {restored, []finding{suspectStarts, down}, leads},
@@ -143,20 +138,19 @@ func TestPeerComparisonsDecideWhetherDatabaseIsVerifiedOrDiverged(t *testing.T) 
 		"a member restored from a different snapshot diverges":   {restored, []finding{suspectDiffers, suspectDiffers}, diverged},
 		"a majority restored from one snapshot is verified":      {restored, []finding{suspectAgrees, suspectDiffers}, verified},
 		"members with different snapshots wait for the third":    {restored, []finding{suspectDiffers, down}, waits},
-		"a follower yields after the dispute timeout":            {overdue, []finding{suspectDiffers, down}, diverged},
-		"a leader does not yield after the dispute timeout":      {standing{voter: true, suspect: true, overdue: true, leader: true}, []finding{suspectDiffers, down}, waits},
-		"a stock leader may be slow":                             {overdue, []finding{slowLeader, down}, leads},
-		"two restored members yield to a stock leader":           {restored, []finding{suspectAgrees, stockLeader}, diverged},
+		"a stock leader may be slow":                             {restored, []finding{slowLeader, down}, leads},
+		"a stock leader overrules two restored members":          {restored, []finding{suspectAgrees, stockLeader}, leads},
 		"two restored members wait for an unreachable leader":    {restored, []finding{suspectAgrees, leaderFailed}, leads},
-		"a restored leader yields to stock followers":            {standing{voter: true, suspect: true, leader: true}, []finding{stockFollower, stockFollower}, diverged},
+		"a restored leader yields to stock followers":            {restored, []finding{stockFollower, stockFollower}, diverged},
 	} {
 		got := waits
+		exits := mustExit(c.self, c.findings, func(_, _ finding) bool { return true })
 		switch v := decide(c.self, c.findings); {
-		case v.verified && v.diverged:
+		case v.verified && exits:
 			got = "both"
 		case v.verified:
 			got = verified
-		case v.diverged:
+		case exits:
 			got = diverged
 		case v.mayLead:
 			got = leads

@@ -52,6 +52,8 @@ func (s *EtcdServer) DVPeerClient() *http.Client {
 }
 
 // DVPeerHashKV asks the peer at url for the hash of its keys up to a revision.
-func (s *EtcdServer) DVPeerHashKV(ctx context.Context, url string, revision int64) (*pb.HashKVResponse, error) {
-	return HashByRev(ctx, s.cluster.ID(), s.DVPeerClient(), url, revision)
+func (s *EtcdServer) DVPeerHashKV(
+	ctx context.Context, client *http.Client, url string, revision int64,
+) (*pb.HashKVResponse, error) {
+	return HashByRev(ctx, s.cluster.ID(), client, url, revision)
 }
