@@ -133,6 +133,7 @@ func (p *Peer) dial() (s *controlStream, err error) {
 	if err != nil {
 		return nil, err
 	}
+	s.remote = remoteIP(s.conn)
 	if p.probe.answered(s.theirs.Incarnation) {
 		p.h.Died()
 	}

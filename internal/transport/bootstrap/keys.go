@@ -143,9 +143,9 @@ func (p *Peer) Agreed() Agreed {
 	case !dialed && p.out.authenticated:
 		// Use a stream that the peer dialed only after it has been authenticated. Otherwise the
 		// udp, shm and verbs sessions could record an incarnation number that an impostor made up.
-		return Agreed{p.in.url, p.out, string(p.in.token), p.in.remoteIP()}
+		return Agreed{p.in.url, p.out, string(p.in.token), p.in.remote}
 	case dialed && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
-		return Agreed{p.in.url, p.in, string(p.theirs.token), p.in.remoteIP()}
+		return Agreed{p.in.url, p.in, string(p.theirs.token), p.in.remote}
 	}
 	return Agreed{}
 }

@@ -32,6 +32,7 @@ type controlStream struct {
 	secret        []byte
 	noSession     error // why no session keys can be derived, or nil
 
+	remote netip.Addr      // the address that this member reached, if it dialed directly
 	opened time.Time       // when the stream was attached to its port
 	done   <-chan struct{} // closed when the stream ends
 }
@@ -50,9 +51,9 @@ func (s *controlStream) isOpen() bool {
 	}
 }
 
-// remoteIP returns the address of the other end of the connection, or the zero value if that is not TCP.
-func (s *controlStream) remoteIP() netip.Addr {
-	if addr, ok := s.conn.RemoteAddr().(*net.TCPAddr); ok {
+// remoteIP returns the address of the other end of conn, or the zero value if that is not TCP.
+func remoteIP(conn net.Conn) netip.Addr {
+	if addr, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
 		return addr.AddrPort().Addr()
 	}
 	return netip.Addr{}
