@@ -65,6 +65,8 @@ type Checker struct {
 	server Server
 	// startIndex is the index that the database had applied when the process started.
 	startIndex uint64
+	// startCommit is the log's commit index at that time.
+	startCommit uint64
 	// divergedBefore is true if an earlier process exited because the database had diverged.
 	divergedBefore bool
 	suspect        atomic.Bool
@@ -102,7 +104,8 @@ func New(cfg Config, server Server) *Checker {
 	// data in it was restored from a snapshot and needs verification.
 	c.suspect.Store(err == nil || term == 1)
 	hard, _, _ := server.DVLog().InitialState() // the log is in memory and returns no errors
-	c.committed.Store(hard.GetCommit())
+	c.startCommit = hard.GetCommit()
+	c.committed.Store(c.startCommit)
 	return c
 }
 
@@ -231,13 +234,19 @@ func (c *Checker) peersToCompare() (peers []*membership.Member, voter bool) {
 // round compares this member with its peers in parallel, and reports whether it must exit. It acts on
 // each result as it arrives, so that a peer that is down delays no verdict.
 func (c *Checker) round(ctx context.Context) (exit bool) {
+	// Until this member has replayed its own log, the absence of a difference means nothing. It must not
+	// lead on that basis, because nothing would depose it once the difference is found.
+	if !c.isReady() && c.sample().Low < c.startCommit {
+		return false
+	}
+
 	peers, voter := c.peersToCompare()
 	c.dispute.retain(func(id types.ID) bool {
 		return slices.ContainsFunc(peers, func(m *membership.Member) bool { return m.ID == id })
 	})
 	if len(peers) == 0 {
 		c.cfg.SetUnverified(false)
-		// A member that is still replaying its log may not know of the other members yet.
+		// A member that has not caught up may not know of the other members yet.
 		if voter && c.isReady() && !c.isVerified() {
 			c.accept()
 		}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // recent is enough data to push everything before it out of the recent changes.
@@ -106,6 +108,23 @@ func TestLastingDifferenceStaysReportedAndIsRarelyCompared(t *testing.T) {
 		}
 		if !c.members[0].reports.Load() {
 			t.Error("later writes have hidden the difference")
+		}
+	})
+}
+
+func TestMemberMayNotLeadBeforeItHasReplayedItsLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newCluster(t, memberSpec{}, memberSpec{}).members[0]
+		if err := m.log.SetHardState(&raftpb.HardState{Commit: new(m.AppliedIndex() + 1)}); err != nil {
+			t.Fatal(err)
+		}
+
+		mayLead := false
+		cfg := m.checker.cfg
+		cfg.SetUnverified = func(unverified bool) { mayLead = mayLead || !unverified }
+		New(cfg, m).round(t.Context())
+		if mayLead {
+			t.Error("the member was allowed to lead")
 		}
 	})
 }

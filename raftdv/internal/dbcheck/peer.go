@@ -116,7 +116,9 @@ func (c *Checker) fetchDigests(ctx context.Context, url string, x *exchange) (er
 func (c *Checker) compareRecent(ctx context.Context, url string, x *exchange) finding {
 	x.query = common(x.before, x.peer)
 	if c.fetchDigests(ctx, url, x) != nil {
-		return x.undecided()
+		f := x.undecided()
+		f.result = unreachable // An undecided peer would count toward letting this member lead.
+		return f
 	}
 	x.after = c.sample()
 	return x.compare()
