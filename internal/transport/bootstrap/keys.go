@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"slices"
 
@@ -99,6 +100,7 @@ func deriveKeys(secret, salt []byte, fabric string, self, peer types.ID) (Keys, 
 // stream. Keys that have been replaced therefore never return, whatever the peer sends.
 type Agreed struct {
 	url     url.URL        // the URL at which the peer was reached
+	reached netip.Addr     // see Session.Reached
 	stream  *controlStream // provides the secret
 	reverse *controlStream // the stream in the other direction, whose dialer sent the token
 	token   string
@@ -111,6 +113,8 @@ type Session struct {
 	Offer       Offer // the address and parameters that the peer advertised for this fabric
 	// Host is the host of the URL at which the peer was reached.
 	Host string
+	// Reached is the remote address of the connection to that URL, if it is known. It may be a proxy's.
+	Reached netip.Addr
 	Keys
 }
 
@@ -129,7 +133,7 @@ func (a Agreed) Session(fabric string) (Session, error) {
 	}
 	salt := slices.Concat([]byte(a.token), a.reverse.transcript[:])
 	keys, err := deriveKeys(s.secret, salt, fabric, types.ID(s.theirs.To), types.ID(s.theirs.From))
-	return Session{Incarnation: s.theirs.Incarnation, Offer: offer, Host: a.url.Hostname(), Keys: keys}, err
+	return Session{Incarnation: s.theirs.Incarnation, Offer: offer, Host: a.url.Hostname(), Reached: a.reached, Keys: keys}, err
 }
 
 // Agreed returns the current key material, or the zero value while the handshake is incomplete. The
@@ -150,9 +154,9 @@ func (p *Peer) Agreed() Agreed {
 	case !dialed && p.out.authenticated:
 		// Use a stream that the peer dialed only after it has been authenticated. Otherwise the
 		// udp, shm and verbs sessions could record an incarnation number that an impostor made up.
-		return Agreed{url: p.in.url, stream: p.out, reverse: p.in, token: string(p.in.token)}
+		return Agreed{url: p.in.url, reached: p.in.remote, stream: p.out, reverse: p.in, token: string(p.in.token)}
 	case dialed && len(p.out.theirs.Token) == tokenLen && p.out.theirs.Incarnation == p.in.theirs.Incarnation:
-		return Agreed{url: p.in.url, stream: p.in, reverse: p.out, token: string(p.out.theirs.Token)}
+		return Agreed{url: p.in.url, reached: p.in.remote, stream: p.in, reverse: p.out, token: string(p.out.theirs.Token)}
 	}
 	return Agreed{}
 }

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"net/netip"
 	"net/url"
 	"time"
 
@@ -33,6 +34,7 @@ type controlStream struct {
 	secret        []byte
 	noSession     error // why no session keys can be derived, or nil
 
+	remote netip.Addr      // the address that this member reached, if it dialed directly
 	opened time.Time       // when the stream was attached to its port
 	done   <-chan struct{} // closed when the stream ends
 }
@@ -49,6 +51,14 @@ func (s *controlStream) isOpen() bool {
 	default:
 		return true
 	}
+}
+
+// remoteIP returns the address of the other end of conn, or the zero value if that is not TCP.
+func remoteIP(conn net.Conn) netip.Addr {
+	if addr, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
+		return addr.AddrPort().Addr()
+	}
+	return netip.Addr{}
 }
 
 // secure reports whether the stream uses TLS or is supposed to.
