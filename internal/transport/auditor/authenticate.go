@@ -41,18 +41,38 @@ func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
 	if delete(s.members, id); len(urls) == 0 {
 		return
 	}
-	for _, u := range urls {
-		_, address, _ := strings.Cut(u, ":")
-		s.members[id] = append(s.members[id], address)
-	}
+	s.members[id] = slices.Clone(urls)
 	if s.firstAddrs[id] == nil {
-		if s.firstAddrs[id], s.unsaved = s.members[id], true; len(s.firstAddrs) > maxAddresses {
+		if s.firstAddrs[id], s.unsaved = slices.Clone(urls), true; len(s.firstAddrs) > maxAddresses {
 			maps.DeleteFunc(s.firstAddrs, func(id fabric.MemberID, _ []string) bool { return s.members[id] == nil })
 		}
 	}
-	if slices.ContainsFunc(s.members[id], func(a string) bool { return !slices.Contains(s.firstAddrs[id], a) }) {
-		s.moved[id] = true
+	for _, u := range urls {
+		s.noteURL(id, u)
 	}
+}
+
+// noteURL marks a member as moved unless u is one of its first URLs, or adds TLS to one. Dropping TLS
+// is a move, because the member no longer proves that the address is its own.
+func (s *Service) noteURL(id fabric.MemberID, u string) {
+	first := s.firstAddrs[id]
+	if slices.Contains(first, u) {
+		return
+	}
+
+	scheme, address, _ := strings.Cut(u, ":")
+	withoutTLS := strings.TrimSuffix(scheme, "s") + ":" + address // https or unixs
+
+	// A stored address without a scheme matches any scheme.
+	i := slices.IndexFunc(first, func(known string) bool { return known == withoutTLS || known == address })
+	if i < 0 {
+		s.moved[id] = true
+		return
+	}
+
+	// Replace the slice, because others may be reading it without the lock.
+	s.firstAddrs[id] = slices.Concat(first[:i], []string{u}, first[i+1:])
+	s.unsaved = true
 }
 
 func (s *Service) owns(k *audit.Key, firstHand bool) bool {

@@ -45,7 +45,7 @@ type Service struct {
 
 	mu         sync.Mutex // guards the fields below
 	status     audit.Status
-	members    map[fabric.MemberID][]string // current peer URLs, without the scheme
+	members    map[fabric.MemberID][]string // current peer URLs
 	firstAddrs map[fabric.MemberID][]string // first known peer URLs, including those of removed members
 	// moved holds the members whose address has differed from firstAddrs at some time since this
 	// process started.

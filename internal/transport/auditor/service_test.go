@@ -115,6 +115,21 @@ func TestHijackedPeerURLDoesNotAuthenticateKey(t *testing.T) {
 	}
 }
 
+func TestPeerURLThatDropsTLSDoesNotAuthenticateKey(t *testing.T) {
+	s := start(Config{})
+	key := s.newSigner(2).Key
+
+	s.SetPeer(2, []string{"https://192.0.2.2:2380"})
+	if !s.owns(key, true) {
+		t.Error("the member's key was refused after its URL changed to https")
+	}
+
+	s.SetPeer(2, []string{"http://192.0.2.2:2380"})
+	if s.owns(key, true) {
+		t.Error("a key without a certificate was accepted after the URL changed to http")
+	}
+}
+
 // certificate returns a certificate for the hosts from a new authority, which is the trusted CA.
 func certificate(t *testing.T, hosts ...string) transport.TLSInfo {
 	return testcert.NewAuthority("peers").Files(t, hosts...)
