@@ -80,7 +80,8 @@ type Peer struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	helloMu sync.Mutex // serializes calls to Handler.Handshake
+	outboundMu sync.Mutex // serializes replaceOutbound; acquired before helloMu
+	helloMu    sync.Mutex // serializes calls to Handler.Handshake
 
 	mu      sync.Mutex // guards the fields below
 	stopped bool
@@ -331,17 +332,37 @@ func (p *Peer) attachInbound(s *controlStream) error {
 	return nil
 }
 
+var errOvertaken = errors.New("the dial is not authenticated, and the peer has meanwhile authenticated another one")
+
 // attachOutbound installs a control stream that the peer dialed, on which this member sends frames.
 func (p *Peer) attachOutbound(s *controlStream, buffered []byte) error {
 	p.limitDial()
 	signal(p.redial)
+	if err := p.replaceOutbound(s, buffered); err != nil {
+		return err
+	}
+	p.h.Connected(false)
+	p.Authenticate()
+	return nil
+}
+
+// replaceOutbound gives s to the stream port and records it, in one step. After concurrent dials, the
+// session keys could otherwise derive from a stream that the port has closed. It closes s on error.
+func (p *Peer) replaceOutbound(s *controlStream, buffered []byte) error {
+	p.outboundMu.Lock()
+	defer p.outboundMu.Unlock()
+
+	// The dial has passed this check before, but the dialer can delay its handshake for seconds.
+	if !s.authenticated && p.authenticated() {
+		s.conn.Close()
+		return errOvertaken
+	}
+
 	p.recordHello(s.theirs, false)
 	if err := s.send(p.l.cfg.Stream, buffered); err != nil {
 		return err
 	}
 	p.setOutbound(s)
-	p.h.Connected(false)
-	p.Authenticate()
 	return nil
 }
 
