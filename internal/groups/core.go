@@ -65,8 +65,6 @@ type Core struct {
 	stopped    map[ID]error // why each replica has stopped, until RemoveGroup; these are not in byID
 	unreported []*group     // the stopped replicas that no batch has reported yet
 
-	startingUntil time.Duration // see startTicks
-
 	dirty    []*group // groups that have had input, oldest first
 	awake    []*group // groups that have a timer
 	nextScan time.Duration
@@ -105,12 +103,11 @@ func New(cfg Config, now time.Duration) (*Core, error) {
 
 	cfg = cfg.withDefaults()
 	return &Core{
-		cfg:           cfg,
-		now:           now,
-		byID:          map[ID]*group{},
-		stopped:       map[ID]error{},
-		startingUntil: now + startTicks*cfg.TickInterval,
-		nextBeat:      now,
+		cfg:      cfg,
+		now:      now,
+		byID:     map[ID]*group{},
+		stopped:  map[ID]error{},
+		nextBeat: now,
 	}, nil
 }
 

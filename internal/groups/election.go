@@ -244,8 +244,8 @@ func (c *Core) elect(g *group) {
 	}
 	lifetime := 2 * c.attemptTimeout(g, 0)
 	e.reports = slices.DeleteFunc(e.reports, func(r report) bool { return c.now-r.at > lifetime })
-	if c.awaitsLeader(g, e) {
-		e.nominateAt = c.startingUntil
+	if until := c.awaitsLeaderUntil(g, e); c.now < until {
+		e.nominateAt = until
 	} else {
 		c.endorse(g, e)
 		c.nominate(g, e)

@@ -161,7 +161,7 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 	switch h.Type {
 	case raftpb.MsgProp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
 		return fmt.Errorf("received %v, which no host sends", h.Type)
-	case raftpb.MsgVote:
+	case raftpb.MsgVote, raftpb.MsgTimeoutNow:
 		if g.abstains() {
 			return nil
 		}

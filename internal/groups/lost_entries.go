@@ -2,7 +2,7 @@ package groups
 
 import (
 	"fmt"
-	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -60,11 +60,18 @@ func (c *Core) checkFollowerLog(g *group, id fabric.MemberID, lastIndex uint64) 
 	}})
 }
 
-// awaitsLeader reports whether the host has just started, and a voter from which the replica has not
-// heard yet may be its leader.
-func (c *Core) awaitsLeader(g *group, e *contest) bool {
-	if c.now >= c.startingUntil || g.follows != 0 || g.state != raft.StateFollower {
-		return false
+// awaitsLeaderUntil returns the time until which the replica stays out of elections, because a newly
+// added peer from which it has not heard yet may be its leader.
+func (c *Core) awaitsLeaderUntil(g *group, e *contest) time.Duration {
+	if g.follows != 0 || g.state != raft.StateFollower {
+		return 0
 	}
-	return slices.ContainsFunc(c.peers, func(p *peer) bool { return g.hasVoter(p.id) && e.report(p.id) == nil })
+
+	var until time.Duration
+	for _, p := range c.peers {
+		if g.hasVoter(p.id) && e.report(p.id) == nil {
+			until = max(until, p.awaitedUntil)
+		}
+	}
+	return until
 }

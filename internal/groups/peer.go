@@ -21,6 +21,8 @@ type peer struct {
 	reachable   bool          // the state of the link as the groups know it
 	beatDue     bool          // a control frame must be sent even if it is empty
 
+	awaitedUntil time.Duration // see startTicks
+
 	control  []byte // the control frame that is being filled, or nil
 	backlogs map[*group]*backlog
 	turns    []*backlog // the values of backlogs, in the order in which they are served
@@ -51,7 +53,12 @@ func (c *Core) reachable(id fabric.MemberID) bool {
 func (c *Core) AddPeer(now time.Duration, id fabric.MemberID) {
 	c.now = now
 	if i, ok := c.findPeer(id); !ok && id != c.cfg.Self {
-		c.peers = slices.Insert(c.peers, i, &peer{id: id, beatDue: true, backlogs: map[*group]*backlog{}})
+		c.peers = slices.Insert(c.peers, i, &peer{
+			id:           id,
+			beatDue:      true,
+			awaitedUntil: now + startTicks*c.cfg.TickInterval,
+			backlogs:     map[*group]*backlog{},
+		})
 	}
 }
 

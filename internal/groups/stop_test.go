@@ -81,6 +81,34 @@ func TestReplicaWithOldLogStopsBeforeItVotes(t *testing.T) {
 	}
 }
 
+// A program may take a long time to open its storage, and learn of its peers only from there.
+func TestReplicaWaitsForItsLeaderWhenPeersAreAddedLate(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, damaged := c.roles(1)
+	lagging := damaged%3 + 1
+	c.hosts[lagging].down = true
+	c.propose(leader, 1, "acknowledged")
+	c.run(time.Second)
+
+	core, err := New(Config{Self: damaged, Incarnation: 2}, c.now)
+	c.must(err)
+	c.hosts[damaged].Core = core
+	c.run(2 * time.Second)
+
+	c.drop = func(from fabric.MemberID, _ Frame) bool { return from == leader }
+	core.AddPeer(c.now, leader)
+	core.AddPeer(c.now, lagging)
+	c.add(damaged, 1, newStore())
+	c.hosts[lagging].down = false
+	c.run(700 * time.Millisecond)
+	c.drop = nil
+	c.run(time.Second)
+
+	c.wantStopped(damaged, ErrLostEntries)
+	c.hosts[damaged].down = true
+	c.wantApplied(1, "acknowledged")
+}
+
 func TestLeaderWithoutMajorityStopsReplicaWithOldLog(t *testing.T) {
 	c := newCluster(t, 0)
 	for _, id := range hostIDs {
@@ -96,7 +124,7 @@ func TestLeaderWithoutMajorityStopsReplicaWithOldLog(t *testing.T) {
 	c.wantStopped(damaged, ErrLostEntries)
 }
 
-func TestWipedReplicaDoesNotVoteWithOldSnapshot(t *testing.T) {
+func TestWipedReplicaNeitherVotesNorCampaignsWithOldSnapshot(t *testing.T) {
 	c := newCluster(t, 1)
 	leader, wiped := c.roles(1)
 	lagging := wiped%3 + 1
@@ -106,8 +134,10 @@ func TestWipedReplicaDoesNotVoteWithOldSnapshot(t *testing.T) {
 
 	heartbeat := c.messageTo(wiped, leader, raftpb.MsgHeartbeat)
 	heartbeat.Commit = heartbeat.Index
+	transfer := c.messageTo(wiped, leader, raftpb.MsgTimeoutNow)
 	snap := c.messageTo(wiped, leader, raftpb.MsgSnap)
-	snap.Snapshot, _ = newStore().Snapshot()
+	snap.Snapshot, _ = storeAt(2, 1, 2, 3).Snapshot() // It ends where the lagging replica's log ends.
+	snap.Snapshot.Metadata.Term = snap.Term
 
 	h := c.hosts[wiped]
 	c.restart(wiped, raft.NewMemoryStorage())
@@ -120,6 +150,12 @@ func TestWipedReplicaDoesNotVoteWithOldSnapshot(t *testing.T) {
 	c.run(5 * time.Second)
 	if c.hosts[lagging].Stats().Leaders > 0 {
 		t.Error("a replica without the acknowledged entry was elected")
+	}
+
+	c.must(h.Receive(c.now, leader, frameOf(transfer)))
+	c.run(time.Second)
+	if h.Stats().Leaders > 0 {
+		t.Error("leadership was transferred to a replica without the acknowledged entry")
 	}
 }
 
