@@ -45,6 +45,9 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 	if t := m.GetType(); t == raftpb.MsgPreVote || t == raftpb.MsgVote {
 		a.own.raftTimedOutAt = a.now
 	}
+	if m.GetType() == raftpb.MsgTimeoutNow {
+		a.apply.transferTerm = m.GetTerm() + 1
+	}
 	a.stepIfDue()
 	if m.GetType() == raftpb.MsgPreVote && m.GetTerm() > a.term {
 		a.notePreVote(m)

@@ -11,13 +11,19 @@ import (
 // nothing that depends on its state machine: etcd would renew no lease. See "Members that cannot
 // apply" in docs/decisions/0003-elections.md.
 
-// handOverShare determines how long a new leader waits for its stall to end before it transfers
-// leadership: Config.StallAfter / handOverShare.
-const handOverShare = 4
+// A new leader that cannot apply transfers leadership between Config.StallAfter / handOverShare and
+// Config.StallAfter × handOverTimeouts after its election.
+const (
+	handOverShare    = 4
+	handOverTimeouts = 2
+)
 
 // applyState is what an arbiter knows about its member's ability to apply entries.
 type applyState struct {
 	stalled bool
+
+	// transferTerm is the term for which a leader last told this member to campaign.
+	transferTerm uint64
 
 	ledTerm  uint64        // the latest term in which this member has led
 	ledSince time.Duration // when it began to lead that term
@@ -48,8 +54,8 @@ func (a *Arbiter) leaderMayReturn() bool {
 // handOverIfStalled transfers leadership, once, if this member was elected although it cannot apply.
 // That happens if it alone had the longest log. Its first entry brings the other logs up to date.
 //
-// A leader that stalls only after its election stays. The cause may be load, which would follow the
-// leadership from member to member.
+// A leader stays if it stalls only after its election, or if leadership was transferred to it. The
+// cause may be load, which would follow the leadership from member to member.
 func (a *Arbiter) handOverIfStalled() {
 	leads := a.role == roleLeader && a.claim == claim{term: a.term, member: a.cfg.Self, kind: claimLead}
 	if !leads || a.mode() != On {
@@ -60,27 +66,31 @@ func (a *Arbiter) handOverIfStalled() {
 	if s.ledTerm != a.term {
 		s.ledTerm = a.term
 		s.ledSince = a.now
-		s.mustHandOver = true
+		s.mustHandOver = a.term != s.transferTerm
 	}
-	if !s.stalled {
+	if !s.stalled || a.now > s.ledSince+handOverTimeouts*a.cfg.StallAfter {
 		s.mustHandOver = false
 	}
 	if !s.mustHandOver || a.now < s.ledSince+a.cfg.StallAfter/handOverShare {
 		return
 	}
 
+	var successor *peer
 	for _, p := range a.peers {
-		if !a.canTakeOver(p) {
-			continue
+		if a.canTakeOver(p) && (successor == nil || successor.row.lower.less(p.row.lower)) {
+			successor = p
 		}
-		s.mustHandOver = false
-		a.output.Inject = &raftpb.Message{
-			Type: raftpb.MsgTransferLeader.Enum(),
-			From: new(uint64(p.id)), // Raft takes the successor from this field.
-			To:   new(uint64(a.cfg.Self)),
-			Term: new(a.term), // Raft ignores the request in a later term, instead of forwarding it.
-		}
+	}
+	if successor == nil {
 		return
+	}
+
+	s.mustHandOver = false
+	a.output.Inject = &raftpb.Message{
+		Type: raftpb.MsgTransferLeader.Enum(),
+		From: new(uint64(successor.id)), // Raft takes the successor from this field.
+		To:   new(uint64(a.cfg.Self)),
+		Term: new(a.term), // Raft ignores the request in a later term, instead of forwarding it.
 	}
 }
 

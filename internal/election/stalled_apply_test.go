@@ -113,6 +113,20 @@ func TestLeaderThatStallsAfterItsElectionStays(t *testing.T) {
 	}
 }
 
+func TestTransferToStalledMemberIsNotUndone(t *testing.T) {
+	w, leader := stableWorld()
+	successor := w.nodes[1]
+	successor.arb.SetApplyStalled(true)
+
+	leader.rn.TransferLeader(successor.id)
+	w.pump(leader)
+	w.run(w.now+3*time.Second, nil)
+
+	if w.leader() != successor {
+		t.Error("the successor does not lead")
+	}
+}
+
 func TestPausedLeaderIsNotReplacedByMemberThatCannotApply(t *testing.T) {
 	for stalled, wantReplaced := range map[int]bool{1: true, 2: false} {
 		w, leader := stableWorld()

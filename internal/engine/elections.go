@@ -37,7 +37,8 @@ func (e *Engine) takeArbiter() {
 		for _, m := range out.Rejections {
 			e.out.Raft = append(e.out.Raft, ToRaft{m, true})
 		}
-		e.out.Raft = append(e.out.Raft, ToRaft{out.Inject, true})
+		campaign := out.Inject.GetType() == raftpb.MsgTimeoutNow
+		e.out.Raft = append(e.out.Raft, ToRaft{Message: out.Inject, Campaign: campaign})
 	}
 	if out.Publish {
 		e.broadcast = true
