@@ -26,7 +26,7 @@ func FuzzEntry(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, kind int32, data []byte) {
 		entry := &raftpb.Entry{Type: raftpb.EntryType(kind).Enum(), Data: data}
 		proposalID(entry)
-		changedLease(entry)
+		new(leaseChanges).record([]*raftpb.Entry{entry}, 0)
 		shortensLease(data)
 	})
 }

@@ -13,10 +13,13 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// These are the protobuf field numbers of lease grants and revocations in etcd's InternalRaftRequest.
+// These are protobuf field numbers in etcd's InternalRaftRequest.
 const (
-	fieldLeaseGrant  = 8
-	fieldLeaseRevoke = 9
+	fieldLeaseGrant   = 8
+	fieldLeaseRevoke  = 9
+	fieldAlarm        = 10
+	fieldFirstAuth    = 1000 // The requests about users and roles begin here.
+	fieldAuthenticate = 1012
 )
 
 // leaseChanges tracks the grants and revocations that are in the log and may not be applied yet. The
@@ -30,14 +33,18 @@ type leaseChanges struct {
 	// leader began its term.
 	term      uint64
 	termStart uint64
+
+	// rulesIndex is at least the index of the last entry that may change permissions or alarms.
+	rulesIndex uint64
 }
 
 // A leaseChange is an entry that grants or revokes a lease.
 type leaseChange struct {
-	index    uint64
-	id       lease.LeaseID
-	appended time.Time
-	revoker  *auth.AuthInfo // the user who revokes the lease, or nil for a grant
+	index      uint64
+	id         lease.LeaseID
+	appended   time.Time
+	revoker    *auth.AuthInfo // the user who revokes the lease, or nil for a grant
+	rulesIndex uint64         // leaseChanges.rulesIndex when the entry was appended
 }
 
 // record notes entries that are being appended to the log, of which there must be at least one. It
@@ -55,12 +62,20 @@ func (c *leaseChanges) record(entries []*raftpb.Entry, applied uint64) (fenced u
 		}
 		c.term = e.GetTerm()
 
-		change, ok := decodeLeaseChange(e)
-		if ok {
-			c.add(change)
-		}
-		if ok || e.GetType() != raftpb.EntryNormal {
+		if e.GetType() != raftpb.EntryNormal {
 			fenced = e.GetTerm()
+			continue
+		}
+
+		switch field := requestField(e.GetData()); {
+		case field == fieldLeaseGrant, field == fieldLeaseRevoke:
+			fenced = e.GetTerm()
+			if change, ok := decodeLeaseChange(e); ok {
+				change.rulesIndex = c.rulesIndex
+				c.add(change)
+			}
+		case field == fieldAlarm, field >= fieldFirstAuth && field != fieldAuthenticate:
+			c.rulesIndex = e.GetIndex()
 		}
 	}
 	return fenced
@@ -126,14 +141,24 @@ func (c *leaseChanges) firstOfTerm() uint64 {
 	return c.termStart
 }
 
-// decodeLeaseChange returns the grant or revocation in e, if there is one. Other entries, which may be
-// large, are not decoded.
-func decodeLeaseChange(e *raftpb.Entry) (leaseChange, bool) {
-	has := func(field protowire.Number) bool { return findField(e.GetData(), field, protowire.BytesType) != nil }
-	if e.GetType() != raftpb.EntryNormal || (!has(fieldLeaseGrant) && !has(fieldLeaseRevoke)) {
-		return leaseChange{}, false
+// requestField returns the number of the field that holds the request in an InternalRaftRequest, or 0
+// if there is none. It does not decode the request, which may be large.
+func requestField(data []byte) protowire.Number {
+	for len(data) > 0 {
+		field, _, size := protowire.ConsumeField(data)
+		if size < 0 {
+			break
+		}
+		if field != idField && field != requestHeaderField {
+			return field
+		}
+		data = data[size:]
 	}
+	return 0
+}
 
+// decodeLeaseChange decodes an entry that holds a grant or a revocation.
+func decodeLeaseChange(e *raftpb.Entry) (leaseChange, bool) {
 	var request pb.InternalRaftRequest
 	if proto.Unmarshal(e.GetData(), &request) != nil {
 		return leaseChange{}, false

@@ -21,6 +21,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/lease/leasehttp"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/transport"
@@ -41,8 +42,10 @@ const (
 type LeaseServer interface {
 	readServer
 	authServer
+	ApplyingServer
 	MemberID() types.ID
-	CommittedIndex() uint64
+	Alarms() []*pb.AlarmMember
+	DVLog() raft.Storage
 	Config() config.ServerConfig
 	LeaderChangedNotify() <-chan struct{}
 	LinearizableReadNotify(context.Context) error
@@ -200,41 +203,6 @@ func (l *Lessor) awaitRenewal(id lease.LeaseID) error {
 		}
 	}
 	return lease.ErrNotPrimary
-}
-
-// isOverdueRevocation reports whether change is a committed revocation that this member is slow to
-// apply. The lease is then reported as gone, so that the other renewals of its stream need not wait.
-func (l *Lessor) isOverdueRevocation(change leaseChange) bool {
-	if change.revoker == nil || time.Since(change.appended) < maxApplyDelay {
-		return false
-	}
-
-	// The raft loop records a Ready's entries before its commit index. If the change is still
-	// recorded afterwards, then it is the entry that was committed.
-	committed := change.index <= l.server.CommittedIndex() && l.changes.last(change.id) == change
-	if !committed || change.index <= l.server.AppliedIndex() {
-		return false
-	}
-	return l.mayRevoke(change.revoker, change.id)
-}
-
-// mayRevoke anticipates the permission check that etcd makes when it applies a revocation.
-func (l *Lessor) mayRevoke(user *auth.AuthInfo, id lease.LeaseID) bool {
-	store := l.server.AuthStore()
-	if store.IsAdminPermitted(user) == nil {
-		return true
-	}
-
-	found := l.Lookup(id)
-	if found == nil {
-		return false
-	}
-	for _, key := range found.Keys() {
-		if store.IsPutPermitted(user, []byte(key)) != nil {
-			return false
-		}
-	}
-	return true
 }
 
 // Renew renews a lease, for a client of this member or for another member. After

@@ -22,6 +22,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/lease/leasehttp"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/transport"
@@ -34,6 +35,9 @@ type fakeLeader struct {
 	users          auth.AuthStore
 	floor, applied uint64
 	committed      uint64
+	log            *raft.MemoryStorage
+	alarms         []*pb.AlarmMember
+	defragments    bool
 	stuck, deposed bool
 	awaited        uint64
 
@@ -52,6 +56,9 @@ func (s *fakeLeader) AppliedIndex() uint64                 { return s.applied }
 func (s *fakeLeader) CanConfirmLeader() bool               { return !s.mixed }
 func (s *fakeLeader) DVHoldDatabase() func()               { return func() {} }
 func (s *fakeLeader) CommittedIndex() uint64               { return s.committed }
+func (s *fakeLeader) DVLog() raft.Storage                  { return s.log }
+func (s *fakeLeader) Alarms() []*pb.AlarmMember            { return s.alarms }
+func (s *fakeLeader) DVDatabaseLocked() bool               { return s.defragments }
 func (s *fakeLeader) Fence(term uint64)                    { s.fenced = term }
 func (s *fakeLeader) LeaderChangedNotify() <-chan struct{} { return s.changed }
 
@@ -119,8 +126,8 @@ func revoke(id int64) *pb.InternalRaftRequest {
 	return &pb.InternalRaftRequest{ID: 1, LeaseRevoke: &pb.LeaseRevokeRequest{ID: id}}
 }
 
-// store passes log to l as entries that start at index first.
-func store(t *testing.T, l *Lessor, first uint64, log requests) {
+// store passes log to l as entries that start at index first, and returns them.
+func store(t *testing.T, l *Lessor, first uint64, log requests) []*raftpb.Entry {
 	t.Helper()
 	var entries []*raftpb.Entry
 	for i, r := range log {
@@ -131,6 +138,7 @@ func store(t *testing.T, l *Lessor, first uint64, log requests) {
 		entries = append(entries, &raftpb.Entry{Term: new(uint64(7)), Index: new(first + uint64(i)), Data: data})
 	}
 	l.Appending(entries)
+	return entries
 }
 
 // forward sends l a forwarded LeaseTimeToLive request and returns the HTTP status. 404 means that

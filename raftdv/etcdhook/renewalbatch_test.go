@@ -17,6 +17,7 @@ import (
 	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/lease/leasehttp"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -130,29 +131,59 @@ func TestBatchAcknowledgesOnlyRenewalsThatNeedNotWait(t *testing.T) {
 	}
 }
 
-func TestCommittedRevocationDoesNotBlockStreamOfLeaderThatIsBehind(t *testing.T) {
+func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T) {
+	const id = 0x1234567
+	revokedBy := func(user string) *pb.InternalRaftRequest {
+		revocation := revoke(id)
+		revocation.Header = &pb.RequestHeader{Username: user}
+		return revocation
+	}
+	byOwner := revokedBy("owner")
+	attach := &pb.InternalRaftRequest{Put: &pb.PutRequest{Key: []byte("secret"), Lease: id}}
+	login := &pb.InternalRaftRequest{Authenticate: &pb.InternalAuthenticateRequest{}}
+	dismiss := &pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "owner"}}
+	corrupt := []*pb.AlarmMember{{Alarm: pb.AlarmType_CORRUPT}}
+
 	for name, tc := range map[string]struct {
-		user      string
-		committed uint64
-		wantErr   error
-		want      []int64
+		log    requests
+		server *fakeLeader
+		gone   bool
 	}{
-		"committed":     {user: "owner", committed: 1, wantErr: lease.ErrLeaseNotFound, want: []int64{1, 0, 3, 4}},
-		"not committed": {user: "owner", wantErr: lease.ErrNotPrimary, want: []int64{1}},
-		"not permitted": {user: "stranger", committed: 1, wantErr: lease.ErrNotPrimary, want: []int64{1}},
+		"committed":           {log: requests{byOwner}, server: &fakeLeader{committed: 1}, gone: true},
+		"unrelated entries":   {log: requests{put, login, byOwner}, server: &fakeLeader{committed: 3}, gone: true},
+		"not committed":       {log: requests{byOwner}, server: &fakeLeader{}},
+		"not permitted":       {log: requests{revokedBy("stranger")}, server: &fakeLeader{committed: 1}},
+		"a key is attached":   {log: requests{attach, byOwner}, server: &fakeLeader{committed: 2}},
+		"permissions change":  {log: requests{dismiss, byOwner}, server: &fakeLeader{committed: 2}},
+		"corruption alarm":    {log: requests{byOwner}, server: &fakeLeader{committed: 1, alarms: corrupt}},
+		"users are not known": {log: requests{byOwner}, server: &fakeLeader{committed: 1, defragments: true}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := new(Lessor)
-			l.Wrap(&recordingLessor{}, &fakeLeader{stuck: true, committed: tc.committed, users: ownerAuthStore{}})
-			revocation := revoke(2)
-			revocation.Header = &pb.RequestHeader{Username: tc.user}
-			store(t, l, 1, requests{revocation})
+			server := tc.server
+			server.stuck = true
+			server.users = ownerAuthStore{}
+			server.log = raft.NewMemoryStorage()
 
-			if _, err := l.Renew(2); !errors.Is(err, tc.wantErr) {
-				t.Errorf("%s: Renew() = %v, want %v", name, err, tc.wantErr)
+			l := new(Lessor)
+			l.Wrap(&recordingLessor{}, server)
+			if err := server.log.Append(store(t, l, 1, tc.log)); err != nil {
+				t.Fatal(err)
 			}
-			if ttls, err := l.RenewBatch(t.Context(), fourLeases(0, nil)); !slices.Equal(ttls, tc.want) {
-				t.Errorf("%s: RenewBatch() = %v, %v, want %v", name, ttls, err, tc.want)
+
+			wantErr := lease.ErrNotPrimary
+			want := []int64{1}
+			if tc.gone {
+				wantErr = lease.ErrLeaseNotFound
+				want = []int64{1, 0, 3, 4}
+			}
+
+			if _, err := l.Renew(id); !errors.Is(err, wantErr) {
+				t.Errorf("%s: Renew() = %v, want %v", name, err, wantErr)
+			}
+			batch := fourLeases(0, nil)
+			batch.IDs[1] = id
+			if ttls, err := l.RenewBatch(t.Context(), batch); !slices.Equal(ttls, want) {
+				t.Errorf("%s: RenewBatch() = %v, %v, want %v", name, ttls, err, want)
 			}
 		})
 	}
