@@ -1,11 +1,12 @@
-// Package fault injects storage faults into the members of a test cluster. Package cluster kills and pauses their
-// processes, and package netns breaks their links. The benchmarks, the demo and the tests all build on these three.
+// Package fault injects storage and CPU faults into the members of a test cluster. Package cluster kills and pauses
+// their processes, and package netns breaks their links. The catalog in package nemesis builds on these three.
 //
 //   - A [SyncGate] delays or blocks a process's fsync calls. It works on any file system and without root.
 //   - A [FreezableDisk] blocks all writes inside the kernel, and needs root. Use it where the sidecar must detect the
 //     stall: a call that a SyncGate blocks has not reached the tracepoints that the sidecar watches.
 //   - A [MemoryDisk] runs out of space.
 //   - A [Backup] rolls a member's data directory back to an earlier state.
+//   - A [CPUGroup] limits a member's CPU time, and needs root.
 //
 // Package slowdisk emulates the speed of healthy disks, and power cuts.
 package fault

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 	"unsafe"
@@ -25,6 +26,7 @@ type SyncGate struct {
 	mu              sync.Mutex
 	stalled         bool
 	databaseStalled bool
+	defragStalled   bool
 	held            []func()      // Each function releases one blocked sync.
 	delay           time.Duration // added to every sync of the WAL
 	delayed         int           // number of syncs since delay was set
@@ -54,8 +56,16 @@ func (g *SyncGate) StallDatabase() {
 	g.databaseStalled = true
 }
 
+// StallDefragmentation makes every sync of the file that a defragmentation writes block until Resume
+// is called.
+func (g *SyncGate) StallDefragmentation() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.defragStalled = true
+}
+
 // Delayed returns nil if a sync has been blocked or delayed since the last call of Stall,
-// StallDatabase or SlowDown, and an error otherwise.
+// StallDatabase, StallDefragmentation or SlowDown, and an error otherwise.
 func (g *SyncGate) Delayed() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -74,6 +84,7 @@ func (g *SyncGate) Resume() {
 	}
 	g.stalled, g.held, g.delay, g.delayed = false, nil, 0, 0
 	g.databaseStalled = false
+	g.defragStalled = false
 }
 
 // Intercept installs a seccomp filter on the calling thread, which must then start the member. All
@@ -133,6 +144,11 @@ func (n *notification) syncsWAL() bool { return filepath.Ext(n.path()) == ".wal"
 
 // syncsDatabase reports whether the intercepted call is on etcd's database.
 func (n *notification) syncsDatabase() bool { return filepath.Base(n.path()) == "db" }
+
+// syncsDefragmentation reports whether the intercepted call is on the new file of a defragmentation.
+func (n *notification) syncsDefragmentation() bool {
+	return strings.HasPrefix(filepath.Base(n.path()), "db.tmp.")
+}
 
 // path returns the name of the file of the intercepted call, or "" if the process has exited.
 func (n *notification) path() string {
@@ -201,7 +217,7 @@ func (g *SyncGate) serve(listener *os.File) {
 func (g *SyncGate) admit(n *notification, release func()) (delay time.Duration, held bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.stalled || (g.databaseStalled && n.syncsDatabase()) {
+	if g.stalled || (g.databaseStalled && n.syncsDatabase()) || (g.defragStalled && n.syncsDefragmentation()) {
 		g.held = append(g.held, release)
 		return 0, true
 	}

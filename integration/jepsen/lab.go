@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/nemesis"
 	"github.com/raftdv/dv/integration/netns"
 )
 
@@ -110,7 +111,7 @@ func (l *lab) place(_ int, dir string) (cluster.Placement, error) {
 	d := &disk{MemoryDisk: memory}
 	l.hosts[i].disk = d
 	p, err := l.network.Placement(i, dir)
-	if l.test.has(needsSeccomp) {
+	if l.test.needs(nemesis.SyncGates) {
 		p.Prepare = d.Intercept
 	}
 	logs := filepath.Join(l.dir, filepath.Base(dir))
@@ -140,14 +141,16 @@ func (l *lab) client(i int) workload.Client {
 	return workload.Client{}
 }
 
-func (l *lab) members(hosts []int) (members []*cluster.Member) {
-	for _, i := range hosts {
-		members = append(members, l.hosts[i].member)
+// clients returns the client of each host.
+func (l *lab) clients() (all []workload.Client) {
+	for i := range l.hosts {
+		all = append(all, l.client(i))
 	}
-	return members
+	return all
 }
 
-func (l *lab) remove(ctx context.Context, i int) error {
+// Remove implements [nemesis.Membership].
+func (l *lab) Remove(ctx context.Context, i int) error {
 	h := l.hosts[i]
 	if err := l.cluster.Leave(ctx, h.member); err != nil {
 		return err
@@ -157,17 +160,19 @@ func (l *lab) remove(ctx context.Context, i int) error {
 	return err
 }
 
-func (l *lab) add(ctx context.Context, i int) error {
+// Add implements [nemesis.Membership].
+func (l *lab) Add(ctx context.Context, i int) (*cluster.Member, error) {
 	m, err := l.cluster.Add(ctx)
-	return errors.Join(err, l.connect(i, m))
+	return m, errors.Join(err, l.connect(i, m))
 }
 
 // replace removes the member of a host from the cluster, and adds a new member on that host.
 func (l *lab) replace(ctx context.Context, i int) error {
-	if err := l.remove(ctx, i); err != nil {
+	if err := l.Remove(ctx, i); err != nil {
 		return err
 	}
-	return l.add(ctx, i)
+	_, err := l.Add(ctx, i)
+	return err
 }
 
 // leader waits until there is a leader in the highest term of any member. It returns the leader's

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/vishvananda/netlink"
 )
 
 const (
@@ -64,6 +66,19 @@ func Run(ctx context.Context, dir string, inside []string, out io.Writer) error 
 		return fmt.Errorf("the test did not complete: %w: see %s", err, log.Name())
 	}
 	return nil
+}
+
+// SetUpNamespace prepares the namespaces of the child process that [Run] has started. It returns a
+// temporary directory, which Run removes.
+func SetUpNamespace() (tmp string, err error) {
+	tmp = os.Getenv(namespaceEnv)
+	if tmp == "" {
+		return "", errors.New("this command is internal: run raftdv-lab jepsen instead")
+	}
+	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
+		return "", namespaceError(err)
+	}
+	return tmp, nil
 }
 
 func namespaces(user bool) *syscall.SysProcAttr {

@@ -13,27 +13,27 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 )
 
-// compareTimeout bounds how long lab.digests retries. Retries are needed because the members'
+// compareTimeout bounds how long digestsOf retries. Retries are needed because the members'
 // hashes are comparable only if no compaction happens between their responses. At the end of a
 // test, no lease may expire in between either.
 const compareTimeout = 15 * time.Second
 
 var errDiverged = errors.New("the members report different revisions")
 
-// digests returns a hash of each member's keys. While clients are writing, all members hash the same recent revision.
+// digestsOf returns a hash of each member's keys. While clients are writing, all members hash the same recent revision.
 // If final is true, each member hashes its own last revision, so that the revisions are compared too.
-func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest, err error) {
+func digestsOf(ctx context.Context, clients []workload.Client, final bool) (digests []history.Digest, err error) {
 	err = retry(ctx, compareTimeout, func(context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, compareTimeout) // Hashing can take longer than workload.Timeout.
 		defer cancel()
 		revision := int64(math.MaxInt64)
-		for _, h := range l.hosts {
-			if h.member == nil {
+		for _, c := range clients {
+			if c.Client == nil {
 				return errors.New("cannot compare the members' data: a host has no etcd member")
 			}
-			resp, err := h.client.Get(ctx, "nemesis") // A linearizable read waits until the member has caught up.
+			resp, err := c.Get(ctx, "nemesis") // A linearizable read waits until the member has caught up.
 			if err != nil {
-				return fmt.Errorf("read through %s: %w", h.member.Name, err)
+				return fmt.Errorf("read through %s: %w", c.Member, err)
 			}
 			revision = min(revision, resp.Header.Revision)
 		}
@@ -41,12 +41,12 @@ func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest
 			revision = 0
 		}
 		var now []history.Digest
-		for _, h := range l.hosts {
-			resp, err := h.client.HashKV(ctx, h.member.ClientURL, revision)
+		for _, c := range clients {
+			resp, err := c.HashKV(ctx, c.Endpoints()[0], revision)
 			if err != nil {
-				return fmt.Errorf("hash the keys of %s: %w", h.member.Name, err)
+				return fmt.Errorf("hash the keys of %s: %w", c.Member, err)
 			}
-			now = append(now, history.Digest{Member: h.member.Name, Revision: resp.HashRevision, Compacted: resp.CompactRevision, Hash: resp.Hash})
+			now = append(now, history.Digest{Member: c.Member, Revision: resp.HashRevision, Compacted: resp.CompactRevision, Hash: resp.Hash})
 		}
 		digests = now
 		if slices.ContainsFunc(now, func(d history.Digest) bool { return d.Revision != now[0].Revision || d.Compacted != now[0].Compacted }) {
@@ -60,6 +60,17 @@ func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest
 		return digests, nil
 	}
 	return digests, err
+}
+
+// CompareReplicas verifies that the members of the given clients have the same hash at a recent revision.
+func CompareReplicas(ctx context.Context, clients []workload.Client) workload.Result {
+	digests, err := digestsOf(ctx, clients, false)
+	op := &history.Op{Process: history.Nemesis, F: opCompare, Type: history.OK, Value: history.Value{Digests: digests}}
+	if err != nil {
+		op.Type = history.Info
+		op.Error = err.Error()
+	}
+	return checkReplicas([]*history.Op{op})
 }
 
 // outliers returns the indexes of the digests that no majority shares.

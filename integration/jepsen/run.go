@@ -12,10 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vishvananda/netlink"
-
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/nemesis"
 )
 
 const (
@@ -50,22 +49,20 @@ type run struct {
 // process that [Run] starts. Misbehavior of the cluster is recorded in the history and is not
 // returned as an error.
 func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) {
-	if os.Getenv(namespaceEnv) == "" {
-		return errors.New("this command is internal: run raftdv-lab jepsen instead")
+	tmp, err := SetUpNamespace()
+	if err != nil {
+		return err
 	}
 	r := &run{lab: lab{dir: dir}, log: log}
 	if r.test, err = ReadTest(dir); err != nil {
 		return err
-	}
-	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
-		return namespaceError(err)
 	}
 	file, err := os.Create(filepath.Join(dir, historyFile))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.close(), file.Close()) }()
-	if err := r.open(ctx, os.Getenv(namespaceEnv)); err != nil {
+	if err := r.open(ctx, tmp); err != nil {
 		return err
 	}
 	watch := "raftdv dashboard --endpoints " + strings.Join(r.cluster.Endpoints(), ",")
@@ -117,19 +114,24 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 			defer cohort.Finish(ctx)
 		}
 	}
-	var heal healer
-	r.record(opStart, f.Name(), func(v *history.Value) (err error) {
-		var leaderHost int
-		if leaderHost, v.Term, err = r.leader(ctx); err == nil {
-			v.Observed, heal, err = f.kind().inject(ctx, &r.lab, r.order(leaderHost, f))
+	var injection *nemesis.Injection
+	r.record(opStart, f.Name(), func(v *history.Value) error {
+		leaderHost, term, err := r.leader(ctx)
+		if err != nil {
+			return err
 		}
+
+		injection, err = f.kind().Inject(ctx, r.scene(leaderHost, f))
+		v.Term = term
+		v.Observed = injection.Observed
 		return err
 	})
-	if heal != nil {
+	if injection != nil {
+		r.expectedDown = injection.Down
 		sleep(ctx.Done(), f.For)
 		r.recordCrashes()
 		r.record(opHeal, f.Name(), func(v *history.Value) (err error) {
-			v.Observed, err = heal(ctx)
+			v.Observed, err = injection.Heal(ctx)
 			return err
 		})
 	}
@@ -165,7 +167,7 @@ func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err err
 func (r *run) compare(ctx context.Context, fault string) bool {
 	var digests []history.Digest
 	r.record(opCompare, fault, func(v *history.Value) (err error) {
-		digests, err = r.digests(ctx, fault == "")
+		digests, err = digestsOf(ctx, r.clients(), fault == "")
 		v.Digests = digests
 		return err
 	})

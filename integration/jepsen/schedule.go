@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/raftdv/dv/integration/nemesis"
 )
 
 // longIntervals is the extra duration of a long-lasting fault, in multiples of Test.Interval.
@@ -73,13 +75,18 @@ func (d *deck) deal(rng *rand.Rand) (card string) {
 // kinds returns the faults that the test's nemeses can inject into a cluster of the test's size.
 func (t *Test) kinds() []faultKind {
 	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
-		return !slices.Contains(t.Nemeses, k.nemesis) || k.traits&needsFive != 0 && t.Members < 5
+		return !slices.Contains(t.Nemeses, k.nemesis) || t.Members < k.MinMembers
 	})
 }
 
 // has reports whether any fault that the test can inject has the given trait.
 func (t *Test) has(trait traits) bool {
 	return slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.traits&trait != 0 })
+}
+
+// needs reports whether any fault that the test can inject needs the given equipment.
+func (t *Test) needs(e nemesis.Equipment) bool {
+	return slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.Needs.Has(e) })
 }
 
 // intervals returns the time that the schedule reserves for a fault and the pause after it, in

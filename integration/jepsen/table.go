@@ -50,13 +50,12 @@ func (t *table) row(name string, cell func([]*Results) string) {
 func CompareAvailability(entries []Entry) (rows [][]string) {
 	t := newTable("failed requests / lost sessions / new terms", entries)
 	for _, k := range faultKinds {
-		name := (&Fault{Nemesis: k.nemesis, Target: k.target}).Name()
-		t.row(name, func(all []*Results) string {
+		t.row(k.Name, func(all []*Results) string {
 			var sum Availability
 			faults := 0
 			for _, r := range all {
 				for _, f := range r.Faults {
-					if f.Fault == name && f.measured() {
+					if f.Fault == k.Name && f.measured() {
 						sum.add(f.Availability)
 						faults++
 					}
@@ -80,8 +79,7 @@ func Compare(entries []Entry) (rows [][]string) {
 		return millis(slices.MaxFunc(all, func(a, b *Results) int { return int(a.BaselineGap - b.BaselineGap) }).BaselineGap)
 	})
 	for _, k := range faultKinds {
-		name := (&Fault{Nemesis: k.nemesis, Target: k.target}).Name()
-		t.row(name, func(all []*Results) string { return gaps(all, name) })
+		t.row(k.Name, func(all []*Results) string { return gaps(all, k.Name) })
 	}
 	t.row("operations: ok / fail / info", func(all []*Results) string {
 		n := map[history.Type]int{}

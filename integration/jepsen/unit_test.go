@@ -16,7 +16,6 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/netns"
 )
 
 func planned(t *testing.T, members int, seed uint64, nemeses ...string) *Test {
@@ -49,28 +48,6 @@ func TestFaultScheduleIsDeterministicAndCoversEveryFault(t *testing.T) {
 	}
 	if test.Schedule[0].Followers[0] = 7; test.Validate() == nil {
 		t.Error("Validate() accepted a fault that targets a nonexistent follower")
-	}
-}
-
-func TestRingPartitionGivesEachMemberADifferentMajority(t *testing.T) {
-	for n := 5; n <= maxMembers; n++ {
-		order := make([]int, n)
-		for i := range order {
-			order[i] = i
-		}
-		links, observed := ring(order), map[int]bool{}
-		for i := range n {
-			reached, count := 0, 0
-			for j := range n {
-				if !slices.Contains(links, netns.Link{From: i, To: j}) && !slices.Contains(links, netns.Link{From: j, To: i}) {
-					reached, count = reached|1<<j, count+1
-				}
-			}
-			if count <= n/2 || observed[reached] {
-				t.Errorf("%d members: member %d reaches the set %b, want a majority that no other member has", n, i, reached)
-			}
-			observed[reached] = true
-		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -33,8 +34,10 @@ type Emulated struct {
 	done    chan struct{}
 	wg      sync.WaitGroup
 
-	mu    sync.Mutex
-	lines map[Link]*line
+	mu      sync.Mutex
+	lines   map[Link]*line
+	cuts    []Link
+	packets int
 }
 
 // NewEmulated creates a network with unimpaired links. It returns guard.ErrUnavailable if this
@@ -98,6 +101,22 @@ func (e *Emulated) Set(s Shape, links ...Link) {
 	}
 }
 
+// Cut cuts the given links and restores all others, which keep their Shapes. It takes effect at once
+// and never fails.
+func (e *Emulated) Cut(_ context.Context, links []Link) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.cuts = slices.Clone(links)
+	return nil
+}
+
+// Packets returns the number of packets that members have sent to each other.
+func (e *Emulated) Packets() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.packets
+}
+
 // SetMTU sets the MTU of all members' devices.
 func (h *Hosts) SetMTU(ctx context.Context, mtu int) error {
 	for i := range h.members {
@@ -130,6 +149,11 @@ func (e *Emulated) forward(from int, p packet, now time.Time) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.packets++
+	if slices.Contains(e.cuts, Link{from, to}) {
+		return
+	}
+
 	l := e.lines[Link{from, to}]
 	if l.MTU > 0 && len(p) > l.MTU {
 		e.transit.send(from, p.tooBig(l.MTU), now)

@@ -111,7 +111,7 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f.BoolVar(&o.resume, "resume", false, "skip tests that the store already has with the same flags, seed and binaries")
 	f.StringVar(&o.table, "table", "", "file to which to write the summary table")
 	o.addRunFlags(f)
-	cmd.AddCommand(o.newCheckCmd(), o.newReplayCmd(), o.newServeCmd(), &cobra.Command{
+	cmd.AddCommand(o.newCheckCmd(), o.newReplayCmd(), o.newServeCmd(), newPairsCmd(), &cobra.Command{
 		Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return jepsen.RunInNamespace(cmd.Context(), args[0], cmd.OutOrStdout())
@@ -121,10 +121,14 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 }
 
 func (o *jepsenOptions) addRunFlags(f *pflag.FlagSet) {
-	f.StringVar(&o.dv, "dv", "", "path of etcd-dv (default: next to this binary)")
-	f.StringVar(&o.stock, "stock", "", "path of stock etcd (default: next to this binary)")
+	o.addBinaryFlags(f)
 	o.addStoreFlag(f)
 	o.addCheckFlags(f)
+}
+
+func (o *jepsenOptions) addBinaryFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.dv, "dv", "", "path of etcd-dv (default: next to this binary)")
+	f.StringVar(&o.stock, "stock", "", "path of stock etcd (default: next to this binary)")
 }
 
 func (o *jepsenOptions) addStoreFlag(f *pflag.FlagSet) {

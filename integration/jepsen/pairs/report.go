@@ -1,0 +1,112 @@
+package pairs
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/raftdv/dv/integration/jepsen"
+)
+
+// WriteReport prints the details of every cell that needs attention, a matrix for each cluster size, and
+// the margins.
+func WriteReport(out io.Writer, outcomes []Outcome) {
+	var sizes []int
+	for _, o := range outcomes {
+		sizes = append(sizes, o.Members)
+		if o.needsAttention() {
+			o.writeDetails(out)
+		}
+	}
+
+	for _, members := range slices.Compact(sizes) {
+		fmt.Fprintln(out)
+		jepsen.WriteTable(out, table(outcomes, members))
+	}
+
+	fmt.Fprintln(out, "\nA cell shows the lost sessions and then the failed requests of its last round, as etcd-dv:stock.")
+	fmt.Fprintln(out, "A star marks a cell that passed only after a round that was worse or inconclusive.")
+	fmt.Fprintf(out, "%s is any violation of safety. %s means that each of %d rounds broke one of these limits:\n",
+		Unsafe, Worse, roundsToConfirm)
+	for _, m := range measures {
+		fmt.Fprintln(out, "  "+m.margin())
+	}
+}
+
+func table(outcomes []Outcome, members int) [][]string {
+	rows := [][]string{append([]string{fmt.Sprintf("%d members", members)}, Events()...)}
+	for _, condition := range Conditions() {
+		cells := make([]string, len(events))
+		for _, o := range outcomes {
+			if o.Members == members && o.Condition == condition {
+				cells[slices.Index(Events(), o.Event)] = o.entry()
+			}
+		}
+		if strings.Join(cells, "") != "" {
+			rows = append(rows, append([]string{condition}, cells...))
+		}
+	}
+	return rows
+}
+
+// entry returns the text of the cell in the matrix.
+func (o *Outcome) entry() string {
+	text := string(o.Verdict)
+	if len(o.Rounds) == 0 {
+		return text
+	}
+
+	passed := o.Verdict == OK || o.Verdict == Exception
+	if passed && len(o.Rounds) > 1 {
+		text += "*"
+	}
+	last := o.Rounds[len(o.Rounds)-1]
+	return fmt.Sprintf("%s %d:%d %d:%d", text,
+		last.DV.sessions().bad, last.Stock.sessions().bad, last.DV.requests().bad, last.Stock.requests().bad)
+}
+
+func (o *Outcome) needsAttention() bool {
+	return slices.ContainsFunc(o.Rounds, func(r Round) bool {
+		return r.verdict(o.Cell) != OK || len(r.Stock.violations()) > 0
+	})
+}
+
+func (o *Outcome) writeDetails(out io.Writer) {
+	fmt.Fprintf(out, "\n%v: %s\n", o.Cell, o.Verdict)
+	for i, r := range o.Rounds {
+		fmt.Fprintf(out, "  round %d: %s\n", i+1, r.summary(o.Cell))
+		r.DV.writeFindings(out, "etcd-dv")
+		r.Stock.writeFindings(out, "stock etcd")
+	}
+
+	if o.Verdict == Exception {
+		fmt.Fprintf(out, "  documented in docs/operators/features.md: %q\n", heldChange)
+	}
+	fmt.Fprintf(out, "  logs and figures: %s\n  to repeat: %s\n", o.Dir, o.Command)
+}
+
+func (r *Result) writeFindings(out io.Writer, system string) {
+	for _, finding := range slices.Concat(r.violations(), r.doubts()) {
+		firstLine, _, _ := strings.Cut(finding, "\n")
+		fmt.Fprintf(out, "    %s: %s\n", system, firstLine)
+	}
+}
+
+// summary returns the round's verdict and figures, with those of etcd-dv first.
+func (r Round) summary(c Cell) string {
+	parts := []string{strings.ToLower(string(r.verdict(c)))}
+	for _, m := range measures {
+		dv := m.of(r.DV)
+		if dv.total == 0 {
+			continue
+		}
+		part := fmt.Sprintf("%s %d:%d of %d", m.name, dv.bad, m.of(r.Stock).bad, dv.total)
+		if m.exceeded(r) {
+			part += " (!)"
+		}
+		parts = append(parts, part)
+	}
+	parts = append(parts, fmt.Sprintf("new terms %d:%d", r.DV.Terms, r.Stock.Terms))
+	return strings.Join(parts, "; ")
+}
