@@ -88,7 +88,7 @@ func RunAttack(ctx context.Context, cfg AttackConfig, report func(measure.Result
 }
 
 func (all *comparison) attack(ctx context.Context, cfg AttackConfig, name string) (err error) {
-	s, err := openSystem(ctx, name, cfg.Programs, minMembers, signals{})
+	s, err := openSystem(ctx, name, cfg.Programs, minMembers, loopback{})
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ func TestAttackerPostsVoteRequestThatBypassesLeaderLease(t *testing.T) {
 // during an experiment would be counted.
 func TestExperimentCountsLeaderChange(t *testing.T) {
 	p := programs(t)
-	s, err := openSystem(t.Context(), Stock, p, 3, signals{})
+	s, err := openSystem(t.Context(), Stock, p, 3, loopback{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,14 +13,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/nemesis"
 	"github.com/raftdv/dv/integration/netns"
 )
 
 const (
 	minLinkDuration = 5 * time.Second
 	linkMembers     = 3
-	// goodMTU is the standard Ethernet MTU.
-	goodMTU = 1500
 	// missedValue is the size in bytes of each value that is written while a follower is down.
 	missedValue = 100_000
 )
@@ -118,31 +117,29 @@ func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string)
 	if err != nil {
 		return n, err
 	}
-	for _, st := range append([]linkState{{from: atStart}}, sc.states...) {
-		if st.from == atStart {
-			if err := st.apply(ctx, e, 0, nil); err != nil {
-				return n, errors.Join(err, e.Close())
-			}
+	e.Set(netns.Shape{Delay: nemesis.UsualDelay})
+	env := emulatedNetwork{network: e}
+	x := experiment{duration: cfg.Duration, clients: cmp.Or(sc.Clients, defaultLinkClients), timeout: quietTimeout}
+	if sc.from == atStart {
+		injection, err := sc.fault.Inject(ctx, sceneBeforeStart(env))
+		if err != nil {
+			return n, errors.Join(err, e.Close())
 		}
+		x.heals(injection)
 	}
 	if cfg.Logs != "" {
 		cfg.Logs = filepath.Join(cfg.Logs, sc.Name)
 	}
 	cfg.routesChange = true
-	s, err := openSystem(ctx, name, cfg.Programs, linkMembers, emulatedNetwork{network: e})
+	s, err := openSystem(ctx, name, cfg.Programs, linkMembers, env)
 	if err != nil {
 		return n, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
 	leader, rest := s.memberIndexes()
-	x := experiment{
-		duration: cfg.Duration, clients: cmp.Or(sc.Clients, defaultLinkClients), through: sc.through(leader, rest), timeout: quietTimeout,
-		repair: func(ctx context.Context) error { return (&linkState{mtu: goodMTU}).apply(ctx, e, 0, nil) },
-	}
-	for _, st := range sc.states {
-		if st.from != atStart {
-			x.steps = append(x.steps, timedStep{time.Duration(st.from * float64(cfg.Duration)), func(ctx context.Context) error { return st.apply(ctx, e, leader, rest) }})
-		}
+	x.through = sc.through(leader, rest)
+	if sc.from != atStart {
+		x.inject(time.Duration(sc.from*float64(cfg.Duration)), sc.fault, s.scene())
 	}
 	var back time.Duration
 	if sc.Missed > 0 {
@@ -192,18 +189,14 @@ func (s *system) makeFollowerLag(ctx context.Context, bytes, follower int, x *ex
 	return nil
 }
 
-func (st *linkState) apply(ctx context.Context, e *netns.Emulated, leader int, rest []int) error {
-	var on []netns.Link
-	if st.on != nil {
-		on = st.on(leader, rest)
+// sceneBeforeStart returns a scene whose hosts have no members yet.
+func sceneBeforeStart(env environment) *nemesis.Scene {
+	scene := new(nemesis.Scene)
+	for i := range linkMembers {
+		scene.Hosts = append(scene.Hosts, nemesis.Host{Index: i})
 	}
-	shape := st.shape
-	shape.Delay = cmp.Or(shape.Delay, usualDelay)
-	e.Set(shape, on...)
-	if st.mtu == 0 {
-		return nil
-	}
-	return e.SetMTU(ctx, st.mtu)
+	env.equip(scene)
+	return scene
 }
 
 func (s *LinkScenario) through(leader int, rest []int) []int {

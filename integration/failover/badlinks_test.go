@@ -3,16 +3,15 @@
 package failover
 
 import (
-	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/nemesis"
 )
 
 // Check must fail if etcd-dv performs worse than stock etcd.
@@ -51,22 +50,18 @@ func TestGoalCheckFailsIfEtcdDVIsSlowerThanStockOnBadLinks(t *testing.T) {
 	}
 }
 
-// Each scenario must have a unique name, and its link settings must be in chronological order.
-// Settings that apply before the members start must not refer to the leader.
+// Each scenario must have a unique name.
+// Faults that begin before the members start must not refer to the leader.
 func TestLinkScenariosAreWellFormed(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range LinkScenarios() {
-		if seen[s.Name] || s.What == "" || len(s.states) == 0 {
-			t.Errorf("scenario %+v has a duplicate name, no description or no link settings", s)
+		if seen[s.Name] || s.What == "" || s.fault.Name == "" {
+			t.Errorf("scenario %+v has a duplicate name, no description or no fault", s)
 		}
 		seen[s.Name] = true
-		if !slices.IsSortedFunc(s.states, func(a, b linkState) int { return cmp.Compare(a.from, b.from) }) {
-			t.Errorf("%s: the link settings are not in chronological order", s.Name)
-		}
-		for _, st := range s.states {
-			if st.from == atStart && st.on != nil {
-				t.Errorf("%s: a link setting refers to the leader, but takes effect before the members have started", s.Name)
-			}
+		hasNoRole := s.fault.Name == nemesis.None || strings.HasSuffix(s.fault.Name, " all")
+		if s.from == atStart && !hasNoRole {
+			t.Errorf("%s: the fault refers to the leader, but begins before the members have started", s.Name)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/fault"
+	"github.com/raftdv/dv/integration/nemesis"
 )
 
 // disks is a test environment in which each member stores its data on its own file system, which
@@ -33,9 +34,11 @@ func (l *disks) place(_ int, dir string) (cluster.Placement, error) {
 	return cluster.Placement{}, nil
 }
 
-func (l *disks) inject(i int, _ *cluster.Member) error { return l.all[i].Freeze() }
-
-func (l *disks) repair(_ context.Context, i int, _ *cluster.Member) error { return l.all[i].Thaw() }
+func (l *disks) equip(s *nemesis.Scene) {
+	for i, h := range s.Hosts {
+		s.Hosts[i].FreezableDisk = l.all[h.Index]
+	}
+}
 
 // release thaws all disks that are frozen.
 func (l *disks) release() (err error) {

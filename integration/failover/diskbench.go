@@ -207,7 +207,7 @@ func (e emulatedDisks) close() error { return errors.Join(e.disks.Close(), e.env
 
 func openDisk(ctx context.Context, cfg DiskConfig, mode string) (*diskSystem, error) {
 	s := &diskSystem{mode: mode, key: newKey()}
-	env, err := newEnvironment(ctx, "", cfg.dir(), minMembers, cfg.RTT)
+	env, err := newEnvironment(ctx, 0, cfg.dir(), minMembers, cfg.RTT)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,8 @@
 //     counts.
 //   - [RunDisk] measures throughput and latency on emulated and real disks.
 //
+// The faults come from the catalog in package nemesis.
+//
 // Each run treats both systems identically, and alternates which of them goes first. A write counts
 // as the first write after a fault only if it started after the fault and was acknowledged in a
 // later term. Finally, every acknowledged write is read back from every member. A missing write

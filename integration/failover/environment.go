@@ -2,31 +2,34 @@ package failover
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/guard"
+	"github.com/raftdv/dv/integration/nemesis"
 	"github.com/raftdv/dv/integration/netns"
 )
 
 // ErrUnavailable is returned if this machine or user cannot inject the requested fault.
 var ErrUnavailable = guard.ErrUnavailable
 
-// An environment hosts the members of a cluster and can inject a fault into one of them.
+// An environment hosts the members of a cluster, and provides the equipment that faults need.
 type environment interface {
 	place(i int, dir string) (cluster.Placement, error)
-	// inject applies the fault to member i, and repair undoes it.
-	inject(i int, m *cluster.Member) error
-	repair(ctx context.Context, i int, m *cluster.Member) error
+	// equip adds the environment's equipment to a scene that has its hosts.
+	equip(*nemesis.Scene)
 	// release unblocks the members so that they can exit. close frees the remaining resources after
 	// they have exited.
 	release() error
 	close() error
 }
 
-// newEnvironment returns the environment for a fault, or ErrUnavailable if this machine does not
-// support it. rtt is the round-trip time between members.
-func newEnvironment(ctx context.Context, fault, dir string, members int, rtt time.Duration) (environment, error) {
+// newEnvironment returns an environment with the given equipment, or ErrUnavailable if this machine
+// does not support it. rtt is the round-trip time between members.
+func newEnvironment(
+	ctx context.Context, needs nemesis.Equipment, dir string, members int, rtt time.Duration,
+) (environment, error) {
 	switch {
 	case rtt > 0:
 		n, err := netns.NewEmulated(ctx, members)
@@ -34,59 +37,63 @@ func newEnvironment(ctx context.Context, fault, dir string, members int, rtt tim
 			return nil, err
 		}
 		n.Set(netns.Shape{Delay: rtt / 2})
-		return emulatedNetwork{signals{stop: fault == Stop}, n}, nil
-	case fault == Cut:
+		return emulatedNetwork{network: n}, nil
+	case needs.Has(nemesis.Links):
 		n, err := netns.New(ctx, members)
 		return network{Network: n}, err
-	case fault == Stall:
+	case needs.Has(nemesis.FreezableDisks):
 		return newDisks(dir)
 	}
-	return signals{stop: fault == Stop}, nil
+	return loopback{}, nil
 }
 
-// signals is a test environment in which the members run on loopback, and faults are injected with
-// SIGKILL or SIGSTOP.
-type signals struct{ stop bool }
-
-func (signals) place(int, string) (cluster.Placement, error) { return cluster.Placement{}, nil }
-
-func (l signals) inject(_ int, m *cluster.Member) error {
-	if l.stop {
-		return m.Pause()
+// scene describes the system for a fault, with the leader that its members last agreed on.
+func (s *system) scene() *nemesis.Scene {
+	scene := &nemesis.Scene{Cluster: s.cluster}
+	leader, rest := s.memberIndexes()
+	members := s.cluster.Members()
+	for _, i := range slices.Insert(rest, 0, leader) {
+		scene.Hosts = append(scene.Hosts, nemesis.Host{Index: i, Member: members[i]})
 	}
-	m.Kill()
-	return nil
+
+	s.env.equip(scene)
+	return scene
 }
 
-func (l signals) repair(ctx context.Context, _ int, m *cluster.Member) error {
-	if l.stop {
-		return m.Resume()
-	}
-	return m.Restart(ctx)
-}
+// loopback is an environment without equipment, in which the members run on loopback.
+type loopback struct{}
 
-func (signals) release() error { return nil }
-func (signals) close() error   { return nil }
+func (loopback) place(int, string) (cluster.Placement, error) { return cluster.Placement{}, nil }
+func (loopback) equip(*nemesis.Scene)                         {}
+func (loopback) release() error                               { return nil }
+func (loopback) close() error                                 { return nil }
 
-// network is an environment of network namespaces. It injects a fault by cutting all links of a
-// member.
+// network is an environment of network namespaces, whose links can be cut.
 type network struct {
-	signals
+	loopback
 	*netns.Network
 }
 
 func (l network) place(i int, dir string) (cluster.Placement, error) { return l.Placement(i, dir) }
-func (l network) inject(i int, _ *cluster.Member) error              { return l.Only(netns.Around(i, l.Size())) }
-func (l network) repair(context.Context, int, *cluster.Member) error { return l.Only(nil) }
+func (l network) equip(s *nemesis.Scene)                             { s.Links = l }
 func (l network) close() error                                       { return l.Close() }
 
-// emulatedNetwork is an environment with emulated links. It injects faults with signals.
+// Cut implements [nemesis.Cutter]. It sends no probes, which would disturb the measurement.
+func (l network) Cut(_ context.Context, links []netns.Link) error { return l.Only(links) }
+
+// emulatedNetwork is an environment with emulated links.
 type emulatedNetwork struct {
-	signals
+	loopback
 	network *netns.Emulated
 }
 
 func (f emulatedNetwork) place(i int, dir string) (cluster.Placement, error) {
 	return f.network.Placement(i, dir)
 }
+
+func (f emulatedNetwork) equip(s *nemesis.Scene) {
+	s.Emulated = f.network
+	s.Namespaces = &f.network.Hosts
+}
+
 func (f emulatedNetwork) close() error { return f.network.Close() }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/nemesis"
 )
 
 // slotLen is the length of the time slots over which availability is computed. The cluster counts
@@ -27,6 +29,23 @@ type experiment struct {
 	repair   func(context.Context) error      // undoes all injected faults
 	during   func(context.Context)            // if not nil, called halfway through the experiment
 	seen     func([]*clientv3.StatusResponse) // if not nil, periodically receives the status responses of all members
+}
+
+// inject adds a step that injects f, and makes the experiment's repair heal it.
+func (x *experiment) inject(at time.Duration, f nemesis.Fault, scene *nemesis.Scene) {
+	x.steps = append(x.steps, timedStep{at: at, do: func(ctx context.Context) error {
+		injection, err := f.Inject(ctx, scene)
+		x.heals(injection)
+		return err
+	}})
+}
+
+// heals makes the experiment's repair heal a fault that has been injected.
+func (x *experiment) heals(injection *nemesis.Injection) {
+	x.repair = func(ctx context.Context) error {
+		_, err := injection.Heal(ctx)
+		return err
+	}
 }
 
 // A timedStep is an action that runs at a fixed offset from the start of an experiment.

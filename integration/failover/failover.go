@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/nemesis"
 )
 
 // Faults that can be injected into the leader.
@@ -23,6 +24,14 @@ const (
 	Cut   = "cut"   // drop all of its network traffic
 	Stall = "stall" // block all writes to its disk
 )
+
+// leaderFaults maps these names to the catalog.
+var leaderFaults = map[string]nemesis.Fault{
+	Kill:  nemesis.Named("kill leader"),
+	Stop:  nemesis.Named("pause leader"),
+	Cut:   nemesis.Named("partition leader"),
+	Stall: nemesis.Named("fsfreeze leader"),
+}
 
 // Faults returns all faults in their default order.
 func Faults() []string { return []string{Kill, Stop, Cut, Stall} }
@@ -190,7 +199,7 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 	}
 	var systems []*system
 	for _, name := range names {
-		l, failed := newEnvironment(ctx, c.fault, dir, c.members, cfg.RTT)
+		l, failed := newEnvironment(ctx, leaderFaults[c.fault].Needs, dir, c.members, cfg.RTT)
 		if failed != nil {
 			return failed
 		}
@@ -199,7 +208,9 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 			return failed
 		}
 		defer func() { err = errors.Join(err, s.close()) }()
-		s.rtt, systems = cfg.RTT, append(systems, s)
+		s.rtt = cfg.RTT
+		s.failLeader = leaderFaults[c.fault].Inject
+		systems = append(systems, s)
 	}
 	for i, wait := range waits {
 		order := slices.Clone(systems)
@@ -255,7 +266,7 @@ func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait
 // An outage is a leader fault that has not been repaired yet.
 type outage struct {
 	before  view
-	index   int // index of the leader among the members
+	fault   *nemesis.Injection
 	first   *firstWrite
 	writes  float64 // writes acknowledged before and during the fault
 	clients *sequentialClients
@@ -264,7 +275,8 @@ type outage struct {
 // inject runs the writers for the duration wait and then injects the fault into the leader. The
 // writers continue until the first acknowledged write, and for at least loadFor after the fault.
 func (s *system) inject(ctx context.Context, writers int, wait, bound, loadFor time.Duration) (outage, error) {
-	o := outage{before: s.view, index: slices.Index(s.cluster.Members(), s.view.leader)}
+	o := outage{before: s.view}
+	scene := s.scene()
 	writes := s.ledger.Writes()
 	load := s.startLoad(ctx, writers)
 	defer load.stop()
@@ -280,7 +292,8 @@ func (s *system) inject(ctx context.Context, writers int, wait, bound, loadFor t
 		defer close(probes)
 		probe(probing, s.kvs(s.others(o.before.leader)), probeTimeout+tripsOfPut*s.rtt, s.ledger, o.first.add)
 	}()
-	err := s.env.inject(o.index, o.before.leader)
+	var err error
+	o.fault, err = s.failLeader(ctx, scene)
 	if err == nil {
 		await(ctx, o.first.found, bound)
 	}
@@ -299,7 +312,8 @@ func (s *system) repair(ctx context.Context, o outage, bound time.Duration) (mea
 	// complete requests that would have failed if it had stayed down.
 	requests := o.clients.finish()
 	answers := s.statuses(ctx, s.others(o.before.leader))
-	if err := errors.Join(s.env.repair(ctx, o.index, o.before.leader), context.Cause(ctx)); err != nil {
+	_, err := o.fault.Heal(ctx)
+	if err := errors.Join(err, context.Cause(ctx)); err != nil {
 		return nil, err
 	}
 	seen := leaders{o.before.term: 1}

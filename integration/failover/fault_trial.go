@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/nemesis"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -75,25 +75,19 @@ type TrialResult struct {
 	Led bool
 }
 
-// trialFaults defines the faults that RunTrial can inject. A fault with the field links set cuts
-// network links, so it needs network namespaces and root. A repeating fault continues until its
-// context is done.
-var trialFaults = map[string]struct {
-	links   bool
-	members int
-	inflict func(ctx context.Context, t *realTrial) error
-}{
-	"none":                     {false, 1, func(context.Context, *realTrial) error { return nil }},
-	"crash-leader":             {false, 3, func(_ context.Context, t *realTrial) error { t.system.view.leader.Kill(); return nil }},
-	"simultaneous-start":       {false, 1, restartAll},
-	"rolling-restart":          {false, 3, restartOneByOne},
-	"rejoin-higher-term":       {true, 3, rejoin},
-	"flapping-after-isolation": {true, 3, flapAfterIsolation},
-	"simplex-leader":           {true, 3, func(_ context.Context, t *realTrial) error { return t.links.Only(t.toLeader()) }},
-	"quorum-loss":              {true, 3, steps("quorum-loss")},
-	"constrained":              {true, 3, steps("constrained")},
-	"chained":                  {true, 3, steps("leader-follower")},
-	"rotating-hub":             {true, 3, rotateHub},
+// trialFaults maps the simulator's names of faults to the catalog. Those that cut links need root.
+var trialFaults = map[string]nemesis.Fault{
+	"none":                     nemesis.Named("none"),
+	"crash-leader":             nemesis.Named("kill leader"),
+	"simultaneous-start":       nemesis.Named("restart all"),
+	"rolling-restart":          nemesis.Named("restart rolling"),
+	"rejoin-higher-term":       nemesis.Named("partition rejoining-follower"),
+	"flapping-after-isolation": nemesis.Named("flap isolated-leader"),
+	"simplex-leader":           nemesis.Named("one-way to-leader"),
+	"quorum-loss":              nemesis.Named("hub follower"),
+	"constrained":              nemesis.Named("hub lagging-follower"),
+	"chained":                  nemesis.Named("cut leader-follower"),
+	"rotating-hub":             nemesis.Named("hub rotating-1s"),
 }
 
 // TrialFaults returns the sorted names of the faults that RunTrial supports.
@@ -111,7 +105,7 @@ func (c TrialConfig) Validate() error {
 	f, known := trialFaults[c.Fault]
 	errs.add(!known, "unknown fault %q: use one of %v", c.Fault, TrialFaults())
 	errs.add(c.System != Stock && c.System != DV, "unknown system %q: use %s or %s", c.System, Stock, DV)
-	errs.add(c.Members < max(1, f.members) || c.Members > maxTrialMembers, "cannot run %d members: fault %s requires %d to %d", c.Members, c.Fault, max(1, f.members), maxTrialMembers)
+	errs.add(c.Members < max(1, f.MinMembers) || c.Members > maxTrialMembers, "cannot run %d members: fault %s requires %d to %d", c.Members, c.Fault, max(1, f.MinMembers), maxTrialMembers)
 	errs.add(c.Heartbeat < time.Millisecond || c.Heartbeat%time.Millisecond != 0 || c.Election%time.Millisecond != 0 || c.Election < 5*c.Heartbeat,
 		"invalid heartbeat %v or election timeout %v: both must be whole milliseconds, and the timeout at least five heartbeats", c.Heartbeat, c.Election)
 	errs.add(c.WarmUp < 0 || c.Duration <= 0 || c.WarmUp+c.Duration > maxTrial, "invalid warm-up %v or duration %v: the duration must be positive, and the sum at most %v", c.WarmUp, c.Duration, maxTrial)
@@ -123,10 +117,7 @@ func (c TrialConfig) Validate() error {
 type realTrial struct {
 	TrialConfig
 	system *system
-	links  *netns.Network // nil if the members use loopback
-	rng    *rand.Rand
-	leader int   // index of the initial leader
-	rest   []int // indexes of the other members
+	fault  *nemesis.Injection // set by measure
 }
 
 // RunTrial starts a cluster, injects the fault under write load, and measures the recovery. It then
@@ -135,13 +126,10 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 	if err := cfg.Validate(); err != nil {
 		return r, err
 	}
-	t := &realTrial{TrialConfig: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 1))}
-	var l environment = signals{}
-	if trialFaults[cfg.Fault].links {
-		if t.links, err = netns.New(ctx, cfg.Members); err != nil {
-			return r, err
-		}
-		l = network{Network: t.links}
+	t := &realTrial{TrialConfig: cfg}
+	l, err := newEnvironment(ctx, trialFaults[cfg.Fault].Needs, cfg.dir(), cfg.Members, 0)
+	if err != nil {
+		return r, err
 	}
 	args := append([]string{
 		fmt.Sprintf("--heartbeat-interval=%d", cfg.Heartbeat.Milliseconds()), fmt.Sprintf("--election-timeout=%d", cfg.Election.Milliseconds()),
@@ -156,11 +144,13 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 		return r, err
 	}
 	defer func() { err = errors.Join(err, t.system.close()) }()
-	if r, err = t.measure(ctx); err != nil {
-		return r, err
+	r, err = t.measure(ctx)
+	if t.fault != nil {
+		_, healErr := t.fault.Heal(ctx)
+		err = errors.Join(err, healErr)
 	}
-	if t.links != nil {
-		err = t.links.Only(nil)
+	if err != nil {
+		return r, err
 	}
 	for _, m := range t.system.cluster.Members() {
 		if m.Pid() == 0 {
@@ -200,7 +190,7 @@ func (t *realTrial) measure(ctx context.Context) (r TrialResult, err error) {
 		all.Go(func() { w.watch(ctx, m) })
 	}
 	inflicted := make(chan error, 1)
-	all.Go(func() { inflicted <- trialFaults[t.Fault].inflict(ctx, t) })
+	all.Go(func() { inflicted <- t.inject(ctx) })
 	pause(ctx, t.Duration)
 	end := time.Now()
 	r.Unavailable, r.Acked = g.end(end), t.system.ledger.Writes()-written
@@ -219,7 +209,6 @@ func (t *realTrial) findLeader(ctx context.Context) error {
 		for i, st := range answers {
 			if st != nil && st.RaftTerm == term && st.Leader == st.Header.MemberId {
 				t.system.view = view{members[i], term}
-				t.leader, t.rest = t.system.memberIndexes()
 				return nil
 			}
 		}
@@ -294,100 +283,15 @@ func (w *watcher) result(since time.Time) (elections int, terms uint64, took tim
 	return len(w.seen), w.last - w.term, took, led
 }
 
-// toLeader returns the links from all other members to the leader.
-func (t *realTrial) toLeader() (cut []netns.Link) {
-	for _, i := range t.rest {
-		cut = append(cut, netns.Link{From: i, To: t.leader})
-	}
-	return cut
-}
+// inject injects the fault, which may take until ctx is done.
+func (t *realTrial) inject(ctx context.Context) (err error) {
+	scene := t.system.scene()
+	scene.Duration = t.Duration
+	scene.ElectionTimeout = t.Election
+	scene.Seed = t.Seed
 
-// steps returns a fault-injection function that cuts links according to the named partition
-// scenario.
-func steps(name string) func(context.Context, *realTrial) error {
-	return func(ctx context.Context, t *realTrial) error {
-		all := Scenarios()
-		s := all[slices.IndexFunc(all, func(s Scenario) bool { return s.Name == name })]
-		begin := time.Now()
-		for _, st := range s.steps(t.leader, t.rest, t.Duration) {
-			if pause(ctx, time.Until(begin.Add(st.at))); ctx.Err() != nil {
-				return nil
-			}
-			if err := t.links.Only(st.cut); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-}
-
-// rotateHub cuts all links except those of one member, and picks another member every second.
-func rotateHub(ctx context.Context, t *realTrial) error {
-	order := append(t.rest, t.leader)
-	for k := 0; ctx.Err() == nil; k++ {
-		if err := t.links.Only(starOf(order[k%len(order)], t.Members)); err != nil {
-			return err
-		}
-		pause(ctx, time.Second)
-	}
-	return nil
-}
-
-// rejoin isolates a follower for three election timeouts and then reconnects it.
-func rejoin(ctx context.Context, t *realTrial) error {
-	if err := t.links.Only(netns.Around(t.rest[0], t.Members)); err != nil {
-		return err
-	}
-	pause(ctx, min(3*t.Election, t.Duration/2))
-	return t.links.Only(nil)
-}
-
-// flapAfterIsolation isolates the leader for two election timeouts and then makes its links flap.
-func flapAfterIsolation(ctx context.Context, t *realTrial) error {
-	alone := netns.Around(t.leader, t.Members)
-	for cut, wait := alone, 2*t.Election; ctx.Err() == nil; wait = t.Election/4 + time.Duration(t.rng.Int64N(int64(t.Election))) {
-		if err := t.links.Only(cut); err != nil {
-			return err
-		}
-		pause(ctx, wait)
-		if cut != nil {
-			cut = nil
-		} else {
-			cut = alone
-		}
-	}
-	return nil
-}
-
-// restartAll kills all members and restarts them simultaneously.
-func restartAll(ctx context.Context, t *realTrial) error {
-	members := t.system.cluster.Members()
-	for _, m := range members {
-		m.Kill()
-	}
-	errs := make([]error, len(members))
-	var all sync.WaitGroup
-	for i, m := range members {
-		all.Go(func() { errs[i] = m.Restart(ctx) })
-	}
-	all.Wait()
-	return ignoreIfCanceled(ctx, errors.Join(errs...))
-}
-
-// restartOneByOne performs a rolling restart that ends with the leader.
-func restartOneByOne(ctx context.Context, t *realTrial) error {
-	members := t.system.cluster.Members()
-	for _, i := range append(t.rest, t.leader) {
-		if ctx.Err() != nil {
-			return nil
-		}
-		members[i].Stop()
-		if err := members[i].Restart(ctx); err != nil {
-			return ignoreIfCanceled(ctx, err)
-		}
-		pause(ctx, t.Duration/time.Duration(2*(t.Members+1)))
-	}
-	return nil
+	t.fault, err = trialFaults[t.Fault].Inject(ctx, scene)
+	return ignoreIfCanceled(ctx, err)
 }
 
 // ignoreIfCanceled returns nil if ctx is done, because err is then only a consequence of the

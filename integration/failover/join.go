@@ -111,7 +111,7 @@ func RunJoins(ctx context.Context, cfg JoinConfig, report func(measure.Result)) 
 
 // openFull starts a cluster and fills its database.
 func openFull(ctx context.Context, name string, cfg JoinConfig) (*system, error) {
-	s, err := openSystem(ctx, name, cfg.Programs, cfg.Members, signals{}, joinArgs...)
+	s, err := openSystem(ctx, name, cfg.Programs, cfg.Members, loopback{}, joinArgs...)
 	if err != nil {
 		return nil, err
 	}

@@ -163,7 +163,7 @@ func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Resu
 func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []string) (measured []measure.Numbers, err error) {
 	var systems []*system
 	for _, name := range names {
-		l, failed := newEnvironment(ctx, Kill, "", c.members, c.rtt)
+		l, failed := newEnvironment(ctx, 0, "", c.members, c.rtt)
 		if failed != nil {
 			return nil, failed
 		}

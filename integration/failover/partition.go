@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/nemesis"
 	"github.com/raftdv/dv/integration/netns"
 )
 
@@ -38,7 +39,7 @@ func DefaultPartition() PartitionConfig {
 func (c PartitionConfig) Validate() error {
 	_, unknown := selectByName(Scenarios(), c.Scenarios)
 	errs := append(c.Programs.validate(), unknown...)
-	errs.add(c.Duration < 2*lagFirst, "invalid duration %v: must be at least %v", c.Duration, 2*lagFirst)
+	errs.add(c.Duration < 2*nemesis.HubLag, "invalid duration %v: must be at least %v", c.Duration, 2*nemesis.HubLag)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
@@ -86,11 +87,8 @@ func (all *comparison) partition(ctx context.Context, cfg PartitionConfig, sc *S
 	leader, rest := s.memberIndexes()
 	x := experiment{
 		duration: cfg.Duration, clients: 1, through: append(rest, leader), timeout: partitionTimeout,
-		repair: func(context.Context) error { return l.Only(nil) },
 	}
-	for _, st := range sc.steps(leader, rest, cfg.Duration) {
-		x.steps = append(x.steps, timedStep{st.at, func(context.Context) error { return l.Only(st.cut) }})
-	}
+	x.inject(0, sc.fault, s.scene())
 	if cfg.During != nil {
 		x.during = func(ctx context.Context) { cfg.During(ctx, s.name, s.cluster.Members()) }
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/integration/nemesis"
 	"github.com/raftdv/dv/integration/netns"
 	"github.com/raftdv/dv/internal/testenv"
 )
@@ -61,7 +62,7 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 		"quorum-loss":     {1, []int{1, 4, 1, 1, 1}, 5},
 		"constrained":     {2, []int{0, 3, 1, 1, 1}, 4},
 		"rotating-hub":    {5, []int{4, 1, 1, 1, 1}, 5},
-		"bridge":          {1, []int{2, 2, 2, 2, 4}, 5},
+		"bridge":          {1, []int{2, 2, 4, 2, 2}, 5},
 		"leader-alone":    {1, []int{0, 3, 3, 3, 3}, 4},
 		"minority":        {1, []int{1, 1, 2, 2, 2}, 3},
 	}
@@ -71,12 +72,8 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 			t.Errorf("scenario %s has no expectation in this test", s.Name)
 			continue
 		}
-		var rest []int
-		for i := range s.Members - 1 {
-			rest = append(rest, i+1)
-		}
-		steps := s.steps(0, rest, 10*time.Second)
-		last := steps[len(steps)-1].cut
+		steps := stepsWithin(s, 10*time.Second)
+		last := steps[len(steps)-1].Cut
 		var direct []int
 		hub := 0
 		for i := range s.Members {
@@ -88,10 +85,27 @@ func TestScenariosCutExpectedLinks(t *testing.T) {
 		if len(steps) != w.steps || !slices.Equal(direct, w.direct) || len(reachable(hub, s.Members, last)) != w.reaches {
 			t.Errorf("%s: got %d steps, working links per member %v and %d reachable members, want %+v", s.Name, len(steps), direct, len(reachable(hub, s.Members, last)), w)
 		}
-		if !slices.IsSortedFunc(steps, func(a, b step) int { return int(a.at - b.at) }) {
-			t.Errorf("%s: steps out of order", s.Name)
+	}
+}
+
+// stepsWithin returns the steps of a scenario that begin within d, if the first member leads.
+func stepsWithin(s Scenario, d time.Duration) (steps []nemesis.Step) {
+	if s.fault.Steps == nil {
+		return []nemesis.Step{{Cut: nil}}
+	}
+
+	scene := new(nemesis.Scene)
+	for i := range s.Members {
+		scene.Hosts = append(scene.Hosts, nemesis.Host{Index: i})
+	}
+	for step := range s.fault.Steps(scene) {
+		steps = append(steps, step)
+		d -= step.For
+		if d <= 0 {
+			break
 		}
 	}
+	return steps
 }
 
 // This test runs, on real clusters, the quickest partition scenario in which members must relay

@@ -128,7 +128,7 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 	p := programs(t)
 	for _, fault := range []string{Cut, Stall} {
 		t.Run(fault, func(t *testing.T) {
-			l, err := newEnvironment(t.Context(), fault, t.TempDir(), 3, 0)
+			l, err := newEnvironment(t.Context(), leaderFaults[fault].Needs, t.TempDir(), 3, 0)
 			if errors.Is(err, ErrUnavailable) {
 				testenv.SkipOrFail(t, err.Error(), needsOf(fault)...)
 			}
@@ -144,8 +144,7 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 			for _, m := range s.cluster.Members() {
 				pids = append(pids, m.Pid())
 			}
-			i := slices.Index(s.cluster.Members(), s.view.leader)
-			if err := l.inject(i, s.view.leader); err != nil {
+			if _, err := leaderFaults[fault].Inject(t.Context(), s.scene()); err != nil {
 				t.Fatal(err)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -169,7 +168,7 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 // This is the negative control for verify, which must notice a deleted key.
 func TestVerifyDetectsLostWrite(t *testing.T) {
 	p := programs(t)
-	s, err := openSystem(t.Context(), Stock, p, 3, signals{})
+	s, err := openSystem(t.Context(), Stock, p, 3, loopback{})
 	if err != nil {
 		t.Fatal(err)
 	}

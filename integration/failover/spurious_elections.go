@@ -84,7 +84,7 @@ func (all *comparison) quiet(ctx context.Context, cfg QuietConfig, name string) 
 		return err
 	}
 	defer func() { err = errors.Join(err, limits.close()) }()
-	s, err := openSystem(ctx, name, cfg.Programs, cfg.Members, signals{}, quietArgs...)
+	s, err := openSystem(ctx, name, cfg.Programs, cfg.Members, loopback{}, quietArgs...)
 	if err != nil {
 		return err
 	}

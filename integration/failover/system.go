@@ -16,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/ledger"
+	"github.com/raftdv/dv/integration/nemesis"
 	"github.com/raftdv/dv/internal/sidecar"
 )
 
@@ -52,6 +53,8 @@ type system struct {
 	view        view
 	hasSidecars bool          // the members are stock etcd with sidecars
 	rtt         time.Duration // emulated round-trip time between members
+	// failLeader injects the fault whose failover time is measured.
+	failLeader func(context.Context, *nemesis.Scene) (*nemesis.Injection, error)
 }
 
 // A view is the leader and term that all members agree on.

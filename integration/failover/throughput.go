@@ -191,7 +191,7 @@ type putSystem struct {
 func (s *putSystem) String() string { return s.name }
 
 func openPut(ctx context.Context, cfg EtcdConfig, members int, name string) (*putSystem, error) {
-	var l environment = signals{}
+	var l environment = loopback{}
 	s := &putSystem{}
 	if cfg.Namespaces {
 		var err error

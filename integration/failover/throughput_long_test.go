@@ -92,7 +92,7 @@ func TestBenchmarkReportsPeerTransportsInUse(t *testing.T) {
 		{Stock, rafthttp, nil}, {DV, rafthttp, []string{"--dv-mode=off"}}, {DV, "stream", []string{"--dv-fabrics=stream"}},
 	} {
 		t.Run(tc.system+" on "+tc.want, func(t *testing.T) {
-			s, err := openSystem(t.Context(), tc.system, p, 2, signals{}, tc.args...)
+			s, err := openSystem(t.Context(), tc.system, p, 2, loopback{}, tc.args...)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -7,38 +7,29 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/nemesis"
 )
 
-// leaderTransfer is an environment whose fault is a leadership transfer, which is about the fastest
-// possible leader change.
-type leaderTransfer struct {
-	signals
-	system *system
-}
-
-func (l *leaderTransfer) inject(i int, m *cluster.Member) error {
-	st := l.system.statuses(context.Background(), l.system.others(m))[0]
+// transferLeadership stands in for a fault. A transfer is about the fastest possible leader change.
+func (s *system) transferLeadership(ctx context.Context, _ *nemesis.Scene) (*nemesis.Injection, error) {
+	st := s.statuses(ctx, s.others(s.view.leader))[0]
 	if st == nil {
-		return errors.New("the follower did not report its status")
+		return nil, errors.New("the follower did not report its status")
 	}
-	_, err := l.system.clients[m].MoveLeader(context.Background(), st.Header.MemberId)
-	return err
+	_, err := s.clients[s.view.leader].MoveLeader(ctx, st.Header.MemberId)
+	return new(nemesis.Injection), err
 }
-
-func (l *leaderTransfer) repair(context.Context, int, *cluster.Member) error { return nil }
 
 // This test logs the shortest failover time that the benchmark can report, by measuring a voluntary
 // leadership transfer. The time includes the 2 ms interval between probe writes.
 func TestLeadershipTransferMeasuresLowerBoundOfFailoverTime(t *testing.T) {
 	p := programs(t)
-	l := &leaderTransfer{}
-	s, err := openSystem(t.Context(), Stock, p, 3, l)
+	s, err := openSystem(t.Context(), Stock, p, 3, loopback{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.close()
-	l.system = s
+	s.failLeader = s.transferLeadership
 	cfg := DefaultConfig()
 	cfg.Deadline = shortDeadline
 	for range 3 {

@@ -202,40 +202,8 @@ func TestConfigListsParameterCombinationsAndEstimatesDuration(t *testing.T) {
 	}
 }
 
-func TestCPULimitIsWrittenToCgroupFiles(t *testing.T) {
-	for name, tc := range map[string]struct {
-		files []string
-		want  map[string]string // expected contents of the cgroup's files
-	}{
-		"v2": {[]string{"cgroup.controllers"}, map[string]string{"cpu.max": "20000 100000"}},
-		"v1": {[]string{"cpu/cpu.cfs_quota_us"}, map[string]string{"cpu.cfs_quota_us": "20000", "cpu.cfs_period_us": "100000"}},
-	} {
-		root := t.TempDir()
-		for _, f := range tc.files {
-			os.MkdirAll(filepath.Dir(filepath.Join(root, f)), 0o755)
-			os.WriteFile(filepath.Join(root, f), nil, 0o644)
-		}
-		l := &limits{}
-		if err := l.make(root, 20, 2); err != nil || len(l.dirs) != 2 {
-			t.Fatalf("%s: %v, %v", name, l.dirs, err)
-		}
-		if err := l.apply(1, 4711); err != nil {
-			t.Error(err)
-		}
-		tc.want["cgroup.procs"] = "4711"
-		for f, want := range tc.want {
-			if got, err := os.ReadFile(filepath.Join(l.dirs[1], f)); string(got) != want {
-				t.Errorf("%s: %s contains %q (error %v), want %q", name, f, got, err, want)
-			}
-		}
-		if err := l.lift(); err != nil {
-			t.Error(err)
-		}
-	}
-	if err := (&limits{}).make(t.TempDir(), 20, 1); !errors.Is(err, ErrUnavailable) {
-		t.Errorf("make() without cgroups = %v, want ErrUnavailable", err)
-	}
-	if l, err := newLimits(0, 3); err != nil || l.apply(2, 1) != nil || l.close() != nil || len(l.dirs) != 0 {
+func TestNoCPULimitNeedsNoCgroup(t *testing.T) {
+	if l, err := newLimits(0, 3); err != nil || l.apply(2, 1) != nil || l.close() != nil || len(l) != 0 {
 		t.Errorf("without a limit: %+v, %v", l, err)
 	}
 }
@@ -253,14 +221,14 @@ func TestCPULimitMovesProcessIntoCgroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(l.apply(0, g.Pid()), inGroup(l.dirs[0], g.Pid()), g.Close(), l.close()); err != nil {
+	if err := errors.Join(l.apply(0, g.Pid()), inGroup(g.Pid()), g.Close(), l.close()); err != nil {
 		t.Error(err)
 	}
 }
 
-func inGroup(dir string, pid int) error {
-	procs, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
-	if err == nil && !strings.Contains("\n"+string(procs), "\n"+itoa(pid)+"\n") {
+func inGroup(pid int) error {
+	groups, err := os.ReadFile(filepath.Join("/proc", itoa(pid), "cgroup"))
+	if err == nil && !strings.Contains(string(groups), "/raftdv-") {
 		return errors.New("the process is not in the cgroup")
 	}
 	return err
@@ -275,7 +243,7 @@ func TestCPUHogsExitWhenStopped(t *testing.T) {
 }
 
 func TestKillFaultNeedsNoPrivileges(t *testing.T) {
-	if _, err := newEnvironment(t.Context(), Kill, t.TempDir(), 3, 0); err != nil {
+	if _, err := newEnvironment(t.Context(), leaderFaults[Kill].Needs, t.TempDir(), 3, 0); err != nil {
 		t.Errorf("newEnvironment(Kill) = %v, want nil", err)
 	}
 }
