@@ -44,6 +44,12 @@ jobs:
             run: make lab && bin/raftdv-lab jepsen --transport=dv,stock --nemesis=all --time-limit=300 --test-count=3 --members=3,5
           - name: availability
             run: make lab && bin/raftdv-lab jepsen --assert --nemesis=all --time-limit=600
+          - name: conditions and events
+            # With cgroup v2, only a group without processes can have children that limit CPU time.
+            run: |
+              mkdir /sys/fs/cgroup/job
+              for pid in $(cat /sys/fs/cgroup/cgroup.procs); do echo "$pid" >/sys/fs/cgroup/job/cgroup.procs || true; done
+              make lab && bin/raftdv-lab jepsen pairs
           - name: fuzzing
             run: .ci/fuzz
           - name: etcd smoke tests

@@ -81,6 +81,7 @@ var sizes = []size{
 	{of: "raftdv-lab attack", add: "--stock="},
 	{of: "raftdv sidecar", add: "--help"}, // integration/sidecar runs real sidecars
 	{of: "raftdv-lab jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
+	{of: "raftdv-lab jepsen pairs", add: "--conditions=stock-voter --events=cut --members=3", root: true},
 	{of: "raftdv-lab jepsen check", root: true},
 	{of: "raftdv-lab jepsen replay", root: true},
 	{of: "raftdv-lab jepsen --assert", by: "raftdv-lab jepsen --assert"},

@@ -192,6 +192,7 @@ func TestBadArgumentsExitWith254(t *testing.T) {
 		"--nemesis all --nemesis-interval 5": "--time-limit=160", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
 		"--time-limit 1m": "--time-limit", "--nodes 3": "unknown flag", "--resume": "--seed", "--dv nowhere": "--dv", "--check-memory much": "2GiB", "test": "unknown command",
 		"--assert": "specify a --nemesis", "--assert --transport dv": "both",
+		"pairs --events hail": "pause, cut", "pairs --parallel 0": "--parallel", "pairs --dv nowhere": "--dv",
 		"check": "1 arg", "check nowhere": "store/latest", "replay nowhere": "store/latest", "serve": "--store", "serve --prot 1": "unknown flag",
 	} {
 		if out := u.jepsen(254, args); !strings.Contains(out, want) {

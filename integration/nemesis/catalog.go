@@ -116,9 +116,6 @@ var catalog = []Fault{
 	onMembers("mtu-1200 all", lowerMTU(1200), everyone).needing(Namespaces),
 }
 
-// All returns every fault of the catalog.
-func All() []Fault { return slices.Clone(catalog) }
-
 // Named returns the fault with the given name. It panics if there is none, so it is meant for names
 // that are constants.
 func Named(name string) Fault {

@@ -1,0 +1,101 @@
+package pairs
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/integration/jepsen"
+)
+
+func TestDefaultMatrixHasEveryPairAndTwoRowsWithFiveMembers(t *testing.T) {
+	cells, err := Selection{Members: []int{3, 5}}.Cells()
+	if err != nil || len(cells) != 12*6+2*6 {
+		t.Fatalf("Cells() returned %d cells and %v", len(cells), err)
+	}
+	for _, c := range cells {
+		c.needs() // This panics if the catalog lacks a fault.
+	}
+}
+
+func TestQuickSubsetHasEveryConditionAndEvent(t *testing.T) {
+	cells, _ := Selection{Members: []int{3}, Quick: true}.Cells()
+	for _, name := range slices.Concat(Conditions(), Events()) {
+		if !slices.ContainsFunc(cells, func(c Cell) bool { return c.Condition == name || c.Event == name }) {
+			t.Errorf("the subset lacks %s", name)
+		}
+	}
+}
+
+func TestSelectionReportsAllErrors(t *testing.T) {
+	_, err := Selection{Conditions: []string{"rain"}, Events: []string{"hail"}, Members: []int{4}}.Cells()
+	for _, want := range []string{"--conditions=rain", "--events=hail", "--members=4"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("want %q in the error, got %v", want, err)
+		}
+	}
+}
+
+func TestResumeReusesOnlyRunsOfTheSameBinaries(t *testing.T) {
+	m := &Matrix{
+		DV:       jepsen.Binary{SHA256: "a"},
+		Store:    t.TempDir(),
+		Resume:   true,
+		Parallel: 1,
+		Inside:   []string{"false"}, // Any new run fails.
+		Progress: io.Discard,
+	}
+	stored := filepath.Join(filepath.Dir(m.dir(someCell)), timeFormat)
+	for run, lost := range map[string]int{"1-dv": 7, "1-stock": 0, "2-dv": 8, "2-stock": 0, "3-dv": 9, "3-stock": 1} {
+		os.MkdirAll(filepath.Join(stored, run), 0o755)
+		writeJSON(filepath.Join(stored, run, resultFile), figures(lost, 0))
+	}
+
+	outcomes, err := m.Run(t.Context(), []Cell{someCell})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var report strings.Builder
+	WriteReport(&report, outcomes)
+	for _, want := range []string{"| WORSE 9:1 0:0 |", stored, "--conditions=defrag --events=pause --members=3"} {
+		if !strings.Contains(report.String(), want) {
+			t.Errorf("the report lacks %q:\n%s", want, &report)
+		}
+	}
+
+	m.DV.SHA256 = "b"
+	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+		t.Error("the runs of another binary were reused")
+	}
+	m.DV.SHA256 = "a"
+	m.Resume = false
+	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+		t.Error("runs were reused without Resume")
+	}
+}
+
+func TestDocsStateTheCellsTheMarginsAndTheException(t *testing.T) {
+	var described []string
+	for _, name := range slices.Concat(Conditions(), Events()) {
+		described = append(described, "| `"+name+"` |")
+	}
+	for _, m := range measures {
+		described = append(described, m.margin())
+	}
+
+	for page, wants := range map[string][]string{"research/jepsen.md": described, "operators/features.md": {heldChange}} {
+		text, err := os.ReadFile(filepath.Join("../../../docs", page))
+		if err != nil {
+			t.Fatal(err)
+		}
+		unwrapped := strings.Join(strings.Fields(string(text)), " ")
+		for _, want := range wants {
+			if !strings.Contains(unwrapped, want) {
+				t.Errorf("%s lacks %q", page, want)
+			}
+		}
+	}
+}
