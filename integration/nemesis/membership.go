@@ -14,6 +14,9 @@ import (
 const (
 	// changeTimeout bounds each member change. It is the default of etcdctl.
 	changeTimeout = 5 * time.Second
+	// A change that fails after minChangeWait has timed out, and was not refused. The error does not
+	// tell the two apart if the server gives up first, as etcd-dv does after 4 s.
+	minChangeWait = 3 * time.Second
 	// absentPeerURL is the address of a voter that is added but never started.
 	absentPeerURL = "http://127.0.0.1:1"
 )
@@ -126,18 +129,16 @@ func requestChange(ctx context.Context, request string, send func(context.Contex
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
-	err := send(ctx)
-	for errors.Is(err, rpctypes.ErrUnhealthy) && sleep(ctx, observeInterval) {
-		err = send(ctx)
+	for {
+		sent := time.Now()
+		err := send(ctx)
+		if err == nil {
+			return Change{Request: request}
+		}
+		if !errors.Is(err, rpctypes.ErrUnhealthy) || !sleep(ctx, observeInterval) {
+			return Change{Request: request, Error: err.Error(), TimedOut: time.Since(sent) >= minChangeWait}
+		}
 	}
-	if err == nil {
-		return Change{Request: request}
-	}
-
-	// The server can notice the deadline just before the client, and has several errors for it.
-	deadline, _ := ctx.Deadline()
-	timedOut := time.Until(deadline) < observeInterval && !errors.Is(err, rpctypes.ErrUnhealthy)
-	return Change{Request: request, Error: err.Error(), TimedOut: timedOut}
 }
 
 // checkChanges returns nil if the cluster has refused no change and has acknowledged at least one.

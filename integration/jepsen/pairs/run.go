@@ -146,16 +146,23 @@ func (r *run) measure(ctx context.Context) error {
 	for _, a := range r.applications {
 		a.sendRequests(ctx, leadTime+window)
 	}
-	end := time.Now().Add(leadTime + window)
+	lastRequest := time.Now().Add(leadTime + window)
 	sleep(ctx, leadTime)
+
+	if event.fault == nemesis.None {
+		sleep(ctx, window)
+		return nil
+	}
 
 	scene, err := r.lab.currentScene(ctx)
 	if err != nil {
 		return err
 	}
-	if event.fault != nemesis.None && time.Until(end) < requestDeadline {
-		return errors.New("the leader was found too late to measure the event")
+	if time.Until(lastRequest) < requestDeadline {
+		return errors.New("the leader was found too late to measure the event: use a less busy machine")
 	}
+
+	end := time.Now().Add(window)
 	err = r.injectEvent(ctx, scene)
 	sleep(ctx, time.Until(end))
 	return err
