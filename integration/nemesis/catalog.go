@@ -43,7 +43,7 @@ var catalog = []Fault{
 	// Membership.
 	onMembers("member leader", replace, leader).needing(Replacements),
 	onMembers("member follower", replace, follower).needing(Replacements),
-	onMembers("member two-changes", changeTwice, dispensable),
+	onMembers("member two-changes", changeTwice, dispensable).needing(MemberIDs),
 
 	// Storage.
 	onMembers("disk stall-leader", stallSyncs, leader).needing(SyncGates),
@@ -61,9 +61,9 @@ var catalog = []Fault{
 	onMembers("restore directory", restore(copyDataDir), follower).needing(Replacements),
 
 	// Load.
-	onMembers("watchers leader", addWatchers, leader),
-	onMembers("passwords leader", hashPasswords, leader),
-	onMembers("overload all", overload, everyone),
+	onMembers("watchers leader", generate(watcherLoad), leader).needing(LoadGenerator),
+	onMembers("passwords leader", generate(passwordLoad), leader).needing(LoadGenerator),
+	onMembers("overload all", generate(putLoad), everyone).needing(LoadGenerator),
 
 	// Connectivity.
 	onMembers("no-new-connections all", refuseConnections, everyone).needing(Namespaces),

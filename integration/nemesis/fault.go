@@ -26,6 +26,8 @@ const (
 	EmulatedLinks                        // Scene.Emulated
 	Namespaces                           // Scene.Namespaces
 	Replacements                         // Scene.Membership
+	LoadGenerator                        // Scene.LoadGenerator
+	MemberIDs                            // Host.ID
 	SyncGates                            // Host.Syncs
 	MemoryDisks                          // Host.MemoryDisk
 	FreezableDisks                       // Host.FreezableDisk
@@ -89,7 +91,7 @@ type Injection struct {
 	Removed []*cluster.Member
 	// Changes holds the outcomes of the member changes that the fault has requested once each.
 	Changes []Change
-	// Load counts the requests of a fault that overloads the cluster. It is set by Heal.
+	// Load counts the requests of a fault that generates load. It is set by Heal.
 	Load Requests
 
 	victims []Host

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 const (
@@ -72,15 +71,10 @@ func changeTwice(ctx context.Context, s *Scene, in *Injection) error {
 	}
 	defer client.Close()
 
-	ids, err := memberIDs(ctx, client)
-	if err != nil {
-		return err
-	}
-
 	in.Removed = members(in.victims)
-	for _, m := range in.Removed {
-		in.Changes = append(in.Changes, requestChange(ctx, "remove "+m.Name, func(ctx context.Context) error {
-			_, err := client.MemberRemove(ctx, ids[m.PeerURL])
+	for _, h := range in.victims {
+		in.Changes = append(in.Changes, requestChange(ctx, "remove "+h.Member.Name, func(ctx context.Context) error {
+			_, err := client.MemberRemove(ctx, h.ID)
 			return err
 		}))
 	}
@@ -105,22 +99,6 @@ func coordinator(hosts, victims []Host) Host {
 		}
 	}
 	return hosts[0]
-}
-
-// memberIDs returns the ID of each member by its peer URL.
-func memberIDs(ctx context.Context, client *clientv3.Client) (map[string]uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	list, err := client.MemberList(ctx, clientv3.WithSerializable())
-	if err != nil {
-		return nil, fmt.Errorf("list the members: %w", err)
-	}
-
-	ids := map[string]uint64{}
-	for _, m := range list.Members {
-		ids[m.PeerURLs[0]] = m.ID
-	}
-	return ids, nil
 }
 
 // requestChange sends a member change. It repeats the request only while etcd refuses to propose it

@@ -24,6 +24,9 @@ type Scene struct {
 	Emulated   *netns.Emulated
 	Namespaces *netns.Hosts
 	Membership Membership
+	// LoadGenerator is a command that passes its additional arguments, a kind of load and the
+	// endpoints, to [GenerateLoad].
+	LoadGenerator []string
 	// Own is the server that the members run, and Other is the one that "swap" starts.
 	Own, Other Server
 
@@ -39,6 +42,8 @@ type Host struct {
 	// Index identifies the host in the network.
 	Index  int
 	Member *cluster.Member
+	// ID is the member's ID in the cluster.
+	ID uint64
 
 	Syncs         *fault.SyncGate
 	MemoryDisk    *fault.MemoryDisk
@@ -81,6 +86,8 @@ func (s *Scene) equipment() (all Equipment) {
 		EmulatedLinks:  s.Emulated != nil,
 		Namespaces:     s.Namespaces != nil,
 		Replacements:   s.Membership != nil,
+		LoadGenerator:  len(s.LoadGenerator) > 0,
+		MemberIDs:      host.ID != 0,
 		SyncGates:      host.Syncs != nil,
 		MemoryDisks:    host.MemoryDisk != nil,
 		FreezableDisks: host.FreezableDisk != nil,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/pairs"
+	"github.com/raftdv/dv/integration/nemesis"
 	"github.com/raftdv/dv/internal/cli"
 )
 
@@ -52,15 +53,23 @@ because a fault had no effect.`,
 	o.common.addBinaryFlags(f)
 	o.common.addStoreFlag(f)
 
-	cmd.AddCommand(&cobra.Command{
-		Use:    "inside DIR",
-		Hidden: true,
-		Args:   cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return pairs.RunInNamespace(cmd.Context(), args[0], cmd.OutOrStdout())
-		},
-	})
+	cmd.AddCommand(
+		&cobra.Command{Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1), RunE: runPairInside},
+		&cobra.Command{Use: "load KIND ENDPOINT...", Hidden: true, Args: cobra.MinimumNArgs(2), RunE: generateLoad},
+	)
 	return cmd
+}
+
+func runPairInside(cmd *cobra.Command, args []string) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	return pairs.RunInNamespace(cmd.Context(), args[0], []string{self, "jepsen", "pairs", "load"}, cmd.OutOrStdout())
+}
+
+func generateLoad(cmd *cobra.Command, args []string) error {
+	return nemesis.GenerateLoad(cmd.Context(), args[0], args[1:], cmd.InOrStdin(), cmd.OutOrStdout())
 }
 
 func (o *pairsOptions) run(cmd *cobra.Command, _ []string) error {

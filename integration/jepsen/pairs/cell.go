@@ -39,6 +39,7 @@ type event struct {
 }
 
 const (
+	overload      = "overload"
 	stalledApply  = "stalled-apply"
 	memberChanges = "member-changes"
 
@@ -55,7 +56,7 @@ var conditions = []condition{
 		name: "cpu-limit", faults: []string{"passwords leader", "cpu-limit leader"},
 		heavy: true, withFive: true, leaderSessions: 1000,
 	},
-	{name: "overload", faults: []string{"overload all"}, heavy: true},
+	{name: overload, faults: []string{"overload all"}, heavy: true},
 	{name: "defrag", faults: []string{"defragment follower"}},
 	{name: stalledApply, faults: []string{"stall-apply leader"}, withFive: true},
 	{name: "slow-disk", faults: []string{"slow-disk leader"}},

@@ -41,7 +41,6 @@ type lab struct {
 
 	// These slices are indexed by nemesis.Host.Index.
 	hosts   []nemesis.Host
-	ids     []uint64
 	clients []workload.Client
 
 	mu      sync.Mutex
@@ -86,7 +85,7 @@ func (l *lab) open(ctx context.Context, spec *runSpec, tmp string) (err error) {
 		if err != nil {
 			return fmt.Errorf("get the ID of %s: %w", m.Name, err)
 		}
-		l.ids = append(l.ids, list.Header.MemberId)
+		l.hosts[i].ID = list.Header.MemberId
 	}
 	return nil
 }
@@ -155,7 +154,7 @@ func (l *lab) currentScene(ctx context.Context) (*nemesis.Scene, error) {
 	}
 
 	followers := slices.Concat(l.hosts[:leader], l.hosts[leader+1:])
-	slices.SortFunc(followers, func(a, b nemesis.Host) int { return cmp.Compare(l.ids[a.Index], l.ids[b.Index]) })
+	slices.SortFunc(followers, func(a, b nemesis.Host) int { return cmp.Compare(a.ID, b.ID) })
 
 	scene := l.scene
 	scene.Hosts = slices.Insert(followers, 0, l.hosts[leader])
@@ -190,7 +189,8 @@ func (l *lab) leader(ctx context.Context) (host int, term uint64, err error) {
 				}
 			}
 			if status.Leader != 0 && agreeing > len(clients)/2 {
-				return slices.Index(l.ids, status.Leader), status.RaftTerm, nil
+				leads := func(h nemesis.Host) bool { return h.ID == status.Leader }
+				return slices.IndexFunc(l.hosts, leads), status.RaftTerm, nil
 			}
 		}
 	}

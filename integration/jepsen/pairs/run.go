@@ -50,14 +50,14 @@ type run struct {
 }
 
 // RunInNamespace performs the run that is described in dir, and writes its result there. It must be
-// called by the command [Matrix.Inside].
-func RunInNamespace(ctx context.Context, dir string, out io.Writer) (err error) {
+// called by the command [Matrix.Inside]. See [nemesis.Scene] for loadGenerator.
+func RunInNamespace(ctx context.Context, dir string, loadGenerator []string, out io.Writer) (err error) {
 	tmp, err := jepsen.SetUpNamespace()
 	if err != nil {
 		return err
 	}
 	r := &run{
-		lab:     lab{dir: dir},
+		lab:     lab{dir: dir, scene: nemesis.Scene{LoadGenerator: loadGenerator}},
 		log:     log.New(out, "", log.Lmicroseconds|log.LUTC),
 		crashes: workload.Result{Checker: "crashes"},
 	}
@@ -224,7 +224,7 @@ func (r *run) startCondition(ctx context.Context) error {
 func (r *run) endCondition(ctx context.Context) {
 	for _, injection := range slices.Backward(r.standing) {
 		r.heal(ctx, "the condition", injection)
-		if injection.Load.Sent > 0 {
+		if r.spec.Condition == overload {
 			r.result.Load = injection.Load
 		}
 	}

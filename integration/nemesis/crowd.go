@@ -1,0 +1,170 @@
+package nemesis
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+const (
+	// connectionsPerMember is the number of connections over which a crowd reaches each victim.
+	connectionsPerMember = 16
+	// loadTimeout is the deadline of a crowd's requests, and errorPause is how long a caller waits
+	// after a failure.
+	loadTimeout = 5 * time.Second
+	errorPause  = 100 * time.Millisecond
+
+	// Each of the watchers has its own stream, and receives watchedBytes every watchedInterval.
+	watchers        = 3000
+	watchedKey      = "nemesis/watched"
+	watchedBytes    = 1000
+	watchedInterval = 200 * time.Millisecond
+
+	passwordCallers = 16
+	overloadCallers = 6000
+
+	// maxErrorKinds bounds the distinct messages in Requests.Errors.
+	maxErrorKinds = 16
+)
+
+// Requests counts completed requests. It is not safe for concurrent use.
+type Requests struct {
+	Sent   int `json:"sent"`
+	Failed int `json:"failed"`
+	// Errors counts the failures by their message.
+	Errors map[string]int `json:"errors,omitempty"`
+}
+
+// Record counts a request that has returned err.
+func (r *Requests) Record(err error) {
+	r.Sent++
+	if err == nil {
+		return
+	}
+
+	r.Failed++
+	if r.Errors == nil {
+		r.Errors = map[string]int{}
+	}
+	message := err.Error()
+	if r.Errors[message] == 0 && len(r.Errors) >= maxErrorKinds {
+		message = "other errors"
+	}
+	r.Errors[message]++
+}
+
+// A crowd is a set of clients that keeps members busy. It lives as long as its process.
+type crowd struct {
+	clients []*clientv3.Client
+
+	mu       sync.Mutex
+	requests Requests
+}
+
+func newCrowd(endpoints []string) (*crowd, error) {
+	c := new(crowd)
+	for _, endpoint := range slices.Repeat(endpoints, connectionsPerMember) {
+		client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()})
+		if err != nil {
+			return nil, err
+		}
+		c.clients = append(c.clients, client)
+	}
+	return c, nil
+}
+
+func (c *crowd) client(i int) *clientv3.Client { return c.clients[i%len(c.clients)] }
+
+// repeat sends one request at a time until ctx is done, with the given pause between two.
+func (c *crowd) repeat(ctx context.Context, pause time.Duration, send func(context.Context) error) {
+	for ctx.Err() == nil {
+		request, cancel := context.WithTimeout(ctx, loadTimeout)
+		err := send(request)
+		cancel()
+
+		c.mu.Lock()
+		c.requests.Record(err)
+		c.mu.Unlock()
+
+		if err != nil {
+			sleep(ctx, errorPause)
+		} else if pause > 0 {
+			sleep(ctx, pause)
+		}
+	}
+}
+
+// served returns nil once a request has succeeded.
+func (c *crowd) served() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.requests.Sent == c.requests.Failed {
+		return fmt.Errorf("no request of the load has succeeded: %v", c.requests.Errors)
+	}
+	return nil
+}
+
+// watch lets thousands of streams watch a key that keeps changing. It returns when all watches exist.
+func (c *crowd) watch(ctx context.Context) (observed string, err error) {
+	var created atomic.Int64
+	for i := range watchers {
+		go func() {
+			watcher := clientv3.NewWatcher(c.client(i))
+			for response := range watcher.Watch(ctx, watchedKey, clientv3.WithCreatedNotify()) {
+				if response.Created {
+					created.Add(1)
+				}
+			}
+		}()
+	}
+	err = observe(ctx, func() error {
+		if n := created.Load(); n < watchers {
+			return fmt.Errorf("only %d of %d watches were created: use a less busy machine", n, watchers)
+		}
+		return nil
+	})
+	if err != nil {
+		return "", err
+	}
+
+	value := strings.Repeat("x", watchedBytes)
+	go c.repeat(ctx, watchedInterval, func(ctx context.Context) error {
+		_, err := c.client(0).Put(ctx, watchedKey, value)
+		return err
+	})
+	return fmt.Sprintf("%d streams are watching", watchers), nil
+}
+
+// hashPasswords keeps the members' CPUs busy with bcrypt, as a wave of logins does. It adds users,
+// which costs the same and works without authentication.
+func (c *crowd) hashPasswords(ctx context.Context) (observed string, err error) {
+	for i := range passwordCallers {
+		go c.repeat(ctx, 0, func(ctx context.Context) error {
+			name := fmt.Sprintf("nemesis-%d-%d", i, time.Now().UnixNano())
+			_, err := c.client(i).UserAdd(ctx, name, name)
+			return err
+		})
+	}
+	return fmt.Sprintf("%d callers are setting passwords", passwordCallers), nil
+}
+
+// put keeps thousands of puts in flight.
+func (c *crowd) put(ctx context.Context) (observed string, err error) {
+	for i := range overloadCallers {
+		key := "nemesis/overload/" + strconv.Itoa(i)
+		go c.repeat(ctx, 0, func(ctx context.Context) error {
+			_, err := c.client(i).Put(ctx, key, key)
+			return err
+		})
+	}
+	return fmt.Sprintf("%d callers are writing", overloadCallers), nil
+}
