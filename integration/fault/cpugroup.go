@@ -62,7 +62,8 @@ func cpuController(root string) (dir string, v2 bool, err error) {
 	if _, err := os.Stat(filepath.Join(v1, "cpu.cfs_quota_us")); err == nil {
 		return v1, false, nil
 	}
-	return "", false, fmt.Errorf("limiting CPU time is %w: no usable cpu controller under %s", guard.ErrUnavailable, root)
+	return "", false, fmt.Errorf("limiting CPU time is %w: no usable cpu controller under %s",
+		guard.ErrUnavailable, root)
 }
 
 // Add moves a process into the group.

@@ -66,7 +66,9 @@ type revivingLessor struct {
 	lied func()
 }
 
-func (l revivingLessor) KeepAliveOnce(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseKeepAliveResponse, error) {
+func (l revivingLessor) KeepAliveOnce(
+	ctx context.Context, id clientv3.LeaseID,
+) (*clientv3.LeaseKeepAliveResponse, error) {
 	response, err := l.Lease.KeepAliveOnce(ctx, id)
 	if err != nil {
 		l.lied()

@@ -86,7 +86,8 @@ func TestDocsStateTheCellsTheMarginsAndTheException(t *testing.T) {
 		described = append(described, m.margin())
 	}
 
-	for page, wants := range map[string][]string{"research/jepsen.md": described, "operators/features.md": {heldChange}} {
+	pages := map[string][]string{"research/jepsen.md": described, "operators/features.md": {heldChange}}
+	for page, wants := range pages {
 		text, err := os.ReadFile(filepath.Join("../../../docs", page))
 		if err != nil {
 			t.Fatal(err)

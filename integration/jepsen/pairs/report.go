@@ -25,7 +25,7 @@ func WriteReport(out io.Writer, outcomes []Outcome) {
 		jepsen.WriteTable(out, table(outcomes, members))
 	}
 
-	fmt.Fprintln(out, "\nA cell shows the lost sessions and then the failed requests of its last round, as etcd-dv:stock.")
+	fmt.Fprintln(out, "\nA cell shows the lost sessions and the failed requests of its last round, as etcd-dv:stock.")
 	fmt.Fprintln(out, "A star marks a cell that passed only after a round that was worse or inconclusive.")
 	fmt.Fprintf(out, "%s is any violation of safety. %s means that each of %d rounds broke one of these limits:\n",
 		Unsafe, Worse, roundsToConfirm)
