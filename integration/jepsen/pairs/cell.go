@@ -18,6 +18,8 @@ type condition struct {
 	early bool
 	// heavy means that the outcome depends on the CPUs, so that a run must have the machine to itself.
 	heavy bool
+	// blocksApply means that a member stops applying entries.
+	blocksApply bool
 	// withFive means that the default matrix also tests five members.
 	withFive bool
 	// leaderSessions and followerSessions are the numbers of sessions that an additional client keeps
@@ -57,8 +59,8 @@ var conditions = []condition{
 		heavy: true, withFive: true, leaderSessions: 1000,
 	},
 	{name: overload, faults: []string{"overload all"}, heavy: true},
-	{name: "defrag", faults: []string{"defragment follower"}},
-	{name: stalledApply, faults: []string{"stall-apply leader"}, withFive: true},
+	{name: "defrag", faults: []string{"defragment follower"}, blocksApply: true},
+	{name: stalledApply, faults: []string{"stall-apply leader"}, blocksApply: true, withFive: true},
 	{name: "slow-disk", faults: []string{"slow-disk leader"}},
 	{name: "no-new-connections", faults: []string{"no-new-connections all"}},
 	{name: "packet-loss", faults: []string{"loss-5 all"}},

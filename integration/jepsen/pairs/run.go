@@ -26,6 +26,8 @@ const (
 	warmUp = 3500 * time.Millisecond
 	// leadTime is how long the clients are measured under the condition before the event.
 	leadTime = time.Second
+	// No lease is granted within grantPause of the moment at which a member stops applying entries.
+	grantPause = 250 * time.Millisecond
 	// aftermath is how long the condition holds after the event has begun. A session that is no longer
 	// renewed is lost within that time, since clientv3 checks its deadlines once per second.
 	aftermath = sessionTTL + 1500*time.Millisecond
@@ -116,7 +118,7 @@ func (r *run) perform(ctx context.Context) error {
 	workloads.Go(func() { load.Run(ctx, stop) })
 	workloads.Go(func() { load.RenewLate(ctx, stop) })
 
-	r.noteProblem(r.measure(ctx))
+	r.noteProblem(r.measure(ctx, load))
 	r.endCondition(ctx)
 	r.result.Clients = finish(r.applications)
 	r.log.Print("the clients have finished")
@@ -128,19 +130,27 @@ func (r *run) perform(ctx context.Context) error {
 }
 
 // measure starts the applications and the condition, injects the event, and waits for its aftermath.
-func (r *run) measure(ctx context.Context) error {
+func (r *run) measure(ctx context.Context, load *workload.Load) error {
 	event := r.spec.event()
 	earliest := time.Now().Add(max(warmUp, event.minUptime))
 	if err := r.startApplications(ctx); err != nil {
 		return err
 	}
 
-	sleep(ctx, time.Until(earliest)-leadTime)
+	sleep(ctx, time.Until(earliest)-leadTime-grantPause)
+	resume := func() {}
+	if r.spec.condition().blocksApply {
+		// A member whose apply loop blocks in a grant holds the lessor's lock, so its raft loop blocks too
+		// at the next election. If chance decided that, the rounds would not test the same thing.
+		resume = load.SuspendGrants()
+	}
+	sleep(ctx, grantPause)
 	if !r.spec.condition().early {
 		if err := r.startCondition(ctx); err != nil {
 			return err
 		}
 	}
+	time.AfterFunc(grantPause, resume)
 
 	window := aftermath + event.extraTime
 	for _, a := range r.applications {

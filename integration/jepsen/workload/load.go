@@ -111,6 +111,7 @@ type Load struct {
 	// The last process number and the last value that were allocated.
 	processes, values atomic.Int64
 	writes            atomic.Int64 // acknowledged writes
+	grantsSuspended   atomic.Bool  // set by SuspendGrants
 
 	mu  sync.Mutex // guards the fields below, and serializes the calls of workload.next
 	rng *rand.Rand

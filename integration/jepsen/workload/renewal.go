@@ -32,9 +32,18 @@ func (l *Load) RenewLate(ctx context.Context, stop <-chan struct{}) {
 
 	rng := rand.New(rand.NewPCG(l.Seed, 0))
 	for i := 0; pause(ctx, lateLeaseInterval) && !closed(stop); i++ {
+		if l.grantsSuspended.Load() {
+			continue
+		}
 		after := leaseTTL - maxEarliness + time.Duration(rng.Int64N(int64(maxEarliness+maxLateness)))
 		holders.Go(func() { l.newProcess().renewLate(ctx, i%l.activeMembers(), after, stop) })
 	}
+}
+
+// SuspendGrants keeps [Load.RenewLate] from granting further leases until resume is called.
+func (l *Load) SuspendGrants() (resume func()) {
+	l.grantsSuspended.Store(true)
+	return func() { l.grantsSuspended.Store(false) }
 }
 
 // renewLate grants a lease through a member, and renews it at once and again after the given time.
