@@ -22,9 +22,9 @@ type condition struct {
 	blocksApply bool
 	// withFive means that the default matrix also tests five members.
 	withFive bool
-	// leaderSessions and followerSessions are the numbers of sessions that an additional client keeps
-	// alive over one stream to that member.
-	leaderSessions, followerSessions int
+	// leaderSessions is the number of sessions that an additional client keeps alive over one stream to
+	// the leader.
+	leaderSessions int
 }
 
 // An event is a fault that is healed after a short time.
@@ -53,7 +53,7 @@ const (
 
 var conditions = []condition{
 	{name: "watchers", faults: []string{"watchers leader"}, heavy: true, leaderSessions: 500},
-	{name: "leases", followerSessions: 1000},
+	{name: "leases", leaderSessions: 1000},
 	{
 		name: "cpu-limit", faults: []string{"passwords leader", "cpu-limit leader"},
 		heavy: true, withFive: true, leaderSessions: 1000,

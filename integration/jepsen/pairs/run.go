@@ -200,17 +200,16 @@ func (r *run) startApplications(ctx context.Context) error {
 		})
 	}
 
-	condition := r.spec.condition()
-	crowded := map[int]int{0: condition.leaderSessions, len(scene.Hosts) - 1: condition.followerSessions}
-	for i, h := range scene.Hosts {
+	for _, h := range scene.Hosts {
 		if h.Member.Pid() == 0 {
 			continue
 		}
 		start(h, "one endpoint", sessionsPerClient, h.Member.ClientURL)
 		start(h, "all endpoints", sessionsPerClient, scene.Cluster.Endpoints()...)
-		if crowded[i] > 0 {
-			start(h, "many sessions", crowded[i], h.Member.ClientURL)
-		}
+	}
+	if sessions := r.spec.condition().leaderSessions; sessions > 0 {
+		leader := scene.Hosts[0]
+		start(leader, "many sessions", sessions, leader.Member.ClientURL)
 	}
 	return starting.Wait()
 }
