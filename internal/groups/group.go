@@ -21,6 +21,8 @@ type group struct {
 	node *raft.RawNode
 	slot int // the index in Core.groups
 
+	startingUntil time.Duration // see startTicks
+
 	// These fields mirror raft as of its last Ready. Only term may be newer.
 	members             election.Members
 	state               raft.StateType
@@ -84,6 +86,7 @@ func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
 		return nil, fmt.Errorf("read initial state: %w", err)
 	}
 	g := &group{id: id, term: hs.GetTerm(), vote: fabric.MemberID(hs.GetVote()), voteTerm: hs.GetTerm(), tickAt: never, wakeAt: never}
+	g.startingUntil = c.now + startTicks*c.cfg.TickInterval
 	first, err1 := rc.Storage.FirstIndex()
 	last, err2 := rc.Storage.LastIndex()
 	lastTerm, err3 := rc.Storage.Term(last)

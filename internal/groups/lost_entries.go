@@ -2,6 +2,7 @@ package groups
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -60,14 +61,19 @@ func (c *Core) checkFollowerLog(g *group, id fabric.MemberID, lastIndex uint64) 
 	}})
 }
 
-// awaitsLeaderUntil returns the time until which the replica stays out of elections, because a newly
-// added peer from which it has not heard yet may be its leader.
+// awaitsLeaderUntil returns the time until which the replica stays out of elections, because a
+// voter from which it has not heard yet may be its leader.
 func (c *Core) awaitsLeaderUntil(g *group, e *contest) time.Duration {
 	if g.follows != 0 || g.state != raft.StateFollower {
 		return 0
 	}
 
 	var until time.Duration
+	for _, id := range slices.Concat(g.members.Voters, g.members.Outgoing) {
+		if id != c.cfg.Self && e.report(id) == nil {
+			until = g.startingUntil
+		}
+	}
 	for _, p := range c.peers {
 		if g.hasVoter(p.id) && e.report(p.id) == nil {
 			until = max(until, p.awaitedUntil)

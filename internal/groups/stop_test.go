@@ -83,6 +83,11 @@ func TestReplicaWithOldLogStopsBeforeItVotes(t *testing.T) {
 
 // A program may take a long time to open its storage, and learn of its peers only from there.
 func TestReplicaWaitsForItsLeaderWhenPeersAreAddedLate(t *testing.T) {
+	t.Run("leader added first", func(t *testing.T) { testLatePeers(t, true) })
+	t.Run("leader added last", func(t *testing.T) { testLatePeers(t, false) })
+}
+
+func testLatePeers(t *testing.T, leaderFirst bool) {
 	c := newCluster(t, 1)
 	leader, damaged := c.roles(1)
 	lagging := damaged%3 + 1
@@ -96,11 +101,14 @@ func TestReplicaWaitsForItsLeaderWhenPeersAreAddedLate(t *testing.T) {
 	c.run(2 * time.Second)
 
 	c.drop = func(from fabric.MemberID, _ Frame) bool { return from == leader }
-	core.AddPeer(c.now, leader)
+	if leaderFirst {
+		core.AddPeer(c.now, leader)
+	}
 	core.AddPeer(c.now, lagging)
 	c.add(damaged, 1, newStore())
 	c.hosts[lagging].down = false
 	c.run(700 * time.Millisecond)
+	core.AddPeer(c.now, leader)
 	c.drop = nil
 	c.run(time.Second)
 
