@@ -25,6 +25,9 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 	if err != nil {
 		return &refusal{http.StatusForbidden, err}
 	}
+
+	p.outboundMu.Lock()
+	defer p.outboundMu.Unlock()
 	p.mu.Lock()
 	if !proven || p.out == nil || !bytes.Equal(p.out.theirs.Key, theirs.Key) {
 		p.mu.Unlock()

@@ -80,7 +80,7 @@ type Peer struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	outboundMu sync.Mutex // serializes replaceOutbound; acquired before helloMu
+	outboundMu sync.Mutex // serializes replaceOutbound and acceptProof; acquired before helloMu
 	helloMu    sync.Mutex // serializes calls to Handler.Handshake
 
 	mu      sync.Mutex // guards the fields below

@@ -236,6 +236,12 @@ func (p *Peer) attachRelayedInbound(s *controlStream) error {
 // attachRelayedOutbound installs a control stream that the peer dialed through a relay. It makes
 // this member dial through a relay too, so that frames flow in both directions.
 func (p *Peer) attachRelayedOutbound(s *controlStream, buffered []byte) error {
+	// The check is repeated for the same reason as in replaceOutbound.
+	if !s.authenticated && p.authenticated() {
+		s.conn.Close()
+		return errOvertaken
+	}
+
 	p.recordHello(s.theirs, false)
 	if err := s.send(p.l.cfg.Relay, buffered); err != nil {
 		return err
