@@ -129,6 +129,15 @@ func (st *stepper) runProposals(p *peer) {
 				return
 			}
 			st.stepOne(p, m)
+
+			// The queued proposals share that wait. A member that is starved of CPU time stalls
+			// again during every wait, and would otherwise accept only a few proposals a second.
+			for range len(p.proposals) {
+				if p.ctx.Err() != nil {
+					return
+				}
+				st.stepOne(p, <-p.proposals)
+			}
 		case <-p.ctx.Done():
 			return
 		}

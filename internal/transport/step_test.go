@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -123,6 +124,44 @@ func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
 		}
 		if lives, took := wait(t.Context()); !lives || took == 0 || took > engine.SuspectAfter {
 			t.Errorf("waited %v after a stall, want up to SuspectAfter", took)
+		}
+	})
+}
+
+// starvation is long enough to count as a stall of the process.
+const starvation = 10 * engine.SuspectAfter
+
+// starvedRaft counts the messages that it receives, and stalls after each.
+type starvedRaft struct {
+	Raft
+	received atomic.Int64
+}
+
+func (r *starvedRaft) Process(context.Context, *raftpb.Message) error {
+	r.received.Add(1)
+	time.Sleep(starvation)
+	return nil
+}
+
+func TestQueuedProposalsShareOneWaitAfterProcessStall(t *testing.T) {
+	const proposals = 20
+	virtual(t, func(t *testing.T) {
+		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
+		var raft starvedRaft
+		tr.raft = &raft
+		tr.membership.refresh()
+		time.Sleep(time.Minute)
+
+		p := tr.peers.get(2)
+		p.ctx = t.Context()
+		for range proposals {
+			p.proposals <- &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2))}
+		}
+		tr.wg.Go(func() { tr.stepper.runProposals(p) })
+
+		time.Sleep(proposals * starvation)
+		if got := raft.received.Load(); got != proposals {
+			t.Errorf("raft received %d of %d proposals in the time that it needs for them", got, proposals)
 		}
 	})
 }
