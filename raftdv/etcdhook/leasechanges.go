@@ -15,11 +15,10 @@ import (
 
 // These are protobuf field numbers in etcd's InternalRaftRequest.
 const (
-	fieldLeaseGrant   = 8
-	fieldLeaseRevoke  = 9
-	fieldAlarm        = 10
-	fieldFirstAuth    = 1000 // The requests about users and roles begin here.
-	fieldAuthenticate = 1012
+	fieldLeaseGrant  = 8
+	fieldLeaseRevoke = 9
+	fieldAlarm       = 10
+	fieldFirstAuth   = 1000 // The requests about users and roles begin here.
 )
 
 // leaseChanges tracks the grants and revocations that are in the log and may not be applied yet. The
@@ -74,8 +73,10 @@ func (c *leaseChanges) record(entries []*raftpb.Entry, applied uint64) (fenced u
 				change.rulesIndex = c.rulesIndex
 				c.add(change)
 			}
-		case field == fieldAlarm, field >= fieldFirstAuth && field != fieldAuthenticate:
-			c.rulesIndex = e.GetIndex()
+		case field == fieldAlarm, field >= fieldFirstAuth:
+			if mayChangeRules(e) {
+				c.rulesIndex = e.GetIndex()
+			}
 		}
 	}
 	return fenced
@@ -155,6 +156,24 @@ func requestField(data []byte) protowire.Number {
 		data = data[size:]
 	}
 	return 0
+}
+
+// mayChangeRules reports whether an entry about alarms, users or roles may do more than read them.
+func mayChangeRules(e *raftpb.Entry) bool {
+	var r pb.InternalRaftRequest
+	if proto.Unmarshal(e.GetData(), &r) != nil {
+		return true
+	}
+
+	switch {
+	case r.Alarm != nil:
+		return r.Alarm.GetAction() != pb.AlarmRequest_GET
+	case r.Authenticate != nil, r.AuthStatus != nil:
+		return false
+	case r.AuthUserGet != nil, r.AuthUserList != nil, r.AuthRoleGet != nil, r.AuthRoleList != nil:
+		return false
+	}
+	return true
 }
 
 // decodeLeaseChange decodes an entry that holds a grant or a revocation.

@@ -50,7 +50,7 @@ type LeaseServer interface {
 	LeaderChangedNotify() <-chan struct{}
 	LinearizableReadNotify(context.Context) error
 	// DVHoldDatabase waits until the database is not being defragmented, and keeps it so until release
-	// is called.
+	// is called. It also waits for a commit that is in progress.
 	DVHoldDatabase() (release func())
 }
 
@@ -102,15 +102,15 @@ func (l *Lessor) Appending(entries []*raftpb.Entry) {
 	}
 }
 
-// Grant is called by the apply loop. etcd's lessor would wait for a defragmentation while it holds
-// the lock that all renewals need, so Grant waits first.
+// Grant is called by the apply loop. etcd's lessor would wait for the database while it holds the
+// lock that all renewals need, and that the raft loop needs in an election, so Grant waits first.
 func (l *Lessor) Grant(id lease.LeaseID, ttl int64) (*lease.Lease, error) {
 	release := l.server.DVHoldDatabase()
 	defer release()
 	return l.Lessor.Grant(id, ttl)
 }
 
-// Checkpoint is called by the apply loop. It waits for a defragmentation in the same way as Grant.
+// Checkpoint is called by the apply loop. It waits for the database in the same way as Grant.
 func (l *Lessor) Checkpoint(id lease.LeaseID, remainingTTL int64) error {
 	release := l.server.DVHoldDatabase()
 	defer release()

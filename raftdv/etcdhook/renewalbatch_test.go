@@ -142,6 +142,7 @@ func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T)
 	attach := &pb.InternalRaftRequest{Put: &pb.PutRequest{Key: []byte("secret"), Lease: id}}
 	login := &pb.InternalRaftRequest{Authenticate: &pb.InternalAuthenticateRequest{}}
 	dismiss := &pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "owner"}}
+	listAlarms := &pb.InternalRaftRequest{Alarm: &pb.AlarmRequest{}}
 	corrupt := []*pb.AlarmMember{{Alarm: pb.AlarmType_CORRUPT}}
 
 	for name, tc := range map[string]struct {
@@ -151,6 +152,7 @@ func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T)
 	}{
 		"committed":           {log: requests{byOwner}, server: &fakeLeader{committed: 1}, gone: true},
 		"unrelated entries":   {log: requests{put, login, byOwner}, server: &fakeLeader{committed: 3}, gone: true},
+		"health check":        {log: requests{listAlarms, byOwner}, server: &fakeLeader{committed: 2}, gone: true},
 		"not committed":       {log: requests{byOwner}, server: &fakeLeader{}},
 		"not permitted":       {log: requests{revokedBy("stranger")}, server: &fakeLeader{committed: 1}},
 		"a key is attached":   {log: requests{attach, byOwner}, server: &fakeLeader{committed: 2}},
@@ -184,6 +186,12 @@ func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T)
 			batch.IDs[1] = id
 			if ttls, err := l.RenewBatch(t.Context(), batch); !slices.Equal(ttls, want) {
 				t.Errorf("%s: RenewBatch() = %v, %v, want %v", name, ttls, err, want)
+			}
+
+			// The commit index of a deposed leader may come from a snapshot without the revocation.
+			server.deposed = true
+			if l.isOverdueRevocation(l.changes.last(id)) {
+				t.Errorf("%s: a deposed leader reports the lease as gone", name)
 			}
 		})
 	}

@@ -20,10 +20,11 @@ func (l *Lessor) isOverdueRevocation(change leaseChange) bool {
 		return false
 	}
 
-	// The raft loop records a Ready's entries before its commit index. If the change is still
-	// recorded afterwards, then it is the entry that was committed.
-	committed := change.index <= l.server.CommittedIndex() && l.changes.last(change.id) == change
-	if !committed || !l.willSucceed(change) {
+	// The raft loop records a Ready's leader and entries before its commit index. If the change is
+	// afterwards still part of this leader's term, then it is the entry that was committed.
+	committed := change.index <= l.server.CommittedIndex()
+	current := l.leads() && change.index > l.changes.firstOfTerm() && l.changes.last(change.id) == change
+	if !committed || !current || !l.willSucceed(change) {
 		return false
 	}
 

@@ -65,8 +65,14 @@ func (s *EtcdServer) DVRenewBatch(ctx context.Context, ids []lease.LeaseID) ([]i
 func (s *EtcdServer) DVRevision() int64 { return mvcc.DVRevision(s.KV()) }
 
 // DVHoldDatabase waits until the database is not being defragmented, and keeps it so until release is
-// called.
+// called. It also waits for a commit that is in progress.
 func (s *EtcdServer) DVHoldDatabase() (release func()) {
 	s.bemu.RLock()
+
+	// A commit holds this lock until the disk has responded.
+	tx := s.be.ReadTx()
+	tx.RLock()
+	tx.RUnlock()
+
 	return s.bemu.RUnlock
 }
