@@ -23,6 +23,8 @@ const (
 	readTimeout = 3 * time.Second
 	// saveInterval is the minimum time between writes of the file, except for the one at shutdown.
 	saveInterval = 10 * time.Second
+	// emptyRevision is the revision of a store before its first write.
+	emptyRevision = 1
 	// stopTimeout bounds how long a shutdown waits for the last write.
 	stopTimeout = 100 * time.Millisecond
 )
@@ -226,9 +228,14 @@ func (r *recorder) saveChanges(ctx context.Context) {
 
 func (r *recorder) save() error {
 	r.mu.Lock()
-	b, verified := r.index.encode(r.Cluster, r.Member), r.verified
+	b := r.index.encode(r.Cluster, r.Member)
+	verified := r.verified
+	hasHistory := r.index.last() > emptyRevision
 	r.mu.Unlock()
-	if !verified {
+
+	// A store that was never written has nothing to restore. Tests that only start a server often
+	// remove its directory before it has exited, which fails if a file is created meanwhile.
+	if !verified || !hasHistory {
 		return nil
 	}
 	return r.write(r.File, b)

@@ -83,6 +83,17 @@ func TestIndexSurvivesRestartOnlyWithSameHistory(t *testing.T) {
 	}
 }
 
+func TestStoreWithoutWritesGetsNoFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "index")
+		record(t, newTestRecorder(file, 0), emptyRevision)
+
+		if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("Stat() = %v, want no file", err)
+		}
+	})
+}
+
 func TestWritesAreLimitedAndDiskFaultsStopNothing(t *testing.T) {
 	for disk, c := range map[string]struct{ step, entries, writes, failures int }{
 		"idle": {0, 1, 2, 0},
@@ -105,7 +116,7 @@ func TestWritesAreLimitedAndDiskFaultsStopNothing(t *testing.T) {
 			}
 			var revisions []int64
 			for i := range 35 {
-				revisions = append(revisions, int64(1+i*c.step))
+				revisions = append(revisions, int64(2+i*c.step))
 			}
 			if n := len(record(t, r, revisions...)); n != c.entries || int(writes.Load()) != c.writes || r.failures.save != c.failures {
 				t.Errorf("%s disk: got %d entries, %d writes and %d failures, want %+v", disk, n, writes.Load(), r.failures.save, c)
