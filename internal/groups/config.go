@@ -72,8 +72,7 @@ const (
 	// maxSuspectBeats is the upper limit for the suspicion threshold, in heartbeats.
 	maxSuspectBeats = 16
 	// startTicks is how long replicas wait for a voter that may be their leader, after they or that
-	// peer were added. It
-	// equals raft's usual election timeout.
+	// peer were added. It equals raft's usual election timeout.
 	startTicks = 10
 	// scansPerTick is the resolution of the groups' timers.
 	scansPerTick = 4
