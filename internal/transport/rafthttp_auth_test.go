@@ -223,3 +223,20 @@ func TestMessageOverRafthttpFromRestartedPeerIsNotMistakenForDiskRollback(t *tes
 		})
 	}
 }
+
+func TestPostTellsOnlyItsSenderOfARemoval(t *testing.T) {
+	const removed, forwarder = 8, 9
+	virtual(t, func(t *testing.T) {
+		n := startNodes(t, nodeOptions{})[0]
+		n.raft.update(func() { n.raft.removed[removed] = true })
+		proposal := proposalOf(raftpb.EntryNormal, []byte("x"))
+		proposal.From = new(uint64(removed))
+
+		if got := post(t, n, removed, proposal, ""); got != http.StatusForbidden {
+			t.Errorf("the removed member got status %d, want 403", got)
+		}
+		if got := post(t, n, forwarder, proposal, ""); got == http.StatusForbidden {
+			t.Error("a member that forwarded its proposal got status 403, which would stop it")
+		}
+	})
+}

@@ -128,11 +128,12 @@ func (st *stepper) runProposals(p *peer) {
 			if !st.driver.waitAfterStall(p.ctx, st.driver.mu.Lock) {
 				return
 			}
+			queued := len(p.proposals)
 			st.stepOne(p, m)
 
 			// The queued proposals share that wait. A member that is starved of CPU time stalls
 			// again during every wait, and would otherwise accept only a few proposals a second.
-			for range len(p.proposals) {
+			for range queued {
 				if p.ctx.Err() != nil {
 					return
 				}

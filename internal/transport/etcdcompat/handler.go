@@ -55,6 +55,13 @@ func (f *fallback) authenticatePosts(inner http.Handler) http.Handler {
 			postError{err}.WriteTo(w)
 			return
 		}
+
+		// This status stops a removed member that cannot open a new connection to learn of its removal.
+		// etcd's server means to send it too, but rafthttp turns the server's error into status 500.
+		if f.host.IsIDRemoved(uint64(from)) {
+			http.Error(w, "the sender has been removed from the cluster", http.StatusForbidden)
+			return
+		}
 		inner.ServeHTTP(w, r)
 	})
 }
