@@ -16,14 +16,14 @@ RUN     :=
 OUT = $(abspath $(BIN))
 
 # PATCH copies etcd's server to .build and adds the transport hook. MODFILE links that copy.
-PATCH   := go run ./internal/patch -q
+PATCH   := go run ./internal/etcd/patch -q
 MODFILE := -modfile=.build/go.mod
 
 # Tools are pinned in their own modules, which keeps their dependencies out of go.mod.
-GOTESTSUM := go tool -modfile=$(CURDIR)/internal/tools/go.mod gotestsum
-LINT      := go tool -modfile=$(CURDIR)/internal/tools/lint/go.mod golangci-lint
-LINT_PATH := go tool -n -modfile=$(CURDIR)/internal/tools/lint/go.mod golangci-lint
-LICENSES  := go tool -modfile=$(CURDIR)/internal/tools/licenses/go.mod go-licenses
+GOTESTSUM := go tool -modfile=$(CURDIR)/internal/dev/tools/go.mod gotestsum
+LINT      := go tool -modfile=$(CURDIR)/internal/dev/tools/lint/go.mod golangci-lint
+LINT_PATH := go tool -n -modfile=$(CURDIR)/internal/dev/tools/lint/go.mod golangci-lint
+LICENSES  := go tool -modfile=$(CURDIR)/internal/dev/tools/licenses/go.mod go-licenses
 
 .PHONY: help build lab stock etcdctl etcdutl demo clean
 .PHONY: test test-e2e check test-long test-rdma test-kubernetes package-test etcd-suites-smoke robustness
@@ -35,7 +35,7 @@ help: ## Print this list
 	@awk -F ':.*## ' '/^##@/ {print substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' Makefile
 
 # Without libibverbs-dev, the RDMA test runner provides the headers from Debian's packages.
-VERBS_CFLAGS = $(if $(wildcard /usr/include/infiniband/verbs.h),,$$(go run -C integration ./vm/run -cflags))
+VERBS_CFLAGS = $(if $(wildcard /usr/include/infiniband/verbs.h),,$$(go run -C integration ./rig/vm/run -cflags))
 
 build: ## Build bin/etcd-dv and bin/raftdv (VARIANT=verbs adds RDMA support)
 	@echo "The first build compiles etcd, which takes up to 5 minutes on 2 cores."
@@ -85,11 +85,11 @@ test-e2e: ## Run the tests with real processes, some of which need root
 # Packages that must also compile on the systems in CROSS, for example CROSS='darwin windows'.
 PORTABLE := ./fabric/... ./barrier ./ordered ./internal/transport/... ./raftdv/... ./cmd/raftdv
 # Packages with files that have the build tag patched.
-PATCHED  := ./cmd/etcd-dv ./internal/patch/...
-MODULES  := . integration integration/packaging/manifests
+PATCHED  := ./cmd/etcd-dv ./internal/etcd/patch/...
+MODULES  := . integration integration/release/packaging/manifests
 
 check: ## Run the linters and check generated code and repository rules
-	go test -count=1 ./internal/archtest
+	go test -count=1 ./internal/dev/archtest
 	for module in $(MODULES); do (cd $$module && go mod tidy -diff && $(LINT) run); done
 	$(PATCH)
 	@# The linter does not support -modfile, so a workspace links the patched server.
@@ -109,18 +109,18 @@ test-rdma: ## Run the RDMA tests in a virtual machine; needs Debian 12
 
 test-kubernetes: etcdctl ## Test failover and latency under real API servers; needs root and Kubernetes
 	@mkdir -p .build
-	@PATH="$(OUT):$$PATH" .ci/test long ./integration/kubernetes -outputdir $(CURDIR)/.build $(TEST_ARGS)
+	@PATH="$(OUT):$$PATH" .ci/test long ./integration/e2e/kubernetes -outputdir $(CURDIR)/.build $(TEST_ARGS)
 
 package-test: ## Test the container image, release archives and go install; needs root
-	@.ci/test long './integration/packaging ./integration/goinstall' $(TEST_ARGS)
+	@.ci/test long './integration/release/packaging ./integration/release/goinstall' $(TEST_ARGS)
 
 RUNS ?= 40
 
 etcd-suites-smoke: ## Run the etcd tests that exercise the peer transport
-	go run -C integration ./suites --preset smoke $(SUITES)
+	go run -C integration ./e2e/suites --preset smoke $(SUITES)
 
 robustness: ## Run etcd's robustness tests against etcd-dv (RUNS=40)
-	go run -C integration ./suites --suite robustness --binary dv --runs $(RUNS) $(SUITES)
+	go run -C integration ./e2e/suites --suite robustness --binary dv --runs $(RUNS) $(SUITES)
 
 ##@ Install and release
 

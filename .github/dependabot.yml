@@ -11,7 +11,7 @@ updates:
     open-pull-requests-limit: 0
 
   - package-ecosystem: gomod
-    directories: [/internal/tools, "/internal/tools/*", /integration/packaging/manifests]
+    directories: [/internal/dev/tools, "/internal/dev/tools/*", /integration/release/packaging/manifests]
     schedule: {interval: monthly}
     groups:
       tools:

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/suspect"
+	"github.com/raftdv/dv/internal/base/suspect"
 )
 
 // DetectorConfig configures a Detector. Zero fields take their default values.

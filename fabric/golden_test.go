@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/golden"
+	"github.com/raftdv/dv/internal/dev/golden"
 
 	"github.com/raftdv/dv/fabric"
 )

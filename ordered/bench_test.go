@@ -10,7 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // echo is a handler that replies to every frame from member 1, and signals the arrival of any other

@@ -18,7 +18,7 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/base/durable"
 )
 
 // GroupConfig configures one member of a group. Zero values select the defaults.

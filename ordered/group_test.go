@@ -25,8 +25,8 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/udp"
-	"github.com/raftdv/dv/internal/memnet"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/memnet"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // inMemory names a mesh over in-memory connections, which must be used in a synctest bubble.

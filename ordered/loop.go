@@ -11,7 +11,7 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/base/durable"
 )
 
 // Kinds of input.

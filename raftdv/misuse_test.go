@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/memnet"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/memnet"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // single returns valid settings for member 1 of a cluster without other members.

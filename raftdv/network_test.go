@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testcert"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/raftdv/grpcconn"
 )
 

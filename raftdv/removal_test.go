@@ -10,7 +10,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 func changeOf(typ raftpb.ConfChangeType, id uint64) *raftpb.ConfChange {

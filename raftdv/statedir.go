@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/transport"
 )
 

@@ -33,7 +33,7 @@ jobs:
           - name: ordered delivery
             run: make test-long PKG=./ordered RUN=MoreSeeds TESTFLAGS='-storms=180 -seeds=1000'
           - name: elections
-            run: make test-long PKG=./internal/election RUN=TestBatchOfElections TESTFLAGS=-elections=6000
+            run: make test-long PKG=./internal/core/election RUN=TestBatchOfElections TESTFLAGS=-elections=6000
           - name: invariants
             run: make test-long PKG=./integration/simulate RUN=Invariants TESTFLAGS=-seeds=20
           - name: simulator
@@ -59,7 +59,7 @@ jobs:
           - name: etcd robustness with early commit
             run: ETCD_DV_EARLY_COMMIT=on make robustness RUNS=100 SUITES=--pinned
           - name: etcd test suites
-            run: go run -C integration ./suites
+            run: go run -C integration ./e2e/suites
           - name: RDMA
             run: RAFTDV_HAS=all make test-rdma
           - name: packages

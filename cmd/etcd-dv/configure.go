@@ -16,7 +16,7 @@ import (
 // errNotHooked reports that the binary was built without the server patch.
 var errNotHooked = errors.New(`this binary was built with etcd's untouched server, whose peer transport cannot be replaced:
 build it with make build, or
-  go run ./internal/patch && go build -modfile=.build/go.mod -o bin/etcd-dv ./cmd/etcd-dv`)
+  go run ./internal/etcd/patch && go build -modfile=.build/go.mod -o bin/etcd-dv ./cmd/etcd-dv`)
 
 // configure passes the settings to etcdhook. The error lists every problem.
 func configure(cl commandLine) error {

@@ -5,6 +5,6 @@
 // etcd, a configuration file overrides all flags and environment variables, and a setting must not
 // be given both as a flag and as a variable.
 //
-// The binary must be built with the patched etcd server (see internal/patch), and otherwise refuses
+// The binary must be built with the patched etcd server (see internal/etcd/patch), and otherwise refuses
 // to start a member.
 package main

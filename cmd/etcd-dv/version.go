@@ -8,7 +8,7 @@ import (
 	etcdversion "go.etcd.io/etcd/api/v3/version"
 
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/internal/version"
+	"github.com/raftdv/dv/internal/base/version"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 

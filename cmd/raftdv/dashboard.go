@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/raftdv/dv/internal/dashboard"
+	"github.com/raftdv/dv/internal/ops/dashboard"
 )
 
 func newDashboardCmd() *cobra.Command {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/raftdv/dv/internal/doctor"
+	"github.com/raftdv/dv/internal/ops/doctor"
 )
 
 // newDoctorCmd returns the doctor command, which prints the report that diagnose returns.

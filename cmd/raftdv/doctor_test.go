@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/doctor"
+	"github.com/raftdv/dv/internal/ops/doctor"
 )
 
 func runDoctor(examine func(context.Context) doctor.Report, args ...string) (string, error) {

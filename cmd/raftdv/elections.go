@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/internal/adminclient"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/adminclient"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/cli"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/raftdv"
 )
 

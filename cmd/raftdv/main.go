@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/raftdv/dv/internal/cli"
-	"github.com/raftdv/dv/internal/doctor"
+	"github.com/raftdv/dv/internal/ops/cli"
+	"github.com/raftdv/dv/internal/ops/doctor"
 )
 
 func main() { cli.Main(newRootCmd()) }

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/cli/clitest"
+	"github.com/raftdv/dv/internal/ops/cli/clitest"
 )
 
 func TestMain(m *testing.M) { clitest.Main(m, main) }

@@ -16,8 +16,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/raftdv/dv/internal/adminclient"
-	"github.com/raftdv/dv/internal/revindex"
+	"github.com/raftdv/dv/internal/etcd/revindex"
+	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 

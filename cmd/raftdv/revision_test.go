@@ -14,7 +14,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/raftdv/dv/internal/revindex"
+	"github.com/raftdv/dv/internal/etcd/revindex"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 

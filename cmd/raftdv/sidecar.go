@@ -20,8 +20,8 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 
-	"github.com/raftdv/dv/internal/limit"
-	"github.com/raftdv/dv/internal/sidecar"
+	"github.com/raftdv/dv/internal/base/limit"
+	"github.com/raftdv/dv/internal/ops/sidecar"
 )
 
 // userEnv is the environment variable that provides the default of --user. Unlike a flag, it does

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/cli/clitest"
+	"github.com/raftdv/dv/internal/ops/cli/clitest"
 )
 
 // The example deployments must use valid flags, and must not trigger elections until the operator

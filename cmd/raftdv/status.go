@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/raftdv/dv/internal/adminclient"
-	"github.com/raftdv/dv/internal/sidecar"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/sidecar"
 	"github.com/raftdv/dv/raftdv"
 )
 

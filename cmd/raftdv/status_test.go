@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/golden"
+	"github.com/raftdv/dv/internal/dev/golden"
 
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
 )
 

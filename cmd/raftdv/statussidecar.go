@@ -8,8 +8,8 @@ import (
 	"io"
 	"strings"
 
-	"github.com/raftdv/dv/internal/adminclient"
-	"github.com/raftdv/dv/internal/sidecar"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/sidecar"
 )
 
 func fetchSidecarState(ctx context.Context, a *adminclient.Client, endpoint string) (*sidecar.State, error) {

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/sidecar"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/ops/sidecar"
 )
 
 func TestStatusPrintsSidecarState(t *testing.T) {

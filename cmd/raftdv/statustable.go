@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 )

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"

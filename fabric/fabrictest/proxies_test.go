@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // Close must also close a connection that is still being dialed, even if its direction is cut.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // benchHandler counts received frames and acknowledgments, and optionally echoes frames.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // asUser calls f with the effective user ID of the current thread set to uid.

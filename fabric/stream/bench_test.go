@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // A benchmark frame resembles a MsgApp with one 256-byte entry and a 72-byte prefix per

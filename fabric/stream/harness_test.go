@@ -17,9 +17,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/internal/memnet"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testcert"
+	"github.com/raftdv/dv/internal/dev/memnet"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testcert"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 var checksumSession = Session{PeerIncarnation: 1, Checksum: true}

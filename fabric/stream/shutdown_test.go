@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // slowCloseConn delays Close, as happens on a busy machine because shutdown closes the connection

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // benchHandler counts events and optionally echoes frames.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // testNet sits between ports and their sockets, and drops, duplicates, reorders and corrupts

@@ -9,7 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // setup is a combination of port settings that must not affect delivery.

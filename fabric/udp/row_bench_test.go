@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // rowTimer records the arrival times of the state updates (rows) that a peer publishes.

@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
 	"github.com/raftdv/dv/fabric/internal/onesided"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // limitedCluster starts three members, of which the second has a limit of one peer.

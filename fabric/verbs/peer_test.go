@@ -19,7 +19,7 @@ import (
 	"github.com/raftdv/dv/fabric/fabrictest"
 	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // readerAddress is an address on the second emulated host.

@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"github.com/raftdv/dv/integration/simulate"
-	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
 )
 
 // Config describes the cluster under attack.

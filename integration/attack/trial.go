@@ -16,9 +16,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
 )
 
 const (

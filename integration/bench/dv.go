@@ -8,8 +8,8 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
+	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
 )
 
 // dvSystem returns the raftdv transport, configured with cfg and restricted to one fabric (such as
@@ -30,7 +30,7 @@ func dvSystem(port string, cfg transport.Config) *system {
 					cfg.RDMA.Name = filepath.Base(devices[int(p.id)%len(devices)])
 				}
 			}
-			return etcdcompat.New(&rafthttp.Transport{
+			return compat.New(&rafthttp.Transport{
 				DialTimeout: dialTimeout, TLSInfo: p.tls, ID: p.id, URLs: p.urls, ClusterID: clusterID, Raft: p.raft,
 				ErrorC: make(chan error, 1),
 			}, cfg), nil
@@ -43,7 +43,7 @@ func dvSystem(port string, cfg transport.Config) *system {
 // dvReady returns nil once member m reaches all peers over the transport named by the parameter
 // port (such as udp), and the fallback transport, rafthttp, has opened all its streams.
 func dvReady(m *member, port string) error {
-	s := m.unwrapped().(*etcdcompat.Transport).State()
+	s := m.unwrapped().(*compat.Transport).State()
 	errs := []error{m.streams.complete(m.peers)}
 	for _, f := range s.Fabrics {
 		if f.Name == port && f.Error != "" {
@@ -63,7 +63,7 @@ func dvReady(m *member, port string) error {
 
 // dvDiagnostics describes the frames that a member's links have lost, retransmitted or refused.
 func dvDiagnostics(m *member) (text string) {
-	for _, p := range m.unwrapped().(*etcdcompat.Transport).State().Peers {
+	for _, p := range m.unwrapped().(*compat.Transport).State().Peers {
 		for _, l := range p.Links {
 			for _, lane := range l.Lanes {
 				if lane.Lost+lane.NoCredit > 0 {

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
+	"github.com/raftdv/dv/internal/etcd/compat"
 )
 
 // electTimeout bounds the election of the first leader.
@@ -163,7 +163,7 @@ func (g *raftGroup) traffic() (t traffic) {
 	for _, r := range g.rafts {
 		t.messages += r.sent.messages.Load()
 		t.bytes += r.sent.bytes.Load()
-		if dv, ok := r.unwrapped().(*etcdcompat.Transport); ok {
+		if dv, ok := r.unwrapped().(*compat.Transport); ok {
 			for _, p := range dv.State().Peers {
 				for _, l := range p.Links {
 					t.wire += l.BytesSent

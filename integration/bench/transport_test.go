@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 var testLoad = DefaultTransport().load()

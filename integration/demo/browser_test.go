@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/browser"
+	"github.com/raftdv/dv/integration/rig/browser"
 )
 
 // lines is an io.Writer that sends each write to the channel.

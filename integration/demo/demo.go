@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/integration/ledger"
-	"github.com/raftdv/dv/internal/dashboard"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/internal/ops/dashboard"
 	"github.com/raftdv/dv/raftdv"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

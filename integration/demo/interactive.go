@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/raftdv/dv/internal/adminclient"
-	"github.com/raftdv/dv/internal/dashboard"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/dashboard"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/raftdv"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // Members whose link is cut must communicate through a third member. The test tolerates an

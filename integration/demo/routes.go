@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/raftdv"
 )
 

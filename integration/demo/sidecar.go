@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // Sidecar prints to w how long stock etcd is unavailable for writes after a leader fault, with and

@@ -12,9 +12,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/integration/nemesis"
-	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // Check must fail if etcd-dv performs worse than stock etcd.

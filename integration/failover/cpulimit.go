@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/raftdv/dv/integration/fault"
+	"github.com/raftdv/dv/integration/rig/fault"
 )
 
 // limitPeriod is the period of the CPU quota, which is also the default of Kubernetes.

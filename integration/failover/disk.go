@@ -7,9 +7,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/fault"
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // disks is a test environment in which each member stores its data on its own file system, which

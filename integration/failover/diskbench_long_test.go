@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/ledger"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 func TestDiskBenchmarkMeasuresEachLoadInBothModes(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // Names of the loads that other code refers to.

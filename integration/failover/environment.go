@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/guard"
-	"github.com/raftdv/dv/integration/nemesis"
-	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/guard"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 // ErrUnavailable is returned if this machine or user cannot inject the requested fault.

@@ -13,8 +13,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // Faults that can be injected into the leader.

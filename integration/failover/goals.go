@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 const (

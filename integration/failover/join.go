@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // If a cluster does not start, the run must fail and leave no files behind.

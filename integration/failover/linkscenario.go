@@ -3,7 +3,7 @@ package failover
 import (
 	"fmt"
 
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // A LinkScenario describes a network impairment and the client load to run under it.

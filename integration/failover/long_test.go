@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // This test measures failover after the leader is paused, is cut off from the network, or has a

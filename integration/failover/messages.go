@@ -9,8 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 // MessagesConfig configures RunMessages. Start from DefaultMessages.

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/integration/nemesis"
-	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 // partitionTimeout bounds each write attempt, because a member without a leader blocks writes.

@@ -1,6 +1,6 @@
 package failover
 
-import "github.com/raftdv/dv/integration/nemesis"
+import "github.com/raftdv/dv/integration/rig/nemesis"
 
 // A Scenario describes a network partition.
 type Scenario struct {

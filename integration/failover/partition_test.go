@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/nemesis"
-	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // reachable returns the members that are connected to from, directly or indirectly, by links that

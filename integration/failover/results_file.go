@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/integration/journal"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/journal"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // A linkTrial identifies one measurement in a results file.

@@ -8,7 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/ledger"
+	"github.com/raftdv/dv/integration/rig/ledger"
 )
 
 const (

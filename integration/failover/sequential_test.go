@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/ledger"
+	"github.com/raftdv/dv/integration/rig/ledger"
 )
 
 // A faultyKV is a fake etcd client whose requests succeed immediately until the flag faulty is set.

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/ledger"
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // shortDeadline is the request timeout that tests use. A fault is not repaired until all requests

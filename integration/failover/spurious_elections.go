@@ -9,8 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/guard"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/guard"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 const (

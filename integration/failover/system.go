@@ -14,10 +14,10 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/ledger"
-	"github.com/raftdv/dv/integration/nemesis"
-	"github.com/raftdv/dv/internal/sidecar"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/internal/ops/sidecar"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 func etcdOf(t *testing.T, members, turns int) EtcdConfig {

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // transferLeadership stands in for a fault. A transfer is about the fastest possible leader change.

@@ -16,10 +16,10 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/guard"
-	"github.com/raftdv/dv/integration/ledger"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/guard"
+	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 func TestFailoverEndsAtEarliestWriteAcknowledgedInNewTerm(t *testing.T) {

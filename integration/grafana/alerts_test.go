@@ -19,12 +19,12 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/fault"
-	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/audit/byzantine"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // Each entry starts a cluster and injects a problem that must put exactly the expected alerts into

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/golden"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/golden"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 func must[T any](v T, err error) func(*testing.T) T {

@@ -23,10 +23,10 @@ import (
 
 	"github.com/prometheus/common/model"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/internal/audit/byzantine"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 
 	"github.com/prometheus/common/model"
 
-	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
 // imported is the part of a dashboard file from which Grafana builds its Prometheus queries.

@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/raftdv/dv/integration/browser"
+	"github.com/raftdv/dv/integration/rig/browser"
 )
 
 // The test navigates from the list of tests to the report of the other transport, to an anomaly in

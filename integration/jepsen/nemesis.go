@@ -3,7 +3,7 @@ package jepsen
 import (
 	"strings"
 
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // A faultKind is a fault of the catalog that a schedule can contain.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // longIntervals is the extra duration of a long-lasting fault, in multiples of Test.Interval.

@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // nobody is the unprivileged user ID under which the tool is run if the test itself runs as root.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/internal/plant"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/dev/plant"
 )
 
 //go:embed testdata/unbound.go.txt

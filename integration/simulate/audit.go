@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/audit/byzantine"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
 )
 
 // The auditors must reach the expected verdict on every attack (invariant A1) without accusing an

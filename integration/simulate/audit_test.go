@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/audit/byzantine"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // BenchmarkRun measures complete runs with faults and checks. It reports network events and raft

@@ -3,7 +3,7 @@ package simulate
 import (
 	"strings"
 
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // failedE2 records an additional failure if a raft safety check fails while coordinated elections

@@ -12,7 +12,7 @@ import (
 // before its restart are over.
 
 // These are byte offsets within the election state that a member publishes to its peers (see
-// internal/election/section.go). They locate the candidate that the member supports, the term, and
+// internal/core/election/section.go). They locate the candidate that the member supports, the term, and
 // the number of the attempt to elect a leader.
 const (
 	endorsedTerm    = 24

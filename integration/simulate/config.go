@@ -10,9 +10,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
 

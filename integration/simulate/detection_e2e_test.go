@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // fastFailover is how soon a lost leader must be replaced, whatever happened before.

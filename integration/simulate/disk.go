@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // A disk is the part of a member that survives a crash: all synced writes, and a prefix of the

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // The test measures the latency of puts and gets at followers in round trips, with and without

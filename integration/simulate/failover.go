@@ -3,7 +3,7 @@ package simulate
 import (
 	"time"
 
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // A failover fault crashes the leader and then candidates in the following election, as long as a

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // This file implements disk rollbacks: a member crashes and restarts with an old copy of its disk,

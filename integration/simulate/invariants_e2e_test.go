@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // TestInvariantsHoldAndInjectedBugsAreCaught runs seeds that must satisfy every invariant, and planted bugs that must each

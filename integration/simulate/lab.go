@@ -10,7 +10,7 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // Lab configures one simulation of an experiment: a single fault, with an explicit network model

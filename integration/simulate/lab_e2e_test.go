@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 func labOf(t testing.TB, fault string) Lab {

@@ -8,10 +8,10 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/pipeline"
+	"github.com/raftdv/dv/internal/etcd/pipeline"
 )
 
-// This file drives the write pipeline as etcd-dv does (see package raftdv/internal/raftnode). The
+// This file drives the write pipeline as etcd-dv does (see package internal/etcd/raftnode). The
 // Ready loop in node.go stays the same, except that it hands its writes to the pipeline. The writer
 // is a chain of timers, so a crash loses the queue and part of the write in progress.
 

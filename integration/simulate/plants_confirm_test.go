@@ -3,8 +3,8 @@ package simulate
 import (
 	"time"
 
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/pipeline"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/etcd/pipeline"
 )
 
 // pipelinePlants are injected bugs in the write pipeline.

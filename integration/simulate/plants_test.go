@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/engine"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -16,7 +16,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -451,7 +451,7 @@ func (m mutedPort) Send(batch []fabric.Outgoing) error {
 }
 
 // ackIndex is the byte offset of the acknowledged log index in a member's published state (see
-// internal/wire/row.go).
+// internal/core/wire/row.go).
 const ackIndex = 8 + 16
 
 // mismatchedAck is an engine whose acks pair the newest term with the highest index ever

@@ -5,7 +5,7 @@ package simulate
 import (
 	"testing"
 
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // These seeds failed in the past. Each is restricted to the faults that its failure needed.

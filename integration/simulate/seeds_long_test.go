@@ -5,7 +5,7 @@ package simulate
 import (
 	"testing"
 
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // These seeds once failed the checks of membership views, so they run with ordered delivery.

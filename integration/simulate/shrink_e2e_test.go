@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // failIfInjected returns a port hook that fails the run if all given kinds of faults have been

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/raftdv/dv/integration/journal"
+	"github.com/raftdv/dv/integration/rig/journal"
 )
 
 // Suite runs many seeds, each on clusters of several sizes.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // The disk rollback checks are waived for a member only if no remaining member can detect that its

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/golden"
+	"github.com/raftdv/dv/internal/dev/golden"
 )
 
 const docFile = "../../docs/research/storm.md"

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // A metric is a quantity that is measured in each simulation of an experiment.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/golden"
+	"github.com/raftdv/dv/internal/dev/golden"
 )
 
 // For each invalid specification, the error must give the position and the advice that its golden

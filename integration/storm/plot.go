@@ -3,7 +3,7 @@ package storm
 import (
 	"slices"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // A Plot is a rendered plot of an experiment's results, with its file name.

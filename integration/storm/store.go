@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/raftdv/dv/integration/journal"
+	"github.com/raftdv/dv/integration/rig/journal"
 )
 
 // resultsFile has one line for each simulation (trial) of the experiment. Lines are appended in

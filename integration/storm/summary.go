@@ -11,7 +11,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/simulate"
 )
 

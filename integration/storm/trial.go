@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/integration/simulate"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // lanFactor is the factor by which the "stock-lan" transport shortens raft's heartbeat interval and

@@ -3,8 +3,8 @@ package transport
 import (
 	"time"
 
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/auditor"
 	"github.com/raftdv/dv/ordered"
 )

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // When a follower's log differs from the entries that the leader has signed, the follower reports

@@ -17,7 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/session"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )

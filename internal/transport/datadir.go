@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
 	"github.com/raftdv/dv/barrier"
-	"github.com/raftdv/dv/internal/durable"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
 

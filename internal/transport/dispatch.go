@@ -5,7 +5,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // dispatch passes each part of the engine's output to the component that owns it. The driver calls

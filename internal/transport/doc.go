@@ -1,5 +1,5 @@
 // Package transport is a peer transport for go.etcd.io/raft. The public packages raftdv and
-// raftdv/multiraft start it with [Open]. etcd-dv starts it through package etcdcompat, which adds
+// raftdv/multiraft start it with [Open]. etcd-dv starts it through package compat, which adds
 // etcd's own transport, rafthttp, as a [Fallback] for peers that run unmodified etcd ("stock" peers).
 // This package does not depend on etcd's server.
 //
@@ -44,7 +44,7 @@
 //
 // # Implementation
 //
-// All protocol decisions are made by a pure state machine in internal/engine. This package connects
+// All protocol decisions are made by a pure state machine in internal/core/engine. This package connects
 // it to raft, the network and the disk. Start reading at components.go, which lists each component
 // with its file.
 package transport

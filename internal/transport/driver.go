@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/base/timing"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/ordered"
 )

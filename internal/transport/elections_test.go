@@ -22,8 +22,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // These are raft's timer settings in the tests. The election timeout is long, so that a test can

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/barrier"
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 
-// Fallback is a second transport for the peers that no fabric reaches. Package etcdcompat implements
+// Fallback is a second transport for the peers that no fabric reaches. Package compat implements
 // it with rafthttp. The methods without a comment have the same meaning as in rafthttp.
 type Fallback interface {
 	// Start starts the fallback, which passes what it receives to host.

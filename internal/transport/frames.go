@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // This file carries opaque frames for a program that does not consist of a single raft group. The

@@ -27,9 +27,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testlog"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
 const testCluster = 0xc1
@@ -109,8 +109,8 @@ func (r *recorder) has(match func(*raftpb.Message) bool) bool {
 	return slices.ContainsFunc(r.got, match)
 }
 
-// WithRafthttp calls etcdcompat.New, which these tests cannot import because it imports this package.
-// It is set in etcdcompat_test.go.
+// WithRafthttp calls compat.New, which these tests cannot import because it imports this package.
+// It is set in compat_test.go.
 var WithRafthttp func(*rafthttp.Transport, Config) (rafthttp.Transporter, *Transport)
 
 // node is a test member: a transport and the HTTP server at its peer URL.

@@ -12,9 +12,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
-	"github.com/raftdv/dv/internal/wire"
 )
 
 // After applying a snapshot, etcd removes all peers and adds them again. A peer that is added again

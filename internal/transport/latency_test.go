@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // delayProxy returns the address of a proxy to target that adds rtt/2 of latency in each direction,

@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 
@@ -15,11 +15,11 @@ import (
 // follows:
 //
 //   - Elections: a learner never declares support for a candidate and counts toward no majority
-//     (internal/election). A learner that runs stock rafthttp does not disable the transport's
+//     (internal/core/election). A learner that runs stock rafthttp does not disable the transport's
 //     election state machine, whereas such a voter does (unsupportedVoter below).
 //   - Quorum reads and early commit: a learner takes no part. It reads through the leader and waits
-//     for the leader's commit index (internal/engine).
-//   - Leader confirmation: the leader asks only voters (internal/engine).
+//     for the leader's commit index (internal/core/engine).
+//   - Leader confirmation: the leader asks only voters (internal/core/engine).
 //   - Ordered delivery: a learner belongs to no membership view until it is promoted (package
 //     barrier), so its messages bypass the order.
 

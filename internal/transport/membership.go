@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/internal/memnet"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/memnet"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // memory is the network of the test that is running in virtual time. While it is nil, the helpers

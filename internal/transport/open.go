@@ -18,7 +18,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/limit"
+	"github.com/raftdv/dv/internal/base/limit"
 )
 
 // Network describes how a member that is started with Open reaches its peers.

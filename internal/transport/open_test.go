@@ -18,9 +18,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testcert"
-	"github.com/raftdv/dv/internal/testlog"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testcert"
+	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
 // listenAll returns the networks of members 1 to n, which listen on loopback.

@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // A member may forward another member's ordered frames, and they keep their place in the order.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -14,11 +14,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/base/timing"
+	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
-	"github.com/raftdv/dv/internal/wire"
 )
 
 // A peer holds this member's state for one other member. Its methods use only the ports and the

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 

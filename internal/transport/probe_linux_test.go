@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // A blocked system call would stop the virtual clock. This test therefore freezes a disk by making

@@ -10,10 +10,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/base/timing"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/internal/wire"
 )
 
 // fallback controls when the inner rafthttp transport is connected to a peer, and checks what arrives

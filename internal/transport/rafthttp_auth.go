@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // rafthttp trusts the From field of every message. The transport restricts that as follows:

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -11,11 +11,11 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/stream"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
 	"github.com/raftdv/dv/internal/transport/snapshot"
-	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/reach"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/ordered"
 )

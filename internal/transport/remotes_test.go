@@ -12,8 +12,8 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // nowhere is a URL at which nothing responds.

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
-	"github.com/raftdv/dv/internal/wire"
 )
 
 // RoundTripper returns a round tripper for HTTP requests to peer URLs. A request takes the same

@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // Both members restart, and the second one has lost log entries. Only the first member's

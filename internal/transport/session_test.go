@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // A session handshake that is in progress when its peer is removed must not leave a session open.

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/fabric/shm"
-	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/session"

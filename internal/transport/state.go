@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // When the queue overflows, it drops the oldest messages.

@@ -17,8 +17,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testcert"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 

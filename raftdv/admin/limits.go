@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/internal/limit"
+	"github.com/raftdv/dv/internal/base/limit"
 )
 
 // Limits on concurrent calls, for the whole process and for each client. A query is a call of Status

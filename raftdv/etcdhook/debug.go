@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/config"
 
-	"github.com/raftdv/dv/internal/limit"
+	"github.com/raftdv/dv/internal/base/limit"
 	"github.com/raftdv/dv/internal/transport"
 )
 

@@ -14,7 +14,7 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/etcd/server/v3/lease/leasehttp"
 
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
+	"github.com/raftdv/dv/internal/etcd/compat"
 )
 
 // promotePrefix is the path to which etcd forwards the promotion of a learner.
@@ -31,13 +31,13 @@ type Forwarder interface {
 	StoppingNotify() <-chan struct{}
 }
 
-// requestTransport is the part of a etcdcompat.Transport that carries HTTP requests.
+// requestTransport is the part of a compat.Transport that carries HTTP requests.
 type requestTransport interface {
 	RoundTripper(direct http.RoundTripper) http.RoundTripper
 	HandleRequests(http.Handler)
 }
 
-var _ requestTransport = (*etcdcompat.Transport)(nil)
+var _ requestTransport = (*compat.Transport)(nil)
 
 // PeerRoundTripper returns the round tripper that the patched server uses in place of direct for
 // HTTP requests to other members. The requests take the same route as raft messages. A request for

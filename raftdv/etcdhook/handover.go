@@ -10,7 +10,7 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
+	"github.com/raftdv/dv/internal/etcd/compat"
 )
 
 // handOverPoll is the interval at which a leader that shuts down checks on its successor.
@@ -22,7 +22,7 @@ type PeerMonitor interface {
 	PeerHealth(types.ID) (suspected, applyStalled bool)
 }
 
-var _ PeerMonitor = (*etcdcompat.Transport)(nil)
+var _ PeerMonitor = (*compat.Transport)(nil)
 
 // A HandOver transfers the leadership of a member that shuts down.
 //

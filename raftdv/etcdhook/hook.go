@@ -21,8 +21,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -159,7 +159,7 @@ func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transp
 
 // newTransport creates the transport that replaces the given rafthttp transport. s must have its
 // defaults filled in.
-func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *etcdcompat.Transport {
+func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *compat.Transport {
 	mode, err := transport.ParseElectionMode(string(s.Elections))
 	if err != nil {
 		panic("raftdv: " + err.Error()) // cannot happen, because the settings were validated
@@ -168,7 +168,7 @@ func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport
 	if err != nil {
 		panic("raftdv: " + err.Error())
 	}
-	t := etcdcompat.New(stock, transport.Config{
+	t := compat.New(stock, transport.Config{
 		RequireFabric: s.Mode == ModeRequire, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
 		UDPPriority: s.UDPPriority, PeerListeners: s.peerListeners, TrustFabric: s.Liveness == LivenessFabric, ControlTimeout: s.ControlTimeout,
 		IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
@@ -199,7 +199,7 @@ func positionOf(server any) func() (term, lastTerm, lastIndex uint64) {
 	return nil
 }
 
-// extendedTransport lists the methods of etcdcompat.Transport that the hooks use in addition to
+// extendedTransport lists the methods of compat.Transport that the hooks use in addition to
 // Transport.
 type extendedTransport interface {
 	CatchUp(context.Context)
@@ -213,7 +213,7 @@ type extendedTransport interface {
 	Fence(term uint64)
 }
 
-var _ extendedTransport = (*etcdcompat.Transport)(nil)
+var _ extendedTransport = (*compat.Transport)(nil)
 
 // CatchUp is called by the patched server before it passes a client request to raft. See
 // [transport.Transport.CatchUp].

@@ -25,9 +25,9 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
 )
 
 // reset clears the process-wide settings for the duration of a test.
@@ -444,7 +444,7 @@ func (r fakeReadServer) ApplyWait(uint64) <-chan struct{} { return nil }
 func TestReadFallsBackToEtcdsOwnLinearizableRead(t *testing.T) {
 	stock := &rafthttp.Transport{}
 	own := errors.New("error from the server's read")
-	for _, server := range []any{"no server", fakeReadServer{}, fakeReadServer{stock}, fakeReadServer{etcdcompat.New(&rafthttp.Transport{ID: 1}, transport.Config{})}} {
+	for _, server := range []any{"no server", fakeReadServer{}, fakeReadServer{stock}, fakeReadServer{compat.New(&rafthttp.Transport{ID: 1}, transport.Config{})}} {
 		if err := Read(t.Context(), server, func(context.Context) error { return own }); err != own {
 			t.Errorf("%T: %v", server, err)
 		}

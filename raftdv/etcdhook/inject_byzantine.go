@@ -15,16 +15,16 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
+	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/transport/auditor"
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
 )
 
 // A byzantineTransport lets a simulated malicious member tamper with all outgoing raft messages. It
 // is used by the command "raftdv-lab attack".
 type byzantineTransport struct {
-	*etcdcompat.Transport
+	*compat.Transport
 	mu   sync.Mutex // guards the field below
 	liar *byzantine.Member
 }
@@ -33,7 +33,7 @@ type byzantineTransport struct {
 // binary cannot be used by accident.
 func injectFaults(t Transport, self types.ID) Transport {
 	attack, err := byzantine.Find(os.Getenv(byzantine.Env))
-	dv, ok := t.(*etcdcompat.Transport)
+	dv, ok := t.(*compat.Transport)
 	if err != nil || !ok {
 		fmt.Fprintf(os.Stderr, "this etcd-dv binary injects Byzantine faults and is only for raftdv-lab attack: it requires the raftdv transport and %s: %v\n", byzantine.Env, err)
 		os.Exit(2)

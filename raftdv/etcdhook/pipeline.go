@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/etcd/raftnode"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/raftdv/internal/raftnode"
 )
 
 // StartNode replaces raft.StartNode in the patched server. The server must pass the result to

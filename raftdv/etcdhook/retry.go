@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
 )
 
 const (
@@ -30,13 +30,13 @@ const (
 // A Proposal is an entry for [Propose] to commit.
 type Proposal = transport.Proposal
 
-// retrier is the part of a etcdcompat.Transport that retries proposals.
+// retrier is the part of a compat.Transport that retries proposals.
 type retrier interface {
 	Propose(context.Context, transport.Proposal) error
 	RetriesEnabled() bool
 }
 
-var _ retrier = (*etcdcompat.Transport)(nil)
+var _ retrier = (*compat.Transport)(nil)
 
 // Retries reports whether the transport tr was created with --dv-retry=on.
 func Retries(tr any) bool {

@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/revindex"
+	"github.com/raftdv/dv/internal/etcd/revindex"
 )
 
 // revisionsFile is the file in the member directory that stores the index from time to revision.

@@ -9,9 +9,9 @@ import (
 
 	"go.etcd.io/etcd/server/v3/config"
 
+	"github.com/raftdv/dv/internal/etcd/compat"
+	"github.com/raftdv/dv/internal/etcd/dbcheck"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/internal/transport/etcdcompat"
-	"github.com/raftdv/dv/raftdv/internal/dbcheck"
 )
 
 // Rollback selects what happens to a member whose data directory was rolled back or restored. See
@@ -37,7 +37,7 @@ const rejoinAdvice = "save this member's data directory by moving it to a safe p
 	"then remove the member with 'etcdctl member remove', and add it again with 'etcdctl member add'"
 
 // configureRollback sets the fields of t.Config that concern disk rollbacks.
-func configureRollback(t *etcdcompat.Transport, mode Rollback, cfg config.ServerConfig) {
+func configureRollback(t *compat.Transport, mode Rollback, cfg config.ServerConfig) {
 	c := &t.Config
 	switch mode {
 	case RollbackOff:
@@ -94,7 +94,7 @@ type Database interface {
 
 // checkerOf returns the database checker of the transport tr, or nil if it has none.
 func checkerOf(tr any) *dbcheck.Checker {
-	t, ok := tr.(*etcdcompat.Transport)
+	t, ok := tr.(*compat.Transport)
 	if !ok {
 		return nil
 	}
@@ -121,7 +121,7 @@ func AwaitDatabase(tr any) bool {
 
 // exit logs one message and exits with status 1. It does not use the transport's ErrorC, because
 // etcd would then ask for the data directory to be deleted and exit with status 0.
-func exit(t *etcdcompat.Transport, cfg config.ServerConfig, message string, fields ...zap.Field) {
+func exit(t *compat.Transport, cfg config.ServerConfig, message string, fields ...zap.Field) {
 	lg := t.Logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel))
 	lg.Fatal(message, append(fields, zap.String("local-member-id", t.ID.String()), zap.String("data-dir", cfg.DataDir))...)
 }

@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/raftdv/dv/internal/zerofill"
+	"github.com/raftdv/dv/internal/etcd/zerofill"
 )
 
 // A WALFiller fills the last segment of a WAL with zeros ahead of its records, so that a sync need

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/internal/memnet"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/memnet"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // A server is a program's gRPC server, with a service of its own and a client connection to it.

@@ -19,9 +19,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/groups"
-	"github.com/raftdv/dv/internal/memnet"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/dev/memnet"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
 )
 

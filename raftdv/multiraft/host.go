@@ -18,8 +18,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/groups"
-	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/base/timing"
+	"github.com/raftdv/dv/internal/core/groups"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 )

@@ -17,8 +17,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/groups"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/raftdv/dv/internal/groups"
-	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/base/timing"
+	"github.com/raftdv/dv/internal/core/groups"
 )
 
 // logInterval is the minimum time between two log messages about rejected frames.

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/core/groups"
 )
 
 // groupIDSize is the size of the Context field of a MsgSnap, which holds the group's ID in

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/core/groups"
 )
 
 // Stats describes a host. The fields from Elections on are counters that never decrease.

@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/memnet"
+	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/raftdv"
 )
 

@@ -65,6 +65,6 @@
 // memory while the host's other shards wait, so shards must be small. Nothing is authenticated,
 // including the requests between hosts below /internal.
 //
-// The test in integration/shards checks linearizability while hosts are killed, paused and cut off and
+// The test in integration/e2e/shards checks linearizability while hosts are killed, paused and cut off and
 // replicas move.
 package main

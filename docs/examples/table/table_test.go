@@ -21,8 +21,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/memnet"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/memnet"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

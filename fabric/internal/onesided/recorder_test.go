@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // recorder is a handler that records all events.

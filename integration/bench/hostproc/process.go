@@ -10,7 +10,7 @@ import (
 	"os"
 	"os/exec"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // listenerFD is the descriptor on which a process inherits its listener.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/bench/hostproc"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // The values of Config.Rows.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 const hostArg = "run-as-host"

@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/multiraft"
 )

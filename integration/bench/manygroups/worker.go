@@ -20,7 +20,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/integration/bench/hostproc"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/multiraft"

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 // probes are the small messages whose latency is measured during a large one.

@@ -21,7 +21,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/integration/bench/hostproc"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/ordered"
 )
 

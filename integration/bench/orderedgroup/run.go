@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/bench/hostproc"
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 // The values of Config.Rows.

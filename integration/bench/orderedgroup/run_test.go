@@ -10,8 +10,8 @@ import (
 
 	"github.com/raftdv/dv/integration/bench/hostproc"
 	"github.com/raftdv/dv/integration/dataflow"
-	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 const memberArg = "run-as-member"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/cli/clitest"
+	"github.com/raftdv/dv/internal/ops/cli/clitest"
 )
 
 func TestAnalyzePrintsReportAndWritesDrawing(t *testing.T) {

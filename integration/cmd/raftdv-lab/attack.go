@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/attack"
-	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/core/audit/byzantine"
 )
 
 // attackOptions holds the flags of "raftdv-lab attack".

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/integration/attack"
-	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
 // A real Byzantine leader sends conflicting logs to its followers. After the cluster has stopped,
@@ -31,7 +31,7 @@ func TestByzantineAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 		}
 		return b
 	}
-	if inside := []byte("internal/audit/byzantine."); bytes.Contains(built(cluster.EtcdDV), inside) || !bytes.Contains(built(cluster.Byzantine), inside) {
+	if inside := []byte("internal/core/audit/byzantine."); bytes.Contains(built(cluster.EtcdDV), inside) || !bytes.Contains(built(cluster.Byzantine), inside) {
 		t.Error("package byzantine must be linked into etcd-dv-byzantine and not into etcd-dv")
 	}
 	built(cluster.Etcd)

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/bench"
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 func newBenchCmd() *cobra.Command {

@@ -15,11 +15,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/golden"
+	"github.com/raftdv/dv/internal/dev/golden"
 
 	"github.com/raftdv/dv/integration/bench"
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 func runBench(t *testing.T, args ...string) (stdout, stderr string, err error) {

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 const turnsUsage = "keep both clusters of a pair running and alternate between them this many times, which narrows the intervals"

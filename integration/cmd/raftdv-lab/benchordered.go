@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/bench/orderedgroup"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 func newBenchOrderedCmd() *cobra.Command {

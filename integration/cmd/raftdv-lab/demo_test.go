@@ -17,9 +17,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/internal/cli"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/ops/cli"
 )
 
 // runDemo runs the demo as a separate process and passes each output line to seen. It checks that

@@ -24,7 +24,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/internal/cli"
+	"github.com/raftdv/dv/internal/ops/cli"
 )
 
 // These exit codes match those of Jepsen.

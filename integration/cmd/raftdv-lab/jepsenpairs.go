@@ -9,8 +9,8 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/pairs"
-	"github.com/raftdv/dv/integration/nemesis"
-	"github.com/raftdv/dv/internal/cli"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/internal/ops/cli"
 )
 
 // pairsOptions holds the flags of "raftdv-lab jepsen pairs".

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/raftdv/dv/internal/cli"
+	"github.com/raftdv/dv/internal/ops/cli"
 )
 
 func main() { cli.Main(newRootCmd()) }

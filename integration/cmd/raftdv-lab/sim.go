@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/simulate"
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/version"
+	"github.com/raftdv/dv/internal/base/version"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 // simGCPercent is the GC target unless GOGC is set. A run allocates constantly and keeps tens of

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/simulate/groupsim"
-	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/core/groups"
 )
 
 // simGroupsGCPercent is the GC target unless GOGC is set. A run keeps only a few megabytes live.

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/failover"
-	"github.com/raftdv/dv/integration/measure"
+	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/storm"
-	"github.com/raftdv/dv/internal/cli"
+	"github.com/raftdv/dv/internal/ops/cli"
 )
 
 // Exit codes of "raftdv-lab storm".

@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/raftdv/dv/integration/packaging"
-	"github.com/raftdv/dv/internal/cli/clitest"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/integration/release/packaging"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/ops/cli/clitest"
 )
 
 // stormSpec writes an experiment specification with four combinations of transport and fault, and

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/storm"
-	"github.com/raftdv/dv/internal/cli"
+	"github.com/raftdv/dv/internal/ops/cli"
 )
 
 // This file contains the subcommands of "raftdv-lab storm" that operate on the stored results of an

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/integration/journal"
+	"github.com/raftdv/dv/integration/rig/journal"
 )
 
 // An event is one line of a history file. Its time is in nanoseconds since the start of the

@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
 // soleApplication returns a client of a new stock etcd with one member.

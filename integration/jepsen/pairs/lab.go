@@ -15,11 +15,11 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/nemesis"
-	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 const (

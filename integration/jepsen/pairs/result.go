@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // The files in a run's directory, next to the logs and the metrics.

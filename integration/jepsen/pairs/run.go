@@ -17,7 +17,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/integration/nemesis"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 var someCell = Cell{Condition: "defrag", Event: "pause", Members: 3}

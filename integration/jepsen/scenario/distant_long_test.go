@@ -15,9 +15,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // distantRTT is the round-trip time between members, which is typical of different regions.

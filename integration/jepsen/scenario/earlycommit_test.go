@@ -15,9 +15,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // leaseTTL is the TTL of the tests' leases in seconds. It is longer than any test.

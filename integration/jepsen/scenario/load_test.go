@@ -16,11 +16,11 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

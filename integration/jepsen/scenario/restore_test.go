@@ -14,9 +14,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/fault"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // Messages that members log when they exit or continue after a restore.

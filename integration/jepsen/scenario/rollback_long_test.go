@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/integration/jepsen"
-	"github.com/raftdv/dv/integration/journal"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/journal"
 )
 
 var (

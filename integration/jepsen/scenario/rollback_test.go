@@ -16,9 +16,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/fault"
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // maxCatchUp is how long a rolled-back member may take from the start of its transport until it has caught up.

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )

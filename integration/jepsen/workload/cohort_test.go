@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
 func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {

@@ -18,9 +18,9 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen/history"
-	"github.com/raftdv/dv/internal/golden"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/dev/golden"
 )
 
 // A bug is injected between the clients and a real etcd. It alters requests, watch events or lease

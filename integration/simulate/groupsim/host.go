@@ -11,7 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/core/groups"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/plant"
+	"github.com/raftdv/dv/internal/dev/plant"
 )
 
 // maxSearchSeeds bounds the search for one planted bug.

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/raftdv/dv/internal/plant"
+	"github.com/raftdv/dv/internal/dev/plant"
 )
 
 // coreDir contains the source of the core.
-const coreDir = "../../../internal/groups/"
+const coreDir = "../../../internal/core/groups/"
 
 // A plantedBug is a negative control for one checker.
 type plantedBug struct {

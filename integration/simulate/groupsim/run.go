@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/raftdv/dv/internal/groups"
+	"github.com/raftdv/dv/internal/core/groups"
 )
 
 // Config describes one run.

@@ -16,8 +16,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/core/audit"
 )
 
 // Any member can point another member's peer URL at itself and then impersonate that member. A key

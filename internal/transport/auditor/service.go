@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/core/audit"
 )
 
 // Config holds a service's settings.

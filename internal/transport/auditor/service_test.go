@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/testcert"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/dev/testcert"
 )
 
 func start(cfg Config) *Service {

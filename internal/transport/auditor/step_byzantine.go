@@ -4,7 +4,7 @@ package auditor
 
 import (
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/core/audit"
 )
 
 // NewByzantine creates the step function that replaces the honest auditor. It must be set before a

@@ -2,7 +2,7 @@
 
 package auditor
 
-import "github.com/raftdv/dv/internal/audit"
+import "github.com/raftdv/dv/internal/core/audit"
 
 func (s *Service) newAuditor(cfg audit.Config) func(*audit.Input) audit.Output {
 	return audit.New(cfg).Step

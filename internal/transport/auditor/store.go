@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/core/audit"
 )
 
 // maxFiles bounds the number of evidence files, of which there is one for each member that was

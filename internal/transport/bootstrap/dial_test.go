@@ -16,7 +16,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
-	"github.com/raftdv/dv/internal/poll"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // An unanswered dial is canceled and retried shortly after the peer dials this member.

@@ -12,7 +12,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )

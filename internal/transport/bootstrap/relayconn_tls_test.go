@@ -5,8 +5,8 @@ import (
 	"net"
 	"testing"
 
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testcert"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testcert"
 )
 
 // amongHosts starts three connected members, each with its own address and a certificate for only

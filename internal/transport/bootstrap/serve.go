@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/limit"
+	"github.com/raftdv/dv/internal/base/limit"
 )
 
 const (

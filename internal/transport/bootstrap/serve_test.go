@@ -16,9 +16,9 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/limit"
-	"github.com/raftdv/dv/internal/poll"
-	"github.com/raftdv/dv/internal/testlog"
+	"github.com/raftdv/dv/internal/base/limit"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
 // dialRaw sends m a handcrafted upgrade request in the name of member from, and returns the

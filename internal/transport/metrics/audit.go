@@ -3,7 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/core/audit"
 )
 
 func describeAudit(name, help string, labels ...string) *prometheus.Desc {

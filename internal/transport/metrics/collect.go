@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
 
 	"github.com/prometheus/client_golang/prometheus"
 

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 func describeElection(name, help string, labels ...string) *prometheus.Desc {

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/wire"
 
 	"github.com/prometheus/client_golang/prometheus"
 

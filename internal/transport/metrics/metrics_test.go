@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/wire"
 
-	"github.com/raftdv/dv/internal/golden"
+	"github.com/raftdv/dv/internal/dev/golden"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"

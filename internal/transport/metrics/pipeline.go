@@ -3,7 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/raftdv/dv/internal/pipeline"
+	"github.com/raftdv/dv/internal/etcd/pipeline"
 )
 
 // A pipelineCollector exports the statistics of one member's write pipeline.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/testenv"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/testlog"
+	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
 const testWindow = 4 * Chunk

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/internal/core/wire"
 
 	humanize "github.com/dustin/go-humanize"
 	"go.uber.org/zap"

@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // roleEnv makes the test binary run as a child process, either a peer that waits to be killed or an

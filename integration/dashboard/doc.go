@@ -1,3 +1,0 @@
-// Package dashboard tests internal/dashboard against clusters of etcd-dv processes, both over HTTP and
-// in a browser. It contains only tests.
-package dashboard

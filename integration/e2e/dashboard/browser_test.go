@@ -1,0 +1,231 @@
+//go:build long
+
+package dashboard
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/url"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/browser"
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/dev/testenv"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/dashboard"
+)
+
+// A tab is a browser page that shows the dashboard.
+type tab struct{ *browser.Page }
+
+// waitForText waits until an element that matches selector contains text.
+func (p tab) waitForText(selector, text string) {
+	p.Wait(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.includes(%q))`, selector, text))
+}
+
+func (p tab) waitForCount(selector string, n int) {
+	p.Wait(fmt.Sprintf(`document.querySelectorAll(%q).length == %d`, selector, n))
+}
+
+// waitForLatencyCurve waits until the latency curve has grown by the given number of seconds or
+// covers 45 seconds.
+func (p tab) waitForLatencyCurve(seconds int) {
+	const drawn = `[...document.querySelectorAll(".curve.mean")].flatMap(e => e.getAttribute("d").match(/L/g)).length`
+	var n int
+	p.Eval(drawn, &n)
+	p.Wait(fmt.Sprintf("%s >= %d", drawn, min(n+seconds, 45)))
+}
+
+// startWriter writes to the cluster until the test finishes.
+func startWriter(t *testing.T, c *cluster.Cluster) {
+	cli := must(c.Client())(t)
+	var writer sync.WaitGroup
+	t.Cleanup(func() { writer.Wait(); cli.Close() })
+	writer.Go(func() {
+		for tick := time.Tick(10 * time.Millisecond); t.Context().Err() == nil; <-tick {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			cli.Put(ctx, "key", "value")
+			cancel()
+		}
+	})
+}
+
+func TestBrowserShowsLeaderFailure(t *testing.T) {
+	p := tab{browser.Start(t)}
+	c := newCluster(t, cluster.Config{TLS: true})
+	d := start(t, dashboard.Config{Client: firstEndpoint(c)})
+	startWriter(t, c)
+	old := must(c.Leader(t.Context()))(t)
+	p.Navigate(d.URL())
+	p.waitForText("h1", old.Name+" is the leader")
+	p.waitForText(".pill", "Healthy")
+	p.waitForCount("#routes td.up", 6)
+	p.waitForText("#routes td.up", "udp")
+	p.waitForLatencyCurve(10)
+	p.CheckLayout("healthy")
+
+	old.Kill()
+	next := must(c.Leader(t.Context()))(t)
+	p.waitForText("h1", next.Name+" is the leader")
+	p.waitForText(".verdict", old.Name+" is down")
+	p.waitForText(".node.down", old.Name)
+	p.waitForText("#suspicions li", old.Name+" is suspected by")
+	p.waitForCount("#routes td.absent", 4)
+	p.Click(".flag .pin")
+	p.waitForText(".election[aria-expanded=true]", old.Name+" → "+next.Name)
+	p.waitForText(".steps b", next.Name+" campaigns")
+	p.Click(".node.down")
+	p.waitForText("#members .facts", "is the member running")
+	p.Click(".member[aria-expanded=true]")
+	p.waitForCount("#members .facts", 0)
+	p.waitForLatencyCurve(8)
+	p.CheckLayout("killed")
+
+	check(t, old.Empty())
+	check(t, old.Restart(t.Context()))
+	p.waitForText("#suspicions .over", "Disk rollback: "+old.Name)
+	p.waitForText(".pill", "Healthy")
+	p.waitForText("#incidents .over", old.Name+" is down")
+	p.waitForLatencyCurve(8)
+	p.CheckLayout("back")
+	p.Click(".fill.rate")
+	p.waitForCount(".cursor", 1)
+	p.Click(`[data-window="3600"]`)
+	p.Wait(`document.querySelector(".chart").ariaLabel.endsWith("1 h") && performance.getEntries().some(e => e.name.endsWith("window=3600s"))`)
+
+	d.Close()
+	p.waitForText("#lost", "Lost the connection")
+	p.Wait(`document.title.startsWith("Not connected")`)
+	start(t, dashboard.Config{Client: firstEndpoint(c), Listen: must(url.Parse(d.URL()))(t).Host})
+	p.waitForCount("#lost p", 0)
+	// The new dashboard learns of the election from the members.
+	p.waitForText("#elections", old.Name+" → "+next.Name)
+}
+
+func TestBrowserSwitchesAndRemembersTheme(t *testing.T) {
+	p := tab{browser.Start(t)}
+	d := start(t, dashboard.Config{Client: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}})
+	dark := func(is bool) {
+		p.Wait(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 == %v`, is))
+	}
+	p.Navigate(d.URL())
+	p.waitForText("h1", "No member responds")
+	p.waitForText(".verdict", "is the member running")
+	p.CheckLayout("unreachable")
+	dark(false)
+	p.ColorScheme("dark")
+	dark(true)
+	p.Click("#theme")
+	dark(false)
+	p.Navigate(d.URL()) // the theme survives a reload
+	p.waitForText("#theme", "light")
+	dark(false)
+	p.ColorScheme("light")
+	p.Click("#theme")
+	dark(true)
+}
+
+func TestBrowserShowsCutLinks(t *testing.T) {
+	p := tab{browser.Start(t)}
+	const size = 5
+	network, err := netns.New(t.Context(), size)
+	if err != nil {
+		testenv.SkipOrFail(t, err.Error(), testenv.Bridges()...)
+	}
+	t.Cleanup(func() { network.Close() })
+	c := newCluster(t, cluster.Config{Size: size, Placement: network.Placement})
+	startWriter(t, c)
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForCount("#routes td.up", size*(size-1))
+	members := c.Members()
+	leader := slices.Index(members, must(c.Leader(t.Context()))(t))
+	far, lone := (leader+1)%size, (leader+3)%size
+	p.waitForLatencyCurve(3)
+
+	check(t, network.Only(netns.Both(leader, far)))
+	p.waitForCount("#routes td.relay", 2)
+	p.waitForText(".verdict", "through m")
+	p.waitForLatencyCurve(3)
+	check(t, network.Only(append(netns.Around(lone, size), netns.Both(leader, far)...)))
+	p.waitForCount("#routes td.cut", 2*(size-1))
+	p.waitForText(".node.leaderless", members[lone].Name)
+	p.waitForText(".tile", "4 of 5")
+	p.waitForLatencyCurve(8)
+	p.waitForCount("#routes td.cut", 2*(size-1)) // still cut after the routes have fallen back to rafthttp
+	p.CheckLayout("cut")
+
+	check(t, network.Only(nil))
+	p.waitForText(".pill", "Healthy")
+}
+
+func addLearner(t *testing.T, c *cluster.Cluster, name string) {
+	var urls [2]string
+	for i := range urls {
+		l := must(net.Listen("tcp", "127.0.0.1:0"))(t)
+		urls[i] = "http://" + l.Addr().String()
+		l.Close()
+	}
+	cli := must(c.Client(c.Members()[0]))(t)
+	defer cli.Close()
+	must(cli.MemberAddAsLearner(t.Context(), urls[1:]))(t)
+	all := []string{name + "=" + urls[1]}
+	for _, m := range c.Members() {
+		all = append(all, m.Name+"="+m.PeerURL)
+	}
+	cmd := exec.CommandContext(t.Context(), c.Members()[0].Binary(), "--name="+name, "--data-dir="+t.TempDir(), "--max-learners=2", "--log-level=fatal",
+		"--listen-client-urls="+urls[0], "--advertise-client-urls="+urls[0], "--listen-peer-urls="+urls[1], "--initial-advertise-peer-urls="+urls[1],
+		"--initial-cluster="+strings.Join(all, ","), "--initial-cluster-state=existing")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Stderr = t.Output()
+	check(t, cmd.Start())
+	t.Cleanup(func() { cmd.Wait() })
+}
+
+// The cluster grows to nine members. Two run stock etcd, one is a learner whose name contains HTML,
+// and one is added but never started.
+func TestBrowserShowsStockMembersAndLearners(t *testing.T) {
+	p := tab{browser.Start(t)}
+	const markup = `<img><script>alert(1)</script>`
+	stock := must(cluster.Build(t.Context(), cluster.Etcd))(t)
+	c := newCluster(t, cluster.Config{Size: 1})
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForText(".verdict", "only member")
+	p.CheckLayout("one")
+
+	c = newCluster(t, cluster.Config{Size: 7, Args: []string{"--max-learners=2", "--strict-reconfig-check=false"}, Placement: func(i int, _ string) (p cluster.Placement, _ error) {
+		if i >= 5 {
+			p.Binary = stock
+		}
+		return p, nil
+	}})
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForCount(".node", 7)
+	addLearner(t, c, markup)
+	p.waitForCount(".node.learner", 1)
+	cli := must(c.Client(c.Members()[0]))(t)
+	defer cli.Close()
+	added := must(cli.MemberAddAsLearner(t.Context(), []string{"http://127.0.0.1:1"}))(t)
+	p.waitForCount(".node", 9)
+	p.waitForCount(".node.added", 1)
+	p.waitForText(".member", markup)
+	p.waitForText(".member", "stock etcd")
+	p.waitForText("#suspicions", "No information from m6, m7")
+	p.waitForCount("#routes td.absent", 2*8)
+	p.waitForCount("#routes td.cut", 0)
+	p.waitForText("#routes td.up", "rafthttp")
+	p.waitForText("#routes td.unknown", "rafthttp?") // from a stock follower to another follower
+	p.Wait(`!document.querySelector("main img, main script")`)
+	p.CheckLayout("nine")
+
+	must(cli.MemberRemove(t.Context(), added.Member.ID))(t)
+	p.waitForCount(".node", 8)
+	p.waitForText("#incidents", "was removed")
+}

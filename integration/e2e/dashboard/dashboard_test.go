@@ -1,0 +1,169 @@
+//go:build e2e
+
+package dashboard
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/dashboard"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func must[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		check(t, err)
+		return v
+	}
+}
+
+func newCluster(t *testing.T, cfg cluster.Config) *cluster.Cluster {
+	cfg.Binary = must(cluster.Build(t.Context(), cluster.EtcdDV))(t)
+	c := must(cluster.New(t.Context(), cfg))(t)
+	t.Cleanup(c.Close)
+	return c
+}
+
+// firstEndpoint returns a configuration with only the first member's URL, so that the dashboard has
+// to discover the others.
+func firstEndpoint(c *cluster.Cluster) (cfg adminclient.Config) {
+	flags := c.Flags()
+	cfg.Endpoints = c.Endpoints()[:1]
+	cfg.TLS.TrustedCAFile, cfg.TLS.CertFile, cfg.TLS.KeyFile = flags["cacert"], flags["cert"], flags["key"]
+	return cfg
+}
+
+func start(t *testing.T, cfg dashboard.Config) *dashboard.Dashboard {
+	if cfg.Listen == "" {
+		cfg.Listen = "127.0.0.1:0"
+	}
+	d := must(dashboard.Start(cfg))(t)
+	t.Cleanup(d.Close)
+	return d
+}
+
+func get(t *testing.T, url string) *http.Response {
+	req := must(http.NewRequestWithContext(t.Context(), "GET", url, nil))(t)
+	req.Close = true
+	resp := must(http.DefaultClient.Do(req))(t)
+	t.Cleanup(func() { resp.Body.Close() })
+	return resp
+}
+
+// await polls the dashboard's JSON view of the cluster until the function is returns true for it.
+func await(t *testing.T, d *dashboard.Dashboard, what string, is func(*dashboard.View) bool) *dashboard.View {
+	t.Helper()
+	var v *dashboard.View
+	poll.NoError(t, "the view shows "+what, func() error {
+		resp := get(t, d.URL()+"view?window=1m")
+		defer resp.Body.Close()
+
+		v = new(dashboard.View)
+		check(t, json.NewDecoder(resp.Body).Decode(v))
+		if !is(v) {
+			return fmt.Errorf("the view is %+v", v)
+		}
+		return nil
+	})
+	return v
+}
+
+func roles(v *dashboard.View) string {
+	var all []string
+	for _, m := range v.Members {
+		all = append(all, m.Role)
+	}
+	slices.Sort(all)
+	return strings.Join(all, " ")
+}
+
+func TestDashboardKeepsMonitoringAuthenticatedClusterAfterQuorumLoss(t *testing.T) {
+	c := newCluster(t, cluster.Config{})
+	cli := must(c.Client())(t)
+	defer cli.Close()
+	must(cli.UserAdd(t.Context(), "root", "secret"))(t)
+	must(cli.UserGrantRole(t.Context(), "root", "root"))(t)
+	must(cli.AuthEnable(t.Context()))(t)
+
+	cfg := firstEndpoint(c)
+	for user, want := range map[string]string{"": "pass --user", "root:wrong": "log in as root: "} {
+		cfg.User = user
+		d := start(t, dashboard.Config{Client: cfg})
+		await(t, d, want, func(v *dashboard.View) bool { return strings.Contains(fmt.Sprint(v.Failures, v.Members), want) })
+		d.Close()
+	}
+	cfg.User = "root:secret"
+	d := start(t, dashboard.Config{Client: cfg})
+	applied := func(v *dashboard.View) (most uint64) {
+		for _, m := range v.Members {
+			most = max(most, m.Applied)
+		}
+		return most
+	}
+	first := await(t, d, "all members to be discovered", func(v *dashboard.View) bool { return roles(v) == "follower follower leader" })
+	quiet := await(t, d, "three polling rounds without new log entries", func(v *dashboard.View) bool {
+		if applied(v) != applied(first) { // A new cluster writes a few entries of its own.
+			first = v
+		}
+		return v.Now-first.Now > 3*dashboard.PollInterval.Milliseconds() && roles(v) == "follower follower leader"
+	})
+
+	// On a busy machine the leader may have changed since the start.
+	var old *cluster.Member
+	for _, m := range quiet.Members {
+		if m.Role == "leader" {
+			old = c.Members()[slices.IndexFunc(c.Members(), func(o *cluster.Member) bool { return o.Name == m.Name })]
+		}
+	}
+	old.Kill()
+	await(t, d, "the election and its steps", func(v *dashboard.View) bool {
+		return roles(v) == "down follower leader" && slices.ContainsFunc(v.Elections, func(a dashboard.Election) bool {
+			return a.Previous == old.Name && a.Duration > 0 && a.Rounds > 0 && len(a.Steps) > a.Rounds
+		})
+	})
+	c.Members()[(slices.Index(c.Members(), old)+1)%3].Kill()
+	await(t, d, "the state of the last member, which cannot accept logins", func(v *dashboard.View) bool { return roles(v) == "down down leaderless" && v.Leader == "" })
+}
+
+func TestWritesAreCountedOnceWithDuplicateEndpoints(t *testing.T) {
+	c := newCluster(t, cluster.Config{Size: 1, TLS: true})
+	cfg := firstEndpoint(c)
+	cfg.Endpoints = append(cfg.Endpoints, cfg.Endpoints[0]+"/") // a second URL for the same member
+	d := start(t, dashboard.Config{Client: cfg})
+	await(t, d, "metrics", func(v *dashboard.View) bool { return len(v.Points) > 0 })
+	cli := must(c.Client())(t)
+	defer cli.Close()
+	const puts = 20
+	for range puts {
+		must(cli.Put(t.Context(), "key", "value"))(t)
+		must(cli.Get(t.Context(), "key"))(t)
+	}
+	written := time.Now()
+	v := await(t, d, "a sample that starts after the last write", func(v *dashboard.View) bool { return v.Points[len(v.Points)-1].From > written.UnixMilli() })
+	var writes float64
+	for _, p := range v.Points {
+		writes += p.Rate * float64(p.To-p.From) / 1000
+	}
+	if writes < puts-0.5 || writes > puts+0.5 || v.Recent.Mean <= 0 {
+		t.Errorf("counted %.1f writes, want %d: %+v", writes, puts, v.Points)
+	}
+}

@@ -1,0 +1,2 @@
+// Package sidecar tests internal/ops/sidecar against clusters of etcd processes. It contains only tests.
+package sidecar

@@ -1,0 +1,172 @@
+//go:build long
+
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/dev/testenv"
+)
+
+const (
+	// commandTimeout bounds the run time of one command.
+	commandTimeout = 5 * time.Minute
+	// cleanupTimeout is the time that a command gets to clean up after it has timed out.
+	cleanupTimeout = 30 * time.Second
+)
+
+// A runner runs documented commands against freshly built binaries.
+type runner struct {
+	// dir is the working directory for raftdv and raftdv-lab. It contains links to bin and docs,
+	// like the repository root.
+	dir string
+	// values holds the variables, such as $root, that are expanded in a command's extra arguments.
+	values map[string]string
+}
+
+func newRunner(t *testing.T) *runner {
+	top, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var bin string
+	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcd, cluster.Byzantine, cluster.Tool, cluster.Lab} {
+		path, err := cluster.Build(t.Context(), p)
+		if err != nil {
+			t.Fatal(err)
+		}
+		bin = filepath.Dir(path)
+	}
+	dir := t.TempDir()
+	for name, to := range map[string]string{"bin": bin, "docs": filepath.Join(top, "docs")} {
+		if err := os.Symlink(to, filepath.Join(dir, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return &runner{dir, map[string]string{"root": top, "bin": bin, "work": dir, "other": t.TempDir()}}
+}
+
+// startCluster starts a cluster for the commands that query members.
+func (r *runner) startCluster(t *testing.T) {
+	c, err := cluster.New(t.Context(), cluster.Config{Binary: filepath.Join(r.values["bin"], cluster.EtcdDV.Name), TLS: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	maps.Copy(r.values, c.Flags())
+}
+
+// A watcher records a command's output. It calls the function seen the first time that the output
+// contains the string until.
+type watcher struct {
+	strings.Builder
+	until string
+	seen  func()
+}
+
+func (w *watcher) Write(p []byte) (int, error) {
+	n, err := w.Builder.Write(p)
+	if w.until != "" && strings.Contains(w.String(), w.until) {
+		w.until = ""
+		w.seen()
+	}
+	return n, err
+}
+
+// run runs a command and returns an error if it fails. If until is not empty, run interrupts the
+// command when its output contains that text.
+func (r *runner) run(c command, until string) error {
+	for i := range c {
+		c[i] = os.Expand(c[i], func(name string) string { return r.values[name] })
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, filepath.Join(r.dir, "bin", c[0]), c[1:]...)
+	cmd.Dir = r.dir
+	if !strings.HasPrefix(c[0], "raftdv") {
+		cmd = exec.CommandContext(ctx, c[0], c[1:]...)
+		cmd.Dir = r.values["root"]
+		// Do not inherit flags from the make that runs this test.
+		cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MAKE") })
+		cmd.Env = append(cmd.Env, "MAKEFLAGS=BIN="+r.values["bin"])
+	}
+	out := &watcher{until: until, seen: func() { cmd.Process.Signal(os.Interrupt) }}
+	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = cleanupTimeout
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", c, errors.Join(err, ctx.Err()), out)
+	}
+	return nil
+}
+
+// check runs a documented command with a minimal workload, unless CI runs it elsewhere.
+func (r *runner) check(c command) error {
+	if err := checkCovered(c); err != nil {
+		return err
+	}
+	if s := sizeOf(c); s.by == "" {
+		return r.run(c.with(s.add), s.until)
+	}
+	return nil
+}
+
+// This test runs each documented command once. Commands on the same page run in order, and pages
+// run in parallel.
+func TestDocumentedCommandsSucceed(t *testing.T) {
+	r := newRunner(t)
+	r.startCluster(t)
+	all := documentedCommands(t)
+	done := map[string]bool{}
+	for _, p := range append(pages, "make help") {
+		mine := slices.DeleteFunc(all[p], func(c command) bool {
+			s, text := sizeOf(c), c.String()
+			if s != nil {
+				text = c.with(s.add).String()
+			}
+			other := done[text]
+			done[text] = true
+			return other
+		})
+		t.Run(p, func(t *testing.T) {
+			t.Parallel()
+			for _, c := range mine {
+				t.Run(c.String(), func(t *testing.T) {
+					if s := sizeOf(c); s != nil && s.root {
+						testenv.Require(t, testenv.Bridges()...)
+					}
+					if err := r.check(c); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+		})
+	}
+}
+
+func TestUnknownAndFailingCommandsAreDetected(t *testing.T) {
+	r := newRunner(t)
+	for line, want := range map[string]string{
+		"raftdv-lab bench rafft":                "no test runs raftdv-lab bench rafft: add an entry to sizes_test.go",
+		"make stork":                            "no test runs make stork",
+		"raftdv-lab bench raft --pears=2":       "unknown flag: --pears",
+		"raftdv-lab storm nobody.yaml --schema": "exit status 1",
+		"make install BIN=$other":               "exit status 2",
+	} {
+		if err := r.check(parse(line)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", line, err, want)
+		}
+	}
+}

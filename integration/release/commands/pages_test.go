@@ -1,0 +1,77 @@
+package commands
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+)
+
+const root = "../../.."
+
+// pages lists the documents whose commands are tested. The decision records are left out because
+// their commands are historical. A command that appears on several pages runs only with the first,
+// so pages on which one command uses the output of another must come first.
+var pages = []string{
+	"docs/research/simulator.md", "docs/research/storm.md", "docs/library/multiraft.md", "docs/library/ordered.md", "README.md", "CONTRIBUTING.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/disks.md", "docs/operators/performance.md",
+	"docs/operators/audit.md", "docs/operators/revisions.md", "docs/research/jepsen.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/operators/rdma.md", "docs/research/elections.md", "docs/research/time-triggered.md", "docs/research/coordination.md", "docs/contributing/invariants.md", "docs/operators/status.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md",
+}
+
+// targets returns a command for each target that make help lists.
+func targets(t *testing.T) (all []command) {
+	out, err := exec.CommandContext(t.Context(), "make", "-C", root, "help").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile(`(?m)^  (make \S+)`).FindAllStringSubmatch(string(out), -1) {
+		all = append(all, parse(m[1]))
+	}
+	return all
+}
+
+// documentedCommands returns the commands of each page, and the targets under the name "make help".
+func documentedCommands(t *testing.T) map[string][]command {
+	all := map[string][]command{"make help": targets(t)}
+	for _, p := range pages {
+		text, err := os.ReadFile(filepath.Join(root, p))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all[p] = extractCommands(string(text))
+	}
+	return all
+}
+
+// checkCovered returns an error unless TestDocumentedCommandsSucceed or CI runs the command.
+func checkCovered(c command) error {
+	s := sizeOf(c)
+	if s == nil {
+		return fmt.Errorf("no test runs %s: add an entry to sizes_test.go", c)
+	}
+	if s.by == "" {
+		return checkSelectsTests(c)
+	}
+	return errors.Join(checkRunByCI(s.by), checkSelectsTests(c))
+}
+
+// Running the commands is a long test. This test notices at once a command that it would not run.
+func TestEveryDocumentedCommandIsCovered(t *testing.T) {
+	needed := map[*size]bool{}
+	for page, commands := range documentedCommands(t) {
+		for _, c := range commands {
+			needed[sizeOf(c)] = true
+			if err := checkCovered(c); err != nil {
+				t.Errorf("%s: %v", page, err)
+			}
+		}
+	}
+
+	for i := range sizes {
+		if !needed[&sizes[i]] {
+			t.Errorf("the documentation no longer shows %s: remove its entry from sizes_test.go", sizes[i].of)
+		}
+	}
+}

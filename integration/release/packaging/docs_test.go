@@ -1,0 +1,180 @@
+//go:build e2e
+
+package packaging
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/internal/ops/doctor"
+)
+
+const operations = root + "/docs/operators/operations.md"
+
+var nftBlock = regexp.MustCompile("(?s)```nft\n(.*?)```")
+
+// documentedFirewall returns the nftables ruleset from the operations guide.
+func documentedFirewall(t *testing.T) string {
+	t.Helper()
+	page, err := os.ReadFile(operations)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := nftBlock.FindStringSubmatch(string(page))
+	if m == nil {
+		t.Fatalf("%s contains no nft code block", operations)
+	}
+	return m[1]
+}
+
+// explained reports whether the documentation page has a heading that matches the error message. An
+// ellipsis in the heading matches any text.
+func explained(page, message string) bool {
+	for _, m := range Messages(page) {
+		parts := strings.Split(m, placeholder)
+		for i, p := range parts {
+			parts[i] = regexp.QuoteMeta(p)
+		}
+		if regexp.MustCompile(strings.Join(parts, ".*")).MatchString(message) {
+			return true
+		}
+	}
+	return false
+}
+
+var messageDirs = []string{"raftdv", "internal/transport", "fabric", "cmd", "internal/ops/adminclient", "internal/ops/doctor", "internal/base/durable"}
+
+func TestDocumentedMessagesExistInCode(t *testing.T) {
+	page, err := os.ReadFile(operations)
+	if err != nil {
+		t.Fatal(err)
+	}
+	texts, err := StringConstants(root, messageDirs...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	messages := Messages(string(page))
+	if len(messages) < 20 {
+		t.Errorf("found only %d documented messages, want at least 20", len(messages))
+	}
+	for _, f := range CheckMessages(messages, texts) {
+		t.Error(f)
+	}
+}
+
+func TestDocumentedMessageMissingFromCodeIsDetected(t *testing.T) {
+	dir := t.TempDir()
+	write := func(name, text string) {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("a.go", "package a\n\nvar e = fmt.Errorf(\"%w from %s for %5.2f: firewall?\", x, y, z)\nvar f = \"the first half\" +\n\t\" and the second\"\nvar g = \"answer of \" + name + \": not understood\"\nvar h = \"it broke\"\n")
+	write("a_test.go", "package a\n\nvar t = \"said by a test alone\"\n")
+	texts, err := StringConstants(dir, ".")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for message, ok := range map[string]bool{
+		"… from … for …: firewall?":        true,
+		"the first half and the second":    true,
+		"answer of …: not understood":      true,
+		"… from … for …: a firewall?":      false,
+		"said by a test alone":             false,
+		"it broke from … for …: firewall?": true, // another string constant fills the placeholder
+		"it from … for …: firewall?":       false,
+		"… … …":                            false, // too short to identify a message
+		"the first half and the second.":   false,
+		"a message that was never in code": false,
+	} {
+		faults := CheckMessages([]string{message}, texts)
+		if (len(faults) == 0) != ok {
+			t.Errorf("%q: %q", message, faults)
+		}
+	}
+	page := "# Title\n\n### `… from …: a heading`\n\n`a code line`\n\n## `code` and words\n"
+	if got := Messages(page); len(got) != 1 || got[0] != "… from …: a heading" {
+		t.Errorf("Messages() = %q, want only the heading that consists of code", got)
+	}
+	if !explained(page, "no answer from 10.0.0.1: a heading") || explained(page, "no answer") {
+		t.Error("explained() must accept the full message and reject a prefix of it")
+	}
+}
+
+// serviceLinkVar is the documentation's example of a variable that Kubernetes sets by accident and
+// etcd-dv does not know.
+const serviceLinkVar = "ETCD_DV_PORT"
+
+func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
+	makefile, err := os.ReadFile(root + "/Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md", "docs/operators/features.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md", "docs/operators/status.md", "docs/operators/performance.md", "docs/research/simulator.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
+		faults, err := CheckPage(filepath.Join(root, page), string(makefile), serviceLinkVar)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range faults {
+			t.Errorf("%s: %s", page, f)
+		}
+	}
+	if err := newFlagTable().checkVariable(Var{Name: serviceLinkVar, Value: "tcp://10.0.0.1:2379"}); err == nil {
+		t.Errorf("%s is now a valid variable, but the documentation uses it as an example of an unknown one", serviceLinkVar)
+	}
+}
+
+func TestStaleReferencesInDocumentationAreDetected(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "there.md"), []byte("# A heading: `code`, and more\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]string{
+		"[x](there.md) [y](there.md#a-heading-code-and-more) [z](https://etcd.io)": "",
+		"`--dv-mode=off`, `--dv-*`, ETCD_DV_MODE, `ETCD_DV_*`":                     "",
+		"make do\n\n    sudo make install\n\n`CGO_ENABLED=0 make build`":           "",
+		"`--dv-flags=--dv-mood=off`":                                               "there is no flag --dv-mood",
+		"[x](gone.md)":                                                             "gone.md",
+		"[x](there.md#headings)":                                                   "no such heading",
+		"[x](#here)":                                                               "no such heading",
+		"`--dv-mood=off`":                                                          "there is no flag --dv-mood",
+		"set ETCD_DV_MOOD":                                                         "there is no variable ETCD_DV_MOOD",
+		"    make instal":                                                          "there is no target instal",
+		"`make instal`":                                                            "there is no target instal",
+	} {
+		path := filepath.Join(dir, "page.md")
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		faults, err := CheckPage(path, "install:\nbuild:\n")
+		if err != nil || (want == "") != (len(faults) == 0) || want != "" && !strings.Contains(faults[0], want) {
+			t.Errorf("%q: %q, %v, want %q", text, faults, err, want)
+		}
+	}
+}
+
+// The sample output of raftdv doctor in the documentation must list every peer transport and every
+// check, with its current description.
+func TestDocumentedDoctorOutputIsCurrent(t *testing.T) {
+	page, err := os.ReadFile(root + "/docs/operators/install.md")
+	more, err2 := os.ReadFile(root + "/docs/operators/rdma.md")
+	if err := errors.Join(err, err2); err != nil {
+		t.Fatal(err)
+	}
+	page = append(page, more...)
+	r := doctor.Run(t.Context())
+	for _, v := range r.Verdicts {
+		if !regexp.MustCompile(`(?m)^ *` + v.Fabric + ` `).Match(page) {
+			t.Errorf("the sample output of raftdv doctor in the documentation lacks the transport %s: paste the current output", v.Fabric)
+		}
+	}
+	for _, f := range r.Findings {
+		if !regexp.MustCompile(`(?m)^ +` + f.Name + ` +\w+ +` + regexp.QuoteMeta(f.About)).MatchString(string(page)) {
+			t.Errorf("the documented doctor output lacks probe %s, %q: paste the current output", f.Name, f.About)
+		}
+	}
+}

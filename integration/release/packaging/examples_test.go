@@ -1,0 +1,259 @@
+//go:build e2e
+
+package packaging
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/raftdv/dv/internal/dev/testenv"
+)
+
+const root = "../../.."
+
+func TestMain(m *testing.M) {
+	var err error
+	if scratch, err = os.MkdirTemp("", "raftdv-packaging-"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
+		os.RemoveAll(scratch)
+		os.Exit(code)
+	}))
+}
+
+// scratch is a temporary directory that all tests share.
+var scratch string
+
+// built caches the manifest checker, which is built once per run.
+var built struct {
+	once sync.Once
+	path string
+	err  error
+}
+
+func checker(t *testing.T) string {
+	t.Helper()
+	built.once.Do(func() { built.path, built.err = BuildManifests(t.Context(), root, scratch) })
+	err := built.err
+	if none, ok := errors.AsType[*NoModulesError](err); ok {
+		testenv.SkipOrFail(t, "cannot check Kubernetes and compose files: "+none.Error(), testenv.Modules())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return built.path
+}
+
+// composeEnv holds the variables that member.yaml requires.
+var composeEnv = []string{"HOST=10.0.0.11", "NAME=m1", "CLUSTER=m1=https://10.0.0.11:2380,m2=https://10.0.0.12:2380,m3=https://10.0.0.13:2380"}
+
+// readExample parses one file in docs/examples. It returns an error for a file that no checker
+// handles.
+func readExample(t *testing.T, file string) ([]ProcessSpec, error) {
+	t.Helper()
+	switch kind := filepath.Base(filepath.Dir(file)); {
+	case kind == "kubernetes":
+		all, err := ReadManifest(t.Context(), checker(t), kind, file)
+		for i := range all {
+			resolveFieldRefs(all[i].Env)
+		}
+		return all, err
+	case kind == "storm" && filepath.Ext(file) == ".yaml": // the tests of raftdv-lab run these commands
+		_, err := ReadManifest(t.Context(), checker(t), "kubernetes", file)
+		return nil, err
+	case kind == "storm":
+		out, err := exec.CommandContext(t.Context(), "bash", "-n", file).CombinedOutput()
+		if err != nil {
+			err = fmt.Errorf("%w: %s", err, out)
+		}
+		return nil, err
+	case kind == "compose":
+		return ReadManifest(t.Context(), checker(t), kind, file, composeEnv...)
+	case strings.Contains(file, "/systemd/"):
+		s, err := ReadUnit(file)
+		return []ProcessSpec{s}, err
+	}
+	return nil, fmt.Errorf("%s: no checker for files in this directory: add one to readExample", file)
+}
+
+// resolveFieldRefs sets the variables that Kubernetes would fill from pod metadata.
+func resolveFieldRefs(env []Var) {
+	for i, v := range env {
+		switch v.Field {
+		case "metadata.name":
+			env[i].Value = "etcd-0"
+		case "metadata.namespace":
+			env[i].Value = "ns"
+		}
+	}
+}
+
+func checkExample(t *testing.T, file string) error {
+	t.Helper()
+	all, err := readExample(t, file)
+	errs := []error{err}
+	for _, s := range all {
+		// Skip raftdv commands, whose flags the tests of cmd/raftdv check.
+		if len(s.Command) == 0 || filepath.Base(s.Command[0]) != "raftdv" {
+			errs = append(errs, CheckProcessSpec(s))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func TestExampleConfigurationsAreValid(t *testing.T) {
+	seen := 0
+	for _, folder := range []string{"compose", "kubernetes", "storm", "systemd"} {
+		err := filepath.WalkDir(filepath.Join(root, "docs/examples", folder), func(path string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() {
+				return err
+			}
+			seen++
+			t.Run(strings.TrimPrefix(path, root+"/docs/examples/"), func(t *testing.T) {
+				if err := checkExample(t, path); err != nil {
+					t.Error(err)
+				}
+			})
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if seen < 10 {
+		t.Errorf("found only %d examples, want at least 10", seen)
+	}
+}
+
+func TestInvalidExamplesAreRejected(t *testing.T) {
+	const (
+		set     = "kubernetes/statefulset.yaml"
+		pod     = "kubernetes/static-pod.yaml"
+		rdma    = "kubernetes/rdma.yaml"
+		compose = "compose/compose.yaml"
+		member  = "compose/member.yaml"
+		unit    = "systemd/etcd-dv.service"
+		def     = "systemd/etcd-dv.default"
+		dropIn  = "systemd/etcd-dv.service.d/rdma.conf"
+		job     = "storm/job.yaml"
+		array   = "storm/array.sbatch"
+	)
+	for name, c := range map[string]struct{ file, old, new, want string }{
+		"misspelt field":                       {set, "podManagementPolicy", "podManagmentPolicy", `unknown field "spec.podManagmentPolicy"`},
+		"misspelt field of a pod":              {pod, "hostNetwork", "hostNetwrok", `unknown field "spec.hostNetwrok"`},
+		"duplicate field":                      {set, "  replicas: 3\n", "  replicas: 3\n  replicas: 5\n", `"replicas" already set`},
+		"unknown kind":                         {set, "kind: PodDisruptionBudget", "kind: PodDisruptionBudge", "no kind \"PodDisruptionBudge\""},
+		"wrong value type":                     {set, "replicas: 3", `replicas: "three"`, "cannot unmarshal"},
+		"probe uses unknown port":              {set, "port: metrics}\n            periodSeconds: 5", "port: metric}\n            periodSeconds: 5", "the startup probe uses port metric"},
+		"no such volume":                       {set, "{name: data, mountPath", "{name: dat, mountPath", "mounts volume dat"},
+		"disruption budget selects no pod":     {set, "  maxUnavailable: 1\n  selector:\n    matchLabels: {app: etcd-dv}", "  maxUnavailable: 1\n  selector:\n    matchLabels: {app: etcd}", "PodDisruptionBudget etcd selects"},
+		"no headless service":                  {set, "serviceName: etcd-peers", "serviceName: etcd-peer", `there is no Service "etcd-peer"`},
+		"service omits unready pods":           {set, "publishNotReadyAddresses: true", "publishNotReadyAddresses: false", "must be headless and publish"},
+		"port without udp":                     {set, "containerPort: 2380, protocol: UDP", "containerPort: 2380, protocol: TCP", "no container has port peer-udp/UDP"},
+		"service links enabled":                {set, "enableServiceLinks: false", "enableServiceLinks: true", "would define ETCD_* variables"},
+		"renamed variable":                     {set, "ETCD_DV_MODE", "ETCD_DV_MOOD", "ETCD_DV_MOOD does not correspond to a flag"},
+		"renamed variable of etcd":             {set, "ETCD_DATA_DIR", "ETCD_DATA_FOLDER", "ETCD_DATA_FOLDER does not correspond to a flag"},
+		"no such fabric":                       {set, "value: udp,stream", "value: udp,strean", `"strean" is unknown`},
+		"reference to undefined variable":      {set, "$(POD_NAMESPACE).svc:2379", "$(POD_SPACE).svc:2379", "variable POD_SPACE is not defined earlier"},
+		"member missing from initial cluster":  {set, "etcd-0=http://etcd-0.etcd-peers", "etcd-0=http://etcd-0.etcd-peer", "lacks etcd-0=http://etcd-0.etcd-peers.ns.svc:2380"},
+		"renamed flag":                         {pod, "--watch-progress-notify-interval", "--watch-progress-interval", "flag provided but not defined: -watch-progress-interval"},
+		"unknown feature gate":                 {pod, "InitialCorruptCheck=true", "InitialCorruptChek=true", "InitialCorruptChek"},
+		"unknown command":                      {pod, "- etcd\n", "- etcd-vd\n", `"etcd-vd" is not a server command`},
+		"misspelt key":                         {compose, "healthcheck:", "healtcheck:", "healtcheck"},
+		"no volume":                            {compose, `volumes: ["etcd2:/var/lib/etcd"]`, "", "service etcd2: no volume at /var/lib/etcd"},
+		"undefined volume":                     {compose, "  etcd3: {}\n", "", "undefined volume etcd3"},
+		"health check needs a shell":           {compose, `["CMD", "etcdctl", "endpoint", "health"]`, `["CMD-SHELL", "etcdctl endpoint health"]`, "no CMD health check"},
+		"unknown variable in compose file":     {compose, "ETCD_DV_FABRICS", "ETCD_DV_FABRIC", "ETCD_DV_FABRIC does not correspond to a flag"},
+		"unknown mode in compose file":         {compose, "ETCD_DV_MODE: auto", "ETCD_DV_MODE: automatic", `dv-mode="automatic" is unknown`},
+		"udp port not published":               {member, `      - "2380:2380/udp"` + "\n", "", "publish 2380 for tcp and udp"},
+		"udp port remapped":                    {member, "2380:2380/udp", "2381:2380/udp", "publish 2380 for tcp and udp"},
+		"unknown etcdctl variable":             {member, "ETCDCTL_CACERT", "ETCDCTL_CA", "ETCDCTL_CA is unknown to etcdctl"},
+		"unknown variable in unit":             {unit, "ETCD_DATA_DIR", "ETCD_DATADIR", "ETCD_DATADIR does not correspond to a flag"},
+		"unknown variable in environment file": {def, "ETCD_PEER_KEY_FILE", "ETCD_PEER_KEYFILE", "ETCD_PEER_KEYFILE does not correspond to a flag"},
+		"invalid URL in environment file":      {def, "ETCD_LISTEN_PEER_URLS=https://10.0.0.11:2380", "ETCD_LISTEN_PEER_URLS=10.0.0.11:2380", "ETCD_LISTEN_PEER_URLS"},
+		"unknown mode in drop-in":              {dropIn, "PrivateDevices=no", "Environment=ETCD_DV_MODE=atuo", `dv-mode="atuo" is unknown`},
+		"fewer completions than shards":        {job, "completions: 8", "completions: 7", "needs completions: 8"},
+		"shards without indexes":               {job, "completionMode: Indexed", "completionMode: NonIndexed", "needs completionMode: Indexed"},
+		"job always restarts":                  {job, "restartPolicy: Never", "restartPolicy: Always", "want Never or OnFailure"},
+		"no such volume of a job":              {job, "{name: runs, mountPath", "{name: run, mountPath", "mounts volume run"},
+		"misspelt field of a job":              {job, "backoffLimitPerIndex", "backoffLimitPerIndx", `unknown field "spec.backoffLimitPerIndx"`},
+		"script syntax error":                  {array, "dir=${2:?", "dir=$(${2:?", "array.sbatch"},
+		"misspelt field in patch":              {rdma, "dnsPolicy", "dnsPolice", `unknown field "spec.template.spec.dnsPolice"`},
+		"unknown fabric in patch":              {rdma, "value: verbs", "value: verb", `"verb" is unknown`},
+		"unknown flag in drop-in":              {dropIn, "etcd-dv-verbs $DAEMON_ARGS", "etcd-dv-verbs --dv-mood=auto", "flag provided but not defined: -dv-mood"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			err := checkExample(t, mutatedExample(t, c.file, c.old, c.new))
+			if err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("got %v, want %q", err, c.want)
+			}
+		})
+	}
+}
+
+// mutatedExample writes a copy of an example with old replaced, and returns the path of the copy.
+func mutatedExample(t *testing.T, file, old, replacement string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, "docs/examples", file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(text), old) {
+		t.Fatalf("%s does not contain %q", file, old)
+	}
+	path := filepath.Join(t.TempDir(), filepath.Join("/", file))
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(strings.ReplaceAll(string(text), old, replacement)), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// The table must include the flags and variables of both etcd and the transport.
+func TestFlagTableMapsVariablesToFlags(t *testing.T) {
+	table := newFlagTable()
+	for env, name := range map[string]string{"ETCD_DV_MODE": "dv-mode", "ETCD_LISTEN_PEER_URLS": "listen-peer-urls", "ETCD_CONFIG_FILE": "config-file"} {
+		if table.byEnv[env] != name {
+			t.Errorf("%s sets %q, want %q", env, table.byEnv[env], name)
+		}
+	}
+}
+
+func TestDockerfileIsValidAndMatchesEtcdImage(t *testing.T) {
+	all, err := ReadManifest(t.Context(), checker(t), "dockerfile", filepath.Join(root, "Dockerfile"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := all[0]
+	if s.Image != "scratch" || s.Dir != "/var/lib/etcd/" || !slices.Equal(s.Command, []string{"/usr/local/bin/etcd-dv"}) ||
+		!slices.Equal(s.Ports, []string{"2379", "2380", "2380/udp"}) || !slices.Equal(s.Env, []Var{{Name: "PATH", Value: "/usr/local/bin"}}) {
+		t.Errorf("the last stage = %+v, want the layout of etcd's image", s)
+	}
+	for name, c := range map[string]struct{ old, new, want string }{
+		"misspelt instruction": {"EXPOSE", "EXPSE", "unknown instruction: EXPSE"},
+		"no such stage":        {"--from=build", "--from=biuld", `COPY --from=biuld`},
+		"no such flag":         {"COPY --from", "COPY --form", "unknown flag: --form"},
+		"casing":               {" AS build", " as build", "FromAsCasing"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := ReadManifest(t.Context(), checker(t), "dockerfile", mutatedExample(t, "../../Dockerfile", c.old, c.new))
+			if err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("got %v, want %q", err, c.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,172 @@
+package nemesis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/netns"
+)
+
+const (
+	// restarts is how often restartWithPeerDown restarts a member. The member runs for restartPause
+	// before each restart, so that the leader performs one quorum check while the member is present.
+	restarts     = 3
+	restartPause = time.Second
+
+	// A member under a CPU limit gets cpuPercent of one CPU. The period is so short that the member
+	// is slow, but never looks paused.
+	cpuPercent = 25
+	cpuPeriod  = 10 * time.Millisecond
+)
+
+func start(h Host) error { return h.Member.Start() }
+
+// kill sends SIGKILL. Healing starts the victims again.
+func kill(_ context.Context, _ *Scene, in *Injection) error { return end(in, (*cluster.Member).Kill) }
+
+// terminate sends SIGTERM, and SIGKILL after the cluster's StopTimeout. Healing starts the victims again.
+func terminate(_ context.Context, _ *Scene, in *Injection) error {
+	return end(in, (*cluster.Member).Stop)
+}
+
+func end(in *Injection, stop func(*cluster.Member)) error {
+	in.Observed = names(in.victims) + " exited"
+	in.Down = members(in.victims)
+	in.healEach(start)
+
+	return each(in.victims, func(h Host) error {
+		if h.Member.Pid() == 0 {
+			return fmt.Errorf("stop %s: %w", h.Member.Name, cluster.ErrNotRunning)
+		}
+		stop(h.Member)
+		if h.Member.Pid() != 0 {
+			return fmt.Errorf("%s is still running after SIGKILL", h.Member.Name)
+		}
+		return nil
+	})
+}
+
+func pause(ctx context.Context, _ *Scene, in *Injection) error {
+	in.Observed = "the kernel reports " + names(in.victims) + " as stopped"
+	in.healEach(func(h Host) error { return h.Member.Resume() })
+	if err := each(in.victims, func(h Host) error { return h.Member.Pause() }); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
+	defer cancel()
+	return each(in.victims, func(h Host) error { return h.Member.WaitPaused(ctx) })
+}
+
+// restartTogether kills the victims and restarts them simultaneously.
+func restartTogether(ctx context.Context, _ *Scene, in *Injection) error {
+	in.Observed = names(in.victims) + " were restarted together"
+	for _, h := range in.victims {
+		h.Member.Kill()
+	}
+
+	var all errgroup.Group
+	for _, h := range in.victims {
+		all.Go(func() error { return h.Member.Restart(ctx) })
+	}
+	return all.Wait()
+}
+
+// restartInTurn performs a rolling restart that ends with the leader.
+func restartInTurn(ctx context.Context, s *Scene, in *Injection) error {
+	order := slices.Concat(in.victims[1:], in.victims[:1])
+	in.Observed = names(order) + " were restarted in turn"
+
+	for _, h := range order {
+		h.Member.Stop()
+		if err := h.Member.Restart(ctx); err != nil {
+			return err
+		}
+		if !sleep(ctx, s.Duration/time.Duration(2*(len(order)+1))) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// restartWithPeerDown takes down as many followers as the cluster can tolerate, and cuts their
+// links so that their hosts do not even refuse connections. It then repeatedly restarts another
+// follower, without which the leader has no quorum.
+func restartWithPeerDown(ctx context.Context, s *Scene, in *Injection) error {
+	up := majority(s.Hosts)
+	down := s.Hosts[len(up):]
+	m := in.victims[0].Member
+
+	in.Observed = fmt.Sprintf("%s was restarted %d times with %s down", m.Name, restarts, names(down))
+	in.Down = members(down)
+	in.heal = func(ctx context.Context) (string, error) {
+		return "", errors.Join(s.Links.Cut(ctx, nil), each(down, start))
+	}
+
+	err := s.Links.Cut(ctx, netns.Between(indexes(up), indexes(down)))
+	for _, h := range down {
+		h.Member.Kill()
+	}
+	if err != nil {
+		return err
+	}
+
+	for range restarts {
+		if !sleep(ctx, min(restartPause, s.Duration)) {
+			return ctx.Err()
+		}
+		m.Kill()
+		if err := m.Restart(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// swap stops a member gracefully and restarts it as Scene.Other. Healing restarts it as Scene.Own,
+// unless the two are the same.
+func swap(ctx context.Context, s *Scene, in *Injection) (err error) {
+	m := in.victims[0].Member
+	if s.Own != s.Other {
+		in.heal = func(ctx context.Context) (string, error) { return restartAs(ctx, m, s.Own) }
+	}
+	in.Observed, err = restartAs(ctx, m, s.Other)
+	return err
+}
+
+func restartAs(ctx context.Context, m *cluster.Member, server Server) (observed string, err error) {
+	m.Stop()
+	m.SetBinary(server.Path)
+	if err := m.Restart(ctx); err != nil {
+		return "", err
+	}
+
+	states, err := m.States(ctx)
+	if err != nil {
+		return "", err
+	}
+	runsStock := len(states) == 0
+	if runsStock != server.Stock {
+		return "", fmt.Errorf("%s does not run as %s: check that %s is the right binary",
+			m.Name, server.name(), server.Path)
+	}
+	return m.Name + " now runs as " + server.name(), nil
+}
+
+// limitCPU limits a member's CPU time, and waits until the member has run into the limit.
+func limitCPU(ctx context.Context, _ *Scene, in *Injection) error {
+	h := in.victims[0]
+	in.Observed = fmt.Sprintf("the kernel throttles %s to %d %% of a CPU", h.Member.Name, cpuPercent)
+	in.healEach(func(h Host) error { return h.CPU.Lift() })
+
+	if err := h.CPU.Limit(cpuPercent, cpuPeriod); err != nil {
+		return err
+	}
+	return observe(ctx, h.CPU.Throttled)
+}

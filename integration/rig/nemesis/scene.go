@@ -1,0 +1,145 @@
+package nemesis
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/netns"
+)
+
+// A Scene describes a cluster at the moment at which a fault begins. Fields that the fault does not
+// use may be left zero.
+type Scene struct {
+	Cluster *cluster.Cluster
+	// Hosts lists the leader's host, and then those of the followers in the order in which faults
+	// target them.
+	Hosts []Host
+
+	Links      Cutter
+	Emulated   *netns.Emulated
+	Namespaces *netns.Hosts
+	Membership Membership
+	// LoadGenerator is a command that passes its additional arguments, a kind of load and the
+	// endpoints, to [GenerateLoad].
+	LoadGenerator []string
+	// Own is the server that the members run, and Other is the one that "swap" starts.
+	Own, Other Server
+
+	// Duration is how long the caller lets the fault last, and ElectionTimeout is that of the
+	// members. Faults with several steps derive their pace from these two and from Seed.
+	Duration        time.Duration
+	ElectionTimeout time.Duration
+	Seed            uint64
+}
+
+// A Host is a member and its equipment.
+type Host struct {
+	// Index identifies the host in the network.
+	Index  int
+	Member *cluster.Member
+	// ID is the member's ID in the cluster.
+	ID uint64
+
+	Syncs         *fault.SyncGate
+	MemoryDisk    *fault.MemoryDisk
+	FreezableDisk *fault.FreezableDisk
+	CPU           *fault.CPUGroup
+}
+
+// A Cutter is a network whose links can be cut.
+type Cutter interface {
+	// Cut cuts the given links and restores all others.
+	Cut(ctx context.Context, links []netns.Link) error
+}
+
+// A Membership replaces the members of hosts, which are identified by Host.Index.
+type Membership interface {
+	// Remove removes the host's member from the cluster and stops it.
+	Remove(ctx context.Context, host int) error
+	// Add starts a new member on a host that has none.
+	Add(ctx context.Context, host int) (*cluster.Member, error)
+}
+
+// A Server is the binary of etcd-dv or of stock etcd.
+type Server struct {
+	Path  string
+	Stock bool
+}
+
+func (s Server) name() string {
+	if s.Stock {
+		return "stock"
+	}
+	return "dv"
+}
+
+// equipment returns what the scene provides. All hosts are equipped alike.
+func (s *Scene) equipment() (all Equipment) {
+	host := s.Hosts[0]
+	for e, present := range map[Equipment]bool{
+		Links:          s.Links != nil,
+		EmulatedLinks:  s.Emulated != nil,
+		Namespaces:     s.Namespaces != nil,
+		Replacements:   s.Membership != nil,
+		LoadGenerator:  len(s.LoadGenerator) > 0,
+		MemberIDs:      host.ID != 0,
+		SyncGates:      host.Syncs != nil,
+		MemoryDisks:    host.MemoryDisk != nil,
+		FreezableDisks: host.FreezableDisk != nil,
+		CPUGroups:      host.CPU != nil,
+	} {
+		if present {
+			all |= e
+		}
+	}
+	return all
+}
+
+// randomDurations returns a source of durations from shortest up to longest, which Seed determines.
+func (s *Scene) randomDurations(shortest, longest time.Duration) func() time.Duration {
+	rng := rand.New(rand.NewPCG(s.Seed, 1))
+	return func() time.Duration { return shortest + time.Duration(rng.Int64N(int64(longest-shortest))) }
+}
+
+// A selector picks the victims of a fault from Scene.Hosts.
+type selector func([]Host) []Host
+
+func leader(hosts []Host) []Host   { return hosts[:1] }
+func follower(hosts []Host) []Host { return hosts[1:2] }
+func majority(hosts []Host) []Host { return hosts[:len(hosts)/2+1] }
+func everyone(hosts []Host) []Host { return hosts }
+
+func indexes(hosts []Host) (all []int) {
+	for _, h := range hosts {
+		all = append(all, h.Index)
+	}
+	return all
+}
+
+func members(hosts []Host) (all []*cluster.Member) {
+	for _, h := range hosts {
+		all = append(all, h.Member)
+	}
+	return all
+}
+
+func names(hosts []Host) string {
+	var all []string
+	for _, h := range hosts {
+		all = append(all, h.Member.Name)
+	}
+	return strings.Join(all, ", ")
+}
+
+// each calls do for every host and joins the errors.
+func each(hosts []Host, do func(Host) error) (err error) {
+	for _, h := range hosts {
+		err = errors.Join(err, do(h))
+	}
+	return err
+}

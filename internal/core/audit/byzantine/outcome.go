@@ -1,0 +1,71 @@
+package byzantine
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/raftdv/dv/internal/core/audit"
+)
+
+// An Outcome records the verdicts of the honest members during an attack. Times are relative to the
+// start of the attack.
+type Outcome struct {
+	// Honest is the number of honest members.
+	Honest int `json:"honest"`
+	// Found lists, for each verdict on the Byzantine member, the times at which honest members
+	// reached it.
+	Found map[audit.Verdict][]time.Duration `json:"found,omitempty"`
+	// Framed counts the false accusations: reports that claim to have proof against an honest
+	// member.
+	Framed int `json:"framed,omitempty"`
+}
+
+// Add records the verdict of an honest member. onLiar is true if the verdict concerns the Byzantine
+// member.
+func (o *Outcome) Add(v audit.Verdict, onLiar bool, at time.Duration) {
+	if o.Found == nil {
+		o.Found = map[audit.Verdict][]time.Duration{}
+	}
+	if onLiar {
+		o.Found[v] = append(o.Found[v], at)
+	} else if v == audit.Exposed {
+		o.Framed++
+	}
+}
+
+// Is reports whether the outcome matches the expected verdict; see Attack.Want.
+func (o *Outcome) Is(want audit.Verdict) bool {
+	switch exposed := len(o.Found[audit.Exposed]); {
+	case o.Framed > 0:
+		return false
+	case want == "":
+		return len(o.Found) == 0
+	case want == audit.Exposed:
+		return exposed > 0 && exposed == o.Honest
+	default:
+		return exposed == 0 && len(o.Found[want]) > 0
+	}
+}
+
+// String describes the outcome. It includes the time until the last honest member had proof against
+// the attacker, or else until the first one suspected it.
+func (o *Outcome) String() string {
+	switch at := o.Found[audit.Exposed]; {
+	case o.Framed > 0:
+		return "AN HONEST MEMBER WAS EXPOSED"
+	case len(o.Found) == 0:
+		return "harmless"
+	case len(at) > 0 && len(at) == o.Honest:
+		return fmt.Sprintf("exposed to all, %d ms", slices.Max(at).Milliseconds())
+	case len(at) > 0:
+		return fmt.Sprintf("exposed to %d of %d", len(at), o.Honest)
+	}
+	var all []string
+	for _, v := range slices.Sorted(maps.Keys(o.Found)) {
+		all = append(all, fmt.Sprintf("%s, %d ms", v, slices.Min(o.Found[v]).Milliseconds()))
+	}
+	return "suspected: " + strings.Join(all, "; ")
+}

@@ -1,0 +1,202 @@
+package election
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/suspect"
+)
+
+// Mode selects whether an arbiter is disabled, only reports, or controls elections.
+type Mode uint8
+
+const (
+	// Off disables the arbiter. It is the zero value.
+	Off Mode = iota
+	// Observe makes the arbiter compute and report its decisions without interfering with raft.
+	Observe
+	// On makes the arbiter act on its decisions.
+	On
+)
+
+var modeNames = [...]string{"off", "observe", "on"}
+
+// String returns "off", "observe" or "on".
+func (m Mode) String() string {
+	if int(m) < len(modeNames) {
+		return modeNames[m]
+	}
+	return fmt.Sprintf("mode %d", uint8(m))
+}
+
+// ParseMode is the inverse of String.
+func ParseMode(s string) (Mode, error) {
+	if i := slices.Index(modeNames[:], s); i >= 0 {
+		return Mode(i), nil
+	}
+	return Off, fmt.Errorf("election: unknown mode %q: use off, observe or on", s)
+}
+
+// Fixed limits.
+const (
+	// MaxMembers is the largest supported configuration, counting outgoing voters and learners. The
+	// arbiter is disabled for larger ones.
+	MaxMembers = 32
+	// MaxTermLift bounds how far a term that a peer announces may exceed the local raft's term.
+	// Without the bound, one corrupt term would spread to every member.
+	MaxTermLift = 1 << 16
+	// maxAttempt bounds the election attempt number that a peer may announce. Numbers above half of
+	// it are not adopted, so that a faulty peer cannot make correct members exhaust the range.
+	maxAttempt = 1 << 31
+	// maxTermRuns bounds the number of terms whose first index is remembered; see position.
+	// maxPendingAppends bounds the number of tracked appends that raft has not answered.
+	maxTermRuns       = 16
+	maxPendingAppends = 64
+	// maxEvents bounds the events that accumulate between calls to Take. The oldest are dropped.
+	maxEvents = 256
+)
+
+// Config holds the settings of an arbiter. A zero field selects its default, except for Self.
+type Config struct {
+	// Self is the ID of this member. It is required.
+	Self fabric.MemberID
+	// SuspectAfter is the minimum silence after which a peer is suspected. A peer in mode Off
+	// announces no heartbeats and is suspected only after MaxSuspectAfter. The default is 60ms.
+	SuspectAfter time.Duration
+	// MaxSuspectAfter bounds how far observed delays can raise the suspicion threshold. The default
+	// is 1s.
+	MaxSuspectAfter time.Duration
+	// StallAfter is how long a leader's progress counter may stay unchanged before the leader is
+	// suspected. It should equal raft's election timeout. The default is 1s, as in etcd.
+	StallAfter time.Duration
+	// LeaderTimeout, if it exceeds SuspectAfter, is the minimum silence after which a leader is
+	// suspected. If it equals StallAfter, a silent or stalled leader is also not suspected until
+	// the election timer of some member's raft has fired. It does not delay the suspicion of a
+	// leader that is Down, and members may use different values. It must not exceed StallAfter. The
+	// default is 0.
+	LeaderTimeout time.Duration
+	// WarmUp is the period after startup during which this member waits StallAfter for its leader,
+	// unless another voter suspects the leader too. The default is 0.
+	WarmUp time.Duration
+	// ProbesDisk declares that the caller responds to Output.ProbeDisk. Otherwise the disk is
+	// assumed to be responsive unless raft fails to acknowledge entries.
+	ProbesDisk bool
+	// SettleTimeout bounds how long a member waits for all peers to publish the exact end of their
+	// logs before it chooses a candidate. The default is 15ms.
+	SettleTimeout time.Duration
+	// AttemptTimeout bounds the time from when a member announces its support for a candidate until
+	// that candidate campaigns. It must cover three one-way network delays and two fsyncs. The
+	// default is 20ms.
+	AttemptTimeout time.Duration
+	// Hold bounds how long a message is withheld from raft (invariant E3), and how long an election
+	// may last without a campaign. It must be at least SettleTimeout + 4 × AttemptTimeout. The
+	// default is 100ms, which is etcd's tick.
+	Hold time.Duration
+	// MaxHold bounds Hold on a slow network, where SettleTimeout, AttemptTimeout and Hold are
+	// doubled together as round trips require. A value below 2 × Hold disables that scaling. The
+	// default is 8 × Hold.
+	MaxHold time.Duration
+	// Backoff is the pause after an abandoned election, and also how long a leadership transfer is
+	// remembered. The default is 1s, which is etcd's election timeout.
+	Backoff time.Duration
+	// Beat is the heartbeat interval: a leader, a candidate and every member in an election publish
+	// their state to their peers at least this often. It must not exceed a third of SuspectAfter.
+	// The default is 20ms.
+	Beat time.Duration
+	// IdleBeat is the heartbeat interval of all other members, which are suspected only after
+	// missing three such heartbeats. The default is 5 × Beat.
+	IdleBeat time.Duration
+	// IdleAfter is how long a leader must have had no entry to replicate and no read to confirm
+	// before it switches to IdleBeat. The default is 10s.
+	IdleAfter time.Duration
+	// MaxHeld and MaxHeldBytes bound the number and size of held messages. Further messages go to
+	// raft immediately. The defaults are 1024 messages and 16 MiB.
+	MaxHeld      int
+	MaxHeldBytes int
+	// PreVote and CheckQuorum must match raft's settings. With either of them, raft can reintegrate
+	// a member whose term is ahead, so campaigns against a healthy leader can be discarded. With
+	// neither, such campaigns are only delayed.
+	PreVote, CheckQuorum bool
+}
+
+func orDefault[T comparable](v *T, d T) {
+	var zero T
+	if *v == zero {
+		*v = d
+	}
+}
+
+func (c Config) withDefaults() Config {
+	orDefault(&c.SuspectAfter, 60*time.Millisecond)
+	orDefault(&c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
+	orDefault(&c.StallAfter, time.Second)
+	orDefault(&c.SettleTimeout, 15*time.Millisecond)
+	orDefault(&c.AttemptTimeout, 20*time.Millisecond)
+	orDefault(&c.Hold, 100*time.Millisecond)
+	orDefault(&c.MaxHold, 8*c.Hold)
+	orDefault(&c.Backoff, time.Second)
+	orDefault(&c.Beat, min(20*time.Millisecond, c.SuspectAfter/suspect.MissedBeats))
+	orDefault(&c.IdleBeat, 5*c.Beat)
+	orDefault(&c.IdleAfter, 10*time.Second)
+	orDefault(&c.MaxHeld, 1024)
+	orDefault(&c.MaxHeldBytes, 16<<20)
+	return c
+}
+
+// Validate applies the defaults and returns an error that lists every invalid setting.
+func (c Config) Validate() error {
+	c = c.withDefaults()
+	var errs []error
+	bad := func(wrong bool, format string, args ...any) {
+		if wrong {
+			errs = append(errs, fmt.Errorf("election: "+format, args...))
+		}
+	}
+	bad(c.Self == 0, "Self: must not be 0")
+	for _, d := range []struct {
+		name string
+		d    time.Duration
+	}{
+		{"SuspectAfter", c.SuspectAfter}, {"MaxSuspectAfter", c.MaxSuspectAfter}, {"StallAfter", c.StallAfter}, {"SettleTimeout", c.SettleTimeout},
+		{"AttemptTimeout", c.AttemptTimeout}, {"Hold", c.Hold}, {"MaxHold", c.MaxHold}, {"Backoff", c.Backoff}, {"Beat", c.Beat}, {"IdleBeat", c.IdleBeat}, {"IdleAfter", c.IdleAfter},
+	} {
+		bad(d.d <= 0, "%s: %v is not positive", d.name, d.d)
+	}
+	bad(c.WarmUp < 0, "WarmUp: %v is negative", c.WarmUp)
+	bad(c.MaxHeld < 1, "MaxHeld: %d is not positive", c.MaxHeld)
+	bad(c.MaxHeldBytes < 1, "MaxHeldBytes: %d is not positive", c.MaxHeldBytes)
+	bad(c.MaxSuspectAfter < c.SuspectAfter, "MaxSuspectAfter: %v is below SuspectAfter %v", c.MaxSuspectAfter, c.SuspectAfter)
+	bad(c.LeaderTimeout < 0 || c.LeaderTimeout > c.StallAfter, "LeaderTimeout: %v is not between 0 and StallAfter %v; a longer timeout would delay raft's own elections", c.LeaderTimeout, c.StallAfter)
+	bad(c.MaxHold < c.Hold, "MaxHold: %v is below Hold %v", c.MaxHold, c.Hold)
+	bad(c.Beat > c.SuspectAfter/suspect.MissedBeats, "Beat: %v is more than a third of SuspectAfter %v; a peer must miss three heartbeats before it is suspected", c.Beat, c.SuspectAfter)
+	bad(c.IdleBeat < c.Beat, "IdleBeat: %v is below Beat %v", c.IdleBeat, c.Beat)
+	bad(c.IdleBeat > c.MaxSuspectAfter/suspect.MissedBeats, "IdleBeat: %v is more than a third of MaxSuspectAfter %v", c.IdleBeat, c.MaxSuspectAfter)
+	bad(c.Hold < c.SettleTimeout+4*c.AttemptTimeout, "Hold: %v is below SettleTimeout + 4 × AttemptTimeout = %v, which leaves no time for a third election attempt", c.Hold, c.SettleTimeout+4*c.AttemptTimeout)
+	return errors.Join(errs...)
+}
+
+// Members is the cluster configuration as this member knows it. An ID may be in both Voters and
+// Outgoing, because the halves of a joint configuration overlap.
+type Members struct {
+	// Voters are the current voters, or the incoming half of a joint configuration.
+	Voters []fabric.MemberID
+	// Outgoing is the outgoing half of a joint configuration.
+	Outgoing []fabric.MemberID
+	// Learners are the non-voting members.
+	Learners []fabric.MemberID
+	// Epoch increases with every configuration change and is equal at all members for the same
+	// configuration. The index of the entry that made the change is a suitable value. Zero means
+	// unknown. Elections do not use it, but the group membership protocol of package barrier does.
+	Epoch uint64
+	// Stock reports that some voter does not take part in this protocol, for example because it
+	// runs unmodified etcd. Such a voter neither helps to choose a candidate nor holds back
+	// campaigns, so the arbiter is disabled.
+	Stock bool
+	// Applied is a log index up to which the configuration includes all changes. The caller must
+	// therefore read its applied index before it reads the members. Zero means unknown. Elections
+	// do not require it.
+	Applied uint64
+}

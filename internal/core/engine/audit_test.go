@@ -1,0 +1,58 @@
+package engine
+
+import (
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
+)
+
+func newAuditedEngine(t *testing.T) *testEngine {
+	p := newTestEngine(t, 3, func(c *Config) { arbitrated(c); c.Audit = true }, 1, 2)
+	p.elect(1, 2, 3)
+	p.pass(auditEvery)
+	return p
+}
+
+// The engine must emit one batch at a time and limit the input that waits for the next batch.
+func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
+	p := newAuditedEngine(t)
+	if p.Take().Audit == nil {
+		t.Fatal("the engine emitted no audit batch")
+	}
+	entry, packet := []*raftpb.Entry{{Data: make([]byte, 1<<20)}}, make([]byte, audit.MaxMessage)
+	for range 1000 {
+		p.Stored(p.now(), nil, entry)
+		p.AuditFrame(p.now(), 1, packet, true)
+	}
+	p.AuditFrame(p.now(), 2, packet, true)
+	if p.pass(100 * ms); p.Take().Audit != nil {
+		t.Fatal("the engine emitted a second batch before Audited was called")
+	}
+	p.Audited(p.now(), &audit.Output{})
+	p.pass(ms)
+	if in := p.Take().Audit; len(in.Facts) != maxFactBytes>>20 || len(in.Packets) != maxPacketBytes/audit.MaxMessage+1 {
+		t.Errorf("batch has %d facts and %d packets, want exactly as many as the limits allow", len(in.Facts), len(in.Packets))
+	}
+}
+
+// A quarantined member may follow the leader and serve its clients, but none of its other messages
+// may reach raft.
+func TestQuarantinedMemberCanOnlyFollow(t *testing.T) {
+	p := newAuditedEngine(t)
+	p.send(newMessage(raftpb.MsgHeartbeat, 3, 1, 5, nil))
+	p.Audited(p.now(), &audit.Output{Quarantined: []fabric.MemberID{1}})
+	p.pass(100 * ms)
+	change := newMessage(raftpb.MsgProp, 2, 3, 0, func(m *raftpb.Message) { m.Entries = []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum()}} })
+	for m, want := range map[*raftpb.Message]bool{
+		newMessage(raftpb.MsgAppResp, 1, 3, 5, nil): true, proposal12("put"): true, newMessage(raftpb.MsgReadIndex, 1, 3, 0, nil): true,
+		newMessage(raftpb.MsgAppResp, 1, 3, 6, nil): false, change: false, vote(1, 6, 5, 9): false, newMessage(raftpb.MsgVoteResp, 1, 3, 5, nil): false,
+		newMessage(raftpb.MsgApp, 1, 3, 6, nil): false, newMessage(raftpb.MsgTimeoutNow, 1, 3, 5, nil): false, newMessage(raftpb.MsgTransferLeader, 2, 3, 5, nil): false,
+	} {
+		if p.Receive(p.now(), 1, m) != want || p.Arbiter().Hears(1) {
+			t.Errorf("Receive(%v): want %v and a sender that the arbiter treats as dead; Hears() = %v", m, want, p.Arbiter().Hears(1))
+		}
+	}
+}

@@ -1,0 +1,179 @@
+package engine
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/ordered"
+)
+
+const ms = time.Millisecond
+
+// These constants are the port indexes of a testEngine.
+const (
+	udp = iota
+	stream
+	relay
+)
+
+// testEngine is an Engine whose clock, ports and raft are simulated by the test.
+type testEngine struct {
+	*Engine
+	t  *testing.T
+	at time.Duration
+}
+
+// newTestEngine returns the engine of member self, connected to peers over udp and stream. If
+// change is not nil, it modifies the configuration.
+func newTestEngine(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fabric.MemberID) *testEngine {
+	t.Helper()
+	cfg := Config{
+		Self: self, Incarnation: 1, Rafthttp: true,
+		Ports: []Port{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}},
+		Order: ordered.EndpointConfig{
+			Settings: ordered.Settings{Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true}},
+			Detector: barrier.DetectorConfig{SuspectAfter: SuspectAfter}, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms,
+		},
+	}
+	if change != nil {
+		change(&cfg)
+	}
+	p := &testEngine{t: t, at: ms}
+	var err error
+	if p.Engine, err = New(cfg, p.now()); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range peers {
+		p.meet(id)
+	}
+	return p
+}
+
+// meet adds a peer that is connected over udp and stream.
+func (p *testEngine) meet(id fabric.MemberID) {
+	p.AddPeer(p.now(), id, false)
+	p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Proposals: true, Ordered: true})
+	p.Authenticated(id, 1)
+	p.Link(p.now(), id, stream, true)
+	p.Link(p.now(), id, udp, true)
+}
+
+func (p *testEngine) now() ordered.Instant {
+	return ordered.Instant{Mono: p.at, Clock: fabric.Time{Nanos: int64(p.at), Logical: true}}
+}
+
+// pass advances the clock by d and calls Advance at every deadline.
+func (p *testEngine) pass(d time.Duration) {
+	for end := p.at + d; ; {
+		if due := max(p.Deadline(), p.at); due > end {
+			p.at = end
+			return
+		} else if p.at = due; due == end {
+			p.Advance(p.now())
+			return
+		}
+		p.Advance(p.now())
+	}
+}
+
+// send passes m to Send and returns the resulting frame, or nil if nothing is sent.
+func (p *testEngine) send(m *raftpb.Message) *Frame {
+	p.t.Helper()
+	frames := p.Send(p.now(), []*raftpb.Message{m}, nil)
+	if len(frames) == 0 {
+		return nil
+	}
+	return &frames[0]
+}
+
+// published returns all pending state updates (rows) and their destinations by port.
+func (p *testEngine) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
+	if to = map[int][]fabric.MemberID{}; p.HasBroadcast() {
+		p.Observe(p.now(), nil)
+	}
+	for {
+		row, port, ids, ok := p.NextRow(p.now())
+		if !ok {
+			return rows, to
+		}
+		row.Sections = append([]byte(nil), row.Sections...)
+		rows, to[port] = append(rows, row), append(to[port], ids...)
+	}
+}
+
+// resent drains the pending actions and returns their raft messages.
+func (p *testEngine) resent() (frames []Frame) {
+	for {
+		a, ok := p.Next(p.now())
+		if !ok {
+			return frames
+		}
+		if a.Frame != nil {
+			frames = append(frames, *a.Frame)
+		}
+	}
+}
+
+// beginViews makes the member take part in views with the given voters.
+func (p *testEngine) beginViews(voters ...fabric.MemberID) {
+	p.t.Helper()
+	cfg := barrier.Config{Epoch: 1, Voters: voters}
+	s := p.cfg.Order.Settings.Settings
+	s.Config = cfg
+	saved, err := barrier.InitialState(s)
+	if err == nil {
+		err = p.BeginViews(p.now(), cfg, saved)
+	}
+	if err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// arbitrated enables the election state machine (election.Arbiter) in c.
+func arbitrated(c *Config) {
+	c.Elections = &election.Config{Self: c.Self, SuspectAfter: SuspectAfter, PreVote: true, CheckQuorum: true}
+}
+
+func (p *testEngine) elect(voters ...fabric.MemberID) {
+	p.t.Helper()
+	if err := p.SetMembers(p.now(), election.Members{Voters: voters}); err != nil {
+		p.t.Fatal(err)
+	}
+	p.SetMode(p.now(), election.On)
+}
+
+func message(kind raftpb.MessageType, from, to, index uint64) *raftpb.Message {
+	return &raftpb.Message{Type: kind.Enum(), From: new(from), To: new(to), Term: new(uint64(5)), Index: new(index)}
+}
+
+func proposal12(data string) *raftpb.Message {
+	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte(data)}}}
+}
+
+func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
+	if !new(Engine).Idle() {
+		t.Error("Idle() = false for an engine without output")
+	}
+	for i := range reflect.TypeFor[Output]().NumField() {
+		e := new(Engine)
+		switch f := reflect.ValueOf(&e.out).Elem().Field(i); f.Kind() {
+		case reflect.Slice:
+			f.Set(reflect.MakeSlice(f.Type(), 1, 1))
+		case reflect.Bool:
+			f.SetBool(true)
+		case reflect.Pointer:
+			f.Set(reflect.New(f.Type().Elem()))
+		default:
+			f.Set(reflect.ValueOf(ReadIndex{Question: 1}))
+		}
+		if e.Idle() {
+			t.Errorf("Idle() = true although Output.%s is set", reflect.TypeFor[Output]().Field(i).Name)
+		}
+	}
+}

@@ -1,0 +1,169 @@
+package engine
+
+import (
+	"slices"
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/wire"
+)
+
+// Acks that repeat the previous index must be batched into few state updates, but must still
+// arrive.
+func TestRepeatedAcksAreCoalesced(t *testing.T) {
+	a, b := newTestEngine(t, 1, nil, 2), newTestEngine(t, 2, nil, 1)
+	got, last := 0, uint64(0)
+	published := func() (versions int) {
+		rows, _ := a.published()
+		for i := range rows {
+			msgs, err := b.Row(b.now(), &rows[i], udp, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range msgs {
+				got, last = got+1, m.GetIndex()
+			}
+		}
+		return len(rows)
+	}
+	accept := func(index uint64) {
+		t.Helper()
+		if f := a.send(message(raftpb.MsgAppResp, 1, 2, index)); f == nil || f.By != ByRow {
+			t.Fatalf("the ack of index %d was sent as %+v, want ByRow", index, f)
+		}
+	}
+	accept(10)
+	if n := published(); n != 1 || got != 1 || last != 10 {
+		t.Errorf("one ack caused %d rows and %d messages with last index %d, want 1, 1 and 10", n, got, last)
+	}
+	versions := 0
+	for range 100 { // The loop lasts four times wire.RepeatDelay.
+		accept(10)
+		a.pass(wire.RepeatDelay / 25)
+		versions += published()
+	}
+	if a.pass(wire.RepeatDelay); versions+published() > 5 {
+		t.Errorf("100 repeated acks caused at least %d rows, want at most 5 in total", versions)
+	}
+	if got < 2 {
+		t.Error("no repeated ack was delivered")
+	}
+	accept(10)
+	accept(11) // The state update that carries this ack makes the delayed repeat of ack 10 unnecessary.
+	if n := published(); n != 1 || last != 11 {
+		t.Errorf("published %d rows with last index %d, want 1 and 11", n, last)
+	}
+	if a.pass(2 * wire.RepeatDelay); published() != 0 {
+		t.Error("a delayed row was published although the peer already has a newer one")
+	}
+}
+
+// A broadcast of this member's state must go to all reachable peers that support elections. After a
+// route change it must also use the stream port, until the peer's state arrives over the new route.
+func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2, 3)
+	e.pass(2 * settleTime)
+	prompts := func() map[int][]fabric.MemberID {
+		e.broadcast = true
+		_, to := e.published()
+		return to
+	}
+	is := func(what string, got map[int][]fabric.MemberID, byUDP, byStream []fabric.MemberID) {
+		t.Helper()
+		if !slices.Equal(got[udp], byUDP) || !slices.Equal(got[stream], byStream) || len(got[relay]) > 0 {
+			t.Errorf("%s: wrong row destinations by port: %v", what, got)
+		}
+	}
+	both, second := []fabric.MemberID{2, 3}, []fabric.MemberID{2}
+	is("steady state", prompts(), both, nil)
+	e.Link(e.now(), 2, udp, false)
+	is("udp link to member 2 is down", prompts(), []fabric.MemberID{3}, second)
+	e.Link(e.now(), 2, udp, true)
+	is("after the route to member 2 has changed", prompts(), both, second)
+	answer := func(port int) {
+		if _, err := e.Row(e.now(), &fabric.Row{Owner: 2, Incarnation: 1, Version: 1}, port, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	answer(stream)
+	is("member 2 has responded only over the stream", prompts(), both, second)
+	answer(udp)
+	is("member 2 has responded over the new route", prompts(), both, nil)
+	e.Handshake(e.now(), 2, 1, Features{Rows: true})
+	is("member 2 does not support elections", prompts(), []fabric.MemberID{3}, nil)
+	e.Pause(3, true)
+	is("member 3 is paused", prompts(), nil, nil)
+}
+
+// State updates that probe for the end of a partition must use only the port that would become the
+// route. Otherwise a working stream would repeatedly make a blocked udp link appear recovered.
+func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	p := e.peer(2)
+	p.reach.SetConnectivity(e.at, false, true)
+	e.advancePeer(p)
+	e.pass(2 * settleTime)
+	if r, _ := e.Reach(2); !r.NeedsRelay {
+		t.Fatal("Reach.NeedsRelay = false, want true")
+	}
+	e.broadcast = true
+	if _, to := e.published(); len(to[udp]) == 0 || len(to[stream]) > 0 {
+		t.Errorf("row destinations by port = %v, want udp and not stream", to)
+	}
+	e.Link(e.now(), 2, relay, true)
+	if _, to := e.published(); len(to[udp]) == 0 || len(to[relay]) == 0 || len(to[stream]) > 0 {
+		t.Errorf("row destinations by port = %v, want udp and relay but not stream", to)
+	}
+}
+
+// The state update with the newest ack may be lost when its port fails. The ack must then be resent
+// once, as a message over the new route.
+func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2, 3)
+	e.send(message(raftpb.MsgAppResp, 1, 2, 10))
+	e.published()
+	e.Link(e.now(), 3, udp, false)
+	if more := e.resent(); len(more) > 0 {
+		t.Errorf("resent %+v after the route to another peer changed", more)
+	}
+	e.Link(e.now(), 2, udp, false)
+	if f := e.resent(); len(f) != 1 || f[0].By != stream || f[0].M.GetType() != raftpb.MsgAppResp || f[0].M.GetIndex() != 10 {
+		t.Errorf("resent %+v, want the ack of index 10 over the stream", f)
+	}
+	e.Link(e.now(), 2, udp, true)
+	if more := e.resent(); len(more) > 0 {
+		t.Errorf("the ack was resent a second time: %+v", more)
+	}
+}
+
+// A peer with an overdue ack must also get this member's published state over the stream port. That
+// must stop when the route changes, even if the new port does not report outstanding acks.
+func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	e.pass(2 * settleTime)
+	byStream := func(s Activity) bool {
+		e.broadcast = true
+		e.Observe(e.now(), []Activity{s})
+		_, to := e.published()
+		return len(to[stream]) > 0
+	}
+	owes := Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter - ms}
+	if byStream(Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter}) {
+		t.Error("the member's state was sent over TCP before the ack was overdue")
+	}
+	if !byStream(owes) {
+		t.Error("the member's state was not sent over TCP although the ack is overdue")
+	}
+	if byStream(Activity{Peer: 2, Route: udp}) {
+		t.Error("the member's state is still sent over TCP after the ack has arrived")
+	}
+	byStream(owes)
+	e.Link(e.now(), 2, udp, false)
+	e.Link(e.now(), 2, stream, false)
+	e.Link(e.now(), 2, relay, true)
+	if byStream(owes) {
+		t.Error("an overdue ack on udp still counts after the route has changed")
+	}
+}

@@ -1,0 +1,363 @@
+package groups
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/wire"
+)
+
+// A group is this host's replica of one raft group.
+type group struct {
+	id   ID
+	node *raft.RawNode
+	slot int // the index in Core.groups
+
+	startingUntil time.Duration // see startTicks
+
+	// These fields mirror raft as of its last Ready. Only term may be newer.
+	members             election.Members
+	state               raft.StateType
+	lead                fabric.MemberID
+	term, commit        uint64
+	lastTerm, lastIndex uint64
+	applied             uint64 // as of the last Advance
+	// final is the last entry that a Ready has given the program to apply.
+	final position
+	// vote is the replica's vote in voteTerm.
+	vote     fabric.MemberID
+	voteTerm uint64
+
+	// forgottenTerm is the stored term of a replica that started without a log. A deleted replica on
+	// this host may have acknowledged entries of that term or earlier ones.
+	forgottenTerm uint64
+	// forgottenIndex is the last committed entry that such a replica is known to have acknowledged.
+	forgottenIndex uint64
+
+	// follows is the sender of the last append, heartbeat or snapshot that raft accepted. doubt is
+	// set if that host has since become unreachable or has said that it does not lead.
+	follows fabric.MemberID
+	doubt   bool
+
+	followers []follower    // empty unless the replica leads
+	tickAt    time.Duration // when the leader is ticked next, or never
+	ticks     int           // the ticks since the last sign of progress
+	election  *contest      // nil while there is a usable leader
+	requests  *requests     // nil while there are none
+
+	snapshotSlots int  // snapshots that raft has fetched and that no Ready has shown yet
+	wantsSnapshot bool // the group is in snapshots.waiting
+	reconfiguring bool // the outstanding batch commits a configuration change
+
+	wakeAt  time.Duration // the earliest timer, or never
+	listed  bool          // the group is in Core.awake
+	dirty   bool          // the group is in Core.dirty or Core.batch
+	removed bool          // the replica was removed or has stopped
+	err     error         // why the replica has stopped, or nil
+}
+
+// A follower is what a leader knows, in its current term, about a replica beyond raft's progress.
+// The leader has such a record for itself too.
+type follower struct {
+	id fabric.MemberID
+	// commit is the commit index that the follower has confirmed. Raft does not track it.
+	commit uint64
+	// incarnation and serials identify the follower's last proposal of each class that the leader has
+	// appended.
+	incarnation uint64
+	serials     [classes]uint64
+}
+
+func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
+	rc, err := c.cfg.raftConfig(rc)
+	if err != nil {
+		return nil, err
+	}
+	hs, cs, err := rc.Storage.InitialState()
+	if err != nil {
+		return nil, fmt.Errorf("read initial state: %w", err)
+	}
+	g := &group{id: id, term: hs.GetTerm(), vote: fabric.MemberID(hs.GetVote()), voteTerm: hs.GetTerm(), tickAt: never, wakeAt: never}
+	g.startingUntil = c.now + startTicks*c.cfg.TickInterval
+	first, err1 := rc.Storage.FirstIndex()
+	last, err2 := rc.Storage.LastIndex()
+	lastTerm, err3 := rc.Storage.Term(last)
+	if err := errors.Join(err1, err2, err3); err != nil {
+		return nil, fmt.Errorf("read log bounds: %w", err)
+	}
+	g.lastTerm, g.lastIndex = lastTerm, last
+	g.commit, g.applied = max(hs.GetCommit(), first-1), max(rc.Applied, first-1)
+	switch {
+	case !raft.IsEmptyHardState(hs) && (hs.GetCommit() < first-1 || hs.GetCommit() > last):
+		return nil, fmt.Errorf("the stored commit index %d is outside the log [%d, %d]: store the hard state together with the log", hs.GetCommit(), first-1, last)
+	case rc.Applied != 0 && (rc.Applied < first-1 || rc.Applied > g.commit):
+		return nil, fmt.Errorf("raft.Config.Applied is %d: use an index from %d to the commit index, %d", rc.Applied, first-1, g.commit)
+	case g.term < lastTerm:
+		return nil, fmt.Errorf("the stored term %d is below that of the last entry, %d: store a hard state with the snapshot's term and index", g.term, lastTerm)
+	case len(cs.GetVoters()) > 0 && last == 0:
+		return nil, errors.New("the storage has voters but an empty log: start a new group from a snapshot at index 1 or above")
+	}
+	g.final.index = g.applied
+	if g.final.term, err = rc.Storage.Term(g.applied); err != nil {
+		return nil, fmt.Errorf("read the term of the applied index %d: %w", g.applied, err)
+	}
+	g.members = election.MembersOf(cs)
+	rc.Storage = limitedStorage{rc.Storage, c, g}
+	if g.node, err = raft.NewRawNode(&rc); err != nil {
+		return nil, err
+	}
+	if last == 0 && g.term > 0 {
+		// The replica needs a snapshot of a later term (see step), so it makes the group leave this one.
+		// Raft adopts the term of any message, and a replica without a configuration cannot campaign.
+		g.forgottenTerm = g.term
+		g.term++
+		err = g.node.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &rc.ID, To: &rc.ID, Term: new(g.term)})
+	}
+	return g, err
+}
+
+func (g *group) hasVoter(id fabric.MemberID) bool {
+	return slices.Contains(g.members.Voters, id) || slices.Contains(g.members.Outgoing, id)
+}
+
+func (g *group) hasMember(id fabric.MemberID) bool {
+	return g.hasVoter(id) || slices.Contains(g.members.Learners, id)
+}
+
+// follower returns the leader's record of a replica. The pointer is valid until the next call.
+func (g *group) follower(id fabric.MemberID) *follower {
+	i := slices.IndexFunc(g.followers, func(f follower) bool { return f.id == id })
+	if i < 0 {
+		i, g.followers = len(g.followers), append(g.followers, follower{id: id})
+	}
+	return &g.followers[i]
+}
+
+// match returns the last index that the leader believes a replica to have.
+func (g *group) match(id fabric.MemberID) uint64 { return g.node.Status().Progress[uint64(id)].Match }
+
+// unconfirm makes the leader send a heartbeat to a replica, which may have lost its leader or its
+// commit index.
+func (g *group) unconfirm(id fabric.MemberID) {
+	g.follower(id).commit = 0
+	g.tickNow()
+}
+
+// tickNow makes a leader that waits for a follower tick when it next runs.
+func (g *group) tickNow() { g.tickAt, g.ticks = 0, 0 }
+
+// step passes a peer's message to raft.
+func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
+	h := wire.MessageHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
+	if err := errors.Join(wire.CheckHeader(&h, from, c.cfg.Self), wire.CheckMessage(m, from)); err != nil {
+		return err
+	}
+	fromLeader := false
+	switch h.Type {
+	case raftpb.MsgProp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
+		return fmt.Errorf("received %v, which no host sends", h.Type)
+	case raftpb.MsgVote, raftpb.MsgTimeoutNow:
+		if g.abstains() {
+			return nil
+		}
+	case raftpb.MsgReadIndex:
+		if !c.readable(g) {
+			return nil // The sender repeats the request.
+		}
+	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
+		if err := g.checkLeaderMessage(m); err != nil {
+			c.stop(g, err)
+			return nil
+		}
+		fromLeader = h.Term >= g.term
+		if fromLeader && g.election.fences(h.Term) {
+			return nil
+		}
+		if h.Type == raftpb.MsgSnap && m.GetSnapshot().GetMetadata().GetTerm() <= g.forgottenTerm {
+			// The snapshot may lack entries that a deleted replica acknowledged. With it, this replica
+			// could vote for a candidate that lacks them too.
+			return nil
+		}
+	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
+		if g.state == raft.StateLeader && h.Term == g.term && g.hasMember(from) {
+			f := g.follower(from)
+			f.commit = max(f.commit, m.GetCommit())
+			if h.Type == raftpb.MsgAppResp {
+				g.ticks = 0
+			}
+			if m.GetReject() && m.GetRejectHint() == 0 && g.match(from) > 0 {
+				// The follower's log is empty although its match index is positive, which means that the
+				// index belongs to a deleted replica on the same host. Raft resets match indexes only in a
+				// new term, so the response is given a higher term, which makes the leader step down.
+				// The follower first learns how much of the log it needs in order to vote.
+				c.checkFollowerLog(g, from, 0)
+				h.Term++
+				m.Term = new(h.Term)
+			}
+		}
+	}
+	if g.node.Step(m) != nil {
+		return nil // Raft ignores responses from replicas outside its configuration.
+	}
+	g.term = max(g.term, h.Term)
+	if fromLeader {
+		g.follows, g.doubt = from, !c.reachable(from)
+	}
+	return nil
+}
+
+// checkLeaderMessage returns an error if the replica must stop because of m.
+func (g *group) checkLeaderMessage(m *raftpb.Message) error {
+	switch {
+	case m.GetTerm() < g.term:
+		return nil // Raft ignores the contents.
+	case m.GetType() == raftpb.MsgApp:
+		return checkAppend(m)
+	case m.GetType() == raftpb.MsgHeartbeat:
+		return g.checkHeartbeat(m)
+	}
+	return nil
+}
+
+// send queues a message of raft.
+func (c *Core) send(g *group, m *raftpb.Message) {
+	switch m.GetType() {
+	case raftpb.MsgSnap:
+		c.sendSnapshot(g, m)
+		return
+	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
+		m.Commit = new(g.commit) // Raft ignores this field in responses.
+	case raftpb.MsgApp, raftpb.MsgHeartbeat:
+		if !g.members.Majority(c.reachable) && g.hasVoter(c.cfg.Self) && g.state == raft.StateLeader {
+			return // The followers that still hear this leader must help to replace it.
+		}
+	}
+	c.route(g, fabric.MemberID(m.GetTo()), record{message: m})
+}
+
+// run runs a group until it has a Ready for the program, which it returns, or has nothing to do.
+func (c *Core) run(g *group) (raft.Ready, bool) {
+	if g.removed {
+		return raft.Ready{}, false
+	}
+	for {
+		// Elections need the exact end of the log, which is known only if raft has no Ready.
+		if !g.node.HasReady() {
+			c.elect(g)
+		}
+		c.submit(g)
+		c.tickLeader(g)
+		if !g.node.HasReady() {
+			c.setTimer(g, min(g.tickAt, g.election.deadline(), g.requests.deadline()))
+			return raft.Ready{}, false
+		}
+		rd := g.node.Ready()
+		voted := c.observe(g, &rd)
+		s := stored{group: g, applied: rd.Snapshot.GetMetadata().GetIndex()}
+		if n := len(rd.CommittedEntries); n > 0 {
+			s.applied = rd.CommittedEntries[n-1].GetIndex()
+			g.reconfiguring = slices.ContainsFunc(rd.CommittedEntries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
+		}
+		idle := rd.SoftState == nil && raft.IsEmptyHardState(rd.HardState) && s.applied == 0 && len(rd.Entries)+len(rd.ReadStates) == 0
+		for _, m := range c.merger.Merge(rd.Messages) {
+			// A leader may replicate entries while it writes them (Ongaro's thesis, section 10.2.1).
+			replicates := !voted && (m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat)
+			if idle || replicates {
+				c.send(g, m)
+			} else {
+				s.messages = append(s.messages, m)
+			}
+		}
+		c.merger.Release()
+		if rd.Messages = nil; !idle {
+			g.ticks = 0
+			c.batch = append(c.batch, s)
+			return rd, true
+		}
+		g.node.Advance(rd)
+	}
+}
+
+// observe updates the group from a Ready. It reports whether the Ready changes the term or the vote.
+func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
+	if rd.SoftState != nil {
+		g.state, g.lead = rd.RaftState, fabric.MemberID(rd.Lead)
+	}
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		meta := rd.Snapshot.GetMetadata()
+		g.lastTerm, g.lastIndex = meta.GetTerm(), meta.GetIndex()
+		g.final = position{g.lastTerm, g.lastIndex}
+		g.members = election.MembersOf(meta.GetConfState())
+	}
+	if n := len(rd.Entries); n > 0 {
+		g.lastTerm, g.lastIndex = rd.Entries[n-1].GetTerm(), rd.Entries[n-1].GetIndex()
+	}
+	if n := len(rd.CommittedEntries); n > 0 {
+		g.final = position{rd.CommittedEntries[n-1].GetTerm(), rd.CommittedEntries[n-1].GetIndex()}
+	}
+	if hs := rd.HardState; !raft.IsEmptyHardState(hs) {
+		vote := fabric.MemberID(hs.GetVote())
+		voted = hs.GetTerm() != g.voteTerm || vote != g.vote
+		g.term, g.commit, g.vote, g.voteTerm = hs.GetTerm(), hs.GetCommit(), vote, hs.GetTerm()
+	}
+	if voted {
+		g.followers = nil
+		if g.vote != 0 && g.lead == 0 {
+			c.pledge(g, g.vote, 0)
+		}
+	}
+	if g.lead != 0 && (voted || rd.SoftState != nil) && !g.election.fences(g.term) {
+		g.election = nil
+	}
+	c.settleRequests(g, rd)
+	return voted
+}
+
+// tickLeader ticks a leader that waits for a follower, and lets any other replica sleep. The ticks
+// back off if nothing changes, for example because the follower's host does not have the replica.
+func (c *Core) tickLeader(g *group) {
+	switch {
+	case g.state != raft.StateLeader || g.election != nil || c.replicated(g):
+		g.tickAt, g.ticks = never, 0
+		return
+	case g.tickAt <= c.now:
+		g.tickAt = never
+		tick(g)
+	}
+	g.tickAt = min(g.tickAt, c.now+c.cfg.TickInterval<<min(max(g.ticks-eagerTicks, 0), maxBackoff))
+}
+
+// tick ticks the group if it leads. The group's own state may be out of date, and ticking a follower
+// would start raft's random election timer.
+func tick(g *group) {
+	s := g.node.BasicStatus()
+	if s.RaftState != raft.StateLeader {
+		return
+	}
+	g.node.Tick()
+	if s.LeadTransferee == raft.None { // Raft measures the timeout of a transfer in ticks.
+		g.ticks++
+	}
+}
+
+// replicated reports whether all reachable followers have the leader's log and commit index.
+func (c *Core) replicated(g *group) bool {
+	if g.commit < g.lastIndex {
+		return false
+	}
+	done := true
+	g.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if id := fabric.MemberID(id); id != c.cfg.Self && c.reachable(id) {
+			done = done && pr.Match >= g.lastIndex && g.follower(id).commit >= g.commit
+		}
+	})
+	return done && g.node.BasicStatus().LeadTransferee == raft.None
+}

@@ -1,0 +1,62 @@
+package archtest
+
+import (
+	"go/parser"
+	"go/token"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const etcdServer = "go.etcd.io/etcd/server"
+
+// isLibrary reports whether the package in dir is meant for programs other than etcd.
+func isLibrary(dir string) bool {
+	if within(dir, "raftdv/etcdhook") {
+		return false
+	}
+	return within(dir, "raftdv") || within(dir, "internal/transport") || within(dir, "docs/examples")
+}
+
+// EtcdServer checks that the packages for programs other than etcd, such as raftdv and
+// raftdv/multiraft, do not depend on etcd's server, directly or through this repository's packages.
+func EtcdServer(t Tree) (faults []string, err error) {
+	imports, err := t.imports()
+	if err != nil {
+		return nil, err
+	}
+	direct := map[string]string{} // by package, a file that imports the server
+	for _, f := range t.GoFiles() {
+		if strings.HasSuffix(f, "_test.go") {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(f)), nil, parser.ImportsOnly)
+		if err != nil {
+			return nil, err
+		}
+		for _, spec := range file.Imports {
+			if within(strings.Trim(spec.Path.Value, "\"`"), etcdServer) {
+				direct[path.Dir(f)] = f
+			}
+		}
+	}
+	for _, dir := range slices.Sorted(maps.Keys(imports)) {
+		if !isLibrary(dir) {
+			continue
+		}
+		for deps, i := []string{dir}, 0; i < len(deps); i++ {
+			if f, ok := direct[deps[i]]; ok {
+				faults = append(faults, fault(dir, "depends on etcd's server through %s: move that code to internal/etcd/compat or raftdv/etcdhook", f))
+				break
+			}
+			for _, next := range imports[deps[i]] {
+				if !slices.Contains(deps, next) {
+					deps = append(deps, next)
+				}
+			}
+		}
+	}
+	return faults, nil
+}

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/bufbuild/protocompile"
+	"github.com/bufbuild/protocompile/protoutil"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/pluginpb"
+
+	"github.com/raftdv/dv/internal/dev/toolchain"
+)
+
+// plugins are the protoc plugins that generate the message code and the service code.
+var plugins = []string{"protoc-gen-go", "protoc-gen-go-grpc"}
+
+// parameter tells the plugins to write their output next to the protobuf file.
+const parameter = "paths=source_relative"
+
+func main() {
+	if len(os.Args) != 2 {
+		fmt.Fprintln(os.Stderr, "usage: protogen FILE.proto")
+		os.Exit(2)
+	}
+	if err := generateHere(context.Background(), os.Args[1]); err != nil {
+		fmt.Fprintln(os.Stderr, "protogen:", err)
+		os.Exit(1)
+	}
+}
+
+// generateHere generates the code for a file in the current directory. It registers the file under
+// its path from the module root, because protobuf file names must be unique within a process.
+func generateHere(ctx context.Context, file string) error {
+	mod, err := toolchain.Go(ctx, "", "env", "GOMOD")
+	if err != nil {
+		return err
+	}
+	top := filepath.Dir(strings.TrimSpace(string(mod)))
+	here, err := filepath.Abs(file)
+	if err != nil {
+		return err
+	}
+	name, err := filepath.Rel(top, here)
+	if err != nil {
+		return err
+	}
+	return generate(ctx, top, filepath.ToSlash(name))
+}
+
+// generate writes the Go code for the file top/name into the same directory.
+func generate(ctx context.Context, top, name string) error {
+	request, err := parse(ctx, top, name)
+	if err != nil {
+		return err
+	}
+	in, err := proto.Marshal(request)
+	if err != nil {
+		return err
+	}
+	for _, plugin := range plugins {
+		if err := run(ctx, top, plugin, in); err != nil {
+			return fmt.Errorf("%s: %w", plugin, err)
+		}
+	}
+	return nil
+}
+
+// parse builds the request for the plugins. The request lists every imported file before the files
+// that import it.
+func parse(ctx context.Context, top, name string) (*pluginpb.CodeGeneratorRequest, error) {
+	c := protocompile.Compiler{
+		Resolver:       protocompile.WithStandardImports(&protocompile.SourceResolver{ImportPaths: []string{top}}),
+		SourceInfoMode: protocompile.SourceInfoStandard, // keep comments
+	}
+	files, err := c.Compile(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	r := &pluginpb.CodeGeneratorRequest{FileToGenerate: []string{name}, Parameter: new(parameter)}
+	addFile(r, files[0], map[string]bool{})
+	return r, nil
+}
+
+func addFile(r *pluginpb.CodeGeneratorRequest, f protoreflect.FileDescriptor, seen map[string]bool) {
+	if seen[f.Path()] {
+		return
+	}
+	seen[f.Path()] = true
+	for i := range f.Imports().Len() {
+		addFile(r, f.Imports().Get(i).FileDescriptor, seen)
+	}
+	r.ProtoFile = append(r.ProtoFile, protoutil.ProtoFromFileDescriptor(f))
+}
+
+// run sends the request to one plugin and writes the files that the plugin returns.
+func run(ctx context.Context, top, plugin string, in []byte) error {
+	cmd := exec.CommandContext(ctx, "go", "tool", "-modfile="+filepath.Join(top, "internal", "dev", "tools", "go.mod"), plugin)
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return err
+	}
+	var answer pluginpb.CodeGeneratorResponse
+	if err := proto.Unmarshal(out, &answer); err != nil {
+		return err
+	}
+	if answer.Error != nil {
+		return errors.New(answer.GetError())
+	}
+	for _, f := range answer.GetFile() {
+		if err := os.WriteFile(filepath.Join(top, filepath.FromSlash(f.GetName())), []byte(f.GetContent()), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}

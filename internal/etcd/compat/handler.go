@@ -1,0 +1,124 @@
+package compat
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net/http"
+	"path"
+
+	"go.etcd.io/etcd/api/v3/version"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/transport/snapshot"
+)
+
+const (
+	// maxPosted limits the size of a posted message, which may contain a whole snapshot.
+	maxPosted = 1 << 30
+	// minEntrySize is the smallest encoded size of a valid entry: a term and an index with their
+	// tags.
+	minEntrySize = 6
+)
+
+// Handler returns the handler of rafthttp's endpoints.
+func (f *fallback) Handler() http.Handler {
+	inner := f.authenticatePosts(f.Transport.Handler())
+	mux := http.NewServeMux()
+	mux.Handle("/", inner)
+	mux.Handle(rafthttp.RaftStreamPrefix+"/", f.rejectStreams(inner))
+	return mux
+}
+
+// authenticatePosts checks each posted message before rafthttp processes it or writes its snapshot
+// to disk.
+func (f *fallback) authenticatePosts(inner http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPost || r.Header.Get("X-Etcd-Cluster-ID") != f.ClusterID.String() {
+			inner.ServeHTTP(w, r) // rafthttp rejects a post from another cluster itself.
+			return
+		}
+		m, err := readPost(r)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		from := types.ID(m.GetFrom())
+		if id, err := types.IDFromString(r.Header.Get("X-Server-From")); err == nil {
+			from = id
+		}
+		if err := f.host.CheckPost(m, from, r.RemoteAddr); err != nil {
+			postError{err}.WriteTo(w)
+			return
+		}
+
+		// This status stops a removed member that cannot open a new connection to learn of its removal.
+		// etcd's server means to send it too, but rafthttp turns the server's error into status 500.
+		if f.host.IsIDRemoved(uint64(from)) {
+			http.Error(w, "the sender has been removed from the cluster", http.StatusForbidden)
+			return
+		}
+		inner.ServeHTTP(w, r)
+	})
+}
+
+// rejectStreams rejects rafthttp streams from peers with which rafthttp is not in use. Those peers
+// keep dialing, and rafthttp would log a warning about an unknown peer each time.
+func (f *fallback) rejectStreams(inner http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		from, err := types.IDFromString(path.Base(r.URL.Path))
+		if err != nil || f.host.InUse(from) {
+			inner.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("X-Etcd-Cluster-ID", f.ClusterID.String())
+		w.Header().Set("X-Server-Version", version.Version)
+		http.Error(w, "rafthttp is disabled on this member", http.StatusNotFound)
+	})
+}
+
+// readPost decodes the message in a request, and restores the body so that it can be read again.
+func readPost(r *http.Request) (*raftpb.Message, error) {
+	var head bytes.Buffer
+	body := io.TeeReader(r.Body, &head)
+	size := uint64(maxPosted + 1)
+	// The body holds the message's length, the message, and then the database.
+	if r.URL.Path == rafthttp.RaftSnapshotPrefix {
+		if err := binary.Read(body, binary.BigEndian, &size); err != nil {
+			return nil, fmt.Errorf("read length of posted snapshot message: %w", err)
+		}
+		if size > snapshot.MaxMessage {
+			return nil, fmt.Errorf("posted snapshot message of %d bytes exceeds the limit of %d", size, snapshot.MaxMessage)
+		}
+	}
+	b, err := io.ReadAll(io.LimitReader(body, int64(size)))
+	if err != nil {
+		return nil, fmt.Errorf("read posted message: %w", err)
+	}
+	if len(b) > maxPosted {
+		return nil, fmt.Errorf("posted message exceeds the limit of %d bytes", maxPosted)
+	}
+	m, err := wire.Unmarshal(b, wire.MaxNested+len(b)/minEntrySize)
+	if err != nil {
+		return nil, fmt.Errorf("decode posted message: %w", err)
+	}
+	r.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(&head, r.Body), r.Body}
+	return m, nil
+}
+
+// A postError is a rejection that rafthttp can write as an HTTP response. It uses status 409,
+// because 403 would tell the sender that it has been removed from the cluster.
+type postError struct{ error }
+
+// WriteTo writes the error as the response.
+func (e postError) WriteTo(w http.ResponseWriter) { http.Error(w, e.Error(), http.StatusConflict) }
+
+// Unwrap returns the reason for the rejection.
+func (e postError) Unwrap() error { return e.error }

@@ -1,0 +1,95 @@
+package compat
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
+	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/transport/snapshot"
+)
+
+// A Transport is a transport.Transport that can replace a rafthttp.Transport.
+type Transport struct {
+	*transport.Transport
+	inner *rafthttp.Transport
+}
+
+var (
+	_ rafthttp.Transporter = (*Transport)(nil)
+	_ rafthttp.Pausable    = (*Transport)(nil)
+)
+
+// New returns an unstarted transport with the settings of stock. It takes over stock as its
+// fallback, so stock must not have been started, and the caller must not use it afterwards.
+//
+// stock.ServerStats and stock.LeaderStats may be nil. They count only the traffic over rafthttp,
+// because updating them costs a lock and an allocation per message and etcd no longer exposes them.
+// The Prometheus metrics cover all traffic.
+func New(stock *rafthttp.Transport, cfg transport.Config) *Transport {
+	t := &transport.Transport{
+		Logger:             stock.Logger,
+		DialTimeout:        stock.DialTimeout,
+		DialRetryFrequency: stock.DialRetryFrequency,
+		TLSInfo:            stock.TLSInfo,
+		ID:                 stock.ID,
+		URLs:               stock.URLs,
+		ClusterID:          stock.ClusterID,
+		Raft:               stock.Raft,
+		ErrorC:             stock.ErrorC,
+		Fallback:           &fallback{Transport: stock},
+		Config:             cfg,
+	}
+	if stock.Snapshotter != nil {
+		t.Snapshotter = stock.Snapshotter
+	}
+	return &Transport{t, stock}
+}
+
+// SendSnapshot sends a snapshot in the background. It reports the result to raft and closes m.
+func (t *Transport) SendSnapshot(m *snap.Message) {
+	own := &snapshot.Message{Message: m.Message, ReadCloser: m.ReadCloser, TotalSize: m.TotalSize}
+	t.SendDatabase(own, m.CloseWithError, func(authenticated *raftpb.Message) {
+		m.Message = authenticated
+		t.inner.SendSnapshot(m)
+	})
+}
+
+// fallback implements transport.Fallback with rafthttp.
+type fallback struct {
+	*rafthttp.Transport
+	host transport.FallbackHost
+}
+
+func (f *fallback) Start(host transport.FallbackHost) error {
+	f.host, f.Raft = host, receiver{host}
+	if f.ServerStats == nil { // rafthttp requires non-nil statistics.
+		f.ServerStats = stats.NewServerStats(f.ID.String(), f.ID.String())
+	}
+	if f.LeaderStats == nil {
+		f.LeaderStats = stats.NewLeaderStats(cmp.Or(f.Logger, zap.NewNop()), f.ID.String())
+	}
+	return f.Transport.Start()
+}
+
+// ReadTimeout returns rafthttp's read timeout, which etcd sets from a flag.
+func (f *fallback) ReadTimeout() time.Duration { return rafthttp.ConnReadTimeout }
+
+// receiver is the rafthttp.Raft that the fallback calls.
+type receiver struct{ transport.Raft }
+
+func (r receiver) Process(ctx context.Context, m *raftpb.Message) error {
+	err := r.Raft.Process(ctx, m)
+	if _, refused := errors.AsType[transport.RefusedError](err); refused {
+		return postError{err}
+	}
+	return err
+}

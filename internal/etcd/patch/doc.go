@@ -1,0 +1,30 @@
+// Patch makes a copy of etcd's server whose peer transport can be replaced.
+//
+// etcd builds its rafthttp.Transport itself and offers no way to replace it, and Go's overlays do
+// not apply to the module cache. Patch therefore copies go.etcd.io/etcd/server/v3, at the version
+// that go.mod names, to a directory that git ignores. It then writes a copy of go.mod that uses
+// that directory:
+//
+//	go run ./internal/etcd/patch
+//	go build -modfile=.build/go.mod ./cmd/etcd-dv
+//
+// # Hooks
+//
+// hooks.go lists every change, with its purpose and the flag that disables it. Each hook is located
+// in the syntax tree, and patch refuses a server in which it does not find exactly the expected
+// places. Code that needs the server's unexported names is in ordinary Go files below _overlay,
+// which are added to the copy. All other code is in package raftdv/etcdhook. The -diff flag
+// prints the result.
+//
+// With --dv-mode=off the patched server executes the same statements as etcd does. The kinds of
+// edits in edit.go guarantee this, and TestPatchedServerEqualsStockEtcdInModeOff checks it.
+//
+// # Caching
+//
+// The copy is keyed by the server's version and checksum and by the source of this command, so a
+// run with nothing to do takes a fraction of a second. Concurrent runs wait for each other, and
+// every file is replaced atomically.
+//
+// Other programs that embed etcd's server, such as etcd's own tests, are built with the same copy:
+// -out writes another module file, and -require and -replace add to it.
+package main

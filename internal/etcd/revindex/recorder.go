@@ -1,0 +1,242 @@
+package revindex
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/raftdv/dv/internal/base/durable"
+)
+
+const (
+	// SampleInterval is the time between a member's linearizable reads.
+	SampleInterval = time.Second
+	// readTimeout bounds one read.
+	readTimeout = 3 * time.Second
+	// saveInterval is the minimum time between writes of the file, except for the one at shutdown.
+	saveInterval = 10 * time.Second
+	// emptyRevision is the revision of a store before its first write.
+	emptyRevision = 1
+	// stopTimeout bounds how long a shutdown waits for the last write.
+	stopTimeout = 100 * time.Millisecond
+)
+
+// A Store is the database of a member.
+type Store interface {
+	// Revision returns the revision that a linearizable read observes.
+	Revision(context.Context) (int64, error)
+	// Compacted returns the revision of the last compaction. It must be safe for concurrent use.
+	Compacted() int64
+	// Fingerprint returns a checksum of the change that created a revision.
+	Fingerprint(revision int64) uint64
+}
+
+// Config describes a member. All fields are required.
+type Config struct {
+	Cluster, Member uint64
+	Store           Store
+	// File is the path at which the index is kept between restarts.
+	File       string
+	Logger     *zap.Logger
+	Registerer prometheus.Registerer
+}
+
+// A recorder maintains one index. The goroutine that calls run uses the store, and a second one
+// uses the file, so that a blocked write holds up nothing else.
+type recorder struct {
+	Config
+	write   func(file string, data []byte) error
+	started time.Time
+	changed chan struct{} // signaled when the file is out of date; has capacity one
+
+	mu       sync.Mutex // guards the fields below; never held during I/O or calls of the store
+	index    index
+	verified bool // whether the index is known to describe the store's history
+	failures struct{ load, read, save int }
+}
+
+// running is the set of active recorders in this process. Its keys have type *recorder.
+var running sync.Map
+
+// Record maintains the index of a member until ctx is done. It reports failures only in the log and
+// the metrics.
+func Record(ctx context.Context, cfg Config) { newRecorder(cfg).run(ctx) }
+
+// Snapshots returns the index of each member for which Record is running in this process. It is
+// safe for concurrent use.
+func Snapshots() (all []Snapshot) {
+	for r := range running.Range {
+		all = append(all, r.(*recorder).snapshot())
+	}
+	return all
+}
+
+func newRecorder(cfg Config) *recorder {
+	return &recorder{Config: cfg, write: durable.Write, started: time.Now(), changed: make(chan struct{}, 1)}
+}
+
+func (r *recorder) run(ctx context.Context) {
+	running.Store(r, nil)
+	defer running.Delete(r)
+	if err := r.Registerer.Register(r); err != nil {
+		r.Logger.Warn("failed to register the metrics of the revision index", zap.Error(err))
+	} else {
+		defer r.Registerer.Unregister(r)
+	}
+	loaded, saved := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(saved)
+		r.load()
+		close(loaded)
+		r.saveChanges(ctx)
+	}()
+	await(ctx, loaded)
+	for tick := time.Tick(SampleInterval); ctx.Err() == nil; await(ctx, tick) {
+		r.sample(ctx)
+	}
+	select {
+	case <-saved:
+	case <-time.After(stopTimeout):
+	}
+}
+
+// await returns when it has received from c or ctx is done.
+func await[T any](ctx context.Context, c <-chan T) {
+	select {
+	case <-c:
+	case <-ctx.Done():
+	}
+}
+
+// now reads the clocks and adjusts the index if they have stepped. The caller must hold r.mu.
+func (r *recorder) now() instant {
+	t := time.Now()
+	now := instant{wall: t.UnixNano(), mono: int64(t.Sub(r.started))}
+	if r.index.observe(now) && r.verified {
+		r.markChanged()
+	}
+	return now
+}
+
+func (r *recorder) markChanged() {
+	select {
+	case r.changed <- struct{}{}:
+	default:
+	}
+}
+
+// sample makes one linearizable read and adds its result to the index.
+func (r *recorder) sample(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	r.mu.Lock()
+	start, last, fingerprint, verified := r.now(), r.index.last(), r.index.fingerprint, r.verified
+	r.mu.Unlock()
+	revision, err := r.Store.Revision(ctx)
+	if err != nil {
+		r.count(&r.failures.read)
+		return
+	}
+	// A compacted revision has no fingerprint. It needs none, because no lookup returns it.
+	compacted := r.Store.Compacted()
+	foreign := revision < last || !verified && last >= max(compacted, 1) && r.Store.Fingerprint(last) != fingerprint
+	if foreign {
+		r.reportDiscarded(errors.New("the database has a different history, as after a restore"))
+	}
+	changed := foreign || revision != last
+	if changed {
+		fingerprint = r.Store.Fingerprint(revision)
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if foreign {
+		r.index.entries = nil
+	}
+	r.index.add(revision, start, r.now())
+	r.index.trim(compacted)
+	r.index.fingerprint, r.verified = fingerprint, true
+	// An idle period need not be saved, because a later read of the same revision proves it again.
+	if changed {
+		r.markChanged()
+	}
+}
+
+func (r *recorder) snapshot() Snapshot {
+	s := Snapshot{Cluster: r.Cluster, Member: r.Member, Compacted: r.Store.Compacted()}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s.Now = r.now().wall
+	if r.verified {
+		s.Entries = slices.Clone(r.index.entries)
+	}
+	return s
+}
+
+// load reads the index from its file. The index stays empty if the file is unusable.
+func (r *recorder) load() {
+	b, err := readFile(r.File)
+	if err == nil {
+		r.mu.Lock()
+		r.index, err = decode(b, r.Cluster, r.Member, r.now())
+		r.mu.Unlock()
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.reportDiscarded(err)
+	}
+}
+
+func readFile(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, maxFileSize))
+}
+
+func (r *recorder) reportDiscarded(err error) {
+	r.count(&r.failures.load)
+	r.Logger.Warn("discarded the revision index; only other members can map earlier times to revisions", zap.String("path", r.File), zap.Error(err))
+}
+
+// saveChanges writes the file when the index has changed, and once more when ctx is done.
+func (r *recorder) saveChanges(ctx context.Context) {
+	for failing, last := false, false; !last; await(ctx, time.After(saveInterval)) {
+		if !failing {
+			await(ctx, r.changed)
+		}
+		last = ctx.Err() != nil
+		err := r.save()
+		if err != nil {
+			r.count(&r.failures.save)
+			if !failing {
+				r.Logger.Warn("failed to save the revision index; it remains available until the member restarts", zap.Error(err))
+			}
+		}
+		failing = err != nil
+	}
+}
+
+func (r *recorder) save() error {
+	r.mu.Lock()
+	b := r.index.encode(r.Cluster, r.Member)
+	verified := r.verified
+	hasHistory := r.index.last() > emptyRevision
+	r.mu.Unlock()
+
+	// A store that was never written has nothing to restore. Tests that only start a server often
+	// remove its directory before it has exited, which fails if a file is created meanwhile.
+	if !verified || !hasHistory {
+		return nil
+	}
+	return r.write(r.File, b)
+}

@@ -1,0 +1,136 @@
+package dashboard
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/raftdv"
+)
+
+// maxSteps bounds the number of events that are kept for one election.
+const maxSteps = 32
+
+// An Election describes one election as seen by a single member, so that all its times come from
+// one clock. Times are in milliseconds.
+type Election struct {
+	At       int64  `json:"at"` // when the election ended
+	Term     uint64 `json:"term"`
+	Leader   string `json:"leader"`
+	Previous string `json:"previous"`
+	// Reason is why the previous leader was suspected.
+	Reason string `json:"reason"`
+	// Detection is the time from the last message of the previous leader to the start of the
+	// election, and Duration is the time from then until a leader was elected. Both are zero if the
+	// election was not measured, as with stock members or after a leadership transfer.
+	Detection float64        `json:"detection"`
+	Duration  float64        `json:"duration"`
+	Rounds    int            `json:"rounds"`
+	Reporter  string         `json:"reporter"`
+	Steps     []electionStep `json:"steps"`
+}
+
+// An electionStep is an event during an election. At is the number of milliseconds since the last
+// message of the previous leader.
+type electionStep struct {
+	At    float64 `json:"at"`
+	Round bool    `json:"round"`
+	Text  string  `json:"text"`
+}
+
+func summarizeElection(e *raftdv.LastElection) *Election {
+	return &Election{
+		At: e.Ended.UnixMilli(), Term: e.Term, Leader: clip(e.Leader, maxName), Previous: clip(e.Previous, maxName), Reason: clip(e.Reason, maxName),
+		Detection: sanitize(e.Detection), Duration: sanitize(e.Duration), Rounds: e.Rounds,
+	}
+}
+
+// recordElection keeps the best report of each term's election. It prefers the report with the most
+// rounds, then one with timings, then one with steps, then the winner's own.
+func (m *model) recordElection(a *Election) {
+	quality := func(a *Election) []bool {
+		return []bool{a.Duration+a.Detection > 0, a.Reporter != "", a.Reporter == a.Leader}
+	}
+	i, found := slices.BinarySearchFunc(m.elections, a.Term, func(e *Election, term uint64) int { return cmp.Compare(e.Term, term) })
+	if !found {
+		m.elections = keepLast(slices.Insert(m.elections, i, a), maxElections)
+		return
+	}
+	old := m.elections[i]
+	if cmp.Or(cmp.Compare(a.Rounds, old.Rounds), slices.CompareFunc(quality(a), quality(old), compareBool)) > 0 {
+		m.elections[i] = a
+	}
+	m.elections[i].Previous = cmp.Or(m.elections[i].Previous, old.Previous, a.Previous)
+}
+
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// An electionTracker assembles elections from the events of one member.
+type electionTracker struct {
+	events     []raftdv.Event // since the last leader was elected
+	leaderTerm uint64         // term of the last leader
+}
+
+// observe processes an election event. It returns the election that the event completes, or nil.
+func (w *electionTracker) observe(e *raftdv.Event) *Election {
+	switch e.Election.Kind {
+	case election.EventLate.String(), election.EventAttemptTimeout.String():
+		return nil
+	case election.EventRound.String():
+		// Ignore events of an election that is already decided. They can arrive late, because a
+		// member may learn of the winner before the vote requests reach it.
+		if e.Election.Term <= w.leaderTerm {
+			return nil
+		}
+	}
+	if w.events = keepLast(append(w.events, *e), maxSteps); e.Election.Kind != election.EventElected.String() {
+		return nil
+	}
+	events := w.events
+	w.events, w.leaderTerm = nil, e.Election.Term
+	a := summarizeElection(&raftdv.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Duration: e.Election.Duration})
+	a.Reporter = clip(e.Member, maxName)
+	switch {
+	case a.Detection+a.Duration > 0:
+		a.addSteps(events, e.Time)
+	case e.Peer != e.Member:
+		// Ignore this event, because a member that has just started reports the current leader as
+		// elected even if that election took place long ago.
+		return nil
+	}
+	return a
+}
+
+func (a *Election) addSteps(events []raftdv.Event, end time.Time) {
+	for _, e := range events {
+		at := a.Detection + a.Duration - float64(end.Sub(e.Time))/float64(time.Millisecond)
+		if at < 0 { // The previous leader was still alive after this event, so it did not lead to this election.
+			continue
+		}
+		s := electionStep{At: at, Text: clip(e.String(), maxText)}
+		switch e.Election.Kind {
+		case election.EventSuspected.String():
+			a.Reason = clip(e.Election.Reason, maxName)
+		case election.EventStarted.String():
+			a.Previous = clip(e.Peer, maxName)
+		case election.EventElected.String():
+			s.Text = a.Leader + " becomes leader"
+		case election.EventRound.String():
+			if slices.ContainsFunc(a.Steps, func(o electionStep) bool { return o.Text == s.Text }) {
+				continue
+			}
+			s.Round = true
+			a.Rounds++
+		}
+		a.Steps = append(a.Steps, s)
+	}
+}

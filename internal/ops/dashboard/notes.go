@@ -1,0 +1,267 @@
+package dashboard
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/raftdv"
+)
+
+const (
+	// minNoteDuration is the duration below which a problem is not kept in the history. Short ones
+	// are normal, because members are not polled at exactly the same time and a starting member
+	// needs a moment to connect.
+	minNoteDuration = 3 * PollInterval / 2
+	// auditRepeatInterval is slightly longer than the interval at which a member repeats its report
+	// that a peer is suspected of Byzantine behavior.
+	auditRepeatInterval = 90 * time.Second
+	// maxFindings bounds the number of problems that are tracked at the same time.
+	maxFindings = maxNotes / 2
+)
+
+// These are the kinds of problems and events that the page lists. The page's scripts use the same
+// names.
+const (
+	kindMember    = "member"
+	kindLink      = "link"
+	kindSuspicion = "suspicion" // raised by the failure detector
+	kindAudit     = "audit"
+	kindRollback  = "rollback"
+)
+
+// A note describes a current or past problem or event. Its text contains member IDs, which are
+// replaced with names when the view is built.
+type note struct {
+	key         string // identifies an ongoing problem even if its text changes
+	longestText string // becomes Text when the problem ends
+	Kind        string `json:"kind"`
+	Text        string `json:"text"`
+	Critical    bool   `json:"critical"`
+	// From and To are Unix times in milliseconds. To is zero while the problem is ongoing, and
+	// equals From for an instantaneous event.
+	From int64 `json:"from"`
+	To   int64 `json:"to"`
+}
+
+// addInstantNote records an instantaneous event unless it is already recorded.
+func (m *model) addInstantNote(kind string, at time.Time, text string) {
+	n := note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()}
+	if !slices.ContainsFunc(m.notes, func(o *note) bool { return *o == n }) {
+		m.notes = append(m.notes, &n)
+		m.trimNotes()
+	}
+}
+
+// trimNotes drops the oldest finished notes until at most maxNotes remain.
+func (m *model) trimNotes() {
+	slices.SortStableFunc(m.notes, func(a, b *note) int { return cmp.Compare(a.From, b.From) })
+	extra := len(m.notes) - maxNotes
+	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
+		if n.To == 0 {
+			return false
+		}
+		extra--
+		return extra >= 0
+	})
+}
+
+// track starts a history entry (a note) for each new problem, and ends the entries of problems that
+// are no longer found.
+func (m *model) track(found []note, now time.Time) {
+	found = found[:min(len(found), maxFindings)]
+	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
+		if n.To != 0 {
+			return false
+		}
+		if i := slices.IndexFunc(found, func(f note) bool { return f.key == n.key }); i >= 0 {
+			if n.Text, n.Critical = found[i].Text, found[i].Critical; len(n.Text) > len(n.longestText) {
+				n.longestText = n.Text
+			}
+			found = slices.Delete(found, i, i+1)
+			return false
+		}
+		n.To, n.Text = now.UnixMilli(), cmp.Or(n.longestText, n.Text)
+		return n.To-n.From < minNoteDuration.Milliseconds()
+	})
+	for _, f := range found {
+		f.From = now.UnixMilli()
+		m.notes = append(m.notes, &f)
+	}
+	m.trimNotes()
+}
+
+// findings returns the current problems.
+func (m *model) findings() (all []note) {
+	add := func(kind, key string, critical bool, text string) {
+		all = append(all, note{key: kind + " " + key, Kind: kind, Critical: critical, Text: clip(text, maxText)})
+	}
+	if m.leader == "" && m.term > 0 {
+		add(kindMember, "leader", true, "No leader: writes are blocked")
+	}
+	var alarms []string
+	for _, x := range m.members {
+		switch {
+		case x.role == roleDown:
+			add(kindMember, x.id, false, x.id+" is down")
+		case x.role == roleAdded:
+			add(kindMember, x.id+" added", false, x.id+" has not started yet")
+		case x.report == nil:
+			add(kindMember, x.id+" silent", false, x.id+" does not respond to the dashboard")
+		case x.role == roleLeaderless && m.leader != "":
+			add(kindMember, x.id+" leaderless", false, x.id+" does not follow the leader")
+		}
+		if x.report != nil && len(alarms) == 0 { // all members report the same alarms
+			alarms = slices.DeleteFunc(slices.Clone(x.report.status.GetErrors()), func(e string) bool { return e == rpctypes.ErrNoLeader.Error() })
+			if len(alarms) > 0 {
+				add(kindMember, "alarm", true, "Alarm: "+strings.Join(alarms, "; "))
+			}
+		}
+		if by := m.suspectedBy(x); len(by) > 0 {
+			add(kindSuspicion, x.id, false, x.id+" is suspected by "+strings.Join(by, ", "))
+		}
+	}
+	connected := slices.DeleteFunc(slices.Clone(m.members), func(x *member) bool {
+		alone := m.isolated(x)
+		if alone {
+			add(kindLink, x.id, false, x.id+" is cut off from all other members")
+		}
+		return alone
+	})
+	for i, a := range connected {
+		for _, b := range connected[i+1:] {
+			if text := describeLinkProblem(m.link(a, b), m.link(b, a)); text != "" {
+				add(kindLink, a.id+" "+b.id, false, text)
+			}
+		}
+	}
+	return all
+}
+
+// isolated reports whether at least two other members are running and x receives messages from none
+// of them.
+func (m *model) isolated(x *member) bool {
+	cut := 0
+	for _, other := range m.members {
+		switch state := m.link(x, other).State; {
+		case other == x || state == linkAbsent:
+		case state != linkCut:
+			return false
+		default:
+			cut++
+		}
+	}
+	return cut > 1
+}
+
+func (m *model) suspectedBy(x *member) (ids []string) {
+	for _, other := range m.members {
+		if p := other.peer(x); p != nil && p.Suspected {
+			ids = append(ids, other.id)
+		}
+	}
+	return ids
+}
+
+// describeLinkProblem describes what is wrong with the two directions of a link. It returns "" if
+// both work.
+func describeLinkProblem(there, back link) string {
+	if back.State == linkCut || there.State != linkCut && there.State != linkRelay {
+		there, back = back, there
+	}
+	switch {
+	case there.State == linkCut && back.State == linkCut:
+		return fmt.Sprintf("%s and %s are cut off from each other", back.From, back.To)
+	case there.State == linkCut:
+		return fmt.Sprintf("%s receives nothing from %s", there.From, there.To)
+	case there.State == linkRelay:
+		return fmt.Sprintf("%s reaches %s through %s", there.From, there.To, cmp.Or(there.Via, "a relay"))
+	}
+	return ""
+}
+
+// reportedNotes returns the Byzantine behavior and disk rollbacks that members report about each
+// other. Each note names its reporters, because a reporter may itself be Byzantine.
+func (m *model) reportedNotes(now time.Time) (all []note) {
+	by := map[string][]string{}
+	add := func(x *member, n note, ongoing bool) {
+		if n.Text = clip(n.Text, maxText); !ongoing {
+			n.To = n.From
+		}
+		if n.key = fmt.Sprint(n.key, ongoing); by[n.key] == nil && len(all) < maxNotes {
+			all = append(all, n)
+		}
+		by[n.key] = append(by[n.key], x.id)
+	}
+	for _, x := range m.members {
+		if x.report == nil || x.report.state == nil {
+			continue
+		}
+		for _, d := range x.report.state.Rollbacks {
+			text := "Disk rollback: " + d.String() + "; "
+			if d.Recovered {
+				text += "recovered"
+			} else {
+				text += cmp.Or(d.BlockedReason, "not yet recovered")
+			}
+			add(x, note{key: "disk " + d.Member, Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
+		}
+		for _, r := range cmp.Or(x.report.state.Audit, &raftdv.AuditState{}).Reports {
+			critical := r.Verdict == audit.Exposed || r.Verdict == audit.Quarantined
+			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindAudit, Text: r.String(), Critical: critical, From: r.Time.UnixMilli()},
+				critical || r.Verdict != audit.Released && now.Sub(r.Time) < auditRepeatInterval)
+		}
+	}
+	for i := range all {
+		all[i].Text = "According to " + strings.Join(slices.Compact(by[all[i].key]), ", ") + ": " + all[i].Text
+	}
+	return all
+}
+
+// idPattern matches a member ID. It also matches a preceding "member remove", so that the ID in
+// that etcdctl command is not replaced with a name.
+var idPattern = regexp.MustCompile(`(member remove |member )?\b[0-9a-f]{10,16}\b`)
+
+func shortID(id string) string { return id[:min(len(id), 8)] }
+
+// withNames replaces the member IDs in text with names.
+func (m *model) withNames(text string) string {
+	return idPattern.ReplaceAllStringFunc(text, func(s string) string {
+		if x := m.member(strings.TrimPrefix(s, "member ")); x != nil {
+			return x.name
+		}
+		return s
+	})
+}
+
+// keepName replaces the ID of a removed member with its name throughout the history, because
+// withNames can no longer resolve it.
+func (m *model) keepName(x *member) {
+	rename := func(texts ...*string) {
+		for _, t := range texts {
+			*t = strings.ReplaceAll(*t, x.id, x.name)
+		}
+	}
+	rename(&m.lastLeader)
+	for _, n := range m.notes {
+		rename(&n.Text, &n.longestText)
+	}
+	for _, a := range m.elections {
+		a.eachText(func(t *string) { rename(t) })
+	}
+}
+
+func (a *Election) eachText(do func(*string)) {
+	do(&a.Leader)
+	do(&a.Previous)
+	do(&a.Reporter)
+	for i := range a.Steps {
+		do(&a.Steps[i].Text)
+	}
+}
