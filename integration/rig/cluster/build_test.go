@@ -29,7 +29,7 @@ func TestRepeatedBuildReturnsSamePath(t *testing.T) {
 func overlaid(t *testing.T, text string) Program {
 	return Program{
 		Name:    "sample",
-		Package: labModule + "/cluster/testdata/sample",
+		Package: labModule + "/rig/cluster/testdata/sample",
 		Overlay: plant.Overlay(t, plant.Edit{File: "testdata/sample/main.go", Old: "original", New: text}),
 	}
 }
