@@ -39,7 +39,7 @@ func (c DetectorConfig) withDefaults() DetectorConfig {
 	def(&c.SuspectAfter, 60*time.Millisecond)
 	def(&c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
 	def(&c.RelayWait, 2*c.SuspectAfter/3)
-	def(&c.Grace, 20*time.Millisecond)
+	def(&c.Grace, suspect.DefaultGrace)
 	return c
 }
 
@@ -74,24 +74,10 @@ func (c *DetectorConfig) limits() suspect.Limits {
 // observed so far or by MaxSuspectAfter, which is enough for view changes to stop eventually
 // (invariant V2).
 type Detector struct {
-	cfg             DetectorConfig
-	self            fabric.MemberID
-	config          Config
-	ids             []fabric.MemberID
-	monitors        []monitor
-	now             time.Duration
-	deadline        time.Duration
-	falseSuspicions uint64
-	lateWakeups     uint64
-	changes         uint64
-}
-
-// monitor tracks the liveness of one member and of the direct link to it.
-type monitor struct {
-	suspect.Monitor
-	heartbeat     time.Duration // announced heartbeat interval, or zero if unknown
-	lastDirect    time.Duration // time of the last heartbeat that was not relayed
-	heardDirectly bool          // whether lastDirect is valid
+	cfg    DetectorConfig
+	self   fabric.MemberID
+	config Config
+	peers  *suspect.Detector[fabric.MemberID]
 }
 
 // NewDetector returns a detector with which self monitors members, starting at time now. The error
@@ -100,150 +86,61 @@ func NewDetector(cfg DetectorConfig, self fabric.MemberID, members Config, now t
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	d := &Detector{cfg: cfg.withDefaults(), self: self, now: now}
-	d.deadline = now
-	d.SetMembers(now, members)
-	d.deadline = d.nextDeadline()
+	d := &Detector{cfg: cfg.withDefaults(), self: self, config: members.sorted()}
+	d.peers = suspect.NewDetector(now, d.cfg.limits(), d.cfg.Grace, d.withoutSelf(members.ids()))
 	return d, nil
 }
 
 // SetMembers replaces the monitored members with those of the configuration plus others. Members
 // that were already monitored keep their history.
 func (d *Detector) SetMembers(now time.Duration, members Config, others ...fabric.MemberID) {
-	d.advanceTo(now)
-	d.changes++
-	was, had := d.ids, d.monitors
-	ids := append(members.ids(), others...)
-	slices.Sort(ids)
-	ids = slices.Compact(ids)
-	d.config, d.ids, d.monitors = members.sorted(), ids, make([]monitor, len(ids))
-	for i, id := range ids {
-		if k, ok := slices.BinarySearch(was, id); ok {
-			d.monitors[i] = had[k]
-		} else {
-			d.monitors[i] = monitor{Monitor: suspect.Monitor{Last: now, SuspectAfter: d.cfg.MaxSuspectAfter}}
-		}
-	}
+	d.config = members.sorted()
+	d.peers.SetPeers(now, d.withoutSelf(append(members.ids(), others...)))
 }
 
-func (d *Detector) monitor(id fabric.MemberID) *monitor {
-	if i, ok := slices.BinarySearch(d.ids, id); ok && id != d.self {
-		return &d.monitors[i]
-	}
-	return nil
-}
-
-// advanceTo moves the clock forward at the start of each input. If the caller's event loop has
-// stalled, this member could not receive heartbeats, so the stall does not count against any peer.
-// Direct links that had already failed remain failed.
-func (d *Detector) advanceTo(now time.Duration) {
-	now = max(now, d.now)
-	if now-d.deadline > d.cfg.SuspectAfter/2 {
-		for i := range d.monitors {
-			m := &d.monitors[i]
-			if d.hears(m) { // d.now is still the time of the previous input.
-				m.lastDirect = now
-			}
-			m.Last = now
-		}
-		d.lateWakeups++
-		d.deadline = now
-	}
-	d.now = now
+func (d *Detector) withoutSelf(ids []fabric.MemberID) []fabric.MemberID {
+	return slices.DeleteFunc(ids, func(id fabric.MemberID) bool { return id == d.self })
 }
 
 // Heard records a heartbeat from a member. Any state update or frame that is newer than all earlier
 // ones counts as a heartbeat. direct is true if it did not pass through a relay.
 func (d *Detector) Heard(now time.Duration, id fabric.MemberID, direct bool) {
-	d.advanceTo(now)
-	m := d.monitor(id)
-	if m == nil || m.Down && now < m.DownAt+d.cfg.Grace {
-		return
-	}
-	if m.Down || m.Silent || direct && !m.heardDirectly {
-		d.changes++
-	}
-	if m.Alive(now, m.heartbeat, d.cfg.limits()) {
-		d.falseSuspicions++
-	}
-	if direct {
-		m.heardDirectly, m.lastDirect = true, now
-	}
+	d.peers.Heard(now, id, direct)
 }
 
 // Pending records that input from a member is queued locally, so the member must not be considered
 // silent. It does not establish a direct link, because the input may have been relayed.
 func (d *Detector) Pending(now time.Duration, id fabric.MemberID) {
-	d.advanceTo(now)
-	if m := d.monitor(id); m != nil && !m.Down {
-		if d.hears(m) {
-			m.lastDirect = now
-		}
-		m.Last = now
-	}
+	d.peers.Pending(now, id)
 }
 
 // SetHeartbeat records the heartbeat interval that a member has announced. Zero means unknown.
 func (d *Detector) SetHeartbeat(id fabric.MemberID, every time.Duration) {
-	if m := d.monitor(id); m != nil && m.heartbeat != every {
-		m.heartbeat = every
-		m.SetBeat(m.heartbeat, d.cfg.limits())
-		d.deadline = min(d.deadline, d.nextDeadline())
-	}
+	d.peers.SetHeartbeat(id, every)
 }
 
 // Down records that a port has lost its link to a member. The member is suspected immediately,
 // unless RelayWait applies (see Suspects).
 func (d *Detector) Down(now time.Duration, id fabric.MemberID) {
-	d.advanceTo(now)
-	if m := d.monitor(id); m != nil && !m.Down {
-		m.Down, m.DownAt, m.heardDirectly = true, now, false
-		d.changes++
-	}
+	d.peers.Down(now, id)
 }
 
 // Up records that a port has restored its link to a member.
 func (d *Detector) Up(now time.Duration, id fabric.MemberID) {
-	d.advanceTo(now)
-	if m := d.monitor(id); m != nil {
-		if m.Down {
-			m.Down = false
-			d.changes++
-		}
-		d.Heard(now, id, true)
-	}
+	d.peers.Up(now, id)
 }
 
 // Advance updates the suspicions for the current time. Call it no later than Deadline.
 func (d *Detector) Advance(now time.Duration) {
-	d.advanceTo(now)
-	for i, id := range d.ids {
-		if m := &d.monitors[i]; id != d.self && !m.Silent && now-m.Last >= m.SuspectAfter {
-			m.Silent = true
-			d.changes++
-		}
-	}
-	d.deadline = d.nextDeadline()
+	d.peers.Advance(now)
 }
 
 // Deadline returns the time by which Advance must be called.
-func (d *Detector) Deadline() time.Duration { return d.deadline }
-
-// nextDeadline returns the earliest time at which a member can time out. It is at most half the
-// shortest timeout away, so that a stall of the event loop is detected.
-func (d *Detector) nextDeadline() time.Duration {
-	at := d.now + d.cfg.MaxSuspectAfter/2
-	for i, id := range d.ids {
-		if m := &d.monitors[i]; id != d.self && !m.Silent {
-			at = min(at, max(m.Last+m.SuspectAfter, d.now+1), d.now+m.SuspectAfter/2)
-		}
-	}
-	return at
-}
+func (d *Detector) Deadline() time.Duration { return d.peers.Deadline() }
 
 // Changes returns a counter that increases when the result of Suspects or Hears changes, except for
 // changes caused only by the passage of time.
-func (d *Detector) Changes() uint64 { return d.changes }
+func (d *Detector) Changes() uint64 { return d.peers.Changes() }
 
 // Suspects returns the members that this member suspects. A member that cannot hear a majority of
 // the voters suspects only itself, because the fault is probably local.
@@ -254,15 +151,15 @@ func (d *Detector) Changes() uint64 { return d.changes }
 // on earlier results, because members could otherwise make each other's suspicions oscillate
 // forever.
 func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []fabric.MemberID) {
-	for i, id := range d.ids {
-		if m := &d.monitors[i]; id != d.self && (m.Down || m.Silent) {
+	for _, id := range d.peers.Peers() {
+		if m := d.peers.Monitor(id); m.Down || m.Silent {
 			ids = append(ids, id)
 		}
 	}
 	for i := 0; i < len(ids); i++ {
-		id, m := ids[i], d.monitor(ids[i])
-		if m.Down && !m.Silent && d.now-m.DownAt < d.cfg.RelayWait && slices.ContainsFunc(d.ids, func(by fabric.MemberID) bool {
-			return by != d.self && !slices.Contains(ids, by) && hears(by, id)
+		id, m := ids[i], d.peers.Monitor(ids[i])
+		if m.Down && !m.Silent && d.peers.Now()-m.DownAt < d.cfg.RelayWait && slices.ContainsFunc(d.peers.Peers(), func(by fabric.MemberID) bool {
+			return !slices.Contains(ids, by) && hears(by, id)
 		}) {
 			// Rescan the list, because the member that was just cleared may receive from other
 			// suspects, which clears them too.
@@ -279,22 +176,11 @@ func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []
 // the member's timeout, so that relaying starts before suspicion. It is capped at SuspectAfter
 // however late the member has been, because relays must be ready soon after a leader is suspected.
 // It is never below one and a half heartbeat intervals.
-func (d *Detector) Hears() (ids []fabric.MemberID) {
-	for i, id := range d.ids {
-		if id != d.self && d.hears(&d.monitors[i]) {
-			ids = append(ids, id)
-		}
-	}
-	return ids
-}
-
-func (d *Detector) hears(m *monitor) bool {
-	return m.heardDirectly && !m.Down && d.now-m.lastDirect < max(min(m.SuspectAfter/3, d.cfg.SuspectAfter), m.heartbeat+m.heartbeat/2)
-}
+func (d *Detector) Hears() []fabric.MemberID { return d.peers.Hears() }
 
 // SuspectAfter returns the current timeout for a member, or zero if the member is not monitored.
 func (d *Detector) SuspectAfter(id fabric.MemberID) time.Duration {
-	if m := d.monitor(id); m != nil {
+	if m := d.peers.Monitor(id); m != nil {
 		return m.SuspectAfter
 	}
 	return 0
@@ -302,4 +188,4 @@ func (d *Detector) SuspectAfter(id fabric.MemberID) time.Duration {
 
 // Counts returns the number of timeouts that turned out to be false suspicions, and the number of
 // stalls of the caller's event loop.
-func (d *Detector) Counts() (falsely, late uint64) { return d.falseSuspicions, d.lateWakeups }
+func (d *Detector) Counts() (falsely, late uint64) { return d.peers.Counts() }

@@ -26,7 +26,7 @@ func TestRelaysBypassPartialPartitionsWithoutOrderedDelivery(t *testing.T) {
 				}
 				r.net.Advance(bound)
 				for _, l := range links {
-					if got, _ := l[0].node.eng.Reach(l[1].id); got.Route != route {
+					if got, _ := l[0].node.eng.Router().Status(l[1].id); got.Route != route {
 						t.Errorf("route from %s to %s = %d after %v, want %d", l[0].id, l[1].id, got.Route, bound, route)
 					}
 				}

@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -44,7 +45,7 @@ type memberEngine interface {
 	Heard(ordered.Instant, fabric.MemberID, fabric.Timestamp, bool)
 	IsNew(fabric.MemberID, *wire.ProposalHeader) bool
 	Link(ordered.Instant, fabric.MemberID, int, bool)
-	Observe(ordered.Instant, []engine.Activity)
+	Observe(ordered.Instant, []reach.Activity)
 	Lost(ordered.Instant, *engine.Frame)
 	Handshake(ordered.Instant, fabric.MemberID, uint64, engine.Features)
 	HasBroadcast() bool
@@ -53,7 +54,7 @@ type memberEngine interface {
 	Position(term, lastTerm, lastIndex uint64)
 	Propose(ordered.Instant, *raftpb.Entry, time.Duration, any, []engine.Frame) (*raftpb.Message, []engine.Frame, bool)
 	Queued(ordered.Instant, []*raftpb.Entry)
-	Reach(fabric.MemberID) (engine.Reach, bool)
+	Router() *reach.Router
 	ReadStep(ordered.Instant, *engine.Read, uint64) engine.ReadStep
 	Ready(ordered.Instant, *raft.Ready)
 	Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool
@@ -133,7 +134,7 @@ const (
 // memberConfig returns the configuration of the node's engine.
 func (n *node) memberConfig() engine.Config {
 	c, max := &n.c.cfg, n.sim.Capabilities().MaxFrame
-	cfg := engine.Config{Self: n.m.id, Incarnation: n.inc, Ports: []engine.Port{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
+	cfg := engine.Config{Self: n.m.id, Incarnation: n.inc, Ports: []reach.Fabric{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
 	cfg.Audit = c.Audit
 	slow := c.lab == nil && c.Seed%2 == 1
 	if c.Elections != election.Off {
@@ -155,7 +156,7 @@ func (n *node) memberConfig() engine.Config {
 		suspect = slowSuspicion
 	}
 	if c.Relays {
-		cfg.Links = &engine.LinkConfig{SuspectAfter: suspect, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat}
+		cfg.Links = &reach.LinkConfig{SuspectAfter: suspect, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat}
 	}
 	cfg.Order = ordered.EndpointConfig{
 		Settings: ordered.Settings{Settings: barrier.Settings{Self: n.m.id, Incarnation: n.inc, ExternalConfig: true, NewMember: n.m.disk.votes == nil}},
@@ -286,7 +287,7 @@ func memberIDs(ids []uint64) (ms []fabric.MemberID) {
 
 // meet adds a peer to the engine if it is not yet known.
 func (n *node) meet(id fabric.MemberID) {
-	if _, known := n.eng.Reach(id); !known && id != n.m.id {
+	if _, known := n.eng.Router().Status(id); !known && id != n.m.id {
 		n.eng.AddPeer(n.instant(), id, true)
 	}
 }

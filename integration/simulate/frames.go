@@ -49,7 +49,7 @@ func (n *node) transmit(frames []engine.Frame) {
 			n.c.report.RowMessages++
 		case engine.ByTransfer:
 			port := relayRoute
-			if r, _ := n.eng.Reach(f.To); r.Up[directRoute] {
+			if r, _ := n.eng.Router().Status(f.To); r.Up[directRoute] {
 				port = directRoute
 			}
 			n.batches[port].Add(f.To, f.M, &wire.Label{Lane: fabric.LaneBulk, Class: fabric.ClassFIFO}, i)

@@ -35,7 +35,7 @@ type relayPort struct {
 
 // relay opens a relay connection to peer if the engine needs one.
 func (n *node) relay(peer fabric.MemberID) {
-	r, ok := n.eng.Reach(peer)
+	r, ok := n.eng.Router().Status(peer)
 	m := n.c.member(peer)
 	if !ok || !r.NeedsRelay || m == nil || m.dead || n.relays.ends[m.node] != nil {
 		return
@@ -48,7 +48,7 @@ func (n *node) relay(peer fabric.MemberID) {
 // wanted reports whether this end needs the connection or needed it within relayLinger.
 func (e *relayEnd) wanted() bool {
 	now := e.n.c.net.Now()
-	if r, _ := e.n.eng.Reach(e.to.m.id); r.NeedsRelay {
+	if r, _ := e.n.eng.Router().Status(e.to.m.id); r.NeedsRelay {
 		e.needed = now
 	}
 	return now-e.needed < relayLinger

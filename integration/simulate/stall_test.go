@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 )
 
 // stallSeeds is how many seeds each scenario of this file runs with.
@@ -40,7 +41,7 @@ func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
 	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Relays: true}
 	cfg.hooks.member = func(c *engine.Config) {
 		c.WarmUp = 3 * time.Second
-		c.Elections.SuspectAfter, c.Elections.IdleBeat = engine.SuspectAfter, 10*engine.SuspectAfter/3
+		c.Elections.SuspectAfter, c.Elections.IdleBeat = reach.SuspectAfter, 10*reach.SuspectAfter/3
 		c.Links.Heartbeat, c.Links.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
 	}
 	c := clusterOf(t, cfg)

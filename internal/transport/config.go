@@ -17,7 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/transport/session"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -227,7 +227,7 @@ type Config struct {
 
 // MinSuspectAfter is the minimum value of Config.SuspectAfter. It equals three heartbeats of the
 // transport.
-const MinSuspectAfter time.Duration = engine.SuspectAfter
+const MinSuspectAfter time.Duration = reach.SuspectAfter
 
 const (
 	defaultControlTimeout = time.Second

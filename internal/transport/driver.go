@@ -8,6 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -161,10 +162,10 @@ func (d *driver) checkApply() {
 }
 
 // reach returns the state of the links to a peer. All links are down for a removed peer.
-func (d *driver) reach(p *peer) engine.Reach {
+func (d *driver) reach(p *peer) reach.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	r, _ := d.engine.Reach(p.member)
+	r, _ := d.engine.Router().Status(p.member)
 	if r.Up == nil {
 		r.Up = make([]bool, len(d.ports.list))
 	}
@@ -176,7 +177,7 @@ func (d *driver) reach(p *peer) engine.Reach {
 func (d *driver) port(p *peer, choose func(e *engine.Engine, id fabric.MemberID) int) *fabricPort {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if i := choose(d.engine, p.member); i != engine.None {
+	if i := choose(d.engine, p.member); i != reach.None {
 		return d.ports.list[i]
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -18,7 +19,7 @@ const (
 	// idleBeat is the heartbeat interval of a member that no peer is waiting for. It is long
 	// because every heartbeat wakes all peers. Such a member is suspected after three missed
 	// heartbeats.
-	idleBeat = 10 * engine.SuspectAfter / 3
+	idleBeat = 10 * reach.SuspectAfter / 3
 	// holdLimit is the longest time for which the election state machine withholds a received
 	// message from raft.
 	holdLimit = 100 * time.Millisecond
@@ -37,16 +38,16 @@ func (t *Transport) initEngine() error {
 		Recover:         t.cfg.Rollback == RollbackRecover,
 		Order: ordered.EndpointConfig{
 			Settings:      ordered.Settings{Settings: barrier.Settings{Self: t.self(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
-			Detector:      barrier.DetectorConfig{SuspectAfter: engine.SuspectAfter},
+			Detector:      barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter},
 			Heartbeat:     t.cfg.Heartbeat,
 			IdleHeartbeat: max(orderIdleBeat, t.cfg.Heartbeat),
-			IdleAfter:     engine.WarmUpIdleAfter,
+			IdleAfter:     reach.WarmUpIdleAfter,
 			StallAfter:    t.cfg.ElectionTimeout,
 		},
 	}
 	for _, p := range t.ports.list {
 		relay := p.name == FabricRelay
-		cfg.Ports = append(cfg.Ports, engine.Port{
+		cfg.Ports = append(cfg.Ports, reach.Fabric{
 			Unlisted:  !relay && !slices.Contains(t.cfg.Fabrics, p.name),
 			Relay:     relay,
 			Stream:    p.name == FabricStream,
@@ -66,12 +67,12 @@ func (t *Transport) initEngine() error {
 		t.audit = t.newAudit()
 	}
 	if t.cfg.Members != nil || t.cfg.Frames != nil {
-		cfg.Links = &engine.LinkConfig{SuspectAfter: engine.SuspectAfter, Heartbeat: t.cfg.Heartbeat, IdleHeartbeat: orderIdleBeat}
+		cfg.Links = &reach.LinkConfig{SuspectAfter: reach.SuspectAfter, Heartbeat: t.cfg.Heartbeat, IdleHeartbeat: orderIdleBeat}
 	}
 	if t.cfg.Members != nil {
 		cfg.Elections = &election.Config{
 			Self:          t.self(),
-			SuspectAfter:  engine.SuspectAfter,
+			SuspectAfter:  reach.SuspectAfter,
 			Hold:          holdLimit,
 			IdleBeat:      idleBeat,
 			LeaderTimeout: t.cfg.leaderTimeout(),

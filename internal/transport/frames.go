@@ -60,7 +60,7 @@ func (t *Transport) SendFrame(to fabric.MemberID, lane fabric.Lane, body []byte,
 	if p == nil || p.paused.Load() || ticket > MaxFrameTicket {
 		return false
 	}
-	port := t.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.PortFor(id, len(body)+1) })
+	port := t.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.Router().PortFor(id, len(body)+1) })
 	if port == nil {
 		p.metrics.SendFailed()
 		return false

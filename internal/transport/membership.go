@@ -9,13 +9,13 @@ import (
 
 	"go.uber.org/zap"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -55,7 +55,7 @@ const (
 	membersInterval = maxCheckInterval
 	// MinElectionTimeout is the shortest raft election timeout with which an election that the
 	// transport starts can finish before raft's own timer fires.
-	MinElectionTimeout = 2 * (engine.SuspectAfter + holdLimit)
+	MinElectionTimeout = 2 * (reach.SuspectAfter + holdLimit)
 )
 
 var (

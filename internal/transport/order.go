@@ -314,7 +314,7 @@ func (od *orderer) describe(s *State) {
 	defer od.driver.mu.Unlock()
 	for i := range s.Peers {
 		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
-			r, _ := od.driver.engine.Reach(fabric.MemberID(id))
+			r, _ := od.driver.engine.Router().Status(fabric.MemberID(id))
 			s.Peers[i].Direct = r.Direct
 		}
 	}

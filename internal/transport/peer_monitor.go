@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 )
 
 // The monitor checks the control streams checksPerTimeout times per Config.ControlTimeout, and at
@@ -146,7 +146,7 @@ func (p *peer) deactivateIfSilent(heard time.Time) {
 }
 
 // contacts returns, for each peer, when data and acks last arrived from it.
-func (s *peerSet) contacts() (all []engine.Activity) {
+func (s *peerSet) contacts() (all []reach.Activity) {
 	for _, p := range s.all() {
 		all = append(all, p.contact())
 	}
@@ -154,14 +154,14 @@ func (s *peerSet) contacts() (all []engine.Activity) {
 }
 
 // contact returns the times at which the ports last received data and acks from the peer.
-func (p *peer) contact() engine.Activity {
+func (p *peer) contact() reach.Activity {
 	since := func(at time.Time) time.Duration {
 		if at.IsZero() {
 			return 0
 		}
 		return max(at.Sub(p.env.started), 1)
 	}
-	s := engine.Activity{Peer: p.member, Route: int(p.route.Load())}
+	s := reach.Activity{Peer: p.member, Route: int(p.route.Load())}
 	for i, port := range p.ports.list {
 		reporter, ok := port.port.(fabric.ContactReporter)
 		if !ok {

@@ -382,7 +382,7 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 		w.onRoute(t, b, a, FabricRelay)
 		for asked := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 			a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) {
-				m.Observe(now, []engine.Activity{{Peer: fabric.MemberID(b.id), Acked: now.Mono}})
+				m.Observe(now, []reach.Activity{{Peer: fabric.MemberID(b.id), Acked: now.Mono}})
 			})
 			if route := b.dv.peer(a.id).routeName(); route != FabricRelay {
 				t.Fatalf("route from b to a = %s although their link is cut, want relay", route)

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -63,7 +64,7 @@ func (t *Transport) ForgetRemoval(id types.ID) {
 // and otherwise the oldest. The caller must hold peers.mu.
 func (t *Transport) trimRemotes(keep int) {
 	s := &t.peers
-	for len(s.remotes) > keep || len(s.remotes) > 0 && len(s.all()) >= engine.MaxLinkPeers {
+	for len(s.remotes) > keep || len(s.remotes) > 0 && len(s.all()) >= reach.MaxLinkPeers {
 		silent := slices.IndexFunc(s.remotes, func(p *peer) bool { return !p.responds() })
 		t.dropRemote(s.remotes[max(silent, 0)])
 	}

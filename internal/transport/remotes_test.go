@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -50,11 +50,11 @@ func TestRemotesAreBoundedAndSilentOnesAreDroppedFirst(t *testing.T) {
 		if got := len(tr.peers.all()); got != maxRemotes || tr.peer(2) != responding {
 			t.Errorf("the member has %d peers, want %d including the one that responds", got, maxRemotes)
 		}
-		for id := range types.ID(engine.MaxLinkPeers - 1) {
+		for id := range types.ID(reach.MaxLinkPeers - 1) {
 			tr.AddPeer(200+id, nowhere)
 		}
-		if got := len(tr.peers.all()); got != engine.MaxLinkPeers {
-			t.Errorf("the member has %d peers, want the %d that fit into the link table", got, engine.MaxLinkPeers)
+		if got := len(tr.peers.all()); got != reach.MaxLinkPeers {
+			t.Errorf("the member has %d peers, want the %d that fit into the link table", got, reach.MaxLinkPeers)
 		}
 	})
 }

@@ -83,7 +83,7 @@ func (rr *requestRouter) updateRoutes() {
 }
 
 func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
-	port := rr.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.AnswerPort(id, 0) })
+	port := rr.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.Router().AnswerPort(id, 0) })
 	if port == nil || p.paused.Load() {
 		return peerhttp.Route{}
 	}

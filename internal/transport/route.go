@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/ordered"
 )
@@ -39,8 +40,8 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 	p.mu.Unlock()
 	was, before := false, p.route.Load()
 	rt.driver.input(func(m *engine.Engine, now ordered.Instant) {
-		if reach, ok := m.Reach(p.member); ok {
-			was = reach.Up[r.index]
+		if reached, ok := m.Router().Status(p.member); ok {
+			was = reached.Up[r.index]
 		}
 		m.Link(now, p.member, r.index, s.Up)
 	})
@@ -62,22 +63,22 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 // follow switches the peer's messages to the network transport (port) that the engine has chosen.
 // If none reaches the peer, messages use rafthttp, which stays connected at all times. The caller
 // must hold driver.mu, so changes are applied in order.
-func (rt *router) follow(p *peer, c engine.RouteChange) {
+func (rt *router) follow(p *peer, c reach.RouteChange) {
 	name := func(port int) string {
-		if port == engine.None {
+		if port == reach.None {
 			return rt.ports.routeName(rt.ports.lastResort())
 		}
 		return rt.ports.list[port].name
 	}
 	event := &RouteEvent{From: name(c.From), To: name(c.To)}
 	why := routeCauses[c.Cause]
-	if c.Cause == engine.CauseLink && c.From != engine.None {
+	if c.Cause == reach.CauseLink && c.From != reach.None {
 		p.mu.Lock()
 		why = p.downReason[c.From]
 		p.mu.Unlock()
 	}
 	event.Reason = errorText(why)
-	if c.To == engine.None {
+	if c.To == reach.None {
 		p.route.Store(rt.ports.lastResort())
 		p.rafthttp.noFabricSince.Set(time.Now())
 	} else {
@@ -88,7 +89,7 @@ func (rt *router) follow(p *peer, c engine.RouteChange) {
 	p.metrics.Route(event.To)
 	// The change is a fallback if the peer loses its port or moves to one with a higher index,
 	// which is less preferred.
-	if c.From != engine.None && (c.To == engine.None || c.To > c.From) {
+	if c.From != reach.None && (c.To == reach.None || c.To > c.From) {
 		p.metrics.Fallback(fallbackReason(why))
 	}
 	rt.notifier.post(func(time.Time) { rt.report(p, event, why) })
@@ -109,7 +110,7 @@ var (
 )
 
 // routeCauses holds the reasons for route changes that are not caused by a port's error.
-var routeCauses = map[engine.Cause]error{engine.CauseConnectivity: errNoDirectLink, engine.CauseLosses: errLosses, engine.CauseSilence: errNoAcks}
+var routeCauses = map[reach.Cause]error{reach.CauseConnectivity: errNoDirectLink, reach.CauseLosses: errLosses, reach.CauseSilence: errNoAcks}
 
 func fallbackReason(why error) metrics.FallbackReason {
 	switch {
@@ -164,7 +165,7 @@ func (rt *router) sample(p *peer, port int, l *fabric.LinkStats) {
 	if last.port != port || last.Incarnation != now.Incarnation {
 		return
 	}
-	s := engine.Sample{
+	s := reach.Sample{
 		Span:          now.at - last.at,
 		RTT:           now.RTT,
 		Sent:          now.DatagramsSent - last.DatagramsSent,

@@ -137,7 +137,7 @@ func (ss *snapshotter) failed(p *peer, m *snapshot.Message, closed func(error), 
 // settled handles the ack or loss of a snapshot frame.
 func (ss *snapshotter) settled(port *fabricPort, s *fabric.Resolution) {
 	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.name == FabricStream {
-		ss.driver.input(func(m *engine.Engine, now ordered.Instant) { m.BulkLost(now, p.member) })
+		ss.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Router().BulkLost(now.Mono, p.member) })
 	}
 	ss.transfers.Settled(s.Ticket, !s.Acked())
 }
@@ -176,9 +176,9 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 func (p snapshotPeer) port(lane fabric.Lane, size int) *fabricPort {
 	return p.driver.port(p.peer, func(m *engine.Engine, id fabric.MemberID) int {
 		if lane == fabric.LaneBulk {
-			return m.BulkPort(p.driver.now(), id, size)
+			return m.Router().BulkPort(p.driver.now().Mono, id, size)
 		}
-		return m.AnswerPort(id, size)
+		return m.Router().AnswerPort(id, size)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 
@@ -197,7 +198,7 @@ func (t *Transport) State() State {
 	return s
 }
 
-func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reach engine.Reach) PeerState {
+func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reached reach.Status) PeerState {
 	s := PeerState{
 		Member:      p.id.String(),
 		URLs:        p.control.URLs(),
@@ -229,7 +230,7 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reach engine.
 		l := links[r.index][p.member]
 		ls := LinkState{
 			Fabric:          r.name,
-			Up:              reach.Up[r.index],
+			Up:              reached.Up[r.index],
 			DownReason:      errorText(p.downReason[r.index]),
 			RTT:             float64(l.RTT) / float64(time.Microsecond),
 			BytesSent:       l.BytesSent,

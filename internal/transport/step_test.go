@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -122,14 +123,14 @@ func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
 		if lives, took := wait(ctx); lives || took != time.Millisecond {
 			t.Errorf("wait with an expiring context = %v after %v, want false after 1ms", lives, took)
 		}
-		if lives, took := wait(t.Context()); !lives || took == 0 || took > engine.SuspectAfter {
+		if lives, took := wait(t.Context()); !lives || took == 0 || took > reach.SuspectAfter {
 			t.Errorf("waited %v after a stall, want up to SuspectAfter", took)
 		}
 	})
 }
 
 // starvation is long enough to count as a stall of the process.
-const starvation = 10 * engine.SuspectAfter
+const starvation = 10 * reach.SuspectAfter
 
 // starvedRaft counts the messages that it receives, and stalls after each.
 type starvedRaft struct {

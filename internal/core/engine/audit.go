@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -167,7 +168,7 @@ func (e *Engine) advanceAudit() {
 	in.Now, in.CannotVote, in.Peers = e.now.Mono, !e.isTrusted(), make([]audit.Peer, len(e.peers))
 	for i, p := range e.peers {
 		in.Peers[i] = audit.Peer{
-			ID: p.id, Incarnation: p.incarnation, Signs: p.features.Audit, Reachable: p.route != None && !p.paused, LastReceived: p.audit.heardAt, Summary: p.audit.summary,
+			ID: p.id, Incarnation: p.incarnation, Signs: p.features.Audit, Reachable: p.route != reach.None && !p.paused, LastReceived: p.audit.heardAt, Summary: p.audit.summary,
 		}
 		p.audit.queued = 0
 	}
@@ -187,7 +188,7 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	for _, packet := range out.Packets {
 		// Like snapshots, audit packets avoid datagram transports such as UDP, because the network
 		// may limit their rate and raft needs that capacity.
-		if port := e.BulkPort(e.now, packet.Peer, len(packet.Body)+fabric.MaxPrefix); port != None {
+		if port := e.router.BulkPort(e.now.Mono, packet.Peer, len(packet.Body)+fabric.MaxPrefix); port != reach.None {
 			o := wire.AuditFrame(packet.Peer, packet.Body)
 			o.Ticket = auditTicket
 			o.Stream, o.Timestamp = e.number(o.Class)

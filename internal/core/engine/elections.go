@@ -9,9 +9,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
+
+// isElectionMessage reports whether m is part of an election. A partial partition may have caused
+// the election, and then a candidate needs relays to win it.
+func isElectionMessage(m *raftpb.Message) bool {
+	switch m.GetType() {
+	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgTimeoutNow:
+		return true
+	}
+	return false
+}
 
 // takeArbiter moves the pending output of the election state machine into the engine's output.
 func (e *Engine) takeArbiter() {
@@ -183,7 +194,7 @@ const maxFirstAppend = time.Minute
 const maxFirstLink = 500 * time.Millisecond
 
 // A leader whose process stalls, for example during a VM migration or for lack of CPU, is replaced
-// within SuspectAfter and does not know that when it resumes. Entries that it appends before it
+// within reach.SuspectAfter and does not know that when it resumes. Entries that it appends before it
 // finds out are lost, and their clients wait for seconds. Raft's own elections outlast most such
 // stalls, so with stock etcd those clients would wait only for the stall. A member that has stalled
 // therefore processes the input queued on its sockets before it accepts proposals. If it is no
@@ -191,10 +202,10 @@ const maxFirstLink = 500 * time.Millisecond
 const (
 	// stallThreshold is how late an input must be to count as a stall. Together with one heartbeat
 	// interval, it is the delay after which peers may suspect the leader.
-	stallThreshold = SuspectAfter * 2 / 3
+	stallThreshold = reach.SuspectAfter * 2 / 3
 	// maxCatchUp limits the delay of proposals after a stall, which otherwise equals the length of
 	// the stall.
-	maxCatchUp = SuspectAfter
+	maxCatchUp = reach.SuspectAfter
 )
 
 func (e *Engine) notePause() {
@@ -245,7 +256,7 @@ func (e *Engine) MayPropose() bool {
 	w := &e.wait
 	if !w.known && w.leader != 0 {
 		p := e.peer(w.leader)
-		w.known = p == nil || p.route != None || p.featuresKnown && !p.features.Proposals
+		w.known = p == nil || p.route != reach.None || p.featuresKnown && !p.features.Proposals
 	}
 	w.known = w.known || e.now.Mono >= w.until
 	return w.known

@@ -22,7 +22,7 @@ type Config struct {
 	Self        fabric.MemberID
 	Incarnation uint64
 	// Ports lists this member's ports in order of preference. One of them must be the stream port.
-	Ports []Port
+	Ports []reach.Fabric
 	// Rafthttp is true if raft messages can fall back to etcd's own HTTP transport when no port
 	// reaches a peer. That transport carries only raft messages, not the state that members publish
 	// to each other.
@@ -31,8 +31,8 @@ type Config struct {
 	// its elections unassisted.
 	Elections *election.Config
 	// Links enables the table of which members can reach each other directly. It is required for
-	// relaying traffic through other members (links.go).
-	Links *LinkConfig
+	// relaying traffic through other members.
+	Links *reach.LinkConfig
 	// Order holds the settings of views and ordered delivery, except for the list of members. They
 	// are used only after BeginViews.
 	Order ordered.EndpointConfig
@@ -86,7 +86,7 @@ type Engine struct {
 	arbiter   *election.Arbiter // election state machine, or nil if Config.Elections is nil
 	arbiterAt time.Duration     // when the election state machine's next timer is due, as of its last input
 	wait      wait
-	links     *linkTable // nil if relays are not used
+	router    *reach.Router
 	order     order
 	proposals proposals
 	early     *earlyState // nil if early commit and quorum reads are disabled
@@ -143,7 +143,7 @@ type Output struct {
 	Faults []ordered.Fault
 	// Routes lists route changes, and Links lists the peers whose direct or relayed connectivity
 	// has changed.
-	Routes []RouteChange
+	Routes []reach.RouteChange
 	Links  []fabric.MemberID
 }
 
@@ -161,7 +161,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		cfg.IdleAfter = time.Second
 	}
 	e := &Engine{cfg: cfg, now: now, arbiterAt: math.MaxInt64}
-	e.stream = slices.IndexFunc(cfg.Ports, func(p Port) bool { return p.Stream })
+	e.stream = slices.IndexFunc(cfg.Ports, func(p reach.Fabric) bool { return p.Stream })
 	e.rows.init(cfg.Self, len(cfg.Ports))
 	e.proposals.init()
 	e.order.init()
@@ -179,11 +179,14 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		e.audit = &auditState{at: now.Mono + auditEvery}
 	}
 	var err error
-	if cfg.Links != nil {
-		if e.links, err = newLinkTable(*cfg.Links, cfg.Self, now.Mono); err != nil {
-			return nil, err
-		}
-	}
+	e.router = reach.NewRouter(reach.Config{
+		Self:        cfg.Self,
+		Ports:       cfg.Ports,
+		Links:       cfg.Links,
+		URLFallback: cfg.Rafthttp,
+		IdleAfter:   cfg.IdleAfter,
+		WarmUp:      cfg.WarmUp,
+	}, now.Mono)
 	if cfg.Elections == nil {
 		// Without the election state machine the voters are unknown, so proposals are not delayed.
 		e.wait.known = true
@@ -231,7 +234,7 @@ func (e *Engine) Deadline() time.Duration {
 	if o := e.order.endpoint; o != nil {
 		due = min(due, o.Deadline())
 	}
-	due = min(due, e.proposals.due(), e.audit.due(), e.requestDue(), e.linksDue())
+	due = min(due, e.proposals.due(), e.audit.due(), e.requestDue(), e.router.Deadline())
 	if e.early != nil && e.early.questions.nextAt != 0 {
 		due = min(due, e.early.questions.nextAt)
 	}
@@ -244,20 +247,9 @@ func (e *Engine) Deadline() time.Duration {
 	return due
 }
 
-// Activity describes when the ports last received data and acks from a peer. Its times use the
-// monotonic clock of the engine's inputs, and 0 means never.
-type Activity struct {
-	Peer fabric.MemberID
-	// Heard is when data last arrived from the peer, even if it was only part of a frame.
-	Heard time.Duration
-	// Acked is when the peer last acknowledged data on any port other than a relay. AckedElsewhere
-	// is the same, but also excludes the port whose index is in the Route field.
-	Acked, AckedElsewhere time.Duration
-	// UnackedSince is the time since which an ack has been outstanding on the port whose index is
-	// in the Route field, or 0 if none is.
-	Route        int
-	UnackedSince time.Duration
-}
+// Router returns the state machine that chooses routes and relays. The caller may only query it and
+// call BulkLost.
+func (e *Engine) Router() *reach.Router { return e.router }
 
 // Advance runs the timers that are due. The caller must call Observe first.
 func (e *Engine) Advance(now ordered.Instant) {
@@ -266,10 +258,13 @@ func (e *Engine) Advance(now ordered.Instant) {
 		e.arbiter.Advance(e.now.Mono)
 		e.takeArbiter()
 	}
-	e.advanceLinks()
 	e.takeOrder()
+	e.router.Advance(e.now.Mono)
+	e.takeRouter()
 	for _, p := range e.peers {
-		e.advancePeer(p)
+		if p.lost {
+			e.unreachable(p)
+		}
 	}
 	e.rows.advance(e.now.Mono)
 	if e.early != nil && e.early.questions.nextAt != 0 && e.now.Mono >= e.early.questions.nextAt {
@@ -290,10 +285,10 @@ func (e *Engine) HasBroadcast() bool { return e.broadcast }
 
 // Observe records when the ports last received data and acks from each peer. It must be called
 // before Advance, and whenever HasBroadcast is true.
-func (e *Engine) Observe(now ordered.Instant, signs []Activity) {
+func (e *Engine) Observe(now ordered.Instant, signs []reach.Activity) {
 	e.begin(now)
 	for i := range signs {
-		e.observe(&signs[i])
+		e.observe(signs[i])
 	}
 	if e.broadcast {
 		e.broadcast = false
@@ -303,40 +298,30 @@ func (e *Engine) Observe(now ordered.Instant, signs []Activity) {
 
 // observe records the activity of one peer. Partial frames count as signs of life, because on a
 // slow link the peer's messages may be queued behind a large frame.
-func (e *Engine) observe(s *Activity) {
+func (e *Engine) observe(s reach.Activity) {
 	p := e.peer(s.Peer)
 	if p == nil {
 		return
 	}
+	if e.isQuarantined(p.id) {
+		s.Heard = 0
+	}
+	if !p.features.Rows {
+		s.UnackedSince = 0
+	}
 	// If the peer has sent data recently, notify the failure detectors whose deadline has passed,
 	// so that they do not suspect it.
-	if s.Heard != 0 && e.now.Mono-s.Heard < SuspectAfter/2 && !e.isQuarantined(p.id) {
+	if s.Receiving(e.now.Mono) {
 		if e.arbiter != nil && e.now.Mono >= e.arbiter.Deadline() {
 			e.arbiter.Receiving(e.now.Mono, p.id)
-		}
-		if e.links != nil && e.now.Mono >= e.linksDue() {
-			e.links.detector.Pending(e.now.Mono, p.id)
 		}
 		if o := e.endpointFor(p); o != nil && e.now.Mono >= o.Deadline() {
 			o.Pending(e.now, p.id)
 		}
 	}
-	p.reach.Acked(s.Acked)
-	owes := s.UnackedSince != 0 && s.Route == p.route && p.features.Rows
-	p.ackOverdue = owes && e.now.Mono-s.UnackedSince > ackOverdueAfter
-	if owes && e.now.Mono-s.UnackedSince >= reach.AckTimeout {
-		e.updateRoute(p, CauseSilence, func(now time.Duration) { p.reach.CheckAckTimeout(now, s.UnackedSince, s.AckedElsewhere) })
-	}
+	e.router.Observe(e.now.Mono, s)
+	e.takeRouter()
 }
-
-// SuspectAfter is the shortest silence after which a member suspects that a peer has failed.
-// Failover should take at most 60 ms, so this leaves 10 ms for the election and the first write.
-const SuspectAfter = 50 * time.Millisecond
-
-// ackOverdueAfter is how long an ack from a peer may be outstanding before this member also sends
-// its published state, which serves as a heartbeat, over the stream (TCP) port. The peer would
-// otherwise soon suspect that this member has failed.
-const ackOverdueAfter = SuspectAfter / 2
 
 // Arbiter returns the election state machine, or nil if there is none. The caller may only query
 // it, because all inputs must go through the engine.
@@ -357,9 +342,7 @@ func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	if e.arbiter != nil {
 		e.arbiter.Pending(e.now.Mono, id)
 	}
-	if e.links != nil {
-		e.links.detector.Pending(e.now.Mono, id)
-	}
+	e.router.Pending(e.now.Mono, id)
 	if o := e.endpointFor(e.peer(id)); o != nil {
 		o.Pending(e.now, id)
 	}

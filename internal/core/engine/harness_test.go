@@ -10,6 +10,7 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -35,10 +36,10 @@ func newTestEngine(t *testing.T, self fabric.MemberID, change func(*Config), pee
 	t.Helper()
 	cfg := Config{
 		Self: self, Incarnation: 1, Rafthttp: true,
-		Ports: []Port{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}},
+		Ports: []reach.Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}},
 		Order: ordered.EndpointConfig{
 			Settings: ordered.Settings{Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true}},
-			Detector: barrier.DetectorConfig{SuspectAfter: SuspectAfter}, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms,
+			Detector: barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter}, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms,
 		},
 	}
 	if change != nil {
@@ -137,7 +138,7 @@ func (p *testEngine) beginViews(voters ...fabric.MemberID) {
 
 // arbitrated enables the election state machine (election.Arbiter) in c.
 func arbitrated(c *Config) {
-	c.Elections = &election.Config{Self: c.Self, SuspectAfter: SuspectAfter, PreVote: true, CheckQuorum: true}
+	c.Elections = &election.Config{Self: c.Self, SuspectAfter: reach.SuspectAfter, PreVote: true, CheckQuorum: true}
 }
 
 func (p *testEngine) elect(voters ...fabric.MemberID) {

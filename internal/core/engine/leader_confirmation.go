@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -133,7 +134,7 @@ func (e *Engine) CanConfirm() bool {
 		case !c.votes(p.id):
 		case p.featuresKnown && !p.features.Confirms:
 			return false
-		case p.route != None:
+		case p.route != reach.None:
 			reached++
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -256,11 +257,11 @@ func (e *Engine) splitOrder(s *ordered.Send) (out []Delivery, ticket uint64, los
 	e.order.flights[ticket] = &flight{*s, len(s.To)}
 	by := make([][]fabric.MemberID, len(e.cfg.Ports))
 	for _, to := range s.To {
-		port := None
-		if p := e.peer(to); p != nil && !p.paused && p.route != None {
+		port := reach.None
+		if p := e.peer(to); p != nil && !p.paused && p.route != reach.None {
 			port = p.reach.RouteFor(len(s.Body))
 		}
-		if port == None {
+		if port == reach.None {
 			lost = append(lost, to)
 		} else {
 			by[port] = append(by[port], to)
@@ -305,10 +306,8 @@ func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.
 		return
 	}
 	p.heardAt = e.now.Mono
-	if e.links != nil {
-		e.links.detector.Heard(e.now.Mono, from, true)
-		e.advanceLinks()
-	}
+	e.router.Heard(e.now.Mono, from)
+	e.takeRouter()
 	if o != nil {
 		if o.Heard(e.now, from); !o.Idle() {
 			e.takeOrder()

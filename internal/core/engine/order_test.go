@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/reach"
 )
 
 // outsiderRow returns the published state of member 2, which is in no view and asks to join one.
@@ -129,7 +130,7 @@ func TestIdleEngineNeedsFewTimerWakeups(t *testing.T) {
 }
 
 func withLinks(c *Config) {
-	c.Links = &LinkConfig{SuspectAfter: SuspectAfter, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms}
+	c.Links = &reach.LinkConfig{SuspectAfter: reach.SuspectAfter, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms}
 }
 
 // exchange runs two engines for the duration d and delivers the state updates and ordered frames of

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -137,8 +138,8 @@ func (e *Engine) Return(now ordered.Instant, to fabric.MemberID, m *raftpb.Messa
 // peer's client waits for its timeout.
 func (e *Engine) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeader) {
 	size, _ := wire.MaxSize(m)
-	f := &Frame{To: p.id, By: e.PortFor(p.id, size), M: m}
-	if f.By == None || p.paused {
+	f := &Frame{To: p.id, By: e.router.PortFor(p.id, size), M: m}
+	if f.By == reach.None || p.paused {
 		return
 	}
 	f.Proposal = wire.ProposalHeader{Sender: h.Sender, Until: h.Until, Returned: true}
@@ -284,16 +285,16 @@ func (e *Engine) resend(it *proposal) bool {
 	switch {
 	case p.paused, e.now.Mono < p.fullUntil:
 		return false
-	case p.route == None && e.cfg.Rafthttp && !it.taken:
+	case p.route == reach.None && e.cfg.Rafthttp && !it.taken:
 		// Rafthttp cannot deduplicate, so it is used once and only if no other copy can exist.
 		it.done = true
 		e.actions = append(e.actions, Action{Frame: &f})
 		return true
-	case p.route == None, q.isFull():
+	case p.route == reach.None, q.isFull():
 		return false
 	}
 	size, _ := wire.MaxSize(it.m)
-	if f.By = p.reach.RouteFor(size); f.By == None {
+	if f.By = p.reach.RouteFor(size); f.By == reach.None {
 		return false
 	}
 	f.Ticket, f.Proposal = q.track(it), it.header(e)

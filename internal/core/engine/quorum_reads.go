@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -154,7 +155,7 @@ func (e *Engine) ask() uint64 {
 	}
 	able := 1
 	for _, id := range y.voters {
-		if p := e.peer(id); p != nil && p.features.QuorumReads && !p.paused && p.route != None {
+		if p := e.peer(id); p != nil && p.features.QuorumReads && !p.paused && p.route != reach.None {
 			able++
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -259,7 +260,7 @@ func (e *Engine) allAnswered() bool {
 // isQuerying reports whether the startup query about a disk rollback is still running, or a
 // reachable peer has not answered it yet.
 func (e *Engine) isQuerying() bool {
-	return e.rollback.querying || slices.ContainsFunc(e.peers, func(p *peer) bool { return p.route != None && !p.hasAnswered() })
+	return e.rollback.querying || slices.ContainsFunc(e.peers, func(p *peer) bool { return p.route != reach.None && !p.hasAnswered() })
 }
 
 // stored updates the position after a snapshot or entries were written to disk.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -264,7 +265,7 @@ func (e *Engine) handOver(back *peer) {
 func (e *Engine) successor(term uint64) (next fabric.MemberID, has uint64) {
 	for _, id := range e.otherVoters() {
 		p := e.peer(id)
-		if p == nil || p.route == None || p.history.termBound != 0 || p.history.section.Querying || e.arbiter != nil && !e.arbiter.Hears(id) {
+		if p == nil || p.route == reach.None || p.history.termBound != 0 || p.history.section.Querying || e.arbiter != nil && !e.arbiter.Hears(id) {
 			continue
 		}
 		if s := p.history.position; s.LastTerm == term && s.LastIndex > has {

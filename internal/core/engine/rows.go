@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -36,7 +37,7 @@ func (r *rows) init(self fabric.MemberID, ports int) {
 // reports whether it did.
 func (r *rows) take(now time.Duration, p *peer, m *raftpb.Message) bool {
 	repeats := r.writer.Repeats(m)
-	if p.route == None || !r.writer.Note(m) {
+	if p.route == reach.None || !r.writer.Note(m) {
 		return false
 	}
 	switch {
@@ -52,7 +53,7 @@ func (r *rows) take(now time.Duration, p *peer, m *raftpb.Message) bool {
 }
 
 func (r *rows) promptOn(port int, id fabric.MemberID) {
-	if port != None && !slices.Contains(r.prompt[port], id) {
+	if port != reach.None && !slices.Contains(r.prompt[port], id) {
 		r.prompt[port] = append(r.prompt[port], id)
 	}
 }
@@ -86,11 +87,6 @@ func (r *rows) forget(id fabric.MemberID) {
 	}
 }
 
-// settleTime is how long after a route change this member's published state (its row) is also sent
-// over the stream (TCP) port, unless the peer's row arrives over the new route first. The peer may
-// not accept data on the new route and would then suspect that this member has failed.
-const settleTime = time.Second
-
 // rowToAll schedules this member's published state to be sent to all peers that a port reaches.
 func (e *Engine) rowToAll() {
 	r := &e.rows
@@ -98,38 +94,17 @@ func (e *Engine) rowToAll() {
 		if p.paused || !p.features.Elections {
 			continue
 		}
-		r.promptOn(p.route, p.id)
-		switch {
-		case p.route == None || e.cfg.Ports[p.route].Relay || p.reach.NeedsRelay():
-			// Probe the direct link, so that both members notice when it works.
-			r.promptOn(e.directPort(p), p.id)
-		case p.ackOverdue, p.rowPort != p.route && p.movedAt != 0 && e.now.Mono-p.movedAt < settleTime:
-			r.promptOn(e.stream, p.id)
-		}
+		route, extra := e.router.RowPorts(e.now.Mono, p.id)
+		r.promptOn(route, p.id)
+		r.promptOn(extra, p.id)
 	}
-	if e.links != nil {
-		e.links.publishedAt = e.now.Mono
-	}
+	e.router.Published(e.now.Mono)
 	if o := e.order.endpoint; o != nil {
 		o.Published(e.now)
 	}
 	if e.audit != nil {
 		e.audit.toAllAt = e.now.Mono
 	}
-}
-
-// directPort returns the port that would be the route to p without relays. State updates on any
-// other port would suggest a link that messages cannot use. If the route would be rafthttp, which
-// carries no state updates, the stream port substitutes for it, because both depend only on the
-// peer's URL.
-func (e *Engine) directPort(p *peer) int {
-	if i := p.reach.DirectRoute(); i != None {
-		return i
-	}
-	if e.cfg.Rafthttp && p.reach.IsUp(e.stream) {
-		return e.stream
-	}
-	return None
 }
 
 // Rows returns the number of updates of this member's state (rows) that wait to be published.
@@ -148,14 +123,14 @@ func (e *Engine) Rows() (n int) {
 func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	e.begin(now)
 	r := &e.rows
-	port = None
+	port = reach.None
 	for i := range r.prompt {
 		if next := (r.last + 1 + i) % len(r.prompt); len(r.prompt[next]) > 0 {
 			port = next
 			break
 		}
 	}
-	if port == None {
+	if port == reach.None {
 		return row, port, nil, false
 	}
 	r.last, to = port, r.prompt[port]
@@ -189,8 +164,8 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 		}
 	}
 	var links []byte
-	if t := e.links; t != nil && len(r.sections)+e.rollbackSectionLen()+len(t.section) <= limit {
-		links = t.section
+	if s := e.router.Section(); len(r.sections)+e.rollbackSectionLen()+len(s) <= limit {
+		links = s
 		limit -= len(links)
 	}
 	if e.early != nil {
@@ -229,14 +204,14 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	if p == nil || p.paused {
 		return dst, nil
 	}
-	if port == p.route {
-		p.rowPort = port
-	}
 	held := e.isQuarantined(p.id)
 	var refused error
-	if e.links != nil && !held {
-		refused = e.rowLinks(p, row, !e.cfg.Ports[port].Relay)
+	if held {
+		e.router.RowArrived(p.id, port)
+	} else if err := e.router.Row(e.now.Mono, row, port); err != nil {
+		refused = wire.Refused(p.id, wire.RefusedRow, "%w", err)
 	}
+	e.takeRouter()
 	if o := e.endpointFor(p); o != nil {
 		_, _ = o.Row(e.now, row, true) // Output.Faults reports the error.
 		if !o.Idle() {

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -64,7 +65,7 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 // route change it must also use the stream port, until the peer's state arrives over the new route.
 func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
-	e.pass(2 * settleTime)
+	e.pass(2 * reach.RouteProbation)
 	prompts := func() map[int][]fabric.MemberID {
 		e.broadcast = true
 		_, to := e.published()
@@ -103,10 +104,10 @@ func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	p := e.peer(2)
 	p.reach.SetConnectivity(e.at, false, true)
-	e.advancePeer(p)
-	e.pass(2 * settleTime)
-	if r, _ := e.Reach(2); !r.NeedsRelay {
-		t.Fatal("Reach.NeedsRelay = false, want true")
+	e.Advance(e.now())
+	e.pass(2 * reach.RouteProbation)
+	if r, _ := e.Router().Status(2); !r.NeedsRelay {
+		t.Fatal("Status.NeedsRelay = false, want true")
 	}
 	e.broadcast = true
 	if _, to := e.published(); len(to[udp]) == 0 || len(to[stream]) > 0 {
@@ -142,21 +143,21 @@ func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
 // must stop when the route changes, even if the new port does not report outstanding acks.
 func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
-	e.pass(2 * settleTime)
-	byStream := func(s Activity) bool {
+	e.pass(2 * reach.RouteProbation)
+	byStream := func(s reach.Activity) bool {
 		e.broadcast = true
-		e.Observe(e.now(), []Activity{s})
+		e.Observe(e.now(), []reach.Activity{s})
 		_, to := e.published()
 		return len(to[stream]) > 0
 	}
-	owes := Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter - ms}
-	if byStream(Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter}) {
+	owes := reach.Activity{Peer: 2, Route: udp, UnackedSince: e.at - reach.AckOverdueAfter - ms}
+	if byStream(reach.Activity{Peer: 2, Route: udp, UnackedSince: e.at - reach.AckOverdueAfter}) {
 		t.Error("the member's state was sent over TCP before the ack was overdue")
 	}
 	if !byStream(owes) {
 		t.Error("the member's state was not sent over TCP although the ack is overdue")
 	}
-	if byStream(Activity{Peer: 2, Route: udp}) {
+	if byStream(reach.Activity{Peer: 2, Route: udp}) {
 		t.Error("the member's state is still sent over TCP after the ack has arrived")
 	}
 	byStream(owes)

@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -14,7 +15,7 @@ import (
 const (
 	// NoCarrier means that no port can carry the message. The caller sends it over rafthttp if that
 	// is allowed, and otherwise calls Lost.
-	NoCarrier = None
+	NoCarrier = reach.None
 	// ByRow and ByOrder mean that the caller has nothing to send, because the engine has already
 	// encoded the message in this member's published state (its row) or sent it with ordered
 	// delivery.
@@ -160,7 +161,7 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 func (e *Engine) buildFrame(p *peer, m *raftpb.Message, f *Frame) bool {
 	f.To, f.By = p.id, NoCarrier
 	size, entries := wire.MaxSize(m)
-	if p.route != None && entries {
+	if p.route != reach.None && entries {
 		next := p.appends.next(m)
 		if next == nil {
 			return false
@@ -171,10 +172,10 @@ func (e *Engine) buildFrame(p *peer, m *raftpb.Message, f *Frame) bool {
 		}
 	}
 	f.M, f.Shareable = m, entries
-	if p.route != None {
+	if p.route != reach.None {
 		f.By = p.reach.RouteFor(size)
 	}
-	if f.By == None {
+	if f.By == reach.None {
 		return true
 	}
 	f.Class, f.Lane = wire.Classify(m)

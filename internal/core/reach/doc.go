@@ -1,12 +1,29 @@
 // Package reach chooses the fabric over which a member sends to a peer. It selects the route for
 // ordinary messages, oversized frames and snapshots, and decides when to use relays.
 //
-// A [Peer] is a pure state machine without goroutines, clocks, locks or I/O. The caller reports
-// link events and measurements together with the current time, and then reads the resulting route.
-// A [Graph] finds the members that can act as relays.
+// A [Router] makes these decisions for all peers of a member. It is a pure state machine without
+// goroutines, clocks, locks or I/O, and knows nothing of raft. It holds a [Peer] for each peer, which
+// chooses among the ports (fallback.go, lossy_fallback.go), and the link table, which records who
+// hears whom and finds the relays (link_table.go, relay_graph.go).
 //
-// fallback.go decides the fallback between fabrics and to relays, lossy_fallback.go handles fabrics
-// that are up but lose data, and relay_graph.go finds the relays.
+// # Duties of the caller
+//
+//  1. Serialize all calls, including queries, and take all times from one monotonic clock.
+//  2. Report peers with AddPeer, RemovePeer and Handshake, and the ports' link events with Link.
+//     Inputs about unknown peers are ignored.
+//  3. Pass every received row to Row, and call Heard when frames arrive without a relay. While a
+//     peer's input is queued locally, call Pending before other inputs.
+//  4. Call Sample a few times per second for each link that has statistics.
+//  5. No later than Deadline, call Observe for each peer and then Advance.
+//  6. After inputs, call Take. For each peer in Output.Links, read Status. While NeedsRelay is true,
+//     keep a connection through one of Status.Relays, and report it as the link of the relay port.
+//     Status.Relays can change without notice, so read it again before each dial.
+//  7. Include Section in every row. If Output.Broadcast is set, publish a row with a new version.
+//     To send a row to all peers, for whatever reason, call Observe, send it over the RowPorts of
+//     each peer, and call Published.
+//  8. Send each frame on the port that PortFor or BulkPort returns. Frames and rows that were in
+//     flight at a RouteChange may be lost or overtaken.
+//  9. Call Wake while a cut link must be noticed quickly, for example during an election.
 //
 // # Rules
 //

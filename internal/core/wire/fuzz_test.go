@@ -137,17 +137,3 @@ func FuzzOrderedMessage(f *testing.F) {
 		}
 	})
 }
-
-func FuzzLinks(f *testing.F) {
-	f.Add([]byte{1, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		links, err := ParseLinks(1, b)
-		if err != nil {
-			return
-		}
-		again, _ := fabric.FindSection(links.AppendSection(nil), fabric.SectionLinks)
-		if !bytes.HasPrefix(b, again.Value) {
-			t.Errorf("%x is encoded again as %x", b, again.Value)
-		}
-	})
-}
