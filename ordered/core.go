@@ -287,7 +287,7 @@ func (c *core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 }
 
 // setFull records whether the application's event queue is full. While it is, no frames are
-// admitted or sent, which keeps memory bounded (invariant F3). The other members wait, and exclude
+// admitted or sent, which keeps memory bounded (invariant O5). The other members wait, and exclude
 // the local member if the condition persists.
 func (c *core) setFull(full bool) {
 	if c.full != full {

@@ -21,7 +21,7 @@ var (
 	errO3   = errors.New("O3: a safe frame was delivered before all members had it")
 	errO4   = errors.New("O4: a frame was delivered by its sender but not by the surviving majority")
 	errB2   = errors.New("B2: delivered out of order")
-	errF3   = errors.New("F3: retained frames exceed the window")
+	errO5   = errors.New("O5: retained frames exceed the window")
 	errLoss = errors.New("a frame of a surviving member was not delivered everywhere")
 )
 
@@ -137,7 +137,7 @@ func (w *world) watch(n *node) {
 		n.passed = passed
 	}
 	if k := n.core.rank; k >= 0 && len(n.core.streams[k].messages) > w.window {
-		w.fail(errF3, "%v retains %d frames", n.core.barrier.Self(), len(n.core.streams[k].messages))
+		w.fail(errO5, "%v retains %d frames", n.core.barrier.Self(), len(n.core.streams[k].messages))
 	}
 	for k := range n.core.streams {
 		for _, l := range slices.Backward(n.core.streams[k].messages) {
@@ -492,7 +492,7 @@ func TestCheckersDetectPlantedBugs(t *testing.T) {
 				o.Events[i].Safe = false
 			}
 		}},
-		{"ignores the window", errF3, func(n *node, _ *coreOutput) { n.core.settings.Window = 100 }},
+		{"ignores the window", errO5, func(n *node, _ *coreOutput) { n.core.settings.Window = 100 }},
 	} {
 		t.Run(b.name, func(t *testing.T) {
 			for seed := range uint64(500) {

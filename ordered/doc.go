@@ -33,7 +33,7 @@
 // # Invariants
 //
 //   - O1 to O4 and B2 are described in package barrier.
-//   - F3: Memory is bounded. Send fails when Settings.Window frames or Settings.WindowBytes bytes
+//   - O5: Memory is bounded. Send fails when Settings.Window frames or Settings.WindowBytes bytes
 //     are not yet known to have reached all members. A member of a group of n therefore holds up to
 //     n windows, and up to n more for the next view. A faulty member can force each of these to
 //     MaxWindow frames and MaxWindowBytes bytes.

@@ -133,7 +133,7 @@ var plantedServiceBugs = []struct {
 			}
 		}
 	}},
-	{name: "a sender reads its file without limit", want: errF3, before: func(h *host) {
+	{name: "a sender reads its file without limit", want: errO5, before: func(h *host) {
 		for _, t := range h.uploads {
 			if t.flow != nil && !t.reading {
 				t.flow.write(h.files[t.file.name][t.offset:])

@@ -95,7 +95,7 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 	}
 	for _, t := range h.uploads {
 		if t.flow != nil && t.flow.buffered > (maxFlowWindow+2*readBlocks)*h.cfg.blockSize {
-			c.fail(errF3, h, "a flow holds %d bytes", t.flow.buffered)
+			c.fail(errO5, h, "a flow holds %d bytes", t.flow.buffered)
 		}
 	}
 }

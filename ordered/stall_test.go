@@ -106,7 +106,7 @@ func (d underreportingPort) Publish(row fabric.Row, prompt []fabric.MemberID) er
 }
 
 // A member that underreports the frames it has received must not force the other members to retain
-// all of its frames, because memory must stay bounded (invariant F3).
+// all of its frames, because memory must stay bounded (invariant O5).
 func TestMemberThatUnderreportsReceivedFramesIsExcluded(t *testing.T) {
 	c := newCluster(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
 	if !c.until(2*time.Second, c.allInView) {

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	checkD1 = "D1"
-	checkD2 = "D2"
-	checkD4 = "D4"
-	checkD7 = "D7"
+	checkH1 = "H1"
+	checkH2 = "H2"
+	checkH4 = "H4"
+	checkH7 = "H7"
 )
 
 // diskCheck checks the invariants for members whose disks were rolled back.
 type diskCheck struct{ c *cluster }
 
 // restarted is called when m has restarted. If its disk was rolled back, every running member must
-// report the rollback soon (D1).
+// report the rollback soon (H1).
 func (k *diskCheck) restarted(m *member) {
 	b, n := m.rollback, m.node
 	if b == nil {
@@ -43,7 +43,7 @@ func (k *diskCheck) restarted(m *member) {
 		}
 		for _, o := range k.c.members {
 			if !o.dead && o.paused == 0 && o.up <= k.c.net.Now()-recoveryGrace/2 && !m.reportedBy[o] {
-				k.c.fail(checkD1, "%s was rolled back from %v, but %s did not report it", m.id, b.previous, o.id)
+				k.c.fail(checkH1, "%s was rolled back from %v, but %s did not report it", m.id, b.previous, o.id)
 			}
 		}
 	})
@@ -56,7 +56,7 @@ func (k *diskCheck) event(n *node, e *engine.RollbackEvent) {
 	k.c.trace("%s reports a disk rollback event: %+v", n.m.id, *e)
 	switch {
 	case e.Kind == engine.RollbackDetected && m.lost == nil:
-		k.c.fail(checkD1, "%s falsely reports that %s was rolled back from %v to %v", n.m.id, e.Member, e.Previous, e.Current)
+		k.c.fail(checkH1, "%s falsely reports that %s was rolled back from %v to %v", n.m.id, e.Member, e.Previous, e.Current)
 	case e.Kind == engine.RollbackDetected:
 		m.reportedBy[n.m] = true
 	case b == nil:
@@ -73,25 +73,25 @@ func (k *diskCheck) event(n *node, e *engine.RollbackEvent) {
 
 // leaderTransfer checks a leadership transfer that serves to recover a rolled-back member. Such
 // transfers must be rate-limited, and must never target a member that was rolled back or is still
-// querying its peers (invariant D7).
+// querying its peers (invariant H7).
 func (k *diskCheck) leaderTransfer(n *node, e *engine.RollbackEvent) {
 	k.c.report.LeaderTransfers++
 	b, now, next := k.c.member(e.Member).rollback, k.c.net.Now(), k.c.member(e.Other)
 	if next.rollback != nil {
-		k.c.fail(checkD7, "%s transfers leadership to %s, whose disk was rolled back", n.m.id, next.id)
+		k.c.fail(checkH7, "%s transfers leadership to %s, whose disk was rolled back", n.m.id, next.id)
 	}
 	if s, ok := next.node.eng.RollbackState(next.id); ok && s.Querying && next.node.m.up < now-recoveryGrace {
-		k.c.fail(checkD7, "%s transfers leadership to %s, which is still asking its peers whether its disk was rolled back", n.m.id, next.id)
+		k.c.fail(checkH7, "%s transfers leadership to %s, which is still asking its peers whether its disk was rolled back", n.m.id, next.id)
 	}
 	if b.transferredAt != 0 && now-b.transferredAt < recoveryGrace {
-		k.c.fail(checkD7, "leadership was transferred twice to recover %s, within %v", e.Member, now-b.transferredAt)
+		k.c.fail(checkH7, "leadership was transferred twice to recover %s, within %v", e.Member, now-b.transferredAt)
 	}
 	b.transferredAt = now
 }
 
 // sent checks an outgoing message of a member whose disk was rolled back. The member must not vote
 // or acknowledge in a term that it has forgotten, and may vote in later terms only after it has
-// received the state of all other voters (invariant D2).
+// received the state of all other voters (invariant H2).
 func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	b := n.m.rollback
 	if b == nil {
@@ -100,7 +100,7 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	votes := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgVoteResp && !m.GetReject()
 	for _, id := range n.conf.GetVoters() {
 		if _, heard := n.heardOf[fabric.MemberID(id)]; votes && !heard && id != uint64(n.m.id) {
-			k.c.fail(checkD2, "%s lost its log position %v in a disk rollback, and votes in term %d before receiving the state of member %x", n.m.id, b.previous, m.GetTerm(), id)
+			k.c.fail(checkH2, "%s lost its log position %v in a disk rollback, and votes in term %d before receiving the state of member %x", n.m.id, b.previous, m.GetTerm(), id)
 		}
 	}
 	if m.GetTerm() > b.previous.Term {
@@ -108,12 +108,12 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	}
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVote, raftpb.MsgVoteResp:
-		k.c.fail(checkD2, "%s lost its log position %v in a disk rollback, and sends %v in the forgotten term %d", n.m.id, b.previous, m.GetType(), m.GetTerm())
+		k.c.fail(checkH2, "%s lost its log position %v in a disk rollback, and sends %v in the forgotten term %d", n.m.id, b.previous, m.GetType(), m.GetTerm())
 	}
 }
 
 // stepped checks a message that is passed to raft. The commit index of a heartbeat must not exceed
-// the prefix that the leader's log and the local log have in common (invariant D4).
+// the prefix that the leader's log and the local log have in common (invariant H4).
 func (k *diskCheck) stepped(n *node, m *raftpb.Message) {
 	from := fabric.MemberID(m.GetFrom())
 	if wire.ShowsTerm(m) {
@@ -124,11 +124,11 @@ func (k *diskCheck) stepped(n *node, m *raftpb.Message) {
 		return
 	}
 	if last, err := n.log.LastIndex(); err == nil && m.GetCommit() > last {
-		k.c.fail(checkD4, "%s receives a heartbeat from %s with commit index %d, but its last index is %d", n.m.id, l.id, m.GetCommit(), last)
+		k.c.fail(checkH4, "%s receives a heartbeat from %s with commit index %d, but its last index is %d", n.m.id, l.id, m.GetCommit(), last)
 	}
 	here, err := n.log.Term(m.GetCommit())
 	there, err2 := l.node.log.Term(m.GetCommit())
 	if err == nil && err2 == nil && here != there {
-		k.c.fail(checkD4, "%s receives a heartbeat from %s with commit index %d, but its entry there has term %d, not %d", n.m.id, l.id, m.GetCommit(), here, there)
+		k.c.fail(checkH4, "%s receives a heartbeat from %s with commit index %d, but its entry there has term %d, not %d", n.m.id, l.id, m.GetCommit(), here, there)
 	}
 }

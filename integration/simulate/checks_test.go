@@ -221,7 +221,7 @@ func message(typ raftpb.MessageType, from, to, term uint64) *raftpb.Message {
 }
 
 // The checks must report violations in hand-written event sequences. The test covers raft safety,
-// votes after a disk rollback (D2), and acknowledgements derived from a peer's published state
+// votes after a disk rollback (H2), and acknowledgements derived from a peer's published state
 // (R1).
 func TestRaftChecksReportViolations(t *testing.T) {
 	grant := func(to, term uint64) *raftpb.Message { return message(raftpb.MsgVoteResp, 1, to, term) }
@@ -259,13 +259,13 @@ func TestRaftChecksReportViolations(t *testing.T) {
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"response in a lost term that a peer has seen", checkD2 + ": 1 lost its log position", func(c *cluster, a, b *node) {
+		{"response in a lost term that a peer has seen", checkH2 + ": 1 lost its log position", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
 			c.recordRollback(a.m, wire.LogPosition{Term: 1})
 			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 2, 4))
 		}},
-		{"response in a lost term that is on a dead member's disk", checkD2 + ": 1 lost its log position", func(c *cluster, a, b *node) {
+		{"response in a lost term that is on a dead member's disk", checkH2 + ": 1 lost its log position", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
 			c.recordRollback(a.m, wire.LogPosition{Term: 1})

@@ -27,7 +27,7 @@ func run(t testing.TB, cfg Config) *Report {
 
 // invariants lists the IDs that TestInvariantsHoldAndInjectedBugsAreCaught reports on. Each ID is the name of a check or the
 // prefix of several.
-var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
+var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "H1", "H2", "H4", "H7", "A2", "raft", "linearizable"}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 
@@ -68,9 +68,9 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d views installed", all.Views), true
 	case "C1", "C2", "C3", "C4":
 		return fmt.Sprintf("%d commits known early", all.EarlyCommits), true
-	case "D1", "D2", "D4":
+	case "H1", "H2", "H4":
 		return fmt.Sprintf("%d disk rollbacks", all.Rollbacks), true
-	case "D7":
+	case "H7":
 		return fmt.Sprintf("%d leadership transfers", all.LeaderTransfers), true
 	case "L1":
 		return fmt.Sprintf("%d confirmations", all.Confirmations), true

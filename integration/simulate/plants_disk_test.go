@@ -15,25 +15,25 @@ import (
 
 // diskPlants are injected bugs in the detection of disk rollbacks and the recovery from them.
 var diskPlants = []plant{
-	{checkD1, "a member overstates its log position", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
-	{checkD1, "a rolled-back member does not announce it", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
-	{checkD2, "peers deny the rollback", 3, alterRollbackSection(func(s *wire.RollbackSection) {
+	{checkH1, "a member overstates its log position", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
+	{checkH1, "a rolled-back member does not announce it", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
+	{checkH2, "peers deny the rollback", 3, alterRollbackSection(func(s *wire.RollbackSection) {
 		for i := range s.Answers {
 			s.Answers[i].FenceTerm = 0
 		}
-	}, checkD1)},
-	{checkD2, "a rolled-back member responds to leaders of lost terms", 3, alterRollbackSection(func(s *wire.RollbackSection) {
+	}, checkH1)},
+	{checkH2, "a rolled-back member responds to leaders of lost terms", 3, alterRollbackSection(func(s *wire.RollbackSection) {
 		s.Position.Term = 1
 		for i := range s.Answers {
 			if s.Answers[i].Previous.Term = 1; s.Answers[i].FenceTerm != 0 {
 				s.Answers[i].FenceTerm = 1
 			}
 		}
-	}, checkD1)},
-	{checkD2, "a rolled-back member votes immediately", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return alwaysVotes{e} })},
-	{checkD4, "heartbeats reach raft with an unchecked commit index", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return uncheckedHeartbeats{e} })},
-	{checkD7, "leadership is transferred to the rolled-back member", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongTransfer{e, true} })},
-	{checkD7, "leadership is transferred repeatedly", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongTransfer{e, false} })},
+	}, checkH1)},
+	{checkH2, "a rolled-back member votes immediately", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return alwaysVotes{e} })},
+	{checkH4, "heartbeats reach raft with an unchecked commit index", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return uncheckedHeartbeats{e} })},
+	{checkH7, "leadership is transferred to the rolled-back member", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongTransfer{e, true} })},
+	{checkH7, "leadership is transferred repeatedly", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongTransfer{e, false} })},
 }
 
 func onRollbacks(wrap func(n *node, e memberEngine) memberEngine, mute ...string) func(cfg *Config) {

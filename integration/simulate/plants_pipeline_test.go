@@ -100,7 +100,7 @@ func (j *joinsBegunRound) ReadIndexes() []pipeline.ReadIndex {
 }
 
 // A leader with a pipeline sends and commits entries that are not on its own disk. Its peers must
-// take that neither for a disk rollback (invariant D1) nor for a sign of a Byzantine member.
+// take that neither for a disk rollback (invariant H1) nor for a sign of a Byzantine member.
 //
 // A disk that stalls for seconds is different. If the leader then makes its own writes, it signs its
 // entries late and is suspected, with or without a pipeline.

@@ -44,13 +44,13 @@
 //
 // # Invariants
 //
-//   - G1: Raft's safety is unaffected. The core delays and drops messages, injects MsgTimeoutNow,
+//   - M1: Raft's safety is unaffected. The core delays and drops messages, injects MsgTimeoutNow,
 //     passes on commit indexes, and sends only a leader's appends and heartbeats before their Ready
 //     is stored.
-//   - G2: A proposal is committed at most once.
-//   - G3: A group in which a majority of the voters reach each other elects a leader and commits.
-//   - G4: An election takes at most 1 + f campaigns if f nominees fail, provided that a campaign
+//   - M2: A proposal is committed at most once.
+//   - M3: A group in which a majority of the voters reach each other elects a leader and commits.
+//   - M4: An election takes at most 1 + f campaigns if f nominees fail, provided that a campaign
 //     takes less than the attempt timeout. That timeout grows with the duration of the voters' batches.
-//   - G5: A group without requests, whose reachable replicas are up to date, has no timer and sends
+//   - M5: A group without requests, whose reachable replicas are up to date, has no timer and sends
 //     nothing.
 package groups

@@ -17,7 +17,7 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
-// A proposal is committed at most once (G2) for these reasons:
+// A proposal is committed at most once (M2) for these reasons:
 //
 //  1. An attempt enters the log only in its own term, because only that term's leader accepts it.
 //  2. It enters that log at most once, because the leader accepts a host's attempts of one class in

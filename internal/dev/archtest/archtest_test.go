@@ -17,7 +17,7 @@ var rules = []rule{
 	{"TopLevel", TopLevel}, {"Sizes", Sizes}, {"Layers", Layers}, {"PackageDocs", PackageDocs},
 	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips}, {"ForbiddenText", ForbiddenText},
 	{"Installable", Installable}, {"ImportDiagram", ImportDiagram}, {"PublicAPI", PublicAPI}, {"MessagePath", MessagePath}, {"Paths", Paths},
-	{"EtcdServer", EtcdServer},
+	{"EtcdServer", EtcdServer}, {"InvariantNames", InvariantNames},
 }
 
 func TestRepositoryPassesAllConventionChecks(t *testing.T) {
@@ -70,6 +70,7 @@ func validFiles() map[string]string {
 			files[name] = "x\n"
 		}
 	}
+	files[invariantsPage] = goodInvariants
 	files[".ci/run"] = "x\n"
 	delete(files, ".ci")
 	return files
