@@ -61,11 +61,17 @@ type backlogEntry struct {
 }
 
 // active reports whether events are being delayed.
-func (b *backlog) active() bool { return len(b.queue) > 0 || len(b.held) > 0 || b.callbacks > 0 }
+func (b *backlog) active() bool {
+	return len(b.queue) > 0 || len(b.held) > 0 || b.callbacks > 0
+}
 
 // isFull reports whether the member must stop admitting frames.
 func (b *backlog) isFull() bool {
-	return b.unwritten > maxUnwrittenSegments*b.segmentBytes || len(b.held) == 0 && b.bytes > min(b.allowance, b.limit)
+	if b.unwritten > maxUnwrittenSegments*b.segmentBytes {
+		return true
+	}
+	// A joiner must keep admitting frames, because the commit of its snapshot is one of them.
+	return len(b.held) == 0 && b.bytes > min(b.allowance, b.limit)
 }
 
 // updateAllowance lets the backlog grow for as long as the application has to wait. Afterwards the
@@ -85,21 +91,31 @@ func (b *backlog) add(e *Event) {
 	if e.callback != nil {
 		b.callbacks++
 	}
+
 	switch {
 	case !b.active():
 		b.out.ready = append(b.out.ready, *e)
 	case e.View != nil || e.Large != nil || e.callback != nil:
 		b.push(list, &backlogEntry{event: new(*e), size: b.segmentBytes})
 	default:
-		if openSegment(*list) == nil {
-			b.push(list, &backlogEntry{})
-		}
-		last := (*list)[len(*list)-1]
-		last.data = appendEvent(last.data, e)
-		b.bytes += int64(len(last.data) - last.size)
-		if last.size = len(last.data); last.size >= b.segmentBytes {
-			b.write(last)
-		}
+		b.addMessage(list, e)
+	}
+}
+
+// addMessage appends a small message to the open segment of a list, and starts one if necessary.
+func (b *backlog) addMessage(list *[]*backlogEntry, e *Event) {
+	segment := openSegment(*list)
+	if segment == nil {
+		segment = &backlogEntry{}
+		b.push(list, segment)
+	}
+
+	segment.data = appendEvent(segment.data, e)
+	b.bytes += int64(len(segment.data) - segment.size)
+	segment.size = len(segment.data)
+
+	if segment.size >= b.segmentBytes {
+		b.write(segment)
 	}
 }
 
@@ -112,6 +128,7 @@ func openSegment(list []*backlogEntry) *backlogEntry {
 }
 
 func (b *backlog) push(list *[]*backlogEntry, e *backlogEntry) {
+	// Only the last entry can grow, so the previous one need not stay in memory.
 	if last := openSegment(*list); last != nil {
 		b.write(last)
 	}
@@ -122,27 +139,36 @@ func (b *backlog) push(list *[]*backlogEntry, e *backlogEntry) {
 // write moves a segment to disk.
 func (b *backlog) write(e *backlogEntry) {
 	b.lastFile++
-	e.file, e.checksum = fmt.Sprint("backlog-", b.lastFile), crc32.ChecksumIEEE(e.data)
+	e.file = fmt.Sprint("backlog-", b.lastFile)
+	e.checksum = crc32.ChecksumIEEE(e.data)
+
 	b.unwritten += e.size
-	b.out.disk = append(b.out.disk, &diskOp{kind: diskWrite, name: e.file, data: e.data, done: func(op *diskOp) {
+	done := func(op *diskOp) {
 		b.unwritten -= e.size
 		if b.err == nil {
 			b.err = op.err
 		}
-	}})
+	}
+
+	// Disk operations run in order, so the segment may be read back before done is called.
+	b.out.disk = append(b.out.disk, &diskOp{kind: diskWrite, name: e.file, data: e.data, done: done})
 	e.data = nil
 }
 
 // hold adds a mark, and withholds all following events until resume or discardHeld is called. The
 // timestamp is zero for a mark at the beginning of a view.
 func (b *backlog) hold(at position, v *barrier.View, t fabric.Timestamp) {
-	b.push(&b.held, &backlogEntry{mark: at, event: &Event{View: &barrier.Installed{View: v, Member: true}, Timestamp: t}, size: b.segmentBytes})
+	b.push(&b.held, &backlogEntry{
+		mark:  at,
+		event: &Event{View: &barrier.Installed{View: v, Member: true}, Timestamp: t},
+		size:  b.segmentBytes,
+	})
 }
 
 // discardBefore discards the held events before a mark, and reports whether the mark exists.
 func (b *backlog) discardBefore(at position) bool {
 	i := slices.IndexFunc(b.held, func(e *backlogEntry) bool { return e.mark == at })
-	if i < 0 || at == (position{}) {
+	if i < 0 || at.isZero() { // The zero position matches every entry that is not a mark.
 		return false
 	}
 	b.discard(i)
@@ -167,19 +193,25 @@ func (b *backlog) discard(n int) {
 func (b *backlog) resume(restore *callback) {
 	held := b.held
 	held[0].event.Recovered = b.recovered
-	b.held, b.recovered = nil, false
+	b.held = nil
+	b.recovered = false
+
 	if restore != nil {
 		b.add(&Event{callback: restore})
 	}
+
 	for i, e := range held {
-		b.bytes -= int64(e.size)
-		if i == 0 || e.mark == (position{}) {
+		b.bytes -= int64(e.size) // push counts the entry again.
+		// Later marks are starting points that were not needed.
+		if i == 0 || e.mark.isZero() {
 			b.push(&b.queue, e)
 		}
 	}
 }
 
-func (b *backlog) canRelease() bool { return len(b.queue) > 0 && !b.reading }
+func (b *backlog) canRelease() bool {
+	return len(b.queue) > 0 && !b.reading
+}
 
 // release passes the next events to the application, or starts to read them from disk.
 func (b *backlog) release() {
@@ -191,22 +223,33 @@ func (b *backlog) release() {
 		b.read(e)
 		return
 	}
+
+	// A single event has no data, so it skips this loop and is released in full.
 	d := decoder{rest: e.data}
 	for n := 0; n < maxReleased && len(d.rest) > 0; n++ {
 		event := d.event()
-		b.out.ready, b.passed = append(b.out.ready, event), timestampBefore(event.Timestamp)
+		b.out.ready = append(b.out.ready, event)
+		// The next message may have the same timestamp and another sender.
+		b.passed = timestampBefore(event.Timestamp)
 	}
+
 	released := int64(e.size - len(d.rest))
-	b.bytes, b.allowance = b.bytes-released, b.allowance-released/catchUpRatio
-	if e.data, e.size = d.rest, len(d.rest); e.size == 0 {
+	b.bytes -= released
+	b.allowance -= released / catchUpRatio
+
+	e.data = d.rest
+	e.size = len(d.rest)
+	if e.size == 0 {
 		b.out.remove(e.file)
-		b.queue[0], b.queue = nil, b.queue[1:]
+		b.queue[0] = nil
+		b.queue = b.queue[1:]
 	}
 }
 
 func (b *backlog) read(e *backlogEntry) {
 	b.reading = true
-	b.out.disk = append(b.out.disk, &diskOp{kind: diskRead, name: e.file, length: e.size, done: func(op *diskOp) {
+	done := func(op *diskOp) {
+		// After a failure, reading stays set, so that nothing beyond the gap is released.
 		switch {
 		case b.err != nil:
 		case op.err != nil:
@@ -214,20 +257,30 @@ func (b *backlog) read(e *backlogEntry) {
 		case crc32.ChecksumIEEE(op.data) != e.checksum:
 			b.err = fmt.Errorf("file %s is corrupt", e.file)
 		default:
-			e.data, b.reading = op.data, false
+			e.data = op.data
+			b.reading = false
 		}
-	}})
+	}
+	b.out.disk = append(b.out.disk, &diskOp{kind: diskRead, name: e.file, length: e.size, done: done})
 }
 
 func appendEvent(dst []byte, e *Event) []byte {
 	dst = appendInstance(dst, e.From)
-	dst = appendUints(dst, uint64(e.Class), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical), bit(e.Safe), bit(e.Relayed), uint64(e.WaitedFor))
+	dst = appendUints(dst, uint64(e.Class), e.Seq)
+	dst = appendUints(dst, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
+	dst = appendUints(dst, bit(e.Safe), bit(e.Relayed), uint64(e.WaitedFor))
 	return appendBytes(dst, e.Body)
 }
 
 func (d *decoder) event() Event {
 	return Event{
-		From: d.instance(), Class: fabric.Class(d.uint()), Seq: d.uint(), Timestamp: fabric.Timestamp{Time: int64(d.uint()), Logical: uint32(d.uint())},
-		Safe: d.uint() == 1, Relayed: d.uint() == 1, WaitedFor: d.member(), Body: d.bytes(),
+		From:      d.instance(),
+		Class:     fabric.Class(d.uint()),
+		Seq:       d.uint(),
+		Timestamp: fabric.Timestamp{Time: int64(d.uint()), Logical: uint32(d.uint())},
+		Safe:      d.uint() == 1,
+		Relayed:   d.uint() == 1,
+		WaitedFor: d.member(),
+		Body:      d.bytes(),
 	}
 }

@@ -33,27 +33,48 @@ type clock struct {
 // exceeds MaxClockSkew for all of them.
 const followEvery = 5 * time.Second
 
-func (c *clock) read(now *Instant) { c.offset = max(c.offset, now.Clock.Nanos-int64(now.Mono)) }
+// read updates the offset. If the fabric's clock steps back, the offset stays, so that timestamps
+// that were acceptable remain so.
+func (c *clock) read(now *Instant) {
+	c.offset = max(c.offset, now.Clock.Nanos-int64(now.Mono))
+}
+
+// isAhead reports whether t is more than limit after now.
+func isAhead(t, now int64, limit time.Duration) bool {
+	if t <= now {
+		return false
+	}
+	lead := t - now // negative if it overflows
+	return lead < 0 || lead > int64(limit)
+}
 
 // ErrClockSkew is returned for a timestamp that is more than MaxClockSkew ahead of the local clock.
 var ErrClockSkew = errors.New("ordered: timestamp is ahead of the local clock")
 
 // checkSkew returns an error if s is more than MaxClockSkew ahead of the local member's time.
 func (e *Endpoint) checkSkew(what string, s fabric.Timestamp) error {
-	limit, now := e.cfg.MaxClockSkew, max(int64(e.now.Mono)+e.clock.offset, e.core.barrier.PriorReservation())
-	isAhead := func() bool { return s.Time > now && (s.Time-now > int64(limit) || s.Time-now < 0) }
-	if isAhead() && e.now.Mono >= e.clock.followAt {
+	limit := e.cfg.MaxClockSkew
+	now := max(int64(e.now.Mono)+e.clock.offset, e.core.barrier.PriorReservation())
+
+	// Before blaming the peer, consider that the local clock may be the one that is behind.
+	if isAhead(s.Time, now, limit) && e.now.Mono >= e.clock.followAt {
 		// Adopt only a large difference. A smaller one could stem from a single faulty clock whose
 		// timestamps the other members accepted.
 		if others := e.majorityTime(); others > now && others-now > int64(limit) {
-			e.clock, now = clock{others - int64(e.now.Mono), e.now.Mono + followEvery}, others
+			e.clock = clock{
+				offset:   others - int64(e.now.Mono),
+				followAt: e.now.Mono + followEvery,
+			}
+			now = others
 		}
 	}
-	if !isAhead() {
+	if !isAhead(s.Time, now, limit) {
 		return nil
 	}
+
 	off := time.Duration(s.Time - e.now.Clock.Nanos) // error of either the local or the remote clock
-	return fmt.Errorf("%w: %s is ahead by %v, limit %v; if the peer's clock is fast, correct it and restart the peer; "+
+	return fmt.Errorf("%w: %s is ahead by %v, limit %v; "+
+		"if the peer's clock is fast, correct it and restart the peer; "+
 		"if most peers are rejected, correct the local clock", ErrClockSkew, what, off, limit)
 }
 
@@ -79,6 +100,7 @@ func (e *Endpoint) medianTime(voters []fabric.MemberID) int64 {
 	if len(times) == 0 {
 		return 0
 	}
+
 	slices.Sort(times)
 	return times[(len(times)-1)/2]
 }

@@ -119,7 +119,7 @@ func TestReceivedViewWithFarFutureTimestampIsRejected(t *testing.T) {
 	}
 }
 
-// floorRaisingPort rewrites a member's published state so that proposed views have a starting
+// floorRaisingPort rewrites a member's row so that proposed views have a starting
 // timestamp (Floor) far in the future.
 type floorRaisingPort struct {
 	fabric.Port

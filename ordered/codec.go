@@ -18,8 +18,12 @@ func appendUints(dst []byte, values ...uint64) []byte {
 }
 
 func appendBytes[T string | []byte](dst []byte, b T) []byte {
-	return append(appendUints(dst, uint64(len(b))), b...)
+	dst = appendUints(dst, uint64(len(b)))
+	return append(dst, b...)
 }
+
+// maxInstanceSize is the maximum number of bytes that appendInstance appends.
+const maxInstanceSize = 2*binary.MaxVarintLen64 + binary.MaxVarintLen32
 
 func appendInstance(dst []byte, m barrier.Instance) []byte {
 	return appendUints(dst, uint64(m.Member), m.Incarnation, uint64(m.Generation))
@@ -47,7 +51,10 @@ type decoder struct {
 	failed bool
 }
 
-func (d *decoder) fail() { d.rest, d.failed = nil, true }
+func (d *decoder) fail() {
+	d.rest = nil
+	d.failed = true
+}
 
 func (d *decoder) uint() uint64 {
 	v, n := binary.Uvarint(d.rest)
@@ -56,6 +63,31 @@ func (d *decoder) uint() uint64 {
 		return 0
 	}
 	d.rest = d.rest[n:]
+	return v
+}
+
+// canonicalUint is like uint, but rejects an encoding that is padded with zeros.
+func (d *decoder) canonicalUint() uint64 {
+	v, n := binary.Uvarint(d.rest)
+	padded := n > 1 && d.rest[n-1] == 0
+	if n <= 0 || padded {
+		d.fail()
+		return 0
+	}
+
+	d.rest = d.rest[n:]
+	return v
+}
+
+// fixed64 reads a little-endian integer of eight bytes.
+func (d *decoder) fixed64() uint64 {
+	if len(d.rest) < 8 {
+		d.fail()
+		return 0
+	}
+
+	v := binary.LittleEndian.Uint64(d.rest)
+	d.rest = d.rest[8:]
 	return v
 }
 
@@ -76,7 +108,8 @@ func (d *decoder) bytes() []byte {
 		d.fail()
 		return nil
 	}
-	b := d.rest[:n:n]
+
+	b := d.rest[:n:n] // Appending to the result must not overwrite the values that follow.
 	d.rest = d.rest[n:]
 	return b
 }
@@ -85,6 +118,10 @@ func (d *decoder) member() fabric.MemberID { return fabric.MemberID(d.uint()) }
 
 func (d *decoder) instance() barrier.Instance {
 	return barrier.Instance{Member: d.member(), Incarnation: d.uint(), Generation: uint32(d.uint())}
+}
+
+func (d *decoder) position() position {
+	return position{view: d.uint(), index: d.uint()}
 }
 
 func (d *decoder) members() (ids []fabric.MemberID) {

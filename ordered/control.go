@@ -45,8 +45,11 @@ type control struct {
 }
 
 func appendControl(dst []byte, c *control) []byte {
-	dst = appendUints(append(dst, c.kind), c.id, uint64(c.size), uint64(c.sender), c.at.view, c.at.index)
-	dst = appendBytes(appendMembers(dst, c.receivers), c.reason[:min(len(c.reason), maxReason)])
+	dst = append(dst, c.kind)
+	dst = appendUints(dst, c.id, uint64(c.size), uint64(c.sender), c.at.view, c.at.index)
+	dst = appendMembers(dst, c.receivers)
+	dst = appendBytes(dst, c.reason[:min(len(c.reason), maxReason)])
+
 	dst = appendUints(dst, uint64(len(c.joiners)))
 	for _, j := range c.joiners {
 		dst = appendUints(dst, uint64(j.member), uint64(j.donor), j.at.view, j.at.index)
@@ -57,14 +60,22 @@ func appendControl(dst []byte, c *control) []byte {
 func parseControl(body []byte) (*control, error) {
 	d := decoder{rest: body}
 	c := &control{
-		kind: byte(d.length(kinds - 1)), id: d.uint(), size: int64(d.uint()), sender: d.member(), at: position{d.uint(), d.uint()},
-		receivers: d.members(), reason: string(d.bytes()),
+		kind:      byte(d.length(kinds - 1)),
+		id:        d.uint(),
+		size:      int64(d.uint()),
+		sender:    d.member(),
+		at:        d.position(),
+		receivers: d.members(),
+		reason:    string(d.bytes()),
 	}
 	for range d.length(barrier.MaxMembers) {
-		c.joiners = append(c.joiners, joiner{d.member(), d.member(), position{d.uint(), d.uint()}})
+		c.joiners = append(c.joiners, joiner{member: d.member(), donor: d.member(), at: d.position()})
 	}
+
+	// A decoder that has failed has no bytes left, so this also catches all earlier errors.
 	if len(d.rest) != len(c.digest) || c.size < 0 {
-		return nil, fmt.Errorf("%w: cannot decode a %d-byte control message; check that all members use the same version of this package", ErrMalformed, len(body))
+		return nil, fmt.Errorf("%w: cannot decode a %d-byte control message; "+
+			"check that all members use the same version of this package", ErrMalformed, len(body))
 	}
 	c.digest = digest(d.rest)
 	return c, nil

@@ -43,8 +43,11 @@ func (s Settings) withDefaults() Settings {
 
 // validate checks the window sizes. Package barrier validates the other settings.
 func (s Settings) validate() error {
-	if s.Window < 1 || s.Window > MaxWindow || s.WindowBytes < 1 || s.WindowBytes > MaxWindowBytes {
-		return fmt.Errorf("%w: Window %d, WindowBytes %d: want positive values of at most %d and %d", ErrSettings, s.Window, s.WindowBytes, MaxWindow, MaxWindowBytes)
+	framesValid := 1 <= s.Window && s.Window <= MaxWindow
+	bytesValid := 1 <= s.WindowBytes && s.WindowBytes <= MaxWindowBytes
+	if !framesValid || !bytesValid {
+		return fmt.Errorf("%w: Window %d, WindowBytes %d: want positive values of at most %d and %d",
+			ErrSettings, s.Window, s.WindowBytes, MaxWindow, MaxWindowBytes)
 	}
 	return nil
 }
@@ -70,7 +73,7 @@ type coreOutput struct {
 	Sends   []Send
 	Publish bool
 	// PublishTo lists the members whose frames were just accepted. They must be sent this member's
-	// published state (its row), which acknowledges the frames, even if Publish is false.
+	// row, which acknowledges the frames, even if Publish is false.
 	PublishTo []fabric.MemberID
 	// Faults lists the members whose frames were dropped for violating the protocol.
 	Faults []Fault
@@ -103,10 +106,8 @@ type Event struct {
 	Safe bool
 	// Relayed reports that another member forwarded the message, so From is not authenticated.
 	Relayed bool
-	// WaitedFor is the member that delayed delivery the most. A message can be delivered only when
-	// every member has confirmed that it will send nothing with an earlier timestamp, and this
-	// member was furthest from doing so when the message arrived. It is 0 if no member delayed the
-	// message.
+	// WaitedFor is the member that delayed delivery the most: the one whose promise was furthest
+	// behind when the message arrived. It is 0 if no member delayed the message.
 	WaitedFor fabric.MemberID
 
 	// Key is set for a message that was sent with Group.Produce, which has class fabric.ClassFIFO and
@@ -139,18 +140,20 @@ type Send struct {
 // core is the ordering state machine of one member. It has no timers and is not safe for concurrent
 // use.
 type core struct {
-	barrier      *barrier.Core
-	settings     Settings
+	barrier  *barrier.Core
+	settings Settings
+	output   coreOutput
+
+	reorder       []reorderQueue   // frames of the next view, and frames that cannot be admitted yet
+	full          bool             // whether the application's event queue is full; see setFull
+	safePublished fabric.Timestamp // the published row acknowledges all safe frames up to here
+
+	// The remaining fields describe the current view, and install replaces them.
 	view         *barrier.View
 	viewID       barrier.ViewID
 	rank         int               // index of the local instance in view.Members, or -1 if it is not a member
 	otherMembers []fabric.MemberID // empty unless the local instance belongs to the view
 	streams      []stream          // indexed by rank
-	reorder      []reorderQueue    // frames of the next view, and frames that cannot be admitted yet
-	full         bool              // whether the application's event queue is full; see setFull
-	// the published state acknowledges all safe-delivery frames up to this timestamp
-	safePublished fabric.Timestamp
-	output        coreOutput
 	// repairedUpTo[i*len(streams)+j] is the sequence number of the last frame of member i that the
 	// local member has passed on to member j because j lacked it.
 	repairedUpTo []uint64
@@ -163,13 +166,26 @@ type stream struct {
 	bytes     int       // total size of the message bodies
 }
 
-func (n *stream) add(m message) {
-	n.messages, n.bytes = append(n.messages, m), n.bytes+len(m.body)
+func (s *stream) add(m message) {
+	s.messages = append(s.messages, m)
+	s.bytes += len(m.body)
+}
+
+// next returns the first undelivered message, or nil if there is none.
+func (s *stream) next() *message {
+	if s.delivered == len(s.messages) {
+		return nil
+	}
+	return &s.messages[s.delivered]
 }
 
 // isFull reports whether adding body would exceed the given frame or byte limit.
-func (n *stream) isFull(frames, bytes int, body []byte) bool {
-	return len(n.messages) >= frames || n.bytes > 0 && n.bytes+len(body) > bytes
+func (s *stream) isFull(frames, bytes int, body []byte) bool {
+	if len(s.messages) >= frames {
+		return true
+	}
+	// The first body may have any size, or one that is larger than the limit could never be sent.
+	return s.bytes > 0 && s.bytes+len(body) > bytes
 }
 
 // newCore returns the core for a newly started process. See barrier.New for the meaning of saved.
@@ -178,10 +194,12 @@ func newCore(s Settings, saved []byte) (*core, error) {
 	if err := s.validate(); err != nil {
 		return nil, err
 	}
+
 	b, err := barrier.New(s.Settings, saved)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &core{barrier: b, settings: s, viewID: b.ViewID(), rank: -1}
 	c.view, _ = b.View()
 	c.advance()
@@ -197,8 +215,9 @@ func (c *core) take() coreOutput {
 
 // isIdle reports whether take would return no output.
 func (c *core) isIdle() bool {
-	d := &c.output
-	return d.Save == nil && !d.Publish && len(d.Events)+len(d.Sends)+len(d.PublishTo)+len(d.Faults) == 0
+	o := &c.output
+	queued := len(o.Events) + len(o.Sends) + len(o.PublishTo) + len(o.Faults)
+	return o.Save == nil && !o.Publish && queued == 0
 }
 
 // send assigns a sequence number and a timestamp to a copy of body, and sends it to all members of
@@ -208,26 +227,50 @@ func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err
 	if err := checkOrdered(class); err != nil {
 		return 0, err
 	}
-	if c.full {
-		return 0, fmt.Errorf("%w: the event queue is full because the application is not calling Receive", ErrWindowFull)
+	// Check first, because a sequence number cannot be taken back once it is assigned.
+	if err := c.checkWindow(body); err != nil {
+		return 0, err
 	}
-	if c.rank >= 0 {
-		if own := &c.streams[c.rank]; own.isFull(c.settings.Window, c.settings.WindowBytes, body) {
-			return 0, fmt.Errorf("%w: %d frames (%d bytes) are not yet acknowledged by all %d members", ErrWindowFull, len(own.messages), own.bytes, len(c.view.Members))
-		}
-	}
+
 	seq, stamp, err := c.barrier.AssignTimestamp(now)
 	if err != nil {
 		return 0, err
 	}
-	m := message{from: c.barrier.Self(), view: c.viewID, seq: seq, timestamp: stamp, class: class, body: bytes.Clone(body)}
-	m.waitsFor = c.barrier.SlowestMember(stamp)
+	m := message{
+		from:      c.barrier.Self(),
+		view:      c.viewID,
+		seq:       seq,
+		timestamp: stamp,
+		class:     class,
+		body:      bytes.Clone(body),
+		waitsFor:  c.barrier.SlowestMember(stamp),
+	}
+
+	// The local copy waits for the barrier like any other frame, and serves retransmissions.
 	c.streams[c.rank].add(m)
 	if len(c.otherMembers) > 0 {
 		c.emit(c.otherMembers, &m)
 	}
+
 	c.advance()
 	return seq, nil
+}
+
+// checkWindow returns ErrWindowFull if the local member has no room for another frame of its own.
+func (c *core) checkWindow(body []byte) error {
+	if c.full {
+		return fmt.Errorf("%w: the event queue is full because the application is not calling Receive", ErrWindowFull)
+	}
+	if c.rank < 0 {
+		return nil // A non-member has no window. AssignTimestamp refuses its frames.
+	}
+
+	own := &c.streams[c.rank]
+	if own.isFull(c.settings.Window, c.settings.WindowBytes, body) {
+		return fmt.Errorf("%w: %d frames (%d bytes) are not yet acknowledged by all %d members",
+			ErrWindowFull, len(own.messages), own.bytes, len(c.view.Members))
+	}
+	return nil
 }
 
 // checkOrdered returns an error unless messages of the class are totally ordered.
@@ -238,31 +281,54 @@ func checkOrdered(class fabric.Class) error {
 	return nil
 }
 
+// emit sends a retained message, as a forwarded frame if it originates from another member.
 func (c *core) emit(to []fabric.MemberID, m *message) {
-	c.output.Sends = append(c.output.Sends, Send{To: to, Class: m.class, Stream: m.seq, Timestamp: m.timestamp, Body: appendMessage(nil, m, c.barrier.Self().Member)})
+	c.emitBody(to, m, appendMessage(nil, m, c.barrier.Self().Member))
+}
+
+// emitBody sends an encoded body in a frame that has the header of m.
+func (c *core) emitBody(to []fabric.MemberID, m *message, body []byte) {
+	c.output.Sends = append(c.output.Sends, Send{
+		To:        to,
+		Class:     m.class,
+		Stream:    m.seq,
+		Timestamp: m.timestamp,
+		Body:      body,
+	})
 }
 
 // sendView sends the current view to a member that has an older one. See barrier.Core.Behind.
 func (c *core) sendView(to fabric.MemberID) {
-	c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: fabric.ClassAgreed, Timestamp: c.view.Floor, Body: barrier.AppendView([]byte{flagView}, c.view)})
+	c.output.Sends = append(c.output.Sends, Send{
+		To:        []fabric.MemberID{to},
+		Class:     fabric.ClassAgreed,
+		Timestamp: c.view.Floor, // subjects the floor to the receiver's check for clock skew
+		Body:      barrier.AppendView([]byte{flagView}, c.view),
+	})
 }
 
 // frame processes a totally ordered frame from a peer, and retains the frame's body. The origin of
 // a forwarded frame is not authenticated; see the package documentation.
 func (c *core) frame(from fabric.MemberID, f *fabric.Frame) error {
-	if v, err := parseView(from, f); err != nil || v != nil {
-		if err == nil {
-			err = c.learn(v)
-		}
+	v, err := parseView(from, f)
+	if err != nil {
 		return err
 	}
+	if v != nil {
+		return c.learn(v)
+	}
+
 	if to, body := parseForwardTo(f); to != 0 {
 		return c.forwardTo(from, to, &fabric.Frame{Header: f.Header, Body: body})
 	}
+
 	m, err := parseMessage(from, f)
 	if err != nil {
 		return err
 	}
+
+	// Even a frame that arrives in sequence goes through its reorder queue, so that offer is the
+	// only place where frames are admitted.
 	if err := c.buffer(from, m); err != nil {
 		return err
 	}
@@ -273,15 +339,17 @@ func (c *core) frame(from fabric.MemberID, f *fabric.Frame) error {
 // forwardTo forwards a frame at a peer's request. It rejects malformed frames here, where their
 // sender is known, because the destination would blame the local member for them.
 func (c *core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
-	if _, err := parseMessage(from, f); err != nil {
+	m, err := parseMessage(from, f)
+	if err != nil {
 		return err
 	}
 	if f.Timestamp.IsZero() { // a port would omit a zero timestamp from the frame
 		return fmt.Errorf("%w: %v requested forwarding of a frame with a zero timestamp", ErrMalformed, from)
 	}
-	// an unknown destination is not a violation, because the sender may have a newer configuration
+
+	// An unknown destination is not a violation, because the sender may have a newer configuration.
 	if to != from && slices.Contains(c.barrier.Peers(), to) {
-		c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: f.Class, Stream: f.Stream, Timestamp: f.Timestamp, Body: f.Body})
+		c.emitBody([]fabric.MemberID{to}, &m, f.Body)
 	}
 	return nil
 }
@@ -296,7 +364,7 @@ func (c *core) setFull(full bool) {
 	}
 }
 
-// row processes the state that a peer has published (its row). See barrier.Core.Row.
+// row processes a peer's row. See barrier.Core.Row.
 func (c *core) row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
 	err := c.barrier.Row(from, incarnation, raw)
 	c.advance()
@@ -355,11 +423,25 @@ func (c *core) needs(to fabric.MemberID, s *Send) bool {
 	if len(s.Body) > 0 && s.Body[0] == flagView {
 		return false // the view is retransmitted anyway while the member reports an older one
 	}
-	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp}, Body: s.Body}
+
+	f := fabric.Frame{
+		Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp},
+		Body:   s.Body,
+	}
 	m, err := parseMessage(c.barrier.Self().Member, &f)
+	if err != nil {
+		return false // a forwarding request, which checkStalls repeats if necessary
+	}
+	if m.view != c.viewID {
+		return false // Every member that stayed has all frames of the earlier view's cut.
+	}
+
 	i, member := c.memberRank(to)
+	if !member || i == c.rank {
+		return false
+	}
 	origin, known := c.memberRank(m.from.Member)
-	return err == nil && member && known && m.view == c.viewID && i != c.rank && c.barrier.Lacks(i, origin, m.seq)
+	return known && c.barrier.Lacks(i, origin, m.seq)
 }
 
 // lost records that a frame did not reach a member, and retransmits the frame if the member still
@@ -381,42 +463,73 @@ func (c *core) lost(to fabric.MemberID, s *Send) {
 // sequence number of the last frame sent, or 0 if none was sent.
 func (c *core) resend(to fabric.MemberID, origin, most int) (upTo uint64) {
 	i, member := c.memberRank(to)
-	if !member || i == c.rank || c.barrier.Wedged() || origin != c.rank && !slices.Contains(c.barrier.Forwards(), barrier.Forward{Origin: c.view.Members[origin].Member, To: to}) {
+	if !member || i == c.rank {
 		return 0
 	}
+	// During a view change, repair decides who supplies which frames.
+	if c.barrier.Wedged() || !c.supplies(to, origin) {
+		return 0
+	}
+
 	for k := range c.streams[origin].messages {
-		if m := &c.streams[origin].messages[k]; most > 0 && c.barrier.Lacks(i, origin, m.seq) {
+		m := &c.streams[origin].messages[k]
+		if most > 0 && c.barrier.Lacks(i, origin, m.seq) {
 			c.emit([]fabric.MemberID{to}, m)
-			most, upTo = most-1, m.seq
+			most--
+			upTo = m.seq
 		}
 	}
 	return upTo
 }
 
+// supplies reports whether a member gets the frames of the sender with the rank origin from the
+// local member.
+func (c *core) supplies(to fabric.MemberID, origin int) bool {
+	if origin == c.rank {
+		return true
+	}
+	return slices.Contains(c.barrier.Forwards(), barrier.Forward{Origin: c.view.Members[origin].Member, To: to})
+}
+
 // repair retransmits the frames that the given member lacks and that the local member is
 // responsible for supplying, for example so that a view change can complete.
 func (c *core) repair(to fabric.MemberID) {
-	if i, member := c.memberRank(to); member {
-		for origin := range c.streams {
-			c.repairedUpTo[origin*len(c.streams)+i] = 0
-		}
-		c.sendRepairs()
+	i, member := c.memberRank(to)
+	if !member {
+		return
 	}
+
+	// sendRepairs sends each frame only once, so make it forget what it has sent.
+	for origin := range c.streams {
+		c.repairedUpTo[origin*len(c.streams)+i] = 0
+	}
+	c.sendRepairs()
 }
 
 // repairVia is like repair, but routes the frames through the member via. That member need not
 // belong to the view, in which case it holds no frames and forwards them only on request.
 func (c *core) repairVia(via, to fabric.MemberID) {
 	for _, r := range c.barrier.Repairs() {
+		if r.To != to {
+			continue
+		}
 		for k := range c.streams[r.Origin].messages {
-			if m := &c.streams[r.Origin].messages[k]; r.To == to && m.seq >= r.First && m.seq <= r.Last {
-				body := binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, uint64(to))
-				c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{via}, Class: m.class, Stream: m.seq, Timestamp: m.timestamp, Body: appendMessage(body, m, 0)})
+			m := &c.streams[r.Origin].messages[k]
+			if m.seq < r.First || m.seq > r.Last {
+				continue
 			}
+
+			// No member has the ID 0, so local frames are marked as forwarded too. The destination
+			// would otherwise attribute them to via.
+			request := binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, uint64(to))
+			request = appendMessage(request, m, 0)
+			c.emitBody([]fabric.MemberID{via}, m, request)
 		}
 	}
 }
 
+// memberRank returns the rank of a member, and whether both that member and the local instance
+// belong to the view.
 func (c *core) memberRank(id fabric.MemberID) (int, bool) {
 	i := slices.IndexFunc(c.view.Members, func(m barrier.Instance) bool { return m.Member == id })
 	return i, i >= 0 && c.rank >= 0

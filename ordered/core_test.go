@@ -46,7 +46,7 @@ type node struct {
 type world struct {
 	nodes        []*node
 	links        [][]Send // indexed by from*n + to
-	rows         []string // last state update read over each link, indexed like links
+	rows         []string // last row read over each link, indexed like links
 	incarnations uint64
 	sent         map[string]barrier.Instance // sender of each message body
 	ends         map[[2]barrier.ViewID][]string
@@ -565,7 +565,7 @@ func TestSendReturnsDocumentedErrors(t *testing.T) {
 	}
 }
 
-// saveAndPublish completes a member's disk writes and delivers its newest published state to the
+// saveAndPublish completes a member's disk writes and delivers its newest row to the
 // given members.
 func (w *world) saveAndPublish(from int, to ...int) {
 	for w.saved(from) {

@@ -12,19 +12,25 @@ import (
 // installs views, retries the frames that could not be admitted earlier, delivers messages, and
 // sends frames that other members lack.
 func (c *core) advance() {
+	// Admitting a frame can complete a view change, and a new view can make queued frames admissible,
+	// so repeat both until nothing moves.
 	for {
 		o := c.barrier.Take()
 		if o.Save != nil {
 			c.output.Save = o.Save
 		}
-		c.output.Publish = c.output.Publish || o.Publish
+		if o.Publish {
+			c.output.Publish = true
+		}
 		for i := range o.Installed {
 			c.install(&o.Installed[i])
 		}
-		if !c.offer() {
+
+		if progressed := c.offer(); !progressed {
 			break
 		}
 	}
+
 	c.deliver()
 	c.dropStable()
 	c.sendRepairs()
@@ -35,6 +41,7 @@ func less(a, b *message) bool {
 	if a.timestamp != b.timestamp {
 		return a.timestamp.Before(b.timestamp)
 	}
+	// The timestamps of one sender are distinct, so its ID breaks every tie.
 	return a.from.Member < b.from.Member
 }
 
@@ -43,43 +50,61 @@ func less(a, b *message) bool {
 func (c *core) nextDeliverable(cuts []uint64) (best *stream) {
 	for i := range c.streams {
 		s := &c.streams[i]
-		if s.delivered == len(s.messages) || cuts != nil && s.messages[s.delivered].seq > cuts[i] {
+		m := s.next()
+		if m == nil {
 			continue
 		}
-		if best == nil || less(&s.messages[s.delivered], &best.messages[best.delivered]) {
+		if cuts != nil && m.seq > cuts[i] {
+			continue
+		}
+
+		if best == nil || less(m, best.next()) {
 			best = s
 		}
 	}
 	return best
 }
 
-// deliver delivers frames up to the barrier, the timestamp up to which the order is final. It stops
-// at a frame of class safe until all members have received it. It also stops at a frame sent by the
-// local member until a majority has received it, because the barrier can pass a frame that no other
-// member has seen.
+// deliver delivers frames in order up to the barrier. A frame that has to wait for acknowledgements
+// holds back all frames after it.
 func (c *core) deliver() {
 	if c.rank < 0 {
 		return
 	}
-	upTo, safe := c.barrier.Barrier(), c.barrier.Safe()
+
+	upTo := c.barrier.Barrier()
+	safeUpTo := c.barrier.Safe()
 	for {
 		s := c.nextDeliverable(nil)
 		if s == nil {
 			return
 		}
-		m := &s.messages[s.delivered]
+		m := s.next()
 		if upTo.Before(m.timestamp) {
+			return // An earlier frame may still arrive.
+		}
+
+		safe := !safeUpTo.Before(m.timestamp)
+		if m.class == fabric.ClassSafe {
+			// The other members cannot deliver this frame until they see that it has arrived here, so
+			// do not leave the row to the next heartbeat.
+			if c.safePublished.Before(m.timestamp) {
+				c.safePublished = upTo
+				c.output.Publish = true
+			}
+			if !safe {
+				return
+			}
+		}
+
+		// With lookahead, the barrier can pass a local frame that no other member has seen. Delivery
+		// tells the sender that the frame will survive it, so wait for a majority (invariant O4).
+		isOwn := s == &c.streams[c.rank]
+		if isOwn && !c.barrier.AtMajority(m.seq) {
 			return
 		}
-		if m.class == fabric.ClassSafe && c.safePublished.Before(m.timestamp) {
-			// Publish this member's state now, because the other members cannot deliver this frame
-			// until they see that it has arrived here.
-			c.safePublished, c.output.Publish = upTo, true
-		}
-		if m.class == fabric.ClassSafe && safe.Before(m.timestamp) || s == &c.streams[c.rank] && !c.barrier.AtMajority(m.seq) {
-			return
-		}
-		c.deliverNext(s, !safe.Before(m.timestamp))
+
+		c.deliverNext(s, safe)
 	}
 }
 
@@ -90,9 +115,11 @@ func (c *core) deliveredUpTo() fabric.Timestamp {
 	if c.rank < 0 {
 		return fabric.Timestamp{}
 	}
+
+	// The barrier may have passed a frame that is still waiting for acknowledgements.
 	upTo := c.barrier.Barrier()
 	if s := c.nextDeliverable(nil); s != nil {
-		if next := s.messages[s.delivered].timestamp; !upTo.Before(next) {
+		if next := s.next().timestamp; !upTo.Before(next) {
 			return timestampBefore(next)
 		}
 	}
@@ -108,34 +135,55 @@ func timestampBefore(s fabric.Timestamp) fabric.Timestamp {
 }
 
 func (c *core) deliverNext(s *stream, safe bool) {
-	m := &s.messages[s.delivered]
+	m := s.next()
 	s.delivered++
-	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Timestamp: m.timestamp, Body: m.body, Safe: safe, Relayed: m.relayed, WaitedFor: m.waitsFor})
+
+	c.output.Events = append(c.output.Events, Event{
+		From:      m.from,
+		Class:     m.class,
+		Seq:       m.seq,
+		Timestamp: m.timestamp,
+		Body:      m.body,
+		Safe:      safe,
+		Relayed:   m.relayed,
+		WaitedFor: m.waitsFor,
+	})
 }
 
 // install ends the current view and starts the next. A member that continues into the new view
 // first delivers all remaining frames of the old one.
 func (c *core) install(in *barrier.Installed) {
 	if in.Stayed {
+		// The cut takes the place of the barrier: all members that stay have these frames (invariant
+		// O1). None is reported as safe, because an excluded member may lack it.
 		for s := c.nextDeliverable(in.View.Cuts); s != nil; s = c.nextDeliverable(in.View.Cuts) {
 			c.deliverNext(s, false)
 		}
 	}
+
+	// A configuration change before the first view is not reported.
 	isEvent := in.View.Number > 0 || c.viewID.Number > 0
-	c.view, c.viewID, c.rank = in.View, in.View.ID(), -1
+
+	c.view = in.View
+	c.viewID = in.View.ID()
+	c.rank = -1
 	if in.Member {
 		c.rank, _ = c.rankOf(c.barrier.Self())
 	}
+
 	c.streams = make([]stream, len(in.View.Members))
 	c.repairedUpTo = make([]uint64, len(c.streams)*len(c.streams))
-	c.otherMembers = nil
+	c.otherMembers = nil // Earlier Sends still refer to the old slice.
 	for i, other := range in.View.Members {
 		if i != c.rank && c.rank >= 0 {
 			c.otherMembers = append(c.otherMembers, other.Member)
 		}
 	}
+
+	// Keep the frames that arrived ahead of this view. The next offer admits them.
 	c.reorder = slices.DeleteFunc(c.reorder, func(q reorderQueue) bool { return !c.expects(q.from, q.view) })
-	if isEvent { // A configuration change before the first view is not reported.
+
+	if isEvent {
 		c.output.Events = append(c.output.Events, Event{View: in})
 	}
 }
@@ -150,17 +198,21 @@ func (c *core) dropStable() {
 	if c.rank < 0 {
 		return
 	}
+
 	for i := range c.streams {
-		s, k := &c.streams[i], 0
+		s := &c.streams[i]
 		if s.delivered == 0 {
 			continue
 		}
-		for stable := c.barrier.Stable(i); k < s.delivered && s.messages[k].seq <= stable; k++ {
-			s.bytes -= len(s.messages[k].body)
+
+		stable := c.barrier.Stable(i)
+		n := 0
+		for n < s.delivered && s.messages[n].seq <= stable {
+			s.bytes -= len(s.messages[n].body)
+			n++
 		}
-		if k > 0 {
-			s.messages, s.delivered = slices.Delete(s.messages, 0, k), s.delivered-k
-		}
+		s.messages = slices.Delete(s.messages, 0, n)
+		s.delivered -= n
 	}
 }
 
@@ -168,10 +220,15 @@ func (c *core) dropStable() {
 // barrier.Core.Repairs.
 func (c *core) sendRepairs() {
 	for _, r := range c.barrier.Repairs() {
+		// A repair is listed until the destination's row acknowledges it, and this runs after every
+		// input, so remember what has been sent.
 		to, _ := c.memberRank(r.To)
 		sent := &c.repairedUpTo[r.Origin*len(c.streams)+to]
+
 		for k := range c.streams[r.Origin].messages {
-			if m := &c.streams[r.Origin].messages[k]; m.seq >= r.First && m.seq <= r.Last && m.seq > *sent {
+			m := &c.streams[r.Origin].messages[k]
+			lacked := r.First <= m.seq && m.seq <= r.Last
+			if lacked && m.seq > *sent {
 				c.emit([]fabric.MemberID{r.To}, m)
 				*sent = m.seq
 			}

@@ -32,50 +32,64 @@ type Instant struct {
 //  5. Pass Sends to the port in order, on a single lane. Call Lost for each destination for which
 //     the port rejects the frame or reports it lost.
 type Endpoint struct {
-	cfg           EndpointConfig
-	core          *core
-	detector      *barrier.Detector
-	peersRevision uint64 // revision of the barrier's peer list that detector and peers reflect
-	now           Instant
-	clock         clock
-	deadline      time.Duration
+	cfg      EndpointConfig
+	core     *core
+	detector *barrier.Detector
+	proposer proposer
+	pace     pace
+	random   *rand.Rand
 
-	peers []*peer
-	// links that the port reports as up, including links to non-members, which may join later
-	up          map[fabric.MemberID]bool
-	relayed     map[fabric.MemberID]bool // peers that are reachable through relays, including non-members
-	proposer    proposer
-	suspects    []fabric.MemberID
-	hears       []fabric.MemberID
-	random      *rand.Rand
-	activeAt    time.Duration // time of the last activity that requires the fast heartbeat
-	heartbeat   time.Duration // current heartbeat interval
-	publishedAt time.Duration
-	promisedAt  time.Duration // when the local member last advanced the lower bound on its future timestamps
-	// time until which the local member counts as an active sender: one Heartbeat after its last
-	// frame
-	sendsUntil      time.Duration
-	faults          []Fault
+	now             Instant
+	clock           clock
+	deadline        time.Duration
 	stallsCheckedAt time.Duration
 	retryAt         time.Duration // time of the next retransmission, or 0 if none is pending
-	detectorChanges uint64        // value of detector.Changes when suspects was last computed
-	revision        uint64        // value of barrier.Core.Revision when suspects was last computed
 
-	lastSection []byte // the encoded state that AppendSection last returned
+	peers         []*peer
+	peersRevision uint64 // revision of the barrier's peer list that detector and peers reflect
 
-	// earliest time at which each non-member may be sent the view again
-	notifyAgainAt map[fabric.MemberID]time.Duration
-	suspectsDueAt time.Duration // latest time at which suspects must be recomputed
+	// These maps include non-members, which may join later.
+	up            map[fabric.MemberID]bool          // links that the port reports as up
+	relayed       map[fabric.MemberID]bool          // peers that are reachable through relays
+	notifyAgainAt map[fabric.MemberID]time.Duration // when a non-member may be sent the view again
+
+	// suspects and hears are the lists that updateSuspects last passed to the core.
+	suspects        []fabric.MemberID
+	hears           []fabric.MemberID
+	detectorChanges uint64        // value of detector.Changes when they were computed
+	revision        uint64        // value of barrier.Core.Revision when they were computed
+	suspectsDueAt   time.Duration // latest time at which they must be recomputed
+
+	faults      []Fault // violations for the next Take
+	lastSection []byte  // the section that AppendSection last returned
+}
+
+// pace holds the times that decide when the local member publishes its row and renews its promise.
+type pace struct {
+	heartbeat   time.Duration // current interval: Heartbeat or IdleHeartbeat
+	activeAt    time.Duration // time of the last activity that requires the fast heartbeat
+	publishedAt time.Duration
+	promisedAt  time.Duration
+	sendsUntil  time.Duration // the member counts as a sender until one Heartbeat after its last frame
+}
+
+// publishDueAt returns the time of the next heartbeat.
+func (p *pace) publishDueAt() time.Duration {
+	return p.publishedAt + p.heartbeat
 }
 
 // Actions lists the work that the caller must perform, in the order of the fields.
 type Actions struct {
-	Save    []byte
-	Events  []Event
-	Sends   []Send
+	// Save, unless it is nil, must be written to stable storage. See Endpoint.Saved.
+	Save []byte
+	// Events lists delivered messages and installed views, in order.
+	Events []Event
+	// Sends lists the frames to pass to the port.
+	Sends []Send
+	// Publish reports that the row must be published to all peers.
 	Publish bool
-	// PublishTo lists the members that are waiting for this member's published state (its row),
-	// because it acknowledges frames that they sent.
+	// PublishTo lists the members that are waiting for the row, because it acknowledges frames that
+	// they sent.
 	PublishTo []fabric.MemberID
 	// Faults lists protocol violations. The offending members are suspected.
 	Faults []Fault
@@ -89,6 +103,7 @@ func NewEndpoint(cfg EndpointConfig, saved []byte, now Instant) (*Endpoint, erro
 	}
 	cfg = cfg.withDefaults()
 	cfg.Now = now.Clock.Nanos
+
 	c, err := newCore(cfg.Settings, saved)
 	if err != nil {
 		return nil, err
@@ -97,12 +112,24 @@ func NewEndpoint(cfg EndpointConfig, saved []byte, now Instant) (*Endpoint, erro
 	if err != nil {
 		return nil, err
 	}
-	e := &Endpoint{cfg: cfg, core: c, detector: d, now: now, heartbeat: cfg.Heartbeat, activeAt: now.Mono, publishedAt: now.Mono, stallsCheckedAt: now.Mono,
-		up: map[fabric.MemberID]bool{}, relayed: map[fabric.MemberID]bool{}, notifyAgainAt: map[fabric.MemberID]time.Duration{},
-		random: rand.New(rand.NewPCG(uint64(cfg.Self), cfg.Incarnation))}
+
+	e := &Endpoint{
+		cfg:      cfg,
+		core:     c,
+		detector: d,
+		proposer: proposer{wantedSince: now.Mono, progressAt: now.Mono},
+		pace:     pace{heartbeat: cfg.Heartbeat, activeAt: now.Mono, publishedAt: now.Mono},
+		// The seed differs between members, yet lets a simulation be replayed.
+		random:          rand.New(rand.NewPCG(uint64(cfg.Self), cfg.Incarnation)),
+		now:             now,
+		stallsCheckedAt: now.Mono,
+		up:              map[fabric.MemberID]bool{},
+		relayed:         map[fabric.MemberID]bool{},
+		notifyAgainAt:   map[fabric.MemberID]time.Duration{},
+	}
+
 	e.updatePeers()
-	c.barrier.SetHeartbeat(e.heartbeat)
-	e.proposer.wantedSince, e.proposer.progressAt = now.Mono, now.Mono
+	c.barrier.SetHeartbeat(e.pace.heartbeat)
 	e.schedule()
 	return e, nil
 }
@@ -117,9 +144,12 @@ func (e *Endpoint) updatePeers() {
 	if b.PeersRevision() == e.peersRevision {
 		return
 	}
+
 	old := e.peers
-	e.peers, e.peersRevision = nil, b.PeersRevision()
+	e.peers = nil
+	e.peersRevision = b.PeersRevision()
 	e.detector.SetMembers(e.now.Mono, b.Config(), b.Peers()...)
+
 	for _, id := range b.Peers() {
 		if i := slices.IndexFunc(old, func(p *peer) bool { return p.id == id }); i >= 0 {
 			e.peers = append(e.peers, old[i])
@@ -152,7 +182,8 @@ func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint6
 	e.setNow(now)
 	seq, err = e.core.send(now.Clock.Nanos, class, body)
 	if err == nil {
-		e.activeAt, e.sendsUntil = now.Mono, now.Mono+e.cfg.Heartbeat
+		e.pace.activeAt = now.Mono
+		e.pace.sendsUntil = now.Mono + e.cfg.Heartbeat
 	}
 	return seq, err
 }
@@ -163,68 +194,89 @@ func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint6
 func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, direct bool) error {
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, direct)
-	e.activeAt = now.Mono
+	e.pace.activeAt = now.Mono
+
+	// Check before the core sees the timestamp, because the logical clock never goes back.
 	err := e.checkSkew("a frame", f.Timestamp)
 	if err == nil {
 		err = e.core.frame(from, f)
 	}
+
 	if err != nil && !isForwarded(from, f) {
 		e.blame(from, err)
 	}
 	return err
 }
 
-// Row processes a peer's published state (its row) and reports whether it is newer than all earlier
-// rows of that peer. direct reports whether the row arrived without a relay. Rows of non-members
-// are ignored.
+// Row processes a peer's row and reports whether it is newer than all earlier rows of that peer.
+// direct reports whether the row arrived without a relay. Rows of non-members are ignored.
 func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, err error) {
 	e.setNow(now)
 	e.updatePeers()
+
 	p := e.peer(row.Owner)
 	if p == nil {
 		e.notifyNonMember(row)
 		return false, nil
 	}
+
 	if row.Incarnation < p.incarnation {
 		if !direct || p.directVersion > 0 {
-			return false, nil // delayed state update of an earlier incarnation
+			return false, nil // delayed row of an earlier incarnation
 		}
-		// The higher incarnation was seen only in relayed state updates, which can be forged, so
-		// trust this directly received update instead.
+		// The higher incarnation was seen only in relayed rows, which can be forged, so trust this
+		// one instead.
 		e.Restarted(p.id)
 	}
 	if row.Incarnation > p.incarnation {
-		p.directVersion = 0
+		p.directVersion = 0 // Each incarnation counts its own versions.
 	}
+
 	newerDirect := direct && row.Version > p.directVersion
 	if newerDirect {
 		p.directVersion = row.Version
 	}
 	if row.Incarnation == p.incarnation && row.Version <= p.version {
-		if newerDirect { // a relay already delivered this version or a later one
+		if newerDirect {
+			// A relay was faster, but the row still shows that the direct link works.
 			e.detector.Heard(now.Mono, row.Owner, true)
 		}
 		return false, nil
 	}
-	p.incarnation, p.version = row.Incarnation, row.Version
+
+	p.incarnation = row.Incarnation
+	p.version = row.Version
 	e.detector.Heard(now.Mono, row.Owner, direct)
+
+	// Most rows repeat the previous section. See repeatSectionFor.
 	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	if !ok || e.core.barrier.HasRow(row.Owner, row.Incarnation, &raw) {
 		return true, nil
 	}
-	latest, err := barrier.LatestTimestamp(&raw)
-	if err == nil {
-		p.latestTime = latest.Time
-		if err = e.checkSkew("a row", latest); err != nil {
-			e.notifyNonMember(row) // the peer's time may stem from an obsolete view, so send it the current one
-		}
-	}
-	if err == nil {
-		err = e.core.row(row.Owner, row.Incarnation, &raw)
-	}
+
+	err = e.applySection(p, row, &raw)
 	e.detector.SetHeartbeat(row.Owner, e.core.barrier.PeerHeartbeat(row.Owner))
 	e.blame(row.Owner, err)
 	return true, err
+}
+
+// applySection passes the section of a peer's newest row to the core, unless its timestamps are too
+// far ahead.
+func (e *Endpoint) applySection(p *peer, row *fabric.Row, raw *fabric.Section) error {
+	latest, err := barrier.LatestTimestamp(raw)
+	if err != nil {
+		return err
+	}
+
+	// Record the time before checking it. If most voters are this far ahead, checkSkew follows them.
+	p.latestTime = latest.Time
+	if err := e.checkSkew("a row", latest); err != nil {
+		// The peer's time may stem from an obsolete view, so send it the current one.
+		e.notifyNonMember(row)
+		return err
+	}
+
+	return e.core.row(row.Owner, row.Incarnation, raw)
 }
 
 // reportFault records a protocol violation that the caller detected, and returns err.
@@ -238,9 +290,10 @@ func (e *Endpoint) reportFault(now Instant, id fabric.MemberID, err error) error
 func (e *Endpoint) Link(now Instant, peer fabric.MemberID, up bool) {
 	e.setNow(now)
 	setMember(e.up, peer, up)
+
 	if up {
 		e.detector.Up(now.Mono, peer)
-		e.retryAt = now.Mono
+		e.retryAt = now.Mono // Frames may have been waiting for this link.
 	} else {
 		e.detector.Down(now.Mono, peer)
 	}
@@ -256,18 +309,24 @@ func (e *Endpoint) Relay(now Instant, peer fabric.MemberID, up bool) {
 	}
 }
 
-func (e *Endpoint) canReach(id fabric.MemberID) bool { return e.up[id] || e.relayed[id] }
+func (e *Endpoint) canReach(id fabric.MemberID) bool {
+	return e.up[id] || e.relayed[id]
+}
 
 // Lost records that the port rejected a frame or reported it lost. The frame is retransmitted for
 // as long as the destination needs it.
 func (e *Endpoint) Lost(now Instant, to fabric.MemberID, s Send) {
 	e.setNow(now)
-	if p := e.peer(to); p != nil {
-		p.unsent = append(p.unsent, s)
-		if e.retryAt == 0 {
-			e.retryAt = now.Mono + e.cfg.RetryAfter
-			e.deadline = min(e.deadline, e.retryAt)
-		}
+	p := e.peer(to)
+	if p == nil {
+		return
+	}
+
+	p.unsent = append(p.unsent, s)
+	if e.retryAt == 0 {
+		// A port refuses frames after Take has computed the deadline, so bring it forward here.
+		e.retryAt = now.Mono + e.cfg.RetryAfter
+		e.deadline = min(e.deadline, e.retryAt)
 	}
 }
 
@@ -295,11 +354,11 @@ func (e *Endpoint) ObserveTimestamp(now Instant, s fabric.Timestamp) error {
 	return err
 }
 
-// Published records that the caller has just published this member's state without being asked to
-// by Actions.Publish. This postpones the next heartbeat.
+// Published records that the caller has just published the row without being asked to by
+// Actions.Publish. This postpones the next heartbeat.
 func (e *Endpoint) Published(now Instant) {
 	e.setNow(now)
-	e.publishedAt = e.now.Mono
+	e.pace.publishedAt = e.now.Mono
 }
 
 // Pending records that input from a peer is queued locally, so that the peer is not considered
@@ -347,26 +406,33 @@ func (e *Endpoint) Take(now Instant) Actions {
 	if now.Mono >= e.detector.Deadline() {
 		e.detector.Advance(now.Mono)
 	}
+
+	// In this order, a stall can lead to a suspicion and then to a ballot within one call.
 	e.checkStalls()
 	e.updateSuspects()
 	e.propose()
+
 	e.resend()
 	e.updateHeartbeat()
 	e.sendViews()
+
 	o := e.core.take()
 	for _, f := range o.Faults {
 		e.blame(f.Member, f.Err)
 	}
-	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.heartbeat, PublishTo: o.PublishTo, Faults: e.faults}
-	for _, id := range a.PublishTo {
-		// If id does not receive from this member directly, publish to all, so that another member
-		// can forward this member's state.
-		a.Publish = a.Publish || !e.core.barrier.Hears(id, e.cfg.Self)
+	a := Actions{
+		Save:      o.Save,
+		Events:    o.Events,
+		Sends:     o.Sends,
+		Publish:   o.Publish || now.Mono >= e.pace.publishDueAt() || e.needsForwarding(o.PublishTo),
+		PublishTo: o.PublishTo,
+		Faults:    e.faults,
 	}
 	e.faults = nil
 	if a.Publish {
-		e.publishedAt = now.Mono
+		e.pace.publishedAt = now.Mono
 	}
+
 	e.schedule()
 	if len(o.Faults) > 0 {
 		e.deadline = now.Mono // run again immediately to publish the new suspicions
@@ -374,31 +440,59 @@ func (e *Endpoint) Take(now Instant) Actions {
 	return a
 }
 
+// needsForwarding reports whether one of the members does not hear the local one directly. The row
+// must then be published to all, so that another member can forward it.
+func (e *Endpoint) needsForwarding(to []fabric.MemberID) bool {
+	for _, id := range to {
+		if !e.core.barrier.Hears(id, e.cfg.Self) {
+			return true
+		}
+	}
+	return false
+}
+
+// suspectsStale reports whether the detector or the barrier has changed since updateSuspects last
+// consulted them.
+func (e *Endpoint) suspectsStale() bool {
+	return e.detector.Changes() != e.detectorChanges || e.core.barrier.Revision() != e.revision
+}
+
 // updateSuspects passes changes in the failure detector's state to the core.
 func (e *Endpoint) updateSuspects() {
-	b := e.core.barrier
-	if e.detector.Changes() == e.detectorChanges && b.Revision() == e.revision && e.now.Mono < e.suspectsDueAt {
+	if !e.suspectsStale() && e.now.Mono < e.suspectsDueAt {
 		return
 	}
-	e.detectorChanges, e.revision, e.suspectsDueAt = e.detector.Changes(), b.Revision(), e.now.Mono+e.cfg.Heartbeat
+
+	b := e.core.barrier
+	e.detectorChanges = e.detector.Changes()
+	e.revision = b.Revision()
+	e.suspectsDueAt = e.now.Mono + e.cfg.Heartbeat
+
 	suspects := e.detector.Suspects(b.Hears)
-	if _, member := b.View(); e.core.full && !member || b.DiskStalled() {
+	_, member := b.View()
+	tooFullToJoin := e.core.full && !member
+	if tooFullToJoin || b.DiskStalled() {
 		// A member with a full event queue or a stalled disk would block the group, so it suspects
 		// itself to stay out of the view.
 		suspects = []fabric.MemberID{e.cfg.Self}
 	}
+
+	// A member that suspects itself is in no position to accuse others.
 	if !e.isIsolated(suspects) {
 		for _, p := range e.peers {
-			if p.stall.suspectedUntil > e.now.Mono && !slices.Contains(suspects, p.id) {
+			if p.stall.suspected(e.now.Mono) && !slices.Contains(suspects, p.id) {
 				suspects = append(suspects, p.id)
 			}
 		}
 		slices.Sort(suspects)
 	}
+
 	if !slices.Equal(suspects, e.suspects) {
-		e.suspects, e.activeAt = suspects, e.now.Mono
+		e.suspects = suspects
+		e.pace.activeAt = e.now.Mono
 		e.core.setSuspects(suspects)
 	}
+
 	if hears := e.detector.Hears(); !slices.Equal(hears, e.hears) {
 		e.hears = hears
 		e.core.setHears(hears)
@@ -416,6 +510,7 @@ func (e *Endpoint) resend() {
 	if e.retryAt == 0 || e.now.Mono < e.retryAt {
 		return
 	}
+
 	e.retryAt = 0
 	for _, p := range e.peers {
 		unsent := p.unsent
@@ -424,6 +519,7 @@ func (e *Endpoint) resend() {
 			if e.canReach(p.id) {
 				e.core.lost(p.id, &unsent[i])
 			} else if e.core.needs(p.id, &unsent[i]) {
+				// This needs no timer: Link and Relay set retryAt when the peer becomes reachable.
 				p.unsent = append(p.unsent, unsent[i])
 			}
 		}
@@ -437,57 +533,62 @@ func (e *Endpoint) sendViews() {
 	v, member := e.core.barrier.View()
 	rank := slices.IndexFunc(v.Members, func(m barrier.Instance) bool { return m.Member == e.cfg.Self })
 	if !member || rank < 0 {
-		rank = len(v.Members)
+		rank = len(v.Members) // Non-members go last.
 	}
+	wait := e.cfg.Heartbeat * time.Duration(1+rank)
+
 	for _, p := range e.peers {
 		switch {
 		case !e.core.barrier.Behind(p.id):
 			p.isBehind = false
 		case !p.isBehind:
-			p.isBehind, p.behindSince = true, e.now.Mono
-		case e.now.Mono-p.behindSince >= e.cfg.Heartbeat*time.Duration(1+rank) && e.canReach(p.id):
+			// The peer usually learns the view from the rows, so give it time.
+			p.isBehind = true
+			p.behindSince = e.now.Mono
+		case e.now.Mono-p.behindSince >= wait && e.canReach(p.id):
 			p.behindSince = e.now.Mono
 			e.core.sendView(p.id)
 		}
 	}
 }
 
-// updateHeartbeat selects the fast or the idle heartbeat interval, and advances the lower bound on
-// the local member's future timestamps once per interval.
+// updateHeartbeat selects the fast or the idle heartbeat interval, and renews the local member's
+// promise once per interval.
 func (e *Endpoint) updateHeartbeat() {
 	beat := e.cfg.IdleHeartbeat
-	if e.now.Mono-e.activeAt < e.cfg.IdleAfter {
+	if e.now.Mono-e.pace.activeAt < e.cfg.IdleAfter {
 		beat = e.cfg.Heartbeat
 	}
-	if beat != e.heartbeat {
-		e.heartbeat = beat
+	if beat != e.pace.heartbeat {
+		e.pace.heartbeat = beat
 		e.core.barrier.SetHeartbeat(beat)
-		// publish now, so that peers learn the new interval before they miss a heartbeat
-		e.publishedAt = e.now.Mono - beat
+		// Publish now, so that peers learn the new interval before they miss a heartbeat.
+		e.pace.publishedAt = e.now.Mono - beat
 	}
-	since := e.publishedAt
-	// An idle member's promise not to send for a while must be renewed on schedule, even if its
-	// state is often published for other reasons.
+
+	// A promise with lookahead must be renewed on schedule, even if the row is often published for
+	// other reasons.
+	since := e.pace.publishedAt
 	if !e.cfg.DisableLookahead {
-		since = min(since, e.promisedAt)
+		since = min(since, e.pace.promisedAt)
 	}
-	if e.now.Mono >= since+e.heartbeat {
-		e.promisedAt = e.now.Mono
+	if e.now.Mono >= since+e.pace.heartbeat {
+		e.pace.promisedAt = e.now.Mono
 		e.core.promise(e.now.Clock.Nanos, e.lookahead())
 	}
 }
 
-// lookaheadHeartbeats is the length of the period for which an idle member promises in advance to
-// send no messages, in units of IdleHeartbeat. One interval lasts until the promise is renewed, and
-// the rest covers network delay and clock skew.
+// lookaheadHeartbeats is how far an idle member promises ahead of its clock, in units of
+// IdleHeartbeat. One interval lasts until the promise is renewed, and the rest covers network delay
+// and clock skew.
 const lookaheadHeartbeats = 3
 
-// lookahead returns the length of the period for which the local member promises in advance to send
-// no messages, so that others need not wait for it. It returns 0 if the member is likely to send
-// next, because its next frame would otherwise get a timestamp as late as the other members'
-// promises, and would have to wait for their responses.
+// lookahead returns how far the local member promises ahead of its clock, so that others need not
+// wait for it.
 func (e *Endpoint) lookahead() time.Duration {
-	if e.cfg.DisableLookahead || e.now.Mono < e.sendsUntil || e.core.barrier.SentLast() {
+	// A member that is likely to send next uses none. Its frame would otherwise get a timestamp as
+	// late as the other members' promises, and would have to wait for their responses.
+	if e.cfg.DisableLookahead || e.now.Mono < e.pace.sendsUntil || e.core.barrier.SentLast() {
 		return 0
 	}
 	return lookaheadHeartbeats * e.cfg.IdleHeartbeat
@@ -495,7 +596,7 @@ func (e *Endpoint) lookahead() time.Duration {
 
 // schedule updates the deadline.
 func (e *Endpoint) schedule() {
-	at := min(e.publishedAt+e.heartbeat, e.detector.Deadline())
+	at := min(e.pace.publishDueAt(), e.detector.Deadline())
 	if e.retryAt != 0 {
 		at = min(at, e.retryAt)
 	}
@@ -503,13 +604,17 @@ func (e *Endpoint) schedule() {
 		at = min(at, e.proposer.dueAt)
 	}
 	for _, p := range e.peers {
-		if p.stall.suspectedUntil > e.now.Mono {
+		if p.stall.suspected(e.now.Mono) {
 			at = min(at, p.stall.suspectedUntil)
 		}
 	}
-	// stall checks are needed only while some peer is blocking progress
-	if look := e.stallsCheckedAt + e.stallCheckEvery(); look < at && e.core.barrier.AnyBlocks() {
-		at = look
+
+	// Stall checks need a timer only while some peer is blocking progress.
+	checkAt := e.stallsCheckedAt + e.stallCheckEvery()
+	if checkAt < at && e.core.barrier.AnyBlocks() {
+		at = checkAt
 	}
+
+	// A deadline that is not in the future would make the caller spin.
 	e.deadline = max(at, e.now.Mono+time.Microsecond)
 }

@@ -196,7 +196,7 @@ func TestFormerMembersAreForgotten(t *testing.T) {
 	}
 }
 
-// A member forwards a forged state update that gives another member the highest possible
+// A member forwards a forged row that gives another member the highest possible
 // incarnation. The victim's own updates must still be accepted. They must also be accepted after
 // the port reports a restart with a lower incarnation.
 func TestForgedIncarnationDoesNotSilenceMember(t *testing.T) {
@@ -253,7 +253,7 @@ func TestRemovedMembersAreSentTheView(t *testing.T) {
 	}
 }
 
-// A voter that the newest configuration removes remains a peer, and its state updates remain valid,
+// A voter that the newest configuration removes remains a peer, and its rows remain valid,
 // until a view with that configuration is installed.
 func TestRemovedVoterRemainsPeerUntilViewChanges(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})

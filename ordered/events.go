@@ -22,25 +22,36 @@ const (
 // A usage counts the events in a queue. It becomes full at either limit, and stays full until both
 // counts have fallen to half their limits.
 type usage struct {
-	events, bytes       int
-	maxEvents, maxBytes int
-	full                bool
+	events    int
+	bytes     int
+	maxEvents int
+	maxBytes  int
+	full      bool
 }
 
 // add counts an event that was added (n = 1) or removed (n = -1), and reports whether that ended
 // the full condition.
 func (u *usage) add(e *Event, n int) (drained bool) {
-	u.events, u.bytes = u.events+n, u.bytes+n*len(e.Body)
+	u.events += n
+	u.bytes += n * len(e.Body)
+
 	drained = u.full && u.events <= u.maxEvents/2 && u.bytes <= u.maxBytes/2
-	u.full = u.full && !drained || u.events >= u.maxEvents || u.bytes >= u.maxBytes
+	if drained {
+		u.full = false
+	}
+	if u.events >= u.maxEvents || u.bytes >= u.maxBytes {
+		u.full = true
+	}
 	return drained
 }
 
 // A queueStatus is what a service needs to know about the application's event queue.
 type queueStatus struct {
-	all, keyed, large usage
-	received          uint64 // number of events that the application has taken
-	inCallback        bool   // whether the application is running Snapshot or Restore
+	all        usage
+	keyed      usage
+	large      usage
+	received   uint64 // number of events that the application has taken
+	inCallback bool   // whether the application is running Snapshot or Restore
 }
 
 func newQueueStatus(limit int) queueStatus {
@@ -59,8 +70,12 @@ func (s *queueStatus) add(e *Event, n int) (drained bool) {
 	case e.Large != nil:
 		drained = s.large.add(e, n)
 	}
-	s.received += bit(n < 0)
-	return s.all.add(e, n) || drained
+	allDrained := s.all.add(e, n)
+
+	if n < 0 {
+		s.received++
+	}
+	return drained || allDrained
 }
 
 // eventQueue holds events until Receive returns them.
@@ -75,13 +90,16 @@ type eventQueue struct {
 	notFull   chan struct{} // signals that the list is below the limit; capacity 1
 
 	// All messages with a timestamp after joined and up to passed have been added to the queue.
-	joined, passed fabric.Timestamp
-	changed        chan struct{} // closed when passed or the list changes; nil if there are no waiters
+	joined  fabric.Timestamp
+	passed  fabric.Timestamp
+	changed chan struct{} // closed when passed or the list changes; nil if there are no waiters
 }
 
 func (q *eventQueue) init(most int) {
 	q.counts = newQueueStatus(most)
-	q.limit, q.arrived, q.notFull = most, make(chan struct{}, 1), make(chan struct{}, 1)
+	q.limit = most
+	q.arrived = make(chan struct{}, 1)
+	q.notFull = make(chan struct{}, 1)
 }
 
 func signal(c chan struct{}) {
@@ -104,6 +122,7 @@ func (q *eventQueue) add(es []Event) {
 	if q.discarded {
 		return
 	}
+
 	q.list = append(q.list, es...)
 	for i := range es {
 		q.counts.add(&es[i], 1)
@@ -114,37 +133,27 @@ func (q *eventQueue) add(es []Event) {
 			}
 		}
 	}
+
 	if len(q.list) > 0 {
 		signal(q.arrived)
 	}
 }
 
-// take removes and returns the first event, blocking until there is one. low reports that some
+// take removes and returns the first event, blocking until there is one. drained reports that some
 // usage of the queue is no longer full.
-func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
+func (q *eventQueue) take(ctx context.Context) (e Event, drained bool, err error) {
 	for {
 		q.mu.Lock()
+		// Receive runs a callback between the take that returns it and the next one.
 		q.counts.inCallback = len(q.list) > 0 && q.list[0].callback != nil
 		if len(q.list) > 0 {
-			e, q.list[0] = q.list[0], Event{}
-			if len(q.list) == 1 {
-				q.list = q.list[:0] // The next event can reuse the slot.
-			} else {
-				q.list = q.list[1:]
-			}
-			q.notifyChanged()
-			low = q.counts.add(&e, -1)
-			if len(q.list) < q.limit {
-				signal(q.notFull)
-			}
-			if len(q.list) > 0 {
-				signal(q.arrived)
-			}
+			e, drained = q.pop()
 			q.mu.Unlock()
-			return e, low, nil
+			return e, drained, nil
 		}
 		ended := q.closed
 		q.mu.Unlock()
+
 		if ended != nil {
 			signal(q.arrived) // wake the next caller
 			return e, false, ended
@@ -155,6 +164,27 @@ func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 			return e, false, ctx.Err()
 		}
 	}
+}
+
+// pop is like take for a list that is not empty. The caller must hold mu.
+func (q *eventQueue) pop() (e Event, drained bool) {
+	e = q.list[0]
+	q.list[0] = Event{} // The array must not keep the body alive.
+	if len(q.list) == 1 {
+		q.list = q.list[:0] // The next event can reuse the slot.
+	} else {
+		q.list = q.list[1:]
+	}
+	drained = q.counts.add(&e, -1)
+
+	q.notifyChanged()
+	if len(q.list) < q.limit {
+		signal(q.notFull)
+	}
+	if len(q.list) > 0 {
+		signal(q.arrived) // A signal wakes only one caller, which passes it on.
+	}
+	return e, drained
 }
 
 // pass records that all messages up to the given timestamp have been added.
@@ -195,6 +225,7 @@ func (q *eventQueue) waitPassed(ctx context.Context, t fabric.Timestamp) error {
 func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	switch {
 	case !q.joined.IsZero() && !q.joined.Before(t):
 		return nil, fmt.Errorf("%w: joined at timestamp %v, requested timestamp %v", ErrMissed, q.joined, t)
@@ -216,6 +247,7 @@ func (q *eventQueue) hasEventUpTo(t fabric.Timestamp) bool {
 		case e.View != nil && e.View.View.Floor.Before(t):
 			return true
 		case e.Class >= fabric.ClassAgreed:
+			// Ordered messages are queued by timestamp, so the first one decides.
 			return !t.Before(e.Timestamp)
 		}
 	}
@@ -251,6 +283,7 @@ func (q *eventQueue) close(err error) bool {
 	if q.closed != nil {
 		return false
 	}
+
 	q.closed = err
 	q.notifyChanged()
 	signal(q.arrived)
@@ -269,6 +302,7 @@ func (q *eventQueue) err() error {
 func (q *eventQueue) discard() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.list, q.discarded = nil, true
+	q.list = nil
+	q.discarded = true
 	return q.closed
 }

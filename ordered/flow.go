@@ -70,11 +70,9 @@ type flowSender struct {
 	base     uint64      // number of blocks[0]
 	next     uint64      // number of the next block to transmit
 
-	window     int           // limit of next - base
-	blockSize  int           // size of the next full block
-	limited    bool          // whether the window delayed a block in this round
-	roundEnd   uint64        // the window is adjusted when base passes this block
-	roundRTT   time.Duration // shortest round-trip time of this round
+	window     int // limit of next - base
+	blockSize  int // size of the next full block
+	round      flowRound
 	baseRTT    time.Duration // round-trip time without queueing
 	lowDelayAt time.Duration // last time at which the delay was at most maxDelay
 
@@ -83,26 +81,45 @@ type flowSender struct {
 	deadline time.Duration // when to retransmit
 }
 
+// A flowRound holds what a sender observes during one round trip.
+type flowRound struct {
+	end     uint64        // the round ends when base passes this block
+	rtt     time.Duration // shortest round-trip time, or never if none has been measured
+	limited bool          // whether the window delayed a block
+}
+
 type sentBlock struct {
 	data   []byte
 	sentAt time.Duration // never if the block was retransmitted, so that its ack is ambiguous
 }
 
 // A flowAck says that a receiver has all blocks below received, and accepts those below limit.
-type flowAck struct{ received, limit uint64 }
+type flowAck struct {
+	received uint64
+	limit    uint64
+}
 
 // newFlowSender returns a sender that may transmit credit blocks before the first acknowledgement.
 func newFlowSender(id flowID, maxSize int, receivers []barrier.Instance, credit uint64) *flowSender {
 	f := &flowSender{
-		id: id, maxSize: maxSize, blockSize: min(minBlock, maxSize), receivers: receivers, acks: slices.Repeat([]flowAck{{limit: credit}}, len(receivers)),
-		roundRTT: never, baseRTT: never, timeout: minFlowTimeout, deadline: never,
+		id:        id,
+		maxSize:   maxSize,
+		receivers: receivers,
+		acks:      slices.Repeat([]flowAck{{limit: credit}}, len(receivers)),
+		blockSize: min(minBlock, maxSize),
+		round:     flowRound{rtt: never},
+		baseRTT:   never,
+		timeout:   minFlowTimeout,
+		deadline:  never,
 	}
 	f.window = f.minWindow()
 	return f
 }
 
 // minWindow returns the number of blocks that keeps every stage of the pipeline busy.
-func (f *flowSender) minWindow() int { return 5 * dimensions(1+len(f.receivers)) }
+func (f *flowSender) minWindow() int {
+	return 5 * dimensions(1+len(f.receivers))
+}
 
 // write appends a copy of data to the flow. The caller limits buffered.
 func (f *flowSender) write(data []byte) {
@@ -112,9 +129,11 @@ func (f *flowSender) write(data []byte) {
 
 // slowest returns the lowest values that any receiver has acknowledged.
 func (f *flowSender) slowest() flowAck {
-	least := flowAck{f.base + uint64(len(f.blocks)), math.MaxUint64}
+	// Begin at the end of the flow, so that receivers cannot acknowledge blocks that do not exist.
+	least := flowAck{received: f.base + uint64(len(f.blocks)), limit: math.MaxUint64}
 	for _, a := range f.acks {
-		least = flowAck{min(least.received, a.received), min(least.limit, a.limit)}
+		least.received = min(least.received, a.received)
+		least.limit = min(least.limit, a.limit)
 	}
 	return least
 }
@@ -125,7 +144,11 @@ func (f *flowSender) ack(now time.Duration, from barrier.Instance, a flowAck) bo
 	if i < 0 {
 		return false
 	}
-	f.acks[i] = flowAck{max(f.acks[i].received, a.received), max(f.acks[i].limit, a.limit)}
+
+	// Acknowledgements can overtake each other when the route changes.
+	latest := &f.acks[i]
+	latest.received = max(latest.received, a.received)
+	latest.limit = max(latest.limit, a.limit)
 	return f.release(now)
 }
 
@@ -135,16 +158,20 @@ func (f *flowSender) release(now time.Duration) bool {
 	if n == 0 {
 		return false
 	}
+
 	for _, b := range f.blocks[:n] {
 		f.buffered -= len(b.data)
 		if b.sentAt != never {
-			f.roundRTT = min(f.roundRTT, now-b.sentAt)
+			f.round.rtt = min(f.round.rtt, now-b.sentAt)
 		}
 	}
+
 	f.blocks = slices.Delete(f.blocks, 0, n)
 	f.base += uint64(n)
-	f.next, f.deadline = max(f.next, f.base), never
-	if f.base > f.roundEnd && f.roundRTT != never {
+	f.next = max(f.next, f.base) // After a rewind, late acknowledgements can pass next.
+	f.deadline = never           // transmit restarts the timer if data remains.
+
+	if f.base > f.round.end && f.round.rtt != never {
 		f.endRound(now)
 	}
 	return true
@@ -152,20 +179,27 @@ func (f *flowSender) release(now time.Duration) bool {
 
 // endRound adjusts the window, the block size and the timeout, once per round trip.
 func (f *flowSender) endRound(now time.Duration) {
-	if f.roundRTT < f.baseRTT || now-f.lowDelayAt > rebaseAfter {
-		f.baseRTT = f.roundRTT
+	// Whatever a round trip takes beyond the shortest one is attributed to queueing.
+	if f.round.rtt < f.baseRTT || now-f.lowDelayAt > rebaseAfter {
+		f.baseRTT = f.round.rtt
 	}
-	delay, step := f.roundRTT-f.baseRTT, max(f.window/8, 1)
+	delay := f.round.rtt - f.baseRTT
 	if delay <= maxDelay {
 		f.lowDelayAt = now
 	}
+
+	step := max(f.window/8, 1)
 	switch {
 	case delay > targetDelay && f.window > f.minWindow():
+		// A queue is building up. Retreat twice as fast as the window grows.
 		f.window = max(f.window-2*step, f.minWindow())
 	case now-f.lowDelayAt > shrinkAfter:
+		// Even the smallest window is too much for this path.
 		f.blockSize = max(f.blockSize*3/4, minBlock)
-	case !f.limited || delay > maxDelay:
+	case !f.round.limited || delay > maxDelay:
+	// The flow has no use for a higher rate, or the path has no room for it.
 	case delay > targetDelay:
+		// A moderate delay at the smallest window suggests busy CPUs, which larger blocks relieve.
 		f.blockSize += f.blockSize / 4
 	case f.blockSize < f.maxSize:
 		f.blockSize *= 2
@@ -173,8 +207,10 @@ func (f *flowSender) endRound(now time.Duration) {
 		f.window = min(f.window+step, maxFlowWindow)
 	}
 	f.blockSize = min(f.blockSize, f.maxSize)
-	f.timeout, f.backoff = max(flowTimeoutRTTs*f.roundRTT, minFlowTimeout), 0
-	f.roundEnd, f.roundRTT, f.limited = f.next, never, false
+
+	f.timeout = max(flowTimeoutRTTs*f.round.rtt, minFlowTimeout)
+	f.backoff = 0
+	f.round = flowRound{end: f.next, rtt: never}
 }
 
 // retain removes the receivers that are not among members. The blocks in flight are then sent
@@ -182,16 +218,23 @@ func (f *flowSender) endRound(now time.Duration) {
 func (f *flowSender) retain(now time.Duration, members []barrier.Instance) {
 	for i, r := range slices.Backward(f.receivers) {
 		if !slices.Contains(members, r) {
-			f.receivers, f.acks = slices.Delete(f.receivers, i, i+1), slices.Delete(f.acks, i, i+1)
+			f.receivers = slices.Delete(f.receivers, i, i+1)
+			f.acks = slices.Delete(f.acks, i, i+1)
 			f.rewind()
 		}
 	}
+
+	// A removed receiver may have been the slowest.
 	f.release(now)
 }
 
 // rewind continues the transmission from the first block that some receiver lacks.
 func (f *flowSender) rewind() {
-	f.next, f.window, f.deadline = f.base, f.minWindow(), never
+	f.next = f.base
+	f.window = f.minWindow()
+	f.deadline = never
+
+	// An acknowledgement could now answer either transmission, so it yields no round-trip time.
 	for i := range f.blocks {
 		f.blocks[i].sentAt = never
 	}
@@ -204,6 +247,7 @@ func (f *flowSender) transmit(now time.Duration, send func(f *flowSender, block 
 		f.unsent = nil // An idle flow holds no memory.
 		return
 	}
+
 	limit := f.slowest().limit
 	if now >= f.deadline {
 		f.rewind()
@@ -212,21 +256,27 @@ func (f *flowSender) transmit(now time.Duration, send func(f *flowSender, block 
 			send(f, f.next, nil) // An acknowledgement that raised the limit may have been lost.
 		}
 	}
+
 	for ; f.next < limit; f.next++ {
 		i := int(f.next - f.base)
 		if i >= f.window {
-			f.limited = true
+			f.round.limited = true
 			break
 		}
+
+		// Cut a block only when it can be sent, so that it collects as much data as possible.
 		if i == len(f.blocks) {
 			n := min(len(f.unsent), f.blockSize)
-			if n == 0 || n < f.blockSize && f.id.isKeyed() && i >= maxPartialBlocks {
+			waitForMore := n < f.blockSize && f.id.isKeyed() && i >= maxPartialBlocks
+			if n == 0 || waitForMore {
 				break
 			}
-			f.blocks, f.unsent = append(f.blocks, sentBlock{f.unsent[:n], now}), f.unsent[n:]
+			f.blocks = append(f.blocks, sentBlock{data: f.unsent[:n], sentAt: now})
+			f.unsent = f.unsent[n:]
 		}
 		send(f, f.next, f.blocks[i].data)
 	}
+
 	if f.deadline == never {
 		f.deadline = now + f.timeout<<f.backoff
 	}
@@ -236,11 +286,12 @@ func (f *flowSender) transmit(now time.Duration, send func(f *flowSender, block 
 //
 // Invariant: consumed <= received <= consumed + maxFlowWindow.
 type flowReceiver struct {
-	blocks             [maxFlowWindow][]byte // indexed by block number modulo maxFlowWindow
-	consumed, received uint64
-	reported           uint64 // value of consumed at the last acknowledgement
-	buffered           int    // size of the blocks from consumed to received
-	ackDue             bool
+	blocks   [maxFlowWindow][]byte // indexed by block number modulo maxFlowWindow
+	consumed uint64                // number of the next block to read
+	received uint64                // number of the first block that is missing
+	reported uint64                // value of consumed at the last acknowledgement
+	buffered int                   // size of the blocks from consumed to received
+	ackDue   bool
 }
 
 // add stores a block, unless it is a duplicate or lies beyond the window. It retains data.
@@ -250,14 +301,21 @@ type flowReceiver struct {
 func (r *flowReceiver) add(block uint64, data []byte, receivers int) {
 	limit := r.consumed + maxFlowWindow
 	if len(data) == 0 || block < r.received || block >= limit {
+		// The sender does not know how far this receiver is.
 		r.ackDue = true
 		return
 	}
+
 	r.blocks[block%maxFlowWindow] = data
+
+	// The block may have closed a gap before others that arrived early.
+	ackEvery := uint64(dimensions(1 + receivers))
 	for r.received < limit && r.blocks[r.received%maxFlowWindow] != nil {
 		r.buffered += len(r.blocks[r.received%maxFlowWindow])
 		r.received++
-		r.ackDue = r.ackDue || r.received%uint64(dimensions(1+receivers)) == 0
+		if r.received%ackEvery == 0 {
+			r.ackDue = true
+		}
 	}
 }
 
@@ -266,12 +324,17 @@ func (r *flowReceiver) read() []byte {
 	if r.consumed == r.received {
 		return nil
 	}
+
 	i := r.consumed % maxFlowWindow
 	data := r.blocks[i]
 	r.blocks[i] = nil
 	r.buffered -= len(data)
 	r.consumed++
-	r.ackDue = r.ackDue || r.consumed-r.reported >= maxFlowWindow/4
+
+	// Announce the free space well before the sender reaches the limit that it knows.
+	if r.consumed-r.reported >= maxFlowWindow/4 {
+		r.ackDue = true
+	}
 	return data
 }
 
@@ -280,6 +343,8 @@ func (r *flowReceiver) takeAck() (flowAck, bool) {
 	if !r.ackDue {
 		return flowAck{}, false
 	}
-	r.ackDue, r.reported = false, r.consumed
-	return flowAck{r.received, r.consumed + maxFlowWindow}, true
+
+	r.ackDue = false
+	r.reported = r.consumed
+	return flowAck{received: r.received, limit: r.consumed + maxFlowWindow}, true
 }

@@ -99,7 +99,8 @@ var ErrClosed = errors.New("ordered: the group is closed")
 
 // ErrMissed is returned by WaitDelivered if the member joined or rejoined the group after the
 // requested timestamp. The application must obtain earlier messages from another member.
-var ErrMissed = errors.New("ordered: member joined after the requested timestamp and may have missed messages; use a later timestamp or another member")
+var ErrMissed = errors.New("ordered: member joined after the requested timestamp and may have missed messages; " +
+	"use a later timestamp or another member")
 
 // ErrTooLarge is returned if a message exceeds MaxMessage or the port's maximum frame size.
 var ErrTooLarge = errors.New("ordered: message too large")
@@ -112,23 +113,53 @@ const overhead = 64
 
 // Validate applies the defaults and returns an error that lists every invalid setting.
 func (c GroupConfig) Validate() error {
-	errs := []error{c.Endpoint.Validate()}
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf("%w: "+format, append([]any{ErrSettings}, args...)...))
-		}
+	errs := settingErrors{c.Endpoint.Validate()}
+
+	if c.Self == 0 {
+		errs.add("Self must be set to the local member's ID")
 	}
-	bad(c.Self == 0, "Self must be set to the local member's ID")
-	bad(len(c.Voters) == 0 || len(c.Voters) > barrier.MaxMembers, "%d Voters: want 1 to %d", len(c.Voters), barrier.MaxMembers)
-	bad(slices.Contains(c.Voters, 0), "Voters contains the invalid member ID 0")
-	bad(c.Dir == "", "Dir must be set, because a member without saved state could vote twice")
-	bad(c.Attach == nil, "Attach must be set")
-	bad(c.MaxEvents < 0, "MaxEvents is %d: want a positive number", c.MaxEvents)
-	bad((c.Snapshot == nil) != (c.Restore == nil), "Snapshot and Restore must be set together")
-	bad(c.Snapshot != nil && c.Endpoint.ExternalConfig, "Endpoint.ExternalConfig must not be set with Snapshot, because it lets a group start over without its state")
-	bad(c.MaxBacklog != 0 && c.MaxBacklog < minBacklog, "MaxBacklog is %d: want at least %d bytes", c.MaxBacklog, minBacklog)
-	bad(c.TransferTimeout < 0, "TransferTimeout is %v: want a positive duration", c.TransferTimeout)
+	if len(c.Voters) == 0 || len(c.Voters) > barrier.MaxMembers {
+		errs.add("%d Voters: want 1 to %d", len(c.Voters), barrier.MaxMembers)
+	}
+	if slices.Contains(c.Voters, 0) {
+		errs.add("Voters contains the invalid member ID 0")
+	}
+
+	if c.Dir == "" {
+		errs.add("Dir must be set, because a member without saved state could vote twice")
+	}
+	if c.Attach == nil {
+		errs.add("Attach must be set")
+	}
+	if c.MaxEvents < 0 {
+		errs.add("MaxEvents is %d: want a positive number", c.MaxEvents)
+	}
+
+	if (c.Snapshot == nil) != (c.Restore == nil) {
+		errs.add("Snapshot and Restore must be set together")
+	}
+	if c.Snapshot != nil && c.Endpoint.ExternalConfig {
+		errs.add("Endpoint.ExternalConfig must not be set with Snapshot, " +
+			"because it lets a group start over without its state")
+	}
+	if c.MaxBacklog != 0 && c.MaxBacklog < minBacklog {
+		errs.add("MaxBacklog is %d: want at least %d bytes", c.MaxBacklog, minBacklog)
+	}
+	if c.TransferTimeout < 0 {
+		errs.add("TransferTimeout is %v: want a positive duration", c.TransferTimeout)
+	}
+
 	return errors.Join(errs...)
+}
+
+func (c GroupConfig) withDefaults() GroupConfig {
+	c.MaxEvents = cmp.Or(c.MaxEvents, defaultMaxEvents)
+	c.MaxBacklog = cmp.Or(c.MaxBacklog, defaultMaxBacklog)
+	c.TransferTimeout = cmp.Or(c.TransferTimeout, defaultTransferTimeout)
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	return c
 }
 
 // A Group is the local member of a set of processes that deliver the same messages in the same
@@ -145,12 +176,11 @@ type Group struct {
 	loop    loop
 
 	// These fields are owned by the goroutine that is processing inputs.
-	endpoint *Endpoint
-	service  *service
-	driver   *portDriver
-	tickets  map[ownFrame]*Ticket // outstanding sends of totally ordered (agreed or safe) messages
-	// outstanding sends of FIFO and unordered messages, keyed by the ID given to the port
-	directTickets map[uint64]*Ticket
+	endpoint      *Endpoint
+	service       *service
+	driver        *portDriver
+	tickets       map[ownFrame]*Ticket // outstanding agreed and safe messages
+	directTickets map[uint64]*Ticket   // outstanding FIFO and unordered messages, keyed by the port's ticket
 	streams       [2]uint64            // last sequence numbers assigned to unordered and to FIFO frames
 	largeSends    map[uint64]largeSend // keyed by the ID of the upload
 	retryProduce  chan struct{}        // closed when blocked producers should try again; nil if there are none
@@ -188,18 +218,23 @@ type GroupState struct {
 	Changing bool
 	// Suspects lists the members that the local member suspects of having failed.
 	Suspects []fabric.MemberID
-	// Delivered counts totally ordered (agreed and safe) messages, Views counts installed views,
-	// Exclusions counts how often the local member was excluded from a view, and Faults counts
-	// protocol violations by peers.
-	Delivered, Views, Exclusions, Faults uint64
-	// Waited counts the messages whose delivery had to wait until some voter confirmed that it
-	// would send nothing with an earlier timestamp. It is keyed by the voter that was furthest
-	// behind. A voter with a high count has a slow clock or a poor link, or sends many messages
-	// itself.
+
+	// Delivered counts agreed and safe messages.
+	Delivered uint64
+	// Views counts installed views.
+	Views uint64
+	// Exclusions counts how often the local member was excluded from a view.
+	Exclusions uint64
+	// Faults counts protocol violations by peers.
+	Faults uint64
+	// Waited counts the messages whose delivery had to wait for a promise. It is keyed by the voter
+	// that was furthest behind. A voter with a high count has a slow clock or a poor link, or sends
+	// many messages itself.
 	Waited map[fabric.MemberID]uint64
-	// LastFault is the latest protocol violation. SaveError is the error of the latest write of the
-	// view state, or nil if the write succeeded.
-	LastFault, SaveError error
+	// LastFault is the latest protocol violation.
+	LastFault error
+	// SaveError is the error of the latest write of the view state, or nil if the write succeeded.
+	SaveError error
 
 	// Joining reports that the member belongs to the view but is waiting for the group's state.
 	Joining bool
@@ -210,11 +245,13 @@ type GroupState struct {
 	Backlog int64
 	// Snapshots counts how often the member was chosen to send the state, and Restores counts how
 	// often it has received the state.
-	Snapshots, Restores uint64
+	Snapshots uint64
+	Restores  uint64
 	// OpenKeys is the number of keys for whose seals the member is waiting. SealedKeys counts the keys
 	// that have ended, and IncompleteKeys counts those of them with missing producers.
-	OpenKeys                   int
-	SealedKeys, IncompleteKeys uint64
+	OpenKeys       int
+	SealedKeys     uint64
+	IncompleteKeys uint64
 	// Warnings counts problems with state transfer and seals, such as a failed snapshot. LastWarning is
 	// the latest of them. It is not cleared when the problem ends.
 	Warnings    uint64
@@ -223,9 +260,10 @@ type GroupState struct {
 
 // A Transfer describes the progress of an incoming large message or snapshot, in bytes.
 type Transfer struct {
-	From           fabric.MemberID
-	Snapshot       bool
-	Received, Size int64
+	From     fabric.MemberID
+	Snapshot bool
+	Received int64
+	Size     int64
 }
 
 // Open starts a member and returns without waiting for a view. The first view forms once a majority
@@ -234,53 +272,80 @@ func Open(cfg GroupConfig) (*Group, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	cfg.MaxEvents = cmp.Or(cfg.MaxEvents, defaultMaxEvents)
-	cfg.MaxBacklog = cmp.Or(cfg.MaxBacklog, defaultMaxBacklog)
-	cfg.TransferTimeout = cmp.Or(cfg.TransferTimeout, defaultTransferTimeout)
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("ordered: create state directory: %w", err)
-	}
-	saved, err := os.ReadFile(filepath.Join(cfg.Dir, viewFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("ordered: read view state: %w; make the file readable, and do not delete it to restart as a new member", err)
-	}
-	isNew := err != nil && cfg.NewMember
+	cfg = cfg.withDefaults()
+
 	started := time.Now()
-	incarnation, err := durable.NextIncarnation(filepath.Join(cfg.Dir, incarnationFile), started)
+	e, saved, err := openDir(&cfg, started)
 	if err != nil {
-		return nil, fmt.Errorf("ordered: %w", err)
+		return nil, err
 	}
+
 	g := &Group{
-		cfg: cfg, started: started, log: cfg.Logger, tickets: map[ownFrame]*Ticket{}, directTickets: map[uint64]*Ticket{},
-		saves: make(chan []byte, 1), stop: make(chan struct{}), closed: make(chan struct{}),
-		largeSends: map[uint64]largeSend{}, largeTurn: make(chan struct{}, 1),
+		cfg:           cfg,
+		started:       started,
+		log:           cfg.Logger,
+		tickets:       map[ownFrame]*Ticket{},
+		directTickets: map[uint64]*Ticket{},
+		largeSends:    map[uint64]largeSend{},
+		largeTurn:     make(chan struct{}, 1),
+		saves:         make(chan []byte, 1),
+		stop:          make(chan struct{}),
+		closed:        make(chan struct{}),
+		state:         GroupState{Waited: map[fabric.MemberID]uint64{}},
 	}
-	if g.log == nil {
-		g.log = slog.New(slog.DiscardHandler)
-	}
-	g.state.Waited = map[fabric.MemberID]uint64{}
 	g.events.init(cfg.MaxEvents)
-	e := cfg.Endpoint
-	e.Self, e.Incarnation, e.NewMember = cfg.Self, incarnation, cfg.NewMember
-	e.Settings.Config = barrier.Config{Epoch: 1, Voters: cfg.Voters}
-	if isNew {
-		if saved, err = barrier.InitialState(e.Settings.Settings); err != nil {
-			return nil, fmt.Errorf("ordered: %w", err)
-		}
-		if err := durable.Write(filepath.Join(cfg.Dir, viewFile), saved); err != nil {
-			return nil, fmt.Errorf("ordered: persist initial view state: %w", err)
-		}
-	}
 	g.loop.init(g)
-	if g.port, err = cfg.Attach(handler{g}, incarnation); err != nil {
+
+	// The port may call the handler at once. The loop queues that input until start is done.
+	g.port, err = cfg.Attach(handler{g: g}, e.Incarnation)
+	if err != nil {
 		g.loop.stop()
 		return nil, fmt.Errorf("ordered: open network port with GroupConfig.Attach: %w", err)
 	}
+
 	if err := g.start(e, saved); err != nil {
 		g.loop.stop()
 		return nil, errors.Join(err, g.port.Close())
 	}
 	return g, nil
+}
+
+// openDir begins a new incarnation in the member's directory. It returns the endpoint's
+// configuration, and the saved view state if there is one.
+func openDir(cfg *GroupConfig, now time.Time) (e EndpointConfig, saved []byte, err error) {
+	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+		return e, nil, fmt.Errorf("ordered: create state directory: %w", err)
+	}
+
+	viewPath := filepath.Join(cfg.Dir, viewFile)
+	saved, err = os.ReadFile(viewPath)
+	absent := errors.Is(err, fs.ErrNotExist)
+	if err != nil && !absent {
+		return e, nil, fmt.Errorf("ordered: read view state: %w; "+
+			"make the file readable, and do not delete it to restart as a new member", err)
+	}
+
+	e = cfg.Endpoint
+	e.Self = cfg.Self
+	e.NewMember = cfg.NewMember
+	e.Config = barrier.Config{Epoch: 1, Voters: cfg.Voters}
+	e.Incarnation, err = durable.NextIncarnation(filepath.Join(cfg.Dir, incarnationFile), now)
+	if err != nil {
+		return e, nil, fmt.Errorf("ordered: %w", err)
+	}
+
+	// Record that a new member has never voted. If it crashed before its first vote and restarted
+	// without NewMember, it would otherwise appear to have lost its disk.
+	if absent && cfg.NewMember {
+		saved, err = barrier.InitialState(e.Settings.Settings)
+		if err != nil {
+			return e, nil, fmt.Errorf("ordered: %w", err)
+		}
+		if err := durable.Write(viewPath, saved); err != nil {
+			return e, nil, fmt.Errorf("ordered: persist initial view state: %w", err)
+		}
+	}
+	return e, saved, nil
 }
 
 // start runs the protocol on the group's port.
@@ -289,22 +354,32 @@ func (g *Group) start(e EndpointConfig, saved []byte) (err error) {
 	if maxFrame < minFrame {
 		return fmt.Errorf("%w: the port's MaxFrame is %d: want at least %d bytes", ErrSettings, maxFrame, minFrame)
 	}
-	if g.endpoint, err = NewEndpoint(e, saved, g.now()); err != nil {
+
+	g.endpoint, err = NewEndpoint(e, saved, g.now())
+	if err != nil {
 		return err
 	}
-	if g.spool, err = openSpool(filepath.Join(g.cfg.Dir, spoolDir), g.stop); err != nil {
+	g.spool, err = openSpool(filepath.Join(g.cfg.Dir, spoolDir), g.stop)
+	if err != nil {
 		return fmt.Errorf("ordered: create spool directory: %w", err)
 	}
+
 	g.service = newService(serviceConfig{
-		stateful: g.cfg.Snapshot != nil, blockSize: min(maxBlock, maxFrame-maxPacketHeader), segmentBytes: segmentBytes,
-		maxBacklog: g.cfg.MaxBacklog, timeout: g.cfg.TransferTimeout,
+		stateful:     g.cfg.Snapshot != nil,
+		blockSize:    min(maxBlock, maxFrame-maxPacketHeader),
+		segmentBytes: segmentBytes,
+		maxBacklog:   g.cfg.MaxBacklog,
+		timeout:      g.cfg.TransferTimeout,
 	}, g.endpoint)
 	g.driver = newPortDriver(g.endpoint, g.port)
 	g.updateState(&serviceOutput{})
+
 	g.workers.Go(g.writeVotes)
 	g.workers.Go(g.loop.background)
 	g.workers.Go(func() {
-		g.spool.run(func(op *diskOp) { g.loop.post(func(now Instant) { g.service.diskDone(now, op) }) })
+		g.spool.run(func(op *diskOp) {
+			g.loop.post(func(now Instant) { g.service.diskDone(now, op) })
+		})
 	})
 	g.loop.begin()
 	return nil
@@ -316,7 +391,9 @@ const (
 	spoolDir        = "spool"
 )
 
-func (g *Group) now() Instant { return Instant{time.Since(g.started), g.port.Now()} }
+func (g *Group) now() Instant {
+	return Instant{Mono: time.Since(g.started), Clock: g.port.Now()}
+}
 
 // Self returns the ID of the local member.
 func (g *Group) Self() fabric.MemberID { return g.cfg.Self }
@@ -335,6 +412,7 @@ func (g *Group) Send(class fabric.Class, body []byte) (*Ticket, error) {
 	if most := min(MaxMessage, g.port.Capabilities().MaxFrame-overhead); len(body) > most {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d; use SendLarge", ErrTooLarge, len(body), most)
 	}
+
 	t := newTicket(1)
 	return t, g.loop.do(func(now Instant) error {
 		seq, err := g.service.send(now, class, body)
@@ -350,11 +428,13 @@ func (g *Group) Send(class fabric.Class, body []byte) (*Ticket, error) {
 // is not retransmitted. SendTo copies body.
 func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*Ticket, error) {
 	if class != fabric.ClassFIFO && class != fabric.ClassUnordered {
-		return nil, fmt.Errorf("%w: messages of class %v go to all members, so use Send instead of SendTo", ErrClass, class)
+		return nil, fmt.Errorf("%w: messages of class %v go to all members, so use Send instead of SendTo",
+			ErrClass, class)
 	}
 	if most := g.port.Capabilities().MaxFrame; len(body) > most {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d", ErrTooLarge, len(body), most)
 	}
+
 	for i, id := range to {
 		if id == 0 || slices.Contains(to[:i], id) {
 			return nil, fmt.Errorf("%w: member ID %v is zero or is listed twice", ErrDestination, id)
@@ -363,6 +443,7 @@ func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*
 	if len(to) == 0 {
 		return nil, fmt.Errorf("%w: the list is empty", ErrDestination)
 	}
+
 	t := newTicket(len(to))
 	return t, g.loop.do(func(Instant) error { return g.sendTo(to, class, body, t) })
 }
@@ -393,8 +474,11 @@ func (g *Group) SetConfig(cfg barrier.Config) error {
 func (g *Group) State() GroupState {
 	g.stateMu.Lock()
 	defer g.stateMu.Unlock()
+
+	// updateState modifies Waited and Incoming in place.
 	s := g.state
-	s.Waited, s.Incoming = maps.Clone(s.Waited), slices.Clone(s.Incoming)
+	s.Waited = maps.Clone(s.Waited)
+	s.Incoming = slices.Clone(s.Incoming)
 	return s
 }
 
@@ -403,6 +487,7 @@ func (g *Group) State() GroupState {
 // requires the other members to call Receive. It does not wait for Restore.
 func (g *Group) WaitReady(ctx context.Context) error {
 	for {
+		// Get the channel before reading the state, so that no change in between is missed.
 		changed := g.loop.changed()
 		if err := g.events.err(); err != nil {
 			return err
@@ -410,6 +495,7 @@ func (g *Group) WaitReady(ctx context.Context) error {
 		if s := g.State(); s.Member && !s.Changing && !s.Joining {
 			return nil
 		}
+
 		select {
 		case <-changed:
 		case <-g.stop:
@@ -423,16 +509,20 @@ func (g *Group) WaitReady(ctx context.Context) error {
 // fail with ErrClosed. Dir may be reopened once Close returns. Close must not be called from the
 // group's logger.
 func (g *Group) Close() error {
-	if !g.loop.stop() {
+	if first := g.loop.stop(); !first {
 		<-g.closed
 		return nil
 	}
 	defer close(g.closed)
+
+	// Release the port's callbacks that are blocked on the event queue before closing the port.
 	g.events.close(ErrClosed)
 	close(g.stop)
 	err := g.port.Close()
 	g.workers.Wait()
 	g.loop.waitIdle()
+
+	// No goroutine processes inputs any more, so this one owns the pending sends.
 	for _, t := range g.tickets {
 		t.settle(ErrClosed, false)
 	}
@@ -442,6 +532,7 @@ func (g *Group) Close() error {
 	for _, send := range g.largeSends {
 		send.done <- ErrClosed
 	}
+
 	_ = os.RemoveAll(g.spool.dir) // The next Open tries again.
 	return err
 }

@@ -14,8 +14,10 @@ func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	l := &h.g.loop
 	l.mu.Lock()
 	for i := range frames {
+		// The port reuses the body's memory when Deliver returns.
 		f := fabric.Frame{Header: frames[i].Header, Body: bytes.Clone(frames[i].Body)}
 		if f.Class < fabric.ClassAgreed {
+			// No window limits these frames, so blocking the port is their only back-pressure.
 			l.waitNotFull(from)
 			l.unordered++
 		}
@@ -28,19 +30,25 @@ func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 // waitNotFull blocks until the event queue can accept another FIFO or unordered frame. The caller
 // must hold mu.
 func (l *loop) waitNotFull(from fabric.MemberID) {
-	for h := &l.g.events; h.isFull(l.unordered) && !l.stopped; {
-		if l.workIfFree(); l.stopped { // if the loop stopped meanwhile, nothing would wake this goroutine
-			return
+	events := &l.g.events
+	for events.isFull(l.unordered) && !l.stopped {
+		l.workIfFree()
+		if l.stopped {
+			return // workIfFree may have released mu, and nothing would wake this goroutine any more.
 		}
+
+		// The peer's heartbeats may be stuck behind this call, which must not get it suspected.
 		l.blocked[from]++
 		if l.unordered > 0 {
 			l.progress.Wait() // wait for the queued frames to reach the event queue
 		} else {
 			l.mu.Unlock()
-			h.wait()
+			events.wait()
 			l.mu.Lock()
 		}
-		if l.blocked[from]--; l.blocked[from] == 0 {
+
+		l.blocked[from]--
+		if l.blocked[from] == 0 {
 			delete(l.blocked, from)
 		}
 	}
@@ -52,7 +60,8 @@ func (h handler) Gap(fabric.MemberID, fabric.Gap) {}
 
 // Row implements fabric.Handler.
 func (h handler) Row(from fabric.MemberID, row fabric.Row) {
-	row.Owner, row.Sections = from, bytes.Clone(row.Sections)
+	row.Owner = from
+	row.Sections = bytes.Clone(row.Sections)
 	h.g.loop.input(input{kind: inputRow, row: row})
 }
 

@@ -6,20 +6,20 @@ import (
 	"github.com/raftdv/dv/barrier"
 )
 
-// A member publishes its row (the state that it shares with its peers) for many reasons, in a raft
-// cluster thousands of times per second. Usually only the clock has advanced since the previous
-// row. In that case this package's section of the row is published again unchanged, so that
-// receivers can skip it after a byte comparison.
+// A member publishes its row for many reasons, in a raft cluster thousands of times per second.
+// Usually only the clock has advanced since the previous row. In that case this package's section
+// of the row is published again unchanged, so that receivers can skip it after a byte comparison.
 
-// repeatSectionFor is how long the encoded ordering state may be republished unchanged while only
-// the clock advances.
+// repeatSectionFor is how long the section may be republished unchanged while only the clock
+// advances.
 const repeatSectionFor = 25 * time.Millisecond
 
-// AppendSection appends the local member's membership and ordering state to dst, encoded for
-// publication. See barrier.Core.AppendSection.
+// AppendSection appends this package's section of the local row to dst. See
+// barrier.Core.AppendSection.
 func (e *Endpoint) AppendSection(dst []byte) []byte {
 	begin := len(dst)
 	dst = e.core.barrier.AppendSection(dst)
+
 	if barrier.EqualExceptClock(dst[begin:], e.lastSection, repeatSectionFor) {
 		copy(dst[begin:], e.lastSection)
 	} else {
@@ -31,6 +31,9 @@ func (e *Endpoint) AppendSection(dst []byte) []byte {
 // Idle reports whether the last input changed nothing, so that the call to Take can be deferred
 // until Deadline or the next input.
 func (e *Endpoint) Idle() bool {
-	return e.now.Mono < min(e.deadline, e.suspectsDueAt) && e.detector.Deadline() >= e.deadline && e.detector.Changes() == e.detectorChanges && e.core.barrier.Revision() == e.revision &&
-		len(e.faults) == 0 && e.core.isIdle()
+	timerDue := e.now.Mono >= min(e.deadline, e.suspectsDueAt)
+	if timerDue || e.detector.Deadline() < e.deadline {
+		return false
+	}
+	return !e.suspectsStale() && len(e.faults) == 0 && e.core.isIdle()
 }

@@ -45,7 +45,8 @@ type keyed struct {
 	sealedOrder []string        // the same keys, oldest first
 	probeAt     time.Duration   // earliest time for the next kindProbe
 
-	completed, incomplete uint64 // see GroupState
+	completed  uint64 // see GroupState.SealedKeys
+	incomplete uint64 // see GroupState.IncompleteKeys
 }
 
 // A channel is the pair of keyed flows between the local instance and a peer.
@@ -68,10 +69,11 @@ type openKey struct {
 
 // appendKey appends an encoding of k that does not depend on the order of its lists.
 func appendKey(dst []byte, k *Key) []byte {
-	dst = appendUints(appendBytes(dst, k.Name), k.View)
+	dst = appendBytes(dst, k.Name)
+	dst = appendUints(dst, k.View)
 	for _, ids := range [...][]fabric.MemberID{k.Producers, k.Consumers} {
 		if !slices.IsSorted(ids) {
-			ids = slices.Sorted(slices.Values(ids))
+			ids = slices.Sorted(slices.Values(ids)) // The caller owns the list, so sort a copy.
 		}
 		dst = appendMembers(dst, ids)
 	}
@@ -109,23 +111,29 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 	s.now = now
 	self := s.endpoint.cfg.Self
 	id := appendKey(s.scratch[:0], k)
+
 	switch {
 	case !slices.Contains(k.Producers, self):
 		return fmt.Errorf("%w: member %v is not among the producers %v of %q", ErrKey, self, k.Producers, k.Name)
 	case k.View > s.state.position.view:
 		return ErrWindowFull // Another member may have installed the view first.
 	case s.view == nil || !s.presentSince(self, k.View):
-		return fmt.Errorf("%w: member %v has not belonged to every view since view %d, so it is missing from %q; use a key of the current view", ErrStaleKey, self, k.View, k.Name)
+		return fmt.Errorf("%w: member %v has not belonged to every view since view %d, so it is missing from %q; "+
+			"use a key of the current view", ErrStaleKey, self, k.View, k.Name)
 	case s.keyed.sealed[string(id)] && seal:
 		return nil
 	case s.keyed.sealed[string(id)]:
 		return fmt.Errorf("%w: %q in view %d; use another name", ErrSealed, k.Name, k.View)
 	case len(s.keyed.unsealed) >= maxOpenKeys && !s.keyed.unsealed[string(id)]:
-		return fmt.Errorf("%w: member %v has %d unsealed keys, which is the limit; seal some before using %q", ErrKey, self, maxOpenKeys, k.Name)
+		return fmt.Errorf("%w: member %v has %d unsealed keys, which is the limit; seal some before using %q",
+			ErrKey, self, maxOpenKeys, k.Name)
 	}
+
+	// Check all consumers before writing to any, so that a retry cannot duplicate the record.
 	consumers := make([]*channel, 0, barrier.MaxMembers)
 	for _, c := range s.keyed.channels {
-		if len(k.Consumers) > 0 && !slices.Contains(k.Consumers, c.peer.Member) || !s.presentSince(c.peer.Member, k.View) {
+		listed := len(k.Consumers) == 0 || slices.Contains(k.Consumers, c.peer.Member)
+		if !listed || !s.presentSince(c.peer.Member, k.View) {
 			continue
 		}
 		if c.out.buffered >= s.endpoint.cfg.WindowBytes {
@@ -134,16 +142,21 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 		}
 		consumers = append(consumers, c)
 	}
-	s.scratch = appendBytes(appendUints(append(id, make([]byte, recordHeader)...), bit(seal)), id)
+
+	// The header is built behind the key, in the same buffer. Its length is filled in last.
+	s.scratch = append(id, make([]byte, recordHeader)...)
+	s.scratch = appendUints(s.scratch, bit(seal))
+	s.scratch = appendBytes(s.scratch, id)
 	header := s.scratch[len(id):]
 	binary.LittleEndian.PutUint32(header, uint32(len(header)-recordHeader+len(body)))
 	for _, c := range consumers {
 		c.out.write(header)
 		c.out.write(body)
 	}
+
 	if seal {
 		s.keyed.rememberSeal(string(id))
-	} else if !s.keyed.unsealed[string(id)] {
+	} else if !s.keyed.unsealed[string(id)] { // Unlike the assignment, the lookup does not allocate.
 		s.keyed.unsealed[string(id)] = true
 	}
 	return nil
@@ -151,7 +164,12 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 
 // probe tells a consumer that the local producer is waiting for it.
 func (s *service) probe(consumer fabric.MemberID) {
-	if s.now.Mono >= s.keyed.probeAt && s.order(control{kind: kindProbe, receivers: []fabric.MemberID{consumer}}) {
+	if s.now.Mono < s.keyed.probeAt {
+		return
+	}
+
+	sent := s.order(control{kind: kindProbe, receivers: []fabric.MemberID{consumer}})
+	if sent {
 		s.keyed.probeAt = s.now.Mono + s.endpoint.cfg.StallAfter
 	}
 }
@@ -170,7 +188,9 @@ func (k *keyed) rememberSeal(id string) {
 		delete(k.sealed, k.sealedOrder[0])
 		k.sealedOrder = k.sealedOrder[1:]
 	}
-	k.sealed[id], k.sealedOrder = true, append(k.sealedOrder, id)
+
+	k.sealed[id] = true
+	k.sealedOrder = append(k.sealedOrder, id)
 }
 
 // runChannels sends and receives keyed records.
@@ -178,9 +198,14 @@ func (s *service) runChannels() {
 	s.keyed.more = false
 	space := &s.queue.keyed
 	for _, c := range s.keyed.channels {
-		if !space.full && s.consume(c, max((space.maxEvents-space.events)/len(s.keyed.channels), 1)) {
-			s.keyed.more = true
+		if !space.full {
+			// Producers get equal shares of the free space, so that a busy one cannot starve the rest.
+			share := max((space.maxEvents-space.events)/len(s.keyed.channels), 1)
+			if usedUp := s.consume(c, share); usedUp {
+				s.keyed.more = true
+			}
 		}
+
 		if c.peer != s.self {
 			s.sendAck(c.peer, c.out.id, &c.in)
 			c.out.transmit(s.now.Mono, s.sendBlock)
@@ -193,7 +218,10 @@ func (s *service) nextData(c *channel) (data []byte) {
 	if c.peer != s.self {
 		return c.in.read()
 	}
-	data, c.out.unsent, c.out.buffered = c.out.unsent, nil, 0
+
+	data = c.out.unsent
+	c.out.unsent = nil
+	c.out.buffered = 0
 	return data
 }
 
@@ -206,14 +234,20 @@ func (s *service) consume(c *channel, limit int) bool {
 				s.breakChannel(c)
 				return false
 			}
+
 			if end := recordHeader + int(n); end <= len(c.unread) {
-				if !s.applyRecord(c, c.unread[recordHeader:end:end]) {
+				// The application gets a part of this slice, and must not append into the next record.
+				record := c.unread[recordHeader:end:end]
+				if applied := s.applyRecord(c, record); !applied {
 					return false
 				}
-				c.unread, limit = c.unread[end:], limit-1
+				c.unread = c.unread[end:]
+				limit--
 				continue
 			}
 		}
+
+		// The next record is incomplete. Records and blocks have independent boundaries.
 		switch block := s.nextData(c); {
 		case block == nil:
 			return false
@@ -235,13 +269,17 @@ func (s *service) breakChannel(c *channel) {
 // applyRecord processes a record, or returns false if the record has to wait.
 func (s *service) applyRecord(c *channel, record []byte) bool {
 	d := decoder{rest: record}
-	seal, id := d.length(1) == 1, d.bytes()
+	seal := d.length(1) == 1
+	id := d.bytes()
+
 	k := s.keyed.open[string(id)]
 	if k == nil {
-		if k = s.openKey(c, id); k == nil {
+		k = s.openKey(c, id)
+		if k == nil {
 			return false
 		}
 	}
+
 	switch i := slices.Index(k.waiting, c.peer.Member); {
 	case i < 0:
 		s.warn("member %v used the key %q after sealing it; the message is dropped", c.peer.Member, k.key.Name)
@@ -262,14 +300,17 @@ func (s *service) openKey(c *channel, id []byte) *openKey {
 		s.breakChannel(c)
 		return nil
 	case key.View > s.view.Number:
+		// The producer has installed that view first. Which producers count is not known here yet.
 		return nil
 	case c.opened >= maxOpenKeys:
 		if !c.warned {
-			s.warn("member %v has started %d keys that are not complete, so its further messages wait; check that all producers seal every key and use equal keys", c.peer.Member, c.opened)
+			s.warn("member %v has started %d keys that are not complete, so its further messages wait; "+
+				"check that all producers seal every key and use equal keys", c.peer.Member, c.opened)
 		}
 		c.warned = true
 		return nil
 	}
+
 	k := &openKey{key: key, opener: c}
 	for _, p := range key.Producers {
 		if s.presentSince(p, key.View) {
@@ -278,6 +319,7 @@ func (s *service) openKey(c *channel, id []byte) *openKey {
 			k.missing = append(k.missing, p)
 		}
 	}
+
 	c.opened++
 	s.keyed.open[string(id)] = k
 	return k
@@ -288,10 +330,14 @@ func (s *service) completeKey(id string, k *openKey) {
 	if len(k.waiting) > 0 {
 		return
 	}
+
 	delete(s.keyed.open, id)
 	k.opener.opened--
 	s.keyed.completed++
-	s.keyed.incomplete += bit(len(k.missing) > 0)
+	if len(k.missing) > 0 {
+		s.keyed.incomplete++
+	}
+
 	slices.Sort(k.missing)
 	s.out.ready = append(s.out.ready, Event{Class: fabric.ClassFIFO, Key: k.key, Sealed: &Sealed{Missing: k.missing}})
 }
@@ -304,21 +350,26 @@ func (s *service) retainChannels(members []barrier.Instance) {
 		if slices.Contains(members, c.peer) {
 			return false
 		}
+		// What has arrived still counts, even if the event queue is full. It may include seals.
 		s.consume(c, math.MaxInt)
 		left = append(left, c.peer.Member)
 		return true
 	})
+
 	if !slices.Contains(members, s.self) {
 		clear(s.keyed.unsealed)
 	}
 	if len(left) == 0 {
 		return
 	}
+
+	// Sort the keys, so that the order of their events is deterministic.
 	for _, id := range slices.Sorted(maps.Keys(s.keyed.open)) {
 		k := s.keyed.open[id]
 		for _, p := range left {
 			if i := slices.Index(k.waiting, p); i >= 0 {
-				k.waiting, k.missing = slices.Delete(k.waiting, i, i+1), append(k.missing, p)
+				k.waiting = slices.Delete(k.waiting, i, i+1)
+				k.missing = append(k.missing, p)
 			}
 		}
 		s.completeKey(id, k)

@@ -62,10 +62,12 @@ func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) 
 	if err := checkOrdered(class); err != nil {
 		return nil, err
 	}
+
 	// Do not consume r if the member cannot send.
 	if err := g.loop.do(func(Instant) error { return g.service.checkCurrent() }); err != nil {
 		return nil, err
 	}
+
 	file, err := g.spool.create(ctx.Err, func(w io.Writer) error {
 		_, err := io.Copy(w, r)
 		return err
@@ -73,6 +75,8 @@ func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) 
 	if err != nil {
 		return nil, fmt.Errorf("ordered: copy large message to disk: %w", err)
 	}
+
+	// Receivers count on one large message per sender at a time. See maxDownloads.
 	select {
 	case g.largeTurn <- struct{}{}:
 		defer func() { <-g.largeTurn }()
@@ -80,10 +84,12 @@ func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) 
 		g.spool.remove(file.name)
 		return nil, ctx.Err()
 	}
-	send := largeSend{newTicket(1), make(chan error, 1)}
+
+	send := largeSend{ticket: newTicket(1), done: make(chan error, 1)}
 	var id uint64
 	err = g.loop.do(func(now Instant) (err error) {
-		if id, err = g.service.sendLarge(now, class, file); err == nil {
+		id, err = g.service.sendLarge(now, class, file)
+		if err == nil {
 			g.largeSends[id] = send
 		}
 		return err
@@ -91,7 +97,14 @@ func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) 
 	if err != nil {
 		return nil, err
 	}
-	defer context.AfterFunc(ctx, func() { g.loop.post(func(Instant) { g.service.abort(id, ctx.Err()) }) })()
+
+	// Cancellation only requests an abort. The commit may already be on its way, and an error must
+	// mean that no member delivers the message, so wait for the outcome in any case.
+	stop := context.AfterFunc(ctx, func() {
+		g.loop.post(func(Instant) { g.service.abort(id, ctx.Err()) })
+	})
+	defer stop()
+
 	if err := <-send.done; err != nil {
 		return nil, err
 	}

@@ -73,10 +73,13 @@ type loop struct {
 }
 
 func (l *loop) init(g *Group) {
-	l.g, l.running = g, true // block processing until begin is called
+	l.g = g
+	l.running = true // block processing until begin is called
 	l.progress = sync.NewCond(&l.mu)
-	l.stateChanged, l.handover = make(chan struct{}), make(chan struct{}, 1)
+	l.stateChanged = make(chan struct{})
+	l.handover = make(chan struct{}, 1)
 	l.blocked = map[fabric.MemberID]int{}
+
 	l.timer = time.AfterFunc(time.Hour, func() { l.input(input{kind: inputTick}) })
 	l.timer.Stop()
 }
@@ -99,6 +102,7 @@ func (l *loop) input(in input) {
 
 // add queues an input, blocking while the queue is full. The caller must hold mu.
 func (l *loop) add(in input) {
+	// If no goroutine is running, the caller is about to process the queue, and must not wait.
 	for len(l.queue) >= maxInputs && l.running && !l.stopped {
 		l.progress.Wait()
 	}
@@ -125,20 +129,26 @@ func (l *loop) work(batches int) {
 			l.handover <- struct{}{} // never blocks, because only one goroutine processes the queue at a time
 			return
 		}
+
+		// Two buffers alternate, so that other goroutines can add inputs during the batch.
 		batch := l.queue
-		l.queue, l.spare = l.spare[:0], nil
+		l.queue = l.spare[:0]
+		l.spare = nil
 		var waiting []fabric.MemberID
 		for id := range l.blocked {
 			waiting = append(waiting, id)
 		}
+
 		l.mu.Unlock()
 		unordered := l.g.run(batch, waiting)
-		clear(batch)
+		clear(batch) // The spare buffer must not keep the frames' bodies alive.
+
 		l.mu.Lock()
 		l.unordered -= unordered
 		l.spare = batch
 		l.progress.Broadcast()
 	}
+
 	l.running = false
 	l.progress.Broadcast()
 }
@@ -155,6 +165,7 @@ func (l *loop) background() {
 				return
 			}
 		}
+
 		l.mu.Lock()
 		l.work(-1)
 		l.mu.Unlock()
@@ -162,7 +173,9 @@ func (l *loop) background() {
 }
 
 // post queues a function to be run by the goroutine that processes inputs, and does not wait for it.
-func (l *loop) post(f func(Instant)) { l.input(input{kind: inputPosted, posted: f}) }
+func (l *loop) post(f func(Instant)) {
+	l.input(input{kind: inputPosted, posted: f})
+}
 
 // do is like post, but waits for the result. It returns ErrClosed if call is not run.
 func (l *loop) do(call func(Instant) error) error {
@@ -173,6 +186,7 @@ func (l *loop) do(call func(Instant) error) error {
 		return ErrClosed
 	}
 	l.mu.Unlock()
+
 	l.input(input{kind: inputRequest, request: r})
 	select {
 	case <-r.done:
@@ -226,11 +240,13 @@ func (l *loop) waitIdle() {
 // the peers whose Deliver call is blocked. run returns the number of FIFO and unordered frames in
 // the batch.
 func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
-	e, now := g.endpoint, g.now()
+	e := g.endpoint
+	now := g.now()
 	g.service.setQueue(now, g.events.status())
 	for _, id := range waiting {
 		e.Pending(now, id)
 	}
+
 	for i := range batch {
 		in := &batch[i]
 		switch in.kind {
@@ -252,6 +268,8 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 			close(in.request.done)
 		}
 	}
+
+	// Output can cause more work at once, as when a delivered receipt allows a commit.
 	for {
 		out := g.service.take(now)
 		g.act(now, &out)
@@ -261,8 +279,10 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 		}
 		now = g.now()
 	}
+
 	// The producers' own attempts must not wake them, or they would spin.
-	if g.retryProduce != nil && slices.ContainsFunc(batch, func(in input) bool { return in.kind != inputRequest }) {
+	notRequest := func(in input) bool { return in.kind != inputRequest }
+	if g.retryProduce != nil && slices.ContainsFunc(batch, notRequest) {
 		close(g.retryProduce)
 		g.retryProduce = nil
 	}
@@ -289,21 +309,26 @@ func (g *Group) act(now Instant, out *serviceOutput) {
 		}
 		g.saves <- a.Save
 	}
+
+	// Results come first, because they register tickets that the events may complete.
 	for _, r := range out.results {
 		g.finishLarge(r)
 	}
 	for i := range a.Events {
 		g.settleTickets(&a.Events[i])
 	}
+
 	g.updateState(out) // State must not lag behind the events that Receive returns.
 	if len(out.ready) > 0 {
 		g.events.add(out.ready)
 		g.service.setQueue(now, g.events.status())
 	}
 	g.events.pass(g.service.passed())
+
 	g.driver.transmit(now, a)
 	g.driver.sendPackets(out.packets)
 	g.spool.submit(out.disk)
+
 	if err := g.service.failure; err != nil {
 		g.fail(err)
 	}
@@ -316,6 +341,7 @@ func (g *Group) settleTickets(e *Event) {
 	self := g.endpoint.core.barrier.Self()
 	switch {
 	case e.View != nil && !e.View.Stayed:
+		// Frames of the new instance are not affected by the exclusion.
 		for n, t := range g.tickets {
 			if n.generation < self.Generation {
 				t.settle(ErrUncertain, false)
@@ -323,7 +349,7 @@ func (g *Group) settleTickets(e *Event) {
 			}
 		}
 	case e.View == nil && e.From.Member == self.Member && e.Class >= fabric.ClassAgreed:
-		n := ownFrame{e.From.Generation, e.Seq}
+		n := ownFrame{generation: e.From.Generation, seq: e.Seq}
 		if t := g.tickets[n]; t != nil {
 			t.settle(nil, e.Safe)
 			delete(g.tickets, n)
@@ -335,10 +361,14 @@ func (g *Group) settleTickets(e *Event) {
 func (g *Group) updateState(out *serviceOutput) {
 	b := g.endpoint.core.barrier
 	v, member := b.View()
-	changing, joining := member && !b.CanSend(), g.service.state.joining
+	changing := member && !b.CanSend()
+	joining := g.service.state.joining
+
 	g.stateMu.Lock()
 	s := &g.state
-	changed := s.View.Number != v.Number || s.Member != member || s.Changing != changing || s.Joining != joining
+	viewChanged := s.View.Number != v.Number || s.Member != member
+	readinessChanged := s.Changing != changing || s.Joining != joining
+
 	s.count(out.Events)
 	s.observe(g.service)
 	for _, f := range out.Faults {
@@ -349,27 +379,47 @@ func (g *Group) updateState(out *serviceOutput) {
 		s.Warnings++
 		s.LastWarning = err
 	}
-	s.Self, s.View, s.Member, s.Changing, s.Joining, s.Suspects = b.Self(), *v, member, changing, joining, g.endpoint.suspects
+
+	s.Self = b.Self()
+	s.View = *v
+	s.Member = member
+	s.Changing = changing
+	s.Joining = joining
+	s.Suspects = g.endpoint.suspects
 	g.stateMu.Unlock()
+
+	// Log without the lock, because the application's logger may call State.
 	for _, f := range out.Faults {
 		g.log.Warn("suspecting member after protocol violation", "member", f.Member, "error", f.Err)
 	}
 	for _, err := range out.warnings {
 		g.log.Warn("problem with state transfer or seals", "error", err)
 	}
-	if changed {
-		g.log.Info("group membership changed", "number", v.Number, "members", v.Members, "member", member, "changing", changing, "joining", joining)
+	if viewChanged || readinessChanged {
+		g.log.Info("group membership changed",
+			"number", v.Number, "members", v.Members, "member", member, "changing", changing, "joining", joining)
 		g.loop.notifyChanged()
 	}
 }
 
 // observe copies the gauges and counters of the service.
 func (s *GroupState) observe(from *service) {
-	s.Backlog, s.Snapshots, s.Restores = from.backlog.bytes, from.state.snapshots, from.state.restores
-	s.OpenKeys, s.SealedKeys, s.IncompleteKeys = len(from.keyed.open), from.keyed.completed, from.keyed.incomplete
+	s.Backlog = from.backlog.bytes
+	s.Snapshots = from.state.snapshots
+	s.Restores = from.state.restores
+
+	s.OpenKeys = len(from.keyed.open)
+	s.SealedKeys = from.keyed.completed
+	s.IncompleteKeys = from.keyed.incomplete
+
 	s.Incoming = s.Incoming[:0]
 	for _, t := range from.downloads {
-		s.Incoming = append(s.Incoming, Transfer{From: t.from.Member, Snapshot: t.at != position{}, Received: t.written, Size: t.file.size})
+		s.Incoming = append(s.Incoming, Transfer{
+			From:     t.from.Member,
+			Snapshot: t.isSnapshot(),
+			Received: t.written,
+			Size:     t.file.size,
+		})
 	}
 }
 
@@ -384,6 +434,7 @@ func (s *GroupState) count(events []Event) {
 			}
 			continue
 		}
+
 		s.Views++
 		maps.DeleteFunc(s.Waited, func(id fabric.MemberID, _ uint64) bool {
 			return !slices.Contains(in.View.Config.Voters, id) && !slices.Contains(in.View.Config.Outgoing, id)
@@ -397,23 +448,35 @@ func (s *GroupState) count(events []Event) {
 
 // track associates a ticket with the ordered message that the local member has just sent.
 func (g *Group) track(t *Ticket, from barrier.Instance, seq uint64) {
-	t.from, t.seq = from, seq
-	g.tickets[ownFrame{from.Generation, seq}] = t
+	t.from = from
+	t.seq = seq
+	g.tickets[ownFrame{generation: from.Generation, seq: seq}] = t
 }
 
 func (g *Group) sendTo(to []fabric.MemberID, class fabric.Class, body []byte, t *Ticket) error {
+	// The port reports all outcomes to one handler, so share the driver's sequence of tickets.
 	g.driver.ticket++
 	ticket := g.driver.ticket
+	g.directTickets[ticket] = t
+
 	stream := &g.streams[class-fabric.ClassUnordered]
 	*stream++
-	g.directTickets[ticket] = t
-	err := g.port.Send([]fabric.Outgoing{{To: to, Body: body, Lane: fabric.LaneControl, Class: class, Stream: *stream, Ticket: ticket}})
+	err := g.port.Send([]fabric.Outgoing{{
+		To:     to,
+		Body:   body,
+		Lane:   fabric.LaneControl,
+		Class:  class,
+		Stream: *stream,
+		Ticket: ticket,
+	}})
 	refused, _ := errors.AsType[*fabric.SendError](err)
 	if refused == nil {
 		return err
 	}
+
+	// The frame may still reach other destinations, so refusals are reported by the ticket.
 	for _, f := range refused.Refused {
-		g.directTickets[ticket].lost(f.To, f.Err)
+		t.lost(f.To, f.Err)
 	}
 	g.finish(ticket)
 	return nil
@@ -421,7 +484,7 @@ func (g *Group) sendTo(to []fabric.MemberID, class fabric.Class, body []byte, t 
 
 // lost records that the frame did not reach a destination.
 func (t *Ticket) lost(to fabric.MemberID, err error) {
-	t.err = errors.Join(t.err, &LostError{to, err})
+	t.err = errors.Join(t.err, &LostError{To: to, Err: err})
 	t.outstanding--
 }
 
@@ -452,6 +515,7 @@ func (g *Group) resolved(now Instant, r *fabric.Resolution) {
 		g.driver.settle(now, r.To, r.Ticket, !r.Acked())
 		return
 	}
+
 	if r.Acked() {
 		t.outstanding--
 	} else {
@@ -469,12 +533,14 @@ func (g *Group) writeVotes() {
 		case <-g.stop:
 			return
 		}
+
 		for {
 			err := durable.Write(filepath.Join(g.cfg.Dir, viewFile), b)
 			g.loop.post(func(now Instant) { g.votesWritten(now, err) })
 			if err == nil {
 				break
 			}
+
 			select {
 			case <-time.After(saveRetry):
 			case <-g.stop:
@@ -488,8 +554,11 @@ func (g *Group) votesWritten(now Instant, err error) {
 	g.stateMu.Lock()
 	g.state.SaveError = err
 	g.stateMu.Unlock()
+
 	if err != nil {
-		g.log.Error("failed to write membership state to disk; this member cannot vote on membership changes and will be excluded from the group", "error", err, "retry_in", saveRetry)
+		g.log.Error("failed to write membership state to disk; "+
+			"this member cannot vote on membership changes and will be excluded from the group",
+			"error", err, "retry_in", saveRetry)
 		return
 	}
 	g.endpoint.Saved(now)

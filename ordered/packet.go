@@ -25,11 +25,16 @@ type packet struct {
 }
 
 // maxPacketHeader is the maximum size of a packet without its data.
-const maxPacketHeader = 4 + 6*binary.MaxVarintLen64 + (1+barrier.MaxMembers)*(2*binary.MaxVarintLen64+binary.MaxVarintLen32)
+const maxPacketHeader = 4 + 6*binary.MaxVarintLen64 + (1+barrier.MaxMembers)*maxInstanceSize
 
 func appendPacket(dst []byte, p *packet) []byte {
-	dst = appendUints(append(dst, flagPacket), uint64(p.to), uint64(p.relays), bit(p.isAck), p.flow.transfer, p.flow.view, p.block, p.ack.received, p.ack.limit)
-	dst = appendUints(appendInstance(dst, p.sender), uint64(len(p.receivers)))
+	dst = append(dst, flagPacket)
+	dst = appendUints(dst, uint64(p.to), uint64(p.relays), bit(p.isAck))
+	dst = appendUints(dst, p.flow.transfer, p.flow.view, p.block)
+	dst = appendUints(dst, p.ack.received, p.ack.limit)
+	dst = appendInstance(dst, p.sender)
+
+	dst = appendUints(dst, uint64(len(p.receivers)))
 	for _, r := range p.receivers {
 		dst = appendInstance(dst, r)
 	}
@@ -44,14 +49,20 @@ func isPacket(f *fabric.Frame) bool {
 func parsePacket(body []byte) (packet, error) {
 	d := decoder{rest: body[1:]}
 	p := packet{
-		to: d.member(), relays: d.length(barrier.MaxMembers), isAck: d.length(1) == 1, flow: flowID{d.uint(), d.uint()}, block: d.uint(),
-		ack: flowAck{d.uint(), d.uint()}, sender: d.instance(),
+		to:     d.member(),
+		relays: d.length(barrier.MaxMembers),
+		isAck:  d.length(1) == 1,
+		flow:   flowID{transfer: d.uint(), view: d.uint()},
+		block:  d.uint(),
+		ack:    flowAck{received: d.uint(), limit: d.uint()},
+		sender: d.instance(),
 	}
 	p.receivers = make([]barrier.Instance, d.length(barrier.MaxMembers))
 	for i := range p.receivers {
 		p.receivers[i] = d.instance()
 	}
 	p.data = d.rest
+
 	if d.failed || len(p.receivers) == 0 || len(p.data) > maxBlock {
 		return packet{}, fmt.Errorf("%w: cannot decode a %d-byte block or acknowledgement", ErrMalformed, len(body))
 	}
@@ -71,15 +82,22 @@ func (p *packet) lane() fabric.Lane {
 
 // route sends a packet toward its destination, through a relay if the direct link is cut.
 func (s *service) route(p *packet) {
-	b, next := s.endpoint.core.barrier, p.to
+	b := s.endpoint.core.barrier
+	next := p.to
 	if !b.Linked(next) {
 		if relays := b.Relays(next); len(relays) > 0 {
 			next = relays[0]
 		}
 	}
+
 	// The header is usually much smaller than its maximum.
 	body := appendPacket(make([]byte, 0, 32*(1+len(p.receivers))+len(p.data)), p)
-	s.out.packets = append(s.out.packets, fabric.Outgoing{To: []fabric.MemberID{next}, Body: body, Lane: p.lane(), Class: fabric.ClassAgreed})
+	s.out.packets = append(s.out.packets, fabric.Outgoing{
+		To:    []fabric.MemberID{next},
+		Body:  body,
+		Lane:  p.lane(),
+		Class: fabric.ClassAgreed,
+	})
 }
 
 // sendBlock sends a block of a local flow into the pipeline.
@@ -90,16 +108,27 @@ func (s *service) sendBlock(f *flowSender, block uint64, data []byte) {
 // forward sends a block to the children of the given node of its pipeline.
 func (s *service) forward(p packet, node int) {
 	for _, child := range appendChildren(nil, 1+len(p.receivers), node, p.block) {
-		p.to, p.relays = p.receivers[child-1].Member, 0
+		p.to = p.receivers[child-1].Member // Node 0 is the sender.
+		p.relays = 0
 		s.route(&p)
 	}
 }
 
 // sendAck acknowledges the blocks of a flow, if that is due.
 func (s *service) sendAck(sender barrier.Instance, flow flowID, r *flowReceiver) {
-	if ack, due := r.takeAck(); due {
-		s.route(&packet{to: sender.Member, isAck: true, sender: sender, flow: flow, receivers: []barrier.Instance{s.self}, ack: ack})
+	ack, due := r.takeAck()
+	if !due {
+		return
 	}
+
+	s.route(&packet{
+		to:        sender.Member,
+		isAck:     true,
+		sender:    sender,
+		flow:      flow,
+		receivers: []barrier.Instance{s.self},
+		ack:       ack,
+	})
 }
 
 // packet processes a received packet and retains its body. Packets of unknown flows are dropped.
@@ -107,13 +136,16 @@ func (s *service) sendAck(sender barrier.Instance, flow flowID, r *flowReceiver)
 func (s *service) packet(now Instant, body []byte) error {
 	s.now = now
 	p, err := parsePacket(body)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+
+	switch {
 	case p.to != s.endpoint.cfg.Self:
 		// Routes can contain loops while the members' rows differ. No valid route has as many relays
 		// as there are peers.
-		if p.relays++; p.relays < min(len(s.endpoint.peers), barrier.MaxMembers) {
+		p.relays++
+		if p.relays < min(len(s.endpoint.peers), barrier.MaxMembers) {
 			s.route(&p)
 		}
 	case p.isAck:
@@ -125,17 +157,24 @@ func (s *service) packet(now Instant, body []byte) error {
 }
 
 func (s *service) receiveAck(p *packet) {
+	if p.sender != s.self {
+		return // The flow belongs to an earlier instance of this member.
+	}
 	from := p.receivers[0]
-	switch {
-	case p.sender != s.self:
-	case p.flow.isKeyed():
+
+	if p.flow.isKeyed() {
 		if c := s.channel(from); c != nil && c.out.id == p.flow {
 			c.out.ack(s.now.Mono, from, p.ack)
 		}
-	default:
-		if t := s.upload(p.flow.transfer); t != nil && t.flow != nil && t.flow.ack(s.now.Mono, from, p.ack) {
-			t.progressAt = s.now.Mono
-		}
+		return
+	}
+
+	t := s.upload(p.flow.transfer)
+	if t == nil || t.flow == nil {
+		return
+	}
+	if advanced := t.flow.ack(s.now.Mono, from, p.ack); advanced {
+		t.progressAt = s.now.Mono
 	}
 }
 
@@ -144,8 +183,11 @@ func (s *service) receiveBlock(p *packet) {
 	if i < 0 {
 		return
 	}
+
 	s.forward(*p, 1+i) // A duplicate is forwarded too, because it may have been resent for a child.
+
 	if p.flow.isKeyed() {
+		// Both directions of a channel begin in the same view, and so have the same ID.
 		if c := s.channel(p.sender); c != nil && c.out.id == p.flow {
 			c.in.add(p.block, p.data, len(p.receivers))
 		}

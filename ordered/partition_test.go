@@ -134,13 +134,13 @@ func TestForwardingAdaptsToSecondLinkFailure(t *testing.T) {
 	}
 }
 
-// In a partially connected group, a state update that changes the forwarding trees is flooded over
+// In a partially connected group, a row that changes the forwarding trees is flooded over
 // all remaining links, and not only along the tree.
 func TestTopologyChangeIsFloodedOverAllLinks(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 4}, {4, 1}})
 	c.net.Advance(time.Second)
-	var by [5]int // state updates of member 1 that reached member 3, indexed by forwarder
+	var by [5]int // rows of member 1 that reached member 3, indexed by forwarder
 	c.drop = func(from, to fabric.MemberID, f *fabric.Frame) bool {
 		if row, err := parseForwardedRow(from, f); err == nil && row != nil && row.Owner == 1 && to == 3 {
 			by[from]++

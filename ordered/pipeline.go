@@ -17,22 +17,26 @@ func appendChildren(dst []int, n, node int, block uint64) []int {
 	d := dimensions(n)
 	first := int(block % uint64(d))
 	lastVertex := 1<<d - 1
+
 	vertex := node
 	switch {
 	case node == 0:
 		return append(dst, 1<<first)
 	case node > lastVertex:
-		vertex = node - lastVertex
+		vertex = node - lastVertex // the second node of its vertex
 	case node+lastVertex < n:
-		return append(dst, node+lastVertex)
+		return append(dst, node+lastVertex) // the first of two nodes
 	}
 	if vertex&(1<<first) == 0 {
 		return dst // The vertex receives the block in the last step.
 	}
+
 	// The block arrived in the step that set the last bit of the vertex, counting from first.
-	arrival := bits.Len(uint((vertex>>first | vertex<<(d-first)) & lastVertex))
+	rotated := (vertex>>first | vertex<<(d-first)) & lastVertex
+	arrival := bits.Len(uint(rotated))
 	for step := arrival; step <= d; step++ {
-		if child := vertex ^ 1<<((first+step)%d); child != 0 {
+		dimension := (first + step) % d
+		if child := vertex ^ (1 << dimension); child != 0 {
 			dst = append(dst, child)
 		}
 	}
@@ -40,4 +44,6 @@ func appendChildren(dst []int, n, node int, block uint64) []int {
 }
 
 // dimensions returns the number of dimensions of the largest hypercube with at most n vertices.
-func dimensions(n int) int { return bits.Len(uint(n)) - 1 }
+func dimensions(n int) int {
+	return bits.Len(uint(n)) - 1
+}

@@ -17,12 +17,14 @@ type proposer struct {
 	view        barrier.ViewID    // the view to be replaced
 	excluded    []fabric.MemberID // members to exclude from the next view
 	wantedSince time.Duration     // when the change first became necessary
-	revision    uint64            // barrier.Core.Revision at the last check
-	progress    uint64            // barrier.Core.Progress at the last check
-	progressAt  time.Duration     // when a ballot last made progress
-	attempts    int               // ballots started locally in this view, capped at maxBackoff
-	jitter      float64           // random fraction of the timeout that is added for this attempt to change the view, in [0, 1)
-	dueAt       time.Duration     // time of the next proposal, or 0 if none is scheduled
+
+	revision   uint64        // barrier.Core.Revision at the last check
+	progress   uint64        // barrier.Core.Progress at the last check
+	progressAt time.Duration // when a ballot last made progress
+
+	attempts int           // ballots started locally in this view, capped at maxBackoff
+	jitter   float64       // random fraction of the timeout that is added to it, in [0, 1)
+	dueAt    time.Duration // time of the next proposal, or 0 if none is scheduled
 
 	proposals uint64 // number of ballots started
 }
@@ -32,60 +34,95 @@ const maxBackoff = 5
 
 // propose starts a ballot if it is the local member's turn.
 func (e *Endpoint) propose() {
-	p, b, now := &e.proposer, e.core.barrier, e.now.Mono
-	if s := b.Revision(); s == p.revision && (p.dueAt == 0 || now < p.dueAt) {
+	p := &e.proposer
+	b := e.core.barrier
+	now := e.now.Mono
+
+	due := p.dueAt != 0 && now >= p.dueAt
+	if b.Revision() == p.revision && !due {
 		return
-	} else {
-		p.revision = s
 	}
+	p.revision = b.Revision()
+
+	// The ballot of an isolated member could not finish, and would only preempt those of others.
 	exclude, wanted := b.WantsChange()
 	if !wanted || e.isIsolated(e.suspects) {
-		p.wanted, p.dueAt = false, 0
+		p.wanted = false
+		p.dueAt = 0
 		return
 	}
+
+	// The turns start again whenever a different change is needed, but the backoff lasts until a view
+	// is decided.
 	id := b.ViewID()
 	if !p.wanted || p.view != id || !slices.Equal(p.excluded, exclude) {
 		if p.view != id {
 			p.attempts = 0
 		}
-		p.wanted, p.view, p.excluded, p.wantedSince = true, id, exclude, now
-		p.jitter, e.activeAt = e.random.Float64(), now
+		p.wanted = true
+		p.view = id
+		p.excluded = exclude
+		p.wantedSince = now
+		p.jitter = e.random.Float64()
+		e.pace.activeAt = now
 	}
-	if m := b.Progress(); m != p.progress {
-		p.progress, p.progressAt, e.activeAt = m, now, now
+
+	// A ballot that advances gets more time, whoever leads it.
+	if progress := b.Progress(); progress != p.progress {
+		p.progress = progress
+		p.progressAt = now
+		e.pace.activeAt = now
 	}
+
 	p.dueAt = e.proposeAt(exclude)
-	if now < p.dueAt {
-		return
+	if now >= p.dueAt {
+		e.startBallot(exclude)
 	}
-	if !e.core.propose() {
-		// this member is not allowed to vote in this view yet; it checks again when
-		// barrier.Core.Revision changes
+}
+
+// startBallot proposes the next view, and schedules another attempt in case the ballot stalls.
+func (e *Endpoint) startBallot(exclude []fabric.MemberID) {
+	p := &e.proposer
+	if started := e.core.propose(); !started {
+		// This member may not vote in this view yet. It checks again when the revision changes.
 		p.dueAt = 0
 		return
 	}
+
 	p.proposals++
 	p.attempts = min(p.attempts+1, maxBackoff)
-	p.progress, p.progressAt, p.wantedSince, p.jitter = b.Progress(), now, now, e.random.Float64()
+	p.progress = e.core.barrier.Progress()
+	p.progressAt = e.now.Mono
+	p.wantedSince = e.now.Mono
+	p.jitter = e.random.Float64()
 	p.dueAt = e.proposeAt(exclude)
 }
 
 // proposeAt returns the time at which the local member should propose.
 func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
-	p, b := &e.proposer, e.core.barrier
-	owner, running := b.Ballot()
+	p := &e.proposer
 	turn := time.Duration(e.proposerRank(exclude)) * e.cfg.ProposeStagger
-	switch {
-	case !running && e.voterMissing(exclude):
-		return p.wantedSince + e.cfg.JoinWait + turn
-	case !running && len(exclude) > 0:
-		return p.wantedSince + e.cfg.ExcludeAfter + turn
-	case !running:
-		return p.wantedSince + turn
-	case p.wantedSince > p.progressAt && (owner == e.cfg.Self || slices.Contains(exclude, owner)):
+
+	owner, running := e.core.barrier.Ballot()
+	if !running {
+		switch {
+		case e.voterMissing(exclude):
+			// A view without that voter would soon have to be replaced by one that includes it.
+			return p.wantedSince + e.cfg.JoinWait + turn
+		case len(exclude) > 0:
+			return p.wantedSince + e.cfg.ExcludeAfter + turn
+		default:
+			return p.wantedSince + turn
+		}
+	}
+
+	outdated := p.wantedSince > p.progressAt
+	if outdated && (owner == e.cfg.Self || slices.Contains(exclude, owner)) {
 		// The ballot cannot finish, because it is waiting for a failed member or is led by one.
 		return p.wantedSince + turn
 	}
+
+	// The jitter separates proposers that disagree about whose turn it is.
 	patience := e.cfg.BallotTimeout << p.attempts
 	return p.progressAt + patience + turn + time.Duration(p.jitter*float64(patience))
 }

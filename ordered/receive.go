@@ -19,7 +19,8 @@ const (
 	maxSnapshotWriters = barrier.MaxMembers
 )
 
-var errConcurrentReceive = errors.New("ordered: concurrent calls of Receive; with Snapshot and Restore, one goroutine must receive and apply all events")
+var errConcurrentReceive = errors.New("ordered: concurrent calls of Receive; " +
+	"with Snapshot and Restore, one goroutine must receive and apply all events")
 
 // Receive returns the next event, blocking until one is available or ctx is done. Each event is
 // returned to exactly one caller.
@@ -38,14 +39,18 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 		}
 		defer g.receiving.Store(false)
 	}
+
 	for {
-		e, low, err := g.events.take(ctx)
-		if low {
+		e, drained, err := g.events.take(ctx)
+		if drained {
+			// Lift the back-pressure now instead of at the next heartbeat.
 			g.loop.input(input{kind: inputTick})
 		}
+
 		switch {
 		case e.Large != nil:
-			if e.Large.f, err = g.spool.take(e.Large.file.name); err == nil {
+			e.Large.f, err = g.spool.take(e.Large.file.name)
+			if err == nil {
 				return e, nil
 			}
 			err = fmt.Errorf("open large message: %w", err)
@@ -56,7 +61,9 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 		default:
 			err = g.restore(e.callback.restore)
 		}
+
 		if err != nil {
+			// The application has missed an event, so it must not see any later one.
 			g.fail(err)
 			return Event{}, g.events.discard()
 		}
@@ -74,17 +81,19 @@ func (g *Group) snapshot(id uint64) {
 		reportedAt = time.Now()
 		return g.loop.do(func(now Instant) error { return g.service.snapshotProgress(now, id) })
 	}
-	if progress() != nil {
-		return
+	if err := progress(); err != nil {
+		return // The upload ended while the callback was queued.
 	}
+
 	finish := func(file spoolFile, err error) {
 		g.snapshotWriters.Add(-1)
 		g.loop.post(func(now Instant) { g.service.snapshotWritten(now, id, file, err) })
 	}
-	if g.snapshotWriters.Add(1) > maxSnapshotWriters {
+	if writers := g.snapshotWriters.Add(1); writers > maxSnapshotWriters {
 		finish(spoolFile{}, fmt.Errorf("%d earlier snapshots are still being written", maxSnapshotWriters))
 		return
 	}
+
 	g.log.Info("taking a snapshot for joining members")
 	write := g.cfg.Snapshot()
 	if write == nil {
@@ -99,6 +108,7 @@ func (g *Group) restore(file spoolFile) error {
 		return fmt.Errorf("open snapshot: %w", err)
 	}
 	defer func() { _ = closeAndRemove(f) }() // The file is only read.
+
 	g.log.Info("restoring the group's state", "bytes", file.size)
 	if err := g.cfg.Restore(bufio.NewReaderSize(f, spoolBuffer)); err != nil {
 		return fmt.Errorf("restore snapshot: %w", err)
@@ -108,8 +118,9 @@ func (g *Group) restore(file spoolFile) error {
 
 // fail closes the group because of an error, unless it is closed already. It does not wait.
 func (g *Group) fail(cause error) {
-	if g.events.close(fmt.Errorf("%w: %w", ErrClosed, cause)) {
+	if first := g.events.close(fmt.Errorf("%w: %w", ErrClosed, cause)); first {
 		g.log.Error("leaving the group; correct the error and restart the member", "error", cause)
+		// Close waits for the goroutine that processes inputs, which may be the caller.
 		go g.Close()
 	}
 }

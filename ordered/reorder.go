@@ -18,6 +18,32 @@ type reorderQueue struct {
 	bytes    int
 }
 
+// isFull reports whether adding body would exceed the largest window that a sender may use.
+func (q *reorderQueue) isFull(body []byte) bool {
+	if len(q.messages) >= MaxWindow {
+		return true
+	}
+	return len(body) > 0 && q.bytes > 0 && q.bytes+len(body) > MaxWindowBytes
+}
+
+// insert adds a frame at its place in the sequence, unless it is a duplicate.
+func (q *reorderQueue) insert(m message) error {
+	at, known := slices.BinarySearchFunc(q.messages, m.seq, func(m message, seq uint64) int {
+		return cmp.Compare(m.seq, seq)
+	})
+	if known {
+		return nil
+	}
+	if q.isFull(m.body) {
+		return fmt.Errorf("%w: reorder buffer already holds %d frames (%d bytes) from %v, "+
+			"and more would exceed the maximum send window", ErrWindowFull, len(q.messages), q.bytes, m.from)
+	}
+
+	q.messages = slices.Insert(q.messages, at, m)
+	q.bytes += len(m.body)
+	return nil
+}
+
 // maxQueues bounds the number of queues of frames that cannot be accepted yet. Each member needs
 // one for the current view, and each peer needs one for the next view.
 const maxQueues = 4 * barrier.MaxMembers
@@ -35,80 +61,114 @@ func (c *core) expects(from barrier.Instance, view barrier.ViewID) bool {
 
 // buffer queues a frame from a peer until barrier.Core admits or drops it. It enforces two limits
 // that an honest sender never exceeds: at most a maximum window of frames per view, and frames of
-// only one incarnation in the next view. Forwarded frames of the next view are ignored, because
-// members forward frames only to peers that are known to be in the same view.
+// only one incarnation in the next view.
 func (c *core) buffer(via fabric.MemberID, m message) error {
-	if !c.expects(m.from, m.view) || m.view != c.viewID && (m.relayed || m.from.Member != via) {
+	if !c.expects(m.from, m.view) {
 		return nil
 	}
-	if k, _ := c.rankOf(m.from); m.view == c.viewID && (k == c.rank || m.seq <= c.barrier.Received(k)) {
-		return nil // duplicate
+
+	if m.view == c.viewID {
+		k, _ := c.rankOf(m.from)
+		if k == c.rank || m.seq <= c.barrier.Received(k) {
+			return nil // duplicate
+		}
+	} else if m.relayed || m.from.Member != via {
+		// Members forward frames only to peers that are known to be in the same view. A forged
+		// frame must not occupy its alleged origin's only queue for the next view.
+		return nil
 	}
+
+	q, err := c.queueFor(m.from, m.view)
+	if err != nil {
+		return err
+	}
+	return q.insert(m)
+}
+
+// queueFor returns the reorder queue of a sender in a view, and creates it if necessary.
+func (c *core) queueFor(from barrier.Instance, view barrier.ViewID) (*reorderQueue, error) {
+	// The next view and its instances are not known yet. Match by member, so that a peer cannot
+	// obtain more queues by inventing them.
+	isCurrent := view == c.viewID
 	i := slices.IndexFunc(c.reorder, func(q reorderQueue) bool {
-		return q.from.Member == m.from.Member && (q.view == c.viewID) == (m.view == c.viewID)
+		return q.from.Member == from.Member && (q.view == c.viewID) == isCurrent
 	})
-	switch {
-	case i < 0 && len(c.reorder) >= maxQueues:
-		return fmt.Errorf("%w: cannot buffer an out-of-order frame from %v: all %d reorder queues are in use", ErrWindowFull, m.from, len(c.reorder))
-	case i < 0:
+
+	if i < 0 {
+		if len(c.reorder) >= maxQueues {
+			return nil, fmt.Errorf("%w: cannot buffer an out-of-order frame from %v: all %d reorder queues are in use",
+				ErrWindowFull, from, len(c.reorder))
+		}
 		i = len(c.reorder)
-		c.reorder = append(c.reorder, reorderQueue{from: m.from, view: m.view})
-	case c.reorder[i].from != m.from || c.reorder[i].view != m.view:
-		return fmt.Errorf("%w: received a frame from %v for view %v, which conflicts with the buffered frames from %v for view %v", barrier.ErrView, m.from, m.view, c.reorder[i].from, c.reorder[i].view)
+		c.reorder = append(c.reorder, reorderQueue{from: from, view: view})
 	}
+
 	q := &c.reorder[i]
-	at, known := slices.BinarySearchFunc(q.messages, m.seq, func(m message, seq uint64) int { return cmp.Compare(m.seq, seq) })
-	switch {
-	case known:
-		return nil
-	case len(q.messages) >= MaxWindow || len(m.body) > 0 && q.bytes > 0 && q.bytes+len(m.body) > MaxWindowBytes:
-		return fmt.Errorf("%w: reorder buffer already holds %d frames (%d bytes) from %v, and more would exceed the maximum send window", ErrWindowFull, len(q.messages), q.bytes, m.from)
+	if q.from != from || q.view != view {
+		return nil, fmt.Errorf("%w: received a frame from %v for view %v, "+
+			"which conflicts with the buffered frames from %v for view %v", barrier.ErrView, from, view, q.from, q.view)
 	}
-	q.messages = slices.Insert(q.messages, at, m)
-	q.bytes += len(m.body)
-	return nil
+	return q, nil
 }
 
 // offer passes the queued frames of each sender to barrier.Core in sequence order. It reports
 // whether any frame was admitted or dropped.
-func (c *core) offer() (any bool) {
+func (c *core) offer() (progressed bool) {
+	// A view change completes only when all members have the same frames, so it overrides
+	// back-pressure. Wedged members send nothing new, which bounds the excess.
 	if c.full && !c.barrier.Wedged() {
 		return false
 	}
+
 	for i := range c.reorder {
-		q, n := &c.reorder[i], 0
-		// the sender's stream, whose size limit applies; nil during a view change, when there is no
-		// limit
-		var line *stream
-		if k, ok := c.rankOf(q.from); ok && q.view == c.viewID && !c.barrier.Wedged() {
-			line = &c.streams[k]
-		}
-		for ; n < len(q.messages); n++ {
-			m := &q.messages[n]
-			if line != nil && line.isFull(MaxWindow, MaxWindowBytes, m.body) {
-				break // resume once peers report that some retained frames have reached all members
-			}
-			v, err := c.barrier.Frame(m.from, m.view, m.seq, m.timestamp)
-			if err != nil && !m.relayed { // the origin of a forwarded frame can be forged
-				c.output.Faults = append(c.output.Faults, Fault{m.from.Member, err})
-			}
-			if v == barrier.Parked {
-				break
-			}
-			q.bytes -= len(m.body)
-			if v == barrier.Admitted {
-				k, _ := c.memberRank(m.from.Member)
-				m.waitsFor = c.barrier.SlowestMember(m.timestamp)
-				c.streams[k].add(*m)
-				if !slices.Contains(c.output.PublishTo, m.from.Member) {
-					c.output.PublishTo = append(c.output.PublishTo, m.from.Member)
-				}
-			}
-		}
-		if n > 0 {
-			q.messages, any = slices.Delete(q.messages, 0, n), true
+		q := &c.reorder[i]
+		if n := c.offerQueue(q); n > 0 {
+			q.messages = slices.Delete(q.messages, 0, n)
+			progressed = true
 		}
 	}
+
 	c.reorder = slices.DeleteFunc(c.reorder, func(q reorderQueue) bool { return len(q.messages) == 0 })
-	return any
+	return progressed
+}
+
+// offerQueue offers the frames of q until one has to wait. It returns the number of frames that were
+// admitted or dropped, which the caller must remove from q.messages.
+func (c *core) offerQueue(q *reorderQueue) int {
+	// The size of the sender's stream is limited (invariant F3), except during a view change.
+	rank, member := c.rankOf(q.from)
+	limited := member && q.view == c.viewID && !c.barrier.Wedged()
+
+	for i := range q.messages {
+		m := &q.messages[i]
+		if limited && c.streams[rank].isFull(MaxWindow, MaxWindowBytes, m.body) {
+			return i // dropStable makes room when retained frames have reached all members.
+		}
+
+		verdict, err := c.barrier.Frame(m.from, m.view, m.seq, m.timestamp)
+		if err != nil && !m.relayed { // the origin of a forwarded frame can be forged
+			c.output.Faults = append(c.output.Faults, Fault{Member: m.from.Member, Err: err})
+		}
+		if verdict == barrier.Parked {
+			return i
+		}
+
+		q.bytes -= len(m.body)
+		if verdict == barrier.Admitted {
+			c.admit(m)
+		}
+	}
+	return len(q.messages)
+}
+
+// admit adds a frame that barrier.Core has admitted to its sender's stream.
+func (c *core) admit(m *message) {
+	rank, _ := c.memberRank(m.from.Member)
+	m.waitsFor = c.barrier.SlowestMember(m.timestamp)
+	c.streams[rank].add(*m)
+
+	// The sender cannot deliver its frame until the rows of a majority acknowledge it.
+	if !slices.Contains(c.output.PublishTo, m.from.Member) {
+		c.output.PublishTo = append(c.output.PublishTo, m.from.Member)
+	}
 }

@@ -55,14 +55,17 @@ func (k *Key) validate() error {
 	case len(k.Name) > maxKeyName:
 		return fmt.Errorf("%w: Name has %d bytes: want at most %d", ErrKey, len(k.Name), maxKeyName)
 	case k.View == 0:
-		return fmt.Errorf("%w: View must be set to the number of a view that contains the producers and consumers", ErrKey)
+		return fmt.Errorf("%w: View must be set to the number of a view that contains the producers and consumers",
+			ErrKey)
 	case len(k.Producers) == 0:
 		return fmt.Errorf("%w: Producers must list the members that seal the key", ErrKey)
 	}
+
 	for _, ids := range [...][]fabric.MemberID{k.Producers, k.Consumers} {
 		for i, id := range ids {
 			if id == 0 || i >= barrier.MaxMembers || slices.Contains(ids[:i], id) {
-				return fmt.Errorf("%w: members %v: want at most %d distinct, nonzero IDs", ErrKey, ids, barrier.MaxMembers)
+				return fmt.Errorf("%w: members %v: want at most %d distinct, nonzero IDs",
+					ErrKey, ids, barrier.MaxMembers)
 			}
 		}
 	}
@@ -95,17 +98,21 @@ func (g *Group) Produce(ctx context.Context, key Key, body []byte) error {
 // consumer that no message or seal of the key has reached receives no event.
 //
 // Seal blocks and fails like Produce. Repeating a recent seal has no effect.
-func (g *Group) Seal(ctx context.Context, key Key) error { return g.produce(ctx, &key, nil, true) }
+func (g *Group) Seal(ctx context.Context, key Key) error {
+	return g.produce(ctx, &key, nil, true)
+}
 
 func (g *Group) produce(ctx context.Context, key *Key, body []byte, seal bool) error {
 	if err := key.validate(); err != nil {
 		return err
 	}
+
 	for ctx.Err() == nil {
 		var retry chan struct{}
 		err := g.loop.do(func(now Instant) error {
 			err := g.service.produce(now, key, body, seal)
 			if errors.Is(err, ErrWindowFull) {
+				// Get the channel within the failed attempt, so that no wake-up in between is missed.
 				if g.retryProduce == nil {
 					g.retryProduce = make(chan struct{})
 				}
@@ -116,9 +123,10 @@ func (g *Group) produce(ctx context.Context, key *Key, body []byte, seal bool) e
 		if retry == nil {
 			return err
 		}
+
 		select {
 		case <-retry:
-		case <-g.stop:
+		case <-g.stop: // The next attempt returns ErrClosed.
 		case <-ctx.Done():
 		}
 	}

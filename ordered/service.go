@@ -30,9 +30,10 @@ type service struct {
 	now      Instant
 	out      serviceOutput
 	// events and ready are the storage of the last output, which the next take reuses.
-	events, ready []Event
-	scratch       []byte
-	failure       error // why the member cannot continue; the caller must then stop it
+	events  []Event
+	ready   []Event
+	scratch []byte
+	failure error // why the member cannot continue; the caller must then stop it
 
 	queue queueStatus
 	// receivedAt is the last time at which the application took an event, had none to take, or was
@@ -79,7 +80,8 @@ func newService(cfg serviceConfig, e *Endpoint) *service {
 
 // errJoining is the reason why a joiner cannot send. If all members of a view were joiners, their
 // messages would be acknowledged without becoming part of any state.
-var errJoining = fmt.Errorf("%w: the member is waiting for the group's state; retry after WaitReady", barrier.ErrNotMember)
+var errJoining = fmt.Errorf("%w: the member is waiting for the group's state; retry after WaitReady",
+	barrier.ErrNotMember)
 
 // checkCurrent returns an error unless the local instance belongs to the view and has the state.
 func (s *service) checkCurrent() error {
@@ -98,8 +100,11 @@ func (s *service) send(now Instant, class fabric.Class, body []byte) (seq uint64
 	if err := s.checkCurrent(); err != nil {
 		return 0, err
 	}
+
 	s.sendControls() // An application that keeps the window full must not starve them.
-	s.scratch = append(append(s.scratch[:0], kindMessage), body...)
+
+	s.scratch = append(s.scratch[:0], kindMessage)
+	s.scratch = append(s.scratch, body...)
 	return s.endpoint.Send(now, class, s.scratch)
 }
 
@@ -126,6 +131,7 @@ func (s *service) orderAs(class fabric.Class, c control) (seq uint64, ok bool) {
 	if s.view != s.endpoint.core.view || !s.endpoint.core.barrier.CanSend() {
 		return 0, false
 	}
+
 	seq, err := s.endpoint.Send(s.now, class, appendControl(nil, &c))
 	return seq, err == nil
 }
@@ -133,10 +139,14 @@ func (s *service) orderAs(class fabric.Class, c control) (seq uint64, ok bool) {
 // setQueue records the status of the application's event queue. The caller must call it before each
 // batch of inputs and after it has added events.
 func (s *service) setQueue(now Instant, q queueStatus) {
-	if q.received != s.queue.received || q.all.events == 0 || q.inCallback {
-		s.receivedAt, s.blocking = now.Mono, false
+	receiving := q.received != s.queue.received || q.all.events == 0 || q.inCallback
+	if receiving {
+		s.receivedAt = now.Mono
+		s.blocking = false
 	}
-	s.now, s.queue = now, q
+
+	s.now = now
+	s.queue = q
 	s.applyBackpressure()
 }
 
@@ -146,9 +156,13 @@ func (s *service) applyBackpressure() {
 	full := s.queue.all.full
 	if s.view != nil && s.backlog.active() {
 		// The backlog extends the queue, unless the application has stopped receiving.
-		full = s.backlog.isFull() || full && s.now.Mono-s.receivedAt > s.cfg.timeout
+		stoppedReceiving := s.queue.all.full && s.now.Mono-s.receivedAt > s.cfg.timeout
+		full = s.backlog.isFull() || stoppedReceiving
 	}
-	full = full || s.blocking
+	if s.blocking {
+		full = true
+	}
+
 	if full != s.endpoint.core.full {
 		s.endpoint.SetFull(s.now, full)
 	}
@@ -158,24 +172,36 @@ func (s *service) applyBackpressure() {
 func (s *service) take(now Instant) serviceOutput {
 	s.now = now
 	clear(s.ready)
-	s.out.Actions, s.out.ready = s.endpoint.Take(now), s.ready[:0]
+	s.out.ready = s.ready[:0]
+	s.out.Actions = s.endpoint.Take(now)
+
+	// Two slices of events alternate. The core fills the previous one while the caller reads this one.
 	events := s.out.Events
 	clear(s.events)
-	s.endpoint.core.output.Events, s.events = s.events[:0], events
+	s.endpoint.core.output.Events = s.events[:0]
+	s.events = events
+
+	// Filter out the control messages in place.
 	s.out.Events = events[:0]
 	for i := range events {
-		if s.failure == nil && s.apply(&events[i]) {
+		if s.failure != nil {
+			break // Later events would follow a gap.
+		}
+		if visible := s.apply(&events[i]); visible {
 			s.out.Events = append(s.out.Events, events[i])
 		}
 	}
+
 	if s.failure == nil {
 		s.runTransfers()
 		s.runChannels()
 		s.sendControls()
 		s.runBacklog()
 	}
+
 	out := s.out
-	s.out, s.ready = serviceOutput{}, out.ready
+	s.out = serviceOutput{}
+	s.ready = out.ready
 	return out
 }
 
@@ -186,9 +212,14 @@ func (s *service) deadline() time.Duration {
 	if s.failure != nil {
 		return at
 	}
-	if !s.endpoint.core.isIdle() || !s.queue.all.full && s.backlog.canRelease() || !s.queue.keyed.full && s.keyed.more {
+
+	// take releases a limited number of events, and its control messages leave output in the core.
+	moreBacklog := !s.queue.all.full && s.backlog.canRelease()
+	moreKeyed := !s.queue.keyed.full && s.keyed.more
+	if moreBacklog || moreKeyed || !s.endpoint.core.isIdle() {
 		return s.now.Mono
 	}
+
 	for _, t := range s.uploads {
 		if t.flow != nil {
 			at = min(at, t.flow.deadline)
@@ -212,11 +243,13 @@ func (s *service) apply(e *Event) bool {
 		s.deliver(e)
 		return true
 	}
+
 	c, err := parseControl(e.Body)
 	if err != nil {
 		s.blame(e, err)
 		return false
 	}
+
 	switch c.kind {
 	case kindOffer:
 		s.applyOffer(e, c)
@@ -233,7 +266,8 @@ func (s *service) apply(e *Event) bool {
 	case kindProbe:
 		s.applyProbe(c)
 	case kindStateless:
-		s.warn("member %v has no Snapshot and Restore functions, but other members do; set them in GroupConfig on all members or on none", e.From.Member)
+		s.warn("member %v has no Snapshot and Restore functions, but other members do; "+
+			"set them in GroupConfig on all members or on none", e.From.Member)
 	}
 	return false
 }
@@ -251,18 +285,23 @@ func (s *service) deliver(e *Event) {
 // install processes a view change.
 func (s *service) install(in *barrier.Installed) {
 	previous := s.view
+
+	// End the flows while s.view and s.self still describe the view in which they ran.
 	var stayed []barrier.Instance // members with which flows continue
 	if in.Stayed {
 		stayed = in.View.Members
 	}
 	s.retainTransfers(stayed)
 	s.retainChannels(stayed)
-	s.view, s.self = nil, barrier.Instance{}
+
+	s.view = nil
+	s.self = barrier.Instance{}
 	if in.Member {
 		s.view = in.View
 		s.self = in.View.Members[s.rank(s.endpoint.cfg.Self)]
 		s.openChannels()
 	}
+
 	s.installState(in, previous)
 }
 

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -14,9 +15,9 @@ type EndpointConfig struct {
 	Settings
 	// Detector configures the failure detector.
 	Detector barrier.DetectorConfig
-	// Heartbeat is the maximum interval between publications of the member's state (its row) while
-	// the group is active. Each row shows that the member is alive and gives a lower bound for its
-	// future timestamps. The default is 10ms, and the maximum is a third of Detector.SuspectAfter.
+	// Heartbeat is the maximum interval between publications of the member's row while the group is
+	// active. Each row shows that the member is alive and carries its promise. The default is 10ms,
+	// and the maximum is a third of Detector.SuspectAfter.
 	Heartbeat time.Duration
 	// IdleHeartbeat replaces Heartbeat after IdleAfter without traffic. The default is 10 ×
 	// Heartbeat. A silent member is not suspected before it has missed three heartbeats.
@@ -49,57 +50,80 @@ type EndpointConfig struct {
 	// MaxClockSkew is how far a received timestamp may be ahead of the local clock. Later
 	// timestamps are rejected, unless most other voters are that far ahead too, so that one faulty
 	// clock cannot advance all logical clocks. The default is 1h. The minimum is 2 ×
-	// barrier.ReservationLength, which covers the timestamps that idle members promise in advance
-	// to skip, and the jump after all members restart.
+	// barrier.ReservationLength, which covers lookahead and the jump after all members restart.
 	MaxClockSkew time.Duration
 }
 
 func (c EndpointConfig) withDefaults() EndpointConfig {
-	def := func(v *time.Duration, d time.Duration) {
-		if *v == 0 {
-			*v = d
-		}
-	}
 	c.Settings = c.Settings.withDefaults()
-	def(&c.Detector.SuspectAfter, 60*time.Millisecond)
-	def(&c.Detector.MaxSuspectAfter, max(time.Second, c.Detector.SuspectAfter))
-	def(&c.Heartbeat, min(10*time.Millisecond, c.Detector.SuspectAfter/3))
-	def(&c.IdleHeartbeat, 10*c.Heartbeat)
-	def(&c.IdleAfter, time.Second)
-	def(&c.StallAfter, time.Second)
-	def(&c.ProposeStagger, 20*time.Millisecond)
-	def(&c.BallotTimeout, 5*c.ProposeStagger)
-	def(&c.JoinWait, c.Detector.MaxSuspectAfter)
-	def(&c.RetryAfter, 2*time.Millisecond)
-	def(&c.MaxClockSkew, time.Hour)
+
+	// The order matters, because some defaults derive from earlier settings.
+	c.Detector.SuspectAfter = cmp.Or(c.Detector.SuspectAfter, 60*time.Millisecond)
+	c.Detector.MaxSuspectAfter = cmp.Or(c.Detector.MaxSuspectAfter, max(time.Second, c.Detector.SuspectAfter))
+	c.Heartbeat = cmp.Or(c.Heartbeat, min(10*time.Millisecond, c.Detector.SuspectAfter/3))
+	c.IdleHeartbeat = cmp.Or(c.IdleHeartbeat, 10*c.Heartbeat)
+	c.IdleAfter = cmp.Or(c.IdleAfter, time.Second)
+	c.StallAfter = cmp.Or(c.StallAfter, time.Second)
+
+	c.ProposeStagger = cmp.Or(c.ProposeStagger, 20*time.Millisecond)
+	c.BallotTimeout = cmp.Or(c.BallotTimeout, 5*c.ProposeStagger)
+	c.JoinWait = cmp.Or(c.JoinWait, c.Detector.MaxSuspectAfter)
+
+	c.RetryAfter = cmp.Or(c.RetryAfter, 2*time.Millisecond)
+	c.MaxClockSkew = cmp.Or(c.MaxClockSkew, time.Hour)
 	return c
 }
 
 // Validate applies the defaults and returns an error that lists every invalid setting.
 func (c EndpointConfig) Validate() error {
 	c = c.withDefaults()
-	errs := []error{c.Detector.Validate(), c.Settings.validate()}
-	for _, d := range []struct {
-		name string
-		v    time.Duration
-	}{
-		{"Heartbeat", c.Heartbeat}, {"IdleHeartbeat", c.IdleHeartbeat}, {"IdleAfter", c.IdleAfter}, {"StallAfter", c.StallAfter}, {"ProposeStagger", c.ProposeStagger},
-		{"BallotTimeout", c.BallotTimeout}, {"JoinWait", c.JoinWait}, {"RetryAfter", c.RetryAfter}, {"MaxClockSkew", c.MaxClockSkew},
-	} {
-		if d.v <= 0 {
-			errs = append(errs, fmt.Errorf("%w: %s is %v: must be a positive duration", ErrSettings, d.name, d.v))
-		}
+	errs := settingErrors{c.Detector.Validate(), c.Settings.validate()}
+
+	errs.requirePositive("Heartbeat", c.Heartbeat)
+	errs.requirePositive("IdleHeartbeat", c.IdleHeartbeat)
+	errs.requirePositive("IdleAfter", c.IdleAfter)
+	errs.requirePositive("StallAfter", c.StallAfter)
+	errs.requirePositive("ProposeStagger", c.ProposeStagger)
+	errs.requirePositive("BallotTimeout", c.BallotTimeout)
+	errs.requirePositive("JoinWait", c.JoinWait)
+	errs.requirePositive("RetryAfter", c.RetryAfter)
+	errs.requirePositive("MaxClockSkew", c.MaxClockSkew)
+
+	if 3*c.Heartbeat > c.Detector.SuspectAfter {
+		errs.add("Heartbeat %v is more than a third of SuspectAfter %v: healthy members would be suspected",
+			c.Heartbeat, c.Detector.SuspectAfter)
 	}
-	bad := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf("%w: "+format, append([]any{ErrSettings}, args...)...))
-		}
+	if 3*c.IdleHeartbeat > c.Detector.MaxSuspectAfter {
+		errs.add("IdleHeartbeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected",
+			c.IdleHeartbeat, c.Detector.MaxSuspectAfter)
 	}
-	bad(3*c.Heartbeat > c.Detector.SuspectAfter, "Heartbeat %v is more than a third of SuspectAfter %v: healthy members would be suspected", c.Heartbeat, c.Detector.SuspectAfter)
-	bad(3*c.IdleHeartbeat > c.Detector.MaxSuspectAfter, "IdleHeartbeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected", c.IdleHeartbeat, c.Detector.MaxSuspectAfter)
-	bad(c.ExcludeAfter < 0, "ExcludeAfter is %v: want 0 or more", c.ExcludeAfter)
-	bad(c.IdleHeartbeat < c.Heartbeat, "IdleHeartbeat %v is less than Heartbeat %v", c.IdleHeartbeat, c.Heartbeat)
-	bad(c.MaxClockSkew < 2*barrier.ReservationLength, "MaxClockSkew %v is less than %v: the timestamps of restarted members would be rejected as too far ahead", c.MaxClockSkew, 2*barrier.ReservationLength)
-	bad(c.StallAfter < c.Detector.SuspectAfter, "StallAfter %v is less than SuspectAfter %v", c.StallAfter, c.Detector.SuspectAfter)
+	if c.ExcludeAfter < 0 {
+		errs.add("ExcludeAfter is %v: want 0 or more", c.ExcludeAfter)
+	}
+	if c.IdleHeartbeat < c.Heartbeat {
+		errs.add("IdleHeartbeat %v is less than Heartbeat %v", c.IdleHeartbeat, c.Heartbeat)
+	}
+	if least := 2 * barrier.ReservationLength; c.MaxClockSkew < least {
+		errs.add("MaxClockSkew %v is less than %v: "+
+			"the timestamps of restarted members would be rejected as too far ahead", c.MaxClockSkew, least)
+	}
+	if c.StallAfter < c.Detector.SuspectAfter {
+		errs.add("StallAfter %v is less than SuspectAfter %v", c.StallAfter, c.Detector.SuspectAfter)
+	}
+
 	return errors.Join(errs...)
+}
+
+// settingErrors collects the faults of a configuration.
+type settingErrors []error
+
+// add appends an error that wraps ErrSettings.
+func (e *settingErrors) add(format string, args ...any) {
+	*e = append(*e, fmt.Errorf("%w: %s", ErrSettings, fmt.Sprintf(format, args...)))
+}
+
+func (e *settingErrors) requirePositive(name string, d time.Duration) {
+	if d <= 0 {
+		e.add("%s is %v: must be a positive duration", name, d)
+	}
 }

@@ -176,7 +176,7 @@ func (m *member) act() {
 	})
 }
 
-// recordRejection fails the run if a member rejected a frame or state update for an unexpected
+// recordRejection fails the run if a member rejected a frame or row for an unexpected
 // reason.
 func (c *cluster) recordRejection(err error) {
 	switch {

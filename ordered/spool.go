@@ -67,6 +67,7 @@ func openSpool(parent string, stop <-chan struct{}) (*spool, error) {
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return nil, err
 	}
+
 	leftovers, err := os.ReadDir(parent)
 	if err != nil {
 		return nil, err
@@ -74,6 +75,7 @@ func openSpool(parent string, stop <-chan struct{}) (*spool, error) {
 	for _, e := range leftovers {
 		_ = os.RemoveAll(filepath.Join(parent, e.Name())) // The next start tries again.
 	}
+
 	dir, err := os.MkdirTemp(parent, "")
 	return &spool{dir: dir, stop: stop, hashes: map[string]hash.Hash{}, wake: make(chan struct{}, 1)}, err
 }
@@ -88,6 +90,7 @@ func (s *spool) submit(ops []*diskOp) {
 	if len(ops) == 0 {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.queue = append(s.queue, ops...)
@@ -102,10 +105,12 @@ func (s *spool) run(done func(*diskOp)) {
 		case <-s.stop:
 			return
 		}
+
 		s.mu.Lock()
 		ops := s.queue
 		s.queue = nil
 		s.mu.Unlock()
+
 		for _, op := range ops {
 			op.err = s.perform(op)
 			done(op)
@@ -120,38 +125,49 @@ func (s *spool) perform(op *diskOp) error {
 	case diskAppend:
 		return s.append(op)
 	case diskRead:
-		f, err := os.Open(s.path(op.name))
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		op.data = make([]byte, op.length)
-		_, err = f.ReadAt(op.data, op.offset)
+		return s.read(op)
+	default: // diskRemove
+		delete(s.hashes, op.name)
+		s.remove(op.name)
+		return nil
+	}
+}
+
+func (s *spool) read(op *diskOp) error {
+	f, err := os.Open(s.path(op.name))
+	if err != nil {
 		return err
 	}
-	delete(s.hashes, op.name)
-	s.remove(op.name)
-	return nil
+	defer f.Close()
+
+	op.data = make([]byte, op.length)
+	_, err = f.ReadAt(op.data, op.offset)
+	return err
 }
 
 func (s *spool) append(op *diskOp) error {
-	h, flags := s.hashes[op.name], os.O_WRONLY|os.O_APPEND
+	flags := os.O_WRONLY | os.O_APPEND
+	h := s.hashes[op.name]
 	if h == nil {
 		// Only the first write creates the file. Otherwise a file that was deleted midway would be
 		// incomplete and still match its digest.
-		h, flags = sha256.New(), flags|os.O_CREATE|os.O_EXCL
+		flags |= os.O_CREATE | os.O_EXCL
+		h = sha256.New()
 		s.hashes[op.name] = h
 	}
+
 	f, err := os.OpenFile(s.path(op.name), flags, 0o600)
 	if err != nil {
 		return err
 	}
 	for _, b := range op.blocks {
 		h.Write(b)
-		if _, err = f.Write(b); err != nil {
+		_, err = f.Write(b)
+		if err != nil {
 			break
 		}
 	}
+
 	if op.last {
 		op.digest = digest(h.Sum(nil))
 		delete(s.hashes, op.name)
@@ -167,20 +183,23 @@ func (s *spool) create(check func() error, write func(io.Writer) error) (spoolFi
 		_ = write(&spoolWriter{err: err})
 		return spoolFile{}, err
 	}
+
 	h := sha256.New()
 	w := &spoolWriter{buf: bufio.NewWriterSize(io.MultiWriter(f, h), spoolBuffer), check: check, stop: s.stop}
-	if err = write(w); err == nil {
+	err = write(w)
+	if err == nil {
 		err = w.err // The function may have ignored the error.
 	}
 	if err == nil {
 		err = w.buf.Flush()
 	}
+
 	name := filepath.Base(f.Name())
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err := errors.Join(err, f.Close()); err != nil {
 		s.remove(name)
 		return spoolFile{}, err
 	}
-	return spoolFile{name, w.size, digest(h.Sum(nil))}, nil
+	return spoolFile{name: name, size: w.size, digest: digest(h.Sum(nil))}, nil
 }
 
 type spoolWriter struct {
@@ -192,6 +211,7 @@ type spoolWriter struct {
 }
 
 func (w *spoolWriter) Write(p []byte) (n int, err error) {
+	// Write in chunks, so that even a single huge write reports progress and can be interrupted.
 	for chunk := range slices.Chunk(p, spoolBuffer) {
 		select {
 		case <-w.stop:
@@ -209,6 +229,7 @@ func (w *spoolWriter) Write(p []byte) (n int, err error) {
 		}
 		n += len(chunk)
 	}
+
 	w.size += int64(n)
 	return n, w.err
 }

@@ -83,7 +83,7 @@ func TestBusyMemberIsNotSuspected(t *testing.T) {
 	}
 }
 
-// underreportingPort rewrites the published state of member 3 to report that it has received none
+// underreportingPort rewrites the row of member 3 to report that it has received none
 // of its own frames.
 type underreportingPort struct{ fabric.Port }
 

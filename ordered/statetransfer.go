@@ -21,7 +21,12 @@ const donorRetry = time.Second
 
 // A position identifies a point in the total order by a view's number and a count of messages in
 // that view. The field that holds a position says which messages are counted.
-type position struct{ view, index uint64 }
+type position struct {
+	view  uint64
+	index uint64
+}
+
+func (p position) isZero() bool { return p == position{} }
 
 func (p position) compare(o position) int {
 	return cmp.Or(cmp.Compare(p.view, o.view), cmp.Compare(p.index, o.index))
@@ -29,8 +34,9 @@ func (p position) compare(o position) int {
 
 // A joiner records which snapshot a member is waiting for.
 type joiner struct {
-	member, donor fabric.MemberID
-	at            position // value of stateTransfer.position when the donor was assigned
+	member fabric.MemberID
+	donor  fabric.MemberID
+	at     position // value of stateTransfer.position when the donor was assigned
 }
 
 func (j joiner) awaits(donor fabric.MemberID, at position) bool {
@@ -55,7 +61,8 @@ type stateTransfer struct {
 	versions  map[fabric.MemberID]position
 	announced bool // whether the local member has sent kindJoining or kindStateless in this view
 
-	snapshots, restores uint64 // see GroupState
+	snapshots uint64 // see GroupState.Snapshots
+	restores  uint64 // see GroupState.Restores
 }
 
 // A callback is a call of the application's Snapshot or Restore function. It is queued like an
@@ -70,24 +77,36 @@ type callback struct {
 // until now, or nil.
 func (s *service) installState(in *barrier.Installed, previous *barrier.View) {
 	st := &s.state
-	st.position, st.delivered = position{view: in.View.Number}, 0
-	st.versions, st.announced = map[fabric.MemberID]position{}, false
+	st.position = position{view: in.View.Number}
+	st.delivered = 0
+	st.versions = map[fabric.MemberID]position{}
+	st.announced = false
+
 	if !in.Stayed {
 		wasCurrent := previous != nil && !st.joining
+
+		// The member may have missed messages, so what it held for an earlier snapshot is useless. Only
+		// the members of the first view need no snapshot, because they start with equal states.
 		s.backlog.discardHeld()
-		st.joining, st.joiners = s.cfg.stateful && in.Member && in.View.Number > 1, nil
+		st.joining = s.cfg.stateful && in.Member && in.View.Number > 1
+		st.joiners = nil
+
 		if wasCurrent && st.joining {
 			// The application must learn now that its state is stale, not only after the transfer.
 			s.backlog.add(&Event{View: &barrier.Installed{View: in.View}})
 		}
 	}
+
 	if st.joining {
+		// A joiner does not know its donor. If the snapshot is from an earlier view, this view is an
+		// ordinary event after it. If a donor is assigned now, the application starts at the mark.
 		if in.Stayed {
 			s.backlog.add(&Event{View: in})
 		}
 		s.backlog.hold(st.position, s.view, fabric.Timestamp{})
 		return
 	}
+
 	s.backlog.add(&Event{View: in})
 	if in.Member {
 		st.version = st.position
@@ -99,18 +118,25 @@ func (s *service) installState(in *barrier.Installed, previous *barrier.View) {
 
 // updateJoiners assigns a donor to the new members of a view, and to joiners whose donor has left.
 func (s *service) updateJoiners() {
-	st, previous := &s.state, s.view.Number-1
+	st := &s.state
+	previous := s.view.Number - 1
+
+	// A joiner that has returned as a new instance starts over.
 	st.joiners = slices.DeleteFunc(st.joiners, func(j joiner) bool { return !s.presentSince(j.member, previous) })
 	for _, m := range s.view.Members {
 		if !s.presentSince(m.Member, previous) {
 			st.joiners = append(st.joiners, joiner{member: m.Member})
 		}
 	}
+
 	for _, t := range slices.Clone(s.uploads) {
-		if t.isSnapshot() && !slices.ContainsFunc(st.joiners, func(j joiner) bool { return j.awaits(s.self.Member, t.at) }) {
-			s.out.remove(s.endTransfer(s.self, t.id).name) // All its receivers have left.
+		awaits := func(j joiner) bool { return j.awaits(s.self.Member, t.at) }
+		if t.isSnapshot() && !slices.ContainsFunc(st.joiners, awaits) {
+			s.discardTransfer(s.self, t.id) // All its receivers have left.
 		}
 	}
+
+	// A new joiner has the donor 0, which is never present.
 	s.assignDonor(0, func(j joiner) bool { return !s.presentSince(j.donor, previous) })
 }
 
@@ -122,17 +148,27 @@ func (s *service) assignDonor(failed fabric.MemberID, selected func(joiner) bool
 	if !slices.ContainsFunc(st.joiners, selected) {
 		return
 	}
-	donors := slices.DeleteFunc(memberIDs(s.view.Members), func(id fabric.MemberID) bool { return isJoiner(st.joiners, id) })
-	slices.SortStableFunc(donors, func(a, b fabric.MemberID) int { return cmp.Compare(s.view.Since[s.rank(a)], s.view.Since[s.rank(b)]) })
-	donor := donors[(slices.Index(donors, failed)+1)%len(donors)] // The local member is among donors.
+
+	// All current members compute this at the same point in the order, so they agree without a message.
+	donors := slices.DeleteFunc(memberIDs(s.view.Members), func(id fabric.MemberID) bool {
+		return isJoiner(st.joiners, id)
+	})
+	slices.SortStableFunc(donors, func(a, b fabric.MemberID) int {
+		return cmp.Compare(s.view.Since[s.rank(a)], s.view.Since[s.rank(b)])
+	})
+	next := slices.Index(donors, failed) + 1
+	donor := donors[next%len(donors)] // The local member is among donors.
+
 	for i, j := range st.joiners {
 		if selected(j) {
-			st.joiners[i] = joiner{j.member, donor, st.position}
+			st.joiners[i] = joiner{member: j.member, donor: donor, at: st.position}
 		}
 	}
+
 	if donor == s.self.Member {
 		st.snapshots++
-		s.backlog.add(&Event{callback: &callback{upload: s.addUpload(&upload{at: st.position})}})
+		id := s.addUpload(&upload{at: st.position})
+		s.backlog.add(&Event{callback: &callback{upload: id}})
 	}
 }
 
@@ -144,12 +180,14 @@ func isJoiner(joiners []joiner, id fabric.MemberID) bool {
 func (s *service) replaceDonor(e *Event, at position) {
 	s.state.position.index++
 	if s.state.joining {
+		// If the failed donor was this member's, the next one takes its snapshot here.
 		s.backlog.hold(s.state.position, s.view, e.Timestamp)
 		return
 	}
 	s.assignDonor(e.From.Member, func(j joiner) bool { return j.awaits(e.From.Member, at) })
 }
 
+// applyCommitState processes the commit e of a snapshot, which makes its receivers current.
 func (s *service) applyCommitState(e *Event, c *control) {
 	st := &s.state
 	if c.at != st.position {
@@ -160,33 +198,46 @@ func (s *service) applyCommitState(e *Event, c *control) {
 		return
 	}
 	st.position.index++
+
+	// A member that is still listed waits for another snapshot.
 	if !s.cfg.stateful || isJoiner(c.joiners, s.self.Member) {
 		return
 	}
+
 	t := s.download(e.From, c.id)
 	file := s.endTransfer(e.From, c.id)
 	st.joiners = c.joiners
-	switch {
-	case !st.joining:
-		s.out.remove(file.name)
-	case t != nil && t.verified && s.backlog.discardBefore(t.at):
-		st.restores++
-		s.becomeCurrent(&callback{restore: file})
-	default:
-		s.fail(fmt.Errorf("%w: member %v committed a snapshot that has not arrived", ErrMalformed, e.From.Member))
+	if !st.joining {
+		s.out.remove(file.name) // the donor's copy
+		return
 	}
+
+	if t != nil && t.verified {
+		// The snapshot includes everything before its mark.
+		if marked := s.backlog.discardBefore(t.at); marked {
+			st.restores++
+			s.becomeCurrent(&callback{restore: file})
+			return
+		}
+	}
+	s.fail(fmt.Errorf("%w: member %v committed a snapshot that has not arrived", ErrMalformed, e.From.Member))
 }
 
 func (s *service) becomeCurrent(restore *callback) {
-	s.state.joining, s.state.version = false, position{s.view.Number, s.state.delivered}
+	s.state.joining = false
+	s.state.version = position{view: s.view.Number, index: s.state.delivered}
 	s.backlog.resume(restore)
 }
 
 // sendStatus announces, once per view, that the local member is a joiner or that it cannot serve
 // the joiners.
 func (s *service) sendStatus() {
-	switch st := &s.state; {
-	case st.announced:
+	st := &s.state
+	if st.announced {
+		return
+	}
+
+	switch {
 	case st.joining:
 		st.announced = s.order(control{kind: kindJoining, at: st.version})
 	case !s.cfg.stateful && len(st.versions) > 0:
@@ -194,30 +245,45 @@ func (s *service) sendStatus() {
 	}
 }
 
-// applyJoining records a joiner's version. If it turns out that all members are joiners, the one
-// with the newest state becomes current. This requires all voters, because an absent one could have
-// a newer state.
+// applyJoining records a joiner's version, and starts a recovery if all members are joiners.
 func (s *service) applyJoining(from barrier.Instance, version position) {
 	st := &s.state
 	if _, known := st.versions[from.Member]; known {
 		return
 	}
 	st.versions[from.Member] = version
-	if len(st.versions) < len(s.view.Members) || !st.joining {
-		return
+
+	if st.joining && len(st.versions) >= len(s.view.Members) {
+		s.recoverState()
 	}
-	absent := slices.DeleteFunc(slices.Concat(s.view.Config.Voters, s.view.Config.Outgoing), func(id fabric.MemberID) bool { return s.rank(id) >= 0 })
+}
+
+// recoverState makes the member with the newest state current, in a view that has only joiners.
+func (s *service) recoverState() {
+	st := &s.state
+
+	// This requires all voters, because an absent one could have a newer state.
+	voters := slices.Concat(s.view.Config.Voters, s.view.Config.Outgoing)
+	absent := slices.DeleteFunc(voters, func(id fabric.MemberID) bool { return s.rank(id) >= 0 })
 	if len(absent) > 0 {
-		s.warn("no member of view %d has the current state; start the voters %v, which may have it, or remove them with SetConfig", s.view.Number, absent)
+		s.warn("no member of view %d has the current state; "+
+			"start the voters %v, which may have it, or remove them with SetConfig", s.view.Number, absent)
 		return
 	}
-	newest := slices.MaxFunc(memberIDs(s.view.Members), func(a, b fabric.MemberID) int { return st.versions[a].compare(st.versions[b]) })
-	s.warn("no member of view %d has the current state, so the group continues with the state of member %v, which may lack delivered messages", s.view.Number, newest)
+
+	// MaxFunc returns the first of equal elements, so all members choose the same one.
+	newest := slices.MaxFunc(memberIDs(s.view.Members), func(a, b fabric.MemberID) int {
+		return st.versions[a].compare(st.versions[b])
+	})
+	s.warn("no member of view %d has the current state, so the group continues with the state of member %v, "+
+		"which may lack delivered messages", s.view.Number, newest)
 	s.backlog.discardBefore(st.position)
 	s.backlog.recovered = true
 	if newest != s.self.Member {
 		return
 	}
+
+	// The application keeps the state that it has, and all other members get a snapshot of it.
 	s.becomeCurrent(nil)
 	for _, m := range s.view.Members {
 		if m != s.self {
@@ -229,11 +295,26 @@ func (s *service) applyJoining(from barrier.Instance, version position) {
 
 // setConfig is like Endpoint.SetConfig, but refuses to remove all members that have the state.
 func (s *service) setConfig(now Instant, cfg barrier.Config) error {
-	isCurrent := func(id fabric.MemberID) bool { return s.rank(id) >= 0 && !isJoiner(s.state.joiners, id) }
-	if s.cfg.stateful && s.checkCurrent() == nil && cfg.Epoch > s.view.Config.Epoch && !slices.ContainsFunc(slices.Concat(cfg.Voters, cfg.Outgoing), isCurrent) {
-		return fmt.Errorf("%w: none of the voters %v has the group's state; add them first, and remove the old voters when the new ones are ready", barrier.ErrConfig, cfg.Voters)
+	if s.losesState(cfg) {
+		return fmt.Errorf("%w: none of the voters %v has the group's state; "+
+			"add them first, and remove the old voters when the new ones are ready", barrier.ErrConfig, cfg.Voters)
 	}
 	return s.endpoint.SetConfig(now, cfg)
+}
+
+// losesState reports whether cfg is known to be a new configuration without any current member.
+func (s *service) losesState(cfg barrier.Config) bool {
+	// Only a current member knows who else is current.
+	if !s.cfg.stateful || s.checkCurrent() != nil {
+		return false
+	}
+	if cfg.Epoch <= s.view.Config.Epoch {
+		return false
+	}
+
+	return !slices.ContainsFunc(slices.Concat(cfg.Voters, cfg.Outgoing), func(id fabric.MemberID) bool {
+		return s.rank(id) >= 0 && !isJoiner(s.state.joiners, id)
+	})
 }
 
 var errSnapshotUnneeded = errors.New("ordered: the snapshot is no longer needed")
@@ -252,8 +333,9 @@ func (s *service) snapshotProgress(now Instant, id uint64) error {
 
 // snapshotWritten takes ownership of the snapshot for an upload, or records why there is none.
 func (s *service) snapshotWritten(now Instant, id uint64, file spoolFile, err error) {
+	unneeded := s.snapshotProgress(now, id)
 	switch {
-	case s.snapshotProgress(now, id) != nil:
+	case unneeded != nil:
 		s.out.remove(file.name)
 	case err != nil:
 		s.abort(id, fmt.Errorf("write snapshot: %w", err))
@@ -272,16 +354,19 @@ func (s *service) runBacklog() {
 	if !s.queue.all.full && b.canRelease() {
 		b.release()
 	}
+
 	if b.err != nil {
 		s.fail(fmt.Errorf("access the backlog of messages: %w", b.err))
 	} else if s.state.joining && b.bytes > b.limit {
-		s.fail(fmt.Errorf("more than %d bytes of messages arrived during the state transfer; raise GroupConfig.MaxBacklog or reduce the load", b.limit))
+		s.fail(fmt.Errorf("more than %d bytes of messages arrived during the state transfer; "+
+			"raise GroupConfig.MaxBacklog or reduce the load", b.limit))
 	}
 	s.applyBackpressure()
 }
 
 // passed returns a timestamp up to which all messages have been queued for the application.
 func (s *service) passed() fabric.Timestamp {
+	// The core's answer holds only if nothing that it has delivered is still on its way to the queue.
 	if s.backlog.active() || s.failure != nil || len(s.endpoint.core.output.Events) > 0 {
 		return s.backlog.passed
 	}

@@ -12,7 +12,8 @@ import (
 
 // ErrUncertain is the result of an agreed or safe message that was in flight when its sender was
 // excluded from the view. The sender cannot find out whether other members delivered the message.
-var ErrUncertain = errors.New("ordered: the sender was excluded from the group; its message may or may not have been delivered")
+var ErrUncertain = errors.New("ordered: the sender was excluded from the group; " +
+	"its message may or may not have been delivered")
 
 // A Ticket reports the outcome of a send. It is safe for concurrent use and completes exactly once:
 //
@@ -33,7 +34,9 @@ type Ticket struct {
 	once        atomic.Bool
 }
 
-func newTicket(left int) *Ticket { return &Ticket{done: make(chan struct{}), outstanding: left} }
+func newTicket(outstanding int) *Ticket {
+	return &Ticket{done: make(chan struct{}), outstanding: outstanding}
+}
 
 // ID identifies an agreed or safe message. The results equal Event.From and Event.Seq on every
 // member that delivers it. Other messages have no ID.
@@ -77,7 +80,8 @@ func (t *Ticket) Wait(ctx context.Context) error {
 
 func (t *Ticket) settle(err error, safe bool) {
 	if t.once.CompareAndSwap(false, true) {
-		t.err, t.safe = err, safe
+		t.err = err
+		t.safe = safe
 		close(t.done)
 	}
 }
@@ -88,7 +92,9 @@ type LostError struct {
 	Err error
 }
 
-func (e *LostError) Error() string { return fmt.Sprintf("ordered: send to %v: %v", e.To, e.Err) }
+func (e *LostError) Error() string {
+	return fmt.Sprintf("ordered: send to %v: %v", e.To, e.Err)
+}
 
 // Unwrap returns the port's error.
 func (e *LostError) Unwrap() error { return e.Err }

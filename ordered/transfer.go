@@ -46,7 +46,20 @@ type upload struct {
 	ending     bool  // whether a commit or abort has been sent
 }
 
-func (t *upload) isSnapshot() bool { return t.at != position{} }
+func (t *upload) isSnapshot() bool { return !t.at.isZero() }
+
+// flowDone reports whether the upload has a flow whose receivers have all stored the file.
+func (t *upload) flowDone() bool {
+	if t.flow == nil {
+		return false
+	}
+	for _, m := range t.flow.receivers {
+		if !slices.Contains(t.stored, m) {
+			return false
+		}
+	}
+	return true
+}
 
 // A download is a receiver's side of a transfer.
 type download struct {
@@ -62,6 +75,13 @@ type download struct {
 	verified bool
 	err      error
 	reported bool // whether the receipt has been sent
+}
+
+func (t *download) isSnapshot() bool { return !t.at.isZero() }
+
+// finished reports whether the file has been verified or the download has failed.
+func (t *download) finished() bool {
+	return t.verified || t.err != nil
 }
 
 // A largeResult is the outcome of sendLarge. If err is nil, from and seq identify the commit.
@@ -103,7 +123,9 @@ func (s *service) sendLarge(now Instant, class fabric.Class, file spoolFile) (id
 
 func (s *service) addUpload(t *upload) uint64 {
 	s.lastID++
-	t.id, t.stored, t.progressAt = s.lastID, []barrier.Instance{s.self}, s.now.Mono
+	t.id = s.lastID
+	t.stored = []barrier.Instance{s.self}
+	t.progressAt = s.now.Mono
 	s.uploads = append(s.uploads, t)
 	return t.id
 }
@@ -114,9 +136,13 @@ func (s *service) abort(id uint64, err error) {
 	if t == nil || t.err != nil || t.ending {
 		return
 	}
-	t.err, t.flow = err, nil
+
+	// The upload itself remains, so that advanceUpload can tell the receivers.
+	t.err = err
+	t.flow = nil
 	s.out.remove(t.file.name)
 	t.file = spoolFile{}
+
 	if !t.isSnapshot() {
 		s.out.results = append(s.out.results, largeResult{id: id, err: err})
 	}
@@ -125,16 +151,27 @@ func (s *service) abort(id uint64, err error) {
 // lacking returns the members of the view that need the file of an upload and do not have it.
 func (s *service) lacking(t *upload) []barrier.Instance {
 	return slices.DeleteFunc(slices.Clone(s.view.Members), func(m barrier.Instance) bool {
-		return slices.Contains(t.stored, m) || t.isSnapshot() && !slices.Contains(s.state.joiners, joiner{m.Member, s.self.Member, t.at})
+		if slices.Contains(t.stored, m) {
+			return true
+		}
+		// Every member needs a large message, but a snapshot is only for the joiners that await it.
+		awaiting := joiner{member: m.Member, donor: s.self.Member, at: t.at}
+		return t.isSnapshot() && !slices.Contains(s.state.joiners, awaiting)
 	})
 }
 
 // laggards returns the receivers that a stalled upload is waiting for.
 func (s *service) laggards(t *upload) []barrier.Instance {
 	least := t.flow.slowest()
+	outOfCredit := t.flow.base >= least.limit
+
 	return slices.DeleteFunc(s.lacking(t), func(m barrier.Instance) bool {
 		i := slices.Index(t.flow.receivers, m)
-		return i < 0 || t.flow.base >= least.limit && t.flow.acks[i].limit > least.limit || t.flow.acks[i].received > least.received
+		if i < 0 {
+			return true // The member joined after the offer.
+		}
+		ack := t.flow.acks[i]
+		return ack.received > least.received || (outOfCredit && ack.limit > least.limit)
 	})
 }
 
@@ -147,106 +184,177 @@ func memberIDs(instances []barrier.Instance) (ids []fabric.MemberID) {
 
 // advanceUpload sends the next control message of an upload, if one is due.
 func (s *service) advanceUpload(t *upload) {
-	if t.err != nil && !t.ending && (!t.isSnapshot() || s.now.Mono >= t.progressAt+donorRetry) {
-		t.ending = s.order(control{kind: kindAbort, id: t.id, at: t.at, reason: t.err.Error()})
+	if t.err != nil && !t.ending {
+		// The abort of a snapshot starts the next donor, so its delay limits the rate of attempts.
+		if !t.isSnapshot() || s.now.Mono >= t.progressAt+donorRetry {
+			t.ending = s.order(control{kind: kindAbort, id: t.id, at: t.at, reason: t.err.Error()})
+		}
 	}
 	if t.ending || t.flow != nil || t.file.name == "" {
 		return
 	}
+
 	t.progressAt = s.now.Mono // Waiting for a view change is not a stall of the transfer.
-	switch lacking := s.lacking(t); {
-	case len(lacking) > 0:
-		if s.order(control{kind: kindOffer, id: t.id, at: t.at, size: t.file.size, digest: t.file.digest, receivers: memberIDs(lacking)}) {
-			t.flow, t.offset = newFlowSender(flowID{t.id, s.view.Number}, s.cfg.blockSize, lacking, 0), 0
-		}
-	case t.isSnapshot():
-		others := slices.DeleteFunc(slices.Clone(s.state.joiners), func(j joiner) bool { return j.awaits(s.self.Member, t.at) })
+	if lacking := s.lacking(t); len(lacking) > 0 {
+		s.sendOffer(t, lacking)
+	} else {
+		// A message is delivered in the view in which it was sent, so no member without the file can
+		// join ahead of the commit.
+		s.sendCommit(t)
+	}
+}
+
+// sendOffer tries to order an offer, and starts the flow if it succeeds.
+func (s *service) sendOffer(t *upload, receivers []barrier.Instance) {
+	sent := s.order(control{
+		kind:      kindOffer,
+		id:        t.id,
+		at:        t.at,
+		size:      t.file.size,
+		digest:    t.file.digest,
+		receivers: memberIDs(receivers),
+	})
+	if !sent {
+		return
+	}
+
+	// The flow starts without credit, because receivers drop blocks that overtake the offer.
+	t.flow = newFlowSender(flowID{transfer: t.id, view: s.view.Number}, s.cfg.blockSize, receivers, 0)
+	t.offset = 0
+}
+
+// sendCommit tries to order the commit of an upload.
+func (s *service) sendCommit(t *upload) {
+	if t.isSnapshot() {
+		// The receivers become current, and must then know who is still joining.
+		others := slices.DeleteFunc(slices.Clone(s.state.joiners), func(j joiner) bool {
+			return j.awaits(s.self.Member, t.at)
+		})
 		t.ending = s.order(control{kind: kindCommitState, id: t.id, at: s.state.position, joiners: others})
-	default:
-		if seq, ok := s.orderAs(t.class, control{kind: kindCommitLarge, id: t.id}); ok {
-			t.ending = true
-			s.out.results = append(s.out.results, largeResult{id: t.id, from: s.self, seq: seq})
-		}
+		return
+	}
+
+	seq, sent := s.orderAs(t.class, control{kind: kindCommitLarge, id: t.id})
+	if sent {
+		t.ending = true
+		s.out.results = append(s.out.results, largeResult{id: t.id, from: s.self, seq: seq})
 	}
 }
 
 // runTransfers moves data between the spool and the flows.
 func (s *service) runTransfers() {
 	for _, t := range s.uploads {
-		if t.flow != nil && !slices.ContainsFunc(t.flow.receivers, func(m barrier.Instance) bool { return !slices.Contains(t.stored, m) }) {
-			t.flow = nil
+		if t.flowDone() {
+			t.flow = nil // advanceUpload now commits, or offers the file to members that have joined.
 		}
-		switch stalled := s.now.Mono-t.progressAt > s.cfg.timeout; {
+
+		stalled := s.now.Mono-t.progressAt > s.cfg.timeout
+		switch {
 		case stalled && t.flow != nil:
-			s.abort(t.id, fmt.Errorf("%w: no progress for %v; check that members %v call Receive, and check their and the sender's disks and links", ErrTransfer, s.cfg.timeout, memberIDs(s.laggards(t))))
+			s.abort(t.id, fmt.Errorf("%w: no progress for %v; "+
+				"check that members %v call Receive, and check their and the sender's disks and links",
+				ErrTransfer, s.cfg.timeout, memberIDs(s.laggards(t))))
 		case stalled && t.file.name == "":
-			s.abort(t.id, fmt.Errorf("the snapshot made no progress for %v; check that the application calls Receive, or raise TransferTimeout", s.cfg.timeout))
+			s.abort(t.id, fmt.Errorf("the snapshot made no progress for %v; "+
+				"check that the application calls Receive, or raise TransferTimeout", s.cfg.timeout))
 		case t.flow != nil:
 			t.flow.transmit(s.now.Mono, s.sendBlock)
 			s.readAhead(t)
 		}
 	}
+
 	for _, t := range s.downloads {
 		s.store(t)
-		s.sendAck(t.from, flowID{t.id, t.view}, &t.flow)
+		s.sendAck(t.from, flowID{transfer: t.id, view: t.view}, &t.flow)
 	}
 }
 
 // readAhead reads the next part of a file before its flow runs out of data.
 func (s *service) readAhead(t *upload) {
-	chunk, flow := readBlocks*s.cfg.blockSize, t.flow
+	chunk := readBlocks * s.cfg.blockSize
+	flow := t.flow
 	if t.reading || t.offset == t.file.size || len(flow.unsent) >= chunk {
 		return
 	}
+
 	t.reading = true
 	length := int(min(int64(chunk), t.file.size-t.offset))
-	s.out.disk = append(s.out.disk, &diskOp{kind: diskRead, name: t.file.name, offset: t.offset, length: length, done: func(op *diskOp) {
+	done := func(op *diskOp) {
 		t.reading = false
 		switch {
 		case t.flow != flow: // The receivers have left, or the upload was aborted.
 		case op.err != nil:
-			s.abort(t.id, fmt.Errorf("%w: the sender cannot read its own copy: %w; check its disk", ErrTransfer, op.err))
+			s.abort(t.id, fmt.Errorf("%w: the sender cannot read its own copy: %w; check its disk",
+				ErrTransfer, op.err))
 		default:
 			flow.write(op.data)
 			t.offset += int64(length)
 		}
-	}})
+	}
+
+	s.out.disk = append(s.out.disk, &diskOp{
+		kind:   diskRead,
+		name:   t.file.name,
+		offset: t.offset,
+		length: length,
+		done:   done,
+	})
 }
 
 var errDigest = errors.New("the received data does not match its SHA-256 digest")
 
 // store writes the blocks that have arrived to the file of a download.
 func (s *service) store(t *download) {
-	last := t.written+int64(t.flow.buffered) >= t.file.size
-	if t.writing || t.verified || t.err != nil || !last && t.flow.received-t.flow.consumed < writeBlocks {
+	// While a write is pending, blocks stay in the flow's window, so a slow disk slows the sender.
+	if t.writing || t.finished() {
 		return
 	}
+	last := t.written+int64(t.flow.buffered) >= t.file.size
+	if !last && t.flow.received-t.flow.consumed < writeBlocks {
+		return
+	}
+
 	var blocks [][]byte
 	for b := t.flow.read(); b != nil; b = t.flow.read() {
-		blocks, t.written = append(blocks, b), t.written+int64(len(b))
+		blocks = append(blocks, b)
+		t.written += int64(len(b))
 	}
+
 	t.writing = true
-	s.out.disk = append(s.out.disk, &diskOp{kind: diskAppend, name: t.file.name, blocks: blocks, last: last, done: func(op *diskOp) {
-		t.writing, t.err = false, op.err
-		switch {
-		case op.err != nil && t.at != position{}:
-			// Another donor would not help, and every retry would also restart the other joiners.
-			s.fail(fmt.Errorf("store the group's state: %w", op.err))
-		case op.err == nil && last:
-			if t.verified = op.digest == t.file.digest; !t.verified {
-				t.err = errDigest
-			}
+	s.out.disk = append(s.out.disk, &diskOp{
+		kind:   diskAppend,
+		name:   t.file.name,
+		blocks: blocks,
+		last:   last,
+		done:   func(op *diskOp) { s.storeDone(t, op) },
+	})
+}
+
+// storeDone processes the outcome of a write that store has requested.
+func (s *service) storeDone(t *download, op *diskOp) {
+	t.writing = false
+	t.err = op.err
+
+	switch {
+	case op.err != nil && t.isSnapshot():
+		// Another donor would not help, and every retry would also restart the other joiners.
+		s.fail(fmt.Errorf("store the group's state: %w", op.err))
+	case op.err == nil && op.last:
+		t.verified = op.digest == t.file.digest
+		if !t.verified {
+			t.err = errDigest
 		}
-	}})
+	}
 }
 
 func (s *service) sendReceipt(t *download) {
-	if t.reported || !t.verified && t.err == nil {
+	if t.reported || !t.finished() {
 		return
 	}
-	if t.at == (position{}) && s.queue.large.full && !s.backlog.active() {
+	if !t.isSnapshot() && s.queue.large.full && !s.backlog.active() {
 		return // The sender has to wait until the application has received earlier large messages.
 	}
+
 	c := control{kind: kindReceipt, sender: t.from.Member, id: t.id}
 	if t.err != nil {
 		c.reason = t.err.Error()
@@ -259,26 +367,47 @@ func (s *service) applyOffer(e *Event, c *control) {
 		return
 	}
 	if len(s.downloads) >= maxDownloads || s.download(e.From, c.id) != nil {
-		s.blame(e, fmt.Errorf("%w: transfer %d is a duplicate, or exceeds the limit of %d transfers", ErrMalformed, c.id, maxDownloads))
+		s.blame(e, fmt.Errorf("%w: transfer %d is a duplicate, or exceeds the limit of %d transfers",
+			ErrMalformed, c.id, maxDownloads))
 		return
 	}
+
 	name := fmt.Sprintf("download-%v-%x-%d-%d", e.From.Member, e.From.Incarnation, c.id, s.view.Number)
-	t := &download{from: e.From, id: c.id, view: s.view.Number, at: c.at, file: spoolFile{name, c.size, c.digest}}
+	t := &download{
+		from: e.From,
+		id:   c.id,
+		view: s.view.Number,
+		at:   c.at,
+		file: spoolFile{name: name, size: c.size, digest: c.digest},
+	}
 	t.flow.ackDue = true // The first acknowledgement allows the sender to start.
-	if c.at != (position{}) && !s.backlog.discardBefore(c.at) {
-		t.err = errors.New("it does not expect a snapshot; set Snapshot and Restore in GroupConfig on all members or on none")
+
+	if t.isSnapshot() {
+		// This snapshot, or a later one, replaces all events before its mark.
+		if marked := s.backlog.discardBefore(c.at); !marked {
+			t.err = errors.New("it does not expect a snapshot; " +
+				"set Snapshot and Restore in GroupConfig on all members or on none")
+		}
 	}
 	s.downloads = append(s.downloads, t)
 }
 
 func (s *service) applyReceipt(from barrier.Instance, c *control) {
-	switch t := s.upload(c.id); {
-	case t == nil || c.sender != s.self.Member || slices.Contains(t.stored, from):
-	case c.reason != "":
-		s.abort(t.id, fmt.Errorf("%w: member %v: %s", ErrTransfer, from.Member, c.reason))
-	default:
-		t.stored, t.progressAt = append(t.stored, from), s.now.Mono
+	// Every member delivers the receipt, and the IDs of different senders overlap.
+	if c.sender != s.self.Member {
+		return
 	}
+	t := s.upload(c.id)
+	if t == nil || slices.Contains(t.stored, from) {
+		return
+	}
+
+	if c.reason != "" {
+		s.abort(t.id, fmt.Errorf("%w: member %v: %s", ErrTransfer, from.Member, c.reason))
+		return
+	}
+	t.stored = append(t.stored, from)
+	t.progressAt = s.now.Mono
 }
 
 // endTransfer forgets the local side of a transfer, and returns its file, which the caller then
@@ -288,6 +417,7 @@ func (s *service) endTransfer(from barrier.Instance, id uint64) spoolFile {
 		s.uploads = slices.DeleteFunc(s.uploads, func(u *upload) bool { return u == t })
 		return t.file
 	}
+
 	if t := s.download(from, id); t != nil {
 		s.downloads = slices.DeleteFunc(s.downloads, func(d *download) bool { return d == t })
 		if t.verified {
@@ -298,21 +428,30 @@ func (s *service) endTransfer(from barrier.Instance, id uint64) spoolFile {
 	return spoolFile{}
 }
 
+// discardTransfer ends a transfer and removes its file.
+func (s *service) discardTransfer(from barrier.Instance, id uint64) {
+	file := s.endTransfer(from, id)
+	s.out.remove(file.name)
+}
+
 // applyCommitLarge turns e into the delivery of a large message, and reports whether it could.
 func (s *service) applyCommitLarge(e *Event, c *control) bool {
 	file := s.endTransfer(e.From, c.id)
 	if file.name == "" {
+		// Other members may deliver the message, so this one cannot skip it and continue.
 		s.fail(fmt.Errorf("%w: member %v committed a large message that has not arrived", ErrMalformed, e.From.Member))
 		return false
 	}
-	e.Body, e.Large = nil, &Large{file: file}
+
+	e.Body = nil
+	e.Large = &Large{file: file}
 	s.deliver(e)
 	return true
 }
 
 func (s *service) applyAbort(e *Event, c *control) {
-	s.out.remove(s.endTransfer(e.From, c.id).name)
-	if c.at != (position{}) {
+	s.discardTransfer(e.From, c.id)
+	if !c.at.isZero() {
 		s.warn("member %v could not send the state, so the next member will try: %s", e.From.Member, c.reason)
 		s.replaceDonor(e, c.at)
 	}
@@ -323,15 +462,17 @@ func (s *service) applyAbort(e *Event, c *control) {
 func (s *service) retainTransfers(members []barrier.Instance) {
 	for _, t := range slices.Clone(s.uploads) {
 		if !slices.Contains(members, s.self) {
-			s.abort(t.id, fmt.Errorf("%w: the sender was excluded before all members had the message", barrier.ErrNotMember))
-			s.out.remove(s.endTransfer(s.self, t.id).name)
+			err := fmt.Errorf("%w: the sender was excluded before all members had the message", barrier.ErrNotMember)
+			s.abort(t.id, err)
+			s.discardTransfer(s.self, t.id)
 		} else if t.flow != nil {
 			t.flow.retain(s.now.Mono, members)
 		}
 	}
+
 	for _, t := range slices.Clone(s.downloads) {
 		if !slices.Contains(members, t.from) {
-			s.out.remove(s.endTransfer(t.from, t.id).name)
+			s.discardTransfer(t.from, t.id)
 		}
 	}
 }

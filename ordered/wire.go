@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
@@ -53,17 +54,24 @@ type message struct {
 // appendMessage appends the frame body of m to dst. The frame is marked as forwarded unless self is
 // its sender.
 func appendMessage(dst []byte, m *message, self fabric.MemberID) []byte {
-	le, flags := binary.LittleEndian, byte(0)
-	if m.from.Member != self {
+	forwarded := m.from.Member != self
+	var flags byte
+	if forwarded {
 		flags = flagForwarded
 	}
-	dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, flags), m.view.Origin), m.view.Number)
+	dst = append(dst, flags)
+
+	le := binary.LittleEndian
+	dst = binary.AppendUvarint(dst, m.view.Origin)
+	dst = binary.AppendUvarint(dst, m.view.Number)
 	dst = le.AppendUint64(dst, m.view.Hash)
-	if flags != 0 {
+
+	if forwarded {
 		dst = le.AppendUint64(dst, uint64(m.from.Member))
 	}
 	dst = le.AppendUint64(dst, m.from.Incarnation)
 	dst = binary.AppendUvarint(dst, uint64(m.from.Generation))
+
 	return append(dst, m.body...)
 }
 
@@ -72,14 +80,17 @@ func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
 	if f.Class != fabric.ClassAgreed || len(f.Body) == 0 || f.Body[0] != flagView {
 		return nil, nil
 	}
+
 	v, err := barrier.ParseView(f.Body[1:])
 	if err != nil {
 		return nil, fmt.Errorf("%w: cannot decode the membership view sent by member %v: %w", ErrMalformed, from, err)
 	}
+
 	// The view's starting timestamp must equal the frame's, because only the latter was checked for
 	// clock skew.
 	if v.Floor != f.Timestamp {
-		return nil, fmt.Errorf("%w: the membership view sent by member %v starts at timestamp %v, which differs from the frame's timestamp %v", ErrMalformed, from, v.Floor, f.Timestamp)
+		return nil, fmt.Errorf("%w: the membership view sent by member %v starts at timestamp %v, "+
+			"which differs from the frame's timestamp %v", ErrMalformed, from, v.Floor, f.Timestamp)
 	}
 	return v, nil
 }
@@ -88,10 +99,16 @@ func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
 // returns 0 if f is not a valid request. The body must be a forwarded frame, so requests cannot be
 // nested.
 func parseForwardTo(f *fabric.Frame) (to fabric.MemberID, body []byte) {
-	if len(f.Body) <= 1+8 || f.Body[0] != flagForwardTo || f.Body[1+8] != flagForwarded || f.Has&fabric.HasTimestamp == 0 {
+	const header = 1 + 8 // the flag and the destination
+	if len(f.Body) <= header || f.Body[0] != flagForwardTo {
 		return 0, nil
 	}
-	return fabric.MemberID(binary.LittleEndian.Uint64(f.Body[1:])), f.Body[1+8:]
+
+	body = f.Body[header:]
+	if body[0] != flagForwarded || f.Has&fabric.HasTimestamp == 0 {
+		return 0, nil
+	}
+	return fabric.MemberID(binary.LittleEndian.Uint64(f.Body[1:])), body
 }
 
 // isForwarded reports whether f is a well-formed forwarded frame. A forwarder can check nothing
@@ -102,45 +119,48 @@ func isForwarded(from fabric.MemberID, f *fabric.Frame) bool {
 }
 
 // parseMessage decodes a frame received from a peer. The message's body aliases the frame's.
-func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) {
-	b := f.Body
-	bad := func() (message, error) {
-		return message{}, fmt.Errorf("%w: cannot decode %d-byte frame of delivery class %v from member %v", ErrMalformed, len(f.Body), f.Class, from)
+func parseMessage(from fabric.MemberID, f *fabric.Frame) (message, error) {
+	if !isMessage(f) {
+		return message{}, undecodable(from, f)
 	}
-	uvarint := func() uint64 {
-		v, n := binary.Uvarint(b)
-		if n <= 0 || n > 1 && b[n-1] == 0 {
-			b, err = nil, ErrMalformed
-			return 0
-		}
-		b = b[n:]
-		return v
+	m := message{
+		seq:       f.Stream,
+		timestamp: f.Timestamp,
+		class:     f.Class,
+		relayed:   f.Body[0]&flagForwarded != 0,
 	}
-	u64 := func() uint64 {
-		if len(b) < 8 {
-			b, err = nil, ErrMalformed
-			return 0
-		}
-		v := binary.LittleEndian.Uint64(b)
-		b = b[8:]
-		return v
+
+	d := decoder{rest: f.Body[1:]}
+	m.view.Origin = d.canonicalUint()
+	m.view.Number = d.canonicalUint()
+	m.view.Hash = d.fixed64()
+
+	// The port has authenticated from. The origin that a forwarded frame names is only a claim.
+	m.from.Member = from
+	if m.relayed {
+		m.from.Member = fabric.MemberID(d.fixed64())
 	}
-	if f.Class != fabric.ClassAgreed && f.Class != fabric.ClassSafe || len(b) == 0 || b[0]&^flagForwarded != 0 || f.Has&fabric.HasTimestamp == 0 {
-		return bad()
+	m.from.Incarnation = d.fixed64()
+	generation := d.canonicalUint()
+	if d.failed || generation > math.MaxUint32 {
+		return message{}, undecodable(from, f)
 	}
-	forwarded := b[0]&flagForwarded != 0
-	b = b[1:]
-	m = message{seq: f.Stream, timestamp: f.Timestamp, class: f.Class, from: barrier.Instance{Member: from}}
-	m.view.Origin, m.view.Number, m.view.Hash = uvarint(), uvarint(), u64()
-	if forwarded {
-		m.from.Member = fabric.MemberID(u64())
-	}
-	m.from.Incarnation = u64()
-	generation := uvarint()
 	m.from.Generation = uint32(generation)
-	m.relayed = forwarded
-	if m.body = b; err != nil || generation>>32 != 0 {
-		return bad()
-	}
+
+	m.body = d.rest
 	return m, nil
+}
+
+// isMessage reports whether f has the header and the first byte of a message.
+func isMessage(f *fabric.Frame) bool {
+	ordered := f.Class == fabric.ClassAgreed || f.Class == fabric.ClassSafe
+	if !ordered || f.Has&fabric.HasTimestamp == 0 {
+		return false
+	}
+	return len(f.Body) > 0 && f.Body[0]&^flagForwarded == 0
+}
+
+func undecodable(from fabric.MemberID, f *fabric.Frame) error {
+	return fmt.Errorf("%w: cannot decode %d-byte frame of delivery class %v from member %v",
+		ErrMalformed, len(f.Body), f.Class, from)
 }
