@@ -56,9 +56,15 @@ func (c *LocalClock) Read() (now Time, since time.Duration) {
 // observe records a simultaneous reading of the wall clock and the monotonic clock.
 func (c *LocalClock) observe(wall, since int64) {
 	c.nextCheck.Store(since + wallClockInterval)
+
+	// Goroutines race to update the offset, and the largest value must win.
+	offset := wall - since
 	for {
-		was := c.offset.Load()
-		if wall-since <= was || c.offset.CompareAndSwap(was, wall-since) {
+		old := c.offset.Load()
+		if offset <= old {
+			return
+		}
+		if c.offset.CompareAndSwap(old, offset) {
 			return
 		}
 	}

@@ -13,6 +13,7 @@ func FrameLen(b []byte, maxBody int) (int, error) {
 	if len(b) < preludeLen {
 		return 0, ErrShort
 	}
+
 	le := binary.LittleEndian
 	if le.Uint16(b) != magic {
 		return 0, fmt.Errorf("%w: bad magic %x", ErrMalformed, b[:2])
@@ -20,12 +21,15 @@ func FrameLen(b []byte, maxBody int) (int, error) {
 	if b[2] != Major {
 		return 0, fmt.Errorf("%w: got %d.%d, want %d.%d", ErrVersion, b[2], b[3], Major, Minor)
 	}
+
 	head := int(le.Uint16(b[4:]))
 	if head < preludeLen || head > MaxHeader || head%8 != 0 {
 		return 0, fmt.Errorf("%w: invalid header length %d", ErrMalformed, head)
 	}
+
 	// Compare as int64, because the length may overflow a 32-bit int.
-	body, limit := int64(le.Uint32(b[12:])), min(maxBody, MaxBody)
+	body := int64(le.Uint32(b[12:]))
+	limit := min(maxBody, MaxBody)
 	if body > int64(limit) {
 		return 0, fmt.Errorf("%w: frame body of %d bytes exceeds the limit of %d", ErrTooLarge, body, limit)
 	}
@@ -42,26 +46,38 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 	if len(b) < n {
 		return b, ErrShort
 	}
+
 	le := binary.LittleEndian
 	head := int(le.Uint16(b[4:]))
 	*f = Frame{Header: Header{
-		Minor: b[3], Kind: Kind(b[6]), Class: Class(b[7] >> 4), Lane: Lane(b[7] & 15),
-		Has: Sections(le.Uint32(b[8:])), BodyLen: le.Uint32(b[12:]), Link: le.Uint64(b[16:]), Stream: le.Uint64(b[24:]),
+		Minor:   b[3],
+		Kind:    Kind(b[6]),
+		Class:   Class(b[7] >> 4),
+		Lane:    Lane(b[7] & 15),
+		Has:     Sections(le.Uint32(b[8:])),
+		BodyLen: le.Uint32(b[12:]),
+		Link:    le.Uint64(b[16:]),
+		Stream:  le.Uint64(b[24:]),
 	}}
-	crcAt := 0
+
 	// Parse the optional header sections only if all of them are known, because the length of an
 	// unknown section cannot be determined. checkHeader rejects a frame with an unknown section.
+	crcAt := 0
 	if f.Has&^knownSections == 0 {
-		if crcAt, err = parseSections(b[:head], f); err != nil {
+		crcAt, err = parseSections(b[:head], f)
+		if err != nil {
 			return b, err
 		}
 	}
+
 	if err := checkHeader(&f.Header, f.Has, len(f.Prefix), n-head); err != nil {
 		return b, err
 	}
 	if crcAt > 0 && !checkCRC(b[:n], crcAt) {
 		return b, ErrChecksum
 	}
+
+	// Limit the capacity, so that appending to the body cannot overwrite the next frame.
 	f.Body = b[head:n:n]
 	return b[n:], nil
 }
@@ -69,29 +85,37 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 // parseSections decodes the optional sections that follow the fixed 32-byte part of a header. It
 // returns the offset of the checksum, or 0 if the frame has none.
 func parseSections(header []byte, f *Frame) (crcAt int, err error) {
-	le, prefix := binary.LittleEndian, 0
+	le := binary.LittleEndian
 	if f.Has == 0 && len(header) == preludeLen {
 		return 0, nil
 	}
-	at := headerSize(f.Has&(HasTimestamp|HasFragment), 0) // offset of the per-destination prefix in the header
-	if f.Has&HasPrefix != 0 && at+2 <= len(header) {
-		prefix = int(le.Uint16(header[at:]))
+
+	// The prefix is the only section of variable length. Once its length is known, one comparison
+	// proves that all the reads below stay within the header.
+	prefix := 0
+	prefixAt := headerSize(f.Has&(HasTimestamp|HasFragment), 0)
+	hasPrefix := f.Has&HasPrefix != 0
+	if hasPrefix && prefixAt+2 <= len(header) {
+		prefix = int(le.Uint16(header[prefixAt:]))
 	}
-	if size := headerSize(f.Has, prefix); size != len(header) || f.Has&HasPrefix != 0 && prefix == 0 {
-		return 0, fmt.Errorf("%w: optional header sections %#x with a %d-byte prefix do not add up to the header length %d", ErrMalformed, uint32(f.Has), prefix, len(header))
+	if headerSize(f.Has, prefix) != len(header) || (hasPrefix && prefix == 0) {
+		return 0, fmt.Errorf(
+			"%w: optional header sections %#x with a %d-byte prefix do not add up to the header length %d",
+			ErrMalformed, uint32(f.Has), prefix, len(header))
 	}
-	reserved := uint32(0)
+
+	reserved := uint32(0) // the union of all bits that must be zero
 	b := header[preludeLen:]
 	if f.Has&HasTimestamp != 0 {
-		f.Timestamp = Timestamp{int64(le.Uint64(b)), le.Uint32(b[8:])}
+		f.Timestamp = Timestamp{Time: int64(le.Uint64(b)), Logical: le.Uint32(b[8:])}
 		reserved |= le.Uint32(b[12:])
 		b = b[16:]
 	}
 	if f.Has&HasFragment != 0 {
-		f.Fragment = Fragment{le.Uint32(b), le.Uint32(b[4:]), le.Uint64(b[8:])}
+		f.Fragment = Fragment{Index: le.Uint32(b), Count: le.Uint32(b[4:]), Total: le.Uint64(b[8:])}
 		b = b[16:]
 	}
-	if f.Has&HasPrefix != 0 {
+	if hasPrefix {
 		end := pad8(2 + prefix)
 		f.Prefix = b[2 : 2+prefix : 2+prefix]
 		for _, x := range b[2+prefix : end] {
@@ -103,6 +127,7 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 		crcAt = len(header) - len(b)
 		reserved |= le.Uint32(b[4:])
 	}
+
 	if reserved != 0 {
 		return 0, fmt.Errorf("%w: padding or reserved bytes are not zero", ErrMalformed)
 	}

@@ -11,7 +11,10 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var padding [7]byte
 
-func pad8(n int) int { return (n + 7) &^ 7 }
+// pad8 rounds n up to a multiple of 8.
+func pad8(n int) int {
+	return (n + 7) &^ 7
+}
 
 // FrameSize returns the number of bytes that [AppendFrame] would append.
 func FrameSize(h *Header, prefix, body []byte) int {
@@ -36,6 +39,7 @@ func headerSize(has Sections, prefix int) int {
 	if has&^HasPrefix == 0 { // common case
 		return n
 	}
+
 	if has&HasTimestamp != 0 {
 		n += 16
 	}
@@ -66,7 +70,8 @@ func checkHeader(h *Header, has Sections, prefix, body int) error {
 // arguments with [CheckOutgoing] first.
 func AppendFrame(dst []byte, h *Header, prefix, body []byte) []byte {
 	start := len(dst)
-	if dst = AppendFrameNoChecksum(dst, h, prefix, body); h.Has&HasCRC != 0 {
+	dst = AppendFrameNoChecksum(dst, h, prefix, body)
+	if h.Has&HasCRC != 0 {
 		SetChecksums(dst[start:])
 	}
 	return dst
@@ -75,9 +80,13 @@ func AppendFrame(dst []byte, h *Header, prefix, body []byte) []byte {
 // SetChecksums computes and stores the checksum of each frame in frames. The buffer must hold
 // complete frames that [AppendFrameNoChecksum] encoded with HasCRC set.
 func SetChecksums(frames []byte) {
-	for le := binary.LittleEndian; len(frames) > 0; {
+	le := binary.LittleEndian
+	for len(frames) > 0 {
 		head := int(le.Uint16(frames[4:]))
-		end, sum := head+int(le.Uint32(frames[12:])), frames[head-8:]
+		end := head + int(le.Uint32(frames[12:]))
+
+		// The checksum is the last section of the header, and covers itself as zero.
+		sum := frames[head-8:]
 		le.PutUint32(sum, 0)
 		le.PutUint32(sum, crc32.Checksum(frames[:end], castagnoli))
 		frames = frames[end:]
@@ -91,21 +100,25 @@ func AppendFrameNoChecksum(dst []byte, h *Header, prefix, body []byte) []byte {
 	if err := checkHeader(h, has, len(prefix), len(body)); err != nil {
 		panic("fabric: cannot encode frame: " + err.Error())
 	}
+
 	start := len(dst)
 	le := binary.LittleEndian
 	dst = slices.Grow(dst, preludeLen)[:start+preludeLen]
 	p := (*[preludeLen]byte)(dst[start:])
 	le.PutUint16(p[:], magic)
-	p[2], p[3] = Major, h.Minor
+	p[2] = Major
+	p[3] = h.Minor
 	le.PutUint16(p[4:], uint16(headerSize(has, len(prefix))))
-	p[6], p[7] = byte(h.Kind), byte(h.Class)<<4|byte(h.Lane)
+	p[6] = byte(h.Kind)
+	p[7] = byte(h.Class)<<4 | byte(h.Lane)
 	le.PutUint32(p[8:], uint32(has))
 	le.PutUint32(p[12:], uint32(len(body)))
 	le.PutUint64(p[16:], h.Link)
 	le.PutUint64(p[24:], h.Stream)
+
 	if has&HasTimestamp != 0 {
 		dst = le.AppendUint64(dst, uint64(h.Timestamp.Time))
-		dst = le.AppendUint64(dst, uint64(h.Timestamp.Logical))
+		dst = le.AppendUint64(dst, uint64(h.Timestamp.Logical)) // includes the 4 reserved bytes
 	}
 	if has&HasFragment != 0 {
 		dst = le.AppendUint32(dst, h.Fragment.Index)

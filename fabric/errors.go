@@ -8,8 +8,7 @@ import (
 	"strings"
 )
 
-// These errors explain why a frame or state update was refused or lost. Test for them with
-// errors.Is.
+// These errors explain why a frame or row was refused or lost. Test for them with errors.Is.
 var (
 	// ErrLost is wrapped by the error that [Handler.Resolve] reports for every lost frame.
 	ErrLost = errors.New("frame lost")
@@ -20,16 +19,15 @@ var (
 	ErrUnknownPeer = errors.New("unknown peer")
 	// ErrLinkDown means that the peer is known but currently unreachable.
 	ErrLinkDown = errors.New("link is down")
-	// ErrTooLarge means that a frame or a member's published state ([Row]) exceeds a limit in the
-	// port's [Capabilities].
+	// ErrTooLarge means that a frame exceeds Capabilities.MaxFrame, or a row [MaxRowSections].
 	ErrTooLarge = errors.New("message is too large for the transport")
 	// ErrClosed means that the port has been closed.
 	ErrClosed = errors.New("port is closed")
 	// ErrTimeout means that a frame was not acknowledged within the time limit
 	// (Capabilities.TicketTimeout).
 	ErrTimeout = errors.New("timed out waiting for an acknowledgment from the peer")
-	// ErrStaleRow means that Publish was called with a state record ([Row]) whose version is not
-	// greater than the last one published.
+	// ErrStaleRow means that Publish was called with a row whose version is not greater than the
+	// last one published.
 	ErrStaleRow = errors.New("published state row is not newer than the previous one")
 	// ErrBadFrame means that an [Outgoing] frame is malformed, so that no port would accept it.
 	ErrBadFrame = errors.New("invalid frame")
@@ -45,12 +43,15 @@ type Refusal struct {
 
 // SendError is the error that [Port.Send] returns. It lists every frame and destination that was
 // refused.
-type SendError struct{ Refused []Refusal }
+type SendError struct {
+	Refused []Refusal
+}
 
 // Error lists each destination once, with the first reason for which it was refused.
 func (e *SendError) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "frames refused (%d):", len(e.Refused))
+
 	seen := make(map[MemberID]bool, len(e.Refused))
 	for _, r := range e.Refused {
 		if seen[r.To] {
@@ -77,13 +78,20 @@ func Lost(reason error) error {
 	if reason == nil {
 		return ErrLost
 	}
-	return &lostError{reason}
+	return &lostError{reason: reason}
 }
 
-type lostError struct{ reason error }
+type lostError struct {
+	reason error
+}
 
-func (e *lostError) Error() string   { return "frame lost: " + e.reason.Error() }
-func (e *lostError) Unwrap() []error { return []error{ErrLost, e.reason} }
+func (e *lostError) Error() string {
+	return "frame lost: " + e.reason.Error()
+}
+
+func (e *lostError) Unwrap() []error {
+	return []error{ErrLost, e.reason}
+}
 
 // CheckOutgoing reports whether o is valid and within the size limits in caps. The error wraps
 // [ErrBadFrame] or [ErrTooLarge]. Port implementations call it at the start of Send.
@@ -92,7 +100,8 @@ func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 	case len(o.To) == 0:
 		return fmt.Errorf("%w: no destination", ErrBadFrame)
 	case o.Prefix != nil && len(o.Prefix) != len(o.To):
-		return fmt.Errorf("%w: got %d per-destination prefixes for %d destinations, want one for each", ErrBadFrame, len(o.Prefix), len(o.To))
+		return fmt.Errorf("%w: got %d per-destination prefixes for %d destinations, want one for each",
+			ErrBadFrame, len(o.Prefix), len(o.To))
 	case o.Lane >= Lanes:
 		return fmt.Errorf("%w: unknown %v", ErrBadFrame, o.Lane)
 	case o.Class >= classes:
@@ -102,8 +111,10 @@ func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 	case o.Kind == KindVoid && (o.Prefix != nil || !bytes.Equal(o.Body, voidOne[:])):
 		return fmt.Errorf("%w: a placeholder frame (KindVoid) must have the body VoidBody() and no prefix", ErrBadFrame)
 	case len(o.Body) > min(caps.MaxFrame, MaxBody):
-		return fmt.Errorf("%w: frame body has %d bytes, but the %s transport allows at most %d", ErrTooLarge, len(o.Body), caps.Name, min(caps.MaxFrame, MaxBody))
+		return fmt.Errorf("%w: frame body has %d bytes, but the %s transport allows at most %d",
+			ErrTooLarge, len(o.Body), caps.Name, min(caps.MaxFrame, MaxBody))
 	}
+
 	for i, to := range o.To {
 		if to == 0 {
 			return fmt.Errorf("%w: destination ID is 0", ErrBadFrame)
@@ -112,12 +123,15 @@ func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 			return fmt.Errorf("%w: duplicate destination %s", ErrBadFrame, to)
 		}
 	}
+
 	for _, p := range o.Prefix {
 		if len(p) > MaxPrefix {
-			return fmt.Errorf("%w: per-destination prefix has %d bytes, but the limit is %d", ErrTooLarge, len(p), MaxPrefix)
+			return fmt.Errorf("%w: per-destination prefix has %d bytes, but the limit is %d",
+				ErrTooLarge, len(p), MaxPrefix)
 		}
 		if len(p)+len(o.Body) > caps.MaxFrame {
-			return fmt.Errorf("%w: frame prefix and body have %d bytes, but the %s transport allows at most %d", ErrTooLarge, len(p)+len(o.Body), caps.Name, caps.MaxFrame)
+			return fmt.Errorf("%w: frame prefix and body have %d bytes, but the %s transport allows at most %d",
+				ErrTooLarge, len(p)+len(o.Body), caps.Name, caps.MaxFrame)
 		}
 	}
 	return nil

@@ -22,7 +22,7 @@ const (
 	LaneAppend
 	// LaneBulk carries snapshots.
 	LaneBulk
-	// Lanes is the number of priority levels (see [Lane]).
+	// Lanes is the number of lanes.
 	Lanes = 3
 )
 
@@ -68,11 +68,10 @@ type Port interface {
 	// called for refused frames. After Close, Send refuses the whole batch with ErrClosed.
 	Send(batch []Outgoing) error
 
-	// Publish replaces the caller's row, the small state record that is replicated to all peers.
-	// The row is sent immediately to the members listed in the prompt argument, in that order, and
-	// to all others within the port's configured RowInterval. Publish returns ErrStaleRow if the
-	// version is not greater than the last one published, and ErrTooLarge if the row exceeds
-	// Capabilities.MaxRow.
+	// Publish replaces the caller's row. The row is sent immediately to the members listed in
+	// prompt, in that order, and to all others within the port's configured RowInterval. Publish
+	// returns ErrStaleRow if the version is not greater than the last one published, and
+	// ErrTooLarge if the row exceeds MaxRowSections.
 	Publish(row Row, prompt []MemberID) error
 
 	// Capabilities returns the port's limits and features.
@@ -96,12 +95,12 @@ type Handler interface {
 	// frames are valid only until Deliver returns.
 	Deliver(from MemberID, frames []Frame)
 
-	// Gap reports frames of one ordered stream ([Lane]) that will never be delivered. The port
-	// calls it at the point where it would have delivered them.
+	// Gap reports frames of one lane that will never be delivered. The port calls it at the point
+	// where it would have delivered them.
 	Gap(from MemberID, gap Gap)
 
-	// Row receives the latest state that a peer has published (its row). Versions increase within
-	// an incarnation, but may be skipped. The row's bytes are valid only until Row returns.
+	// Row receives a peer's latest row. Versions increase within an incarnation, but may be
+	// skipped. The row's bytes are valid only until Row returns.
 	Row(from MemberID, row Row)
 
 	// Resolve reports whether sent frames were acked or lost. The slice is valid only until Resolve
@@ -212,17 +211,16 @@ type Capabilities struct {
 	SameHost bool
 	// Encrypted is true if data is encrypted and authenticated on the wire.
 	Encrypted bool
-	// TicketTimeout is how long a frame waits for its ack while nothing else in its send queue is
+	// TicketTimeout is how long a frame waits for its ack while nothing else in its lane is
 	// acknowledged. [MaxTimeoutFactor] limits the total wait.
 	TicketTimeout time.Duration
 }
 
-// RowWithholder is implemented by ports that can stop sending the local member's published state
-// (see [Row]) to individual peers.
+// RowWithholder is implemented by ports that can stop sending the row to individual peers.
 type RowWithholder interface {
-	// WithholdRow stops (on is true) or resumes sending the caller's published state (its row) to a
-	// peer. On resuming, the port sends the latest row immediately. Rows are not withheld by
-	// default. The call has no effect if the peer is not connected.
+	// WithholdRow stops (on is true) or resumes sending the caller's row to a peer. On resuming,
+	// the port sends the latest row immediately. Rows are not withheld by default. The call has no
+	// effect if the peer is not connected.
 	WithholdRow(peer MemberID, on bool)
 }
 
@@ -254,29 +252,34 @@ type LinkStats struct {
 	// RTT is the smoothed round-trip time, measured on regular traffic. It is 0 if unknown.
 	RTT time.Duration
 	// BytesSent and BytesReceived count bytes on the wire.
-	BytesSent, BytesReceived uint64
+	BytesSent     uint64
+	BytesReceived uint64
 	// DatagramsSent and DatagramsReceived count the fabric's transmission units, such as datagrams
 	// or ring slots, if it has any.
-	DatagramsSent, DatagramsReceived uint64
+	DatagramsSent     uint64
+	DatagramsReceived uint64
 	// Retransmissions counts transmission units that were sent again.
 	Retransmissions uint64
 	// Refused counts received transmission units that were dropped because they failed
 	// authentication, were replayed or were malformed.
 	Refused uint64
-	// RowsSent and RowsReceived count the updates of the members' published state (see [Row]) that
-	// were sent and received.
-	RowsSent, RowsReceived uint64
-	Lane                   [Lanes]LaneStats
+	// RowsSent and RowsReceived count versions of rows.
+	RowsSent     uint64
+	RowsReceived uint64
+
+	Lane [Lanes]LaneStats
 }
 
-// LaneStats holds the statistics of one priority level ([Lane]) of a link.
+// LaneStats holds the statistics of one lane of a link.
 type LaneStats struct {
-	Sent, Delivered uint64 // counted in frames
-	Acked, Lost     uint64 // frames that were acknowledged, and frames that were reported as lost
-	NoCredit        uint64 // frames refused with ErrNoCredit
-	Queued          int    // frames accepted but not yet acked
-	QueuedBytes     int
-	CreditBytes     int           // bytes that Send can still accept
-	RTT             time.Duration // smoothed time from send to ack, or 0 if unknown
-	Gaps            uint64        // frames reported to Handler.Gap
+	Sent        uint64        // frames accepted by Send
+	Delivered   uint64        // frames passed to Handler.Deliver
+	Acked       uint64        // frames that the peer acknowledged
+	Lost        uint64        // frames reported as lost
+	NoCredit    uint64        // frames refused with ErrNoCredit
+	Queued      int           // frames accepted but not yet acked
+	QueuedBytes int           // the space that those frames occupy
+	CreditBytes int           // bytes that Send can still accept
+	RTT         time.Duration // smoothed time from send to ack, or 0 if unknown
+	Gaps        uint64        // frames reported to Handler.Gap
 }

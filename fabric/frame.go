@@ -59,7 +59,7 @@ const (
 	// exactly one frame, with the body [VoidBody]. Such a frame consumes a sequence number and
 	// credit, and is acked like any other.
 	KindVoid
-	// KindRow is a frame whose body is a member's encoded state record (see [Row]).
+	// KindRow is a frame whose body is an encoded [Row].
 	KindRow
 	// KindAck, KindKeepalive and KindCredit are reserved for the ports' own use.
 	KindAck
@@ -70,7 +70,9 @@ const (
 )
 
 // Sendable reports whether a caller may send frames of this kind.
-func (k Kind) Sendable() bool { return k == KindData || k == KindVoid || k == KindTrailer }
+func (k Kind) Sendable() bool {
+	return k == KindData || k == KindVoid || k == KindTrailer
+}
 
 var voidOne = [8]byte{1}
 
@@ -102,14 +104,18 @@ func (s Timestamp) IsZero() bool { return s == Timestamp{} }
 
 // Before reports whether s is earlier than o. Callers break ties by member ID and sequence number.
 func (s Timestamp) Before(o Timestamp) bool {
-	return s.Time < o.Time || s.Time == o.Time && s.Logical < o.Logical
+	if s.Time != o.Time {
+		return s.Time < o.Time
+	}
+	return s.Logical < o.Logical
 }
 
 // Fragment describes one part of a frame that was split for transmission. Total is the length of
 // the complete body in bytes.
 type Fragment struct {
-	Index, Count uint32
-	Total        uint64
+	Index uint32
+	Count uint32
+	Total uint64
 }
 
 // Header is the decoded header of a frame. Timestamp and Fragment are valid only if their bits are

@@ -40,17 +40,21 @@ func (r *Refusals) refuseFrame(batch []Outgoing, i int, why error) {
 		r.skip = make([]bool, len(batch))
 	}
 	r.skip[i] = true
+
 	o := &batch[i]
 	for _, to := range o.To {
 		r.Add(i, o, to, why)
 	}
 	if len(o.To) == 0 {
+		// The error must mention the frame, although there is no destination to name.
 		r.Add(i, o, 0, why)
 	}
 }
 
 // Skip reports whether Check refused frame i.
-func (r *Refusals) Skip(i int) bool { return r.skip != nil && r.skip[i] }
+func (r *Refusals) Skip(i int) bool {
+	return r.skip != nil && r.skip[i]
+}
 
 // AddUnknown refuses, with ErrUnknownPeer, every destination for which known returns false. It
 // ignores the frames that Check refused.

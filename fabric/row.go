@@ -22,23 +22,22 @@ type Row struct {
 const (
 	rowHeaderLen = 32
 	// SectionHeaderLen is the size in bytes of the ID, version and length that precede each section
-	// of a member's published state (see [Row]).
+	// of a row.
 	SectionHeaderLen = 8
-	// MaxRowSections is the maximum size in bytes of the state that a member publishes in its
-	// [Row]. It lets a row, with headers and encryption overhead, fit in one datagram on any path.
+	// MaxRowSections is the maximum size of Row.Sections in bytes. It lets a row, with headers and
+	// encryption overhead, fit in one datagram on any path.
 	MaxRowSections = 1024
 )
 
-// These IDs identify the parts (sections) of a member's published state in protocol version 1. The
-// package that encodes a section documents its fields and how they may change.
+// These IDs identify the sections of a row in protocol version 1. The package that encodes a
+// section documents its fields and how they may change.
 const (
-	// SectionRaft is the part of its published state in which a raft member acknowledges the
-	// leader's messages.
+	// SectionRaft holds a raft member's acknowledgements of the leader's messages.
 	SectionRaft = 1
-	// SectionElection holds a raft member's election state.
+	// SectionElection holds the state of a raft member's arbiter.
 	SectionElection = 3
-	// SectionBarrier holds a member's view of the group membership, and a lower bound on the
-	// timestamps of its future messages. Package barrier uses both for totally ordered delivery.
+	// SectionBarrier holds a member's view and promise. Package barrier uses both for totally
+	// ordered delivery.
 	SectionBarrier = 2
 	// SectionEarlyCommit holds the position of a raft member's durable log, from which followers
 	// learn of commits without waiting for the leader.
@@ -46,8 +45,8 @@ const (
 	// SectionRollback holds a raft member's progress and what it remembers of its peers from before
 	// they restarted. It is used to detect that a member's disk was rolled back to an older state.
 	SectionRollback = 5
-	// SectionAudit holds a summary of the signed Raft messages (statements) that a member has
-	// stored as evidence for detecting Byzantine peers.
+	// SectionAudit holds a summary of the statements that a member has stored to detect Byzantine
+	// peers.
 	SectionAudit = 6
 	// SectionLinks lists the members from which a raft member receives traffic directly, without a
 	// relay.
@@ -71,26 +70,33 @@ func AppendRow(dst []byte, r *Row) []byte {
 	if len(r.Sections) > MaxRowSections {
 		panic(fmt.Sprintf("fabric: row sections are too large: %d bytes", len(r.Sections)))
 	}
+
 	le := binary.LittleEndian
-	for _, v := range [...]uint64{uint64(r.Owner), r.Incarnation, r.Version, uint64(len(r.Sections))} {
-		dst = le.AppendUint64(dst, v)
-	}
+	dst = le.AppendUint64(dst, uint64(r.Owner))
+	dst = le.AppendUint64(dst, r.Incarnation)
+	dst = le.AppendUint64(dst, r.Version)
+	dst = le.AppendUint64(dst, uint64(len(r.Sections))) // includes the 4 reserved bytes
 	return append(dst, r.Sections...)
 }
 
-// ParseRow decodes b, which must hold exactly one [Row], the state record that a member publishes
-// to its peers. The Sections of the result alias b.
+// ParseRow decodes b, which must hold exactly one row. The Sections of the result alias b.
 func ParseRow(b []byte) (Row, error) {
 	if len(b) < rowHeaderLen {
 		return Row{}, fmt.Errorf("%w: row is only %d bytes long", ErrMalformed, len(b))
 	}
+
 	le := binary.LittleEndian
 	r := Row{
-		Owner: MemberID(le.Uint64(b)), Incarnation: le.Uint64(b[8:]), Version: le.Uint64(b[16:]),
-		Sections: b[rowHeaderLen:len(b):len(b)],
+		Owner:       MemberID(le.Uint64(b)),
+		Incarnation: le.Uint64(b[8:]),
+		Version:     le.Uint64(b[16:]),
+		Sections:    b[rowHeaderLen:len(b):len(b)],
 	}
+
+	// Reading the length as 8 bytes also checks that the reserved bytes are zero.
 	if n := le.Uint64(b[24:]); n != uint64(len(r.Sections)) || n > MaxRowSections {
-		return Row{}, fmt.Errorf("%w: row declares %d bytes of sections but has %d (limit %d)", ErrMalformed, n, len(r.Sections), MaxRowSections)
+		return Row{}, fmt.Errorf("%w: row declares %d bytes of sections but has %d (limit %d)",
+			ErrMalformed, n, len(r.Sections), MaxRowSections)
 	}
 	if err := RangeSections(r.Sections, func(Section) bool { return true }); err != nil {
 		return Row{}, err
@@ -98,8 +104,7 @@ func ParseRow(b []byte) (Row, error) {
 	return r, nil
 }
 
-// Section is an independently versioned part of the state that a member publishes to its peers (see
-// [Row]).
+// Section is an independently versioned part of a [Row].
 type Section struct {
 	ID      uint16
 	Version uint16
@@ -116,31 +121,35 @@ func AppendSection(dst []byte, s Section) []byte {
 	return append(dst, s.Value...)
 }
 
-// RangeSections calls visit for each ID-length-value record ([Section]) in b until visit returns
-// false. It returns an error if a section is truncated or the IDs are not strictly increasing.
-// Duplicates are rejected because readers could disagree about which one is valid.
+// RangeSections calls visit for each section in b until visit returns false. It returns an error if
+// a section is truncated or the IDs are not strictly increasing. Duplicates are rejected because
+// readers could disagree about which one is valid.
 func RangeSections(b []byte, visit func(Section) bool) error {
 	last := -1
 	for len(b) > 0 {
 		s, rest, ok := cutSection(b)
-		switch {
-		case !ok:
-			return fmt.Errorf("%w: row section after ID %d is longer than the remaining %d bytes", ErrMalformed, last, len(b))
-		case int(s.ID) <= last:
+		if !ok {
+			return fmt.Errorf("%w: row section after ID %d is longer than the remaining %d bytes",
+				ErrMalformed, last, len(b))
+		}
+		if int(s.ID) <= last {
 			return fmt.Errorf("%w: row section %d is out of order after section %d", ErrMalformed, s.ID, last)
-		case !visit(s):
+		}
+
+		if !visit(s) {
 			return nil
 		}
-		last, b = int(s.ID), rest
+		last = int(s.ID)
+		b = rest
 	}
 	return nil
 }
 
-// FindSection returns the first [Section] with the given id in the encoded contents of a member's
-// published state.
+// FindSection returns the first section with the given id in b, the Sections of a row.
 func FindSection(b []byte, id uint16) (s Section, ok bool) {
 	for {
-		if s, b, ok = cutSection(b); !ok {
+		s, b, ok = cutSection(b)
+		if !ok {
 			return Section{}, false
 		}
 		if s.ID == id {
@@ -149,17 +158,18 @@ func FindSection(b []byte, id uint16) (s Section, ok bool) {
 	}
 }
 
-// cutSection splits the first ID-length-value record (section) off b. It reports false if the
-// section is truncated.
+// cutSection splits the first section off b. It reports false if the section is truncated.
 func cutSection(b []byte) (s Section, rest []byte, ok bool) {
 	if len(b) < SectionHeaderLen {
 		return Section{}, nil, false
 	}
+
 	le := binary.LittleEndian
 	n := uint64(le.Uint32(b[4:]))
 	if n > uint64(len(b)-SectionHeaderLen) {
 		return Section{}, nil, false
 	}
+
 	end := SectionHeaderLen + int(n)
 	return Section{ID: le.Uint16(b), Version: le.Uint16(b[2:]), Value: b[SectionHeaderLen:end:end]}, b[end:], true
 }
