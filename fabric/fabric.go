@@ -74,7 +74,7 @@ type Port interface {
 	// ErrTooLarge if the row exceeds MaxRowSections.
 	Publish(row Row, prompt []MemberID) error
 
-	// Capabilities returns the port's limits and features.
+	// Capabilities returns the port's name and limits.
 	Capabilities() Capabilities
 
 	// Now returns the fabric's time, which never decreases. If the time is Logical, it jumps
@@ -190,27 +190,13 @@ type Time struct {
 	Logical bool
 }
 
-// Capabilities describes the limits and features of a port.
+// Capabilities holds the name and the limits of a port.
 type Capabilities struct {
 	// Name is the fabric's name in configuration and metrics, such as "udp" or "stream".
 	Name string
 	// MaxFrame is the maximum size of a frame's body plus its per-destination prefix, in
 	// bytes.
 	MaxFrame int
-	// MaxRow is the maximum size of the state that a member publishes (Row.Sections), in bytes.
-	MaxRow int
-	// Multicast is true if one send to several destinations is cheaper than separate sends.
-	Multicast bool
-	// OneSided is true if the sender writes directly into the receiver's memory.
-	OneSided bool
-	// Scheduled is true if members transmit in time slots that are assigned in advance.
-	Scheduled bool
-	// Lossless is true if frames are lost only when the link goes down.
-	Lossless bool
-	// SameHost is true if the port reaches only members on the same host.
-	SameHost bool
-	// Encrypted is true if data is encrypted and authenticated on the wire.
-	Encrypted bool
 	// TicketTimeout is how long a frame waits for its ack while nothing else in its lane is
 	// acknowledged. [MaxTimeoutFactor] limits the total wait.
 	TicketTimeout time.Duration

@@ -291,14 +291,14 @@ func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, er
 
 func (p *refPort) Capabilities() fabric.Capabilities {
 	c := fabric.Capabilities{
-		Name: "reference", MaxFrame: p.n.opt.MaxFrame, MaxRow: fabric.MaxRowSections, Lossless: true, SameHost: true,
+		Name: "reference", MaxFrame: p.n.opt.MaxFrame,
 		TicketTimeout: p.n.opt.TicketTimeout,
 	}
 	if p.n.is("capabilities change") {
 		p.n.mu.Lock()
 		defer p.n.mu.Unlock()
 		p.n.ticks++
-		c.MaxRow -= p.n.ticks % 2
+		c.MaxFrame -= p.n.ticks % 2
 	}
 	return c
 }

@@ -29,7 +29,7 @@ var reportCases = []testCase{
 func reportCapabilities(e *env) {
 	first := e.port(e.ids[0]).Capabilities()
 	if first.Name == "" || first.MaxFrame <= fabric.MaxPrefix || first.MaxFrame > e.opt.MaxFrame ||
-		first.MaxRow < 256 || first.MaxRow > fabric.MaxRowSections || first.TicketTimeout <= 0 || first.TicketTimeout > e.opt.TicketTimeout {
+		first.TicketTimeout <= 0 || first.TicketTimeout > e.opt.TicketTimeout {
 		e.violate("P8: options %+v resulted in capabilities %+v", e.opt, first)
 	}
 	e.push(e.ids[0], msg{to: e.others(e.ids[0]), lane: fabric.LaneAppend, size: 10, prefix: -1})

@@ -136,7 +136,7 @@ func rowsWithheld(e *env) {
 }
 
 func rowsRefused(e *env) {
-	a, largest := e.ids[0], e.port(e.ids[0]).Capabilities().MaxRow
+	a, largest := e.ids[0], fabric.MaxRowSections
 	e.mustPublish(a, 5, nil)
 	for _, version := range []uint64{5, 4, 0} {
 		if err := e.publish(a, version, nil); !errors.Is(err, fabric.ErrStaleRow) {

@@ -42,8 +42,7 @@ type Config struct {
 	// It is required if TLS is set.
 	Verify func(member fabric.MemberID, end tls.ConnectionState) error
 
-	// Stream configures the underlying stream port. New overwrites its Self, Incarnation and
-	// Encrypted fields.
+	// Stream configures the underlying stream port. New overwrites its Self and Incarnation.
 	Stream stream.Config
 	// DialTimeout is the time limit for dialing, and separately for the handshake. The default is
 	// 1s.
@@ -75,7 +74,7 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	c.Stream.Self, c.Stream.Incarnation, c.Stream.Encrypted = c.Self, c.Incarnation, c.TLS != nil
+	c.Stream.Self, c.Stream.Incarnation = c.Self, c.Incarnation
 	return c
 }
 

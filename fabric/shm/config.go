@@ -21,7 +21,7 @@ type Config struct {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
-	errs := []error{c.Options.Validate()}
+	errs := []error{c.portConfig().Validate()}
 	if c.Dir == "" {
 		errs = append(errs, errors.New("Dir is empty: set it to the socket directory that the members on this host share"))
 	}

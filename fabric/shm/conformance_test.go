@@ -44,7 +44,7 @@ func newTestPort(tb testing.TB, cfg Config, h fabric.Handler) *testPort {
 		tb.Fatal(err)
 	}
 	t := &testMedium{medium: m, links: map[fabric.MemberID]*testLink{}}
-	return &testPort{onesided.New(cfg.Options, t, fabric.Capabilities{Name: "shm", SameHost: true}, h), t, cfg}
+	return &testPort{onesided.New(cfg.portConfig(), t, "shm", h), t, cfg}
 }
 
 // testMedium records the latest link to each peer.
@@ -200,7 +200,7 @@ func (c *testCluster) start(id fabric.MemberID, h fabric.Handler) {
 
 // begin connects one member (at) to another (to), using a key derived from the session number.
 func (c *testCluster) begin(at, to fabric.MemberID, session uint64) {
-	s := Session{PeerIncarnation: c.inc[to], Address: socketPath(c.cfg.Dir, to), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
+	s := onesided.Session{PeerIncarnation: c.inc[to], Address: socketPath(c.cfg.Dir, to), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {
 		c.tb.Errorf("connect %s to %s: %v", at, to, err)
 	}
@@ -225,7 +225,7 @@ func (c *testCluster) cut(from, to fabric.MemberID) {
 	m.mu.Lock()
 	l := m.links[from]
 	m.mu.Unlock()
-	l.freeze(c.ports[to].cfg.WithDefaults().SlotSize)
+	l.freeze(c.ports[to].cfg.portConfig().WithDefaults().SlotSize)
 	c.cuts[[2]fabric.MemberID{from, to}] = l
 }
 

@@ -16,9 +16,9 @@ var (
 	ErrDirectory = errors.New("cannot use the shared-memory socket directory")
 	// ErrInUse means that another process has opened a port with the same member ID and directory.
 	ErrInUse = errors.New("another process is using this member ID in this directory; stop it first")
-	// ErrForeignUser means that the peer process runs as a different user.
-	ErrForeignUser = errors.New("peer process belongs to another user")
-	// ErrBadMemory means that a peer sent a file descriptor that is not an eventfd or a sealed
+	// errForeignUser means that the peer process runs as a different user.
+	errForeignUser = errors.New("peer process belongs to another user")
+	// errBadMemory means that a peer sent a file descriptor that is not an eventfd or a sealed
 	// memfd of the declared size.
-	ErrBadMemory = fmt.Errorf("%w: invalid shared-memory descriptor", onesided.ErrProtocol)
+	errBadMemory = fmt.Errorf("%w: invalid shared-memory descriptor", onesided.ErrProtocol)
 )

@@ -39,7 +39,7 @@ func openEvent(fd int) (event, error) {
 	}
 	if err != nil {
 		unix.Close(fd)
-		return -1, fmt.Errorf("%w: not an eventfd: %w", ErrBadMemory, err)
+		return -1, fmt.Errorf("%w: not an eventfd: %w", errBadMemory, err)
 	}
 	return event(fd), nil
 }

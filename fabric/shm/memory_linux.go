@@ -42,20 +42,20 @@ func openMemory(fd, size int) (*memory, error) {
 	defer m.closeFile()
 	got, err := unix.FcntlInt(uintptr(fd), unix.F_GET_SEALS, 0)
 	if err != nil {
-		return nil, fmt.Errorf("%w: not a memfd: %w", ErrBadMemory, err)
+		return nil, fmt.Errorf("%w: not a memfd: %w", errBadMemory, err)
 	}
 	if got&seals != seals {
-		return nil, fmt.Errorf("%w: the memfd is not sealed against resizing (seals %#x)", ErrBadMemory, got)
+		return nil, fmt.Errorf("%w: the memfd is not sealed against resizing (seals %#x)", errBadMemory, got)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrBadMemory, err)
+		return nil, fmt.Errorf("%w: %w", errBadMemory, err)
 	}
 	if st.Size != int64(size) {
-		return nil, fmt.Errorf("%w: size is %d bytes, want %d", ErrBadMemory, st.Size, size)
+		return nil, fmt.Errorf("%w: size is %d bytes, want %d", errBadMemory, st.Size, size)
 	}
 	if m.b, err = unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
-		return nil, fmt.Errorf("%w: mmap: %w", ErrBadMemory, err)
+		return nil, fmt.Errorf("%w: mmap: %w", errBadMemory, err)
 	}
 	return m, nil
 }

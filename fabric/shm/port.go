@@ -25,7 +25,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Port{onesided.New(cfg.Options, m, fabric.Capabilities{Name: "shm", SameHost: true}, h), cfg.Dir, m.endpoint}, nil
+	return &Port{onesided.New(cfg.portConfig(), m, "shm", h), cfg.Dir, m.endpoint}, nil
 }
 
 // Socket returns the path of the Unix socket on which the port listens.
@@ -45,7 +45,7 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if len(s.Address) > maxPath {
 		return fmt.Errorf("shm: connect to %s: socket path %q has %d bytes, but the limit is %d", id, s.Address, len(s.Address), maxPath)
 	}
-	return p.port.Connect(id, s)
+	return p.port.Connect(id, onesided.Session(s))
 }
 
 // Disconnect ends the session with a peer. Send returns [fabric.ErrUnknownPeer]

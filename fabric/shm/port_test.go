@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -183,10 +184,8 @@ func TestCorruptedWakeupCountersDoNotStopDelivery(t *testing.T) {
 	at := newListener()
 	b := newTestPort(t, config(dir, self), at)
 	defer b.Close()
-	for id, p := range map[fabric.MemberID]interface {
-		Connect(fabric.MemberID, Session) error
-	}{self: a, dialer: b} {
-		if err := p.Connect(id, Session{PeerIncarnation: 1, Address: socketPath(dir, id), Key: testKey}); err != nil {
+	for id, p := range map[fabric.MemberID]*onesided.Port{self: a.port, dialer: b.Port} {
+		if err := p.Connect(id, onesided.Session{PeerIncarnation: 1, Address: socketPath(dir, id), Key: testKey}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -238,7 +237,7 @@ func TestOpenMemoryRejectsInvalidMemfd(t *testing.T) {
 		"no seals": memfd(0, size), "may shrink": memfd(unix.F_SEAL_GROW|unix.F_SEAL_SEAL, size), "short": memfd(seals, page),
 		"long": memfd(seals, size+page), "write sealed": memfd(seals|unix.F_SEAL_WRITE, size), "pipe": pipe[0],
 	} {
-		if m, err := openMemory(fd, size); !errors.Is(err, ErrBadMemory) {
+		if m, err := openMemory(fd, size); !errors.Is(err, errBadMemory) {
 			t.Errorf("%s: %v, %v", name, m, err)
 		}
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err == nil {

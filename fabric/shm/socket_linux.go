@@ -85,10 +85,10 @@ func checkUser(conn *net.UnixConn) error {
 		return err
 	}
 	if failed != nil {
-		return fmt.Errorf("%w: get peer credentials: %w", ErrForeignUser, failed)
+		return fmt.Errorf("%w: get peer credentials: %w", errForeignUser, failed)
 	}
 	if int(cred.Uid) != os.Geteuid() {
-		return fmt.Errorf("%w: process %d runs as user %d, but this process runs as user %d", ErrForeignUser, cred.Pid, cred.Uid, os.Geteuid())
+		return fmt.Errorf("%w: process %d runs as user %d, but this process runs as user %d", errForeignUser, cred.Pid, cred.Uid, os.Geteuid())
 	}
 	return nil
 }

@@ -41,9 +41,9 @@ func TestInvalidDescriptorsAreRefusedAndClosed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			q := onesided.New(cfg.Options, &wrongFiles{m, tc.files}, fabric.Capabilities{Name: "shm"}, newListener())
+			q := onesided.New(cfg.portConfig(), &wrongFiles{m, tc.files}, "shm", newListener())
 			defer q.Close()
-			if err := q.Connect(self, Session{PeerIncarnation: 1, Key: testKey, Address: p.Socket()}); err != nil {
+			if err := q.Connect(self, onesided.Session{PeerIncarnation: 1, Key: testKey, Address: p.Socket()}); err != nil {
 				t.Fatal(err)
 			}
 			poll.Until(t, "the handshake is refused", func() bool {

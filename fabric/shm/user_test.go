@@ -46,7 +46,7 @@ func TestPeerRunningAsOtherUserIsRejected(t *testing.T) {
 	go func() { // asUser needs a goroutine whose thread can be discarded
 		done <- asUser(12345, func() error { return checkUser(c.(*net.UnixConn)) })
 	}()
-	if err := <-done; !errors.Is(err, ErrForeignUser) {
-		t.Errorf("checkUser() as another user = %v, want ErrForeignUser", err)
+	if err := <-done; !errors.Is(err, errForeignUser) {
+		t.Errorf("checkUser() as another user = %v, want errForeignUser", err)
 	}
 }

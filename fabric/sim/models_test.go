@@ -101,7 +101,8 @@ func TestCapabilitiesReflectModel(t *testing.T) {
 	for _, m := range Models() {
 		n, _ := pair(t, modelConfig(t, m.Name))
 		c, now, got := n.Port(1).Capabilities(), n.Port(1).Now(), 0
-		for bit, is := range map[int]bool{multicast: c.Multicast, oneSided: c.OneSided, scheduled: c.Scheduled, lossless: c.Lossless, logical: now.Logical} {
+		md := &n.cfg.Medium
+		for bit, is := range map[int]bool{multicast: md.Multicast, oneSided: md.OneSided, scheduled: md.scheduled(), lossless: md.Lossless, logical: now.Logical} {
 			if is {
 				got |= bit
 			}

@@ -64,11 +64,10 @@ func (p *Port) Incarnation() uint64 { return p.inc }
 func (p *Port) Capabilities() fabric.Capabilities {
 	c, m := &p.n.cfg, &p.n.cfg.Medium
 	caps := fabric.Capabilities{
-		Name: "sim", MaxFrame: c.MaxFrame, MaxRow: fabric.MaxRowSections, Multicast: true, TicketTimeout: c.TicketTimeout,
+		Name: "sim", MaxFrame: c.MaxFrame, TicketTimeout: c.TicketTimeout,
 	}
 	if p.n.hasMedium() {
 		caps.Name += "/" + m.Name
-		caps.Multicast, caps.OneSided, caps.Scheduled, caps.Lossless = m.Multicast, m.OneSided, m.scheduled(), m.Lossless
 	}
 	return caps
 }

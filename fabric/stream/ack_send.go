@@ -19,7 +19,7 @@ type acker struct {
 	ready      ack        // newest state that may be acknowledged
 	sent       ack        // state in the last ack
 	threshold  [fabric.Lanes]lanePreface
-	armed      bool   // the timer will fire within AckDelay
+	armed      bool   // the timer will fire within ackDelay
 	last       int64  // when the last write began
 	due        bool   // an ack needs to be written
 	echoNumber uint64 // number of the keep-alive to echo, or 0
@@ -50,7 +50,7 @@ func (a *acker) open(o *preface) {
 }
 
 // update records the state to acknowledge. It writes an ack immediately if the sender may be close
-// to its limits, and otherwise after AckDelay.
+// to its limits, and otherwise after ackDelay.
 func (a *acker) update(ready *ack) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -68,7 +68,7 @@ func (a *acker) update(ready *ack) {
 		a.write()
 	case !a.armed:
 		a.armed = true
-		a.timer.Reset(a.c.p.cfg.AckDelay)
+		a.timer.Reset(a.c.p.cfg.ackDelay)
 	}
 }
 

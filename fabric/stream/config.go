@@ -51,16 +51,14 @@ type Config struct {
 	// RowInterval is how long Publish may delay sending the member's published state (its row) to
 	// the peers that the caller did not list for immediate delivery. The default is 10ms.
 	RowInterval time.Duration
-	// AckDelay is how long the receiver may delay an ack so that it covers more frames. The default
-	// is 20ms.
-	AckDelay time.Duration
-	// Encrypted declares that the caller attaches only encrypted and authenticated connections. The
-	// port reports the value in its capabilities and does not encrypt anything itself.
-	Encrypted bool
 	// Detached, if not nil, is called with a [*ConnError] when a connection has closed. It is
 	// called without locks held, before the done channel from AttachSend or AttachReceive is
 	// closed. It must not call Close.
 	Detached func(peer fabric.MemberID, d Direction, why error)
+
+	// ackDelay is how long the receiver may delay an ack so that it covers more frames. The default
+	// is 20ms.
+	ackDelay time.Duration
 }
 
 // Default values for Config, and fixed limits.
@@ -135,7 +133,7 @@ func (c Config) withDefaults() Config {
 	c.KeepAlive = cmp.Or(c.KeepAlive, defaultKeepAlive)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, defaultIdleTimeout)
 	c.RowInterval = cmp.Or(c.RowInterval, defaultRowInterval)
-	c.AckDelay = cmp.Or(c.AckDelay, defaultAckDelay)
+	c.ackDelay = cmp.Or(c.ackDelay, defaultAckDelay)
 	return c
 }
 
@@ -163,12 +161,12 @@ func (c Config) Validate() error {
 		{"KeepAlive", c.KeepAlive},
 		{"IdleTimeout", c.IdleTimeout},
 		{"RowInterval", c.RowInterval},
-		{"AckDelay", c.AckDelay},
+		{"ackDelay", c.ackDelay},
 	} {
 		fault(d.got < 0, "%s is %v: must not be negative", d.name, d.got)
 	}
 	fault(c.IdleTimeout < 2*c.KeepAlive, "IdleTimeout (%v) must be at least twice KeepAlive (%v)", c.IdleTimeout, c.KeepAlive)
-	fault(c.TicketTimeout < 2*c.AckDelay, "TicketTimeout (%v) must be at least twice AckDelay (%v)", c.TicketTimeout, c.AckDelay)
+	fault(c.TicketTimeout < 2*c.ackDelay, "TicketTimeout (%v) must be at least twice ackDelay (%v)", c.TicketTimeout, c.ackDelay)
 	return errors.Join(errs...)
 }
 

@@ -55,8 +55,8 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 		cfg: cfg, h: h, start: time.Now(), clock: fabric.NewLocalClock(), stop: make(chan struct{}), attached: make(chan struct{}, 1),
 		leaving: map[fabric.MemberID]*peer{},
 		caps: fabric.Capabilities{
-			Name: fabricName, MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections,
-			Encrypted: cfg.Encrypted, TicketTimeout: cfg.TicketTimeout,
+			Name: fabricName, MaxFrame: cfg.MaxFrame,
+			TicketTimeout: cfg.TicketTimeout,
 		},
 	}
 	p.peers.Store(&map[fabric.MemberID]*peer{})

@@ -111,7 +111,7 @@ func benchStar(tb testing.TB, n int, edit func(*Config)) (h *benchHandler, recei
 // limit.
 var benchBuffer = flag.Int("bench.buffer", 0, "socket buffer in bytes")
 
-func benchConfig(c *Config) { c.SocketBuffer = *benchBuffer }
+func benchConfig(c *Config) { c.socketBuffer = *benchBuffer }
 
 // BenchmarkThroughput measures the cost of delivering one frame to one receiver. Each frame has a
 // 256-byte shared body and 72 bytes of per-destination data, like a MsgApp with one entry.

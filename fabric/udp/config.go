@@ -54,9 +54,6 @@ type Config struct {
 	// Buffers grow on demand in powers of two, up to twice the window for each lane, peer and
 	// direction.
 	Window [fabric.Lanes]int
-	// QueueFrames is the maximum number of unacknowledged frames per lane and peer. The default is
-	// 65,536.
-	QueueFrames int
 	// MaxFrame is the maximum size of a frame's per-destination prefix plus body in bytes. The
 	// default is 4 MiB.
 	MaxFrame int
@@ -70,33 +67,39 @@ type Config struct {
 	// RowInterval is how long Publish may delay sending the member's published state (its row) to
 	// the peers that the caller did not list for immediate delivery. The default is 10ms.
 	RowInterval time.Duration
-	// StuckAfter is how long a handler call may block before another goroutine takes over reading
-	// the socket. The default is 5ms.
-	//
-	// The port checks for a blocked call whenever it sends. If it sends nothing, it checks after 4
-	// times StuckAfter, or after 20 times StuckAfter if the call only delivers a peer's published
-	// state.
-	StuckAfter time.Duration
 	// Spin is how long the reader busy-polls the socket before it blocks. Polling avoids a wake-up
 	// but can occupy a CPU. It has no effect if GOMAXPROCS is 1. The default is 0, which disables
 	// polling.
 	Spin time.Duration
 
-	// MaxDatagram is the maximum UDP payload in bytes. By default only path MTU discovery limits
-	// the size.
-	MaxDatagram int
-	// DisableOffload turns off the use of UDP_SEGMENT and UDP_GRO.
-	DisableOffload bool
-	// SocketBuffer is the size in bytes to request for the socket's send and receive buffers. The
-	// kernel may grant less. The default is 2 MiB.
-	SocketBuffer int
 	// Priority is the SO_PRIORITY of all datagrams, from 0 to [MaxPriority], for use by the host's
 	// queueing discipline. It is supported only on Linux, where values above 6 require
 	// CAP_NET_ADMIN. The default is 0, which leaves the priority unset.
 	Priority int
-	// RekeyAfter is the number of datagrams to send before updating the encryption key. The default
+
+	// The remaining fields keep their defaults, except in tests.
+
+	// queueFrames is the maximum number of unacknowledged frames per lane and peer. The default is
+	// 65,536.
+	queueFrames int
+	// stuckAfter is how long a handler call may block before another goroutine takes over reading
+	// the socket. The default is 5ms.
+	//
+	// The port checks for a blocked call whenever it sends. If it sends nothing, it checks after 4
+	// times stuckAfter, or after 20 times stuckAfter if the call only delivers a peer's published
+	// state.
+	stuckAfter time.Duration
+	// maxDatagram is the maximum UDP payload in bytes. By default only path MTU discovery limits
+	// the size.
+	maxDatagram int
+	// disableOffload turns off the use of UDP_SEGMENT and UDP_GRO.
+	disableOffload bool
+	// socketBuffer is the size in bytes to request for the socket's send and receive buffers. The
+	// kernel may grant less. The default is 2 MiB.
+	socketBuffer int
+	// rekeyAfter is the number of datagrams to send before updating the encryption key. The default
 	// is 2^20.
-	RekeyAfter uint64
+	rekeyAfter uint64
 }
 
 // withDefaults returns a copy of c with zero fields set to their defaults.
@@ -105,14 +108,14 @@ func (c Config) withDefaults() Config {
 	for i, d := range [...]int{defaultControlWindow, defaultAppendWindow, defaultBulkWindow} {
 		c.Window[i] = max(cmp.Or(c.Window[i], d), minFlowWindow(c.MaxFrame))
 	}
-	c.QueueFrames = cmp.Or(c.QueueFrames, defaultQueueFrames)
+	c.queueFrames = cmp.Or(c.queueFrames, defaultQueueFrames)
 	c.TicketTimeout = cmp.Or(c.TicketTimeout, defaultTicketTimeout)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, defaultIdleTimeout)
 	c.RowInterval = cmp.Or(c.RowInterval, defaultRowInterval)
-	c.StuckAfter = cmp.Or(c.StuckAfter, defaultStuckAfter)
-	c.RekeyAfter = cmp.Or(c.RekeyAfter, defaultRekeyAfter)
-	c.SocketBuffer = cmp.Or(c.SocketBuffer, defaultSocketBuffer)
-	c.MaxDatagram = cmp.Or(c.MaxDatagram, maxDatagram)
+	c.stuckAfter = cmp.Or(c.stuckAfter, defaultStuckAfter)
+	c.rekeyAfter = cmp.Or(c.rekeyAfter, defaultRekeyAfter)
+	c.socketBuffer = cmp.Or(c.socketBuffer, defaultSocketBuffer)
+	c.maxDatagram = cmp.Or(c.maxDatagram, maxDatagram)
 	return c
 }
 
@@ -142,16 +145,16 @@ func (c *Config) Validate() error {
 	for i, w := range c.Window {
 		fault(w < 0 || w > maxWindow, "Window of the %v lane is %d: must be between 1 and %d", fabric.Lane(i), w, maxWindow)
 	}
-	fault(c.QueueFrames < 0, "QueueFrames is %d: must not be negative", c.QueueFrames)
+	fault(c.queueFrames < 0, "queueFrames is %d: must not be negative", c.queueFrames)
 	for name, d := range map[string]time.Duration{
-		"TicketTimeout": c.TicketTimeout, "IdleTimeout": c.IdleTimeout, "RowInterval": c.RowInterval, "StuckAfter": c.StuckAfter, "Spin": c.Spin,
+		"TicketTimeout": c.TicketTimeout, "IdleTimeout": c.IdleTimeout, "RowInterval": c.RowInterval, "stuckAfter": c.stuckAfter, "Spin": c.Spin,
 	} {
 		fault(d < 0, "%s is %v: must not be negative", name, d)
 	}
-	fault(c.MaxDatagram != 0 && (c.MaxDatagram < minDatagram || c.MaxDatagram > maxDatagram),
-		"MaxDatagram is %d: must be between %d and %d", c.MaxDatagram, minDatagram, maxDatagram)
-	fault(c.RekeyAfter > maxPacketsPerKey, "RekeyAfter is %d: must be at most %d", c.RekeyAfter, maxPacketsPerKey)
-	fault(c.SocketBuffer < 0, "SocketBuffer is %d: must not be negative", c.SocketBuffer)
+	fault(c.maxDatagram != 0 && (c.maxDatagram < minDatagram || c.maxDatagram > maxDatagram),
+		"maxDatagram is %d: must be between %d and %d", c.maxDatagram, minDatagram, maxDatagram)
+	fault(c.rekeyAfter > maxPacketsPerKey, "rekeyAfter is %d: must be at most %d", c.rekeyAfter, maxPacketsPerKey)
+	fault(c.socketBuffer < 0, "socketBuffer is %d: must not be negative", c.socketBuffer)
 	fault(c.Priority < 0 || c.Priority > MaxPriority, "Priority is %d: must be between 0 and %d", c.Priority, MaxPriority)
 	if len(errs) == 0 {
 		return nil

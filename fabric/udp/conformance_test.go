@@ -136,13 +136,13 @@ func factory(v variant) fabrictest.Factory {
 func suiteConfig(v variant, opt fabrictest.Options) Config {
 	cfg := Config{
 		Listen: net.JoinHostPort(v.host, "0"), MaxFrame: opt.MaxFrame, TicketTimeout: opt.TicketTimeout,
-		RowInterval: opt.RowInterval, DisableOffload: !v.offload, IdleTimeout: cmp.Or(v.idle, opt.IdleTimeout),
+		RowInterval: opt.RowInterval, disableOffload: !v.offload, IdleTimeout: cmp.Or(v.idle, opt.IdleTimeout),
 	}
 	for i := range cfg.Window {
 		cfg.Window[i] = opt.QueueBytes
 	}
 	if v.small {
-		cfg.MaxDatagram = 1472
+		cfg.maxDatagram = 1472
 	}
 	return cfg
 }

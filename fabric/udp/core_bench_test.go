@@ -28,7 +28,7 @@ func benchCore(b *testing.B, frames int) {
 	cfg := (Config{Self: 1}).withDefaults()
 	make1 := func(peer fabric.MemberID, send, recv byte) *link {
 		l, err := newLink(&linkConfig{
-			peer: peer, incarnation: 1, windows: cfg.Window, maxFrame: cfg.MaxFrame, queueFrames: cfg.QueueFrames,
+			peer: peer, incarnation: 1, windows: cfg.Window, maxFrame: cfg.MaxFrame, queueFrames: cfg.queueFrames,
 			ticketTimeout: 2e9, idleTimeout: 2e9, keepAlive: 5e8, rowInterval: 1e7, rekeyAfter: 1 << 20, maxDatagram: 65507, burst: 1 << 20,
 			sendIndex: uint64(send), recvIndex: uint64(recv), sendKey: key(send), recvKey: key(recv),
 		}, 0)

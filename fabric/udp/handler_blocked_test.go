@@ -55,7 +55,7 @@ func blockInRow(t *testing.T, after time.Duration) *rowBlocker {
 	h := &rowBlocker{recorder: newRecorder(), of: 2, gate: make(chan struct{})}
 	h.release = sync.OnceFunc(func() { close(h.gate) })
 	network := newMemoryNet()
-	center := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0", StuckAfter: after}, h, network)
+	center := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0", stuckAfter: after}, h, network)
 	t.Cleanup(func() {
 		h.release()
 		center.Close()

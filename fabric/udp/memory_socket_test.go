@@ -45,7 +45,7 @@ func (h *memoryHost) open(cfg *Config) (socket, error) {
 	s := &memorySocket{
 		host:   h,
 		addr:   addr,
-		info:   socketInfo{gso: !cfg.DisableOffload, receiveBuffer: cfg.SocketBuffer, nonBlocking: true},
+		info:   socketInfo{gso: !cfg.disableOffload, receiveBuffer: cfg.socketBuffer, nonBlocking: true},
 		queue:  make(chan *memoryDatagram, memoryQueue),
 		closed: make(chan struct{}),
 	}

@@ -107,7 +107,7 @@ func offloadFactory(w setup, s *spy, wrap func(fabric.Handler) fabric.Handler) f
 					h = wrap(h)
 				}
 				cfg := suiteConfig(variant{host: w.host, offload: w.offload[i%len(w.offload)]}, opt)
-				cfg.Self, cfg.MaxDatagram = id, w.maxDatagram
+				cfg.Self, cfg.maxDatagram = id, w.maxDatagram
 				if w.spin {
 					cfg.Spin = 50_000
 				}

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// Each direction updates its key every Config.RekeyAfter packets. The default is far below the
+// Each direction updates its key every Config.rekeyAfter packets. The default is far below the
 // limit of 2^23 packets that RFC 9001 §6.6 sets for AES-GCM.
 
 // maxPacketsPerKey is the maximum number of packets that one key may encrypt. A sender can update

@@ -96,7 +96,7 @@ func newPort(cfg *Config, h fabric.Handler, c socket) *Port {
 		known: make(map[fabric.MemberID]*peer), used: make(map[[16]byte]bool),
 		done: make(chan struct{}), closeDone: make(chan struct{}),
 		caps: fabric.Capabilities{
-			Name: "udp", MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections, Encrypted: true, TicketTimeout: cfg.TicketTimeout,
+			Name: "udp", MaxFrame: cfg.MaxFrame, TicketTimeout: cfg.TicketTimeout,
 		},
 	}
 	if cfg.Spin > 0 && runtime.GOMAXPROCS(0) > 1 {
@@ -243,10 +243,10 @@ func (p *Port) newLink(id fabric.MemberID, s *Session) (*link, error) {
 		return nil, err
 	}
 	return newLink(&linkConfig{
-		peer: id, incarnation: s.PeerIncarnation, windows: c.Window, maxFrame: c.MaxFrame, queueFrames: c.QueueFrames,
+		peer: id, incarnation: s.PeerIncarnation, windows: c.Window, maxFrame: c.MaxFrame, queueFrames: c.queueFrames,
 		ticketTimeout: int64(c.TicketTimeout), idleTimeout: int64(c.IdleTimeout), rowInterval: int64(c.RowInterval),
-		keepAlive: int64(c.IdleTimeout) / keepAlivesPerIdle, rekeyAfter: c.RekeyAfter,
-		maxDatagram: min(p.socket.maxDatagramSize(s.Addr), c.MaxDatagram),
+		keepAlive: int64(c.IdleTimeout) / keepAlivesPerIdle, rekeyAfter: c.rekeyAfter,
+		maxDatagram: min(p.socket.maxDatagramSize(s.Addr), c.maxDatagram),
 		sendIndex:   s.SendIndex, recvIndex: s.RecvIndex, sendKey: send, recvKey: recv, fingerprint: s.fingerprint(),
 		addr: s.Addr, random: random,
 	}, p.now())

@@ -278,11 +278,11 @@ func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 		if len(c.b) == 0 {
 			continue
 		}
-		before := p.b.Refused()[c.reason.String()]
+		before := p.b.refusals[c.reason].Load()
 		if _, err := stranger.WriteTo(c.b, to); err != nil {
 			t.Fatal(err)
 		}
-		p.hb.await(t, c.reason.String()+" is counted", func() bool { return p.b.Refused()[c.reason.String()] == before+1 })
+		p.hb.await(t, c.reason.String()+" is counted", func() bool { return p.b.refusals[c.reason].Load() == before+1 })
 	}
 	p.exchange(t, "two")
 	stranger.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
@@ -298,7 +298,7 @@ func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 
 func TestKeyUpdatesSucceedUnderPacketLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPair(t, func(c *Config) { c.RekeyAfter, c.MaxDatagram = 32, minDatagram })
+		p := newPair(t, func(c *Config) { c.rekeyAfter, c.maxDatagram = 32, minDatagram })
 		p.net.mu.Lock()
 		p.net.loss, p.net.reorder = 0.02, 0.05
 		p.net.mu.Unlock()
@@ -315,7 +315,7 @@ func TestKeyUpdatesSucceedUnderPacketLoss(t *testing.T) {
 		if gen < 10 {
 			t.Errorf("key generation = %d after %d frames, want at least 10", gen, frames)
 		}
-		if n := p.b.Refused()[authFailed.String()]; n > 0 {
+		if n := p.b.refusals[authFailed].Load(); n > 0 {
 			t.Errorf("%d datagrams failed authentication", n)
 		}
 	})
@@ -690,11 +690,11 @@ func TestBlockedHandlerUsesBoundedMemory(t *testing.T) {
 
 func TestValidateReportsEveryInvalidConfigField(t *testing.T) {
 	bad := Config{
-		Listen: "x", MaxFrame: -1, QueueFrames: -1, TicketTimeout: -1, MaxDatagram: 5,
-		RekeyAfter: 1 << 40, SocketBuffer: -1, Priority: MaxPriority + 1, Window: [fabric.Lanes]int{-1, 0, 1 << 40},
+		Listen: "x", MaxFrame: -1, queueFrames: -1, TicketTimeout: -1, maxDatagram: 5,
+		rekeyAfter: 1 << 40, socketBuffer: -1, Priority: MaxPriority + 1, Window: [fabric.Lanes]int{-1, 0, 1 << 40},
 	}
 	err := bad.Validate()
-	for _, word := range []string{"Self", "MaxFrame", "QueueFrames", "TicketTimeout", "MaxDatagram", "RekeyAfter", "SocketBuffer", "Priority", "control lane", "bulk lane"} {
+	for _, word := range []string{"Self", "MaxFrame", "queueFrames", "TicketTimeout", "maxDatagram", "rekeyAfter", "socketBuffer", "Priority", "control lane", "bulk lane"} {
 		if err == nil || !strings.Contains(err.Error(), word) {
 			t.Errorf("the error does not mention %q: %v", word, err)
 		}

@@ -132,8 +132,8 @@ func (p *pump) earliest() int64 {
 }
 
 // These factors set how soon the timer checks whether the reader goroutine is blocked in a handler
-// call. The check runs callWatchFactor times StuckAfter after a call begins, or rowWatchFactor
-// times StuckAfter if the call only delivers a peer's published state. The factors are large
+// call. The check runs callWatchFactor times stuckAfter after a call begins, or rowWatchFactor
+// times stuckAfter if the call only delivers a peer's published state. The factors are large
 // because each check costs a goroutine wake-up and handler calls are frequent. The port also makes
 // the check, without a wake-up, whenever it sends (see pollReader).
 const (
@@ -150,15 +150,15 @@ func (p *pump) watch(now int64, row bool) {
 	}
 	if p.watching.Load() < how {
 		p.watching.Store(how)
-		p.arm(now + patience*int64(p.port.cfg.StuckAfter))
+		p.arm(now + patience*int64(p.port.cfg.stuckAfter))
 	}
 }
 
 // These values of pump.watching say when the timer next checks for a blocked handler call.
 const (
 	watchNone int32 = iota
-	watchRow        // check after rowWatchFactor times StuckAfter
-	watchCall       // check after callWatchFactor times StuckAfter
+	watchRow        // check after rowWatchFactor times stuckAfter
+	watchCall       // check after callWatchFactor times stuckAfter
 )
 
 func (p *pump) run() {
@@ -217,10 +217,10 @@ func (p *pump) tick() {
 }
 
 // pollReader triggers an immediate check if the reader goroutine has been in a handler call for
-// longer than StuckAfter. It is cheap, so goroutines that are already running call it, which saves
+// longer than stuckAfter. It is cheap, so goroutines that are already running call it, which saves
 // a timer wake-up.
 func (p *pump) pollReader(now int64) {
-	if since := p.port.reader.Load().d.callStart.Load(); since != 0 && now-since >= int64(p.port.cfg.StuckAfter) {
+	if since := p.port.reader.Load().d.callStart.Load(); since != 0 && now-since >= int64(p.port.cfg.stuckAfter) {
 		p.arm(now)
 	}
 }
@@ -231,7 +231,7 @@ func (p *pump) checkReader() int64 {
 	if p.watching.Load() == watchNone {
 		return farFuture
 	}
-	d, after := p.port.reader.Load().d, int64(p.port.cfg.StuckAfter)
+	d, after := p.port.reader.Load().d, int64(p.port.cfg.stuckAfter)
 	p.watching.Store(watchNone) // A handler call that begins after this point schedules its own check.
 	since := d.callStart.Load()
 	if since == 0 {

@@ -95,7 +95,7 @@ func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 // lost or duplicated.
 func TestFullSocketBufferLosesNoFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, m := faultyPair(t, func(c *Config) { c.MaxDatagram = minDatagram })
+		p, m := faultyPair(t, func(c *Config) { c.maxDatagram = minDatagram })
 		const n = 300
 		for i := range n {
 			m.full.Store(i%10 < 5)
@@ -193,9 +193,9 @@ func TestWildcardSocketServesIPv4AndIPv6(t *testing.T) {
 func TestDeliveryWithAndWithoutOffload(t *testing.T) {
 	for _, off := range []bool{false, true} {
 		t.Run(fmt.Sprintf("disabled=%v", off), func(t *testing.T) {
-			p := newKernelPair(t, func(c *Config) { c.DisableOffload, c.MaxDatagram = off, 1400 })
+			p := newKernelPair(t, func(c *Config) { c.disableOffload, c.maxDatagram = off, 1400 })
 			if got := p.a.info.gso; got && off || !got && !off && gsoSupported() {
-				t.Errorf("gso = %v, which does not match DisableOffload", got)
+				t.Errorf("gso = %v, which does not match disableOffload", got)
 			}
 			for i := range 20 {
 				if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneBulk, strings.Repeat("v", 50_000), uint64(i+1))}); err != nil {
@@ -222,7 +222,7 @@ func TestBusyPollingReaderDeliversFramesAndExitsOnClose(t *testing.T) {
 // and checks that frames are still delivered in order.
 func TestConcurrentUseKeepsFrameOrder(t *testing.T) {
 	p := newPairOf(t, newTestNet(1), func(c *Config) {
-		c.IdleTimeout, c.TicketTimeout, c.StuckAfter = 500*time.Millisecond, 500*time.Millisecond, time.Millisecond
+		c.IdleTimeout, c.TicketTimeout, c.stuckAfter = 500*time.Millisecond, 500*time.Millisecond, time.Millisecond
 		c.MaxFrame = 32 << 10
 		c.Window = [fabric.Lanes]int{64 << 10, 128 << 10, 64 << 10}
 	}, func(r *recorder, peer fabric.MemberID) fabric.Handler {

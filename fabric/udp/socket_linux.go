@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"os"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -115,10 +114,10 @@ func (s *linuxSocket) configure(fd int, cfg *Config) {
 	if s.inet6 {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE)
 	}
-	setBuffer(fd, unix.SO_RCVBUF, unix.SO_RCVBUFFORCE, cfg.SocketBuffer)
-	setBuffer(fd, unix.SO_SNDBUF, unix.SO_SNDBUFFORCE, cfg.SocketBuffer)
+	setBuffer(fd, unix.SO_RCVBUF, unix.SO_RCVBUFFORCE, cfg.socketBuffer)
+	setBuffer(fd, unix.SO_SNDBUF, unix.SO_SNDBUFFORCE, cfg.socketBuffer)
 	s.info.receiveBuffer, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF)
-	if cfg.DisableOffload || !gsoSupported() {
+	if cfg.disableOffload || !gsoSupported() {
 		return
 	}
 	s.info.gso = true
@@ -147,32 +146,15 @@ func setBuffer(fd, option, force, size int) {
 	}
 }
 
-// gsoSupported reports whether the kernel supports UDP_SEGMENT. It caches the result only if the
-// probe was conclusive.
+// gsoSupported reports whether the kernel supports UDP_SEGMENT.
 func gsoSupported() bool {
-	offloadProbe.Lock()
-	defer offloadProbe.Unlock()
-	if offloadProbe.known {
-		return offloadProbe.has
-	}
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return false
 	}
 	defer unix.Close(fd)
 	_, err = unix.GetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_SEGMENT)
-	switch {
-	case err == nil:
-		offloadProbe.known, offloadProbe.has = true, true
-	case errors.Is(err, unix.ENOPROTOOPT):
-		offloadProbe.known = true
-	}
-	return offloadProbe.has
-}
-
-var offloadProbe struct {
-	sync.Mutex
-	known, has bool
+	return err == nil
 }
 
 func (s *linuxSocket) features() socketInfo { return s.info }

@@ -23,9 +23,9 @@ func openSocket(cfg *Config) (socket, error) {
 	if err != nil {
 		return nil, err
 	}
-	_ = conn.SetReadBuffer(cfg.SocketBuffer)
-	_ = conn.SetWriteBuffer(cfg.SocketBuffer)
-	return &plainSocket{conn, socketInfo{receiveBuffer: cfg.SocketBuffer}}, nil
+	_ = conn.SetReadBuffer(cfg.socketBuffer)
+	_ = conn.SetWriteBuffer(cfg.socketBuffer)
+	return &plainSocket{conn, socketInfo{receiveBuffer: cfg.socketBuffer}}, nil
 }
 
 func (s *plainSocket) features() socketInfo  { return s.info }

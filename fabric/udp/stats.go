@@ -21,16 +21,6 @@ func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 	return dst
 }
 
-// Refused returns the number of received datagrams that the port dropped, by reason. It includes
-// datagrams from unknown senders, to which the port never responds.
-func (p *Port) Refused() map[string]uint64 {
-	counts := make(map[string]uint64, numVerdicts)
-	for v := badVersion; v < numVerdicts; v++ {
-		counts[v.String()] = p.refusals[v].Load()
-	}
-	return counts
-}
-
 // countDrop counts a dropped datagram for the port, and also for pe if pe is not nil.
 func (p *Port) countDrop(v verdict, pe *peer) {
 	p.refusals[v].Add(1)

@@ -125,7 +125,7 @@ func (d Device) Validate() error {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
-	if err := errors.Join(c.Options.Validate(), c.Device.Validate()); err != nil {
+	if err := errors.Join(c.portConfig().Validate(), c.Device.Validate()); err != nil {
 		return fmt.Errorf("verbs: invalid configuration: %w", err)
 	}
 	return nil

@@ -30,7 +30,7 @@ func (c *cluster) start(id fabric.MemberID, h fabric.Handler) {
 	cfg.TicketTimeout = cmp.Or(cfg.TicketTimeout, time.Hour) // A stall must not make frames expire.
 	c.inc[id]++
 	cfg.Self, cfg.Incarnation = id, c.inc[id]
-	cfg.Options, cfg.Device = cfg.WithDefaults(), cfg.Device.withDefaults()
+	cfg.Device = cfg.Device.withDefaults()
 	open, l := c.open(id)
 	c.ports[id], c.dead[id] = newPort(open, l, cfg, h), false
 }

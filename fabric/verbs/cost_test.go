@@ -50,8 +50,8 @@ func frameCost(b *testing.B, open fabrictest.Opener, place string, n int) {
 }
 
 func openShm(dir string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
-	p, err := shm.New(shm.Config{Dir: dir, Options: Options{Self: self, Incarnation: incarnation}}, h)
+	p, err := shm.New(shm.Config{Dir: dir, Options: shm.Options{Self: self, Incarnation: incarnation}}, h)
 	return p, func(peer fabric.MemberID, incarnation uint64) error {
-		return p.Connect(peer, Session{PeerIncarnation: incarnation, Key: []byte("a key for two processes")})
+		return p.Connect(peer, shm.Session{PeerIncarnation: incarnation, Key: []byte("a key for two processes")})
 	}, err
 }

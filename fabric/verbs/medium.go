@@ -70,7 +70,7 @@ func newMedium(open func() (device, error), l net.Listener, cfg *Config) *medium
 	m := &medium{Listener: l, open: open, depth: spareRequests, self: cfg.Self, peers: cfg.Peers, bell: make(chan struct{}, 1), path: ibv.Path{
 		Timeout: cfg.Timeout, Retries: uint8(cfg.Retries), TrafficClass: cfg.TrafficClass, ServiceLevel: cfg.ServiceLevel,
 	}}
-	for _, n := range cfg.Slots {
+	for _, n := range cfg.portConfig().WithDefaults().Slots {
 		m.depth += n
 	}
 	m.done, m.close = context.WithCancel(context.Background())
@@ -334,7 +334,7 @@ func (c *conn) Join(details []byte, size int) (*onesided.Link, error) {
 	}
 	memory := c.memory
 	if size != len(memory)/2 {
-		return nil, fmt.Errorf("segment sizes differ (%d bytes at the peer, %d here): use the same MaxFrame, SlotSize and Slots on both members", size, len(memory)/2)
+		return nil, fmt.Errorf("segment sizes differ (%d bytes at the peer, %d here): use the same MaxFrame and Slots on both members", size, len(memory)/2)
 	}
 	if err := c.pair.Connect(peer, c.m.path); err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := aead.Available(); err != nil {
 		return nil, err
 	}
-	cfg.Options, cfg.Device = cfg.WithDefaults(), cfg.Device.withDefaults()
+	cfg.Device = cfg.Device.withDefaults()
 	dev, address, err := openDevice(&cfg)
 	if err != nil {
 		return nil, fmt.Errorf("verbs: member %s: %w", cfg.Self, err)
@@ -50,7 +50,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 }
 
 func newPort(open func() (device, error), l net.Listener, cfg Config, h fabric.Handler) *Port {
-	return &Port{onesided.New(cfg.Options, newMedium(open, l, &cfg), fabric.Capabilities{Name: "verbs", Encrypted: true}, h), l.Addr()}
+	return &Port{onesided.New(cfg.portConfig(), newMedium(open, l, &cfg), "verbs", h), l.Addr()}
 }
 
 // Address returns the TCP address on which the port accepts handshakes.
@@ -60,7 +60,9 @@ func (p *Port) Address() net.Addr { return p.listen }
 // whenever the link fails. If s differs from the current session, it replaces that session, whose
 // unacknowledged frames are reported as lost. Connect returns [ErrStaleSession] if s refers to an
 // older incarnation than before.
-func (p *Port) Connect(id fabric.MemberID, s Session) error { return p.port.Connect(id, s) }
+func (p *Port) Connect(id fabric.MemberID, s Session) error {
+	return p.port.Connect(id, onesided.Session(s))
+}
 
 // Disconnect ends the session with a peer. Send returns [fabric.ErrUnknownPeer]
 // for that peer until Connect is called again.

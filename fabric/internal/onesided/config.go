@@ -30,7 +30,7 @@ const (
 )
 
 // Config configures a port. The zero value of a field selects its default. Packages shm and verbs
-// export this type as Options and repeat the field documentation, so keep the three in sync.
+// offer most fields in their Options and repeat the documentation, so keep the three in sync.
 type Config struct {
 	// Self is the ID of this member. It is required.
 	Self fabric.MemberID
@@ -89,7 +89,7 @@ func (c *Config) geometry() geometry {
 }
 
 // Validate returns an error that lists every invalid field, or nil.
-func (c *Config) Validate() error {
+func (c Config) Validate() error {
 	var errs []error
 	fault := func(bad bool, format string, args ...any) {
 		if bad {

@@ -32,7 +32,7 @@ func (c *testCluster) start(id fabric.MemberID, h fabric.Handler) {
 	cfg := c.cfg
 	c.inc[id]++
 	cfg.Self, cfg.Incarnation = id, c.inc[id]
-	c.ports[id] = New(cfg, c.host.open(id.String()), fabric.Capabilities{Name: "heap"}, h)
+	c.ports[id] = New(cfg, c.host.open(id.String()), "heap", h)
 }
 
 func (c *testCluster) connect(a, b fabric.MemberID) {

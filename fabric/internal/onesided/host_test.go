@@ -167,7 +167,7 @@ func openPort(tb testing.TB, h *host, cfg Config, handler fabric.Handler) *Port 
 	if err := cfg.Validate(); err != nil {
 		tb.Fatal(err)
 	}
-	p := New(cfg, h.open(cfg.Self.String()), fabric.Capabilities{Name: "heap"}, handler)
+	p := New(cfg, h.open(cfg.Self.String()), "heap", handler)
 	tb.Cleanup(func() { p.Close() })
 	return p
 }

@@ -63,15 +63,10 @@ func (s *peerSet) find(id fabric.MemberID) *peer {
 	return nil
 }
 
-// New starts a port on m and takes ownership of m. cfg must be valid. caps supplies the fabric's
-// name and the medium-specific capabilities, and New fills in the rest.
-func New(cfg Config, m Medium, caps fabric.Capabilities, h fabric.Handler) *Port {
+// New starts a port of the named fabric on m, and takes ownership of m. cfg must be valid.
+func New(cfg Config, m Medium, name string, h fabric.Handler) *Port {
 	cfg = cfg.WithDefaults()
-	caps.MaxFrame = cfg.MaxFrame
-	caps.MaxRow = fabric.MaxRowSections
-	caps.OneSided = true
-	caps.Lossless = true
-	caps.TicketTimeout = cfg.TicketTimeout
+	caps := fabric.Capabilities{Name: name, MaxFrame: cfg.MaxFrame, TicketTimeout: cfg.TicketTimeout}
 	p := &Port{
 		cfg: cfg, caps: caps, handler: h, layout: cfg.geometry(), opened: time.Now(), clock: fabric.NewLocalClock(), medium: m,
 		conns: make(map[Conn]bool), done: make(chan struct{}), gone: make(chan struct{}),
