@@ -46,7 +46,11 @@ func explained(page, message string) bool {
 	return false
 }
 
-var messageDirs = []string{"raftdv", "internal/transport", "fabric", "cmd", "internal/ops/adminclient", "internal/ops/doctor", "internal/base/durable"}
+var messageDirs = []string{
+	"raftdv", "fabric", "cmd", "internal/transport", "internal/base/durable",
+	"internal/etcd/compat", "internal/etcd/dbcheck", "internal/etcd/raftnode",
+	"internal/ops/adminclient", "internal/ops/doctor",
+}
 
 func TestDocumentedMessagesExistInCode(t *testing.T) {
 	page, err := os.ReadFile(operations)
