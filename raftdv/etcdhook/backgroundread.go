@@ -42,13 +42,18 @@ type BackgroundServer interface {
 // lost request. Calls of Read must not overlap.
 func (b *BackgroundReader) Read(ctx context.Context, s BackgroundServer, ask func(context.Context, []byte) error) error {
 	// The context is unique among members and across restarts, so that no old response matches it.
-	r := &backgroundRead{fmt.Appendf(nil, "%s %s %x", backgroundPrefix, s.MemberID(), s.NextRequestID()), make(chan uint64, 1)}
+	r := &backgroundRead{
+		request: fmt.Appendf(nil, "%s %s %x", backgroundPrefix, s.MemberID(), s.NextRequestID()),
+		index:   make(chan uint64, 1),
+	}
 	b.latest.Store(r)
+
 	leaderChanged := s.LeaderChanged()
 	if err := ask(ctx, r.request); err != nil {
 		return err
 	}
-	var applied <-chan struct{}
+
+	var applied <-chan struct{} // nil, and thus never ready, until the index arrives
 	for {
 		select {
 		case index := <-r.index:

@@ -66,22 +66,36 @@ type leaderRoundTripper struct {
 }
 
 func (l leaderRoundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
-	// The suffix is compared because the URL of a unix socket has a path of its own.
-	path := req.URL.Path
-	if !strings.HasSuffix(path, leasehttp.LeasePrefix) && !strings.HasSuffix(path, leasehttp.LeaseInternalPrefix) && !strings.Contains(path, promotePrefix) {
+	if !isForLeader(req.URL.Path) {
 		return l.next.RoundTrip(req)
 	}
 	ctx, cancel := untilLeaderChanges(req.Context(), l.server)
+
 	// The leader may also have changed since the server chose the URL.
-	leader, target := l.server.Cluster().Member(l.server.Leader()), req.URL.String()
-	if leader != nil && !slices.ContainsFunc(leader.PeerURLs, func(u string) bool { return strings.HasPrefix(target, u) }) {
+	leader := l.server.Cluster().Member(l.server.Leader())
+	if leader != nil && !isAddressedTo(req, leader) {
 		cancel()
+		// A RoundTripper must close the body even if it fails.
 		if req.Body != nil {
 			req.Body.Close()
 		}
 		return nil, servererrors.ErrLeaderChanged
 	}
+
 	return roundTripWith(ctx, cancel, l.next, req)
+}
+
+// isForLeader reports whether only the leader can serve a request for path.
+func isForLeader(path string) bool {
+	// The beginning is not compared, because the URL of a unix socket has a path of its own.
+	return strings.HasSuffix(path, leasehttp.LeasePrefix) ||
+		strings.HasSuffix(path, leasehttp.LeaseInternalPrefix) ||
+		strings.Contains(path, promotePrefix)
+}
+
+func isAddressedTo(req *http.Request, m *membership.Member) bool {
+	target := req.URL.String()
+	return slices.ContainsFunc(m.PeerURLs, func(u string) bool { return strings.HasPrefix(target, u) })
 }
 
 // A stoppingRoundTripper cancels its requests when the server stops. Otherwise etcd would wait for
@@ -99,13 +113,16 @@ func (s stoppingRoundTripper) RoundTrip(req *http.Request) (*http.Response, erro
 
 // roundTripWith sends req with the context ctx. It calls cancel when the request fails or the
 // response body is closed.
-func roundTripWith(ctx context.Context, cancel func(), rt http.RoundTripper, req *http.Request) (*http.Response, error) {
+func roundTripWith(
+	ctx context.Context, cancel func(), rt http.RoundTripper, req *http.Request,
+) (*http.Response, error) {
 	resp, err := rt.RoundTrip(req.WithContext(ctx))
 	if err != nil {
 		cancel()
 		return nil, err
 	}
-	resp.Body = cancelOnClose{resp.Body, cancel}
+
+	resp.Body = cancelOnClose{ReadCloser: resp.Body, cancel: cancel}
 	return resp, nil
 }
 
@@ -141,12 +158,17 @@ func untilClosed(parent context.Context, done <-chan struct{}, cause error) (con
 
 // WaitLeader returns the leader as soon as one is elected. wait is etcd's own implementation, which
 // polls only once per election timeout.
-func WaitLeader(ctx context.Context, s Forwarder, wait func(context.Context) (*membership.Member, error)) (*membership.Member, error) {
+func WaitLeader(
+	ctx context.Context, s Forwarder, wait func(context.Context) (*membership.Member, error),
+) (*membership.Member, error) {
 	for {
 		attempt, cancel := untilLeaderChanges(ctx, s)
 		leader, err := wait(attempt)
 		cancel()
-		if err == nil || !errors.Is(context.Cause(attempt), servererrors.ErrLeaderChanged) {
+
+		// An election interrupts the wait, and the next attempt finds its winner at once.
+		interrupted := errors.Is(context.Cause(attempt), servererrors.ErrLeaderChanged)
+		if err == nil || !interrupted {
 			return leader, err
 		}
 	}
@@ -160,21 +182,39 @@ func WaitLeader(ctx context.Context, s Forwarder, wait func(context.Context) (*m
 // outcome, and reports success if the member has become a voter. The read also delays the retry
 // until a new leader has committed the entries of its predecessor; before that, raft would silently
 // drop the configuration change.
-func ForwardPromotion(ctx context.Context, s Forwarder, id types.ID, read func(context.Context) error, forward func() ([]*membership.Member, error)) ([]*membership.Member, error) {
-	votes := func() bool {
+func ForwardPromotion(
+	ctx context.Context, s Forwarder, id types.ID,
+	read func(context.Context) error, forward func() ([]*membership.Member, error),
+) ([]*membership.Member, error) {
+	isVoter := func() bool {
 		m := s.Cluster().Member(id)
 		return m != nil && !m.IsLearner
 	}
-	voted := votes()
+
+	// If the member is a voter already, its role afterwards says nothing about this attempt.
+	wasVoter := isVoter()
 	members, err := forward()
-	if err == nil || voted || errors.Is(err, servererrors.ErrLearnerNotReady) || errors.Is(err, membership.ErrIDNotFound) || errors.Is(err, membership.ErrMemberNotLearner) {
+	if err == nil || wasVoter || isRefusal(err) {
 		return members, err
 	}
+
 	// A read fails if the leader changes again, so retry until ctx is done.
-	for errors.Is(read(ctx), servererrors.ErrLeaderChanged) && ctx.Err() == nil {
+	for {
+		readErr := read(ctx)
+		if !errors.Is(readErr, servererrors.ErrLeaderChanged) || ctx.Err() != nil {
+			break
+		}
 	}
-	if votes() {
+
+	if isVoter() {
 		return s.Cluster().Members(), nil
 	}
 	return nil, err
+}
+
+// isRefusal reports whether err is the leader's verdict against a promotion.
+func isRefusal(err error) bool {
+	return errors.Is(err, servererrors.ErrLearnerNotReady) ||
+		errors.Is(err, membership.ErrIDNotFound) ||
+		errors.Is(err, membership.ErrMemberNotLearner)
 }

@@ -28,7 +28,9 @@ func TuningOptions(maxRequestBytes uint) []grpc.ServerOption {
 	if Current().GRPCTuning != SwitchOn {
 		return nil
 	}
-	window := max(minWindowBytes, min(maxRequestBytes, maxWindowBytes-messageHeaderBytes)+messageHeaderBytes)
+
+	largestMessage := min(maxRequestBytes, maxWindowBytes-messageHeaderBytes) + messageHeaderBytes
+	window := max(minWindowBytes, largestMessage)
 	return []grpc.ServerOption{
 		grpc.NumStreamWorkers(grpcWorkers),
 		grpc.StaticStreamWindowSize(int32(window)),

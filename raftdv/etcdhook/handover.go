@@ -85,6 +85,7 @@ func (h HandOver) transfer(ctx context.Context, successor types.ID) error {
 // successors returns the other voters in order of preference. Like etcd, it prefers those that have been
 // connected for longest. Voters that are suspected or cannot apply come last.
 func (h HandOver) successors() []types.ID {
+	// The times are read once, because a connection may come or go during the sort.
 	since := make(map[types.ID]time.Time)
 	for _, id := range h.Voters {
 		since[id] = h.Transport.ActiveSince(id)

@@ -35,16 +35,23 @@ func injectFaults(t Transport, self types.ID) Transport {
 	attack, err := byzantine.Find(os.Getenv(byzantine.Env))
 	dv, ok := t.(*compat.Transport)
 	if err != nil || !ok {
-		fmt.Fprintf(os.Stderr, "this etcd-dv binary injects Byzantine faults and is only for raftdv-lab attack: it requires the raftdv transport and %s: %v\n", byzantine.Env, err)
+		fmt.Fprintf(os.Stderr, "this etcd-dv binary injects Byzantine faults and is only for raftdv-lab attack: "+
+			"it requires the raftdv transport and %s: %v\n", byzantine.Env, err)
 		os.Exit(2)
 	}
-	l := &byzantineTransport{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), func(b []byte) []byte {
+
+	forge := func(b []byte) []byte {
 		return bytes.ReplaceAll(b, []byte(byzantine.Original), []byte(byzantine.Forged))
-	})}
-	auditor.NewByzantine = func(s *audit.Signer, other func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output {
+	}
+	l := &byzantineTransport{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), forge)}
+	auditor.NewByzantine = func(
+		s *audit.Signer, other func(fabric.MemberID) *audit.Signer,
+	) func(*audit.Input) audit.Output {
 		l.liar.SetSigner(s, other)
 		return l.step
 	}
+
+	// The member is honest until it receives the signal.
 	begin := make(chan os.Signal, 1)
 	signal.Notify(begin, syscall.SIGUSR1)
 	go func() { // runs until the process exits
@@ -52,8 +59,11 @@ func injectFaults(t Transport, self types.ID) Transport {
 		l.mu.Lock()
 		l.liar.Begin()
 		l.mu.Unlock()
-		for beat := time.Tick(byzantine.SendInterval); ; <-beat {
+
+		beat := time.Tick(byzantine.SendInterval)
+		for {
 			l.Send(nil)
+			<-beat
 		}
 	}()
 	return l

@@ -111,6 +111,7 @@ func (s *KeepAliveStream) prepare(ctx context.Context) error {
 		s.unbatched = true
 		return nil
 	}
+
 	s.ttls = ttls
 	s.renewedAt = time.Now()
 	return err

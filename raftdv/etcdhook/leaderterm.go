@@ -38,7 +38,8 @@ func AsLeader(ctx context.Context, node raft.Node) (context.Context, error) {
 func ProposeOnce(ctx context.Context, node raft.Node, data []byte) error {
 	if shortensLease(data) {
 		var err error
-		if ctx, err = AsLeader(ctx, node); err != nil {
+		ctx, err = AsLeader(ctx, node)
+		if err != nil {
 			return err
 		}
 	}

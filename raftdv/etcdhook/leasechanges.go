@@ -56,6 +56,7 @@ func (c *leaseChanges) record(entries []*raftpb.Entry, applied uint64) (fenced u
 	c.dropFrom(entries[0].GetIndex())
 
 	for _, e := range entries {
+		// A leader begins its term with an empty entry.
 		if e.GetTerm() != c.term && len(e.GetData()) == 0 {
 			c.termStart = e.GetIndex()
 		}
@@ -108,6 +109,7 @@ func (c *leaseChanges) dropFrom(index uint64) {
 		return
 	}
 
+	// The map is rebuilt, because an earlier change of a lease may become its last one again.
 	c.log = nil
 	c.latest = nil
 	for _, change := range old {

@@ -73,8 +73,8 @@ type Lessor struct {
 	changes         leaseChanges
 	batched         *semaphore.Weighted // counts the renewals in the batches that are being served
 
-	mu       sync.Mutex // guards promoted
-	promoted chan struct{}
+	mu       sync.Mutex    // guards promoted
+	promoted chan struct{} // closed while the lessor is promoted
 }
 
 // Wrap initializes l with etcd's lessor and returns the lessor that the patched server must use.
@@ -97,6 +97,7 @@ func (l *Lessor) Appending(entries []*raftpb.Entry) {
 	if t == nil || len(entries) == 0 {
 		return
 	}
+
 	if term := l.changes.record(entries, l.server.AppliedIndex()); term != 0 {
 		t.Fence(term)
 	}
@@ -131,12 +132,16 @@ func (l *Lessor) Confirms() bool {
 //   - lease.ErrNotPrimary if this member is not the leader, so that etcd forwards the request;
 //   - ErrLeaderChanged after the timeout, so that the client tries another member.
 func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool) error {
+	// The channel is taken before the check, so that no change of leader falls between them.
 	changed := l.server.LeaderChangedNotify()
 	if !l.leads() {
 		return lease.ErrNotPrimary
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
+	// The first result counts. The channel has room for both, so neither sender is left behind.
 	results := make(chan error, 2)
 	read := time.AfterFunc(slowConfirmation, func() { results <- l.server.LinearizableReadNotify(ctx) })
 	defer read.Stop()
@@ -145,19 +150,22 @@ func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool)
 		if !errors.Is(err, transport.ErrCannotConfirm) {
 			results <- err
 		} else if read.Stop() {
+			// No confirmation will come, so the read need not wait for its timer.
 			results <- l.server.LinearizableReadNotify(ctx)
 		}
 	}()
+
 	var err error
 	select {
 	case err = <-results:
 	case <-changed:
 		return lease.ErrNotPrimary
 	}
+
 	switch {
 	case err == nil && l.leads():
 		return nil
-	case err == nil || !l.leads() && l.server.Lead() != 0:
+	case err == nil, l.follows():
 		return lease.ErrNotPrimary
 	}
 	return etcderrors.ErrLeaderChanged
@@ -171,6 +179,7 @@ func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
 			return err
 		}
 	}
+
 	if l.transport() != nil && l.server.AppliedIndex() < l.changes.firstOfTerm() {
 		return lease.ErrNotPrimary
 	}
@@ -185,11 +194,13 @@ func (l *Lessor) awaitRenewal(id lease.LeaseID) error {
 	if err := l.awaitLeadership(context.Background(), false); err != nil {
 		return err
 	}
+
 	change := l.changes.last(id)
 	if change.index == 0 {
 		return nil
 	}
 
+	// The wait is made in steps, because a revocation can become overdue during it.
 	for range maxFloorWait / maxApplyDelay {
 		if l.isOverdueRevocation(change) {
 			return lease.ErrLeaseNotFound
@@ -246,6 +257,7 @@ func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
 	if err := l.MayPropose(ctx); err != nil || l.transport() == nil {
 		return err
 	}
+
 	// If this member was deposed and elected again since it found the lease expired, etcd has
 	// extended the lease, which must then not be revoked.
 	if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
@@ -274,6 +286,7 @@ func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReque
 	if !l.await(ctx, l.changes.firstOfTerm()) {
 		return lease.ErrNotPrimary
 	}
+
 	if err := l.awaitLeadership(ctx, r.GetKeys()); err != nil {
 		return err
 	}
@@ -293,14 +306,19 @@ func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReque
 func (l *Lessor) TimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest,
 	answer func(context.Context, *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error),
 ) (*pb.LeaseTimeToLiveResponse, error) {
-	// Clients retry ErrLeaderChanged, but not lease.ErrNotPrimary.
-	if err := l.awaitTimeToLive(ctx, r); err != nil && (l.leads() || !errors.Is(err, lease.ErrNotPrimary)) {
-		return nil, etcderrors.ErrLeaderChanged
+	if err := l.awaitTimeToLive(ctx, r); err != nil {
+		forwards := errors.Is(err, lease.ErrNotPrimary) && !l.leads()
+		if !forwards {
+			// Clients retry ErrLeaderChanged, but not lease.ErrNotPrimary.
+			return nil, etcderrors.ErrLeaderChanged
+		}
 	}
+
 	resp, err := answer(ctx, r)
 	if err == nil {
 		err = l.mayRead(ctx, resp.GetKeys())
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -313,10 +331,12 @@ func (l *Lessor) mayRead(ctx context.Context, keys [][]byte) error {
 	if len(keys) == 0 || l.server == nil || !l.server.AuthStore().IsAuthEnabled() {
 		return nil
 	}
+
 	who, err := l.server.AuthInfoFromCtx(ctx)
 	if err != nil || who == nil {
 		return cmp.Or(err, auth.ErrUserEmpty)
 	}
+
 	store := l.server.AuthStore()
 	if store.IsAdminPermitted(who) == nil {
 		return nil
@@ -341,6 +361,7 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 	close(closed)
 	waiting := leasehttp.NewHandler(lessor, applied)
 	immediate := leasehttp.NewHandler(lessor, func() <-chan struct{} { return closed })
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == leasehttp.LeasePrefix && l.transport() != nil {
 			if r.Method == batchMethod {
@@ -350,11 +371,13 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 			}
 			return
 		}
+
 		if r.URL.Path == leasehttp.LeaseInternalPrefix {
 			// etcd's handler reads the body again and reports any error in it.
 			var body bytes.Buffer
 			_, _ = body.ReadFrom(io.LimitReader(r.Body, maxForwardedRequest+1))
 			r.Body = io.NopCloser(&body)
+
 			var req leasepb.LeaseInternalRequest
 			if proto.Unmarshal(body.Bytes(), &req) == nil && req.LeaseTimeToLiveRequest != nil {
 				if err := l.awaitTimeToLive(r.Context(), req.LeaseTimeToLiveRequest); err != nil {
@@ -363,6 +386,7 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 				}
 			}
 		}
+
 		waiting.ServeHTTP(w, r)
 	})
 }
@@ -385,6 +409,7 @@ func (l *Lessor) await(ctx context.Context, index uint64) bool {
 	if l.transport() == nil {
 		return true
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, maxFloorWait)
 	defer cancel()
 	reached := func(done <-chan struct{}) bool {
@@ -395,6 +420,7 @@ func (l *Lessor) await(ctx context.Context, index uint64) bool {
 			return false
 		}
 	}
+
 	if l.leads() && !reached(l.promotion()) {
 		return false
 	}
@@ -410,6 +436,9 @@ func (l *Lessor) transport() (t extendedTransport) {
 }
 
 func (l *Lessor) leads() bool { return l.server.Lead() == uint64(l.server.MemberID()) }
+
+// follows reports whether another member is known to lead.
+func (l *Lessor) follows() bool { return !l.leads() && l.server.Lead() != raft.None }
 
 // promotion returns a channel that is closed while the lessor is promoted.
 func (l *Lessor) promotion() <-chan struct{} {
@@ -434,6 +463,7 @@ func (l *Lessor) Demote() {
 func (l *Lessor) setPromoted(is bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	select {
 	case <-l.promoted:
 		if !is {

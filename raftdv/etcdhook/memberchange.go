@@ -29,7 +29,8 @@ const (
 // ErrMemberChangeLost is the result of a request to change the voters that is certain never to be
 // committed.
 var ErrMemberChangeLost = errors.New("etcdserver: the member change was not applied, because the leader changed, " +
-	"another change was in progress, or too few voters respond: check the members and their health, and repeat the request")
+	"another change was in progress, or too few voters respond: " +
+	"check the members and their health, and repeat the request")
 
 // errChangeHeld means that a member change has not been passed to raft yet.
 var errChangeHeld = errors.New("the member change is held")
@@ -60,7 +61,8 @@ type guardedNode struct {
 
 	// last and previous are the indexes of the last two member changes that the raft loop has seen, or
 	// 0. The raft loop owns them.
-	last, previous uint64
+	last     uint64
+	previous uint64
 	// superseded is the index of a committed member change that another one follows in the log, or 0.
 	// Until it is applied, raft's configuration is two changes old.
 	superseded atomic.Uint64
@@ -148,6 +150,7 @@ func (n *guardedNode) isApplied(index uint64) bool {
 	if index == 0 {
 		return true
 	}
+
 	select {
 	case <-n.server.ApplyWait(index):
 		return true
@@ -168,6 +171,7 @@ func (n *guardedNode) Tick() {
 			return
 		}
 	}
+
 	n.Node.Tick()
 }
 
@@ -177,6 +181,7 @@ func (n *guardedNode) ProposeConfChange(ctx context.Context, cc raftpb.ConfChang
 	if err != nil {
 		return err
 	}
+
 	return n.Step(ctx, &raftpb.Message{
 		Type:    raftpb.MsgProp.Enum(),
 		Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}},
@@ -191,6 +196,7 @@ func (n *guardedNode) Step(ctx context.Context, m *raftpb.Message) error {
 	case transport.IsConfChange(m):
 		return n.stepChange(ctx, m)
 	case m.GetType() == raftpb.MsgTimeoutNow && n.isOutdated():
+		// This message would start a campaign at once, with the outdated voters.
 		return nil
 	}
 	return n.Node.Step(ctx, m)
@@ -200,6 +206,7 @@ func (n *guardedNode) stepChange(ctx context.Context, m *raftpb.Message) error {
 	poll := time.NewTicker(changePollInterval)
 	defer poll.Stop()
 
+	// ErrUnhealthy is final only if it lasts for voterTimeout without a break.
 	var unhealthySince time.Time
 	for {
 		err := n.tryChange(ctx, m)
@@ -232,7 +239,7 @@ func (n *guardedNode) tryChange(ctx context.Context, m *raftpb.Message) error {
 	status := n.Status()
 	switch {
 	case status.ID == raft.None:
-		return raft.ErrStopped
+		return raft.ErrStopped // A node that has stopped returns an empty status.
 	case status.Lead == raft.None, !current:
 		return errChangeHeld
 	case status.Applied < n.committed.Load():

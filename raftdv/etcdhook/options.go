@@ -32,8 +32,11 @@ const (
 // An option describes one setting. name is its key in the configuration file. The flag is --dv-name
 // and the environment variable is ETCD_DV_NAME.
 type option struct {
-	name, arg, def, help string
-	set                  func(*Settings, string) error
+	name string
+	arg  string // the kind of value, or the valid values separated by "|"
+	def  string // the default, as the help text shows it
+	help string
+	set  func(*Settings, string) error
 }
 
 func (o option) flag() string { return flagPrefix + o.name }
@@ -43,85 +46,224 @@ func (o option) env() string  { return FlagToEnv(o.flag()) }
 func (o option) acceptsOn() bool { return slices.Contains(strings.Split(o.arg, "|"), string(SwitchOn)) }
 
 var options = []option{
-	{"mode", "auto|require|off", string(ModeAuto),
-		"auto: use the raftdv transport with peers that support it and rafthttp with the others; require: use rafthttp only with a peer that does not know this member yet; off: behave as stock etcd.",
-		func(s *Settings, v string) error { s.Mode = Mode(v); return nil }},
-	{"fabrics", "list", strings.Join(transport.DefaultFabrics(""), ","),
-		"Comma-separated fabrics to use, in order of preference: any of " + strings.Join(knownFabrics, ", ") + " (shm comes first by default if dv-shm-dir is set).",
-		func(s *Settings, v string) error { s.Fabrics = splitList(v); return nil }},
-	{"listen-udp", "host:port", "",
-		"Address that the udp fabric binds (default: host and port of a peer listener).",
-		func(s *Settings, v string) error { s.ListenUDP = v; return nil }},
-	{"advertise-udp", "host:port", "",
-		"Address that peers send to, behind NAT or in containers (default: as bound).",
-		func(s *Settings, v string) error { s.AdvertiseUDP = v; return nil }},
-	{priorityName, "number", "0",
-		"Socket priority (SO_PRIORITY) of the udp fabric, for queueing disciplines such as taprio: 1 to 6, or up to 15 with CAP_NET_ADMIN; 0 leaves it unset.",
-		func(s *Settings, v string) error { return setNumber(&s.UDPPriority, v) }},
-	{"shm-dir", "path", "",
-		"Directory through which members on the same host, running as the same user, set up shared memory (default: no shared memory).",
-		func(s *Settings, v string) error { s.ShmDir = v; return nil }},
-	{"rdma", "settings", "",
-		"RDMA device and options of the verbs fabric, such as device=mlx5_0,gid=3,traffic-class=106 (default: the device with the address of the peer URL).",
-		func(s *Settings, v string) (err error) { s.RDMA, err = verbs.ParseDevice(v); return err }},
-	{"liveness", "peer-url|fabric", string(LivenessPeerURL),
-		"peer-url: use udp, shm and verbs only while the peer's advertised URL responds; fabric: keep using them regardless, if their address was set explicitly.",
-		func(s *Settings, v string) error { s.Liveness = Liveness(v); return nil }},
-	{"elections", "off|observe|on", string(defaultElections),
-		"on: a majority selects one candidate, so elections take at most three rounds, if all voters run etcd-dv; observe: only report what would be done; off: use raft's own elections.",
-		func(s *Settings, v string) error { s.Elections = Elections(v); return nil }},
-	{"suspect-after", "duration", "",
-		"How long the leader may be silent before it is suspected, at least " + transport.MinSuspectAfter.String() + "; a leader whose process has exited is always replaced immediately (default: " +
-			transport.MinSuspectAfter.String() + ", but raft's own timers decide if election-timeout is above 1000).",
-		func(s *Settings, v string) error { return setDuration(&s.SuspectAfter, v) }},
-	{"delivery", "direct|ordered", transport.DeliveryDirect.String(),
-		"direct: each raft message is sent straight to its destination; ordered: members run views and deliver raft messages in one global order, which makes writes slower and must be set on all voters.",
-		func(s *Settings, v string) error { s.Delivery = v; return nil }},
-	{"relays", "on|off", string(SwitchOn),
-		"on: members that cannot reach each other communicate through a member that reaches both; off: this member neither uses relays nor acts as one.",
-		func(s *Settings, v string) error { s.Relays = Switch(v); return nil }},
-	{"retry", "on|off", string(SwitchOn),
-		"on: the server retries a request that is lost in a leader change, and applies a write exactly once; off: the request fails or times out, as in stock etcd.",
-		func(s *Settings, v string) error { s.Retry = Switch(v); return nil }},
-	{"quorum-reads", "on|off", string(SwitchOn),
-		"on: a follower serves a linearizable read after one round trip to a majority; off: it asks the leader, as etcd does.",
-		func(s *Settings, v string) error { s.QuorumReads = Switch(v); return nil }},
-	{"early-commit", "on|off", string(SwitchOff),
-		"on: a write through a follower takes one round trip instead of two, if all voters have this enabled. Recommended for distant members.",
-		func(s *Settings, v string) error { s.EarlyCommit = Switch(v); return nil }},
-	{"wal-zero-fill", "on|off", string(SwitchOn),
-		"on: WAL segments are filled with zeros in the background, so that a sync need not commit the file system's journal; off: they are only preallocated, as in etcd.",
-		func(s *Settings, v string) error { s.WALZeroFill = Switch(v); return nil }},
-	{"batch-revocations", "on|off", string(SwitchOn),
-		"on: the revocation of a lease is written with the next periodic database commit; off: each one forces a commit, as in etcd.",
-		func(s *Settings, v string) error { s.BatchRevocations = Switch(v); return nil }},
-	{"grpc-tuning", "on|off", string(SwitchOn),
-		"on: client calls are served by a pool of goroutines, with fixed flow-control windows; off: gRPC's defaults apply, as in etcd.",
-		func(s *Settings, v string) error { s.GRPCTuning = Switch(v); return nil }},
-	{"pipeline", "on|off", string(SwitchOff),
-		"on: raft sends messages and applies committed entries while the WAL syncs, and each acknowledgment still waits for its sync; off: raft waits for every sync, as in etcd.",
-		func(s *Settings, v string) error { s.Pipeline = Switch(v); return nil }},
-	{"background-commit", "on|off", string(SwitchOn),
-		"on: with dv-pipeline=on, entries are applied while the periodic database commit is written; off: they wait for it, as in etcd.",
-		func(s *Settings, v string) error { s.BackgroundCommit = Switch(v); return nil }},
-	{"revision-index", "on|off", string(SwitchOn),
-		"on: the member records the cluster's revision with one linearizable read a second, so that raftdv revision can map a time to a revision; off: it keeps no such index.",
-		func(s *Settings, v string) error { s.RevisionIndex = Switch(v); return nil }},
-	{"rollback", "detect|recover|off", string(RollbackDetect),
-		"detect: report a member whose data directory was rolled back, which exits if it cannot continue with correct data; recover: also bring it up to date, at the cost of waiting for peers at every start; off: as in etcd.",
-		func(s *Settings, v string) error { s.Rollback = Rollback(v); return nil }},
-	{"audit", "on|off", string(SwitchOn),
-		"on: members sign their votes and log digests, and report a member that equivocates; off: this member neither signs nor checks statements.",
-		func(s *Settings, v string) error { s.Audit = Switch(v); return nil }},
-	{"exposed", "report|quarantine", string(ExposedReport),
-		"report: report a member that is proven to have equivocated in the log, status and metrics; quarantine: also keep it from leading and voting, while the other members with this setting form a majority.",
-		func(s *Settings, v string) error { s.Exposed = Exposed(v); return nil }},
-	{"heartbeat", "duration", defaultHeartbeat.String(),
-		"Heartbeat interval of the transport during the second after a suspicion, an election message or an ordered message.",
-		func(s *Settings, v string) error { return setDuration(&s.Heartbeat, v) }},
-	{"control-timeout", "duration", defaultControlTimeout.String(),
-		"How long a peer URL may be silent before udp, shm and verbs are suspended for that peer.",
-		func(s *Settings, v string) error { return setDuration(&s.ControlTimeout, v) }},
+	{
+		name: "mode",
+		arg:  "auto|require|off",
+		def:  string(ModeAuto),
+		help: "auto: use the raftdv transport with peers that support it and rafthttp with the others; require: " +
+			"use rafthttp only with a peer that does not know this member yet; off: behave as stock etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.Mode, v) },
+	},
+	{
+		name: "fabrics",
+		arg:  "list",
+		def:  strings.Join(transport.DefaultFabrics(""), ","),
+		help: "Comma-separated fabrics to use, in order of preference: any of " +
+			strings.Join(knownFabrics, ", ") +
+			" (shm comes first by default if dv-shm-dir is set).",
+		set: func(s *Settings, v string) error {
+			s.Fabrics = splitList(v)
+			return nil
+		},
+	},
+	{
+		name: "listen-udp",
+		arg:  "host:port",
+		help: "Address that the udp fabric binds (default: host and port of a peer listener).",
+		set:  func(s *Settings, v string) error { return setString(&s.ListenUDP, v) },
+	},
+	{
+		name: "advertise-udp",
+		arg:  "host:port",
+		help: "Address that peers send to, behind NAT or in containers (default: as bound).",
+		set:  func(s *Settings, v string) error { return setString(&s.AdvertiseUDP, v) },
+	},
+	{
+		name: priorityName,
+		arg:  "number",
+		def:  "0",
+		help: "Socket priority (SO_PRIORITY) of the udp fabric, for queueing disciplines such as taprio: 1 to " +
+			"6, or up to 15 with CAP_NET_ADMIN; 0 leaves it unset.",
+		set: func(s *Settings, v string) error { return setNumber(&s.UDPPriority, v) },
+	},
+	{
+		name: "shm-dir",
+		arg:  "path",
+		help: "Directory through which members on the same host, running as the same user, set up shared memory " +
+			"(default: no shared memory).",
+		set: func(s *Settings, v string) error { return setString(&s.ShmDir, v) },
+	},
+	{
+		name: "rdma",
+		arg:  "settings",
+		help: "RDMA device and options of the verbs fabric, such as device=mlx5_0,gid=3,traffic-class=106 " +
+			"(default: the device with the address of the peer URL).",
+		set: func(s *Settings, v string) (err error) {
+			s.RDMA, err = verbs.ParseDevice(v)
+			return err
+		},
+	},
+	{
+		name: "liveness",
+		arg:  "peer-url|fabric",
+		def:  string(LivenessPeerURL),
+		help: "peer-url: use udp, shm and verbs only while the peer's advertised URL responds; fabric: keep " +
+			"using them regardless, if their address was set explicitly.",
+		set: func(s *Settings, v string) error { return setString(&s.Liveness, v) },
+	},
+	{
+		name: "elections",
+		arg:  "off|observe|on",
+		def:  string(defaultElections),
+		help: "on: a majority selects one candidate, so elections take at most three rounds, if all voters run " +
+			"etcd-dv; observe: only report what would be done; off: use raft's own elections.",
+		set: func(s *Settings, v string) error { return setString(&s.Elections, v) },
+	},
+	{
+		name: "suspect-after",
+		arg:  "duration",
+		help: "How long the leader may be silent before it is suspected, at least " + transport.MinSuspectAfter.String() +
+			"; a leader whose process has exited is always replaced immediately (default: " +
+			transport.MinSuspectAfter.String() +
+			", but raft's own timers decide if election-timeout is above 1000).",
+		set: func(s *Settings, v string) error { return setDuration(&s.SuspectAfter, v) },
+	},
+	{
+		name: "delivery",
+		arg:  "direct|ordered",
+		def:  transport.DeliveryDirect.String(),
+		help: "direct: each raft message is sent straight to its destination; ordered: members run views and " +
+			"deliver raft messages in one global order, which makes writes slower and must be set on all " +
+			"voters.",
+		set: func(s *Settings, v string) error { return setString(&s.Delivery, v) },
+	},
+	{
+		name: "relays",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: members that cannot reach each other communicate through a member that reaches both; off: " +
+			"this member neither uses relays nor acts as one.",
+		set: func(s *Settings, v string) error { return setString(&s.Relays, v) },
+	},
+	{
+		name: "retry",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: the server retries a request that is lost in a leader change, and applies a write exactly " +
+			"once; off: the request fails or times out, as in stock etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.Retry, v) },
+	},
+	{
+		name: "quorum-reads",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: a follower serves a linearizable read after one round trip to a majority; off: it asks the " +
+			"leader, as etcd does.",
+		set: func(s *Settings, v string) error { return setString(&s.QuorumReads, v) },
+	},
+	{
+		name: "early-commit",
+		arg:  "on|off",
+		def:  string(SwitchOff),
+		help: "on: a write through a follower takes one round trip instead of two, if all voters have this " +
+			"enabled. Recommended for distant members.",
+		set: func(s *Settings, v string) error { return setString(&s.EarlyCommit, v) },
+	},
+	{
+		name: "wal-zero-fill",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: WAL segments are filled with zeros in the background, so that a sync need not commit the " +
+			"file system's journal; off: they are only preallocated, as in etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.WALZeroFill, v) },
+	},
+	{
+		name: "batch-revocations",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: the revocation of a lease is written with the next periodic database commit; off: each one " +
+			"forces a commit, as in etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.BatchRevocations, v) },
+	},
+	{
+		name: "grpc-tuning",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: client calls are served by a pool of goroutines, with fixed flow-control windows; off: " +
+			"gRPC's defaults apply, as in etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.GRPCTuning, v) },
+	},
+	{
+		name: "pipeline",
+		arg:  "on|off",
+		def:  string(SwitchOff),
+		help: "on: raft sends messages and applies committed entries while the WAL syncs, and each " +
+			"acknowledgment still waits for its sync; off: raft waits for every sync, as in etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.Pipeline, v) },
+	},
+	{
+		name: "background-commit",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: with dv-pipeline=on, entries are applied while the periodic database commit is written; off: " +
+			"they wait for it, as in etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.BackgroundCommit, v) },
+	},
+	{
+		name: "revision-index",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: the member records the cluster's revision with one linearizable read a second, so that " +
+			"raftdv revision can map a time to a revision; off: it keeps no such index.",
+		set: func(s *Settings, v string) error { return setString(&s.RevisionIndex, v) },
+	},
+	{
+		name: "rollback",
+		arg:  "detect|recover|off",
+		def:  string(RollbackDetect),
+		help: "detect: report a member whose data directory was rolled back, which exits if it cannot continue " +
+			"with correct data; recover: also bring it up to date, at the cost of waiting for peers at every " +
+			"start; off: as in etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.Rollback, v) },
+	},
+	{
+		name: "audit",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: members sign their votes and log digests, and report a member that equivocates; off: this " +
+			"member neither signs nor checks statements.",
+		set: func(s *Settings, v string) error { return setString(&s.Audit, v) },
+	},
+	{
+		name: "exposed",
+		arg:  "report|quarantine",
+		def:  string(ExposedReport),
+		help: "report: report a member that is proven to have equivocated in the log, status and metrics; " +
+			"quarantine: also keep it from leading and voting, while the other members with this setting form " +
+			"a majority.",
+		set: func(s *Settings, v string) error { return setString(&s.Exposed, v) },
+	},
+	{
+		name: "heartbeat",
+		arg:  "duration",
+		def:  defaultHeartbeat.String(),
+		help: "Heartbeat interval of the transport during the second after a suspicion, an election message or " +
+			"an ordered message.",
+		set: func(s *Settings, v string) error { return setDuration(&s.Heartbeat, v) },
+	},
+	{
+		name: "control-timeout",
+		arg:  "duration",
+		def:  defaultControlTimeout.String(),
+		help: "How long a peer URL may be silent before udp, shm and verbs are suspended for that peer.",
+		set:  func(s *Settings, v string) error { return setDuration(&s.ControlTimeout, v) },
+	},
+}
+
+// setString stores a value that needs no parsing. [Settings.Validate] checks it.
+func setString[T ~string](field *T, v string) error {
+	*field = T(v)
+	return nil
 }
 
 func splitList(v string) []string {
@@ -149,6 +291,7 @@ func setDuration(d *time.Duration, v string) error {
 	if parsed == 0 {
 		return errors.New("the duration must not be 0: omit the setting to use the default")
 	}
+
 	*d = parsed
 	return nil
 }
@@ -181,10 +324,12 @@ func FromEnviron() (Settings, error) {
 	var s Settings
 	var errs []error
 	for _, kv := range os.Environ() {
+		// As in etcd, an empty variable counts as unset.
 		name, value, _ := strings.Cut(kv, "=")
 		if !strings.HasPrefix(name, EnvPrefix) || value == "" {
 			continue
 		}
+
 		if err := s.setBy(option.env, name, value); err != nil {
 			errs = append(errs, explainService(name, err))
 		}
@@ -201,7 +346,8 @@ func explainService(name string, err error) error {
 	if !serviceVariable.MatchString(name) {
 		return err
 	}
-	return fmt.Errorf("%w; Kubernetes sets this variable for a Service whose name begins with etcd-dv: set enableServiceLinks: false in the pod", err)
+	return fmt.Errorf("%w; Kubernetes sets this variable for a Service whose name begins with etcd-dv: "+
+		"set enableServiceLinks: false in the pod", err)
 }
 
 // setBy looks up the option with the given name and sets its value. The function key maps an option
@@ -225,22 +371,30 @@ func (s *Settings) setBy(key func(option) string, name, value string) error {
 // listen-peer-urls is read.
 func FromConfigFile(text []byte) (Settings, error) {
 	var s Settings
+
+	// Unlike a map, a MapSlice keeps repeated keys.
 	var file yaml.MapSlice
 	if err := yaml.Unmarshal(text, &file); err != nil {
 		return s, fmt.Errorf("parse: %w", err)
 	}
+
 	var errs []error
 	seen := map[string]bool{}
 	for _, top := range file {
 		if urls, ok := top.Value.(string); ok && top.Key == listenKey && urls != "" {
 			s.SetPeerListener(urls)
 		}
+
+		// etcd ignores unknown keys, so a setting in the wrong place would go unnoticed.
 		if key, ok := top.Key.(string); ok && strings.HasPrefix(key, flagPrefix) {
-			errs = append(errs, fmt.Errorf("%s is a flag, not a key of the file: write it as %s in the map %s", key, strings.TrimPrefix(key, flagPrefix), fileKey))
+			errs = append(errs, fmt.Errorf("%s is a flag, not a key of the file: write it as %s in the map %s",
+				key, strings.TrimPrefix(key, flagPrefix), fileKey))
 		}
+
 		if top.Key != fileKey || top.Value == nil {
 			continue
 		}
+
 		settings, ok := top.Value.(yaml.MapSlice)
 		if !ok {
 			errs = append(errs, fmt.Errorf("%s: is %T: write a map of settings", fileKey, top.Value))
@@ -257,11 +411,13 @@ func (s *Settings) setFromFile(item yaml.MapItem, seen map[string]bool) error {
 	if !ok {
 		return fmt.Errorf("%s: key %v is not a string", fileKey, item.Key)
 	}
+
 	full := fileKey + "." + name
 	if seen[name] {
 		return fmt.Errorf("%s is given twice: keep one", full)
 	}
 	seen[name] = true
+
 	value, err := scalar(name, item.Value)
 	// Ignore the error for an unknown option name here, because setBy reports it.
 	if err != nil && slices.ContainsFunc(options, func(o option) bool { return o.name == name }) {

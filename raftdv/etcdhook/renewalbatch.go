@@ -146,9 +146,11 @@ func (l *Lessor) renewPrefix(ids []lease.LeaseID, deadline time.Time) []int64 {
 			continue
 		}
 		if change.index > l.server.AppliedIndex() {
+			// The grant or revocation has to be applied first.
 			break
 		}
 		if found := l.Lookup(id); found != nil && found.Remaining() <= 0 {
+			// etcd's Renew would block until the expired lease has been revoked.
 			break
 		}
 
@@ -196,6 +198,7 @@ func (b Batch) forwardTo(ctx context.Context, url string) ([]int64, error) {
 	case http.StatusServiceUnavailable:
 		return nil, nil
 	default:
+		// The leader does not understand batches; see batchMethod.
 		return nil, errNoBatches
 	}
 }
@@ -234,6 +237,7 @@ func encodeBatch[T ~int64](values []T) []byte {
 
 // decodeBatch is the inverse of encodeBatch. It fails if r holds more than limit values.
 func decodeBatch[T ~int64](r io.Reader, limit int) ([]T, error) {
+	// The extra byte tells a batch that is too long from one that just fits.
 	encoded, err := io.ReadAll(io.LimitReader(r, int64(limit)*binary.MaxVarintLen64+1))
 	if err != nil {
 		return nil, fmt.Errorf("read batch of renewals: %w", err)

@@ -28,27 +28,30 @@ const (
 	ModeOff Mode = "off"
 )
 
-// Liveness selects whether the UDP, shared memory and RDMA transports are used only while the peer
-// URL is reachable.
+// Liveness selects whether the udp, shm and verbs fabrics are used only while the peer URL is
+// reachable.
 type Liveness string
 
 const (
-	// LivenessPeerURL uses the UDP, shared memory and RDMA transports only while the advertised
-	// peer URL responds, so blocking the peer URL isolates the member as it does in stock etcd.
+	// LivenessPeerURL uses those fabrics only while the advertised peer URL responds, so blocking
+	// the peer URL isolates the member as it does in stock etcd.
 	LivenessPeerURL Liveness = "peer-url"
-	// LivenessFabric keeps using a transport whose address was set explicitly, even if the peer URL
-	// is unreachable.
+	// LivenessFabric keeps using a fabric whose address was set explicitly, even if the peer URL is
+	// unreachable.
 	LivenessFabric Liveness = "fabric"
 )
 
 // Elections selects whether a majority agrees on one candidate before raft campaigns, which avoids
-// split votes. See [transport.ElectionMode] for the values.
+// split votes.
 type Elections string
 
 const (
-	ElectionsOff     Elections = "off"
+	// ElectionsOff leaves elections to raft.
+	ElectionsOff Elections = "off"
+	// ElectionsObserve leaves elections to raft, and reports what the arbiter would have done.
 	ElectionsObserve Elections = "observe"
-	ElectionsOn      Elections = "on"
+	// ElectionsOn lets only the nominee campaign, if all voters use raftdv.
+	ElectionsOn Elections = "on"
 
 	defaultElections = ElectionsOn
 )
@@ -83,15 +86,15 @@ const (
 	maxControlTimeout     = time.Minute
 )
 
-// knownFabrics lists the valid names of fabrics (network transports such as udp), fastest first.
+// knownFabrics lists the valid names of fabrics, fastest first.
 var knownFabrics = transport.KnownFabrics()
 
 // Settings are the process-wide settings of the transport. A zero field selects its default.
 type Settings struct {
 	// Mode selects when rafthttp is replaced. The default is ModeAuto.
 	Mode Mode
-	// Fabrics lists the network transports to use in order of preference. The default is udp and
-	// stream, preceded by shm if ShmDir is set.
+	// Fabrics lists the fabrics to use in order of preference. The default is udp and stream,
+	// preceded by shm if ShmDir is set.
 	Fabrics []string
 	// ShmDir is the directory through which members on the same host set up shared memory. If it is
 	// empty, shared memory is not used.
@@ -107,8 +110,8 @@ type Settings struct {
 	AdvertiseUDP string
 	// UDPPriority is the socket priority (SO_PRIORITY) of the udp fabric. Zero leaves it unset.
 	UDPPriority int
-	// Liveness selects whether the UDP, shared memory and RDMA transports are used only while the
-	// peer URL is reachable. The default is LivenessPeerURL.
+	// Liveness selects whether the udp, shm and verbs fabrics are used only while the peer URL is
+	// reachable. The default is LivenessPeerURL.
 	Liveness Liveness
 	// Elections selects whether a majority agrees on one candidate before raft campaigns. The
 	// default is ElectionsOn.
@@ -156,7 +159,7 @@ type Settings struct {
 	// Heartbeat is the transport's heartbeat interval shortly after a sign of a failure. The
 	// default is 10ms.
 	Heartbeat time.Duration
-	// ControlTimeout is how long a peer's control connection may be silent before udp, shm and
+	// ControlTimeout is how long a peer's control stream may be silent before udp, shm and
 	// verbs are suspended for that peer. The default is 1s.
 	ControlTimeout time.Duration
 
@@ -173,10 +176,16 @@ func (s *Settings) SetPeerListener(urls string) {
 		return
 	}
 
+	// The list is not nil even if it stays empty, as it does with only unix sockets.
 	s.peerListeners = []string{}
 	for text := range strings.SplitSeq(urls, ",") {
 		u, err := url.Parse(strings.TrimSpace(text))
-		if err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Port() != "" {
+		if err != nil {
+			continue
+		}
+
+		overTCP := u.Scheme == "http" || u.Scheme == "https"
+		if overTCP && u.Port() != "" {
 			s.peerListeners = append(s.peerListeners, net.JoinHostPort(u.Hostname(), u.Port()))
 		}
 	}
@@ -184,54 +193,35 @@ func (s *Settings) SetPeerListener(urls string) {
 
 // WithDefaults returns s with every zero field replaced by its default.
 func (s Settings) WithDefaults() Settings {
-	if s.Mode == "" {
-		s.Mode = ModeAuto
-	}
+	s.Mode = cmp.Or(s.Mode, ModeAuto)
+
+	// The network.
 	if len(s.Fabrics) == 0 {
 		s.Fabrics = transport.DefaultFabrics(s.ShmDir)
 	}
-	if s.Liveness == "" {
-		s.Liveness = LivenessPeerURL
-	}
-	if s.Elections == "" {
-		s.Elections = defaultElections
-	}
-	if s.Delivery == "" {
-		s.Delivery = transport.DeliveryDirect.String()
-	}
-	if s.Relays == "" {
-		s.Relays = SwitchOn
-	}
-	if s.Retry == "" {
-		s.Retry = SwitchOn
-	}
-	if s.QuorumReads == "" {
-		s.QuorumReads = SwitchOn
-	}
-	if s.EarlyCommit == "" {
-		s.EarlyCommit = SwitchOff
-	}
+	s.Liveness = cmp.Or(s.Liveness, LivenessPeerURL)
+	s.Delivery = cmp.Or(s.Delivery, transport.DeliveryDirect.String())
+	s.Relays = cmp.Or(s.Relays, SwitchOn)
+	s.Heartbeat = cmp.Or(s.Heartbeat, defaultHeartbeat)
+	s.ControlTimeout = cmp.Or(s.ControlTimeout, defaultControlTimeout)
+
+	// What the transport adds to raft.
+	s.Elections = cmp.Or(s.Elections, defaultElections)
+	s.Retry = cmp.Or(s.Retry, SwitchOn)
+	s.QuorumReads = cmp.Or(s.QuorumReads, SwitchOn)
+	s.EarlyCommit = cmp.Or(s.EarlyCommit, SwitchOff)
+	s.Rollback = cmp.Or(s.Rollback, RollbackDetect)
+	s.Audit = cmp.Or(s.Audit, SwitchOn)
+	s.Exposed = cmp.Or(s.Exposed, ExposedReport)
+
+	// The changes to etcd's server.
 	s.WALZeroFill = cmp.Or(s.WALZeroFill, SwitchOn)
 	s.BatchRevocations = cmp.Or(s.BatchRevocations, SwitchOn)
 	s.GRPCTuning = cmp.Or(s.GRPCTuning, SwitchOn)
 	s.Pipeline = cmp.Or(s.Pipeline, SwitchOff)
 	s.BackgroundCommit = cmp.Or(s.BackgroundCommit, SwitchOn)
 	s.RevisionIndex = cmp.Or(s.RevisionIndex, SwitchOn)
-	if s.Rollback == "" {
-		s.Rollback = RollbackDetect
-	}
-	if s.Audit == "" {
-		s.Audit = SwitchOn
-	}
-	if s.Exposed == "" {
-		s.Exposed = ExposedReport
-	}
-	if s.Heartbeat == 0 {
-		s.Heartbeat = defaultHeartbeat
-	}
-	if s.ControlTimeout == 0 {
-		s.ControlTimeout = defaultControlTimeout
-	}
+
 	return s
 }
 
@@ -289,6 +279,7 @@ func oneOf[T ~string](name string, got T, valid ...T) error {
 	if slices.Contains(valid, got) {
 		return nil
 	}
+
 	var names []string
 	for _, v := range valid {
 		names = append(names, string(v))
@@ -315,6 +306,7 @@ func validAddress(name, addr string, forPeers bool) error {
 	if addr == "" {
 		return nil
 	}
+
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return fmt.Errorf("%s=%q is not a host:port (%v): write it like 10.0.0.1:2380 or [::1]:2380", name, addr, err)
@@ -326,17 +318,22 @@ func validAddress(name, addr string, forPeers bool) error {
 	if !forPeers {
 		return nil
 	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() || n == 0 {
+
+	anyHost := host == "" || net.ParseIP(host).IsUnspecified()
+	if anyHost || n == 0 {
 		return fmt.Errorf("%s=%q is not an address that peers can send to: specify a host and a port", name, addr)
 	}
 	return nil
 }
 
+func (s Settings) hasUDPAddress() bool { return s.ListenUDP != "" || s.AdvertiseUDP != "" }
+
 func (s Settings) validUDPAddresses() error {
-	if slices.Contains(s.Fabrics, transport.FabricUDP) || s.ListenUDP == "" && s.AdvertiseUDP == "" {
+	if !s.hasUDPAddress() || slices.Contains(s.Fabrics, transport.FabricUDP) {
 		return nil
 	}
-	return errors.New("dv-listen-udp or dv-advertise-udp is set while dv-fabrics lists no udp: add udp or drop the address")
+	return errors.New("dv-listen-udp or dv-advertise-udp is set while dv-fabrics lists no udp: " +
+		"add udp or drop the address")
 }
 
 func (s Settings) validPriority() error {
@@ -353,12 +350,14 @@ func (s Settings) validShm() error {
 	listed := slices.Contains(s.Fabrics, transport.FabricShm)
 	switch {
 	case s.ShmDir == "" && listed:
-		return errors.New("dv-fabrics lists shm while dv-shm-dir is not set: set it to a directory shared by the members on this host")
+		return errors.New("dv-fabrics lists shm while dv-shm-dir is not set: " +
+			"set it to a directory shared by the members on this host")
 	case s.ShmDir == "":
 		return nil
 	case !listed:
 		return errors.New("dv-shm-dir is set while dv-fabrics lists no shm: add shm or drop the directory")
 	}
+
 	if err := transport.ValidateShmDir(s.ShmDir); err != nil {
 		return fmt.Errorf("dv-shm-dir: %w", err)
 	}
@@ -373,10 +372,12 @@ func (s Settings) validRDMA() error {
 }
 
 func (s Settings) validLiveness() error {
-	if s.Liveness != LivenessFabric || s.ListenUDP != "" || s.AdvertiseUDP != "" || s.ShmDir != "" {
+	explicit := s.hasUDPAddress() || s.ShmDir != ""
+	if s.Liveness != LivenessFabric || explicit {
 		return nil
 	}
-	return errors.New("dv-liveness=fabric requires an explicit address: set dv-listen-udp, dv-advertise-udp or dv-shm-dir, or use peer-url")
+	return errors.New("dv-liveness=fabric requires an explicit address: " +
+		"set dv-listen-udp, dv-advertise-udp or dv-shm-dir, or use peer-url")
 }
 
 func within(name string, got, low, high time.Duration) error {

@@ -73,14 +73,21 @@ func (d *Drain) init() {
 // store returns the member's key-value store.
 func (d *Drain) ServerOptions(store func() mvcc.WatchableKV) []grpc.ServerOption {
 	d.init()
+
 	unary := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-		switch req.(type) {
-		case *v3lockpb.LockRequest, *v3electionpb.CampaignRequest:
-			return d.serveLock(ctx, req.(lockRequest), handler, store)
+		// A call that waits for a lock may never finish, so End must not wait for it.
+		switch req := req.(type) {
+		case *v3lockpb.LockRequest:
+			return d.serveLock(ctx, req, handler, store)
+		case *v3electionpb.CampaignRequest:
+			return d.serveLock(ctx, req, handler, store)
 		}
-		defer d.begin().Done()
+
+		requests := d.begin()
+		defer requests.Done()
 		return handler(ctx, req)
 	}
+
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(d.serveStream)}
 }
 
@@ -89,6 +96,8 @@ func (d *Drain) ServerOptions(store func() mvcc.WatchableKV) []grpc.ServerOption
 // must still wait for them to stop. End gives up when ctx is done.
 func (d *Drain) End(ctx context.Context) {
 	d.init()
+
+	// Later requests are counted apart, because a WaitGroup must not be reused during Wait.
 	d.mu.Lock()
 	running := d.requests
 	d.requests = new(sync.WaitGroup)
@@ -99,6 +108,7 @@ func (d *Drain) End(ctx context.Context) {
 		running.Wait()
 		time.AfterFunc(streamGrace, func() { close(finished) })
 	}()
+
 	select {
 	case <-finished:
 	case <-ctx.Done():
@@ -122,25 +132,31 @@ func (d *Drain) begin() *sync.WaitGroup {
 	return d.requests
 }
 
-func (d *Drain) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+func (d *Drain) serveStream(
+	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
+) error {
 	if !endlessStreams[info.FullMethod] {
 		return handler(srv, ss)
 	}
+
 	// clientv3 reopens a stream after this status, on another member if possible.
 	if d.ended.Err() != nil {
 		return rpctypes.ErrGRPCStopped
 	}
+
 	ctx, cancel := context.WithCancel(ss.Context())
 	keep := context.AfterFunc(d.ended, cancel)
-	ss = streamWithContext{ss, ctx}
+	ss = streamWithContext{ServerStream: ss, ctx: ctx}
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
 		renewals := &renewalStream{ServerStream: ss, drain: d}
-		defer renewals.finish() // Deferred first so that it runs after cancel, when no further renewal can begin.
+		// This is deferred first so that it runs after cancel, when no further renewal can begin.
+		defer renewals.finish()
 		ss = renewals
 	}
 	defer cancel()
+
 	err := handler(srv, ss)
-	if !keep() {
+	if drained := !keep(); drained {
 		return rpctypes.ErrGRPCStopped
 	}
 	return err
@@ -205,11 +221,16 @@ type lockRequest interface {
 // serveLock serves a call of Lock or Campaign. Such a call writes a key and then waits, without a
 // bound, until all older keys of the same name are gone. It is interrupted only during that wait,
 // and etcd's handler then removes the key.
-func (d *Drain) serveLock(ctx context.Context, req lockRequest, handler grpc.UnaryHandler, store func() mvcc.WatchableKV) (any, error) {
+func (d *Drain) serveLock(
+	ctx context.Context, req lockRequest, handler grpc.UnaryHandler, store func() mvcc.WatchableKV,
+) (any, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(d.ended, func() {
-		for tick := time.Tick(lockGrace); ctx.Err() == nil; {
+
+	// The call may not have written its key yet when the streams end, so the check is repeated.
+	stop := context.AfterFunc(d.ended, func() {
+		tick := time.Tick(lockGrace)
+		for ctx.Err() == nil {
 			select {
 			case <-ctx.Done():
 			case <-tick:
@@ -218,7 +239,9 @@ func (d *Drain) serveLock(ctx context.Context, req lockRequest, handler grpc.Una
 				}
 			}
 		}
-	})()
+	})
+	defer stop()
+
 	resp, err := handler(ctx, req)
 	if err != nil && errors.Is(context.Cause(ctx), errLockInterrupted) {
 		// Check that the lock key has been removed. Otherwise its removal might commit after the
@@ -233,7 +256,10 @@ func (d *Drain) serveLock(ctx context.Context, req lockRequest, handler grpc.Una
 // isQueued reports whether the key of req has been written and waits behind an older one.
 func isQueued(keys []*mvccpb.KeyValue, req lockRequest) bool {
 	own := keyOf(keys, req)
-	return own != nil && slices.ContainsFunc(keys, func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < own.CreateRevision })
+	if own == nil {
+		return false
+	}
+	return slices.ContainsFunc(keys, func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < own.CreateRevision })
 }
 
 // lockKeys returns the keys of the holder and all waiters of the lock in req. ok is false if the
@@ -244,6 +270,7 @@ func (d *Drain) lockKeys(store func() mvcc.WatchableKV, req lockRequest) (keys [
 	if d.closed {
 		return nil, false
 	}
+
 	name := string(req.GetName())
 	// The range covers all keys with the prefix name+"/", because '0' follows '/' in ASCII.
 	result, err := store().Range(context.Background(), []byte(name+"/"), []byte(name+"0"), mvcc.RangeOptions{})
@@ -267,7 +294,7 @@ func keyOf(keys []*mvccpb.KeyValue, req lockRequest) *mvccpb.KeyValue {
 // waits for those reads regardless of the request timeout.
 func CloseSilent(l net.Listener) net.Listener {
 	closed, cancel := context.WithCancel(context.Background())
-	return silentListener{l, closed, cancel}
+	return silentListener{Listener: l, closed: closed, cancel: cancel}
 }
 
 type silentListener struct {

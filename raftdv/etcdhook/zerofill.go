@@ -26,11 +26,15 @@ func (f *WALFiller) Start(lg *zap.Logger, tail *os.File, limit int64) io.Writer 
 	if Current().WALZeroFill != SwitchOn {
 		return tail
 	}
+
 	failed := func(err error) {
 		lg.Warn("cannot fill the WAL segment with zeros; its syncs take as long as in stock etcd", zap.Error(err))
 	}
+
+	// A failure is logged for every segment, and the other outcomes only for the first.
 	first := !f.logged
 	f.logged = true
+
 	w, err := zerofill.NewWriter(tail, limit, failed)
 	switch {
 	case err == nil:
