@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.etcd.io/etcd/server/v3/config"
 
 	"github.com/raftdv/dv/internal/base/limit"
 	"github.com/raftdv/dv/internal/transport"
@@ -25,26 +24,18 @@ var (
 	errNeedsUser = errors.New("authentication is on, only users may read this: send a valid token or client certificate")
 )
 
-// debugServer is the part of etcd's server that decides who may read the debug page.
-type debugServer interface {
-	authServer
-	Config() config.ServerConfig
-	AppliedIndex() uint64
-}
-
-// HandleDebug registers the debug page on mux, if server is etcd's server. The patched server calls
-// it for every listener that serves metrics. The page shows the members' addresses, so it requires
-// the same credentials as etcd's member list.
+// HandleDebug registers the debug page on mux. The patched server calls it for every listener that
+// serves metrics. The page shows the members' addresses, so it requires the same credentials as
+// etcd's member list.
 //
 // The admin API must not be served here. These listeners often need no credentials, and gRPC buffers a
 // request without limit if it arrives through an HTTP handler.
-func HandleDebug(mux *http.ServeMux, server any) {
-	s, ok := server.(debugServer)
-	if !ok {
+func (m *Member) HandleDebug(mux *http.ServeMux) {
+	if m.isZero() {
 		return
 	}
 
-	page := &debugPage{server: s, needsTLS: slices.ContainsFunc(s.Config().ClientURLs, usesTLS)}
+	page := &debugPage{server: m.server, needsTLS: slices.ContainsFunc(m.server.Config().ClientURLs, usesTLS)}
 	mux.Handle(transport.DebugPath, limit.Handler(page, limit.RequestTimeout))
 }
 
@@ -52,7 +43,7 @@ func usesTLS(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs"
 
 // A debugPage serves the state of the transports to the callers that may read it.
 type debugPage struct {
-	server debugServer
+	server Server
 	// needsTLS keeps a plain metrics listener from bypassing the check of client certificates. A
 	// metrics listener with TLS makes the same check as the client listeners.
 	needsTLS bool

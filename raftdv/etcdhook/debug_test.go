@@ -18,6 +18,7 @@ import (
 
 // guardedServer accepts any client with TLS state, and any token that begins with "valid".
 type guardedServer struct {
+	Server
 	clientURL string
 	store     switchedAuthStore
 }
@@ -66,7 +67,8 @@ func TestDebugPageRequiresTheCredentialsOfAClient(t *testing.T) {
 		"certificate":           {clients: secure, listener: secure, auth: true, want: 200},
 	} {
 		mux := http.NewServeMux()
-		HandleDebug(mux, guardedServer{clientURL: c.clients, store: switchedAuthStore{enabled: c.auth}})
+		m := Member{server: guardedServer{clientURL: c.clients, store: switchedAuthStore{enabled: c.auth}}}
+		m.HandleDebug(mux)
 
 		r := httptest.NewRequest(http.MethodGet, c.listener+"/debug/dv", nil)
 		r.Header.Set("Authorization", c.token)

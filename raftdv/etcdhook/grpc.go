@@ -24,8 +24,8 @@ const (
 // Fixed windows save the ping with which gRPC estimates the bandwidth-delay product whenever data
 // arrives. The window of a stream holds the largest request, up to 16 MiB, so that a distant client
 // sends it without waiting. It is no larger, because it bounds the unread data of a stream.
-func TuningOptions(maxRequestBytes uint) []grpc.ServerOption {
-	if Current().GRPCTuning != SwitchOn {
+func (m *Member) TuningOptions(maxRequestBytes uint) []grpc.ServerOption {
+	if m.settings.GRPCTuning != SwitchOn {
 		return nil
 	}
 

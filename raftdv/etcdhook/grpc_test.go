@@ -19,15 +19,12 @@ import (
 // serveTuned starts a server with the health service and the options of the given setting.
 func serveTuned(t *testing.T, tuning Switch, maxRequestBytes uint) (s *grpc.Server, addr string) {
 	t.Helper()
-	reset(t)
-	if err := Configure(Settings{GRPCTuning: tuning}); err != nil {
-		t.Fatal(err)
-	}
+	m := Member{settings: Settings{GRPCTuning: tuning}.WithDefaults()}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = grpc.NewServer(TuningOptions(maxRequestBytes)...)
+	s = grpc.NewServer(m.TuningOptions(maxRequestBytes)...)
 	healthpb.RegisterHealthServer(s, health.NewServer())
 	go s.Serve(l)
 	t.Cleanup(s.Stop)

@@ -10,13 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/transport"
 )
 
-// quorumReader is a server whose transport answers every read without the leader.
-type quorumReader struct {
-	transport.StateMachine
-	extendedTransport
-}
-
-func (q quorumReader) PeerTransport() any { return q }
+// quorumReader is a transport that answers every read without the leader.
+type quorumReader struct{}
 
 func (quorumReader) Read(context.Context, transport.StateMachine, func(context.Context) error) error {
 	return nil
@@ -39,7 +34,7 @@ func TestOnlyHealthChecksBypassQuorumReads(t *testing.T) {
 		{"embedded client", t.Context(), false},
 	} {
 		asked := false
-		err := Read(tc.ctx, quorumReader{}, func(context.Context) error { asked = true; return nil })
+		err := readOnce(tc.ctx, quorumReader{}, nil, func(context.Context) error { asked = true; return nil })
 		if err != nil || asked != tc.want {
 			t.Errorf("%s: asked the leader: %v, error %v; want %v", tc.name, asked, err, tc.want)
 		}

@@ -7,37 +7,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/config"
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/raftnode"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
-
-// StartNode replaces raft.StartNode in the patched server. The server must pass the result to
-// [GuardMemberChanges] and [StartPipeline]. Like raft.StartNode, it panics if cfg is invalid.
-func StartNode(cfg *raft.Config, peers []raft.Peer) raft.Node {
-	return &guardedNode{Node: newNode(cfg, peers)}
-}
-
-func newNode(cfg *raft.Config, peers []raft.Peer) raft.Node {
-	switch {
-	case Current().Pipeline == SwitchOn:
-		n, err := raftnode.New(cfg, peers)
-		if err != nil {
-			panic(err)
-		}
-		return n
-	case len(peers) == 0:
-		return raft.RestartNode(cfg)
-	}
-	return raft.StartNode(cfg, peers)
-}
-
-// RestartNode replaces raft.RestartNode in the patched server. See [StartNode].
-func RestartNode(cfg *raft.Config) raft.Node { return StartNode(cfg, nil) }
 
 // A Pipeline writes a server's WAL in the background, while its raft loop continues. See
 // docs/decisions/0017-write-pipeline.md. A Pipeline is safe for concurrent use.
@@ -47,30 +21,26 @@ type Pipeline struct {
 	unregister      func()
 }
 
-// StartPipeline starts the pipeline of the member id, whose transport is tr. save is the Save method
-// of the server's storage, which the server must not call itself afterwards. StartPipeline returns
-// nil if node was created with --dv-pipeline=off.
-func StartPipeline(cfg config.ServerConfig, id types.ID, node raft.Node, tr any, save func(*raftpb.HardState, []*raftpb.Entry) error) *Pipeline {
-	if guarded, ok := node.(*guardedNode); ok {
-		node = guarded.Node
-	}
-	n, ok := node.(*raftnode.Node)
-	if !ok {
-		return nil
-	}
+func (m *Member) startPipeline(n *raftnode.Node, save func(*raftpb.HardState, []*raftpb.Entry) error) *Pipeline {
+	cfg := m.server.Config()
+	id := m.server.MemberID()
+
 	n.Start(raftnode.Log{
 		Save: func(hard *raftpb.HardState, entries []*raftpb.Entry) {
 			if err := save(hard, entries); err != nil {
 				cfg.Logger.Fatal("failed to save Raft hard state and entries", zap.Error(err))
 			}
 		},
-		Synced: tr.(extendedTransport).Synced,
+		Synced: m.transport.Synced,
 	})
+
 	unregister, err := metrics.RegisterPipeline(prometheus.DefaultRegisterer, id.String(), n.Stats)
 	if err != nil {
 		cfg.Logger.Warn("failed to register the metrics of the write pipeline", zap.Error(err))
 	}
-	cfg.Logger.Info("the write pipeline is enabled: raft continues while the WAL syncs", zap.Stringer("local-member-id", id))
+
+	cfg.Logger.Info("the write pipeline is enabled: raft continues while the WAL syncs",
+		zap.Stringer("local-member-id", id))
 	return &Pipeline{node: n, electionTimeout: cfg.ElectionTimeout(), unregister: unregister}
 }
 
@@ -92,12 +62,16 @@ func (p *Pipeline) Close() {
 	p.unregister()
 }
 
-// ReadIndex returns the index at which the leader may serve a linearizable read, without waiting
-// for earlier reads. It returns 0 if this member is not the leader, if ctx is done, or if no
-// majority responds within an election timeout. The server must then use etcd's own implementation,
-// which also chooses the error.
-func (p *Pipeline) ReadIndex(ctx context.Context) uint64 {
-	ctx, cancel := context.WithTimeout(ctx, p.electionTimeout)
+// LeaderReadIndex returns the index at which the leader may serve a linearizable read, without
+// waiting for earlier reads. It returns 0 without the pipeline, if this member is not the leader, if
+// ctx is done, or if no majority responds within an election timeout. The server must then use etcd's
+// own implementation, which also chooses the error.
+func (m *Member) LeaderReadIndex(ctx context.Context) uint64 {
+	if m.pipeline == nil || m.server.Leader() != m.server.MemberID() {
+		return 0
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, m.pipeline.electionTimeout)
 	defer cancel()
-	return p.node.LeaderReadIndex(ctx)
+	return m.pipeline.node.LeaderReadIndex(ctx)
 }

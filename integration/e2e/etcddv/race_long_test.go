@@ -4,6 +4,7 @@ package etcddv
 
 import (
 	"fmt"
+	"path"
 	"strings"
 	"testing"
 
@@ -15,15 +16,15 @@ import (
 // which no lock guards.
 func TestPlantedDataRacesInHooksAreReported(t *testing.T) {
 	hooks := []struct{ name, file, signature string }{
-		{name: "Propose", file: "retry.go", signature: "func Propose(ctx context.Context, tr any, p Proposal) error {"},
-		{name: "Renew", file: "lessor.go", signature: "func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {"},
+		{name: "Propose", file: "retry/retry.go", signature: "func Propose(ctx context.Context, tr Transport, p transport.Proposal) error {"},
+		{name: "Renew", file: "leases/lessor.go", signature: "func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {"},
 	}
 
 	var edits []plant.Edit
 	for _, hook := range hooks {
 		const format = "var calls%[1]s int\nfunc count%[1]s() { calls%[1]s++ }\n%[2]s\ncount%[1]s()"
 		edits = append(edits, plant.Edit{
-			File: "../../../raftdv/etcdhook/" + hook.file,
+			File: "../../../internal/etcd/" + hook.file,
 			Old:  hook.signature,
 			New:  fmt.Sprintf(format, hook.name, hook.signature),
 		})
@@ -35,7 +36,7 @@ func TestPlantedDataRacesInHooksAreReported(t *testing.T) {
 	var reports string
 	runUnderRaceDetector(t, racy, cluster.Config{}, func(report string) { reports += report })
 	for _, hook := range hooks {
-		if !strings.Contains(reports, "etcdhook.count"+hook.name) {
+		if !strings.Contains(reports, path.Dir(hook.file)+".count"+hook.name) {
 			t.Errorf("the race in %s was not reported:\n%s", hook.name, reports)
 		}
 	}

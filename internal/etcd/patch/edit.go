@@ -118,6 +118,21 @@ func (e addField) match(n ast.Node, _ []ast.Node) []splice {
 	return nil
 }
 
+// An addMethod appends a method to the interface type that the hook names. It takes the place of a type
+// assertion: if etcd puts another type behind the interface, the patched server no longer compiles.
+type addMethod struct{ signature string }
+
+func (e addMethod) String() string { return "interface types" }
+
+func (e addMethod) match(n ast.Node, _ []ast.Node) []splice {
+	if spec, ok := n.(*ast.TypeSpec); ok {
+		if i, ok := spec.Type.(*ast.InterfaceType); ok {
+			return []splice{insertAt(i.Methods.Closing, "\n"+e.signature+"\n")}
+		}
+	}
+	return nil
+}
+
 // A wrapLiteral wraps an expression &typ{...} in a function call. The expression takes the place of
 // %s in call.
 type wrapLiteral struct{ typ, call string }

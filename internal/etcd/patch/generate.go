@@ -143,7 +143,8 @@ func copyKey(mod module) (string, error) {
 	h := sha256.New()
 	fmt.Fprintln(h, mod.Version, mod.Sum)
 	err := fs.WalkDir(generator, ".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || strings.HasSuffix(name, "_test.go") {
+		ownTest := strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "_overlay/")
+		if err != nil || d.IsDir() || ownTest {
 			return err
 		}
 		text, err := generator.ReadFile(name)

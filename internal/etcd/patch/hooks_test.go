@@ -57,7 +57,7 @@ func TestDiffShowsHooksAndChanges(t *testing.T) {
 	if err := writeDiff(&out, original, dir); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"# " + hooks[0].name, hooks[0].purpose, "--- a/etcdserver/server.go", "+\ttr := etcdhook.New(cfg, ", "+++ b/etcdserver/dv_lease.go", `MarkHooked("v3.7.9")`} {
+	for _, want := range []string{"# " + hooks[0].name, hooks[0].purpose, "--- a/etcdserver/server.go", "+\ttr := etcdhook.New(srv, ", "+++ b/etcdserver/dv_lease.go", `MarkHooked("v3.7.9")`} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the diff lacks %q", want)
 		}
@@ -150,7 +150,7 @@ func flattenOff(root ast.Node) (nodes []string) {
 				return false
 			}
 		case *ast.Field:
-			if len(n.Names) == 1 && strings.HasPrefix(n.Names[0].Name, "dv") {
+			if len(n.Names) == 1 && strings.HasPrefix(strings.ToLower(n.Names[0].Name), "dv") {
 				return false
 			}
 		case *ast.IfStmt:

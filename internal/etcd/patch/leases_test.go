@@ -100,7 +100,10 @@ func TestLeaseBucketIsReadOnlyThroughTheWriteTransaction(t *testing.T) {
 	if got := leaseUses(t, mod.Dir); !slices.Equal(got, slices.Sorted(slices.Values(reviewedLeaseUses))) {
 		t.Errorf("etcd's uses of the lease bucket differ from reviewedLeaseUses; review them:\n%s", strings.Join(got, "\n"))
 	}
-	for dir, want := range map[string][]string{"_overlay": {"storage dvNewBackend: Lease"}, filepath.Join(root(t), "raftdv"): nil} {
+	for dir, want := range map[string][]string{
+		filepath.Join(root(t), "internal/etcd"): {"patch/_overlay/storage dvNewBackend: Lease"},
+		filepath.Join(root(t), "raftdv"):        nil,
+	} {
 		if got := leaseUses(t, dir); !slices.Equal(got, want) {
 			t.Errorf("%s uses the lease bucket in %q, want %q", dir, got, want)
 		}

@@ -14,18 +14,22 @@ func (e *Etcd) dvStopClients() {
 	if e.Server == nil {
 		return
 	}
-	defer e.Server.DVDrain().Close()
+	member := e.Server.DVMember()
+	defer member.FinishDrain()
+
 	// Transfer leadership first only if lost proposals are retried. Raft drops writes during a
 	// transfer, which may take long if the successor hangs. Without retries the transfer comes
 	// last, as in stock etcd.
-	if e.Server.DVRetries() {
+	if member.Retries() {
 		if err := e.Server.DVHandOver(); err != nil {
-			e.GetLogger().Warn("leadership transfer failed", zap.String("local-member-id", e.Server.MemberID().String()), zap.Error(err))
+			e.GetLogger().Warn("leadership transfer failed",
+				zap.String("local-member-id", e.Server.MemberID().String()), zap.Error(err))
 		}
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), e.Server.Cfg.ReqTimeout())
 	defer cancel()
+
 	var stopping sync.WaitGroup
 	for _, sctx := range e.sctxs {
 		stopping.Go(func() {
@@ -34,7 +38,9 @@ func (e *Etcd) dvStopClients() {
 			}
 		})
 	}
-	go e.Server.DVDrain().End(ctx)
+
+	// The servers stop only when their streams have ended.
+	go member.Drain(ctx)
 	stopping.Wait()
 }
 

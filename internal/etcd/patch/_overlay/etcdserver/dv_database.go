@@ -7,20 +7,16 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/raft/v3"
-
-	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // dvCheckDatabase runs until the database is verified or the server stops.
-func (s *EtcdServer) dvCheckDatabase() { etcdhook.CheckDatabase(s.ctx, s) }
+func (s *EtcdServer) dvCheckDatabase() { s.r.dv.CheckDatabase(s.ctx) }
 
 // dvRecordRevisions maintains the revision index from the time the server is ready until it stops.
 func (s *EtcdServer) dvRecordRevisions() {
 	select {
 	case <-s.ReadyNotify():
-		etcdhook.RecordRevisions(s.ctx, s.Cfg, s, func(ctx context.Context) error {
-			return s.r.dvReader.Read(ctx, s, s.r.ReadIndex)
-		})
+		s.r.dv.RecordRevisions(s.ctx)
 	case <-s.stopping:
 	}
 }

@@ -16,7 +16,9 @@ func (s *EtcdServer) dvWaitLeader(ctx context.Context) (*membership.Member, erro
 }
 
 // dvForwardPromotion makes one attempt to have the leader at url promote a learner.
-func (s *EtcdServer) dvForwardPromotion(ctx context.Context, url string, id uint64, rt http.RoundTripper) ([]*membership.Member, error) {
+func (s *EtcdServer) dvForwardPromotion(
+	ctx context.Context, url string, id uint64, rt http.RoundTripper,
+) ([]*membership.Member, error) {
 	return etcdhook.ForwardPromotion(ctx, s, types.ID(id), s.dvReadNotify, func() ([]*membership.Member, error) {
 		return promoteMemberHTTP(ctx, url, id, rt)
 	})

@@ -7,24 +7,32 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/errors"
 	serverstorage "go.etcd.io/etcd/server/v3/storage"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// dvStartNode connects the raft node that etcdhook.StartNode has made to the server.
-func (s *EtcdServer) dvStartNode(tr etcdhook.Transport) {
-	etcdhook.GuardMemberChanges(s.Cfg, s.r.Node, s)
-	s.dvStartPipeline(tr)
+// dvStartNode replaces raft.StartNode. It keeps the node for dvConnectNode, because the server does
+// not exist yet.
+func (b *bootstrappedRaft) dvStartNode(cfg *raft.Config, peers []raft.Peer) raft.Node {
+	b.dvNode = etcdhook.StartNode(cfg, peers)
+	return b.dvNode.Raft()
 }
 
-// dvStartPipeline moves the writes of the raft loop to the background, if --dv-pipeline is on.
-func (s *EtcdServer) dvStartPipeline(tr etcdhook.Transport) {
-	p := etcdhook.StartPipeline(s.Cfg, s.MemberID(), s.r.Node, tr, s.r.storage.Save)
+// dvRestartNode replaces raft.RestartNode.
+func (b *bootstrappedRaft) dvRestartNode(cfg *raft.Config) raft.Node { return b.dvStartNode(cfg, nil) }
+
+// dvConnectNode connects the raft node to the server. With --dv-pipeline=on, it also moves the writes
+// of the raft loop to the background.
+func (s *EtcdServer) dvConnectNode(node *etcdhook.Node) {
+	p := s.r.dv.Connect(node, s.r.storage.Save)
 	if p == nil {
 		return
 	}
-	s.r.dvPipeline, s.r.storage = p, dvStorage{s.r.storage, p}
+	s.r.storage = dvStorage{wal: s.r.storage, pipeline: p}
+
+	// Entries may now be applied before they are synced, but the database must not overtake the WAL.
 	s.beHooks.DVSetAwaitLog(p.AwaitApplied)
 }
 
@@ -68,13 +76,11 @@ func (d dvStorage) Close() error {
 // dvReadIndex returns when raft has confirmed a read index and the server has applied it. A leader
 // with a pipeline does not wait for the requests of earlier reads.
 func (s *EtcdServer) dvReadIndex(ctx context.Context) error {
-	var index uint64
-	if s.r.dvPipeline != nil && s.isLeader() {
-		index = s.r.dvPipeline.ReadIndex(ctx)
-	}
+	index := s.r.dv.LeaderReadIndex(ctx)
 	if index == 0 {
 		return s.read.LinearizableReadNotify(ctx)
 	}
+
 	if s.AppliedIndex() >= index {
 		return nil
 	}

@@ -14,11 +14,7 @@ import (
 
 // dvPropose proposes an encoded request.
 func (s *EtcdServer) dvPropose(ctx context.Context, data []byte) error {
-	etcdhook.CatchUp(ctx, s.r.transport)
-	return etcdhook.Propose(ctx, s.r.transport, etcdhook.Proposal{
-		Entry:   &raftpb.Entry{Data: data},
-		Unbound: func(ctx context.Context) error { return etcdhook.ProposeOnce(ctx, s.r.Node, data) },
-	})
+	return s.r.dv.Propose(ctx, s.r.Node, data)
 }
 
 // dvProposeConfChange proposes a member change.
@@ -26,21 +22,13 @@ func (s *EtcdServer) dvPropose(ctx context.Context, data []byte) error {
 // A change of the voters is never proposed twice, because another change may have been committed since
 // etcd checked that it preserves the quorum. If it is lost, the waiting request fails at once.
 func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.ConfChangeI) error {
-	typ, data, err := raftpb.MarshalConfChange(change)
-	if err != nil {
-		return err
-	}
-	proposal := etcdhook.Proposal{
-		Entry:   &raftpb.Entry{Type: typ.Enum(), Data: data},
-		Unbound: func(ctx context.Context) error { return s.r.ProposeConfChange(ctx, change) },
-	}
-
+	var lost func(error)
 	cc, _ := change.AsV1() // etcd proposes only v1 changes.
 	if s.dvChangesVoters(cc) {
 		id := cc.GetId()
-		proposal.Lost = func() { s.dvFailConfChange(id) }
+		lost = func(err error) { s.dvFailConfChange(id, err) }
 	}
-	return etcdhook.Propose(etcdhook.Retryable(ctx), s.r.transport, proposal)
+	return s.r.dv.ProposeConfChange(ctx, s.r.Node, change, lost)
 }
 
 // dvChangesVoters reports whether cc adds, promotes or removes a voter.
@@ -53,15 +41,16 @@ func (s *EtcdServer) dvChangesVoters(cc *raftpb.ConfChange) bool {
 }
 
 // dvFailConfChange fails the request that waits for the member change with the given request ID.
-func (s *EtcdServer) dvFailConfChange(id uint64) {
+func (s *EtcdServer) dvFailConfChange(id uint64, err error) {
 	if !s.w.IsRegistered(id) {
 		return
 	}
 	s.Logger().Warn("a change of the voters was lost; it was not applied, even if etcd's next log message says so")
 
+	// The request waits for raft to advance past the change, which will never happen.
 	advanced := make(chan struct{})
 	close(advanced)
-	s.w.Trigger(id, &confChangeResponse{raftAdvanceC: advanced, err: etcdhook.ErrMemberChangeLost})
+	s.w.Trigger(id, &confChangeResponse{raftAdvanceC: advanced, err: err})
 }
 
 // dvPublish announces this member's name and client URLs.
@@ -69,8 +58,5 @@ func (s *EtcdServer) dvPublish(ctx context.Context, r *pb.InternalRaftRequest) (
 	return s.raftRequest(etcdhook.Retryable(ctx), r)
 }
 
-// DVRetries reports whether lost proposals are retried.
-func (s *EtcdServer) DVRetries() bool { return etcdhook.Retries(s.r.transport) }
-
 // DVRequiredLeader returns the leader, for a request that requires one.
-func (s *EtcdServer) DVRequiredLeader() types.ID { return s.r.dvVacancy.Leader(s, s.r.transport) }
+func (s *EtcdServer) DVRequiredLeader() types.ID { return etcdhook.RequiredLeader(s) }

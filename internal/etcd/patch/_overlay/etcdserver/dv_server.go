@@ -3,15 +3,22 @@ package etcdserver
 import (
 	"context"
 
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// PeerTransport returns the transport that etcdhook.New made for this server.
-func (s *EtcdServer) PeerTransport() any { return s.r.transport }
+// DVMember returns the state that raftdv adds to this server.
+func (s *EtcdServer) DVMember() *etcdhook.Member { return &s.r.dv }
 
-// Position returns raft's term, and the term and index of the last entry in the log on disk. It
+// DVMembership returns the members, sorted by ID, and the number of members that have been removed.
+func (s *EtcdServer) DVMembership() (members []*membership.Member, removed int) {
+	return s.cluster.DVMembership()
+}
+
+// DVLogPosition returns raft's term, and the term and index of the last entry in the log on disk. It
 // must be called before the raft loop starts.
-func (s *EtcdServer) Position() (term, lastTerm, lastIndex uint64) {
+func (s *EtcdServer) DVLogPosition() (term, lastTerm, lastIndex uint64) {
 	hard, _, _ := s.r.raftStorage.InitialState() // MemoryStorage returns no errors here.
 	lastIndex, _ = s.r.raftStorage.LastIndex()
 	lastTerm, _ = s.r.raftStorage.Term(lastIndex)
@@ -20,7 +27,7 @@ func (s *EtcdServer) Position() (term, lastTerm, lastIndex uint64) {
 
 // dvReadNotify returns when a linearizable read may be served.
 func (s *EtcdServer) dvReadNotify(ctx context.Context) error {
-	return etcdhook.RetryRead(ctx, s.r.transport, func() error { return etcdhook.Read(ctx, s, s.dvReadIndex) })
+	return s.r.dv.Read(ctx, s.dvReadIndex)
 }
 
 // DVDatabaseLocked reports whether the database is being defragmented or replaced by a snapshot.

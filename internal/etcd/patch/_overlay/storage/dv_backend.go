@@ -18,8 +18,8 @@ type dvLogWaiter = atomic.Pointer[func()]
 // server's locks. DVSetAwaitLog may be called while the backend runs.
 func (bh *BackendHooks) DVSetAwaitLog(wait func()) { bh.dvAwaitLog.Store(&wait) }
 
-// dvWait calls the function that was passed to DVSetAwaitLog, if any.
-func (bh *BackendHooks) dvWait() {
+// DVAwaitLog calls the function that was passed to DVSetAwaitLog, if any.
+func (bh *BackendHooks) DVAwaitLog() {
 	if wait := bh.dvAwaitLog.Load(); wait != nil {
 		(*wait)()
 	}
@@ -28,16 +28,19 @@ func (bh *BackendHooks) dvWait() {
 // dvNewBackend replaces backend.New.
 func dvNewBackend(cfg backend.BackendConfig) backend.Backend {
 	s := etcdhook.Current()
-	batch, pipeline := s.BatchRevocations == etcdhook.SwitchOn, s.Pipeline == etcdhook.SwitchOn
+	batch := s.BatchRevocations == etcdhook.SwitchOn
+	pipeline := s.Pipeline == etcdhook.SwitchOn
 	if !batch && !pipeline {
 		return backend.New(cfg)
 	}
+
 	o := backend.DVOptions{Background: pipeline && s.BackgroundCommit == etcdhook.SwitchOn}
 	if batch {
 		o.BatchDeletes = schema.Lease
 	}
-	if bh, _ := cfg.Hooks.(*BackendHooks); bh != nil {
-		o.AwaitLog = bh.dvWait
+	// Only etcd's tests open a backend without hooks.
+	if cfg.Hooks != nil {
+		o.AwaitLog = cfg.Hooks.DVAwaitLog
 	}
 	return backend.DVNew(cfg, o)
 }

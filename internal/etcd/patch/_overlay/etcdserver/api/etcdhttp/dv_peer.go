@@ -6,13 +6,17 @@ import (
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/server/v3/etcdserver"
-
-	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// dvPeerHandler returns the handler of the peer listeners, and passes it to the transport.
-func dvPeerHandler(lg *zap.Logger, s etcdserver.Server, raft, lease, hashKV, downgrade http.Handler) http.Handler {
+// A dvPeers keeps the server under the type that NewPeerHandler receives. newPeerHandler takes a
+// narrower one, which lacks DVMember.
+type dvPeers struct{ server etcdserver.ServerPeerV2 }
+
+// newHandler returns the handler of the peer listeners, and passes it to the transport.
+func (p dvPeers) newHandler(
+	lg *zap.Logger, s etcdserver.Server, raft, lease, hashKV, downgrade http.Handler,
+) http.Handler {
 	h := newPeerHandler(lg, s, raft, lease, hashKV, downgrade)
-	etcdhook.HandlePeerRequests(s, h)
+	p.server.DVMember().HandlePeerRequests(h)
 	return h
 }

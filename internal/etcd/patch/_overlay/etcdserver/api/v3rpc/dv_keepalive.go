@@ -12,8 +12,9 @@ import (
 
 // dvKeepAlive runs etcd's own loop on a stream that renews leases in batches.
 func (ls *LeaseServer) dvKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	batches := etcdhook.NewKeepAliveStream(stream, ls.le.(*etcdserver.EtcdServer))
+	batches := ls.le.DVMember().BatchRenewals(stream)
 
+	// All streams share ls, so this one gets a copy.
 	server := *ls
 	server.le = dvBatchLessor{Lessor: ls.le, batches: batches}
 	server.hdr.rev = batches.Revision
@@ -23,7 +24,7 @@ func (ls *LeaseServer) dvKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 // A dvBatchLessor takes the results of renewals from one stream's batches.
 type dvBatchLessor struct {
 	etcdserver.Lessor
-	batches *etcdhook.KeepAliveStream
+	batches etcdhook.KeepAliveStream
 }
 
 func (l dvBatchLessor) LeaseRenew(ctx context.Context, id lease.LeaseID) (int64, error) {

@@ -1,0 +1,290 @@
+package guard
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/etcd/server/v3/config"
+	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/transport"
+)
+
+const (
+	// changePollInterval is how often a member change that is held is checked again. It also bounds
+	// how long the attempt to pass a change to raft can delay the raft loop.
+	changePollInterval = 10 * time.Millisecond
+	// minVoterTimeout is the least time that a member change waits for enough voters to respond.
+	minVoterTimeout = time.Second
+)
+
+// ErrMemberChangeLost is the result of a request to change the voters that is certain never to be
+// committed.
+var ErrMemberChangeLost = errors.New("etcdserver: the member change was not applied, because the leader changed, " +
+	"another change was in progress, or too few voters respond: " +
+	"check the members and their health, and repeat the request")
+
+// errChangeHeld means that a member change has not been passed to raft yet.
+var errChangeHeld = errors.New("the member change is held")
+
+// An Applier is the part of the patched server that applies committed entries.
+type Applier interface {
+	// ApplyWait returns a channel that is closed when the entry at index has been applied.
+	ApplyWait(index uint64) <-chan struct{}
+}
+
+// A Node is a raft.Node that never acts on a configuration that is two changes old.
+//
+// Raft accepts a member change, and campaigns, only if all committed changes have been applied. It
+// takes Advance as proof of that. But etcd's leader calls Advance as soon as it has passed the
+// entries to its apply loop, which may be stalled for seconds, for example by a defragmentation. A
+// majority of the old voters then need not intersect one of the newest voters, and the log can fork.
+// Node enforces both rules against what the server has really applied. See
+// docs/decisions/0022-member-changes.md.
+type Node struct {
+	raft.Node
+
+	// These fields are set by Connect, before the node receives its first message.
+	server        Applier
+	protectQuorum bool
+	// voterTimeout is how long a member change waits for enough voters to respond. It covers the
+	// interval at which raft forgets which of them have responded, which is the election timeout.
+	voterTimeout time.Duration
+
+	// last and previous are the indexes of the last two member changes that the raft loop has seen, or
+	// 0. The raft loop owns them.
+	last     uint64
+	previous uint64
+	// superseded is the index of a committed member change that another one follows in the log, or 0.
+	// Until it is applied, raft's configuration is two changes old.
+	superseded atomic.Uint64
+	// committed is the index of the last member change that is known to be committed, or 0.
+	committed atomic.Uint64
+	// stepping is held while committed is written, and while a member change is checked and passed to
+	// raft. Otherwise the raft loop could advance past an earlier change between those two steps.
+	stepping sync.Mutex
+}
+
+// Connect connects n to its server. It must be called before peers are added to the transport.
+func (n *Node) Connect(cfg config.ServerConfig, server Applier) {
+	n.server = server
+	n.protectQuorum = cfg.StrictReconfigCheck
+	n.voterTimeout = max(cfg.ElectionTimeout(), minVoterTimeout)
+}
+
+// BeginReady is called by the raft loop before it applies the entries of rd or sends its messages. It
+// may remove messages from rd.
+func (n *Node) BeginReady(rd *raft.Ready) {
+	n.recordChanges(rd)
+
+	// Raft has begun a campaign that it would have refused if it knew of the unapplied change.
+	if slices.ContainsFunc(rd.Messages, asksForVote) && n.isOutdated() {
+		rd.Messages = slices.DeleteFunc(slices.Clone(rd.Messages), asksForVote)
+	}
+}
+
+func asksForVote(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgPreVote || m.GetType() == raftpb.MsgVote
+}
+
+// recordChanges updates the indexes of the member changes.
+func (n *Node) recordChanges(rd *raft.Ready) {
+	committed := n.committed.Load()
+	for _, e := range rd.CommittedEntries {
+		if e.GetType() != raftpb.EntryNormal {
+			n.recordChange(e.GetIndex()) // The change may have been appended before a restart.
+			committed = max(committed, e.GetIndex())
+		}
+	}
+	for _, e := range rd.Entries {
+		if e.GetType() != raftpb.EntryNormal {
+			n.recordChange(e.GetIndex())
+		}
+	}
+
+	// The followers may learn of a commit before raft delivers the entry here, because raft limits the
+	// size of CommittedEntries.
+	if n.last <= rd.HardState.GetCommit() {
+		committed = max(committed, n.last)
+	}
+
+	n.superseded.Store(min(n.previous, committed))
+	if committed > n.committed.Load() {
+		n.stepping.Lock()
+		defer n.stepping.Unlock()
+		n.committed.Store(committed)
+	}
+}
+
+// recordChange records a member change at index. A change that a later leader has truncated stays
+// recorded, which can only make the node wait for a committed entry that it need not wait for.
+func (n *Node) recordChange(index uint64) {
+	switch {
+	case index > n.last:
+		n.previous = n.last
+		n.last = index
+	case index < n.last:
+		n.previous = max(n.previous, index)
+	}
+}
+
+// isOutdated reports whether raft's configuration is at least two changes behind its log.
+func (n *Node) isOutdated() bool { return !n.isApplied(n.superseded.Load()) }
+
+func (n *Node) isApplied(index uint64) bool {
+	if index == 0 {
+		return true
+	}
+
+	select {
+	case <-n.server.ApplyWait(index):
+		return true
+	default:
+		return false
+	}
+}
+
+// Tick implements raft.Node. It keeps a former leader from electing itself while an outdated
+// configuration makes it the only voter. Such a campaign sends no messages that BeginReady could
+// remove.
+func (n *Node) Tick() {
+	if n.isOutdated() {
+		status := n.Status()
+		advancedEarly := status.Applied >= n.superseded.Load()
+		onlyVoter := len(status.Config.Voters.IDs()) == 1
+		if advancedEarly && onlyVoter && status.RaftState != raft.StateLeader {
+			return
+		}
+	}
+
+	n.Node.Tick()
+}
+
+// ProposeConfChange implements raft.Node. It blocks as Step does.
+func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) error {
+	typ, data, err := raftpb.MarshalConfChange(cc)
+	if err != nil {
+		return err
+	}
+
+	return n.Step(ctx, &raftpb.Message{
+		Type:    raftpb.MsgProp.Enum(),
+		Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}},
+	})
+}
+
+// Step implements raft.Node. It holds a member change until all committed ones have been applied, or
+// until ctx is done. It returns etcd's ErrUnhealthy if the change would cost the quorum. After an
+// error, raft has not seen the change.
+func (n *Node) Step(ctx context.Context, m *raftpb.Message) error {
+	switch {
+	case transport.IsConfChange(m):
+		return n.stepChange(ctx, m)
+	case m.GetType() == raftpb.MsgTimeoutNow && n.isOutdated():
+		// This message would start a campaign at once, with the outdated voters.
+		return nil
+	}
+	return n.Node.Step(ctx, m)
+}
+
+func (n *Node) stepChange(ctx context.Context, m *raftpb.Message) error {
+	poll := time.NewTicker(changePollInterval)
+	defer poll.Stop()
+
+	// ErrUnhealthy is final only if it lasts for voterTimeout without a break.
+	var unhealthySince time.Time
+	for {
+		err := n.tryChange(ctx, m)
+		switch {
+		case errors.Is(err, errChangeHeld):
+			unhealthySince = time.Time{}
+		case !errors.Is(err, servererrors.ErrUnhealthy):
+			return err
+		case unhealthySince.IsZero():
+			unhealthySince = time.Now()
+		case time.Since(unhealthySince) >= n.voterTimeout:
+			return err
+		}
+
+		select {
+		case <-poll.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// tryChange passes the member change in m to raft if that is safe now.
+func (n *Node) tryChange(ctx context.Context, m *raftpb.Message) error {
+	n.stepping.Lock()
+	defer n.stepping.Unlock()
+
+	// The status is read last, so that its configuration includes what the server has applied.
+	current := n.isApplied(n.committed.Load())
+	status := n.Status()
+	switch {
+	case status.ID == raft.None:
+		return raft.ErrStopped // A node that has stopped returns an empty status.
+	case status.Lead == raft.None, !current:
+		return errChangeHeld
+	case status.Applied < n.committed.Load():
+		return errChangeHeld // Raft would drop the change, because the raft loop has not advanced yet.
+	case n.protectQuorum && status.RaftState == raft.StateLeader && !keepsQuorum(&status, m):
+		return servererrors.ErrUnhealthy
+	}
+
+	// Raft blocks if it has lost its leader since the check, and the raft loop may need the lock.
+	attempt, cancel := context.WithTimeout(ctx, changePollInterval)
+	defer cancel()
+	err := n.Node.Step(attempt, m)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errChangeHeld
+	}
+	return err
+}
+
+// keepsQuorum reports whether a majority of the voters would respond to the leader with the given
+// status after the member change in m.
+//
+// etcd makes a similar check at the member that receives the request. That member may not know of
+// the previous change, and it counts a leader that hangs as active for seconds after its replacement.
+func keepsQuorum(status *raft.Status, m *raftpb.Message) bool {
+	var cc raftpb.ConfChange
+	entry := m.GetEntries()[0]
+	if entry.GetType() != raftpb.EntryConfChange || proto.Unmarshal(entry.GetData(), &cc) != nil {
+		return true // etcd proposes no such change.
+	}
+
+	voters := status.Config.Voters.IDs()
+	before := len(voters)
+	switch cc.GetType() {
+	case raftpb.ConfChangeAddNode:
+		voters[cc.GetNodeId()] = struct{}{}
+	case raftpb.ConfChangeRemoveNode:
+		delete(voters, cc.GetNodeId())
+	}
+
+	// etcd allows a cluster of one to grow, although it has no quorum until the new member starts.
+	if len(voters) == before || before == 1 {
+		return true
+	}
+
+	responding := 0
+	for id := range voters {
+		// Raft marks a new member as active before it has responded.
+		progress := status.Progress[id]
+		responds := progress.RecentActive && progress.Match > 0
+		if id == status.ID || responds {
+			responding++
+		}
+	}
+	return responding > len(voters)/2
+}

@@ -1,0 +1,109 @@
+package retry
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// fakeRetrier counts the proposals that reach the transport.
+type fakeRetrier struct {
+	on    bool
+	bound int
+}
+
+func (f *fakeRetrier) RetriesEnabled() bool { return f.on }
+
+func (f *fakeRetrier) Propose(context.Context, transport.Proposal) error {
+	f.bound++
+	return nil
+}
+
+type fakeRPC struct{ grpc.ServerTransportStream }
+
+func (fakeRPC) Method() string { return "/etcdserverpb.Lease/LeaseRevoke" }
+
+func TestServerInitiatedProposalsAreNotRetried(t *testing.T) {
+	rpc := grpc.NewContextWithServerTransportStream(t.Context(), fakeRPC{})
+	for _, c := range []struct {
+		name      string
+		ctx       context.Context
+		on, bound bool
+	}{
+		{"a client's request", rpc, true, true},
+		{"a marked request", Retryable(t.Context()), true, true},
+		{"the server's own request", t.Context(), true, false},
+		{"a client's request with retries off", rpc, false, false},
+	} {
+		tr, unbound := &fakeRetrier{on: c.on}, 0
+		err := Propose(c.ctx, tr, transport.Proposal{Unbound: func(context.Context) error { unbound++; return nil }})
+		if err != nil || tr.bound+unbound != 1 || (tr.bound == 1) != c.bound {
+			t.Errorf("%s: %d bound and %d unbound proposals, error %v", c.name, tr.bound, unbound, err)
+		}
+	}
+}
+
+func TestReadsAreRepeatedOnlyAfterAChangeOfLeader(t *testing.T) {
+	for _, c := range []struct {
+		on        bool
+		err       error
+		wantCalls int
+	}{
+		{true, servererrors.ErrLeaderChanged, maxReadAttempts},
+		{true, servererrors.ErrTimeout, 1},
+		{true, nil, 1},
+		{false, servererrors.ErrLeaderChanged, 1},
+	} {
+		calls := 0
+		err := Read(t.Context(), &fakeRetrier{on: c.on}, func() error { calls++; return c.err })
+		if !errors.Is(err, c.err) || calls != c.wantCalls {
+			t.Errorf("%+v: %d calls, error %v", c, calls, err)
+		}
+	}
+}
+
+// electingServer has no leader until elected is closed.
+type electingServer struct {
+	elected chan struct{}
+}
+
+func (s electingServer) LeaderChanged() <-chan struct{} { return s.elected }
+
+func (s electingServer) Leader() types.ID {
+	select {
+	case <-s.elected:
+		return 2
+	default:
+		return 0
+	}
+}
+
+func TestRequestWaitsForNewLeaderOnlyShortlyAfterLeaderLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var v Vacancy
+		s, tr := electingServer{elected: make(chan struct{})}, &fakeRetrier{on: true}
+		expect := func(when string, leader types.ID, wait time.Duration) {
+			began := time.Now()
+			if got := v.Leader(s, tr); got != leader || time.Since(began) != wait {
+				t.Errorf("%s: leader %v after %v, want %v after %v", when, got, time.Since(began), leader, wait)
+			}
+		}
+		expect("before the first leader", 0, 0)
+		v.Note(1, 0)
+		expect("when no election succeeds", 0, maxVacancy)
+		v.Note(0, 0)
+		expect("in a long vacancy", 0, 0)
+		v.Note(1, 0)
+		time.AfterFunc(maxVacancy/2, func() { close(s.elected) })
+		expect("during an election", 2, maxVacancy/2)
+	})
+}

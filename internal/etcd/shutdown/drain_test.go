@@ -1,0 +1,74 @@
+package shutdown
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+)
+
+// A readyStream is a gRPC stream on which a request is always ready to be received.
+type readyStream struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s readyStream) Context() context.Context { return s.ctx }
+func (readyStream) SendMsg(any) error          { return nil }
+func (readyStream) RecvMsg(any) error          { return nil }
+
+func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
+	const renewalTime = 2 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		var d Drain
+		d.init()
+		renewed := 0
+		renew := func(_ any, ss grpc.ServerStream) error {
+			for ss.RecvMsg(nil) == nil {
+				select {
+				case <-time.After(renewalTime):
+					renewed++
+					_ = ss.SendMsg(nil)
+				case <-ss.Context().Done():
+					return ss.Context().Err()
+				}
+			}
+			return nil
+		}
+		info := &grpc.StreamServerInfo{FullMethod: pb.Lease_LeaseKeepAlive_FullMethodName}
+		time.AfterFunc(renewalTime/2, func() { d.End(t.Context()) })
+		// The first stream is open when End is called, and the second is opened afterwards.
+		for i := range 2 {
+			if err := d.serveStream(nil, readyStream{ctx: t.Context()}, info, renew); !errors.Is(err, rpctypes.ErrGRPCStopped) || renewed != 1 {
+				t.Errorf("stream %d ended with %v after %d renewals, want %v after one", i, err, renewed, rpctypes.ErrGRPCStopped)
+			}
+		}
+	})
+}
+
+// Without a quorum a call of Lock outlives the gRPC servers, and etcd closes its store meanwhile.
+func TestLockCallDoesNotReadStoreAfterShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var d Drain
+		d.End(t.Context())
+		d.Close()
+		_, err := d.serveLock(t.Context(), &v3lockpb.LockRequest{Name: []byte("l")}, func(context.Context, any) (any, error) {
+			<-time.After(3 * lockGrace)
+			return nil, rpctypes.ErrGRPCStopped
+		}, func() mvcc.WatchableKV {
+			t.Error("the store was used after Close")
+			return nil
+		})
+		if !errors.Is(err, rpctypes.ErrGRPCStopped) {
+			t.Errorf("got error %v, want etcd's own", err)
+		}
+	})
+}

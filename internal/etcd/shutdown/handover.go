@@ -1,0 +1,126 @@
+package shutdown
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/raft/v3"
+)
+
+// handOverPoll is the interval at which a leader that shuts down checks on its successor.
+const handOverPoll = 20 * time.Millisecond
+
+// A PeerMonitor is the part of the transport that knows which peers could lead.
+type PeerMonitor interface {
+	ActiveSince(types.ID) time.Time
+	PeerHealth(types.ID) (suspected, applyStalled bool)
+}
+
+// A HandOver transfers the leadership of a member that shuts down.
+//
+// etcd chooses one successor and waits for a whole request timeout until exactly that member leads. If
+// several members are stopped together, the successor may exit or pass leadership on in the meantime.
+type HandOver struct {
+	Self      types.ID
+	Voters    []types.ID
+	Transport PeerMonitor
+	// Leader and MoveLeader are the server's methods of those names.
+	Leader     func() types.ID
+	MoveLeader func(ctx context.Context, from, to uint64) error
+}
+
+// Run returns nil as soon as another member leads. It tries each voter at most once, and returns an
+// error if ctx is done or too few voters remain to elect a successor.
+func (h HandOver) Run(ctx context.Context) error {
+	for _, successor := range h.successors() {
+		if h.canWin(successor) {
+			if err := h.transfer(ctx, successor); err != nil {
+				return err
+			}
+		}
+		if h.replaced() {
+			return nil
+		}
+	}
+	return servererrors.ErrUnhealthy
+}
+
+// transfer asks raft to transfer leadership. It returns nil when another member leads or the
+// successor can no longer win.
+func (h HandOver) transfer(ctx context.Context, successor types.ID) error {
+	attempt, abandon := context.WithCancel(ctx)
+	defer abandon()
+
+	moved := make(chan error, 1)
+	go func() { moved <- h.MoveLeader(attempt, uint64(h.Self), uint64(successor)) }()
+
+	for poll := time.Tick(handOverPoll); ; {
+		select {
+		case err := <-moved:
+			if errors.Is(err, servererrors.ErrBadLeaderTransferee) {
+				return nil // The successor has just been removed.
+			}
+			return err
+		case <-poll:
+		}
+
+		// If the successor leads, MoveLeader is about to log that and return.
+		if h.Leader() == successor {
+			continue
+		}
+		if h.replaced() || !h.canWin(successor) {
+			return nil
+		}
+	}
+}
+
+// successors returns the other voters in order of preference. Like etcd, it prefers those that have been
+// connected for longest. Voters that are suspected or cannot apply come last.
+func (h HandOver) successors() []types.ID {
+	// The times are read once, because a connection may come or go during the sort.
+	since := make(map[types.ID]time.Time)
+	for _, id := range h.Voters {
+		since[id] = h.Transport.ActiveSince(id)
+	}
+	voters := slices.Clone(h.Voters)
+	slices.SortStableFunc(voters, func(a, b types.ID) int { return since[a].Compare(since[b]) })
+
+	var healthy, stalled, suspected []types.ID
+	for _, id := range voters {
+		isSuspected, isStalled := h.Transport.PeerHealth(id)
+		switch {
+		case id == h.Self:
+		case isSuspected:
+			suspected = append(suspected, id)
+		case isStalled:
+			stalled = append(stalled, id)
+		default:
+			healthy = append(healthy, id)
+		}
+	}
+	return slices.Concat(healthy, stalled, suspected)
+}
+
+// canWin reports whether the successor and a majority of the voters are connected.
+func (h HandOver) canWin(successor types.ID) bool {
+	connected := 0
+	for _, id := range h.Voters {
+		if h.isConnected(id) {
+			connected++
+		}
+	}
+	return h.isConnected(successor) && connected > len(h.Voters)/2
+}
+
+func (h HandOver) isConnected(id types.ID) bool {
+	return id == h.Self || !h.Transport.ActiveSince(id).IsZero()
+}
+
+func (h HandOver) replaced() bool {
+	leader := h.Leader()
+	return leader != h.Self && leader != types.ID(raft.None)
+}

@@ -1,0 +1,99 @@
+package etcdhook
+
+import (
+	"context"
+	"net/http"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/leases"
+	"github.com/raftdv/dv/internal/etcd/retry"
+)
+
+// WrapLessor returns the lessor that s must use in place of etcd's own. See
+// docs/decisions/0014-leases.md.
+func (m *Member) WrapLessor(lessor lease.Lessor, s Server) lease.Lessor {
+	return m.lessor.Wrap(lessor, s)
+}
+
+// Appending is called by the raft loop before it writes or sends entries. If they change leases or
+// members, it blocks while an earlier leader may still be confirmed.
+func (m *Member) Appending(entries []*raftpb.Entry) { m.lessor.Appending(entries) }
+
+// ConfirmsRenewals reports whether the lessor has a majority confirm the leader before a renewal. If
+// not, the server must run etcd's own leadership check.
+func (m *Member) ConfirmsRenewals() bool { return m.lessor.Confirms() }
+
+// MayCheckpoint reports whether this member is confirmed as the leader, and may thus propose a lease
+// checkpoint.
+func (m *Member) MayCheckpoint(ctx context.Context) bool { return m.lessor.MayPropose(ctx) == nil }
+
+// BeginExpiry checks that this member may revoke a lease that it found to have expired. The revocation
+// must be proposed with the returned context, which restricts it to the term in which node now leads.
+func (m *Member) BeginExpiry(ctx context.Context, node raft.Node, id lease.LeaseID) (context.Context, error) {
+	// The term is fixed first, so that the check below belongs to it.
+	ctx, err := guard.AsLeader(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	return ctx, m.lessor.MayExpire(ctx, id)
+}
+
+// TimeToLive serves a client's LeaseTimeToLive request. answer is etcd's own implementation.
+func (m *Member) TimeToLive(
+	ctx context.Context, r *pb.LeaseTimeToLiveRequest,
+	answer func(context.Context, *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error),
+) (*pb.LeaseTimeToLiveResponse, error) {
+	if m.isZero() {
+		return answer(ctx, r)
+	}
+
+	var resp *pb.LeaseTimeToLiveResponse
+	err := retry.Read(ctx, m.transport, func() (err error) {
+		resp, err = m.lessor.TimeToLive(ctx, r, answer)
+		return err
+	})
+	return resp, err
+}
+
+// LeaseHandler replaces leasehttp.NewHandler, which serves the lease requests that other members forward.
+func (m *Member) LeaseHandler(lessor lease.Lessor, applied func() <-chan struct{}) http.Handler {
+	return m.lessor.Handler(lessor, applied)
+}
+
+// AwaitFloor waits for at most one second until the server has applied every entry that followers
+// may have committed early. The server calls it before it takes a snapshot for a client.
+func (m *Member) AwaitFloor(ctx context.Context) { m.lessor.AwaitFloor(ctx) }
+
+// A KeepAliveStream is a client's stream whose renewals are served in batches. For each request, one
+// goroutine must call Recv, Revision and LeaseRenew, in that order.
+type KeepAliveStream interface {
+	pb.Lease_LeaseKeepAliveServer
+	// Revision returns the revision for the response to the current request.
+	Revision() int64
+	// LeaseRenew returns the result of the current request.
+	LeaseRenew(context.Context, lease.LeaseID) (int64, error)
+}
+
+// BatchRenewals begins to read the requests of stream. The reading ends with the stream.
+func (m *Member) BatchRenewals(stream pb.Lease_LeaseKeepAliveServer) KeepAliveStream {
+	return leases.NewKeepAliveStream(stream, renewer{Server: m.server, member: m})
+}
+
+// A renewer implements leases.Renewer.
+type renewer struct {
+	Server
+	member *Member
+}
+
+func (r renewer) RenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
+	batch := leases.Batch{IDs: ids, Permit: r.DVPermitRenewal, Peers: r.member.peers}
+	if leader := r.Cluster().Member(r.Leader()); leader != nil {
+		batch.LeaderURLs = leader.PeerURLs
+	}
+	return r.member.lessor.RenewBatch(ctx, batch)
+}

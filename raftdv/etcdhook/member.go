@@ -1,0 +1,105 @@
+package etcdhook
+
+import (
+	"context"
+	"net/http"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/auth"
+	"go.etcd.io/etcd/server/v3/config"
+	"go.etcd.io/etcd/server/v3/etcdserver/api"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/internal/etcd/compat"
+	"github.com/raftdv/dv/internal/etcd/dbcheck"
+	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/leases"
+	"github.com/raftdv/dv/internal/etcd/retry"
+	"github.com/raftdv/dv/internal/etcd/revstore"
+	"github.com/raftdv/dv/internal/etcd/shutdown"
+)
+
+// Server lists what the hooks need of the patched *etcdserver.EtcdServer. That package imports this
+// one, so its type cannot be named here. If etcd changes one of these methods, the patched server
+// no longer compiles.
+type Server interface {
+	// These methods are etcd's own.
+	Config() config.ServerConfig
+	MemberID() types.ID
+	Cluster() api.Cluster
+	IsIDRemoved(id uint64) bool
+	Lead() uint64
+	Leader() types.ID
+	LeaderChanged() <-chan struct{}
+	LeaderChangedNotify() <-chan struct{}
+	MoveLeader(ctx context.Context, from, to uint64) error
+	CommittedIndex() uint64
+	AppliedIndex() uint64
+	ApplyWait(index uint64) <-chan struct{}
+	LinearizableReadNotify(context.Context) error
+	NextRequestID() uint64
+	KV() mvcc.WatchableKV
+	LeaseRenew(context.Context, lease.LeaseID) (int64, error)
+	Alarms() []*pb.AlarmMember
+	AuthStore() auth.AuthStore
+	AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error)
+	GoAttach(func())
+	StoppingNotify() <-chan struct{}
+
+	// The patch adds these methods. They are documented in internal/etcd/patch/_overlay/etcdserver.
+	DVMember() *Member
+	DVMembership() (members []*membership.Member, removed int)
+	DVLog() raft.Storage
+	DVLogPosition() (term, lastTerm, lastIndex uint64)
+	DVConsistentIndex() uint64
+	DVRevision() int64
+	DVWithBackend(func(backend.Backend))
+	DVDatabaseLocked() bool
+	DVHoldDatabase() (release func())
+	DVPermitRenewal(context.Context, lease.LeaseID) error
+	DVPeerClient() *http.Client
+	DVPeerHashKV(ctx context.Context, client *http.Client, url string, revision int64) (*pb.HashKVResponse, error)
+}
+
+// A Member is the state that raftdv adds to one etcd server. Its methods are the hooks.
+//
+// etcdserver.NewServer calls [Member.WrapLessor], [New], [Member.Connect] and
+// [Member.PeerRoundTripper]. After that a Member is safe for concurrent use. etcd's unit tests assemble
+// servers without NewServer. Their Member stays zero, and the hooks that they reach then do what etcd
+// would.
+type Member struct {
+	// New sets these fields, unless the mode is ModeOff.
+	server    Server
+	settings  Settings
+	transport *compat.Transport
+	checker   *dbcheck.Checker // nil with RollbackOff
+
+	node     *guard.Node
+	pipeline *Pipeline         // nil unless the pipeline is on
+	peers    http.RoundTripper // carries HTTP requests to other members
+
+	lessor         leases.Lessor
+	vacancy        retry.Vacancy
+	revisionReader revstore.Reader
+	drain          shutdown.Drain
+	handOverFailed atomic.Bool
+}
+
+// init creates the transport. s must have its defaults filled in.
+func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
+	m.server = server
+	m.settings = s
+	m.transport = newTransport(s, server, stock)
+	m.configureRollback()
+	m.lessor.Connect(m.transport)
+}
+
+// isZero reports whether m belongs to a server that was assembled without [New].
+func (m *Member) isZero() bool { return m.server == nil }

@@ -1,0 +1,39 @@
+package etcdhook
+
+import (
+	"context"
+	"net/http"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
+	"github.com/raftdv/dv/internal/etcd/forward"
+)
+
+// PeerRoundTripper returns the round tripper that the server uses in place of direct for HTTP
+// requests to other members. The requests take the same route as raft's messages.
+func (m *Member) PeerRoundTripper(direct http.RoundTripper) http.RoundTripper {
+	m.peers = forward.RoundTripper(m.server, m.transport.RoundTripper(direct))
+	return m.peers
+}
+
+// HandlePeerRequests makes h, the handler of the peer listeners, also serve the HTTP requests that
+// arrive over the transport.
+func (m *Member) HandlePeerRequests(h http.Handler) { m.transport.HandleRequests(h) }
+
+// WaitLeader returns the leader of s as soon as one is elected. wait is etcd's own implementation,
+// which polls only once per election timeout.
+func WaitLeader(
+	ctx context.Context, s Server, wait func(context.Context) (*membership.Member, error),
+) (*membership.Member, error) {
+	return forward.WaitLeader(ctx, s, wait)
+}
+
+// ForwardPromotion calls attempt, which asks the leader to promote the learner id. If the attempt ends
+// without a verdict, it looks up the outcome after read, which must make a linearizable read.
+func ForwardPromotion(
+	ctx context.Context, s Server, id types.ID,
+	read func(context.Context) error, attempt func() ([]*membership.Member, error),
+) ([]*membership.Member, error) {
+	return forward.Promotion(ctx, s, id, read, attempt)
+}

@@ -1,0 +1,95 @@
+package etcdhook
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+// process is the only state that the servers of a process share. etcd's configuration has no room
+// for settings of ours, and some hooks run before a server exists.
+var process struct {
+	sync.Mutex
+	hooked     string // version of the patched server that is linked in
+	configured bool
+	settings   Settings
+}
+
+// MarkHooked records that the patched server is linked into this binary. The server calls it with
+// its version during initialization.
+func MarkHooked(version string) {
+	process.Lock()
+	defer process.Unlock()
+	process.hooked = version
+}
+
+// Hooked returns the version of the patched server in this binary. ok is false if the binary was
+// built with the unpatched server, whose transport cannot be replaced.
+func Hooked() (version string, ok bool) {
+	process.Lock()
+	defer process.Unlock()
+	return process.hooked, process.hooked != ""
+}
+
+// Configure sets the settings for later calls of [New], in place of the environment. If s is
+// invalid, Configure returns the error of [Settings.Validate] and changes nothing. It is safe for
+// concurrent use.
+func Configure(s Settings) error {
+	if err := s.Validate(); err != nil {
+		return err
+	}
+	process.Lock()
+	defer process.Unlock()
+	process.configured = true
+	process.settings = s
+	enabled.Store(new(s.Mode != ModeOff))
+	return nil
+}
+
+// enabled caches the result of Enabled, which the server calls for every request.
+var enabled atomic.Pointer[bool]
+
+// Enabled reports whether the hooks in the patched server are active, which they are unless the
+// mode is ModeOff. Without a call of Configure, the first call reads the mode from the environment.
+func Enabled() bool {
+	if on := enabled.Load(); on != nil {
+		return *on
+	}
+
+	// A concurrent call of Configure takes precedence.
+	s, _ := current()
+	enabled.CompareAndSwap(nil, new(s.Mode != ModeOff))
+	return *enabled.Load()
+}
+
+// Hook selects one of two implementations of a function for the patched server. It returns the
+// second argument, raftdv's replacement, if raftdv is enabled, and otherwise the first, etcd's
+// original.
+func Hook[F any](stock, hook F) F {
+	if Enabled() {
+		return hook
+	}
+	return stock
+}
+
+// Current returns the process's settings, with defaults filled in. It may parse the environment,
+// so the patched server calls it when it creates a component, and not for each request. Invalid
+// settings are reported by the transport that [New] returns.
+func Current() Settings {
+	s, _ := current()
+	return s.WithDefaults()
+}
+
+// current returns the settings in force.
+func current() (Settings, error) {
+	process.Lock()
+	defer process.Unlock()
+	if process.configured {
+		return process.settings, nil
+	}
+
+	s, err := FromEnviron()
+	if err != nil {
+		return s, err
+	}
+	return s, s.Validate()
+}

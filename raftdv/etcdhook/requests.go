@@ -1,0 +1,95 @@
+package etcdhook
+
+import (
+	"context"
+	"net/http"
+
+	"google.golang.org/grpc"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/retry"
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// Retries reports whether requests that are lost in a change of leader are retried.
+func (m *Member) Retries() bool { return !m.isZero() && m.transport.RetriesEnabled() }
+
+// Retryable returns a context that allows [Member.Propose] to retry a request that did not arrive by
+// gRPC. The request must remain valid regardless of which member is the leader.
+func Retryable(ctx context.Context) context.Context { return retry.Retryable(ctx) }
+
+// Propose replaces node.Propose. A member that has just started or resumed first waits until it knows
+// the leader.
+func (m *Member) Propose(ctx context.Context, node raft.Node, data []byte) error {
+	once := func(ctx context.Context) error { return guard.ProposeOnce(ctx, node, data) }
+	if m.isZero() {
+		return once(ctx)
+	}
+
+	m.transport.CatchUp(ctx)
+	return retry.Propose(ctx, m.transport, transport.Proposal{Entry: &raftpb.Entry{Data: data}, Unbound: once})
+}
+
+// ProposeConfChange replaces node.ProposeConfChange. If lost is not nil, a change that is certain never
+// to be committed is not retried, and lost is called with the error for the client.
+func (m *Member) ProposeConfChange(ctx context.Context, node raft.Node, cc raftpb.ConfChangeI, lost func(error)) error {
+	once := func(ctx context.Context) error { return node.ProposeConfChange(ctx, cc) }
+	if m.isZero() {
+		return once(ctx)
+	}
+
+	typ, data, err := raftpb.MarshalConfChange(cc)
+	if err != nil {
+		return err
+	}
+
+	proposal := transport.Proposal{Entry: &raftpb.Entry{Type: typ.Enum(), Data: data}, Unbound: once}
+	if lost != nil {
+		proposal.Lost = func() { lost(guard.ErrMemberChangeLost) }
+	}
+	return retry.Propose(retry.Retryable(ctx), m.transport, proposal)
+}
+
+// RequiredLeader returns the leader of s, for a request that requires one. If the leader was lost just
+// now, it waits briefly for the election.
+func RequiredLeader(s Server) types.ID {
+	m := s.DVMember()
+	if m.isZero() {
+		return s.Leader()
+	}
+	return m.vacancy.Leader(s, m.transport)
+}
+
+// Read returns when a linearizable read may be served. askLeader is etcd's own implementation.
+func (m *Member) Read(ctx context.Context, askLeader func(context.Context) error) error {
+	if m.isZero() {
+		return askLeader(ctx)
+	}
+	return retry.Read(ctx, m.transport, func() error { return readOnce(ctx, m.transport, m.server, askLeader) })
+}
+
+// A reader is the part of the transport that serves linearizable reads.
+type reader interface {
+	Read(context.Context, transport.StateMachine, func(context.Context) error) error
+}
+
+func readOnce(ctx context.Context, r reader, s transport.StateMachine, askLeader func(context.Context) error) error {
+	// A health check always asks the leader, as in stock etcd. A quorum read succeeds without a
+	// leader, so it would report a member as healthy while no write can commit, which can last for
+	// seconds with a raised election timeout.
+	if isHealthCheck(ctx) {
+		return askLeader(ctx)
+	}
+	return r.Read(ctx, s, askLeader)
+}
+
+// isHealthCheck reports whether ctx belongs to an HTTP request that is not a gRPC call. Only
+// /health and /readyz read that way.
+func isHealthCheck(ctx context.Context) bool {
+	_, isRPC := grpc.Method(ctx)
+	return !isRPC && ctx.Value(http.ServerContextKey) != nil
+}

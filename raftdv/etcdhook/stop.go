@@ -1,0 +1,59 @@
+package etcdhook
+
+import (
+	"context"
+	"net"
+
+	"google.golang.org/grpc"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/internal/etcd/shutdown"
+)
+
+// HandOver transfers leadership to another of the voters if this member leads. stock is etcd's own
+// implementation.
+//
+// The server calls HandOver before it drains its clients, and again afterwards, because the member may
+// have been elected in between. After one failure it does nothing, so a shutdown waits no longer for a
+// dead successor than etcd's own does.
+func (m *Member) HandOver(ctx context.Context, voters func() []types.ID, stock func() error) error {
+	if m.handOverFailed.Load() {
+		return nil
+	}
+
+	leads := !m.isZero() && m.server.Leader() == m.server.MemberID()
+	if !leads || len(voters()) < 2 {
+		return stock() // etcd logs why no transfer is needed.
+	}
+
+	cfg := m.server.Config()
+	ctx, cancel := context.WithTimeout(ctx, cfg.ReqTimeout())
+	defer cancel()
+
+	handOver := shutdown.HandOver{
+		Self:       m.server.MemberID(),
+		Voters:     voters(),
+		Transport:  m.transport,
+		Leader:     m.server.Leader,
+		MoveLeader: m.server.MoveLeader,
+	}
+	err := handOver.Run(ctx)
+	m.handOverFailed.Store(err != nil)
+	return err
+}
+
+// DrainOptions returns the interceptors that let [Member.Drain] terminate the calls of a gRPC server.
+// They must precede etcd's own.
+func (m *Member) DrainOptions() []grpc.ServerOption { return m.drain.ServerOptions(m.server.KV) }
+
+// Drain waits for the running requests of clients, or until ctx is done, and then ends the streams that
+// would stay open. The caller must have told the gRPC servers to stop accepting requests.
+func (m *Member) Drain(ctx context.Context) { m.drain.End(ctx) }
+
+// FinishDrain must be called before the server closes its store, which a drain reads.
+func (m *Member) FinishDrain() { m.drain.Close() }
+
+// CloseSilent returns a listener whose Close also closes the connections that have sent nothing yet,
+// for which a shutdown would otherwise wait.
+func CloseSilent(l net.Listener) net.Listener { return shutdown.CloseSilent(l) }
