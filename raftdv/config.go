@@ -72,12 +72,12 @@ const MinSuspectAfter time.Duration = transport.MinSuspectAfter
 
 // A RollbackMode selects how a Node handles a disk rollback, in which a member restarts with a log
 // or term that is older than what it had acknowledged.
-type RollbackMode = transport.RollbackMode
+type RollbackMode uint8
 
 const (
 	// RollbackDetect reports the member in the log, the state and the metrics. If raft would panic,
 	// the member's Node fails with a *RollbackError instead.
-	RollbackDetect = transport.RollbackDetect
+	RollbackDetect RollbackMode = RollbackMode(transport.RollbackDetect)
 	// RollbackRecover also keeps the member from voting until it has caught up, and transfers
 	// leadership so that it can. Every starting member waits for its peers for at most one election
 	// timeout. Only the log is recovered, so the state machine must not be newer than the log.
@@ -85,9 +85,9 @@ const (
 	// Recovery relies on peers that remember the member's progress. If all of those are down when the
 	// member starts, it can help a lagging member to become leader, and commits can be lost. This is
 	// the only mode in which RestartNode accepts an empty Storage for a member that had a log.
-	RollbackRecover = transport.RollbackRecover
+	RollbackRecover RollbackMode = RollbackMode(transport.RollbackRecover)
 	// RollbackOff disables the detection of disk rollbacks.
-	RollbackOff = transport.RollbackOff
+	RollbackOff RollbackMode = RollbackMode(transport.RollbackOff)
 )
 
 const (
@@ -143,7 +143,7 @@ func (c *Config) transport(rc *raft.Config) transport.Config {
 		LogDir:          c.Network.Dir,
 		QuorumReads:     c.QuorumReads,
 		EarlyCommit:     c.EarlyCommit,
-		Rollback:        c.Rollback,
+		Rollback:        transport.RollbackMode(c.Rollback),
 		Audit:           c.Audit,
 		Quarantine:      c.Quarantine,
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -304,7 +305,7 @@ func (c *testCluster) waitConnected() {
 	c.t.Helper()
 	for _, m := range c.running() {
 		poll.Until(c.t, "the members are connected", func() bool {
-			return len(slices.DeleteFunc(m.State().Peers, func(p PeerState) bool { return !p.Direct })) >= len(c.running())-1
+			return len(slices.DeleteFunc(m.State().Peers, func(p status.Peer) bool { return !p.Direct })) >= len(c.running())-1
 		})
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -66,7 +67,16 @@ var ErrMemberRemoved = transport.ErrMemberRemoved
 
 // A RollbackError is the error of a Node that has stopped because the leader relies on entries that
 // this member acknowledged but no longer has.
-type RollbackError = transport.RollbackError
+type RollbackError struct {
+	Leader fabric.MemberID
+	// Commit is the commit index that the leader sent.
+	Commit uint64
+	// LastIndex is the last index in this member's log.
+	LastIndex uint64
+}
+
+// Error implements the error interface.
+func (e *RollbackError) Error() string { return (*transport.RollbackError)(e).Error() }
 
 // StartNode starts a member of a new cluster, like raft.StartNode. Every member of the new cluster
 // must be given the same peers in the same order, and each needs a URL in cfg.Network.Peers. A member
@@ -228,6 +238,11 @@ func (n *Node) release() {
 
 // fail stops the node with err. It also logs err, because the program may not watch Done.
 func (n *Node) fail(err error) {
+	// The program cannot name the transport's type.
+	if rollback, ok := errors.AsType[*transport.RollbackError](err); ok {
+		err = (*RollbackError)(rollback)
+	}
+
 	if n.ctx.Err() == nil {
 		n.logger.Errorf("member %x stops: %v", n.cluster.self, err)
 		n.cancel(err)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -56,37 +55,34 @@ func runElections(ctx context.Context, cfg adminclient.Config, mode string, w io
 	defer a.Close()
 	var errs []error
 	for _, e := range a.Endpoints {
-		members, err := setElections(ctx, a, e, mode)
+		member, err := setElections(ctx, a, e, mode)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", e, err))
 			continue
 		}
-		fmt.Fprintf(w, "%s: set election mode %s on member %s\n", e, mode, strings.Join(members, ", "))
+		fmt.Fprintf(w, "%s: set election mode %s on member %s\n", e, mode, member)
 	}
 	return errors.Join(errs...)
 }
 
-func setElections(ctx context.Context, a *adminclient.Client, endpoint, mode string) ([]string, error) {
+func setElections(ctx context.Context, a *adminclient.Client, endpoint, mode string) (member string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	ctx, client, conn, err := a.Connect(ctx, endpoint)
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 	defer conn.Close()
 	r, err := client.SetElections(ctx, &adminpb.SetElectionsRequest{Mode: mode})
 	switch status.Code(err) {
 	case codes.OK:
-		if len(r.GetMembers()) == 0 {
-			return nil, errors.New("no transport is running because the member is starting or stopping: try again")
-		}
-		return r.GetMembers(), nil
+		return r.GetMember(), nil
 	case codes.Unimplemented:
-		return nil, errors.New("admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls")
+		return "", errors.New("admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls")
 	case codes.PermissionDenied:
-		return nil, fmt.Errorf("%s (use a client URL and pass --user root:PASSWORD)", status.Convert(err).Message())
+		return "", fmt.Errorf("%s (use a client URL and pass --user root:PASSWORD)", status.Convert(err).Message())
 	case codes.DeadlineExceeded:
-		return nil, adminclient.WithHint(context.DeadlineExceeded)
+		return "", adminclient.WithHint(context.DeadlineExceeded)
 	}
-	return nil, fmt.Errorf("%s (is the member running, and is this its client URL?)", status.Convert(err).Message())
+	return "", fmt.Errorf("%s (is the member running, and is this its client URL?)", status.Convert(err).Message())
 }

@@ -13,7 +13,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
@@ -23,7 +22,7 @@ type authMember struct {
 	adminpb.UnimplementedAdminServer
 	etcdserverpb.UnimplementedAuthServer
 	requireAuth bool
-	members     []string
+	member      string
 	mode        string
 }
 
@@ -40,7 +39,10 @@ func (m *authMember) SetElections(ctx context.Context, r *adminpb.SetElectionsRe
 		return nil, status.Error(codes.PermissionDenied, "user name is empty: only root may change this")
 	}
 	m.mode = r.GetMode()
-	return &adminpb.SetElectionsResponse{Members: m.members}, nil
+	if m.member == "" {
+		return nil, status.Error(codes.FailedPrecondition, "the membership is unknown")
+	}
+	return &adminpb.SetElectionsResponse{Member: m.member}, nil
 }
 
 func (m *authMember) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
@@ -48,7 +50,7 @@ func (m *authMember) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adm
 		return nil, status.Error(codes.Unauthenticated, "user name is empty")
 	}
 	state := healthy()
-	return &adminpb.StatusResponse{Members: []*adminpb.MemberStatus{admin.StateToProto(&state)}}, nil
+	return &adminpb.StatusResponse{MemberJson: toJSON(state)}, nil
 }
 
 func (m *authMember) serve(t *testing.T) string {
@@ -77,7 +79,7 @@ func runElectionsCmd(t *testing.T, args ...string) (string, error) {
 }
 
 func TestElectionsCommandContinuesAfterFailedEndpoint(t *testing.T) {
-	a, b, off := &authMember{members: []string{"a"}}, &authMember{members: []string{"b"}, requireAuth: true}, &authMember{}
+	a, b, off := &authMember{member: "a"}, &authMember{member: "b", requireAuth: true}, &authMember{}
 	stock := grpc.NewServer()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -87,7 +89,7 @@ func TestElectionsCommandContinuesAfterFailedEndpoint(t *testing.T) {
 	t.Cleanup(stock.Stop)
 	endpoints := strings.Join([]string{b.serve(t), l.Addr().String(), off.serve(t), a.serve(t)}, ",")
 	out, err := runElectionsCmd(t, "observe", "--endpoints", endpoints)
-	for _, want := range []string{"root:PASSWORD", "stock etcd", "dv-mode=off", "no transport is running"} {
+	for _, want := range []string{"root:PASSWORD", "stock etcd", "dv-mode=off", "the membership is unknown"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error does not contain %q: %v", want, err)
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/cli"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Exit codes of "raftdv evidence verify".
@@ -80,7 +80,7 @@ func showAuditReports(ctx context.Context, cfg adminclient.Config, w io.Writer) 
 
 // auditText returns lines that list the members that are proven or suspected to be Byzantine. It
 // returns nil if s is nil.
-func auditText(s *raftdv.AuditState, now time.Time) (lines []string) {
+func auditText(s *status.Audit, now time.Time) (lines []string) {
 	if s == nil {
 		return nil
 	}

@@ -195,13 +195,10 @@ func lookUpRevision(ctx context.Context, client adminpb.AdminClient, at time.Tim
 	if err != nil {
 		return revisionAnswer{err: explainRevisionError(err)}
 	}
-	if len(r.GetMembers()) == 0 {
+	m := r.GetIndex()
+	if m == nil {
 		return revisionAnswer{err: errors.New("the member has no revision index: it runs with --dv-revision-index=off, or is starting or stopping")}
 	}
-	if len(r.GetMembers()) > 1 {
-		return revisionAnswer{err: errors.New("the process runs several members: ask a member that has a process of its own")}
-	}
-	m := r.GetMembers()[0]
 	now := time.Unix(0, m.GetNowUnixNanos())
 	s := revindex.Snapshot{Now: m.GetNowUnixNanos(), Compacted: m.GetCompacted()}
 	for _, e := range m.GetEntries() {

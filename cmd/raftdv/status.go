@@ -14,7 +14,7 @@ import (
 
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/sidecar"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 type statusConfig struct {
@@ -33,7 +33,7 @@ suspicion timeout, round-trip time, queue length, losses, and why a preferred fa
 is not in use. It fails if any endpoint does not respond.
 
 An endpoint is one of a member's --listen-client-urls or --listen-metrics-urls. Status
-calls the gRPC service raftdv.v1.Admin and falls back to ` + raftdv.DebugPath + `. If etcd
+calls the gRPC service raftdv.v1.Admin and falls back to ` + status.DebugPath + `. If etcd
 authentication is enabled or clients use TLS, pass a client URL and the same
 credentials as to etcdctl.
 
@@ -70,10 +70,10 @@ func addEndpointFlags(f *pflag.FlagSet, cfg *adminclient.Config, endpoints strin
 
 // endpointStatus is the response of one endpoint.
 type endpointStatus struct {
-	Endpoint string         `json:"endpoint"`
-	Error    string         `json:"error,omitempty"`
-	Members  []raftdv.State `json:"members"`
-	Sidecar  *sidecar.State `json:"sidecar,omitempty"`
+	Endpoint string          `json:"endpoint"`
+	Error    string          `json:"error,omitempty"`
+	Members  []status.Member `json:"members"`
+	Sidecar  *sidecar.State  `json:"sidecar,omitempty"`
 }
 
 func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
@@ -97,7 +97,7 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 
 func fetchStatus(ctx context.Context, a *adminclient.Client, endpoint string) (endpointStatus, error) {
 	members, err := a.States(ctx, endpoint)
-	s := endpointStatus{Endpoint: endpoint, Members: append([]raftdv.State{}, members...)}
+	s := endpointStatus{Endpoint: endpoint, Members: append([]status.Member{}, members...)}
 	if errors.Is(err, adminclient.ErrNotFound) {
 		s.Sidecar, err = fetchSidecarState(ctx, a, endpoint)
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/dev/golden"
+	"github.com/raftdv/dv/raftdv/status"
 
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
@@ -26,36 +27,36 @@ var (
 
 func at(ago time.Duration) *time.Time { return new(now.Add(-ago)) }
 
-func lanes(control, appends raftdv.LaneState) []raftdv.LaneState {
+func lanes(control, appends status.Lane) []status.Lane {
 	control.Lane, appends.Lane = "control", "append"
-	return []raftdv.LaneState{control, appends, {Lane: "bulk"}}
+	return []status.Lane{control, appends, {Lane: "bulk"}}
 }
 
 // healthy returns the state of a member that reaches all its peers over the preferred transport.
-func healthy() raftdv.State {
-	s := raftdv.State{
+func healthy() status.Member {
+	s := status.Member{
 		Member: "8e9e05c52164694d", Cluster: "cdf818194e3a8c32", Incarnation: 1772366400000, Started: started,
 		WireMin: 1, WireMax: 1, Liveness: "peer-url", ClusterFeatures: []string{"row-acks", "snapshots"},
-		Elections: &raftdv.ElectionState{
+		Elections: &status.Elections{
 			Mode: "on", ConfiguredMode: "on", Term: 7, LeaderOrCandidate: "91bc3c398fb3c146", HasLeader: true, Elections: 2, FalseSuspicions: 1, LeaderSuspectAfter: 60,
-			Last: &raftdv.LastElection{
+			Last: &status.LastElection{
 				Ended: *at(65 * time.Second), Term: 7, Leader: "91bc3c398fb3c146", Nominee: "91bc3c398fb3c146", Previous: "fd422379fda50e48",
 				Reason: "closed", Rounds: 1, Detection: 4.25, Duration: 2.81,
 			},
 		},
-		Fabrics: []raftdv.FabricState{
+		Fabrics: []status.Fabric{
 			{Name: "udp", Address: "10.0.0.1:2380", MaxFrame: 1 << 20}, {Name: "stream", MaxFrame: 32 << 20},
 		},
 	}
-	s.Follower = &raftdv.FollowerState{EarlyCommits: 120, LeaderCommits: 3, QuorumReads: 80, LeaderReads: 2}
+	s.Follower = &status.Follower{EarlyCommits: 120, LeaderCommits: 3, QuorumReads: 80, LeaderReads: 2}
 	for i, id := range []string{"91bc3c398fb3c146", "fd422379fda50e48"} {
-		s.Peers = append(s.Peers, raftdv.PeerState{
+		s.Peers = append(s.Peers, status.Peer{
 			Member: id, URLs: []string{"http://10.0.0.2:2380"}, Route: "udp", ActiveSince: at(time.Duration(i+1) * 95 * time.Second),
 			SuspectAfter: 60, ElectionMode: "on", Features: []string{"quorum-reads"},
-			Incarnation: 7, WireVersion: 1, Authenticated: true, Links: []raftdv.LinkState{
+			Incarnation: 7, WireVersion: 1, Authenticated: true, Links: []status.Link{
 				{Fabric: "udp", Up: true, RTT: 41.7, Lanes: lanes(
-					raftdv.LaneState{Sent: 12, Delivered: 20}, raftdv.LaneState{Sent: 90210, Queued: 3, QueuedBytes: 1200})},
-				{Fabric: "stream", Up: true, RTT: 60, Lanes: lanes(raftdv.LaneState{Sent: 1, Delivered: 2}, raftdv.LaneState{Sent: 10})},
+					status.Lane{Sent: 12, Delivered: 20}, status.Lane{Sent: 90210, Queued: 3, QueuedBytes: 1200})},
+				{Fabric: "stream", Up: true, RTT: 60, Lanes: lanes(status.Lane{Sent: 1, Delivered: 2}, status.Lane{Sent: 10})},
 			},
 		})
 	}
@@ -63,23 +64,23 @@ func healthy() raftdv.State {
 }
 
 // degraded returns the state of a member with many kinds of problems.
-func degraded() raftdv.State {
+func degraded() status.Member {
 	s := healthy()
 	s.RequireFabric, s.Liveness, s.ClusterFeatures = true, "fabric", nil
-	s.Elections = &raftdv.ElectionState{
+	s.Elections = &status.Elections{
 		Mode: "off", ConfiguredMode: "on", ModeReason: "voter fd422379fda50e48 supports only rafthttp", Term: 7, LeaderOrCandidate: "91bc3c398fb3c146", Suspected: true,
 		AbstainReason: "position unknown",
 	}
 	s.Peers[1].Suspected = true
 	s.DatabaseDifference = "member 91bc3c398fb3c146 has other keys or values at revision 51"
-	s.Rollbacks = []raftdv.RollbackState{
-		{Member: "91bc3c398fb3c146", Time: *at(time.Second), Previous: raftdv.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}, Current: raftdv.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}, Count: 1},
-		{Member: "fd422379fda50e48", Time: *at(time.Hour), Previous: raftdv.LogPosition{Term: 7, LastTerm: 2, LastIndex: 38}, Current: raftdv.LogPosition{Term: 6, LastTerm: 2, LastIndex: 38}, Recovered: true, Count: 3},
+	s.Rollbacks = []status.Rollback{
+		{Member: "91bc3c398fb3c146", Time: *at(time.Second), Previous: status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}, Current: status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}, Count: 1},
+		{Member: "fd422379fda50e48", Time: *at(time.Hour), Previous: status.LogPosition{Term: 7, LastTerm: 2, LastIndex: 38}, Current: status.LogPosition{Term: 6, LastTerm: 2, LastIndex: 38}, Recovered: true, Count: 3},
 	}
 	s.Peers[0].Route, s.Peers[0].Authenticated = "stream", false
-	s.Peers[0].Links[0] = raftdv.LinkState{
+	s.Peers[0].Links[0] = status.Link{
 		Fabric: "udp", DownReason: "no answer to 5 probes", Retransmissions: 17, Refused: 4,
-		Lanes: lanes(raftdv.LaneState{Lost: 3, NoCredit: 2}, raftdv.LaneState{Lost: 40, NoCredit: 5}),
+		Lanes: lanes(status.Lane{Lost: 3, NoCredit: 2}, status.Lane{Lost: 40, NoCredit: 5}),
 	}
 	p := &s.Peers[1]
 	p.Route, p.ActiveSince, p.Paused, p.Authenticated = "rafthttp", nil, true, false
@@ -90,13 +91,13 @@ func degraded() raftdv.State {
 
 func TestStatusTextMatchesGoldenFile(t *testing.T) {
 	broken := healthy()
-	broken.Fabrics[0] = raftdv.FabricState{Name: "udp", Error: "bind udp 10.0.0.1:2380: address already in use"}
+	broken.Fabrics[0] = status.Fabric{Name: "udp", Error: "bind udp 10.0.0.1:2380: address already in use"}
 	broken.Peers, broken.Elections = nil, nil
 	var b strings.Builder
 	err := writeStatus(&b, []endpointStatus{
-		{Endpoint: "http://10.0.0.1:2379", Members: []raftdv.State{healthy()}},
-		{Endpoint: "http://10.0.0.2:2379", Members: []raftdv.State{degraded()}},
-		{Endpoint: "http://10.0.0.3:2379", Members: []raftdv.State{broken}},
+		{Endpoint: "http://10.0.0.1:2379", Members: []status.Member{healthy()}},
+		{Endpoint: "http://10.0.0.2:2379", Members: []status.Member{degraded()}},
+		{Endpoint: "http://10.0.0.3:2379", Members: []status.Member{broken}},
 		{Endpoint: "http://10.0.0.4:2379"},
 		{Endpoint: "http://10.0.0.5:2379", Error: "connection refused"},
 	}, now)
@@ -106,10 +107,10 @@ func TestStatusTextMatchesGoldenFile(t *testing.T) {
 	golden.Compare(t, "testdata/status.txt", b.String())
 }
 
-// serveStates starts a server that returns the given states at raftdv.DebugPath.
-func serveStates(t *testing.T, states ...raftdv.State) *httptest.Server {
+// serveStates starts a server that returns the given states at status.DebugPath.
+func serveStates(t *testing.T, states ...status.Member) *httptest.Server {
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != raftdv.DebugPath || r.Method != http.MethodGet {
+		if r.URL.Path != status.DebugPath || r.Method != http.MethodGet {
 			http.NotFound(w, r)
 			return
 		}
@@ -253,12 +254,12 @@ func TestStatusErrorsSuggestAFix(t *testing.T) {
 func TestStatusExplainsRelayWhileDirectLinksAreUp(t *testing.T) {
 	s := healthy()
 	s.Peers[0].Route, s.Peers[0].Relay = raftdv.FabricRelay, "c"
-	s.Fabrics = append(s.Fabrics, raftdv.FabricState{Name: raftdv.FabricRelay})
+	s.Fabrics = append(s.Fabrics, status.Fabric{Name: raftdv.FabricRelay})
 	for i := range s.Peers[0].Links {
 		s.Peers[0].Links[i].Up = true
 	}
 	var b strings.Builder
-	if err := writeStatus(&b, []endpointStatus{{Endpoint: "http://10.0.0.1:2379", Members: []raftdv.State{s}}}, now); err != nil {
+	if err := writeStatus(&b, []endpointStatus{{Endpoint: "http://10.0.0.1:2379", Members: []status.Member{s}}}, now); err != nil {
 		t.Fatal(err)
 	}
 	if want := "udp is not used: the link is up, but the members could not reach each other"; !strings.Contains(b.String(), want) {
@@ -271,10 +272,10 @@ func TestStatusExplainsRelayWhileDirectLinksAreUp(t *testing.T) {
 func TestStatusShowsSingleMemberAsLeader(t *testing.T) {
 	started := healthy()
 	started.Peers = nil
-	started.Elections = &raftdv.ElectionState{Mode: "on", ConfiguredMode: "on", AbstainReason: "position unknown"}
+	started.Elections = &status.Elections{Mode: "on", ConfiguredMode: "on", AbstainReason: "position unknown"}
 	left := healthy() // the leader and the other members were removed
 	left.Peers = nil
-	for name, s := range map[string]raftdv.State{"started alone": started, "others removed": left} {
+	for name, s := range map[string]status.Member{"started alone": started, "others removed": left} {
 		text := strings.Join(electionText(&s, now), "\n")
 		if want := "elections on; this is the only member, so it is the leader"; !strings.HasPrefix(text, want) {
 			t.Errorf("%s: got %q, want it to begin with %q", name, text, want)
@@ -287,8 +288,8 @@ func TestStatusShowsSingleMemberAsLeader(t *testing.T) {
 
 func TestStatusDescribesFirstElection(t *testing.T) {
 	s := healthy()
-	s.Elections = &raftdv.ElectionState{Mode: "on", ConfiguredMode: "on", Elections: 1,
-		Last: &raftdv.LastElection{Ended: now, Term: 2, Leader: "a", Reason: "nobody", Rounds: 1, Detection: 152.2, Duration: 2.5}}
+	s.Elections = &status.Elections{Mode: "on", ConfiguredMode: "on", Elections: 1,
+		Last: &status.LastElection{Ended: now, Term: 2, Leader: "a", Reason: "nobody", Rounds: 1, Detection: 152.2, Duration: 2.5}}
 	want := "1 round; 152.2ms without a known leader, 2.5ms to elect a in term 2; 1 election in total, 0 false suspicions"
 	if got := strings.Join(electionText(&s, now), "\n"); !strings.HasSuffix(got, want) {
 		t.Errorf("got %q, want it to end with %q", got, want)
@@ -296,14 +297,14 @@ func TestStatusDescribesFirstElection(t *testing.T) {
 }
 
 func TestStatusExplainsOrderedDelivery(t *testing.T) {
-	for want, o := range map[string]raftdv.OrderState{
+	for want, o := range map[string]status.Order{
 		"ordered delivery is inactive: voter b is direct":           {SuspendedReason: "voter b is direct"},
 		"waiting for the first view":                                {},
 		"not a member of view 3 (b): waiting to join the next view": {View: 3, Members: []string{"b"}},
 		"view 3 with members a, b, 7 messages delivered in order":   {View: 3, Members: []string{"a", "b"}, Member: true, DeliveredInView: 7},
 	} {
 		o.Delivery, want = "ordered", "delivery ordered; "+want
-		if got := strings.Join(orderText(&raftdv.State{Order: &o}), "\n"); got != want {
+		if got := strings.Join(orderText(&status.Member{Order: &o}), "\n"); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // writeStatus writes the endpoints' responses in human-readable form.
@@ -37,7 +38,7 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 	return nil
 }
 
-func writeMember(w io.Writer, endpoint string, s *raftdv.State, now time.Time) error {
+func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) error {
 	fmt.Fprintf(w, "member %s of cluster %s at %s\n", s.Member, s.Cluster, endpoint)
 	fallback := "allowed"
 	if s.RequireFabric {
@@ -68,7 +69,7 @@ func writeMember(w io.Writer, endpoint string, s *raftdv.State, now time.Time) e
 	return nil
 }
 
-func fabricText(f raftdv.FabricState) string {
+func fabricText(f status.Fabric) string {
 	if f.Error != "" {
 		return "unavailable: " + f.Error
 	}
@@ -79,7 +80,7 @@ func fabricText(f raftdv.FabricState) string {
 	return text
 }
 
-func writePeers(w io.Writer, s *raftdv.State, now time.Time) error {
+func writePeers(w io.Writer, s *status.Member, now time.Time) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "  PEER\tROUTE\tACTIVE FOR\tSUSPECT AFTER\tRTT\tQUEUED\tSENT\tRECEIVED\tLOST\tNO CREDIT\tRETRANSMITTED\tDISCARDED")
 	for i := range s.Peers {
@@ -97,7 +98,7 @@ type linkSum struct {
 	sent, received, lost, noCredit, retransmitted, refused uint64
 }
 
-func sumLinks(p *raftdv.PeerState) (s linkSum) {
+func sumLinks(p *status.Peer) (s linkSum) {
 	for _, l := range p.Links {
 		s.retransmitted += l.Retransmissions
 		s.refused += l.Refused
@@ -115,7 +116,7 @@ func sumLinks(p *raftdv.PeerState) (s linkSum) {
 
 // electionText returns lines that describe the election mode, the current leader and the last
 // election.
-func electionText(s *raftdv.State, now time.Time) (lines []string) {
+func electionText(s *status.Member, now time.Time) (lines []string) {
 	e := s.Elections
 	if e == nil {
 		return nil
@@ -162,7 +163,7 @@ func electionText(s *raftdv.State, now time.Time) (lines []string) {
 
 // orderText returns lines that describe the member's current group for ordered delivery (its view),
 // the connections that it relays, and its use of early commits and quorum reads.
-func orderText(s *raftdv.State) (lines []string) {
+func orderText(s *status.Member) (lines []string) {
 	if o := s.Order; o != nil {
 		first := "delivery " + o.Delivery
 		switch {
@@ -204,7 +205,7 @@ func orderText(s *raftdv.State) (lines []string) {
 }
 
 // rollbackText returns a line for each member whose disk was rolled back, and one if databases differ.
-func rollbackText(s *raftdv.State, now time.Time) (lines []string) {
+func rollbackText(s *status.Member, now time.Time) (lines []string) {
 	if s.DatabaseDifference != "" {
 		lines = append(lines, "DATABASES DIFFER: "+s.DatabaseDifference+
 			". Save every member's data with 'etcdctl snapshot save' before you replace any member")
@@ -241,7 +242,7 @@ func countOf(n uint64, noun string) string {
 func ms(v float64) string { return fmt.Sprintf("%.1fms", v) }
 
 // suspectAfter formats how long a peer may be silent before it is suspected.
-func suspectAfter(p *raftdv.PeerState) string {
+func suspectAfter(p *status.Peer) string {
 	switch {
 	case p.SuspectAfter == 0:
 		return "-"
@@ -251,14 +252,14 @@ func suspectAfter(p *raftdv.PeerState) string {
 	return fmt.Sprintf("%.0fms", p.SuspectAfter)
 }
 
-func activeFor(p *raftdv.PeerState, now time.Time) string {
+func activeFor(p *status.Peer, now time.Time) string {
 	if p.ActiveSince == nil {
 		return "inactive"
 	}
 	return since(now, *p.ActiveSince).String()
 }
 
-func routeRTT(p *raftdv.PeerState) string {
+func routeRTT(p *status.Peer) string {
 	for _, l := range p.Links {
 		if l.Fabric == p.Route && l.RTT > 0 {
 			return fmt.Sprintf("%.0fµs", l.RTT)
@@ -276,13 +277,13 @@ func queued(s *linkSum) string {
 
 // peerNotes explains why the connection to a peer is degraded. It returns nil if the connection is
 // healthy.
-func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
+func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 	if p.Paused {
 		notes = append(notes, "paused: all messages to and from this peer are dropped")
 	}
 	// Transports are listed in order of preference, so explain only why those that are preferred to
 	// the current one are not in use.
-	best := slices.IndexFunc(s.Fabrics, func(f raftdv.FabricState) bool { return f.Name == p.Route })
+	best := slices.IndexFunc(s.Fabrics, func(f status.Fabric) bool { return f.Name == p.Route })
 	for i, f := range s.Fabrics {
 		if i == best || f.Name == raftdv.FabricRelay {
 			break
@@ -304,7 +305,7 @@ func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
 	return notes
 }
 
-func whyUnused(f raftdv.FabricState, p *raftdv.PeerState) string {
+func whyUnused(f status.Fabric, p *status.Peer) string {
 	if f.Error != "" {
 		return f.Error
 	}

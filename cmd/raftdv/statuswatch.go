@@ -10,12 +10,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/internal/ops/adminclient"
-	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // watchRetryInterval is the delay before reconnecting to an unreachable member.
@@ -31,11 +30,11 @@ type watcher struct {
 
 // watchLine is one line of JSON output. Exactly one field besides Endpoint is set.
 type watchLine struct {
-	Endpoint string         `json:"endpoint"`
-	Members  []raftdv.State `json:"members,omitempty"`
-	Event    *raftdv.Event  `json:"event,omitempty"`
-	Missed   uint64         `json:"missed,omitempty"`
-	Error    string         `json:"error,omitempty"`
+	Endpoint string          `json:"endpoint"`
+	Members  []status.Member `json:"members,omitempty"`
+	Event    *status.Event   `json:"event,omitempty"`
+	Missed   uint64          `json:"missed,omitempty"`
+	Error    string          `json:"error,omitempty"`
 }
 
 // run watches all endpoints until ctx is canceled or every endpoint has failed permanently.
@@ -57,10 +56,10 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case status.Code(err) == codes.Unimplemented:
+		case grpcstatus.Code(err) == codes.Unimplemented:
 			return fmt.Errorf("%s: admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls", endpoint)
-		case status.Code(err) == codes.Unauthenticated:
-			return fmt.Errorf("%s: %s: pass --user", endpoint, status.Convert(err).Message())
+		case grpcstatus.Code(err) == codes.Unauthenticated:
+			return fmt.Errorf("%s: %s: pass --user", endpoint, grpcstatus.Convert(err).Message())
 		case errors.Is(err, adminclient.ErrLogin):
 			return fmt.Errorf("%s: %w", endpoint, err)
 		case err.Error() != lastError: // print a repeated error only once
@@ -78,7 +77,7 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 // watch prints the endpoint's state and then its events, until an error occurs.
 func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string) error {
 	members, last, err := w.AdminStatus(ctx, endpoint)
-	if status.Code(err) == codes.Unavailable { // An HTTP request yields a more specific error than gRPC does.
+	if grpcstatus.Code(err) == codes.Unavailable { // An HTTP request yields a more specific error than gRPC does.
 		if _, why := w.DebugStatus(ctx, endpoint); why != nil {
 			return why
 		}
@@ -95,20 +94,25 @@ func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string)
 	}
 	defer conn.Close()
 	stream, err := client.Watch(ctx, &adminpb.WatchRequest{After: last})
-	for err == nil {
-		var r *adminpb.WatchResponse
-		if r, err = stream.Recv(); err != nil {
-			break
+	if err != nil {
+		return err
+	}
+
+	for {
+		r, err := stream.Recv()
+		if err != nil {
+			return err
 		}
-		if e := r.GetEvent(); e != nil {
-			event := admin.EventFromProto(e)
-			w.print(watchLine{Endpoint: endpoint, Event: &event})
+		event, err := adminclient.DecodeEvent(r)
+		if err != nil {
+			return err
 		}
-		if r.GetMissed() > 0 {
-			w.print(watchLine{Endpoint: endpoint, Missed: r.GetMissed()})
+
+		// A later version may send responses of other kinds.
+		if event != nil || r.GetMissed() > 0 {
+			w.print(watchLine{Endpoint: endpoint, Event: event, Missed: r.GetMissed()})
 		}
 	}
-	return err
 }
 
 func (w *watcher) print(l watchLine) {

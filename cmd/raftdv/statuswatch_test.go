@@ -12,18 +12,17 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // fakeAdmin is an admin server that streams the events that a test sends to it.
 type fakeAdmin struct {
 	adminpb.UnimplementedAdminServer
-	state      raftdv.State
+	state      status.Member
 	fail       error
 	events     chan *adminpb.WatchResponse
 	disconnect chan struct{} // each value ends one Watch call
@@ -38,7 +37,7 @@ func (f *fakeAdmin) Status(context.Context, *adminpb.StatusRequest) (*adminpb.St
 	if f.fail != nil {
 		return nil, f.fail
 	}
-	return &adminpb.StatusResponse{Members: []*adminpb.MemberStatus{admin.StateToProto(&f.state)}, LastEvent: 41}, nil
+	return &adminpb.StatusResponse{MemberJson: toJSON(f.state), LastEvent: 41}, nil
 }
 
 func (f *fakeAdmin) Watch(r *adminpb.WatchRequest, s grpc.ServerStreamingServer[adminpb.WatchResponse]) error {
@@ -50,7 +49,7 @@ func (f *fakeAdmin) Watch(r *adminpb.WatchRequest, s grpc.ServerStreamingServer[
 				return err
 			}
 		case <-f.disconnect:
-			return status.Error(codes.Unavailable, "member is stopping")
+			return grpcstatus.Error(codes.Unavailable, "member is stopping")
 		case <-s.Context().Done():
 			return nil
 		}
@@ -97,7 +96,7 @@ func TestStatusUsesAdminAPI(t *testing.T) {
 // The state of a member that refuses gRPC calls, such as a learner, is read over HTTP.
 func TestStatusFallsBackToDebugEndpoint(t *testing.T) {
 	f := newFakeAdmin()
-	f.fail = status.Error(codes.Unavailable, "etcdserver: rpc not supported for learner")
+	f.fail = grpcstatus.Error(codes.Unavailable, "etcdserver: rpc not supported for learner")
 	debug := serveStates(t, healthy()).Config.Handler
 	out, err := runStatusCmd(t, "--endpoints", f.serve(t, debug))
 	if err != nil || !strings.Contains(out, "member 8e9e05c52164694d of cluster") {
@@ -159,9 +158,17 @@ func startWatch(t *testing.T, args ...string) (out *output, end func() error) {
 	}
 }
 
+func toJSON(v any) string {
+	text, err := json.Marshal(v)
+	if err != nil {
+		panic(err)
+	}
+	return string(text)
+}
+
 func event(number uint64, reason string) *adminpb.WatchResponse {
-	e := raftdv.Event{Number: number, Time: now, Member: "a", Peer: "b", Route: &raftdv.RouteEvent{From: "udp", To: "stream", Reason: reason}}
-	return &adminpb.WatchResponse{What: &adminpb.WatchResponse_Event{Event: admin.EventToProto(&e)}}
+	e := status.Event{Number: number, Time: now, Member: "a", Peer: "b", Route: &status.RouteEvent{From: "udp", To: "stream", Reason: reason}}
+	return &adminpb.WatchResponse{What: &adminpb.WatchResponse_EventJson{EventJson: toJSON(e)}}
 }
 
 func TestStatusWatchPrintsEventsAndReconnects(t *testing.T) {

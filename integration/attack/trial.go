@@ -204,7 +204,7 @@ func (t *trial) reports(ctx context.Context, m *cluster.Member) error {
 	states, err := m.States(ctx)
 	for _, s := range states {
 		for _, r := range s.Audit.Reports {
-			if t.Add(r.Verdict, r.Member == fmt.Sprintf("%x", t.id), r.Time.Sub(t.began)); r.File != "" {
+			if t.Add(audit.Verdict(r.Verdict), r.Member == fmt.Sprintf("%x", t.id), r.Time.Sub(t.began)); r.File != "" {
 				t.evidence = r.File
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/internal/ops/dashboard"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -110,7 +110,7 @@ type run struct {
 	enter   chan struct{} // nil without Config.Keys
 
 	recovery failover.Recovery
-	election *raftdv.LastElection // as reported by the new leader; nil if it reports none
+	election *status.LastElection // as reported by the new leader; nil if it reports none
 	stock    *failover.Recovery   // recovery of stock etcd; nil if it was not measured
 	rate     float64              // acknowledged puts per second before the failover
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -98,7 +99,7 @@ func describePartition(n measure.Numbers) string {
 
 // indirectRoutes returns one line for each peer that a member does not reach directly.
 func indirectRoutes(ctx context.Context, members []*cluster.Member) (lines []string) {
-	lines, _ = eachPeer(ctx, members, func(from, to string, p *raftdv.PeerState, name func(string) string) string {
+	lines, _ = eachPeer(ctx, members, func(from, to string, p *status.Peer, name func(string) string) string {
 		switch {
 		case p.Direct:
 			return ""

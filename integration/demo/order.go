@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // orderPollInterval is how often the demo asks the members for the hash of the messages that they
@@ -27,7 +27,7 @@ func (r *run) compareOrder(ctx context.Context) error {
 	defer cancel()
 	members := r.cluster.Members()
 	for tick := time.Tick(orderPollInterval); ; {
-		var orders []raftdv.OrderState
+		var orders []status.Order
 		for _, m := range members {
 			states, err := m.States(ctx)
 			if err != nil {
@@ -58,7 +58,7 @@ func (r *run) compareOrder(ctx context.Context) error {
 // sameOrder reports whether all members have delivered the same non-empty sequence of messages in
 // the same membership view. It returns errDigestMismatch if they have delivered equally many
 // messages but their hashes of the sequence differ.
-func sameOrder(orders []raftdv.OrderState) (bool, error) {
+func sameOrder(orders []status.Order) (bool, error) {
 	first := orders[0]
 	for _, o := range orders {
 		if !o.Member || o.DeliveredInView == 0 || o.Origin != first.Origin || o.View != first.View || o.DeliveredInView != first.DeliveredInView {

@@ -6,15 +6,15 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func TestDifferentDeliveryOrderHashesAreDetected(t *testing.T) {
-	at := func(view, count uint64, digest string) raftdv.OrderState {
-		return raftdv.OrderState{Member: true, View: view, DeliveredInView: count, Digest: digest}
+	at := func(view, count uint64, digest string) status.Order {
+		return status.Order{Member: true, View: view, DeliveredInView: count, Digest: digest}
 	}
 	for _, tt := range []struct {
-		a, b raftdv.OrderState
+		a, b status.Order
 		same bool
 		err  error
 	}{
@@ -24,7 +24,7 @@ func TestDifferentDeliveryOrderHashesAreDetected(t *testing.T) {
 		{at(1, 5, "a"), at(2, 5, "b"), false, nil},
 		{at(1, 0, "0"), at(1, 0, "0"), false, nil},
 	} {
-		if same, err := sameOrder([]raftdv.OrderState{tt.a, tt.b}); same != tt.same || !errors.Is(err, tt.err) {
+		if same, err := sameOrder([]status.Order{tt.a, tt.b}); same != tt.same || !errors.Is(err, tt.err) {
 			t.Errorf("sameOrder(%+v, %+v) = %v, %v, want %v, %v", tt.a, tt.b, same, err, tt.same, tt.err)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -20,7 +20,7 @@ const (
 	settleTimeout = 10 * time.Second
 )
 
-func describe(e *raftdv.LastElection) string {
+func describe(e *status.LastElection) string {
 	noun := "rounds"
 	if e.Rounds == 1 {
 		noun = "round"
@@ -29,7 +29,7 @@ func describe(e *raftdv.LastElection) string {
 }
 
 // lastElection returns the last election that m reports, or nil if there is none.
-func lastElection(ctx context.Context, m *cluster.Member) *raftdv.LastElection {
+func lastElection(ctx context.Context, m *cluster.Member) *status.LastElection {
 	states, err := m.States(ctx)
 	if err != nil || len(states) != 1 || states[0].Elections == nil {
 		return nil
@@ -56,7 +56,7 @@ func settledRoutes(ctx context.Context, members []*cluster.Member) []string {
 // reports no transport state is shown as using rafthttp.
 func routes(ctx context.Context, members []*cluster.Member) (lines []string, settled bool) {
 	settled = true
-	lines, complete := eachPeer(ctx, members, func(from, to string, p *raftdv.PeerState, _ func(string) string) string {
+	lines, complete := eachPeer(ctx, members, func(from, to string, p *status.Peer, _ func(string) string) string {
 		settled = settled && p.Route != fallbackRoute
 		return fmt.Sprintf("%s -> %s: %s", from, to, p.Route)
 	})
@@ -65,8 +65,8 @@ func routes(ctx context.Context, members []*cluster.Member) (lines []string, set
 
 // eachPeer queries all members and formats each of their peers with line. complete reports whether
 // every member responded.
-func eachPeer(ctx context.Context, members []*cluster.Member, line func(from, to string, p *raftdv.PeerState, name func(id string) string) string) (lines []string, complete bool) {
-	states, names := map[*cluster.Member][]raftdv.State{}, map[string]string{}
+func eachPeer(ctx context.Context, members []*cluster.Member, line func(from, to string, p *status.Peer, name func(id string) string) string) (lines []string, complete bool) {
+	states, names := map[*cluster.Member][]status.Member{}, map[string]string{}
 	complete = true
 	for _, m := range members {
 		st, err := m.States(ctx)

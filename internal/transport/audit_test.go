@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // When a follower's log differs from the entries that the leader has signed, the follower reports
@@ -27,9 +28,9 @@ func testAuditReportsLogMismatch(t *testing.T) {
 		for i, n := range nodes {
 			n.dv.Stored(&raft.Ready{Entries: []*raftpb.Entry{{Term: new(uint64(2)), Index: new(index), Data: []byte{byte(i)}}}})
 		}
-		events, _, _ := EventsAfter(0)
-		return slices.ContainsFunc(nodes[1].dv.State().Audit.Reports, func(r AuditReport) bool {
-			return r.Member == "1" && r.Verdict == audit.Mismatch && slices.ContainsFunc(events, func(e Event) bool { return e.String() == r.String() })
+		events, _, _ := nodes[1].dv.EventsAfter(0)
+		return slices.ContainsFunc(nodes[1].dv.State().Audit.Reports, func(r status.AuditReport) bool {
+			return r.Member == "1" && audit.Verdict(r.Verdict) == audit.Mismatch && slices.ContainsFunc(events, func(e status.Event) bool { return e.String() == r.String() })
 		})
 	})
 	families, err := prometheus.DefaultGatherer.Gather()

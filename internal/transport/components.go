@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/transport/auditor"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // components holds the parts of a Transport. Each part owns one concern and lives in the file named
@@ -108,7 +109,7 @@ func (t *Transport) assemble() {
 		driver:   driver,
 		notifier: &t.notifier,
 		errorC:   t.ErrorC,
-		byMember: map[fabric.MemberID]RollbackState{},
+		byMember: map[fabric.MemberID]status.Rollback{},
 	}
 	t.membership = membership{
 		env:       e,

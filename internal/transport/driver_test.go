@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // observeTime is how long a test watches for something that must not happen.
@@ -138,7 +139,7 @@ func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
 		g := &n.dv.driver
 		lead(t, g)
 		waitIdle(t, g)
-		before := LastEvent()
+		before := n.dv.LastEvent()
 		if err := n.dv.SetElections(ElectionsOn); err != nil {
 			t.Fatal(err)
 		}
@@ -147,7 +148,7 @@ func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
 			at, _ := g.deadline()
 			return at != next
 		})
-		events, _, _ := EventsAfter(before)
+		events, _, _ := n.dv.EventsAfter(before)
 		for _, v := range events {
 			if v.Election != nil && v.Election.Kind == "late" && v.Election.Duration > 300 {
 				t.Errorf("the timer loop woke up %.0f ms late", v.Election.Duration)
@@ -182,14 +183,14 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 			return in > 100*time.Millisecond
 		})
 	}
-	before := LastEvent()
+	before := markEvents(rafts)
 	for _, r := range rafts {
 		if err := r.dv.SetElections(ElectionsOn); err != nil {
 			t.Fatal(err)
 		}
 	}
 	poll.Within(observeTime/2, func() bool { return eventKinds(before)["suspected"] })
-	events, _, _ := EventsAfter(before)
+	events := before.since()
 	late := 0
 	for _, e := range events {
 		switch {
@@ -284,7 +285,7 @@ func TestPeerIsNotSuspectedWhileLocalRaftIsBlocked(t *testing.T) {
 			}
 			r.node.raft.mu.Unlock()
 		}
-		before := LastEvent()
+		before := markEvents(rafts)
 		if poll.Within(observeTime/2, func() bool { return eventKinds(before)["suspected"] }) {
 			t.Error("the leader was suspected although its rows and heartbeats were waiting to be read")
 		}
@@ -700,7 +701,7 @@ func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
 		tr.membership.refresh()
 		poll.Until(t, "a view with one member is installed", func() bool {
 			g.input(func(m *engine.Engine, now ordered.Instant) { m.Advance(now) })
-			s := State{}
+			s := status.Member{}
 			tr.orderer.describe(&s)
 			return s.Order.Member
 		})

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // An ElectionMode selects whether the transport arbitrates elections. It is a small integer whose
@@ -33,59 +33,6 @@ const (
 // ParseElectionMode returns the mode named "off", "observe" or "on".
 func ParseElectionMode(s string) (ElectionMode, error) { return election.ParseMode(s) }
 
-// ElectionState describes a member's view of elections.
-type ElectionState struct {
-	// Mode is the election mode in effect, and ConfiguredMode is the mode that was requested.
-	// ModeReason explains why they differ.
-	Mode           string `json:"mode"`
-	ConfiguredMode string `json:"configured_mode"`
-	ModeReason     string `json:"mode_reason,omitempty"`
-	// Term is the highest known term. LeaderOrCandidate is its leader if HasLeader is true, and
-	// otherwise its candidate. It is empty if there is neither.
-	Term              uint64 `json:"term"`
-	LeaderOrCandidate string `json:"leader_or_candidate,omitempty"`
-	HasLeader         bool   `json:"has_leader"`
-	// Suspected reports whether this member suspects that LeaderOrCandidate has failed. InProgress
-	// reports whether an election is under way.
-	Suspected  bool `json:"suspected"`
-	InProgress bool `json:"in_progress"`
-	// AbstainReason explains why this member would not support any candidate if an election began
-	// now. It is empty if the member would.
-	AbstainReason string `json:"abstain_reason,omitempty"`
-	// LeaderSuspectAfter is how long, in milliseconds, a leader that is replicating entries may be
-	// silent before this member suspects it. It is 0 unless another member is the leader.
-	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
-	// HeldMessages is the number of received messages that the transport's election state machine
-	// is currently withholding from raft.
-	HeldMessages int `json:"held_messages"`
-	// Elections counts the elections that this member observed from start to finish.
-	// FalseSuspicions counts the times that a suspected member turned out to be alive.
-	Elections       uint64        `json:"elections"`
-	FalseSuspicions uint64        `json:"false_suspicions"`
-	Last            *LastElection `json:"last,omitempty"`
-}
-
-// LastElection describes the most recent election that a member observed from start to finish.
-type LastElection struct {
-	Ended time.Time `json:"ended"`
-	Term  uint64    `json:"term"`
-	// Leader is the winner.
-	Leader string `json:"leader"`
-	// Nominee is the member that this member last proposed as the candidate, or empty if it
-	// proposed none.
-	Nominee string `json:"nominee,omitempty"`
-	// Previous is the previous leader or candidate, if any. Reason is why this member suspected it,
-	// or empty if it did not.
-	Previous string `json:"previous,omitempty"`
-	Reason   string `json:"reason,omitempty"`
-	// Rounds is the number of campaigns that this member ran or was asked to vote in.
-	Rounds int `json:"rounds"`
-	// Detection is the time from the last contact with the old leader to the start of the election.
-	// Duration is the time from then until a new leader was known. Both are in milliseconds.
-	Detection float64 `json:"detection_ms"`
-	Duration  float64 `json:"duration_ms"`
-}
-
 // An electionTracker counts, logs and publishes the events of the election state machine.
 type electionTracker struct {
 	*env
@@ -102,7 +49,7 @@ func (et *electionTracker) handle(v *election.Event) {
 }
 
 func (et *electionTracker) report(at time.Time, v *election.Event) {
-	what := &ElectionEvent{
+	what := &status.ElectionEvent{
 		Kind:      v.Kind.String(),
 		Term:      v.Term,
 		Attempt:   int(v.Attempt),
@@ -110,10 +57,12 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 		Duration:  milliseconds(v.Took),
 		Detection: milliseconds(v.Detection),
 	}
+	event := status.Event{Time: at, Member: et.localID.String(), Peer: idText(v.Member), Election: what}
+
 	// Keep withheld and discarded messages out of the event log, because an attacker could cause
 	// any number of them.
 	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded {
-		processEvents.add(Event{Time: at, Member: et.localID.String(), Peer: idText(v.Member), Election: what})
+		et.events.add(event)
 	}
 	level := zapcore.InfoLevel
 	switch v.Kind {
@@ -122,7 +71,7 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 	case election.EventHeldBack, election.EventDiscarded, election.EventLate, election.EventRound, election.EventRefused, election.EventAttemptTimeout:
 		level = zapcore.DebugLevel // These events can be very frequent.
 	}
-	if c := et.lg.Check(level, "election: "+what.text(idText(v.Member))); c != nil {
+	if c := et.lg.Check(level, "election: "+event.String()); c != nil {
 		c.Write(et.idField(), zap.Uint64("term", v.Term))
 	}
 }
@@ -152,7 +101,7 @@ type electionRecord struct {
 	reason   string
 	nominee  fabric.MemberID
 	ended    uint64
-	last     *LastElection
+	last     *status.LastElection
 }
 
 func (r *electionRecord) init() {
@@ -169,7 +118,7 @@ func (r *electionRecord) forget(m *election.Members) {
 }
 
 // add records an event. If the event completes an election, add returns its summary.
-func (r *electionRecord) add(v *election.Event, now time.Time) (ended *LastElection) {
+func (r *electionRecord) add(v *election.Event, now time.Time) (ended *status.LastElection) {
 	r.counts[eventCount{v.Kind, v.Reason}]++
 	switch v.Kind {
 	case election.EventSuspected:
@@ -188,7 +137,7 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *LastElect
 		}
 	case election.EventElected:
 		if v.Took > 0 || v.Detection > 0 {
-			ended = &LastElection{
+			ended = &status.LastElection{
 				Ended:     now,
 				Term:      v.Term,
 				Leader:    v.Member.String(),
@@ -245,76 +194,4 @@ var knownReasons = map[election.EventKind][]string{
 	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
 	election.EventHeldBack:  {"election", "leader", "disruptive"},
 	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "slow disk", "term too far", "rolled back", "rollback check", "database not verified"},
-}
-
-// An ElectionEvent reports a step in an election, or a suspicion that may lead to one. Event.Peer
-// is the member concerned, if any.
-type ElectionEvent struct {
-	// Kind names the step, for example "suspected", "started", "endorsed" (declared support for a
-	// candidate), "nominated" (was chosen to campaign) or "elected".
-	Kind    string `json:"kind"`
-	Term    uint64 `json:"term,omitempty"`
-	Attempt int    `json:"attempt,omitempty"`
-	Reason  string `json:"reason,omitempty"`
-	// Duration and Detection are in milliseconds.
-	Duration  float64 `json:"duration_ms,omitempty"`
-	Detection float64 `json:"detection_ms,omitempty"`
-}
-
-// text describes the event. who is the ID of the member concerned, or empty.
-func (e *ElectionEvent) text(who string) string {
-	if who == "" {
-		switch e.Kind {
-		case election.EventSuspected.String():
-			return fmt.Sprintf("no leader is known in term %d after %.1f ms", e.Term, e.Duration)
-		case election.EventStarted.String():
-			return fmt.Sprintf("election started: a majority knows of no leader in term %d", e.Term)
-		case election.EventGaveUp.String():
-			return "no candidate campaigned while there was no leader; leaving the election to raft's timers for a while"
-		}
-		who = "an unknown member"
-	}
-	why := func(kind election.EventKind) string { return reasonSuffix(election.Explain(kind, e.Reason)) }
-	switch e.Kind {
-	case election.EventSuspected.String():
-		return fmt.Sprintf("%s is suspected in term %d%s (detected after %.1f ms)", who, e.Term, why(election.EventSuspected), e.Duration)
-	case election.EventFalseSuspicion.String():
-		return fmt.Sprintf("false suspicion: %s responded after %.1f ms", who, e.Duration)
-	case election.EventStarted.String():
-		return fmt.Sprintf("election started: a majority suspects %s in term %d", who, e.Term)
-	case election.EventEndorsed.String():
-		return fmt.Sprintf("this member supports %s as the next candidate (attempt %d to replace the leader of term %d)", who, e.Attempt, e.Term)
-	case election.EventNominated.String():
-		return fmt.Sprintf("a majority chose this member as the candidate, so it starts a campaign %s %d", election.Explain(election.EventNominated, e.Reason), e.Term)
-	case election.EventFailed.String():
-		return fmt.Sprintf("the chosen candidate %s failed%s", who, why(election.EventFailed))
-	case election.EventRound.String():
-		return fmt.Sprintf("%s campaigns for term %d", who, e.Term)
-	case election.EventElected.String():
-		if e.Duration == 0 && e.Detection == 0 {
-			return fmt.Sprintf("%s leads term %d", who, e.Term)
-		}
-		return fmt.Sprintf("%s leads term %d; the election took %.1f ms, after %.1f ms to detect the failure", who, e.Term, e.Duration, e.Detection)
-	case election.EventHeldBack.String():
-		return fmt.Sprintf("delaying the campaign of %s for term %d%s", who, e.Term, why(election.EventHeldBack))
-	case election.EventDiscarded.String():
-		return fmt.Sprintf("discarded the campaign of %s for term %d", who, e.Term)
-	case election.EventAbstained.String():
-		return fmt.Sprintf("this member abstains%s", why(election.EventAbstained))
-	case election.EventGaveUp.String():
-		return fmt.Sprintf("no candidate campaigned after %s was suspected of having failed; leaving the election to raft's timers for a while", who)
-	case election.EventRefusedTerm.String():
-		return fmt.Sprintf("ignoring the election state that %s broadcast, because its term %d is implausibly high", who, e.Term)
-	case election.EventLate.String():
-		return fmt.Sprintf("the local timer fired %.1f ms late; that time does not count as silence of peers", e.Duration)
-	case election.EventDisruptive.String():
-		return fmt.Sprintf("%s keeps campaigning although no majority chose it as the candidate (now for term %d); ignoring its campaigns until it stops: check its log and restart it", who, e.Term)
-	case election.EventRefused.String():
-		return fmt.Sprintf("dropped a response from %s with term %d, because it would depose a healthy leader or its sender is disruptive", who, e.Term)
-	case election.EventAttemptTimeout.String():
-		return fmt.Sprintf("adjusted the election attempt timeout to %.0f ms to match round-trip times", e.Duration)
-	case election.EventOverflow.String():
-		return fmt.Sprintf("passed a message from %s to raft without delay, because the queue of delayed election messages is full", who)
-	}
-	return fmt.Sprintf("%s about %s", e.Kind, who)
 }

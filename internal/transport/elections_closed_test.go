@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Closing the connections to a live leader must not cause an election.
@@ -65,7 +66,7 @@ func cutStreams(t *testing.T, n *node, dialers ...*node) {
 // and re-established. It considers only events whose number is greater than since.
 func anotherStream(n, by *node, since uint64) bool {
 	lost, again := false, false
-	events, _, _ := EventsAfter(since)
+	events, _, _ := n.dv.EventsAfter(since)
 	for _, v := range events {
 		if v.Member == n.id.String() && v.Peer == by.id.String() && v.Link != nil && v.Link.Fabric == FabricStream {
 			lost, again = lost || !v.Link.Up, lost && v.Link.Up
@@ -90,16 +91,16 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 	for _, r := range rest {
 		awaitStream(t, leader.node, r.node)
 	}
-	before := LastEvent()
+	before := markEvents(rafts)
 	cutStreams(t, leader.node, rest[0].node, rest[1].node)
 	for _, r := range rest {
 		also(r, leader)
 		poll.Until(t, fmt.Sprintf("member %s has re-established its stream", r.id), func() bool {
-			return anotherStream(leader.node, r.node, before)
+			return anotherStream(leader.node, r.node, before[leader.dv])
 		})
 	}
 	waitArbitrated(t, rafts)
-	events, _, _ := EventsAfter(before)
+	events := before.since()
 	for _, v := range events {
 		if v.Election != nil && (v.Election.Kind == election.EventSuspected.String() || v.Election.Kind == election.EventRound.String()) {
 			wrong = append(wrong, fmt.Sprintf("member %s: %s", v.Member, &v))
@@ -135,7 +136,8 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 			onRoute(t, FabricStream, nodes...)
 			leadAs(t, &first.dv.driver, second)
 			awaitStream(t, second, first)
-			before := LastEvent()
+			before := first.dv.LastEvent()
+			beforeAtSecond := second.dv.LastEvent()
 			if c.refusing {
 				second.listener.Close()
 			} else {
@@ -152,11 +154,11 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 				second.listen(t, second.listener.Addr().String(), nodeOptions{})
 				go second.srv.Serve(second.listener)
 			}
-			poll.Until(t, "the stream is re-established", func() bool { return anotherStream(second, first, before) })
+			poll.Until(t, "the stream is re-established", func() bool { return anotherStream(second, first, beforeAtSecond) })
 			if !c.refusing && done.Load() != 1 {
 				t.Fatal("the dial was not reset")
 			}
-			events, _, _ := EventsAfter(before)
+			events, _, _ := first.dv.EventsAfter(before)
 			for _, v := range events {
 				if v.Member == first.id.String() && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed" {
 					t.Errorf("the leader was declared dead: %s", &v)
@@ -184,7 +186,7 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 			first.tr.UpdatePeer(2, []string{"http://" + front.addr})
 			onRoute(t, FabricStream, first, second)
 			leadAs(t, &first.dv.driver, second)
-			before := LastEvent()
+			before := first.dv.LastEvent()
 			if again {
 				front.target.Store(start())
 			}
@@ -193,8 +195,8 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 				// A fresh heartbeat ensures that a suspicion comes from the detected exit and not
 				// from a timeout.
 				first.dv.driver.receive(beatMsg(2, 1, 5))
-				events, _, _ := EventsAfter(before)
-				return slices.ContainsFunc(events, func(v Event) bool {
+				events, _, _ := first.dv.EventsAfter(before)
+				return slices.ContainsFunc(events, func(v status.Event) bool {
 					return v.Member == first.id.String() && v.Peer == "2" && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed"
 				})
 			})

@@ -24,6 +24,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // These are raft's timer settings in the tests. The election timeout is long, so that a test can
@@ -183,7 +184,7 @@ func waitArbitrated(t *testing.T, alive []*raftNode) {
 		if r.dv == nil {
 			continue
 		}
-		var s State
+		var s status.Member
 		t.Cleanup(func() {
 			if t.Failed() {
 				t.Logf("member %s: %+v, peers %+v", r.id, s.Elections, s.Peers)
@@ -250,7 +251,7 @@ func crashLeader(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 		waitArbitrated(t, rafts)
 	}
 	term := old.status().GetTerm()
-	before := LastEvent()
+	before := markEvents(rafts)
 
 	// A member may have counted the election of the first leader.
 	earlierNominations := map[*raftNode]float64{}
@@ -280,9 +281,29 @@ func crashLeader(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 // kill stops a member as a signal would. Its connections close without any notice to its peers.
 func (r *raftNode) kill() { r.end() }
 
-func eventKinds(after uint64) map[string]bool {
+// eventMarks holds the number of the last event of each member at some point in a test.
+type eventMarks map[*Transport]uint64
+
+func markEvents(rafts []*raftNode) eventMarks {
+	marks := eventMarks{}
+	for _, r := range rafts {
+		marks[r.dv] = r.dv.LastEvent()
+	}
+	return marks
+}
+
+// since returns the later events of all members.
+func (m eventMarks) since() (all []status.Event) {
+	for member, last := range m {
+		events, _, _ := member.EventsAfter(last)
+		all = append(all, events...)
+	}
+	return all
+}
+
+func eventKinds(after eventMarks) map[string]bool {
 	kinds := map[string]bool{}
-	events, _, _ := EventsAfter(after)
+	events := after.since()
 	for _, e := range events {
 		if e.Election != nil {
 			kinds[e.Election.Kind] = true
@@ -319,14 +340,14 @@ func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 // electionEvents returns two events of the election's winner, won: when it first suspected the old
 // leader, and when it was last chosen as the candidate. It considers only events numbered after
 // since.
-func electionEvents(t *testing.T, won, old *raftNode, since uint64) (suspicion, nomination ElectionEvent) {
+func electionEvents(t *testing.T, won, old *raftNode, since eventMarks) (suspicion, nomination status.ElectionEvent) {
 	t.Helper()
 	poll.Until(t, "the election of "+won.id.String()+" is reported", func() bool {
-		events, missed, _ := processEvents.after(since)
+		events, missed, _ := won.dv.EventsAfter(since[won.dv])
 		if missed > 0 {
 			t.Fatalf("%d events are missing", missed)
 		}
-		suspicion, nomination = ElectionEvent{}, ElectionEvent{}
+		suspicion, nomination = status.ElectionEvent{}, status.ElectionEvent{}
 		for _, e := range events {
 			if e.Member != won.id.String() || e.Election == nil {
 				continue
@@ -357,9 +378,7 @@ func TestSilentLeaderIsReplaced(t *testing.T) {
 		old := leaderOf(t, rafts)
 		waitArbitrated(t, rafts)
 		term := old.status().GetTerm()
-		processEvents.mu.Lock()
-		since := processEvents.last
-		processEvents.mu.Unlock()
+		since := markEvents(rafts)
 		old.dv.Pause()
 		for _, r := range others(rafts, old) {
 			r.dv.CutPeer(old.id)
@@ -473,7 +492,7 @@ func TestSetElectionsSwitchesMode(t *testing.T) {
 			}
 		}
 		term := old.status().GetTerm()
-		before := LastEvent()
+		before := markEvents(rafts)
 		old.kill()
 		leaderOf(t, others(rafts, old))
 		if kinds := eventKinds(before); len(kinds) > 0 {
@@ -496,7 +515,7 @@ func TestObserveOnlyElectionModeStartsNoCampaign(t *testing.T) {
 			}
 			return true
 		})
-		before := LastEvent()
+		before := markEvents(rafts)
 		old.kill()
 		leaderOf(t, others(rafts, old))
 		kinds := eventKinds(before)

@@ -15,7 +15,7 @@ import (
 )
 
 // env holds the identity, configuration and lifetime that all components of a transport share.
-// Start fills it in before it starts any goroutine. Only lastStall changes afterwards.
+// Start fills it in before it starts any goroutine. Only events and lastStall change afterwards.
 type env struct {
 	cfg         Config // with defaults applied
 	lg          *zap.Logger
@@ -26,6 +26,7 @@ type env struct {
 	raft        Raft
 	metrics     *metrics.Transport
 	hasFallback bool
+	events      eventLog
 
 	// lastStall is when the transport last detected that this process had been stalled, for example
 	// by SIGSTOP or CPU starvation.

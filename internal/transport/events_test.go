@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func TestEventLogKeepsNewestEvents(t *testing.T) {
@@ -13,14 +14,14 @@ func TestEventLogKeepsNewestEvents(t *testing.T) {
 	if len(events) != 0 || missed != 0 {
 		t.Errorf("an empty log has %d events, %d missed", len(events), missed)
 	}
-	l.add(Event{Peer: "1"})
+	l.add(status.Event{Peer: "1"})
 	select {
 	case <-changed:
 	default:
 		t.Error("the channel was not closed by the first event")
 	}
 	for i := 2; i <= maxEvents+10; i++ {
-		l.add(Event{Peer: fmt.Sprint(i)})
+		l.add(status.Event{Peer: fmt.Sprint(i)})
 	}
 	for _, c := range []struct{ after, missed, first, count uint64 }{
 		{0, 10, 11, maxEvents},
@@ -51,16 +52,15 @@ func TestEventLogKeepsNewestEvents(t *testing.T) {
 // A transport publishes route, link and activity events with consecutive numbers.
 func TestTransportPublishesPeerEvents(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		before := LastEvent()
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "b is active", func() bool { return !a.tr.ActiveSince(b.id).IsZero() })
 		b.stop()
 		seen := map[string]bool{}
-		after := before
+		after := uint64(0)
 		poll.Until(t, "all expected events are published", func() bool {
-			events, missed, _ := EventsAfter(after)
+			events, missed, _ := a.dv.EventsAfter(after)
 			if missed > 0 {
 				t.Fatalf("%d events missed", missed)
 			}
@@ -79,7 +79,7 @@ func TestTransportPublishesPeerEvents(t *testing.T) {
 	})
 }
 
-func note(seen map[string]bool, e *Event) {
+func note(seen map[string]bool, e *status.Event) {
 	switch {
 	case e.Route != nil:
 		seen["path "+e.Route.To], seen["left "+e.Route.From] = true, true
@@ -91,21 +91,5 @@ func note(seen map[string]bool, e *Event) {
 		seen["heard"] = true
 	case e.Activity != nil:
 		seen["silent"] = true
-	}
-}
-
-func TestEventStringDescribesEachKind(t *testing.T) {
-	for want, e := range map[string]Event{
-		"route to 2 is now stream, was udp: timeout": {Peer: "2", Route: &RouteEvent{"udp", "stream", "timeout"}},
-		"route to 2 is now udp, was rafthttp":        {Peer: "2", Route: &RouteEvent{From: "rafthttp", To: "udp"}},
-		"udp link to 2 is up":                        {Peer: "2", Link: &LinkEvent{Fabric: "udp", Up: true, Reason: "x"}},
-		"udp link to 2 is down: x":                   {Peer: "2", Link: &LinkEvent{Fabric: "udp", Reason: "x"}},
-		"2 is active":                                {Peer: "2", Activity: &ActivityEvent{Active: true}},
-		"2 is inactive: x":                           {Peer: "2", Activity: &ActivityEvent{Reason: "x"}},
-		"event 7 about 2":                            {Number: 7, Peer: "2"},
-	} {
-		if got := e.String(); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/udp"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // This test reruns itself in a process with GODEBUG=fips140=only, where any unapproved algorithm
@@ -64,7 +65,7 @@ func mixedFIPSCluster(t *testing.T, tls transport.TLSInfo) {
 	}
 	for i, n := range nodes {
 		fabrics := n.dv.State().Fabrics
-		state := fabrics[slices.IndexFunc(fabrics, func(f FabricState) bool { return f.Name == FabricUDP })]
+		state := fabrics[slices.IndexFunc(fabrics, func(f status.Fabric) bool { return f.Name == FabricUDP })]
 		if enforced := i < 2; (state.Error == udp.ErrFIPS.Error()) != enforced {
 			t.Errorf("member %s, FIPS 140-only mode %v: udp is %+v", n.id, enforced, state)
 		}

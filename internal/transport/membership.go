@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Members is a cluster configuration that raft has applied. See Config.Members.
@@ -202,13 +203,13 @@ func (s *membership) checkMode(m election.Mode) error {
 }
 
 // describeElections fills in the election fields of state and of its peers.
-func (s *membership) describeElections(state *State) {
+func (s *membership) describeElections(state *status.Member) {
 	if s.cfg.Members == nil {
 		return
 	}
 	s.driver.mu.Lock()
 	a, r := s.driver.engine.Arbiter().State(), &s.elections.record
-	state.Elections = &ElectionState{
+	state.Elections = &status.Elections{
 		Mode:               a.Mode.String(),
 		ConfiguredMode:     s.wanted.String(),
 		ModeReason:         s.reason,

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // newMetrics registers the transport's metrics in the default Prometheus registry, which etcd also
@@ -39,7 +40,7 @@ func (t *Transport) electionMetrics() (f metrics.Elections, ok bool) {
 }
 
 func (t *Transport) orderMetrics() metrics.Order {
-	var s State
+	var s status.Member
 	t.orderer.describe(&s)
 	o := s.Order
 	relays := t.local.RelayStats()

@@ -31,14 +31,11 @@ const maxVirtualTime = 30 * time.Minute
 // fabric, relays and rafthttp. A test of udp or shm must run in real time instead, where it may wait
 // for conditions but must not depend on the speed of the machine.
 //
-// The calling test must not be parallel, because all transports of a process share their event log
-// and their metrics. The same holds for a test in real time that reads either.
+// The calling test must not be parallel, because the tests' members share one registry of metrics.
+// The same holds for a test in real time that reads it.
 func virtual(t *testing.T, f func(*testing.T)) {
 	memory = new(memnet.Network)
 	defer func() { memory = nil }()
-
-	clearEvents()
-	defer clearEvents()
 
 	synctest.Test(t, func(t *testing.T) {
 		// The members' tickers keep the clock running, so synctest does not detect a test that hangs.
@@ -57,16 +54,6 @@ func virtual(t *testing.T, f func(*testing.T)) {
 // runVirtual runs f as a subtest in virtual time.
 func runVirtual(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { virtual(t, f) })
-}
-
-// clearEvents empties the process's event log, whose channel must not enter or leave a bubble.
-func clearEvents() {
-	processEvents.mu.Lock()
-	defer processEvents.mu.Unlock()
-
-	processEvents.last = 0
-	processEvents.ring = nil
-	processEvents.changed = nil
 }
 
 // withTestDefaults fills in the settings that depend on whether the test runs in virtual time.

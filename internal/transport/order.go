@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Delivery selects how raft messages reach their destinations.
@@ -70,47 +71,6 @@ type OrderedMessage struct {
 	Seq       uint64 // sequence number within the sender's incarnation
 	Timestamp fabric.Timestamp
 	Message   *raftpb.Message
-}
-
-// OrderState describes a member's ordered delivery and its view, the agreed list of members that
-// take part in the order.
-type OrderState struct {
-	// Delivery is the configured mode. All other fields are zero if it is "direct".
-	Delivery string `json:"delivery"`
-	// NoViewReason explains why this member does not belong to any membership group (view).
-	// SuspendedReason names the voter that prevents ordered delivery, and why.
-	NoViewReason    string `json:"no_view_reason,omitempty"`
-	SuspendedReason string `json:"suspended_reason,omitempty"`
-	// View is the number of the newest known view, Members lists its members, and Member reports
-	// whether this member is one of them. Changing reports that nothing can be sent in order,
-	// because a view change is in progress or this member's disk is far behind. Origin is the
-	// configuration epoch in which views began. When views restart, Origin increases and view
-	// numbers start at 1 again.
-	View     uint64   `json:"view"`
-	Origin   uint64   `json:"origin"`
-	Members  []string `json:"members"`
-	Member   bool     `json:"member"`
-	Changing bool     `json:"changing"`
-	// Views counts the membership views that this member has adopted. Exclusions counts the times
-	// that it was dropped from the group, that is, left out of a view after belonging to the
-	// previous one.
-	Views      uint64 `json:"views"`
-	Exclusions uint64 `json:"exclusions"`
-	// Sent and Delivered count ordered frames. NotSent counts the frames that could not be sent, by
-	// reason.
-	Sent      uint64            `json:"sent"`
-	Delivered uint64            `json:"delivered"`
-	NotSent   map[string]uint64 `json:"not_sent,omitempty"`
-	// DeliveredInView counts the frames delivered in the current view. Digest covers their contents and
-	// order, and is equal at all members with the same DeliveredInView.
-	DeliveredInView uint64 `json:"delivered_in_view"`
-	Digest          string `json:"digest"`
-	// Faults counts protocol violations by peers. SkewedTimestamps counts peers' timestamps that were too far
-	// ahead of this member's clock.
-	Faults           uint64 `json:"faults"`
-	SkewedTimestamps uint64 `json:"skewed_timestamps"`
-	// Error explains why the view state cannot be written or why a configuration was rejected.
-	Error string `json:"error,omitempty"`
 }
 
 // An orderer implements DeliveryOrdered in the transport. It starts the group membership protocol,
@@ -215,10 +175,16 @@ func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 	names := instanceNames(v.Members)
 	od.lg.Info("view changed", od.idField(), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
 		zap.Strings("members", names), zap.Bool("member", installed.Member), zap.Bool("stayed", installed.Stayed))
-	processEvents.add(Event{
+	od.events.add(status.Event{
 		Time:   at,
 		Member: od.localID.String(),
-		View:   &ViewEvent{v.Number, names, installed.Member, installed.Stayed, v.Origin},
+		View: &status.ViewEvent{
+			Number:  v.Number,
+			Members: names,
+			Member:  installed.Member,
+			Stayed:  installed.Stayed,
+			Origin:  v.Origin,
+		},
 	})
 }
 
@@ -309,7 +275,7 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 }
 
 // describe fills in the fields of s that concern views and ordering.
-func (od *orderer) describe(s *State) {
+func (od *orderer) describe(s *status.Member) {
 	od.driver.mu.Lock()
 	defer od.driver.mu.Unlock()
 	for i := range s.Peers {
@@ -319,12 +285,12 @@ func (od *orderer) describe(s *State) {
 		}
 	}
 	if od.cfg.Delivery == DeliveryDirect {
-		s.Order = &OrderState{Delivery: DeliveryDirect.String(), Members: []string{}}
+		s.Order = &status.Order{Delivery: DeliveryDirect.String(), Members: []string{}}
 		return
 	}
 	r := &od.record
 	sent, notSent, ahead := od.driver.engine.OrderCounts()
-	s.Order = &OrderState{
+	s.Order = &status.Order{
 		Delivery:         od.cfg.Delivery.String(),
 		NoViewReason:     od.noViews,
 		SuspendedReason:  od.stock,

@@ -18,6 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // deliveryLog records the ordered messages that one member has delivered, by view.
@@ -78,7 +79,7 @@ func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 	for _, r := range rafts {
 		want = append(want, r.id.String())
 	}
-	var states []*OrderState
+	var states []*status.Order
 	t.Cleanup(func() {
 		if t.Failed() {
 			for i, s := range states {

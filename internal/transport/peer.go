@@ -19,6 +19,7 @@ import (
 	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // A peer holds this member's state for one other member. Its methods use only the ports and the
@@ -108,10 +109,10 @@ func (p *peer) refuse(err error) {
 		zap.String("remote-peer-id", p.id.String()), zap.Error(err))
 }
 
-// publish adds an event about the peer to the process's event log.
-func (p *peer) publish(e Event) {
+// publish adds an event about the peer to the member's event log.
+func (p *peer) publish(e status.Event) {
 	e.Time = time.Now()
 	e.Member = p.env.localID.String()
 	e.Peer = p.id.String()
-	processEvents.add(e)
+	p.env.events.add(e)
 }

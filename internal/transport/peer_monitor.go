@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // The monitor checks the control streams checksPerTimeout times per Config.ControlTimeout, and at
@@ -120,7 +121,7 @@ func (p *peer) activate() {
 	}
 	p.mu.Unlock()
 	if changed {
-		p.publish(Event{Activity: &ActivityEvent{Active: true}})
+		p.publish(status.Event{Activity: &status.ActivityEvent{Active: true}})
 	}
 }
 
@@ -131,7 +132,7 @@ func (p *peer) deactivate(why error) {
 	p.mu.Unlock()
 	if !was.IsZero() {
 		p.metrics.Active(false)
-		p.publish(Event{Activity: &ActivityEvent{Reason: errorText(why)}})
+		p.publish(status.Event{Activity: &status.ActivityEvent{Reason: errorText(why)}})
 		p.env.lg.Info("peer became inactive", zap.String("remote-peer-id", p.id.String()),
 			zap.Duration("was-heard-for", time.Since(was)), zap.Error(why))
 	}

@@ -9,12 +9,11 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
-
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // A RollbackMode selects how a Transport handles a disk rollback, in which a member restarts with a
@@ -40,7 +39,7 @@ const StatePath = "/raft/dv-state"
 // A RollbackError reports that the leader relies on entries that this member acknowledged but no
 // longer has.
 type RollbackError struct {
-	Leader types.ID
+	Leader fabric.MemberID
 	// Commit is the commit index that the leader sent, and LastIndex is the last index in this
 	// member's log.
 	Commit, LastIndex uint64
@@ -72,55 +71,6 @@ func (t *Transport) RolledBack() bool {
 	return t.driver.engine.RolledBack()
 }
 
-// RollbackState describes a member's most recent rollback: a restart with an older log than it had
-// acknowledged. Previous is its log position before the restart, and Current is its position after.
-type RollbackState struct {
-	Member   string      `json:"member"`
-	Time     time.Time   `json:"time"`
-	Previous LogPosition `json:"previous"`
-	Current  LogPosition `json:"current"`
-	// Recovered reports whether the member has caught up since. With RollbackRecover, it does not
-	// vote until then. BlockedReason explains what is delaying the recovery, if that is known.
-	Recovered     bool   `json:"recovered"`
-	BlockedReason string `json:"blocked_reason,omitempty"`
-	// Count is the number of times that the member's disk was rolled back since the reporting
-	// process started.
-	Count uint64 `json:"count"`
-}
-
-// String describes the member's log position before and after its disk was rolled back.
-func (r *RollbackState) String() string {
-	if r.Previous.LastTerm == r.Current.LastTerm && r.Previous.LastIndex == r.Current.LastIndex {
-		return fmt.Sprintf("member %s was rolled back from term %d to term %d", r.Member, r.Previous.Term, r.Current.Term)
-	}
-	return fmt.Sprintf("member %s was rolled back from index %s to %s", r.Member, r.Previous.last(), r.Current.last())
-}
-
-// A LogPosition is a member's current term and the last entry on its disk.
-type LogPosition struct {
-	Term      uint64 `json:"term"`
-	LastTerm  uint64 `json:"last_term"`
-	LastIndex uint64 `json:"last_index"`
-}
-
-// last formats the term and index of the last log entry. The term is unknown if the position was
-// learned from a leader that runs unmodified etcd.
-func (s LogPosition) last() string {
-	if s.LastTerm == 0 && s.LastIndex != 0 {
-		return fmt.Sprint(s.LastIndex)
-	}
-	return fmt.Sprintf("%d (term %d)", s.LastIndex, s.LastTerm)
-}
-
-// A RollbackEvent reports a disk rollback or a step in the recovery from it. Event.Peer is the
-// member whose disk was rolled back.
-type RollbackEvent struct {
-	// Kind is "detected", "recovered", "leader-transfer", "transfer-blocked", "waiting" or
-	// "leader-unsupported".
-	Kind string `json:"kind"`
-	Text string `json:"text"`
-}
-
 // rollbackKinds maps the engine's events to their public names and log levels.
 var rollbackKinds = map[engine.RollbackEventKind]struct {
 	name  string
@@ -141,7 +91,7 @@ type rollbackTracker struct {
 	driver   *driver
 	notifier *notifier
 	errorC   chan<- error
-	byMember map[fabric.MemberID]RollbackState // guarded by driver.mu
+	byMember map[fabric.MemberID]status.Rollback // guarded by driver.mu
 
 	difference atomic.Value // the string that was last passed to SetDatabaseDifference
 }
@@ -164,7 +114,7 @@ func (rb *rollbackTracker) handle(v *engine.RollbackEvent) {
 	r := rb.byMember[v.Member]
 	switch text := rollbackText(v); v.Kind {
 	case engine.RollbackDetected:
-		r = RollbackState{Time: time.Now(), Previous: LogPosition(v.Previous), Current: LogPosition(v.Current), Count: r.Count + 1}
+		r = status.Rollback{Time: time.Now(), Previous: status.LogPosition(v.Previous), Current: status.LogPosition(v.Current), Count: r.Count + 1}
 	case engine.RollbackRecovered:
 		r.Recovered = true
 		r.BlockedReason = ""
@@ -179,11 +129,11 @@ func (rb *rollbackTracker) handle(v *engine.RollbackEvent) {
 
 func (rb *rollbackTracker) report(at time.Time, v *engine.RollbackEvent) {
 	if v.Kind == engine.RollbackFatal {
-		rb.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Previous.LastIndex, LastIndex: v.Current.LastIndex})
+		rb.fatal(&RollbackError{Leader: v.Other, Commit: v.Previous.LastIndex, LastIndex: v.Current.LastIndex})
 		return
 	}
 	kind, text := rollbackKinds[v.Kind], rollbackText(v)
-	processEvents.add(Event{Time: at, Member: rb.localID.String(), Peer: v.Member.String(), Rollback: &RollbackEvent{kind.name, text}})
+	rb.events.add(status.Event{Time: at, Member: rb.localID.String(), Peer: v.Member.String(), Rollback: &status.RollbackEvent{Kind: kind.name, Text: text}})
 	rb.lg.Log(kind.level, text, rb.idField())
 }
 
@@ -204,7 +154,7 @@ func rollbackText(v *engine.RollbackEvent) string {
 	who := fmt.Sprintf("member %s", v.Member)
 	switch v.Kind {
 	case engine.RollbackDetected:
-		return (&RollbackState{Member: v.Member.String(), Previous: LogPosition(v.Previous), Current: LogPosition(v.Current)}).String()
+		return (&status.Rollback{Member: v.Member.String(), Previous: status.LogPosition(v.Previous), Current: status.LogPosition(v.Current)}).String()
 	case engine.RollbackRecovered:
 		if v.Took == 0 {
 			return who + " had already recovered when this member learned of its disk rollback"
@@ -229,7 +179,7 @@ func rollbackText(v *engine.RollbackEvent) string {
 
 // states returns an entry for this member and for each peer. Count is 0 for members that were never
 // rolled back.
-func (rb *rollbackTracker) states() (all []RollbackState) {
+func (rb *rollbackTracker) states() (all []status.Rollback) {
 	ids := []fabric.MemberID{rb.self()}
 	for _, p := range rb.peers.all() {
 		ids = append(ids, p.member)

@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Both members restart, and the second one has lost log entries. Only the first member's
@@ -54,12 +55,12 @@ func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 				return len(n.dv.State().Rollbacks) > 0
 			})
 			r := n.dv.State().Rollbacks[0]
-			if r.Member != "2" || r.Previous != (LogPosition{2, 2, 139}) || r.Current != (LogPosition{2, 2, 38}) || r.Recovered || r.Count != 1 {
+			if r.Member != "2" || r.Previous != (status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}) || r.Current != (status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}) || r.Recovered || r.Count != 1 {
 				t.Errorf("member %s reports %+v, want one disk rollback of member 2 from index 139 to 38", n.id, r)
 			}
 			poll.Until(t, "the member publishes the event", func() bool {
-				events, _, _ := EventsAfter(0)
-				return slices.ContainsFunc(events, func(e Event) bool {
+				events, _, _ := n.dv.EventsAfter(0)
+				return slices.ContainsFunc(events, func(e status.Event) bool {
 					return e.Member == n.id.String() && e.Peer == "2" && e.String() == "member 2 was rolled back from index 139 (term 2) to 38 (term 2)"
 				})
 			})
@@ -124,7 +125,7 @@ func TestDiskRollbackEventsUpdateState(t *testing.T) {
 	spot := func(term, lastTerm, lastIndex uint64) wire.LogPosition {
 		return wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 	}
-	rb := &rollbackTracker{notifier: &notifier{wake: newSignal()}, byMember: map[fabric.MemberID]RollbackState{}}
+	rb := &rollbackTracker{notifier: &notifier{wake: newSignal()}, byMember: map[fabric.MemberID]status.Rollback{}}
 	for _, c := range []struct {
 		event  engine.RollbackEvent
 		text   string

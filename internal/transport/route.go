@@ -13,6 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // A router reports link changes and link statistics to the engine, and applies the routes that the
@@ -46,7 +47,7 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 		m.Link(now, p.member, r.index, s.Up)
 	})
 	if was != s.Up {
-		p.publish(Event{Link: &LinkEvent{r.name, s.Up, errorText(s.Err)}})
+		p.publish(status.Event{Link: &status.LinkEvent{Fabric: r.name, Up: s.Up, Reason: errorText(s.Err)}})
 	}
 	if changed && p.route.Load() == before {
 		rt.lg.Info("link to peer is down", rt.idField(),
@@ -70,7 +71,7 @@ func (rt *router) follow(p *peer, c reach.RouteChange) {
 		}
 		return rt.ports.list[port].name
 	}
-	event := &RouteEvent{From: name(c.From), To: name(c.To)}
+	event := &status.RouteEvent{From: name(c.From), To: name(c.To)}
 	why := routeCauses[c.Cause]
 	if c.Cause == reach.CauseLink && c.From != reach.None {
 		p.mu.Lock()
@@ -96,8 +97,8 @@ func (rt *router) follow(p *peer, c reach.RouteChange) {
 }
 
 // report logs and publishes a route change.
-func (rt *router) report(p *peer, event *RouteEvent, why error) {
-	p.publish(Event{Route: event})
+func (rt *router) report(p *peer, event *status.RouteEvent, why error) {
+	p.publish(status.Event{Route: event})
 	rt.lg.Info("peer route changed", rt.idField(), zap.String("remote-peer-id", p.id.String()),
 		zap.String("from", event.From), zap.String("to", event.To), zap.NamedError("reason", why))
 }

@@ -103,7 +103,7 @@ func TestHangingDNSDoesNotDelayRedial(t *testing.T) {
 	poll.Until(t, "both members are authenticated", func() bool { return authenticated(a, b) && authenticated(b, a) })
 	for range 3 {
 		awaitStream(t, b, a)
-		before := LastEvent()
+		before := b.dv.LastEvent()
 		cutStreams(t, b, a)
 		poll.Until(t, "a has redialed b", func() bool { return anotherStream(b, a, before) })
 	}

@@ -101,7 +101,6 @@ func (t *Transport) Start() error {
 	if t.cfg.OnDuplicate != nil {
 		t.wg.Go(t.findDuplicate)
 	}
-	register(t)
 	return nil
 }
 
@@ -205,7 +204,6 @@ func (t *Transport) Stop() {
 	if t.closeServer != nil {
 		t.closeServer()
 	}
-	unregister(t)
 	t.cancel()
 	t.local.Stop()
 	t.snapshots.transfers.Stop()

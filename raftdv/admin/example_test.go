@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"log"
 	"net"
@@ -15,10 +16,11 @@ import (
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // This example serves the admin API and queries the state of a node through it.
-func ExampleRegister() {
+func ExampleServer() {
 	dir, err := os.MkdirTemp("", "raftdv")
 	if err != nil {
 		log.Fatal(err)
@@ -39,7 +41,7 @@ func ExampleRegister() {
 		log.Fatal(err)
 	}
 	server := grpc.NewServer()
-	admin.Register(server, admin.Authorizer{}) // read-only
+	admin.NewServer(node).Register(server, admin.Authorizer{}) // read-only
 	go server.Serve(listener)
 	defer server.Stop()
 
@@ -48,13 +50,14 @@ func ExampleRegister() {
 		log.Fatal(err)
 	}
 	defer conn.Close()
-	status, err := adminpb.NewAdminClient(conn).Status(context.Background(), &adminpb.StatusRequest{})
+	r, err := adminpb.NewAdminClient(conn).Status(context.Background(), &adminpb.StatusRequest{})
 	if err != nil {
 		log.Fatal(err)
 	}
-	for _, m := range status.GetMembers() {
-		state := admin.StateFromProto(m)
-		fmt.Printf("member %s of cluster %s has %d peers\n", state.Member, state.Cluster, len(state.Peers))
+	var state status.Member
+	if err := json.Unmarshal([]byte(r.GetMemberJson()), &state); err != nil {
+		log.Fatal(err)
 	}
+	fmt.Printf("member %s of cluster %s has %d peers\n", state.Member, state.Cluster, len(state.Peers))
 	// Output: member a of cluster 1000 has 0 peers
 }

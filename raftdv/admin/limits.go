@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/base/limit"
 )
 
-// Limits on concurrent calls, for the whole process and for each client. A query is a call of Status
+// Limits on concurrent calls, for the member and for each client. A query is a call of Status
 // or Revisions.
 const (
 	maxWatchers          = 128
@@ -19,14 +19,8 @@ const (
 	maxQueriesPerClient  = 32
 )
 
-// The counters are shared by all listeners, so that the limits apply to the process as a whole.
-var (
-	watchers = limit.Counter{Name: "watchers", Total: maxWatchers, PerClient: maxWatchersPerClient}
-	queries  = limit.Counter{Name: "queries", Total: maxQueries, PerClient: maxQueriesPerClient}
-)
-
 // admit authorizes a call that reads, and counts it in calls until release is called.
-func (s *server) admit(ctx context.Context, calls *limit.Counter) (user string, release func(), err error) {
+func (s *service) admit(ctx context.Context, calls *limit.Counter) (user string, release func(), err error) {
 	user, err = s.auth.Read(ctx)
 	if err != nil {
 		return "", nil, err

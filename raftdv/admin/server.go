@@ -2,17 +2,27 @@ package admin
 
 import (
 	"context"
-	"strconv"
+	"encoding/json"
+	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/internal/etcd/revindex"
-	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/base/limit"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
 )
+
+// A Member is the subject of the API. *raftdv.Node implements it and documents the methods, which must
+// be safe for concurrent use.
+type Member interface {
+	State() status.Member
+	LastEvent() uint64
+	EventsAfter(number uint64) (events []status.Event, missed uint64, changed <-chan struct{})
+	SetElections(mode string) error
+}
 
 // An Authorizer decides which callers may use the API. An error from one of its functions is
 // returned to the caller unchanged, so it should be a gRPC status error.
@@ -24,119 +34,170 @@ type Authorizer struct {
 	Write func(context.Context) error
 }
 
-// server implements the admin service on one listener, for all transports in the process.
-type server struct {
+// A Server serves the API of one member on any number of gRPC servers, which share its limits on
+// concurrent calls. It is safe for concurrent use.
+type Server struct {
+	member   Member
+	watchers limit.Counter
+	queries  limit.Counter
+
+	mu        sync.Mutex // guards revisions
+	revisions func() *adminpb.RevisionIndex
+}
+
+// NewServer returns a Server for m.
+func NewServer(m Member) *Server {
+	return &Server{
+		member:   m,
+		watchers: limit.Counter{Name: "watchers", Total: maxWatchers, PerClient: maxWatchersPerClient},
+		queries:  limit.Counter{Name: "queries", Total: maxQueries, PerClient: maxQueriesPerClient},
+	}
+}
+
+// Register adds the admin service to a gRPC server, which must not be serving yet.
+func (s *Server) Register(r grpc.ServiceRegistrar, auth Authorizer) {
+	if auth.Read == nil {
+		auth.Read = allowReads
+	}
+	if auth.Write == nil {
+		auth.Write = denyWrites
+	}
+	adminpb.RegisterAdminServer(r, &service{Server: s, auth: auth})
+}
+
+func allowReads(context.Context) (user string, err error) { return "", nil }
+
+func denyWrites(context.Context) error {
+	return grpcstatus.Error(codes.PermissionDenied,
+		"this listener is read-only: send the request to one of --listen-client-urls")
+}
+
+// SetRevisions sets the function that answers calls of Revisions. While it is nil, as it is at first,
+// the member reports that it keeps no revision index.
+func (s *Server) SetRevisions(index func() *adminpb.RevisionIndex) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.revisions = index
+}
+
+// A service implements adminpb.AdminServer on one gRPC server.
+type service struct {
 	adminpb.UnimplementedAdminServer
+	*Server
 	auth Authorizer
 }
 
-// Register adds the admin service to a gRPC server. It must be called before the server starts
-// serving.
-func Register(r grpc.ServiceRegistrar, auth Authorizer) {
-	if auth.Read == nil {
-		auth.Read = func(context.Context) (string, error) { return "", nil }
-	}
-	if auth.Write == nil {
-		auth.Write = func(context.Context) error {
-			return status.Error(codes.PermissionDenied, "this listener is read-only: send the request to one of --listen-client-urls")
-		}
-	}
-	adminpb.RegisterAdminServer(r, &server{auth: auth})
-}
-
-// Status implements adminpb.AdminServer.
-func (s *server) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
-	_, release, err := s.admit(ctx, &queries)
+func (s *service) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
+	_, release, err := s.admit(ctx, &s.queries)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 
-	// Read the event number before the states, so that a watch from this number may repeat a change
+	// Read the event number before the state, so that a watch from this number may repeat a change
 	// but cannot miss one.
-	r := &adminpb.StatusResponse{LastEvent: raftdv.LastEvent()}
-	for _, m := range raftdv.States() {
-		r.Members = append(r.Members, StateToProto(&m))
+	last := s.member.LastEvent()
+	state, err := json.Marshal(s.member.State())
+	if err != nil {
+		return nil, grpcstatus.Errorf(codes.Internal, "encode the state: %v", err)
 	}
-	return r, nil
+	return &adminpb.StatusResponse{MemberJson: string(state), LastEvent: last}, nil
 }
 
-// Watch implements adminpb.AdminServer.
-func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServer[adminpb.WatchResponse]) error {
-	user, release, err := s.admit(stream.Context(), &watchers)
+func (s *service) Watch(r *adminpb.WatchRequest, stream adminpb.Admin_WatchServer) error {
+	ctx := stream.Context()
+	user, release, err := s.admit(ctx, &s.watchers)
 	if err != nil {
 		return err
 	}
 	defer release()
 
 	after := r.GetAfter()
-	if last := raftdv.LastEvent(); after > last {
-		return status.Errorf(codes.OutOfRange, "cannot watch from event %d because the latest event is %d: the process was restarted; call Status again", after, last)
+	if last := s.member.LastEvent(); after > last {
+		return grpcstatus.Errorf(codes.OutOfRange,
+			"cannot watch from event %d because the latest event is %d: the process was restarted; call Status again",
+			after, last)
 	}
+
 	for {
-		events, missed, changed := raftdv.EventsAfter(after)
+		events, missed, changed := s.member.EventsAfter(after)
 
 		// An anonymous watch ends once authentication has been enabled.
 		if user == "" {
-			if _, err := s.auth.Read(stream.Context()); err != nil {
+			if _, err := s.auth.Read(ctx); err != nil {
 				return err
 			}
 		}
 
-		if missed > 0 {
-			after += missed
-			if err := stream.Send(&adminpb.WatchResponse{What: &adminpb.WatchResponse_Missed{Missed: missed}}); err != nil {
-				return err
-			}
+		// A slow watcher blocks only this call. What the member discards meanwhile counts as missed.
+		if err := sendEvents(stream, missed, events); err != nil {
+			return err
 		}
-		for i := range events {
-			if err := stream.Send(&adminpb.WatchResponse{What: &adminpb.WatchResponse_Event{Event: EventToProto(&events[i])}}); err != nil {
-				return err
-			}
-			after = events[i].Number
-		}
+		after += missed + uint64(len(events))
+
 		select {
 		case <-changed:
-		case <-stream.Context().Done():
-			return status.FromContextError(stream.Context().Err()).Err()
+		case <-ctx.Done():
+			return grpcstatus.FromContextError(ctx.Err()).Err()
 		}
 	}
 }
 
-// SetElections implements adminpb.AdminServer.
-func (s *server) SetElections(ctx context.Context, r *adminpb.SetElectionsRequest) (*adminpb.SetElectionsResponse, error) {
+// sendEvents sends the number of missed events, unless it is 0, and then the events that follow them.
+func sendEvents(stream adminpb.Admin_WatchServer, missed uint64, events []status.Event) error {
+	if missed > 0 {
+		r := &adminpb.WatchResponse{What: &adminpb.WatchResponse_Missed{Missed: missed}}
+		if err := stream.Send(r); err != nil {
+			return err
+		}
+	}
+
+	for _, e := range events {
+		text, err := json.Marshal(e)
+		if err != nil {
+			return grpcstatus.Errorf(codes.Internal, "encode event %d: %v", e.Number, err)
+		}
+
+		r := &adminpb.WatchResponse{What: &adminpb.WatchResponse_EventJson{EventJson: string(text)}}
+		if err := stream.Send(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *service) SetElections(
+	ctx context.Context, r *adminpb.SetElectionsRequest,
+) (*adminpb.SetElectionsResponse, error) {
 	if err := s.auth.Write(ctx); err != nil {
 		return nil, err
 	}
-	mode, err := transport.ParseElectionMode(r.GetMode())
-	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
+
+	// The member would reject an unknown mode too, but the caller's mistake has a code of its own.
+	if _, err := election.ParseMode(r.GetMode()); err != nil {
+		return nil, grpcstatus.Error(codes.InvalidArgument, err.Error())
 	}
-	members, err := transport.SetAllElections(mode)
-	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
+
+	id := s.member.State().Member
+	if err := s.member.SetElections(r.GetMode()); err != nil {
+		return nil, grpcstatus.Errorf(codes.FailedPrecondition, "member %s: %v", id, err)
 	}
-	return &adminpb.SetElectionsResponse{Members: members}, nil
+	return &adminpb.SetElectionsResponse{Member: id}, nil
 }
 
-// Revisions implements adminpb.AdminServer.
-func (s *server) Revisions(ctx context.Context, _ *adminpb.RevisionsRequest) (*adminpb.RevisionsResponse, error) {
-	_, release, err := s.admit(ctx, &queries)
+func (s *service) Revisions(ctx context.Context, _ *adminpb.RevisionsRequest) (*adminpb.RevisionsResponse, error) {
+	_, release, err := s.admit(ctx, &s.queries)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 
-	r := new(adminpb.RevisionsResponse)
-	for _, x := range revindex.Snapshots() {
-		m := &adminpb.RevisionIndex{
-			Member: strconv.FormatUint(x.Member, 16), Cluster: strconv.FormatUint(x.Cluster, 16),
-			NowUnixNanos: x.Now, Compacted: x.Compacted,
-		}
-		for _, e := range x.Entries {
-			m.Entries = append(m.Entries, &adminpb.RevisionEntry{Revision: e.Revision, FromUnixNanos: e.From, UntilUnixNanos: e.Until})
-		}
-		r.Members = append(r.Members, m)
+	s.mu.Lock()
+	index := s.revisions
+	s.mu.Unlock()
+
+	if index == nil {
+		return &adminpb.RevisionsResponse{}, nil
 	}
-	return r, nil
+	return &adminpb.RevisionsResponse{Index: index()}, nil
 }

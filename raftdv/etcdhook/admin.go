@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/server/v3/auth"
 
+	"github.com/raftdv/dv/internal/etcd/compat"
+	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -16,7 +18,7 @@ import (
 // that serves clients. With authentication enabled, reads require a user and changes require the
 // root role.
 func (m *Member) HandleServices(s *grpc.Server) {
-	admin.Register(s, admin.Authorizer{Read: permitUsers(m.server), Write: permitRoot(m.server)})
+	m.admin.Register(s, admin.Authorizer{Read: permitUsers(m.server), Write: permitRoot(m.server)})
 }
 
 // authServer is the part of etcd's server that authenticates requests.
@@ -55,4 +57,17 @@ func permitRoot(a authServer) func(context.Context) error {
 		}
 		return nil
 	}
+}
+
+// adminMember implements admin.Member.
+type adminMember struct {
+	*compat.Transport
+}
+
+func (m adminMember) SetElections(mode string) error {
+	parsed, err := transport.ParseElectionMode(mode)
+	if err != nil {
+		return err
+	}
+	return m.Transport.SetElections(parsed)
 }

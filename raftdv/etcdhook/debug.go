@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/raftdv/dv/internal/base/limit"
-	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 var (
@@ -35,15 +35,20 @@ func (m *Member) HandleDebug(mux *http.ServeMux) {
 		return
 	}
 
-	page := &debugPage{server: m.server, needsTLS: slices.ContainsFunc(m.server.Config().ClientURLs, usesTLS)}
-	mux.Handle(transport.DebugPath, limit.Handler(page, limit.RequestTimeout))
+	page := &debugPage{
+		server:   m.server,
+		state:    status.DebugHandler(m.transport.State),
+		needsTLS: slices.ContainsFunc(m.server.Config().ClientURLs, usesTLS),
+	}
+	mux.Handle(status.DebugPath, limit.Handler(page, limit.RequestTimeout))
 }
 
 func usesTLS(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }
 
-// A debugPage serves the state of the transports to the callers that may read it.
+// A debugPage serves the state of the member to the callers that may read it.
 type debugPage struct {
 	server Server
+	state  http.Handler
 	// needsTLS keeps a plain metrics listener from bypassing the check of client certificates. A
 	// metrics listener with TLS makes the same check as the client listeners.
 	needsTLS bool
@@ -61,7 +66,7 @@ func (p *debugPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	transport.DebugHandler().ServeHTTP(w, r)
+	p.state.ServeHTTP(w, r)
 }
 
 // callContext returns the context that a gRPC call with the credentials of r would have.

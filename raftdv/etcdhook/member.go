@@ -24,6 +24,7 @@ import (
 	"github.com/raftdv/dv/internal/etcd/retry"
 	"github.com/raftdv/dv/internal/etcd/revstore"
 	"github.com/raftdv/dv/internal/etcd/shutdown"
+	"github.com/raftdv/dv/raftdv/admin"
 )
 
 // Server lists what the hooks need of the patched *etcdserver.EtcdServer. That package imports this
@@ -80,6 +81,7 @@ type Member struct {
 	settings  Settings
 	transport *compat.Transport
 	checker   *dbcheck.Checker // nil with RollbackOff
+	admin     *admin.Server    // shared by all client listeners
 
 	node     *guard.Node
 	pipeline *Pipeline         // nil unless the pipeline is on
@@ -97,6 +99,7 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.server = server
 	m.settings = s
 	m.transport = newTransport(s, server, stock)
+	m.admin = admin.NewServer(adminMember{Transport: m.transport})
 	m.configureRollback()
 	m.lessor.Connect(m.transport)
 }

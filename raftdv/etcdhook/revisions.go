@@ -36,6 +36,7 @@ func (m *Member) RecordRevisions(ctx context.Context) {
 		File:       filepath.Join(cfg.MemberDir(), revisionsFile),
 		Logger:     cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
 		Registerer: prometheus.DefaultRegisterer,
+		Admin:      m.admin,
 	})
 }
 

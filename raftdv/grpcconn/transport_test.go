@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
 	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // A member is a transport on a gRPC server. It records what the transport reports.
@@ -108,7 +109,7 @@ func (m *member) kill() {
 func deliver(t *testing.T, from, to *member, route string) {
 	t.Helper()
 	poll.Until(t, "the route is "+route, func() bool {
-		return slices.ContainsFunc(from.transport.State().Peers, func(p transport.PeerState) bool {
+		return slices.ContainsFunc(from.transport.State().Peers, func(p status.Peer) bool {
 			return p.Member == fabric.MemberID(to.id).String() && p.Route == route && (route == transport.FabricRelay || p.Authenticated)
 		})
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Stats describes a host. The fields from Elections on are counters that never decrease.
@@ -106,3 +107,6 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(c.descs[i], m.kind, m.value(&s))
 	}
 }
+
+// State returns the host's fabrics, and its routes and links to the other hosts.
+func (h *Host) State() status.Member { return h.transport.State() }

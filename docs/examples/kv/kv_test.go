@@ -19,6 +19,7 @@ import (
 
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const snapshotEvery = 5
@@ -179,7 +180,7 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 		expect(t, m, "PUT", "/members/2", "nowhere", http.StatusServiceUnavailable, "no valid URL")
 		expect(t, m, "DELETE", "/members/1", "", http.StatusServiceUnavailable, "last member")
 		expect(t, m, "PUT", "/a", "1", http.StatusNoContent, "")
-		expect(t, m, "GET", raftdv.DebugPath, "", http.StatusOK, "incarnation")
+		expect(t, m, "GET", status.DebugPath, "", http.StatusOK, "incarnation")
 	})
 }
 

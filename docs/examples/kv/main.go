@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -73,10 +74,10 @@ func run() error {
 }
 
 // handler serves GET and PUT for /KEY, PUT and DELETE for /members/ID, and the transport's state at
-// raftdv.DebugPath.
+// status.DebugPath.
 func (m *member) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET "+raftdv.DebugPath, raftdv.DebugHandler())
+	mux.Handle("GET "+status.DebugPath, status.DebugHandler(m.node.State))
 	mux.Handle("GET /{key}", serve(func(ctx context.Context, r *http.Request, _ string) (int, string, error) {
 		value, ok, err := m.get(ctx, r.PathValue("key"))
 		if !ok {

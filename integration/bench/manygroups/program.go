@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv/multiraft"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -28,6 +29,7 @@ const (
 
 // A system runs the replicas of one host.
 type system interface {
+	State() status.Member
 	AddGroup(multiraft.GroupID, *raft.Config) error
 	Ready() <-chan []multiraft.Ready
 	Advance()

@@ -18,6 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/multiraft"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -196,3 +197,5 @@ func (*tickedHost) Exited(fabric.MemberID)                     {}
 func (*tickedHost) IsIDRemoved(uint64) bool                    { return false }
 func (*tickedHost) ReportUnreachable(uint64)                   {}
 func (*tickedHost) ReportSnapshot(uint64, raft.SnapshotStatus) {}
+
+func (h *tickedHost) State() status.Member { return h.transport.State() }

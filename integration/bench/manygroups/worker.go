@@ -24,6 +24,7 @@ import (
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/multiraft"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -118,8 +119,8 @@ func startProgram(s setup) (*program, error) {
 	if p.wal, err = os.Create(filepath.Join(s.Dir, "wal")); err != nil {
 		return nil, err
 	}
-	notUDP := func(p transport.PeerState) bool { return p.Route != transport.FabricUDP }
-	for deadline := time.Now().Add(stepTimeout); slices.ContainsFunc(transport.States()[0].Peers, notUDP); time.Sleep(connectPoll) {
+	notUDP := func(p status.Peer) bool { return p.Route != transport.FabricUDP }
+	for deadline := time.Now().Add(stepTimeout); slices.ContainsFunc(p.system.State().Peers, notUDP); time.Sleep(connectPoll) {
 		if time.Now().After(deadline) {
 			return nil, fmt.Errorf("host %d did not reach its peers over UDP within %v", s.ID, stepTimeout)
 		}
@@ -153,7 +154,7 @@ func (p *program) execute(s step) (measure.Numbers, error) {
 	case opHeap:
 		return measure.Numbers{"heap": liveHeap()}, nil
 	case opIdle:
-		return idle(s.Duration)
+		return p.idle(s.Duration)
 	case opBare:
 		return bareHeap()
 	case opBusy:
@@ -171,20 +172,20 @@ func liveHeap() float64 {
 	return float64(m.HeapAlloc)
 }
 
-func idle(d time.Duration) (measure.Numbers, error) {
+func (p *program) idle(d time.Duration) (measure.Numbers, error) {
 	var before, after unix.Rusage
-	sent, begin := bytesSent(), time.Now()
+	sent, begin := p.bytesSent(), time.Now()
 	err := unix.Getrusage(unix.RUSAGE_SELF, &before)
 	time.Sleep(d)
 	err = errors.Join(err, unix.Getrusage(unix.RUSAGE_SELF, &after))
 	elapsed := time.Since(begin)
 	cpu := after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano()
-	return measure.Numbers{"cpu": 100 * float64(cpu) / float64(elapsed), "bytes": (bytesSent() - sent) / elapsed.Seconds()}, err
+	return measure.Numbers{"cpu": 100 * float64(cpu) / float64(elapsed), "bytes": (p.bytesSent() - sent) / elapsed.Seconds()}, err
 }
 
-func bytesSent() (n float64) {
-	for _, p := range transport.States()[0].Peers {
-		for _, l := range p.Links {
+func (p *program) bytesSent() (n float64) {
+	for _, peer := range p.system.State().Peers {
+		for _, l := range peer.Links {
 			n += float64(l.BytesSent)
 		}
 	}

@@ -30,7 +30,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/internal/dev/testenv"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // requestTimeout is how long etcd, with its default timers, waits for open calls on a listener
@@ -322,7 +322,7 @@ func TestLeaderTransfersLeadershipToResponsiveMember(t *testing.T) {
 	defer followers[0].Kill()
 	c.await("the leader to suspect the follower", func(ctx context.Context) bool {
 		states, err := leader.States(ctx)
-		return err == nil && (len(states) == 0 || slices.ContainsFunc(states[0].Peers, func(p raftdv.PeerState) bool {
+		return err == nil && (len(states) == 0 || slices.ContainsFunc(states[0].Peers, func(p status.Peer) bool {
 			return p.Suspected && slices.Contains(p.URLs, followers[0].PeerURL)
 		}))
 	})

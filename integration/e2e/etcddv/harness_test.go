@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func binary(t *testing.T, p cluster.Program) string {
@@ -127,7 +127,7 @@ func (c *testCluster) awaitUDP() {
 			}
 
 			peers := states[0].Peers
-			otherRoute := slices.ContainsFunc(peers, func(p raftdv.PeerState) bool { return p.Route != "udp" })
+			otherRoute := slices.ContainsFunc(peers, func(p status.Peer) bool { return p.Route != "udp" })
 			if otherRoute || len(peers) != len(c.Members())-1 {
 				return fmt.Errorf("its peers are %+v", peers)
 			}

@@ -23,7 +23,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -317,7 +317,7 @@ func (c *testCluster) maintain() {
 			defer backup.Snapshot.Close()
 			return errorOf(io.Copy(io.Discard, backup.Snapshot))
 		})
-		for _, path := range []string{"/metrics", "/readyz", raftdv.DebugPath} {
+		for _, path := range []string{"/metrics", "/readyz", status.DebugPath} {
 			c.repeat(m.Name+" serves "+path, func(ctx context.Context) error { return fetch(ctx, m, path) })
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // binary is the path of the server, relative to the test's working directory.
@@ -85,7 +86,7 @@ func (b *writeLog) awaitFabric(m *cluster.Member, fabric string) {
 		}
 
 		peers := states[0].Peers
-		if len(peers) != 2 || slices.ContainsFunc(peers, func(p raftdv.PeerState) bool { return p.Route != fabric }) {
+		if len(peers) != 2 || slices.ContainsFunc(peers, func(p status.Peer) bool { return p.Route != fabric }) {
 			return fmt.Errorf("its peers are %+v", peers)
 		}
 		return nil

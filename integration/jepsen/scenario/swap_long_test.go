@@ -15,8 +15,8 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/etcdhook"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 var fromBinary = flag.String("from", "", "absolute path of an older etcd-dv that TestRollingSwap uses in place of stock etcd")
@@ -123,7 +123,7 @@ type routeCounts struct {
 // transport and over rafthttp.
 func (s *loadedCluster) routes(dv string) routeCounts {
 	s.Helper()
-	var states []raftdv.State
+	var states []status.Member
 	for _, m := range s.cluster.Members() {
 		if m.Binary() != dv {
 			continue
@@ -137,10 +137,10 @@ func (s *loadedCluster) routes(dv string) routeCounts {
 	return countRoutes(states)
 }
 
-func countRoutes(states []raftdv.State) (r routeCounts) {
+func countRoutes(states []status.Member) (r routeCounts) {
 	for _, state := range states {
 		for _, peer := range state.Peers {
-			current := slices.ContainsFunc(states, func(s raftdv.State) bool { return s.Member == peer.Member })
+			current := slices.ContainsFunc(states, func(s status.Member) bool { return s.Member == peer.Member })
 			switch fabric := peer.Route != "rafthttp"; {
 			case current && fabric:
 				r.Fabric++
@@ -157,10 +157,10 @@ func countRoutes(states []raftdv.State) (r routeCounts) {
 }
 
 func TestCountRoutesClassifiesPeersByTransportAndBinary(t *testing.T) {
-	peer := func(id, route string) raftdv.PeerState { return raftdv.PeerState{Member: id, Route: route} }
-	got := countRoutes([]raftdv.State{
-		{Member: "a", Peers: []raftdv.PeerState{peer("b", "udp"), peer("c", "rafthttp"), peer("old", "rafthttp")}},
-		{Member: "b", Peers: []raftdv.PeerState{peer("a", "stream"), peer("old", "udp")}},
+	peer := func(id, route string) status.Peer { return status.Peer{Member: id, Route: route} }
+	got := countRoutes([]status.Member{
+		{Member: "a", Peers: []status.Peer{peer("b", "udp"), peer("c", "rafthttp"), peer("old", "rafthttp")}},
+		{Member: "b", Peers: []status.Peer{peer("a", "stream"), peer("old", "udp")}},
 		{Member: "c"},
 	})
 	if want := (routeCounts{Fabric: 2, Rafthttp: 1, FabricToOld: 1, RafthttpToOld: 1}); got != want {

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // lifetime is the number of seconds after which podman kills a container that the test did not
@@ -61,19 +61,19 @@ func (c *Container) Logs(ctx context.Context) string {
 }
 
 // State returns the member's state, as reported by raftdv status inside the container.
-func (c *Container) State(ctx context.Context) (raftdv.State, error) {
+func (c *Container) State(ctx context.Context) (status.Member, error) {
 	text, err := c.Exec(ctx, append([]string{"raftdv", "status", "--json"}, c.Status...)...)
 	if err != nil {
-		return raftdv.State{}, err
+		return status.Member{}, err
 	}
 	var all []struct {
-		Members []raftdv.State `json:"members"`
+		Members []status.Member `json:"members"`
 	}
 	if err := json.Unmarshal([]byte(text), &all); err != nil {
-		return raftdv.State{}, err
+		return status.Member{}, err
 	}
 	if len(all) != 1 || len(all[0].Members) != 1 {
-		return raftdv.State{}, fmt.Errorf("%s: want the status of exactly one member, got %s", c.Name, text)
+		return status.Member{}, fmt.Errorf("%s: want the status of exactly one member, got %s", c.Name, text)
 	}
 	return all[0].Members[0], nil
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/dev/testenv"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // certificates writes certificates under the file names that the examples use, and returns their
@@ -80,7 +80,7 @@ func testMember(t *testing.T, r *rig) {
 	waitForRoute(t, members, "udp")
 	for _, m := range members {
 		s, err := m.State(t.Context())
-		if err != nil || slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return !p.TLS }) {
+		if err != nil || slices.ContainsFunc(s.Peers, func(p status.Peer) bool { return !p.TLS }) {
 			t.Errorf("%s does not use TLS with all of its peers (error %v): %+v", m.Name, err, s.Peers)
 		}
 	}
@@ -164,7 +164,7 @@ func testStaticPod(t *testing.T, r *rig) {
 	}
 	pod.Status = ctl[1:]
 	if s, err := pod.State(t.Context()); err != nil || len(s.Peers) != 0 ||
-		!slices.ContainsFunc(s.Fabrics, func(f raftdv.FabricState) bool { return f.Name == "udp" && f.Error == "" }) {
+		!slices.ContainsFunc(s.Fabrics, func(f status.Fabric) bool { return f.Name == "udp" && f.Error == "" }) {
 		t.Errorf("State() = %+v, %v; want no peers and a working UDP transport", s, err)
 	}
 	stopAll(t, members)

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -31,6 +31,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // parentEnv makes the test binary act as the parent process that TestMembersExitWithParent kills.
@@ -403,10 +404,10 @@ func TestRollingMigrationToPeerTLS(t *testing.T) {
 		}
 	}
 	for _, m := range c.Members() {
-		var s raftdv.State
+		var s status.Member
 		poll.Until(t, m.Name+" reaches all peers over udp with TLS", func() bool {
 			s = transportOf(t, m)
-			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return p.Route != raftdv.FabricUDP || !p.TLS })
+			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p status.Peer) bool { return p.Route != raftdv.FabricUDP || !p.TLS })
 		})
 		if n := count(t, m); n != 6 {
 			t.Errorf("%s has %d keys, want 6", m.Name, n)
@@ -415,7 +416,7 @@ func TestRollingMigrationToPeerTLS(t *testing.T) {
 }
 
 // transportOf returns the state that an etcd-dv member serves at /debug/dv.
-func transportOf(t *testing.T, m *Member) raftdv.State {
+func transportOf(t *testing.T, m *Member) status.Member {
 	hc, err := m.HTTPClient()
 	if err != nil {
 		t.Fatal(err)
@@ -426,7 +427,7 @@ func transportOf(t *testing.T, m *Member) raftdv.State {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	var all []raftdv.State
+	var all []status.Member
 	if err := json.NewDecoder(resp.Body).Decode(&all); err != nil || len(all) != 1 {
 		t.Fatalf("got %d transports (error %v), want 1", len(all), err)
 	}
@@ -458,7 +459,7 @@ func TestAdminAPIRequiresAuthentication(t *testing.T) {
 			ctx = metadata.AppendToOutgoingContext(ctx, "token", token)
 		}
 		_, err = adminpb.NewAdminClient(conn).Status(ctx, &adminpb.StatusRequest{})
-		return status.Code(err)
+		return grpcstatus.Code(err)
 	}
 	clients := strings.TrimPrefix(c.Members()[0].ClientURL, "http://")
 	if code := ask(clients, ""); code != codes.OK {

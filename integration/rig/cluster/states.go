@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -18,7 +18,7 @@ const (
 
 // States returns the state of the member's transports. The result is empty for stock etcd and with
 // --dv-mode=off.
-func (m *Member) States(ctx context.Context) (states []raftdv.State, err error) {
+func (m *Member) States(ctx context.Context) (states []status.Member, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statesTimeout)
 	defer cancel()
 	client, err := m.HTTPClient()
@@ -26,7 +26,7 @@ func (m *Member) States(ctx context.Context) (states []raftdv.State, err error) 
 		return nil, err
 	}
 	defer client.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.WebURL()+raftdv.DebugPath, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.WebURL()+status.DebugPath, nil)
 	if err != nil {
 		return nil, err
 	}

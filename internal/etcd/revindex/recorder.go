@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/raftdv/admin"
 )
 
 const (
@@ -47,6 +48,8 @@ type Config struct {
 	File       string
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
+	// Admin serves the index while it is being recorded.
+	Admin *admin.Server
 }
 
 // A recorder maintains one index. The goroutine that calls run uses the store, and a second one
@@ -63,29 +66,17 @@ type recorder struct {
 	failures struct{ load, read, save int }
 }
 
-// running is the set of active recorders in this process. Its keys have type *recorder.
-var running sync.Map
-
 // Record maintains the index of a member until ctx is done. It reports failures only in the log and
 // the metrics.
 func Record(ctx context.Context, cfg Config) { newRecorder(cfg).run(ctx) }
-
-// Snapshots returns the index of each member for which Record is running in this process. It is
-// safe for concurrent use.
-func Snapshots() (all []Snapshot) {
-	for r := range running.Range {
-		all = append(all, r.(*recorder).snapshot())
-	}
-	return all
-}
 
 func newRecorder(cfg Config) *recorder {
 	return &recorder{Config: cfg, write: durable.Write, started: time.Now(), changed: make(chan struct{}, 1)}
 }
 
 func (r *recorder) run(ctx context.Context) {
-	running.Store(r, nil)
-	defer running.Delete(r)
+	r.Admin.SetRevisions(r.export)
+	defer r.Admin.SetRevisions(nil)
 	if err := r.Registerer.Register(r); err != nil {
 		r.Logger.Warn("failed to register the metrics of the revision index", zap.Error(err))
 	} else {

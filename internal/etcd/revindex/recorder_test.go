@@ -12,6 +12,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/raftdv/dv/raftdv/admin"
 )
 
 // A fakeStore returns the revisions that are sent to it. Revision 0 makes a read fail.
@@ -35,7 +37,7 @@ func (s fakeStore) Compacted() int64                  { return -1 }
 func (s fakeStore) Fingerprint(revision int64) uint64 { return s.history<<32 + uint64(revision) }
 
 func newTestRecorder(file string, history uint64) *recorder {
-	return newRecorder(Config{Store: fakeStore{make(chan int64), history}, File: file, Logger: zap.NewNop(), Registerer: prometheus.NewRegistry()})
+	return newRecorder(Config{Store: fakeStore{make(chan int64), history}, File: file, Logger: zap.NewNop(), Registerer: prometheus.NewRegistry(), Admin: admin.NewServer(nil)})
 }
 
 // record runs r until it has read the revisions, and returns its entries.
@@ -47,7 +49,7 @@ func record(t *testing.T, r *recorder, revisions ...int64) (entries []Entry) {
 			r.Store.(fakeStore).reads <- revision
 		}
 		synctest.Wait()
-		entries = Snapshots()[0].Entries
+		entries = r.snapshot().Entries
 	}()
 	r.run(ctx)
 	return entries

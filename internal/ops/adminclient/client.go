@@ -22,11 +22,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -146,15 +145,15 @@ func withScheme(endpoint string, cfg Config) string {
 
 // States returns the states of the transports at an endpoint.
 //
-// It tries the gRPC admin API first and falls back to raftdv.DebugPath. The fallback is needed if
+// It tries the gRPC admin API first and falls back to status.DebugPath. The fallback is needed if
 // the endpoint serves only HTTP, or if the member refuses gRPC calls, as learners do and as members
 // do that have had no leader since they started.
-func (c *Client) States(ctx context.Context, endpoint string) ([]raftdv.State, error) {
+func (c *Client) States(ctx context.Context, endpoint string) ([]status.Member, error) {
 	members, _, err := c.AdminStatus(ctx, endpoint)
 	switch {
 	case err == nil, errors.Is(err, ErrLogin):
 		return members, err
-	case status.Code(err) == codes.DeadlineExceeded: // the fallback would time out as well
+	case grpcstatus.Code(err) == codes.DeadlineExceeded: // the fallback would time out as well
 		return nil, WithHint(context.DeadlineExceeded)
 	}
 	return c.DebugStatus(ctx, endpoint)
@@ -193,7 +192,7 @@ func (c *Client) Connect(ctx context.Context, endpoint string) (context.Context,
 
 // AdminStatus returns the states that the gRPC admin API reports, and the number of the last event
 // that preceded them.
-func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []raftdv.State, last uint64, err error) {
+func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []status.Member, last uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	ctx, client, conn, err := c.Connect(ctx, endpoint)
@@ -205,20 +204,21 @@ func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []ra
 	if err != nil {
 		return nil, 0, err
 	}
-	for _, m := range r.GetMembers() {
-		members = append(members, admin.StateFromProto(m))
+	m, err := DecodeState(r)
+	if err != nil {
+		return nil, 0, err
 	}
-	return members, r.GetLastEvent(), nil
+	return []status.Member{m}, r.GetLastEvent(), nil
 }
 
-// DebugStatus returns the states that the endpoint serves at raftdv.DebugPath.
-func (c *Client) DebugStatus(ctx context.Context, endpoint string) (members []raftdv.State, err error) {
-	page, err := c.Get(ctx, endpoint, raftdv.DebugPath)
+// DebugStatus returns the states that the endpoint serves at status.DebugPath.
+func (c *Client) DebugStatus(ctx context.Context, endpoint string) (members []status.Member, err error) {
+	page, err := c.Get(ctx, endpoint, status.DebugPath)
 	if err != nil {
 		return nil, err
 	}
 	if err := json.Unmarshal(page, &members); err != nil {
-		return nil, fmt.Errorf("decode transport state: %w: use the same raftdv version as the member", err)
+		return nil, decodeError("transport state", err)
 	}
 	return members, nil
 }

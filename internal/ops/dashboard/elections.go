@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // maxSteps bounds the number of events that are kept for one election.
@@ -39,7 +39,7 @@ type electionStep struct {
 	Text  string  `json:"text"`
 }
 
-func summarizeElection(e *raftdv.LastElection) *Election {
+func summarizeElection(e *status.LastElection) *Election {
 	return &Election{
 		At: e.Ended.UnixMilli(), Term: e.Term, Leader: clip(e.Leader, maxName), Previous: clip(e.Previous, maxName), Reason: clip(e.Reason, maxName),
 		Detection: sanitize(e.Detection), Duration: sanitize(e.Duration), Rounds: e.Rounds,
@@ -76,12 +76,12 @@ func compareBool(a, b bool) int {
 
 // An electionTracker assembles elections from the events of one member.
 type electionTracker struct {
-	events     []raftdv.Event // since the last leader was elected
+	events     []status.Event // since the last leader was elected
 	leaderTerm uint64         // term of the last leader
 }
 
 // observe processes an election event. It returns the election that the event completes, or nil.
-func (w *electionTracker) observe(e *raftdv.Event) *Election {
+func (w *electionTracker) observe(e *status.Event) *Election {
 	switch e.Election.Kind {
 	case election.EventLate.String(), election.EventAttemptTimeout.String():
 		return nil
@@ -97,7 +97,7 @@ func (w *electionTracker) observe(e *raftdv.Event) *Election {
 	}
 	events := w.events
 	w.events, w.leaderTerm = nil, e.Election.Term
-	a := summarizeElection(&raftdv.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Duration: e.Election.Duration})
+	a := summarizeElection(&status.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Duration: e.Election.Duration})
 	a.Reporter = clip(e.Member, maxName)
 	switch {
 	case a.Detection+a.Duration > 0:
@@ -110,7 +110,7 @@ func (w *electionTracker) observe(e *raftdv.Event) *Election {
 	return a
 }
 
-func (a *Election) addSteps(events []raftdv.Event, end time.Time) {
+func (a *Election) addSteps(events []status.Event, end time.Time) {
 	for _, e := range events {
 		at := a.Detection + a.Duration - float64(end.Sub(e.Time))/float64(time.Millisecond)
 		if at < 0 { // The previous leader was still alive after this event, so it did not lead to this election.

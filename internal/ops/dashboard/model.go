@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -141,7 +141,7 @@ func (m *model) report(r *report) {
 }
 
 // event processes an event from one member. w tracks the elections that this member has seen.
-func (m *model) event(w *electionTracker, e *raftdv.Event) {
+func (m *model) event(w *electionTracker, e *status.Event) {
 	m.pollNow = m.pollNow || e.Route != nil || e.Activity != nil
 	if e.Election == nil {
 		return
@@ -336,12 +336,12 @@ func (m *model) roleOf(x *member) string {
 }
 
 // peer returns the state that x's transport reports for another member, or nil if there is none.
-func (x *member) peer(other *member) *raftdv.PeerState {
+func (x *member) peer(other *member) *status.Peer {
 	if x.report == nil || x.report.state == nil {
 		return nil
 	}
 	peers := x.report.state.Peers
-	if i := slices.IndexFunc(peers, func(p raftdv.PeerState) bool { return p.Member == other.id }); i >= 0 {
+	if i := slices.IndexFunc(peers, func(p status.Peer) bool { return p.Member == other.id }); i >= 0 {
 		return &peers[i]
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/raftdv/dv/internal/core/audit"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // A fixture is a model and the reports of three members. Initially the cluster is healthy and m0 is
@@ -35,10 +35,10 @@ func newFixture() *fixture {
 		list = append(list, &etcdserverpb.Member{ID: firstID + uint64(i), Name: fmt.Sprint("m", i), ClientURLs: []string{fmt.Sprint("https://m", i)}})
 	}
 	for i, l := range list {
-		r := &report{endpoint: l.ClientURLs[0], members: list, server: serverDV, state: &raftdv.State{}, metrics: &metrics{}}
+		r := &report{endpoint: l.ClientURLs[0], members: list, server: serverDV, state: &status.Member{}, metrics: &metrics{}}
 		r.status = &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: 1, MemberId: l.ID}, Leader: firstID, RaftTerm: 2}
 		for j := range list { // Include the member itself, so that Peers[j] describes member j.
-			r.state.Peers = append(r.state.Peers, raftdv.PeerState{Member: id(j), Route: "udp", ActiveSince: &s.now, Authenticated: i != j})
+			r.state.Peers = append(r.state.Peers, status.Peer{Member: id(j), Route: "udp", ActiveSince: &s.now, Authenticated: i != j})
 		}
 		s.answers = append(s.answers, r)
 	}
@@ -47,7 +47,7 @@ func newFixture() *fixture {
 	return s
 }
 
-func (s *fixture) peer(from, to int) *raftdv.PeerState { return &s.answers[from].state.Peers[to] }
+func (s *fixture) peer(from, to int) *status.Peer { return &s.answers[from].state.Peers[to] }
 
 func (s *fixture) fail(i int) {
 	s.answers[i] = &report{endpoint: s.answers[i].endpoint, err: errors.New("refused")}
@@ -154,11 +154,11 @@ func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 			"leader follower | m2 was removed from the cluster"},
 		"Byzantine member is exposed": {func(s *fixture) {
 			for _, r := range s.answers[1:] {
-				r.state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
+				r.state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
 			}
 		}, healthy + " | According to m1, m2: EXPOSED: m0 lied. Stop it, save its data, then run: etcdctl member remove " + id(0) + "!"},
 		"expired audit suspicion": {func(s *fixture) {
-			s.answers[1].state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
+			s.answers[1].state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
 		}, healthy + " | According to m1: suspicion (missing), no evidence: none"},
 		"one endpoint belongs to another cluster": {func(s *fixture) { s.answers[1].status.Header.ClusterId = 2 },
 			"leader running follower 10:unknown 12:unknown | m1 does not respond to the dashboard!"},
@@ -190,18 +190,18 @@ func TestElectionReportedBySeveralMembersIsListedOnceWithMostDetail(t *testing.T
 	s := newFixture()
 	play := func(member int, took float64, rounds ...int) {
 		w := new(electionTracker)
-		emit := func(ms, peer int, e raftdv.ElectionEvent) {
-			s.event(w, &raftdv.Event{Time: s.now.Add(time.Duration(ms) * time.Millisecond), Member: id(member), Peer: id(peer), Election: &e})
+		emit := func(ms, peer int, e status.ElectionEvent) {
+			s.event(w, &status.Event{Time: s.now.Add(time.Duration(ms) * time.Millisecond), Member: id(member), Peer: id(peer), Election: &e})
 		}
 		// Simulate a member that starts and learns of the current leader.
-		emit(-900, 0, raftdv.ElectionEvent{Kind: "elected", Term: 2})
-		emit(-500, 0, raftdv.ElectionEvent{Kind: "suspected", Term: 2, Reason: "silence"})
-		emit(4, 0, raftdv.ElectionEvent{Kind: "round", Term: 2})
-		emit(5, 0, raftdv.ElectionEvent{Kind: "started", Term: 2})
+		emit(-900, 0, status.ElectionEvent{Kind: "elected", Term: 2})
+		emit(-500, 0, status.ElectionEvent{Kind: "suspected", Term: 2, Reason: "silence"})
+		emit(4, 0, status.ElectionEvent{Kind: "round", Term: 2})
+		emit(5, 0, status.ElectionEvent{Kind: "started", Term: 2})
 		for _, r := range rounds {
-			emit(6+r, r, raftdv.ElectionEvent{Kind: "round", Term: uint64(2 + r)})
+			emit(6+r, r, status.ElectionEvent{Kind: "round", Term: uint64(2 + r)})
 		}
-		emit(20, 2, raftdv.ElectionEvent{Kind: "elected", Term: 4, Detection: 5, Duration: took})
+		emit(20, 2, status.ElectionEvent{Kind: "elected", Term: 4, Detection: 5, Duration: took})
 	}
 	for _, r := range s.answers {
 		r.status.Leader, r.status.RaftTerm = firstID+2, 4
@@ -223,12 +223,12 @@ func TestElectionReportedBySeveralMembersIsListedOnceWithMostDetail(t *testing.T
 func TestDashboardDataStaysBoundedWithHostileInput(t *testing.T) {
 	s := newFixture()
 	long, w := strings.Repeat("é", 1<<12), new(electionTracker)
-	s.peer(0, 1).Links = []raftdv.LinkState{{Fabric: "udp", RTT: math.NaN()}}
+	s.peer(0, 1).Links = []status.Link{{Fabric: "udp", RTT: math.NaN()}}
 	s.peer(0, 1).DialError, s.answers[0].members[1].Name = long, long
 	for i := range 2 * maxSpans {
 		s.answers[1].status.Leader = firstID * uint64(i%2)
 		for _, kind := range []string{"false-suspicion", "failed", "elected"} {
-			s.event(w, &raftdv.Event{Time: s.now, Peer: long, Election: &raftdv.ElectionEvent{Kind: kind, Term: uint64(i), Reason: long, Duration: math.Inf(1), Detection: 1}})
+			s.event(w, &status.Event{Time: s.now, Peer: long, Election: &status.ElectionEvent{Kind: kind, Term: uint64(i), Reason: long, Duration: math.Inf(1), Detection: 1}})
 		}
 		s.runFor(tickInterval)
 	}

@@ -10,8 +10,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/raftdv/dv/internal/core/audit"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -212,10 +211,10 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			}
 			add(x, note{key: "disk " + d.Member, Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
 		}
-		for _, r := range cmp.Or(x.report.state.Audit, &raftdv.AuditState{}).Reports {
-			critical := r.Verdict == audit.Exposed || r.Verdict == audit.Quarantined
+		for _, r := range cmp.Or(x.report.state.Audit, &status.Audit{}).Reports {
+			critical := r.Verdict == status.VerdictExposed || r.Verdict == status.VerdictQuarantined
 			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindAudit, Text: r.String(), Critical: critical, From: r.Time.UnixMilli()},
-				critical || r.Verdict != audit.Released && now.Sub(r.Time) < auditRepeatInterval)
+				critical || r.Verdict != status.VerdictReleased && now.Sub(r.Time) < auditRepeatInterval)
 		}
 	}
 	for i := range all {

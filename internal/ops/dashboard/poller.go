@@ -13,12 +13,11 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/internal/ops/adminclient"
-	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // A report is the result of polling an endpoint once. Either err or status is set. The fields after
@@ -32,7 +31,7 @@ type report struct {
 	// server is the kind of server at the endpoint, or empty if unknown. The transport state is
 	// available only for serverDV, which is etcd-dv.
 	server  string
-	state   *raftdv.State
+	state   *status.Member
 	metrics *metrics
 	writes  *writes // writes of the last round; set in only one report per round
 }
@@ -141,12 +140,14 @@ func (c *session) poll(ctx context.Context, round int) (r *report, err error) {
 // pollTransport adds the kind of server and its transport state to r. It reports whether the
 // endpoint can stream events.
 func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
-	var states []raftdv.State
+	var states []status.Member
 	answer, err := adminpb.NewAdminClient(c.conn).Status(ctx, &adminpb.StatusRequest{})
-	for _, m := range answer.GetMembers() {
-		states = append(states, admin.StateFromProto(m))
+	if err == nil {
+		var m status.Member
+		m, err = adminclient.DecodeState(answer)
+		states = append(states, m)
 	}
-	if status.Code(err) == codes.Unimplemented {
+	if grpcstatus.Code(err) == codes.Unimplemented {
 		r.server = serverStock
 		return false
 	}
@@ -168,7 +169,7 @@ var errNotClientURL = errors.New("the endpoint does not serve the etcd client AP
 
 // explain converts an error from etcd's Status call into one that suggests a fix.
 func (c *session) explain(ctx context.Context, err error) error {
-	switch code := status.Code(err); {
+	switch code := grpcstatus.Code(err); {
 	case code == codes.Unauthenticated, errors.Is(rpctypes.Error(err), rpctypes.ErrUserEmpty):
 		if c.client.User == "" {
 			return fmt.Errorf("%w: pass --user", errLoginRequired)
@@ -188,19 +189,33 @@ func (c *session) explain(ctx context.Context, err error) error {
 			return errNotClientURL
 		}
 	}
-	return errors.New(status.Convert(err).Message())
+	return errors.New(grpcstatus.Convert(err).Message())
 }
 
 // watch passes the member's buffered events and all later ones to the model, which ignores
-// duplicates.
+// duplicates. It returns at the first error, and the next poll starts it again.
 func (c *session) watch(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	stream, err := adminpb.NewAdminClient(c.conn).Watch(ctx, &adminpb.WatchRequest{})
-	for w := new(electionTracker); err == nil; {
-		var r *adminpb.WatchResponse
-		if r, err = stream.Recv(); r.GetEvent() != nil {
-			e := admin.EventFromProto(r.GetEvent())
+	if err != nil {
+		return
+	}
+
+	tracker := new(electionTracker)
+	for {
+		r, err := stream.Recv()
+		if err != nil {
+			return
+		}
+		e, err := adminclient.DecodeEvent(r)
+		if err != nil {
+			return
+		}
+
+		if e != nil {
 			c.mu.Lock()
-			c.model.event(w, &e)
+			c.model.event(tracker, e)
 			c.mu.Unlock()
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Config holds a service's settings.
@@ -33,7 +34,7 @@ type Config struct {
 	// Audited is called with the auditor's output after each input has been processed. The callback
 	// Found is then called once for each misbehavior that was detected.
 	Audited func(*audit.Output)
-	Found   func(audit.Report)
+	Found   func(status.AuditReport)
 }
 
 // A Service runs an auditor. It is safe for concurrent use. A nil Service means that auditing is
@@ -44,7 +45,7 @@ type Service struct {
 	inputs chan *audit.Input // capacity 1
 
 	mu         sync.Mutex // guards the fields below
-	status     audit.Status
+	status     status.Audit
 	members    map[fabric.MemberID][]string // current peer URLs
 	firstAddrs map[fabric.MemberID][]string // first known peer URLs, including those of removed members
 	// moved holds the members whose address has differed from firstAddrs at some time since this
@@ -108,9 +109,9 @@ func (s *Service) Run(ctx context.Context) {
 	for {
 		select {
 		case <-remind.C:
-			status, _ := s.Status()
-			for _, r := range status.Reports {
-				if r.Verdict == audit.Exposed {
+			state, _ := s.Status()
+			for _, r := range state.Reports {
+				if r.Verdict == status.VerdictExposed {
 					s.log(&r)
 				}
 			}
@@ -119,7 +120,7 @@ func (s *Service) Run(ctx context.Context) {
 			s.cfg.Audited(&out)
 			s.saveAddresses()
 			for _, f := range out.Findings {
-				s.report(audit.Report{Member: f.Member.String(), Verdict: f.Verdict, Text: f.Text, Time: time.Now(), File: s.save(f.Evidence)})
+				s.report(status.AuditReport{Member: f.Member.String(), Verdict: status.Verdict(f.Verdict), Text: f.Text, Time: time.Now(), File: s.save(f.Evidence)})
 			}
 		case <-ctx.Done():
 			return
@@ -127,14 +128,14 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-func (s *Service) report(r audit.Report) {
+func (s *Service) report(r status.AuditReport) {
 	s.record(&r)
 	s.log(&r)
 	s.cfg.Found(r)
 }
 
-func (s *Service) log(r *audit.Report) {
-	if r.Verdict == audit.Exposed {
+func (s *Service) log(r *status.AuditReport) {
+	if r.Verdict == status.VerdictExposed {
 		s.cfg.Logger.Error(r.String(), zap.String("evidence", r.File))
 	} else {
 		s.cfg.Logger.Warn(r.String())
@@ -147,27 +148,27 @@ const maxReports = 256
 
 // record stores r in place of the previous report for the same member and verdict, and sets
 // r.Count.
-func (s *Service) record(r *audit.Report) {
+func (s *Service) record(r *status.AuditReport) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.Count = 1
-	all := slices.DeleteFunc(s.status.Reports, func(o audit.Report) bool {
+	all := slices.DeleteFunc(s.status.Reports, func(o status.AuditReport) bool {
 		if o.Member == r.Member && o.Verdict == r.Verdict {
 			r.Count += o.Count
 		}
-		return o.Member == r.Member && (o.Verdict == r.Verdict || o.Verdict == audit.Quarantined && r.Verdict == audit.Released)
+		return o.Member == r.Member && (o.Verdict == r.Verdict || o.Verdict == status.VerdictQuarantined && r.Verdict == status.VerdictReleased)
 	})
-	if r.Verdict != audit.Released {
+	if r.Verdict != status.VerdictReleased {
 		all = append(all, *r)
 	}
-	if i := slices.IndexFunc(all, func(o audit.Report) bool { return slices.Contains(audit.Suspicions, o.Verdict) }); len(all) > maxReports {
+	if i := slices.IndexFunc(all, func(o status.AuditReport) bool { return slices.Contains(audit.Suspicions, audit.Verdict(o.Verdict)) }); len(all) > maxReports {
 		all = slices.Delete(all, max(i, 0), max(i, 0)+1)
 	}
 	s.status.Reports = all
 }
 
 // Status returns a copy of the status and the IDs of the current members.
-func (s *Service) Status() (status *audit.Status, members []string) {
+func (s *Service) Status() (state *status.Audit, members []string) {
 	if s == nil {
 		return nil, nil
 	}
@@ -176,11 +177,11 @@ func (s *Service) Status() (status *audit.Status, members []string) {
 	for id := range s.members {
 		members = append(members, id.String())
 	}
-	status = &audit.Status{Certified: s.status.Certified, Quarantine: s.status.Quarantine}
+	state = &status.Audit{Certified: s.status.Certified, Quarantine: s.status.Quarantine}
 	for _, r := range s.status.Reports {
 		if slices.Contains(members, r.Member) {
-			status.Reports = append(status.Reports, r)
+			state.Reports = append(state.Reports, r)
 		}
 	}
-	return status, members
+	return state, members
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/dev/testcert"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func start(cfg Config) *Service {
@@ -42,7 +43,7 @@ func TestEvidenceSurvivesRestartAndIsBounded(t *testing.T) {
 		t.Fatalf("unexpected evidence files: count = %d, error = %v", len(s.files()), err)
 	}
 	s = start(cfg)
-	if got, _ := s.Status(); len(got.Reports) != 1 || got.Reports[0].File != file || got.Reports[0].Verdict != audit.Exposed {
+	if got, _ := s.Status(); len(got.Reports) != 1 || got.Reports[0].File != file || got.Reports[0].Verdict != status.VerdictExposed {
 		t.Errorf("status after a restart = %+v, want one exposed member with its evidence file", got)
 	}
 	if out := s.step(&audit.Input{Peers: []audit.Peer{{ID: 2}, {ID: 3, Signs: true, Reachable: true}}}); len(out.Packets) != 1 {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // maxFiles bounds the number of evidence files, of which there is one for each member that was
@@ -46,7 +47,7 @@ func (s *Service) load() (all []*audit.Evidence) {
 			s.cfg.Logger.Warn("ignoring unreadable evidence file; other members may have a copy", zap.String("file", file), zap.Error(err))
 		} else if e.Key.Cluster == s.cfg.Owner.Cluster {
 			all = append(all, e)
-			s.record(&audit.Report{Member: e.Key.Member.String(), Verdict: audit.Exposed, Text: e.String(), Time: info.ModTime(), File: file})
+			s.record(&status.AuditReport{Member: e.Key.Member.String(), Verdict: status.VerdictExposed, Text: e.String(), Time: info.ModTime(), File: file})
 		}
 	}
 	return all

@@ -27,7 +27,7 @@ func (m *Transport) collectAudit(ch chan<- prometheus.Metric) {
 		counts := map[audit.Verdict]uint64{}
 		for _, r := range status.Reports {
 			if r.Member == id {
-				counts[r.Verdict] = r.Count
+				counts[audit.Verdict(r.Verdict)] = r.Count
 			}
 		}
 		ch <- prometheus.MustNewConstMetric(descExposed, prometheus.GaugeValue, bit(counts[audit.Exposed] > 0), m.local, id)

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/raftdv/status"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -78,7 +78,7 @@ type Transport struct {
 	elections func() (Elections, bool)
 	order     func() Order
 	disks     func() []Disk
-	audit     func() (*audit.Status, []string)
+	audit     func() (*status.Audit, []string)
 	sampled   atomic.Int64 // time of the last RTT sample, in nanoseconds
 
 	mu    sync.Mutex // guards peers
@@ -102,7 +102,7 @@ type Config struct {
 	Elections func() (Elections, bool)
 	Order     func() Order
 	Disks     func() []Disk
-	Audit     func() (_ *audit.Status, members []string)
+	Audit     func() (_ *status.Audit, members []string)
 }
 
 // New registers a transport's metrics with cfg.Registry. The result is usable even after an error,

@@ -1,0 +1,70 @@
+package status
+
+import "time"
+
+// Audit describes what a member's audit has found. See raftdv.Config.Audit.
+type Audit struct {
+	// Certified reports whether the member's signing key is signed by its peer certificate. If it
+	// is not, evidence against the member convinces its peers but no third party.
+	Certified bool `json:"certified"`
+	// Quarantine is the value of raftdv.Config.Quarantine.
+	Quarantine bool `json:"quarantine"`
+	// Reports holds the findings about current members, oldest first, with at most one report for
+	// each member and verdict. VerdictQuarantined is listed only while the quarantine lasts.
+	Reports []AuditReport `json:"reports,omitempty"`
+}
+
+// An AuditReport is the most recent finding with a given verdict about a member.
+type AuditReport struct {
+	// Member is the ID of the accused member, in hexadecimal.
+	Member  string  `json:"member"`
+	Verdict Verdict `json:"verdict"`
+	// Text describes the finding.
+	Text string    `json:"text"`
+	Time time.Time `json:"time"`
+	// Count is the number of such findings since the reporting process started.
+	Count uint64 `json:"count"`
+	// File is the path of the evidence on the reporting member's host, or empty if there is none.
+	File string `json:"file,omitempty"`
+}
+
+// String describes the finding and what an operator should do about it.
+func (r *AuditReport) String() string {
+	switch r.Verdict {
+	case VerdictExposed:
+		return "EXPOSED: " + r.Text + ". Stop it, save its data, then run: etcdctl member remove " + r.Member
+	case VerdictQuarantined:
+		return r.Text + ". To end the quarantine, stop it, save its data, then run: etcdctl member remove " + r.Member
+	case VerdictReleased:
+		return r.Text
+	}
+	return "suspicion (" + string(r.Verdict) + "), no evidence: " + r.Text
+}
+
+// A Verdict classifies a finding of the audit. It is one of the constants below, or
+// the name of a suspicion.
+//
+// A suspicion is a finding without evidence. A correct member can be suspected, so the transport
+// reports suspicions but does not act on them. The suspicions are:
+//
+//   - "missing": the member has not signed a statement for something that it did.
+//   - "mismatch": the member signed something other than what the reporting member received.
+//   - "unelected": the member acts as leader, but no majority has signed a vote for it.
+//   - "two-processes": statements under two of the member's keys contradict each other, as happens
+//     when its disk was rolled back or copied.
+//   - "unproven": the member sent a malformed or badly signed statement, or an accusation based on
+//     a key that anybody could have created.
+type Verdict string
+
+// Verdicts that are backed by evidence.
+const (
+	// VerdictExposed means that the member is provably faulty, because it has signed statements
+	// that contradict each other.
+	VerdictExposed Verdict = "exposed"
+	// VerdictQuarantined means that a provably faulty member is now excluded from elections and
+	// ordering. See raftdv.Config.Quarantine.
+	VerdictQuarantined Verdict = "quarantined"
+	// VerdictReleased means that a quarantined member is no longer excluded from elections and
+	// ordering.
+	VerdictReleased Verdict = "released"
+)

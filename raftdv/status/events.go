@@ -1,0 +1,74 @@
+package status
+
+import (
+	"fmt"
+	"time"
+)
+
+// An Event reports a change in a transport. Exactly one of its pointer fields is set.
+type Event struct {
+	// Number increases by one with each event of the member, and starts at 1 in each incarnation.
+	Number   uint64         `json:"number"`
+	Time     time.Time      `json:"time"`
+	Member   string         `json:"member"` // the member that reports the event
+	Peer     string         `json:"peer"`   // the member concerned, if any
+	Route    *RouteEvent    `json:"route,omitempty"`
+	Link     *LinkEvent     `json:"link,omitempty"`
+	Activity *ActivityEvent `json:"activity,omitempty"`
+	Election *ElectionEvent `json:"election,omitempty"`
+	View     *ViewEvent     `json:"view,omitempty"`
+	Rollback *RollbackEvent `json:"rollback,omitempty"`
+	Audit    *AuditReport   `json:"audit,omitempty"`
+}
+
+// String describes the event in one line.
+func (e *Event) String() string {
+	switch {
+	case e.View != nil:
+		return e.View.text()
+	case e.Route != nil:
+		return fmt.Sprintf("route to %s is now %s, was %s%s", e.Peer, e.Route.To, e.Route.From, reasonSuffix(e.Route.Reason))
+	case e.Link != nil && e.Link.Up:
+		return fmt.Sprintf("%s link to %s is up", e.Link.Fabric, e.Peer)
+	case e.Link != nil:
+		return fmt.Sprintf("%s link to %s is down%s", e.Link.Fabric, e.Peer, reasonSuffix(e.Link.Reason))
+	case e.Activity != nil && e.Activity.Active:
+		return e.Peer + " is active"
+	case e.Activity != nil:
+		return fmt.Sprintf("%s is inactive%s", e.Peer, reasonSuffix(e.Activity.Reason))
+	case e.Election != nil:
+		return e.Election.text(e.Peer)
+	case e.Rollback != nil:
+		return e.Rollback.Text
+	case e.Audit != nil:
+		return e.Audit.String()
+	}
+	return fmt.Sprintf("event %d about %s", e.Number, e.Peer)
+}
+
+func reasonSuffix(reason string) string {
+	if reason == "" {
+		return ""
+	}
+	return ": " + reason
+}
+
+// A RouteEvent reports that messages to the peer now use a different fabric.
+type RouteEvent struct {
+	From   string `json:"from"`
+	To     string `json:"to"`
+	Reason string `json:"reason,omitempty"`
+}
+
+// A LinkEvent reports that the link to the peer on one fabric has come up or gone down.
+type LinkEvent struct {
+	Fabric string `json:"fabric"`
+	Up     bool   `json:"up"`
+	Reason string `json:"reason,omitempty"`
+}
+
+// An ActivityEvent reports that the peer has started or stopped responding on its control stream.
+type ActivityEvent struct {
+	Active bool   `json:"active"`
+	Reason string `json:"reason,omitempty"`
+}

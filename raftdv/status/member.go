@@ -1,0 +1,128 @@
+package status
+
+import "time"
+
+// Member describes a transport and its peers. It contains no keys and no message contents. Member
+// and cluster IDs are in hexadecimal.
+type Member struct {
+	Member        string    `json:"member"`
+	Cluster       string    `json:"cluster"`
+	Incarnation   uint64    `json:"incarnation"`
+	Started       time.Time `json:"started"`
+	WireMin       int       `json:"wire_min"`
+	WireMax       int       `json:"wire_max"`
+	RequireFabric bool      `json:"require_fabric"`
+	Liveness      string    `json:"liveness"`
+	// ClusterFeatures lists the features that this member and all its peers support.
+	ClusterFeatures []string `json:"cluster_features"`
+	Fabrics         []Fabric `json:"fabrics"`
+	// Elections is nil if Config.Members is nil.
+	Elections *Elections `json:"elections,omitempty"`
+	Order     *Order     `json:"order,omitempty"`
+	// Relays is nil if relays are disabled.
+	Relays *Relays `json:"relays,omitempty"`
+	// Follower is nil if both quorum reads and early commit are disabled.
+	Follower *Follower `json:"follower,omitempty"`
+	// Rollbacks lists the members for which a disk rollback was detected while this process was
+	// running.
+	Rollbacks []Rollback `json:"rollbacks,omitempty"`
+	// DatabaseDifference describes how an etcd member's database differs from those of its peers. It
+	// is empty if no difference is known.
+	DatabaseDifference string `json:"database_difference,omitempty"`
+	// Audit is nil unless Config.Audit is set.
+	Audit *Audit `json:"audit,omitempty"`
+	Peers []Peer `json:"peers"`
+}
+
+// Fabric describes one of a member's fabrics.
+type Fabric struct {
+	Name     string `json:"name"`
+	Address  string `json:"address,omitempty"`
+	MaxFrame int    `json:"max_frame,omitempty"`
+	// Error explains why the fabric could not be opened. It is empty if the fabric is usable.
+	Error string `json:"error,omitempty"`
+}
+
+// Peer describes a peer from one member's point of view.
+type Peer struct {
+	Member string   `json:"member"`
+	URLs   []string `json:"urls"`
+	// Route is the fabric that messages to the peer use, or "rafthttp" or "none".
+	Route       string     `json:"route"`
+	ActiveSince *time.Time `json:"active_since,omitempty"`
+	Paused      bool       `json:"paused,omitempty"`
+	Incarnation uint64     `json:"incarnation,omitempty"`
+	WireVersion int        `json:"wire_version,omitempty"`
+	Features    []string   `json:"features,omitempty"`
+	// Authenticated reports whether the receiver of this member's frames has proved that it owns
+	// the peer URL.
+	Authenticated bool `json:"authenticated"`
+	// TLS reports whether the connections to the peer URLs use TLS. udp and verbs are encrypted either way.
+	TLS bool `json:"tls"`
+	// DialError explains why there is no control stream to the peer's URL.
+	DialError string `json:"dial_error,omitempty"`
+	// SessionError explains why udp, shm or verbs has no session with the peer.
+	SessionError string `json:"session_error,omitempty"`
+	// Suspected reports whether the peer has been silent for SuspectAfter or has closed its
+	// connection. SuspectAfter is in milliseconds, and adapts to the delays observed.
+	Suspected    bool    `json:"suspected"`
+	SuspectAfter float64 `json:"suspect_after_ms"`
+	// Direct reports whether this member and the peer reach each other without a relay.
+	Direct bool `json:"direct"`
+	// Relay is the member that relays to the peer, or has been asked to. It is empty if there is
+	// none.
+	Relay string `json:"relay,omitempty"`
+	// RelayError explains why the last attempt to use a relay failed.
+	RelayError string `json:"relay_error,omitempty"`
+	// ElectionMode is the election mode that the peer announces.
+	ElectionMode string `json:"election_mode,omitempty"`
+	Links        []Link `json:"links"`
+}
+
+// Link describes the link to a peer on one fabric (network back end). RTT is in microseconds.
+type Link struct {
+	Fabric string `json:"fabric"`
+	Up     bool   `json:"up"`
+	// DownReason explains why the link is down.
+	DownReason      string  `json:"down_reason,omitempty"`
+	RTT             float64 `json:"rtt_us"`
+	BytesSent       uint64  `json:"bytes_sent"`
+	BytesReceived   uint64  `json:"bytes_received"`
+	Retransmissions uint64  `json:"retransmissions"`
+	Refused         uint64  `json:"refused"`
+	Lanes           []Lane  `json:"lanes"`
+}
+
+// Lane holds the frame counters and the queue length of one lane (traffic class) of a link.
+type Lane struct {
+	Lane        string `json:"lane"`
+	Sent        uint64 `json:"sent"`
+	Delivered   uint64 `json:"delivered"`
+	Lost        uint64 `json:"lost"`
+	NoCredit    uint64 `json:"no_credit"`
+	Queued      int    `json:"queued"`
+	QueuedBytes int    `json:"queued_bytes"`
+	CreditBytes int    `json:"credit_bytes"`
+}
+
+// Relays describes the connections that a member relays for other members.
+type Relays struct {
+	// Open is the number of open connections, and Made is the total since the start. Bytes counts
+	// the data forwarded by connections that have closed.
+	Open  int    `json:"open"`
+	Made  uint64 `json:"made"`
+	Bytes uint64 `json:"bytes"`
+}
+
+// Follower counts how a member has learned of commits and served reads while it was a
+// follower.
+type Follower struct {
+	// EarlyCommits counts the commits that the member determined on its own, and LeaderCommits
+	// those that it learned from the leader first.
+	EarlyCommits  uint64 `json:"early_commits"`
+	LeaderCommits uint64 `json:"leader_commits"`
+	// QuorumReads counts the linearizable reads that a quorum answered, and LeaderReads those that
+	// the leader answered.
+	QuorumReads uint64 `json:"quorum_reads"`
+	LeaderReads uint64 `json:"leader_reads"`
+}
