@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/internal/transport"
@@ -65,6 +66,11 @@ type Config struct {
 	// OrderedDelivery delivers the raft messages of all members in one global order. In a cluster
 	// whose log began with a snapshot, it takes effect at the next configuration change.
 	OrderedDelivery bool
+
+	// Registerer, if not nil, exports the node's metrics until it stops. They are named raftdv_*, and
+	// their label "local" is the member's ID, so the members of a cluster can share a registry. A node
+	// does not start if the registry already has the metrics of its ID.
+	Registerer prometheus.Registerer
 }
 
 // MinSuspectAfter is the minimum value of Config.SuspectAfter.
@@ -146,6 +152,7 @@ func (c *Config) transport(rc *raft.Config) transport.Config {
 		Rollback:        transport.RollbackMode(c.Rollback),
 		Audit:           c.Audit,
 		Quarantine:      c.Quarantine,
+		Registerer:      c.Registerer,
 	}
 	if !c.DisableFastElections {
 		t.Elections = transport.ElectionsOn

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -156,6 +157,9 @@ type Config struct {
 	// OnFatal is called with a *RollbackError when this member must stop because raft would panic
 	// on its rolled-back log. If it is nil, the error is sent to Transport.ErrorC.
 	OnFatal func(error)
+	// Registerer, if not nil, exports the transport's metrics until Stop. Start fails if they cannot be
+	// registered, except with a Fallback, where it only logs the error.
+	Registerer prometheus.Registerer
 	// StateHandler, if not nil, is served at StatePath by Transport.Handler, so that a program can
 	// compare its state machine with those of its peers. A member that sets both StateHandler and
 	// RollbackRecover starts out unverified, and must call Transport.SetUnverified once it has

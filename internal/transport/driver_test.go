@@ -618,7 +618,9 @@ func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID
 	if err := tr.initEngine(); err != nil {
 		t.Fatal(err)
 	}
-	tr.metrics = tr.newMetrics()
+	if err := tr.startMetrics(); err != nil {
+		panic(err)
+	}
 	for _, id := range peers {
 		tr.reach(id)
 	}

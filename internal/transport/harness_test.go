@@ -180,6 +180,7 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 	n.tr = stock
 	if !o.stock {
 		config := withTestDefaults(o.config)
+		config.Registerer = prometheus.DefaultRegisterer
 		config.lookup = o.lookup
 		config.skipWarmUp = true
 		n.tr, n.dv = WithRafthttp(stock, config)

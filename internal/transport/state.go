@@ -63,13 +63,7 @@ func (t *Transport) State() status.Member {
 		s.Relays = new(status.Relays(t.local.RelayStats()))
 	}
 	if t.cfg.QuorumReads || t.cfg.EarlyCommit {
-		r := t.driver.roundTrips()
-		s.Follower = &status.Follower{
-			EarlyCommits:  r.EarlyCommits,
-			LeaderCommits: r.LeaderCommits,
-			QuorumReads:   r.QuorumReads,
-			LeaderReads:   r.LeaderReads,
-		}
+		s.Follower = new(status.Follower(t.driver.roundTrips()))
 	}
 	return s
 }

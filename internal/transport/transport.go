@@ -89,13 +89,18 @@ func (t *Transport) Start() error {
 	if err == nil {
 		err = t.startLocal()
 	}
+	if err == nil {
+		err = t.startMetrics()
+		if err != nil {
+			t.local.Stop()
+		}
+	}
 	if err != nil {
 		t.cancel()
 		t.ports.close()
 		t.inner.Stop()
 		return fmt.Errorf("raftdv: %w", err)
 	}
-	t.metrics = t.newMetrics()
 	t.wg.Go(t.monitor.run)
 	t.startWorkers()
 	if t.cfg.OnDuplicate != nil {

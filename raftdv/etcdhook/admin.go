@@ -18,6 +18,9 @@ import (
 // that serves clients. With authentication enabled, reads require a user and changes require the
 // root role.
 func (m *Member) HandleServices(s *grpc.Server) {
+	if m.isZero() {
+		return
+	}
 	m.admin.Register(s, admin.Authorizer{Read: permitUsers(m.server), Write: permitRoot(m.server)})
 }
 

@@ -14,6 +14,10 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/config"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/raftdv/dv/internal/etcd/compat"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 // guardedServer accepts any client with TLS state, and any token that begins with "valid".
@@ -51,6 +55,13 @@ func TestDebugPageRequiresTheCredentialsOfAClient(t *testing.T) {
 		plain  = "http://m:1"
 		secure = "https://m:1"
 	)
+	tr := compat.New(&rafthttp.Transport{ID: 1}, transport.Config{Fabrics: []string{transport.FabricStream}})
+	tr.Raft = struct{ transport.Raft }{} // A member without peers does not call raft.
+	if err := tr.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer tr.Stop()
+
 	for name, c := range map[string]struct {
 		clients, listener, token string
 		auth                     bool
@@ -67,7 +78,7 @@ func TestDebugPageRequiresTheCredentialsOfAClient(t *testing.T) {
 		"certificate":           {clients: secure, listener: secure, auth: true, want: 200},
 	} {
 		mux := http.NewServeMux()
-		m := Member{server: guardedServer{clientURL: c.clients, store: switchedAuthStore{enabled: c.auth}}}
+		m := Member{transport: tr, server: guardedServer{clientURL: c.clients, store: switchedAuthStore{enabled: c.auth}}}
 		m.HandleDebug(mux)
 
 		r := httptest.NewRequest(http.MethodGet, c.listener+"/debug/dv", nil)

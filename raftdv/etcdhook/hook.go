@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -110,6 +111,8 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		EarlyCommit:      s.EarlyCommit == SwitchOn,
 		ConfirmLeader:    true, // for leases.Lessor
 		HoldsConfChanges: true, // in guard.Node
+
+		Registerer: prometheus.DefaultRegisterer,
 	})
 	if s.Retry == SwitchOn {
 		t.Config.ProposalID = peek.ProposalID

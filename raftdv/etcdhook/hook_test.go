@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -142,7 +143,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		RequireFabric: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
 		EarlyCommit: true, ConfirmLeader: true, Audit: true, Quarantine: true, EvidenceDir: "d/member/dv-evidence", Rollback: transport.RollbackOff,
-		HoldsConfChanges: true,
+		HoldsConfChanges: true, Registerer: prometheus.DefaultRegisterer,
 
 		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered, DisableRelays: true, Heartbeat: 5 * time.Millisecond,
 	}

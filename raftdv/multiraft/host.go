@@ -81,8 +81,8 @@ type Config struct {
 	// MaxSnapshots limits the snapshots that the host sends at the same time. The default is 2.
 	MaxSnapshots int
 	// Registerer, if not nil, exports the host's Stats until Stop is called. The metrics are named
-	// raftdv_multiraft_* and have the label "host". The metrics of the links between hosts are
-	// always registered with prometheus.DefaultRegisterer.
+	// raftdv_multiraft_* and have the label "host". It also exports the metrics of the links between
+	// hosts.
 	Registerer prometheus.Registerer
 }
 
@@ -156,7 +156,7 @@ func Start(cfg Config) (*Host, error) {
 	}
 	h.inbox.init()
 	// The transport logs a failure of the listener. No other error can occur that would stop it.
-	if h.transport, err = transport.Open(cfg.ID, h.network, transport.Config{Frames: &h.inbox}, snapshotReceiver{h}, nil); err != nil {
+	if h.transport, err = transport.Open(cfg.ID, h.network, transport.Config{Frames: &h.inbox, Registerer: cfg.Registerer}, snapshotReceiver{h}, nil); err != nil {
 		lock.Close()
 		return nil, err
 	}

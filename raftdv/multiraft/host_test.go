@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -355,6 +356,9 @@ func TestMetricsArePerHostAndEndWithStop(t *testing.T) {
 		c[3].stop()
 		families, err := registry.Gather()
 		must(t, err)
+		families = slices.DeleteFunc(families, func(f *dto.MetricFamily) bool {
+			return !strings.HasPrefix(f.GetName(), "raftdv_multiraft_")
+		})
 		if len(families) != len(metrics) {
 			t.Errorf("got %d metrics, want %d", len(families), len(metrics))
 		}

@@ -12,7 +12,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -154,11 +153,11 @@ func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 			"leader follower | m2 was removed from the cluster"},
 		"Byzantine member is exposed": {func(s *fixture) {
 			for _, r := range s.answers[1:] {
-				r.state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
+				r.state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: id(0), Verdict: status.VerdictExposed, Text: "member " + id(0) + " lied", Time: s.now}}}
 			}
 		}, healthy + " | According to m1, m2: EXPOSED: m0 lied. Stop it, save its data, then run: etcdctl member remove " + id(0) + "!"},
 		"expired audit suspicion": {func(s *fixture) {
-			s.answers[1].state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
+			s.answers[1].state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: id(0), Verdict: "missing", Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
 		}, healthy + " | According to m1: suspicion (missing), no evidence: none"},
 		"one endpoint belongs to another cluster": {func(s *fixture) { s.answers[1].status.Header.ClusterId = 2 },
 			"leader running follower 10:unknown 12:unknown | m1 does not respond to the dashboard!"},

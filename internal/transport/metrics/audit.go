@@ -1,39 +1,44 @@
 package metrics
 
 import (
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/raftdv/status"
 )
-
-func describeAudit(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "audit", name), help, append([]string{"local", "member"}, labels...), nil)
-}
 
 var (
-	descExposed     = describeAudit("exposed", "1 if there is signed evidence that the member equivocated.")
-	descQuarantined = describeAudit("quarantined", "1 while the exposed member is quarantined, that is, excluded from elections and ordered delivery.")
-	descSuspicions  = describeAudit("suspicions_total", "Number of times that the member's signed statements were missing or inconsistent, counted at most once a minute. A suspicion is not evidence.", "verdict")
+	auditFamilies catalog
 
-	auditDescs = []*prometheus.Desc{descExposed, descQuarantined, descSuspicions}
+	descExposed = auditFamilies.gauge("audit_exposed",
+		"1 if there is signed evidence that the member equivocated.",
+		"member")
+	descQuarantined = auditFamilies.gauge("audit_quarantined",
+		"1 while the exposed member is quarantined, that is, excluded from elections and ordered delivery.",
+		"member")
+	descSuspicions = auditFamilies.counter("audit_suspicions_total",
+		"Number of times that the member's signed statements were missing or inconsistent, counted at most "+
+			"once a minute. A suspicion is not evidence.",
+		"member", "verdict")
 )
 
-func (m *Transport) collectAudit(ch chan<- prometheus.Metric) {
-	if m.audit == nil {
+func (m *Transport) collectAudit(e emitter) {
+	if m.cfg.Audit == nil {
 		return
 	}
-	status, members := m.audit()
+
+	// If the audit is disabled, state is nil and there are no members.
+	state, members := m.cfg.Audit()
 	for _, id := range members {
-		counts := map[audit.Verdict]uint64{}
-		for _, r := range status.Reports {
+		counts := map[status.Verdict]uint64{}
+		for _, r := range state.Reports {
 			if r.Member == id {
-				counts[audit.Verdict(r.Verdict)] = r.Count
+				counts[r.Verdict] = r.Count
 			}
 		}
-		ch <- prometheus.MustNewConstMetric(descExposed, prometheus.GaugeValue, bit(counts[audit.Exposed] > 0), m.local, id)
-		ch <- prometheus.MustNewConstMetric(descQuarantined, prometheus.GaugeValue, bit(counts[audit.Quarantined] > 0), m.local, id)
+
+		e.flag(descExposed, counts[status.VerdictExposed] > 0, id)
+		e.flag(descQuarantined, counts[status.VerdictQuarantined] > 0, id)
 		for _, v := range audit.Suspicions {
-			ch <- prometheus.MustNewConstMetric(descSuspicions, prometheus.CounterValue, float64(counts[v]), m.local, id, string(v))
+			e.count(descSuspicions, counts[status.Verdict(v)], id, string(v))
 		}
 	}
 }

@@ -1,6 +1,9 @@
 // Package metrics exports a transport's Prometheus metrics: etcd's peer network metrics under their
 // original names, and the metrics with the prefix raftdv_.
 //
+// Each member registers a collector of its own, whose series have the label "local", so that several
+// members can share a registry.
+//
 // Counting a message is one atomic addition, without a label lookup. Values that other components
 // maintain are read at scrape time.
 //

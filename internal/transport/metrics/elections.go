@@ -9,82 +9,79 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 )
 
-func describeElection(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "election", name), help, append([]string{"local"}, labels...), nil)
-}
-
 var (
-	descElectionMode          = describeElection("mode", "1 for the election mode in effect on this member, 0 for the others.", "mode")
-	descElectionConfigured    = describeElection("configured_mode", "1 for the election mode configured on this member, 0 for the others.", "mode")
-	descElectionTerm          = describeElection("term", "Highest known Raft term.")
-	descElectionOn            = describeElection("running", "1 while a majority suspects the leader and no successor has been elected.")
-	descElectionHeld          = describeElection("held_messages", "Number of messages currently withheld from Raft.")
-	descElectionEvents        = describeElection("events_total", "Number of election events on this member, by event and, where there is one, by reason.", "event", "reason")
-	descElectionNominees      = describeElection("endorsements_total", "Number of endorsements that this member issued, by nominee.", "nominee")
-	descElectionSuspected     = describeElection("suspected", "1 while this member suspects the peer.", "peer")
-	descSuspectAfter          = describeElection("suspect_after_seconds", "How long the peer may be silent before it is suspected. The threshold adapts to observed pauses.", "peer")
-	descLeaderSuspectAfter    = describeElection("leader_suspect_after_seconds", "How long a busy leader may be silent before this member suspects it. 0 unless another member is the leader.")
-	descMinLeaderSuspectAfter = describeElection("leader_suspect_after_min_seconds", "Value to which leader_suspect_after_seconds returns when no delays are observed.")
+	electionFamilies catalog
 
-	electionDescs = []*prometheus.Desc{
-		descElectionMode, descElectionConfigured, descElectionTerm, descElectionOn, descElectionHeld, descElectionEvents, descElectionNominees,
-		descElectionSuspected, descSuspectAfter, descLeaderSuspectAfter, descMinLeaderSuspectAfter,
-	}
+	descElectionMode = electionFamilies.gauge("election_mode",
+		"1 for the election mode in effect on this member, 0 for the others.",
+		"mode")
+	descElectionConfigured = electionFamilies.gauge("election_configured_mode",
+		"1 for the election mode configured on this member, 0 for the others.",
+		"mode")
+	descElectionTerm = electionFamilies.gauge("election_term",
+		"Highest known Raft term.")
+	descElectionOn = electionFamilies.gauge("election_running",
+		"1 while a majority suspects the leader and no successor has been elected.")
+	descElectionHeld = electionFamilies.gauge("election_held_messages",
+		"Number of messages currently withheld from Raft.")
+	descElectionEvents = electionFamilies.counter("election_events_total",
+		"Number of election events on this member, by event and, where there is one, by reason.",
+		"event", "reason")
+	descElectionNominees = electionFamilies.counter("election_endorsements_total",
+		"Number of endorsements that this member issued, by nominee.",
+		"nominee")
+	descElectionSuspected = electionFamilies.gauge("election_suspected",
+		"1 while this member suspects the peer.",
+		"peer")
+	descSuspectAfter = electionFamilies.gauge("election_suspect_after_seconds",
+		"How long the peer may be silent before it is suspected. The threshold adapts to observed pauses.",
+		"peer")
+	descLeaderSuspectAfter = electionFamilies.gauge("election_leader_suspect_after_seconds",
+		"How long a busy leader may be silent before this member suspects it. 0 unless another member is the "+
+			"leader.")
+	descMinLeaderSuspectAfter = electionFamilies.gauge("election_leader_suspect_after_min_seconds",
+		"Value to which leader_suspect_after_seconds returns when no delays are observed.")
 )
 
 // electionHistograms records the elections that a member observed from start to finish.
-type electionHistograms struct{ rounds, took, detection *prometheus.HistogramVec }
+type electionHistograms struct {
+	rounds    prometheus.Histogram
+	took      prometheus.Histogram
+	detection prometheus.Histogram
+}
 
-func newElectionHistograms() electionHistograms {
-	histogram := func(name, help string, buckets []float64) *prometheus.HistogramVec {
-		return prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Namespace: metricsNamespace, Subsystem: "election", Name: name, Help: help, Buckets: buckets,
-		}, []string{"local"})
+func newElectionHistograms(local string) electionHistograms {
+	histogram := func(name string, buckets []float64, help string) prometheus.Histogram {
+		return prometheus.NewHistogram(prometheus.HistogramOpts{
+			Namespace:   namespace,
+			Subsystem:   "election",
+			Name:        name,
+			Help:        help,
+			ConstLabels: memberLabel(local),
+			Buckets:     buckets,
+		})
 	}
+
 	times := prometheus.ExponentialBuckets(1e-3, 2, 14) // up to 8.2 s
 	return electionHistograms{
-		histogram("rounds", "Number of campaigns per election.", []float64{1, 2, 3, 4, 5, 8, 16}),
-		histogram("duration_seconds", "Time from a majority suspecting the leader to the election of a successor.", times),
-		histogram("detection_seconds", "Time from the last contact with the leader to a majority suspecting it.", times),
+		rounds: histogram("rounds", []float64{1, 2, 3, 4, 5, 8, 16},
+			"Number of campaigns per election."),
+		took: histogram("duration_seconds", times,
+			"Time from a majority suspecting the leader to the election of a successor."),
+		detection: histogram("detection_seconds", times,
+			"Time from the last contact with the leader to a majority suspecting it."),
 	}
 }
 
-func (h electionHistograms) all() []*prometheus.HistogramVec {
-	return []*prometheus.HistogramVec{h.rounds, h.took, h.detection}
-}
-
-func (h electionHistograms) describe(ch chan<- *prometheus.Desc) {
-	for _, v := range h.all() {
-		v.Describe(ch)
-	}
-}
-
-func (h electionHistograms) collect(ch chan<- prometheus.Metric) {
-	for _, v := range h.all() {
-		v.Collect(ch)
-	}
-}
-
-// begin creates a member's series with a count of 0.
-func (h electionHistograms) begin(local string) {
-	for _, v := range h.all() {
-		v.WithLabelValues(local)
-	}
-}
-
-// forget deletes a member's series.
-func (h electionHistograms) forget(local string) {
-	for _, v := range h.all() {
-		v.DeleteLabelValues(local)
-	}
+func (h electionHistograms) all() []prometheus.Histogram {
+	return []prometheus.Histogram{h.rounds, h.took, h.detection}
 }
 
 // Election records a completed election.
 func (m *Transport) Election(rounds int, took, detection time.Duration) {
-	h := m.collector.elections
-	h.rounds.WithLabelValues(m.local).Observe(float64(rounds))
-	h.took.WithLabelValues(m.local).Observe(took.Seconds())
-	h.detection.WithLabelValues(m.local).Observe(detection.Seconds())
+	m.elections.rounds.Observe(float64(rounds))
+	m.elections.took.Observe(took.Seconds())
+	m.elections.detection.Observe(detection.Seconds())
 }
 
 // Elections holds the election metrics of a member.
@@ -92,7 +89,7 @@ type Elections struct {
 	State      election.State
 	Configured election.Mode
 	// Events counts election events by kind and reason. Nominees counts how often this member has
-	// supported each member as the next candidate.
+	// endorsed each nominee.
 	Events   []EventCount
 	Nominees map[fabric.MemberID]uint64
 }
@@ -104,35 +101,38 @@ type EventCount struct {
 	Count  uint64
 }
 
-var electionModes = []election.Mode{election.Off, election.Observe, election.On}
-
-func (m *Transport) collectElections(ch chan<- prometheus.Metric) {
-	if m.elections == nil {
+func (m *Transport) collectElections(e emitter) {
+	if m.cfg.Elections == nil {
 		return
 	}
-	f, ok := m.elections()
+	for _, h := range m.elections.all() {
+		h.Collect(e.ch)
+	}
+
+	f, ok := m.cfg.Elections()
 	if !ok {
 		return
 	}
-	emit := func(d *prometheus.Desc, typ prometheus.ValueType, v float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, typ, v, append([]string{m.local}, labels...)...)
+
+	for _, mode := range []election.Mode{election.Off, election.Observe, election.On} {
+		e.flag(descElectionMode, mode == f.State.Mode, mode.String())
+		e.flag(descElectionConfigured, mode == f.Configured, mode.String())
 	}
-	for _, mode := range electionModes {
-		emit(descElectionMode, prometheus.GaugeValue, bit(mode == f.State.Mode), mode.String())
-		emit(descElectionConfigured, prometheus.GaugeValue, bit(mode == f.Configured), mode.String())
-	}
-	emit(descElectionTerm, prometheus.GaugeValue, float64(f.State.Term))
-	emit(descElectionOn, prometheus.GaugeValue, bit(f.State.Electing))
-	emit(descElectionHeld, prometheus.GaugeValue, float64(f.State.Held))
-	emit(descLeaderSuspectAfter, prometheus.GaugeValue, f.State.LeaderSuspectAfter.Seconds())
-	emit(descMinLeaderSuspectAfter, prometheus.GaugeValue, f.State.MinLeaderSuspectAfter.Seconds())
+	e.count(descElectionTerm, f.State.Term)
+	e.flag(descElectionOn, f.State.Electing)
+	e.value(descElectionHeld, float64(f.State.Held))
+	e.value(descLeaderSuspectAfter, f.State.LeaderSuspectAfter.Seconds())
+	e.value(descMinLeaderSuspectAfter, f.State.MinLeaderSuspectAfter.Seconds())
 	for _, c := range f.Events {
-		emit(descElectionEvents, prometheus.CounterValue, float64(c.Count), c.Kind.String(), c.Reason)
+		e.count(descElectionEvents, c.Count, c.Kind.String(), c.Reason)
 	}
-	emit(descElectionNominees, prometheus.CounterValue, float64(f.Nominees[m.id]), m.local)
+
+	// A member can endorse itself, but is not among its peers.
+	e.count(descElectionNominees, f.Nominees[m.cfg.Local], m.local)
 	for _, p := range f.State.Peers {
-		emit(descElectionNominees, prometheus.CounterValue, float64(f.Nominees[p.ID]), p.ID.String())
-		emit(descElectionSuspected, prometheus.GaugeValue, bit(p.Suspected && f.State.Mode != election.Off), p.ID.String())
-		emit(descSuspectAfter, prometheus.GaugeValue, p.SuspectAfter.Seconds(), p.ID.String())
+		peer := e.with(p.ID.String())
+		peer.count(descElectionNominees, f.Nominees[p.ID])
+		peer.flag(descElectionSuspected, p.Suspected && f.State.Mode != election.Off)
+		peer.value(descSuspectAfter, p.SuspectAfter.Seconds())
 	}
 }

@@ -36,28 +36,49 @@ type etcdNetwork struct {
 func newEtcdNetwork(reg prometheus.Registerer) (*etcdNetwork, error) {
 	r := etcdRegistry{reg: reg}
 	snapshotBuckets := prometheus.ExponentialBuckets(0.1, 2, 10)
+
+	// A registry rejects a metric whose help text differs from rafthttp's in any way.
 	n := &etcdNetwork{
-		activePeers:           r.gauge("active_peers", "The current number of active peer connections.", "Local", "Remote"),
-		disconnectedPeers:     r.counter("disconnected_peers_total", "The total number of disconnected peers.", "Local", "Remote"),
-		sentBytes:             r.counter("peer_sent_bytes_total", "The total number of bytes sent to peers.", "To"),
-		receivedBytes:         r.counter("peer_received_bytes_total", "The total number of bytes received from peers.", "From"),
-		sentFailures:          r.counter("peer_sent_failures_total", "The total number of send failures from peers.", "To"),
-		recvFailures:          r.counter("peer_received_failures_total", "The total number of receive failures from peers.", "From"),
-		snapshotSend:          r.counter("snapshot_send_success", "Total number of successful snapshot sends", "To"),
-		snapshotSendInflights: r.gauge("snapshot_send_inflights_total", "Total number of inflight snapshot sends", "To"),
-		snapshotSendFails:     r.counter("snapshot_send_failures", "Total number of snapshot send failures", "To"),
-		snapshotSendSeconds:   r.histogram("snapshot_send_total_duration_seconds", "Total latency distributions of v3 snapshot sends", snapshotBuckets, "To"),
-		snapshotRecv:          r.counter("snapshot_receive_success", "Total number of successful snapshot receives", "From"),
-		snapshotRecvInflights: r.gauge("snapshot_receive_inflights_total", "Total number of inflight snapshot receives", "From"),
-		snapshotRecvFails:     r.counter("snapshot_receive_failures", "Total number of snapshot receive failures", "From"),
-		snapshotRecvSeconds:   r.histogram("snapshot_receive_total_duration_seconds", "Total latency distributions of v3 snapshot receives", snapshotBuckets, "From"),
-		rtt:                   r.histogram("peer_round_trip_time_seconds", "Round-Trip-Time histogram between peers", prometheus.ExponentialBuckets(0.0001, 2, 16), "To"),
+		activePeers: r.gauge("active_peers",
+			"The current number of active peer connections.", "Local", "Remote"),
+		disconnectedPeers: r.counter("disconnected_peers_total",
+			"The total number of disconnected peers.", "Local", "Remote"),
+		sentBytes: r.counter("peer_sent_bytes_total",
+			"The total number of bytes sent to peers.", "To"),
+		receivedBytes: r.counter("peer_received_bytes_total",
+			"The total number of bytes received from peers.", "From"),
+		sentFailures: r.counter("peer_sent_failures_total",
+			"The total number of send failures from peers.", "To"),
+		recvFailures: r.counter("peer_received_failures_total",
+			"The total number of receive failures from peers.", "From"),
+		snapshotSend: r.counter("snapshot_send_success",
+			"Total number of successful snapshot sends", "To"),
+		snapshotSendInflights: r.gauge("snapshot_send_inflights_total",
+			"Total number of inflight snapshot sends", "To"),
+		snapshotSendFails: r.counter("snapshot_send_failures",
+			"Total number of snapshot send failures", "To"),
+		snapshotSendSeconds: r.histogram("snapshot_send_total_duration_seconds",
+			"Total latency distributions of v3 snapshot sends", snapshotBuckets, "To"),
+		snapshotRecv: r.counter("snapshot_receive_success",
+			"Total number of successful snapshot receives", "From"),
+		snapshotRecvInflights: r.gauge("snapshot_receive_inflights_total",
+			"Total number of inflight snapshot receives", "From"),
+		snapshotRecvFails: r.counter("snapshot_receive_failures",
+			"Total number of snapshot receive failures", "From"),
+		snapshotRecvSeconds: r.histogram("snapshot_receive_total_duration_seconds",
+			"Total latency distributions of v3 snapshot receives", snapshotBuckets, "From"),
+		rtt: r.histogram("peer_round_trip_time_seconds",
+			"Round-Trip-Time histogram between peers", prometheus.ExponentialBuckets(0.0001, 2, 16), "To"),
 	}
 	return n, errors.Join(r.errs...)
 }
 
-const etcdNamespace, etcdSubsystem = "etcd", "network"
+const (
+	etcdNamespace = "etcd"
+	etcdSubsystem = "network"
+)
 
+// An etcdRegistry creates the metrics of an etcdNetwork, and collects the errors of registering them.
 type etcdRegistry struct {
 	reg  prometheus.Registerer
 	errs []error
@@ -74,7 +95,13 @@ func (r *etcdRegistry) counter(name, help string, labels ...string) *prometheus.
 }
 
 func (r *etcdRegistry) histogram(name, help string, buckets []float64, labels ...string) *prometheus.HistogramVec {
-	opts := prometheus.HistogramOpts{Namespace: etcdNamespace, Subsystem: etcdSubsystem, Name: name, Help: help, Buckets: buckets}
+	opts := prometheus.HistogramOpts{
+		Namespace: etcdNamespace,
+		Subsystem: etcdSubsystem,
+		Name:      name,
+		Help:      help,
+		Buckets:   buckets,
+	}
 	return reuse(r, name, prometheus.NewHistogramVec(opts, labels))
 }
 
@@ -94,20 +121,34 @@ func registerOrReuse[C prometheus.Collector](reg prometheus.Registerer, c C) (C,
 	if !ok {
 		return c, err
 	}
+
 	known, ok := already.ExistingCollector.(C)
 	if !ok {
-		return c, fmt.Errorf("already registered as %T, want %T: the versions of etcd and raftdv are incompatible", already.ExistingCollector, c)
+		return c, fmt.Errorf("already registered as %T, want %T: the versions of etcd and raftdv are incompatible",
+			already.ExistingCollector, c)
 	}
 	return known, nil
 }
 
 // etcdPeer caches the series of one peer, to avoid label lookups.
 type etcdPeer struct {
-	sentBytes, receivedBytes, sentFailures, recvFailures prometheus.Counter
-	snapshotSend, snapshotSendFails                      prometheus.Counter
-	snapshotRecv, snapshotRecvFails, disconnected        prometheus.Counter
-	snapshotSendInflights, snapshotRecvInflights, active prometheus.Gauge
-	snapshotSendSeconds, snapshotRecvSeconds, rtt        prometheus.Observer
+	active        prometheus.Gauge
+	disconnected  prometheus.Counter
+	rtt           prometheus.Observer
+	sentBytes     prometheus.Counter
+	receivedBytes prometheus.Counter
+	sentFailures  prometheus.Counter
+	recvFailures  prometheus.Counter
+
+	snapshotSend          prometheus.Counter
+	snapshotSendFails     prometheus.Counter
+	snapshotSendInflights prometheus.Gauge
+	snapshotSendSeconds   prometheus.Observer
+
+	snapshotRecv          prometheus.Counter
+	snapshotRecvFails     prometheus.Counter
+	snapshotRecvInflights prometheus.Gauge
+	snapshotRecvSeconds   prometheus.Observer
 
 	// alone is true if rafthttp does not record this peer's activity and round-trip times.
 	alone    bool
@@ -116,24 +157,36 @@ type etcdPeer struct {
 
 func (n *etcdNetwork) peer(local, peer string, alone bool) *etcdPeer {
 	return &etcdPeer{
-		sentBytes: n.sentBytes.WithLabelValues(peer), receivedBytes: n.receivedBytes.WithLabelValues(peer),
-		sentFailures: n.sentFailures.WithLabelValues(peer), recvFailures: n.recvFailures.WithLabelValues(peer),
-		snapshotSend: n.snapshotSend.WithLabelValues(peer), snapshotSendFails: n.snapshotSendFails.WithLabelValues(peer),
-		snapshotRecv: n.snapshotRecv.WithLabelValues(peer), snapshotRecvFails: n.snapshotRecvFails.WithLabelValues(peer),
+		sentBytes:             n.sentBytes.WithLabelValues(peer),
+		receivedBytes:         n.receivedBytes.WithLabelValues(peer),
+		sentFailures:          n.sentFailures.WithLabelValues(peer),
+		recvFailures:          n.recvFailures.WithLabelValues(peer),
+		snapshotSend:          n.snapshotSend.WithLabelValues(peer),
+		snapshotSendFails:     n.snapshotSendFails.WithLabelValues(peer),
+		snapshotRecv:          n.snapshotRecv.WithLabelValues(peer),
+		snapshotRecvFails:     n.snapshotRecvFails.WithLabelValues(peer),
 		disconnected:          n.disconnectedPeers.WithLabelValues(local, peer),
 		active:                n.activePeers.WithLabelValues(local, peer),
-		snapshotSendInflights: n.snapshotSendInflights.WithLabelValues(peer), snapshotRecvInflights: n.snapshotRecvInflights.WithLabelValues(peer),
-		snapshotSendSeconds: n.snapshotSendSeconds.WithLabelValues(peer), snapshotRecvSeconds: n.snapshotRecvSeconds.WithLabelValues(peer),
-		rtt: n.rtt.WithLabelValues(peer), alone: alone,
+		snapshotSendInflights: n.snapshotSendInflights.WithLabelValues(peer),
+		snapshotRecvInflights: n.snapshotRecvInflights.WithLabelValues(peer),
+		snapshotSendSeconds:   n.snapshotSendSeconds.WithLabelValues(peer),
+		snapshotRecvSeconds:   n.snapshotRecvSeconds.WithLabelValues(peer),
+		rtt:                   n.rtt.WithLabelValues(peer),
+		alone:                 alone,
 	}
 }
 
 // setActive updates the gauge of active peers, and counts a change from active to inactive as a
 // disconnection. It does nothing for a peer that rafthttp already counts.
 func (p *etcdPeer) setActive(active bool) {
-	if !p.alone || p.isActive.Swap(active) == active {
+	if !p.alone {
 		return
 	}
+	was := p.isActive.Swap(active)
+	if was == active {
+		return
+	}
+
 	if active {
 		p.active.Inc()
 		return

@@ -266,7 +266,7 @@ func TestMetricsPassPrometheusLint(t *testing.T) {
 	for _, f := range familiesOf(t, reg, "raftdv_") {
 		ours = append(ours, f.GetName())
 	}
-	if want := len(collectedDescs) + 1; len(ours) != want {
+	if want := len(peerFamilies) + len(linkFamilies) + 2; len(ours) != want {
 		t.Errorf("%d of %d metrics have values: %v", len(ours), want, ours)
 	}
 	problems, err := testutil.GatherAndLint(reg, ours...)
@@ -296,18 +296,34 @@ func TestTransportsShareRegistry(t *testing.T) {
 	if strings.Contains(text, `local="1"`) || !strings.Contains(text, `local="3"`) {
 		t.Errorf("after closing member 1, want only the series of member 3, got\n%s", text)
 	}
-	// a member that restarts before its old transport is closed
-	again, err := New(Config{Registry: reg, Local: 3, Links: m3.links})
-	if err != nil {
-		t.Fatal(err)
-	}
-	again.AddPeer(2, func() int { return 1 }, true)
-	scrape(t, reg) // must not fail on duplicate series
 	m3.Close()
-	if !strings.Contains(scrape(t, reg), `local="3"`) {
-		t.Error("series of the restarted member are missing")
+	if left := familiesOf(t, reg, "raftdv_"); len(left) > 0 {
+		t.Errorf("%v are still exported after all members were closed", names(left))
 	}
-	again.Close()
+}
+
+func TestSecondTransportOfMemberIsRefusedWithoutHarm(t *testing.T) {
+	reg := prometheus.NewPedanticRegistry()
+	first, _ := openExample(t, reg, 3)
+	second, err := New(Config{Registry: reg, Local: 3, Links: first.cfg.Links})
+	if err == nil || !strings.Contains(err.Error(), "member 3") {
+		t.Errorf("New() = %v, want an error that names the member", err)
+	}
+
+	exercise(second, second.AddPeer(2, func() int { return 1 }, true))
+	scrape(t, reg) // must not fail on duplicate series
+	second.Close()
+	if text := scrape(t, reg); !strings.Contains(text, `local="3"`) || !strings.Contains(text, "raftdv_build_info") {
+		t.Error("closing the second transport removed series of the first")
+	}
+}
+
+func TestLinksAreExportedWithoutTransport(t *testing.T) {
+	reg := prometheus.NewPedanticRegistry()
+	reg.MustRegister(NewLinks(1, func(visit func(string, fabric.StatsReporter)) { visit("udp", exampleLinks()) }))
+	if text := scrape(t, reg); !strings.Contains(text, `raftdv_link_up{fabric="udp",local="1",peer="2"} 1`) {
+		t.Errorf("the link is missing from\n%s", text)
+	}
 }
 
 func TestRemovedPeerSeriesAreDeleted(t *testing.T) {
@@ -356,7 +372,7 @@ func TestActivePeersAreCountedOnce(t *testing.T) {
 func TestRTTIsSampledOncePerSecond(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, _ := openExample(t, reg, 1)
-	start := began.Add(time.Second)
+	start := time.Now()
 	for i := range 30 { // Call Sample repeatedly over three simulated seconds.
 		m.Sample(start.Add(time.Duration(i) * 100 * time.Millisecond))
 	}
@@ -397,7 +413,7 @@ func TestCountersAreAllocationFreeAndConcurrent(t *testing.T) {
 		}
 	}
 	wg.Wait()
-	if got := p.drops[fabric.LaneAppend][DropTimeout].Load(); got != 200 {
+	if got := p.drops[fabric.LaneAppend][dropTimeout].Load(); got != 200 {
 		t.Errorf("%d drops were counted, want 200", got)
 	}
 }
@@ -444,16 +460,16 @@ func TestCountersTolerateHostileValues(t *testing.T) {
 }
 
 func TestErrorsMapToNamedReasonLabels(t *testing.T) {
-	for err, want := range map[error]DropReason{
-		fabric.Lost(fabric.ErrTimeout):                DropTimeout,
-		fmt.Errorf("wrapped: %w", fabric.ErrNoCredit): DropNoCredit,
-		fabric.ErrLinkDown:                            DropLinkDown,
-		fabric.ErrTooLarge:                            DropTooLarge,
-		fabric.ErrClosed:                              DropClosed,
-		fabric.ErrUnknownPeer:                         DropUnknownPeer,
-		errors.New("something else"):                  DropOther,
+	for err, want := range map[error]dropReason{
+		fabric.Lost(fabric.ErrTimeout):                dropTimeout,
+		fmt.Errorf("wrapped: %w", fabric.ErrNoCredit): dropNoCredit,
+		fabric.ErrLinkDown:                            dropLinkDown,
+		fabric.ErrTooLarge:                            dropTooLarge,
+		fabric.ErrClosed:                              dropClosed,
+		fabric.ErrUnknownPeer:                         dropUnknownPeer,
+		errors.New("something else"):                  dropOther,
 	} {
-		if got := DropReasonOf(err); got != want {
+		if got := dropReasonOf(err); got != want {
 			t.Errorf("%v: %v, want %v", err, got, want)
 		}
 	}
@@ -504,11 +520,13 @@ func BenchmarkCountMessage(b *testing.B) {
 	}
 }
 
-// Closing a member's old transport must not delete the histograms of its new transport.
+// Closing a member's old transport again must not delete the histograms of its new transport.
 func TestClosingOldTransportKeepsHistograms(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	old, _ := openExample(t, reg, 3)
+	old.Close()
 	again, _ := openExample(t, reg, 3)
+	again.cfg.Elections = func() (Elections, bool) { return Elections{}, false }
 	again.Election(1, 10*time.Millisecond, 0)
 	old.Close()
 	if text := scrape(t, reg); !strings.Contains(text, `raftdv_election_rounds_count{local="3"} 1`) {

@@ -7,15 +7,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	order := func() Order {
 		return Order{
-			View: 7, Origin: 3, Members: 2, Member: true, Views: 9, Exclusions: 2, Sent: 11, Delivered: 30,
-			NotSent: map[string]uint64{"no-view": 3}, Faults: 4, SkewedTimestamps: 5, RelaysOpen: 1, RelaysMade: 6, RelayBytes: 100,
-			RoundTrips: RoundTrips{21, 22, 23, 24}, Confirmations: Confirmations{25, 26, 27}, Retries: Retries{28, 29},
+			Delivery: status.Order{
+				View: 7, Origin: 3, Members: []string{"1", "2"}, Member: true, Views: 9, Exclusions: 2, Sent: 11, Delivered: 30,
+				NotSent: map[string]uint64{"no-view": 3}, Faults: 4, SkewedTimestamps: 5,
+			},
+			Relays:        status.Relays{Open: 1, Made: 6, Bytes: 100},
+			Follower:      status.Follower{EarlyCommits: 21, LeaderCommits: 22, QuorumReads: 23, LeaderReads: 24},
+			Confirmations: Confirmations{25, 26, 27}, Retries: Retries{28, 29},
 			Peers: []OrderPeer{{"2", true, false}, {"3", false, true}},
 		}
 	}
