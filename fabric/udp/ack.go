@@ -34,7 +34,13 @@ func (r *receivedPackets) has(n uint64) bool {
 
 // isNew reports whether packet n is valid, not older than the replay window, and not yet received.
 func (r *receivedPackets) isNew(n uint64) bool {
-	return n <= maxPacketNumber && (n >= r.next || n+replayWindow >= r.next && !r.has(n))
+	if n > maxPacketNumber {
+		return false
+	}
+	if n >= r.next {
+		return true
+	}
+	return n+replayWindow >= r.next && !r.has(n)
 }
 
 // add records the receipt of packet n, for which isNew must be true.
@@ -44,10 +50,14 @@ func (r *receivedPackets) add(n uint64, now int64) {
 		if n != r.next {
 			r.runStart = n
 		}
-		r.next, r.largestAt = n+1, now
+		r.next = n + 1
+		r.largestAt = now
 		r.bits[n/64%uint64(len(r.bits))] |= 1 << (n % 64)
 		return
 	}
+
+	// The packet was reordered. If it closes the gap below the newest range, that range merges with
+	// the one before.
 	r.bits[n/64%uint64(len(r.bits))] |= 1 << (n % 64)
 	if n+1 == r.runStart {
 		r.runStart = r.runFrom(n)
@@ -60,6 +70,8 @@ func (r *receivedPackets) clear(n uint64) {
 		clear(r.bits[:])
 		return
 	}
+
+	// Clear whole words where possible, and single bits at both ends.
 	for i := r.next; i <= n; {
 		if i%64 == 0 && n-i >= 63 {
 			r.bits[i/64%uint64(len(r.bits))] = 0
@@ -71,6 +83,7 @@ func (r *receivedPackets) clear(n uint64) {
 	}
 }
 
+// floor returns the lowest packet number within the replay window.
 func (r *receivedPackets) floor() uint64 {
 	if r.next > replayWindow {
 		return r.next - replayWindow
@@ -82,6 +95,8 @@ func (r *receivedPackets) floor() uint64 {
 func (r *receivedPackets) runFrom(n uint64) uint64 {
 	floor := r.floor()
 	for n > floor {
+		// Move the bit of packet n-1 to the top. The word is inverted, so its leading zeros are
+		// received packets.
 		word := ^r.bits[(n-1)/64%uint64(len(r.bits))] << (63 - (n-1)%64)
 		k := uint64(bits.LeadingZeros64(word))
 		if k > (n-1)%64 { // The range extends to the start of this word.
@@ -100,13 +115,17 @@ func (r *receivedPackets) runFrom(n uint64) uint64 {
 // below returns the largest received packet number that is less than n.
 func (r *receivedPackets) below(n uint64) (uint64, bool) {
 	for floor := r.floor(); n > floor; {
+		// Move the bit of packet n-1 to the top. The leading zeros are then missing packets.
 		word := r.bits[(n-1)/64%uint64(len(r.bits))] << (63 - (n-1)%64)
 		k := uint64(bits.LeadingZeros64(word))
 		if k <= (n-1)%64 {
 			n -= k + 1
 			return n, n >= floor
 		}
-		if k = (n-1)%64 + 1; n < k {
+
+		// The rest of this word is empty, so continue with the previous one.
+		k = (n-1)%64 + 1
+		if n < k {
 			break
 		}
 		n -= k
@@ -125,7 +144,9 @@ func (r *receivedPackets) scheduleAck(n uint64, now int64, asked bool, delay tim
 		r.ackAt = now + int64(delay)
 	}
 	r.pending++
-	outOfOrder := n+1 != r.next || r.runStart > 0 && n-r.runStart < packetThreshold
+
+	afterGap := r.runStart > 0 && n-r.runStart < packetThreshold
+	outOfOrder := n+1 != r.next || afterGap
 	if asked || outOfOrder || r.pending >= ackEvery {
 		r.ackNow = true
 	}
@@ -142,12 +163,16 @@ func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
 	if r.next == 0 {
 		return dst
 	}
+
 	dst = append(dst, chunkAck)
 	dst = binary.AppendUvarint(dst, uint64(max(now-r.largestAt, 0)/1000))
 	dst = binary.AppendUvarint(dst, r.next-1)
 	countAt := len(dst)
 	dst = append(dst, 0)
 	dst = binary.AppendUvarint(dst, r.next-1-r.runStart)
+
+	// Add the older ranges, newest first. Their count stays below 128, so its uvarint is a single
+	// byte that can be incremented in place.
 	low := r.runStart
 	for range maxAckRanges - 1 {
 		hi, ok := r.below(low)
@@ -160,6 +185,8 @@ func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
 		dst[countAt]++
 		low = lo
 	}
-	r.pending, r.ackNow = 0, false
+
+	r.pending = 0
+	r.ackNow = false
 	return dst
 }

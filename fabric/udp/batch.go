@@ -22,36 +22,52 @@ type batch struct {
 // fill replaces the contents of the batch with the datagrams that the link can send now. If gso is
 // false, it builds at most one datagram.
 func (t *batch) fill(l *link, now int64, gso bool) {
-	t.n, t.count, t.sent = 0, 0, 0
+	t.n = 0
+	t.count = 0
+	t.sent = 0
+
+	// A challenge or response may go to another address, so it is a batch of its own.
 	if pk, to, ok := l.buildPath(now, t.buf); ok {
-		t.to, t.seg, t.n, t.packets[0], t.count = to, pk.size, pk.size, pk, 1
+		t.to = to
+		t.seg = pk.size
+		t.n = pk.size
+		t.packets[0] = pk
+		t.count = 1
 		return
 	}
+
 	t.to = l.path.dest
 	l.beginBatch(now)
 	t.build(l, now, gso)
+
+	// If the link has corked itself, it waits for the acknowledgement of this batch.
 	if t.count > 0 && l.endBatch(now) {
 		last := &t.packets[t.count-1]
 		setAckNow(t.buf[t.n-last.size:])
 	}
 }
 
+// build appends datagrams to the batch. The size of the first one limits all that follow.
 func (t *batch) build(l *link, now int64, gso bool) {
 	for limit := maxDatagram; ; limit = t.seg {
 		pk, ok := l.build(now, t.buf[t.n:], limit)
 		if !ok {
 			return
 		}
+
 		if t.count == 0 {
 			t.seg = pk.size
 		}
 		t.packets[t.count] = pk
 		t.count++
 		t.n += pk.size
+
 		// Stop if no further datagram can join the batch. Only the last datagram of a batch may be
 		// shorter than the first, and the next datagram may need minDatagram bytes for its control
 		// chunks.
-		if !gso || pk.size < max(t.seg, minDatagram) || t.count == maxSegments || t.n+t.seg > maxBatch {
+		short := pk.size < max(t.seg, minDatagram)
+		full := t.count == maxSegments || t.n+t.seg > maxBatch
+		if !gso || short || full {
 			return
 		}
 	}

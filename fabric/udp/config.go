@@ -64,8 +64,8 @@ type Config struct {
 	// IdleTimeout is how long a peer may be silent before its link is reported as down. The default
 	// is 2s.
 	IdleTimeout time.Duration
-	// RowInterval is how long Publish may delay sending the member's published state (its row) to
-	// the peers that the caller did not list for immediate delivery. The default is 10ms.
+	// RowInterval is how long a row may be delayed for peers that are not listed in the prompt
+	// argument of Publish. The default is 10ms.
 	RowInterval time.Duration
 	// Spin is how long the reader busy-polls the socket before it blocks. Polling avoids a wake-up
 	// but can occupy a CPU. It has no effect if GOMAXPROCS is 1. The default is 0, which disables
@@ -86,8 +86,7 @@ type Config struct {
 	// the socket. The default is 5ms.
 	//
 	// The port checks for a blocked call whenever it sends. If it sends nothing, it checks after 4
-	// times stuckAfter, or after 20 times stuckAfter if the call only delivers a peer's published
-	// state.
+	// times stuckAfter, or after 20 times stuckAfter if the call only delivers a row.
 	stuckAfter time.Duration
 	// maxDatagram is the maximum UDP payload in bytes. By default only path MTU discovery limits
 	// the size.
@@ -108,6 +107,7 @@ func (c Config) withDefaults() Config {
 	for i, d := range [...]int{defaultControlWindow, defaultAppendWindow, defaultBulkWindow} {
 		c.Window[i] = max(cmp.Or(c.Window[i], d), minFlowWindow(c.MaxFrame))
 	}
+
 	c.queueFrames = cmp.Or(c.queueFrames, defaultQueueFrames)
 	c.TicketTimeout = cmp.Or(c.TicketTimeout, defaultTicketTimeout)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, defaultIdleTimeout)
@@ -139,23 +139,34 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+
 	fault(c.Self == 0, "Self must not be 0")
 	fault(c.Listen == "", "Listen must not be empty")
-	fault(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody, "MaxFrame is %d: must be between 1 and %d", c.MaxFrame, fabric.MaxBody)
+	fault(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody,
+		"MaxFrame is %d: must be between 1 and %d", c.MaxFrame, fabric.MaxBody)
 	for i, w := range c.Window {
-		fault(w < 0 || w > maxWindow, "Window of the %v lane is %d: must be between 1 and %d", fabric.Lane(i), w, maxWindow)
+		fault(w < 0 || w > maxWindow, "Window of the %v lane is %d: must be between 1 and %d",
+			fabric.Lane(i), w, maxWindow)
 	}
 	fault(c.queueFrames < 0, "queueFrames is %d: must not be negative", c.queueFrames)
+
 	for name, d := range map[string]time.Duration{
-		"TicketTimeout": c.TicketTimeout, "IdleTimeout": c.IdleTimeout, "RowInterval": c.RowInterval, "stuckAfter": c.stuckAfter, "Spin": c.Spin,
+		"TicketTimeout": c.TicketTimeout,
+		"IdleTimeout":   c.IdleTimeout,
+		"RowInterval":   c.RowInterval,
+		"stuckAfter":    c.stuckAfter,
+		"Spin":          c.Spin,
 	} {
 		fault(d < 0, "%s is %v: must not be negative", name, d)
 	}
+
 	fault(c.maxDatagram != 0 && (c.maxDatagram < minDatagram || c.maxDatagram > maxDatagram),
 		"maxDatagram is %d: must be between %d and %d", c.maxDatagram, minDatagram, maxDatagram)
 	fault(c.rekeyAfter > maxPacketsPerKey, "rekeyAfter is %d: must be at most %d", c.rekeyAfter, maxPacketsPerKey)
 	fault(c.socketBuffer < 0, "socketBuffer is %d: must not be negative", c.socketBuffer)
-	fault(c.Priority < 0 || c.Priority > MaxPriority, "Priority is %d: must be between 0 and %d", c.Priority, MaxPriority)
+	fault(c.Priority < 0 || c.Priority > MaxPriority, "Priority is %d: must be between 0 and %d",
+		c.Priority, MaxPriority)
+
 	if len(errs) == 0 {
 		return nil
 	}
@@ -174,11 +185,13 @@ type Session struct {
 	PeerIncarnation uint64
 	// SendKey and RecvKey are the secrets for the two directions. Each must be at least 16 bytes
 	// long.
-	SendKey, RecvKey []byte
+	SendKey []byte
+	RecvKey []byte
 	// SendIndex and RecvIndex identify the session in the header of outgoing and incoming
 	// datagrams, like QUIC connection IDs. Both must be random and nonzero. SendIndex must equal
 	// the peer's RecvIndex, and RecvIndex must be unique within the port.
-	SendIndex, RecvIndex uint64
+	SendIndex uint64
+	RecvIndex uint64
 }
 
 // Validate returns an error that lists every invalid field of s, or nil if s is valid.

@@ -48,24 +48,37 @@ type newReno struct {
 	// windowLimited is set if the congestion window limited the last send. The window grows only
 	// while this is true (RFC 9002 §7.8).
 	windowLimited bool
-	// window and slow start threshold before the last reduction, for undoLoss
-	beforeLoss struct{ window, slow uint64 }
+	// beforeLoss is the state before the last reduction, for undoLoss.
+	beforeLoss struct {
+		window uint64
+		slow   uint64 // slow start threshold
+	}
 
 	budget   uint64 // bytes that the pacer allows now
 	budgetAt int64
 }
 
 func (c *newReno) init() {
-	c.window, c.ssthresh, c.maxDatagramSize = initialWindow, ^uint64(0), minDatagram
-	c.recoveryStart, c.bytesAcked, c.queueDetected, c.windowLimited, c.budgetAt = -1, 0, false, false, 0
+	c.window = initialWindow
+	c.ssthresh = ^uint64(0)
+	c.maxDatagramSize = minDatagram
+	c.recoveryStart = -1
+	c.bytesAcked = 0
+	c.queueDetected = false
+	c.windowLimited = false
+	c.budgetAt = 0
 }
 
 // inSlowStart reports whether the window is in slow start. Much as in HyStart++ (RFC 9406), slow
 // start pauses while the path has a queue, because doubling the window would fill the queue and
 // delay urgent frames.
-func (c *newReno) inSlowStart() bool { return c.window < c.ssthresh && !c.queueDetected }
+func (c *newReno) inSlowStart() bool {
+	return c.window < c.ssthresh && !c.queueDetected
+}
 
-func (c *newReno) minWindow() uint64 { return 2 * c.maxDatagramSize }
+func (c *newReno) minWindow() uint64 {
+	return 2 * c.maxDatagramSize
+}
 
 func (c *newReno) onSent(size uint64) {
 	c.inFlight += size
@@ -76,21 +89,29 @@ func (c *newReno) onSent(size uint64) {
 // once it reaches ceiling.
 func (c *newReno) onAcked(size uint64, sentAt int64, ceiling uint64) {
 	c.inFlight -= min(c.inFlight, size)
+
+	// The window grows neither during recovery nor while the sender does not fill it.
 	if sentAt <= c.recoveryStart || !c.windowLimited || c.window >= ceiling {
 		return
 	}
+
 	if c.inSlowStart() {
 		c.window += size
 		return
 	}
-	if c.bytesAcked += size; c.bytesAcked >= c.window {
+
+	// Congestion avoidance adds one datagram for each window of acknowledged bytes.
+	c.bytesAcked += size
+	if c.bytesAcked >= c.window {
 		c.bytesAcked -= c.window
 		c.window += c.maxDatagramSize
 	}
 }
 
 // discard removes a packet from the bytes in flight without changing the window.
-func (c *newReno) discard(size uint64) { c.inFlight -= min(c.inFlight, size) }
+func (c *newReno) discard(size uint64) {
+	c.inFlight -= min(c.inFlight, size)
+}
 
 // onLoss halves the window, unless it was already reduced in this round trip. sentAt is the send
 // time of the newest lost packet.
@@ -98,21 +119,27 @@ func (c *newReno) onLoss(sentAt, now int64) {
 	if sentAt <= c.recoveryStart {
 		return
 	}
-	c.beforeLoss.window, c.beforeLoss.slow = c.window, c.ssthresh
-	c.recoveryStart, c.bytesAcked = now, 0
+
+	c.beforeLoss.window = c.window
+	c.beforeLoss.slow = c.ssthresh
+	c.recoveryStart = now
+	c.bytesAcked = 0
 	c.ssthresh = max(c.window/2, c.minWindow())
 	c.window = c.ssthresh
 }
 
 // undoLoss reverts the last window reduction after the loss turned out to be spurious.
 func (c *newReno) undoLoss() {
-	c.window, c.ssthresh = max(c.window, c.beforeLoss.window), max(c.ssthresh, c.beforeLoss.slow)
+	c.window = max(c.window, c.beforeLoss.window)
+	c.ssthresh = max(c.ssthresh, c.beforeLoss.slow)
 	c.recoveryStart = -1
 }
 
 // onPersistentCongestion reduces the window to its minimum (RFC 9002 §7.6.2).
 func (c *newReno) onPersistentCongestion() {
-	c.window, c.recoveryStart, c.bytesAcked = c.minWindow(), -1, 0
+	c.window = c.minWindow()
+	c.recoveryStart = -1
+	c.bytesAcked = 0
 }
 
 // pacingRate returns the sending rate in bytes per nanosecond, which is 5/4 of the window per round
@@ -132,6 +159,7 @@ func (c *newReno) refill(now, rtt int64, window uint64, datagram int) {
 		c.budget = window
 		return
 	}
+
 	rate := c.pacingRate(rtt, window)
 	burst := max(uint64(rate*float64(pacingGranularity)), initialWindow, uint64(datagram))
 	if c.budgetAt == 0 {
@@ -189,14 +217,18 @@ func (l *link) computeSendBudget(now int64) int {
 	if l.phase != phaseUp || l.sent.full() {
 		return 0
 	}
-	size, queued := l.datagramSize(), l.queuedBytes()
+
+	size := l.datagramSize()
+	queued := l.queuedBytes()
 	if l.ptoProbes > 0 {
+		// A probe after a timeout is exempt from congestion control (RFC 9002 §7.5).
 		return size
 	}
+
 	// Wait until the congestion window has space for a full datagram, or for all queued data. If a
-	// state update is due, minDatagram bytes of space are enough.
+	// row is due, minDatagram bytes of space are enough.
 	want := int(min(uint64(size), queued+overhead+streamHeaderLen*fabric.Lanes))
-	if l.rowPending() && now >= l.rowAt {
+	if l.rowDue(now) {
 		want = min(want, minDatagram)
 	}
 	window := l.window()
@@ -204,12 +236,14 @@ func (l *link) computeSendBudget(now int64) int {
 	if free := int(window - min(window, l.cc.inFlight)); free < size {
 		if free < want {
 			l.cc.windowLimited = queued > 0
+			// With nothing in flight, no acknowledgement would ever open the window.
 			if l.cc.inFlight > 0 {
 				return 0
 			}
 		}
 		size = max(free, minDatagram)
 	}
+
 	// A pause of the local process inflates the RTT samples, so use the lowest plausible RTT.
 	// Pacing too fast is harmless because the congestion window still applies.
 	rtt := min(l.rtt.smoothed, l.rtt.latest, maxPacingRTTFactor*l.rtt.min)

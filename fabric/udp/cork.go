@@ -10,12 +10,10 @@ import (
 // datagram costs as much CPU time as queueing fifty frames. As in Nagle's algorithm (RFC 896), a
 // link that is given frames at a high rate holds new stream data back until its previous batch is
 // acknowledged. That batch requests an immediate acknowledgement, so the delay is one round trip
-// and does not include ackDelay. Isolated frames, control frames and state updates are never
-// delayed.
+// and does not include ackDelay. Isolated frames, control frames and rows are never delayed.
 const (
-	// A link starts to hold frames back (corks itself) after it sends a batch of at least
-	// corkMinFrames frames, provided that the batch was itself held back or followed the previous
-	// batch within corkBatchGap.
+	// A link corks itself after it sends a batch of at least corkMinFrames frames, provided that
+	// the batch was itself held back or followed the previous batch within corkBatchGap.
 	//
 	// The threshold counts frames rather than bytes because large frames gain nothing from
 	// coalescing. The time condition is needed because Raft sends one message per proposal, so a
@@ -47,7 +45,10 @@ type cork struct {
 
 // corked reports whether stream data should be held back for coalescing.
 func (l *link) corked(now int64) bool {
-	return l.cork.number != 0 && now < l.cork.until && l.queuedBytes() < corkMaxBytes && !l.out[fabric.LaneControl].pending()
+	if l.cork.number == 0 || now >= l.cork.until {
+		return false
+	}
+	return l.queuedBytes() < corkMaxBytes && !l.out[fabric.LaneControl].pending()
 }
 
 // beginBatch decides whether the next batch may carry stream data.
@@ -55,8 +56,11 @@ func (l *link) beginBatch(now int64) {
 	if now >= l.cork.until {
 		l.cork.number = 0
 	}
+
 	l.batchCorked = l.corked(now)
-	l.cork.waited = l.cork.waited || l.batchCorked && l.queuedBytes() > 0
+	if l.batchCorked && l.queuedBytes() > 0 {
+		l.cork.waited = true
+	}
 }
 
 // endBatch records that a batch was built. If frames arrive fast enough, it makes the link hold
@@ -66,13 +70,18 @@ func (l *link) endBatch(now int64) (askAck bool) {
 	if l.batchCorked || l.phase != phaseUp {
 		return false
 	}
-	askAck = l.cork.newFrames >= corkMinFrames && (l.cork.waited || now-l.cork.lastAt < int64(corkBatchGap))
+
+	backToBack := l.cork.waited || now-l.cork.lastAt < int64(corkBatchGap)
+	askAck = backToBack && l.cork.newFrames >= corkMinFrames
 	l.cork.waited = false
 	if l.cork.newFrames > 0 {
-		l.cork.newFrames, l.cork.lastAt = 0, now
+		l.cork.newFrames = 0
+		l.cork.lastAt = now
 	}
+
 	if askAck {
-		l.cork.number, l.cork.until = l.sent.next()-1, now+int64(corkTimeout)
+		l.cork.number = l.sent.next() - 1
+		l.cork.until = now + int64(corkTimeout)
 		l.bytesSinceAckNow = 0
 	}
 	return askAck

@@ -46,8 +46,8 @@ func TestSmallFramesAreCoalescedOnHighLatencyPath(t *testing.T) {
 	}
 }
 
-// An update of a member's published state must be sent immediately even while the link holds frames
-// back to coalesce them.
+// An update of a member's row must be sent immediately even while the link holds frames back to
+// coalesce them.
 func TestFrameCoalescingDoesNotDelayStateUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ra, rb := newRecorder(), newRecorder()

@@ -20,7 +20,9 @@ type deliverer struct {
 	callStart atomic.Int64
 }
 
-func newDeliverer() *deliverer { return &deliverer{frames: make([]fabric.Frame, deliverBatch)} }
+func newDeliverer() *deliverer {
+	return &deliverer{frames: make([]fabric.Frame, deliverBatch)}
+}
 
 // run delivers all pending events of pe. The caller must have set pe.delivering.
 func (d *deliverer) run(pe *peer) {
@@ -35,6 +37,7 @@ func (d *deliverer) collect(pe *peer, failed error) bool {
 	d.ev.reset()
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
+
 	now := pe.port.now()
 	if failed != nil {
 		for _, l := range pe.retired {
@@ -44,8 +47,12 @@ func (d *deliverer) collect(pe *peer, failed error) bool {
 			pe.link.abort(now, failed, &d.ev)
 		}
 	}
+
+	// Releasing the delivered events frees credit, which the peer may be waiting for.
 	more := pe.nextEvents(now, &d.ev)
 	pe.transmit(inlineRounds, false)
+
+	// The caller is about to stop delivering, so another goroutine must report the lost frames.
 	if !more && len(d.ev.resolved) > 0 {
 		pe.notifyAsync(&d.ev)
 	}
@@ -68,13 +75,18 @@ func (d *deliverer) deliverAll(pe *peer) {
 
 // dispatch calls the handler for each collected event, in order.
 func (d *deliverer) dispatch(pe *peer) error {
-	h, body, n := pe.port.handler, pe.port.cfg.MaxFrame, 0
+	h := pe.port.handler
+	body := pe.port.cfg.MaxFrame
+
+	// Consecutive frames, even of different events, gather in d.frames[:n] for one Deliver call.
+	n := 0
 	flush := func() {
 		if n > 0 {
 			h.Deliver(pe.id, d.frames[:n])
 			n = 0
 		}
 	}
+
 	for i := range d.ev.list {
 		e := &d.ev.list[i]
 		for e.kind == eventFrames && e.count > 0 {
@@ -86,11 +98,14 @@ func (d *deliverer) dispatch(pe *peer) error {
 				flush()
 				return err
 			}
+
 			n = d.replaceVoids(pe, n, n+k)
 			if n == len(d.frames) {
 				flush()
 			}
 		}
+
+		// Any other event must follow the frames that preceded it.
 		switch e.kind {
 		case eventFrames:
 			continue
@@ -113,28 +128,35 @@ func (d *deliverer) dispatch(pe *peer) error {
 	return nil
 }
 
+// checkKind rejects the frames that Send would not have accepted.
 func (d *deliverer) checkKind(f *fabric.Frame) error {
-	if !f.Kind.Sendable() || f.Kind == fabric.KindVoid && (len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1) {
-		return fmt.Errorf("frame %d of the %v lane has invalid kind %d or body length %d", f.Link, f.Lane, f.Kind, len(f.Body))
+	badVoid := f.Kind == fabric.KindVoid && (len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1)
+	if !f.Kind.Sendable() || badVoid {
+		return fmt.Errorf("frame %d of the %v lane has invalid kind %d or body length %d",
+			f.Link, f.Lane, f.Kind, len(f.Body))
 	}
 	return nil
 }
 
-// replaceVoids reports each KindVoid frame (a placeholder for a frame that the sender dropped) in
-// d.frames[from:to] to the handler as a gap, after delivering the frames that precede it. It
-// returns the number of frames that remain to be delivered at the start of d.frames.
+// replaceVoids reports each KindVoid frame in d.frames[from:to] to the handler as a gap, after
+// delivering the frames that precede it. It returns the number of frames that remain to be
+// delivered at the start of d.frames.
 func (d *deliverer) replaceVoids(pe *peer, from, to int) int {
 	for i := from; i < to; i++ {
 		f := &d.frames[i]
 		if f.Kind != fabric.KindVoid {
 			continue
 		}
+
 		if i > 0 {
 			pe.port.handler.Deliver(pe.id, d.frames[:i])
 		}
 		pe.port.handler.Gap(pe.id, fabric.Gap{Lane: f.Lane, First: f.Link, Count: 1})
+
+		// Move the remaining frames to the front, and search again from there.
 		copy(d.frames, d.frames[i+1:to])
-		to, i = to-i-1, -1
+		to -= i + 1
+		i = -1
 	}
 	return to
 }

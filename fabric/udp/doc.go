@@ -49,8 +49,7 @@
 //   - A caller of Send queues frames in the link. It also transmits them if they are urgent and no
 //     other goroutine is sending to that peer.
 //   - The reader receives datagrams and calls the [fabric.Handler] directly. If a call blocks for
-//     longer than 5ms, a new reader takes over the socket. The blocked reader
-//     remains the only goroutine that delivers events for its peer, and exits when it has delivered
-//     them all.
+//     longer than 5ms, a new reader takes over the socket. The blocked reader remains the only
+//     goroutine that delivers events for its peer, and exits when it has delivered them all.
 //   - The pump runs the timers and transmits the data that other goroutines queued.
 package udp

@@ -19,7 +19,7 @@ const (
 type event struct {
 	kind  eventKind
 	lane  fabric.Lane
-	data  []byte // complete encoded frames, or an encoded state update
+	data  []byte // complete encoded frames, or an encoded row
 	link  uint64 // sequence number of the first frame
 	count int    // number of frames in data
 	gap   fabric.Gap
@@ -38,24 +38,30 @@ type events struct {
 func (e *events) reset() {
 	clear(e.list) // Drop references to the buffers so that they can be freed.
 	clear(e.resolved)
-	e.list, e.resolved, e.rows = e.list[:0], e.resolved[:0], e.rows[:0]
+
+	e.list = e.list[:0]
+	e.resolved = e.resolved[:0]
+	e.rows = e.rows[:0]
 }
 
 func (e *events) frames(lane fabric.Lane, data []byte, link uint64, count int) {
 	e.list = append(e.list, event{kind: eventFrames, lane: lane, data: data, link: link, count: count})
 }
 
-func (e *events) gap(g fabric.Gap) { e.list = append(e.list, event{kind: eventGap, gap: g}) }
+func (e *events) gap(g fabric.Gap) {
+	e.list = append(e.list, event{kind: eventGap, gap: g})
+}
 
-// rowOnly reports whether the only output is a single state update (row) received from the peer.
+// rowOnly reports whether the only output is a single row received from the peer.
 func (e *events) rowOnly() bool {
 	return len(e.list) == 1 && e.list[0].kind == eventRow && len(e.resolved) == 0
 }
 
-func (e *events) row(b []byte) { e.list = append(e.list, event{kind: eventRow, data: b}) }
+func (e *events) row(b []byte) {
+	e.list = append(e.list, event{kind: eventRow, data: b})
+}
 
-// copyRow adds an event that delivers b, the peer's published state (its row). The event holds a
-// copy, so that the caller can reuse b.
+// copyRow adds an event that holds a copy of the row b, so that the caller can reuse b.
 func (e *events) copyRow(b []byte) {
 	start := len(e.rows)
 	e.rows = append(e.rows, b...) // If append reallocates, earlier events keep referring to the old array.
@@ -70,12 +76,15 @@ func (e *events) state(s fabric.LinkState) {
 func (e *event) parse(out []fabric.Frame, maxBody int) (n int, err error) {
 	for n < len(out) && e.count > 0 {
 		f := &out[n]
-		if e.data, err = fabric.ParseFrame(e.data, maxBody, f); err != nil {
+		e.data, err = fabric.ParseFrame(e.data, maxBody, f)
+		if err != nil {
 			return n, err
 		}
 		if f.Link != e.link || f.Lane != e.lane || len(f.Prefix)+len(f.Body) > maxBody {
-			return n, fmt.Errorf("got frame %d of the %v lane, want frame %d of the %v lane within the size limit", f.Link, f.Lane, e.link, e.lane)
+			return n, fmt.Errorf("got frame %d of the %v lane, want frame %d of the %v lane within the size limit",
+				f.Link, f.Lane, e.link, e.lane)
 		}
+
 		e.link++
 		e.count--
 		n++

@@ -11,7 +11,8 @@ func (l *link) onWindow(b []byte) {
 	for i, limit := range limits {
 		l.out[i].limit = max(l.out[i].limit, limit)
 	}
-	l.peerBurst, l.peerWindowKnown = uint64(burst), true
+	l.peerBurst = uint64(burst)
+	l.peerWindowKnown = true
 }
 
 // release records that the handler has finished with the collected events, and schedules a window
@@ -20,11 +21,14 @@ func (l *link) release(now int64) {
 	for i := range l.in {
 		in := &l.in[i]
 		in.release()
+
+		// The sender may soon need a large amount of credit. A small amount can wait for a packet
+		// that is sent anyway.
 		switch owed := in.ungranted(); {
 		case owed >= in.window/4:
-			l.windowAt = min(l.windowAt, now)
+			l.credit.dueAt = min(l.credit.dueAt, now)
 		case owed >= in.window/creditGranularity:
-			l.windowAt = min(l.windowAt, now+int64(ackDelay))
+			l.credit.dueAt = min(l.credit.dueAt, now+int64(ackDelay))
 		}
 	}
 }
@@ -43,6 +47,6 @@ func (l *link) shouldGrantCredit() bool {
 func (l *link) setBurst(now int64, burst uint32) {
 	if l.cfg.burst != burst {
 		l.cfg.burst = burst
-		l.windowAt = min(l.windowAt, now+int64(ackDelay))
+		l.credit.dueAt = min(l.credit.dueAt, now+int64(ackDelay))
 	}
 }

@@ -49,8 +49,8 @@ func TestHandlerBlockedOnStateUpdateStallsOtherPeersIfWatchdogIsDisabled(t *test
 	})
 }
 
-// blockInRow starts a port whose handler blocks on a state update (row) from member 2, and then
-// makes member 3 send a frame.
+// blockInRow starts a port whose handler blocks on a row from member 2, and then makes member 3
+// send a frame.
 func blockInRow(t *testing.T, after time.Duration) *rowBlocker {
 	h := &rowBlocker{recorder: newRecorder(), of: 2, gate: make(chan struct{})}
 	h.release = sync.OnceFunc(func() { close(h.gate) })

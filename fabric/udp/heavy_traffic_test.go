@@ -125,8 +125,8 @@ func TestWithoutRaceDetectorDeltaEncodedStateUpdatesRoundTrip(t *testing.T) {
 	}
 }
 
-// Despite loss and reordering, the sender must encode a state update as a delta only against an
-// earlier update that the peer still has.
+// Despite loss and reordering, the sender must encode a row as a delta only against an earlier
+// update that the peer still has.
 func TestWithoutRaceDetectorDeltaEncodingUsesOnlyBaseVersionsThatPeerHas(t *testing.T) {
 	for name, c := range map[string]struct {
 		base func(*sentRows) *keptRow

@@ -18,16 +18,20 @@ const (
 	kindOffset    = 6
 	linkSeqOffset = 16
 
-	// maxHoles limits the out-of-order byte ranges that a lane buffers. maxSkips limits the notices
-	// of abandoned data (skips) that a lane queues while the handler is busy. A packet that would
-	// exceed either limit is dropped without being acknowledged.
+	// maxHoles limits the out-of-order byte ranges that a lane buffers. maxSkips limits the skips
+	// that a lane queues while the handler is busy. A packet that would exceed either limit is
+	// dropped without being acknowledged.
 	maxHoles = 1024
 	maxSkips = 16
 )
 
 // A skipMark records that the sender abandoned the stream bytes in [at, to). The stream resumes at
 // offset to, with the frame whose sequence number is link.
-type skipMark struct{ at, to, link uint64 }
+type skipMark struct {
+	at   uint64
+	to   uint64
+	link uint64
+}
 
 // recvLane is the receiving half of a lane. It reassembles the byte stream and splits it into
 // frames. Where possible, frames are delivered directly from the datagram. Data that is incomplete,
@@ -57,18 +61,23 @@ type recvLane struct {
 	holes  spans
 	skips  port.Queue[skipMark]
 
-	delivered, gaps uint64
+	delivered uint64
+	gaps      uint64
 }
 
 func (l *recvLane) init(lane fabric.Lane, window, body int) {
-	l.lane, l.window, l.maxFrame = lane, uint64(window), body
-	l.limit, l.link = l.window, firstLinkSeq
+	l.lane = lane
+	l.window = uint64(window)
+	l.maxFrame = body
+	l.limit = l.window
+	l.link = firstLinkSeq
 }
 
 // fits reports whether the lane can store n bytes at offset. It returns protocolViolation if they
 // exceed the flow control limit, and bufferFull if they are out of order and the lane already
 // buffers maxHoles such ranges.
 func (l *recvLane) fits(offset uint64, n int) verdict {
+	// The peer chooses offset, so offset+n might overflow.
 	if offset > l.limit || uint64(n) > l.limit-offset {
 		return protocolViolation
 	}
@@ -90,6 +99,8 @@ func (l *recvLane) add(offset uint64, data []byte, direct bool, ev *events) erro
 		l.holes.add(offset, hi)
 		return nil
 	}
+
+	// A retransmission may overlap bytes that have already arrived.
 	data = data[l.contig-offset:]
 	var err error
 	if direct && l.skips.Len() == 0 {
@@ -98,6 +109,8 @@ func (l *recvLane) add(offset uint64, data []byte, direct bool, ev *events) erro
 		l.store(l.contig, data)
 		l.contig = hi
 	}
+
+	// The data may have closed the gap before a range that arrived out of order.
 	l.contig = l.holes.join(l.contig)
 	return err
 }
@@ -106,6 +119,8 @@ func (l *recvLane) add(offset uint64, data []byte, direct bool, ev *events) erro
 // to be reported. If buf ends with a partial frame, addDirect completes that frame in buf. It emits
 // the complete frames that follow without copying them, and buffers the remainder.
 func (l *recvLane) addDirect(data []byte, ev *events) error {
+	// A partial frame can take two steps, because its length is known only once its prelude is
+	// complete.
 	for {
 		if err := l.take(ev, noLimit); err != nil {
 			return err
@@ -113,6 +128,7 @@ func (l *recvLane) addDirect(data []byte, ev *events) error {
 		if l.taken == l.contig || len(data) == 0 {
 			break
 		}
+
 		n, err := l.missing()
 		if err != nil {
 			return err
@@ -122,6 +138,8 @@ func (l *recvLane) addDirect(data []byte, ev *events) error {
 		l.contig += uint64(n)
 		data = data[n:]
 	}
+
+	// What is left of data starts at a frame boundary.
 	n, count, err := l.scan(data, noLimit)
 	if err != nil {
 		return err
@@ -163,14 +181,17 @@ func (l *recvLane) scan(b []byte, limit int) (n, count int, err error) {
 		if size > len(b)-n {
 			break
 		}
+
 		if link := binary.LittleEndian.Uint64(b[n+linkSeqOffset:]); link != l.link+uint64(count) {
 			return n, count, fmt.Errorf("%v lane: got frame %d, want frame %d", l.lane, link, l.link+uint64(count))
 		}
-		// This frame is a placeholder for a dropped frame, so count it as a gap.
+
+		// A void frame counts as a gap. The decrement offsets emit, which counts every frame.
 		if b[n+kindOffset] == byte(fabric.KindVoid) {
 			l.delivered--
 			l.gaps++
 		}
+
 		n += size
 		count++
 	}
@@ -184,16 +205,18 @@ func (l *recvLane) emit(b []byte, count int, ev *events) {
 	l.delivered += uint64(count)
 }
 
-// skipTo processes the sender's notice that it has abandoned some data (a skip chunk). The missing
-// bytes before offset will never arrive, and the stream resumes there with the frame whose sequence
-// number is link.
+// skipTo processes a skip chunk. The missing bytes before offset will never arrive, and the stream
+// resumes there with the frame whose sequence number is link.
 func (l *recvLane) skipTo(offset, link uint64) {
 	if offset <= l.contig {
 		return // No bytes before offset are missing.
 	}
+
+	// Extend the last skip if no data lies between it and this one.
 	if n := l.skips.Len(); n > 0 && l.skips.At(n-1).to == l.contig {
 		s := l.skips.At(n - 1)
-		s.to, s.link = offset, link
+		s.to = offset
+		s.link = link
 	} else {
 		l.skips.Push(skipMark{at: l.contig, to: offset, link: link})
 	}
@@ -203,6 +226,7 @@ func (l *recvLane) skipTo(offset, link uint64) {
 // take appends to ev at most limit complete frames from buf, along with the gaps between them.
 func (l *recvLane) take(ev *events, limit int) error {
 	for limit > 0 {
+		// Complete frames before the next skip are still delivered.
 		end := l.contig
 		if l.skips.Len() > 0 {
 			end = l.skips.Front().at
@@ -217,18 +241,23 @@ func (l *recvLane) take(ev *events, limit int) error {
 				l.pinned = true
 				l.emit(b[:n], count, ev)
 			}
-			if limit -= count; limit == 0 {
+			limit -= count
+			if limit == 0 {
 				return nil
 			}
 		}
+
 		if l.skips.Len() == 0 {
 			return nil
 		}
 		s := *l.skips.Front()
 		l.skips.Pop()
 		if s.link < l.link {
-			return fmt.Errorf("%v lane: the peer asked to skip from frame %d to the earlier frame %d", l.lane, l.link, s.link)
+			return fmt.Errorf("%v lane: the peer asked to skip from frame %d to the earlier frame %d",
+				l.lane, l.link, s.link)
 		}
+
+		// Jump over the abandoned bytes, and over a partial frame before them.
 		l.taken = s.to
 		if s.link > l.link {
 			l.gaps += s.link - l.link
@@ -240,10 +269,15 @@ func (l *recvLane) take(ev *events, limit int) error {
 }
 
 // release records that the handler has returned, which frees the delivered bytes for flow control.
-func (l *recvLane) release() { l.done, l.pinned = l.taken, false }
+func (l *recvLane) release() {
+	l.done = l.taken
+	l.pinned = false
+}
 
 // ungranted returns the flow control credit that has not yet been advertised to the sender.
-func (l *recvLane) ungranted() uint64 { return l.done + l.window - l.limit }
+func (l *recvLane) ungranted() uint64 {
+	return l.done + l.window - l.limit
+}
 
 // grant raises the flow control limit as far as the window allows and returns the new limit.
 func (l *recvLane) grant() uint64 {
@@ -254,8 +288,11 @@ func (l *recvLane) grant() uint64 {
 // store copies data into buf at the given stream offset, which must not be less than taken.
 func (l *recvLane) store(offset uint64, data []byte) {
 	if l.taken == l.contig && len(l.holes) == 0 && !l.pinned {
-		l.buf, l.at = l.buf[:0], l.contig // The buffer holds no live data, so start over.
+		// The buffer holds no live data, so start over.
+		l.buf = l.buf[:0]
+		l.at = l.contig
 	}
+
 	need := int(offset-l.at) + len(data)
 	if need > cap(l.buf) {
 		l.compact(&need)
@@ -272,10 +309,17 @@ func (l *recvLane) store(offset uint64, data []byte) {
 func (l *recvLane) compact(need *int) {
 	live := l.buf[min(l.taken-l.at, uint64(len(l.buf))):]
 	*need -= int(l.taken - l.at)
+
+	// Reuse the buffer unless the handler is reading it, or it would soon be full again.
 	to := l.buf[:0]
-	if half := *need > cap(l.buf)/2; l.pinned || half && cap(l.buf) < int(2*l.window) || *need > cap(l.buf) {
-		to = make([]byte, 0, max(*need, min(1<<bits.Len(uint(2**need-1)), int(2*l.window))))
+	maxCap := int(2 * l.window)
+	crowded := *need > cap(l.buf)/2 && cap(l.buf) < maxCap
+	if l.pinned || crowded || *need > cap(l.buf) {
+		doubled := 1 << bits.Len(uint(2*(*need)-1)) // rounded up to a power of two
+		to = make([]byte, 0, max(*need, min(doubled, maxCap)))
 	}
-	l.buf = to[:copy(to[:cap(to)], live)]
+
+	n := copy(to[:cap(to)], live)
+	l.buf = to[:n]
 	l.at = l.taken
 }

@@ -8,8 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// firstLinkSeq is the link sequence number of the first frame in each of a link's ordered streams
-// (lanes).
+// firstLinkSeq is the link sequence number of the first frame in each lane.
 const firstLinkSeq = 1
 
 // minRing is the minimum size of a send ring in bytes. The ring grows in powers of two.
@@ -51,16 +50,20 @@ type sendLane struct {
 
 	// The bytes before offset skip are abandoned, and the stream resumes there with the frame whose
 	// sequence number is skipLink. The skip chunk is retransmitted until it is acknowledged.
-	skip, skipLink uint64
-	skipSent       bool
-	skipAcked      bool
+	skip      uint64
+	skipLink  uint64
+	skipSent  bool
+	skipAcked bool
 
 	stats fabric.LaneStats
 }
 
 func (l *sendLane) init(lane fabric.Lane, bound, frames int) {
-	l.lane, l.bound, l.maxFrames = lane, uint64(bound), frames
-	l.link, l.skipAcked = firstLinkSeq, true
+	l.lane = lane
+	l.bound = uint64(bound)
+	l.maxFrames = frames
+	l.link = firstLinkSeq
+	l.skipAcked = true
 }
 
 // resume makes a new session continue the frame numbering of an earlier session, with link as the
@@ -71,8 +74,15 @@ func (l *sendLane) resume(link uint64) {
 	if link <= firstLinkSeq {
 		return
 	}
-	l.link, l.base, l.next, l.end = link, 1, 1, 1
-	l.skip, l.skipLink, l.skipAcked = 1, link, false
+
+	l.link = link
+	l.base = 1
+	l.next = 1
+	l.end = 1
+
+	l.skip = 1
+	l.skipLink = link
+	l.skipAcked = false
 }
 
 // credit returns the number of bytes that the lane's send queue can accept.
@@ -94,14 +104,18 @@ func (l *sendLane) accept(h *fabric.Header, prefix, body []byte, ticket uint64, 
 	if l.end-l.base+size > uint64(len(l.ring)) {
 		l.grow(l.end - l.base + size)
 	}
+
 	h.Link = l.link
 	at := l.end & uint64(len(l.ring)-1)
 	if tail := l.ring[at:]; uint64(len(tail)) >= size {
 		fabric.AppendFrame(tail[:0:size], h, prefix, body)
 	} else {
+		// The frame wraps around the end of the ring, so it cannot be encoded in place.
 		*scratch = fabric.AppendFrame((*scratch)[:0], h, prefix, body)
-		copy(l.ring, (*scratch)[copy(tail, *scratch):])
+		n := copy(tail, *scratch)
+		copy(l.ring, (*scratch)[n:])
 	}
+
 	l.end += size
 	l.link++
 	l.frames.Push(queuedFrame{end: l.end, ticket: ticket, at: now})
@@ -130,7 +144,14 @@ func (l *sendLane) view(offset, n uint64) []byte {
 }
 
 // pending reports whether any bytes wait to be sent or retransmitted.
-func (l *sendLane) pending() bool { return l.next < l.end || len(l.lost) > 0 }
+func (l *sendLane) pending() bool {
+	return l.next < l.end || len(l.lost) > 0
+}
+
+// skipPending reports whether a skip chunk waits to be sent or retransmitted.
+func (l *sendLane) skipPending() bool {
+	return !l.skipSent && !l.skipAcked
+}
 
 // pendingBytes returns the number of bytes that wait to be sent or retransmitted.
 func (l *sendLane) pendingBytes() uint64 {
@@ -144,19 +165,22 @@ func (l *sendLane) pendingBytes() uint64 {
 // take appends a stream chunk with at most n bytes of data to dst and returns the range that it
 // covers. Retransmissions take precedence over new data.
 func (l *sendLane) take(dst []byte, n int) ([]byte, streamRange) {
-	offset, size := l.next, min(uint64(n), l.end-l.next)
+	offset := l.next
+	size := min(uint64(n), l.end-l.next)
 	if len(l.lost) > 0 {
 		s := l.lost[0]
-		offset, size = s.lo, min(uint64(n), s.hi-s.lo)
+		offset = s.lo
+		size = min(uint64(n), s.hi-s.lo)
 		l.lost.remove(offset, offset+size)
 	} else {
 		l.next += size
 	}
+
 	dst = appendStreamHead(dst, l.lane, offset, int(size))
-	for at, left := offset, size; left > 0; {
-		v := l.view(at, left)
+	for at, end := offset, offset+size; at < end; {
+		v := l.view(at, end-at)
 		dst = append(dst, v...)
-		at, left = at+uint64(len(v)), left-uint64(len(v))
+		at += uint64(len(v))
 	}
 	return dst, streamRange{offset: offset, n: uint32(size), lane: l.lane}
 }
@@ -164,23 +188,27 @@ func (l *sendLane) take(dst []byte, n int) ([]byte, streamRange) {
 // onAcked records the acknowledgement of a byte range, and appends a success result to out for each
 // frame that is now fully acknowledged. Frames are reported in the order in which they were sent.
 func (l *sendLane) onAcked(p streamRange, now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
-	lo, hi := max(p.offset, l.base), p.offset+uint64(p.n)
+	lo := max(p.offset, l.base)
+	hi := p.offset + uint64(p.n)
 	if lo >= hi {
 		return out
 	}
+
 	l.progressAt = now
 	l.lost.remove(lo, hi)
 	if lo > l.base {
+		// Earlier bytes are still outstanding, so no frame can resolve yet.
 		l.acked.add(lo, hi)
 		return out
 	}
+
 	l.base = l.acked.join(hi)
 	return l.resolveAcked(now, to, out)
 }
 
 // resolveAcked reports the frames that end at or before base as acknowledged. It does nothing until
-// the receiver has acknowledged the latest notice of abandoned data (skip chunk). Without that
-// notice the receiver cannot deliver those frames, and a later notice could still discard them.
+// the receiver has acknowledged the latest skip. Without that skip the receiver cannot deliver
+// those frames, and a later skip could still discard them.
 func (l *sendLane) resolveAcked(now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	for l.skipAcked && l.frames.Len() > 0 && l.frames.Front().end <= l.base {
 		f := l.frames.Front()
@@ -203,14 +231,14 @@ func (l *sendLane) sampleRTT(d time.Duration) {
 
 // onLost queues the unacknowledged parts of a range for retransmission.
 func (l *sendLane) onLost(p streamRange) {
-	lo, hi := max(p.offset, l.base), min(p.offset+uint64(p.n), l.next)
+	lo := max(p.offset, l.base)
+	hi := min(p.offset+uint64(p.n), l.next)
 	if lo < hi {
 		l.lost.addWithout(lo, hi, l.acked)
 	}
 }
 
-// expiry returns when the oldest frame times out unless the peer acknowledges more data from this
-// send queue.
+// expiry returns when the oldest frame times out unless the peer acknowledges more of this lane.
 func (l *sendLane) expiry(timeout time.Duration) int64 {
 	if l.frames.Len() == 0 {
 		return farFuture
@@ -221,16 +249,25 @@ func (l *sendLane) expiry(timeout time.Duration) int64 {
 // expire abandons the unacknowledged frames that were accepted at or before since. It appends a
 // loss result to out for each frame, and schedules a skip chunk, which makes the receiver report
 // the frames as a gap.
-func (l *sendLane) expire(since, now int64, why error, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
+func (l *sendLane) expire(
+	since, now int64, why error, to fabric.MemberID, out []fabric.Resolution,
+) []fabric.Resolution {
 	for l.frames.Len() > 0 && l.frames.Front().at <= since {
 		f := *l.frames.Front()
 		l.frames.Pop()
 		l.stats.Lost++
 		out = append(out, fabric.Resolution{To: to, Ticket: f.ticket, Lane: l.lane, Err: why})
-		l.skip, l.skipLink = f.end, l.link-uint64(l.frames.Len())
-		l.skipSent, l.skipAcked = false, false
+
+		// The stream resumes with the oldest frame that is still queued.
+		l.skip = f.end
+		l.skipLink = l.link - uint64(l.frames.Len())
+		l.skipSent = false
+		l.skipAcked = false
 	}
-	l.base, l.next = max(l.base, l.skip), max(l.next, l.skip)
+
+	// Abandoned bytes are never sent again, and no longer hold back acknowledged bytes behind them.
+	l.base = max(l.base, l.skip)
+	l.next = max(l.next, l.skip)
 	l.lost.remove(0, l.base)
 	l.base = l.acked.join(l.base)
 	return out
@@ -238,9 +275,11 @@ func (l *sendLane) expire(since, now int64, why error, to fabric.MemberID, out [
 
 // onSkipAcked records that the receiver acknowledged the skip chunk that moves the stream to
 // offset. It then reports the acknowledged frames whose results were held back until that point.
-func (l *sendLane) onSkipAcked(offset uint64, now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
+func (l *sendLane) onSkipAcked(
+	offset uint64, now int64, to fabric.MemberID, out []fabric.Resolution,
+) []fabric.Resolution {
 	if offset != l.skip {
-		return out
+		return out // A newer skip has superseded this one.
 	}
 	l.skipAcked = true
 	return l.resolveAcked(now, to, out)
@@ -254,9 +293,10 @@ func (l *sendLane) onSkipLost(offset uint64) {
 	}
 }
 
-// snapshot stores the current statistics of this send queue in s.
+// snapshot stores the lane's current statistics in s.
 func (l *sendLane) snapshot(s *fabric.LaneStats) {
 	*s = l.stats
-	s.Queued, s.QueuedBytes = l.frames.Len(), int(l.end-l.base)
+	s.Queued = l.frames.Len()
+	s.QueuedBytes = int(l.end - l.base)
 	s.CreditBytes = int(l.credit())
 }

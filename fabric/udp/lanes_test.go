@@ -27,7 +27,7 @@ type laneModel struct {
 	busy    bool
 }
 
-// inTransit is a piece of stream data, or a notice of abandoned data (a skip), on its way to the
+// inTransit is a piece of stream data, or a skip, on its way to the
 // receiver.
 type inTransit struct {
 	p    streamRange
@@ -353,7 +353,7 @@ func TestSendQueueEnforcesItsLimits(t *testing.T) {
 	}
 }
 
-// Parsing must reject frames with an unexpected priority lane, sequence number or size.
+// Parsing must reject frames with an unexpected lane, sequence number or size.
 func TestParsingRejectsFramesWithWrongPrioritySequenceNumberOrSize(t *testing.T) {
 	var data []byte
 	for link := uint64(5); link < 10; link++ {

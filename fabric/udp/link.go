@@ -57,7 +57,10 @@ type linkConfig struct {
 	maxFrame    int
 	queueFrames int
 
-	ticketTimeout, idleTimeout, keepAlive, rowInterval int64
+	ticketTimeout int64
+	idleTimeout   int64
+	keepAlive     int64
+	rowInterval   int64
 
 	rekeyAfter  uint64
 	maxDatagram int    // largest datagram that the local interface can send
@@ -97,52 +100,42 @@ type link struct {
 	peerBurst       uint64
 	peerWindowKnown bool // the peer has advertised its flow control limits
 
-	row      []byte // the local member's published state, encoded
-	rowSeq   uint64 // incremented each time the member publishes its state; 0 until it first does
-	rowAcked uint64
-	rowSent  uint64
-	rowAt    int64 // when the newest state update is due to be sent
+	// Rows.
+	row      localRow
 	rowAcks  rowAckPolicy
 	rowsOut  sentRows
-	withheld bool // WithholdRow has suspended state updates
+	rowsIn   receivedRows
+	peerRow  bufferedRow
+	unpacked []byte     // the row of the packet being processed, decoded by validate
+	lastRow  fabric.Row // the peer's newest row, without its sections
 
-	pendingRow    []byte // the peer's state update that arrived while the handler was busy
-	deliveredRow  []byte // buffer of the state update that the handler is reading
-	hasPendingRow bool
-	rowsIn        receivedRows
-	unpacked      []byte     // the peer's published state, decoded from the packet being processed
-	corrupt       bool       // the incoming streams can no longer be parsed
-	mtuFailedAt   int64      // when the path was found to drop even minimum-size datagrams, or 0
-	keyErr        error      // set when no more packets can be encrypted
-	lastRow       fabric.Row // identifies the newest state received from the peer; the contents are omitted
+	// Failures.
+	corrupt     bool  // the incoming streams can no longer be parsed
+	mtuFailedAt int64 // when the path was found to drop even minimum-size datagrams, or 0
+	keyErr      error // set when no more packets can be encrypted
 
-	idleSince      int64 // start of the idle timeout
-	lastReceivedAt int64 // arrival of the last packet, or 0
-	lastAckAt      int64 // arrival of the last new acknowledgement, or 0
-	unackedSince   int64 // start of the wait for an acknowledgement, or 0
-	// firstProbe is the number of the first packet sent since the link last went down. Only the
-	// acknowledgement of this packet or a later one can bring the link up.
-	firstProbe       uint64
-	probeAcked       bool
-	probeAt          int64
-	probeInterval    int64
-	lastElicitingAt  int64  // when the last ack-eliciting packet was sent
-	tickedAt         int64  // when tick last ran
+	// Liveness.
+	idleSince       int64 // start of the idle timeout
+	lastReceivedAt  int64 // arrival of the last packet, or 0
+	lastAckAt       int64 // arrival of the last new acknowledgement, or 0
+	unackedSince    int64 // start of the wait for an acknowledgement, or 0
+	lastElicitingAt int64 // when the last ack-eliciting packet was sent
+	tickedAt        int64 // when tick last ran
+	probe           probeState
+
+	// Loss detection.
 	lossTime         int64  // deadline of the loss detection timer, or 0
 	lastLost         uint64 // number of the last packet declared lost plus 1, or 0
 	reorderThreshold uint64 // current packet threshold for loss detection
-	paceAt           int64  // when the pacer allows the next packet, or 0
-	blocked          bool   // congestion control or pacing prevents sending data
-	ptoCount         uint
+	ptoCount         uint   // consecutive probe timeouts
 	ptoProbes        int    // probe packets that may be sent regardless of the congestion window
-	sendPing         bool   // the next packet must carry a ping chunk
-	sendClose        bool   // the next packet must carry a close chunk
-	windowSeq        uint64 // counts the window chunks sent
-	windowAck        uint64
-	windowAt         int64 // when to send a window chunk, or farFuture
-	// creditWithheld stops the link from granting flow control credit. It is set while too many
-	// earlier sessions with the peer still have undelivered events.
-	creditWithheld   bool
+
+	// What the next packet carries, and when it may be sent.
+	paceAt           int64 // when the pacer allows the next packet, or 0
+	blocked          bool  // congestion control or pacing prevents sending data
+	sendPing         bool  // the next packet must carry a ping chunk
+	sendClose        bool  // the next packet must carry a close chunk
+	credit           creditState
 	bytesSinceAckNow uint64
 	laneTurn         int
 	cork             cork
@@ -156,17 +149,65 @@ type link struct {
 	stats fabric.LinkStats
 }
 
+// localRow tracks the transmission of the local member's row.
+type localRow struct {
+	encoded  []byte
+	seq      uint64 // counts the calls of setRow
+	acked    uint64 // newest seq that the peer has acknowledged
+	sent     uint64 // newest seq that was sent; set back to acked to send the row again
+	dueAt    int64  // when to send the newest row
+	withheld bool   // WithholdRow has suspended sending
+}
+
+// bufferedRow holds a row of the peer that arrived while the handler was busy.
+type bufferedRow struct {
+	pending    []byte
+	hasPending bool
+	delivered  []byte // the buffer that the handler is reading
+}
+
+// probeState tracks the probes of a link that is not up.
+type probeState struct {
+	// first is the number of the first packet sent since the link last went down. Only the
+	// acknowledgement of this packet or a later one can bring the link up.
+	first    uint64
+	acked    bool
+	dueAt    int64
+	interval int64
+}
+
+// creditState tracks the window chunks, which grant flow control credit to the peer.
+type creditState struct {
+	seq   uint64 // counts the window chunks sent
+	acked uint64 // newest seq that the peer has acknowledged
+	dueAt int64  // when to send a window chunk, or farFuture
+	// withheld stops the link from granting credit. It is set while too many earlier sessions with
+	// the peer still have undelivered events.
+	withheld bool
+}
+
 func newLink(cfg *linkConfig, now int64) (*link, error) {
-	l := &link{cfg: *cfg, windowAt: now, probeInterval: int64(minProbeInterval), probeAt: now, idleSince: now, started: now, rowAt: farFuture}
+	l := &link{
+		cfg:       *cfg,
+		row:       localRow{dueAt: farFuture},
+		probe:     probeState{dueAt: now, interval: int64(minProbeInterval)},
+		credit:    creditState{dueAt: now},
+		idleSince: now,
+		started:   now,
+	}
+
 	recv, err := newRecvKeys(cfg.recvKey)
 	if err != nil {
 		return nil, err
 	}
-	l.recvKeys, l.sendKeys = recv, sendKeys{cur: cfg.sendKey, after: cfg.rekeyAfter}
+	l.recvKeys = recv
+	l.sendKeys = sendKeys{cur: cfg.sendKey, after: cfg.rekeyAfter}
+
 	for i := range l.out {
 		l.out[i].init(fabric.Lane(i), cfg.windows[i], cfg.queueFrames)
 		l.in[i].init(fabric.Lane(i), cfg.windows[i], cfg.maxFrame)
 	}
+
 	l.rowAcks.requestNext()
 	l.reorderThreshold = packetThreshold
 	l.cc.init()
@@ -180,10 +221,18 @@ func newLink(cfg *linkConfig, now int64) (*link, error) {
 func (l *link) numberFrom(first uint64) {
 	l.sent.first = first
 	l.sendKeys.first = first
-	l.firstProbe = first
+	l.probe.first = first
 }
 
-func (l *link) setDownReason(why error) { l.downReason, l.downErr = why, linkDown(why) }
+func (l *link) setDownReason(why error) {
+	l.downReason = why
+	l.downErr = linkDown(why)
+}
+
+// shut reports whether the link is gated or dead, in which case it carries no traffic.
+func (l *link) shut() bool {
+	return l.phase == phaseGated || l.phase == phaseDead
+}
 
 // accept queues one frame, or returns the reason why the frame is refused.
 func (l *link) accept(now int64, h *fabric.Header, prefix, body []byte, ticket uint64) error {
@@ -197,33 +246,46 @@ func (l *link) accept(now int64, h *fabric.Header, prefix, body []byte, ticket u
 	return nil
 }
 
-// setRow replaces the state that the local member publishes to the peer (its row). The update is
-// due immediately if prompt is true, and otherwise after the configured RowInterval. The link
-// retains row until the next call.
+// setRow replaces the local member's row. The row is due immediately if prompt is true, and
+// otherwise after the configured RowInterval. The link retains row until the next call.
 func (l *link) setRow(now int64, row []byte, prompt bool) {
-	l.row, l.rowSeq = row, l.rowSeq+1
+	l.row.encoded = row
+	l.row.seq++
+
 	at := now
 	if !prompt {
 		at += l.cfg.rowInterval
 	}
-	l.rowAt = min(l.rowAt, at)
+	l.row.dueAt = min(l.row.dueAt, at)
 }
 
-// rowPending reports whether the member's newest published state (its row) needs to be sent or
-// retransmitted.
-func (l *link) rowPending() bool { return l.rowSeq > l.rowSent && !l.withheld }
+// rowPending reports whether the newest row needs to be sent or retransmitted.
+func (l *link) rowPending() bool {
+	return l.row.seq > l.row.sent && !l.row.withheld
+}
+
+// rowDue reports whether a pending row may wait no longer.
+func (l *link) rowDue(now int64) bool {
+	return l.rowPending() && now >= l.row.dueAt
+}
 
 // markUp brings the link up after the path was shown to work in both directions.
 func (l *link) markUp(now int64) {
-	l.phase, l.unackedSince, l.ptoCount = phaseUp, 0, 0
+	l.phase = phaseUp
+	l.unackedSince = 0
+	l.ptoCount = 0
 	l.idleSince = now
 	l.setDownReason(nil)
+
 	// Earlier probes may have been lost because the peer was not listening yet, so their loss is no
 	// sign of congestion.
 	l.cc.init()
 	l.cc.recoveryStart = now
-	if l.rowSeq > l.rowAcked {
-		l.rowSent, l.rowAt = l.rowAcked, now
+
+	// The peer may have missed the newest row while the link was down.
+	if l.row.seq > l.row.acked {
+		l.row.sent = l.row.acked
+		l.row.dueAt = now
 	}
 }
 
@@ -233,21 +295,40 @@ func (l *link) fail(now int64, to linkPhase, why error, ev *events) {
 	if l.phase == phaseDead {
 		return
 	}
-	if l.reported == reportedUp || to == phaseDead && l.reported == reportedNothing {
+
+	// The handler learns of the failure if it believes that the link is up, or if it would
+	// otherwise never hear of this session.
+	diesUnreported := to == phaseDead && l.reported == reportedNothing
+	if l.reported == reportedUp || diesUnreported {
 		l.unreportedDown = why
 	}
 	l.setDownReason(why)
-	l.phase, l.probeAcked, l.firstProbe = to, false, l.sent.next()
+	l.phase = to
+	l.probe.acked = false
+	l.probe.first = l.sent.next()
+
 	lost := fabric.Lost(l.downErr)
 	for i := range l.out {
 		ev.resolved = l.out[i].expire(math.MaxInt64, now, lost, l.cfg.peer, ev.resolved)
 	}
+
+	// Forget everything in flight. The row and the flow control limits will be sent again.
 	l.discardSentBefore(math.MaxInt64)
 	l.rowAcks.requestNext()
-	l.rowSent, l.windowAt, l.ptoProbes, l.sendPing = l.rowAcked, now, 0, false
-	l.unackedSince, l.lossTime, l.ptoCount, l.paceAt = 0, 0, 0, 0
-	l.cork, l.batchCorked = cork{}, false
-	l.probeInterval, l.probeAt = int64(minProbeInterval), now
+	l.row.sent = l.row.acked
+	l.credit.dueAt = now
+	l.ptoProbes = 0
+	l.sendPing = false
+	l.unackedSince = 0
+	l.lossTime = 0
+	l.ptoCount = 0
+	l.paceAt = 0
+	l.cork = cork{}
+	l.batchCorked = false
+
+	// The path may be a different one when the link returns, so measure it from scratch.
+	l.probe.interval = int64(minProbeInterval)
+	l.probe.dueAt = now
 	l.cc.init()
 	l.mtu.init(l.cfg.maxDatagram, now)
 	l.path.reset(l.path.home)
@@ -259,7 +340,9 @@ func (l *link) setGate(now int64, open bool, ev *events) {
 	case !open && l.phase != phaseGated:
 		l.fail(now, phaseGated, errGateClosed, ev)
 	case open && l.phase == phaseGated:
-		l.phase, l.probeAt, l.idleSince = phaseProbing, now, now
+		l.phase = phaseProbing
+		l.probe.dueAt = now
+		l.idleSince = now
 		l.setDownReason(errNotYetUp)
 	}
 }
@@ -275,6 +358,8 @@ func (l *link) close(now int64, why error, notifyPeer bool, ev *events) {
 // address has changed (RFC 9000 §9.4).
 func (l *link) resetPathState(now int64) {
 	l.rtt = rttEstimate{}
+
+	// Packets on the old path stay in flight until they are acknowledged or lost.
 	flying := l.cc.inFlight
 	l.cc.init()
 	l.cc.inFlight = flying
@@ -285,9 +370,10 @@ func (l *link) resetPathState(now int64) {
 // If a link-down event is still unreported, collectUp appends that event first. It must be called
 // before frames are collected.
 func (l *link) collectUp(ev *events) {
-	if l.phase != phaseUp || l.unreportedDown == nil && l.reported == reportedUp {
+	if l.phase != phaseUp || (l.unreportedDown == nil && l.reported == reportedUp) {
 		return
 	}
+
 	l.collectDown(ev)
 	ev.state(fabric.LinkState{Up: true, Incarnation: l.cfg.incarnation})
 	l.reported = reportedUp
@@ -296,13 +382,14 @@ func (l *link) collectUp(ev *events) {
 func (l *link) collectDown(ev *events) {
 	if l.unreportedDown != nil {
 		ev.state(fabric.LinkState{Incarnation: l.cfg.incarnation, Err: l.unreportedDown})
-		l.unreportedDown, l.reported = nil, reportedDown
+		l.unreportedDown = nil
+		l.reported = reportedDown
 	}
 }
 
 // hasStateChange reports whether the link has gone up or down without the handler being notified.
 func (l *link) hasStateChange() bool {
-	return l.unreportedDown != nil || l.phase == phaseUp && l.reported != reportedUp
+	return l.unreportedDown != nil || (l.phase == phaseUp && l.reported != reportedUp)
 }
 
 // collect appends the events that wait for the handler to ev. It takes at most deliverBatch frames
@@ -318,11 +405,15 @@ func (l *link) collect(now int64, ev *events) {
 			l.abort(now, err, ev)
 		}
 	}
-	if l.hasPendingRow {
-		l.hasPendingRow = false
-		ev.row(l.pendingRow)
-		l.pendingRow, l.deliveredRow = l.deliveredRow, l.pendingRow
+
+	if l.peerRow.hasPending {
+		l.peerRow.hasPending = false
+		ev.row(l.peerRow.pending)
+		// The next row must not overwrite the one that the handler is reading.
+		l.peerRow.pending, l.peerRow.delivered = l.peerRow.delivered, l.peerRow.pending
 	}
+
+	// A failure is reported after the data that was collected above.
 	l.collectDown(ev)
 }
 
@@ -340,17 +431,23 @@ func (l *link) continueStats(past *fabric.LinkStats) {
 	l.stats = *past
 	for i, lane := range past.Lane {
 		lane.RTT = 0
-		l.out[i].stats, l.in[i].delivered, l.in[i].gaps = lane, lane.Delivered, lane.Gaps
+		l.out[i].stats = lane
+		l.in[i].delivered = lane.Delivered
+		l.in[i].gaps = lane.Gaps
 	}
 }
 
 // snapshot stores the link's current statistics in s.
 func (l *link) snapshot(s *fabric.LinkStats) {
 	*s = l.stats
-	s.Peer, s.Incarnation, s.Up = l.cfg.peer, l.cfg.incarnation, l.phase == phaseUp
+	s.Peer = l.cfg.peer
+	s.Incarnation = l.cfg.incarnation
+	s.Up = l.phase == phaseUp
 	s.RTT = time.Duration(l.rtt.smoothed)
+
 	for i := range s.Lane {
 		l.out[i].snapshot(&s.Lane[i])
-		s.Lane[i].Delivered, s.Lane[i].Gaps = l.in[i].delivered, l.in[i].gaps
+		s.Lane[i].Delivered = l.in[i].delivered
+		s.Lane[i].Gaps = l.in[i].gaps
 	}
 }

@@ -10,7 +10,7 @@ import (
 // ev immediately and may refer to payload. Otherwise the link buffers the data until collect is
 // called. A packet that is not accepted leaves the link unchanged.
 func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, direct bool, ev *events) verdict {
-	if l.phase == phaseGated || l.phase == phaseDead {
+	if l.shut() {
 		return gateClosed
 	}
 	if !l.rcvd.isNew(h.number) {
@@ -20,6 +20,8 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 	if v != accepted {
 		return v
 	}
+
+	// The packet is accepted. From here on, an error ends the session.
 	if err := l.recvKeys.onDecrypted(key); err != nil {
 		l.abort(now, err, ev)
 		return accepted
@@ -29,10 +31,12 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 		// The peer is reachable again, so reset the backoff and retransmit promptly.
 		l.ptoCount = 0
 	}
-	l.idleSince, l.lastReceivedAt = now, now
+	l.idleSince = now
+	l.lastReceivedAt = now
 	if elicits {
 		l.rcvd.scheduleAck(h.number, now, h.flags&flagAckNow != 0, ackDelay)
 	}
+
 	if err := l.apply(now, payload, h.number, direct, ev); err != nil {
 		l.abort(now, err, ev)
 		if direct {
@@ -40,9 +44,12 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 		}
 		return accepted
 	}
-	if l.phase == phaseProbing && l.probeAcked && l.peerWindowKnown {
+
+	// Without the peer's flow control limits, Send would have to refuse every frame.
+	if l.phase == phaseProbing && l.probe.acked && l.peerWindowKnown {
 		l.markUp(now)
 	}
+
 	if direct {
 		l.collect(now, ev)
 	}
@@ -60,23 +67,30 @@ func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
 	var c chunk
 	var err error
 	for chunks := 1; len(b) > 0; chunks++ {
-		if b, err = nextChunk(b, &c); err != nil || chunks > maxChunks {
+		b, err = nextChunk(b, &c)
+		if err != nil || chunks > maxChunks {
 			return false, protocolViolation
 		}
+
+		// The cases that continue the loop are the chunks that elicit no acknowledgement.
 		switch c.typ {
 		case chunkStream:
 			if v := l.in[c.lane].fits(c.offset, len(c.data)); v != accepted {
 				return false, v
 			}
 		case chunkSkip:
-			if in := &l.in[c.lane]; c.offset > in.limit {
+			in := &l.in[c.lane]
+			if c.offset > in.limit {
 				return false, protocolViolation
-			} else if in.skips.Len() >= maxSkips {
+			}
+			if in.skips.Len() >= maxSkips {
 				return false, bufferFull
 			}
 		case chunkRow:
 			row, err := unpackRow(l.unpacked, c.data, packet, &l.rowsIn)
-			if rows++; rows == 1 && err == errBaseEvicted {
+			rows++
+			if rows == 1 && err == errBaseEvicted {
+				// The row is obsolete, but the rest of the packet is good.
 				l.unpacked = l.unpacked[:0]
 				continue
 			}
@@ -84,13 +98,17 @@ func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
 				return false, protocolViolation
 			}
 			l.unpacked = row
-			if r, err := fabric.ParseRow(row); err != nil || r.Owner != l.cfg.peer || r.Incarnation != l.cfg.incarnation {
+
+			// A peer may send only the row of its own current incarnation (invariant P4).
+			r, err := fabric.ParseRow(row)
+			if err != nil || r.Owner != l.cfg.peer || r.Incarnation != l.cfg.incarnation {
 				return false, protocolViolation
 			}
 			continue
 		case chunkAck:
 			var a ackReader
-			if a.open(c.data); a.largest >= l.sent.next() {
+			a.open(c.data)
+			if a.largest >= l.sent.next() {
 				return false, protocolViolation // acknowledges an unsent packet
 			}
 			continue
@@ -102,6 +120,7 @@ func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
 	return elicits, accepted
 }
 
+// apply processes the chunks of a payload that validate has accepted.
 func (l *link) apply(now int64, b []byte, packet uint64, direct bool, ev *events) error {
 	var c chunk
 	for len(b) > 0 {
@@ -127,6 +146,8 @@ func (l *link) apply(now int64, b []byte, packet uint64, direct bool, ev *events
 			}
 		case chunkRow:
 			if len(l.unpacked) > 0 {
+				// Keep even a row that onRow will ignore, because the peer may use it as a delta
+				// base.
 				l.rowsIn.add(packet, l.unpacked)
 				l.onRow(l.unpacked, direct, ev)
 			}
@@ -138,19 +159,23 @@ func (l *link) apply(now int64, b []byte, packet uint64, direct bool, ev *events
 	return nil
 }
 
+// onRow passes a valid row to the handler, unless it is a duplicate or a newer row has overtaken
+// it.
 func (l *link) onRow(b []byte, direct bool, ev *events) {
 	r, _ := fabric.ParseRow(b)
 	if !r.Newer(&l.lastRow) && l.lastRow.Owner != 0 {
 		return
 	}
+
 	l.lastRow = r
 	l.lastRow.Sections = nil
 	l.stats.RowsReceived++
 	if direct {
-		l.hasPendingRow = false
+		l.peerRow.hasPending = false
 		ev.copyRow(b)
 		return
 	}
-	l.pendingRow = append(l.pendingRow[:0], b...)
-	l.hasPendingRow = true
+
+	l.peerRow.pending = append(l.peerRow.pending[:0], b...)
+	l.peerRow.hasPending = true
 }

@@ -18,27 +18,35 @@ type packet struct {
 // space for a datagram of limit bytes. If the next datagram must be larger than limit, build leaves
 // it for a later call.
 func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
-	if l.phase == phaseGated || l.phase == phaseDead && !l.sendClose {
+	if l.phase == phaseGated || (l.phase == phaseDead && !l.sendClose) {
 		return pk, false
 	}
+
 	if n := l.mtuProbeSize(now); n > 0 {
 		if n > limit {
 			return pk, false
 		}
 		return l.buildMTUProbe(now, b, n)
 	}
+
+	// Consult congestion control only if there is something to send. A link that is idle is not
+	// limited by its window.
 	if !l.shouldSend(now, true) {
-		l.blocked, l.paceAt, l.cc.windowLimited = l.sent.exhausted(), 0, false
+		l.blocked = l.sent.exhausted()
+		l.paceAt = 0
+		l.cc.windowLimited = false
 		return pk, false
 	}
 	budget := l.sendBudget(now)
 	if !l.shouldSend(now, budget > 0) {
 		return pk, false
 	}
+
 	size := min(l.datagramSize(), limit)
 	if l.phase == phaseProbing && size < minDatagram {
 		return pk, false // A probe must be padded to minDatagram bytes, which do not fit here.
 	}
+
 	rec := sentPacket{at: now}
 	w := l.appendControl(now, b[:headerLen], &rec)
 	if end := minDatagram - tagLen; l.phase == phaseProbing && rec.inFlight && len(w) < end {
@@ -46,12 +54,14 @@ func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 		clear(b[len(w):end])
 		w = b[:end]
 	}
+
 	if budget > 0 {
 		w = l.appendContent(now, w, size-tagLen, min(size, budget)-tagLen, &rec)
 		if rec.hasRow {
 			w = l.onRowSent(now, w, &rec)
 		}
 	}
+
 	if len(w) == headerLen {
 		return pk, false
 	}
@@ -64,17 +74,27 @@ func (l *link) shouldSend(now int64, canSendData bool) bool {
 	if l.sent.exhausted() {
 		return false
 	}
+
+	// These are sent even while the link is not up.
 	if l.sendPing || l.sendClose || l.rcvd.ackDue(now) {
 		return true
 	}
 	if l.phase != phaseUp {
 		return false
 	}
-	if now >= l.windowAt && !l.creditWithheld || canSendData && l.rowPending() && now >= l.rowAt {
+
+	if now >= l.credit.dueAt && !l.credit.withheld {
+		return true
+	}
+	if canSendData && l.rowDue(now) {
 		return true
 	}
 	for i := range l.out {
-		if o := &l.out[i]; canSendData && !l.batchCorked && o.pending() || !o.skipSent && !o.skipAcked {
+		o := &l.out[i]
+		if canSendData && !l.batchCorked && o.pending() {
+			return true
+		}
+		if o.skipPending() {
 			return true
 		}
 	}
@@ -96,51 +116,68 @@ func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 	if acks {
 		w = l.rcvd.appendAck(w, now)
 	}
+
 	if l.sendClose {
 		l.sendClose = false
 		return append(w, chunkClose)
 	}
 	if l.sendPing {
-		l.sendPing, rec.inFlight = false, true
+		l.sendPing = false
+		rec.inFlight = true
 		w = append(w, chunkPing)
 	}
-	if (rec.inFlight || acks) && l.windowSeq > l.windowAck && l.phase != phaseUp {
-		l.windowAt = now // Repeat the flow control limits until the peer acknowledges them.
+
+	hasChunks := rec.inFlight || acks
+	if hasChunks && l.credit.seq > l.credit.acked && l.phase != phaseUp {
+		l.credit.dueAt = now // Repeat the flow control limits until the peer acknowledges them.
 	}
-	if !l.creditWithheld && (now >= l.windowAt || acks && l.shouldGrantCredit()) {
+	windowDue := now >= l.credit.dueAt || (acks && l.shouldGrantCredit())
+	if windowDue && !l.credit.withheld {
 		var limits [fabric.Lanes]uint64
 		for i := range l.in {
 			limits[i] = l.in[i].grant()
 		}
 		w = appendWindow(w, &limits, l.cfg.burst)
-		l.windowSeq++
-		l.windowAt, rec.window, rec.inFlight = farFuture, l.windowSeq, true
+		l.credit.seq++
+		l.credit.dueAt = farFuture
+		rec.window = l.credit.seq
+		rec.inFlight = true
 	}
+
 	for i := range l.out {
-		if o := &l.out[i]; !o.skipSent && !o.skipAcked {
+		if o := &l.out[i]; o.skipPending() {
 			w = appendSkip(w, o.lane, o.skip, o.skipLink)
-			o.skipSent, rec.inFlight = true, true
-			rec.skipped[i], rec.hasSkip[i] = o.skip, true
+			o.skipSent = true
+			rec.inFlight = true
+			rec.skipped[i] = o.skip
+			rec.hasSkip[i] = true
 		}
 	}
 	return w
 }
 
-// appendContent appends the pending state update (row) and stream data to w. The row may extend w
-// up to size bytes, and stream data up to streamSize bytes.
+// appendContent appends the pending row and stream data to w. The row may extend w up to size
+// bytes, and stream data up to streamSize bytes.
 func (l *link) appendContent(now int64, w []byte, size, streamSize int, rec *sentPacket) []byte {
 	if l.rowPending() && cap(w)-len(w) >= rowChunkHeaderLen+packRowSpace {
+		// The encoded size of the row is known only afterwards, so encode it behind w and keep it
+		// if it fits, with room for the ping that onRowSent may add.
 		packet := l.sent.next()
-		if with := appendRow(w, l.row, packet, l.rowsOut.ackedBase()); len(with)+pingLen <= size {
+		if with := appendRow(w, l.row.encoded, packet, l.rowsOut.ackedBase()); len(with)+pingLen <= size {
 			w = with
-			l.rowsOut.add(packet, l.row)
-			l.rowSent, l.rowAt = l.rowSeq, farFuture
-			rec.row, rec.hasRow = l.rowSeq, true
+			l.rowsOut.add(packet, l.row.encoded)
+			l.row.sent = l.row.seq
+			l.row.dueAt = farFuture
+			rec.row = l.row.seq
+			rec.hasRow = true
 			l.stats.RowsSent++
 		}
 	}
+
+	// Serve the lanes in order of priority, but never starve the bulk lane.
 	first := fabric.LaneControl
-	if l.laneTurn++; l.laneTurn%bulkFirstEvery == 0 {
+	l.laneTurn++
+	if l.laneTurn%bulkFirstEvery == 0 {
 		first = fabric.LaneBulk
 	}
 	for i := range fabric.Lane(fabric.Lanes) {
@@ -179,15 +216,17 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 	number := l.sent.next()
 	key, err := l.sendKeys.use(number, l.largestAcked, l.anyAcked)
 	if err != nil {
-		l.keyErr = err
+		l.keyErr = err // tickUp closes the session.
 		return packet{}, false
 	}
+
 	h := header{index: l.cfg.sendIndex, number: number, gen: byte(key.Generation)}
 	size := len(w) + tagLen
 	if rec.inFlight && l.shouldRequestAck(size) {
 		h.flags |= flagAckNow
 	}
 	putHeader(w, &h)
+
 	rec.size = uint32(size)
 	l.sent.add(rec)
 	if rec.inFlight {
@@ -198,6 +237,7 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 			l.unackedSince = now
 		}
 	}
+
 	l.stats.DatagramsSent++
 	l.stats.BytesSent += uint64(size)
 	return packet{number: number, size: size, key: key}, true
@@ -209,9 +249,13 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 // sends the acknowledgement with its next packet or after ackDelay.
 func (l *link) shouldRequestAck(size int) bool {
 	l.bytesSinceAckNow += uint64(size)
-	if w := l.window(); l.phase == phaseUp && l.ptoProbes == 0 && (l.bytesSinceAckNow < w/3 || l.cc.inFlight+uint64(size) < w/2) {
+	w := l.window()
+	isProbe := l.phase != phaseUp || l.ptoProbes > 0
+	windowFilling := l.bytesSinceAckNow >= w/3 && l.cc.inFlight+uint64(size) >= w/2
+	if !isProbe && !windowFilling {
 		return false
 	}
+
 	l.bytesSinceAckNow = 0
 	return true
 }

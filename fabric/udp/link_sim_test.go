@@ -197,7 +197,7 @@ func runWorld(seed uint64, plant ...func(*simNode)) *simWorld {
 // TestWithoutRaceDetectorSimulation runs the two ends of a link over a faulty simulated network. It
 // checks that frames are delivered in order or reported as gaps (invariant F1), that each frame is
 // reported exactly once as acknowledged or lost (F2), that memory stays bounded (F3), and that the
-// sender's newest published state arrives.
+// sender's newest row arrives.
 func TestWithoutRaceDetectorSimulation(t *testing.T) {
 	simulate(t, *simSeeds)
 }

@@ -339,7 +339,7 @@ func TestControlTrafficHasPriorityAndBulkIsNotStarved(t *testing.T) {
 	}
 }
 
-// Only the newest version of the state that a member publishes to its peers (its row) is sent,
+// Only the newest row is sent,
 // either immediately or within RowInterval. It is retransmitted until it is acknowledged.
 func TestNewestPublishedStateIsRetransmittedUntilAcked(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)

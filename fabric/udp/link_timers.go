@@ -10,23 +10,28 @@ import (
 // deadline returns the time by which the caller must next call tick and build.
 func (l *link) deadline() int64 {
 	d := int64(farFuture)
-	if l.phase == phaseGated || l.phase == phaseDead {
+	if l.shut() {
 		return d
 	}
 	if l.mtuFailedAt != 0 {
 		return l.mtuFailedAt
 	}
+
 	if l.rcvd.pending > 0 && !l.sent.exhausted() {
 		d = min(d, l.rcvd.ackAt)
 	}
 	if l.phase == phaseProbing {
-		return min(d, l.probeAt)
+		return min(d, l.probe.dueAt)
 	}
+
 	for i := range l.out {
 		d = min(d, l.out[i].expiry(time.Duration(l.cfg.ticketTimeout)))
 	}
+
+	// A deadline for sending counts only if the link could then send. Otherwise it would stay in
+	// the past, and the timer would fire continuously.
 	if l.rowPending() && !l.blocked {
-		d = min(d, l.rowAt)
+		d = min(d, l.row.dueAt)
 	}
 	d = min(d, l.rowAcks.deadline)
 	if l.paceAt != 0 {
@@ -35,13 +40,16 @@ func (l *link) deadline() int64 {
 	if l.cork.number != 0 && l.queuedBytes() > 0 {
 		d = min(d, l.cork.until)
 	}
-	if !l.sent.exhausted() && !l.creditWithheld {
-		d = min(d, l.windowAt)
+	if !l.sent.exhausted() && !l.credit.withheld {
+		d = min(d, l.credit.dueAt)
 	}
+
+	// Retransmission, the idle timeouts of both directions, and the keep-alive.
 	d = min(d, l.recoveryDeadline(), l.idleSince+l.cfg.idleTimeout, l.lastElicitingAt+l.cfg.keepAlive)
 	if l.unackedSince != 0 {
 		d = min(d, l.unackedSince+l.cfg.idleTimeout)
 	}
+
 	if l.mtu.size < l.mtu.ceiling && l.mtu.probing == 0 {
 		d = min(d, l.mtu.raiseAt)
 	}
@@ -57,18 +65,21 @@ func (l *link) tick(now int64, ev *events) {
 	if l.mtuFailedAt != 0 {
 		l.failOnMTU(now, ev)
 	}
-	if l.phase == phaseProbing && now >= l.probeAt {
+
+	if l.phase == phaseProbing && now >= l.probe.dueAt {
 		l.reportUnreachable(now)
+		// Unanswered probes must not pile up during a long outage.
 		l.discardSentBefore(now - l.cfg.idleTimeout)
 		l.sendPing = true
-		l.probeAt = now + l.probeInterval
-		l.probeInterval = min(l.probeInterval*3/2, int64(maxProbeInterval))
+		l.probe.dueAt = now + l.probe.interval
+		l.probe.interval = min(l.probe.interval*3/2, int64(maxProbeInterval))
 	}
 }
 
 func (l *link) tickUp(now int64, ev *events) {
 	l.expireTickets(now, ev)
 	l.retransmitRow(now)
+
 	switch {
 	case l.keyErr != nil:
 		l.close(now, l.keyErr, false, ev)
@@ -77,11 +88,15 @@ func (l *link) tickUp(now int64, ev *events) {
 		l.fail(now, phaseProbing, l.noResponseError(), ev)
 		return
 	case l.unackedSince != 0 && now-l.unackedSince >= l.cfg.idleTimeout:
-		l.fail(now, phaseProbing, fmt.Errorf("%w: %s acknowledged nothing for %v: check the firewall", errOneWay, l.path.dest, time.Duration(l.cfg.idleTimeout)), ev)
+		why := fmt.Errorf("%w: %s acknowledged nothing for %v: check the firewall",
+			errOneWay, l.path.dest, time.Duration(l.cfg.idleTimeout))
+		l.fail(now, phaseProbing, why, ev)
 		return
 	case now-l.lastElicitingAt >= l.cfg.keepAlive:
 		l.sendPing = true
 	}
+
+	// Loss detection and the probe timeout share one timer (RFC 9002 §6.2.1).
 	if now < l.recoveryDeadline() {
 		return
 	}
@@ -100,6 +115,7 @@ func (l *link) compensateStall(now int64) {
 	if late < l.cfg.idleTimeout/keepAlivesPerIdle {
 		return
 	}
+
 	l.idleSince = min(l.idleSince+late, now)
 	if l.unackedSince != 0 {
 		l.unackedSince = min(l.unackedSince+late, now)
@@ -111,7 +127,10 @@ func (l *link) compensateStall(now int64) {
 // probe of minDatagram bytes is acknowledged.
 func (l *link) failOnMTU(now int64, ev *events) {
 	l.mtuFailedAt = 0
-	why := fmt.Errorf("%w for udp to %s: raise the MTU of all interfaces and tunnels on the path to %d, or disable the udp fabric", errPathMTU, l.path.dest, minDatagram+ipv6Overhead)
+	why := fmt.Errorf(
+		"%w for udp to %s: raise the MTU of all interfaces and tunnels on the path to %d, or disable the udp fabric",
+		errPathMTU, l.path.dest, minDatagram+ipv6Overhead)
+
 	switch {
 	case l.phase == phaseUp:
 		l.fail(now, phaseProbing, why, ev)
@@ -122,7 +141,9 @@ func (l *link) failOnMTU(now int64, ev *events) {
 }
 
 func (l *link) noResponseError() error {
-	return fmt.Errorf("%w from %s for %v: check the firewall, the advertised address, and that the MTU is at least %d", errNoResponse, l.path.dest, time.Duration(l.cfg.idleTimeout), minDatagram+ipv6Overhead)
+	return fmt.Errorf(
+		"%w from %s for %v: check the firewall, the advertised address, and that the MTU is at least %d",
+		errNoResponse, l.path.dest, time.Duration(l.cfg.idleTimeout), minDatagram+ipv6Overhead)
 }
 
 // reportUnreachable schedules a link-down event for a link that has not come up within the idle
@@ -138,7 +159,8 @@ func (l *link) expireTickets(now int64, ev *events) {
 	timeout := time.Duration(l.cfg.ticketTimeout)
 	for i := range l.out {
 		if o := &l.out[i]; o.expiry(timeout) <= now {
-			ev.resolved = o.expire(fabric.ExpiryCutoff(now, o.progressAt, timeout), now, errTicketTimeout, l.cfg.peer, ev.resolved)
+			cutoff := fabric.ExpiryCutoff(now, o.progressAt, timeout)
+			ev.resolved = o.expire(cutoff, now, errTicketTimeout, l.cfg.peer, ev.resolved)
 		}
 	}
 }

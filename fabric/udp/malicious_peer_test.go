@@ -16,7 +16,7 @@ import (
 func (l *link) digest() uint64 {
 	h := fnv.New64a()
 	c := *l
-	c.cfg, c.sendKeys, c.scratch, c.row, c.unpacked, c.rowsOut = linkConfig{}, sendKeys{}, nil, nil, nil, sentRows{}
+	c.cfg, c.sendKeys, c.scratch, c.row.encoded, c.unpacked, c.rowsOut = linkConfig{}, sendKeys{}, nil, nil, nil, sentRows{}
 	c.recvKeys = recvKeys{}
 	c.stats.Refused = 0
 	for i := range c.out {

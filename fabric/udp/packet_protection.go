@@ -22,12 +22,12 @@ type packetKey struct{ *aead.Key }
 // so different indices give different keys.
 func firstKey(secret []byte, index uint64) (*packetKey, error) {
 	k, err := aead.First(secret, "raftdv udp v2 ", string(binary.LittleEndian.AppendUint64(nil, index)))
-	return &packetKey{k}, err
+	return &packetKey{Key: k}, err
 }
 
 func (k *packetKey) next() (*packetKey, error) {
 	next, err := k.Next()
-	return &packetKey{next}, err
+	return &packetKey{Key: next}, err
 }
 
 // encrypt encrypts the datagram b in place and writes the tag into its last tagLen bytes. The
@@ -59,9 +59,11 @@ func (s *sendKeys) use(number, largestAcked uint64, anyAcked bool) (*packetKey, 
 			if err != nil {
 				return nil, err
 			}
-			s.cur, s.first = next, number
+			s.cur = next
+			s.first = number
 		} else if used >= maxPacketsPerKey {
-			return nil, fmt.Errorf("cannot update the encryption key: none of the last %d packets was acknowledged", used)
+			return nil, fmt.Errorf("cannot update the encryption key: none of the last %d packets was acknowledged",
+				used)
 		}
 	}
 	return s.cur, nil
@@ -69,7 +71,11 @@ func (s *sendKeys) use(number, largestAcked uint64, anyAcked bool) (*packetKey, 
 
 // recvKeys holds the keys that a receiver accepts. The previous key is needed for reordered
 // packets, and a packet under the next key triggers a key update.
-type recvKeys struct{ prev, cur, next *packetKey }
+type recvKeys struct {
+	prev *packetKey
+	cur  *packetKey
+	next *packetKey
+}
 
 func newRecvKeys(first *packetKey) (recvKeys, error) {
 	next, err := first.next()
@@ -92,10 +98,13 @@ func (r *recvKeys) onDecrypted(k *packetKey) error {
 	if k != r.next {
 		return nil
 	}
+
 	next, err := k.next()
 	if err != nil {
 		return err
 	}
-	r.prev, r.cur, r.next = r.cur, k, next
+	r.prev = r.cur
+	r.cur = k
+	r.next = next
 	return nil
 }

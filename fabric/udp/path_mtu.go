@@ -48,7 +48,9 @@ func (m *mtuSearch) init(top int, now int64) {
 }
 
 func (m *mtuSearch) restart(now int64) {
-	m.failedSize, m.inFlight, m.lost = m.ceiling+1, false, 0
+	m.failedSize = m.ceiling + 1
+	m.inFlight = false
+	m.lost = 0
 	m.raiseAt = now + int64(raiseInterval)
 	m.pick()
 }
@@ -56,10 +58,12 @@ func (m *mtuSearch) restart(now int64) {
 // pick chooses the next size to probe. It tries the limit of the interface first, which is correct
 // for most paths, then commonSizes, and finally a binary search.
 func (m *mtuSearch) pick() {
-	m.probing, m.probesLost = 0, 0
+	m.probing = 0
+	m.probesLost = 0
 	if m.failedSize-1-m.size < searchStep {
 		return
 	}
+
 	if m.failedSize > m.ceiling {
 		m.probing = m.ceiling
 		return
@@ -89,7 +93,8 @@ func (m *mtuSearch) onProbeSent() { m.inFlight = true }
 func (m *mtuSearch) onProbeAcked(size int) {
 	m.inFlight = false
 	if size >= m.size && size < m.failedSize {
-		m.size, m.lost = size, 0
+		m.size = size
+		m.lost = 0
 		m.pick()
 	}
 }
@@ -101,12 +106,16 @@ func (m *mtuSearch) onProbeLost(size int, now int64) (narrow bool) {
 	if size != m.probing {
 		return false
 	}
-	if m.probesLost++; m.probesLost < maxProbes {
+
+	// A single loss may be due to congestion rather than size.
+	m.probesLost++
+	if m.probesLost < maxProbes {
 		return false
 	}
 	if size == minDatagram {
 		return now-m.since >= int64(baseMTUTimeout)
 	}
+
 	m.failedSize = size
 	m.pick()
 	return false
@@ -117,6 +126,8 @@ func (m *mtuSearch) onAcked(size int) {
 	if size >= m.smallestLost {
 		m.lost = 0
 	}
+
+	// Any datagram of the base size confirms that size as well as a probe does.
 	if m.probing == minDatagram && size == minDatagram {
 		m.onProbeAcked(size)
 	}
@@ -125,13 +136,19 @@ func (m *mtuSearch) onAcked(size int) {
 // onDataLost records the loss of a datagram that was not a probe. If the losses suggest a black
 // hole, it falls back to the base size and restarts the search with a probe of that size.
 func (m *mtuSearch) onDataLost(size int, now int64) {
-	if m.probing == minDatagram || size <= smallDatagram || size <= minDatagram && m.size > minDatagram {
+	// A small datagram fits every path, and the base size is in doubt only once no larger size is
+	// confirmed.
+	beyondDoubt := size <= smallDatagram || (size <= minDatagram && m.size > minDatagram)
+	if m.probing == minDatagram || beyondDoubt {
 		return
 	}
-	if m.lost++; m.lost == 1 {
+
+	m.lost++
+	if m.lost == 1 {
 		m.smallestLost = size
 	}
 	m.smallestLost = min(m.smallestLost, size)
+
 	if m.lost >= blackHoleThreshold {
 		m.init(m.ceiling, now)
 		m.probing = minDatagram
@@ -144,6 +161,7 @@ func (m *mtuSearch) onTooBig(size int, now int64) (narrow bool) {
 	if size <= minDatagram {
 		return true
 	}
+
 	m.inFlight = false
 	m.failedSize = min(m.failedSize, size)
 	if m.size >= size {

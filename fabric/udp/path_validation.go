@@ -64,19 +64,26 @@ func (p *path) reset(home netip.AddrPort) {
 // onPacket records the source address of the peer's newest packet, and starts or continues path
 // validation if that address is not the one in use.
 func (p *path) onPacket(now int64, from netip.AddrPort, random func() uint64) {
+	// A link that has migrated tries the configured address again from time to time.
 	if from == p.dest && p.dest != p.home && now-p.validationStart >= int64(homeProbeInterval) {
 		from = p.home
 	}
+
 	recent := now-p.validationStart < int64(validationInterval)
 	switch {
 	case from == p.dest, !from.IsValid():
+		// There is nothing to validate.
 	case recent && from == p.candidate:
 		if now-p.challengedAt >= int64(challengeRetry) {
 			p.sendChallenges(now)
 		}
 	case !recent:
-		p.candidate, p.validationStart, p.responses, p.challenge = from, now, 0, random()
-		p.previous, p.previousChallenge = p.dest, random()
+		p.candidate = from
+		p.validationStart = now
+		p.responses = 0
+		p.challenge = random()
+		p.previous = p.dest
+		p.previousChallenge = random()
 		p.sendChallenges(now)
 	}
 }
@@ -85,9 +92,9 @@ func (p *path) onPacket(now int64, from netip.AddrPort, random func() uint64) {
 // the candidate is the configured address, which is always preferred.
 func (p *path) sendChallenges(now int64) {
 	p.challengedAt = now
-	p.enqueue(pathChunk{p.candidate, chunkChallenge, p.challenge})
+	p.enqueue(pathChunk{to: p.candidate, typ: chunkChallenge, data: p.challenge})
 	if p.candidate != p.home {
-		p.enqueue(pathChunk{p.previous, chunkChallenge, p.previousChallenge})
+		p.enqueue(pathChunk{to: p.previous, typ: chunkChallenge, data: p.previousChallenge})
 	}
 }
 
@@ -104,10 +111,16 @@ func (p *path) enqueue(c pathChunk) {
 func (p *path) onResponse(now int64, from netip.AddrPort, data uint64, random func() uint64) {
 	switch {
 	case data == p.previousChallenge:
-		p.dest, p.candidate = p.previous, netip.AddrPort{}
-	case data != p.challenge || from != p.candidate && p.candidate != p.home:
+		// The peer still responds at the previous address, so it has not moved.
+		p.dest = p.previous
+		p.candidate = netip.AddrPort{}
+	case data != p.challenge:
+	// The response is to an older challenge.
+	case from != p.candidate && p.candidate != p.home:
+		// The response does not show that the peer is at the candidate address.
 	case p.candidate == p.home || p.responses+1 == requiredResponses:
-		p.dest, p.candidate = p.candidate, netip.AddrPort{}
+		p.dest = p.candidate
+		p.candidate = netip.AddrPort{}
 	default:
 		p.responses++
 		p.challenge = random()
@@ -121,17 +134,21 @@ func (l *link) receiveFrom(now int64, from netip.AddrPort, o *inboundPacket, dir
 	if v != accepted || len(o.payload) == 0 {
 		return v
 	}
+
 	was := l.path.dest
 	switch b := o.payload; b[0] { // receive has checked the length of the chunk.
 	case chunkChallenge:
-		l.path.enqueue(pathChunk{from, chunkResponse, binary.LittleEndian.Uint64(b[1:])})
+		l.path.enqueue(pathChunk{to: from, typ: chunkResponse, data: binary.LittleEndian.Uint64(b[1:])})
 	case chunkResponse:
 		l.path.onResponse(now, from, binary.LittleEndian.Uint64(b[1:]), l.cfg.random)
 	default:
+		// A reordered packet may come from an address that the peer has left (RFC 9000 §9.3).
 		if o.h.number+1 == l.rcvd.next {
 			l.path.onPacket(now, from, l.cfg.random)
 		}
 	}
+
+	// If only the port number changed, a NAT has rebound it and the path is the same.
 	if l.path.dest.Addr() != was.Addr() {
 		l.resetPathState(now)
 	}
@@ -142,12 +159,14 @@ func (l *link) receiveFrom(now int64, from netip.AddrPort, o *inboundPacket, dir
 // destination.
 func (l *link) buildPath(now int64, b []byte) (pk packet, to netip.AddrPort, ok bool) {
 	p := &l.path
-	if p.out.Len() == 0 || l.phase == phaseGated || l.phase == phaseDead || l.sent.exhausted() {
+	if p.out.Len() == 0 || l.shut() || l.sent.exhausted() {
 		return pk, to, false
 	}
+
 	c := *p.out.Front()
 	p.out.Pop()
 	w := binary.LittleEndian.AppendUint64(append(b[:headerLen], c.typ), c.data)
+
 	// Mark the packet as acknowledged so that it yields no RTT sample, because it may take a
 	// different path.
 	pk, ok = l.finishPacket(now, w, &sentPacket{at: now, acked: true})

@@ -11,10 +11,10 @@ import (
 const (
 	// inlineBurst is the number of times that Send transmits on the caller's goroutine while the
 	// handler processes the peer's packets. Further frames arrive fast enough to benefit from
-	// batching, so they are left to the background sender (the pump).
+	// batching, so they are left to the pump.
 	inlineBurst = 2
 	// inlineRounds is the number of batches that a goroutine transmits itself before it leaves the
-	// rest to the background sender (the pump).
+	// rest to the pump.
 	inlineRounds = 2
 	// maxRetiredLinks is the maximum number of replaced sessions per peer that may hold undelivered
 	// events.
@@ -41,21 +41,19 @@ type peer struct {
 	// before it stops.
 	flushing     bool
 	batchBlocked bool         // batch is encrypted and waits for socket buffer space
-	queued       bool         // the peer is queued for the background sender
+	queued       bool         // the peer is queued for the pump
 	deadline     atomic.Int64 // the link's next timer deadline; written under mu, read without it
 	out          sender
 	batch        batch
 	inlineBudget int
 
-	row      []byte // newest state that the local member published, encoded, or empty
-	withheld bool   // WithholdRow has suspended state updates to the peer
+	row      []byte // the local member's newest row, encoded, or empty
+	withheld bool   // WithholdRow has suspended rows to the peer
 
 	past              fabric.LinkStats // totals of earlier sessions
 	sequences         sequenceState
-	newestIncarnation uint64 // Connect rejects sessions of older incarnations
-	// identifies the newest state that the peer published in an earlier session; the contents are
-	// omitted
-	lastRow fabric.Row
+	newestIncarnation uint64     // Connect rejects sessions of older incarnations
+	lastRow           fabric.Row // the peer's newest row in an earlier session, without its sections
 }
 
 // sequenceState carries frame sequence numbers from one session to the next. The numbering
@@ -63,7 +61,8 @@ type peer struct {
 // lost between sessions. See fabric.Gap.
 type sequenceState struct {
 	incarnation uint64
-	send, recv  [fabric.Lanes]uint64 // next sequence number of each priority lane
+	send        [fabric.Lanes]uint64 // next sequence number to send in each lane
+	recv        [fabric.Lanes]uint64 // next sequence number to receive in each lane
 }
 
 func newPeer(p *Port, id fabric.MemberID) *peer {
@@ -80,6 +79,7 @@ func (pe *peer) accept(now int64, o *fabric.Outgoing, j int, h *fabric.Header) e
 	case pe.link == nil: // Disconnect was called concurrently with Send.
 		return fabric.ErrUnknownPeer
 	}
+
 	port.FillHeader(h, o)
 	return pe.link.accept(now, h, port.Prefix(o, j), o.Body, o.Ticket)
 }
@@ -89,17 +89,21 @@ func (pe *peer) accept(now int64, o *fabric.Outgoing, j int, h *fabric.Header) e
 // While the handler is running for this peer, the caller is probably the handler sending a reply,
 // so flush transmits on the caller's goroutine and saves a goroutine wake-up. Any other caller,
 // such as a Raft loop, has more work to do and often queues more frames that can share the
-// datagram, so flush leaves transmission to the background sender (the pump). In a five-member
-// group with one proposal in flight, always transmitting on the caller's goroutine cost a sixth
-// more CPU time per commit and raised the 99th percentile latency by a third.
+// datagram, so flush leaves transmission to the pump. In a five-member group with one proposal in
+// flight, always transmitting on the caller's goroutine cost a sixth more CPU time per commit and
+// raised the 99th percentile latency by a third.
 func (pe *peer) flush(now int64) {
 	if pe.flushing || pe.queued {
-		return
+		return // Another goroutine will find the frames.
 	}
-	if l := pe.link; l.corked(now) && !(l.rowPending() && now >= l.rowAt) {
+
+	// The acknowledgement that uncorks the link triggers the transmission. The timer is needed in
+	// case it is late.
+	if l := pe.link; l.corked(now) && !l.rowDue(now) {
 		pe.port.pump.setDeadline(pe, min(pe.deadline.Load(), pe.link.cork.until), now)
 		return
 	}
+
 	if !pe.delivering || pe.inlineBudget <= 0 || !pe.port.info.nonBlocking {
 		pe.port.pump.queue(pe)
 		return
@@ -108,9 +112,9 @@ func (pe *peer) flush(now int64) {
 	pe.transmit(inlineRounds, false)
 }
 
-// transmit sends at most rounds batches and leaves the rest to the background sender (the pump). If
-// wait is true, transmit may block on a full socket buffer, which only the pump is allowed to do.
-// pe.mu must be held, and is released during socket operations.
+// transmit sends at most rounds batches and leaves the rest to the pump. If wait is true, transmit
+// may block on a full socket buffer, which only the pump is allowed to do. pe.mu must be held, and
+// is released during socket operations.
 func (pe *peer) transmit(rounds int, wait bool) {
 	if pe.flushing || pe.link == nil {
 		return
@@ -119,15 +123,19 @@ func (pe *peer) transmit(rounds int, wait bool) {
 		pe.port.pump.queue(pe)
 		return
 	}
+
 	pe.flushing = true
 	done := false
 	for ; rounds > 0 && !done; rounds-- {
 		done = pe.sendBatch(wait)
 	}
 	pe.flushing = false
+
 	if !done {
 		pe.port.pump.queue(pe)
 	}
+
+	// The session may have ended while the lock was released.
 	if pe.link != nil {
 		pe.port.pump.setDeadline(pe, pe.link.deadline(), pe.port.now())
 	}
@@ -139,19 +147,25 @@ func (pe *peer) sendBatch(wait bool) (done bool) {
 	if l == nil {
 		return true
 	}
+
+	// A batch that found the socket buffer full is already encrypted, and goes first.
 	isNew := !pe.batchBlocked
 	if isNew {
-		if pe.batch.fill(l, pe.port.now(), pe.port.info.gso); pe.batch.count == 0 {
+		pe.batch.fill(l, pe.port.now(), pe.port.info.gso)
+		if pe.batch.count == 0 {
 			return true
 		}
 	}
 	pe.batchBlocked = false
+
+	// While the lock is released, pe.flushing keeps other goroutines away from the batch.
 	pe.mu.Unlock()
 	if isNew {
 		pe.batch.encrypt()
 	}
 	n, err := pe.out.send(pe.batch.unsent(), pe.batch.seg, pe.batch.to, wait)
 	pe.mu.Lock()
+
 	pe.batch.sent += n
 	switch {
 	case err == errAgain && !wait:
@@ -182,11 +196,16 @@ func (pe *peer) notifyAsync(ev *events) {
 		pe.port.deferToClose(ev.resolved)
 		return
 	}
+
 	if len(ev.resolved) > 0 {
+		// The caller reuses ev.
 		settled := append([]fabric.Resolution(nil), ev.resolved...)
 		pe.port.group.Go(func() { pe.port.handler.Resolve(settled) })
 	}
-	if !pe.delivering && (len(pe.retired) > 0 || pe.link != nil && pe.link.hasStateChange()) {
+
+	// A goroutine that is already delivering will find the events itself.
+	hasEvents := len(pe.retired) > 0 || (pe.link != nil && pe.link.hasStateChange())
+	if hasEvents && !pe.delivering {
 		pe.delivering = true
 		pe.port.group.Go(func() { newDeliverer().run(pe) })
 	}
@@ -204,13 +223,19 @@ func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *eve
 		pe.port.firstPacket = max(pe.port.firstPacket, old.sent.next())
 		pe.retire(old)
 	}
-	pe.link, pe.batchBlocked = l, false
+
+	pe.link = l
+	pe.batchBlocked = false
 	if l == nil {
 		return
 	}
+
+	// Packet numbers always continue. Sequence numbers and row versions continue unless the peer
+	// has restarted.
 	l.numberFrom(pe.port.firstPacket)
 	if pe.sequences.incarnation != s.PeerIncarnation {
-		pe.sequences, pe.lastRow = sequenceState{incarnation: s.PeerIncarnation}, fabric.Row{}
+		pe.sequences = sequenceState{incarnation: s.PeerIncarnation}
+		pe.lastRow = fabric.Row{}
 	}
 	pe.newestIncarnation = s.PeerIncarnation
 	for i, n := range pe.sequences.send {
@@ -218,17 +243,22 @@ func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *eve
 	}
 	l.lastRow = pe.lastRow
 	l.continueStats(&pe.past)
+
+	// While retired links hold frames, the next sequence numbers to receive are not known yet.
+	// passSequences sets them later.
 	if len(pe.retired) == 0 {
 		pe.restoreRecvSequences(l)
 	}
-	l.creditWithheld = len(pe.retired) == maxRetiredLinks
+	l.credit.withheld = len(pe.retired) == maxRetiredLinks
+
 	if len(pe.row) > 0 {
 		l.setRow(now, pe.row, true)
 	}
-	l.withheld = pe.withheld
+	l.row.withheld = pe.withheld
 	if pe.gateClosed {
 		l.setGate(now, false, ev)
 	}
+
 	if pe.batch.buf == nil {
 		pe.batch.buf = make([]byte, maxBatch)
 	}
@@ -243,13 +273,17 @@ func (pe *peer) retire(old *link) {
 	pe.lastRow = old.lastRow
 	old.snapshot(&pe.past)
 	pe.link = nil
+
 	if !pe.delivering && !old.hasStateChange() {
 		pe.saveRecvSequences(old)
 		return
 	}
+
+	// If pe.retired is full, the link can be dropped. It was created without flow control credit,
+	// so it holds no frames.
 	if len(pe.retired) < maxRetiredLinks {
 		pe.retired = append(pe.retired, old)
-	} // If pe.retired is full, the link can be dropped. It was created without flow control credit, so it holds no frames.
+	}
 }
 
 // saveRecvSequences saves the receive sequence numbers of a link that has delivered all of its
@@ -268,6 +302,7 @@ func (pe *peer) saveRecvSequences(old *link) {
 // between the two sessions. It also lets the current link grant flow control credit again.
 func (pe *peer) passSequences(f *link, now int64) {
 	pe.saveRecvSequences(f)
+
 	to := pe.link
 	if len(pe.retired) > 0 {
 		to = pe.retired[0]
@@ -277,8 +312,10 @@ func (pe *peer) passSequences(f *link, now int64) {
 			to.in[i].link = f.in[i].link
 		}
 	}
-	if l := pe.link; l != nil && l.creditWithheld {
-		l.creditWithheld, l.windowAt = false, now
+
+	if l := pe.link; l != nil && l.credit.withheld {
+		l.credit.withheld = false
+		l.credit.dueAt = now
 	}
 }
 
@@ -300,12 +337,14 @@ func (pe *peer) nextEvents(now int64, ev *events) (more bool) {
 	for len(pe.retired) > 0 {
 		f := pe.retired[0]
 		f.release(now)
-		if f.collect(now, ev); len(ev.list) > 0 {
+		f.collect(now, ev)
+		if len(ev.list) > 0 {
 			return true
 		}
 		pe.retired = pe.retired[1:]
 		pe.passSequences(f, now)
 	}
+
 	if pe.link != nil {
 		pe.link.release(now)
 		pe.link.collect(now, ev)
@@ -320,11 +359,14 @@ func (pe *peer) tick(now int64, ev *events) (next int64) {
 	if l == nil {
 		return farFuture
 	}
+
 	if l.deadline() <= now {
 		l.tick(now, ev)
 		pe.transmit(inlineRounds, false)
 		pe.notifyAsync(ev)
 	}
+
+	// transmit releases the lock, so the link may have changed.
 	if pe.link == nil {
 		return farFuture
 	}

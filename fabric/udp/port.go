@@ -53,7 +53,7 @@ type Port struct {
 	pump    pump
 	reader  atomic.Pointer[reader]
 	readers atomic.Int32
-	group   sync.WaitGroup // tracks the background sender and all goroutines that call the handler
+	group   sync.WaitGroup // tracks the pump and all goroutines that call the handler
 
 	closed    atomic.Bool
 	done      chan struct{} // closed when Close begins
@@ -81,6 +81,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := aead.Available(); err != nil {
 		return nil, err
 	}
+
 	cfg = cfg.withDefaults()
 	c, err := openSocket(&cfg)
 	if err != nil {
@@ -92,16 +93,26 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 // newPort starts a port on an open socket.
 func newPort(cfg *Config, h fabric.Handler, c socket) *Port {
 	p := &Port{
-		cfg: *cfg, handler: h, socket: c, info: c.features(), start: time.Now(), clock: fabric.NewLocalClock(),
-		known: make(map[fabric.MemberID]*peer), used: make(map[[16]byte]bool),
-		done: make(chan struct{}), closeDone: make(chan struct{}),
+		cfg:       *cfg,
+		handler:   h,
+		socket:    c,
+		info:      c.features(),
+		start:     time.Now(),
+		clock:     fabric.NewLocalClock(),
+		known:     make(map[fabric.MemberID]*peer),
+		used:      make(map[[16]byte]bool),
+		done:      make(chan struct{}),
+		closeDone: make(chan struct{}),
 		caps: fabric.Capabilities{
-			Name: "udp", MaxFrame: cfg.MaxFrame, TicketTimeout: cfg.TicketTimeout,
+			Name:          "udp",
+			MaxFrame:      cfg.MaxFrame,
+			TicketTimeout: cfg.TicketTimeout,
 		},
 	}
 	if cfg.Spin > 0 && runtime.GOMAXPROCS(0) > 1 {
 		p.spin = int64(cfg.Spin)
 	}
+
 	p.peers.Store(&peerSet{})
 	p.pump.init(p)
 	p.group.Go(p.pump.run)
@@ -159,14 +170,17 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 		return fmt.Errorf("udp: connect to %s: %w", id, err)
 	}
 	s.Addr = unmap(s.Addr)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.isClosed() {
 		return fabric.ErrClosed
 	}
+
 	if pe := p.peers.Load().byID[id]; pe != nil && pe.updateAddress(&s) {
 		return nil
 	}
+
 	if err := p.admit(id, &s); err != nil {
 		return fmt.Errorf("udp: connect to %s: %w", id, err)
 	}
@@ -174,6 +188,7 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if err != nil {
 		return fmt.Errorf("udp: connect to %s: %w", id, err)
 	}
+
 	p.markUsed(&s)
 	p.startSession(p.peer(id), l, &s)
 	return nil
@@ -187,6 +202,7 @@ func (pe *peer) updateAddress(s *Session) bool {
 	if pe.link == nil || pe.link.cfg.fingerprint != s.fingerprint() || pe.link.phase == phaseDead {
 		return false
 	}
+
 	if pe.link.path.home != s.Addr {
 		pe.link.path.reset(s.Addr)
 		pe.link.resetPathState(pe.port.now())
@@ -202,6 +218,7 @@ func (p *Port) admit(id fabric.MemberID, s *Session) error {
 	if other := p.peers.Load().byIndex[s.RecvIndex]; other != nil && other.id != id {
 		return fmt.Errorf("RecvIndex %x is already used by the session with %s", s.RecvIndex, other.id)
 	}
+
 	pe := p.known[id]
 	if pe == nil {
 		return nil
@@ -209,7 +226,8 @@ func (p *Port) admit(id fabric.MemberID, s *Session) error {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	if s.PeerIncarnation < pe.newestIncarnation {
-		return fmt.Errorf("%w: peer incarnation %d is older than %d", ErrStaleSession, s.PeerIncarnation, pe.newestIncarnation)
+		return fmt.Errorf("%w: peer incarnation %d is older than %d",
+			ErrStaleSession, s.PeerIncarnation, pe.newestIncarnation)
 	}
 	return nil
 }
@@ -227,6 +245,7 @@ func (p *Port) markUsed(s *Session) {
 		delete(p.used, p.usedOrder[0])
 		p.usedOrder = slices.Delete(p.usedOrder, 0, 1)
 	}
+
 	k := s.fingerprint()
 	p.used[k] = true
 	p.usedOrder = append(p.usedOrder, k)
@@ -242,13 +261,26 @@ func (p *Port) newLink(id fabric.MemberID, s *Session) (*link, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return newLink(&linkConfig{
-		peer: id, incarnation: s.PeerIncarnation, windows: c.Window, maxFrame: c.MaxFrame, queueFrames: c.queueFrames,
-		ticketTimeout: int64(c.TicketTimeout), idleTimeout: int64(c.IdleTimeout), rowInterval: int64(c.RowInterval),
-		keepAlive: int64(c.IdleTimeout) / keepAlivesPerIdle, rekeyAfter: c.rekeyAfter,
-		maxDatagram: min(p.socket.maxDatagramSize(s.Addr), c.maxDatagram),
-		sendIndex:   s.SendIndex, recvIndex: s.RecvIndex, sendKey: send, recvKey: recv, fingerprint: s.fingerprint(),
-		addr: s.Addr, random: random,
+		peer:          id,
+		incarnation:   s.PeerIncarnation,
+		windows:       c.Window,
+		maxFrame:      c.MaxFrame,
+		queueFrames:   c.queueFrames,
+		ticketTimeout: int64(c.TicketTimeout),
+		idleTimeout:   int64(c.IdleTimeout),
+		rowInterval:   int64(c.RowInterval),
+		keepAlive:     int64(c.IdleTimeout) / keepAlivesPerIdle,
+		rekeyAfter:    c.rekeyAfter,
+		maxDatagram:   min(p.socket.maxDatagramSize(s.Addr), c.maxDatagram),
+		sendIndex:     s.SendIndex,
+		recvIndex:     s.RecvIndex,
+		sendKey:       send,
+		recvKey:       recv,
+		fingerprint:   s.fingerprint(),
+		addr:          s.Addr,
+		random:        random,
 	}, p.now())
 }
 
@@ -291,6 +323,7 @@ func (p *Port) startSession(pe *peer, l *link, s *Session) {
 	pe.replace(l, s, errReplaced, false, &ev)
 	pe.notifyAsync(&ev)
 	pe.mu.Unlock()
+
 	p.publishPeers(func(set *peerSet) { set.byID[pe.id] = pe })
 	p.pump.arm(p.now())
 }
@@ -305,6 +338,7 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 		set.list = append(set.list, pe)
 	}
 	slices.SortFunc(set.list, func(a, b *peer) int { return cmp.Compare(a.id, b.id) })
+
 	// Divide the socket's receive buffer among the peers. Half of the size that the kernel reports
 	// is bookkeeping overhead.
 	burst := uint32(max(p.info.receiveBuffer/2/max(len(set.list), 1), 4*minDatagram))
@@ -317,6 +351,7 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 		pe.mu.Unlock()
 	}
 	p.peers.Store(set)
+
 	// setBurst may have scheduled flow control updates, which makes the links' deadlines earlier.
 	// Update the timer only now, because it computes the next deadline from the published peer set.
 	for _, pe := range set.list {
@@ -333,11 +368,13 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 func (p *Port) Disconnect(id fabric.MemberID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	pe := p.peers.Load().byID[id]
 	if pe == nil || p.isClosed() {
 		return
 	}
 	p.publishPeers(func(set *peerSet) { delete(set.byID, id) })
+
 	var ev events
 	pe.mu.Lock()
 	pe.newestIncarnation = 0 // Forget the incarnation, so that the next Connect accepts any incarnation.
@@ -353,9 +390,11 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.isClosed() || id == 0 || id == p.cfg.Self {
 		return
 	}
+
 	pe := p.peer(id)
 	var ev events
 	pe.mu.Lock()
@@ -363,6 +402,7 @@ func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	if pe.gateClosed == !open {
 		return
 	}
+
 	pe.gateClosed = !open
 	if pe.link != nil {
 		pe.link.setGate(p.now(), open, &ev)
@@ -375,6 +415,7 @@ func (p *Port) SetGate(id fabric.MemberID, open bool) {
 func (p *Port) Close() error {
 	p.mu.Lock()
 	if p.closed.Swap(true) {
+		// A second caller must not return while the handler can still be called (invariant P9).
 		p.mu.Unlock()
 		<-p.closeDone
 		return nil
@@ -383,6 +424,9 @@ func (p *Port) Close() error {
 		pe.close()
 	}
 	p.mu.Unlock()
+
+	// Closing the socket unblocks the reader. Once all goroutines have exited, nothing adds to
+	// p.lost any more.
 	close(p.done)
 	err := p.socket.close()
 	p.group.Wait()

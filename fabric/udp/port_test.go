@@ -212,8 +212,7 @@ func (p *pair) capture() (stop func() [][]byte) {
 	}
 }
 
-// An unordered frame on an idle link must be sent on the caller's goroutine, and not by the
-// background sender (the pump).
+// An unordered frame on an idle link must be sent on the caller's goroutine, and not by the pump.
 func TestFrameWithoutOrderingGuaranteeIsSentOnCallersGoroutine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)

@@ -3,7 +3,10 @@ package udp
 import "slices"
 
 // A span is the half-open range [lo, hi) of stream offsets.
-type span struct{ lo, hi uint64 }
+type span struct {
+	lo uint64
+	hi uint64
+}
 
 // spans is a set of offsets, stored as sorted spans that neither overlap nor touch.
 type spans []span
@@ -13,6 +16,7 @@ func (s spans) after(x uint64) int {
 	if n := len(s); n == 0 || s[n-1].hi < x { // Fast path for appending.
 		return n
 	}
+
 	i, _ := slices.BinarySearchFunc(s, x, func(e span, x uint64) int {
 		if e.hi < x {
 			return -1
@@ -27,13 +31,16 @@ func (s *spans) add(lo, hi uint64) {
 	if lo >= hi {
 		return
 	}
+
+	// The new span absorbs all spans that it overlaps or touches.
 	i := s.after(lo)
 	j := i
 	for j < len(*s) && (*s)[j].lo <= hi {
-		lo, hi = min(lo, (*s)[j].lo), max(hi, (*s)[j].hi)
+		lo = min(lo, (*s)[j].lo)
+		hi = max(hi, (*s)[j].hi)
 		j++
 	}
-	*s = slices.Replace(*s, i, j, span{lo, hi})
+	*s = slices.Replace(*s, i, j, span{lo: lo, hi: hi})
 }
 
 // remove deletes [lo, hi) from the set.
@@ -45,11 +52,15 @@ func (s *spans) remove(lo, hi uint64) {
 	if i == len(*s) || (*s)[i].lo >= hi {
 		return
 	}
+
+	// A range strictly inside one span splits that span in two.
 	if e := (*s)[i]; e.lo < lo && hi < e.hi {
 		(*s)[i].hi = lo
-		*s = slices.Insert(*s, i+1, span{hi, e.hi})
+		*s = slices.Insert(*s, i+1, span{lo: hi, hi: e.hi})
 		return
 	}
+
+	// Trim the spans at both ends, and delete those in between.
 	if (*s)[i].lo < lo {
 		(*s)[i].hi = lo
 		i++

@@ -70,6 +70,7 @@ func (r *reader) receive() (n, seg int, from netip.AddrPort, err error) {
 		r.spinBackoff = max(r.spinBackoff-1, 0)
 		return r.in.recv(r.buf, true)
 	}
+
 	for until := r.port.now() + r.port.spin; ; {
 		runtime.Gosched() // Let goroutines that the last handler call woke run first.
 		n, seg, from, err = r.in.recv(r.buf, false)
@@ -88,12 +89,16 @@ func (r *reader) receive() (n, seg int, from netip.AddrPort, err error) {
 // input processes the datagrams in b. Each has seg bytes, except that the last may be shorter.
 func (r *reader) input(b []byte, seg int, from netip.AddrPort) {
 	set := r.port.peers.Load()
+
+	// Consecutive packets of one peer gather in r.packets[:n], so that they share the locking and
+	// the handler call.
 	var pe *peer
 	n := 0
 	for len(b) > 0 {
 		o := &r.packets[n]
 		o.b = b[:min(seg, len(b))]
 		b = b[len(o.b):]
+
 		if v := parseHeader(o.b, &o.h); v != accepted {
 			r.port.countDrop(v, nil)
 			continue
@@ -103,17 +108,23 @@ func (r *reader) input(b []byte, seg int, from netip.AddrPort) {
 			r.port.countDrop(badIndex, nil)
 			continue
 		}
+
 		if n > 0 && to != pe {
+			// This packet is the first of another peer.
 			first := *o
 			r.handle(pe, r.packets[:n], from)
-			r.packets[0], n = first, 0
+			r.packets[0] = first
+			n = 0
 		}
+
 		pe = to
-		if n++; n == len(r.packets) {
+		n++
+		if n == len(r.packets) {
 			r.handle(pe, r.packets[:n], from)
 			n = 0
 		}
 	}
+
 	if n > 0 {
 		r.handle(pe, r.packets[:n], from)
 	}
@@ -125,6 +136,8 @@ func (r *reader) handle(pe *peer, list []inboundPacket, from netip.AddrPort) {
 	if l == nil {
 		return
 	}
+
+	// Decrypt without the lock, so that senders are not held up.
 	for i := range list {
 		if o := &list[i]; o.key != nil {
 			payload, ok := o.key.decrypt(o.b, o.h.number, &r.nonce)
@@ -135,10 +148,12 @@ func (r *reader) handle(pe *peer, list []inboundPacket, from netip.AddrPort) {
 			o.payload = payload
 		}
 	}
+
 	now := r.port.now()
 	d := r.d
 	d.ev.reset()
 	pe.mu.Lock()
+	// The session may have been replaced or closed during decryption.
 	if pe.link == l && !pe.closed {
 		pe.receive(now, list, from, &d.ev)
 	}
@@ -147,6 +162,8 @@ func (r *reader) handle(pe *peer, list []inboundPacket, from netip.AddrPort) {
 	if !deliver && len(d.ev.resolved) == 0 {
 		return
 	}
+
+	// The handler runs on this goroutine. If it blocks, the pump starts another reader.
 	d.callStart.Store(now)
 	r.port.pump.watch(now, d.ev.rowOnly())
 	if deliver {
@@ -166,6 +183,7 @@ func (r *reader) selectKeys(pe *peer, list []inboundPacket) *link {
 	if l == nil {
 		return nil
 	}
+
 	for i := range list {
 		o := &list[i]
 		v := accepted
@@ -173,13 +191,14 @@ func (r *reader) selectKeys(pe *peer, list []inboundPacket) *link {
 		switch {
 		case o.h.index != l.cfg.recvIndex:
 			v = badIndex
-		case l.phase == phaseGated || l.phase == phaseDead:
+		case l.shut():
 			v = gateClosed
 		case o.key == nil:
 			v = authFailed
 		case !l.rcvd.isNew(o.h.number):
 			v = replayed
 		}
+
 		if v != accepted {
 			o.key = nil
 			l.stats.Refused++
@@ -198,7 +217,12 @@ func (pe *peer) receive(now int64, list []inboundPacket, from netip.AddrPort, ev
 		if o.key == nil {
 			continue
 		}
-		direct := (!pe.delivering || len(ev.list) > 0) && len(pe.retired) == 0
+
+		// Events may refer to the datagram only if this goroutine will deliver them, and no older
+		// session has events that must go first. If ev is not empty, it was this goroutine that
+		// set pe.delivering.
+		willDeliver := !pe.delivering || len(ev.list) > 0
+		direct := willDeliver && len(pe.retired) == 0
 		switch v := l.receiveFrom(now, from, o, direct, ev); v {
 		case accepted:
 			l.stats.DatagramsReceived++
@@ -207,11 +231,13 @@ func (pe *peer) receive(now int64, list []inboundPacket, from netip.AddrPort, ev
 			l.stats.Refused++
 			pe.port.countDrop(v, nil)
 		}
+
 		if len(ev.list) > 0 {
 			pe.delivering = true
 		}
 		*o = inboundPacket{h: o.h}
 	}
+
 	if pe.delivering {
 		pe.inlineBudget = inlineBurst
 	}

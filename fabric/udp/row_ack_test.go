@@ -12,7 +12,7 @@ const testRowInterval = int64(17 * time.Millisecond)
 // promptRow publishes a row and sends it immediately.
 func promptRow(n *simNode) {
 	n.publish()
-	n.l.rowAt = n.s.now
+	n.l.row.dueAt = n.s.now
 	n.step()
 }
 
@@ -24,7 +24,7 @@ func publishRows(s *sim, a *simNode, n int) {
 	}
 }
 
-// A steady stream of state updates must cause few acknowledgements, but the last update must be
+// A steady stream of rows must cause few acknowledgements, but the last update must be
 // acknowledged.
 func TestFrequentStateUpdatesRequestFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
@@ -42,7 +42,7 @@ func TestFrequentStateUpdatesRequestFewAcks(t *testing.T) {
 		t.Errorf("peer has row %d, want %d", b.rowSeen, a.rows)
 	}
 	s.run(s.now + 100*ms)
-	if a.l.rowAcked != a.l.rowSeq {
+	if a.l.row.acked != a.l.row.seq {
 		t.Error("P5: the last row is not acknowledged")
 	}
 	rows = a.l.stats.RowsSent
@@ -65,8 +65,8 @@ func loseRow(s *sim, a, b *simNode) int64 {
 	return s.now - lost
 }
 
-// A member's newest published state must arrive even if its first transmission was lost and had not
-// requested an acknowledgement.
+// A member's newest row must arrive even if its first transmission was lost and had not requested
+// an acknowledgement.
 func TestLastStateUpdateIsRetransmittedIfLost(t *testing.T) {
 	for n := range 2*rowAckEvery + 1 {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
@@ -92,8 +92,8 @@ func publishSlowRows(s *sim, a *simNode, n int, tamper func(*rowAckPolicy)) (ask
 	return asked
 }
 
-// State updates sent at the low rate of an idle member must cause few acknowledgements, and the
-// last update must arrive even if it is lost once.
+// Rows sent at the low rate of an idle member must cause few acknowledgements, and the last update
+// must arrive even if it is lost once.
 func TestInfrequentStateUpdatesRequestFewAcks(t *testing.T) {
 	honest := func(*rowAckPolicy) {}
 	for lost := range 2 * rowAckEvery {
@@ -111,7 +111,7 @@ func TestInfrequentStateUpdatesRequestFewAcks(t *testing.T) {
 	}
 }
 
-// An idle follower publishes its state at irregular intervals. Those updates must cause as few
+// An idle follower publishes rows at irregular intervals. Those rows must cause as few
 // acknowledgements as updates sent at a low, regular rate.
 func TestIrregularStateUpdatesRequestFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
@@ -137,8 +137,8 @@ func TestIrregularStateUpdatesRequestFewAcks(t *testing.T) {
 	}
 }
 
-// This negative control keeps the link from recognizing that state updates are sent regularly at a
-// low rate. Every update must then request an acknowledgement.
+// This negative control keeps the link from recognizing that rows are sent regularly at a low rate.
+// Every update must then request an acknowledgement.
 func TestInfrequentStateUpdatesAllRequestAcksIfRateIsNotTracked(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	if asked := publishSlowRows(s, a, 50, func(r *rowAckPolicy) { r.regular = 0 }); asked != 50 {
@@ -146,8 +146,8 @@ func TestInfrequentStateUpdatesAllRequestAcksIfRateIsNotTracked(t *testing.T) {
 	}
 }
 
-// This negative control disables the retransmission timer for state updates. If the last update is
-// lost, it must then never arrive.
+// This negative control disables the retransmission timer for rows. If the last update is lost, it
+// must then never arrive.
 func TestDroppedLastStateUpdateNeverArrivesIfRetransmitTimerIsDisabled(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
@@ -162,8 +162,8 @@ func TestDroppedLastStateUpdateNeverArrivesIfRetransmitTimerIsDisabled(t *testin
 	}
 }
 
-// A state update that is acknowledged along with frames must not be retransmitted. Sending state
-// updates must also not keep the link from measuring the RTT.
+// A row that is acknowledged along with frames must not be retransmitted. Sending rows must also
+// not keep the link from measuring the RTT.
 func TestStateUpdatesAreAckedTogetherWithFrames(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
@@ -184,26 +184,26 @@ func TestStateUpdatesAreAckedTogetherWithFrames(t *testing.T) {
 	if samples < 45 {
 		t.Errorf("%d RTT samples from 50 frames, want at least 45", samples)
 	}
-	if b.rowSeen != a.rows || a.l.rowAcked != a.l.rowSeq {
-		t.Errorf("peer has row %d, want %d; last acknowledged row is %d", b.rowSeen, a.rows, a.l.rowAcked)
+	if b.rowSeen != a.rows || a.l.row.acked != a.l.row.seq {
+		t.Errorf("peer has row %d, want %d; last acknowledged row is %d", b.rowSeen, a.rows, a.l.row.acked)
 	}
 }
 
-// While WithholdRow suspends sending state updates to a peer, none may be retransmitted. The
-// retransmission timer must not stay expired either, because that would cause a busy loop.
+// While WithholdRow suspends sending rows to a peer, none may be retransmitted. The retransmission
+// timer must not stay expired either, because that would cause a busy loop.
 func TestStateUpdateIsNotRetransmittedWhileSendingIsSuspended(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
 	promptRow(a)
-	a.l.withheld = true
+	a.l.row.withheld = true
 	seen := b.rowSeen
 	promptRow(a)
 	s.run(s.now + 500*ms) // The simulation fails if a deadline stays expired.
 	if b.rowSeen > seen+1 {
 		t.Errorf("peer received row %d although rows after %d were withheld", b.rowSeen, seen)
 	}
-	a.l.withheld = false
-	a.l.rowAt = min(a.l.rowAt, s.now)
+	a.l.row.withheld = false
+	a.l.row.dueAt = min(a.l.row.dueAt, s.now)
 	a.step()
 	s.run(s.now + 50*ms)
 	if b.rowSeen != a.rows {

@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
-// rowTimer records the arrival times of the state updates (rows) that a peer publishes.
+// rowTimer records the arrival times of the rows that a peer publishes.
 type rowTimer struct {
 	*benchHandler
 	at chan time.Time
@@ -19,8 +19,7 @@ type rowTimer struct {
 
 func (h *rowTimer) Row(fabric.MemberID, fabric.Row) { h.at <- time.Now() }
 
-// BenchmarkRowAfterPause measures the latency of a state update (row) sent to n idle peers, as in
-// an election.
+// BenchmarkRowAfterPause measures the latency of a row sent to n idle peers, as in an election.
 func BenchmarkRowAfterPause(b *testing.B) {
 	const pause = 3 * time.Millisecond
 	for _, n := range []int{1, 2, 4} {

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// testRow returns an encoded member state record (row) with the given number of content bytes, of
+// testRow returns an encoded row with the given number of content bytes, of
 // which density percent are random and the rest zero.
 func testRow(r *rand.Rand, sections, density int) []byte {
 	s := make([]byte, sections)
@@ -22,8 +22,8 @@ func testRow(r *rand.Rand, sections, density int) []byte {
 	return fabric.AppendRow(nil, &fabric.Row{Owner: fabric.MemberID(r.Uint64()), Incarnation: r.Uint64(), Version: 5, Sections: s})
 }
 
-// This test pins the wire encoding of state updates. Any change to the expected bytes requires a
-// new WireVersion.
+// This test pins the wire encoding of rows. Any change to the expected bytes requires a new
+// WireVersion.
 func TestDeltaEncodingOfStateUpdatesMatchesExpectedBytes(t *testing.T) {
 	row := fabric.AppendRow(nil, &fabric.Row{Owner: 0x0200000000000001, Incarnation: 0x1234, Sections: fabric.AppendSection(nil, fabric.Section{ID: 1, Version: 1, Value: []byte{0, 7}})})
 	next := bytes.Clone(row)
@@ -38,8 +38,8 @@ func TestDeltaEncodingOfStateUpdatesMatchesExpectedBytes(t *testing.T) {
 	}
 }
 
-// knownRows simulates sending 2000 state updates (rows) over a lossy path. It returns how many were
-// encoded as deltas, and how many of those deltas refer to an earlier row that the peer lacks.
+// knownRows simulates sending 2000 rows over a lossy path. It returns how many were encoded as
+// deltas, and how many of those deltas refer to an earlier row that the peer lacks.
 func knownRows(seed uint64, known func(*sentRows) *keptRow) (diffs, wrong int) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	var out sentRows
@@ -76,8 +76,8 @@ func knownRows(seed uint64, known func(*sentRows) *keptRow) (diffs, wrong int) {
 	return diffs, wrong
 }
 
-// FuzzPackedRow checks that decoding a compressed state update never panics or returns a result of
-// invalid size.
+// FuzzPackedRow checks that decoding a compressed row never panics or returns a result of invalid
+// size.
 func FuzzPackedRow(f *testing.F) {
 	r := rand.New(rand.NewPCG(1, 1))
 	base := keptRow{3, testRow(r, 300, 30)}

@@ -17,8 +17,10 @@ const (
 
 // rttEstimate is the RTT estimator of RFC 9002 §5. All values are in nanoseconds.
 type rttEstimate struct {
-	latest, smoothed, variance int64
-	min                        int64
+	latest   int64
+	smoothed int64
+	variance int64
+	min      int64
 }
 
 // sample updates the estimate with a measured RTT. delay is the acknowledgement delay that the peer
@@ -27,9 +29,12 @@ func (r *rttEstimate) sample(rtt, delay int64) {
 	rtt = max(rtt, 1)
 	r.latest = rtt
 	if r.smoothed == 0 {
-		r.min, r.smoothed, r.variance = rtt, rtt, rtt/2
+		r.min = rtt
+		r.smoothed = rtt
+		r.variance = rtt / 2
 		return
 	}
+
 	r.min = min(r.min, rtt)
 	// Subtract the delay only if the result is not less than the minimum RTT (§5.3).
 	if rtt-delay >= r.min {
@@ -39,7 +44,9 @@ func (r *rttEstimate) sample(rtt, delay int64) {
 	r.smoothed += (rtt - r.smoothed) / 8
 }
 
-func abs(x int64) int64 { return max(x, -x) }
+func abs(x int64) int64 {
+	return max(x, -x)
+}
 
 // pto returns the probe timeout without backoff (RFC 9002 §6.2.1).
 func (r *rttEstimate) pto() int64 {
@@ -56,4 +63,6 @@ func (r *rttEstimate) lossDelay() int64 {
 
 // persistentDuration returns how long all packets must be lost to establish persistent congestion
 // (RFC 9002 §7.6.1).
-func (r *rttEstimate) persistentDuration() int64 { return r.pto() * persistentFactor }
+func (r *rttEstimate) persistentDuration() int64 {
+	return r.pto() * persistentFactor
+}

@@ -11,13 +11,19 @@ import (
 func (p *Port) Send(batch []fabric.Outgoing) error {
 	var r fabric.Refusals
 	wanted := r.Check(batch, &p.caps, p.isClosed())
-	set, now := p.peers.Load(), p.now()
+
+	// Go through the batch once per peer, so that each peer is locked once and its frames can share
+	// datagrams.
+	set := p.peers.Load()
+	now := p.now()
 	for _, pe := range set.list {
 		if wanted == 0 {
 			return r.Err()
 		}
 		wanted -= pe.enqueue(now, batch, &r)
 	}
+
+	// The destinations that no peer has claimed are unknown.
 	if wanted > 0 {
 		r.AddUnknown(batch, func(id fabric.MemberID) bool { return set.byID[id] != nil })
 	}
@@ -30,14 +36,18 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 // latency-sensitive and rarely followed by more.
 func (pe *peer) enqueue(now int64, batch []fabric.Outgoing, r *fabric.Refusals) (found int) {
 	var h fabric.Header
-	accepted, atOnce := false, false
+	accepted := false
+	atOnce := false
 	for i := range batch {
 		o := &batch[i]
 		j := slices.Index(o.To, pe.id)
 		if j < 0 || r.Skip(i) {
 			continue
 		}
-		if found++; found == 1 {
+
+		// Take the lock at the first frame for this peer, and hold it to the end.
+		found++
+		if found == 1 {
 			pe.mu.Lock()
 			atOnce = pe.link != nil && pe.idle(now)
 		}
@@ -51,6 +61,7 @@ func (pe *peer) enqueue(now int64, batch []fabric.Outgoing, r *fabric.Refusals) 
 	if found == 0 {
 		return 0
 	}
+
 	switch {
 	case !accepted:
 	case atOnce:
@@ -66,12 +77,14 @@ func (pe *peer) enqueue(now int64, batch []fabric.Outgoing, r *fabric.Refusals) 
 func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.isClosed() {
 		return fabric.ErrClosed
 	}
 	if err := p.row.Replace(p.cfg.Self, &row); err != nil {
 		return err
 	}
+
 	set := p.peers.Load()
 	for _, id := range prompt { // The caller lists the most urgent peer first.
 		if pe := set.byID[id]; pe != nil {
@@ -91,9 +104,11 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.isClosed() || id == 0 || id == p.cfg.Self {
 		return
 	}
+
 	pe := p.peer(id)
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -101,9 +116,11 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 	if pe.link == nil || pe.closed {
 		return
 	}
+
 	now := p.now()
-	if pe.link.withheld = on; !on && pe.link.rowPending() {
-		pe.link.rowAt = min(pe.link.rowAt, now)
+	pe.link.row.withheld = on
+	if !on && pe.link.rowPending() {
+		pe.link.row.dueAt = min(pe.link.row.dueAt, now)
 		pe.flush(now)
 	}
 }
@@ -114,15 +131,18 @@ var _ fabric.RowWithholder = (*Port)(nil)
 func (pe *peer) publish(row []byte, prompt bool) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
+
 	pe.row = append(pe.row[:0], row...)
 	if pe.link == nil || pe.closed {
 		return
 	}
-	now, waits := pe.port.now(), pe.link.rowPending()
+
+	now := pe.port.now()
+	waits := pe.link.rowPending()
 	pe.link.setRow(now, pe.row, prompt)
 	switch {
 	case !prompt && waits:
-		// An earlier state update is still unsent, and its deadline now applies to the new one.
+		// An earlier row is still unsent, and its deadline now applies to the new one.
 	case !prompt:
 		pe.port.pump.setDeadline(pe, pe.link.deadline(), now)
 	case pe.idle(now):
@@ -132,14 +152,17 @@ func (pe *peer) publish(row []byte, prompt bool) {
 	}
 }
 
-// inlineIdleTime is the idle time after which an update of the member's published state (a row) or
-// an unordered frame is transmitted on the caller's goroutine instead of by the background sender.
-// Election messages and the heartbeats of idle members are such rows, and waking the background
-// sender would double their latency. See BenchmarkRowAfterPause.
+// inlineIdleTime is the idle time after which a row or an unordered frame is transmitted on the
+// caller's goroutine instead of by the pump. Election messages and the heartbeats of idle members
+// are such rows, and waking the pump would double their latency. See BenchmarkRowAfterPause.
 const inlineIdleTime = 100 * time.Microsecond
 
+// idle reports whether the link has been quiet for inlineIdleTime, and the caller can transmit
+// without blocking. pe.mu must be held.
 func (pe *peer) idle(now int64) bool {
-	l := pe.link
-	return !pe.flushing && !pe.queued && pe.port.info.nonBlocking && l.queuedBytes() == 0 &&
-		now-max(l.lastElicitingAt, l.rowAcks.sentAt) >= int64(inlineIdleTime)
+	if pe.flushing || pe.queued || !pe.port.info.nonBlocking {
+		return false
+	}
+	return pe.link.queuedBytes() == 0 &&
+		now-max(pe.link.lastElicitingAt, pe.link.rowAcks.sentAt) >= int64(inlineIdleTime)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// pumpRounds is the number of batches that the background sender transmits to one peer before it
-// serves the next peer.
+// pumpRounds is the number of batches that the pump transmits to one peer before it serves the next
+// peer.
 const pumpRounds = 8
 
 // minTickInterval is the minimum time between two runs of the timers. It prevents a busy loop when
@@ -42,23 +42,26 @@ type pump struct {
 }
 
 func (p *pump) init(port *Port) {
-	p.port, p.wake = port, make(chan struct{}, 1)
+	p.port = port
+	p.wake = make(chan struct{}, 1)
 	p.timer = time.NewTimer(time.Hour)
 	p.at.Store(farFuture)
 	p.fixed.Store(farFuture)
 }
 
-// queue asks the background sender (the pump) to transmit the pending data of pe. pe.mu must be
-// held.
+// queue asks the pump to transmit the pending data of pe. pe.mu must be held.
 func (p *pump) queue(pe *peer) {
 	if pe.queued {
 		return
 	}
 	pe.queued = true
+
 	p.mu.Lock()
 	p.list = append(p.list, pe)
 	first := len(p.list) == 1
 	p.mu.Unlock()
+
+	// If the list was not empty, the pump has already been woken.
 	if first {
 		select {
 		case p.wake <- struct{}{}:
@@ -91,6 +94,7 @@ const minPostponeInterval = 5 * time.Millisecond
 
 // setDeadline records t as the deadline of pe and adjusts the timer. pe.mu must be held.
 func (p *pump) setDeadline(pe *peer, t, now int64) {
+	// Store the deadline before reading p.at. postpone relies on this order.
 	pe.deadline.Store(t)
 	switch at := p.at.Load(); {
 	case t < at:
@@ -106,11 +110,14 @@ func (p *pump) setDeadline(pe *peer, t, now int64) {
 func (p *pump) postpone(now int64) {
 	p.armMu.Lock()
 	defer p.armMu.Unlock()
-	at, t := p.at.Load(), p.earliest()
+
+	at := p.at.Load()
+	t := p.earliest()
 	if at <= now || t <= at {
 		return // The timer has fired or is already correct.
 	}
 	p.postponed.Store(now)
+
 	// Store the new time before rereading the deadlines. A concurrent setDeadline then either sees
 	// the new time or has its deadline seen below.
 	p.at.Store(t)
@@ -133,21 +140,25 @@ func (p *pump) earliest() int64 {
 
 // These factors set how soon the timer checks whether the reader goroutine is blocked in a handler
 // call. The check runs callWatchFactor times stuckAfter after a call begins, or rowWatchFactor
-// times stuckAfter if the call only delivers a peer's published state. The factors are large
-// because each check costs a goroutine wake-up and handler calls are frequent. The port also makes
-// the check, without a wake-up, whenever it sends (see pollReader).
+// times stuckAfter if the call only delivers a peer's row. The factors are large because each check
+// costs a goroutine wake-up and handler calls are frequent. The port also makes the check, without
+// a wake-up, whenever it sends (see pollReader).
 const (
 	callWatchFactor = 4
 	rowWatchFactor  = 20
 )
 
 // watch schedules a check of whether the handler call that begins now has blocked. row is true if
-// the call only delivers a peer's published state.
+// the call only delivers a peer's row.
 func (p *pump) watch(now int64, row bool) {
-	how, patience := watchCall, int64(callWatchFactor)
+	how := watchCall
+	patience := int64(callWatchFactor)
 	if row {
-		how, patience = watchRow, rowWatchFactor
+		how = watchRow
+		patience = rowWatchFactor
 	}
+
+	// A check that is already scheduled, and is at least as urgent, covers this call too.
 	if p.watching.Load() < how {
 		p.watching.Store(how)
 		p.arm(now + patience*int64(p.port.cfg.stuckAfter))
@@ -170,7 +181,9 @@ func (p *pump) run() {
 		case <-p.port.done:
 			return
 		}
+
 		for p.send() {
+			// A peer with more data than fits in pumpRounds batches has queued itself again.
 		}
 		p.pollReader(p.port.now())
 		if p.port.now() >= p.at.Load() {
@@ -184,6 +197,7 @@ func (p *pump) send() bool {
 	p.mu.Lock()
 	p.list, p.spare = p.spare[:0], p.list
 	p.mu.Unlock()
+
 	for _, pe := range p.spare {
 		pe.mu.Lock()
 		pe.queued = false
@@ -195,13 +209,16 @@ func (p *pump) send() bool {
 
 // tick checks the reader, runs the expired timers of all peers, and sets the timer again.
 func (p *pump) tick() {
+	// Clear the timer first, so that a deadline that is set during the tick arms it again.
 	p.armMu.Lock()
 	p.at.Store(farFuture)
 	p.fixed.Store(farFuture)
 	p.armMu.Unlock()
+
 	if look := p.checkReader(); look != farFuture {
 		p.arm(look)
 	}
+
 	next := int64(farFuture)
 	for _, pe := range p.port.peers.Load().list {
 		p.ev.reset()
@@ -211,6 +228,7 @@ func (p *pump) tick() {
 		pe.mu.Unlock()
 		next = min(next, t)
 	}
+
 	p.armMu.Lock()
 	defer p.armMu.Unlock()
 	p.set(max(next, p.port.now()+int64(minTickInterval)))
@@ -220,7 +238,8 @@ func (p *pump) tick() {
 // longer than stuckAfter. It is cheap, so goroutines that are already running call it, which saves
 // a timer wake-up.
 func (p *pump) pollReader(now int64) {
-	if since := p.port.reader.Load().d.callStart.Load(); since != 0 && now-since >= int64(p.port.cfg.stuckAfter) {
+	since := p.port.reader.Load().d.callStart.Load()
+	if since != 0 && now-since >= int64(p.port.cfg.stuckAfter) {
 		p.arm(now)
 	}
 }
@@ -231,12 +250,15 @@ func (p *pump) checkReader() int64 {
 	if p.watching.Load() == watchNone {
 		return farFuture
 	}
-	d, after := p.port.reader.Load().d, int64(p.port.cfg.stuckAfter)
+
+	d := p.port.reader.Load().d
+	after := int64(p.port.cfg.stuckAfter)
 	p.watching.Store(watchNone) // A handler call that begins after this point schedules its own check.
 	since := d.callStart.Load()
 	if since == 0 {
 		return farFuture
 	}
+
 	p.watching.Store(watchCall)
 	if p.port.now()-since < after {
 		return since + after

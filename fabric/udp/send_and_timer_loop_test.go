@@ -110,13 +110,13 @@ func TestRemovingPeerSchedulesFlowControlUpdateForOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		pe.link.phase, pe.link.windowAt = phaseUp, farFuture
+		pe.link.phase, pe.link.credit.dueAt = phaseUp, farFuture
 	}
 	for _, gone := range peers {
 		port.publishPeers(func(set *peerSet) { delete(set.byID, gone.id) })
 		for _, pe := range port.peers.Load().list {
-			if at := port.pump.at.Load(); pe.link.windowAt == farFuture || at != pe.link.windowAt {
-				t.Errorf("after removing member %d: window update for member %d is due at %d, but the timer is set for %d", gone.id, pe.id, pe.link.windowAt, at)
+			if at := port.pump.at.Load(); pe.link.credit.dueAt == farFuture || at != pe.link.credit.dueAt {
+				t.Errorf("after removing member %d: window update for member %d is due at %d, but the timer is set for %d", gone.id, pe.id, pe.link.credit.dueAt, at)
 			}
 		}
 	}

@@ -29,9 +29,9 @@ type sentPacket struct {
 	inFlight bool // ack-eliciting, and neither acknowledged nor lost
 	acked    bool
 	mtuProbe bool   // the packet is a path MTU probe
-	row      uint64 // version counter (link.rowSeq) of the state update in the packet, if hasRow
+	row      uint64 // version counter (link.row.seq) of the row in the packet, if hasRow
 	hasRow   bool
-	window   uint64 // counter (link.windowSeq) of the flow control update in the packet, or 0
+	window   uint64 // counter (link.credit.seq) of the flow control update in the packet, or 0
 	skipped  [fabric.Lanes]uint64
 	hasSkip  [fabric.Lanes]bool
 }
@@ -45,7 +45,10 @@ type sentPackets struct {
 	inFlight int
 }
 
-func (s *sentPackets) next() uint64 { return s.first + uint64(s.ring.Len()) }
+// next returns the number of the next packet.
+func (s *sentPackets) next() uint64 {
+	return s.first + uint64(s.ring.Len())
+}
 
 // add records the next packet. A packet that is not ack-eliciting only serves as a placeholder in
 // the queue.
@@ -96,7 +99,11 @@ func (s *sentPackets) trim() {
 
 // full reports whether too many packets are outstanding to send more data. Acknowledgements and
 // other control information may still be sent.
-func (s *sentPackets) full() bool { return s.ring.Len() >= maxOutstanding }
+func (s *sentPackets) full() bool {
+	return s.ring.Len() >= maxOutstanding
+}
 
 // exhausted reports whether too many packets are outstanding to send any packet.
-func (s *sentPackets) exhausted() bool { return s.ring.Len() >= 2*maxOutstanding-1 }
+func (s *sentPackets) exhausted() bool {
+	return s.ring.Len() >= 2*maxOutstanding-1
+}

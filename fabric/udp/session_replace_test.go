@@ -65,7 +65,7 @@ func (p *pair) tryToSend(t *testing.T, last *uint64) {
 		pe.mu.Lock()
 		defer pe.mu.Unlock()
 		up = pe.link.phase == phaseUp
-		return up || pe.link.probeAcked
+		return up || pe.link.probe.acked
 	})
 	if up {
 		*last++

@@ -192,7 +192,7 @@ type simNode struct {
 
 	sent    [fabric.Lanes][]*sentRecord
 	tickets map[uint64]*sentRecord
-	next    [fabric.Lanes]uint64 // next expected frame sequence number of each priority lane
+	next    [fabric.Lanes]uint64 // next expected frame sequence number of each lane
 	rows    uint64
 	rowSeen uint64
 	up      bool
@@ -315,7 +315,7 @@ func (n *simNode) step() {
 	if d <= n.s.now {
 		l := n.l
 		n.s.fail("%s: busy loop: after processing at %d, the next deadline is %d: phase %d, ack %d (%d), window %d, row %v %d held %v, pace %d, recovery %d, heard %d, elicit %d, waiting %d, mtu %+v, probe %d",
-			n.name, n.s.now, d, l.phase, l.rcvd.ackAt, l.rcvd.pending, l.windowAt, l.rowPending(), l.rowAt, l.blocked, l.paceAt, l.recoveryDeadline(), l.idleSince, l.lastElicitingAt, l.unackedSince, l.mtu, l.probeAt)
+			n.name, n.s.now, d, l.phase, l.rcvd.ackAt, l.rcvd.pending, l.credit.dueAt, l.rowPending(), l.row.dueAt, l.blocked, l.paceAt, l.recoveryDeadline(), l.idleSince, l.lastElicitingAt, l.unackedSince, l.mtu, l.probe.dueAt)
 		return
 	}
 	if d != farFuture {
@@ -505,7 +505,7 @@ func (n *simNode) send(lane fabric.Lane, size, prefix int) bool {
 	return true
 }
 
-// simRow returns the contents of the state that a simulated member publishes. They change slightly
+// simRow returns the sections of the row that a simulated member publishes. They change slightly
 // with each version and completely every 50 versions.
 func simRow(version uint64) []byte {
 	b := bytes.Clone(simBytes(version/50, int(version/50*97%700)))

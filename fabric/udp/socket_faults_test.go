@@ -91,8 +91,8 @@ func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 	return p, m
 }
 
-// When the socket buffer is full, the background sender must wait for space, and no frame may be
-// lost or duplicated.
+// When the socket buffer is full, the pump must wait for space, and no frame may be lost or
+// duplicated.
 func TestFullSocketBufferLosesNoFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, m := faultyPair(t, func(c *Config) { c.maxDatagram = minDatagram })

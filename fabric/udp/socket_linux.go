@@ -39,29 +39,40 @@ func openSocket(cfg *Config) (socket, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &linuxSocket{local: unmap(conn.LocalAddr().(*net.UDPAddr).AddrPort())}
 	s.file, err = detachFromPoller(conn)
 	if err != nil {
 		return nil, fmt.Errorf("udp: %w", err)
 	}
-	if s.raw, err = s.file.SyscallConn(); err == nil {
-		cerr := s.raw.Control(func(fd uintptr) {
-			s.configure(int(fd), cfg)
-			if err = setPriority(int(fd), cfg.Priority); err == nil {
-				s.poller, err = newReadPoller(int(fd))
-			}
-		})
-		err = errors.Join(cerr, err)
-	}
-	if err == nil {
-		s.pollerRaw, err = s.poller.SyscallConn()
-	}
-	if err != nil {
+	if err := s.setUp(cfg); err != nil {
 		s.close()
 		return nil, fmt.Errorf("udp: %w", err)
 	}
 	s.info.nonBlocking = true
 	return s, nil
+}
+
+// setUp sets the options of the socket and creates its poller.
+func (s *linuxSocket) setUp(cfg *Config) (err error) {
+	s.raw, err = s.file.SyscallConn()
+	if err != nil {
+		return err
+	}
+
+	cerr := s.raw.Control(func(fd uintptr) {
+		s.configure(int(fd), cfg)
+		err = setPriority(int(fd), cfg.Priority)
+		if err == nil {
+			s.poller, err = newReadPoller(int(fd))
+		}
+	})
+	if err := errors.Join(cerr, err); err != nil {
+		return err
+	}
+
+	s.pollerRaw, err = s.poller.SyscallConn()
+	return err
 }
 
 // detachFromPoller returns a duplicate of conn's socket that is not registered with the runtime's
@@ -72,11 +83,13 @@ func detachFromPoller(conn *net.UDPConn) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dup := -1
 	cerr := raw.Control(func(fd uintptr) { dup, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0) })
-	if err = errors.Join(cerr, err); err != nil {
+	if err := errors.Join(cerr, err); err != nil {
 		return nil, fmt.Errorf("duplicate the socket: %w", err)
 	}
+
 	// os.NewFile registers non-blocking descriptors with the poller, so switch to blocking mode.
 	// Every send and receive passes MSG_DONTWAIT instead.
 	if err := unix.SetNonblock(dup, false); err != nil {
@@ -93,6 +106,7 @@ func newReadPoller(socket int) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("epoll: %w", err)
 	}
+
 	err = unix.EpollCtl(fd, unix.EPOLL_CTL_ADD, socket, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(socket)})
 	if err == nil {
 		err = unix.SetNonblock(fd, true)
@@ -109,14 +123,17 @@ func newReadPoller(socket int) (*os.File, error) {
 func (s *linuxSocket) configure(fd int, cfg *Config) {
 	family, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	s.inet6 = family == unix.AF_INET6
+
 	// Set the don't-fragment bit and ignore the kernel's path MTU estimate (RFC 8899 §3).
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
 	if s.inet6 {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE)
 	}
+
 	setBuffer(fd, unix.SO_RCVBUF, unix.SO_RCVBUFFORCE, cfg.socketBuffer)
 	setBuffer(fd, unix.SO_SNDBUF, unix.SO_SNDBUFFORCE, cfg.socketBuffer)
 	s.info.receiveBuffer, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF)
+
 	if cfg.disableOffload || !gsoSupported() {
 		return
 	}
@@ -141,6 +158,8 @@ func setPriority(fd, priority int) error {
 // option, which succeeds in a privileged process.
 func setBuffer(fd, option, force, size int) {
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, option, size)
+
+	// The kernel reports twice the size that it has granted.
 	if got, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, option); err == nil && got < 2*size {
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, force, size)
 	}
@@ -153,6 +172,7 @@ func gsoSupported() bool {
 		return false
 	}
 	defer unix.Close(fd)
+
 	_, err = unix.GetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_SEGMENT)
 	return err == nil
 }
@@ -168,25 +188,37 @@ func (s *linuxSocket) close() error {
 	return errors.Join(s.poller.Close(), s.file.Close())
 }
 
-// maxDatagramSize reads the MTU of the route from a temporary connected socket, which sends
-// nothing.
 func (s *linuxSocket) maxDatagramSize(to netip.AddrPort) int {
-	mtu := defaultMTU
-	if conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to)); err == nil {
-		defer conn.Close()
-		if raw, err := conn.SyscallConn(); err == nil {
-			_ = raw.Control(func(fd uintptr) {
-				level, option := unix.IPPROTO_IPV6, unix.IPV6_MTU
-				if to.Addr().Unmap().Is4() {
-					level, option = unix.IPPROTO_IP, unix.IP_MTU
-				}
-				if n, err := unix.GetsockoptInt(int(fd), level, option); err == nil {
-					mtu = n
-				}
-			})
-		}
+	return payloadForMTU(routeMTU(to), to.Addr())
+}
+
+// routeMTU reads the MTU of the route to an address from a temporary connected socket, which sends
+// nothing. It returns defaultMTU if that fails.
+func routeMTU(to netip.AddrPort) int {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
+	if err != nil {
+		return defaultMTU
 	}
-	return payloadForMTU(mtu, to.Addr())
+	defer conn.Close()
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return defaultMTU
+	}
+
+	level := unix.IPPROTO_IPV6
+	option := unix.IPV6_MTU
+	if to.Addr().Unmap().Is4() {
+		level = unix.IPPROTO_IP
+		option = unix.IP_MTU
+	}
+
+	mtu := defaultMTU
+	_ = raw.Control(func(fd uintptr) {
+		if n, err := unix.GetsockoptInt(int(fd), level, option); err == nil {
+			mtu = n
+		}
+	})
+	return mtu
 }
 
 // sockaddr is a socket address in the kernel's representation.
@@ -204,6 +236,7 @@ func (a *sockaddr) set(to netip.AddrPort, inet6 bool) {
 		a.len = unix.SizeofSockaddrInet4
 		return
 	}
+
 	sa := (*unix.RawSockaddrInet6)(unsafe.Pointer(&a.raw))
 	*sa = unix.RawSockaddrInet6{Family: unix.AF_INET6, Addr: addr.As16(), Scope_id: scope(addr.Zone())}
 	putPort(&sa.Port, to.Port())
@@ -230,7 +263,9 @@ func putPort(p *uint16, port uint16) {
 	binary.BigEndian.PutUint16((*[2]byte)(unsafe.Pointer(p))[:], port)
 }
 
-func getPort(p *uint16) uint16 { return binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(p))[:]) }
+func getPort(p *uint16) uint16 {
+	return binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(p))[:])
+}
 
 // scope returns the interface index of an IPv6 zone, or 0 if it is unknown.
 func scope(zone string) uint32 {
@@ -291,6 +326,7 @@ func (x *linuxSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 		x.dest = to
 		x.m.addr.set(to, x.s.inet6)
 	}
+
 	if seg < len(b) && x.s.gso.Load() {
 		err := x.sendOne(b, seg, wait)
 		if err == nil {
@@ -302,12 +338,14 @@ func (x *linuxSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 		// The device cannot checksum segmented datagrams, so disable UDP_SEGMENT.
 		x.s.gso.Store(false)
 	}
+
 	for sent := 0; ; {
 		n := min(seg, len(b)-sent)
 		if err := x.sendOne(b[sent:sent+n], n, wait); err != nil {
 			return sent, err
 		}
-		if sent += n; sent == len(b) {
+		sent += n
+		if sent == len(b) {
 			return sent, nil
 		}
 	}
@@ -320,17 +358,22 @@ func (x *linuxSender) sendOne(b []byte, seg int, wait bool) error {
 	m.hdr.Control = nil
 	m.hdr.SetControllen(0)
 	if seg < len(b) {
+		// Ask the kernel to cut b into datagrams of seg bytes.
 		h := (*unix.Cmsghdr)(unsafe.Pointer(&m.oob[0]))
-		h.Level, h.Type = unix.IPPROTO_UDP, unix.UDP_SEGMENT
+		h.Level = unix.IPPROTO_UDP
+		h.Type = unix.UDP_SEGMENT
 		h.SetLen(unix.CmsgLen(2))
 		binary.NativeEndian.PutUint16(m.oob[unix.CmsgLen(0):], uint16(seg))
 		m.hdr.Control = &m.oob[0]
 		m.hdr.SetControllen(unix.CmsgSpace(2))
 	}
+
 	err := x.s.raw.Control(m.call)
-	if err == nil && m.err == unix.EAGAIN && wait && x.s.waitWritable() {
+	full := err == nil && m.err == unix.EAGAIN
+	if full && wait && x.s.waitWritable() {
 		err = x.s.raw.Control(m.call)
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -368,6 +411,7 @@ func (s *linuxSocket) newReceiver() receiver {
 	x := &linuxReceiver{s: s}
 	x.m.call = func(fd uintptr) {
 		for x.m.err = unix.EINTR; x.m.err == unix.EINTR; {
+			// recvmsg overwrites both lengths.
 			x.m.hdr.Namelen = uint32(unsafe.Sizeof(x.m.addr.raw))
 			x.m.hdr.SetControllen(len(x.m.oob))
 			var n uintptr
@@ -375,6 +419,7 @@ func (s *linuxSocket) newReceiver() receiver {
 			x.m.n = int(n)
 		}
 	}
+
 	x.once = func(uintptr) bool {
 		x.err = x.s.raw.Control(x.m.call)
 		return x.err != nil || x.m.err != unix.EAGAIN
@@ -386,12 +431,14 @@ func (x *linuxReceiver) recv(b []byte, wait bool) (n, seg int, from netip.AddrPo
 	m := &x.m
 	m.setBuffer(b)
 	m.hdr.Control = &m.oob[0]
+
 	if wait {
 		err = x.s.pollerRaw.Read(x.once)
 	} else {
 		x.once(0)
 	}
-	if err = errors.Join(err, x.err); err != nil {
+
+	if err := errors.Join(err, x.err); err != nil {
 		return 0, 0, from, err
 	}
 	if m.err != 0 {

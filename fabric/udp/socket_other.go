@@ -23,9 +23,10 @@ func openSocket(cfg *Config) (socket, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	_ = conn.SetReadBuffer(cfg.socketBuffer)
 	_ = conn.SetWriteBuffer(cfg.socketBuffer)
-	return &plainSocket{conn, socketInfo{receiveBuffer: cfg.socketBuffer}}, nil
+	return &plainSocket{conn: conn, info: socketInfo{receiveBuffer: cfg.socketBuffer}}, nil
 }
 
 func (s *plainSocket) features() socketInfo  { return s.info }

@@ -53,6 +53,7 @@ func (p *Port) linkTime(id fabric.MemberID, at func(*link) int64) time.Time {
 	if pe == nil {
 		return time.Time{}
 	}
+
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	if pe.link == nil || at(pe.link) == 0 {

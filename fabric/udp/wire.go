@@ -47,9 +47,9 @@ const (
 	wireMagic = 'd'
 
 	// WireVersion is the version of the datagram format. Datagrams of any other version are
-	// dropped. Version 2 added delta encoding of state updates, version 3 added path validation,
-	// version 4 removed the option of a plaintext payload, and version 5 changed the first packet
-	// number and the transport's derivation of the keys.
+	// dropped. Version 2 added delta encoding of rows, version 3 added path validation, version 4
+	// removed the option of a plaintext payload, and version 5 changed the first packet number and
+	// the transport's derivation of the keys.
 	WireVersion = 5
 
 	flagAckNow = 1
@@ -104,14 +104,19 @@ type header struct {
 }
 
 func putHeader(b []byte, h *header) {
-	b[0], b[1], b[2], b[3] = wireMagic, WireVersion, h.flags, h.gen
+	b[0] = wireMagic
+	b[1] = WireVersion
+	b[2] = h.flags
+	b[3] = h.gen
 	binary.LittleEndian.PutUint64(b[4:], h.index)
 	binary.LittleEndian.PutUint64(b[12:], h.number)
 }
 
 // setAckNow sets the flag that requests an immediate acknowledgement in the datagram b, which must
 // not be encrypted yet.
-func setAckNow(b []byte) { b[2] |= flagAckNow }
+func setAckNow(b []byte) {
+	b[2] |= flagAckNow
+}
 
 // A verdict states whether a received datagram was accepted, or why it was dropped.
 type verdict uint8
@@ -130,7 +135,15 @@ const (
 )
 
 var verdictNames = [numVerdicts]string{
-	"accepted", "unsupported version", "malformed", "unknown session", "authentication failed", "replayed", "gate closed", "protocol violation", "buffer full",
+	"accepted",
+	"unsupported version",
+	"malformed",
+	"unknown session",
+	"authentication failed",
+	"replayed",
+	"gate closed",
+	"protocol violation",
+	"buffer full",
 }
 
 func (v verdict) String() string { return verdictNames[v] }
@@ -143,7 +156,9 @@ func parseHeader(b []byte, h *header) verdict {
 	if b[1] != WireVersion || b[2]&^knownFlags != 0 {
 		return badVersion
 	}
-	h.flags, h.gen = b[2], b[3]
+
+	h.flags = b[2]
+	h.gen = b[3]
 	h.index = binary.LittleEndian.Uint64(b[4:])
 	h.number = binary.LittleEndian.Uint64(b[12:])
 	return accepted
@@ -155,7 +170,7 @@ type chunk struct {
 	lane   fabric.Lane
 	offset uint64
 	link   uint64
-	data   []byte // stream data, compressed state update, or raw body of an ack or window chunk
+	data   []byte // stream data, compressed row, or raw body of an ack or window chunk
 }
 
 // nextChunk decodes the chunk at the start of b into c and returns the remaining bytes. b must not
@@ -172,26 +187,38 @@ func nextChunk(b []byte, c *chunk) (rest []byte, err error) {
 		if len(b) < n || n == streamHeaderLen {
 			return nil, errMalformed
 		}
-		c.lane, c.offset, c.data = fabric.Lane(c.typ-chunkStream), le.Uint64(b[3:]), b[streamHeaderLen:n:n]
+		c.lane = fabric.Lane(c.typ - chunkStream)
+		c.offset = le.Uint64(b[3:])
+		c.data = b[streamHeaderLen:n:n]
 		c.typ = chunkStream
 		return b[n:], nil
+
 	case c.typ == chunkPadding:
 		return nil, nil
+
 	case c.typ == chunkPing, c.typ == chunkClose:
 		return b[1:], nil
+
 	case c.typ == chunkWindow && len(b) >= windowLen:
 		c.data = b[1:windowLen]
 		return b[windowLen:], nil
+
 	case c.typ == chunkSkip && len(b) >= skipLen && b[1] < fabric.Lanes:
-		c.lane, c.offset, c.link = fabric.Lane(b[1]), le.Uint64(b[2:]), le.Uint64(b[10:])
+		c.lane = fabric.Lane(b[1])
+		c.offset = le.Uint64(b[2:])
+		c.link = le.Uint64(b[10:])
 		return b[skipLen:], nil
+
 	case c.typ == chunkRow && len(b) >= rowChunkHeaderLen && len(b) >= rowChunkHeaderLen+int(le.Uint16(b[1:])):
 		n := rowChunkHeaderLen + int(le.Uint16(b[1:]))
 		c.data = b[rowChunkHeaderLen:n:n]
 		return b[n:], nil
+
 	case (c.typ == chunkChallenge || c.typ == chunkResponse) && len(b) >= pathLen:
 		return b[pathLen:], nil
+
 	case c.typ == chunkAck:
+		// An ack chunk has no length field, so its end is found by reading all ranges.
 		var a ackReader
 		if !a.open(b[1:]) {
 			return nil, errMalformed
@@ -228,16 +255,22 @@ func (a *ackReader) uvarint() (uint64, bool) {
 
 // open decodes the fields that precede the ranges and reports whether they are valid.
 func (a *ackReader) open(b []byte) (ok bool) {
-	a.b, a.first = b, true
-	if a.delay, ok = a.uvarint(); !ok {
+	a.b = b
+	a.first = true
+	a.delay, ok = a.uvarint()
+	if !ok {
 		return false
 	}
-	if a.largest, ok = a.uvarint(); !ok {
+	a.largest, ok = a.uvarint()
+	if !ok {
 		return false
 	}
-	if a.left, ok = a.uvarint(); !ok || a.left >= maxAckRanges {
+	a.left, ok = a.uvarint()
+	if !ok || a.left >= maxAckRanges {
 		return false
 	}
+
+	// The count on the wire excludes the first range.
 	a.left++
 	return true
 }
@@ -253,11 +286,13 @@ func (a *ackReader) next() (lo, hi uint64, ok bool) {
 		}
 		hi = a.low - 2 - gap
 	}
+
 	n, ok := a.uvarint()
 	if !ok || n > hi {
 		return 0, 0, false
 	}
-	a.first, a.low = false, hi-n
+	a.first = false
+	a.low = hi - n
 	a.left--
 	return a.low, hi, true
 }
@@ -283,8 +318,7 @@ func appendSkip(dst []byte, lane fabric.Lane, offset, link uint64) []byte {
 	return binary.LittleEndian.AppendUint64(dst, link)
 }
 
-// appendRow appends a chunk that carries the member's published state (its row), encoded for the
-// given packet number. See packRow.
+// appendRow appends a row chunk, encoded for the given packet number. See packRow.
 func appendRow(dst, row []byte, packet uint64, base *keptRow) []byte {
 	at := len(dst) + rowChunkHeaderLen
 	dst = packRow(append(dst, chunkRow, 0, 0), row, packet, base)

@@ -32,7 +32,7 @@ func TestDatagramEncodingMatchesExpectedBytes(t *testing.T) {
 		"02ac020902" + "00" + "0101" + "0102" +
 		"03010000000000000002000000000000000300000000000000" + "04000000" + // window
 		"0402" + "0500000000000000" + "0600000000000000" + // skip
-		"050400" + "00726f77" + // state update, uncompressed because compression would make it longer
+		"050400" + "00726f77" + // row, uncompressed because compression would make it longer
 		"110200" + "0700000000000000" + "6162" + // stream
 		"070800000000000000" + "080900000000000000" + // challenge, response
 		"0600"
