@@ -13,6 +13,7 @@ import (
 // readAcks is the ack reader goroutine. It runs until the connection fails or is shut down.
 func (c *sendConn) readAcks(buffered []byte) {
 	defer close(c.ackDone)
+
 	buf := append(make([]byte, 0, ackBufferLen+len(buffered)), buffered...)
 	for {
 		rest, err := c.processAcks(buf)
@@ -20,6 +21,8 @@ func (c *sendConn) readAcks(buffered []byte) {
 			c.fail(err)
 			return
 		}
+
+		// Move a partial frame to the front, and read behind it.
 		buf = buf[:copy(buf[:cap(buf)], rest)]
 		n, err := c.conn.Read(buf[len(buf):cap(buf)])
 		c.lastRead.Store(c.p.now())
@@ -42,6 +45,7 @@ func readError(err error) error {
 
 // processAcks processes the complete frames in b and returns the remaining bytes.
 func (c *sendConn) processAcks(b []byte) (rest []byte, err error) {
+	// Acks are cumulative, so only the last one in b needs to be applied.
 	var f fabric.Frame
 	var last ack
 	acked := false
@@ -50,22 +54,26 @@ func (c *sendConn) processAcks(b []byte) (rest []byte, err error) {
 		if err != nil {
 			break
 		}
+
 		switch f.Kind {
 		case fabric.KindAck:
 			a, ok := parseAck(f.Body)
 			if !ok || !a.follows(&last) {
 				return b, errInvalidAck
 			}
-			last, acked = a, true
+			last = a
+			acked = true
 		case fabric.KindKeepalive:
 			err = c.onEcho(f.Body)
 		default:
-			err = fmt.Errorf("%w: the receiver sent a frame of kind %d, but may send only acks and keep-alive echoes", errUnexpectedFrame, f.Kind)
+			err = fmt.Errorf("%w: the receiver sent a frame of kind %d, but may send only acks and keep-alive echoes",
+				errUnexpectedFrame, f.Kind)
 		}
 		if err != nil {
 			return b, err
 		}
 	}
+
 	if err != fabric.ErrShort { //nolint:errorlint // parse says so
 		return b, err
 	}
@@ -90,12 +98,14 @@ func (c *sendConn) onEcho(body []byte) error {
 	if len(body) != 8 {
 		return fmt.Errorf("%w: keep-alive body has %d bytes, want 8", errInvalidAck, len(body))
 	}
+
 	sent := int64(binary.LittleEndian.Uint64(body))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if sent <= c.lastEcho || sent > c.lastProbe {
 		return fmt.Errorf("%w: the peer echoed a keep-alive that was never sent or was already echoed", errInvalidAck)
 	}
+
 	c.lastEcho = sent
 	rtt := time.Duration(max(c.p.now()-sent, 0))
 	c.q.stats.RTT.Add(rtt)
@@ -106,6 +116,7 @@ func (c *sendConn) onEcho(body []byte) error {
 // onAck processes an ack. It frees queue and window space and reports the acknowledged frames to
 // the handler.
 func (c *sendConn) onAck(a *ack) error {
+	// The handler is called without the lock, for one batch of frames at a time.
 	for more := true; more; {
 		c.mu.Lock()
 		if c.failed != nil {
@@ -117,9 +128,15 @@ func (c *sendConn) onAck(a *ack) error {
 			return err
 		}
 		more = c.release(a)
+
+		// The ack may have opened a window. If nobody is writing, claim the right to write on
+		// behalf of the writer goroutine.
 		wake := !more && !c.writing && c.pending()
-		c.writing = c.writing || wake
+		if wake {
+			c.writing = true
+		}
 		c.mu.Unlock()
+
 		if wake {
 			c.wake <- struct{}{}
 		}
@@ -131,14 +148,21 @@ func (c *sendConn) onAck(a *ack) error {
 // checkAck returns an error if an ack covers unsent data or retracts an earlier ack.
 func (c *sendConn) checkAck(a *ack) error {
 	for i := range c.lanes {
-		l, got := &c.lanes[i], &a.lane[i]
-		if got.next < l.ackSeen || got.next > l.taken || got.bytes < l.wireAcked || got.bytes > l.wire {
-			return fmt.Errorf("%w: in the %v lane, the peer acknowledged up to frame %d (%d bytes), but this member sent up to %d (%d bytes) and the previous ack was for %d (%d bytes)",
+		l := &c.lanes[i]
+		got := &a.lane[i]
+		retracted := got.next < l.ackSeen || got.bytes < l.wireAcked
+		unsent := got.next > l.taken || got.bytes > l.wire
+		if retracted || unsent {
+			return fmt.Errorf("%w: in the %v lane, the peer acknowledged up to frame %d (%d bytes), "+
+				"but this member sent up to %d (%d bytes) and the previous ack was for %d (%d bytes)",
 				errInvalidAck, fabric.Lane(i), got.next, got.bytes, l.taken, l.wire, l.ackSeen, l.wireAcked)
 		}
 	}
+
 	if a.rows > c.rowsSent || a.rows < c.rowsAcked {
-		return fmt.Errorf("%w: the peer acknowledged %d state rows, but %d were sent and %d were already acknowledged", errInvalidAck, a.rows, c.rowsSent, c.rowsAcked)
+		return fmt.Errorf(
+			"%w: the peer acknowledged %d state rows, but %d were sent and %d were already acknowledged",
+			errInvalidAck, a.rows, c.rowsSent, c.rowsAcked)
 	}
 	return nil
 }
@@ -149,13 +173,19 @@ func (c *sendConn) checkAck(a *ack) error {
 func (c *sendConn) release(a *ack) (more bool) {
 	c.rowsAcked = a.rows
 	now := c.p.now()
+
 	for i := range c.lanes {
-		l, upTo := &c.lanes[i], a.lane[i].next
+		l := &c.lanes[i]
+		upTo := a.lane[i].next
+		// Progress is counted in bytes, so that a large frame on a slow link does not time out.
 		if a.lane[i].bytes > l.wireAcked {
 			c.progressAt = now
 		}
-		l.ackSeen, l.wireAcked = upTo, a.lane[i].bytes
-		before, at := l.acked, int64(0)
+		l.ackSeen = upTo
+		l.wireAcked = a.lane[i].bytes
+
+		before := l.acked
+		at := int64(0)
 		acks := uint64(0)
 		l.release(upTo, resolveBatch, func(e *entry) {
 			at = e.at
@@ -167,6 +197,7 @@ func (c *sendConn) release(a *ack) (more bool) {
 		if l.acked == before {
 			continue
 		}
+
 		s := &c.q.stats.Lane[i]
 		s.Acked.Add(acks)
 		s.RTT.Add(time.Duration(now - at))
@@ -194,13 +225,17 @@ func (c *sendConn) tick(now, since int64) {
 	}
 	c.mu.Unlock()
 	c.flush(now)
+
 	if now-since > int64(c.p.cfg.TicketTimeout) {
+		// A frame that has been written cannot be taken back, so its timeout costs the connection.
+		// Frames that are still queued can expire one by one.
 		if err := c.overdue(now); err != nil {
 			c.fail(err)
 			return
 		}
 		c.expire(now)
 	}
+
 	// Load inResolve first, because resolve updates lastRead before it clears inResolve.
 	if !c.inResolve.Load() && now-max(since, c.lastRead.Load()) > int64(c.p.cfg.IdleTimeout) {
 		c.fail(ErrIdleTimeout)
@@ -211,15 +246,18 @@ func (c *sendConn) tick(now, since int64) {
 // the connection must be closed. The timeouts are measured from the last progress, because a single
 // write or frame can take long on a slow link.
 func (c *sendConn) overdue(now int64) error {
-	timeout, busy := c.p.cfg.TicketTimeout, c.writeStart.Load()
+	timeout := c.p.cfg.TicketTimeout
+	busy := c.writeStart.Load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	before := fabric.ExpiryCutoff(now, c.progressAt, timeout)
 	for i := range c.lanes {
 		if c.lanes[i].overdue(before) {
 			return fmt.Errorf("%w (%v lane)", fabric.ErrTimeout, fabric.Lane(i))
 		}
 	}
+
 	if busy != 0 && now-max(busy, c.progressAt) > int64(timeout) {
 		return fmt.Errorf("%w: a write to the connection is blocked", fabric.ErrTimeout)
 	}
@@ -249,6 +287,7 @@ func (c *sendConn) expireSome(lane fabric.Lane, now int64) (lost []fabric.Resolu
 	if c.failed != nil {
 		return nil
 	}
+
 	timeout := c.p.cfg.TicketTimeout
 	before := fabric.ExpiryCutoff(now, c.progressAt, timeout-timeout/expiryMarginDivisor)
 	for len(lost) < resolveBatch {

@@ -44,7 +44,10 @@ func (a *acker) open(o *preface) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for l := range o.lane {
-		a.threshold[l] = lanePreface{window: min(ackEvery, max(1, o.lane[l].window/4)), frames: max(1, o.lane[l].frames/8)}
+		a.threshold[l] = lanePreface{
+			window: min(ackEvery, max(1, o.lane[l].window/4)),
+			frames: max(1, o.lane[l].frames/8),
+		}
 		a.sent.lane[l].next = o.lane[l].next
 	}
 }
@@ -54,15 +57,22 @@ func (a *acker) open(o *preface) {
 func (a *acker) update(ready *ack) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if a.ready == *ready {
 		return
 	}
 	a.ready = *ready
+
 	urgent := ready.rows-a.sent.rows >= rowAckEvery
 	for l := range a.threshold {
-		now, sent, every := &ready.lane[l], &a.sent.lane[l], &a.threshold[l]
-		urgent = urgent || now.bytes-sent.bytes >= every.window || now.next-sent.next >= every.frames
+		now := &ready.lane[l]
+		sent := &a.sent.lane[l]
+		every := &a.threshold[l]
+		if now.bytes-sent.bytes >= every.window || now.next-sent.next >= every.frames {
+			urgent = true
+		}
 	}
+
 	switch {
 	case urgent:
 		a.write()
@@ -87,10 +97,12 @@ func (a *acker) write() {
 	if a.writing {
 		return
 	}
+
 	a.writing = true
 	for a.due && !a.failed {
 		a.encode()
 		a.mu.Unlock()
+
 		a.writeStart.Store(a.c.p.now())
 		n, err := a.c.conn.Write(a.out)
 		a.writeStart.Store(0)
@@ -98,6 +110,7 @@ func (a *acker) write() {
 		if err != nil {
 			a.c.fail(err)
 		}
+
 		a.mu.Lock()
 		a.failed = err != nil
 	}
@@ -106,10 +119,14 @@ func (a *acker) write() {
 
 // encode encodes the pending ack and keep-alive echo into a.out. a.mu must be held.
 func (a *acker) encode() {
-	a.due, a.sent, a.last = false, a.ready, a.c.p.now()
+	a.due = false
+	a.sent = a.ready
+	a.last = a.c.p.now()
+
 	a.frame.Kind = fabric.KindAck
 	a.body = a.ready.append(a.body[:0])
 	a.out = fabric.AppendFrame(a.out[:0], &a.frame, nil, a.body)
+
 	if a.echoNumber != 0 {
 		a.frame.Kind = fabric.KindKeepalive
 		a.body = binary.LittleEndian.AppendUint64(a.body[:0], a.echoNumber)
@@ -145,7 +162,9 @@ func (a *acker) onTimer() {
 // keepAliveDue reports whether an ack must be written to keep the sender from reaching IdleTimeout.
 // Such an ack is needed only while the reader goroutine is blocked and cannot echo keep-alives.
 // a.mu must be held.
-func (a *acker) keepAliveDue(now int64) bool { return now-a.last > int64(a.c.p.cfg.IdleTimeout)/2 }
+func (a *acker) keepAliveDue(now int64) bool {
+	return now-a.last > int64(a.c.p.cfg.IdleTimeout)/2
+}
 
 // tick triggers an ack if the connection has been silent for too long, which happens when the
 // reader is blocked in the handler.

@@ -21,8 +21,8 @@ const (
 	maxShift   = 8
 )
 
-// windowFloor is the size below which the send window of each priority lane never shrinks. The
-// minimum windows together take 0.2s to transmit at 10 Mbit/s.
+// windowFloor is the size below which the send window of each lane never shrinks. The minimum
+// windows together take 0.2s to transmit at 10 Mbit/s.
 var windowFloor = [fabric.Lanes]int{fabric.LaneAppend: 2 * chunkLen, fabric.LaneBulk: chunkLen}
 
 // windowState is the state of the window adaptation. It is guarded by sendConn.mu.
@@ -50,7 +50,7 @@ func (c *sendConn) wantsProbe() bool {
 	return c.windows.shift > 0 && c.lastEcho == c.lastProbe && c.limited()
 }
 
-// limited reports whether the send window of any priority lane prevents a write.
+// limited reports whether the send window of any lane prevents a write.
 func (c *sendConn) limited() bool {
 	for i := range c.lanes {
 		if c.lanes[i].limited() {
@@ -78,6 +78,8 @@ func (c *sendConn) onProbeEchoed(rtt time.Duration) {
 	case w.idle: // Nothing was queued, so the path itself has become slower.
 		w.base += (rtt - w.base) / 8
 	}
+
+	// Grow only if the window was full. Otherwise a low delay says nothing about a larger window.
 	switch queued := rtt - w.base; {
 	case queued > targetQueueDelay:
 		c.setWindows(w.shift + 1)

@@ -48,8 +48,8 @@ type Config struct {
 	// IdleTimeout is how long a connection may be silent before the port closes it. The default is
 	// 5s.
 	IdleTimeout time.Duration
-	// RowInterval is how long Publish may delay sending the member's published state (its row) to
-	// the peers that the caller did not list for immediate delivery. The default is 10ms.
+	// RowInterval is how long a row may be delayed for peers that are not listed in the prompt
+	// argument of Publish. The default is 10ms.
 	RowInterval time.Duration
 	// Detached, if not nil, is called with a [*ConnError] when a connection has closed. It is
 	// called without locks held, before the done channel from AttachSend or AttachReceive is
@@ -94,18 +94,15 @@ const (
 	readLen = 128 << 10
 	// deliverBatch is the maximum number of frames in one call to Handler.Deliver.
 	deliverBatch = 256
-	// resolveBatch is the maximum number of frames per send queue whose outcome is reported in one
-	// call to Handler.Resolve.
+	// resolveBatch is the maximum number of frames per lane in one call to Handler.Resolve.
 	resolveBatch = 512
-	// ackEvery is the number of unacknowledged bytes in one priority lane that triggers an
-	// immediate ack.
+	// ackEvery is the number of unacknowledged bytes in one lane that triggers an immediate ack.
 	ackEvery = 64 << 10
-	// rowWindow is the maximum number of unacknowledged state updates (rows) on a connection.
-	// rowAckEvery is the number of rows that triggers an immediate ack.
+	// rowWindow is the maximum number of unacknowledged rows on a connection. rowAckEvery is the
+	// number of rows that triggers an immediate ack.
 	rowWindow   = 16
 	rowAckEvery = 4
-	// maxRetainedReassembly is the largest reassembly buffer that each priority lane keeps for
-	// reuse.
+	// maxRetainedReassembly is the largest reassembly buffer that each lane keeps for reuse.
 	maxRetainedReassembly = 1 << 20
 	// ticksPerTimeout is the minimum number of timeout checks within the shortest timeout.
 	ticksPerTimeout = 8
@@ -118,9 +115,9 @@ const (
 
 func (c Config) withDefaults() Config {
 	for l, d := range [fabric.Lanes]Queue{
-		fabric.LaneControl: {defaultControlBytes, defaultFrames, defaultControlWindow},
-		fabric.LaneAppend:  {defaultAppendBytes, defaultFrames, defaultAppendWindow},
-		fabric.LaneBulk:    {defaultBulkBytes, defaultFrames, defaultBulkWindow},
+		fabric.LaneControl: {Bytes: defaultControlBytes, Frames: defaultFrames, Window: defaultControlWindow},
+		fabric.LaneAppend:  {Bytes: defaultAppendBytes, Frames: defaultFrames, Window: defaultAppendWindow},
+		fabric.LaneBulk:    {Bytes: defaultBulkBytes, Frames: defaultFrames, Window: defaultBulkWindow},
 	} {
 		q := &c.Queues[l]
 		q.Bytes = cmp.Or(q.Bytes, d.Bytes)
@@ -128,6 +125,7 @@ func (c Config) withDefaults() Config {
 		q.Window = cmp.Or(q.Window, d.Window)
 		q.Window = min(q.Window, max(q.Bytes/2, 1))
 	}
+
 	c.MaxFrame = cmp.Or(c.MaxFrame, defaultMaxFrame)
 	c.TicketTimeout = cmp.Or(c.TicketTimeout, defaultTicketTimeout)
 	c.KeepAlive = cmp.Or(c.KeepAlive, defaultKeepAlive)
@@ -146,13 +144,16 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("stream: "+format, args...))
 		}
 	}
+
 	fault(c.Self == 0, "Self must not be 0")
 	fault(c.Incarnation == 0, "Incarnation must be at least 1")
 	for l, q := range c.Queues {
-		fault(q.Bytes < 0 || q.Frames < 0 || q.Window < 0, "Queues[%v] is %+v: limits must not be negative", fabric.Lane(l), q)
+		fault(q.Bytes < 0 || q.Frames < 0 || q.Window < 0, "Queues[%v] is %+v: limits must not be negative",
+			fabric.Lane(l), q)
 	}
 	fault(c.MaxFrame <= fabric.MaxPrefix || c.MaxFrame > fabric.MaxBody,
 		"MaxFrame is %d: must be more than %d and at most %d bytes", c.MaxFrame, fabric.MaxPrefix, fabric.MaxBody)
+
 	for _, d := range []struct {
 		name string
 		got  time.Duration
@@ -165,8 +166,12 @@ func (c Config) Validate() error {
 	} {
 		fault(d.got < 0, "%s is %v: must not be negative", d.name, d.got)
 	}
-	fault(c.IdleTimeout < 2*c.KeepAlive, "IdleTimeout (%v) must be at least twice KeepAlive (%v)", c.IdleTimeout, c.KeepAlive)
-	fault(c.TicketTimeout < 2*c.ackDelay, "TicketTimeout (%v) must be at least twice ackDelay (%v)", c.TicketTimeout, c.ackDelay)
+
+	// A healthy connection must not reach either timeout.
+	fault(c.IdleTimeout < 2*c.KeepAlive, "IdleTimeout (%v) must be at least twice KeepAlive (%v)",
+		c.IdleTimeout, c.KeepAlive)
+	fault(c.TicketTimeout < 2*c.ackDelay, "TicketTimeout (%v) must be at least twice ackDelay (%v)",
+		c.TicketTimeout, c.ackDelay)
 	return errors.Join(errs...)
 }
 
@@ -197,7 +202,8 @@ func (s Session) withSocket(conn net.Conn) Session {
 	if s.Socket == nil {
 		switch conn.(type) {
 		case *net.TCPConn, *net.UnixConn:
-			s.Socket, s.Direct = conn, true
+			s.Socket = conn
+			s.Direct = true
 		default:
 			s.Direct = false
 		}

@@ -26,9 +26,9 @@
 //   - KindKeepalive with a number that the receiver echoes.
 //
 // The receiver writes keep-alive echoes and cumulative acks (KindAck). It acks immediately after 64
-// KiB or a quarter of a lane's window, and otherwise 20ms after the first
-// unacknowledged frame. A frame is acknowledged just before it is passed to the handler. From then
-// on, only Close or a crash can prevent its delivery.
+// KiB or a quarter of a lane's window, and otherwise 20ms after the first unacknowledged frame. A
+// frame is acknowledged just before it is passed to the handler. From then on, only Close or a
+// crash can prevent its delivery.
 //
 // # Priorities
 //

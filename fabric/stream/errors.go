@@ -40,8 +40,8 @@ var (
 	errBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
 	// errNoChecksum means that a frame lacks the checksum that the session requires.
 	errNoChecksum = fmt.Errorf("%w: frame without a checksum", ErrProtocol)
-	// errForeignRow means that a peer sent a published state record (row) that belongs to another
-	// member, or to another incarnation of that peer.
+	// errForeignRow means that a peer sent a row that belongs to another member, or to another
+	// incarnation of that peer.
 	errForeignRow = fmt.Errorf("%w: the peer sent a state row that is not its own", ErrProtocol)
 )
 
@@ -60,7 +60,9 @@ func (e *ConnError) Error() string {
 func (e *ConnError) Unwrap() error { return e.Err }
 
 // malformed wraps a decoding error in ErrProtocol.
-func malformed(err error) error { return fmt.Errorf("%w: %w", ErrProtocol, err) }
+func malformed(err error) error {
+	return fmt.Errorf("%w: %w", ErrProtocol, err)
+}
 
 func tooLarge[T int | uint64](n T) error {
 	return malformed(fmt.Errorf("%w: frame of %d bytes", fabric.ErrTooLarge, n))

@@ -43,11 +43,12 @@ type entry struct {
 // acked to next-1. The chunks hold the frames from begun onwards, preceded by any unwritten
 // fragments of the previous frame.
 type sendLane struct {
-	bound      Queue
-	window     int // current limit on unacknowledged bytes, at most bound.Window
-	head, tail *chunk
-	entries    port.Queue[entry]
-	weight     int // total size of the entries, counted against Queue.Bytes
+	bound   Queue
+	window  int // current limit on unacknowledged bytes, at most bound.Window
+	head    *chunk
+	tail    *chunk
+	entries port.Queue[entry]
+	weight  int // total size of the entries, counted against Queue.Bytes
 
 	first uint64 // first sequence number on this connection
 	next  uint64 // sequence number for the next accepted frame
@@ -59,17 +60,26 @@ type sendLane struct {
 	wireAcked uint64 // total bytes acknowledged
 	ackSeen   uint64 // sequence number in the last ack
 
-	voidFirst, voidCount uint64 // range of expired frames not yet reported to the receiver
+	// The range of expired frames that the receiver has not been told about.
+	voidFirst uint64
+	voidCount uint64
 }
 
 func (l *sendLane) start(next uint64, bound Queue) {
-	l.bound, l.window = bound, bound.Window
-	l.first, l.next, l.begun, l.taken, l.acked = next, next, next, next, next
+	l.bound = bound
+	l.window = bound.Window
+
+	l.first = next
+	l.next = next
+	l.begun = next
+	l.taken = next
+	l.acked = next
 }
 
 // hasCredit reports whether the lane's queue limits allow another frame. weight is the frame's size
 // as counted against Queue.Bytes.
 func (l *sendLane) hasCredit(weight int) bool {
+	// An empty lane accepts any frame, or one larger than the limit could never be sent.
 	return l.entries.Len() < l.bound.Frames && (l.weight == 0 || l.weight+weight <= l.bound.Bytes)
 }
 
@@ -93,15 +103,18 @@ func (l *sendLane) chunkFor(n int) *chunk {
 func (l *sendLane) append(h *fabric.Header, prefix, body []byte, e entry) {
 	h.Link = l.next
 	l.next++
+
 	if len(body) <= fragmentLen {
 		k := l.chunkFor(fabric.FrameSize(h, prefix, body))
 		before := len(k.b)
 		k.b = fabric.AppendFrameNoChecksum(k.b, h, prefix, body)
-		k.begun, k.ended = l.next, l.next
+		k.begun = l.next
+		k.ended = l.next
 		e.wire = len(k.b) - before
 	} else {
 		e.wire = l.appendFragments(h, prefix, body)
 	}
+
 	l.weight += e.weight
 	l.entries.Push(e)
 }
@@ -110,26 +123,33 @@ func (l *sendLane) appendFragments(h *fabric.Header, prefix, body []byte) (wire 
 	has := h.Has
 	h.Has |= fabric.HasFragment
 	h.Fragment = fabric.Fragment{Count: fragmentCount(len(body), fragmentLen), Total: uint64(len(body))}
+
 	for len(body) > 0 {
 		n := min(fragmentLen, len(body))
 		k := l.chunkFor(fabric.FrameSize(h, prefix, body[:n]))
 		before := len(k.b)
 		k.b = fabric.AppendFrameNoChecksum(k.b, h, prefix, body[:n])
 		wire += len(k.b) - before
+
 		if h.Fragment.Index == 0 {
 			k.begun = l.next
 		}
 		h.Fragment.Index++
-		body, prefix = body[n:], nil
+		body = body[n:]
+		prefix = nil // Only the first fragment carries the prefix.
 		if len(body) == 0 {
 			k.ended = l.next
 		}
 	}
+
+	// The caller reuses the header.
 	h.Has = has
 	return wire
 }
 
-func fragmentCount(body, size int) uint32 { return uint32((body + size - 1) / size) }
+func fragmentCount(body, size int) uint32 {
+	return uint32((body + size - 1) / size)
+}
 
 // ready returns the next chunk to write, or nil if there is none or the window is full.
 func (l *sendLane) ready() *chunk {
@@ -141,18 +161,25 @@ func (l *sendLane) ready() *chunk {
 
 // limited reports whether the window prevents the next chunk from being written.
 func (l *sendLane) limited() bool {
-	return l.head != nil && l.wire > l.wireAcked && l.wire-l.wireAcked+uint64(l.head.len()) > uint64(l.window)
+	// With nothing in flight, even a chunk that exceeds the window may be written.
+	if l.head == nil || l.wire <= l.wireAcked {
+		return false
+	}
+	return l.wire-l.wireAcked+uint64(l.head.len()) > uint64(l.window)
 }
 
 // take removes the chunk that ready returned and counts it as written.
 func (l *sendLane) take() *chunk {
 	k := l.head
-	if l.head = k.next; l.head == nil {
+	l.head = k.next
+	if l.head == nil {
 		l.tail = nil
 	}
 	k.next = nil
+
 	l.wire += uint64(k.len())
-	l.begun, l.taken = max(l.begun, k.begun), max(l.taken, k.ended)
+	l.begun = max(l.begun, k.begun)
+	l.taken = max(l.taken, k.ended)
 	return k
 }
 
@@ -162,6 +189,7 @@ func (l *sendLane) takeVoid(dst []byte, h *fabric.Header) []byte {
 	h.Link = l.voidFirst
 	before := len(dst)
 	dst = fabric.AppendFrame(dst, h, nil, binary.LittleEndian.AppendUint64(nil, l.voidCount))
+
 	l.wire += uint64(len(dst) - before)
 	l.begun = max(l.begun, l.voidFirst+l.voidCount)
 	l.taken = max(l.taken, l.begun)
@@ -190,10 +218,13 @@ func (l *sendLane) expire(before int64) (e entry, ok bool) {
 	if p.at >= before {
 		return entry{}, false
 	}
+
+	// The entry stays in the queue, without weight, because entries are indexed by sequence number.
 	e = *p
 	l.discard(e.wire)
 	l.weight -= e.weight
 	p.weight = 0
+
 	if l.voidCount == 0 {
 		l.voidFirst = seq
 	}
@@ -211,7 +242,9 @@ func (l *sendLane) discard(n int) {
 		if k.len() > 0 {
 			return
 		}
-		if l.head = k.next; l.head == nil {
+
+		l.head = k.next
+		if l.head == nil {
 			l.tail = nil
 		}
 		k.free()
@@ -237,5 +270,6 @@ func (l *sendLane) freeChunks() {
 		k.free()
 		k = next
 	}
-	l.head, l.tail = nil, nil
+	l.head = nil
+	l.tail = nil
 }

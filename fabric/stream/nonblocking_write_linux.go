@@ -29,6 +29,7 @@ func newRawWriter(c net.Conn) *rawWriter {
 	if err != nil {
 		return nil
 	}
+
 	w := &rawWriter{rc: rc}
 	w.call = func(fd uintptr) {
 		// MSG_DONTWAIT prevents blocking even if the descriptor is in blocking mode.
@@ -41,9 +42,12 @@ func newRawWriter(c net.Conn) *rawWriter {
 // socket buffer is full. It uses RawConn.Control so that write deadlines left by a wrapping
 // connection do not apply. The caller must prevent concurrent writes.
 func (w *rawWriter) write(b []byte) (int, error) {
-	w.b, w.n, w.err = b, 0, nil
+	w.b = b
+	w.n = 0
+	w.err = nil
 	err := w.rc.Control(w.call)
 	w.b = nil
+
 	switch {
 	case err != nil:
 		return 0, err

@@ -17,8 +17,7 @@ type peer struct {
 	send     atomic.Pointer[sendConn] // writers must hold mu
 	lastRead atomic.Int64             // when data last arrived on a receiving connection, or 0
 	stats    port.Counters
-	// withheld is set while WithholdRow suspends sending the local member's published state (its
-	// row) to the peer.
+	// withheld is set while WithholdRow suspends sending the row to the peer.
 	withheld atomic.Bool
 
 	// callLock is a semaphore that serializes the calls to Deliver, Gap, Row and Link for this
@@ -46,7 +45,7 @@ type rxState struct {
 	incarnation uint64
 	epoch       uint64
 	expected    [fabric.Lanes]uint64
-	row         fabric.Row // identifies the newest state update delivered; the contents are omitted
+	row         fabric.Row // the newest row delivered, without its sections
 }
 
 func newPeer(p *Port, id fabric.MemberID) *peer {
@@ -75,10 +74,14 @@ func (q *peer) admit(s *Session) error {
 	case s.PeerIncarnation == 0:
 		return fmt.Errorf("%w: peer %s has invalid incarnation 0", ErrStaleIncarnation, q.id)
 	case s.PeerIncarnation < q.incarnation:
-		return fmt.Errorf("%w: peer %s is at incarnation %d, but the connection has %d", ErrStaleIncarnation, q.id, q.incarnation, s.PeerIncarnation)
+		return fmt.Errorf("%w: peer %s is at incarnation %d, but the connection has %d",
+			ErrStaleIncarnation, q.id, q.incarnation, s.PeerIncarnation)
 	case s.PeerIncarnation == q.incarnation:
 		return nil
 	}
+
+	// Frames that were queued for the old incarnation must not reach the new one, and the numbering
+	// starts again.
 	if q.incarnation != 0 {
 		q.dropSend(ErrRestarted)
 		if q.recv != nil {
@@ -97,11 +100,13 @@ func (q *peer) dropSend(why error) {
 	if c == nil {
 		return
 	}
+
 	c.shutdown(why)
 	q.saveSequences(c)
 	q.send.Store(nil)
 	if !q.p.closed.Load() {
-		q.notify(fabric.LinkState{Incarnation: q.incarnation, Err: &ConnError{q.id, Sending, why}})
+		err := &ConnError{Peer: q.id, Direction: Sending, Err: why}
+		q.notify(fabric.LinkState{Incarnation: q.incarnation, Err: err})
 	}
 }
 
@@ -121,9 +126,11 @@ func (q *peer) saveSequences(c *sendConn) {
 func (q *peer) detachSend(c *sendConn) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.send.Load() != c {
 		return
 	}
+
 	q.saveSequences(c)
 	q.send.Store(nil)
 	if !q.p.closed.Load() {
@@ -134,17 +141,23 @@ func (q *peer) detachSend(c *sendConn) {
 func (q *peer) attachSend(s Session, conn net.Conn, buffered []byte) (*sendConn, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if err := q.admit(&s); err != nil {
 		return nil, err
 	}
+
+	// Replacing a connection does not take the link down.
 	if old := q.send.Load(); old != nil {
 		old.shutdown(ErrReplaced)
 		q.saveSequences(old)
 	}
+
 	c := newSendConn(q, s, conn, q.next)
 	q.send.Store(c)
 	q.p.wg.Go(c.writeLoop)
 	q.p.wg.Go(func() { c.readAcks(buffered) })
+
+	// A new connection has c.writing set. Pass that right to the writer, which sends the preface.
 	c.wake <- struct{}{}
 	q.notify(fabric.LinkState{Up: true, Incarnation: q.incarnation})
 	return c, nil
@@ -153,12 +166,14 @@ func (q *peer) attachSend(s Session, conn net.Conn, buffered []byte) (*sendConn,
 func (q *peer) attachReceive(s Session, conn net.Conn, buffered []byte) (*recvConn, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if err := q.admit(&s); err != nil {
 		return nil, err
 	}
 	if q.recv != nil {
 		q.recv.shutdown(ErrReplaced)
 	}
+
 	c := newRecvConn(q, s, conn, buffered)
 	q.recv = c
 	q.p.wg.Go(c.readLoop)
@@ -178,12 +193,14 @@ func (q *peer) detachReceive(c *recvConn) {
 func (q *peer) close(why error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	q.removed = true
 	q.dropSend(why)
 	if q.recv != nil {
 		q.recv.shutdown(why)
 		q.recv = nil
 	}
+
 	if !q.p.closed.Load() {
 		// Start notifyLoop even if no events are queued, because it also finishes removing the
 		// peer.
@@ -227,6 +244,7 @@ func (q *peer) notifyLoop() {
 		case <-q.p.stop:
 			return
 		}
+
 		q.mu.Lock()
 		if len(q.events) == 0 || q.p.closed.Load() {
 			q.notifying = false
@@ -238,9 +256,11 @@ func (q *peer) notifyLoop() {
 			}
 			return
 		}
+
 		s := q.events[0]
 		q.events = q.events[:copy(q.events, q.events[1:])]
 		q.mu.Unlock()
+
 		q.p.h.Link(q.id, s)
 		<-q.callLock
 	}

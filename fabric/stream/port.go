@@ -50,15 +50,23 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	cfg = cfg.withDefaults()
 	p := &Port{
-		cfg: cfg, h: h, start: time.Now(), clock: fabric.NewLocalClock(), stop: make(chan struct{}), attached: make(chan struct{}, 1),
-		leaving: map[fabric.MemberID]*peer{},
+		cfg:      cfg,
+		h:        h,
+		start:    time.Now(),
+		clock:    fabric.NewLocalClock(),
+		stop:     make(chan struct{}),
+		attached: make(chan struct{}, 1),
+		leaving:  map[fabric.MemberID]*peer{},
 		caps: fabric.Capabilities{
-			Name: fabricName, MaxFrame: cfg.MaxFrame,
+			Name:          fabricName,
+			MaxFrame:      cfg.MaxFrame,
 			TicketTimeout: cfg.TicketTimeout,
 		},
 	}
+
 	p.peers.Store(&map[fabric.MemberID]*peer{})
 	p.rows.init(p)
 	p.wg.Go(p.watch)
@@ -66,17 +74,20 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 }
 
 // now returns the monotonic time since the port was created, in nanoseconds. The result is never 0.
-func (p *Port) now() int64 { return int64(time.Since(p.start)) + 1 }
+func (p *Port) now() int64 {
+	return int64(time.Since(p.start)) + 1
+}
 
 // Now implements [fabric.Port]. The time is logical because the host's clock is not assumed to be
 // synchronized.
 func (p *Port) Now() fabric.Time { return p.clock.Now() }
 
-// Capabilities implements [fabric.Port]. The port is not lossless, because queued frames can expire
-// while their connection stays open.
+// Capabilities implements [fabric.Port].
 func (p *Port) Capabilities() fabric.Capabilities { return p.caps }
 
-func (p *Port) peer(id fabric.MemberID) *peer { return (*p.peers.Load())[id] }
+func (p *Port) peer(id fabric.MemberID) *peer {
+	return (*p.peers.Load())[id]
+}
 
 // AddPeer registers a peer. Send refuses frames for the peer with [fabric.ErrLinkDown] until
 // [Port.AttachSend] is called. AddPeer does nothing if the peer is already registered, if id is 0
@@ -84,9 +95,12 @@ func (p *Port) peer(id fabric.MemberID) *peer { return (*p.peers.Load())[id] }
 func (p *Port) AddPeer(id fabric.MemberID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed.Load() || p.peer(id) != nil || id == p.cfg.Self || id == 0 {
+
+	validID := id != 0 && id != p.cfg.Self
+	if p.closed.Load() || p.peer(id) != nil || !validID {
 		return
 	}
+
 	q := newPeer(p, id)
 	if old := p.leaving[id]; old != nil {
 		// Block handler calls for the new peer until finishRemoval(old) releases the lock.
@@ -103,10 +117,12 @@ func (p *Port) AddPeer(id fabric.MemberID) {
 func (p *Port) RemovePeer(id fabric.MemberID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	q := p.peer(id)
 	if q == nil || p.closed.Load() {
 		return
 	}
+
 	p.updatePeers(func(peers map[fabric.MemberID]*peer) { delete(peers, id) })
 	p.leaving[id] = q
 	q.close(ErrRemoved)
@@ -138,11 +154,14 @@ func (p *Port) updatePeers(f func(map[fabric.MemberID]*peer)) {
 // On success, the port owns conn, and closes done after the connection has closed and its
 // unacknowledged frames have been reported as lost. On failure, the caller must close conn. The
 // error wraps [fabric.ErrUnknownPeer], [fabric.ErrClosed] or [ErrStaleIncarnation].
-func (p *Port) AttachSend(id fabric.MemberID, s Session, conn net.Conn, buffered []byte) (done <-chan struct{}, err error) {
+func (p *Port) AttachSend(
+	id fabric.MemberID, s Session, conn net.Conn, buffered []byte,
+) (done <-chan struct{}, err error) {
 	q := p.peer(id)
 	if q == nil {
 		return nil, p.unknown(id)
 	}
+
 	c, err := q.attachSend(s, conn, buffered)
 	if err != nil {
 		return nil, err
@@ -154,11 +173,14 @@ func (p *Port) AttachSend(id fabric.MemberID, s Session, conn net.Conn, buffered
 // AttachReceive starts receiving frames from a peer on conn, which the local member dialed and on
 // which the caller has completed its handshake. The arguments, results and ownership of conn are as
 // for [Port.AttachSend].
-func (p *Port) AttachReceive(id fabric.MemberID, s Session, conn net.Conn, buffered []byte) (done <-chan struct{}, err error) {
+func (p *Port) AttachReceive(
+	id fabric.MemberID, s Session, conn net.Conn, buffered []byte,
+) (done <-chan struct{}, err error) {
 	q := p.peer(id)
 	if q == nil {
 		return nil, p.unknown(id)
 	}
+
 	c, err := q.attachReceive(s, conn, buffered)
 	if err != nil {
 		return nil, err
@@ -233,6 +255,7 @@ type sendCall struct {
 func (p *Port) Send(batch []fabric.Outgoing) error {
 	var r fabric.Refusals
 	r.Check(batch, &p.caps, p.closed.Load())
+
 	s := sendCall{now: p.now(), peers: *p.peers.Load()}
 	for i := range batch {
 		if r.Skip(i) {
@@ -245,6 +268,8 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 			}
 		}
 	}
+
+	// Flush only now, so that the frames for one peer share a write.
 	for _, c := range s.touched[:s.n] {
 		c.flush(s.now)
 	}
@@ -260,9 +285,11 @@ func (s *sendCall) send(to fabric.MemberID, o *fabric.Outgoing, prefix []byte) e
 	if c == nil {
 		return fabric.ErrLinkDown
 	}
+
 	if err := c.enqueue(o, prefix, s.now); err != nil {
 		return err
 	}
+
 	if slices.Contains(s.touched[:s.n], c) {
 		return nil
 	}
@@ -281,32 +308,39 @@ func (p *Port) watch() {
 	every := p.cfg.tick()
 	tick := time.NewTicker(every)
 	defer tick.Stop()
-	var since int64
+
+	var since int64 // when the process last resumed after a stall
 	for last := p.now(); ; {
 		select {
 		case <-tick.C:
 		case <-p.stop:
 			return
 		}
+
 		now := p.now()
 		if now-last > int64(every+min(p.cfg.IdleTimeout, p.cfg.TicketTimeout)/2) {
 			since = now
 		}
 		last = now
+
 		connected := false
 		for _, q := range *p.peers.Load() {
-			connected = q.tick(now, since) || connected
+			if q.tick(now, since) {
+				connected = true
+			}
 		}
 		if connected {
 			continue
 		}
-		select { // Without connections there are no timeouts, so sleep until a connection is attached.
+
+		// Without connections there are no timeouts, so sleep until a connection is attached.
+		select {
 		case <-p.attached:
 		case <-p.stop:
 			return
 		}
 		tick.Reset(every)
-		last = p.now()
+		last = p.now() // The sleep was not a stall.
 	}
 }
 
@@ -324,6 +358,7 @@ func (q *peer) tick(now, since int64) (connected bool) {
 		c.tick(now, since)
 		connected = true
 	}
+
 	q.mu.Lock()
 	r := q.recv
 	q.mu.Unlock()
@@ -338,6 +373,7 @@ func (p *Port) Close() error {
 	p.mu.Lock()
 	first := !p.closed.Swap(true)
 	p.mu.Unlock()
+
 	if first {
 		p.rows.close()
 		close(p.stop)
@@ -345,6 +381,9 @@ func (p *Port) Close() error {
 			q.close(fabric.ErrClosed)
 		}
 	}
+
+	// Later callers wait too, so that none returns while the handler can still be called (invariant
+	// P9).
 	p.wg.Wait()
 	return nil
 }

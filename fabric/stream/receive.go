@@ -27,11 +27,12 @@ type recvConn struct {
 
 	// The following fields belong to the reader goroutine.
 	buf      []byte
-	r, w     int
+	r        int // buf[r:w] is not parsed yet
+	w        int
 	frames   []fabric.Frame // deliverBatch elements
 	n        int            // number of frames that wait for delivery
 	opened   bool
-	row      fabric.Row // newest undelivered state update; Owner is 0 if there is none
+	row      fabric.Row // newest undelivered row; Owner is 0 if there is none
 	echo     uint64     // number of the keep-alive to echo, or 0
 	partial  [fabric.Lanes]port.Reassembler
 	received ack // everything received so far, including data that may not be acknowledged yet
@@ -41,9 +42,15 @@ type recvConn struct {
 
 func newRecvConn(q *peer, s Session, conn net.Conn, buffered []byte) *recvConn {
 	c := &recvConn{
-		p: q.p, q: q, conn: conn, session: s.withSocket(conn),
-		stop: make(chan struct{}), done: make(chan struct{}), ackDone: make(chan struct{}),
-		buf: make([]byte, max(readLen, len(buffered))), frames: make([]fabric.Frame, deliverBatch),
+		p:       q.p,
+		q:       q,
+		conn:    conn,
+		session: s.withSocket(conn),
+		stop:    make(chan struct{}),
+		done:    make(chan struct{}),
+		ackDone: make(chan struct{}),
+		buf:     make([]byte, max(readLen, len(buffered))),
+		frames:  make([]fabric.Frame, deliverBatch),
 	}
 	c.w = copy(c.buf, buffered)
 	c.lastRead.Store(c.p.now())
@@ -54,7 +61,7 @@ func newRecvConn(q *peer, s Session, conn net.Conn, buffered []byte) *recvConn {
 // shutdown closes the connection and reports whether this was the first call. Only the first reason
 // is recorded.
 func (c *recvConn) shutdown(why error) bool {
-	if !c.failed.CompareAndSwap(nil, &ConnError{c.q.id, Receiving, why}) {
+	if !c.failed.CompareAndSwap(nil, &ConnError{Peer: c.q.id, Direction: Receiving, Err: why}) {
 		return false
 	}
 	close(c.stop)
@@ -71,6 +78,7 @@ func (c *recvConn) fail(why error) {
 
 // readLoop is the reader goroutine. It runs until the connection fails or is shut down.
 func (c *recvConn) readLoop() {
+	// The caller's handshake may already have read the first frames.
 	err := c.process(c.w > 0)
 	for err == nil {
 		var n int
@@ -86,6 +94,7 @@ func (c *recvConn) readLoop() {
 			err = readError(err)
 		}
 	}
+
 	c.fail(err)
 	<-c.ackDone
 	c.partial = [fabric.Lanes]port.Reassembler{}
@@ -101,6 +110,7 @@ func (c *recvConn) process(hasData bool) error {
 	if !hasData {
 		return nil
 	}
+
 	now := c.p.now()
 	c.lastRead.Store(now)
 	c.q.lastRead.Store(now)
@@ -109,6 +119,7 @@ func (c *recvConn) process(hasData bool) error {
 		c.lastRead.Store(c.p.now()) // Time spent in the handler does not count towards the idle timeout.
 		c.inHandler.Store(false)
 	}()
+
 	select {
 	case c.q.callLock <- struct{}{}:
 	case <-c.stop:
@@ -118,10 +129,13 @@ func (c *recvConn) process(hasData bool) error {
 	if why := c.failed.Load(); why != nil {
 		return why // A newer connection may already have advanced the receive state.
 	}
+
 	err := c.parse()
 	if err != nil {
 		c.q.stats.Refused.Add(1)
 	}
+
+	// Echo before the handler calls below, so that they do not add to the sender's RTT.
 	if c.echo != 0 {
 		c.acks.echo(c.echo)
 		c.echo = 0
@@ -132,7 +146,10 @@ func (c *recvConn) process(hasData bool) error {
 	}
 	c.row = fabric.Row{}
 	c.deliver() // Frames that preceded a protocol error are still valid.
-	c.w, c.r = copy(c.buf, c.buf[c.r:c.w]), 0
+
+	// The handler is done with the buffer, so a partial frame can move to the front.
+	c.w = copy(c.buf, c.buf[c.r:c.w])
+	c.r = 0
 	return err
 }
 
@@ -148,6 +165,7 @@ func (c *recvConn) parse() error {
 		if err != nil {
 			return err
 		}
+
 		size := c.w - c.r - len(rest)
 		c.r = c.w - len(rest)
 		if err := c.accept(f, size); err != nil {
@@ -163,9 +181,12 @@ func (c *recvConn) parse() error {
 // accept processes one wire frame of the given encoded size. It increments c.n if the frame is to
 // be delivered.
 func (c *recvConn) accept(f *fabric.Frame, size int) error {
-	if c.opened == (f.Kind == fabric.KindCredit) {
-		return fmt.Errorf("%w: the preface must be the first frame and appear only once (got frame kind %d, preface already received: %v)", errBadPreface, f.Kind, c.opened)
+	isPreface := f.Kind == fabric.KindCredit
+	if c.opened == isPreface {
+		return fmt.Errorf("%w: the preface must be the first frame and appear only once "+
+			"(got frame kind %d, preface already received: %v)", errBadPreface, f.Kind, c.opened)
 	}
+
 	switch f.Kind {
 	case fabric.KindCredit:
 		return c.open(f.Body)
@@ -180,6 +201,8 @@ func (c *recvConn) accept(f *fabric.Frame, size int) error {
 	case fabric.KindAck:
 		return fmt.Errorf("%w: got an ack on a connection on which the peer may send only data", errUnexpectedFrame)
 	}
+
+	// All other frames belong to a lane, and count against its window.
 	c.received.lane[f.Lane].bytes += uint64(size)
 	switch {
 	case f.Kind == fabric.KindVoid:
@@ -189,6 +212,7 @@ func (c *recvConn) accept(f *fabric.Frame, size int) error {
 	case len(f.Prefix)+len(f.Body) > c.p.cfg.MaxFrame:
 		return tooLarge(len(f.Prefix) + len(f.Body))
 	}
+
 	if err := c.advance(f.Lane, f.Link); err != nil {
 		return err
 	}
@@ -200,11 +224,13 @@ func (c *recvConn) accept(f *fabric.Frame, size int) error {
 // gap, and advances the expected number.
 func (c *recvConn) advance(lane fabric.Lane, link uint64) error {
 	if c.partial[lane].Active() {
-		return fmt.Errorf("%w: frame %d in the %v lane arrived before the previous fragmented frame was complete", errBadFragment, link, lane)
+		return fmt.Errorf("%w: frame %d in the %v lane arrived before the previous fragmented frame was complete",
+			errBadFragment, link, lane)
 	}
 	if link == math.MaxUint64 {
 		return fmt.Errorf("%w: %d", errSequence, link)
 	}
+
 	if err := c.skipTo(lane, link); err != nil {
 		return err
 	}
@@ -222,9 +248,12 @@ func (c *recvConn) skipTo(lane fabric.Lane, link uint64) error {
 	if link < *expected {
 		return fmt.Errorf("%w: got %d in the %v lane, want at least %d", errSequence, link, lane, *expected)
 	}
+
+	// deliver resets c.n, so the frame being parsed must move to the front.
 	at := c.n
 	c.deliver()
 	c.frames[0], c.frames[at] = c.frames[at], c.frames[0]
+
 	g := fabric.Gap{Lane: lane, First: *expected, Count: link - *expected}
 	*expected = link
 	c.updateAcks()
@@ -236,14 +265,20 @@ func (c *recvConn) skipTo(lane fabric.Lane, link uint64) error {
 // onVoid processes a KindVoid frame, which replaces frames that the sender dropped.
 func (c *recvConn) onVoid(f *fabric.Frame) error {
 	if len(f.Body) != 8 {
-		return fmt.Errorf("%w: notice of dropped frames has a body of %d bytes, want 8", errUnexpectedFrame, len(f.Body))
+		return fmt.Errorf("%w: notice of dropped frames has a body of %d bytes, want 8",
+			errUnexpectedFrame, len(f.Body))
 	}
 	if c.partial[f.Lane].Active() {
-		return fmt.Errorf("%w: notice of dropped frames in the %v lane arrived in the middle of a fragmented frame", errBadFragment, f.Lane)
+		return fmt.Errorf(
+			"%w: notice of dropped frames in the %v lane arrived in the middle of a fragmented frame",
+			errBadFragment, f.Lane)
 	}
+
 	count := binary.LittleEndian.Uint64(f.Body)
 	if count == 0 || count >= math.MaxUint64-f.Link || f.Link < c.q.rx.expected[f.Lane] {
-		return fmt.Errorf("%w: the peer reports %d dropped frames starting at %d in the %v lane, but the next expected frame is %d", errSequence, count, f.Link, f.Lane, c.q.rx.expected[f.Lane])
+		return fmt.Errorf(
+			"%w: the peer reports %d dropped frames starting at %d in the %v lane, but the next expected frame is %d",
+			errSequence, count, f.Link, f.Lane, c.q.rx.expected[f.Lane])
 	}
 	return c.skipTo(f.Lane, f.Link+count)
 }
@@ -262,14 +297,18 @@ func (c *recvConn) open(body []byte) error {
 	case !restarted && o.epoch < rx.epoch:
 		return fmt.Errorf("%w: epoch %d is older than %d", errBadPreface, o.epoch, rx.epoch)
 	}
+
 	if restarted || o.epoch > rx.epoch {
-		rx.incarnation, rx.epoch = c.session.PeerIncarnation, o.epoch
+		rx.incarnation = c.session.PeerIncarnation
+		rx.epoch = o.epoch
 		for l := range rx.expected {
 			rx.expected[l] = 1
 		}
 	}
 	c.opened = true
 	c.acks.open(&o)
+
+	// Frames that were lost with an earlier connection become a gap here.
 	for l := range o.lane {
 		if err := c.skipTo(fabric.Lane(l), o.lane[l].next); err != nil {
 			return err
@@ -278,8 +317,8 @@ func (c *recvConn) open(body []byte) error {
 	return nil
 }
 
-// onRow validates a version of the peer's published state (its row) and keeps it if it is the
-// newest. process passes it to the handler after parsing the whole buffer.
+// onRow validates a row and keeps it if it is the newest. process passes it to the handler after
+// parsing the whole buffer.
 func (c *recvConn) onRow(body []byte) error {
 	row, err := fabric.ParseRow(body)
 	switch {
@@ -288,8 +327,11 @@ func (c *recvConn) onRow(body []byte) error {
 	case row.Owner != c.q.id || row.Incarnation != c.session.PeerIncarnation:
 		return fmt.Errorf("%w: got a state row of member %s, incarnation %d", errForeignRow, row.Owner, row.Incarnation)
 	}
+
 	c.received.rows++
 	c.q.stats.RowsReceived.Add(1)
+
+	// A new connection repeats the current row, which the handler may have seen already.
 	newest := &c.q.rx.row
 	if c.row.Owner != 0 {
 		newest = &c.row
@@ -310,6 +352,7 @@ func (c *recvConn) deliver() {
 	if n == 0 {
 		return
 	}
+
 	var count [fabric.Lanes]uint64
 	for i := range c.frames[:n] {
 		count[c.frames[i].Lane]++
@@ -335,10 +378,12 @@ func (c *recvConn) updateAcks() {
 // towards the timeouts.
 func (c *recvConn) tick(now, since int64) {
 	c.acks.tick(now)
+
 	// Load inHandler first, because process updates lastRead before it clears inHandler.
 	if !c.inHandler.Load() && now-max(since, c.lastRead.Load()) > int64(c.p.cfg.IdleTimeout) {
 		c.fail(ErrIdleTimeout)
 	}
+
 	if began := c.acks.writeStart.Load(); began != 0 && now-max(since, began) > int64(c.p.cfg.TicketTimeout) {
 		c.fail(fmt.Errorf("%w: writing an ack is blocked", fabric.ErrTimeout))
 	}

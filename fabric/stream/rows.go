@@ -9,12 +9,11 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// A rowStore holds the newest state that the local member has published (its row). A connection
-// fetches the row from the store at the moment of writing it, so older versions never queue up for
-// a peer.
+// A rowStore holds the local member's newest row. A connection fetches the row from the store at
+// the moment of writing it, so older versions never queue up for a peer.
 type rowStore struct {
 	p     *Port
-	timer *time.Timer // fires when delayed state updates must be sent
+	timer *time.Timer // fires when delayed rows must be sent
 
 	mu    sync.Mutex // guards the fields below; last in the lock order
 	row   port.OwnRow
@@ -41,7 +40,9 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	if err := p.rows.put(&row); err != nil {
 		return err
 	}
-	now, peers := p.now(), *p.peers.Load()
+
+	now := p.now()
+	peers := *p.peers.Load()
 	for _, id := range prompt { // The caller lists the most urgent peer first.
 		peers[id].rowChanged(now, true)
 	}
@@ -59,6 +60,7 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 	if q == nil || !q.withheld.CompareAndSwap(!on, on) {
 		return
 	}
+
 	c := q.send.Load()
 	switch {
 	case c == nil:
@@ -71,14 +73,15 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 
 var _ fabric.RowWithholder = (*Port)(nil)
 
-// put validates and stores a new version of the member's published state. It starts the timer that
-// sends the update after RowInterval, unless the timer is running.
+// put validates and stores a new row. It starts the timer that sends the row after RowInterval,
+// unless the timer is running.
 func (s *rowStore) put(row *fabric.Row) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.row.Replace(s.p.cfg.Self, row); err != nil {
 		return err
 	}
+
 	if !s.armed {
 		s.armed = true
 		s.timer.Reset(s.p.cfg.RowInterval)
@@ -86,18 +89,19 @@ func (s *rowStore) put(row *fabric.Row) error {
 	return nil
 }
 
-// append appends the member's newest published state to dst as a KindRow frame.
+// append appends the newest row to dst as a KindRow frame.
 func (s *rowStore) append(dst []byte, has fabric.Sections) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return fabric.AppendFrame(dst, &fabric.Header{Kind: fabric.KindRow, Has: has}, nil, s.row.Encoded)
 }
 
-// due sends the state updates that were delayed, once RowInterval has elapsed.
+// due sends the rows that were delayed, once RowInterval has elapsed.
 func (s *rowStore) due() {
 	s.mu.Lock()
 	s.armed = false
 	s.mu.Unlock()
+
 	if s.p.closed.Load() {
 		return
 	}
@@ -122,8 +126,8 @@ func (q *peer) rowChanged(now int64, prompt bool) {
 	}
 }
 
-// rowChanged schedules the member's newly published state (its row) for sending on this connection.
-// If prompt is true, it is sent immediately.
+// rowChanged schedules the new row for sending on this connection. If prompt is true, it is sent
+// immediately.
 func (c *sendConn) rowChanged(now int64, prompt bool) {
 	c.mu.Lock()
 	if prompt {
@@ -132,12 +136,13 @@ func (c *sendConn) rowChanged(now int64, prompt bool) {
 		c.row = rowLazy
 	}
 	c.mu.Unlock()
+
 	if prompt {
 		c.flush(now)
 	}
 }
 
-// cancelRow cancels sending the pending state update (row).
+// cancelRow cancels sending the pending row.
 func (c *sendConn) cancelRow() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -153,7 +158,7 @@ func (c *sendConn) rowIsDue(now int64) {
 	c.flush(now)
 }
 
-// takeRow appends the member's newest published state (its row) to k. c.mu must be held.
+// takeRow appends the newest row to k. c.mu must be held.
 func (c *sendConn) takeRow(k *chunk) {
 	k.b = c.p.rows.append(k.b, c.session.requiredSections())
 	c.row = rowSent

@@ -21,8 +21,7 @@ const (
 	inlineMax      = 16 << 10
 )
 
-// rowState records whether and when the member's newest published state (its row) must be sent on a
-// connection.
+// rowState records whether and when the newest row must be sent on a connection.
 type rowState uint8
 
 const (
@@ -55,8 +54,8 @@ type sendConn struct {
 	rest      *chunk        // remainder of a partial inline write
 	bulkFirst bool          // the bulk lane precedes the append lane in this write
 	lastWrite int64
-	// progressAt is when the peer last acknowledged bytes in any of the send queues (lanes). The
-	// lanes share this time because a frame waits behind all earlier data on the connection.
+	// progressAt is when the peer last acknowledged bytes in any lane. The lanes share this time
+	// because a frame waits behind all earlier data on the connection.
 	progressAt int64
 	row        rowState
 	rowsSent   uint64
@@ -71,21 +70,30 @@ type sendConn struct {
 
 func newSendConn(q *peer, s Session, conn net.Conn, next [fabric.Lanes]uint64) *sendConn {
 	c := &sendConn{
-		p: q.p, q: q, conn: conn, session: s.withSocket(conn),
-		wake: make(chan struct{}, 1), done: make(chan struct{}), ackDone: make(chan struct{}),
-		writing: true, probe: true,
+		p:       q.p,
+		q:       q,
+		conn:    conn,
+		session: s.withSocket(conn),
+		wake:    make(chan struct{}, 1),
+		done:    make(chan struct{}),
+		ackDone: make(chan struct{}),
+		writing: true,
+		probe:   true,
 	}
 	c.header.Has = s.requiredSections()
 	for l := range c.lanes {
 		c.lanes[l].start(next[l], c.p.cfg.Queues[l])
 	}
 	c.setWindows(startShift)
+
 	if c.session.Direct {
 		c.raw = newRawWriter(c.session.Socket)
 	}
 	if c.session.Socket != nil {
 		limitSendQueue(c.session.Socket)
 	}
+
+	// The last row may have been lost with an earlier connection.
 	if c.p.rows.published() && !c.q.withheld.Load() {
 		c.row = rowDue
 	}
@@ -98,6 +106,7 @@ func (c *sendConn) enqueue(o *fabric.Outgoing, prefix []byte, now int64) error {
 	weight := frameOverhead + len(prefix) + len(o.Body)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.failed != nil {
 		return fabric.ErrLinkDown
 	}
@@ -106,6 +115,7 @@ func (c *sendConn) enqueue(o *fabric.Outgoing, prefix []byte, now int64) error {
 		c.q.stats.Lane[o.Lane].NoCredit.Add(1)
 		return fabric.ErrNoCredit
 	}
+
 	port.FillHeader(&c.header, o)
 	l.append(&c.header, prefix, o.Body, entry{ticket: o.Ticket, at: now, weight: weight})
 	return nil
@@ -119,14 +129,22 @@ func (c *sendConn) flush(now int64) {
 		return
 	}
 	c.writing = true
-	if c.raw == nil || now-c.lastWrite < int64(inlineIdleTime) && c.q.lastRead.Load() < c.lastWrite {
+
+	if c.raw == nil || c.busy(now) {
 		c.mu.Unlock()
 		c.wake <- struct{}{}
 		return
 	}
+
 	k := c.takeLocked(now)
 	c.mu.Unlock()
 	c.writeInline(k)
+}
+
+// busy reports whether the last write was recent and the peer has sent nothing since. See
+// inlineIdleTime. c.mu must be held.
+func (c *sendConn) busy(now int64) bool {
+	return now-c.lastWrite < int64(inlineIdleTime) && c.q.lastRead.Load() < c.lastWrite
 }
 
 // writeInline makes one non-blocking write and leaves any remainder to the writer goroutine.
@@ -137,8 +155,10 @@ func (c *sendConn) writeInline(k *chunk) {
 		n, err = c.raw.write(c.withChecksums(k))
 		c.q.stats.BytesSent.Add(uint64(n))
 	}
+
 	c.mu.Lock()
-	if k.off += n; k.len() > 0 {
+	k.off += n
+	if k.len() > 0 {
 		c.rest = k
 	} else {
 		k.free()
@@ -149,6 +169,9 @@ func (c *sendConn) writeInline(k *chunk) {
 		return
 	}
 	c.mu.Unlock()
+
+	// Pass the right to write to the writer goroutine, which either writes the rest or tears the
+	// connection down.
 	if err != nil {
 		c.fail(err)
 	}
@@ -199,6 +222,7 @@ func (c *sendConn) take() *chunk {
 	if c.failed != nil {
 		return nil
 	}
+
 	k := c.takeLocked(now)
 	if k == nil {
 		c.writing = false
@@ -216,9 +240,16 @@ func (c *sendConn) isFailed() bool {
 
 // pending reports whether anything can be written now.
 func (c *sendConn) pending() bool {
-	if c.rest != nil || !c.opened || c.probe || c.wantsProbe() || c.row == rowDue && c.rowFits() {
+	if c.rest != nil || !c.opened {
 		return true
 	}
+	if c.probe || c.wantsProbe() {
+		return true
+	}
+	if c.row == rowDue && c.rowFits() {
+		return true
+	}
+
 	for i := range c.lanes {
 		if l := &c.lanes[i]; l.voidCount > 0 || l.ready() != nil {
 			return true
@@ -227,17 +258,23 @@ func (c *sendConn) pending() bool {
 	return false
 }
 
-func (c *sendConn) rowFits() bool { return c.rowsSent-c.rowsAcked < rowWindow }
+// rowFits reports whether another row may be sent before earlier rows are acknowledged.
+func (c *sendConn) rowFits() bool {
+	return c.rowsSent-c.rowsAcked < rowWindow
+}
 
 // takeLocked assembles the data for one write. It takes the port's own frames (such as keep-alives)
 // first and then the lanes in priority order, merging chunks up to mergeLen bytes. No write is much
 // larger than one chunk, which bounds how long a control frame waits.
 func (c *sendConn) takeLocked(now int64) *chunk {
 	c.lastWrite = now
+
+	// A partial write may have ended inside a frame, so nothing can overtake its remainder.
 	if k := c.rest; k != nil {
 		c.rest = nil
 		return k
 	}
+
 	out := c.takeProtocolFrames()
 	for _, lane := range c.order() {
 		l := &c.lanes[lane]
@@ -247,13 +284,17 @@ func (c *sendConn) takeLocked(now int64) *chunk {
 		case out == nil:
 			out = l.take()
 		case out.len()+k.len() <= mergeLen:
-			out.b = append(out.b, l.take().b[k.off:]...)
+			l.take()
+			out.b = append(out.b, k.b[k.off:]...)
 			k.free()
 		default:
 			return out
 		}
 	}
-	if out != nil && c.row == rowLazy && c.rowFits() && out.len() <= mergeLen {
+
+	// A row that could wait joins a write that happens anyway.
+	hasRoom := out != nil && out.len() <= mergeLen
+	if hasRoom && c.row == rowLazy && c.rowFits() {
 		c.takeRow(out)
 	}
 	return out
@@ -272,8 +313,7 @@ func (c *sendConn) order() [fabric.Lanes]fabric.Lane {
 }
 
 // takeProtocolFrames returns a chunk with the pending frames that the port itself generates: the
-// connection preface, a keep-alive, the member's published state, and notices of expired frames
-// (KindVoid). It returns nil if none is pending.
+// preface, a keep-alive, the row, and void frames. It returns nil if none is pending.
 func (c *sendConn) takeProtocolFrames() (out *chunk) {
 	need := func() *chunk {
 		if out == nil {
@@ -281,20 +321,26 @@ func (c *sendConn) takeProtocolFrames() (out *chunk) {
 		}
 		return out
 	}
+
 	if !c.opened {
 		c.opened = true
 		c.appendProtocolFrame(need(), fabric.KindCredit, c.preface().append(nil))
 	}
+
 	if c.probe || c.wantsProbe() {
 		// A keep-alive is identified by its send time, which must increase. Read the clock again,
 		// because the caller read it before locking and its value may be out of date.
-		c.probe, c.lastProbe = false, max(c.p.now(), c.lastProbe+1)
+		c.probe = false
+		c.lastProbe = max(c.p.now(), c.lastProbe+1)
 		c.onProbeSent()
 		c.appendProtocolFrame(need(), fabric.KindKeepalive, binary.LittleEndian.AppendUint64(nil, uint64(c.lastProbe)))
 	}
+
 	if c.row == rowDue && c.rowFits() {
 		c.takeRow(need())
 	}
+
+	// A void frame must precede the later frames of its lane.
 	for i := range c.lanes {
 		if l := &c.lanes[i]; l.voidCount > 0 {
 			h := fabric.Header{Kind: fabric.KindVoid, Lane: fabric.Lane(i), Has: c.session.requiredSections()}
@@ -313,7 +359,7 @@ func (c *sendConn) preface() *preface {
 	o := &preface{epoch: c.q.epoch}
 	for i := range c.lanes {
 		l := &c.lanes[i]
-		o.lane[i] = lanePreface{l.first, uint64(l.bound.Window), uint64(l.bound.Frames)}
+		o.lane[i] = lanePreface{next: l.first, window: uint64(l.bound.Window), frames: uint64(l.bound.Frames)}
 	}
 	return o
 }
@@ -324,12 +370,17 @@ func (c *sendConn) shutdown(why error) bool {
 	c.mu.Lock()
 	first := c.failed == nil
 	if first {
-		c.failed = &ConnError{c.q.id, Sending, why}
+		c.failed = &ConnError{Peer: c.q.id, Direction: Sending, Err: why}
 	}
+
+	// Take the right to write for good. If another goroutine holds it, that goroutine notices the
+	// failure and sees to it that the writer exits.
 	wake := first && !c.writing
 	c.writing = true
 	c.mu.Unlock()
+
 	if first {
+		// Closing can block, and the caller may hold peer.mu.
 		c.p.wg.Go(func() { closeConn(c.conn, c.session.Socket) })
 	}
 	if wake {
@@ -367,7 +418,10 @@ func (c *sendConn) tearDown() {
 		c.lanes[i].freeChunks()
 	}
 	c.mu.Unlock()
+
 	c.loseAll(fabric.Lost(why))
+
+	// The ack reader may still be reporting its last frames.
 	<-c.ackDone
 	if d := c.p.cfg.Detached; d != nil {
 		d(c.q.id, Sending, why)

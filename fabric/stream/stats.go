@@ -19,9 +19,12 @@ func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 
 func (q *peer) linkStats() fabric.LinkStats {
 	r := q.stats.Stats(q.id)
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	r.Incarnation = q.incarnation
+
+	// A connection's frames are added to q.sent only when it closes.
 	for l := range r.Lane {
 		r.Lane[l].Sent = q.sent[l]
 	}
@@ -37,7 +40,8 @@ func (c *sendConn) addTo(r *fabric.LinkStats) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range c.lanes {
-		l, to := &c.lanes[i], &r.Lane[i]
+		l := &c.lanes[i]
+		to := &r.Lane[i]
 		to.Sent += l.next - l.first
 		to.Queued = l.entries.Len()
 		to.QueuedBytes = l.weight

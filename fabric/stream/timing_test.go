@@ -444,16 +444,16 @@ func TestNewestPublishedStateIsDeliveredOnTime(t *testing.T) {
 		}
 		publish(t, a, 1, remote)
 		arrives(1, 0)
-		// Move to a time between two keep-alives, which would otherwise carry the pending state
-		// update early.
+		// Move to a time between two keep-alives, which would otherwise carry the pending row
+		// early.
 		time.Sleep(1050 * time.Millisecond)
 		publish(t, a, 2)
 		arrives(2, defaultRowInterval)
 		publish(t, a, 3)
-		mustSend(t, a, frameTo(remote, 0, 1, nil)) // This write also carries the pending state update.
+		mustSend(t, a, frameTo(remote, 0, 1, nil)) // This write also carries the pending row.
 		arrives(3, 0)
-		// Move to a time between two keep-alives, which would otherwise carry the pending state
-		// update early.
+		// Move to a time between two keep-alives, which would otherwise carry the pending row
+		// early.
 		time.Sleep(1050 * time.Millisecond)
 		for v := uint64(4); v < 100; v++ {
 			publish(t, a, v)
@@ -462,7 +462,7 @@ func TestNewestPublishedStateIsDeliveredOnTime(t *testing.T) {
 		if n := len(rb.snapshot().rows); n != 4 {
 			t.Errorf("%d rows arrived, want 4 because newer rows replace pending ones", n)
 		}
-		connect(t, a, b) // The new connection resends the published state, which must not be delivered twice.
+		connect(t, a, b) // The new connection resends the row, which must not be delivered twice.
 		synctest.Wait()
 		publish(t, a, 100, remote)
 		arrives(100, 0)
@@ -474,8 +474,8 @@ func TestNewestPublishedStateIsDeliveredOnTime(t *testing.T) {
 	})
 }
 
-// At most rowWindow state updates may be unacknowledged. When an ack arrives, only the newest
-// update must be sent.
+// At most rowWindow rows may be unacknowledged. When an ack arrives, only the newest update must be
+// sent.
 func TestNumberOfUnackedStateUpdatesIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}

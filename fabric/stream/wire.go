@@ -8,7 +8,7 @@ import (
 )
 
 // A preface is the body of the KindCredit frame that starts a connection. It is encoded as the
-// epoch followed by next, window and frames for each priority lane, each as a little-endian uint64.
+// epoch followed by next, window and frames for each lane, each as a little-endian uint64.
 type preface struct {
 	// epoch increases when the sender restarts its frame sequence numbers at 1 without restarting
 	// its process, for example after it removes the peer and adds it again.
@@ -40,12 +40,14 @@ func parsePreface(b []byte) (o preface, ok bool) {
 	if len(b) != prefaceLen {
 		return o, false
 	}
+
 	le := binary.LittleEndian
 	o.epoch = le.Uint64(b)
 	for i := range o.lane {
 		at := b[8+24*i:]
-		l := lanePreface{le.Uint64(at), le.Uint64(at[8:]), le.Uint64(at[16:])}
-		if l.next == 0 || l.next == math.MaxUint64 || l.window == 0 || l.frames == 0 {
+		l := lanePreface{next: le.Uint64(at), window: le.Uint64(at[8:]), frames: le.Uint64(at[16:])}
+		validNext := l.next != 0 && l.next != math.MaxUint64
+		if !validNext || l.window == 0 || l.frames == 0 {
 			return o, false
 		}
 		o.lane[i] = l
@@ -54,11 +56,10 @@ func parsePreface(b []byte) (o preface, ok bool) {
 }
 
 // An ack is the body of a KindAck frame. All values are cumulative. It is encoded as next and bytes
-// for each priority lane, followed by the number of state updates received (rows), each as a
-// little-endian uint64.
+// for each lane, followed by rows, each as a little-endian uint64.
 type ack struct {
 	lane [fabric.Lanes]laneAck
-	rows uint64 // state updates received on this connection
+	rows uint64 // rows received on this connection
 }
 
 type laneAck struct {
@@ -81,9 +82,10 @@ func parseAck(b []byte) (a ack, ok bool) {
 	if len(b) != ackLen {
 		return a, false
 	}
+
 	le := binary.LittleEndian
 	for i := range a.lane {
-		a.lane[i] = laneAck{le.Uint64(b[16*i:]), le.Uint64(b[16*i+8:])}
+		a.lane[i] = laneAck{next: le.Uint64(b[16*i:]), bytes: le.Uint64(b[16*i+8:])}
 	}
 	a.rows = le.Uint64(b[16*fabric.Lanes:])
 	return a, true
