@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// capture is an encoded frame or member state record (Row) that is stored in a golden file. Its
+// capture is an encoded frame or row that is stored in a golden file. Its
 // check function decodes bytes and compares the result with the original value.
 type capture struct {
 	name, what string

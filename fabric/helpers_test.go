@@ -71,7 +71,7 @@ func frames() *rapid.Generator[fabric.Frame] {
 }
 
 // sections generates a random valid list of sections, the ID-length-value records that make up a
-// member's published state.
+// member's row.
 func sections() *rapid.Generator[[]byte] {
 	return rapid.Custom(func(t *rapid.T) (b []byte) {
 		for next := 0; len(b) < 900 && next <= math.MaxUint16 && rapid.Bool().Draw(t, "more"); next++ {

@@ -23,11 +23,14 @@ type Config struct {
 func (c *Config) Validate() error {
 	errs := []error{c.portConfig().Validate()}
 	if c.Dir == "" {
-		errs = append(errs, errors.New("Dir is empty: set it to the socket directory that the members on this host share"))
+		errs = append(errs,
+			errors.New("Dir is empty: set it to the socket directory that the members on this host share"))
 	}
 	if path := socketPath(c.Dir, c.Self); len(path) > maxPath {
-		errs = append(errs, fmt.Errorf("Dir is too long: socket path %q has %d bytes, but the limit is %d", path, len(path), maxPath))
+		errs = append(errs, fmt.Errorf("Dir is too long: socket path %q has %d bytes, but the limit is %d",
+			path, len(path), maxPath))
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("shm: invalid configuration: %w", err)
 	}

@@ -169,7 +169,7 @@ func mremap(at, size, newSize, to uintptr) uintptr {
 
 // copySegment takes a snapshot of a segment that is being written concurrently. It reads the word
 // that marks each slot as valid before the slot's content, so that no partially written slot
-// appears valid. A partially written record of the peer's published state fails its checksum.
+// appears valid. A partially written record of the peer's row fails its checksum.
 func copySegment(to, from []byte, slot int) {
 	const front = 4096
 	word := func(b []byte, at int) *atomic.Uint64 { return (*atomic.Uint64)(unsafe.Pointer(&b[at])) }

@@ -23,10 +23,16 @@ const wantedFiles = 3
 
 // Prepare implements onesided.Conn.
 func (c *conn) Prepare(size int) (details []byte, err error) {
-	if c.own, err = newMemory("dv-segment", size); err == nil {
-		c.file, c.own.fd = c.own.fd, -1
+	c.own, err = newMemory("dv-segment", size)
+	if err != nil {
+		return nil, err
 	}
-	return nil, err
+
+	// Take the descriptor, because on the accepting side the link owns the memory before
+	// SendHello is called.
+	c.file = c.own.fd
+	c.own.fd = -1
+	return nil, nil
 }
 
 // SendHello implements onesided.Conn.
@@ -49,12 +55,13 @@ func (c *conn) Join(_ []byte, size int) (*onesided.Link, error) {
 	if len(c.fds) != wantedFiles {
 		return nil, fmt.Errorf("%w: got %d file descriptors, want %d", onesided.ErrBadHello, len(c.fds), wantedFiles)
 	}
+
+	// Open all three even if one fails, so that every descriptor is closed.
 	fds := c.fds
 	c.fds = nil // the open functions below take ownership
 	bellMem, first := openMemory(fds[0], bellLen)
 	e, second := openEvent(fds[1])
 	far, third := openMemory(fds[2], size)
-	own, r := c.own, new(ringer)
 	release := func() {
 		for _, m := range []*memory{bellMem, far} {
 			if m != nil {
@@ -69,12 +76,20 @@ func (c *conn) Join(_ []byte, size int) (*onesided.Link, error) {
 		release()
 		return nil, err
 	}
+
+	own := c.own
 	c.own = nil
+	r := new(ringer)
 	r.attach(bellMem, e)
-	return &onesided.Link{Local: own.b, Remote: far.b, WakePeer: r.Wake, Release: func() {
-		own.release()
-		release()
-	}}, nil
+	return &onesided.Link{
+		Local:    own.b,
+		Remote:   far.b,
+		WakePeer: r.Wake,
+		Release: func() {
+			own.release()
+			release()
+		},
+	}, nil
 }
 
 // Wait implements onesided.Conn.

@@ -19,7 +19,8 @@ const maxSleep = 250 * time.Millisecond
 // ringer wakes a member through its doorbell, which is a shared counter plus an eventfd. Each peer
 // has its own ringer, and so does the doorbell's owner.
 type ringer struct {
-	rings, asleep *atomic.Uint32
+	rings  *atomic.Uint32
+	asleep *atomic.Uint32
 	// woken is the sequence number of the receiver's last sleep that this ringer interrupted
 	// through the eventfd. It is not shared between ringers, because a process could crash between
 	// setting a shared flag and signaling.
@@ -28,14 +29,22 @@ type ringer struct {
 }
 
 func (r *ringer) attach(m *memory, e event) {
-	r.rings, r.asleep, r.event = word32(m.b, 0), word32(m.b, bellSleepOffset), e
+	r.rings = word32(m.b, 0)
+	r.asleep = word32(m.b, bellSleepOffset)
+	r.event = e
 }
 
 // Wake wakes the doorbell's owner. It increments the counter first, so that an owner that is about
 // to sleep notices the change.
 func (r *ringer) Wake() {
 	r.rings.Add(1)
-	if sleep := r.asleep.Load(); sleep != 0 && r.woken.Swap(sleep) != sleep {
+
+	// Only the first ring during a sleep needs a system call.
+	sleep := r.asleep.Load()
+	if sleep == 0 {
+		return
+	}
+	if previous := r.woken.Swap(sleep); previous != sleep {
 		r.event.set()
 	}
 }
@@ -65,6 +74,7 @@ func newBell() (*bell, error) {
 		m.release()
 		return nil, err
 	}
+
 	b := &bell{mem: m, file: file}
 	b.attach(m, e)
 	return b, nil
@@ -85,20 +95,26 @@ func (b *bell) Wakeups() uint32 { return b.rings.Load() }
 // early.
 func (b *bell) Sleep(seen uint32) {
 	b.mu.Lock()
-	if b.sleeps++; b.sleeps == 0 { // skip 0 on wraparound, because 0 means awake
+	b.sleeps++
+	if b.sleeps == 0 { // skip 0 on wraparound, because 0 means awake
 		b.sleeps++
 	}
 	b.sleepers++
 	b.asleep.Store(b.sleeps)
+
 	// Extend the deadline only occasionally, to keep Sleep cheap.
 	if now := time.Now(); b.deadline.Sub(now) < maxSleep/2 {
 		b.deadline = now.Add(maxSleep)
 		_ = b.file.SetReadDeadline(b.deadline) // cannot fail for an open eventfd
 	}
 	b.mu.Unlock()
+
+	// Read the counter after announcing the sleep. Wake does the opposite, so either this check
+	// sees the ring or the ringer sees the sleep.
 	if b.rings.Load() == seen {
 		_, _ = b.file.Read(b.scratch[:]) // the caller checks for work regardless of the result
 	}
+
 	b.mu.Lock()
 	b.sleepers--
 	next := b.sleepers > 0
@@ -106,6 +122,8 @@ func (b *bell) Sleep(seen uint32) {
 		b.asleep.Store(0)
 	}
 	b.mu.Unlock()
+
+	// The read has consumed the event, so pass it on to the next sleeper.
 	if next {
 		b.event.set()
 	}

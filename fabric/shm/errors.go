@@ -11,7 +11,8 @@ import (
 // errors.Is.
 var (
 	// ErrUnsupported means that the operating system lacks sealed shared memory or eventfd.
-	ErrUnsupported = fmt.Errorf("the shm fabric requires Linux; use the stream or udp fabric: %w", errors.ErrUnsupported)
+	ErrUnsupported = fmt.Errorf("the shm fabric requires Linux; use the stream or udp fabric: %w",
+		errors.ErrUnsupported)
 	// ErrDirectory means that Config.Dir is inaccessible or insecure.
 	ErrDirectory = errors.New("cannot use the shared-memory socket directory")
 	// ErrInUse means that another process has opened a port with the same member ID and directory.

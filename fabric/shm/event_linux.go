@@ -29,6 +29,7 @@ func newEvent() (event, *os.File, error) {
 // openEvent takes ownership of an eventfd that a peer sent. It ensures that writing to the
 // descriptor cannot block, even if the peer sent something else.
 func openEvent(fd int) (event, error) {
+	// An eventfd has no file type, unlike a file, pipe or socket.
 	var st unix.Stat_t
 	err := unix.Fstat(fd, &st)
 	if err == nil && st.Mode&unix.S_IFMT != 0 {

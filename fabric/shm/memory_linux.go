@@ -21,8 +21,10 @@ func newMemory(name string, size int) (*memory, error) {
 	if err != nil {
 		return nil, fmt.Errorf("memfd_create: %w", err)
 	}
+
 	m := &memory{fd: fd}
-	if err = unix.Ftruncate(fd, int64(size)); err == nil {
+	err = unix.Ftruncate(fd, int64(size))
+	if err == nil {
 		_, err = unix.FcntlInt(uintptr(fd), unix.F_ADD_SEALS, seals)
 	}
 	if err == nil {
@@ -40,6 +42,8 @@ func newMemory(name string, size int) (*memory, error) {
 func openMemory(fd, size int) (*memory, error) {
 	m := &memory{fd: fd}
 	defer m.closeFile()
+
+	// Check the seals first. Without them, the size could change after it was checked.
 	got, err := unix.FcntlInt(uintptr(fd), unix.F_GET_SEALS, 0)
 	if err != nil {
 		return nil, fmt.Errorf("%w: not a memfd: %w", errBadMemory, err)
@@ -47,6 +51,7 @@ func openMemory(fd, size int) (*memory, error) {
 	if got&seals != seals {
 		return nil, fmt.Errorf("%w: the memfd is not sealed against resizing (seals %#x)", errBadMemory, got)
 	}
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return nil, fmt.Errorf("%w: %w", errBadMemory, err)
@@ -54,7 +59,9 @@ func openMemory(fd, size int) (*memory, error) {
 	if st.Size != int64(size) {
 		return nil, fmt.Errorf("%w: size is %d bytes, want %d", errBadMemory, st.Size, size)
 	}
-	if m.b, err = unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+
+	m.b, err = unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
 		return nil, fmt.Errorf("%w: mmap: %w", errBadMemory, err)
 	}
 	return m, nil

@@ -25,7 +25,11 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Port{onesided.New(cfg.portConfig(), m, "shm", h), cfg.Dir, m.endpoint}, nil
+	return &Port{
+		port:     onesided.New(cfg.portConfig(), m, "shm", h),
+		dir:      cfg.Dir,
+		endpoint: m.endpoint,
+	}, nil
 }
 
 // Socket returns the path of the Unix socket on which the port listens.
@@ -43,7 +47,8 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 		s.Address = socketPath(p.dir, id)
 	}
 	if len(s.Address) > maxPath {
-		return fmt.Errorf("shm: connect to %s: socket path %q has %d bytes, but the limit is %d", id, s.Address, len(s.Address), maxPath)
+		return fmt.Errorf("shm: connect to %s: socket path %q has %d bytes, but the limit is %d",
+			id, s.Address, len(s.Address), maxPath)
 	}
 	return p.port.Connect(id, onesided.Session(s))
 }
@@ -90,6 +95,7 @@ func newMedium(cfg *Config) (*medium, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	// Clean the path so that the directory that is checked is the one that is used. The kernel
 	// follows a symbolic link that precedes a slash, but path/filepath resolves paths lexically.
 	cfg.Dir = filepath.Clean(cfg.Dir)
@@ -97,13 +103,14 @@ func newMedium(cfg *Config) (*medium, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shm: member %s: %w", cfg.Self, err)
 	}
+
 	b, err := newBell()
 	if err != nil {
 		at.Close()
 		at.remove()
 		return nil, fmt.Errorf("shm: member %s: %w", cfg.Self, err)
 	}
-	return &medium{at, b}, nil
+	return &medium{endpoint: at, bell: b}, nil
 }
 
 // Accept implements onesided.Medium. It silently closes connections from processes of other users.

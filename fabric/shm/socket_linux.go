@@ -22,7 +22,9 @@ func openEndpoint(cfg *Config) (*endpoint, error) {
 	if err := checkDir(cfg.Dir); err != nil {
 		return nil, err
 	}
-	lock, err := os.OpenFile(filepath.Join(cfg.Dir, cfg.Self.String()+".lock"), os.O_CREATE|os.O_RDWR|unix.O_NOFOLLOW, 0o600)
+
+	lockPath := filepath.Join(cfg.Dir, cfg.Self.String()+".lock")
+	lock, err := os.OpenFile(lockPath, os.O_CREATE|os.O_RDWR|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDirectory, err)
 	}
@@ -34,11 +36,14 @@ func openEndpoint(cfg *Config) (*endpoint, error) {
 		}
 		return nil, fmt.Errorf("%w: lock %s: %w", ErrDirectory, lock.Name(), err)
 	}
+
+	// With the lock held, an existing socket can only be that of a dead process.
 	if err := os.Remove(at.path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		lock.Close()
 		return nil, fmt.Errorf("%w: %w", ErrDirectory, err)
 	}
-	if at.l, err = net.ListenUnix("unixpacket", &net.UnixAddr{Name: at.path, Net: "unixpacket"}); err != nil {
+	at.l, err = net.ListenUnix("unixpacket", &net.UnixAddr{Name: at.path, Net: "unixpacket"})
+	if err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("%w: %w", ErrDirectory, err)
 	}
@@ -56,6 +61,7 @@ func checkDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("%w: %w", ErrDirectory, err)
 	}
+
 	var st unix.Stat_t
 	if err := unix.Lstat(dir, &st); err != nil {
 		return fmt.Errorf("%w: %s: %w", ErrDirectory, dir, err)
@@ -64,7 +70,9 @@ func checkDir(dir string) error {
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
 		return fmt.Errorf("%w: %s is not a directory (symbolic links are not allowed)", ErrDirectory, dir)
 	case int(st.Uid) != os.Geteuid():
-		return fmt.Errorf("%w: %s is owned by user %d, but this process runs as user %d; use a separate directory for each user", ErrDirectory, dir, st.Uid, os.Geteuid())
+		return fmt.Errorf(
+			"%w: %s is owned by user %d, but this process runs as user %d; use a separate directory for each user",
+			ErrDirectory, dir, st.Uid, os.Geteuid())
 	case st.Mode&0o077 != 0:
 		return fmt.Errorf("%w: %s has mode %#o; chmod it to 0700", ErrDirectory, dir, st.Mode&0o777)
 	}
@@ -77,6 +85,7 @@ func checkUser(conn *net.UnixConn) error {
 	if err != nil {
 		return err
 	}
+
 	var cred *unix.Ucred
 	var failed error
 	if err := raw.Control(func(fd uintptr) {
@@ -87,8 +96,10 @@ func checkUser(conn *net.UnixConn) error {
 	if failed != nil {
 		return fmt.Errorf("%w: get peer credentials: %w", errForeignUser, failed)
 	}
+
 	if int(cred.Uid) != os.Geteuid() {
-		return fmt.Errorf("%w: process %d runs as user %d, but this process runs as user %d", errForeignUser, cred.Pid, cred.Uid, os.Geteuid())
+		return fmt.Errorf("%w: process %d runs as user %d, but this process runs as user %d",
+			errForeignUser, cred.Pid, cred.Uid, os.Geteuid())
 	}
 	return nil
 }
@@ -108,6 +119,7 @@ func receive(conn *net.UnixConn) (b []byte, fds []int, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", onesided.ErrPeerClosed, err)
 	}
+
 	messages, err := unix.ParseSocketControlMessage(oob[:oobn])
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", onesided.ErrBadHello, err)
@@ -119,6 +131,8 @@ func receive(conn *net.UnixConn) (b []byte, fds []int, err error) {
 		}
 		fds = append(fds, got...)
 	}
+
+	// Check this only now, so that the descriptors of a truncated message are closed too.
 	if flags&(unix.MSG_TRUNC|unix.MSG_CTRUNC) != 0 {
 		return nil, fds, fmt.Errorf("%w: message is too long or has too many descriptors", onesided.ErrBadHello)
 	}

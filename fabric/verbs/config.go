@@ -45,7 +45,8 @@ type Device struct {
 	// address, or on all addresses if the GID has none.
 	Listen string
 	// TrafficClass and ServiceLevel are set on all packets.
-	TrafficClass, ServiceLevel uint8
+	TrafficClass uint8
+	ServiceLevel uint8
 	// MTU limits the packet size to 256, 512, 1024, 2048 or 4096 bytes. The default is the smaller
 	// MTU of the two ports.
 	MTU int
@@ -69,6 +70,7 @@ func ParseDevice(text string) (d Device, err error) {
 		}
 		return n
 	}
+
 	for part := range strings.SplitSeq(text, ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(part), "=")
 		switch name {
@@ -90,11 +92,15 @@ func ParseDevice(text string) (d Device, err error) {
 		case "peers":
 			d.Peers = int(number(name, value, 8))
 		case "timeout":
-			if d.Timeout, err = time.ParseDuration(value); err != nil {
+			d.Timeout, err = time.ParseDuration(value)
+			if err != nil {
 				errs = append(errs, fmt.Errorf("timeout=%q: must be a duration such as 67ms", value))
 			}
 		default:
-			errs = append(errs, fmt.Errorf("unknown RDMA setting %q: use device, gid, listen, traffic-class, service-level, mtu, timeout, retries or peers", name))
+			errs = append(errs, fmt.Errorf(
+				"unknown RDMA setting %q: "+
+					"use device, gid, listen, traffic-class, service-level, mtu, timeout, retries or peers",
+				name))
 		}
 	}
 	return d, errors.Join(append(errs, d.Validate())...)
@@ -111,13 +117,20 @@ func (d Device) withDefaults() Device {
 func (d Device) Validate() error {
 	var errs []error
 	d = d.withDefaults()
-	if d.Timeout < 0 || d.Retries < 0 || d.Retries > maxRetries || d.Timeout*time.Duration(1+d.Retries) > maxRetryTime {
-		errs = append(errs, fmt.Errorf("invalid timeout %v or retries %d: use at most %d retries, and at most %v for all attempts", d.Timeout, d.Retries, maxRetries, maxRetryTime))
+
+	validRetries := d.Retries >= 0 && d.Retries <= maxRetries
+	validTimeout := d.Timeout >= 0 && d.Timeout*time.Duration(1+d.Retries) <= maxRetryTime
+	if !validRetries || !validTimeout {
+		errs = append(errs, fmt.Errorf(
+			"invalid timeout %v or retries %d: use at most %d retries, and at most %v for all attempts",
+			d.Timeout, d.Retries, maxRetries, maxRetryTime))
 	}
 	if d.Peers < 0 {
 		errs = append(errs, fmt.Errorf("invalid setting peers=%d: must be at least 1", d.Peers))
 	}
-	if d.MTU != 0 && (d.MTU < 256 || d.MTU > 4096 || d.MTU&(d.MTU-1) != 0) {
+
+	validMTU := d.MTU >= 256 && d.MTU <= 4096 && d.MTU&(d.MTU-1) == 0
+	if d.MTU != 0 && !validMTU {
 		errs = append(errs, fmt.Errorf("invalid MTU of %d: use 256, 512, 1024, 2048 or 4096", d.MTU))
 	}
 	return errors.Join(errs...)

@@ -31,11 +31,12 @@ func openDevice(cfg *Config) (device, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
+
 	address := ""
 	if gid.Type == "RoCE v2" {
 		address = gid.Address.String()
 	}
-	return &card{d, cfg.MTU}, address, nil
+	return &card{Device: d, mtu: cfg.MTU}, address, nil
 }
 
 // choose returns the first of the ports and GIDs that best match cfg.
@@ -49,20 +50,30 @@ func choose(ports []ibv.Port, cfg *Config) (port ibv.Port, gid ibv.GID, err erro
 			if cfg.GID != "" && cfg.GID != strconv.Itoa(g.Index) && cfg.GID != g.Address.String() {
 				continue
 			}
+
+			// Each criterion outweighs all those before it.
 			fits := 0
-			for i, good := range []bool{!g.Address.IsLinkLocalUnicast(), g.Type != "RoCE v1", p.State == ibv.Active, slices.Contains(cfg.Addresses, g.Address)} {
+			for i, good := range []bool{
+				!g.Address.IsLinkLocalUnicast(),
+				g.Type != "RoCE v1",
+				p.State == ibv.Active,
+				slices.Contains(cfg.Addresses, g.Address),
+			} {
 				if good {
 					fits |= 1 << i
 				}
 			}
 			if fits > best {
-				port, gid, best = p, g, fits
+				port = p
+				gid = g
+				best = fits
 			}
 		}
 	}
 	if best >= 0 {
 		return port, gid, nil
 	}
+
 	var have []string
 	for _, p := range ports {
 		for _, g := range p.GIDs {
@@ -72,7 +83,8 @@ func choose(ports []ibv.Port, cfg *Config) (port ibv.Port, gid ibv.GID, err erro
 	if len(have) == 0 {
 		return port, gid, errors.New("this machine has no RDMA device that this process can use")
 	}
-	return port, gid, fmt.Errorf("no RDMA device %q with gid %q: available are %s", cfg.Name, cfg.GID, strings.Join(have, ", "))
+	return port, gid, fmt.Errorf("no RDMA device %q with gid %q: available are %s",
+		cfg.Name, cfg.GID, strings.Join(have, ", "))
 }
 
 // card implements device with libibverbs.
@@ -92,7 +104,9 @@ func (c *card) NewQueuePair(cfg ibv.Config) (queuePair, ibv.End, int, error) {
 			}
 			return q, q.Local, inline, nil
 		}
-		if inline == inlineSizes[len(inlineSizes)-1] || !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOMEM) {
+
+		maybeTooLarge := errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOMEM)
+		if !maybeTooLarge || inline == inlineSizes[len(inlineSizes)-1] {
 			return nil, ibv.End{}, 0, err
 		}
 	}

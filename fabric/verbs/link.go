@@ -17,11 +17,11 @@ const (
 	immRow    = 1 << 30
 	immWake   = 1 << 31
 
-	// spareRequests is the number of RDMA work requests reserved for flow-control records and
-	// updates of the member's published state, so that frames cannot crowd them out.
+	// spareRequests is the number of RDMA work requests reserved for flow-control records and rows,
+	// so that frames cannot crowd them out.
 	spareRequests = 512
-	// maxRows limits how many updates of the member's published state (its row) are in flight.
-	// Beyond that, only the latest update is kept and sent later.
+	// maxRows limits how many rows are in flight. Beyond that, only the latest row is kept and sent
+	// later.
 	maxRows = 16
 )
 
@@ -40,25 +40,26 @@ type queuePair interface {
 
 // link implements onesided.Network on one queue pair.
 type link struct {
-	m         *medium
-	pair      queuePair
-	near, far []byte
+	m    *medium
+	pair queuePair
+	near []byte
+	far  []byte
 	// inline is the largest write that Post copies immediately. Rows are sent in chunks of this
 	// size, because their buffer may be overwritten before the NIC would read it.
 	inline  int
 	arrived onesided.Arrived
 	failed  func() // closes the TCP connection
 
-	mu    sync.Mutex // guards the fields below, and the flow-control credit and published state in far
+	mu    sync.Mutex // guards the fields below, and the credit and the row in far
 	ended bool
 	err   error // why the queue pair failed
 	chain []ibv.Write
-	// per priority lane, the written slots that the peer has not been notified of yet
+	// per lane, the written slots that the peer has not been notified of yet
 	unannounced [fabric.Lanes]uint32
-	row         []byte // state update that is waiting for room in the send queue, or empty
+	row         []byte // row that is waiting for room in the send queue, or empty
 	rowAt       int
-	rows        int             // number of state updates posted
-	rowEnds     [maxRows]uint64 // value of done at which each recent state update is complete
+	rows        int             // number of rows posted
+	rowEnds     [maxRows]uint64 // value of done at which each recent row is complete
 	flags       uint32          // flag bits for the next immediate
 	credit      int             // length of the unsent flow-control record at the start of far, or 0
 	posted      uint64          // number of writes posted
@@ -84,12 +85,15 @@ func (l *link) hasRoom(n int) bool {
 	return l.inFlight()+n <= l.m.depth
 }
 
-func (l *link) inFlight() int { return int(l.posted-l.done) + len(l.chain) }
+func (l *link) inFlight() int {
+	return int(l.posted-l.done) + len(l.chain)
+}
 
 // WriteSlot implements onesided.Network.
 func (l *link) WriteSlot(lane fabric.Lane, b []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	// The immediate value of an RDMA write can announce at most maxCount slots per lane, so
 	// announce the slots queued so far. This is done only once another slot follows, because the
 	// immediate value of the last write in a batch is needed for the flags.
@@ -97,7 +101,9 @@ func (l *link) WriteSlot(lane fabric.Lane, b []byte) {
 		l.notify()
 	}
 	l.unannounced[lane]++
-	l.add(int(uintptr(unsafe.Pointer(unsafe.SliceData(b)))-uintptr(unsafe.Pointer(unsafe.SliceData(l.far)))), len(b))
+
+	offset := uintptr(unsafe.Pointer(unsafe.SliceData(b))) - uintptr(unsafe.Pointer(unsafe.SliceData(l.far)))
+	l.add(int(offset), len(b))
 }
 
 // add appends a write of n bytes at offset at to the chain.
@@ -109,11 +115,14 @@ func (l *link) add(at, n int) {
 // many new slots each lane has, and carries the pending flags.
 func (l *link) notify() {
 	w := &l.chain[len(l.chain)-1]
-	w.Notify, w.Immediate = true, l.flags
+	w.Notify = true
+	w.Immediate = l.flags
 	for lane, n := range l.unannounced {
 		w.Immediate |= n << (lane * countBits)
 	}
-	l.flags, l.unannounced = 0, [fabric.Lanes]uint32{}
+
+	l.flags = 0
+	l.unannounced = [fabric.Lanes]uint32{}
 }
 
 // WriteCredit implements onesided.Network.
@@ -127,7 +136,8 @@ func (l *link) WriteCredit(b []byte) {
 func (l *link) WriteRow(at int, b []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rowAt, l.row = at, append(l.row[:0], b...)
+	l.rowAt = at
+	l.row = append(l.row[:0], b...)
 	l.send()
 }
 
@@ -155,28 +165,32 @@ func (l *link) send() {
 	}
 }
 
-// post submits the queued writes to the NIC, together with any new version of the member's
-// published state and flow-control record that fit in the send queue. The rest is deferred until
-// the next poll.
+// post submits the queued writes to the NIC, together with a new row and flow-control record if
+// they fit in the send queue. The rest is deferred until the next poll.
 func (l *link) post() {
 	if l.ended || l.err != nil {
 		return
 	}
+
 	if n := len(l.row); n > 0 && l.rowFits() {
 		copy(l.far[l.rowAt:], l.row)
 		for at := 0; at < n; at += l.inline {
 			l.add(l.rowAt+at, min(l.inline, n-at))
 		}
-		l.row, l.flags = l.row[:0], l.flags|immRow
+		l.row = l.row[:0]
+		l.flags |= immRow
 		l.rowEnds[l.rows%maxRows] = l.posted + uint64(len(l.chain))
 		l.rows++
 	}
-	tell := l.flags != 0 || l.unannounced != [fabric.Lanes]uint32{}
+
 	// If there is only a notification to send, a zero-length write carries it.
-	if (l.credit > 0 || tell && len(l.chain) == 0) && l.hasRoom(1) {
+	tell := l.flags != 0 || l.unannounced != [fabric.Lanes]uint32{}
+	needsCarrier := tell && len(l.chain) == 0
+	if (l.credit > 0 || needsCarrier) && l.hasRoom(1) {
 		l.add(0, l.credit)
 		l.credit = 0
 	}
+
 	n := len(l.chain)
 	if n == 0 {
 		return
@@ -184,8 +198,12 @@ func (l *link) post() {
 	if tell {
 		l.notify()
 	}
+
+	// Writes complete in order, so one completion for the last write covers the chain. Its ID
+	// becomes l.done.
 	l.posted += uint64(n)
-	l.chain[n-1].Signal, l.chain[n-1].ID = true, l.posted
+	l.chain[n-1].Signal = true
+	l.chain[n-1].ID = l.posted
 	err := l.pair.Post(l.chain)
 	l.chain = l.chain[:0]
 	if err != nil {
@@ -193,7 +211,7 @@ func (l *link) post() {
 	}
 }
 
-// rowFits reports whether the deferred state update (row) fits in the RDMA send queue now.
+// rowFits reports whether the deferred row fits in the RDMA send queue now.
 func (l *link) rowFits() bool {
 	oldest := l.rowEnds[l.rows%maxRows]
 	if l.done < oldest {
@@ -225,6 +243,7 @@ func (l *link) poll(wait bool) (waits bool) {
 		return false
 	}
 	defer l.mu.Unlock()
+
 	l.drainCompletions()
 	if l.hasDeferred() {
 		l.post()
@@ -233,7 +252,10 @@ func (l *link) poll(wait bool) (waits bool) {
 }
 
 func (l *link) hasDeferred() bool {
-	return !l.ended && l.err == nil && (len(l.row) > 0 || l.credit > 0 || l.flags != 0)
+	if l.ended || l.err != nil {
+		return false
+	}
+	return len(l.row) > 0 || l.credit > 0 || l.flags != 0
 }
 
 // drainCompletions processes all available completions.
@@ -253,8 +275,8 @@ func (l *link) drainCompletions() {
 	}
 }
 
-// receive decodes the immediate value of an incoming RDMA write, and records the new slots and
-// state update that it announces.
+// receive decodes the immediate value of an incoming RDMA write, and records the new slots and row
+// that it announces.
 func (l *link) receive(immediate uint32) {
 	for lane := range l.arrived.Slots {
 		l.arrived.Slots[lane].Add(uint64(immediate >> (lane * countBits) & maxCount))
@@ -262,6 +284,8 @@ func (l *link) receive(immediate uint32) {
 	if immediate&immRow != 0 {
 		l.arrived.Rows.Add(1)
 	}
+
+	// Count the wakeup last, so that a reader that sees it also sees what has arrived.
 	l.m.wakeups.Add(1)
 }
 

@@ -92,8 +92,7 @@ func TestBatchTooLargeForOneRDMANotificationIsDelivered(t *testing.T) {
 	}
 }
 
-// rowCount counts the state updates (rows) received from a peer, and reports the count when the
-// last one arrives.
+// rowCount counts the rows received from a peer, and reports the count when the last one arrives.
 type rowCount struct {
 	*chanHandler
 	n    int
@@ -126,8 +125,8 @@ func TestSlowNetworkSkipsOutdatedStateUpdates(t *testing.T) {
 	}
 }
 
-// If a state update does not fit in the send queue, WriteRow must wake the reader goroutine, which
-// retries it later.
+// If a row does not fit in the send queue, WriteRow must wake the reader goroutine, which retries
+// it later.
 func TestStateUpdateIsRetriedWhenRDMASendQueueWasFull(t *testing.T) {
 	card := &nic{all: newNICs(1)}
 	card.all.cuts[[2]*nic{card, card}] = true

@@ -67,12 +67,24 @@ type medium struct {
 }
 
 func newMedium(open func() (device, error), l net.Listener, cfg *Config) *medium {
-	m := &medium{Listener: l, open: open, depth: spareRequests, self: cfg.Self, peers: cfg.Peers, bell: make(chan struct{}, 1), path: ibv.Path{
-		Timeout: cfg.Timeout, Retries: uint8(cfg.Retries), TrafficClass: cfg.TrafficClass, ServiceLevel: cfg.ServiceLevel,
-	}}
+	m := &medium{
+		Listener: l,
+		open:     open,
+		depth:    spareRequests,
+		self:     cfg.Self,
+		peers:    cfg.Peers,
+		bell:     make(chan struct{}, 1),
+		path: ibv.Path{
+			Timeout:      cfg.Timeout,
+			Retries:      uint8(cfg.Retries),
+			TrafficClass: cfg.TrafficClass,
+			ServiceLevel: cfg.ServiceLevel,
+		},
+	}
 	for _, n := range cfg.portConfig().WithDefaults().Slots {
 		m.depth += n
 	}
+
 	m.done, m.close = context.WithCancel(context.Background())
 	m.links.Store(new([]*link))
 	return m
@@ -86,7 +98,9 @@ func (m *medium) change(f func([]*link) []*link) {
 }
 
 func (m *medium) remove(l *link) {
-	m.change(func(all []*link) []*link { return slices.DeleteFunc(all, func(x *link) bool { return x == l }) })
+	m.change(func(all []*link) []*link {
+		return slices.DeleteFunc(all, func(x *link) bool { return x == l })
+	})
 }
 
 // Wakeups implements onesided.Medium.
@@ -100,6 +114,8 @@ func (m *medium) Wakeups() uint32 {
 // Wake implements onesided.Medium.
 func (m *medium) Wake() {
 	m.wakeups.Add(1)
+
+	// The reader sleeps on the bell if no device is open, and otherwise on the device.
 	select {
 	case m.bell <- struct{}{}:
 	default:
@@ -119,6 +135,8 @@ func (m *medium) Sleep(seen uint32) {
 		}
 		return
 	}
+
+	// Poll after arming, because a completion that arrived earlier raises no event.
 	most := maxSleep
 	for _, l := range *m.links.Load() {
 		_ = l.pair.Arm() // fails only if the queue pair is closed
@@ -126,6 +144,7 @@ func (m *medium) Sleep(seen uint32) {
 			most = retrySleep
 		}
 	}
+
 	// Set the deadline before reading wakeups. In the opposite order, this call could overwrite the
 	// deadline with which a concurrent Wake interrupts the wait.
 	_ = (*d).SetDeadline(time.Now().Add(most))
@@ -181,12 +200,15 @@ type conn struct {
 func (m *medium) newMemory(size int) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.lost != nil {
 		return nil, m.lost
 	}
 	if m.sessions == m.peers {
-		return nil, fmt.Errorf("member %s has reached its limit of peers=%d for locked memory: raise peers in its --dv-rdma if it can lock more memory", m.self, m.peers)
+		return nil, fmt.Errorf("member %s has reached its limit of peers=%d for locked memory: "+
+			"raise peers in its --dv-rdma if it can lock more memory", m.self, m.peers)
 	}
+
 	b, err := mapMemory(size)
 	if err != nil {
 		return nil, fmt.Errorf("map %d bytes of memory: %w", size, err)
@@ -209,9 +231,11 @@ func (m *medium) free(memory []byte) {
 		return
 	}
 	unmapMemory(memory)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.sessions--; m.sessions == 0 {
+	m.sessions--
+	if m.sessions == 0 {
 		(*m.dev.Swap(nil)).Close()
 		m.lost = nil
 	}
@@ -225,6 +249,7 @@ func (m *medium) watch(d *device) {
 	if m.dev.Load() != d { // the device was closed normally
 		return
 	}
+
 	m.lost = why
 	for _, l := range *m.links.Load() {
 		l.end(why)
@@ -233,11 +258,19 @@ func (m *medium) watch(d *device) {
 
 // Prepare implements onesided.Conn.
 func (c *conn) Prepare(size int) (details []byte, err error) {
-	if c.memory, err = c.m.newMemory(2 * size); err != nil {
+	// One half is this member's segment, and the other is the local copy of the peer's.
+	c.memory, err = c.m.newMemory(2 * size)
+	if err != nil {
 		return nil, err
 	}
+
 	var local ibv.End
-	c.pair, local, c.inline, err = (*c.m.dev.Load()).NewQueuePair(ibv.Config{Near: c.memory[:size], Far: c.memory[size:], Sends: c.m.depth, Receives: c.m.depth})
+	c.pair, local, c.inline, err = (*c.m.dev.Load()).NewQueuePair(ibv.Config{
+		Near:     c.memory[:size],
+		Far:      c.memory[size:],
+		Sends:    c.m.depth,
+		Receives: c.m.depth,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -265,6 +298,7 @@ func (c *conn) activate() error {
 			return err
 		}
 	}
+
 	c.m.change(func(all []*link) []*link {
 		if c.m.lost != nil { // the device failed during the handshake
 			c.link.end(c.m.lost)
@@ -293,9 +327,12 @@ func (c *conn) probe() error {
 	if err := c.link.pair.Post([]ibv.Write{{Length: probeSize, Signal: true}}); err != nil {
 		return err
 	}
+
 	var ends [1]ibv.Completion
-	for begin := time.Now(); time.Since(begin) < dialTimeout && c.m.done.Err() == nil; time.Sleep(probePollInterval) {
+	begin := time.Now()
+	for time.Since(begin) < dialTimeout && c.m.done.Err() == nil {
 		if c.link.pair.Poll(ends[:]) == 0 {
+			time.Sleep(probePollInterval)
 			continue
 		}
 		if s := ends[0].Status; s != 0 {
@@ -318,6 +355,7 @@ func (c *conn) Receive() ([]byte, error) {
 	if _, err := io.ReadFull(c, b[:2]); err != nil {
 		return nil, err
 	}
+
 	n := int(binary.LittleEndian.Uint16(b))
 	if n > len(b) {
 		return nil, fmt.Errorf("%w: message of %d bytes is too long", onesided.ErrBadHello, n)
@@ -330,27 +368,49 @@ func (c *conn) Receive() ([]byte, error) {
 func (c *conn) Join(details []byte, size int) (*onesided.Link, error) {
 	var peer ibv.End
 	if n, err := binary.Decode(details, binary.LittleEndian, &peer); err != nil || n != len(details) {
-		return nil, fmt.Errorf("%w: the RDMA connection parameters (%d bytes) are malformed", onesided.ErrBadHello, len(details))
+		return nil, fmt.Errorf("%w: the RDMA connection parameters (%d bytes) are malformed",
+			onesided.ErrBadHello, len(details))
 	}
 	memory := c.memory
 	if size != len(memory)/2 {
-		return nil, fmt.Errorf("segment sizes differ (%d bytes at the peer, %d here): use the same MaxFrame and Slots on both members", size, len(memory)/2)
+		return nil, fmt.Errorf(
+			"segment sizes differ (%d bytes at the peer, %d here): use the same MaxFrame and Slots on both members",
+			size, len(memory)/2)
 	}
+
 	if err := c.pair.Connect(peer, c.m.path); err != nil {
 		return nil, err
 	}
-	l := &link{m: c.m, pair: c.pair, near: memory[:size], far: memory[size:], inline: c.inline, failed: func() { c.Close() }}
+	l := &link{
+		m:      c.m,
+		pair:   c.pair,
+		near:   memory[:size],
+		far:    memory[size:],
+		inline: c.inline,
+		failed: func() { c.Close() },
+	}
 	c.link = l
+
+	// The acceptor must wait until it has sent its hello, without which the dialer cannot connect.
 	if c.dialled {
 		if err := c.activate(); err != nil {
 			return nil, err
 		}
 	}
-	c.memory, c.pair = nil, nil
-	return &onesided.Link{Local: l.near, Remote: l.far, WakePeer: l.wakePeer, Network: l, Release: func() {
-		l.Stop()
-		c.m.free(memory)
-	}}, nil
+
+	// The link now owns the memory and the queue pair, so Cleanup must not free them.
+	c.memory = nil
+	c.pair = nil
+	return &onesided.Link{
+		Local:    l.near,
+		Remote:   l.far,
+		WakePeer: l.wakePeer,
+		Network:  l,
+		Release: func() {
+			l.Stop()
+			c.m.free(memory)
+		},
+	}, nil
 }
 
 // Wait implements onesided.Conn.

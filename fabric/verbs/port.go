@@ -11,7 +11,9 @@ import (
 )
 
 // ErrUnsupported means that the binary was built without RDMA support.
-var ErrUnsupported = fmt.Errorf("this binary was built without RDMA support: use etcd-dv-verbs, or build with -tags verbs: %w", errors.ErrUnsupported)
+var ErrUnsupported = fmt.Errorf(
+	"this binary was built without RDMA support: use etcd-dv-verbs, or build with -tags verbs: %w",
+	errors.ErrUnsupported)
 
 // Port is a member's endpoint on an RDMA network. Its methods are safe
 // for concurrent use, but Close must not be called from a handler.
@@ -29,12 +31,15 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := aead.Available(); err != nil {
 		return nil, err
 	}
+
+	// Open the device once, to fail early and to learn its address.
 	cfg.Device = cfg.Device.withDefaults()
 	dev, address, err := openDevice(&cfg)
 	if err != nil {
 		return nil, fmt.Errorf("verbs: member %s: %w", cfg.Self, err)
 	}
 	dev.Close() // the first session reopens the device
+
 	if cfg.Listen == "" {
 		cfg.Listen = net.JoinHostPort(address, "0")
 	}
@@ -42,6 +47,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err != nil {
 		return nil, fmt.Errorf("verbs: member %s: %w", cfg.Self, err)
 	}
+
 	open := func() (device, error) {
 		d, _, err := openDevice(&cfg)
 		return d, err
@@ -50,7 +56,10 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 }
 
 func newPort(open func() (device, error), l net.Listener, cfg Config, h fabric.Handler) *Port {
-	return &Port{onesided.New(cfg.portConfig(), newMedium(open, l, &cfg), "verbs", h), l.Addr()}
+	return &Port{
+		port:   onesided.New(cfg.portConfig(), newMedium(open, l, &cfg), "verbs", h),
+		listen: l.Addr(),
+	}
 }
 
 // Address returns the TCP address on which the port accepts handshakes.

@@ -20,7 +20,8 @@ const (
 
 // ErrFIPS means that Go runs in FIPS 140-only mode, which does not allow the caller to choose
 // AES-GCM nonces.
-var ErrFIPS = errors.New("GODEBUG=fips140=only forbids AES-GCM with counter nonces, which this fabric requires: use the stream fabric")
+var ErrFIPS = errors.New(
+	"GODEBUG=fips140=only forbids AES-GCM with counter nonces, which this fabric requires: use the stream fabric")
 
 // Available returns [ErrFIPS] if this process cannot use the package, and nil otherwise.
 func Available() error {
@@ -66,6 +67,7 @@ func (k *Key) Next() (*Key, error) {
 func newKey(generation uint64, label string, secret []byte) (*Key, error) {
 	k := &Key{Generation: generation, label: label}
 	copy(k.secret[:], secret)
+
 	key, err := hkdf.Expand(sha256.New, secret, label+"key", keyLen)
 	if err != nil {
 		return nil, err
@@ -75,6 +77,7 @@ func newKey(generation uint64, label string, secret []byte) (*Key, error) {
 		return nil, err
 	}
 	copy(k.iv[:], iv)
+
 	block, err := aes.NewCipher(key)
 	if err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ type Config struct {
 
 	// MaxFrame limits the payload of a frame (its body plus its per-destination prefix), in bytes.
 	// The default is 2 MiB. If a peer has a lower limit, that limit applies to frames sent to it. A
-	// priority lane that has received a fragmented frame retains a reassembly buffer of that size.
+	// lane that has received a fragmented frame retains a reassembly buffer of that size.
 	MaxFrame int
 	// SlotSize is the size in bytes of the ring slots that peers write to. It must be a multiple of
 	// 64. A frame that does not fit in one slot is fragmented. The default is 4,160.
@@ -54,8 +54,8 @@ type Config struct {
 	// consumes nothing from its ring buffer, before the frame is reported as lost. The default is
 	// 2s.
 	TicketTimeout time.Duration
-	// RowInterval is how long a published row (a member's latest state record) may be delayed for
-	// the peers that Publish was not asked to update immediately. The default is 10ms.
+	// RowInterval is how long a row may be delayed for peers that are not listed in the prompt
+	// argument of Publish. The default is 10ms.
 	RowInterval time.Duration
 	// StuckAfter is how long a handler call may run before another goroutine takes over delivery
 	// for the other peers. Detection can take up to twice as long. The default is 5ms.
@@ -76,6 +76,7 @@ func (c Config) WithDefaults() Config {
 	for i, d := range [...]int{DefaultControlSlots, DefaultAppendSlots, DefaultBulkSlots} {
 		c.Slots[i] = max(cmp.Or(c.Slots[i], d), slotsForFrame(c.MaxFrame, c.SlotSize))
 	}
+
 	c.TicketTimeout = cmp.Or(c.TicketTimeout, DefaultTicketTimeout)
 	c.RowInterval = cmp.Or(c.RowInterval, DefaultRowInterval)
 	c.StuckAfter = cmp.Or(c.StuckAfter, DefaultStuckAfter)
@@ -96,18 +97,27 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+
 	fault(c.Self == 0, "Self is 0: set it to the ID of this member")
-	fault(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody, "MaxFrame is %d: must be between 1 and %d", c.MaxFrame, fabric.MaxBody)
-	fault(c.SlotSize != 0 && (c.SlotSize < minSlot || c.SlotSize > maxSlot || c.SlotSize%cacheLine != 0),
+	fault(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody,
+		"MaxFrame is %d: must be between 1 and %d", c.MaxFrame, fabric.MaxBody)
+	fault(c.SlotSize != 0 && !validSlotSize(c.SlotSize),
 		"SlotSize is %d: must be between %d and %d, and a multiple of %d", c.SlotSize, minSlot, maxSlot, cacheLine)
 	for i, n := range c.Slots {
-		fault(n < 0 || n > maxSlots, "Slots for the %v lane is %d: must be between 1 and %d", fabric.Lane(i), n, maxSlots)
+		fault(n < 0 || n > maxSlots, "Slots for the %v lane is %d: must be between 1 and %d",
+			fabric.Lane(i), n, maxSlots)
 	}
+
 	for name, d := range map[string]time.Duration{
-		"TicketTimeout": c.TicketTimeout, "RowInterval": c.RowInterval, "StuckAfter": c.StuckAfter, "RedialInterval": c.RedialInterval,
+		"TicketTimeout":  c.TicketTimeout,
+		"RowInterval":    c.RowInterval,
+		"StuckAfter":     c.StuckAfter,
+		"RedialInterval": c.RedialInterval,
 	} {
 		fault(d < 0, "%s is %v: must not be negative", name, d)
 	}
+
+	// The combination is worth checking only if each field is valid.
 	if len(errs) == 0 {
 		full := c.WithDefaults()
 		shape := full.geometry()

@@ -9,12 +9,11 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// A session has a separate encryption key for each priority lane, for state updates and for
-// flow-control credit, in each direction. The nonce is derived from the 64-bit count of messages
-// written under that key since the session began. The count never wraps, and slots do not need to
-// carry it.
+// A session has a separate encryption key for each lane, for rows and for flow-control credit, in
+// each direction. The nonce is derived from the 64-bit count of messages written under that key
+// since the session began. The count never wraps, and slots do not need to carry it.
 const (
-	rowKey = fabric.Lanes + iota // key indexes below rowKey belong to the priority lanes that carry frames
+	rowKey = fabric.Lanes + iota // lower indexes belong to the lanes
 	creditKey
 	numKeys
 
@@ -46,22 +45,33 @@ func newCipherStates(secret, session []byte, from fabric.MemberID) (all [numKeys
 // enableEncryption derives the session's keys from secret and the random values in both handshake
 // messages, so that no two sessions share a key.
 func (s *session) enableEncryption(secret []byte, mine, theirs *hello) error {
-	first, second := mine, theirs
+	// Both members must concatenate the random values in the same order.
+	first := mine
+	second := theirs
 	if theirs.from < mine.from {
-		first, second = theirs, mine
+		first = theirs
+		second = mine
 	}
 	both := slices.Concat(first.random[:], second.random[:])
+
 	out, err := newCipherStates(secret, both, mine.from)
 	if err != nil {
 		return err
 	}
 	in, err := newCipherStates(secret, both, theirs.from)
-	for i := range s.lane {
-		s.lane[i].ring.cipher, s.in[i].ring.cipher = out[i], in[i]
+	if err != nil {
+		return err
 	}
-	s.row.cipher, s.rows.cipher = out[rowKey], in[rowKey]
-	s.creditOut.cipher, s.creditIn.cipher = out[creditKey], in[creditKey]
-	return err
+
+	for i := range s.lane {
+		s.lane[i].ring.cipher = out[i]
+		s.in[i].ring.cipher = in[i]
+	}
+	s.row.cipher = out[rowKey]
+	s.rows.cipher = in[rowKey]
+	s.creditOut.cipher = out[creditKey]
+	s.creditIn.cipher = in[creditKey]
+	return nil
 }
 
 // overhead returns the number of bytes that encryption adds, which is 0 if s is nil.
@@ -98,6 +108,7 @@ func (s *cipherState) decrypt(b, extra []byte, number uint64) ([]byte, error) {
 		}
 		key = next
 	}
+
 	plain, err := key.Open(b[:0], b, extra, number, &s.nonce)
 	if err != nil || number/messagesPerKey != key.Generation {
 		return nil, errAuth
@@ -143,15 +154,19 @@ func (w *creditWriter) next() []byte {
 // creditReader reads the flow-control records in which a peer reports how many slots it has
 // consumed.
 type creditReader struct {
-	last, b [creditLen]byte // the latest authentic record, and scratch space for the next one
-	cipher  *cipherState
+	last   [creditLen]byte // the latest authentic record
+	b      [creditLen]byte // scratch space for the next one
+	cipher *cipherState
 }
 
 // consumed returns how many slots of a lane's ring buffer the peer has consumed, according to the
 // latest authentic record in segment.
 func (r *creditReader) consumed(segment []byte, lane int) uint64 {
-	le, number := binary.LittleEndian, 8*fabric.Lanes
+	le := binary.LittleEndian
+	number := 8 * fabric.Lanes
 	if last := le.Uint64(r.last[number:]); word64(segment, number).Load() > last {
+		// The record may change while it is copied, so trust only the copy. A torn or replayed
+		// record is ignored.
 		for at := 0; at < creditLen; at += 8 {
 			le.PutUint64(r.b[at:], word64(segment, at).Load())
 		}
@@ -164,6 +179,7 @@ func (r *creditReader) consumed(segment []byte, lane int) uint64 {
 
 func (r *creditReader) authentic() bool {
 	// The plaintext is empty, so decrypt does not modify r.b.
-	_, err := r.cipher.decrypt(r.b[creditTagOffset:], r.b[:creditTagOffset], binary.LittleEndian.Uint64(r.b[8*fabric.Lanes:]))
+	number := binary.LittleEndian.Uint64(r.b[8*fabric.Lanes:])
+	_, err := r.cipher.decrypt(r.b[creditTagOffset:], r.b[:creditTagOffset], number)
 	return err == nil
 }

@@ -39,7 +39,9 @@ const unseen = -1
 
 // markSeen records now as the start of the running handler call, unless a start was already
 // recorded.
-func (d *deliverer) markSeen(now time.Duration) { d.since.CompareAndSwap(unseen, int64(max(now, 1))) }
+func (d *deliverer) markSeen(now time.Duration) {
+	d.since.CompareAndSwap(unseen, int64(max(now, 1)))
+}
 
 func newDeliverer(slot int) *deliverer {
 	return &deliverer{buf: make([]byte, 0, deliverBytes+slot)}
@@ -56,9 +58,12 @@ func (d *deliverer) serve(pe *peer) bool {
 	if len(d.settled) == 0 && !turn {
 		return false
 	}
+
+	// The handler runs on this goroutine. If it blocks, the timer loop starts another reader.
 	d.calls.Add(1)
 	d.since.Store(unseen)
 	pe.port.timers.watch(d)
+
 	// Report acknowledged and lost frames first, so that a slow Deliver call cannot delay those
 	// reports (rule F2).
 	if len(d.settled) > 0 {
@@ -74,20 +79,22 @@ func (d *deliverer) serve(pe *peer) bool {
 	return true
 }
 
-// turn reports the next events for a peer to the handler. The remaining frames and state updates of
-// the session that was last reported as up come first, then the end of that session, and then the
-// start of its successor. The caller must have set pe.busy.
+// turn reports the next events for a peer to the handler. The remaining frames and rows of the
+// session that was last reported as up come first, then the end of that session, and then the start
+// of its successor. The caller must have set pe.busy.
 func (d *deliverer) turn(pe *peer) {
+	// Keep the memory of a new session mapped, even if the session ends once the lock is released.
 	pe.mu.Lock()
 	now := pe.sess
 	if now != nil && now != pe.announced {
 		now.retain()
 	}
 	pe.mu.Unlock()
+
 	if s := pe.announced; s != nil {
 		// If s is no longer the current session, s.drain and s.downReason can be read without the
 		// lock, because peer.end set them before pe.sess was read above.
-		if s == now || s.drain && s.left > 0 {
+		if s == now || (s.drain && s.left > 0) {
 			d.drain = s != now
 			worked, err := d.deliverNext(pe, s)
 			if err != nil {
@@ -101,10 +108,13 @@ func (d *deliverer) turn(pe *peer) {
 				return
 			}
 		}
+
+		// The session has ended, and has nothing more to deliver.
 		pe.announced = nil
 		pe.port.handler.Link(pe.id, fabric.LinkState{Incarnation: s.incarnation, Err: s.downReason})
 		s.release()
 	}
+
 	if now != nil {
 		pe.announced = now
 		d.open(pe, now)
@@ -114,16 +124,20 @@ func (d *deliverer) turn(pe *peer) {
 // open announces a new session to the handler, followed by gaps for any frames that were lost since
 // the previous session.
 func (d *deliverer) open(pe *peer, s *session) {
+	// Each incarnation of the peer numbers its frames from 1.
 	if s.incarnation != pe.recvInc || pe.recv[0] == 0 {
-		pe.recvInc, pe.hasRow = s.incarnation, false
+		pe.recvInc = s.incarnation
+		pe.hasRow = false
 		for i := range pe.recv {
 			pe.recv[i] = 1
 		}
 	}
+
 	pe.port.handler.Link(pe.id, fabric.LinkState{Up: true, Incarnation: s.incarnation})
 	for i, start := range s.start {
 		if start < pe.recv[i] {
-			pe.fail(s, fmt.Errorf("%w: the new session starts the %v lane at frame %d, expected frame %d", ErrSequence, fabric.Lane(i), start, pe.recv[i]))
+			pe.fail(s, fmt.Errorf("%w: the new session starts the %v lane at frame %d, expected frame %d",
+				ErrSequence, fabric.Lane(i), start, pe.recv[i]))
 			s.left = 0
 			return
 		}
@@ -133,7 +147,7 @@ func (d *deliverer) open(pe *peer, s *session) {
 	}
 }
 
-// gap reports the next count frames of one priority lane as lost.
+// gap reports the next count frames of one lane as lost.
 func (d *deliverer) gap(pe *peer, lane fabric.Lane, count uint64) {
 	first := pe.recv[lane]
 	pe.recv[lane] += count
@@ -141,52 +155,60 @@ func (d *deliverer) gap(pe *peer, lane fabric.Lane, count uint64) {
 	pe.port.handler.Gap(pe.id, fabric.Gap{Lane: lane, First: first, Count: count})
 }
 
-// deliverNext delivers a batch of control frames and the peer's latest published state. If there is
-// neither, it delivers one batch from the append or bulk lane, which alternate. It returns after
-// one such batch so that control frames that arrived in the meantime go first.
+// deliverNext delivers a batch of control frames and the peer's latest row. If there is neither, it
+// delivers one batch from the append or bulk lane, which alternate. It returns after one such batch
+// so that control frames that arrived in the meantime go first.
 //
 // An error means that the peer violated the protocol and the session must end. The frames before
 // the invalid one have been delivered.
 func (d *deliverer) deliverNext(pe *peer, s *session) (worked bool, err error) {
-	if worked, err = d.lane(pe, s, fabric.LaneControl); err != nil {
+	worked, err = d.lane(pe, s, fabric.LaneControl)
+	if err != nil {
 		return worked, err
 	}
 	if s.rows.hasNew() {
 		return true, d.row(pe, s)
 	}
+
 	for range lowerLanes {
 		if worked {
 			return worked, nil
 		}
 		lane := fabric.LaneAppend + fabric.Lane(s.turns%lowerLanes)
 		s.turns++
-		if worked, err = d.lane(pe, s, lane); err != nil {
+		worked, err = d.lane(pe, s, lane)
+		if err != nil {
 			return worked, err
 		}
 	}
 	return worked, nil
 }
 
-// lowerLanes is the number of low-priority lanes (the queues for log entries and for snapshots),
-// which are served alternately.
+// lowerLanes is the number of lanes that are served alternately, namely append and bulk.
 const lowerLanes = 2
 
-// lane delivers one batch of frames from the ring buffer of one priority lane.
+// lane delivers one batch of frames from the ring buffer of one lane.
 func (d *deliverer) lane(pe *peer, s *session, lane fabric.Lane) (worked bool, err error) {
-	in, content := &s.in[lane], []byte(nil)
+	in := &s.in[lane]
+	var content []byte
 	for n := 0; n < deliverBatch && len(d.buf) < deliverBytes && s.left > 0; n++ {
-		if d.buf, content, err = in.ring.take(d.buf); err != nil {
+		d.buf, content, err = in.ring.take(d.buf)
+		if err != nil {
 			break
 		}
 		worked = true
 		if d.drain {
+			// A peer that keeps writing must not keep an ended session alive.
 			s.left--
 		}
-		if err = d.frame(pe, s, lane, content); err != nil {
+		err = d.frame(pe, s, lane, content)
+		if err != nil {
 			break
 		}
 	}
+
 	d.flush(pe, s)
+	// ErrShort only means that the ring is empty.
 	if err == nil || errors.Is(err, fabric.ErrShort) {
 		return worked, nil
 	}
@@ -199,22 +221,27 @@ func (d *deliverer) frame(pe *peer, s *session, lane fabric.Lane, content []byte
 	rest, err := fabric.ParseFrame(content, pe.port.cfg.MaxFrame, f)
 	switch {
 	case errors.Is(err, fabric.ErrShort):
+		// Do not wrap ErrShort, which the caller would take for an empty ring.
 		return fmt.Errorf("%w: truncated frame", ErrBadSlot)
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrBadSlot, err)
 	case len(rest) > 0:
 		return fmt.Errorf("%w: %d trailing bytes after frame %d", ErrBadSlot, len(rest), f.Link)
 	case f.Lane != lane || f.Link != pe.recv[lane] || f.Link == math.MaxUint64:
-		return fmt.Errorf("%w: got frame %d of the %v lane, expected frame %d", ErrSequence, f.Link, f.Lane, pe.recv[lane])
+		return fmt.Errorf("%w: got frame %d of the %v lane, expected frame %d",
+			ErrSequence, f.Link, f.Lane, pe.recv[lane])
 	case !f.Kind.Sendable():
 		return fmt.Errorf("%w: frame %d has kind %d, which peers may not send", ErrUnexpected, f.Link, f.Kind)
 	case f.Has&^(fabric.HasTimestamp|fabric.HasPrefix|fabric.HasFragment) != 0:
 		return fmt.Errorf("%w: frame %d has unsupported sections %#x", ErrUnexpected, f.Link, uint32(f.Has))
 	case f.Has&fabric.HasFragment == 0 && s.in[lane].part.Active():
-		return fmt.Errorf("%w: frame %d arrived before the previous fragmented frame was complete", ErrBadFragment, f.Link)
+		return fmt.Errorf("%w: frame %d arrived before the previous fragmented frame was complete",
+			ErrBadFragment, f.Link)
 	case f.Has&fabric.HasFragment == 0 && len(f.Prefix)+len(f.Body) > pe.port.cfg.MaxFrame:
-		return fmt.Errorf("%w: frame %d has %d bytes, but the limit is %d", ErrUnexpected, f.Link, len(f.Prefix)+len(f.Body), pe.port.cfg.MaxFrame)
+		return fmt.Errorf("%w: frame %d has %d bytes, but the limit is %d",
+			ErrUnexpected, f.Link, len(f.Prefix)+len(f.Body), pe.port.cfg.MaxFrame)
 	}
+
 	pe.stats.DatagramsReceived.Add(1)
 	pe.stats.BytesReceived.Add(uint64(len(content)))
 	switch {
@@ -228,21 +255,26 @@ func (d *deliverer) frame(pe *peer, s *session, lane fabric.Lane, content []byte
 	return nil
 }
 
-// fragment adds a fragment to the reassembly buffer of its priority lane. It delivers a completed
-// frame immediately, because the lane reuses the buffer.
+// fragment adds a fragment to the reassembly buffer of its lane. It delivers a completed frame
+// immediately, because the lane reuses the buffer.
 func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 	part := &s.in[f.Lane].part
-	switch whole, err := part.Add(f, pe.port.cfg.MaxFrame); {
+	whole, err := part.Add(f, pe.port.cfg.MaxFrame)
+	switch {
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrBadFragment, err)
 	case !whole:
 		return nil
 	case f.Kind == fabric.KindVoid:
-		return fmt.Errorf("%w: frame %d is a placeholder for a lost frame and must not be fragmented", ErrUnexpected, f.Link)
+		return fmt.Errorf("%w: frame %d is a placeholder for a lost frame and must not be fragmented",
+			ErrUnexpected, f.Link)
 	}
+
+	// The frames that are already in the batch go first.
 	lane := f.Lane
 	d.flush(pe, s)
-	d.frames[0], d.n = part.Take(), 1
+	d.frames[0] = part.Take()
+	d.n = 1
 	pe.recv[lane]++
 	d.flush(pe, s)
 	return nil
@@ -252,8 +284,12 @@ func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 // number to the handler as a gap.
 func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
 	if len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1 || len(f.Prefix) > 0 {
-		return fmt.Errorf("%w: frame %d is a placeholder for a lost frame but has an invalid payload (body of %d bytes)", ErrUnexpected, f.Link, len(f.Body))
+		return fmt.Errorf(
+			"%w: frame %d is a placeholder for a lost frame but has an invalid payload (body of %d bytes)",
+			ErrUnexpected, f.Link, len(f.Body))
 	}
+
+	// The gap must follow the frames that are already in the batch.
 	lane := f.Lane
 	d.flush(pe, s)
 	d.gap(pe, lane, 1)
@@ -265,6 +301,7 @@ func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
 // process exit can still prevent their delivery.
 func (d *deliverer) flush(pe *peer, s *session) {
 	ring := s.publishCredit()
+
 	if d.n > 0 {
 		for i := range d.frames[:d.n] {
 			pe.stats.Lane[d.frames[i].Lane].Delivered.Add(1)
@@ -281,23 +318,28 @@ func (d *deliverer) flush(pe *peer, s *session) {
 	}
 }
 
-// row delivers the peer's published state if it is newer than the last one delivered.
+// row delivers the peer's row if it is newer than the last one delivered.
 func (d *deliverer) row(pe *peer, s *session) error {
 	b := s.rows.take()
 	if b == nil {
 		return nil
 	}
+
 	row, err := fabric.ParseRow(b)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrBadRow, err)
 	}
 	if row.Owner != pe.id || row.Incarnation != s.incarnation {
-		return fmt.Errorf("%w: it claims to be from member %s, incarnation %d, which is not the sender", ErrBadRow, row.Owner, row.Incarnation)
+		return fmt.Errorf("%w: it claims to be from member %s, incarnation %d, which is not the sender",
+			ErrBadRow, row.Owner, row.Incarnation)
 	}
+
 	if pe.hasRow && !row.Newer(&pe.lastRow) {
 		return nil // already delivered in an earlier session
 	}
-	pe.hasRow, pe.lastRow = true, row
+
+	pe.hasRow = true
+	pe.lastRow = row
 	pe.lastRow.Sections = nil
 	pe.stats.RowsReceived.Add(1)
 	pe.port.handler.Row(pe.id, row)
@@ -323,6 +365,7 @@ func (r *reader) run() {
 		if r.retired.Load() || p.isClosed() {
 			break
 		}
+
 		if worked {
 			// The reader is keeping up with a stream of frames. Yield, so that the goroutines woken
 			// by the handler can run and the next batch can accumulate. Following the sender slot
@@ -333,11 +376,13 @@ func (r *reader) run() {
 			busy = true
 			continue
 		}
+
 		busy = false
 		changed := func() bool { return p.medium.Wakeups() != seen }
 		if r.spin.spin(p.now, changed) {
 			continue
 		}
+
 		// Yield before sleeping, so that any goroutine that was woken during the last handler call
 		// can run. Once this thread sleeps in the kernel, the Go scheduler is slow to run that
 		// goroutine.
@@ -348,6 +393,7 @@ func (r *reader) run() {
 			r.spin.slept(p.now() - since)
 		}
 	}
+
 	// Wake the replacement reader, which skipped the peer that this reader was blocked on.
 	p.medium.Wake()
 }

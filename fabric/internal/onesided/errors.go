@@ -48,8 +48,7 @@ var (
 	// ErrUnexpected means that a frame has a kind, optional header section or size that this port
 	// does not allow.
 	ErrUnexpected = fmt.Errorf("%w: unexpected frame", ErrProtocol)
-	// ErrBadRow means that a peer's row (its published state record) is malformed, or names the
-	// wrong member or incarnation.
+	// ErrBadRow means that a peer's row is malformed, or names the wrong member or incarnation.
 	ErrBadRow = fmt.Errorf("%w: invalid state row", ErrProtocol)
 )
 

@@ -12,7 +12,9 @@ const (
 )
 
 // slotCapacity returns the number of content bytes that fit in a slot of the given size.
-func slotCapacity(slot int) int { return slot - slotOverhead }
+func slotCapacity(slot int) int {
+	return slot - slotOverhead
+}
 
 // slotsForFrame returns a number of slots that is sufficient for any frame of maxFrame bytes, with
 // any header and with encryption.
@@ -28,9 +30,12 @@ func fragmentsFor(room int, h *fabric.Header, prefix, body []byte) (n, first int
 	if fabric.FrameSize(h, prefix, body) <= room {
 		return 1, len(body)
 	}
+
+	// The first fragment has less room, because its header includes the prefix.
 	h.Has |= fabric.HasFragment
 	first = room - fabric.FrameSize(h, prefix, nil)
 	h.Has &^= fabric.HasFragment
+
 	later := room - fragmentHeaderLen
 	return 1 + (len(body)-first+later-1)/later, first
 }

@@ -85,9 +85,9 @@ func (w *fuzzWorld) writer(lane int) ringWriter {
 }
 
 // FuzzSegment simulates a peer that writes arbitrary data to the segment: raw bytes, valid slots
-// with arbitrary content, valid frames with arbitrary headers, state updates and flow-control
-// credit. The port must not panic, read out of bounds or violate its contract, and every error must
-// wrap ErrProtocol.
+// with arbitrary content, valid frames with arbitrary headers, rows and flow-control credit. The
+// port must not panic, read out of bounds or violate its contract, and every error must wrap
+// ErrProtocol.
 func FuzzSegment(f *testing.F) {
 	frame := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1}, []byte("prefix"), []byte("body"))
 	piece := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 2, Total: 8}}, nil, []byte("body"))
@@ -131,10 +131,10 @@ func (w *fuzzWorld) write(op byte, lane int, arg []byte) {
 		if len(arg) >= 8 {
 			word64(own, lane*cacheLine).Store(binary.LittleEndian.Uint64(arg))
 		}
-	case 4: // an update of the peer's published state
+	case 4: // an update of the peer's row
 		r := rowWriter{segment: own, version: word64(own, rowVersionOffset).Load()}
 		r.put(arg[:min(len(arg), maxRowLen)])
-	case 5: // raw bytes in the first page, which holds the flow-control counters and the peer's published state
+	case 5: // raw bytes in the first page, which holds the flow-control counters and the peer's row
 		copy(own[int(op/6)*8:], arg)
 	}
 }

@@ -43,6 +43,8 @@ func (p *Port) acceptLoop() {
 			p.wait(acceptPause)
 			continue
 		}
+
+		// The dialer is not authenticated yet, so limit how many can occupy goroutines.
 		select {
 		case free <- struct{}{}:
 		case <-p.done:
@@ -71,9 +73,13 @@ func (p *Port) wait(d time.Duration) {
 // accept runs the handshake on an incoming connection. If the handshake fails, accept sends the
 // reason to the dialer and returns nil.
 func (p *Port) accept(conn Conn) (*peer, *session) {
-	if p.track(conn) != nil || conn.SetDeadline(time.Now().Add(handshakeTimeout)) != nil {
+	if err := p.track(conn); err != nil {
 		return nil, nil
 	}
+	if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
+		return nil, nil
+	}
+
 	pe, s, err := p.serverHandshake(conn)
 	if err == nil {
 		return pe, s
@@ -91,10 +97,14 @@ func (p *Port) serverHandshake(conn Conn) (*peer, *session, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
+	// The claimed ID only selects the key with which checkHello verifies it.
 	pe := p.peers.Load().byID[h.from]
 	if pe == nil || h.from >= p.cfg.Self {
-		return nil, nil, fmt.Errorf("%w: member %s does not expect a connection from %s", ErrNotEstablished, p.cfg.Self, h.from)
+		return nil, nil, fmt.Errorf("%w: member %s does not expect a connection from %s",
+			ErrNotEstablished, p.cfg.Self, h.from)
 	}
+
 	pe.mu.Lock()
 	w := pe.want
 	err = pe.admit(w)
@@ -105,6 +115,7 @@ func (p *Port) serverHandshake(conn Conn) (*peer, *session, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	s, err := p.acceptSession(conn, pe, w, &h)
 	if err != nil {
 		pe.handshakeFailed(w, fmt.Errorf("%w: %w", ErrNotEstablished, err))
@@ -119,6 +130,7 @@ func (p *Port) acceptSession(conn Conn, pe *peer, w *sessionRequest, h *hello) (
 	// need its memory.
 	pe.end(pe.sess, ErrPeerClosed, true)
 	pe.mu.Unlock()
+
 	details, err := p.prepare(conn)
 	if err != nil {
 		return nil, err
@@ -128,10 +140,12 @@ func (p *Port) acceptSession(conn Conn, pe *peer, w *sessionRequest, h *hello) (
 	if err != nil {
 		return nil, err
 	}
+
 	pe.mu.Lock()
 	mine.next = pe.send
 	pe.mu.Unlock()
 	err = errors.Join(conn.SendHello(mine.encode(w.Key)), conn.SetDeadline(time.Time{}))
+
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	if err == nil && mine.next != pe.send { // another session has sent frames in the meantime
@@ -177,6 +191,7 @@ func (p *Port) dialLoop(pe *peer, w *sessionRequest) {
 		if err != nil {
 			pe.handshakeFailed(w, err)
 		}
+
 		select {
 		case <-w.stop:
 			return
@@ -203,6 +218,7 @@ func (p *Port) dial(pe *peer, w *sessionRequest) (established bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	conn, err := p.medium.Dial(w.Address)
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", ErrNotEstablished, err)
@@ -211,10 +227,12 @@ func (p *Port) dial(pe *peer, w *sessionRequest) (established bool, err error) {
 	if err := p.track(conn); err != nil {
 		return false, err
 	}
+
 	s, err := p.clientHandshake(conn, pe, w)
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", ErrNotEstablished, err)
 	}
+
 	pe.watch(s)
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -225,6 +243,7 @@ func (p *Port) clientHandshake(conn Conn, pe *peer, w *sessionRequest) (*session
 	if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, err
 	}
+
 	details, err := p.prepare(conn)
 	if err != nil {
 		return nil, err
@@ -236,6 +255,7 @@ func (p *Port) clientHandshake(conn Conn, pe *peer, w *sessionRequest) (*session
 	if err := conn.SendHello(mine.encode(w.Key)); err != nil {
 		return nil, err
 	}
+
 	b, err := conn.Receive()
 	if err != nil {
 		return nil, err
@@ -247,13 +267,16 @@ func (p *Port) clientHandshake(conn Conn, pe *peer, w *sessionRequest) (*session
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := p.join(conn, w, &mine, &h)
 	if err != nil {
 		return nil, err
 	}
+
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
-	if err = conn.SetDeadline(time.Time{}); err == nil {
+	err = conn.SetDeadline(time.Time{})
+	if err == nil {
 		err = pe.begin(s, w)
 	}
 	if err != nil {
@@ -266,7 +289,14 @@ func (p *Port) clientHandshake(conn Conn, pe *peer, w *sessionRequest) (*session
 // hello returns this member's handshake message for a peer. The caller fills in the next sequence
 // numbers, which cannot change while there is no session.
 func (p *Port) hello(pe *peer, w *sessionRequest, details []byte) hello {
-	h := hello{from: p.cfg.Self, fromInc: p.cfg.Incarnation, to: pe.id, toInc: w.PeerIncarnation, layout: p.layout, details: details}
+	h := hello{
+		from:    p.cfg.Self,
+		fromInc: p.cfg.Incarnation,
+		to:      pe.id,
+		toInc:   w.PeerIncarnation,
+		layout:  p.layout,
+		details: details,
+	}
 	rand.Read(h.random[:]) // crypto/rand.Read never fails
 	return h
 }
@@ -278,10 +308,13 @@ func (p *Port) checkHello(h *hello, b []byte, pe *peer, w *sessionRequest) error
 	case !verifyHelloMAC(b, w.Key):
 		return fmt.Errorf("%w: the handshake message from %s was not signed with the session key", ErrWrongPeer, h.from)
 	case h.from != pe.id || h.to != p.cfg.Self:
-		return fmt.Errorf("%w: the handshake message is from member %s to member %s, but the link connects other members", ErrWrongPeer, h.from, h.to)
+		return fmt.Errorf(
+			"%w: the handshake message is from member %s to member %s, but the link connects other members",
+			ErrWrongPeer, h.from, h.to)
 	case h.fromInc != w.PeerIncarnation || h.toInc != p.cfg.Incarnation:
-		return fmt.Errorf("%w: the handshake is from incarnation %d of %s to incarnation %d of %s, expected incarnations %d and %d", ErrStaleSession,
-			h.fromInc, h.from, h.toInc, h.to, w.PeerIncarnation, p.cfg.Incarnation)
+		return fmt.Errorf(
+			"%w: the handshake is from incarnation %d of %s to incarnation %d of %s, expected incarnations %d and %d",
+			ErrStaleSession, h.fromInc, h.from, h.toInc, h.to, w.PeerIncarnation, p.cfg.Incarnation)
 	}
 	return nil
 }
@@ -293,6 +326,7 @@ func (p *Port) join(conn Conn, w *sessionRequest, mine, theirs *hello) (*session
 	if err != nil {
 		return nil, err
 	}
+
 	s := newSession(conn, link, mine.layout, theirs)
 	if link.Network != nil {
 		if err := s.enableEncryption(w.Key, mine, theirs); err != nil {

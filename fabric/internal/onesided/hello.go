@@ -46,12 +46,14 @@ const (
 )
 
 type hello struct {
-	from, to       fabric.MemberID
-	fromInc, toInc uint64
-	layout         geometry
-	next           [fabric.Lanes]uint64
-	random         [16]byte
-	details        []byte
+	from    fabric.MemberID
+	to      fabric.MemberID
+	fromInc uint64
+	toInc   uint64
+	layout  geometry
+	next    [fabric.Lanes]uint64
+	random  [16]byte
+	details []byte
 }
 
 func appendPrelude(dst []byte, kind uint16) []byte {
@@ -66,12 +68,14 @@ func (h *hello) encode(key []byte) []byte {
 	for _, v := range [...]uint64{uint64(h.from), h.fromInc, uint64(h.to), h.toInc} {
 		b = le.AppendUint64(b, v)
 	}
+
 	b = le.AppendUint32(b, uint32(h.layout.slot))
 	for _, n := range h.layout.slots {
 		b = le.AppendUint32(b, uint32(n))
 	}
 	b = le.AppendUint32(b, uint32(h.layout.maxFrame))
 	b = le.AppendUint32(b, 0)
+
 	for _, n := range h.next {
 		b = le.AppendUint64(b, n)
 	}
@@ -102,28 +106,37 @@ func parseHello(b []byte) (h hello, err error) {
 	if v := le.Uint16(b[4:]); v != helloVersion {
 		return h, fmt.Errorf("%w: got version %d, want %d", ErrBadHello, v, helloVersion)
 	}
+
 	switch kind := le.Uint16(b[6:]); {
 	case kind == kindRefusal || kind == kindNotReady:
-		text, why := b[preludeLen:], ErrRefused
+		text := b[preludeLen:]
+		why := ErrRefused
 		if kind == kindNotReady {
 			why = fmt.Errorf("%w: %w", ErrRefused, ErrNotReady)
 		}
+		// The text is not authenticated, so limit and quote it.
 		return h, fmt.Errorf("%w: %q", why, text[:min(len(text), maxRefusal)])
-	case kind != kindHello || len(b) < detailsOffset+sha256.Size || len(b) > MaxHello || le.Uint32(b[60:]) != 0:
+	case kind != kindHello, len(b) < detailsOffset+sha256.Size, len(b) > MaxHello, le.Uint32(b[60:]) != 0:
 		return h, fmt.Errorf("%w: malformed message of kind %d with %d bytes", ErrBadHello, kind, len(b))
 	}
+
 	h = hello{
-		from: fabric.MemberID(le.Uint64(b[8:])), fromInc: le.Uint64(b[16:]),
-		to: fabric.MemberID(le.Uint64(b[24:])), toInc: le.Uint64(b[32:]),
-		random: [16]byte(b[88:]), details: b[detailsOffset : len(b)-sha256.Size],
+		from:    fabric.MemberID(le.Uint64(b[8:])),
+		fromInc: le.Uint64(b[16:]),
+		to:      fabric.MemberID(le.Uint64(b[24:])),
+		toInc:   le.Uint64(b[32:]),
+		random:  [16]byte(b[88:]),
+		details: b[detailsOffset : len(b)-sha256.Size],
 	}
 	h.layout.slot = int(le.Uint32(b[40:]))
 	for i := range h.layout.slots {
 		h.layout.slots[i] = int(le.Uint32(b[44+4*i:]))
 	}
 	h.layout.maxFrame = int(le.Uint32(b[56:]))
+
 	for i := range h.next {
-		if h.next[i] = le.Uint64(b[64+8*i:]); h.next[i] == 0 {
+		h.next[i] = le.Uint64(b[64+8*i:])
+		if h.next[i] == 0 {
 			return h, fmt.Errorf("%w: link sequence 0 is not allowed, because frames are numbered from 1", ErrBadHello)
 		}
 	}
@@ -135,9 +148,12 @@ func parseHello(b []byte) (h hello, err error) {
 
 // encodeRefusal returns a message that rejects a handshake and carries the text of the given error.
 func encodeRefusal(why error) []byte {
-	text, kind := why.Error(), uint16(kindRefusal)
+	text := why.Error()
+	kind := uint16(kindRefusal)
 	if errors.Is(why, ErrNotReady) {
-		text, kind = strings.TrimPrefix(text, ErrNotReady.Error()+": "), kindNotReady
+		// parseHello puts the prefix back.
+		text = strings.TrimPrefix(text, ErrNotReady.Error()+": ")
+		kind = kindNotReady
 	}
 	return append(appendPrelude(nil, kind), text[:min(len(text), maxRefusal)]...)
 }

@@ -36,17 +36,26 @@ type geometry struct {
 	maxFrame int
 }
 
+func validSlotSize(n int) bool {
+	return n >= minSlot && n <= maxSlot && n%cacheLine == 0
+}
+
 func (g *geometry) validate() error {
-	if g.slot < minSlot || g.slot > maxSlot || g.slot%cacheLine != 0 {
-		return fmt.Errorf("slot size %d: must be between %d and %d, and a multiple of %d", g.slot, minSlot, maxSlot, cacheLine)
+	if !validSlotSize(g.slot) {
+		return fmt.Errorf("slot size %d: must be between %d and %d, and a multiple of %d",
+			g.slot, minSlot, maxSlot, cacheLine)
 	}
 	if g.maxFrame < 1 || g.maxFrame > fabric.MaxBody {
 		return fmt.Errorf("frame size limit %d: must be between 1 and %d", g.maxFrame, fabric.MaxBody)
 	}
-	least, total := slotsForFrame(g.maxFrame, g.slot), int64(ringsOffset)
+
+	// A frame is written completely or not at all, so every ring must hold the largest frame.
+	least := slotsForFrame(g.maxFrame, g.slot)
+	total := int64(ringsOffset)
 	for lane, n := range g.slots {
 		if n < least || n > maxSlots {
-			return fmt.Errorf("%d slots in the %v lane: must be between %d (for one frame of %d bytes) and %d", n, fabric.Lane(lane), least, g.maxFrame, maxSlots)
+			return fmt.Errorf("%d slots in the %v lane: must be between %d (for one frame of %d bytes) and %d",
+				n, fabric.Lane(lane), least, g.maxFrame, maxSlots)
 		}
 		total += int64(n) * int64(g.slot)
 	}
@@ -56,7 +65,7 @@ func (g *geometry) validate() error {
 	return nil
 }
 
-// ringOffset returns the offset of the ring buffer for one priority lane in the segment.
+// ringOffset returns the offset of the ring buffer for one lane in the segment.
 func (g *geometry) ringOffset(lane int) int {
 	at := ringsOffset
 	for _, n := range g.slots[:lane] {
@@ -69,7 +78,7 @@ func (g *geometry) size() int {
 	return (g.ringOffset(fabric.Lanes) + pageSize - 1) &^ (pageSize - 1)
 }
 
-// ring returns the part of segment that holds the ring buffer for one priority lane.
+// ring returns the part of segment that holds the ring buffer for one lane.
 func (g *geometry) ring(segment []byte, lane int) []byte {
 	at := g.ringOffset(lane)
 	return segment[at : at+g.slots[lane]*g.slot]

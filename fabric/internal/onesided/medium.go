@@ -63,13 +63,14 @@ type Conn interface {
 type Link struct {
 	// Local is the segment that the peer writes to, and Remote is the segment that this member
 	// writes to.
-	Local, Remote []byte
+	Local  []byte
+	Remote []byte
 	// WakePeer wakes the peer so that it checks its memory for new data.
 	WakePeer func()
 	// Release frees the memory. It is called once, when this member no longer uses the link.
 	Release func()
 	// Network is nil if Remote is the peer's actual memory. Otherwise, Network transfers the data
-	// to the peer, and all frames and state updates are encrypted first.
+	// to the peer, and all frames and rows are encrypted first.
 	Network Network
 }
 
@@ -88,16 +89,14 @@ type Network interface {
 	WriteCredit(b []byte)
 	// Flush sends the queued slots and credit. Link.WakePeer does the same and also wakes the peer.
 	Flush()
-	// WriteRow writes b, the member's published state (its row), to the peer's segment at the given
-	// offset and wakes the peer.
+	// WriteRow writes the row b to the peer's segment at the given offset and wakes the peer.
 	WriteRow(at int, b []byte)
 	Arrived() *Arrived
 	// Stop is called when the session ends. After it returns, the peer cannot write to Link.Local.
 	Stop()
 }
 
-// Arrived counts the ring buffer slots and state updates that have been completely received from a
-// peer.
+// Arrived counts the ring buffer slots and rows that have been completely received from a peer.
 type Arrived struct {
 	Slots [fabric.Lanes]atomic.Uint64
 	Rows  atomic.Uint64

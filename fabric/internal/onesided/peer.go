@@ -24,7 +24,7 @@ type peer struct {
 	sess       *session        // nil while no session is established
 	downReason error           // why sess is nil
 	gateClosed bool            // SetGate has blocked traffic with this peer
-	withheld   bool            // WithholdRow has suspended state updates to this peer
+	withheld   bool            // WithholdRow has suspended rows to this peer
 	closed     bool
 
 	// busy is true while a reader has the exclusive right to call the handler for this peer.
@@ -45,7 +45,7 @@ type peer struct {
 	announced *session // session that was last reported to the handler as up
 	recvInc   uint64
 	recv      [fabric.Lanes]uint64 // sequence number of the next frame to receive
-	lastRow   fabric.Row           // identifies the last state update delivered; the contents are omitted
+	lastRow   fabric.Row           // the last row delivered, without its sections
 	hasRow    bool
 
 	stats port.Counters
@@ -71,10 +71,17 @@ func (pe *peer) setWanted(s *Session, why error) {
 	if pe.want != nil {
 		close(pe.want.stop)
 	}
-	if pe.want, pe.downReason = nil, why; s == nil {
+	pe.want = nil
+	pe.downReason = why
+	if s == nil {
 		return
 	}
-	pe.want, pe.downReason, pe.newest = newSessionRequest(s), ErrNotEstablished, s.PeerIncarnation
+
+	pe.want = newSessionRequest(s)
+	pe.downReason = ErrNotEstablished
+	pe.newest = s.PeerIncarnation
+
+	// The numbering starts again for each incarnation of the peer.
 	if pe.sendInc != s.PeerIncarnation || pe.send[0] == 0 {
 		pe.sendInc = s.PeerIncarnation
 		for i := range pe.send {
@@ -89,13 +96,19 @@ func (pe *peer) begin(s *session, w *sessionRequest) error {
 	if err := pe.admit(w); err != nil {
 		return err
 	}
+
 	pe.end(pe.sess, ErrReplaced, true)
-	pe.sess, pe.downReason = s, nil
+	pe.sess = s
+	pe.downReason = nil
+
+	// The new segment is empty, so the row must be written again.
 	if len(pe.row) > 0 && !pe.withheld {
 		s.row.put(pe.row)
 		pe.stats.RowsSent.Add(1)
 		s.notifyRow()
 	}
+
+	// The reader reports the link as up.
 	pe.port.medium.Wake()
 	return nil
 }
@@ -106,7 +119,8 @@ func (pe *peer) admit(w *sessionRequest) error {
 	case pe.closed:
 		return fabric.ErrClosed
 	case pe.want == nil:
-		return fmt.Errorf("%w: member %s does not expect a connection from %s", ErrNotEstablished, pe.port.cfg.Self, pe.id)
+		return fmt.Errorf("%w: member %s does not expect a connection from %s",
+			ErrNotEstablished, pe.port.cfg.Self, pe.id)
 	case pe.want != w:
 		return ErrReplaced
 	case pe.gateClosed:
@@ -122,11 +136,15 @@ func (pe *peer) end(s *session, why error, drain bool) {
 	if s == nil || pe.sess != s {
 		return
 	}
-	pe.sess, pe.downReason = nil, why
+	pe.sess = nil
+	pe.downReason = why
+
 	// Treat the frames that the peer has already consumed as acknowledged. If the peer's count of
 	// consumed slots is invalid, the remaining frames count as lost.
 	pe.unreported, _ = s.collect(pe.port.now(), pe, pe.unreported)
-	s.ended, s.downReason, s.drain = true, linkDown(why), drain
+
+	s.downReason = linkDown(why)
+	s.drain = drain
 	for i := range s.lane {
 		for l := &s.lane[i]; l.entries.Len() > 0; {
 			reason := s.downReason
@@ -136,6 +154,9 @@ func (pe *peer) end(s *session, why error, drain bool) {
 			pe.lost(i, l.pop(), reason)
 		}
 	}
+
+	// Closing the connection tells the peer. The memory stays mapped while the reader holds a
+	// reference.
 	if s.Network != nil {
 		s.Network.Stop()
 	}
@@ -156,7 +177,12 @@ func (pe *peer) fail(s *session, why error) {
 // must hold pe.mu.
 func (pe *peer) lost(lane int, e entry, why error) {
 	pe.stats.Lane[lane].Lost.Add(1)
-	pe.unreported = append(pe.unreported, fabric.Resolution{To: pe.id, Ticket: e.ticket, Lane: fabric.Lane(lane), Err: fabric.Lost(why)})
+	pe.unreported = append(pe.unreported, fabric.Resolution{
+		To:     pe.id,
+		Ticket: e.ticket,
+		Lane:   fabric.Lane(lane),
+		Err:    fabric.Lost(why),
+	})
 }
 
 // acked updates the statistics for an acknowledged frame. If the sender asked to be notified (the
@@ -165,8 +191,10 @@ func (pe *peer) acked(now time.Duration, lane int, e entry, settled []fabric.Res
 	st := &pe.stats.Lane[lane]
 	st.Acked.Add(1)
 	if e.wait {
+		// Other acknowledgments are noticed late, so they say nothing about the RTT.
 		st.RTT.Add(now - e.at)
 	}
+
 	if e.ticket == 0 {
 		return settled
 	}
@@ -181,7 +209,8 @@ const maxUnreported = 1 << 14
 // acknowledged. An invalid count ends the session. The caller must hold pe.mu.
 func (pe *peer) collect(now time.Duration, s *session) {
 	var err error
-	if pe.unreported, err = s.collect(now, pe, pe.unreported); err != nil {
+	pe.unreported, err = s.collect(now, pe, pe.unreported)
+	if err != nil {
 		pe.stats.Refused.Add(1)
 		pe.end(s, fmt.Errorf("peer %s: %w", pe.id, err), false)
 	}
@@ -204,7 +233,13 @@ func (pe *peer) settle(settled []fabric.Resolution) []fabric.Resolution {
 // claim sets pe.busy and returns true if there are events to deliver and no other reader is serving
 // the peer. The caller must hold pe.mu.
 func (pe *peer) claim() bool {
-	if pe.busy || pe.closed || pe.announced == pe.sess && (pe.announced == nil || !pe.announced.hasWork()) {
+	if pe.busy || pe.closed {
+		return false
+	}
+
+	// If the current session is not the announced one, a link event is due.
+	sameSession := pe.announced == pe.sess
+	if sameSession && (pe.announced == nil || !pe.announced.hasWork()) {
 		return false
 	}
 	pe.busy = true
@@ -225,17 +260,22 @@ func (pe *peer) wakeForCredit() {
 func (pe *peer) tick(now time.Duration) (next time.Duration) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
+
 	s := pe.sess
 	if s == nil {
 		return never
 	}
-	if pe.collect(now, s); pe.sess != s {
+
+	// Read the credit first, so that no consumed frame expires. Invalid credit ends the session.
+	pe.collect(now, s)
+	if pe.sess != s {
 		return never
 	}
 	next = s.expire(now, pe.port.cfg.TicketTimeout, pe)
 	if len(pe.unreported) > 0 {
 		pe.port.medium.Wake()
 	}
+
 	if s.rowAt != 0 && s.rowAt <= now {
 		s.notifyRow()
 	}

@@ -32,8 +32,7 @@ type Port struct {
 	mu    sync.Mutex
 	conns map[Conn]bool // open connections
 
-	// rowMu guards row, the member's published state. It is acquired after Port.mu and before
-	// peer.mu.
+	// rowMu guards row. It is acquired after Port.mu and before peer.mu.
 	rowMu sync.Mutex
 	row   port.OwnRow
 
@@ -50,8 +49,9 @@ type Port struct {
 // peerSet is an immutable set of peers. known holds all of them, whereas list and byID hold only
 // those between Connect and Disconnect.
 type peerSet struct {
-	known, list []*peer
-	byID        map[fabric.MemberID]*peer
+	known []*peer
+	list  []*peer
+	byID  map[fabric.MemberID]*peer
 }
 
 func (s *peerSet) find(id fabric.MemberID) *peer {
@@ -68,9 +68,18 @@ func New(cfg Config, m Medium, name string, h fabric.Handler) *Port {
 	cfg = cfg.WithDefaults()
 	caps := fabric.Capabilities{Name: name, MaxFrame: cfg.MaxFrame, TicketTimeout: cfg.TicketTimeout}
 	p := &Port{
-		cfg: cfg, caps: caps, handler: h, layout: cfg.geometry(), opened: time.Now(), clock: fabric.NewLocalClock(), medium: m,
-		conns: make(map[Conn]bool), done: make(chan struct{}), gone: make(chan struct{}),
+		cfg:     cfg,
+		caps:    caps,
+		handler: h,
+		layout:  cfg.geometry(),
+		opened:  time.Now(),
+		clock:   fabric.NewLocalClock(),
+		medium:  m,
+		conns:   make(map[Conn]bool),
+		done:    make(chan struct{}),
+		gone:    make(chan struct{}),
 	}
+
 	p.peers.Store(&peerSet{})
 	p.timers.init(p)
 	p.group.Go(p.timers.run)
@@ -84,6 +93,7 @@ func (p *Port) startReader() {
 	if runtime.GOMAXPROCS(0) > 1 {
 		r.spin.limit = max(p.cfg.Spin, 0)
 	}
+
 	p.reader.Store(r)
 	p.readers.Add(1)
 	p.group.Go(func() {
@@ -98,6 +108,7 @@ func (p *Port) replaceReader() {
 	if int(p.readers.Load()) > len(p.peers.Load().known)+1 {
 		return
 	}
+
 	p.reader.Load().retired.Store(true)
 	p.startReader()
 	for _, pe := range p.peers.Load().known {
@@ -128,11 +139,13 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if err := s.Validate(); err != nil {
 		return fmt.Errorf("%s: connect to %s: %w", p.caps.Name, id, err)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.isClosed() {
 		return fabric.ErrClosed
 	}
+
 	pe := p.peers.Load().find(id)
 	if pe == nil {
 		pe = &peer{port: p, id: id, downReason: ErrNotEstablished}
@@ -142,6 +155,8 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 		return err
 	}
 	p.updatePeers(func(set *peerSet) { set.byID[id] = pe }, pe)
+
+	// The member with the lower ID dials.
 	if p.cfg.Self < id {
 		p.group.Go(func() { p.dialLoop(pe, w) })
 	}
@@ -153,12 +168,14 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 func (pe *peer) connect(s *Session) (*sessionRequest, error) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
+
 	if pe.want != nil && pe.want.same(s) {
 		pe.want.retryNow()
 		return nil, nil
 	}
 	if s.PeerIncarnation < pe.newest {
-		return nil, fmt.Errorf("%s: connect to %s: %w: incarnation %d is older than %d", pe.port.caps.Name, pe.id, ErrStaleSession, s.PeerIncarnation, pe.newest)
+		return nil, fmt.Errorf("%s: connect to %s: %w: incarnation %d is older than %d",
+			pe.port.caps.Name, pe.id, ErrStaleSession, s.PeerIncarnation, pe.newest)
 	}
 	pe.setWanted(s, ErrReplaced)
 	return pe.want, nil
@@ -171,12 +188,14 @@ func (p *Port) updatePeers(change func(*peerSet), pe *peer) {
 	// peer set or has already updated p.row, which is copied below.
 	p.rowMu.Lock()
 	defer p.rowMu.Unlock()
+
 	old := p.peers.Load()
 	set := &peerSet{known: slices.Clone(old.known), byID: maps.Clone(old.byID)}
 	if set.byID == nil {
 		set.byID = make(map[fabric.MemberID]*peer)
 	}
 	change(set)
+
 	if !slices.Contains(set.known, pe) {
 		set.known = append(set.known, pe)
 	}
@@ -188,6 +207,7 @@ func (p *Port) updatePeers(change func(*peerSet), pe *peer) {
 			set.list = append(set.list, x)
 		}
 	}
+
 	pe.mu.Lock()
 	pe.row = append(pe.row[:0], p.row.Encoded...)
 	pe.mu.Unlock()
@@ -202,7 +222,8 @@ func forgetOne(set *peerSet) {
 			continue
 		}
 		pe.mu.Lock()
-		idle := !pe.busy && pe.announced == nil && len(pe.unreported) == 0 && !pe.gateClosed
+		hasEvents := pe.busy || pe.announced != nil || len(pe.unreported) > 0
+		idle := !hasEvents && !pe.gateClosed
 		pe.mu.Unlock()
 		if idle {
 			set.known = slices.Delete(set.known, i, i+1)
@@ -216,11 +237,13 @@ func forgetOne(set *peerSet) {
 func (p *Port) Disconnect(id fabric.MemberID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	pe := p.peers.Load().byID[id]
 	if pe == nil || p.isClosed() {
 		return
 	}
 	p.updatePeers(func(set *peerSet) { delete(set.byID, id) }, pe)
+
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	pe.setWanted(nil, ErrDisconnected)
@@ -237,6 +260,7 @@ func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	if p.isClosed() || id == 0 || id == p.cfg.Self {
 		return
 	}
+
 	pe := p.peers.Load().find(id)
 	if pe == nil {
 		if open {
@@ -245,11 +269,13 @@ func (p *Port) SetGate(id fabric.MemberID, open bool) {
 		pe = &peer{port: p, id: id, downReason: ErrNotEstablished}
 		p.updatePeers(func(*peerSet) {}, pe)
 	}
+
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	if pe.gateClosed == !open {
 		return
 	}
+
 	pe.gateClosed = !open
 	if pe.gateClosed {
 		pe.end(pe.sess, ErrGateClosed, false)
@@ -276,6 +302,8 @@ func (p *Port) Close() error {
 		<-p.gone
 		return nil
 	}
+
+	// All goroutines have exited, so no reader will report these frames.
 	var lost []fabric.Resolution
 	for _, pe := range p.peers.Load().known {
 		lost = append(lost, pe.unreported...)
@@ -283,6 +311,7 @@ func (p *Port) Close() error {
 	if len(lost) > 0 {
 		p.handler.Resolve(lost)
 	}
+
 	p.medium.Release()
 	close(p.gone)
 	return nil
@@ -304,10 +333,13 @@ func (p *Port) stop() bool {
 		c.Close()
 	}
 	p.mu.Unlock()
+
 	close(p.done)
 	p.medium.Close()
 	p.medium.Wake()
 	p.group.Wait()
+
+	// Drop the references that the readers held.
 	for _, pe := range p.peers.Load().known {
 		if pe.announced != nil {
 			pe.announced.release()

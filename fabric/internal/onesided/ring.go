@@ -35,14 +35,19 @@ func newRingWriter(mem []byte, slot int) ringWriter {
 }
 
 // capacity returns the number of plaintext bytes that fit in a slot.
-func (w *ringWriter) capacity() int { return slotCapacity(w.slot) - w.cipher.overhead() }
+func (w *ringWriter) capacity() int {
+	return slotCapacity(w.slot) - w.cipher.overhead()
+}
 
-func (w *ringWriter) free() int { return w.slots - int(w.head-w.consumed) }
+func (w *ringWriter) free() int {
+	return w.slots - int(w.head-w.consumed)
+}
 
 // credit validates and records the number of slots that the receiver reports as consumed.
 func (w *ringWriter) credit(taken uint64) error {
 	if taken < w.consumed || taken > w.head {
-		return fmt.Errorf("%w: peer reports %d slots consumed, want between %d and %d", ErrForgedCredit, taken, w.consumed, w.head)
+		return fmt.Errorf("%w: peer reports %d slots consumed, want between %d and %d",
+			ErrForgedCredit, taken, w.consumed, w.head)
 	}
 	w.consumed = taken
 	return nil
@@ -59,14 +64,17 @@ func (w *ringWriter) begin(n int) []byte {
 // slot's last word (the valid word) is stored, so a crash before that store exposes nothing. If
 // wait is true, the receiver wakes the sender after consuming the slot.
 func (w *ringWriter) commit(b []byte, n int, wait bool) {
-	length, ref := uint64(n), uint64(refAt(w.head, w.slots))
+	length := uint64(n)
+	ref := uint64(refAt(w.head, w.slots))
 	if wait {
 		length |= ackRequested
 	}
+
 	binary.LittleEndian.PutUint64(b, length|ref<<32)
 	last := len(b) - validLen
 	clear(b[validLen+n : last])
 	word64(b, last).Store(ref | length<<32)
+
 	w.head++
 	if w.net != nil {
 		w.net.WriteSlot(w.lane, b)
@@ -100,7 +108,7 @@ func (r *ringReader) validWord(n uint64) uint64 {
 // word is the last word of the slot, which until then is zero or holds the previous generation.
 func pending(word uint64, want slotRef) bool {
 	ref := slotRef(word)
-	return word == 0 || ref.generation() != 0 && ref.next() == want
+	return word == 0 || (ref.generation() != 0 && ref.next() == want)
 }
 
 // ready reports whether take would return content or a protocol error. If the ring is empty, ready
@@ -133,21 +141,33 @@ func (r *ringReader) take(buf []byte) (_, content []byte, err error) {
 	if !ok {
 		return buf, nil, fabric.ErrShort
 	}
+
+	// The length comes from the peer, so check it before it selects memory.
 	length := uint32(word >> 32)
 	n := int(length &^ ackRequested)
 	if ref := slotRef(word); ref != want || n > r.slot-slotOverhead {
-		return buf, nil, fmt.Errorf("%w: found %v with %d bytes of content, expected %v with content that fits a %d-byte slot", ErrBadSlot, ref, n, want, r.slot)
+		return buf, nil, fmt.Errorf(
+			"%w: found %v with %d bytes of content, expected %v with content that fits a %d-byte slot",
+			ErrBadSlot, ref, n, want, r.slot)
 	}
-	end, size, start := (int(r.tail%uint64(r.slots))+1)*r.slot, slotLen(n), len(buf)
+
+	// The data is aligned to the end of the slot. The valid word is not read a second time.
+	end := (int(r.tail%uint64(r.slots)) + 1) * r.slot
+	size := slotLen(n)
+	start := len(buf)
 	buf = append(buf, r.mem[end-size:end-validLen]...)
-	if content, err = slotContent(buf[start:], want, length); err != nil {
+	content, err = slotContent(buf[start:], want, length)
+	if err != nil {
 		return buf[:start], nil, err
 	}
+
 	if r.cipher != nil {
-		if content, err = r.cipher.decrypt(content, nil, r.tail); err != nil {
+		content, err = r.cipher.decrypt(content, nil, r.tail)
+		if err != nil {
 			return buf[:start], nil, fmt.Errorf("%w: %v: %w", ErrBadSlot, want, err)
 		}
 	}
+
 	r.tail++
 	r.wait = r.wait || length&ackRequested != 0
 	return buf, content, nil

@@ -291,8 +291,7 @@ func TestStateUpdateWithInvalidLengthIsIgnored(t *testing.T) {
 	}
 }
 
-// A reader that runs concurrently with the writer sees only completely written versions of the
-// published state.
+// A reader that runs concurrently with the writer sees only completely written versions of the row.
 func TestConcurrentReaderNeverSeesPartiallyWrittenStateUpdate(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}

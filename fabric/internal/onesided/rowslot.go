@@ -8,10 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// The state that a peer publishes (its row) is stored in the receiver's memory segment, and only
-// that peer writes it. The writer first stores a header word, whose low half is the length and
-// whose high half is the CRC-32C of the version and the bytes. It then stores the bytes, and
-// finally the version word.
+// A peer's row is stored in the receiver's segment, and only that peer writes it. The writer first
+// stores a header word, whose low half is the length and whose high half is the CRC-32C of the
+// version and the bytes. It then stores the bytes, and finally the version word.
 //
 // There is no lock. A reader that overlaps with a write sees a checksum mismatch, and reads the row
 // again when the version changes. If the writer crashes midway, no row is delivered.
@@ -21,17 +20,17 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// rowSum returns the checksum of a member's published state (its row). It is seeded with the
-// version, so that the bytes of one version do not validate as another.
+// rowSum returns the checksum of a row. It is seeded with the version, so that the bytes of one
+// version do not validate as another.
 func rowSum(version uint64, row []byte) uint64 {
 	return uint64(crc32.Update(uint32(version), castagnoli, row))
 }
 
-// rowWriter writes this member's published state (its row) into a peer's segment.
+// rowWriter writes this member's row into a peer's segment.
 type rowWriter struct {
 	segment    []byte
 	version    uint64
-	size       int // length of the current published state in bytes
+	size       int // length of the current row in bytes
 	cipher     *cipherState
 	ciphertext []byte
 }
@@ -49,6 +48,7 @@ func (w *rowWriter) put(row []byte) {
 		row = w.ciphertext
 	}
 	w.size = len(row)
+
 	var last, head [8]byte
 	binary.NativeEndian.PutUint64(head[:], uint64(len(row))|rowSum(w.version, row)<<32)
 	*(*[8]byte)(w.segment[rowDataOffset:]) = head
@@ -59,25 +59,26 @@ func (w *rowWriter) put(row []byte) {
 		}
 		*(*[8]byte)(w.segment[rowDataOffset+8+at:]) = [8]byte(b)
 	}
+
+	// The version goes last, because a reader looks at the row only when the version changes.
 	word64(w.segment, rowVersionOffset).Store(w.version)
 }
 
-// written returns the part of the segment that the published state occupies, starting at
-// rowVersionOffset.
+// written returns the part of the segment that the row occupies, starting at rowVersionOffset.
 func (w *rowWriter) written() []byte {
 	return w.segment[rowVersionOffset : rowDataOffset+8+(w.size+7)&^7]
 }
 
-// rowReader reads a peer's published state (its row) from the local segment.
+// rowReader reads a peer's row from the local segment.
 type rowReader struct {
 	segment []byte
-	arrived *Arrived // nil for shared memory, where the version word signals a state update
+	arrived *Arrived // nil for shared memory, where the version word signals a row
 	seen    uint64
 	cipher  *cipherState
 	buf     [maxRowLen + 8]byte
 }
 
-// latest returns a value that changes each time the peer publishes its state.
+// latest returns a value that changes each time the peer publishes a row.
 func (r *rowReader) latest() uint64 {
 	if r.arrived != nil {
 		return r.arrived.Rows.Load()
@@ -85,29 +86,35 @@ func (r *rowReader) latest() uint64 {
 	return word64(r.segment, rowVersionOffset).Load()
 }
 
-// hasNew reports whether the peer has written a new version of its state since the last call of
-// take.
-func (r *rowReader) hasNew() bool { return r.latest() != r.seen }
+// hasNew reports whether the peer has written a row since the last call of take.
+func (r *rowReader) hasNew() bool {
+	return r.latest() != r.seen
+}
 
-// take returns a copy of the peer's newly published state (its row), which is valid until the next
-// call. It returns nil if there is no new row, or if the row is being overwritten.
+// take returns a copy of the peer's new row, which is valid until the next call. It returns nil if
+// there is no new row, or if the row is being overwritten.
 func (r *rowReader) take() []byte {
 	latest := r.latest()
 	if latest == r.seen {
 		return nil
 	}
 	r.seen = latest
-	version, word := word64(r.segment, rowVersionOffset).Load(), word64(r.segment, rowDataOffset).Load()
+
+	version := word64(r.segment, rowVersionOffset).Load()
+	word := word64(r.segment, rowDataOffset).Load()
 	n := int(uint32(word))
 	if n > maxRowLen {
 		return nil
 	}
+
+	// Verify the copy, because the peer may overwrite the original at any time.
 	for at := 0; at < n; at += 8 {
 		binary.NativeEndian.PutUint64(r.buf[at:], word64(r.segment, rowDataOffset+8+at).Load())
 	}
 	if rowSum(version, r.buf[:n]) != word>>32 {
 		return nil
 	}
+
 	if r.cipher == nil {
 		return r.buf[:n]
 	}

@@ -14,13 +14,18 @@ import (
 func (p *Port) Send(batch []fabric.Outgoing) error {
 	var r fabric.Refusals
 	wanted := r.Check(batch, &p.caps, p.isClosed())
-	set, now := p.peers.Load(), p.now()
+
+	// Go through the batch once per peer, so that each peer is locked and woken once.
+	set := p.peers.Load()
+	now := p.now()
 	for _, pe := range set.list {
 		if wanted == 0 {
 			return r.Err()
 		}
 		wanted -= pe.write(now, batch, &r)
 	}
+
+	// The destinations that no peer has claimed are unknown.
 	if wanted > 0 {
 		r.AddUnknown(batch, func(id fabric.MemberID) bool { return set.byID[id] != nil })
 	}
@@ -37,7 +42,10 @@ func (pe *peer) write(now time.Duration, batch []fabric.Outgoing, r *fabric.Refu
 		if j < 0 || r.Skip(i) {
 			continue
 		}
-		if found++; found == 1 {
+
+		// Take the lock at the first frame for this peer, and hold it to the end.
+		found++
+		if found == 1 {
 			pe.mu.Lock()
 		}
 		if err := pe.accept(now, o, j); err != nil {
@@ -49,6 +57,8 @@ func (pe *peer) write(now time.Duration, batch []fabric.Outgoing, r *fabric.Refu
 	if found == 0 {
 		return 0
 	}
+
+	// A later frame of the batch may have found invalid credit, which ends the session.
 	if written && pe.sess != nil {
 		pe.port.timers.arm(now + pe.port.cfg.TicketTimeout/creditPollsPerTimeout)
 		pe.sess.WakePeer()
@@ -69,19 +79,22 @@ func (pe *peer) accept(now time.Duration, o *fabric.Outgoing, j int) error {
 	case s == nil:
 		return linkDown(pe.downReason)
 	}
+
 	prefix := port.Prefix(o, j)
 	if n := len(prefix) + len(o.Body); n > s.layout.maxFrame {
-		return fmt.Errorf("%w: prefix and body have %d bytes, but the limit of member %s is %d", fabric.ErrTooLarge, n, pe.id, s.layout.maxFrame)
+		return fmt.Errorf("%w: prefix and body have %d bytes, but the limit of member %s is %d",
+			fabric.ErrTooLarge, n, pe.id, s.layout.maxFrame)
 	}
 	return s.put(now, pe, o, prefix)
 }
 
-// put writes a frame into the ring buffer for its priority, fragmenting it if necessary.
+// put writes a frame into the ring of its lane, fragmenting it if necessary.
 func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, prefix []byte) error {
 	l := &s.lane[o.Lane]
 	h := fabric.Header{Link: pe.send[o.Lane]}
 	port.FillHeader(&h, o)
 	n, first := fragmentsFor(l.ring.capacity(), &h, prefix, o.Body)
+
 	if !s.hasRoom(o.Lane, n) { // The cached count of free slots may be stale, so read it again.
 		pe.collect(now, s)
 	}
@@ -92,15 +105,24 @@ func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, prefix []
 		pe.stats.Lane[o.Lane].NoCredit.Add(1)
 		return fabric.ErrNoCredit
 	}
-	e := entry{ticket: o.Ticket, end: l.ring.head + uint64(n), at: now, slots: n, wait: o.Ticket != 0 || now-l.sampled >= sampleEvery}
+
+	e := entry{
+		ticket: o.Ticket,
+		end:    l.ring.head + uint64(n),
+		at:     now,
+		slots:  n,
+		wait:   o.Ticket != 0 || now-l.sampled >= sampleEvery,
+	}
 	if e.wait {
-		l.sampled, l.awaited = now, e.end
+		l.sampled = now
+		l.awaited = e.end
 	}
 	if n == 1 {
 		l.ring.putFrame(&h, prefix, o.Body, e.wait)
 	} else {
 		l.ring.putFragments(&h, prefix, o.Body, n, first, e.wait)
 	}
+
 	pe.send[o.Lane]++
 	pe.stats.Lane[o.Lane].Sent.Add(1)
 	pe.stats.DatagramsSent.Add(uint64(n))
@@ -132,8 +154,11 @@ func (w *ringWriter) putFragments(h *fabric.Header, prefix, body []byte, n, firs
 	h.Has |= fabric.HasFragment
 	h.Fragment = g
 	w.putFrame(h, prefix, body[:first], false)
+
+	// The later fragments have a minimal header, and only the last one asks for a wakeup.
 	body = body[first:]
-	h.Has, h.Timestamp = fabric.HasFragment, fabric.Timestamp{}
+	h.Has = fabric.HasFragment
+	h.Timestamp = fabric.Timestamp{}
 	for ; len(body) > 0; body = body[first:] {
 		h.Fragment.Index++
 		first = min(len(body), w.capacity()-fragmentHeaderLen)
@@ -145,12 +170,14 @@ func (w *ringWriter) putFragments(h *fabric.Header, prefix, body []byte, n, firs
 func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	p.rowMu.Lock()
 	defer p.rowMu.Unlock()
+
 	if p.isClosed() {
 		return fabric.ErrClosed
 	}
 	if err := p.row.Replace(p.cfg.Self, &row); err != nil {
 		return err
 	}
+
 	set := p.peers.Load()
 	for _, id := range prompt { // update the urgent peers first, in the order given
 		if pe := set.byID[id]; pe != nil {
@@ -171,12 +198,14 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 	if pe == nil {
 		return
 	}
+
 	p.rowMu.Lock() // excludes a concurrent Publish
 	defer p.rowMu.Unlock()
 	pe.mu.Lock()
 	was := pe.withheld
 	pe.withheld = on
 	pe.mu.Unlock()
+
 	if was && !on && p.row.Encoded != nil {
 		pe.publish(p.row.Encoded, true)
 	}
@@ -184,16 +213,18 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 
 var _ fabric.RowWithholder = (*Port)(nil)
 
-// publish writes the member's state (its row) to the peer's memory segment. It notifies the peer
-// immediately if prompt is true, and within RowInterval otherwise.
+// publish writes the row to the peer's segment. It notifies the peer immediately if prompt is true,
+// and within RowInterval otherwise.
 func (pe *peer) publish(row []byte, prompt bool) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
+
 	pe.row = append(pe.row[:0], row...)
 	s := pe.sess
 	if s == nil || pe.withheld {
 		return
 	}
+
 	s.row.put(row)
 	pe.stats.RowsSent.Add(1)
 	if prompt {

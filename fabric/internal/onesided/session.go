@@ -25,15 +25,13 @@ type session struct {
 	lane     [fabric.Lanes]outLane
 	row      rowWriter
 	creditIn creditReader // used only on a Network
-	// rowAt is when to notify the peer of a delayed update of the member's published state (its
-	// row), or 0 if none is pending.
+	// rowAt is when to notify the peer of a delayed row, or 0 if none is pending.
 	rowAt      time.Duration
-	ended      bool
 	downReason error
 	drain      bool // frames left in the rings are still delivered after the session ends
 
 	// Receive state.
-	start     [fabric.Lanes]uint64 // sequence number of the peer's first frame in each priority lane
+	start     [fabric.Lanes]uint64 // sequence number of the peer's first frame in each lane
 	in        [fabric.Lanes]inLane
 	rows      rowReader
 	creditOut creditWriter // used only on a Network
@@ -41,7 +39,7 @@ type session struct {
 	left      int          // limits the slots that are drained after the session ends
 }
 
-// outLane is the send state of one priority level (lane) of a session.
+// outLane is the send state of one lane of a session.
 type outLane struct {
 	ring       ringWriter
 	entries    port.Queue[entry] // frames that are not yet acknowledged or lost, at most one per slot
@@ -50,7 +48,7 @@ type outLane struct {
 	awaited    uint64            // value of ring.head after the last frame that requested a wakeup
 }
 
-// inLane is the receive state of one priority level (lane) of a session.
+// inLane is the receive state of one lane of a session.
 type inLane struct {
 	ring      ringReader
 	published uint64 // number of consumed slots reported to the peer
@@ -61,20 +59,30 @@ type inLane struct {
 // and h is the peer's hello.
 func newSession(conn Conn, link *Link, mine geometry, h *hello) *session {
 	s := &session{
-		Link: link, conn: conn, incarnation: h.fromInc, layout: h.layout, start: h.next,
-		row: rowWriter{segment: link.Remote}, rows: rowReader{segment: link.Local},
+		Link:        link,
+		conn:        conn,
+		incarnation: h.fromInc,
+		layout:      h.layout,
+		start:       h.next,
+		row:         rowWriter{segment: link.Remote},
+		rows:        rowReader{segment: link.Local},
 	}
 	s.refs.Store(1)
+
 	for i := range s.lane {
 		s.lane[i].ring = newRingWriter(h.layout.ring(link.Remote, i), h.layout.slot)
 		s.in[i].ring = newRingReader(mine.ring(link.Local, i), mine.slot)
 		s.left += mine.slots[i]
 	}
+
 	if n := link.Network; n != nil {
 		arrived := n.Arrived()
-		s.rows.arrived, s.row.segment = arrived, make([]byte, ringsOffset)
+		// The row is assembled in a private buffer, from which Network.WriteRow takes it.
+		s.rows.arrived = arrived
+		s.row.segment = make([]byte, ringsOffset)
 		for i := range s.lane {
-			s.lane[i].ring.net, s.lane[i].ring.lane = n, fabric.Lane(i)
+			s.lane[i].ring.net = n
+			s.lane[i].ring.lane = fabric.Lane(i)
 			s.in[i].ring.arrived = &arrived.Slots[i]
 		}
 	}
@@ -89,7 +97,7 @@ func (s *session) release() {
 	}
 }
 
-// hasWork reports whether a frame or state update is ready for delivery.
+// hasWork reports whether a frame or row is ready for delivery.
 func (s *session) hasWork() bool {
 	for i := range s.in {
 		if s.in[i].ring.ready() {
@@ -108,16 +116,21 @@ func (s *session) publishCredit() (ring bool) {
 		if l.published == l.ring.tail {
 			continue
 		}
-		l.published, news = l.ring.tail, true
+
+		l.published = l.ring.tail
+		news = true
 		if s.Network != nil {
 			s.creditOut.set(i, l.ring.tail)
 		} else {
 			word64(s.Remote, i*cacheLine).Store(l.ring.tail)
 		}
-		ring, l.ring.wait = ring || l.ring.wait, false
+		ring = ring || l.ring.wait
+		l.ring.wait = false
 	}
+
 	if news && s.Network != nil {
 		s.Network.WriteCredit(s.creditOut.next())
+		// If the peer is to be woken, the caller's WakePeer sends the credit.
 		if !ring {
 			s.Network.Flush()
 		}
@@ -150,7 +163,7 @@ func (s *session) hasRoom(lane fabric.Lane, n int) bool {
 	return s.lane[lane].ring.free() >= n && (s.Network == nil || s.Network.HasRoom(n))
 }
 
-// notifyRow makes the peer read the state that this member last published (its row).
+// notifyRow makes the peer read this member's latest row.
 func (s *session) notifyRow() {
 	s.rowAt = 0
 	if s.Network != nil {
@@ -164,14 +177,17 @@ func (s *session) notifyRow() {
 // in them to settled. The caller must hold pe.mu.
 func (s *session) collect(now time.Duration, pe *peer, settled []fabric.Resolution) (_ []fabric.Resolution, err error) {
 	for i := range s.lane {
-		if settled, err = s.collectLane(i, now, pe, settled); err != nil {
+		settled, err = s.collectLane(i, now, pe, settled)
+		if err != nil {
 			return settled, fmt.Errorf("%v lane: %w", fabric.Lane(i), err)
 		}
 	}
 	return settled, nil
 }
 
-func (s *session) collectLane(i int, now time.Duration, pe *peer, settled []fabric.Resolution) ([]fabric.Resolution, error) {
+func (s *session) collectLane(
+	i int, now time.Duration, pe *peer, settled []fabric.Resolution,
+) ([]fabric.Resolution, error) {
 	l := &s.lane[i]
 	before := l.ring.consumed
 	if err := l.ring.credit(s.consumed(i)); err != nil {
@@ -180,6 +196,7 @@ func (s *session) collectLane(i int, now time.Duration, pe *peer, settled []fabr
 	if l.ring.consumed > before {
 		l.progressAt = now
 	}
+
 	for l.entries.Len() > 0 && l.entries.Front().end <= l.ring.consumed {
 		settled = pe.acked(now, i, l.pop(), settled)
 	}
@@ -197,11 +214,14 @@ func (s *session) expire(now, timeout time.Duration, pe *peer) (next time.Durati
 	next = never
 	for i := range s.lane {
 		l := &s.lane[i]
-		for before := fabric.ExpiryCutoff(now, l.progressAt, timeout); l.entries.Len() > 0 && l.entries.Front().at <= before; {
+		before := fabric.ExpiryCutoff(now, l.progressAt, timeout)
+		for l.entries.Len() > 0 && l.entries.Front().at <= before {
 			pe.lost(i, l.pop(), fabric.ErrTimeout)
 		}
+
 		if l.entries.Len() > 0 {
-			next = min(next, now+timeout/creditPollsPerTimeout, fabric.ExpiryTime(l.entries.Front().at, l.progressAt, timeout))
+			expiry := fabric.ExpiryTime(l.entries.Front().at, l.progressAt, timeout)
+			next = min(next, now+timeout/creditPollsPerTimeout, expiry)
 		}
 	}
 	return next

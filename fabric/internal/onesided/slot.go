@@ -39,26 +39,34 @@ const (
 // slotRef identifies one write to a slot by the slot's index and the generation.
 type slotRef uint32
 
-func newSlotRef(index, generation uint16) slotRef { return slotRef(generation)<<16 | slotRef(index) }
+func newSlotRef(index, generation uint16) slotRef {
+	return slotRef(generation)<<16 | slotRef(index)
+}
 
 func (r slotRef) index() uint16      { return uint16(r) }
 func (r slotRef) generation() uint16 { return uint16(r >> 16) }
 
 // next returns the reference of the following write to the same slot.
-func (r slotRef) next() slotRef { return newSlotRef(r.index(), max(1, r.generation()+1)) }
+func (r slotRef) next() slotRef {
+	return newSlotRef(r.index(), max(1, r.generation()+1))
+}
 
 func (r slotRef) String() string { return fmt.Sprintf("slot %d.%d", r.index(), r.generation()) }
 
 // slotLen returns the number of bytes written for n bytes of content, which is also the size of the
 // smallest slot that can hold them.
-func slotLen(n int) int { return (n + slotOverhead + cacheLine - 1) &^ (cacheLine - 1) }
+func slotLen(n int) int {
+	return (n + slotOverhead + cacheLine - 1) &^ (cacheLine - 1)
+}
 
 // slotContent validates the header and padding in b and returns the content. b is a copy of the
 // slot without its last word, and ref and length were read from that word.
 func slotContent(b []byte, ref slotRef, length uint32) ([]byte, error) {
 	if first := binary.LittleEndian.Uint64(b); first != uint64(length)|uint64(ref)<<32 {
-		return nil, fmt.Errorf("%w: %v has header %#x, which does not match the length %#x in its trailer", ErrBadSlot, ref, first, length)
+		return nil, fmt.Errorf("%w: %v has header %#x, which does not match the length %#x in its trailer",
+			ErrBadSlot, ref, first, length)
 	}
+
 	end := validLen + int(length&^ackRequested)
 	for _, x := range b[end:] {
 		if x != 0 {

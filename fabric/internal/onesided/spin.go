@@ -46,6 +46,7 @@ func (s *spinner) spin(now func() time.Duration, changed func() bool) bool {
 	if start < s.until {
 		return false
 	}
+
 	offered := false
 	for last := start; ; {
 		for range pollsPerClockRead {
@@ -54,6 +55,7 @@ func (s *spinner) spin(now func() time.Duration, changed func() bool) bool {
 				return true
 			}
 		}
+
 		t := now()
 		switch {
 		case t-last > spinGap:
@@ -75,7 +77,8 @@ func (s *spinner) spin(now func() time.Duration, changed func() bool) bool {
 
 func (s *spinner) pause(now, most time.Duration, busy bool) {
 	s.backoff = min(max(2*s.backoff, minBackoff), most)
-	s.until, s.busy = now+s.backoff, busy
+	s.until = now + s.backoff
+	s.busy = busy
 }
 
 // slept records the duration of a sleep. A short sleep shows that polling would have paid off, so

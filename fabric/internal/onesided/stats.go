@@ -17,15 +17,20 @@ func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 func (pe *peer) linkStats() fabric.LinkStats {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
+
+	// Credit is read lazily, so bring the counters up to date first.
 	if pe.sess != nil {
 		pe.collect(pe.port.now(), pe.sess)
 	}
+
+	// The fastest lane has queued the least, so its RTT is closest to that of the link.
 	r := pe.stats.Stats(pe.id)
 	for i := range r.Lane {
 		if rtt := r.Lane[i].RTT; rtt != 0 && (r.RTT == 0 || rtt < r.RTT) {
 			r.RTT = rtt
 		}
 	}
+
 	if pe.want != nil {
 		r.Incarnation = pe.want.PeerIncarnation
 	}
@@ -35,8 +40,10 @@ func (pe *peer) linkStats() fabric.LinkStats {
 	if c := pe.sess; c != nil {
 		r.Up = true
 		for i := range c.lane {
-			l, to := &c.lane[i], &r.Lane[i]
-			to.Queued, to.QueuedBytes = l.entries.Len(), l.slots()*c.layout.slot
+			l := &c.lane[i]
+			to := &r.Lane[i]
+			to.Queued = l.entries.Len()
+			to.QueuedBytes = l.slots() * c.layout.slot
 			to.CreditBytes = l.ring.free() * c.layout.slot
 		}
 	}

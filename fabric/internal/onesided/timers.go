@@ -30,9 +30,11 @@ func (p *timerLoop) init(port *Port) {
 
 // arm ensures that the timers run no later than t.
 func (p *timerLoop) arm(t time.Duration) {
+	// Every Send calls arm, and the timer is usually set already, so check without the lock first.
 	if int64(t) >= p.at.Load() {
 		return
 	}
+
 	p.armMu.Lock()
 	defer p.armMu.Unlock()
 	if int64(t) < p.at.Load() {
@@ -67,9 +69,11 @@ func (p *timerLoop) run() {
 
 // tick runs the timers of all peers.
 func (p *timerLoop) tick() {
+	// Clear the deadline first, so that a concurrent arm is not lost.
 	p.armMu.Lock()
 	p.at.Store(int64(never))
 	p.armMu.Unlock()
+
 	next := p.checkReader()
 	for _, pe := range p.port.peers.Load().known {
 		next = min(next, pe.tick(p.port.now()))
@@ -83,21 +87,29 @@ func (p *timerLoop) checkReader() time.Duration {
 	if !p.watching.Load() {
 		return never
 	}
-	d, now := p.port.reader.Load().d, p.port.now()
+
+	d := p.port.reader.Load().d
+	now := p.port.now()
 	d.markSeen(now)
-	since, seen, from := time.Duration(d.since.Load()), d.calls.Load(), now
+	since := time.Duration(d.since.Load())
+	seen := d.calls.Load()
+	from := now
+
 	switch {
 	case since > 0 && now-since >= p.port.cfg.StuckAfter:
 		p.port.replaceReader()
 	case since > 0:
 		from = since
 	case since == 0 && seen == p.lastSeen:
+		// There was no call since the last check, so stop watching. Then look again, because a call
+		// that began just now has found watching still set and has not armed the timer.
 		p.watching.Store(false)
 		if d.since.Load() == 0 {
 			return never
 		}
 		p.watching.Store(true)
 	}
+
 	p.lastSeen = seen
 	return from + p.port.cfg.StuckAfter
 }

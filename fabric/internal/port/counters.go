@@ -10,17 +10,25 @@ import (
 // Counters holds a port's statistics for one peer across all sessions. The fields correspond to
 // those of [fabric.LinkStats] and are safe for concurrent use.
 type Counters struct {
-	RTT                              Average
-	BytesSent, BytesReceived         atomic.Uint64
-	DatagramsSent, DatagramsReceived atomic.Uint64
-	RowsSent, RowsReceived           atomic.Uint64
-	Refused                          atomic.Uint64
-	Lane                             [fabric.Lanes]LaneCounters
+	RTT               Average
+	BytesSent         atomic.Uint64
+	BytesReceived     atomic.Uint64
+	DatagramsSent     atomic.Uint64
+	DatagramsReceived atomic.Uint64
+	RowsSent          atomic.Uint64
+	RowsReceived      atomic.Uint64
+	Refused           atomic.Uint64
+	Lane              [fabric.Lanes]LaneCounters
 }
 
-// LaneCounters holds the statistics of one priority level (lane) of a link.
+// LaneCounters holds the statistics of one lane of a link.
 type LaneCounters struct {
-	Sent, Delivered, Acked, Lost, NoCredit, Gaps atomic.Uint64
+	Sent      atomic.Uint64
+	Delivered atomic.Uint64
+	Acked     atomic.Uint64
+	Lost      atomic.Uint64
+	NoCredit  atomic.Uint64
+	Gaps      atomic.Uint64
 
 	RTT Average
 }
@@ -36,6 +44,7 @@ func (a *Average) Add(sample time.Duration) {
 	if sample < 0 {
 		return
 	}
+
 	old := a.ns.Load()
 	if old == 0 {
 		old = int64(sample)
@@ -50,15 +59,27 @@ func (a *Average) Load() time.Duration { return time.Duration(a.ns.Load()) }
 // lengths.
 func (c *Counters) Stats(peer fabric.MemberID) fabric.LinkStats {
 	s := fabric.LinkStats{
-		Peer: peer, RTT: c.RTT.Load(), BytesSent: c.BytesSent.Load(), BytesReceived: c.BytesReceived.Load(),
-		DatagramsSent: c.DatagramsSent.Load(), DatagramsReceived: c.DatagramsReceived.Load(),
-		RowsSent: c.RowsSent.Load(), RowsReceived: c.RowsReceived.Load(), Refused: c.Refused.Load(),
+		Peer:              peer,
+		RTT:               c.RTT.Load(),
+		BytesSent:         c.BytesSent.Load(),
+		BytesReceived:     c.BytesReceived.Load(),
+		DatagramsSent:     c.DatagramsSent.Load(),
+		DatagramsReceived: c.DatagramsReceived.Load(),
+		RowsSent:          c.RowsSent.Load(),
+		RowsReceived:      c.RowsReceived.Load(),
+		Refused:           c.Refused.Load(),
 	}
+
 	for i := range s.Lane {
 		l := &c.Lane[i]
 		s.Lane[i] = fabric.LaneStats{
-			Sent: l.Sent.Load(), Delivered: l.Delivered.Load(), Acked: l.Acked.Load(), Lost: l.Lost.Load(),
-			NoCredit: l.NoCredit.Load(), Gaps: l.Gaps.Load(), RTT: l.RTT.Load(),
+			Sent:      l.Sent.Load(),
+			Delivered: l.Delivered.Load(),
+			Acked:     l.Acked.Load(),
+			Lost:      l.Lost.Load(),
+			NoCredit:  l.NoCredit.Load(),
+			Gaps:      l.Gaps.Load(),
+			RTT:       l.RTT.Load(),
 		}
 	}
 	return s

@@ -18,7 +18,12 @@ func Prefix(o *fabric.Outgoing, i int) []byte {
 // FillHeader copies the header fields that the caller of Send controls from o to h. It does not
 // change the frame's sequence number, or any optional header section other than the timestamp.
 func FillHeader(h *fabric.Header, o *fabric.Outgoing) {
-	h.Kind, h.Class, h.Lane, h.Stream, h.Timestamp = cmp.Or(o.Kind, fabric.KindData), o.Class, o.Lane, o.Stream, o.Timestamp
+	h.Kind = cmp.Or(o.Kind, fabric.KindData)
+	h.Class = o.Class
+	h.Lane = o.Lane
+	h.Stream = o.Stream
+	h.Timestamp = o.Timestamp
+
 	h.Has &^= fabric.HasTimestamp
 	if !o.Timestamp.IsZero() {
 		h.Has |= fabric.HasTimestamp

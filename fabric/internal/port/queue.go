@@ -16,7 +16,9 @@ func (q *Queue[T]) Front() *T { return q.At(0) }
 
 // At returns a pointer to the i'th element from the front. The pointer is valid until the next call
 // to Push.
-func (q *Queue[T]) At(i int) *T { return &q.ring[(q.head+uint64(i))&uint64(len(q.ring)-1)] }
+func (q *Queue[T]) At(i int) *T {
+	return &q.ring[(q.head+uint64(i))&uint64(len(q.ring)-1)]
+}
 
 // Push appends v to the queue.
 func (q *Queue[T]) Push(v T) {
@@ -36,5 +38,8 @@ func (q *Queue[T]) grow() {
 	for i := range n {
 		ring[i] = *q.At(i)
 	}
-	q.ring, q.head, q.tail = ring, 0, uint64(n)
+
+	q.ring = ring
+	q.head = 0
+	q.tail = uint64(n)
 }

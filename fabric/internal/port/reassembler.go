@@ -25,19 +25,36 @@ func (p *Reassembler) Active() bool { return p.active }
 func (p *Reassembler) Add(f *fabric.Frame, maxFrame int) (whole bool, err error) {
 	g := &f.Fragment
 	if !p.active && g.Index == 0 {
+		// Total is compared on its own first, so that the sum cannot overflow.
 		if g.Count < 2 || g.Total > uint64(maxFrame) || int(g.Total)+len(f.Prefix) > maxFrame {
-			return false, fmt.Errorf("frame %d declares %d bytes in %d fragments, want at least 2 fragments and at most %d bytes", f.Link, g.Total, g.Count, maxFrame)
+			return false, fmt.Errorf(
+				"frame %d declares %d bytes in %d fragments, want at least 2 fragments and at most %d bytes",
+				f.Link, g.Total, g.Count, maxFrame)
 		}
 		*p = Reassembler{active: true, frame: *f, prefix: len(f.Prefix), b: append(p.b[:0], f.Prefix...)}
-		p.frame.Prefix, p.frame.Body = nil, nil
+		p.frame.Prefix = nil
+		p.frame.Body = nil
 	}
-	was, left := &p.frame.Fragment, int(g.Total)-(len(p.b)-p.prefix)
-	switch {
-	case !p.active || f.Link != p.frame.Link || f.Kind != p.frame.Kind || g.Index != p.next || g.Count != was.Count || g.Total != was.Total:
-		return false, fmt.Errorf("got fragment %d of %d of frame %d, want fragment %d of frame %d", g.Index, g.Count, f.Link, p.next, p.frame.Link)
-	case g.Index > 0 && len(f.Prefix) > 0, len(f.Body) == 0, len(f.Body) > left, (g.Index+1 == g.Count) != (len(f.Body) == left):
-		return false, fmt.Errorf("invalid fragment %d of %d of frame %d: has %d bytes with %d bytes remaining", g.Index, g.Count, f.Link, len(f.Body), left)
+
+	was := &p.frame.Fragment
+	sameFrame := p.active && f.Link == p.frame.Link && f.Kind == p.frame.Kind
+	sameSize := g.Count == was.Count && g.Total == was.Total
+	if !sameFrame || !sameSize || g.Index != p.next {
+		return false, fmt.Errorf("got fragment %d of %d of frame %d, want fragment %d of frame %d",
+			g.Index, g.Count, f.Link, p.next, p.frame.Link)
 	}
+
+	// Every fragment must make progress, and exactly the last one must complete the body.
+	left := int(g.Total) - (len(p.b) - p.prefix)
+	latePrefix := g.Index > 0 && len(f.Prefix) > 0
+	fits := len(f.Body) > 0 && len(f.Body) <= left
+	isLast := g.Index+1 == g.Count
+	completes := len(f.Body) == left
+	if latePrefix || !fits || isLast != completes {
+		return false, fmt.Errorf("invalid fragment %d of %d of frame %d: has %d bytes with %d bytes remaining",
+			g.Index, g.Count, f.Link, len(f.Body), left)
+	}
+
 	p.b = append(p.b, f.Body...)
 	p.next++
 	return p.next == g.Count, nil
@@ -46,6 +63,7 @@ func (p *Reassembler) Add(f *fabric.Frame, maxFrame int) (whole bool, err error)
 // Take returns the completed frame. Its prefix and body are valid until the next call to Add.
 func (p *Reassembler) Take() fabric.Frame {
 	p.active = false
+
 	f := p.frame
 	if p.prefix > 0 {
 		f.Prefix = p.b[:p.prefix:p.prefix]

@@ -6,11 +6,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// OwnRow holds the newest state that the local member has published to its peers (its row). It is
-// not safe for concurrent use.
+// OwnRow holds the local member's newest row. It is not safe for concurrent use.
 type OwnRow struct {
 	Encoded []byte     // nil until a row is published
-	last    fabric.Row // owner and version of the newest published state, without its contents
+	last    fabric.Row // the newest row, without its sections
 }
 
 // Replace validates row and stores its encoding. It returns the errors that [fabric.Port.Publish]
@@ -23,6 +22,7 @@ func (r *OwnRow) Replace(self fabric.MemberID, row *fabric.Row) error {
 	if err := CheckRow(self, row, last); err != nil {
 		return err
 	}
+
 	r.Encoded = fabric.AppendRow(r.Encoded[:0], row)
 	r.last = *row
 	r.last.Sections = nil
@@ -34,12 +34,17 @@ func (r *OwnRow) Replace(self fabric.MemberID, row *fabric.Row) error {
 func CheckRow(self fabric.MemberID, row, last *fabric.Row) error {
 	switch {
 	case row.Owner != self:
-		return fmt.Errorf("%w: member %s owns this state row, so member %s cannot publish it", fabric.ErrBadFrame, row.Owner, self)
+		return fmt.Errorf("%w: member %s owns this state row, so member %s cannot publish it",
+			fabric.ErrBadFrame, row.Owner, self)
 	case len(row.Sections) > fabric.MaxRowSections:
-		return fmt.Errorf("%w: state row has %d bytes, but the limit is %d", fabric.ErrTooLarge, len(row.Sections), fabric.MaxRowSections)
+		return fmt.Errorf("%w: state row has %d bytes, but the limit is %d",
+			fabric.ErrTooLarge, len(row.Sections), fabric.MaxRowSections)
 	case last != nil && !row.Newer(last):
-		return fmt.Errorf("%w: version %d.%d is not newer than %d.%d", fabric.ErrStaleRow, row.Incarnation, row.Version, last.Incarnation, last.Version)
+		return fmt.Errorf("%w: version %d.%d is not newer than %d.%d",
+			fabric.ErrStaleRow, row.Incarnation, row.Version, last.Incarnation, last.Version)
 	}
+
+	// Peers would treat a malformed row as a protocol violation.
 	if err := fabric.RangeSections(row.Sections, func(fabric.Section) bool { return true }); err != nil {
 		return fmt.Errorf("%w: %w", fabric.ErrBadFrame, err)
 	}

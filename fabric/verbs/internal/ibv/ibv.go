@@ -30,7 +30,8 @@ import (
 // load loads libibverbs once.
 var load = sync.OnceValue(func() error {
 	if missing := C.load(); missing != nil {
-		return fmt.Errorf("%s not found: install libibverbs, version 32 or newer, and its drivers (Debian: libibverbs1, ibverbs-providers): %w",
+		return fmt.Errorf("%s not found: install libibverbs, version 32 or newer, and its drivers "+
+			"(Debian: libibverbs1, ibverbs-providers): %w",
 			C.GoString(missing), errors.ErrUnsupported)
 	}
 	return nil
@@ -43,7 +44,8 @@ func wrapErrno(what string, err error) error {
 	case unix.ENOMEM:
 		var limit unix.Rlimit
 		if unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) == nil && limit.Cur != unix.RLIM_INFINITY {
-			hint = fmt.Sprintf(" (this process may lock %d bytes of memory; to raise that: ulimit -l, or LimitMEMLOCK=infinity in the systemd unit)", limit.Cur)
+			hint = fmt.Sprintf(" (this process may lock %d bytes of memory; "+
+				"to raise that: ulimit -l, or LimitMEMLOCK=infinity in the systemd unit)", limit.Cur)
 		}
 	case unix.EACCES, unix.EPERM, unix.ENOENT:
 		hint = " (this process must be able to read and write /dev/infiniband/uverbs*)"
@@ -56,14 +58,16 @@ const Active = "active"
 
 // Port describes one port of an RDMA device.
 type Port struct {
-	Device   string
-	Number   int
-	State    string // such as Active, "down" or "init" (no subnet manager)
-	LID, MTU uint16
-	GIDs     []GID
+	Device string
+	Number int
+	State  string // such as Active, "down" or "init" (no subnet manager)
+	LID    uint16
+	MTU    uint16
+	GIDs   []GID
 	// MaxRequests limits the send queue and the receive queue of a queue pair. MaxCompletions
 	// limits their sum.
-	MaxRequests, MaxCompletions int
+	MaxRequests    int
+	MaxCompletions int
 }
 
 // GID is an address of a port.
@@ -73,20 +77,27 @@ type GID struct {
 	Address netip.Addr
 }
 
-var gidTypes = map[C.uint32_t]string{C.IBV_GID_TYPE_IB: "InfiniBand", C.IBV_GID_TYPE_ROCE_V1: "RoCE v1", C.IBV_GID_TYPE_ROCE_V2: "RoCE v2"}
+var gidTypes = map[C.uint32_t]string{
+	C.IBV_GID_TYPE_IB:      "InfiniBand",
+	C.IBV_GID_TYPE_ROCE_V1: "RoCE v1",
+	C.IBV_GID_TYPE_ROCE_V2: "RoCE v2",
+}
 
 // Devices lists the ports of all devices. It may return both ports and an error.
 func Devices() (all []Port, err error) {
 	if err := load(); err != nil {
 		return nil, err
 	}
+
 	names, _ := filepath.Glob("/sys/class/infiniband/*")
 	for _, name := range names {
 		name = filepath.Base(name)
 		context, e := open(name)
-		for number, ports := 1, 1; e == nil && number <= ports; number++ {
+		ports := 1 // until the first query returns the real number
+		for number := 1; e == nil && number <= ports; number++ {
 			var p Port
-			if p, ports, e = query(context, name, number); e == nil {
+			p, ports, e = query(context, name, number)
+			if e == nil {
 				all = append(all, p)
 			}
 		}
@@ -117,13 +128,23 @@ func query(context *C.struct_ibv_context, name string, number int) (p Port, port
 	if n < 0 {
 		return p, 0, wrapErrno(fmt.Sprintf("port %d of RDMA device %s", number, name), syscall.Errno(-n))
 	}
+
 	p = Port{
-		Device: name, Number: number, State: C.GoString(C.state_name(port.state)), LID: uint16(port.lid), MTU: 128 << port.active_mtu,
-		MaxRequests: int(device.max_qp_wr), MaxCompletions: int(device.max_cqe),
+		Device:         name,
+		Number:         number,
+		State:          C.GoString(C.state_name(port.state)),
+		LID:            uint16(port.lid),
+		MTU:            128 << port.active_mtu,
+		MaxRequests:    int(device.max_qp_wr),
+		MaxCompletions: int(device.max_cqe),
 	}
 	for _, g := range gids[:n] {
 		if int(g.port_num) == number {
-			p.GIDs = append(p.GIDs, GID{int(g.gid_index), gidTypes[g.gid_type], netip.AddrFrom16(g.gid).Unmap()})
+			p.GIDs = append(p.GIDs, GID{
+				Index:   int(g.gid_index),
+				Type:    gidTypes[g.gid_type],
+				Address: netip.AddrFrom16(g.gid).Unmap(),
+			})
 		}
 	}
 	return p, int(device.phys_port_cnt), nil
@@ -166,11 +187,14 @@ const removalPollInterval = time.Second
 
 // Device is an open device, of which one port and one GID are used.
 type Device struct {
-	name, file    string
-	port, gid     int
-	context       *C.struct_ibv_context
-	channel       *C.struct_ibv_comp_channel
-	wakes, events *source // sources of completion events and of asynchronous device events, respectively
+	name    string
+	file    string
+	port    int
+	gid     int
+	context *C.struct_ibv_context
+	channel *C.struct_ibv_comp_channel
+	wakes   *source // completion events
+	events  *source // asynchronous device events
 }
 
 // OpenDevice opens a device. The port need not be active yet.
@@ -187,10 +211,16 @@ func OpenDevice(name string, port, gid int) (*Device, error) {
 		C.close_device(context)
 		return nil, wrapErrno("RDMA device "+name, err)
 	}
+
 	return &Device{
-		name: name, file: "/dev/infiniband/" + C.GoString(&context.device.dev_name[0]), port: port, gid: gid, context: context, channel: channel,
-		wakes:  newSource(channel.fd, func() C.int { return C.take_wakes(channel) }),
-		events: newSource(context.async_fd, func() C.int { return C.take_event(context) }),
+		name:    name,
+		file:    "/dev/infiniband/" + C.GoString(&context.device.dev_name[0]),
+		port:    port,
+		gid:     gid,
+		context: context,
+		channel: channel,
+		wakes:   newSource(channel.fd, func() C.int { return C.take_wakes(channel) }),
+		events:  newSource(context.async_fd, func() C.int { return C.take_event(context) }),
 	}, nil
 }
 
@@ -200,7 +230,10 @@ func (d *Device) Close() error {
 	if err := errors.Join(d.wakes.Close(), d.events.Close()); err != nil {
 		return err
 	}
-	d.channel.fd, d.context.async_fd = -1, -1
+
+	// Keep libibverbs from closing the descriptors a second time.
+	d.channel.fd = -1
+	d.context.async_fd = -1
 	e := C.close_channel(d.channel)
 	C.close_device(d.context)
 	if e != 0 { // a driver may fail to release the resources of a removed device
@@ -270,22 +303,32 @@ func (d *Device) NewQueuePair(c Config) (*QueuePair, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	what := fmt.Sprintf("port %d of RDMA device %s", d.port, d.name)
 	i := slices.IndexFunc(port.GIDs, func(g GID) bool { return g.Index == d.gid })
 	if port.State != Active || i < 0 {
-		return nil, fmt.Errorf("%s is %s with GIDs %v, but must be active with GID index %d: %w", what, port.State, port.GIDs, d.gid, unix.ENETDOWN)
+		return nil, fmt.Errorf("%s is %s with GIDs %v, but must be active with GID index %d: %w",
+			what, port.State, port.GIDs, d.gid, unix.ENETDOWN)
 	}
+
 	pair, err := C.open_pair(d.channel, C.uint8_t(d.port),
-		unsafe.Pointer(unsafe.SliceData(c.Near)), C.size_t(len(c.Near)), unsafe.Pointer(unsafe.SliceData(c.Far)), C.size_t(len(c.Far)),
+		unsafe.Pointer(unsafe.SliceData(c.Near)), C.size_t(len(c.Near)),
+		unsafe.Pointer(unsafe.SliceData(c.Far)), C.size_t(len(c.Far)),
 		C.uint32_t(c.Sends), C.uint32_t(c.Receives), C.uint32_t(c.Inline))
 	if pair == nil {
-		return nil, wrapErrno(fmt.Sprintf("%s: create a queue pair for %d sends and %d receives (device limits: %d each, %d together) with %d bytes of inline data and %d bytes of memory",
+		return nil, wrapErrno(fmt.Sprintf("%s: create a queue pair for %d sends and %d receives "+
+			"(device limits: %d each, %d together) with %d bytes of inline data and %d bytes of memory",
 			what, c.Sends, c.Receives, port.MaxRequests, port.MaxCompletions, c.Inline, len(c.Near)+len(c.Far)), err)
 	}
+
 	return &QueuePair{device: d, pair: pair, Local: End{
-		GID: port.GIDs[i].Address.As16(), LID: port.LID, MTU: port.MTU,
-		Address: uint64(uintptr(pair.near.addr)), RKey: uint32(pair.near.rkey),
-		Number: uint32(pair.qp.qp_num), PSN: rand.Uint32N(1 << 24),
+		GID:     port.GIDs[i].Address.As16(),
+		LID:     port.LID,
+		MTU:     port.MTU,
+		Address: uint64(uintptr(pair.near.addr)),
+		RKey:    uint32(pair.near.rkey),
+		Number:  uint32(pair.qp.qp_num),
+		PSN:     rand.Uint32N(1 << 24),
 	}}, nil
 }
 
@@ -297,23 +340,37 @@ func (q *QueuePair) Connect(peer End, path Path) error {
 	if q.pair == nil {
 		return os.ErrClosed
 	}
-	q.pair.address, q.pair.rkey = C.uint64_t(peer.Address), C.uint32_t(peer.RKey)
+
+	q.pair.address = C.uint64_t(peer.Address)
+	q.pair.rkey = C.uint32_t(peer.RKey)
 	attr := C.struct_ibv_qp_attr{
-		dest_qp_num: C.uint32_t(peer.Number), rq_psn: C.uint32_t(peer.PSN), sq_psn: C.uint32_t(q.Local.PSN),
-		path_mtu:  uint32(bits.Len16(min(peer.MTU, q.Local.MTU)) - 8), // 1 is 256 bytes, 5 is 4,096
-		timeout:   C.uint8_t(max(1, bits.Len64(uint64(path.Timeout-1))-12)),
-		retry_cnt: C.uint8_t(path.Retries),
+		dest_qp_num: C.uint32_t(peer.Number),
+		rq_psn:      C.uint32_t(peer.PSN),
+		sq_psn:      C.uint32_t(q.Local.PSN),
+		path_mtu:    uint32(bits.Len16(min(peer.MTU, q.Local.MTU)) - 8), // 1 is 256 bytes, 5 is 4,096
+		timeout:     C.uint8_t(max(1, bits.Len64(uint64(path.Timeout-1))-12)),
+		retry_cnt:   C.uint8_t(path.Retries),
 		// If the peer has no receive request posted, retry every 0.64 ms indefinitely.
-		rnr_retry: 7, min_rnr_timer: 12,
+		rnr_retry:     7,
+		min_rnr_timer: 12,
 		ah_attr: C.struct_ibv_ah_attr{
-			port_num: C.uint8_t(q.device.port), dlid: C.uint16_t(peer.LID), sl: C.uint8_t(path.ServiceLevel), is_global: 1,
+			port_num:  C.uint8_t(q.device.port),
+			dlid:      C.uint16_t(peer.LID),
+			sl:        C.uint8_t(path.ServiceLevel),
+			is_global: 1,
 			grh: C.struct_ibv_global_route{
-				dgid: peer.GID, sgid_index: C.uint8_t(q.device.gid), traffic_class: C.uint8_t(path.TrafficClass), hop_limit: 64,
+				dgid:          peer.GID,
+				sgid_index:    C.uint8_t(q.device.gid),
+				traffic_class: C.uint8_t(path.TrafficClass),
+				hop_limit:     64,
 			},
 		},
 	}
+
 	if e := C.connect_pair(q.pair, &attr); e != 0 {
-		return wrapErrno(fmt.Sprintf("RDMA connection from %s to %s", netip.AddrFrom16(q.Local.GID).Unmap(), netip.AddrFrom16(peer.GID).Unmap()), syscall.Errno(e))
+		from := netip.AddrFrom16(q.Local.GID).Unmap()
+		to := netip.AddrFrom16(peer.GID).Unmap()
+		return wrapErrno(fmt.Sprintf("RDMA connection from %s to %s", from, to), syscall.Errno(e))
 	}
 	return nil
 }

@@ -9,10 +9,12 @@ import (
 type Config struct {
 	// Near is the memory that the peer writes to. Far is the source of writes to the same offsets
 	// of the peer's Near. Both must be outside the Go heap and stay mapped until after Close.
-	Near, Far []byte
+	Near []byte
+	Far  []byte
 	// Sends limits the outstanding writes. Receives limits the incoming writes with Notify between
 	// two calls of Poll, and further ones are delayed.
-	Sends, Receives int
+	Sends    int
+	Receives int
 	// Inline is the largest write that Post copies. The NIC may read a longer write at any time
 	// until it completes. Some NICs support only 96 or 48 bytes.
 	Inline int
@@ -20,24 +22,31 @@ type Config struct {
 
 // End holds the addressing information that a peer needs to connect to a queue pair.
 type End struct {
-	GID               [16]byte
-	Address           uint64 // address of Config.Near
-	RKey, Number, PSN uint32
-	LID, MTU          uint16
+	GID     [16]byte
+	Address uint64 // address of Config.Near
+	RKey    uint32
+	Number  uint32
+	PSN     uint32
+	LID     uint16
+	MTU     uint16
 }
 
 // Path holds the network parameters of a connection.
 type Path struct {
 	// Timeout applies to each attempt, and is rounded up to 4,096 ns × 2^n. The connection fails
 	// after 1 + Retries attempts. Soft-RoCE treats 7 retries as unlimited.
-	Timeout                             time.Duration
-	Retries, TrafficClass, ServiceLevel uint8
+	Timeout      time.Duration
+	Retries      uint8
+	TrafficClass uint8
+	ServiceLevel uint8
 }
 
 // Write copies Far[Offset:Offset+Length] to the peer's Near.
 type Write struct {
-	ID                        uint64 // any value except Received
-	Offset, Length, Immediate uint32
+	ID        uint64 // any value except Received
+	Offset    uint32
+	Length    uint32
+	Immediate uint32
 	// Notify generates a completion with Immediate at the peer once this write and all earlier ones
 	// have landed.
 	Notify bool
@@ -67,7 +76,11 @@ const (
 	Unanswered Status = 12
 )
 
-var statuses = map[Status]string{Flushed: "discarded because the connection has failed", Forbidden: "remote access denied", Unanswered: "timed out waiting for the peer's network card"}
+var statuses = map[Status]string{
+	Flushed:    "discarded because the connection has failed",
+	Forbidden:  "remote access denied",
+	Unanswered: "timed out waiting for the peer's network card",
+}
 
 func (s Status) Error() string {
 	if text := statuses[s]; text != "" {
