@@ -28,17 +28,24 @@ that the --cert or --user credentials give access to. Keys and values are never 
 				return err
 			}
 			defer d.Close()
+
 			if d.Public() {
-				fmt.Fprintf(cmd.ErrOrStderr(), "raftdv: warning: the dashboard on %s is reachable from other hosts without TLS or authentication\n", cfg.Listen)
+				fmt.Fprintf(cmd.ErrOrStderr(),
+					"raftdv: warning: the dashboard on %s is reachable from other hosts without TLS or authentication\n",
+					cfg.Listen)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "Serving the dashboard at %s until Ctrl-C.\n", d.URL())
+
 			<-cmd.Context().Done()
 			return nil
 		},
 	}
+
 	f := cmd.Flags()
 	addEndpointFlags(f, &cfg.Client, "client URLs of one or more members")
-	f.StringVar(&cfg.Listen, "listen", dashboard.DefaultListen, "host:port to serve the dashboard on; port 0 picks a free port")
-	f.StringSliceVar(&cfg.Hosts, "allow-host", nil, "host names to accept in requests, in addition to localhost and IP addresses")
+	f.StringVar(&cfg.Listen, "listen", dashboard.DefaultListen,
+		"host:port to serve the dashboard on; port 0 picks a free port")
+	f.StringSliceVar(&cfg.Hosts, "allow-host", nil,
+		"host names to accept in requests, in addition to localhost and IP addresses")
 	return cmd
 }

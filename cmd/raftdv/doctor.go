@@ -41,21 +41,31 @@ is running on the same disk.`,
 				}
 				return printReport(cmd.OutOrStdout(), &r, asJSON)
 			}
+
 			r := diagnose(cmd.Context())
 			failing, unknown := r.Failing(required)
 			if len(unknown) > 0 {
-				return fmt.Errorf("--require: unknown fabric %s: valid fabrics are %s", strings.Join(unknown, ", "), strings.Join(doctor.Fabrics(), ", "))
+				return fmt.Errorf("--require: unknown fabric %s: valid fabrics are %s",
+					strings.Join(unknown, ", "), strings.Join(doctor.Fabrics(), ", "))
 			}
-			err := printReport(cmd.OutOrStdout(), &r, asJSON)
-			if err == nil && len(failing) > 0 {
-				err = fmt.Errorf("required fabric is not available on this machine: %s: see the MISSING column", strings.Join(failing, ", "))
+
+			// The report comes first, because the error refers to it.
+			if err := printReport(cmd.OutOrStdout(), &r, asJSON); err != nil {
+				return err
 			}
-			return err
+			if len(failing) > 0 {
+				return fmt.Errorf("required fabric is not available on this machine: %s: see the MISSING column",
+					strings.Join(failing, ", "))
+			}
+			return nil
 		},
 	}
+
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	cmd.Flags().StringSliceVar(&required, "require", []string{"udp", "stream"}, "exit with code 1 if any of these fabrics is unavailable")
-	cmd.Flags().StringVar(&disk, "disk", "", "measure the latency of syncs in this `directory` instead of checking the fabrics")
+	cmd.Flags().StringSliceVar(&required, "require", []string{"udp", "stream"},
+		"exit with code 1 if any of these fabrics is unavailable")
+	cmd.Flags().StringVar(&disk, "disk", "",
+		"measure the latency of syncs in this `directory` instead of checking the fabrics")
 	cmd.MarkFlagsMutuallyExclusive("disk", "require")
 	return cmd
 }
@@ -65,6 +75,7 @@ func printReport(w io.Writer, r interface{ Write(io.Writer) error }, asJSON bool
 	if !asJSON {
 		return r.Write(w)
 	}
+
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	return enc.Encode(r)

@@ -15,6 +15,9 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
+var errNoAdminAPI = errors.New("admin API not found: the server is stock etcd or runs with --dv-mode=off, " +
+	"or the URL is not one of its --listen-client-urls")
+
 func newElectionsCmd() *cobra.Command {
 	var cfg adminclient.Config
 	cmd := &cobra.Command{
@@ -41,6 +44,7 @@ effective mode and explains why it differs from the configured one, if it does.`
 			return runElections(cmd.Context(), cfg, args[0], cmd.OutOrStdout())
 		},
 	}
+
 	addEndpointFlags(cmd.Flags(), &cfg, "client URLs of the members to change")
 	return cmd
 }
@@ -53,6 +57,7 @@ func runElections(ctx context.Context, cfg adminclient.Config, mode string, w io
 		return err
 	}
 	defer a.Close()
+
 	var errs []error
 	for _, e := range a.Endpoints {
 		member, err := setElections(ctx, a, e, mode)
@@ -73,12 +78,13 @@ func setElections(ctx context.Context, a *adminclient.Client, endpoint, mode str
 		return "", err
 	}
 	defer conn.Close()
+
 	r, err := client.SetElections(ctx, &adminpb.SetElectionsRequest{Mode: mode})
 	switch status.Code(err) {
 	case codes.OK:
 		return r.GetMember(), nil
 	case codes.Unimplemented:
-		return "", errors.New("admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls")
+		return "", errNoAdminAPI
 	case codes.PermissionDenied:
 		return "", fmt.Errorf("%s (use a client URL and pass --user root:PASSWORD)", status.Convert(err).Message())
 	case codes.DeadlineExceeded:

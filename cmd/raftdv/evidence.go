@@ -45,11 +45,13 @@ only whether everything could be read, so alert on the raftdv_audit_exposed metr
 			if len(paths) == 0 {
 				return showAuditReports(cmd.Context(), cfg, cmd.OutOrStdout())
 			}
+
 			// A mistyped "verify" subcommand is treated as a path and ends up here. Use the exit
 			// code for "undecided" on errors, so that scripts do not mistake it for "not proven".
 			return undecided(listEvidence(paths, cmd.OutOrStdout()))
 		},
 	}
+
 	addEndpointFlags(cmd.Flags(), &cfg, "client or metrics URLs of the members to query")
 	cmd.AddCommand(newVerifyCmd())
 	return cmd
@@ -61,12 +63,15 @@ func showAuditReports(ctx context.Context, cfg adminclient.Config, w io.Writer) 
 		return err
 	}
 	defer a.Close()
+
 	var errs []error
 	for _, e := range a.Endpoints {
 		s, err := fetchStatus(ctx, a, e)
-		if errs = append(errs, err); err != nil {
+		if err != nil {
+			errs = append(errs, err)
 			continue
 		}
+
 		lines := []string{"auditing is disabled"}
 		if len(s.Members) > 0 && s.Members[0].Audit != nil {
 			lines = auditText(s.Members[0].Audit, time.Now())
@@ -87,8 +92,10 @@ func auditText(s *status.Audit, now time.Time) (lines []string) {
 	if len(s.Reports) == 0 {
 		return []string{"audit: no member is exposed or suspected"}
 	}
+
 	for _, r := range s.Reports {
-		if lines = append(lines, fmt.Sprintf("%v ago: %s", since(now, r.Time), &r)); r.File != "" {
+		lines = append(lines, fmt.Sprintf("%v ago: %s", since(now, r.Time), &r))
+		if r.File != "" {
 			lines = append(lines, "  evidence: "+r.File)
 		}
 	}
@@ -102,18 +109,32 @@ func listEvidence(paths []string, w io.Writer) error {
 			// The trailing separator makes WalkDir follow a symbolic link to the directory.
 			root = filepath.Clean(root) + string(filepath.Separator)
 		}
+
 		found := false
 		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() || path != root && filepath.Ext(path) != audit.Extension {
+			if err != nil || d.IsDir() {
 				return err
 			}
-			e, err := readEvidence(path)
-			if errs, found = append(errs, err), true; err == nil {
-				fmt.Fprintf(w, "%s (unverified): cluster %x: %v\n", path, e.Key.Cluster, e)
+
+			// A file that the user has named may have any extension.
+			if path != root && filepath.Ext(path) != audit.Extension {
+				return nil
 			}
+			found = true
+
+			e, err := readEvidence(path)
+			if err != nil {
+				// One damaged file must not hide the others.
+				errs = append(errs, err)
+				return nil
+			}
+			fmt.Fprintf(w, "%s (unverified): cluster %x: %v\n", path, e.Key.Cluster, e)
 			return nil
 		})
-		if errs = append(errs, err); err == nil && !found {
+
+		if err != nil {
+			errs = append(errs, err)
+		} else if !found {
 			fmt.Fprintf(w, "%s: no evidence found\n", root)
 		}
 	}
@@ -126,10 +147,13 @@ func readEvidence(path string) (*audit.Evidence, error) {
 		return nil, err
 	}
 	defer f.Close()
+
+	// The extra byte keeps an oversized file from passing as one of the maximum size.
 	b, err := io.ReadAll(io.LimitReader(f, audit.MaxEvidence+1))
 	if err != nil {
 		return nil, err
 	}
+
 	e, err := audit.ParseEvidence(b)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
@@ -160,19 +184,10 @@ Exit codes:
 			if err != nil {
 				return undecided(err)
 			}
-			e, err := readEvidence(args[0])
-			if err == nil {
-				err = e.Key.Verify(roster)
-			}
-			if _, unread := errors.AsType[*fs.PathError](err); unread || errors.Is(err, audit.ErrUndecided) {
-				return undecided(err)
-			} else if err != nil {
-				return cli.Exit(exitNotProven, fmt.Errorf("not proven: %w", err))
-			}
-			fmt.Fprintf(cmd.OutOrStdout(), "proven: %v\nThe member's peer URL is %s.\n", e, roster.URLs[e.Key.Member][0])
-			return nil
+			return verifyEvidence(args[0], roster, cmd.OutOrStdout())
 		},
 	}
+
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return undecided(err) })
 	f := cmd.Flags()
 	f.StringVar(&ca, "cacert", "", "CA bundle that the members use as --peer-trusted-ca-file")
@@ -181,21 +196,65 @@ Exit codes:
 	return cmd
 }
 
+func verifyEvidence(path string, roster *audit.Roster, w io.Writer) error {
+	e, err := readEvidence(path)
+	if err == nil {
+		err = e.Key.Verify(roster)
+	}
+
+	// A file that cannot be read may still be proof. One that cannot be parsed is not.
+	_, unreadable := errors.AsType[*fs.PathError](err)
+	if unreadable || errors.Is(err, audit.ErrUndecided) {
+		return undecided(err)
+	}
+	if err != nil {
+		return cli.Exit(exitNotProven, fmt.Errorf("not proven: %w", err))
+	}
+
+	fmt.Fprintf(w, "proven: %v\nThe member's peer URL is %s.\n", e, roster.URLs[e.Key.Member][0])
+	return nil
+}
+
 func readRoster(ca, members, at string) (*audit.Roster, error) {
 	r := &audit.Roster{URLs: map[fabric.MemberID][]string{}}
-	if ca == "" { // Without a CA nothing can be proven, but invalid evidence can still be rejected.
+
+	// Without a CA nothing can be proven, but invalid evidence can still be rejected.
+	if ca == "" {
 		return r, nil
 	}
 	if members == "" {
 		return nil, errors.New(`--cacert requires --members, a file with the output of "etcdctl member list -w json"`)
 	}
+
 	b, err := os.ReadFile(ca)
 	if err != nil {
 		return nil, fmt.Errorf("--cacert: %w", err)
 	}
-	if r.Roots = x509.NewCertPool(); !r.Roots.AppendCertsFromPEM(b) {
+	r.Roots = x509.NewCertPool()
+	if ok := r.Roots.AppendCertsFromPEM(b); !ok {
 		return nil, fmt.Errorf("--cacert: %s contains no PEM certificate", ca)
 	}
+
+	if err := readMemberList(r, members); err != nil {
+		return nil, fmt.Errorf("--members: %w", err)
+	}
+
+	if at != "" {
+		r.At, err = time.Parse(time.RFC3339, at)
+		if err != nil {
+			return nil, fmt.Errorf("invalid --at=%s: use RFC 3339, such as 2026-01-31T12:00:00Z", at)
+		}
+	}
+	return r, nil
+}
+
+// readMemberList sets the cluster ID and the URLs of r from a file that etcdctl has written.
+func readMemberList(r *audit.Roster, path string) error {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+
 	var list struct {
 		Header struct {
 			Cluster uint64 `json:"cluster_id"`
@@ -205,20 +264,13 @@ func readRoster(ca, members, at string) (*audit.Roster, error) {
 			PeerURLs []string
 		}
 	}
-	if b, err = os.ReadFile(members); err != nil {
-		return nil, fmt.Errorf("--members: %w", err)
+	if err := json.Unmarshal(b, &list); err != nil || list.Header.Cluster == 0 {
+		return fmt.Errorf(`%s must contain the output of "etcdctl member list -w json" (without --hex)`, path)
 	}
-	if json.Unmarshal(b, &list) != nil || list.Header.Cluster == 0 {
-		return nil, fmt.Errorf(`--members: %s must contain the output of "etcdctl member list -w json" (without --hex)`, members)
-	}
+
 	r.Cluster = list.Header.Cluster
 	for _, m := range list.Members {
 		r.URLs[fabric.MemberID(m.ID)] = m.PeerURLs
 	}
-	if at != "" {
-		if r.At, err = time.Parse(time.RFC3339, at); err != nil {
-			return nil, fmt.Errorf("invalid --at=%s: use RFC 3339, such as 2026-01-31T12:00:00Z", at)
-		}
-	}
-	return r, nil
+	return nil
 }

@@ -11,5 +11,12 @@ func main() { cli.Main(newRootCmd()) }
 
 func newRootCmd() *cobra.Command {
 	return cli.NewRoot("raftdv", "Inspect and operate etcd clusters that use the raftdv transport",
-		newStatusCmd(), newDashboardCmd(), newElectionsCmd(), newEvidenceCmd(), newRevisionCmd(), newSidecarCmd(), newDoctorCmd(doctor.Run))
+		newStatusCmd(),
+		newDashboardCmd(),
+		newElectionsCmd(),
+		newEvidenceCmd(),
+		newRevisionCmd(),
+		newSidecarCmd(),
+		newDoctorCmd(doctor.Run),
+	)
 }

@@ -58,6 +58,7 @@ other's gaps, and their answers are compared.`,
 			if at == "" {
 				return errors.New("--at is required: pass a time such as -90s or 12:03:00")
 			}
+
 			now := time.Now()
 			age, err := parseAge(at, now)
 			if err != nil {
@@ -66,6 +67,7 @@ other's gaps, and their answers are compared.`,
 			return runRevision(cmd.Context(), cfg, now.Add(-age), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
+
 	cmd.Flags().StringVar(&at, "at", "", "a negative duration, a time of day, or a date and time")
 	addEndpointFlags(cmd.Flags(), &cfg, "client URLs of the members to ask")
 	return cmd
@@ -87,6 +89,7 @@ func runRevision(ctx context.Context, cfg adminclient.Config, at time.Time, stdo
 		return err
 	}
 	defer client.Close()
+
 	answers := make([]revisionAnswer, len(client.Endpoints))
 	var wg sync.WaitGroup
 	for i, e := range client.Endpoints {
@@ -100,12 +103,15 @@ func runRevision(ctx context.Context, cfg adminclient.Config, at time.Time, stdo
 	r, err := combineRevisions(answers)
 	for _, a := range answers {
 		if a.skew > maxSilentSkew {
-			fmt.Fprintf(stderr, "warning: %s: the member's clock differs from this machine's by %v; --at refers to this machine's\n", a.endpoint, a.skew.Round(time.Second))
+			fmt.Fprintf(stderr,
+				"warning: %s: the member's clock differs from this machine's by %v; --at refers to this machine's\n",
+				a.endpoint, a.skew.Round(time.Second))
 		}
 		if a.err != nil && err == nil {
 			fmt.Fprintf(stderr, "warning: %s: %v\n", a.endpoint, a.err)
 		}
 	}
+
 	when := at.Format("2006-01-02T15:04:05.999Z07:00")
 	switch {
 	case err != nil:
@@ -113,8 +119,11 @@ func runRevision(ctx context.Context, cfg adminclient.Config, at time.Time, stdo
 	case r.Low == r.High:
 		fmt.Fprintf(stderr, "at %s the revision was exactly %d\n", when, r.Low)
 	default:
-		fmt.Fprintf(stderr, "at %s the revision was between %d and %d (as recorded within %v of that time)\n", when, r.Low, r.High, r.Uncertainty.Round(time.Millisecond))
+		fmt.Fprintf(stderr, "at %s the revision was between %d and %d (as recorded within %v of that time)\n",
+			when, r.Low, r.High, r.Uncertainty.Round(time.Millisecond))
 	}
+
+	// Standard output has nothing else, so that a script can pass it to etcdctl.
 	_, err = fmt.Fprintln(stdout, r.Low)
 	return err
 }
@@ -128,16 +137,16 @@ func combineRevisions(answers []revisionAnswer) (revindex.Range, error) {
 	var ranges []revindex.Range
 	for _, a := range answers {
 		for _, b := range answers {
-			switch {
-			case a.cluster != "" && b.cluster != "" && a.cluster != b.cluster:
-				return union, fmt.Errorf("%s and %s belong to different clusters: correct --endpoints", a.endpoint, b.endpoint)
-			case a.err == nil && b.err == nil && a.High < b.Low:
-				return union, fmt.Errorf("the members disagree: %s reports at most %d and %s at least %d: omit the member whose clock was changed while it was down",
-					a.endpoint, a.High, b.endpoint, b.Low)
-			case a.err == nil && a.Low < b.compacted: // The first member has not applied the compaction yet.
+			if err := checkAgreement(&a, &b); err != nil {
+				return union, err
+			}
+
+			// The first member may not have applied a compaction yet.
+			if a.err == nil && a.Low < b.compacted {
 				a.err = revindex.ErrCompacted
 			}
 		}
+
 		if a.err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", a.endpoint, a.err))
 			continue
@@ -147,14 +156,33 @@ func combineRevisions(answers []revisionAnswer) (revindex.Range, error) {
 	if len(ranges) == 0 {
 		return union, errors.Join(errs...)
 	}
+
 	union = slices.MinFunc(ranges, func(a, b revindex.Range) int { return cmp.Compare(a.Uncertainty, b.Uncertainty) })
 	limit := union.Uncertainty + maxExtraUncertainty
 	for _, r := range ranges {
 		if r.Uncertainty <= limit {
-			union = revindex.Range{Low: min(union.Low, r.Low), High: max(union.High, r.High), Uncertainty: max(union.Uncertainty, r.Uncertainty)}
+			union.Low = min(union.Low, r.Low)
+			union.High = max(union.High, r.High)
+			union.Uncertainty = max(union.Uncertainty, r.Uncertainty)
 		}
 	}
 	return union, nil
+}
+
+// checkAgreement returns an error if a and b come from different clusters, or if the range of a ends
+// before that of b begins.
+func checkAgreement(a, b *revisionAnswer) error {
+	bothHaveIndex := a.cluster != "" && b.cluster != ""
+	if bothHaveIndex && a.cluster != b.cluster {
+		return fmt.Errorf("%s and %s belong to different clusters: correct --endpoints", a.endpoint, b.endpoint)
+	}
+
+	bothHaveRange := a.err == nil && b.err == nil
+	if bothHaveRange && a.High < b.Low {
+		return fmt.Errorf("the members disagree: %s reports at most %d and %s at least %d: "+
+			"omit the member whose clock was changed while it was down", a.endpoint, a.High, b.endpoint, b.Low)
+	}
+	return nil
 }
 
 // askRevision looks up a time at one endpoint. If the index ends before that time, it waits for the
@@ -167,11 +195,14 @@ func askRevision(ctx context.Context, c *adminclient.Client, endpoint string, at
 		return revisionAnswer{err: explainRevisionError(err)}
 	}
 	defer conn.Close()
+
+	// The first request may include setting up the connection, so a second one can be more precise.
 	start := time.Now()
 	a := lookUpRevision(ctx, client, at)
 	if a.cluster != "" && time.Since(start) > slowResponse {
 		a = lookUpRevision(ctx, client, at)
 	}
+
 	for errors.Is(a.err, revindex.ErrTooRecent) {
 		select {
 		case <-ctx.Done():
@@ -179,6 +210,8 @@ func askRevision(ctx context.Context, c *adminclient.Client, endpoint string, at
 			return a
 		case <-time.After(indexPollInterval):
 		}
+
+		// A request that fails, as at the deadline, must not hide why the wait began.
 		if next := lookUpRevision(ctx, client, at); next.cluster != "" {
 			a = next
 		}
@@ -195,15 +228,24 @@ func lookUpRevision(ctx context.Context, client adminpb.AdminClient, at time.Tim
 	if err != nil {
 		return revisionAnswer{err: explainRevisionError(err)}
 	}
+
 	m := r.GetIndex()
 	if m == nil {
-		return revisionAnswer{err: errors.New("the member has no revision index: it runs with --dv-revision-index=off, or is starting or stopping")}
+		return revisionAnswer{err: errors.New(
+			"the member has no revision index: it runs with --dv-revision-index=off, or is starting or stopping")}
 	}
+
 	now := time.Unix(0, m.GetNowUnixNanos())
 	s := revindex.Snapshot{Now: m.GetNowUnixNanos(), Compacted: m.GetCompacted()}
 	for _, e := range m.GetEntries() {
-		s.Entries = append(s.Entries, revindex.Entry{Revision: e.GetRevision(), From: e.GetFromUnixNanos(), Until: e.GetUntilUnixNanos()})
+		s.Entries = append(s.Entries, revindex.Entry{
+			Revision: e.GetRevision(),
+			From:     e.GetFromUnixNanos(),
+			Until:    e.GetUntilUnixNanos(),
+		})
 	}
+
+	// If the clocks agreed, the member's time would lie between sent and received.
 	a := revisionAnswer{cluster: m.GetCluster(), compacted: s.Compacted, skew: max(sent.Sub(now), now.Sub(received))}
 	a.Range, a.err = s.Lookup(sent.Sub(at), received.Sub(at))
 	return a
@@ -216,7 +258,8 @@ func explainRevisionError(err error) error {
 	case !ok:
 		return err
 	case s.Code() == codes.Unimplemented:
-		return errors.New("the member has no revision index: it is stock etcd or an older etcd-dv, or runs with --dv-mode=off")
+		return errors.New(
+			"the member has no revision index: it is stock etcd or an older etcd-dv, or runs with --dv-mode=off")
 	case errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner):
 		return errors.New("the member is a learner: ask a voter")
 	case s.Code() == codes.Unauthenticated:

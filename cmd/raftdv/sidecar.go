@@ -34,8 +34,9 @@ const maxMetricsConnections = 64
 // sidecarOptions holds the flags of "raftdv sidecar".
 type sidecarOptions struct {
 	sidecar.Config
-	manifest, metrics string
-	pid               int
+	manifest string
+	metrics  string
+	pid      int
 }
 
 func newSidecarCmd() *cobra.Command {
@@ -63,17 +64,28 @@ Sidecars communicate over UDP on the peer port plus one. See docs/operators/side
 		},
 		RunE: o.run,
 	}
+
 	f := cmd.Flags()
-	f.StringVar(&o.manifest, "from-manifest", "", "read the member's configuration from this static pod manifest (kubeadm, RKE2)")
-	f.IntVar(&o.pid, "from-pid", 0, "read the member's configuration from this process; the sidecar follows the member across restarts")
-	f.IntSliceVar(&o.Owners, "etcd-uid", nil, "user IDs that the member may run as (default: root, etcd, the current user, and the owner of --from-pid)")
+	f.StringVar(&o.manifest, "from-manifest", "",
+		"read the member's configuration from this static pod manifest (kubeadm, RKE2)")
+	f.IntVar(&o.pid, "from-pid", 0,
+		"read the member's configuration from this process; the sidecar follows the member across restarts")
+	f.IntSliceVar(&o.Owners, "etcd-uid", nil,
+		"user IDs that the member may run as (default: root, etcd, the current user, and the owner of --from-pid)")
+
 	f.BoolVar(&o.DryRun, "dry-run", false, "log when the member would be asked to campaign, but do not ask it")
-	f.DurationVar(&o.SuspectAfter, "suspect-after", 0, "how long the leader's process may be stopped before it is replaced (default: no delay; if etcd's --election-timeout exceeds 1000, only a leader that has exited is replaced)")
+	f.DurationVar(&o.SuspectAfter, "suspect-after", 0,
+		"how long the leader's process may be stopped before it is replaced (default: no delay; "+
+			"if etcd's --election-timeout exceeds 1000, only a leader that has exited is replaced)")
 	f.IntVar(&o.Port, "port", 0, "UDP port of all sidecars (default: each member's peer port plus one)")
-	f.StringVar(&o.metrics, "listen-metrics", "", "host:port on which to serve /metrics and the state shown by \"raftdv status\" (default: disabled)")
-	f.StringVar(&o.Access.Endpoint, "endpoint", "", "client URL of the member (default: one of its --listen-client-urls, preferring loopback)")
+	f.StringVar(&o.metrics, "listen-metrics", "",
+		"host:port on which to serve /metrics and the state shown by \"raftdv status\" (default: disabled)")
+
+	f.StringVar(&o.Access.Endpoint, "endpoint", "",
+		"client URL of the member (default: one of its --listen-client-urls, preferring loopback)")
 	f.StringVar(&o.Access.TLS.TrustedCAFile, "cacert", "", "CA bundle for --endpoint (default: the member's --trusted-ca-file)")
-	f.StringVar(&o.Access.TLS.CertFile, "cert", "", "client certificate for --endpoint (default: the member's --cert-file)")
+	f.StringVar(&o.Access.TLS.CertFile, "cert", "",
+		"client certificate for --endpoint (default: the member's --cert-file)")
 	f.StringVar(&o.Access.TLS.KeyFile, "key", "", "private key for --cert")
 	f.StringVar(&o.Access.User, "user", "", "name:password for etcd authentication (default: $"+userEnv+")")
 	cmd.MarkFlagsRequiredTogether("cert", "key")
@@ -94,7 +106,11 @@ func (o *sidecarOptions) defaultOwners() []int {
 }
 
 func (o *sidecarOptions) settings(flags []string) (sidecar.Settings, error) {
-	switch manifest, pid, flagged := o.manifest != "", o.pid != 0, len(flags) > 0; {
+	manifest := o.manifest != ""
+	pid := o.pid != 0
+	flagged := len(flags) > 0
+
+	switch {
 	case manifest && pid, flagged && (manifest || pid):
 		return nil, errors.New("use only one of --from-manifest, --from-pid, and etcd flags after --")
 	case manifest:
@@ -111,32 +127,44 @@ func (o *sidecarOptions) run(cmd *cobra.Command, flags []string) (err error) {
 	if o.Owners == nil {
 		o.Owners = o.defaultOwners()
 	}
-	if o.Settings, err = o.settings(flags); err != nil {
+	o.Settings, err = o.settings(flags)
+	if err != nil {
 		return err
 	}
+
 	if o.Access.User == "" {
 		o.Access.User = os.Getenv(userEnv)
 	}
 	o.Access.User, o.Access.Password, _ = strings.Cut(o.Access.User, ":")
-	if o.Logger, err = logutil.CreateDefaultZapLogger(zap.InfoLevel); err != nil {
+
+	o.Logger, err = logutil.CreateDefaultZapLogger(zap.InfoLevel)
+	if err != nil {
 		return err
 	}
 	o.Logger = o.Logger.WithOptions(zap.WithCaller(false))
+
 	// Sidecars exchange only a few bytes, so quic-go's warning about small socket buffers is
 	// irrelevant.
 	os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true")
+
 	if o.metrics != "" {
 		l, err := net.Listen("tcp", o.metrics)
 		if err != nil {
 			return fmt.Errorf("--listen-metrics: %w", err)
 		}
-		registry, mux := prometheus.NewRegistry(), http.NewServeMux()
+
+		registry := prometheus.NewRegistry()
 		registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+		o.Metrics = registry
+
+		// The sidecar adds the page with its state.
+		mux := http.NewServeMux()
 		mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+		o.Pages = mux
+
 		server := limit.Server(mux)
 		defer server.Close()
 		go func() { _ = server.Serve(netutil.LimitListener(l, maxMetricsConnections)) }()
-		o.Metrics, o.Pages = registry, mux
 	}
 	return sidecar.Run(cmd.Context(), o.Config)
 }

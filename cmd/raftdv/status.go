@@ -19,7 +19,8 @@ import (
 
 type statusConfig struct {
 	adminclient.Config
-	json, watch bool
+	json  bool
+	watch bool
 }
 
 func newStatusCmd() *cobra.Command {
@@ -48,6 +49,7 @@ and elections. It reconnects to members that become unreachable.`,
 			return runStatus(cmd.Context(), cfg, cmd.OutOrStdout())
 		},
 	}
+
 	f := cmd.Flags()
 	addEndpointFlags(f, &cfg.Config, "client or metrics URLs of the members to query")
 	f.BoolVar(&cfg.json, "json", false, "print the endpoints and their states as JSON")
@@ -82,9 +84,12 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 		return err
 	}
 	defer a.Close()
+
 	if cfg.watch {
-		return (&watcher{Client: a, json: cfg.json, w: w}).run(ctx)
+		watch := &watcher{Client: a, json: cfg.json, w: w}
+		return watch.run(ctx)
 	}
+
 	all := make([]endpointStatus, len(a.Endpoints))
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
@@ -92,11 +97,15 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 		wg.Go(func() { all[i], errs[i] = fetchStatus(ctx, a, e) })
 	}
 	wg.Wait()
-	return errors.Join(append(errs, writeAll(w, all, cfg.json))...)
+
+	errs = append(errs, writeAll(w, all, cfg.json))
+	return errors.Join(errs...)
 }
 
 func fetchStatus(ctx context.Context, a *adminclient.Client, endpoint string) (endpointStatus, error) {
 	members, err := a.States(ctx, endpoint)
+
+	// The JSON has an empty list for an endpoint without members, not null.
 	s := endpointStatus{Endpoint: endpoint, Members: append([]status.Member{}, members...)}
 	if errors.Is(err, adminclient.ErrNotFound) {
 		s.Sidecar, err = fetchSidecarState(ctx, a, endpoint)
@@ -112,6 +121,7 @@ func writeAll(w io.Writer, all []endpointStatus, asJSON bool) error {
 	if !asJSON {
 		return writeStatus(w, all, time.Now())
 	}
+
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	return enc.Encode(all)

@@ -304,7 +304,7 @@ func TestStatusExplainsOrderedDelivery(t *testing.T) {
 		"view 3 with members a, b, 7 messages delivered in order":   {View: 3, Members: []string{"a", "b"}, Member: true, DeliveredInView: 7},
 	} {
 		o.Delivery, want = "ordered", "delivery ordered; "+want
-		if got := strings.Join(orderText(&status.Member{Order: &o}), "\n"); got != want {
+		if got := strings.Join(orderText(&o), "\n"); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

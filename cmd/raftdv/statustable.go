@@ -21,6 +21,7 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 		if i > 0 {
 			fmt.Fprintln(w)
 		}
+
 		switch {
 		case e.Error != "":
 			fmt.Fprintf(w, "%s: %s\n", e.Endpoint, e.Error)
@@ -29,6 +30,7 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 		case len(e.Members) == 0:
 			fmt.Fprintf(w, "%s: no transport is running: the member is starting or stopping\n", e.Endpoint)
 		}
+
 		for j := range e.Members {
 			if err := writeMember(w, e.Endpoint, &e.Members[j], now); err != nil {
 				return err
@@ -40,6 +42,7 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 
 func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) error {
 	fmt.Fprintf(w, "member %s of cluster %s at %s\n", s.Member, s.Cluster, endpoint)
+
 	fallback := "allowed"
 	if s.RequireFabric {
 		fallback = "not allowed"
@@ -50,17 +53,28 @@ func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) 
 	for _, f := range s.Fabrics {
 		fmt.Fprintf(w, "  fabric %s: %s\n", f.Name, fabricText(f))
 	}
-	for _, line := range slices.Concat(electionText(s, now), orderText(s), rollbackText(s, now), auditText(s.Audit, now)) {
+	lines := slices.Concat(
+		electionText(s, now),
+		orderText(s.Order),
+		relayText(s.Relays),
+		followerText(s),
+		rollbackText(s, now),
+		auditText(s.Audit, now),
+	)
+	for _, line := range lines {
 		fmt.Fprintf(w, "  %s\n", line)
 	}
+
 	if len(s.Peers) == 0 {
 		fmt.Fprintln(w, "  no peers")
 		return nil
 	}
+
 	fmt.Fprintln(w)
 	if err := writePeers(w, s, now); err != nil {
 		return err
 	}
+
 	for i := range s.Peers {
 		for _, note := range peerNotes(s, &s.Peers[i]) {
 			fmt.Fprintf(w, "  peer %s: %s\n", s.Peers[i].Member, note)
@@ -73,6 +87,7 @@ func fabricText(f status.Fabric) string {
 	if f.Error != "" {
 		return "unavailable: " + f.Error
 	}
+
 	text := cmp.Or(f.Address, "uses the connections to peer URLs")
 	if f.MaxFrame > 0 {
 		text += fmt.Sprintf(", frames up to %s", size(f.MaxFrame))
@@ -82,20 +97,29 @@ func fabricText(f status.Fabric) string {
 
 func writePeers(w io.Writer, s *status.Member, now time.Time) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "  PEER\tROUTE\tACTIVE FOR\tSUSPECT AFTER\tRTT\tQUEUED\tSENT\tRECEIVED\tLOST\tNO CREDIT\tRETRANSMITTED\tDISCARDED")
+	fmt.Fprintln(t, "  PEER\tROUTE\tACTIVE FOR\tSUSPECT AFTER\tRTT\tQUEUED\t"+
+		"SENT\tRECEIVED\tLOST\tNO CREDIT\tRETRANSMITTED\tDISCARDED")
+
 	for i := range s.Peers {
 		p := &s.Peers[i]
 		sum := sumLinks(p)
-		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%d\t%d\n", p.Member, p.Route, activeFor(p, now), suspectAfter(p), routeRTT(p),
-			queued(&sum), sum.sent, sum.received, sum.lost, sum.noCredit, sum.retransmitted, sum.refused)
+		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%d\t%d\n",
+			p.Member, p.Route, activeFor(p, now), suspectAfter(p), routeRTT(p), queued(&sum),
+			sum.sent, sum.received, sum.lost, sum.noCredit, sum.retransmitted, sum.refused)
 	}
 	return t.Flush()
 }
 
 // linkSum holds the counters of all links to one peer, added up.
 type linkSum struct {
-	queued, queuedBytes                                    int
-	sent, received, lost, noCredit, retransmitted, refused uint64
+	queued        int
+	queuedBytes   int
+	sent          uint64
+	received      uint64
+	lost          uint64
+	noCredit      uint64
+	retransmitted uint64
+	refused       uint64
 }
 
 func sumLinks(p *status.Peer) (s linkSum) {
@@ -121,13 +145,17 @@ func electionText(s *status.Member, now time.Time) (lines []string) {
 	if e == nil {
 		return nil
 	}
+
 	first := "elections " + e.Mode
 	if e.Mode != e.ConfiguredMode {
 		first += fmt.Sprintf(" (configured as %s: %s)", e.ConfiguredMode, cmp.Or(e.ModeReason, "not yet in effect"))
 	}
-	if len(s.Peers) == 0 { // The election state is derived from messages, and a single member sends none.
+
+	// The arbiter learns of the leader from messages, and a single member sends none.
+	if len(s.Peers) == 0 {
 		return []string{first + "; this is the only member, so it is the leader"}
 	}
+
 	switch {
 	case e.LeaderOrCandidate == "":
 		first += fmt.Sprintf("; term %d, no known leader", e.Term)
@@ -140,68 +168,97 @@ func electionText(s *status.Member, now time.Time) (lines []string) {
 		first += " (suspected)"
 	}
 	lines = append(lines, first)
+
 	if e.LeaderSuspectAfter > 0 {
-		lines = append(lines, fmt.Sprintf("failover: this member suspects a leader with pending work after %.0fms of silence", e.LeaderSuspectAfter))
+		lines = append(lines, fmt.Sprintf(
+			"failover: this member suspects a leader with pending work after %.0fms of silence", e.LeaderSuspectAfter))
 	}
-	if l := e.Last; l != nil {
-		cause := ms(l.Detection) + " without a known leader"
-		if l.Previous != "" {
-			cause = fmt.Sprintf("%s to detect the loss of leader %s", ms(l.Detection), l.Previous)
-			if l.Reason != "" {
-				cause += " (" + election.Explain(election.EventSuspected, l.Reason) + ")"
-			}
-		}
-		lines = append(lines, fmt.Sprintf("last election: %v ago, %s; %s, %s to elect %s in term %d; %s in total, %s",
-			since(now, l.Ended), rounds(l.Rounds), cause, ms(l.Duration), l.Leader, l.Term,
-			countOf(e.Elections, "election"), countOf(e.FalseSuspicions, "false suspicion")))
+	if e.Last != nil {
+		lines = append(lines, lastElectionText(e, now))
 	}
+
 	if e.AbstainReason != "" && !e.HasLeader {
-		lines = append(lines, "this member would not endorse a candidate now: "+election.Explain(election.EventAbstained, e.AbstainReason))
+		why := election.Explain(election.EventAbstained, e.AbstainReason)
+		lines = append(lines, "this member would not endorse a candidate now: "+why)
 	}
 	return lines
 }
 
-// orderText returns lines that describe the member's current group for ordered delivery (its view),
-// the connections that it relays, and its use of early commits and quorum reads.
-func orderText(s *status.Member) (lines []string) {
-	if o := s.Order; o != nil {
-		first := "delivery " + o.Delivery
-		switch {
-		case o.Delivery == transport.DeliveryDirect.String():
-		case o.NoViewReason != "":
-			first += "; no view: " + o.NoViewReason
-		case o.SuspendedReason != "" && !o.Member: // The reason follows below.
-		case o.Changing:
-			first += fmt.Sprintf("; view %d is changing", o.View)
-		case !o.Member && o.View == 0:
-			first += "; waiting for the first view"
-		case !o.Member:
-			first += fmt.Sprintf("; not a member of view %d (%s): waiting to join the next view", o.View, strings.Join(o.Members, ", "))
-		default:
-			first += fmt.Sprintf("; view %d with members %s, %d messages delivered in order", o.View, strings.Join(o.Members, ", "), o.DeliveredInView)
-		}
-		if o.SuspendedReason != "" {
-			first += "; ordered delivery is inactive: " + o.SuspendedReason
-		}
-		lines = append(lines, first)
-		if o.Error != "" {
-			lines = append(lines, "views: "+o.Error)
+func lastElectionText(e *status.Elections, now time.Time) string {
+	l := e.Last
+	cause := ms(l.Detection) + " without a known leader"
+	if l.Previous != "" {
+		cause = fmt.Sprintf("%s to detect the loss of leader %s", ms(l.Detection), l.Previous)
+		if l.Reason != "" {
+			cause += " (" + election.Explain(election.EventSuspected, l.Reason) + ")"
 		}
 	}
-	if r := s.Relays; r != nil && r.Made > 0 {
-		lines = append(lines, fmt.Sprintf("relaying %d connections for other members, %d since startup", r.Open, r.Made))
+
+	return fmt.Sprintf("last election: %v ago, %s; %s, %s to elect %s in term %d; %s in total, %s",
+		since(now, l.Ended), rounds(l.Rounds), cause, ms(l.Duration), l.Leader, l.Term,
+		countOf(e.Elections, "election"), countOf(e.FalseSuspicions, "false suspicion"))
+}
+
+// orderText returns lines that describe the member's mode of delivery and its view.
+func orderText(o *status.Order) []string {
+	if o == nil {
+		return nil
 	}
-	if r := s.Follower; r != nil && len(s.Peers) > 0 {
-		able := 0
-		for _, p := range s.Peers {
-			if p.ActiveSince != nil && slices.Contains(p.Features, "quorum-reads") {
-				able++
-			}
+
+	first := "delivery " + o.Delivery
+	members := strings.Join(o.Members, ", ")
+	switch {
+	case o.Delivery == transport.DeliveryDirect.String():
+	// Direct delivery has no views.
+	case o.NoViewReason != "":
+		first += "; no view: " + o.NoViewReason
+	case o.SuspendedReason != "" && !o.Member:
+	// The reason follows below.
+	case o.Changing:
+		first += fmt.Sprintf("; view %d is changing", o.View)
+	case !o.Member && o.View == 0:
+		first += "; waiting for the first view"
+	case !o.Member:
+		first += fmt.Sprintf("; not a member of view %d (%s): waiting to join the next view", o.View, members)
+	default:
+		first += fmt.Sprintf("; view %d with members %s, %d messages delivered in order",
+			o.View, members, o.DeliveredInView)
+	}
+	if o.SuspendedReason != "" {
+		first += "; ordered delivery is inactive: " + o.SuspendedReason
+	}
+
+	if o.Error != "" {
+		return []string{first, "views: " + o.Error}
+	}
+	return []string{first}
+}
+
+// relayText returns a line if the member has ever been a relay.
+func relayText(r *status.Relays) []string {
+	if r == nil || r.Made == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("relaying %d connections for other members, %d since startup", r.Open, r.Made)}
+}
+
+// followerText returns a line about early commit and quorum reads, if the member can use them.
+func followerText(s *status.Member) []string {
+	f := s.Follower
+	if f == nil || len(s.Peers) == 0 {
+		return nil
+	}
+
+	able := 0
+	for _, p := range s.Peers {
+		if p.ActiveSince != nil && slices.Contains(p.Features, "quorum-reads") {
+			able++
 		}
-		lines = append(lines, fmt.Sprintf("early commit and quorum reads with %d of %d peers: %d commits learned early, %d from the leader; %d reads confirmed by a quorum, %d by the leader",
-			able, len(s.Peers), r.EarlyCommits, r.LeaderCommits, r.QuorumReads, r.LeaderReads))
 	}
-	return lines
+
+	return []string{fmt.Sprintf("early commit and quorum reads with %d of %d peers: "+
+		"%d commits learned early, %d from the leader; %d reads confirmed by a quorum, %d by the leader",
+		able, len(s.Peers), f.EarlyCommits, f.LeaderCommits, f.QuorumReads, f.LeaderReads)}
 }
 
 // rollbackText returns a line for each member whose disk was rolled back, and one if databases differ.
@@ -216,6 +273,7 @@ func rollbackText(s *status.Member, now time.Time) (lines []string) {
 		if r.Count > 1 {
 			text += fmt.Sprintf(" (%d disk rollbacks so far)", r.Count)
 		}
+
 		switch {
 		case r.Recovered:
 			text += "; recovered"
@@ -281,7 +339,8 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 	if p.Paused {
 		notes = append(notes, "paused: all messages to and from this peer are dropped")
 	}
-	// Transports are listed in order of preference, so explain only why those that are preferred to
+
+	// Fabrics are listed in order of preference, so explain only why those that are preferred to
 	// the current one are not in use.
 	best := slices.IndexFunc(s.Fabrics, func(f status.Fabric) bool { return f.Name == p.Route })
 	for i, f := range s.Fabrics {
@@ -290,17 +349,22 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 		}
 		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, whyUnused(f, p)))
 	}
+
 	if p.Relay != "" && p.Route == raftdv.FabricRelay {
 		notes = append(notes, "messages are relayed through "+p.Relay)
 	}
 	if p.RelayError != "" && !p.Direct {
 		notes = append(notes, "no relay is available: "+p.RelayError)
 	}
+
 	if p.DialError != "" {
 		notes = append(notes, "no control stream to "+strings.Join(p.URLs, ", ")+": "+p.DialError)
 	}
+
+	// A route that is no fabric, such as rafthttp, carries no frames.
 	if best >= 0 && !p.Authenticated {
-		notes = append(notes, "not authenticated: the receiver of our frames has not yet proven that it owns the peer URL")
+		notes = append(notes,
+			"not authenticated: the receiver of our frames has not yet proven that it owns the peer URL")
 	}
 	return notes
 }
@@ -309,6 +373,7 @@ func whyUnused(f status.Fabric, p *status.Peer) string {
 	if f.Error != "" {
 		return f.Error
 	}
+
 	for _, l := range p.Links {
 		if l.Fabric != f.Name {
 			continue

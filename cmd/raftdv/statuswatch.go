@@ -51,21 +51,24 @@ func (w *watcher) run(ctx context.Context) error {
 
 // follow watches one endpoint and reconnects after transient errors.
 func (w *watcher) follow(ctx context.Context, endpoint string) error {
-	for lastError := ""; ctx.Err() == nil; {
+	lastError := ""
+	for ctx.Err() == nil {
 		err := w.watch(ctx, endpoint, &lastError)
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case grpcstatus.Code(err) == codes.Unimplemented:
-			return fmt.Errorf("%s: admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls", endpoint)
+			return fmt.Errorf("%s: %w", endpoint, errNoAdminAPI)
 		case grpcstatus.Code(err) == codes.Unauthenticated:
 			return fmt.Errorf("%s: %s: pass --user", endpoint, grpcstatus.Convert(err).Message())
 		case errors.Is(err, adminclient.ErrLogin):
 			return fmt.Errorf("%s: %w", endpoint, err)
-		case err.Error() != lastError: // print a repeated error only once
+		case err.Error() != lastError:
+			// A repeated error is printed only once.
 			lastError = err.Error()
 			w.print(watchLine{Endpoint: endpoint, Error: lastError})
 		}
+
 		select {
 		case <-time.After(watchRetryInterval):
 		case <-ctx.Done():
@@ -77,7 +80,8 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 // watch prints the endpoint's state and then its events, until an error occurs.
 func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string) error {
 	members, last, err := w.AdminStatus(ctx, endpoint)
-	if grpcstatus.Code(err) == codes.Unavailable { // An HTTP request yields a more specific error than gRPC does.
+	if grpcstatus.Code(err) == codes.Unavailable {
+		// An HTTP request yields a more specific error than gRPC does.
 		if _, why := w.DebugStatus(ctx, endpoint); why != nil {
 			return why
 		}
@@ -86,13 +90,17 @@ func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string)
 	if err != nil {
 		return err
 	}
+
 	*lastError = ""
 	w.print(watchLine{Endpoint: endpoint, Members: members})
+
 	ctx, client, conn, err := w.Connect(ctx, endpoint)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
+	// Continue from the state that was printed, so that no change falls in between.
 	stream, err := client.Watch(ctx, &adminpb.WatchRequest{After: last})
 	if err != nil {
 		return err
@@ -122,7 +130,8 @@ func (w *watcher) print(l watchLine) {
 	case w.json:
 		_ = json.NewEncoder(w.w).Encode(l)
 	case l.Event != nil:
-		fmt.Fprintf(w.w, "%s member %s: %s\n", l.Event.Time.Local().Format("15:04:05.000"), l.Event.Member, l.Event)
+		at := l.Event.Time.Local().Format("15:04:05.000")
+		fmt.Fprintf(w.w, "%s member %s: %s\n", at, l.Event.Member, l.Event)
 	case l.Missed > 0:
 		fmt.Fprintf(w.w, "%s: %d events were missed\n", l.Endpoint, l.Missed)
 	case l.Error != "":

@@ -23,14 +23,13 @@ type Elections struct {
 	// reports whether an election is under way.
 	Suspected  bool `json:"suspected"`
 	InProgress bool `json:"in_progress"`
-	// AbstainReason explains why this member would not support any candidate if an election began
+	// AbstainReason explains why this member would not endorse any nominee if an election began
 	// now. It is empty if the member would.
 	AbstainReason string `json:"abstain_reason,omitempty"`
 	// LeaderSuspectAfter is how long, in milliseconds, a leader that is replicating entries may be
 	// silent before this member suspects it. It is 0 unless another member is the leader.
 	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
-	// HeldMessages is the number of received messages that the transport's election state machine
-	// is currently withholding from raft.
+	// HeldMessages is the number of received messages that the arbiter withholds from raft.
 	HeldMessages int `json:"held_messages"`
 	// Elections counts the elections that this member observed from start to finish.
 	// FalseSuspicions counts the times that a suspected member turned out to be alive.
@@ -45,8 +44,7 @@ type LastElection struct {
 	Term  uint64    `json:"term"`
 	// Leader is the winner.
 	Leader string `json:"leader"`
-	// Nominee is the member that this member last proposed as the candidate, or empty if it
-	// proposed none.
+	// Nominee is the nominee that this member last endorsed, or empty if it endorsed none.
 	Nominee string `json:"nominee,omitempty"`
 	// Previous is the previous leader or candidate, if any. Reason is why this member suspected it,
 	// or empty if it did not.
@@ -63,8 +61,8 @@ type LastElection struct {
 // An ElectionEvent reports a step in an election, or a suspicion that may lead to one. Event.Peer
 // is the member concerned, if any.
 type ElectionEvent struct {
-	// Kind names the step, for example "suspected", "started", "endorsed" (declared support for a
-	// candidate), "nominated" (was chosen to campaign) or "elected".
+	// Kind names the step, such as "suspected", "false-suspicion", "started", "endorsed",
+	// "nominated", "failed", "round", "elected", "abstained" or "gave-up".
 	Kind    string `json:"kind"`
 	Term    uint64 `json:"term,omitempty"`
 	Attempt int    `json:"attempt,omitempty"`
@@ -83,22 +81,27 @@ func (e *ElectionEvent) text(who string) string {
 		case election.EventStarted.String():
 			return fmt.Sprintf("election started: a majority knows of no leader in term %d", e.Term)
 		case election.EventGaveUp.String():
-			return "no candidate campaigned while there was no leader; leaving the election to raft's timers for a while"
+			return "no candidate campaigned while there was no leader; " +
+				"leaving the election to raft's timers for a while"
 		}
 		who = "an unknown member"
 	}
+
 	why := func(kind election.EventKind) string { return reasonSuffix(election.Explain(kind, e.Reason)) }
 	switch e.Kind {
 	case election.EventSuspected.String():
-		return fmt.Sprintf("%s is suspected in term %d%s (detected after %.1f ms)", who, e.Term, why(election.EventSuspected), e.Duration)
+		return fmt.Sprintf("%s is suspected in term %d%s (detected after %.1f ms)",
+			who, e.Term, why(election.EventSuspected), e.Duration)
 	case election.EventFalseSuspicion.String():
 		return fmt.Sprintf("false suspicion: %s responded after %.1f ms", who, e.Duration)
 	case election.EventStarted.String():
 		return fmt.Sprintf("election started: a majority suspects %s in term %d", who, e.Term)
 	case election.EventEndorsed.String():
-		return fmt.Sprintf("this member supports %s as the next candidate (attempt %d to replace the leader of term %d)", who, e.Attempt, e.Term)
+		return fmt.Sprintf("this member supports %s as the next candidate "+
+			"(attempt %d to replace the leader of term %d)", who, e.Attempt, e.Term)
 	case election.EventNominated.String():
-		return fmt.Sprintf("a majority chose this member as the candidate, so it starts a campaign %s %d", election.Explain(election.EventNominated, e.Reason), e.Term)
+		return fmt.Sprintf("a majority chose this member as the candidate, so it starts a campaign %s %d",
+			election.Explain(election.EventNominated, e.Reason), e.Term)
 	case election.EventFailed.String():
 		return fmt.Sprintf("the chosen candidate %s failed%s", who, why(election.EventFailed))
 	case election.EventRound.String():
@@ -107,7 +110,8 @@ func (e *ElectionEvent) text(who string) string {
 		if e.Duration == 0 && e.Detection == 0 {
 			return fmt.Sprintf("%s leads term %d", who, e.Term)
 		}
-		return fmt.Sprintf("%s leads term %d; the election took %.1f ms, after %.1f ms to detect the failure", who, e.Term, e.Duration, e.Detection)
+		return fmt.Sprintf("%s leads term %d; the election took %.1f ms, after %.1f ms to detect the failure",
+			who, e.Term, e.Duration, e.Detection)
 	case election.EventHeldBack.String():
 		return fmt.Sprintf("delaying the campaign of %s for term %d%s", who, e.Term, why(election.EventHeldBack))
 	case election.EventDiscarded.String():
@@ -115,19 +119,25 @@ func (e *ElectionEvent) text(who string) string {
 	case election.EventAbstained.String():
 		return fmt.Sprintf("this member abstains%s", why(election.EventAbstained))
 	case election.EventGaveUp.String():
-		return fmt.Sprintf("no candidate campaigned after %s was suspected of having failed; leaving the election to raft's timers for a while", who)
+		return fmt.Sprintf("no candidate campaigned after %s was suspected of having failed; "+
+			"leaving the election to raft's timers for a while", who)
 	case election.EventRefusedTerm.String():
-		return fmt.Sprintf("ignoring the election state that %s broadcast, because its term %d is implausibly high", who, e.Term)
+		return fmt.Sprintf("ignoring the election state that %s broadcast, "+
+			"because its term %d is implausibly high", who, e.Term)
 	case election.EventLate.String():
-		return fmt.Sprintf("the local timer fired %.1f ms late; that time does not count as silence of peers", e.Duration)
+		return fmt.Sprintf("the local timer fired %.1f ms late; that time does not count as silence of peers",
+			e.Duration)
 	case election.EventDisruptive.String():
-		return fmt.Sprintf("%s keeps campaigning although no majority chose it as the candidate (now for term %d); ignoring its campaigns until it stops: check its log and restart it", who, e.Term)
+		return fmt.Sprintf("%s keeps campaigning although no majority chose it as the candidate "+
+			"(now for term %d); ignoring its campaigns until it stops: check its log and restart it", who, e.Term)
 	case election.EventRefused.String():
-		return fmt.Sprintf("dropped a response from %s with term %d, because it would depose a healthy leader or its sender is disruptive", who, e.Term)
+		return fmt.Sprintf("dropped a response from %s with term %d, "+
+			"because it would depose a healthy leader or its sender is disruptive", who, e.Term)
 	case election.EventAttemptTimeout.String():
 		return fmt.Sprintf("adjusted the election attempt timeout to %.0f ms to match round-trip times", e.Duration)
 	case election.EventOverflow.String():
-		return fmt.Sprintf("passed a message from %s to raft without delay, because the queue of delayed election messages is full", who)
+		return fmt.Sprintf("passed a message from %s to raft without delay, "+
+			"because the queue of delayed election messages is full", who)
 	}
 	return fmt.Sprintf("%s about %s", e.Kind, who)
 }

@@ -27,7 +27,8 @@ func (e *Event) String() string {
 	case e.View != nil:
 		return e.View.text()
 	case e.Route != nil:
-		return fmt.Sprintf("route to %s is now %s, was %s%s", e.Peer, e.Route.To, e.Route.From, reasonSuffix(e.Route.Reason))
+		return fmt.Sprintf("route to %s is now %s, was %s%s",
+			e.Peer, e.Route.To, e.Route.From, reasonSuffix(e.Route.Reason))
 	case e.Link != nil && e.Link.Up:
 		return fmt.Sprintf("%s link to %s is up", e.Link.Fabric, e.Peer)
 	case e.Link != nil:
@@ -43,6 +44,8 @@ func (e *Event) String() string {
 	case e.Audit != nil:
 		return e.Audit.String()
 	}
+
+	// The event comes from a later version, and is of a kind that this one does not know.
 	return fmt.Sprintf("event %d about %s", e.Number, e.Peer)
 }
 

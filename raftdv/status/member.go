@@ -2,21 +2,26 @@ package status
 
 import "time"
 
-// Member describes a transport and its peers. It contains no keys and no message contents. Member
-// and cluster IDs are in hexadecimal.
+// A Member describes a member's transport and its peers.
 type Member struct {
-	Member        string    `json:"member"`
-	Cluster       string    `json:"cluster"`
-	Incarnation   uint64    `json:"incarnation"`
-	Started       time.Time `json:"started"`
-	WireMin       int       `json:"wire_min"`
-	WireMax       int       `json:"wire_max"`
-	RequireFabric bool      `json:"require_fabric"`
-	Liveness      string    `json:"liveness"`
+	Member  string `json:"member"`
+	Cluster string `json:"cluster"`
+	// Incarnation increases with every start of the member.
+	Incarnation uint64    `json:"incarnation"`
+	Started     time.Time `json:"started"`
+	// WireMin and WireMax bound the supported versions of the wire protocol.
+	WireMin int `json:"wire_min"`
+	WireMax int `json:"wire_max"`
+	// RequireFabric reports whether the fallback to rafthttp is disabled.
+	RequireFabric bool `json:"require_fabric"`
+	// Liveness is "peer-url" if udp, shm and verbs are used only while the peer URL responds, or
+	// "fabric" if they are trusted on their own.
+	Liveness string `json:"liveness"`
 	// ClusterFeatures lists the features that this member and all its peers support.
 	ClusterFeatures []string `json:"cluster_features"`
-	Fabrics         []Fabric `json:"fabrics"`
-	// Elections is nil if Config.Members is nil.
+	// Fabrics is in order of preference.
+	Fabrics []Fabric `json:"fabrics"`
+	// Elections is nil if the transport does not know the cluster's membership.
 	Elections *Elections `json:"elections,omitempty"`
 	Order     *Order     `json:"order,omitempty"`
 	// Relays is nil if relays are disabled.
@@ -29,7 +34,7 @@ type Member struct {
 	// DatabaseDifference describes how an etcd member's database differs from those of its peers. It
 	// is empty if no difference is known.
 	DatabaseDifference string `json:"database_difference,omitempty"`
-	// Audit is nil unless Config.Audit is set.
+	// Audit is nil if the audit is disabled.
 	Audit *Audit `json:"audit,omitempty"`
 	Peers []Peer `json:"peers"`
 }
@@ -48,7 +53,8 @@ type Peer struct {
 	Member string   `json:"member"`
 	URLs   []string `json:"urls"`
 	// Route is the fabric that messages to the peer use, or "rafthttp" or "none".
-	Route       string     `json:"route"`
+	Route string `json:"route"`
+	// ActiveSince is nil if the peer is not responding.
 	ActiveSince *time.Time `json:"active_since,omitempty"`
 	Paused      bool       `json:"paused,omitempty"`
 	Incarnation uint64     `json:"incarnation,omitempty"`
@@ -79,7 +85,7 @@ type Peer struct {
 	Links        []Link `json:"links"`
 }
 
-// Link describes the link to a peer on one fabric (network back end). RTT is in microseconds.
+// Link describes the link to a peer on one fabric. RTT is in microseconds.
 type Link struct {
 	Fabric string `json:"fabric"`
 	Up     bool   `json:"up"`
@@ -93,16 +99,18 @@ type Link struct {
 	Lanes           []Lane  `json:"lanes"`
 }
 
-// Lane holds the frame counters and the queue length of one lane (traffic class) of a link.
+// Lane holds the frame counters and the queue length of one lane of a link.
 type Lane struct {
-	Lane        string `json:"lane"`
-	Sent        uint64 `json:"sent"`
-	Delivered   uint64 `json:"delivered"`
-	Lost        uint64 `json:"lost"`
-	NoCredit    uint64 `json:"no_credit"`
-	Queued      int    `json:"queued"`
-	QueuedBytes int    `json:"queued_bytes"`
-	CreditBytes int    `json:"credit_bytes"`
+	Lane      string `json:"lane"`
+	Sent      uint64 `json:"sent"`
+	Delivered uint64 `json:"delivered"`
+	Lost      uint64 `json:"lost"`
+	NoCredit  uint64 `json:"no_credit"`
+	// Queued counts the frames that the port has accepted and that are not acknowledged yet.
+	Queued      int `json:"queued"`
+	QueuedBytes int `json:"queued_bytes"`
+	// CreditBytes is how much may still be sent before flow control rejects frames.
+	CreditBytes int `json:"credit_bytes"`
 }
 
 // Relays describes the connections that a member relays for other members.

@@ -5,12 +5,11 @@ import (
 	"strings"
 )
 
-// Order describes a member's ordered delivery and its view, the agreed list of members that
-// take part in the order.
+// Order describes a member's ordered delivery and its view.
 type Order struct {
 	// Delivery is the configured mode. All other fields are zero if it is "direct".
 	Delivery string `json:"delivery"`
-	// NoViewReason explains why this member does not belong to any membership group (view).
+	// NoViewReason explains why this member does not belong to any view.
 	// SuspendedReason names the voter that prevents ordered delivery, and why.
 	NoViewReason    string `json:"no_view_reason,omitempty"`
 	SuspendedReason string `json:"suspended_reason,omitempty"`
@@ -24,9 +23,8 @@ type Order struct {
 	Members  []string `json:"members"`
 	Member   bool     `json:"member"`
 	Changing bool     `json:"changing"`
-	// Views counts the membership views that this member has adopted. Exclusions counts the times
-	// that it was dropped from the group, that is, left out of a view after belonging to the
-	// previous one.
+	// Views counts the views that this member has adopted. Exclusions counts the times
+	// that it was left out of a view after belonging to the previous one.
 	Views      uint64 `json:"views"`
 	Exclusions uint64 `json:"exclusions"`
 	// Sent and Delivered count ordered frames. NotSent counts the frames that could not be sent, by
@@ -46,11 +44,10 @@ type Order struct {
 	Error string `json:"error,omitempty"`
 }
 
-// A ViewEvent reports that a new view, the agreed list of members that take part in ordered
-// delivery, is in effect. Member reports whether this member belongs to it, and Stayed whether it
-// also belonged to the previous view. Number 0 means that this member has abandoned its view,
-// because too many of the voters needed for the next one were removed; view numbering then
-// restarts.
+// A ViewEvent reports that a new view is in effect. Member reports whether this member belongs to
+// it, and Stayed whether it also belonged to the previous view. Number 0 means that this member has
+// abandoned its view, because too many of the voters needed for the next one were removed; view
+// numbering then restarts.
 type ViewEvent struct {
 	Number  uint64   `json:"number"`
 	Members []string `json:"members"`
@@ -63,8 +60,10 @@ func (e *ViewEvent) text() string {
 	if e.Number == 0 {
 		return "view abandoned because too many of its voters were removed; views restart"
 	}
+
+	members := strings.Join(e.Members, ", ")
 	if !e.Member {
-		return fmt.Sprintf("installed view %d with members %s, excluding this member", e.Number, strings.Join(e.Members, ", "))
+		return fmt.Sprintf("installed view %d with members %s, excluding this member", e.Number, members)
 	}
-	return fmt.Sprintf("installed view %d with members %s", e.Number, strings.Join(e.Members, ", "))
+	return fmt.Sprintf("installed view %d with members %s", e.Number, members)
 }

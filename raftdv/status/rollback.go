@@ -24,7 +24,8 @@ type Rollback struct {
 // String describes the member's log position before and after its disk was rolled back.
 func (r *Rollback) String() string {
 	if r.Previous.LastTerm == r.Current.LastTerm && r.Previous.LastIndex == r.Current.LastIndex {
-		return fmt.Sprintf("member %s was rolled back from term %d to term %d", r.Member, r.Previous.Term, r.Current.Term)
+		return fmt.Sprintf("member %s was rolled back from term %d to term %d",
+			r.Member, r.Previous.Term, r.Current.Term)
 	}
 	return fmt.Sprintf("member %s was rolled back from index %s to %s", r.Member, r.Previous.last(), r.Current.last())
 }

@@ -45,7 +45,8 @@ const (
 
 // ErrNotFound is returned when an endpoint responds with HTTP 404, as stock etcd does when asked
 // for its transport state.
-var ErrNotFound = errors.New("transport state not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls or --listen-metrics-urls")
+var ErrNotFound = errors.New("transport state not found: the server is stock etcd or runs with --dv-mode=off, " +
+	"or the URL is not one of its --listen-client-urls or --listen-metrics-urls")
 
 // Config selects endpoints and credentials. Its fields correspond to the flags of etcdctl.
 type Config struct {
@@ -55,8 +56,9 @@ type Config struct {
 	Timeout time.Duration
 	// User is name:password, or only the name if Password is set. If User is empty, the client does
 	// not log in.
-	User, Password string
-	TLS            transport.TLSInfo
+	User     string
+	Password string
+	TLS      transport.TLSInfo
 	// SkipVerify disables verification of the server's certificate.
 	SkipVerify bool
 }
@@ -81,16 +83,14 @@ func New(cfg Config) (*Client, error) {
 	if len(cfg.Endpoints) == 0 {
 		return nil, errors.New("--endpoints must not be empty")
 	}
-	tlsConfig := &tls.Config{}
-	if cfg.TLS.TrustedCAFile != "" || cfg.TLS.CertFile != "" {
-		var err error
-		if tlsConfig, err = cfg.TLS.ClientConfig(); err != nil {
-			return nil, fmt.Errorf("load TLS files: %w", err)
-		}
+	tlsConfig, err := cfg.tlsConfig()
+	if err != nil {
+		return nil, err
 	}
-	tlsConfig.InsecureSkipVerify = tlsConfig.InsecureSkipVerify || cfg.SkipVerify
+
 	c := &Client{Config: cfg, tls: tlsConfig}
-	c.Endpoints, c.Timeout = nil, cmp.Or(cfg.Timeout, DefaultTimeout)
+	c.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
+	c.Endpoints = nil // The caller's slice must not change.
 	for _, e := range cfg.Endpoints {
 		e = withScheme(e, cfg)
 		if scheme, _, _ := strings.Cut(e, ":"); !slices.Contains([]string{"http", "https", "unix"}, scheme) {
@@ -98,11 +98,34 @@ func New(cfg Config) (*Client, error) {
 		}
 		c.Endpoints = append(c.Endpoints, e)
 	}
+
 	c.http = &http.Client{
-		Timeout: c.Timeout, Transport: &http.Transport{TLSClientConfig: tlsConfig, DialContext: dial},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // never follow redirects
+		Timeout:   c.Timeout,
+		Transport: &http.Transport{TLSClientConfig: tlsConfig, DialContext: dial},
+		// A member must not be able to send the user's credentials elsewhere.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	return c, nil
+}
+
+func (c *Config) hasTLSFiles() bool {
+	return c.TLS.TrustedCAFile != "" || c.TLS.CertFile != ""
+}
+
+func (c *Config) tlsConfig() (*tls.Config, error) {
+	config := &tls.Config{}
+	if c.hasTLSFiles() {
+		loaded, err := c.TLS.ClientConfig()
+		if err != nil {
+			return nil, fmt.Errorf("load TLS files: %w", err)
+		}
+		config = loaded
+	}
+
+	if c.SkipVerify {
+		config.InsecureSkipVerify = true
+	}
+	return config, nil
 }
 
 // Close closes idle HTTP connections.
@@ -116,6 +139,7 @@ func parse(endpoint string) (*url.URL, error) {
 	if path, ok := strings.CutPrefix(endpoint, "unix://"); ok {
 		return &url.URL{Scheme: "http", Host: hex.EncodeToString([]byte(path)) + socketHostSuffix}, nil
 	}
+
 	u, err := url.Parse(endpoint)
 	if err != nil {
 		return nil, fmt.Errorf("%w: use a URL such as %s", err, DefaultEndpoint)
@@ -126,7 +150,8 @@ func parse(endpoint string) (*url.URL, error) {
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	name, _, ok := strings.Cut(address, socketHostSuffix)
 	if path, err := hex.DecodeString(name); ok && err == nil {
-		network, address = "unix", string(path)
+		network = "unix"
+		address = string(path)
 	}
 	return new(net.Dialer).DialContext(ctx, network, address)
 }
@@ -137,13 +162,13 @@ func withScheme(endpoint string, cfg Config) string {
 	switch {
 	case strings.Contains(endpoint, "://"):
 		return endpoint
-	case cfg.TLS.TrustedCAFile != "" || cfg.TLS.CertFile != "" || cfg.SkipVerify:
+	case cfg.hasTLSFiles() || cfg.SkipVerify:
 		return "https://" + endpoint
 	}
 	return "http://" + endpoint
 }
 
-// States returns the states of the transports at an endpoint.
+// States returns the state of the member at an endpoint, in a list as status.DebugPath has it.
 //
 // It tries the gRPC admin API first and falls back to status.DebugPath. The fallback is needed if
 // the endpoint serves only HTTP, or if the member refuses gRPC calls, as learners do and as members
@@ -153,7 +178,8 @@ func (c *Client) States(ctx context.Context, endpoint string) ([]status.Member, 
 	switch {
 	case err == nil, errors.Is(err, ErrLogin):
 		return members, err
-	case grpcstatus.Code(err) == codes.DeadlineExceeded: // the fallback would time out as well
+	case grpcstatus.Code(err) == codes.DeadlineExceeded:
+		// The fallback would time out as well.
 		return nil, WithHint(context.DeadlineExceeded)
 	}
 	return c.DebugStatus(ctx, endpoint)
@@ -165,29 +191,38 @@ func (c *Client) Dial(endpoint string) (*grpc.ClientConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	creds, target := insecure.NewCredentials(), "passthrough:///"+u.Host
+
+	creds := insecure.NewCredentials()
 	if u.Scheme == "https" {
 		creds = credentials.NewTLS(c.tls.Clone())
 	}
+	target := "passthrough:///" + u.Host
 	if path, ok := strings.CutPrefix(endpoint, "unix://"); ok {
 		target = "unix:" + path
 	}
-	return grpc.NewClient(target, grpc.WithTransportCredentials(creds), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseSize)))
+
+	return grpc.NewClient(target,
+		grpc.WithTransportCredentials(creds),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseSize)))
 }
 
 // Connect dials an endpoint and logs in. It returns a context that carries the authentication
 // token, which the caller must use for calls on the returned client. The caller must close the
 // connection.
-func (c *Client) Connect(ctx context.Context, endpoint string) (context.Context, adminpb.AdminClient, io.Closer, error) {
+func (c *Client) Connect(
+	ctx context.Context, endpoint string,
+) (context.Context, adminpb.AdminClient, io.Closer, error) {
 	conn, err := c.Dial(endpoint)
 	if err != nil {
 		return ctx, nil, nil, err
 	}
+
 	token, err := c.Login(ctx, conn)
 	if err != nil {
 		conn.Close()
+		return ctx, nil, nil, err
 	}
-	return WithToken(ctx, token), adminpb.NewAdminClient(conn), conn, err
+	return WithToken(ctx, token), adminpb.NewAdminClient(conn), conn, nil
 }
 
 // AdminStatus returns the states that the gRPC admin API reports, and the number of the last event
@@ -200,6 +235,7 @@ func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []st
 		return nil, 0, err
 	}
 	defer conn.Close()
+
 	r, err := client.Status(ctx, &adminpb.StatusRequest{})
 	if err != nil {
 		return nil, 0, err
@@ -234,16 +270,19 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 	if err != nil {
 		return nil, fmt.Errorf("%w: use a URL such as %s", err, DefaultEndpoint)
 	}
+
 	// Compressing the response would cost the member more CPU than producing it.
 	req.Header.Set("Accept-Encoding", "identity")
 	if token := tokenOf(ctx); token != "" {
 		req.Header.Set("Authorization", token)
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, WithHint(err)
 	}
 	defer resp.Body.Close()
+
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return io.ReadAll(http.MaxBytesReader(nil, resp.Body, maxResponseSize))
@@ -254,7 +293,10 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 	case http.StatusForbidden:
 		return nil, errors.New(hintUseClientURL)
 	}
-	if text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodySize)); strings.Contains(string(text), "HTTP request to an HTTPS server") {
+
+	// Go's TLS server answers a plaintext request in plaintext.
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodySize))
+	if strings.Contains(string(text), "HTTP request to an HTTPS server") {
 		return nil, errors.New(hintUseHTTPS)
 	}
 	return nil, fmt.Errorf("unexpected HTTP status %s: check the member's log", resp.Status)
@@ -266,6 +308,8 @@ func WithHint(err error) error {
 	if errors.As(err, &urlErr) {
 		err = urlErr.Err // drop the URL, which the caller adds
 	}
+
+	// Several of these errors can be recognized only by their text.
 	text := err.Error()
 	var hint string
 	switch {
@@ -276,12 +320,15 @@ func WithHint(err error) error {
 	case strings.Contains(text, "HTTP response to HTTPS client"):
 		hint = hintUseHTTP
 	case errors.Is(err, io.EOF) && strings.HasPrefix(urlErr.URL, "https:"):
+		// etcd closes a connection whose protocol it does not recognize.
 		hint = hintUseHTTP
 	case strings.Contains(text, "malformed HTTP response"), errors.Is(err, io.EOF):
 		hint = hintUseHTTPS
 	case strings.Contains(text, "unknown authority"):
 		hint = "pass the members' CA bundle with --cacert"
-	case strings.Contains(text, "certificate required"), strings.Contains(text, "bad certificate"), strings.Contains(text, "unknown certificate authority"):
+	case strings.Contains(text, "certificate required"),
+		strings.Contains(text, "bad certificate"),
+		strings.Contains(text, "unknown certificate authority"):
 		hint = "the member requires a trusted client certificate: pass --cert and --key"
 	default:
 		return err

@@ -21,12 +21,13 @@ var ErrLogin = errors.New("failed to log in")
 
 // credentials returns the user name and password, interpreting User and Password as etcdctl does.
 func (c *Config) credentials() (name, password string, err error) {
-	name, password = c.User, c.Password
-	if name != "" && password == "" {
-		var ok bool
-		if name, password, ok = strings.Cut(c.User, ":"); !ok {
-			return "", "", errors.New("--user has no password: use the form root:PASSWORD, or pass --password")
-		}
+	if c.User == "" || c.Password != "" {
+		return c.User, c.Password, nil
+	}
+
+	name, password, ok := strings.Cut(c.User, ":")
+	if !ok {
+		return "", "", errors.New("--user has no password: use the form root:PASSWORD, or pass --password")
 	}
 	return name, password, nil
 }
@@ -39,7 +40,9 @@ func (c *Client) Login(ctx context.Context, conn *grpc.ClientConn) (token string
 	if err != nil || name == "" {
 		return "", err
 	}
-	r, err := etcdserverpb.NewAuthClient(conn).Authenticate(ctx, &etcdserverpb.AuthenticateRequest{Name: name, Password: password})
+
+	request := &etcdserverpb.AuthenticateRequest{Name: name, Password: password}
+	r, err := etcdserverpb.NewAuthClient(conn).Authenticate(ctx, request)
 	switch status.Code(err) {
 	case codes.OK:
 		return r.GetToken(), nil

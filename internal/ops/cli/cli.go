@@ -34,7 +34,7 @@ func Exit(code int, err error) error {
 	if err == nil {
 		return nil
 	}
-	return ExitError{code, err}
+	return ExitError{Code: code, error: err}
 }
 
 // NewRoot returns the root command of a binary with the given subcommands.
@@ -56,12 +56,15 @@ func NewRoot(name, summary string, subcommands ...*cobra.Command) *cobra.Command
 // output or standard error closes its pipe, so that the command can clean up. A second signal
 // terminates the process immediately.
 func Main(root *cobra.Command) {
+	// After the first signal, stop restores the default action for the second.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	context.AfterFunc(ctx, stop)
 	ctx, brokenPipe := cancelOnBrokenPipe(ctx)
+
 	err := root.ExecuteContext(ctx)
-	interrupted := ctx.Err() != nil
+	interrupted := ctx.Err() != nil // before stop, which also cancels ctx
 	stop()
+
 	var exit ExitError
 	switch {
 	case brokenPipe.Load():

@@ -20,11 +20,13 @@ import (
 func cancelOnBrokenPipe(ctx context.Context) (context.Context, *atomic.Bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	broken := new(atomic.Bool)
+
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGPIPE)
 	go func() {
 		for range signals {
 			if outputClosed() {
+				// Main reads the flag as soon as the canceled command returns.
 				broken.Store(true)
 				cancel()
 			}

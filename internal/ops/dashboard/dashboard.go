@@ -3,7 +3,6 @@ package dashboard
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net"
 	"net/http"
 	"slices"
@@ -68,6 +67,7 @@ func Start(cfg Config) (*Dashboard, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if cfg.Listen == "" {
 		cfg.Listen = DefaultListen
 	}
@@ -75,13 +75,19 @@ func Start(cfg Config) (*Dashboard, error) {
 	if err != nil {
 		return nil, fmt.Errorf("dashboard: %w: pass a free host:port to --listen, or port 0 to pick one", err)
 	}
+
 	host, _, _ := net.SplitHostPort(cfg.Listen) // already validated by net.Listen
 	ctx, stop := context.WithCancel(context.Background())
 	d := &Dashboard{
-		client: client, address: l.Addr().(*net.TCPAddr), hosts: append([]string{"localhost", host}, cfg.Hosts...),
-		stop: stop, needLogin: make(chan struct{}, 1), model: newModel(client.Endpoints, time.Now()),
+		client:    client,
+		address:   l.Addr().(*net.TCPAddr),
+		hosts:     append([]string{"localhost", host}, cfg.Hosts...),
+		stop:      stop,
+		needLogin: make(chan struct{}, 1),
+		model:     newModel(client.Endpoints, time.Now()),
 	}
 	d.server = limit.Server(d.handler())
+
 	d.running.Go(func() { _ = d.server.Serve(netutil.LimitListener(l, maxConnections)) })
 	d.running.Go(func() { d.run(ctx) })
 	d.running.Go(func() { d.keepLoggedIn(ctx) })
@@ -121,26 +127,34 @@ func (d *Dashboard) run(ctx context.Context) {
 	pollers := map[string]*poller{}
 	t := time.NewTicker(tickInterval)
 	defer t.Stop()
+
+	const ticksPerRound = int(PollInterval / tickInterval)
 	for n := 0; ctx.Err() == nil; n++ {
-		round, begins := n/int(PollInterval/tickInterval), n%int(PollInterval/tickInterval) == 0
+		round := n / ticksPerRound
+		begins := n%ticksPerRound == 0
+
 		d.mu.Lock()
 		pollNow := d.model.advance(time.Now(), begins)
 		wanted := d.model.endpoints()
 		d.mu.Unlock()
-		maps.DeleteFunc(pollers, func(endpoint string, s *poller) bool {
-			gone := !slices.Contains(wanted, endpoint)
-			if gone {
-				s.stop()
+
+		for endpoint, p := range pollers {
+			if !slices.Contains(wanted, endpoint) {
+				p.stop()
+				delete(pollers, endpoint)
 			}
-			return gone
-		})
+		}
+
 		for _, endpoint := range wanted {
-			if pollers[endpoint] == nil {
+			isNew := pollers[endpoint] == nil
+			if isNew {
 				pollers[endpoint] = d.startPoller(ctx, endpoint)
-			} else if !begins && !pollNow {
-				continue
 			}
-			trySend(pollers[endpoint].wake, round)
+
+			// A poller that waits for a stalled member must not hold up the others.
+			if isNew || begins || pollNow {
+				trySend(pollers[endpoint].wake, round)
+			}
 		}
 		<-t.C
 	}
@@ -167,13 +181,16 @@ func (d *Dashboard) keepLoggedIn(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		t.Reset(minLoginInterval)
 		select {
 		case <-t.C:
 		case <-ctx.Done():
 		}
+
+		// Discard a pending request, which may have been caused by the previous token.
 		select {
-		case <-d.needLogin: // Discard a pending login request, which may have been caused by the previous token.
+		case <-d.needLogin:
 		default:
 		}
 	}

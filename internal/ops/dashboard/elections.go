@@ -41,27 +41,49 @@ type electionStep struct {
 
 func summarizeElection(e *status.LastElection) *Election {
 	return &Election{
-		At: e.Ended.UnixMilli(), Term: e.Term, Leader: clip(e.Leader, maxName), Previous: clip(e.Previous, maxName), Reason: clip(e.Reason, maxName),
-		Detection: sanitize(e.Detection), Duration: sanitize(e.Duration), Rounds: e.Rounds,
+		At:        e.Ended.UnixMilli(),
+		Term:      e.Term,
+		Leader:    clip(e.Leader, maxName),
+		Previous:  clip(e.Previous, maxName),
+		Reason:    clip(e.Reason, maxName),
+		Detection: sanitize(e.Detection),
+		Duration:  sanitize(e.Duration),
+		Rounds:    e.Rounds,
 	}
 }
 
-// recordElection keeps the best report of each term's election. It prefers the report with the most
-// rounds, then one with timings, then one with steps, then the winner's own.
+// recordElection keeps the best report of each term's election.
 func (m *model) recordElection(a *Election) {
-	quality := func(a *Election) []bool {
-		return []bool{a.Duration+a.Detection > 0, a.Reporter != "", a.Reporter == a.Leader}
-	}
-	i, found := slices.BinarySearchFunc(m.elections, a.Term, func(e *Election, term uint64) int { return cmp.Compare(e.Term, term) })
+	i, found := slices.BinarySearchFunc(m.elections, a.Term, func(e *Election, term uint64) int {
+		return cmp.Compare(e.Term, term)
+	})
 	if !found {
 		m.elections = keepLast(slices.Insert(m.elections, i, a), maxElections)
 		return
 	}
+
 	old := m.elections[i]
-	if cmp.Or(cmp.Compare(a.Rounds, old.Rounds), slices.CompareFunc(quality(a), quality(old), compareBool)) > 0 {
+	if compareReports(a, old) > 0 {
 		m.elections[i] = a
 	}
+
+	// Only the worse report may know the previous leader.
 	m.elections[i].Previous = cmp.Or(m.elections[i].Previous, old.Previous, a.Previous)
+}
+
+// compareReports orders two reports of one election by quality. It prefers the report with the most
+// rounds, then one with timings, then one with steps, then the winner's own.
+func compareReports(a, b *Election) int {
+	return cmp.Or(
+		cmp.Compare(a.Rounds, b.Rounds),
+		compareBool(a.measured(), b.measured()),
+		compareBool(a.Reporter != "", b.Reporter != ""),
+		compareBool(a.Reporter == a.Leader, b.Reporter == b.Leader),
+	)
+}
+
+func (a *Election) measured() bool {
+	return a.Detection+a.Duration > 0
 }
 
 func compareBool(a, b bool) int {
@@ -92,15 +114,27 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 			return nil
 		}
 	}
-	if w.events = keepLast(append(w.events, *e), maxSteps); e.Election.Kind != election.EventElected.String() {
+
+	w.events = keepLast(append(w.events, *e), maxSteps)
+	if e.Election.Kind != election.EventElected.String() {
 		return nil
 	}
+
 	events := w.events
-	w.events, w.leaderTerm = nil, e.Election.Term
-	a := summarizeElection(&status.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Duration: e.Election.Duration})
+	w.events = nil
+	w.leaderTerm = e.Election.Term
+
+	a := summarizeElection(&status.LastElection{
+		Ended:     e.Time,
+		Term:      e.Election.Term,
+		Leader:    e.Peer,
+		Detection: e.Election.Detection,
+		Duration:  e.Election.Duration,
+	})
 	a.Reporter = clip(e.Member, maxName)
+
 	switch {
-	case a.Detection+a.Duration > 0:
+	case a.measured():
 		a.addSteps(events, e.Time)
 	case e.Peer != e.Member:
 		// Ignore this event, because a member that has just started reports the current leader as
@@ -113,9 +147,11 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 func (a *Election) addSteps(events []status.Event, end time.Time) {
 	for _, e := range events {
 		at := a.Detection + a.Duration - float64(end.Sub(e.Time))/float64(time.Millisecond)
-		if at < 0 { // The previous leader was still alive after this event, so it did not lead to this election.
+		if at < 0 {
+			// The previous leader was still alive after this event, so it did not lead to this election.
 			continue
 		}
+
 		s := electionStep{At: at, Text: clip(e.String(), maxText)}
 		switch e.Election.Kind {
 		case election.EventSuspected.String():
@@ -125,6 +161,7 @@ func (a *Election) addSteps(events []status.Event, end time.Time) {
 		case election.EventElected.String():
 			s.Text = a.Leader + " becomes leader"
 		case election.EventRound.String():
+			// The text names the candidate and the term, so an equal text is the same round.
 			if slices.ContainsFunc(a.Steps, func(o electionStep) bool { return o.Text == s.Text }) {
 				continue
 			}

@@ -50,19 +50,21 @@ type writes struct {
 
 // parseMetrics parses the Prometheus text format. It returns nil if page is malformed.
 func parseMetrics(page []byte) *metrics {
+	// Parse only the few lines that are needed. That drops the TYPE comments, so all metrics but the
+	// histogram are untyped.
 	wanted := bytes.NewBufferString("# TYPE " + requestMetric + " histogram\n")
 	for line := range bytes.Lines(page) {
-		if slices.ContainsFunc([]string{requestMetric, failedMetric, activeMetric, receivedMetric}, func(name string) bool {
-			return bytes.HasPrefix(line, []byte(name))
-		}) {
+		if isWanted(line) {
 			wanted.Write(line)
 		}
 	}
+
 	parser := expfmt.NewTextParser(prom.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(wanted)
 	if err != nil {
 		return nil
 	}
+
 	m := &metrics{peers: map[string]peerMetrics{}}
 	for _, series := range families[receivedMetric].GetMetric() {
 		m.peers[label(series, "From")] = peerMetrics{received: series.GetUntyped().GetValue()}
@@ -71,18 +73,36 @@ func parseMetrics(page []byte) *metrics {
 		id := label(series, "Remote")
 		m.peers[id] = peerMetrics{active: series.GetUntyped().GetValue() > 0, received: m.peers[id].received}
 	}
+
 	for _, series := range families[failedMetric].GetMetric() {
 		m.writes.failed = sanitize(series.GetUntyped().GetValue())
 	}
 	for _, series := range families[requestMetric].GetMetric() {
-		if h := series.GetHistogram(); label(series, "success") == "true" && !slices.Contains(readRequestTypes, label(series, "type")) {
-			m.writes.millis += sanitize(h.GetSampleSum() * 1000)
-			for i, b := range h.GetBucket()[:min(len(h.GetBucket()), buckets)] {
-				m.writes.cumulative[i] += float64(b.GetCumulativeCount())
-			}
+		if !countsWrites(series) {
+			continue
+		}
+
+		h := series.GetHistogram()
+		m.writes.millis += sanitize(h.GetSampleSum() * 1000)
+		for i, b := range h.GetBucket()[:min(len(h.GetBucket()), buckets)] {
+			m.writes.cumulative[i] += float64(b.GetCumulativeCount())
 		}
 	}
 	return m
+}
+
+func isWanted(line []byte) bool {
+	for _, name := range []string{requestMetric, failedMetric, activeMetric, receivedMetric} {
+		if bytes.HasPrefix(line, []byte(name)) {
+			return true
+		}
+	}
+	return false
+}
+
+// countsWrites reports whether a series of requestMetric counts successful proposals.
+func countsWrites(series *dto.Metric) bool {
+	return label(series, "success") == "true" && !slices.Contains(readRequestTypes, label(series, "type"))
 }
 
 // compareWith updates the idle counters from the previous round's metrics and returns the writes
@@ -139,20 +159,27 @@ func (w writes) since(before writes) writes {
 // quantile estimates a latency quantile in milliseconds. Like Prometheus, it interpolates linearly
 // within a bucket.
 func (w *writes) quantile(q float64) float64 {
-	rank, below, begin := q*w.count(), 0.0, 0.0
+	rank := q * w.count()
+
+	var below float64 // the number of writes in earlier buckets
+	var begin float64 // the lower bound of the bucket
 	for i, upTo := range w.cumulative[:buckets-1] {
 		end := math.Ldexp(1, i)
 		if upTo >= rank {
 			return sanitize(begin + (end-begin)*(rank-below)/(upTo-below))
 		}
-		below, begin = upTo, end
+		below = upTo
+		begin = end
 	}
+
+	// The last bucket has no upper bound to interpolate to.
 	return begin
 }
 
 // A sample holds the writes of all members during one polling round.
 type sample struct {
-	from, to time.Time
+	from time.Time
+	to   time.Time
 	writes
 }
 
@@ -174,9 +201,14 @@ func sum(samples []sample) point {
 		w.add(s.writes, 1)
 		took += s.to.Sub(s.from)
 	}
+
 	return point{
-		From: samples[0].from.UnixMilli(), To: samples[len(samples)-1].to.UnixMilli(),
-		Rate: sanitize(w.count() / took.Seconds()), Mean: sanitize(w.millis / w.count()), P99: w.quantile(0.99), Failed: sanitize(w.failed),
+		From:   samples[0].from.UnixMilli(),
+		To:     samples[len(samples)-1].to.UnixMilli(),
+		Rate:   sanitize(w.count() / took.Seconds()),
+		Mean:   sanitize(w.millis / w.count()),
+		P99:    w.quantile(0.99),
+		Failed: sanitize(w.failed),
 	}
 }
 
@@ -185,10 +217,12 @@ func sum(samples []sample) point {
 func points(samples []sample, from time.Time, width time.Duration) []point {
 	all := []point{}
 	for len(samples) > 0 {
+		interval := samples[0].to.Truncate(width)
 		n := 1
-		for width > PollInterval && n < len(samples) && samples[n].to.Truncate(width).Equal(samples[0].to.Truncate(width)) {
+		for width > PollInterval && n < len(samples) && samples[n].to.Truncate(width).Equal(interval) {
 			n++
 		}
+
 		if samples[n-1].to.After(from) {
 			all = append(all, sum(samples[:n]))
 		}

@@ -65,16 +65,19 @@ type clusterState struct {
 }
 
 type member struct {
-	id, name string
-	listed   *etcdserverpb.Member // nil until a member list has been received
+	id     string
+	name   string
+	listed *etcdserverpb.Member // nil until a member list has been received
 	// endpoint is where the member last responded. report is its current report, or nil if it does
 	// not respond.
-	endpoint          string
-	report            *report
-	server            string
-	role              string
-	spans             []span
-	establishedLeader bool // The member has been leader long enough for its heartbeats to appear in the metrics.
+	endpoint string
+	report   *report
+	server   string
+	role     string
+	spans    []span
+	// establishedLeader reports whether the member has been leader long enough for its heartbeats to
+	// appear in the metrics.
+	establishedLeader bool
 }
 
 // A span records the role that a member had from a point in time until the next span.
@@ -96,7 +99,12 @@ const (
 )
 
 func newModel(endpoints []string, now time.Time) *model {
-	return &model{configured: endpoints, began: now, reports: map[string]*report{}, clusterState: clusterState{current: sample{from: now}}}
+	return &model{
+		configured:   endpoints,
+		began:        now,
+		reports:      map[string]*report{},
+		clusterState: clusterState{current: sample{from: now}},
+	}
 }
 
 func idText(id uint64) string { return strconv.FormatUint(id, 16) }
@@ -110,6 +118,8 @@ func clip(s string, n int) string {
 		}
 		return r
 	}, s)
+
+	// The cut may fall inside a character.
 	if len(s) > n {
 		return strings.ToValidUTF8(s[:n], "") + "…"
 	}
@@ -117,7 +127,10 @@ func clip(s string, n int) string {
 }
 
 // keepLast returns the last n elements of all.
-func keepLast[T any](all []T, n int) []T { return slices.Delete(all, 0, max(0, len(all)-n)) }
+func keepLast[T any](all []T, n int) []T {
+	extra := max(0, len(all)-n)
+	return slices.Delete(all, 0, extra)
+}
 
 func (r *report) id() string { return idText(r.status.GetHeader().GetMemberId()) }
 
@@ -133,6 +146,7 @@ func (m *model) report(r *report) {
 		m.pollNow = true
 	}
 	m.reports[r.endpoint] = r
+
 	// Two endpoints can belong to the same member, whose writes must be counted only once.
 	if x := m.member(r.id()); x != nil && x.endpoint == r.endpoint && r.writes != nil {
 		m.current.add(*r.writes, 1)
@@ -142,16 +156,20 @@ func (m *model) report(r *report) {
 
 // event processes an event from one member. w tracks the elections that this member has seen.
 func (m *model) event(w *electionTracker, e *status.Event) {
-	m.pollNow = m.pollNow || e.Route != nil || e.Activity != nil
+	if e.Route != nil || e.Activity != nil {
+		m.pollNow = true
+	}
 	if e.Election == nil {
 		return
 	}
+
 	switch e.Election.Kind {
 	case election.EventElected.String():
 		m.pollNow = true
 	case election.EventFalseSuspicion.String(), election.EventDisruptive.String(), election.EventGaveUp.String():
 		m.addInstantNote(kindSuspicion, e.Time, clip(e.Member+" reports: "+e.String(), maxText))
 	}
+
 	if a := w.observe(e); a != nil {
 		m.recordElection(a)
 	}
@@ -165,6 +183,7 @@ func (m *model) endpoints() []string {
 		if slices.Contains(m.configured, x.endpoint) && x.report != nil {
 			continue
 		}
+
 		urls := x.listed.GetClientURLs()
 		if i := slices.IndexFunc(urls, m.mayPoll); i >= 0 && !slices.Contains(all, urls[i]) {
 			all = append(all, urls[i])
@@ -177,31 +196,51 @@ func (m *model) endpoints() []string {
 // prevents a member from redirecting the user's credentials to a plaintext URL or a local socket.
 func (m *model) mayPoll(url string) bool {
 	scheme, _, _ := strings.Cut(url, "://")
-	return scheme == "https" || slices.ContainsFunc(m.configured, func(g string) bool { return strings.HasPrefix(g, scheme+"://") })
+	hasScheme := func(endpoint string) bool { return strings.HasPrefix(endpoint, scheme+"://") }
+	return scheme == "https" || slices.ContainsFunc(m.configured, hasScheme)
 }
 
 // advance updates the model from the latest reports and reports whether the members should be
 // polled immediately. If round is true, a new polling round begins and the current sample is
 // completed.
 func (m *model) advance(now time.Time, round bool) (pollNow bool) {
-	answers := m.freshReports(now)
-	m.setMembers(answers, now)
+	// Each step uses the results of those before it.
+	m.setMembers(m.freshReports(now), now)
 	m.setLeader(now)
 	for _, x := range m.members {
-		if role := m.roleOf(x); role != x.role {
-			x.role, x.spans = role, keepLast(append(x.spans, span{now.UnixMilli(), role}), maxSpans)
-		}
-		x.establishedLeader = x.role == roleLeader && now.UnixMilli()-x.spans[len(x.spans)-1].From > reportTTL.Milliseconds()
+		x.setRole(m.roleOf(x), now)
 	}
 	m.track(m.findings(), now)
-	if round { // The metrics that were read during a round describe the round before it.
-		if m.current.to = now.Add(-PollInterval); m.hasData {
-			m.samples = keepLast(append(m.samples, m.current), maxSamples)
-		}
-		m.current, m.hasData = sample{from: m.current.to}, false
+
+	if round {
+		m.completeSample(now)
 	}
-	pollNow, m.pollNow = m.pollNow, false
+
+	pollNow = m.pollNow
+	m.pollNow = false
 	return pollNow
+}
+
+func (x *member) setRole(role string, now time.Time) {
+	if role != x.role {
+		x.role = role
+		x.spans = append(x.spans, span{From: now.UnixMilli(), Role: role})
+		x.spans = keepLast(x.spans, maxSpans)
+	}
+
+	heldFor := now.UnixMilli() - x.spans[len(x.spans)-1].From
+	x.establishedLeader = role == roleLeader && heldFor > reportTTL.Milliseconds()
+}
+
+func (m *model) completeSample(now time.Time) {
+	// The metrics that were read during a round describe the round before it.
+	m.current.to = now.Add(-PollInterval)
+	if m.hasData {
+		m.samples = keepLast(append(m.samples, m.current), maxSamples)
+	}
+
+	m.current = sample{from: m.current.to}
+	m.hasData = false
 }
 
 // freshReports returns the unexpired reports from this cluster, starting with those of the
@@ -214,6 +253,8 @@ func (m *model) freshReports(now time.Time) (all []*report) {
 			all = append(all, r)
 		}
 	}
+
+	// If only another cluster responds, it has replaced this one, whose history no longer applies.
 	if len(all) > 0 && !slices.ContainsFunc(all, m.sameCluster) {
 		if m.cluster != 0 {
 			m.clusterState = clusterState{current: sample{from: m.current.from}}
@@ -230,23 +271,36 @@ func (m *model) sameCluster(r *report) bool { return r.status.GetHeader().GetClu
 func (m *model) setMembers(answers []*report, now time.Time) {
 	var best *report
 	for _, r := range answers {
-		if len(r.members) > 0 && (best == nil || r.status.GetRaftAppliedIndex() > best.status.GetRaftAppliedIndex()) {
+		if len(r.members) == 0 {
+			continue
+		}
+		if best == nil || r.status.GetRaftAppliedIndex() > best.status.GetRaftAppliedIndex() {
 			best = r
 		}
 	}
+
+	// The members of the first list are not news.
 	listed := slices.ContainsFunc(m.members, func(x *member) bool { return x.listed != nil })
 	if best != nil {
 		m.setList(best.members[:min(len(best.members), maxMembers)], listed, now)
 	}
+
 	for _, x := range m.members {
 		x.report = nil
 	}
+
+	// Learners serve no member list. Until there is one, show the members that respond.
+	noList := best == nil && !listed
 	for _, r := range answers {
-		if m.member(r.id()) == nil && best == nil && !listed && len(m.members) < maxMembers {
+		if noList && m.member(r.id()) == nil && len(m.members) < maxMembers {
 			m.members = append(m.members, &member{id: r.id(), name: shortID(r.id())})
 		}
+
+		// The first report wins, which prefers a configured endpoint to an advertised one.
 		if x := m.member(r.id()); x != nil && x.report == nil {
-			x.endpoint, x.report, x.server = r.endpoint, r, cmp.Or(r.server, x.server)
+			x.endpoint = r.endpoint
+			x.report = r
+			x.server = cmp.Or(r.server, x.server)
 		}
 	}
 }
@@ -256,54 +310,80 @@ func (m *model) setList(list []*etcdserverpb.Member, changes bool, now time.Time
 	for _, l := range list {
 		x := m.member(idText(l.GetID()))
 		if x == nil {
-			if x = (&member{id: idText(l.GetID())}); changes {
+			x = &member{id: idText(l.GetID())}
+			if changes {
 				m.addInstantNote(kindMember, now, x.id+" was added to the cluster")
 			}
 		}
-		x.listed, x.name = l, cmp.Or(clip(l.GetName(), maxName), shortID(x.id))
+
+		x.listed = l
+		x.name = cmp.Or(clip(l.GetName(), maxName), shortID(x.id))
 		next = append(next, x)
 	}
+
 	for _, x := range m.members {
 		if !slices.Contains(next, x) {
 			m.addInstantNote(kindMember, now, x.id+" was removed from the cluster")
 			m.keepName(x)
 		}
 	}
-	slices.SortFunc(next, func(a, b *member) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.id, b.id)) })
+
+	slices.SortFunc(next, func(a, b *member) int {
+		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.id, b.id))
+	})
 	m.members = next
 }
 
 // setLeader selects the leader of the highest term that has one, unless that member is down or has
 // stepped down.
 func (m *model) setLeader(now time.Time) {
-	var term uint64
-	m.leader, m.term = "", 0
+	m.leader = ""
+	m.term = 0
+
+	var leaderTerm uint64
 	for _, x := range m.members {
 		if x.report == nil {
 			continue
 		}
+
 		s := x.report.status
-		if m.term = max(m.term, s.GetRaftTerm()); s.GetLeader() != 0 && s.GetRaftTerm() > term {
-			m.leader, term = idText(s.GetLeader()), s.GetRaftTerm()
+		m.term = max(m.term, s.GetRaftTerm())
+		if s.GetLeader() != 0 && s.GetRaftTerm() > leaderTerm {
+			m.leader = idText(s.GetLeader())
+			leaderTerm = s.GetRaftTerm()
 		}
+
 		if state := x.report.state; state != nil && state.Elections != nil && state.Elections.Last != nil {
 			// Also record the member's summary of its last election, because it may no longer have
 			// the individual events.
 			m.recordElection(summarizeElection(state.Elections.Last))
 		}
 	}
-	if x := m.member(m.leader); x != nil && (m.roleOf(x) == roleDown || x.report != nil && x.report.status.GetLeader() == 0) {
+
+	// Followers keep naming a leader until they notice that it is gone.
+	if x := m.member(m.leader); x != nil && (m.roleOf(x) == roleDown || x.knowsNoLeader()) {
 		m.leader = ""
 	}
 	if m.leader == "" {
 		return
 	}
-	if m.term = term; term > m.lastLeaderTerm {
-		if m.lastLeader != "" {
-			m.recordElection(&Election{At: now.UnixMilli(), Term: term, Leader: m.leader, Previous: m.lastLeader})
-		}
-		m.lastLeader, m.lastLeaderTerm = m.leader, term
+
+	// A member that is cut off may be in a higher term than the working cluster.
+	m.term = leaderTerm
+	if leaderTerm <= m.lastLeaderTerm {
+		return
 	}
+
+	// Stock members report no elections, so infer one from the new term.
+	if m.lastLeader != "" {
+		m.recordElection(&Election{At: now.UnixMilli(), Term: leaderTerm, Leader: m.leader, Previous: m.lastLeader})
+	}
+	m.lastLeader = m.leader
+	m.lastLeaderTerm = leaderTerm
+}
+
+func (x *member) knowsNoLeader() bool {
+	return x.report != nil && x.report.status.GetLeader() == 0
 }
 
 func (m *model) roleOf(x *member) string {
@@ -318,9 +398,13 @@ func (m *model) roleOf(x *member) string {
 		}
 		return roleFollower
 	}
+
 	if x.listed != nil && x.listed.GetName() == "" {
+		// A member publishes its name when it first starts.
 		return roleAdded
 	}
+
+	// The member may be unreachable only for the dashboard, so consult its peers.
 	role := roleUnknown
 	for _, other := range m.members {
 		switch heard, known := other.receivesFrom(x); {
@@ -351,25 +435,47 @@ func (x *member) peer(other *member) *status.Peer {
 // that stock etcd or a proxy rejected.
 var unreachableError = regexp.MustCompile(`timeout|timed out|deadline|connection refused|unreachable|no route|no such host`)
 
+// isHeard reports whether the member that describes p currently receives from it.
+func isHeard(p *status.Peer) bool {
+	if p.ActiveSince == nil || p.Suspected {
+		return false
+	}
+	if p.Route != rafthttp {
+		return true
+	}
+
+	// rafthttp reports a peer as active long after its last packet. The control stream reveals an
+	// outage sooner.
+	if p.DialError == "" {
+		return p.Authenticated
+	}
+	return !unreachableError.MatchString(p.DialError)
+}
+
+// receivesFrom reports whether x receives messages from other, and whether that is known at all.
 func (x *member) receivesFrom(other *member) (heard, known bool) {
 	if p := x.peer(other); p != nil {
-		// rafthttp reports a peer as active long after its last packet. A failure to open raftdv's
-		// own connection to the peer reveals an outage sooner.
-		lost := p.Route == rafthttp && (unreachableError.MatchString(p.DialError) || p.DialError == "" && !p.Authenticated)
-		return p.ActiveSince != nil && !p.Suspected && !lost, true
+		return isHeard(p), true
 	}
+
+	// The metrics stand in only for a member that reports no state.
 	if x.report == nil || x.report.metrics == nil || x.report.state != nil {
 		return false, false
 	}
+
 	// Followers of stock etcd do not exchange messages, so an idle link between two of them proves
 	// nothing.
 	p := x.report.metrics.peers[other.id]
 	heard = p.active && p.idleRounds < maxIdleRounds
-	return heard, heard || !p.active || x.establishedLeader || other.establishedLeader
+	expectsTraffic := x.establishedLeader || other.establishedLeader
+	return heard, heard || !p.active || expectsTraffic
 }
 
 func (x *member) learner() bool {
-	return x.listed.GetIsLearner() || x.report != nil && x.report.status.GetIsLearner()
+	if x.listed.GetIsLearner() {
+		return true
+	}
+	return x.report != nil && x.report.status.GetIsLearner()
 }
 
 // absent reports whether there is no evidence that the member is running.

@@ -61,6 +61,7 @@ func (m *model) addInstantNote(kind string, at time.Time, text string) {
 // trimNotes drops the oldest finished notes until at most maxNotes remain.
 func (m *model) trimNotes() {
 	slices.SortStableFunc(m.notes, func(a, b *note) int { return cmp.Compare(a.From, b.From) })
+
 	extra := len(m.notes) - maxNotes
 	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
 		if n.To == 0 {
@@ -71,24 +72,32 @@ func (m *model) trimNotes() {
 	})
 }
 
-// track starts a history entry (a note) for each new problem, and ends the entries of problems that
-// are no longer found.
+// track starts a note for each new problem, and ends the notes of problems that are no longer found.
 func (m *model) track(found []note, now time.Time) {
 	found = found[:min(len(found), maxFindings)]
-	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
+
+	var kept []*note
+	for _, n := range m.notes {
 		if n.To != 0 {
-			return false
+			kept = append(kept, n)
+			continue
 		}
+
 		if i := slices.IndexFunc(found, func(f note) bool { return f.key == n.key }); i >= 0 {
-			if n.Text, n.Critical = found[i].Text, found[i].Critical; len(n.Text) > len(n.longestText) {
-				n.longestText = n.Text
-			}
+			n.update(&found[i])
 			found = slices.Delete(found, i, i+1)
-			return false
+			kept = append(kept, n)
+			continue
 		}
-		n.To, n.Text = now.UnixMilli(), cmp.Or(n.longestText, n.Text)
-		return n.To-n.From < minNoteDuration.Milliseconds()
-	})
+
+		n.end(now)
+		if n.To-n.From >= minNoteDuration.Milliseconds() {
+			kept = append(kept, n)
+		}
+	}
+	m.notes = kept
+
+	// The remaining problems have no note yet.
 	for _, f := range found {
 		f.From = now.UnixMilli()
 		m.notes = append(m.notes, &f)
@@ -96,11 +105,32 @@ func (m *model) track(found []note, now time.Time) {
 	m.trimNotes()
 }
 
+func (n *note) update(found *note) {
+	n.Text = found.Text
+	n.Critical = found.Critical
+	if len(n.Text) > len(n.longestText) {
+		n.longestText = n.Text
+	}
+}
+
+func (n *note) end(now time.Time) {
+	n.To = now.UnixMilli()
+	n.Text = cmp.Or(n.longestText, n.Text)
+}
+
+// alarms returns the errors in the member's status, except the lack of a leader, which has its own note.
+func (r *report) alarms() []string {
+	return slices.DeleteFunc(slices.Clone(r.status.GetErrors()), func(e string) bool {
+		return e == rpctypes.ErrNoLeader.Error()
+	})
+}
+
 // findings returns the current problems.
 func (m *model) findings() (all []note) {
 	add := func(kind, key string, critical bool, text string) {
 		all = append(all, note{key: kind + " " + key, Kind: kind, Critical: critical, Text: clip(text, maxText)})
 	}
+
 	if m.leader == "" && m.term > 0 {
 		add(kindMember, "leader", true, "No leader: writes are blocked")
 	}
@@ -116,23 +146,30 @@ func (m *model) findings() (all []note) {
 		case x.role == roleLeaderless && m.leader != "":
 			add(kindMember, x.id+" leaderless", false, x.id+" does not follow the leader")
 		}
-		if x.report != nil && len(alarms) == 0 { // all members report the same alarms
-			alarms = slices.DeleteFunc(slices.Clone(x.report.status.GetErrors()), func(e string) bool { return e == rpctypes.ErrNoLeader.Error() })
+
+		// All members report the same alarms.
+		if x.report != nil && len(alarms) == 0 {
+			alarms = x.report.alarms()
 			if len(alarms) > 0 {
 				add(kindMember, "alarm", true, "Alarm: "+strings.Join(alarms, "; "))
 			}
 		}
+
 		if by := m.suspectedBy(x); len(by) > 0 {
 			add(kindSuspicion, x.id, false, x.id+" is suspected by "+strings.Join(by, ", "))
 		}
 	}
-	connected := slices.DeleteFunc(slices.Clone(m.members), func(x *member) bool {
-		alone := m.isolated(x)
-		if alone {
+
+	// An isolated member gets one note, instead of one for each of its links.
+	var connected []*member
+	for _, x := range m.members {
+		if m.isolated(x) {
 			add(kindLink, x.id, false, x.id+" is cut off from all other members")
+		} else {
+			connected = append(connected, x)
 		}
-		return alone
-	})
+	}
+
 	for i, a := range connected {
 		for _, b := range connected[i+1:] {
 			if text := describeLinkProblem(m.link(a, b), m.link(b, a)); text != "" {
@@ -148,13 +185,14 @@ func (m *model) findings() (all []note) {
 func (m *model) isolated(x *member) bool {
 	cut := 0
 	for _, other := range m.members {
-		switch state := m.link(x, other).State; {
-		case other == x || state == linkAbsent:
-		case state != linkCut:
-			return false
-		default:
-			cut++
+		state := m.link(x, other).State
+		if other == x || state == linkAbsent {
+			continue
 		}
+		if state != linkCut {
+			return false
+		}
+		cut++
 	}
 	return cut > 1
 }
@@ -171,9 +209,12 @@ func (m *model) suspectedBy(x *member) (ids []string) {
 // describeLinkProblem describes what is wrong with the two directions of a link. It returns "" if
 // both work.
 func describeLinkProblem(there, back link) string {
-	if back.State == linkCut || there.State != linkCut && there.State != linkRelay {
+	// Put the worse direction first.
+	thereWorks := there.State != linkCut && there.State != linkRelay
+	if thereWorks || back.State == linkCut {
 		there, back = back, there
 	}
+
 	switch {
 	case there.State == linkCut && back.State == linkCut:
 		return fmt.Sprintf("%s and %s are cut off from each other", back.From, back.To)
@@ -190,18 +231,24 @@ func describeLinkProblem(there, back link) string {
 func (m *model) reportedNotes(now time.Time) (all []note) {
 	by := map[string][]string{}
 	add := func(x *member, n note, ongoing bool) {
-		if n.Text = clip(n.Text, maxText); !ongoing {
+		n.Text = clip(n.Text, maxText)
+		if !ongoing {
 			n.To = n.From
 		}
-		if n.key = fmt.Sprint(n.key, ongoing); by[n.key] == nil && len(all) < maxNotes {
+
+		// Reporters share a note only if they agree on whether the problem persists.
+		n.key = fmt.Sprint(n.key, ongoing)
+		if by[n.key] == nil && len(all) < maxNotes {
 			all = append(all, n)
 		}
 		by[n.key] = append(by[n.key], x.id)
 	}
+
 	for _, x := range m.members {
 		if x.report == nil || x.report.state == nil {
 			continue
 		}
+
 		for _, d := range x.report.state.Rollbacks {
 			text := "Disk rollback: " + d.String() + "; "
 			if d.Recovered {
@@ -211,12 +258,23 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			}
 			add(x, note{key: "disk " + d.Member, Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
 		}
+
 		for _, r := range cmp.Or(x.report.state.Audit, &status.Audit{}).Reports {
 			critical := r.Verdict == status.VerdictExposed || r.Verdict == status.VerdictQuarantined
-			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindAudit, Text: r.String(), Critical: critical, From: r.Time.UnixMilli()},
-				critical || r.Verdict != status.VerdictReleased && now.Sub(r.Time) < auditRepeatInterval)
+			recent := r.Verdict != status.VerdictReleased && now.Sub(r.Time) < auditRepeatInterval
+			n := note{
+				key:      string(r.Verdict) + " " + r.Member,
+				Kind:     kindAudit,
+				Text:     r.String(),
+				Critical: critical,
+				From:     r.Time.UnixMilli(),
+			}
+
+			// Evidence stands, whereas a suspicion lapses unless it is repeated.
+			add(x, n, critical || recent)
 		}
 	}
+
 	for i := range all {
 		all[i].Text = "According to " + strings.Join(slices.Compact(by[all[i].key]), ", ") + ": " + all[i].Text
 	}
@@ -247,6 +305,7 @@ func (m *model) keepName(x *member) {
 			*t = strings.ReplaceAll(*t, x.id, x.name)
 		}
 	}
+
 	rename(&m.lastLeader)
 	for _, n := range m.notes {
 		rename(&n.Text, &n.longestText)

@@ -68,7 +68,9 @@ func (d *Dashboard) startPoller(ctx context.Context, endpoint string) *poller {
 	s := &poller{Dashboard: d, endpoint: endpoint, wake: make(chan int, 1), stop: stop}
 	d.running.Go(func() {
 		for ctx.Err() == nil {
-			if err := s.session(ctx); ctx.Err() == nil {
+			// A session first waits to be woken, so a failing endpoint does not make this loop spin.
+			err := s.session(ctx)
+			if ctx.Err() == nil {
 				s.submit(&report{err: err})
 			}
 		}
@@ -79,7 +81,9 @@ func (d *Dashboard) startPoller(ctx context.Context, endpoint string) *poller {
 func (s *poller) submit(r *report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.endpoint, r.at = s.endpoint, time.Now()
+
+	r.endpoint = s.endpoint
+	r.at = time.Now()
 	s.model.report(r)
 }
 
@@ -93,13 +97,16 @@ func (s *poller) session(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+
 		if c.conn == nil {
-			var err error
-			if c.conn, err = s.client.Dial(s.endpoint); err != nil {
+			conn, err := s.client.Dial(s.endpoint)
+			if err != nil {
 				return err
 			}
+			c.conn = conn
 			defer c.conn.Close() // also stops the event watcher
 		}
+
 		r, err := c.poll(ctx, round)
 		if err != nil {
 			return err
@@ -114,27 +121,55 @@ func (c *session) poll(ctx context.Context, round int) (r *report, err error) {
 	c.mu.Unlock()
 	call, cancel := context.WithTimeout(ctx, c.client.Timeout)
 	defer cancel()
+
 	r = &report{}
-	if r.status, err = etcdserverpb.NewMaintenanceClient(c.conn).Status(call, &etcdserverpb.StatusRequest{}); err != nil {
+	r.status, err = etcdserverpb.NewMaintenanceClient(c.conn).Status(call, &etcdserverpb.StatusRequest{})
+	if err != nil {
 		return nil, c.explain(call, err)
 	}
+
+	// A learner refuses this call, and its report then has no members.
 	list, _ := etcdserverpb.NewClusterClient(c.conn).MemberList(call, &etcdserverpb.MemberListRequest{})
 	r.members = list.GetMembers()
-	if c.pollTransport(call, r) && c.watching.CompareAndSwap(false, true) {
-		c.watcher.Go(func() { c.watch(ctx); c.watching.Store(false) })
+
+	// The watch outlives this poll, so it does not get the poll's deadline.
+	if canWatch := c.pollTransport(call, r); canWatch {
+		c.startWatch(ctx)
 	}
+
 	if round != c.round {
-		before := c.metrics
-		c.round, c.metrics = round, nil
-		if page, err := c.client.Get(call, c.endpoint, "/metrics"); err == nil {
-			c.metrics = parseMetrics(page)
-		}
-		if before != nil && c.metrics != nil {
-			r.writes = c.metrics.compareWith(before)
-		}
+		c.round = round
+		r.writes = c.pollMetrics(call)
 	}
 	r.metrics = c.metrics
 	return r, call.Err()
+}
+
+// startWatch starts to watch the member's events, unless a watch is running.
+func (c *session) startWatch(ctx context.Context) {
+	if running := c.watching.Swap(true); running {
+		return
+	}
+
+	c.watcher.Go(func() {
+		defer c.watching.Store(false)
+		c.watch(ctx)
+	})
+}
+
+// pollMetrics replaces c.metrics. It returns the writes since the previous reading, or nil if either
+// reading failed.
+func (c *session) pollMetrics(ctx context.Context) *writes {
+	before := c.metrics
+	c.metrics = nil
+	if page, err := c.client.Get(ctx, c.endpoint, "/metrics"); err == nil {
+		c.metrics = parseMetrics(page)
+	}
+
+	if before == nil || c.metrics == nil {
+		return nil
+	}
+	return c.metrics.compareWith(before)
 }
 
 // pollTransport adds the kind of server and its transport state to r. It reports whether the
@@ -151,21 +186,28 @@ func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
 		r.server = serverStock
 		return false
 	}
-	if events = err == nil; !events { // Fall back to HTTP, because learners refuse gRPC calls.
-		if states, err = c.client.DebugStatus(ctx, c.endpoint); err != nil {
+
+	events = err == nil
+	if !events {
+		// Fall back to HTTP, because learners refuse gRPC calls.
+		states, err = c.client.DebugStatus(ctx, c.endpoint)
+		if err != nil {
 			return false
 		}
 	}
+
 	r.server = serverOff
 	for i := range states {
-		if states[i].Member == idText(r.status.GetHeader().GetMemberId()) {
-			r.server, r.state = serverDV, &states[i]
+		if states[i].Member == r.id() {
+			r.server = serverDV
+			r.state = &states[i]
 		}
 	}
 	return events && r.state != nil
 }
 
-var errNotClientURL = errors.New("the endpoint does not serve the etcd client API: use one of the member's --listen-client-urls")
+var errNotClientURL = errors.New(
+	"the endpoint does not serve the etcd client API: use one of the member's --listen-client-urls")
 
 // explain converts an error from etcd's Status call into one that suggests a fix.
 func (c *session) explain(ctx context.Context, err error) error {
@@ -180,10 +222,12 @@ func (c *session) explain(ctx context.Context, err error) error {
 		return adminclient.WithHint(context.DeadlineExceeded)
 	case code == codes.Unimplemented:
 		return errNotClientURL
-	case code == codes.Unavailable: // An HTTP request yields a more specific error than gRPC does.
+	case code == codes.Unavailable:
+		// An HTTP request yields a more specific error than gRPC does.
 		if _, why := c.client.Get(ctx, c.endpoint, "/version"); why != nil && !errors.Is(why, adminclient.ErrNotFound) {
 			return why
 		}
+
 		// The endpoint serves HTTP but not gRPC, as a peer URL does.
 		if strings.Contains(err.Error(), "server preface") {
 			return errNotClientURL
@@ -226,6 +270,7 @@ func (d *Dashboard) login(ctx context.Context) {
 	d.mu.Lock()
 	endpoints := d.model.endpoints()
 	d.mu.Unlock()
+
 	for _, endpoint := range endpoints {
 		conn, err := d.client.Dial(endpoint)
 		if err != nil {
@@ -235,10 +280,13 @@ func (d *Dashboard) login(ctx context.Context) {
 		token, err := d.client.Login(call, conn)
 		cancel()
 		conn.Close()
+
 		if token != "" || errors.Is(err, adminclient.ErrLogin) {
 			d.mu.Lock()
 			defer d.mu.Unlock()
-			d.token, d.model.loginError, d.model.pollNow = token, err, true
+			d.token = token
+			d.model.loginError = err
+			d.model.pollNow = true
 			return
 		}
 	}

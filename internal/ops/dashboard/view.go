@@ -76,23 +76,28 @@ const (
 const rafthttp = "rafthttp"
 
 func (m *model) link(from, to *member) link {
+	// A member that reports no state uses rafthttp.
 	l := link{From: from.id, To: to.id, State: linkUp, Route: rafthttp}
 	if p := from.peer(to); p != nil {
-		l.Route, l.Error = clip(p.Route, maxName), clip(cmp.Or(p.DialError, p.RelayError), maxText)
+		l.Route = clip(p.Route, maxName)
+		l.Error = clip(cmp.Or(p.DialError, p.RelayError), maxText)
 		for _, f := range p.Links {
 			if f.Fabric == p.Route {
 				l.RTT = sanitize(f.RTT / 1000)
 			}
 		}
 		if p.Route == raftdv.FabricRelay {
-			l.State, l.Via = linkRelay, clip(p.Relay, maxName)
+			l.State = linkRelay
+			l.Via = clip(p.Relay, maxName)
 		}
 	}
+
 	switch heard, known := from.receivesFrom(to); {
 	case from.absent() || to.absent():
 		l.State = linkAbsent
 	case !known:
-		if l.State = linkUnknown; from.report == nil {
+		l.State = linkUnknown
+		if from.report == nil {
 			l.Route = ""
 		}
 	case !heard:
@@ -105,8 +110,18 @@ func (m *model) link(from, to *member) link {
 func (m *model) view(now time.Time, window time.Duration) *View {
 	from := now.Add(-window)
 	v := &View{
-		Now: now.UnixMilli(), Began: m.began.UnixMilli(), Leader: m.leader, Term: m.term, Failures: m.failures(),
-		Members: []memberView{}, Links: []link{}, Elections: []Election{}, Notes: []note{}, Points: points(m.samples, from, window/maxPoints),
+		Now:      now.UnixMilli(),
+		Began:    m.began.UnixMilli(),
+		Leader:   m.leader,
+		Term:     m.term,
+		Failures: m.failures(),
+		Points:   points(m.samples, from, window/maxPoints),
+
+		// The page's scripts expect arrays, and a nil slice is encoded as null.
+		Members:   []memberView{},
+		Links:     []link{},
+		Elections: []Election{},
+		Notes:     []note{},
 	}
 	if m.cluster != 0 {
 		v.Cluster = idText(m.cluster)
@@ -114,21 +129,26 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 	if n := len(m.samples); n > 0 && now.Sub(m.samples[n-1].to) < PollInterval+reportTTL {
 		v.Recent = new(sum(m.samples[max(0, n-recentSamples):]))
 	}
+
 	for _, x := range m.members {
 		v.Members = append(v.Members, m.memberView(x, from))
 		for _, to := range m.members {
-			if l := m.link(x, to); to != x {
+			if to != x {
+				l := m.link(x, to)
 				l.Error = m.withNames(l.Error)
 				v.Links = append(v.Links, l)
 			}
 		}
 	}
+
 	for _, e := range m.elections {
+		// Names go into a copy, because the model keeps IDs.
 		a := *e
 		a.Steps = append([]electionStep{}, a.Steps...)
 		a.eachText(func(t *string) { *t = m.withNames(*t) })
 		v.Elections = append(v.Elections, a)
 	}
+
 	for _, n := range m.notes {
 		// Link problems are shown only after minNoteDuration. Other problems are shown immediately,
 		// as role changes are.
@@ -136,6 +156,7 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 			v.Notes = append(v.Notes, *n)
 		}
 	}
+
 	v.Notes = append(v.Notes, m.reportedNotes(now)...)
 	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.From, b.From) })
 	for i := range v.Notes {
@@ -146,11 +167,14 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 
 func (m *model) memberView(x *member, from time.Time) memberView {
 	v := memberView{ID: x.id, Name: x.name, Role: x.role, Learner: x.learner(), Absent: x.absent(), Server: x.server}
+
+	// Begin with the span that covers the start of the window.
 	first := 0
 	for first+1 < len(x.spans) && x.spans[first+1].From < from.UnixMilli() {
 		first++
 	}
 	v.Spans = slices.Clone(x.spans[first:])
+
 	endpoint := m.endpointOf(x)
 	v.Endpoint = clip(endpoint, maxText)
 	if x.report == nil {
@@ -160,12 +184,18 @@ func (m *model) memberView(x *member, from time.Time) memberView {
 		}
 		return v
 	}
+
 	s := x.report.status
-	v.Version, v.Term, v.Applied, v.Size = clip(s.GetVersion(), maxName), s.GetRaftTerm(), s.GetRaftAppliedIndex(), s.GetDbSize()
+	v.Version = clip(s.GetVersion(), maxName)
+	v.Term = s.GetRaftTerm()
+	v.Applied = s.GetRaftAppliedIndex()
+	v.Size = s.GetDbSize()
+
 	if state := x.report.state; state != nil {
 		v.Started = state.Started.UnixMilli()
 		if e := state.Elections; e != nil {
-			if v.Elections = clip(e.Mode, maxName); e.Mode != e.ConfiguredMode && e.ModeReason != "" {
+			v.Elections = clip(e.Mode, maxName)
+			if e.Mode != e.ConfiguredMode && e.ModeReason != "" {
 				v.Elections = m.withNames(clip(e.Mode+": "+e.ModeReason, maxText))
 			}
 		}
@@ -178,6 +208,7 @@ func (m *model) endpointOf(x *member) string {
 	if x.report != nil || slices.Contains(m.configured, x.endpoint) {
 		return x.endpoint
 	}
+
 	urls := x.listed.GetClientURLs()
 	if i := slices.IndexFunc(urls, m.mayPoll); i >= 0 {
 		return urls[i]
@@ -199,6 +230,8 @@ func (m *model) failure(endpoint string) string {
 	case m.member(r.id()) == nil || m.member(r.id()).report != nil:
 		return "the endpoint belongs to a different member: add this member's client URL to --endpoints"
 	}
+
+	// The last report was good, but has expired.
 	return "request timed out: check for a stalled member or a firewall"
 }
 
@@ -207,7 +240,9 @@ func (m *model) failures() []string {
 	all := []string{}
 	for _, e := range m.configured {
 		r := m.reports[e]
-		if r != nil && (r.err != nil || !m.sameCluster(r)) && !slices.ContainsFunc(m.members, func(x *member) bool { return m.endpointOf(x) == e }) {
+		failed := r != nil && (r.err != nil || !m.sameCluster(r))
+		hasMember := slices.ContainsFunc(m.members, func(x *member) bool { return m.endpointOf(x) == e })
+		if failed && !hasMember {
 			all = append(all, e+": "+m.failure(e))
 		}
 	}

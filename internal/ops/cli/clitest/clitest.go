@@ -32,6 +32,7 @@ func Command(t *testing.T, dir string, args ...string) *exec.Cmd {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.CommandContext(t.Context(), self, args...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), RunMainEnv+"=1")
@@ -40,8 +41,9 @@ func Command(t *testing.T, dir string, args ...string) *exec.Cmd {
 
 // A Result is the exit code and the output of a process.
 type Result struct {
-	Code           int
-	Stdout, Stderr string
+	Code   int
+	Stdout string
+	Stderr string
 }
 
 // RunMain runs the test binary's main function in dir and waits for the process to exit.
@@ -60,16 +62,18 @@ func Run(t *testing.T, cmd *exec.Cmd) Result {
 func Start(t *testing.T, cmd *exec.Cmd) (wait func() Result) {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("%s: %v", cmd, err)
 	}
+
 	return func() Result {
 		t.Helper()
 		if err := cmd.Wait(); err != nil && !errors.As(err, new(*exec.ExitError)) {
 			t.Fatalf("%s: %v", cmd, err)
 		}
-		return Result{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}
+		return Result{Code: cmd.ProcessState.ExitCode(), Stdout: stdout.String(), Stderr: stderr.String()}
 	}
 }
 
@@ -94,6 +98,7 @@ func CheckExamples(t *testing.T, newRoot func() *cobra.Command) (examples int) {
 	var walk func(*cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		for line := range strings.Lines(cmd.Example) {
+			// As in a shell, a comment is dropped and a quoted argument is one word.
 			line, _, _ = strings.Cut(line, " #")
 			words := strings.Fields(quoted.ReplaceAllString(line, "x"))
 			if err := Parse(newRoot(), words[1:]...); err != nil || words[0] != cmd.Root().Name() {
@@ -101,10 +106,12 @@ func CheckExamples(t *testing.T, newRoot func() *cobra.Command) (examples int) {
 			}
 			examples++
 		}
+
 		for _, sub := range cmd.Commands() {
 			walk(sub)
 		}
 	}
+
 	walk(newRoot())
 	return examples
 }
