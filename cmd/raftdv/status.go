@@ -98,6 +98,11 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 	}
 	wg.Wait()
 
+	// The text would consist of the error alone, which the caller prints.
+	if len(all) == 1 && errs[0] != nil && !cfg.json {
+		return errs[0]
+	}
+
 	errs = append(errs, writeAll(w, all, cfg.json))
 	return errors.Join(errs...)
 }

@@ -309,3 +309,13 @@ func TestStatusExplainsOrderedDelivery(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusReportsErrorOfSingleEndpointOnce(t *testing.T) {
+	endpoint := serve(t, http.NotFound).URL
+	if out, err := runStatusCmd(t, "--endpoints", endpoint); err == nil || out != "" {
+		t.Errorf("status printed %q and returned %v, want only an error", out, err)
+	}
+	if out, err := runStatusCmd(t, "--json", "--endpoints", endpoint); err == nil || !json.Valid([]byte(out)) {
+		t.Errorf("status --json printed %q and returned %v, want JSON and an error", out, err)
+	}
+}

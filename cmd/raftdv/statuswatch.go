@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,6 +20,11 @@ import (
 
 // watchRetryInterval is the delay before reconnecting to an unreachable member.
 const watchRetryInterval = time.Second
+
+// errMetricsURL ends the watch of an endpoint that neither speaks gRPC nor admits the user over HTTP.
+var errMetricsURL = errors.New(hintClientURL)
+
+const hintClientURL = "note that --watch needs one of --listen-client-urls, not a metrics URL"
 
 // A watcher prints the events of several endpoints without interleaving their lines.
 type watcher struct {
@@ -61,7 +67,7 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 			return fmt.Errorf("%s: %w", endpoint, errNoAdminAPI)
 		case grpcstatus.Code(err) == codes.Unauthenticated:
 			return fmt.Errorf("%s: %s: pass --user", endpoint, grpcstatus.Convert(err).Message())
-		case errors.Is(err, adminclient.ErrLogin):
+		case errors.Is(err, adminclient.ErrLogin), errors.Is(err, errMetricsURL):
 			return fmt.Errorf("%s: %w", endpoint, err)
 		case err.Error() != lastError:
 			// A repeated error is printed only once.
@@ -81,11 +87,7 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string) error {
 	members, last, err := w.AdminStatus(ctx, endpoint)
 	if grpcstatus.Code(err) == codes.Unavailable {
-		// An HTTP request yields a more specific error than gRPC does.
-		if _, why := w.DebugStatus(ctx, endpoint); why != nil {
-			return why
-		}
-		return fmt.Errorf("%w; note that --watch needs one of --listen-client-urls, not a metrics URL", err)
+		return w.explainUnavailable(ctx, endpoint, err)
 	}
 	if err != nil {
 		return err
@@ -121,6 +123,29 @@ func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string)
 			w.print(watchLine{Endpoint: endpoint, Event: event, Missed: r.GetMissed()})
 		}
 	}
+}
+
+// explainUnavailable finds out why a call failed with codes.Unavailable. An HTTP request yields a more
+// specific error than gRPC does.
+func (w *watcher) explainUnavailable(ctx context.Context, endpoint string, callErr error) error {
+	_, err := w.DebugStatus(ctx, endpoint)
+	if err == nil {
+		return fmt.Errorf("%w; %s", callErr, hintClientURL)
+	}
+
+	// A refusal alone is not permanent. The request has no token, so a client URL refuses it too
+	// while the login fails for lack of a leader.
+	refused := errors.Is(err, adminclient.ErrUnauthorized) || errors.Is(err, adminclient.ErrForbidden)
+	if refused && answeredInHTTP1(callErr) {
+		return fmt.Errorf("%w; %w", err, errMetricsURL)
+	}
+	return err
+}
+
+// answeredInHTTP1 reports whether a gRPC call reached a server that speaks only HTTP/1. gRPC takes the
+// first bytes of its response for the length of a frame, and reports that only as text.
+func answeredInHTTP1(callErr error) bool {
+	return strings.Contains(callErr.Error(), "frame too large")
 }
 
 func (w *watcher) print(l watchLine) {

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"io"
 	"net"
 	"net/http"
 	"strings"
@@ -227,5 +229,32 @@ func TestStatusWatchFailsOnStockEtcd(t *testing.T) {
 	t.Cleanup(s.Stop)
 	if _, err := runStatusCmd(t, "--watch", "--endpoints", l.Addr().String()); err == nil || !strings.Contains(err.Error(), "stock etcd") {
 		t.Errorf("error = %v, want it to mention stock etcd", err)
+	}
+}
+
+func refuseWith(code int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
+}
+
+func TestStatusWatchFailsOnMetricsURLThatRefusesIt(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
+	defer cancel()
+
+	for _, code := range []int{http.StatusUnauthorized, http.StatusForbidden} {
+		cfg := statusConfig{watch: true}
+		cfg.Endpoints = []string{serve(t, refuseWith(code)).URL}
+		if err := runStatus(ctx, cfg, io.Discard); !errors.Is(err, errMetricsURL) {
+			t.Errorf("watch after HTTP %d = %v, want %v", code, err, errMetricsURL)
+		}
+	}
+}
+
+func TestStatusWatchRetriesClientURLWithoutLeader(t *testing.T) {
+	f := newFakeAdmin()
+	f.fail = grpcstatus.Error(codes.Unavailable, "etcdserver: no leader")
+	out, end := startWatch(t, "--endpoints", f.serve(t, refuseWith(http.StatusUnauthorized)))
+	out.wait(t, "watch failed, retrying: ", 1)
+	if err := end(); err != nil {
+		t.Errorf("interrupted watch returned %v, want nil", err)
 	}
 }

@@ -38,9 +38,14 @@ const (
 
 	hintUseHTTP  = "the endpoint does not use TLS: use http://"
 	hintUseHTTPS = "the endpoint requires TLS: use https:// with --cacert, --cert and --key, as for etcdctl"
+)
 
-	hintLogIn        = "authentication is required: pass --cert and --key, or --user with the client URL of a voter"
-	hintUseClientURL = "the endpoint refuses the request: use one of the member's --listen-client-urls with https://"
+// These errors are returned when an endpoint responds with HTTP 401 and 403.
+var (
+	ErrUnauthorized = errors.New(
+		"authentication is required: pass --cert and --key, or --user with the client URL of a voter")
+	ErrForbidden = errors.New(
+		"the endpoint refuses the request: use one of the member's --listen-client-urls with https://")
 )
 
 // ErrNotFound is returned when an endpoint responds with HTTP 404, as stock etcd does when asked
@@ -289,9 +294,9 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 	case http.StatusNotFound:
 		return nil, ErrNotFound
 	case http.StatusUnauthorized:
-		return nil, errors.New(hintLogIn)
+		return nil, ErrUnauthorized
 	case http.StatusForbidden:
-		return nil, errors.New(hintUseClientURL)
+		return nil, ErrForbidden
 	}
 
 	// Go's TLS server answers a plaintext request in plaintext.
