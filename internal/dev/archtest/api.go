@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// PublicAPI checks that users can name every type in the public API. An exported declaration of an
-// importable package may mention an internal type only to give it a public name with an alias.
+// PublicAPI checks that go doc shows every type in the public API. No exported declaration of an
+// importable package may mention an internal type, not even an alias, which hides the fields.
 // PublicAPI also checks that the example programs import no internal package.
 func PublicAPI(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
@@ -40,7 +40,7 @@ func PublicAPI(t Tree) (faults []string, err error) {
 		}
 		for _, expr := range exportedTypes(file) {
 			for _, name := range selectorsOf(expr, internal) {
-				faults = append(faults, fault(f, "the public API mentions the internal type %s: define a public type or an alias", name))
+				faults = append(faults, fault(f, "the public API mentions the internal type %s: define a public type", name))
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func PublicAPI(t Tree) (faults []string, err error) {
 // isInternal reports whether a slash-separated path lies in an internal directory.
 func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }
 
-// exportedTypes returns the type expressions of the exported declarations in file, except aliases.
+// exportedTypes returns the type expressions of the exported declarations in file.
 func exportedTypes(file *ast.File) (exprs []ast.Expr) {
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
@@ -61,7 +61,7 @@ func exportedTypes(file *ast.File) (exprs []ast.Expr) {
 				exprs = append(exprs, n.Type)
 			}
 		case *ast.TypeSpec:
-			if n.Name.IsExported() && !n.Assign.IsValid() {
+			if n.Name.IsExported() {
 				exprs = append(exprs, n.Type)
 			}
 		case *ast.ValueSpec:

@@ -14,7 +14,7 @@ func TestPublicAPIReportsInternalTypes(t *testing.T) {
 		{"embedded field", "raftdv/p.go", "type S struct{ x.T }", 1},
 		{"variable", "raftdv/p.go", "var V x.T", 1},
 		{"import in an example", "docs/examples/p/p.go", "", 1},
-		{"alias", "raftdv/p.go", "type T = x.T", 0},
+		{"alias", "raftdv/p.go", "type T = x.T", 1},
 		{"unexported field", "raftdv/p.go", "type S struct{ f x.T }", 0},
 		{"unexported receiver", "raftdv/p.go", "func (*s) F(x.T) {}", 0},
 		{"function body", "raftdv/p.go", "func F() { var V x.T }", 0},
