@@ -80,7 +80,7 @@ func (k *diskCheck) leaderTransfer(n *node, e *engine.RollbackEvent) {
 	if next.rollback != nil {
 		k.c.fail(checkH7, "%s transfers leadership to %s, whose disk was rolled back", n.m.id, next.id)
 	}
-	if s, ok := next.node.eng.RollbackState(next.id); ok && s.Querying && next.node.m.up < now-recoveryGrace {
+	if s, ok := next.node.features.Rollback.State(next.id); ok && s.Querying && next.node.m.up < now-recoveryGrace {
 		k.c.fail(checkH7, "%s transfers leadership to %s, which is still asking its peers whether its disk was rolled back", n.m.id, next.id)
 	}
 	if b.transferredAt != 0 && now-b.transferredAt < recoveryGrace {

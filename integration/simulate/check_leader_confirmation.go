@@ -18,9 +18,9 @@ const (
 	// confirmEvery is the interval at which a member that considers itself the leader asks its
 	// engine to confirm that it still is.
 	confirmEvery = 10 * time.Millisecond
-	// longestPromise bounds how long a follower stays committed to its current leader after
+	// longestAssurance bounds how long a follower stays committed to its current leader after
 	// acknowledging it, on the slowest clock.
-	longestPromise = 4 * electionTicks * raftTick
+	longestAssurance = 4 * electionTicks * raftTick
 )
 
 // confirmCheck checks that a deposed leader never concludes that it is still the leader (invariant
@@ -55,7 +55,7 @@ func (n *node) confirm() {
 	n.sim.After(confirmEvery, n.confirm)
 	k, now := &n.c.checks.confirms, n.c.net.Now()
 	if n.m.skew < -1e-9 || n.m.skew > 1e-9 {
-		k.excusedUntil = max(k.excusedUntil, now+longestPromise)
+		k.excusedUntil = max(k.excusedUntil, now+longestAssurance)
 	}
 	if !n.leads {
 		return
@@ -76,7 +76,7 @@ func (n *node) confirm() {
 }
 
 // started suspends the check for one election timeout, because a restarted member has forgotten
-// that it promised the leader not to support another one.
+// its assurance to the leader.
 func (k *confirmCheck) started(n *node) {
 	k.excusedUntil = max(k.excusedUntil, n.c.net.Now()+electionTicks*raftTick)
 }

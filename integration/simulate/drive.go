@@ -20,7 +20,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// memberEngine is implemented by *engine.Engine. Tests wrap it to inject bugs into its inputs and
+// memberEngine is implemented by soundEngine. Tests wrap it to inject bugs into its inputs and
 // outputs.
 type memberEngine interface {
 	Absent(ordered.Instant, fabric.MemberID)
@@ -31,24 +31,18 @@ type memberEngine interface {
 	Audited(ordered.Instant, *audit.Output)
 	BeginRead(ordered.Instant, bool) engine.Read
 	BeginViews(ordered.Instant, barrier.Config, []byte) error
-	CaughtUp(ordered.Instant) time.Duration
-	AuditFrame(ordered.Instant, fabric.MemberID, []byte, bool)
 	Configured(ordered.Instant, election.Members)
 	Confirm(ordered.Instant, time.Duration, bool) engine.ConfirmResult
 	Deadline() time.Duration
-	RollbackState(fabric.MemberID) (engine.RollbackState, bool)
 	DiskProbed(ordered.Instant)
 	Endpoint() *ordered.Endpoint
 	Fence(ordered.Instant, uint64) time.Duration
 	Gone(ordered.Instant, fabric.MemberID)
-	MarkSent([]engine.Frame)
 	Heard(ordered.Instant, fabric.MemberID, fabric.Timestamp, bool)
-	IsNew(fabric.MemberID, *wire.ProposalHeader) bool
 	Link(ordered.Instant, fabric.MemberID, int, bool)
 	Observe(ordered.Instant, []reach.Activity)
 	Lost(ordered.Instant, *engine.Frame)
 	Handshake(ordered.Instant, fabric.MemberID, uint64, engine.Features)
-	HasBroadcast() bool
 	Next(ordered.Instant) (engine.Action, bool)
 	NextRow(ordered.Instant) (fabric.Row, int, []fabric.MemberID, bool)
 	Position(term, lastTerm, lastIndex uint64)
@@ -68,12 +62,27 @@ type memberEngine interface {
 	SetMode(ordered.Instant, election.Mode)
 	SetVoters(ordered.Instant, barrier.Config, bool) error
 	Settled(ordered.Instant, fabric.MemberID, uint64, bool) bool
-	Authenticated(fabric.MemberID, uint64)
-	Stepped(*raftpb.Message)
 	Stored(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
 	Synced(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
 	Take() engine.Output
 }
+
+// soundEngine is the engine without bugs. It adds the methods of features that tests wrap.
+type soundEngine struct{ *engine.Engine }
+
+func (e soundEngine) BeginRead(now ordered.Instant, leads bool) engine.Read {
+	return e.Reads.Begin(now, leads)
+}
+
+func (e soundEngine) ReadStep(now ordered.Instant, r *engine.Read, applied uint64) engine.ReadStep {
+	return e.Reads.Step(now, r, applied)
+}
+
+func (e soundEngine) Confirm(now ordered.Instant, since time.Duration, fresh bool) engine.ConfirmResult {
+	return e.Confirmer.Confirm(now, since, fresh)
+}
+
+func (e soundEngine) Ready(now ordered.Instant, rd *raft.Ready) { e.Retries.Ready(now, rd) }
 
 // Indexes of a node's ports in the engine.
 const (
@@ -84,6 +93,7 @@ const (
 // driverState is the state that a node needs to drive its engine.
 type driverState struct {
 	eng       memberEngine
+	features  *engine.Engine // the engine inside eng, for calls to its features
 	relays    relayPort
 	ports     []fabric.Port
 	frames    []engine.Frame
@@ -183,12 +193,14 @@ func (n *node) newEngine() error {
 		return err
 	}
 	if n.m.disk.memory != nil {
-		n.must(e.RestorePeerPositions(n.m.disk.memory))
+		n.must(e.Rollback.RestorePeerPositions(n.m.disk.memory))
 	}
 	n.newAuditor()
-	n.eng, n.tickets = e, map[uint64]ticket{}
+	n.features = e
+	n.eng = soundEngine{e}
+	n.tickets = map[uint64]ticket{}
 	if h := n.c.cfg.hooks.engine; h != nil {
-		n.eng = h(n, e)
+		n.eng = h(n, n.eng)
 	}
 	n.relays = relayPort{n: n, ends: map[*node]*relayEnd{}}
 	n.ports, n.batches = []fabric.Port{n.port, &n.relays}, make([]wire.Batch, 2)
@@ -301,7 +313,7 @@ func (n *node) settle() {
 	n.settling = true
 	for !n.m.dead {
 		n.act()
-		if !n.pump() && !n.eng.HasBroadcast() {
+		if !n.pump() && !n.features.Outbox.HasBroadcast() {
 			break
 		}
 	}
@@ -314,7 +326,7 @@ func (n *node) settle() {
 // act processes the engine's pending output and publishes the member's latest state to its peers.
 func (n *node) act() {
 	n.take()
-	if n.eng.HasBroadcast() {
+	if n.features.Outbox.HasBroadcast() {
 		n.eng.Observe(n.instant(), nil)
 	}
 	n.publish()

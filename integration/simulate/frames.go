@@ -33,7 +33,7 @@ func (n *node) send(msgs []*raftpb.Message) {
 		n.c.checks.sent(n, n.frames[i].M)
 	}
 	n.take()
-	if n.eng.HasBroadcast() {
+	if n.features.Outbox.HasBroadcast() {
 		n.eng.Observe(n.instant(), nil)
 	}
 	n.publish()
@@ -76,7 +76,7 @@ func (n *node) transmit(frames []engine.Frame) {
 			b.Reset()
 		}
 	}
-	n.eng.MarkSent(frames)
+	n.features.Proposals.MarkSent(frames)
 }
 
 // assignTicket gives a frame a unique ID (its ticket), under which the port reports delivery or
@@ -206,7 +206,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			continue
 		}
 		if wire.IsAuditFrame(f) {
-			n.eng.AuditFrame(n.instant(), from, f.Body, direct)
+			n.features.Audit.Frame(n.instant(), from, f.Body, direct)
 			continue
 		}
 		m, h, err := n.decoders[rank].Receive(f, from, n.m.id)
@@ -226,7 +226,7 @@ func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalH
 	switch {
 	case h.Returned:
 		n.eng.Returned(n.instant(), from, m, h.Until)
-	case h.Number != 0 && !n.eng.IsNew(from, &h):
+	case h.Number != 0 && !n.features.Proposals.IsNew(from, &h):
 	case engine.IsAttempt(m):
 		n.offerAttempt(from, m)
 	default:
@@ -327,7 +327,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
 		n.eng.Handshake(n.instant(), peer, state.Incarnation, engine.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).usesEarlyCommit(), EarlyCommit: n.c.member(peer).usesEarlyCommit(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Rollbacks > 0, Audit: n.c.cfg.Audit, Ordered: n.c.member(peer).node.ordered})
-		n.eng.Authenticated(peer, state.Incarnation)
+		n.features.Proposals.Authenticated(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)
 	n.settle()

@@ -64,7 +64,7 @@ func (w *writeGate) wait(ctx context.Context) {
 func (d *driver) waitAfterStall(ctx context.Context, lock func()) bool {
 	lock()
 	now := d.now()
-	wait := d.engine.CaughtUp(now) - now.Mono
+	wait := d.engine.Gate.CaughtUp(now) - now.Mono
 	d.mu.Unlock()
 	if wait <= 0 {
 		return ctx.Err() == nil

@@ -50,7 +50,7 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 			if first {
 				since = now.Mono
 			}
-			switch result = m.Confirm(now, since, fresh); {
+			switch result = m.Confirmer.Confirm(now, since, fresh); {
 			case result == engine.ConfirmPending:
 				if c.changed == nil {
 					c.changed = make(chan struct{})
@@ -99,7 +99,7 @@ func (c *confirmer) stats() metrics.Confirmations {
 func (t *Transport) CanConfirmLeader() bool {
 	t.driver.lockForRequest()
 	defer t.driver.mu.Unlock()
-	return t.driver.engine.CanConfirm()
+	return t.driver.engine.Confirmer.Available()
 }
 
 // Fence waits until the leaders of earlier terms can no longer rely on this member's confirmation

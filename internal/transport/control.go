@@ -38,7 +38,7 @@ func (h *controlHandler) Handshake(m bootstrap.Process) {
 		h.forgetImpostor(m.Incarnation)
 	}
 	if m.Answered {
-		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Authenticated(p.member, m.Incarnation) })
+		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Proposals.Authenticated(p.member, m.Incarnation) })
 		h.snapshots.transfers.CancelSends(p.member, m.Newest, fmt.Errorf("member %s was restarted", p.id))
 	}
 }

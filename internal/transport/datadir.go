@@ -152,7 +152,7 @@ func (sf *stateFiles) readPeerPositions() {
 	if file := sf.cfg.PeerPositionsFile; file != "" {
 		saved, err := os.ReadFile(file)
 		if err == nil {
-			err = sf.driver.engine.RestorePeerPositions(saved)
+			err = sf.driver.engine.Rollback.RestorePeerPositions(saved)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			sf.lg.Warn("failed to read the saved log positions of peers; only running members can detect that a peer's disk was rolled back",
@@ -174,7 +174,7 @@ func (sf *stateFiles) writePeerPositions(b []byte) {
 // flush saves the final log positions of the peers. Stop calls it after all goroutines have exited.
 func (sf *stateFiles) flush() {
 	sf.driver.mu.Lock()
-	b := sf.driver.engine.PeerPositions()
+	b := sf.driver.engine.Rollback.PeerPositions()
 	sf.driver.mu.Unlock()
 	sf.writePeerPositions(b)
 }

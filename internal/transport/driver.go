@@ -126,10 +126,10 @@ func (d *driver) take() {
 	if !d.engine.Idle() {
 		d.output(d.engine.Take())
 	}
-	if d.engine.Waiting() {
+	if d.engine.Outbox.Waiting() {
 		signal(d.actions)
 	}
-	if !d.isWritable && d.engine.MayPropose() {
+	if !d.isWritable && d.engine.Gate.MayPropose() {
 		d.isWritable = true
 		close(d.writable)
 	}

@@ -676,7 +676,7 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 		poll.Until(t, "all rows are published", func() bool {
 			tr.driver.mu.Lock()
 			defer tr.driver.mu.Unlock()
-			return !tr.driver.rows.active && tr.driver.engine.Rows() == 0
+			return !tr.driver.rows.active && tr.driver.engine.Outbox.Rows() == 0
 		})
 		log(4)
 		if row := <-port.rows; row.Version != 3 {

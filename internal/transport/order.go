@@ -269,7 +269,7 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	p.metrics.Received(a.Header.Type, metrics.FormOrdered)
 	err = od.stepper.enqueue(p, m)
 	if h.Number != 0 && errors.Is(err, errProposalsFull) {
-		od.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Return(now, from, m, h) })
+		od.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Proposals.Return(now, from, m, h) })
 	}
 	return err
 }
@@ -289,7 +289,7 @@ func (od *orderer) describe(s *status.Member) {
 		return
 	}
 	r := &od.record
-	sent, notSent, ahead := od.driver.engine.OrderCounts()
+	sent, notSent, ahead := od.driver.engine.Order.Counts()
 	s.Order = &status.Order{
 		Delivery:         od.cfg.Delivery.String(),
 		NoViewReason:     od.noViews,

@@ -115,7 +115,7 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 func (pr *proposer) stepped(m *raftpb.Message) {
 	pr.driver.lockForRequest()
 	defer pr.driver.mu.Unlock()
-	pr.driver.engine.Stepped(m)
+	pr.driver.engine.Retries.Stepped(m)
 }
 
 // addLost schedules retries. The caller must hold driver.mu.

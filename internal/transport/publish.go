@@ -22,12 +22,12 @@ type rowPublisher struct {
 // may be raft's goroutine, so publish sends only the updates that are due now and hands any further
 // work to runPublisher.
 func (d *driver) publish(now ordered.Instant) {
-	if d.rows.active || !d.engine.HasBroadcast() && d.engine.Rows() == 0 {
+	if d.rows.active || !d.engine.Outbox.HasBroadcast() && d.engine.Outbox.Rows() == 0 {
 		return
 	}
 	d.rows.active = true
 	d.publishNow(now)
-	if d.engine.HasBroadcast() || d.engine.Rows() > 0 {
+	if d.engine.Outbox.HasBroadcast() || d.engine.Outbox.Rows() > 0 {
 		d.rows.handoff <- struct{}{} // This cannot block, because there is only one publisher.
 	} else {
 		d.rows.active = false
@@ -38,7 +38,7 @@ func (d *driver) publish(now ordered.Instant) {
 // row), if a broadcast to all peers is due. This keeps raft's goroutine from waiting for the
 // network. The caller must hold mu.
 func (d *driver) publishInBackground() {
-	if d.engine.HasBroadcast() && !d.rows.active {
+	if d.engine.Outbox.HasBroadcast() && !d.rows.active {
 		d.rows.active = true
 		d.rows.handoff <- struct{}{}
 	}
@@ -47,7 +47,7 @@ func (d *driver) publishInBackground() {
 // publishNow sends this member's row (its state record) to the peers that are due to receive it.
 // The caller must hold mu and be the one goroutine that is currently publishing.
 func (d *driver) publishNow(now ordered.Instant) {
-	if d.engine.HasBroadcast() {
+	if d.engine.Outbox.HasBroadcast() {
 		d.mu.Unlock()
 		signs := d.peers.contacts()
 		d.mu.Lock()
@@ -55,7 +55,7 @@ func (d *driver) publishNow(now ordered.Instant) {
 		d.engine.Observe(now, signs)
 		d.take()
 	}
-	for i := range d.engine.Rows() {
+	for i := range d.engine.Outbox.Rows() {
 		if i > 0 {
 			now = d.now()
 		}
@@ -81,7 +81,7 @@ func (d *driver) runPublisher() {
 			return
 		}
 		d.mu.Lock()
-		for d.engine.HasBroadcast() || d.engine.Rows() > 0 {
+		for d.engine.Outbox.HasBroadcast() || d.engine.Outbox.Rows() > 0 {
 			d.publishNow(d.now())
 		}
 		d.rows.active = false

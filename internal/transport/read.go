@@ -44,7 +44,7 @@ func (t *Transport) Floor() uint64 {
 	}
 	t.driver.lockForRequest()
 	defer t.driver.mu.Unlock()
-	return t.driver.engine.Floor()
+	return t.driver.engine.Reads.Floor()
 }
 
 // Read returns nil once p has applied enough entries for a linearizable read.
@@ -116,7 +116,7 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 func (q *quorumReads) begin(leads bool) *reader {
 	r := new(reader)
 	q.driver.request(func(m *engine.Engine, now ordered.Instant) {
-		if r.Read = m.BeginRead(now, leads); r.Question != 0 {
+		if r.Read = m.Reads.Begin(now, leads); r.Question != 0 {
 			r.answer = make(chan uint64, 1)
 			q.waiting = append(q.waiting, r)
 		}
@@ -130,7 +130,7 @@ func (q *quorumReads) step(r *reader, applied uint64) (s engine.ReadStep, in tim
 	q.driver.lockForRequest()
 	defer q.driver.mu.Unlock()
 	now := q.driver.now()
-	s = q.driver.engine.ReadStep(now, &r.Read, applied)
+	s = q.driver.engine.Reads.Step(now, &r.Read, applied)
 	return s, s.Until - now.Mono
 }
 

@@ -61,7 +61,7 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 		}
 		if wire.IsAuditFrame(f) {
 			if !p.control.IsRemote() {
-				r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AuditFrame(now, from, f.Body, direct) })
+				r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Audit.Frame(now, from, f.Body, direct) })
 			}
 		} else if m, err := r.decode(p, &in.Decoder, f); err != nil {
 			p.refuse(err)
@@ -110,7 +110,7 @@ func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Me
 	}
 	err = r.stepper.enqueue(p, m)
 	if h.Number != 0 && errors.Is(err, errProposalsFull) {
-		r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Return(now, p.member, m, h) })
+		r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Proposals.Return(now, p.member, m, h) })
 	}
 	return nil, err
 }

@@ -68,7 +68,7 @@ func (t *Transport) SetDatabaseDifference(description string) {
 func (t *Transport) RolledBack() bool {
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
-	return t.driver.engine.RolledBack()
+	return t.driver.engine.Rollback.Detected()
 }
 
 // rollbackKinds maps the engine's events to their public names and log levels.

@@ -44,7 +44,7 @@ func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 			g := &nodes[0].dv.driver
 			g.mu.Lock()
 			defer g.mu.Unlock()
-			d, ok := g.engine.RollbackState(2)
+			d, ok := g.engine.Rollback.State(2)
 			return ok && d.Position.LastIndex == 139
 		})
 		stop(nodes)

@@ -103,7 +103,7 @@ func (sn *sender) transmit(s *scratch) {
 func (sn *sender) markSent(frames []engine.Frame) {
 	sn.driver.mu.Lock()
 	defer sn.driver.mu.Unlock()
-	sn.driver.engine.MarkSent(frames)
+	sn.driver.engine.Proposals.MarkSent(frames)
 }
 
 // refused tells the engine which frames a port has rejected.

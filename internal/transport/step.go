@@ -148,14 +148,14 @@ func (st *stepper) runProposals(p *peer) {
 func (st *stepper) isNewProposal(from fabric.MemberID, h *wire.ProposalHeader) bool {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
-	return st.driver.engine.IsNew(from, h)
+	return st.driver.engine.Proposals.IsNew(from, h)
 }
 
 // stepped notifies the engine that the proposal in m has been passed to raft.
 func (st *stepper) stepped(m *raftpb.Message) {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
-	st.driver.engine.Stepped(m)
+	st.driver.engine.Retries.Stepped(m)
 }
 
 // run passes the messages in the releaseQueue to raft. It has its own goroutine because raft may

@@ -21,7 +21,7 @@ func (t *Transport) Stored(rd *raft.Ready) {
 		if written {
 			m.Stored(now, rd.Snapshot, rd.Entries)
 		}
-		m.Ready(now, rd)
+		m.Retries.Ready(now, rd)
 	})
 }
 
@@ -31,7 +31,7 @@ func (t *Transport) Stored(rd *raft.Ready) {
 func (t *Transport) Queued(rd *raft.Ready) {
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
 		m.Queued(now, rd.Entries)
-		m.Ready(now, rd)
+		m.Retries.Ready(now, rd)
 	})
 }
 

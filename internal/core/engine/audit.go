@@ -2,7 +2,6 @@ package engine
 
 import (
 	"bytes"
-	"math"
 	"slices"
 	"time"
 
@@ -10,44 +9,52 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
-// auditState is the engine's part in detecting Byzantine members. It records the actions of all
-// members and passes them to an audit.Auditor in batches, because hashing and signing are too slow
-// to run inside the engine. It also excludes quarantined members from elections and ordered
-// delivery.
-type auditState struct {
-	in          audit.Input   // input collected for the next batch
-	size        int           // size of in.Facts in bytes
-	at          time.Duration // when the next batch is due
-	last        time.Duration // when the last batch was emitted
-	running     bool          // a batch was emitted and Audited has not been called yet
-	term        uint64        // highest term in which this member's raft has sent a message
-	leads       uint64        // highest term in which this member was the leader
-	summary     []byte
-	toAllAt     time.Duration // when this member's published state was last sent to all peers
-	quarantined []fabric.MemberID
+// Audit is the engine's part in detecting Byzantine members. It records the actions of all members
+// and passes them to an audit.Auditor in batches, because hashing and signing are too slow to run
+// inside the engine.
+type Audit struct {
+	*env
+	byPeer perPeer[auditPeer]
+
+	batch     audit.Input   // input collected for the next batch
+	factBytes int           // size of batch.Facts
+	nextAt    time.Duration // when the next batch is due
+	lastAt    time.Duration // when the last batch was emitted
+	running   bool          // a batch was emitted and Engine.Audited has not been called yet
+
+	term  uint64 // highest term in which this member's raft has sent a message
+	leads uint64 // highest term in which this member was the leader
+
+	summary     []byte        // the auditor's section of the row
+	publishedAt time.Duration // when the row last went to all peers
 }
 
-// auditPeer is the audit state of one peer.
+// auditPeer is the audit state of a peer's current incarnation.
 type auditPeer struct {
 	heardAt  time.Duration
 	summary  []byte
-	leads    uint64
-	endorsed [2]uint64 // term and election round in which the peer was last recorded as backing a candidate
-	queued   int       // bytes of the peer's packets in the next batch
+	leads    uint64        // last term in which the peer was recorded as the leader
+	endorsed electionRound // of the peer's last endorsement
+	queued   int           // bytes of the peer's packets in the next batch
+}
+
+type electionRound struct {
+	term  uint64
+	round uint64
 }
 
 const (
 	// auditEvery is the minimum interval between auditor runs that are triggered by input from
 	// peers.
 	auditEvery = 10 * time.Millisecond
-	// summaryEvery is the interval at which this member's row (its published state) is sent to all
-	// peers just to distribute the audit summary. The election state machine, if enabled, sends the
-	// row more often.
+	// summaryEvery is the interval at which this member's row is sent to all peers just to
+	// distribute the audit summary. The arbiter, if enabled, sends the row more often.
 	summaryEvery = 200 * time.Millisecond
 	// maxFactBytes limits the size of the observations that are queued for the auditor, and
 	// maxPacketBytes limits the queued audit packets of one peer. Each item counts as its data plus
@@ -60,167 +67,264 @@ const (
 	auditTicket = orderTicket
 )
 
-// note queues an observed action of a member, such as a vote, for the auditor.
-func (e *Engine) note(f audit.Fact) {
-	if a := e.audit; a != nil && a.size < maxFactBytes {
-		a.in.Facts, a.size = append(a.in.Facts, f), a.size+auditOverhead+len(f.Data)
-		a.at = min(a.at, e.now.Mono+audit.SignInterval)
+func (a *Audit) resetPeer(id fabric.MemberID) { a.byPeer.remove(id) }
+
+func (a *Audit) configured(m *election.Members) {
+	if a.cfg.Audit {
+		a.batch.Voters = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}
 	}
+}
+
+// note queues an observed action of a member, such as a vote, for the auditor.
+func (a *Audit) note(f audit.Fact) {
+	if !a.cfg.Audit || a.factBytes >= maxFactBytes {
+		return
+	}
+
+	a.batch.Facts = append(a.batch.Facts, f)
+	a.factBytes += auditOverhead + len(f.Data)
+	a.nextAt = min(a.nextAt, a.now+audit.SignInterval)
 }
 
 // noteMessage records the leadership claim or vote that m implies. leads points to the last term in
 // which the sender was recorded as the leader.
-func (e *Engine) noteMessage(from fabric.MemberID, m *raftpb.Message, leads *uint64) {
-	switch m.GetType() {
-	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-		if m.GetTerm() > *leads && m.GetTerm() >= e.audit.term {
-			*leads = m.GetTerm()
-			e.note(audit.Fact{Kind: audit.Leads, Member: from, Term: m.GetTerm()})
+func (a *Audit) noteMessage(from fabric.MemberID, m *raftpb.Message, leads *uint64) {
+	term := m.GetTerm()
+	switch {
+	case isFromLeader(m):
+		if term > *leads && term >= a.term {
+			*leads = term
+			a.note(audit.Fact{Kind: audit.Leads, Member: from, Term: term})
 		}
-	case raftpb.MsgVote:
-		e.note(audit.Fact{Kind: audit.Vote, Member: from, Term: m.GetTerm(), Choice: from})
-	case raftpb.MsgVoteResp:
-		if !m.GetReject() {
-			e.note(audit.Fact{Kind: audit.Vote, Member: from, Term: m.GetTerm(), Choice: fabric.MemberID(m.GetTo())})
-		}
+	case m.GetType() == raftpb.MsgVote:
+		// A candidate has voted for itself.
+		a.note(audit.Fact{Kind: audit.Vote, Member: from, Term: term, Choice: from})
+	case m.GetType() == raftpb.MsgVoteResp && !m.GetReject():
+		a.note(audit.Fact{Kind: audit.Vote, Member: from, Term: term, Choice: addressee(m)})
 	}
 }
 
-func (e *Engine) noteSent(msgs []*raftpb.Message) {
+func (a *Audit) noteEndorsement(by, nominee fabric.MemberID, in electionRound) {
+	a.note(audit.Fact{Kind: audit.Endorsement, Member: by, Term: in.term, Number: in.round, Choice: nominee})
+}
+
+func (a *Audit) received(p *peer, m *raftpb.Message) {
+	if !a.cfg.Audit {
+		return
+	}
+
+	s := a.byPeer.of(p.id)
+	s.heardAt = a.now
+	a.noteMessage(p.id, m, &s.leads)
+}
+
+func (a *Audit) sent(msgs []*raftpb.Message) {
+	if !a.cfg.Audit {
+		return
+	}
+
 	for _, m := range msgs {
-		if e.noteMessage(e.cfg.Self, m, &e.audit.leads); wire.ShowsTerm(m) {
-			e.audit.term = max(e.audit.term, m.GetTerm())
+		a.noteMessage(a.cfg.Self, m, &a.leads)
+		if wire.ShowsTerm(m) {
+			a.term = max(a.term, m.GetTerm())
 		}
 	}
 }
 
-func (e *Engine) noteStored(entries []*raftpb.Entry) {
-	if e.audit == nil || len(e.peers) == 0 {
+func (a *Audit) appended(entries []*raftpb.Entry) {
+	if !a.cfg.Audit || len(a.peers.all) == 0 {
 		return
 	}
-	for _, m := range entries {
-		e.note(audit.Fact{Kind: audit.Log, Term: m.GetTerm(), Number: m.GetIndex(), Type: uint8(m.GetType()), Data: m.GetData()})
+
+	for _, entry := range entries {
+		a.note(audit.Fact{
+			Kind:   audit.Log,
+			Term:   entry.GetTerm(),
+			Number: entry.GetIndex(),
+			Type:   uint8(entry.GetType()),
+			Data:   entry.GetData(),
+		})
 	}
 }
 
-// noteDelivered records the ordered frames that arrived directly from their senders.
-func (e *Engine) noteDelivered(events []ordered.Event) {
+// electionEvents records this member's own endorsements.
+func (a *Audit) electionEvents(events []election.Event) {
 	for i := range events {
-		v := &events[i]
-		if p := e.peer(v.From.Member); p != nil && v.View == nil && !v.Relayed && v.From.Incarnation == p.incarnation {
-			e.note(audit.Fact{Kind: audit.Frames, Member: p.id, Term: uint64(v.From.Generation), Number: v.Seq, Data: v.Body})
+		if event := &events[i]; event.Kind == election.EventEndorsed {
+			a.noteEndorsement(a.cfg.Self, event.Member, electionRound{term: event.Term, round: uint64(event.Attempt)})
 		}
 	}
 }
 
-// noteRow records two things from a peer's published state (its row) for the audit: the peer's
-// digest of signed statements, and the candidate that it supports. The election state machine must
-// have processed the row already.
-func (e *Engine) noteRow(p *peer, row *fabric.Row) {
-	if !p.features.Audit || row.Incarnation != p.incarnation || !p.reader.IsNewest(row) {
-		return
-	}
-	p.audit.heardAt = e.now.Mono
-	if s, ok := fabric.FindSection(row.Sections, fabric.SectionAudit); ok && !bytes.Equal(s.Value, p.audit.summary) {
-		p.audit.summary = bytes.Clone(s.Value)
-		e.auditSoon()
-	}
-	if e.arbiter == nil {
-		return
-	}
-	term, attempt, nominee := e.arbiter.Endorsement(p.id)
-	if now := [2]uint64{term, uint64(attempt)}; nominee != 0 && now != p.audit.endorsed {
-		// Skip declarations of support for a candidate of a past term, which a peer keeps
-		// publishing indefinitely.
-		if p.audit.endorsed = now; term >= e.audit.term && e.audit.term != 0 {
-			e.note(audit.Fact{Kind: audit.Endorsement, Member: p.id, Term: term, Number: uint64(attempt), Choice: nominee})
+func (a *Audit) orderedFrame(from fabric.MemberID, generation, seq uint64, body []byte) {
+	a.note(audit.Fact{Kind: audit.Frames, Member: from, Term: generation, Number: seq, Data: body})
+}
+
+// delivered records the ordered frames of peers.
+func (a *Audit) delivered(events []ordered.Event) {
+	for i := range events {
+		// A frame that a third member has forwarded proves nothing about its sender.
+		event := &events[i]
+		if event.View != nil || event.Relayed {
+			continue
+		}
+
+		if p := a.peers.get(event.From.Member); p != nil && event.From.Incarnation == p.incarnation {
+			a.orderedFrame(p.id, uint64(event.From.Generation), event.Seq, event.Body)
 		}
 	}
 }
 
-// AuditFrame queues a copy of the body of a frame for which wire.IsAuditFrame is true. direct is
-// false if the frame came through a relay.
-func (e *Engine) AuditFrame(now ordered.Instant, from fabric.MemberID, body []byte, direct bool) {
-	e.begin(now)
-	if a, p := e.audit, e.peer(from); a != nil && p != nil && len(body) <= audit.MaxMessage && p.audit.queued < maxPacketBytes {
-		p.audit.queued += auditOverhead + len(body)
-		a.in.Packets = append(a.in.Packets, audit.Packet{Peer: from, Direct: direct, Body: bytes.Clone(body)})
-		e.auditSoon()
-	}
-}
-
-func (e *Engine) auditSoon() { e.audit.at = min(e.audit.at, max(e.now.Mono, e.audit.last+auditEvery)) }
-
-func (a *auditState) due() time.Duration {
-	if a == nil || a.running {
-		return math.MaxInt64
-	}
-	return a.at
-}
-
-// advanceAudit passes the next batch of input to the auditor if the batch is due.
-func (e *Engine) advanceAudit() {
-	a := e.audit
-	if e.now.Mono < a.due() {
+// row records the summary of statements and the endorsement in a peer's row. The arbiter must have
+// processed the row already.
+func (a *Audit) row(p *peer, row *fabric.Row) {
+	if !a.cfg.Audit || !p.features.Audit {
 		return
 	}
-	in := a.in
-	in.Now, in.CannotVote, in.Peers = e.now.Mono, !e.isTrusted(), make([]audit.Peer, len(e.peers))
-	for i, p := range e.peers {
+	if row.Incarnation != p.incarnation || !p.reader.IsNewest(row) {
+		return
+	}
+
+	s := a.byPeer.of(p.id)
+	s.heardAt = a.now
+	section, ok := fabric.FindSection(row.Sections, fabric.SectionAudit)
+	if ok && !bytes.Equal(section.Value, s.summary) {
+		s.summary = bytes.Clone(section.Value)
+		a.runSoon()
+	}
+
+	if a.arbiter == nil {
+		return
+	}
+	term, round, nominee := a.arbiter.Endorsement(p.id)
+	in := electionRound{term: term, round: uint64(round)}
+	if nominee == 0 || in == s.endorsed {
+		return
+	}
+	s.endorsed = in
+
+	// Skip endorsements of a past term, which a peer keeps publishing indefinitely.
+	if a.term != 0 && term >= a.term {
+		a.noteEndorsement(p.id, nominee, in)
+	}
+}
+
+// Frame queues a copy of the body of a frame for which wire.IsAuditFrame is true. direct is false
+// if the frame came through a relay.
+func (a *Audit) Frame(now ordered.Instant, from fabric.MemberID, body []byte, direct bool) {
+	a.begin(now)
+	if !a.cfg.Audit || a.peers.get(from) == nil {
+		return
+	}
+
+	// The limit is per peer, so that a flood from one cannot displace the packets of the others.
+	s := a.byPeer.of(from)
+	if len(body) > audit.MaxMessage || s.queued >= maxPacketBytes {
+		return
+	}
+
+	s.queued += auditOverhead + len(body)
+	a.batch.Packets = append(a.batch.Packets, audit.Packet{Peer: from, Direct: direct, Body: bytes.Clone(body)})
+	a.runSoon()
+}
+
+func (a *Audit) runSoon() {
+	earliest := max(a.now, a.lastAt+auditEvery)
+	a.nextAt = min(a.nextAt, earliest)
+}
+
+func (a *Audit) deadline() time.Duration {
+	if !a.cfg.Audit || a.running {
+		return never
+	}
+	return a.nextAt
+}
+
+// advance emits the next batch if it is due.
+func (a *Audit) advance(canVote bool) {
+	if a.now < a.deadline() {
+		return
+	}
+
+	in := a.batch
+	in.Now = a.now
+	in.CannotVote = !canVote
+	in.Peers = make([]audit.Peer, len(a.peers.all))
+	for i, p := range a.peers.all {
+		s := a.byPeer.of(p.id)
 		in.Peers[i] = audit.Peer{
-			ID: p.id, Incarnation: p.incarnation, Signs: p.features.Audit, Reachable: p.route != reach.None && !p.paused, LastReceived: p.audit.heardAt, Summary: p.audit.summary,
+			ID:           p.id,
+			Incarnation:  p.incarnation,
+			Signs:        p.features.Audit,
+			Reachable:    p.canSend(),
+			LastReceived: s.heardAt,
+			Summary:      s.summary,
 		}
-		p.audit.queued = 0
+		s.queued = 0
 	}
-	a.in.Facts, a.in.Packets, a.size = nil, nil, 0
-	a.running, a.last, a.at, e.out.Audit = true, e.now.Mono, math.MaxInt64, &in
+	a.out.Audit = &in
+
+	// The auditor may run concurrently, so the slices cannot be reused.
+	a.batch.Facts = nil
+	a.batch.Packets = nil
+	a.factBytes = 0
+
+	a.running = true
+	a.lastAt = a.now
+	a.nextAt = never
 }
 
-// Audited processes the auditor's result for Output.Audit. The engine emits no further batch until
-// Audited is called.
-func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
-	e.begin(now)
-	a := e.audit
-	a.running, a.at, a.summary = false, min(a.at, out.Next), out.Summary
-	if len(out.Findings) > 0 || e.now.Mono-a.toAllAt >= summaryEvery {
-		e.broadcast = true
+// finishBatch publishes and sends the auditor's results.
+func (a *Audit) finishBatch(out *audit.Output) {
+	a.running = false
+	a.nextAt = min(a.nextAt, out.Next) // Input may have arrived meanwhile.
+
+	a.summary = out.Summary
+	if len(out.Findings) > 0 || a.now-a.publishedAt >= summaryEvery {
+		a.outbox.broadcast = true
 	}
+
 	for _, packet := range out.Packets {
-		// Like snapshots, audit packets avoid datagram transports such as UDP, because the network
-		// may limit their rate and raft needs that capacity.
-		if port := e.router.BulkPort(e.now.Mono, packet.Peer, len(packet.Body)+fabric.MaxPrefix); port != reach.None {
-			o := wire.AuditFrame(packet.Peer, packet.Body)
-			o.Ticket = auditTicket
-			o.Stream, o.Timestamp = e.number(o.Class)
-			e.actions = append(e.actions, Action{Audit: &o, Port: port})
+		// Like snapshots, audit packets avoid datagram fabrics, because the network may limit their
+		// rate and raft needs that capacity.
+		port := a.router.BulkPort(a.now, packet.Peer, len(packet.Body)+fabric.MaxPrefix)
+		if port == reach.None {
+			continue
 		}
-	}
-	before := a.quarantined
-	a.quarantined = out.Quarantined
-	for _, id := range a.quarantined {
-		if !slices.Contains(before, id) {
-			e.Gone(e.now, id)
-		}
+
+		frame := wire.AuditFrame(packet.Peer, packet.Body)
+		frame.Ticket = auditTicket
+		frame.Stream, frame.Timestamp = a.number(frame.Class)
+		a.outbox.queue(Action{Audit: &frame, Port: port})
 	}
 }
 
-// isQuarantined reports whether the audit has found a member to be Byzantine and has excluded it
-// from elections and ordered delivery. The election state machine and the membership view protocol
-// receive no input from such a member and treat it as dead.
-func (e *Engine) isQuarantined(id fabric.MemberID) bool {
-	return e.audit != nil && slices.Contains(e.audit.quarantined, id)
+// appendSection appends the summary to a row unless the row would exceed limit.
+func (a *Audit) appendSection(dst []byte, limit int) []byte {
+	if !a.cfg.Audit || len(dst)+fabric.SectionHeaderLen+len(a.summary) > limit {
+		return dst
+	}
+	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionAudit, Version: 1, Value: a.summary})
 }
 
-// allowedInQuarantine reports whether a message from a quarantined member may be passed to raft.
-// The member can still follow the leader and serve its clients.
-func (e *Engine) allowedInQuarantine(m *raftpb.Message) bool {
+func (a *Audit) published() {
+	a.publishedAt = a.now
+}
+
+// allows reports whether m may be passed to raft as far as the quarantine is concerned. A
+// quarantined member can still follow the leader and serve its clients.
+func (a *Audit) allows(from fabric.MemberID, m *raftpb.Message) bool {
+	if !a.peers.isQuarantined(from) {
+		return true
+	}
+
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
-		return m.GetTerm() <= e.audit.term
+		// A higher term would depose the leader.
+		return m.GetTerm() <= a.term
 	case raftpb.MsgProp:
-		// Allow only normal entries, because a configuration change could remove the members that
-		// quarantine the sender.
-		return !slices.ContainsFunc(m.Entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
+		// A configuration change could remove the members that quarantine the sender.
+		return !slices.ContainsFunc(m.Entries, isConfChange)
 	}
 	return m.GetType() == raftpb.MsgReadIndex
 }

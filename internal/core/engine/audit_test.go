@@ -25,9 +25,9 @@ func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
 	entry, packet := []*raftpb.Entry{{Data: make([]byte, 1<<20)}}, make([]byte, audit.MaxMessage)
 	for range 1000 {
 		p.Stored(p.now(), nil, entry)
-		p.AuditFrame(p.now(), 1, packet, true)
+		p.Audit.Frame(p.now(), 1, packet, true)
 	}
-	p.AuditFrame(p.now(), 2, packet, true)
+	p.Audit.Frame(p.now(), 2, packet, true)
 	if p.pass(100 * ms); p.Take().Audit != nil {
 		t.Fatal("the engine emitted a second batch before Audited was called")
 	}

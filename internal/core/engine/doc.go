@@ -5,30 +5,40 @@
 //
 // An [Engine] is a deterministic state machine without goroutines, clocks, locks or sockets. The
 // transport drives it with real ports and timers, and the simulator drives the same code from an
-// event queue. The engine is built on election.Arbiter, ordered.Endpoint, reach.Peer and the row
+// event queue. The engine is built on election.Arbiter, ordered.Endpoint, reach.Router and the row
 // encoding of package wire.
+// # Structure
+//
+// The package has three layers, and calls go only downwards:
+//
+//   - The Engine connects the features. inputs.go shows how each input passes through them, and
+//     engine.go passes the results of one on to the others.
+//   - Each feature is a type that owns its state, including its state for each peer. The fields of
+//     Engine list them. A feature refers neither to the engine nor to another feature, except that
+//     early commit and quorum reads are both built on positions.go.
+//   - env.go holds what the features share: the time, the peers, the [Output] and the [Outbox].
 //
 // # Duties of the caller
 //
 //  1. Serialize all calls, and never pass a time that is earlier than a previous one.
 //  2. After each input, call Take and queue its result before the next input. The queued work may
 //     be executed later.
-//  3. Then, if HasBroadcast is true, call Observe. Publish every row that NextRow returns, and
+//  3. Then, if Outbox.HasBroadcast is true, call Observe. Publish every row that NextRow returns, and
 //     execute every action that Next returns. To preserve their order, only one goroutine at a time
 //     may publish rows, and only one may execute actions. New inputs may arrive meanwhile.
 //  4. Send the frames that Send returns, in order. Call Refused for each frame that a port rejects,
-//     then MarkSent, and later Settled with the outcome of each frame.
+//     then Proposals.MarkSent, and later Settled with the outcome of each frame.
 //  5. Call Observe and Advance no later than Deadline.
 //  6. With Config.QuorumReads or Config.EarlyCommit, call Stored after a Ready is on disk and
 //     before its responses are sent. Call Configured when a configuration is applied, and also
-//     periodically. Serve all linearizable reads through BeginRead and ReadStep, and delay every
-//     other response that must be current until Floor is applied.
+//     periodically. Serve all linearizable reads through Reads.Begin and Reads.Step, and delay every
+//     other response that must be current until Reads.Floor is applied.
 //  7. Pass the messages in Output.Raft to raft before any others. While messages from a peer are
 //     queued for raft, call Pending for that peer before every other input.
 //  8. With Config.Audit, also call Stored and Configured. Pass each Output.Audit to an
 //     audit.Auditor, and pass its result to Audited.
 //  9. With Config.Confirm, also call Stored and Configured, and call Fence before a fenced entry is
 //     written or sent.
-//  10. With Config.ProposalID, call Ready for every Ready, and call Stepped after passing raft a
-//     message for which IsAttempt is true.
+//  10. With Config.ProposalID, call Retries.Ready for every Ready, and call Retries.Stepped after
+//     passing raft a message for which IsAttempt is true.
 package engine

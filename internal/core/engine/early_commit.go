@@ -3,99 +3,42 @@ package engine
 import (
 	"bytes"
 	"slices"
-	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
 )
 
-// earlyState holds the state of early commit and quorum reads.
+// earlyCommit lets a follower determine from its peers' rows that a majority has stored an entry of
+// the leader's term, half a round trip before the leader could announce the commit.
 //
-// With early commit, a follower determines from its peers' published state (their rows) that a
-// majority has stored an entry of the leader's term, half a round trip before the leader could
-// announce the commit. A client may then know of a write that the leader does not yet consider
-// committed. The leader therefore remembers the highest index that it has allowed followers to
-// commit early, called the floor, and delays linearizable responses until the floor is committed.
+// A client may then know of a write that the leader does not yet consider committed. The leader
+// therefore remembers the highest index that it has allowed followers to commit early, called the
+// floor, and delays linearizable responses until the floor is committed.
 //
 // See docs/decisions/0009-early-commit.md for the rules and their rationale.
-type earlyState struct {
-	timeout time.Duration // raft's election timeout
+type earlyCommit struct {
+	*env
+	log    *positions
+	commit uint64 // highest commit index that raft knows or is about to be given
 
-	// sentTerm is the highest term in raft's outgoing messages, excluding pre-votes, and leads is
-	// the highest term in which raft has sent as the leader. Raft's actual term may be higher.
-	sentTerm, leads uint64
-	accepted        accepted
-	disk            wire.DiskLog
-	inFlight        []inFlightEntry // uncommitted entries of this leader, oldest first
-	source          source
-	commit          uint64 // highest commit index that raft knows or is about to be given
+	// The state of a leader.
+	inFlight    []inFlightEntry   // uncommitted entries, oldest first
+	remoteReads []remoteRead      // read index requests of peers that raft has not answered yet
+	answers     []*raftpb.Message // read index responses that wait for the floor to be committed
 
-	// voters is the configuration as of the index applied. It is empty if this member is not a
-	// voter or the configuration is joint.
-	voters  []fabric.MemberID
-	applied uint64
+	// See ServeCounts.
+	earlyCommits  uint64
+	leaderCommits uint64
 
-	// time until which a client is assumed to be waiting for this member, after its last request
-	waitingUntil time.Duration
-	announcedAt  time.Duration // when this member last told its peers that it has a waiting client, or 0 if never
-	floor        floor
-	remoteReads  []remoteRead // read index requests of peers that raft has not answered yet
-	// read index responses that are delayed until the leader's commit index covers every entry that
-	// a follower may have committed early
-	answers   []*raftpb.Message
-	questions questions
-	counts    ServeCounts
-
-	own   wire.EarlyCommitSection
-	ends  []uint64
-	heard []heardAnswer
+	ends []uint64 // buffer for majorityIndex
 }
 
-// ServeCounts counts how a follower learned of commits and served reads.
-type ServeCounts struct {
-	// EarlyCommits counts the commits that this member determined itself, and LeaderCommits those
-	// that the leader announced first while a client was waiting.
-	EarlyCommits, LeaderCommits uint64
-	// QuorumReads counts the reads that a majority answered, and LeaderReads those that the leader
-	// answered.
-	QuorumReads, LeaderReads uint64
-}
-
-// ServeCounts returns the counts since the engine was created.
-func (e *Engine) ServeCounts() ServeCounts {
-	if e.early == nil {
-		return ServeCounts{}
-	}
-	return e.early.counts
-}
-
-// accepted identifies the index up to which this member's log matches a leader's.
-type accepted struct {
-	leader      fabric.MemberID
-	term, index uint64
-}
-
-// source identifies the last leader whose message was passed to raft, and when that happened.
-type source struct {
-	leader fabric.MemberID
-	term   uint64
-	at     time.Duration
-}
-
-// floor is the highest index that followers may have committed on their own while this member was
-// the leader of term. The leader's linearizable responses must reflect at least that index.
-type floor struct{ term, index uint64 }
-
-// remoteRead is a peer's pending read index request, with the highest index that followers may have
-// committed early when the request arrived.
+// remoteRead is a peer's pending read index request.
 type remoteRead struct {
 	by      fabric.MemberID
 	context []byte
-	floor
+	floor   floor // when the request arrived
 }
 
 // inFlightEntry is the index and size of an entry that may not be committed yet.
@@ -104,17 +47,7 @@ type inFlightEntry struct {
 	size  int
 }
 
-// earlyPeer holds the data for early commit and quorum reads that a peer has last published.
-type earlyPeer struct {
-	section      wire.EarlyCommitSection
-	incarnation  uint64        // the peer's incarnation when it published its early commit state
-	waitingUntil time.Duration // time until which a client is assumed to be waiting for the peer
-}
-
 const (
-	// waitingPeriod is how long after a client's request a member is assumed to have a waiting
-	// client. During that time its peers send it their log positions without delay.
-	waitingPeriod = time.Second
 	// maxHeldAnswers limits the number of delayed read index responses. A peer whose response is
 	// dropped repeats its request.
 	maxHeldAnswers = 1024
@@ -130,202 +63,128 @@ const (
 	earlyContext = "\x00\x00\x00\x00\x00\x00\x00\x00e"
 )
 
-// Stored records the snapshot and entries of a Ready. It must be called after they are on disk and
-// before the responses of that Ready are sent.
-func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
-	e.Queued(now, entries)
-	e.Synced(now, snapshot, entries)
-}
-
-// Queued is the part of Stored that does not depend on the disk. A caller that writes the log in the
-// background calls it when entries are queued, so that a leader signs its entries for the audit when
-// it sends them, however far its disk is behind.
-func (e *Engine) Queued(now ordered.Instant, entries []*raftpb.Entry) {
-	e.begin(now)
-	e.noteStored(entries)
-}
-
-// Synced is the part of Stored that must wait for the disk. It must be called before the entries
-// are acknowledged.
-func (e *Engine) Synced(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
-	e.begin(now)
-	if e.confirm != nil {
-		e.confirm.stored(entries)
+// stored records the entries that this member has stored as the leader. y.log must have seen them.
+func (y *earlyCommit) stored(entries []*raftpb.Entry, newTerm bool) {
+	if newTerm {
+		y.inFlight = nil
 	}
-	if e.rollback != nil {
-		e.rollback.stored(snapshot, entries)
-		e.updateRollback()
-	}
-	y := e.early
-	if y == nil {
+	if !y.cfg.EarlyCommit || y.log.leads != y.log.disk.Term {
 		return
 	}
-	d := &y.disk
-	if s := snapshot.GetMetadata(); s.GetIndex() != 0 {
-		*d = wire.DiskLog{Term: s.GetTerm(), First: s.GetIndex(), Index: s.GetIndex(), LastConfChange: s.GetIndex()}
-	}
-	if len(entries) == 0 {
-		return
-	}
-	// The earlier log is unknown or was truncated.
-	if before := entries[0].GetIndex() - 1; d.Term == 0 || before < d.LastConfChange {
-		d.LastConfChange = before
-	}
-	for _, m := range entries {
-		if m.GetTerm() != d.Term {
-			d.Term, d.First, y.inFlight = m.GetTerm(), m.GetIndex(), nil
-		}
-		if e.cfg.EarlyCommit && y.leads == d.Term {
-			y.inFlight = append(y.inFlight, inFlightEntry{m.GetIndex(), entryOverhead + len(m.GetData())})
-		}
-		if d.Index = m.GetIndex(); m.GetType() != raftpb.EntryNormal {
-			d.LastConfChange = d.Index
+
+	for _, entry := range entries {
+		if entry.GetTerm() == y.log.leads {
+			size := entryOverhead + len(entry.GetData())
+			y.inFlight = append(y.inFlight, inFlightEntry{index: entry.GetIndex(), size: size})
 		}
 	}
-	if y.leads == d.Term {
-		e.promptWaiting()
-	}
-}
-
-// Configured records the configuration that raft has applied. It should also be called when only
-// m.Applied has changed.
-func (e *Engine) Configured(now ordered.Instant, m election.Members) {
-	if e.audit != nil {
-		e.audit.in.Voters = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}
-	}
-	e.begin(now)
-	if e.confirm != nil {
-		e.configureConfirmer(&m)
-	}
-	y := e.early
-	if y == nil {
-		return
-	}
-	y.voters, y.applied = y.voters[:0], m.Applied
-	y.dropCommitted(y.applied) // A leader without peers sends no messages that carry its commit index.
-	if len(m.Outgoing) == 0 && slices.Contains(m.Voters, e.cfg.Self) {
-		y.voters = append(y.voters, m.Voters...)
-	}
-	e.commitEarly()
-	e.answerReads()
-}
-
-// Floor returns the index that must be applied before this member gives a response that has to be
-// current but is not confirmed by raft, such as the remaining time of a lease. It returns 0 if
-// there is no need to wait.
-func (e *Engine) Floor() uint64 {
-	if y := e.early; y != nil && y.floor.term == y.sentTerm {
-		return y.floor.index
-	}
-	return 0
-}
-
-// isCurrent reports whether this process has stored an entry of its current term, sentTerm. Its log
-// is then a prefix of the leader's and contains everything that was committed in earlier terms,
-// even if the member had lost its disk.
-//
-// The member's role in that term must also be known. Otherwise a new leader that has stored an
-// entry but sent nothing would publish its log position, without recording that followers may now
-// commit up to it.
-func (y *earlyState) isCurrent() bool {
-	return y.disk.Term != 0 && y.disk.Term == y.sentTerm && (y.leads == y.sentTerm || y.accepted.term == y.sentTerm)
-}
-
-// committable returns the highest index that followers may commit without waiting for the leader's
-// announcement.
-func (y *earlyState) committable() uint64 {
-	if y.disk.Term != y.leads {
-		return 0
-	}
-	end, size := y.disk.Index, 0
-	for _, m := range y.inFlight {
-		if size += m.size; size > maxEarlyBytes {
-			end = m.index - 1
-			break
-		}
-	}
-	if y.floor.term == y.leads {
-		end = max(end, y.floor.index)
-	}
-	return end
 }
 
 // dropCommitted removes the entries up to the committed index from inFlight.
-func (y *earlyState) dropCommitted(index uint64) {
+func (y *earlyCommit) dropCommitted(index uint64) {
 	for len(y.inFlight) > 0 && y.inFlight[0].index <= index {
 		y.inFlight = y.inFlight[1:]
 	}
 }
 
-// sentEarly updates the early commit state from raft's outgoing messages, before any of them is
-// sent.
-func (e *Engine) sentEarly(msgs []*raftpb.Message) {
-	y := e.early
-	before := y.accepted
+// committable returns the highest index that this member's followers may commit without waiting for
+// its announcement, or 0 if its last entry is another leader's.
+func (y *earlyCommit) committable() uint64 {
+	if y.log.disk.Term != y.log.leads {
+		return 0
+	}
+
+	end := y.log.disk.Index
+	size := 0
+	for _, entry := range y.inFlight {
+		size += entry.size
+		if size > maxEarlyBytes {
+			end = entry.index - 1
+			break
+		}
+	}
+
+	// What was offered once cannot be taken back.
+	if y.log.floor.term == y.log.leads {
+		end = max(end, y.log.floor.index)
+	}
+	return end
+}
+
+// sent records raft's outgoing messages before any of them is sent. y.log must have seen them.
+func (y *earlyCommit) sent(msgs []*raftpb.Message) {
+	if !y.log.enabled {
+		return
+	}
+
 	for _, m := range msgs {
-		term := m.GetTerm()
-		if !wire.ShowsTerm(m) {
-			continue
+		if isFromLeader(m) {
+			y.commit = max(y.commit, m.GetCommit())
 		}
-		switch m.GetType() {
-		case raftpb.MsgProp:
-			if e.cfg.EarlyCommit {
-				e.markWaiting()
-			}
-		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-			y.leads, y.commit = max(y.leads, term), max(y.commit, m.GetCommit())
-		case raftpb.MsgAppResp:
-			if index := m.GetIndex(); !m.GetReject() && index != 0 && (term > y.accepted.term || term == y.accepted.term && index > y.accepted.index) {
-				y.accepted = accepted{fabric.MemberID(m.GetTo()), term, index}
-			}
-		}
-		y.sentTerm = max(y.sentTerm, term)
 	}
 	y.dropCommitted(y.commit)
-	// With more than three voters, other followers need this ack to determine that an entry is
-	// committed. With three, a follower and the leader already form a majority.
-	if y.accepted != before && len(y.voters) > 3 {
-		e.promptWaiting()
-	}
-	e.releaseAnswers()
-	e.commitEarly()
+	y.releaseAnswers()
+
+	// A follower's own ack may complete a majority.
+	y.maybeCommit()
 }
 
 // outgoing returns the message to send in place of m, or nil if m is dropped or delayed.
-func (y *earlyState) outgoing(m *raftpb.Message) *raftpb.Message {
+func (y *earlyCommit) outgoing(m *raftpb.Message) *raftpb.Message {
+	if !y.log.enabled {
+		return m
+	}
+
 	switch m.GetType() {
 	case raftpb.MsgHeartbeatResp:
+		// The leader never sent the heartbeat that this answers.
 		if string(m.Context) == earlyContext {
 			return nil
 		}
 	case raftpb.MsgReadIndexResp:
-		needs := y.floorOf(m)
-		if m.GetTerm() != y.floor.term || m.GetIndex() >= needs {
-			return m
-		}
-		m = &raftpb.Message{Type: m.Type, To: m.To, From: m.From, Term: m.Term, Index: &needs, Entries: m.Entries, Context: m.Context}
-		if y.commit >= needs {
-			return m
-		}
-		if len(y.answers) < maxHeldAnswers {
-			y.answers = append(y.answers, m)
-		}
-		return nil
+		return y.raiseToFloor(m)
 	}
 	return m
 }
 
-// floorOf returns the highest index that followers may have committed early at the time when the
-// read request that m answers arrived. The read need not observe entries that were committed after
-// that.
-func (y *earlyState) floorOf(m *raftpb.Message) (index uint64) {
-	index = y.floor.index
-	y.remoteReads = slices.DeleteFunc(y.remoteReads, func(a remoteRead) bool {
-		is := uint64(a.by) == m.GetTo() && bytes.Equal(a.context, readContext(m))
-		if is && a.term == y.floor.term {
-			index = a.index
+// raiseToFloor returns the read index response m with an index that covers early commits, or nil if
+// the response must wait.
+func (y *earlyCommit) raiseToFloor(m *raftpb.Message) *raftpb.Message {
+	floor := y.takeFloor(m)
+	if m.GetTerm() != y.log.floor.term || m.GetIndex() >= floor {
+		return m
+	}
+
+	raised := &raftpb.Message{
+		Type:    m.Type,
+		To:      m.To,
+		From:    m.From,
+		Term:    m.Term,
+		Index:   new(floor),
+		Entries: m.Entries,
+		Context: m.Context,
+	}
+	if y.commit >= floor {
+		return raised
+	}
+
+	// The follower must not be left waiting for an index that may never be committed.
+	if len(y.answers) < maxHeldAnswers {
+		y.answers = append(y.answers, raised)
+	}
+	return nil
+}
+
+// takeFloor forgets the request that m answers, and returns the floor at the time of its arrival.
+// The read need not observe entries that were committed after that.
+func (y *earlyCommit) takeFloor(m *raftpb.Message) uint64 {
+	index := y.log.floor.index // The present floor is safe for a request that is not found.
+	y.remoteReads = slices.DeleteFunc(y.remoteReads, func(r remoteRead) bool {
+		answered := r.by == addressee(m) && bytes.Equal(r.context, readContext(m))
+		if answered && r.floor.term == y.log.floor.term {
+			index = r.floor.index
 		}
-		return is
+		return answered
 	})
 	return index
 }
@@ -337,194 +196,116 @@ func readContext(m *raftpb.Message) []byte {
 	return m.Entries[0].GetData()
 }
 
-// releaseAnswers sends the delayed read index responses whose index is committed. It drops those of
-// earlier terms, whose index may never be committed.
-func (e *Engine) releaseAnswers() {
-	y := e.early
-	y.answers = slices.DeleteFunc(y.answers, func(m *raftpb.Message) bool {
-		p := e.peer(fabric.MemberID(m.GetTo()))
-		if p == nil || p.paused || y.sentTerm > m.GetTerm() {
-			return true
+// releaseAnswers sends the delayed read index responses whose index is committed.
+func (y *earlyCommit) releaseAnswers() {
+	held := y.answers[:0]
+	for _, m := range y.answers {
+		switch p := y.peers.get(addressee(m)); {
+		case p == nil || p.paused:
+		// Drop the response, like any other message to this peer.
+		case m.GetTerm() < y.log.sentTerm:
+		// Drop the response, because its index may never be committed.
+		case m.GetIndex() > y.commit:
+			held = append(held, m)
+		default:
+			y.sendResponse(p, m)
 		}
-		if m.GetIndex() > y.commit {
-			return false
-		}
-		e.sendOwn(p, m)
-		return true
-	})
+	}
+
+	clear(y.answers[len(held):])
+	y.answers = held
 }
 
 // toRaft records a message that is being passed to raft.
-func (y *earlyState) toRaft(now time.Duration, m *raftpb.Message) {
-	switch m.GetType() {
-	case raftpb.MsgReadIndex:
+func (y *earlyCommit) toRaft(m *raftpb.Message) {
+	if !y.log.enabled {
+		return
+	}
+
+	switch {
+	case m.GetType() == raftpb.MsgReadIndex:
 		if len(y.remoteReads) == maxHeldAnswers {
 			// Raft must have dropped the oldest requests.
 			y.remoteReads = slices.Delete(y.remoteReads, 0, maxHeldAnswers/2)
 		}
-		y.remoteReads = append(y.remoteReads, remoteRead{fabric.MemberID(m.GetFrom()), readContext(m), y.floor})
-	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-		if m.GetTerm() >= y.source.term {
-			y.source = source{fabric.MemberID(m.GetFrom()), m.GetTerm(), now}
-			if m.GetCommit() > y.commit && now < y.waitingUntil {
-				y.counts.LeaderCommits++
-			}
-			y.commit = max(y.commit, m.GetCommit())
+		y.remoteReads = append(y.remoteReads, remoteRead{by: sender(m), context: readContext(m), floor: y.log.floor})
+
+	case isFromLeader(m) && m.GetTerm() >= y.log.source.term:
+		if m.GetCommit() > y.commit && y.log.ownClientWaiting() {
+			y.leaderCommits++
 		}
+		y.commit = max(y.commit, m.GetCommit())
 	}
 }
 
-// hearsLeader reports whether raft has received a message from the leader of the current term
-// within the last quarter of an election timeout.
-func (y *earlyState) hearsLeader(now time.Duration) bool {
-	return y.source.term >= y.sentTerm && now-y.source.at <= y.timeout/4
-}
-
-// commitEarly notifies raft of entries that a majority has stored, if raft does not know yet that
+// maybeCommit notifies raft of entries that a majority has stored, if raft does not know yet that
 // they are committed.
 //
 // A follower does so even if it has no clients. Otherwise it would fall a round trip behind the
 // followers that do, and a client that switched to it could find its auth token or revision unknown
 // there.
-//
-// The notification is a synthetic heartbeat, which resets raft's election timer. It is therefore
-// generated only while real messages arrive from the leader.
-func (e *Engine) commitEarly() {
-	y, a := e.early, &e.early.accepted
-	if !e.cfg.EarlyCommit || !y.hearsLeader(e.now.Mono) || a.term != y.source.term || a.leader != y.source.leader {
+func (y *earlyCommit) maybeCommit() {
+	// The notification is a synthetic heartbeat, which resets raft's election timer. It is therefore
+	// generated only while real messages arrive from the leader.
+	if !y.cfg.EarlyCommit || !y.log.hearsLeader() {
 		return
 	}
-	l := e.peer(a.leader)
-	if l == nil || l.paused || !slices.Contains(y.voters, l.id) {
+
+	// This member's log must be known to match the log of that very leader.
+	accepted := y.log.accepted
+	if accepted.term != y.log.source.term || accepted.leader != y.log.source.leader {
 		return
 	}
-	told, committable := &l.early.section.Disk, l.early.section.Committable
-	if told.Term != a.term || told.LastConfChange > y.applied {
+	leader := y.peers.get(accepted.leader)
+	if leader == nil || leader.paused || !slices.Contains(y.log.voters, leader.id) {
 		return
 	}
+
+	offer := y.log.sectionOf(leader)
+	if offer.Disk.Term != accepted.term || !y.log.knowsVotersOf(&offer.Disk) {
+		return
+	}
+
+	// Counting replicas commits only entries of the leader's own term (Raft paper, figure 8).
+	index := min(y.majorityIndex(offer.Committable), accepted.index, offer.Committable)
+	if index < offer.Disk.First || index <= y.commit {
+		return
+	}
+
+	m := &raftpb.Message{
+		Type:    raftpb.MsgHeartbeat.Enum(),
+		From:    new(uint64(leader.id)),
+		To:      new(uint64(y.cfg.Self)),
+		Term:    new(accepted.term),
+		Commit:  new(index),
+		Context: []byte(earlyContext),
+	}
+	if y.arbiter != nil && !y.arbiter.AcceptsHeartbeat(m) {
+		return
+	}
+
+	y.commit = index
+	y.earlyCommits++
+	y.out.toRaft(m)
+}
+
+// majorityIndex returns the index up to which a majority has stored the log of this member's leader,
+// which itself counts with leaderEnd.
+func (y *earlyCommit) majorityIndex(leaderEnd uint64) uint64 {
+	accepted := y.log.accepted
+
 	y.ends = y.ends[:0]
-	for _, id := range y.voters {
-		end := uint64(0)
-		switch p := e.peer(id); {
-		case id == e.cfg.Self:
-			end = a.index
-		case p == l:
-			end = committable
-		case p != nil && !e.isQuarantined(id):
-			end = p.reader.Accepted(l.id, a.term)
+	for _, id := range y.log.voters {
+		var end uint64
+		switch p := y.peers.get(id); {
+		case id == y.cfg.Self:
+			end = accepted.index
+		case id == accepted.leader:
+			end = leaderEnd
+		case p != nil && !y.peers.isQuarantined(id):
+			end = p.reader.Accepted(accepted.leader, accepted.term)
 		}
 		y.ends = append(y.ends, end)
 	}
-	slices.Sort(y.ends)
-	index := min(y.ends[(len(y.ends)-1)/2], a.index, committable)
-	if index < told.First || index <= y.commit {
-		return
-	}
-	m := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(l.id)), To: new(uint64(e.cfg.Self)), Term: new(a.term), Commit: &index, Context: []byte(earlyContext)}
-	if e.arbiter != nil && !e.arbiter.AcceptsHeartbeat(m) {
-		return
-	}
-	y.commit = index
-	y.counts.EarlyCommits++
-	e.out.Raft = append(e.out.Raft, ToRaft{m, false})
-}
-
-// markWaiting records that a client of this member is waiting, and announces that to the peers.
-func (e *Engine) markWaiting() {
-	y := e.early
-	if len(y.voters) == 0 {
-		return
-	}
-	y.waitingUntil = e.now.Mono + waitingPeriod
-	if y.announcedAt == 0 || e.now.Mono-y.announcedAt >= waitingPeriod/2 {
-		y.announcedAt = e.now.Mono
-		e.promptVoters()
-	}
-}
-
-func (e *Engine) promptVoters() {
-	for _, p := range e.peers {
-		if (p.features.QuorumReads || p.features.EarlyCommit) && !p.paused {
-			e.rows.promptOn(p.route, p.id)
-		}
-	}
-}
-
-// promptWaiting schedules this member's log position to be sent to all members immediately, if any
-// of them may have a client that is waiting for a commit.
-func (e *Engine) promptWaiting() {
-	waits := e.now.Mono < e.early.waitingUntil || slices.ContainsFunc(e.peers, func(p *peer) bool { return e.now.Mono < p.early.waitingUntil && !p.paused })
-	if waits && e.allCommitEarly() {
-		e.promptVoters()
-	}
-}
-
-// allCommitEarly reports whether this member and all voters whose features are known have early
-// commit enabled. If only some had, the others would fall a round trip behind them.
-func (e *Engine) allCommitEarly() bool {
-	return e.cfg.EarlyCommit && !slices.ContainsFunc(e.peers, func(p *peer) bool {
-		return p.featuresKnown && !p.features.EarlyCommit && slices.Contains(e.early.voters, p.id)
-	})
-}
-
-// appendEarly appends this member's early commit state to dst if any member has a waiting client.
-// On the leader it also records the index that followers may now commit on their own (the floor).
-// It records that index regardless of the destination, because published state eventually reaches
-// all members.
-func (e *Engine) appendEarly(dst []byte, limit int) []byte {
-	y, s := e.early, &e.early.own
-	s.ClientWaiting, s.PeerReads = e.now.Mono < y.waitingUntil, s.PeerReads[:0]
-	waiting := s.ClientWaiting
-	for _, p := range e.peers {
-		if e.now.Mono < p.early.waitingUntil && !p.paused {
-			waiting = true
-			if q := p.early.section.ReadSeq; q != 0 {
-				s.PeerReads = append(s.PeerReads, wire.ReadRequest{Member: p.id, Incarnation: p.early.incarnation, Seq: q})
-			}
-		}
-	}
-	if !waiting {
-		return dst
-	}
-	s.Disk, s.Committable, s.ReadSeq = wire.DiskLog{}, 0, y.questions.last
-	if y.isCurrent() {
-		if s.Disk = y.disk; e.allCommitEarly() {
-			s.Committable = y.committable()
-		}
-	}
-	before := len(dst)
-	if dst = s.AppendSection(dst); len(dst)+e.rollbackSectionLen() > limit {
-		return dst[:before]
-	}
-	y.questions.carried = true
-	if s.Committable != 0 {
-		y.floor = floor{s.Disk.Term, s.Committable}
-	}
-	return dst
-}
-
-// rowEarly processes the early commit state that a peer has published.
-func (e *Engine) rowEarly(p *peer, row *fabric.Row) error {
-	if !p.reader.IsNewest(row) {
-		return nil
-	}
-	s := &p.early
-	waited, question, incarnation := e.now.Mono < s.waitingUntil, s.section.ReadSeq, s.incarnation
-	ok, err := s.section.Parse(row.Sections)
-	if !ok {
-		return err
-	}
-	if s.incarnation = row.Incarnation; s.section.ClientWaiting {
-		s.waitingUntil = e.now.Mono + waitingPeriod
-	}
-	isNew := s.section.ReadSeq != 0 && (s.section.ReadSeq != question || s.incarnation != incarnation)
-	if isNew {
-		e.rows.promptOn(p.route, p.id)
-	}
-	if s.section.ClientWaiting && !waited && e.early.leads == e.early.sentTerm {
-		e.promptWaiting()
-	}
-	e.commitEarly()
-	e.answerReads()
-	return nil
+	return majorityValue(y.ends)
 }

@@ -95,7 +95,7 @@ func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 	}
 	// The configuration never changes in these tests.
 	n.Configured(n.now(), election.Members{Voters: c.voters, Applied: 1000})
-	n.markWaiting()
+	n.positions.markWaiting()
 	return n
 }
 
@@ -271,14 +271,14 @@ func TestLeaderLetsEitherAllFollowersOrNoneCommitEarly(t *testing.T) {
 		l := c.lead(1, all)
 		c.run(all)
 		l.Handshake(l.now(), 3, 1, tc.third)
-		l.Engine.early.waitingUntil, l.peer(3).early.waitingUntil = 0, 0 // Only member 2 has clients.
+		l.positions.waitingUntil, l.positions.byPeer.of(3).waitingUntil = 0, 0 // Only member 2 has clients.
 		c.put(l, "x")
 		c.work(l)
 		_, to := l.published()
 		if !slices.Equal(to[udp], tc.want) {
 			t.Errorf("%s: the leader's row goes to %v, want %v", name, to[udp], tc.want)
 		}
-		l.rows.promptOn(udp, 2)
+		l.outbox.rows.add(udp, 2)
 		rows, _ := l.published()
 		var s wire.EarlyCommitSection
 		if _, err := s.Parse(rows[0].Sections); err != nil || (s.Committable != 0) != (tc.want != nil) {
@@ -349,8 +349,8 @@ func ahead(t *testing.T) (c *earlyCluster, l, f *earlyNode, index uint64) {
 	l.dropsRows = true
 	c.put(f, "w")
 	c.run(all)
-	if l.applied >= f.applied || len(f.earlyCommits) == 0 || l.Floor() < f.applied {
-		t.Fatalf("setup failed: leader has applied %d with floor %d, follower has applied %d with early commits %v", l.applied, l.Floor(), f.applied, f.earlyCommits)
+	if l.applied >= f.applied || len(f.earlyCommits) == 0 || l.Reads.Floor() < f.applied {
+		t.Fatalf("setup failed: leader has applied %d with floor %d, follower has applied %d with early commits %v", l.applied, l.Reads.Floor(), f.applied, f.earlyCommits)
 	}
 	return c, l, f, f.applied
 }
@@ -359,8 +359,8 @@ func ahead(t *testing.T) (c *earlyCluster, l, f *earlyNode, index uint64) {
 // write that a follower has already acknowledged to its client.
 func TestReadAtDeposedLeaderWaitsForEntriesCommittedByFollowers(t *testing.T) {
 	c, l, _, index := ahead(t)
-	r := l.BeginRead(l.now(), true)
-	if s := l.ReadStep(l.now(), &r, l.applied); !s.AskRaft {
+	r := l.Reads.Begin(l.now(), true)
+	if s := l.Reads.Step(l.now(), &r, l.applied); !s.AskRaft {
 		t.Fatalf("ReadStep() at the leader = %+v, want AskRaft", s)
 	}
 	l.rn.ReadIndex([]byte("readhere"))
@@ -385,13 +385,13 @@ func TestReadAtDeposedLeaderWaitsForEntriesCommittedByFollowers(t *testing.T) {
 		t.Fatalf("setup failed: read states = %v, still leader = %v", l.states, l.leads)
 	}
 	r.Raft(l.states[0].Index)
-	if s := l.ReadStep(l.now(), &r, l.applied); s.Done || !s.AskRaft {
+	if s := l.Reads.Step(l.now(), &r, l.applied); s.Done || !s.AskRaft {
 		t.Errorf("applied index %d is below the acknowledged write at %d, but ReadStep() = %+v, want AskRaft", l.applied, index, s)
 	}
 	l.dropsRows = false
 	c.lead(2, all)
 	c.run(all)
-	if r.Raft(l.applied); !l.ReadStep(l.now(), &r, l.applied).Done || l.applied < index {
+	if r.Raft(l.applied); !l.Reads.Step(l.now(), &r, l.applied).Done || l.applied < index {
 		t.Errorf("the read is not done under the new leader at applied index %d", l.applied)
 	}
 }
@@ -455,7 +455,7 @@ func TestQuorumReadIgnoresMemberThatLostItsDisk(t *testing.T) {
 		t.Fatalf("setup failed: member 3 has entries up to %d (error %v), want all before the write at %d", last, err, index)
 	}
 	f.down = false // No time has passed, so member 2 still trusts its old leader.
-	r := f.BeginRead(f.now(), false)
+	r := f.Reads.Begin(f.now(), false)
 	if r.Question == 0 {
 		t.Fatal("no quorum read was started")
 	}
@@ -469,7 +469,7 @@ func TestQuorumReadIgnoresMemberThatLostItsDisk(t *testing.T) {
 		l.rn.Tick()
 		c.run(all)
 	}
-	f.BeginRead(f.now(), false)
+	f.Reads.Begin(f.now(), false)
 	c.run(all)
 	if len(f.reads) == 0 || f.reads[0].Index < index {
 		t.Errorf("quorum read results = %v, want an index of at least %d", f.reads, index)
@@ -487,7 +487,7 @@ func TestNoEarlyCommitWhileLeaderIsSilent(t *testing.T) {
 	c.run(all)
 	f.earlyCommits, f.dropsRows = nil, false
 	f.pass(251 * ms)
-	l.promptVoters()
+	l.positions.publish()
 	c.run(all)
 	if len(f.earlyCommits) > 0 {
 		t.Errorf("committed %v early although the leader was silent for a quarter of the election timeout", f.earlyCommits)
@@ -532,7 +532,7 @@ func TestEarlyCommitNeedsMajorityIncludingLeader(t *testing.T) {
 			p.Configured(p.now(), election.Members{Voters: c.voters, Outgoing: c.outgoing, Applied: 10})
 			p.Receive(p.now(), 2, message(raftpb.MsgHeartbeat, 2, 1, 0))
 			if !c.idle {
-				p.markWaiting()
+				p.positions.markWaiting()
 			}
 			if c.vote {
 				vote := message(raftpb.MsgVoteResp, 1, 3, 0)
@@ -567,7 +567,7 @@ func TestEarlyCommitNeedsMajorityIncludingLeader(t *testing.T) {
 // early returns the early commit state that p publishes next.
 func (p *testEngine) early() (s wire.EarlyCommitSection) {
 	p.t.Helper()
-	p.promptVoters()
+	p.positions.publish()
 	rows, _ := p.published()
 	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil {
 		p.t.Fatal(ok, err)
@@ -590,15 +590,15 @@ func entryOf6(index uint64, size int) *raftpb.Entry {
 // entries followers may commit early.
 func TestNewLeaderAllowsEarlyCommitOnlyAfterSendingAnAppend(t *testing.T) {
 	p := newFollower(t)
-	p.markWaiting()
+	p.positions.markWaiting()
 	p.send(inTerm6(raftpb.MsgVote, 0))
 	p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11, 0)})
 	if s := p.early(); s.Disk.Term != 0 || s.Committable != 0 {
-		t.Errorf("before sending, the new leader published %+v with floor %d, want no position", s, p.Floor())
+		t.Errorf("before sending, the new leader published %+v with floor %d, want no position", s, p.Reads.Floor())
 	}
 	p.send(inTerm6(raftpb.MsgApp, 0))
-	if s := p.early(); s.Disk.Index != 11 || s.Committable != 11 || p.Floor() != 11 {
-		t.Errorf("the leader published %+v with floor %d, want index 11 for both", s, p.Floor())
+	if s := p.early(); s.Disk.Index != 11 || s.Committable != 11 || p.Reads.Floor() != 11 {
+		t.Errorf("the leader published %+v with floor %d, want index 11 for both", s, p.Reads.Floor())
 	}
 }
 
@@ -619,17 +619,17 @@ func TestLeaderStopsTrackingCommittedEntries(t *testing.T) {
 // must not offer entries that replicate slowly.
 func TestLargeEntryIsNotCommittedEarly(t *testing.T) {
 	p := newFollower(t)
-	p.markWaiting()
+	p.positions.markWaiting()
 	p.send(inTerm6(raftpb.MsgApp, 0))
 	p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11, 100), entryOf6(12, 1<<20), entryOf6(13, 100)})
-	if s := p.early(); s.Disk.Index != 13 || s.Committable != 11 || p.Floor() != 11 {
-		t.Errorf("with a large entry in flight, the leader published %+v with floor %d, want 11", s, p.Floor())
+	if s := p.early(); s.Disk.Index != 13 || s.Committable != 11 || p.Reads.Floor() != 11 {
+		t.Errorf("with a large entry in flight, the leader published %+v with floor %d, want 11", s, p.Reads.Floor())
 	}
 	read := &raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(3)), To: new(uint64(1)), Entries: []*raftpb.Entry{{Data: []byte("q")}}}
 	p.Receive(p.now(), 3, read)
 	p.send(inTerm6(raftpb.MsgApp, 12))
-	if s := p.early(); s.Committable != 13 || p.Floor() != 13 {
-		t.Errorf("after the large entry was committed, the leader published %+v with floor %d, want 13", s, p.Floor())
+	if s := p.early(); s.Committable != 13 || p.Reads.Floor() != 13 {
+		t.Errorf("after the large entry was committed, the leader published %+v with floor %d, want 13", s, p.Reads.Floor())
 	}
 	// A peer's read waits only for the entries that were offered for early commit when the read
 	// arrived.

@@ -60,7 +60,7 @@ func newTestEngine(t *testing.T, self fabric.MemberID, change func(*Config), pee
 func (p *testEngine) meet(id fabric.MemberID) {
 	p.AddPeer(p.now(), id, false)
 	p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Proposals: true, Ordered: true})
-	p.Authenticated(id, 1)
+	p.Proposals.Authenticated(id, 1)
 	p.Link(p.now(), id, stream, true)
 	p.Link(p.now(), id, udp, true)
 }
@@ -95,7 +95,7 @@ func (p *testEngine) send(m *raftpb.Message) *Frame {
 
 // published returns all pending state updates (rows) and their destinations by port.
 func (p *testEngine) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
-	if to = map[int][]fabric.MemberID{}; p.HasBroadcast() {
+	if to = map[int][]fabric.MemberID{}; p.Outbox.HasBroadcast() {
 		p.Observe(p.now(), nil)
 	}
 	for {
@@ -136,7 +136,7 @@ func (p *testEngine) beginViews(voters ...fabric.MemberID) {
 	}
 }
 
-// arbitrated enables the election state machine (election.Arbiter) in c.
+// arbitrated enables the arbiter in c.
 func arbitrated(c *Config) {
 	c.Elections = &election.Config{Self: c.Self, SuspectAfter: reach.SuspectAfter, PreVote: true, CheckQuorum: true}
 }
@@ -158,11 +158,11 @@ func proposal12(data string) *raftpb.Message {
 }
 
 func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
-	if !new(Engine).Idle() {
+	if !(&Engine{env: new(env)}).Idle() {
 		t.Error("Idle() = false for an engine without output")
 	}
 	for i := range reflect.TypeFor[Output]().NumField() {
-		e := new(Engine)
+		e := &Engine{env: new(env)}
 		switch f := reflect.ValueOf(&e.out).Elem().Field(i); f.Kind() {
 		case reflect.Slice:
 			f.Set(reflect.MakeSlice(f.Type(), 1, 1))

@@ -25,12 +25,14 @@ type process struct {
 // add records an authenticated incarnation. It must be called before proposals from that
 // incarnation are accepted.
 func (l *incarnations) add(incarnation uint64) {
-	now := process{incarnation: incarnation}
+	latest := process{incarnation: incarnation}
 	if i := l.index(incarnation); i >= 0 {
-		now = l.list[i]
+		latest = l.list[i] // Keep the numbers that were seen.
 		l.list = slices.Delete(l.list, i, i+1)
 	}
-	if l.list = append(l.list, now); len(l.list) > incarnationsKept {
+
+	l.list = append(l.list, latest)
+	if len(l.list) > incarnationsKept {
 		l.list = slices.Delete(l.list, 0, 1)
 	}
 }
@@ -46,6 +48,7 @@ func (l *incarnations) isNew(incarnation, number uint64) bool {
 	if i < 0 || l.list[i].proposals.has(number) {
 		return false
 	}
+
 	l.list[i].proposals.add(number)
 	return true
 }
@@ -71,8 +74,11 @@ func (n *numberSet) has(i uint64) bool {
 
 func (n *numberSet) add(i uint64) {
 	if n.bits == nil {
-		n.bits, n.top = make([]uint64, numbersKept/64), i
+		n.bits = make([]uint64, numbersKept/64)
+		n.top = i
 	}
+
+	// Slide the window, and clear the bits that the new numbers take over.
 	if i > n.top {
 		if i-n.top >= numbersKept {
 			clear(n.bits)
@@ -83,6 +89,7 @@ func (n *numberSet) add(i uint64) {
 			n.bits[n.top%numbersKept/64] &^= 1 << (n.top % 64)
 		}
 	}
+
 	if n.top-i < numbersKept {
 		n.bits[i%numbersKept/64] |= 1 << (i % 64)
 	}

@@ -21,7 +21,9 @@ type appends struct {
 	open int // number of large frames that are neither acknowledged nor lost
 	// While open is nonzero, the entries with indexes in (from, end] of the log of term's leader
 	// are in flight.
-	term, from, end uint64
+	term uint64
+	from uint64
+	end  uint64
 }
 
 const (
@@ -37,15 +39,21 @@ func (a *appends) next(m *raftpb.Message) *raftpb.Message {
 	if n == 0 || m.Index == nil { // An empty append probes the follower's position.
 		return m
 	}
-	begin, end := m.GetIndex(), m.GetIndex()+n
+
+	begin := m.GetIndex()
+	end := begin + n
 	switch {
 	case a.open == 0 || m.GetTerm() != a.term || begin < a.from:
-		a.term, a.from = m.GetTerm(), begin
+		// Nothing is known to be in flight, or raft has gone back to earlier entries.
+		a.term = m.GetTerm()
+		a.from = begin
 	case begin > a.end || end <= a.end:
+		// The entries follow a gap, or are all in flight.
 		return nil
 	case begin < a.end:
 		m = dropPrefix(m, a.end-begin)
 	}
+
 	a.end = end
 	return m
 }
@@ -54,8 +62,14 @@ func (a *appends) next(m *raftpb.Message) *raftpb.Message {
 func dropPrefix(m *raftpb.Message, entries uint64) *raftpb.Message {
 	last := m.Entries[entries-1]
 	return &raftpb.Message{
-		Type: m.Type, To: m.To, From: m.From, Term: m.Term, Commit: m.Commit,
-		Index: last.Index, LogTerm: last.Term, Entries: m.Entries[entries:],
+		Type:    m.Type,
+		To:      m.To,
+		From:    m.From,
+		Term:    m.Term,
+		Commit:  m.Commit,
+		Index:   last.Index,
+		LogTerm: last.Term,
+		Entries: m.Entries[entries:],
 	}
 }
 
@@ -67,7 +81,9 @@ func (a *appends) sent() {
 // settled records that a large frame is no longer in flight. The count stops at zero, because the
 // frame may have been sent before the peer was removed and added again. A count that is too low
 // only causes duplicates, whereas one that is too high would withhold entries forever.
-func (a *appends) settled() { a.open = max(a.open-1, 0) }
+func (a *appends) settled() {
+	a.open = max(a.open-1, 0)
+}
 
 // lost forgets which entries are in flight to the follower, so that raft may resend from any index.
 func (a *appends) lost() {

@@ -9,52 +9,55 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
-// confirmer lets a majority confirm that this member is the leader, without involving the disk or
+// A Confirmer lets a majority confirm that this member is the leader, without involving the disk or
 // the raft loop.
 //
-// The leader publishes a request, and each voter in the same term answers with a promise to support
-// it for a limited time. While a promise lasts, the voter makes no promise to a later leader and
-// writes no fenced entry of a later term. Fenced entries are those that the application passes to
-// Engine.Fence, such as lease revocations. So while a leader is confirmed, no fenced entry of a
-// later term is committed and no later leader is confirmed (invariant L1). See
+// The leader publishes a request, and each voter in the same term answers with an assurance that it
+// supports the leader for a limited time. While an assurance lasts, the voter gives none to a later
+// leader and writes no fenced entry of a later term. Fenced entries are those that the application
+// passes to Engine.Fence, such as lease revocations. So while a leader is confirmed, no fenced entry
+// of a later term is committed and no later leader is confirmed (invariant L1). See
 // docs/decisions/0014-leases.md for the argument.
-type confirmer struct {
+type Confirmer struct {
+	*env
+
 	// term is the latest term in which raft has sent a message or for which Engine.Fence was
-	// called. Received messages do not count, because raft may ignore them. leads is the latest
-	// term in which this member was the leader.
-	term, leads uint64
+	// called. Received messages do not count, because raft may ignore them.
+	term  uint64
+	leads uint64 // latest term in which this member was the leader
+
 	// voters holds both halves of the raft configuration. The second is empty unless the
 	// configuration is joint.
-	voters [2][]fabric.MemberID
-	stock  bool // some voter cannot confirm a leader, for example because it runs stock etcd
-	// voters reflects the log up to index applied. changed is the index of the last configuration
-	// change that this process has stored, and changedBefore is the index of the one before it.
-	applied, changed, changedBefore uint64
+	voters        [2][]fabric.MemberID
+	stock         bool   // some voter cannot confirm a leader, for example because it runs stock etcd
+	applied       uint64 // index up to which voters reflects the log
+	changed       uint64 // index of the last configuration change that this process has stored
+	changedBefore uint64 // index of the one before it
 
-	request     wire.Confirmation // this member's latest request to be confirmed as the leader
-	wantedUntil time.Duration     // when the leader stops repeating its request
-	answered    time.Duration     // the time of the latest request that a majority has answered
-	roundTrip   time.Duration     // how long the majority took to answer that request
-	// round-trip time by which the latest request extends the time for which voters support the
-	// leader
-	allowance time.Duration
+	// The state of a leader.
+	request     wire.Confirmation          // the latest request
+	received    perPeer[wire.Confirmation] // each peer's latest assurance
+	wantedUntil time.Duration              // when the leader stops repeating its request
+	answered    time.Duration              // the time of the latest request that a majority has answered
+	roundTrip   time.Duration              // how long the majority took to answer that request
+	allowance   time.Duration              // the round-trip time that the latest request allows for
 
-	promise       wire.Confirmation // this member's latest promise to support a leader, which may be itself
-	promisedUntil time.Duration     // when this member's promises to support the leader of promise.Term expire
+	// The state of a voter.
+	assurance    wire.Confirmation // the latest assurance to a leader, which may be this member
+	assuredUntil time.Duration     // when all assurances to the leader of assurance.Term have expired
 }
 
 const (
-	// minPromise is how long a voter promises to support the current leader on a network without
-	// delay. On such a network it is also the longest time for which Engine.Fence delays a new
-	// leader's entries after the old leader's last request.
-	minPromise = 100 * time.Millisecond
-	// requestEvery is the interval at which the leader asks the voters to confirm its leadership.
-	// It is short enough that the leader stays confirmed if one answer is lost.
+	// minAssurance is how long an assurance lasts on a network without delay. On such a network it is
+	// also the longest time for which Engine.Fence delays a new leader's entries after the old
+	// leader's last request.
+	minAssurance = 100 * time.Millisecond
+	// requestEvery is the interval between the leader's requests. It is short enough that the leader
+	// stays confirmed if one answer is lost.
 	requestEvery = 40 * time.Millisecond
 	// requestFor is how long the leader repeats its request after it last needed a confirmation.
 	// It covers the renewals of a lease of up to 30 s.
@@ -62,14 +65,12 @@ const (
 	// maxDriftShare bounds clock drift: the clock rates of two members may differ by
 	// 1/maxDriftShare.
 	maxDriftShare = 16
-	// allowanceStep limits how fast the duration of a voter's promise to the leader grows. That
-	// duration includes the round-trip time, which may at most double, plus this step, from one
-	// request to the next. A voter that resumes after a pause answers old requests, and that must
-	// not result in a long promise.
+	// allowanceStep limits how fast assurances get longer. The allowance may at most double, plus
+	// this step, from one request to the next.
 	allowanceStep = 5 * time.Millisecond
 )
 
-// A ConfirmResult is the result of Engine.Confirm.
+// A ConfirmResult is the result of Confirmer.Confirm.
 type ConfirmResult uint8
 
 const (
@@ -87,98 +88,145 @@ const (
 //
 // If fresh is set, only a request that was made at or after since counts. That takes a round trip,
 // and proves that no entry at all of a later term was committed before since.
-func (e *Engine) Confirm(now ordered.Instant, since time.Duration, fresh bool) ConfirmResult {
-	e.begin(now)
-	if !e.CanConfirm() {
+func (c *Confirmer) Confirm(now ordered.Instant, since time.Duration, fresh bool) ConfirmResult {
+	c.begin(now)
+	if !c.Available() {
 		return ConfirmUnavailable
 	}
-	c := e.confirm
-	if c.isIndispensable(e.cfg.Self) {
+	if c.isIndispensable() {
 		return Confirmed
 	}
-	c.wantedUntil = e.now.Mono + requestFor
-	if c.leads == 0 || c.leads != c.term {
+
+	c.wantedUntil = c.now + requestFor
+	if !c.isLeader() {
 		return ConfirmPending
 	}
+
 	// A majority of voters that are two changes old need not intersect a majority of the newest.
 	if c.changedBefore > c.applied {
 		return ConfirmPending
 	}
-	if e.now.Mono >= e.requestDue() || fresh && c.request.Time < since {
-		e.requestPromises()
+
+	if c.now >= c.deadline() || (fresh && c.request.Time < since) {
+		c.sendRequest()
 	}
-	until := e.byMajority(func(p *wire.Confirmation) time.Duration {
-		if fresh {
-			return p.Time
-		}
-		return p.Time + p.Duration - p.Duration/maxDriftShare
-	})
-	if until >= since {
+
+	validUntil := expiryTime
+	if fresh {
+		validUntil = requestTime
+	}
+	if c.byMajority(validUntil) >= since {
 		return Confirmed
 	}
 	return ConfirmPending
 }
 
-// CanConfirm reports whether the voters are able to confirm this member's leadership. It returns
+// requestTime returns when the leader asked for an assurance.
+func requestTime(a *wire.Confirmation) time.Duration { return a.Time }
+
+// expiryTime returns the earliest time on the leader's clock at which an assurance can expire.
+func expiryTime(a *wire.Confirmation) time.Duration {
+	return a.Time + a.Duration - a.Duration/maxDriftShare
+}
+
+// Available reports whether the voters are able to confirm this member's leadership. It returns
 // false if a voter is known not to take part, or if some voter is reachable only through rafthttp
-// and the other transports do not reach a majority. It returns true for a member that is merely
-// partitioned, which must wait because it may have been replaced.
-func (e *Engine) CanConfirm() bool {
-	c := e.confirm
-	if c == nil || len(c.voters[0]) == 0 {
+// and the fabrics do not reach a majority. It returns true for a member that is merely partitioned,
+// which must wait because it may have been replaced.
+func (c *Confirmer) Available() bool {
+	if !c.cfg.Confirm || len(c.voters[0]) == 0 {
 		return false
 	}
+
 	reached := 1
-	for _, p := range e.peers {
-		switch {
-		case !c.votes(p.id):
-		case p.featuresKnown && !p.features.Confirms:
+	for _, p := range c.peers.all {
+		if !c.isVoter(p.id) {
+			continue
+		}
+		if p.featuresKnown && !p.features.Confirms {
 			return false
-		case p.route != reach.None:
+		}
+		if p.hasRoute() {
 			reached++
 		}
 	}
 	return !c.stock || reached > len(c.voters[0])/2
 }
 
-// Fence returns the time until which a leader of an earlier term may rely on this member's promise
-// that it still leads. The time may be in the past. Some entries of the given term, such as lease
-// revocations, would make that leader's answers wrong. The caller must not write or send them
-// before that time.
-func (e *Engine) Fence(now ordered.Instant, term uint64) time.Duration {
-	e.begin(now)
-	c := e.confirm
-	if c == nil {
-		return 0
-	}
+// fence returns the time before which no fenced entry of term may be written. See Engine.Fence.
+func (c *Confirmer) fence(term uint64) time.Duration {
+	// From now on, earlier leaders get no more assurances, so the result is final.
 	c.term = max(c.term, term)
-	if term <= c.promise.Term {
+
+	if term <= c.assurance.Term {
 		return 0
 	}
-	if e.arbiter != nil && e.now.Mono < c.promisedUntil {
-		e.arbiter.Appending(e.now.Mono, term)
-		e.takeArbiter()
-	}
-	return c.promisedUntil
+	return c.assuredUntil
+}
+
+func (c *Confirmer) isLeader() bool { return c.leads != 0 && c.leads == c.term }
+
+func (c *Confirmer) isVoter(id fabric.MemberID) bool {
+	return slices.Contains(c.voters[0], id) || slices.Contains(c.voters[1], id)
 }
 
 // isIndispensable reports whether this member is the leader of a cluster of one or two voters. No
 // successor can then be elected without its vote, so the other voter need not confirm its
 // leadership.
-func (c *confirmer) isIndispensable(self fabric.MemberID) bool {
-	if c.changed > c.applied || len(c.voters[1]) > 0 || !c.votes(self) {
+func (c *Confirmer) isIndispensable() bool {
+	changing := c.changed > c.applied || len(c.voters[1]) > 0
+	if changing || !c.isVoter(c.cfg.Self) {
 		return false
 	}
+
 	// A single voter sends no messages that would show that it is the leader.
-	return len(c.voters[0]) == 1 || len(c.voters[0]) == 2 && c.leads != 0 && c.leads == c.term
+	n := len(c.voters[0])
+	return n == 1 || (n == 2 && c.isLeader())
 }
 
-// stored records the configuration changes among entries.
-func (c *confirmer) stored(entries []*raftpb.Entry) {
-	for _, entry := range entries {
-		if entry.GetType() == raftpb.EntryNormal {
+// byMajority applies value to each voter's latest assurance to this leader, and returns the greatest
+// result that a majority reaches, in both halves of a joint configuration. The result is negative
+// if no majority has answered in this leader's term.
+func (c *Confirmer) byMajority(value func(assurance *wire.Confirmation) time.Duration) time.Duration {
+	least := never
+	for _, half := range c.voters {
+		if len(half) == 0 {
 			continue
 		}
+
+		values := make([]time.Duration, 0, election.MaxMembers)
+		for _, id := range half {
+			v := time.Duration(math.MinInt64)
+			if a := c.assuranceOf(id); a != nil && a.Term == c.leads {
+				v = value(a)
+			}
+			values = append(values, v)
+		}
+		least = min(least, majorityValue(values))
+	}
+	return least
+}
+
+// assuranceOf returns the latest assurance of a member, or nil if the member is unknown.
+func (c *Confirmer) assuranceOf(id fabric.MemberID) *wire.Confirmation {
+	switch {
+	case id == c.cfg.Self:
+		return &c.assurance
+	case c.peers.get(id) != nil:
+		return c.received.of(id)
+	}
+	return nil
+}
+
+func (c *Confirmer) removePeer(id fabric.MemberID) { c.received.remove(id) }
+
+// stored records the configuration changes among entries.
+func (c *Confirmer) stored(entries []*raftpb.Entry) {
+	for _, entry := range entries {
+		if !isConfChange(entry) {
+			continue
+		}
+
 		// A change at the same or an earlier index replaces the last one.
 		if entry.GetIndex() > c.changed {
 			c.changedBefore = c.changed
@@ -187,132 +235,137 @@ func (c *confirmer) stored(entries []*raftpb.Entry) {
 	}
 }
 
-func (c *confirmer) votes(id fabric.MemberID) bool {
-	return slices.Contains(c.voters[0], id) || slices.Contains(c.voters[1], id)
-}
-
-// byMajority applies value to each voter's latest time-limited promise to support this leader, and
-// returns the greatest result that a majority reaches, in both halves of a joint configuration. The
-// result is negative if no majority has promised in this leader's term.
-func (e *Engine) byMajority(value func(promise *wire.Confirmation) time.Duration) time.Duration {
-	c, least := e.confirm, time.Duration(math.MaxInt64)
-	for _, half := range c.voters {
-		values := make([]time.Duration, 0, election.MaxMembers)
-		for _, id := range half {
-			v := time.Duration(math.MinInt64)
-			if p := e.peer(id); p != nil && p.promise.Term == c.leads {
-				v = value(&p.promise)
-			} else if id == e.cfg.Self && c.promise.Term == c.leads {
-				v = value(&c.promise)
-			}
-			values = append(values, v)
-		}
-		if slices.Sort(values); len(values) > 0 {
-			least = min(least, values[(len(values)-1)/2])
-		}
+func (c *Confirmer) configured(m *election.Members) {
+	if !c.cfg.Confirm {
+		return
 	}
-	return least
-}
 
-// configureConfirmer records the configuration that raft has applied.
-func (e *Engine) configureConfirmer(m *election.Members) {
-	c := e.confirm
-	c.voters, c.stock = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}, m.Stock
+	c.voters = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}
+	c.stock = m.Stock
 	c.applied = m.Applied
-	e.out.Confirm = e.out.Confirm || e.now.Mono < c.wantedUntil
+
+	// A pending confirmation may have waited for this configuration.
+	if c.now < c.wantedUntil {
+		c.out.Confirm = true
+	}
 }
 
 // sent records the terms of the messages that raft sends.
-func (c *confirmer) sent(msgs []*raftpb.Message) {
+func (c *Confirmer) sent(msgs []*raftpb.Message) {
 	for _, m := range msgs {
 		if wire.ShowsTerm(m) {
 			c.term = max(c.term, m.GetTerm())
 		}
-		if t := m.GetType(); t == raftpb.MsgApp || t == raftpb.MsgHeartbeat || t == raftpb.MsgSnap {
+		if isFromLeader(m) {
 			c.leads = max(c.leads, m.GetTerm())
 		}
 	}
 }
 
-// requestDue returns when the leader must next ask the voters to confirm its leadership.
-func (e *Engine) requestDue() time.Duration {
-	c := e.confirm
+// deadline returns when the leader's next request is due.
+func (c *Confirmer) deadline() time.Duration {
 	switch {
-	case c == nil || c.leads == 0 || c.leads != c.term || e.now.Mono >= c.wantedUntil:
-		return math.MaxInt64
+	case !c.isLeader() || c.now >= c.wantedUntil:
+		return never
 	case c.request.Term != c.leads:
-		return e.now.Mono
+		return c.now
 	}
-	return c.request.Time + min(requestEvery, c.request.Duration*requestEvery/minPromise)
+
+	// A very short election timeout caps the duration, and the interval shrinks in proportion.
+	return c.request.Time + min(requestEvery, c.request.Duration*requestEvery/minAssurance)
 }
 
-// requestPromises asks the voters to confirm this member's leadership for a limited time.
-func (e *Engine) requestPromises() {
-	c := e.confirm
+func (c *Confirmer) advance() {
+	if c.now >= c.deadline() {
+		c.sendRequest()
+	}
+}
+
+// sendRequest asks the voters, including this member, for assurances.
+func (c *Confirmer) sendRequest() {
+	// A voter that resumes after a pause answers old requests. That looks like a long round trip, and
+	// must not result in a long assurance.
 	c.allowance = min(c.roundTrip, 2*c.allowance+allowanceStep)
-	c.request = wire.Confirmation{Request: true, Term: c.leads, Time: e.now.Mono, Duration: min(minPromise+c.allowance*3/2, e.cfg.RaftTimeout)}
-	e.makePromise(c.request)
-	for _, p := range e.peers {
-		if !p.paused && c.votes(p.id) {
-			e.rows.promptOn(p.route, p.id)
+	c.request = wire.Confirmation{
+		Request:  true,
+		Term:     c.leads,
+		Time:     c.now,
+		Duration: min(minAssurance+c.allowance*3/2, c.cfg.RaftTimeout),
+	}
+
+	if c.mayAssure(c.request.Term) {
+		c.assure(c.request)
+	}
+	for _, p := range c.peers.all {
+		if !p.paused && c.isVoter(p.id) {
+			c.outbox.sendRow(p)
 		}
 	}
 }
 
-// makePromise promises to support the leader that made the request for a limited time, and reports
-// whether it did. It refuses if the request is for another term, or if a promise to an earlier
-// leader has not expired.
-func (e *Engine) makePromise(request wire.Confirmation) bool {
-	c := e.confirm
-	if request.Term != c.term || request.Term != c.promise.Term && e.now.Mono < c.promisedUntil {
-		return false
-	}
-	c.promise = wire.Confirmation{Term: request.Term, Time: request.Time, Duration: min(request.Duration, e.cfg.RaftTimeout)}
-	c.promisedUntil = max(c.promisedUntil, e.now.Mono+c.promise.Duration)
-	return true
+// mayAssure reports whether this member may give an assurance to the leader of term.
+func (c *Confirmer) mayAssure(term uint64) bool {
+	boundToOther := c.assurance.Term != term && c.now < c.assuredUntil
+	return term == c.term && !boundToOther
 }
 
-// rowConfirmation processes the leader confirmation state that a peer has published, which holds
-// either a leader's request or a voter's answer.
-func (e *Engine) rowConfirmation(p *peer, row *fabric.Row) error {
+func (c *Confirmer) assure(request wire.Confirmation) {
+	// The limit keeps a faulty leader from fencing its successors for long.
+	duration := min(request.Duration, c.cfg.RaftTimeout)
+	c.assurance = wire.Confirmation{Term: request.Term, Time: request.Time, Duration: duration}
+
+	// The leader may still rely on an earlier, longer assurance.
+	c.assuredUntil = max(c.assuredUntil, c.now+duration)
+}
+
+// row processes the request or assurance in a peer's row.
+func (c *Confirmer) row(p *peer, row *fabric.Row) error {
+	if !c.cfg.Confirm {
+		return nil
+	}
+
 	var s wire.Confirmation
 	if ok, err := s.Parse(row.Sections); !ok {
 		return err
 	}
-	c := e.confirm
-	isNewer := func(old *wire.Confirmation) bool { return s.Term != old.Term || s.Time > old.Time }
-	switch {
-	case s.Request:
-		if isNewer(&c.promise) && e.makePromise(s) {
-			e.rows.promptOn(p.route, p.id)
+	supersedes := func(old *wire.Confirmation) bool { return s.Term != old.Term || s.Time > old.Time }
+
+	if s.Request {
+		// Many rows repeat one request, which must not extend the assurance.
+		if supersedes(&c.assurance) && c.mayAssure(s.Term) {
+			c.assure(s)
+			c.outbox.sendRow(p)
 		}
-	case s.Term == c.request.Term && s.Time <= c.request.Time && isNewer(&p.promise):
-		s.Duration = min(s.Duration, e.cfg.RaftTimeout)
-		p.promise, e.out.Confirm = s, true
-		e.measureConfirmation()
+		return nil
+	}
+
+	// A voter's row also reaches members that did not make the request.
+	requested := s.Term == c.request.Term && s.Time <= c.request.Time
+	latest := c.received.of(p.id)
+	if !requested || !supersedes(latest) {
+		return nil
+	}
+
+	s.Duration = min(s.Duration, c.cfg.RaftTimeout)
+	*latest = s
+	c.out.Confirm = true
+
+	if answered := c.byMajority(requestTime); answered > c.answered {
+		c.answered = answered
+		c.roundTrip = c.now - answered
 	}
 	return nil
 }
 
-// measureConfirmation updates the round-trip time if a majority has answered a later request.
-func (e *Engine) measureConfirmation() {
-	c := e.confirm
-	if answered := e.byMajority(func(p *wire.Confirmation) time.Duration { return p.Time }); answered > c.answered {
-		c.answered, c.roundTrip = answered, e.now.Mono-answered
-	}
-}
-
-// confirmation returns the leader confirmation state that this member publishes: its request as the
-// leader, its answer as a voter, or nil.
-func (e *Engine) confirmation() *wire.Confirmation {
-	switch c := e.confirm; {
-	case c == nil:
-	case c.request.Term != 0 && c.request.Term == c.term:
-		if e.now.Mono < c.request.Time+c.request.Duration {
-			return &c.request
-		}
-	case e.now.Mono < c.promisedUntil:
-		return &c.promise
+// section returns what this member publishes in its row: its request as the leader, its assurance
+// as a voter, or nil once that has expired.
+func (c *Confirmer) section() *wire.Confirmation {
+	requesting := c.request.Term != 0 && c.request.Term == c.term
+	switch {
+	case requesting && c.now < c.request.Time+c.request.Duration:
+		return &c.request
+	case !requesting && c.now < c.assuredUntil:
+		return &c.assurance
 	}
 	return nil
 }

@@ -86,14 +86,14 @@ func (n *confirmNet) step() {
 
 func (n *confirmNet) confirmed(id fabric.MemberID) bool {
 	p := n.members[id]
-	return p.Confirm(p.now(), p.at, false) == Confirmed
+	return p.Confirmer.Confirm(p.now(), p.at, false) == Confirmed
 }
 
 // await runs the network until member id is confirmed, and returns how long that took.
 func (n *confirmNet) await(id fabric.MemberID, fresh bool) time.Duration {
 	n.t.Helper()
 	p, since := n.members[id], n.now()
-	for p.Confirm(p.now(), since, fresh) != Confirmed {
+	for p.Confirmer.Confirm(p.now(), since, fresh) != Confirmed {
 		if n.step(); n.now() > since+5*time.Second {
 			n.t.Fatalf("member %d was not confirmed within 5s", id)
 		}
@@ -109,7 +109,7 @@ func TestOnlyFirstLeadershipConfirmationTakesARoundTrip(t *testing.T) {
 		if took := n.await(1, false); took < roundTrip || took > roundTrip+3*ms {
 			t.Errorf("round trip %v: the first confirmation took %v, want one round trip", roundTrip, took)
 		}
-		// Let the period for which voters promise to support the leader adapt to the round-trip
+		// Let the period for which voters support the leader adapt to the round-trip
 		// time.
 		for end := n.now() + roundTrip + 10*requestEvery; n.now() < end; {
 			n.step()
@@ -134,19 +134,19 @@ func TestNewLeaderWaitsUntilOldLeadersConfirmationExpires(t *testing.T) {
 	if old := n.members[2].Fence(n.members[2].now(), 5); old > n.now() {
 		t.Error("Fence delays an entry of the current leader's own term")
 	}
-	if fence <= cutAt || fence > cutAt+minPromise+10*ms {
-		t.Errorf("fenced entries wait for %v, want about minPromise", fence-cutAt)
+	if fence <= cutAt || fence > cutAt+minAssurance+10*ms {
+		t.Errorf("fenced entries wait for %v, want about minAssurance", fence-cutAt)
 	}
 	for ; n.now() < fence; n.step() {
 		if n.confirmed(2) {
-			t.Fatal("the successor is confirmed before the voters' promises to support the old leader have expired")
+			t.Fatal("the successor is confirmed before the voters' assurances to support the old leader have expired")
 		}
 	}
 	if n.confirmed(1) {
-		t.Error("the old leader is confirmed after the voters' promises to support it have expired")
+		t.Error("the old leader is confirmed after the voters' assurances to support it have expired")
 	}
 	if took := n.await(2, false); took > requestEvery+5*ms {
-		t.Errorf("the successor waited another %v after the promises had ended", took)
+		t.Errorf("the successor waited another %v after the assurances had ended", took)
 	}
 	n.cut[1] = false
 	for range 500 {
@@ -168,7 +168,7 @@ func TestStalledLeaderIsNotConfirmedByExpiredAnswers(t *testing.T) {
 	n.elect(2, 6, 3)
 	for range 100 {
 		if n.step(); n.confirmed(1) {
-			t.Fatal("the leader is confirmed by promises that expired while it was stalled")
+			t.Fatal("the leader is confirmed by assurances that expired while it was stalled")
 		}
 	}
 }
@@ -186,8 +186,8 @@ func TestPausedVoterDoesNotLengthenLeadershipConfirmations(t *testing.T) {
 	}
 	for range 500 {
 		n.step()
-		if p := n.members[2]; p.confirm.promisedUntil > p.at+2*minPromise {
-			t.Fatalf("a promise lasts %v, want at most 2*minPromise", p.confirm.promisedUntil-p.at)
+		if p := n.members[2]; p.Confirmer.assuredUntil > p.at+2*minAssurance {
+			t.Fatalf("an assurance lasts %v, want at most 2*minAssurance", p.Confirmer.assuredUntil-p.at)
 		}
 	}
 }
@@ -204,7 +204,7 @@ func TestLeadershipConfirmationDependsOnVoterConfiguration(t *testing.T) {
 		"a voter on rafthttp":                           {members: election.Members{Voters: three, Stock: true}, want: Confirmed},
 		"a majority on rafthttp":                        {members: election.Members{Voters: []fabric.MemberID{1, 6, 7}, Stock: true}, want: ConfirmUnavailable},
 		"a stock learner":                               {members: election.Members{Voters: three, Learners: []fabric.MemberID{4}}, stock: 4, want: Confirmed},
-		"only a learner promises":                       {members: election.Members{Voters: []fabric.MemberID{1, 4, 5}, Learners: three[1:]}, want: ConfirmPending},
+		"only a learner answers":                        {members: election.Members{Voters: []fabric.MemberID{1, 4, 5}, Learners: three[1:]}, want: ConfirmPending},
 		"majority in one half of a joint configuration": {members: election.Members{Voters: three, Outgoing: []fabric.MemberID{1, 4, 5}}, want: ConfirmPending},
 	} {
 		n := newConfirmNet(t, 5, ms)
@@ -213,7 +213,7 @@ func TestLeadershipConfirmationDependsOnVoterConfiguration(t *testing.T) {
 		p := n.members[1]
 		p.Handshake(p.now(), tc.stock, 1, Features{})
 		p.Configured(p.now(), tc.members)
-		if got := p.Confirm(p.now(), p.at, false); got != tc.want {
+		if got := p.Confirmer.Confirm(p.now(), p.at, false); got != tc.want {
 			t.Errorf("%s: Confirm() = %d, want %d", name, got, tc.want)
 		}
 	}
@@ -268,7 +268,7 @@ func TestIdleLeaderStopsRequestingLeadershipConfirmations(t *testing.T) {
 	for end := n.now() + requestFor + time.Second; n.now() < end; {
 		n.step()
 	}
-	if p := n.members[2]; p.Fence(p.now(), 6) > p.at || n.members[1].confirmation() != nil {
-		t.Error("promises are still requested or made after requestFor has passed")
+	if p := n.members[2]; p.Fence(p.now(), 6) > p.at || n.members[1].Confirmer.section() != nil {
+		t.Error("assurances are still requested or made after requestFor has passed")
 	}
 }

@@ -11,33 +11,41 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
-// order is the state of ordered delivery, which begins with BeginViews. Raft messages between the
-// members of a view are then delivered to all of them in one order. A message that cannot be sent
-// in that order, for example during a view change, goes directly to its destination and is counted,
-// so raft stays available without a view. See docs/decisions/0006-order-and-relays.md.
-type order struct {
-	endpoint *ordered.Endpoint // nil if this member does not take part in views
-	warmedUp bool              // the endpoint was notified of the end of the warm-up period
-	mixed    bool              // some voter lacks ordered delivery, so it is suspended
-	flights  map[uint64]*flight
-	ticket   uint64
-	// sent counts the messages that were sent with ordered delivery, and notSent counts the others
-	// by reason.
-	sent     uint64
-	notSent  map[string]uint64
-	deferred *views // arguments of BeginViews, kept until the startup check for a disk rollback has ended
-	skewed   uint64 // number of peer timestamps that were too far ahead of the local clock
+// Order is the state of ordered delivery, which begins with Engine.BeginViews. Raft messages between
+// the members of a view are then delivered to all of them in one order. A message that cannot be
+// sent in that order, for example during a view change, goes directly to its destination and is
+// counted, so raft stays available without a view. See docs/decisions/0006-order-and-relays.md.
+type Order struct {
+	*env
+	prepared *views        // arguments of BeginViews, kept until the endpoint is started
+	mixed    bool          // some voter lacks ordered delivery, so it is suspended
+	linked   perPeer[bool] // the endpoint was told that the peer is reachable
+
+	flights    map[uint64]*flight // by ticket
+	lastTicket uint64
+
 	// unconfirmed holds the ordered proposals that may not have been delivered yet, oldest first.
 	unconfirmed []orderedProposal
+	outcomes    []proposalOutcome // buffer for orderOutput.proposals
 	// probe is one ordered message of this member that may not have been delivered everywhere yet.
 	// Its age shows whether the order makes progress.
 	probe orderProbe
+
+	// See Counts.
+	sent    uint64
+	notSent map[string]uint64
+	skewed  uint64
+}
+
+// views holds the arguments of BeginViews.
+type views struct {
+	cfg   barrier.Config
+	saved []byte
 }
 
 // An orderProbe identifies an ordered message by its sequence number. The zero value means none.
@@ -74,334 +82,285 @@ const (
 	MaxTicket = proposalTicket - 1
 )
 
-func (o *order) init() { o.flights, o.notSent = map[uint64]*flight{}, map[string]uint64{} }
-
-// views holds the arguments of BeginViews.
-type views struct {
-	cfg   barrier.Config
-	saved []byte
+func newOrder(env *env) *Order {
+	return &Order{env: env, flights: map[uint64]*flight{}, notSent: map[string]uint64{}}
 }
 
-// BeginViews makes this member take part in membership views and ordered delivery, as soon as its
-// startup check for a disk rollback has ended. saved is the last value of Output.Save that was
-// written to stable storage.
-func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byte) error {
-	e.begin(now)
-	e.order.deferred = &views{cfg, saved}
-	if e.rollback != nil && e.rollback.querying {
-		_, err := e.newEndpoint()
-		return err
-	}
-	return e.beginViews()
+// Counts returns the number of messages that were sent with ordered delivery, the number of those
+// that were not, by reason, and the number of peer timestamps that were too far ahead of the local
+// clock.
+func (o *Order) Counts() (sent uint64, notSent map[string]uint64, ahead uint64) {
+	return o.sent, o.notSent, o.skewed
 }
 
-// newEndpoint creates the ordering endpoint from the arguments of BeginViews. It ignores the saved
-// state of a rolled-back member, which may have lost view votes too.
-func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
-	ec, saved := e.cfg.Order, e.order.deferred.saved
-	if ec.Settings.Config = e.order.deferred.cfg; e.rollback != nil && e.rollback.everRolledBack {
-		ec.Settings.NewMember, saved = false, nil
-	}
-	// Disable lookahead, with which idle members promise in advance to send nothing. Raft messages
-	// are answered at once, so every member is always about to send.
-	ec.DisableLookahead = true
-	return ordered.NewEndpoint(ec, saved, e.now)
+func (o *Order) removePeer(id fabric.MemberID) { o.linked.remove(id) }
+
+func (o *Order) prepare(cfg barrier.Config, saved []byte) {
+	o.prepared = &views{cfg: cfg, saved: saved}
 }
 
-func (e *Engine) beginViews() error {
-	if e.order.deferred == nil {
-		return nil
+// newEndpoint creates an endpoint from the arguments of prepare.
+func (o *Order) newEndpoint(rolledBack bool) (*ordered.Endpoint, error) {
+	cfg := o.cfg.Order
+	cfg.Settings.Config = o.prepared.cfg
+
+	// A rolled-back member may have lost its votes on views too.
+	saved := o.prepared.saved
+	if rolledBack {
+		cfg.Settings.NewMember = false
+		saved = nil
 	}
-	o, err := e.newEndpoint()
-	e.order.deferred = nil
+
+	// With lookahead, idle members promise in advance to send nothing. Raft messages are answered at
+	// once, so every member is always about to send.
+	cfg.DisableLookahead = true
+	return ordered.NewEndpoint(cfg, saved, o.instant)
+}
+
+// start starts the endpoint if prepare was called.
+func (o *Order) start(rolledBack bool) (started bool, err error) {
+	if o.prepared == nil {
+		return false, nil
+	}
+
+	endpoint, err := o.newEndpoint(rolledBack)
+	o.prepared = nil
 	if err != nil {
-		return err
+		return false, err
 	}
-	e.order.endpoint = o
-	for _, p := range e.peers {
-		e.updateOrderLink(p)
-	}
-	e.takeOrder()
-	return nil
+	o.endpoint = endpoint
+	return true, nil
 }
 
-// endpointFor returns the ordering endpoint if inputs from p may be passed to it, and nil otherwise.
-// A peer that is quarantined or does not use ordered delivery must appear dead to the endpoint,
-// because views would otherwise wait for it.
+// includes reports whether there is an endpoint and inputs from p, which may be nil, may be passed
+// to it. A peer that is quarantined or does not use ordered delivery must appear dead to the
+// endpoint, because views would otherwise wait for it.
 //
 // The endpoint is never told that an input came through a relay. A relay is an end-to-end
 // connection, so members do not need to forward ordered frames for each other once it is up.
-func (e *Engine) endpointFor(p *peer) *ordered.Endpoint {
-	if e.order.endpoint == nil || p == nil || !p.features.Ordered || e.isQuarantined(p.id) {
-		return nil
+func (o *Order) includes(p *peer) bool {
+	if o.endpoint == nil || p == nil {
+		return false
 	}
-	return e.order.endpoint
+	return p.features.Ordered && !o.peers.isQuarantined(p.id)
 }
 
-// updateOrderLink tells the ordering endpoint when p becomes reachable or unreachable.
-func (e *Engine) updateOrderLink(p *peer) {
+// updateLink tells the endpoint if p has become reachable or unreachable.
+func (o *Order) updateLink(p *peer) (changed bool) {
 	up := p.features.Ordered && (p.reach.Reachable(false) || p.reach.Reachable(true))
-	if o := e.order.endpoint; o != nil && up != p.orderUp {
-		p.orderUp = up
-		o.Link(e.now, p.id, up)
-		e.takeOrder()
-	}
-}
-
-// SetVoters passes the configuration that raft has applied to the ordering endpoint. mixed is true
-// if some voter does not take part in ordered delivery.
-func (e *Engine) SetVoters(now ordered.Instant, cfg barrier.Config, mixed bool) error {
-	e.begin(now)
-	e.order.mixed = mixed
-	o := e.order.endpoint
-	if o == nil || cfg.Epoch == 0 || cfg.Epoch == o.Barrier().Config().Epoch {
-		return nil
-	}
-	err := o.SetConfig(e.now, cfg)
-	e.takeOrder()
-	return err
-}
-
-// takeOrder moves the ordering endpoint's pending output into the engine's output.
-func (e *Engine) takeOrder() {
-	o := e.order.endpoint
-	if o == nil {
-		return
-	}
-	for again := true; again; {
-		a := o.Take(e.now)
-		again = o.Deadline() <= e.now.Mono
-		if a.Save != nil {
-			e.out.Save = a.Save
-		}
-		e.out.Order = append(e.out.Order, a.Events...)
-		e.noteDelivered(a.Events)
-		e.out.Faults = append(e.out.Faults, a.Faults...)
-		for i := range a.Sends {
-			e.actions = append(e.actions, Action{Order: &a.Sends[i]})
-		}
-		if a.Publish {
-			e.broadcast = true
-		}
-		for _, id := range a.PublishTo {
-			if p := e.peer(id); p != nil && !p.paused && !a.Publish {
-				e.rows.promptOn(p.route, id)
-			}
-		}
-		e.confirmProbe(a.Events)
-		e.confirmProposals(a.Events)
-	}
-}
-
-// confirmProbe clears the probe once all members have delivered it or its view has ended.
-func (e *Engine) confirmProbe(events []ordered.Event) {
-	p, b := &e.order.probe, e.barrier()
-	for i := range events {
-		if v := &events[i]; v.View != nil {
-			*p = orderProbe{}
-		} else if v.From == b.Self() && v.Seq == p.seq {
-			p.timestamp = v.Timestamp
-		}
-	}
-	if !p.timestamp.IsZero() && !b.Safe().Before(p.timestamp) {
-		*p = orderProbe{}
-	}
-}
-
-// orderStalled reports whether some member has failed to deliver an ordered message for half of
-// raft's election timeout, while the view has stayed the same. That happens if two members cannot
-// reach each other, even through a relay, and no majority suspects either of them. Messages then
-// bypass the order, so that raft's heartbeats arrive before its election timers fire.
-func (e *Engine) orderStalled() bool {
-	p := &e.order.probe
-	return p.seq != 0 && e.now.Mono-p.sentAt > cmp.Or(e.cfg.RaftTimeout, time.Second)/2
-}
-
-// confirmProposals stops tracking the ordered proposals that all members have delivered, and
-// schedules those that may be lost to be resent directly. The receiver discards duplicates.
-//
-// A proposal may be lost when the view changes, because its sender or receiver can be excluded. It
-// may also be lost while the link between the two is down, because frames that a third member has
-// forwarded are not passed to raft. While the order is stalled, it may wait indefinitely.
-func (e *Engine) confirmProposals(events []ordered.Event) {
-	o := &e.order
-	if len(o.unconfirmed) == 0 {
-		return
-	}
-	b, viewChanged := e.barrier(), false
-	for i := range events {
-		v := &events[i]
-		viewChanged = viewChanged || v.View != nil
-		if v.From != b.Self() {
-			continue
-		}
-		if k, ok := slices.BinarySearchFunc(o.unconfirmed, v.Seq, func(p orderedProposal, seq uint64) int { return cmp.Compare(p.seq, seq) }); ok {
-			o.unconfirmed[k].timestamp = v.Timestamp
-		}
-	}
-	for safe := b.Safe(); len(o.unconfirmed) > 0; o.unconfirmed = o.unconfirmed[1:] {
-		p := &o.unconfirmed[0]
-		lost := viewChanged || b.Wedged() || !b.Linked(p.to) || e.orderStalled()
-		if !lost && (p.timestamp.IsZero() || safe.Before(p.timestamp)) {
-			return
-		}
-		e.proposals.settled(p.ticket, lost)
-	}
-}
-
-// splitOrder assigns an ID (ticket) to an ordered frame and groups its destinations by port. lost
-// lists the destinations that no port reaches.
-func (e *Engine) splitOrder(s *ordered.Send) (out []Delivery, ticket uint64, lost []fabric.MemberID) {
-	e.order.ticket++
-	ticket = e.order.ticket | orderTicket
-	e.order.flights[ticket] = &flight{*s, len(s.To)}
-	by := make([][]fabric.MemberID, len(e.cfg.Ports))
-	for _, to := range s.To {
-		port := reach.None
-		if p := e.peer(to); p != nil && !p.paused && p.route != reach.None {
-			port = p.reach.RouteFor(len(s.Body))
-		}
-		if port == reach.None {
-			lost = append(lost, to)
-		} else {
-			by[port] = append(by[port], to)
-		}
-	}
-	for port, to := range by {
-		if len(to) > 0 {
-			out = append(out, Delivery{port, to})
-		}
-	}
-	return out, ticket, lost
-}
-
-// AgreedFrame processes a received frame that must be delivered in total order (fabric.ClassAgreed
-// or fabric.ClassSafe). It retains the frame's body.
-func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabric.Frame) {
-	e.begin(now)
-	if o := e.endpointFor(e.peer(from)); o != nil {
-		_ = o.Frame(e.now, from, f, true) // Output.Faults reports the error.
-		e.wakeLinks()
-		e.takeOrder()
-	}
-}
-
-// heardEvery limits how often the arrival of frames from a peer is reported to the failure
-// detectors. The arrival of the peer's state updates is reported separately.
-const heardEvery = 2 * time.Millisecond
-
-// Heard records that frames have arrived from a peer, which is a sign of life. latest is the
-// highest timestamp of the unordered frames among them. direct is false if they came through a relay.
-func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.Timestamp, direct bool) {
-	e.begin(now)
-	p := e.peer(from)
-	if p == nil || e.isQuarantined(from) {
-		return
-	}
-	o := e.endpointFor(p)
-	if o != nil && !latest.IsZero() && o.ObserveTimestamp(e.now, latest) != nil {
-		e.order.skewed++
-	}
-	if !direct || p.heardAt != 0 && e.now.Mono-p.heardAt < heardEvery {
-		return
-	}
-	p.heardAt = e.now.Mono
-	e.router.Heard(e.now.Mono, from)
-	e.takeRouter()
-	if o != nil {
-		if o.Heard(e.now, from); !o.Idle() {
-			e.takeOrder()
-		}
-	}
-}
-
-// Saved records that Output.Save has been written to stable storage.
-func (e *Engine) Saved(now ordered.Instant) {
-	e.begin(now)
-	if o := e.order.endpoint; o != nil {
-		o.Saved(e.now)
-		e.takeOrder()
-	}
-}
-
-// SetFull records whether the caller's queue for ordered deliveries is full.
-func (e *Engine) SetFull(now ordered.Instant, full bool) {
-	e.begin(now)
-	if o := e.order.endpoint; o != nil {
-		o.SetFull(e.now, full)
-		e.takeOrder()
-	}
-}
-
-// sendOrdered sends m with ordered delivery if that is possible, and reports whether it did.
-func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
-	o := &e.order
-	if o.endpoint == nil {
+	linked := o.linked.of(p.id)
+	if o.endpoint == nil || up == *linked {
 		return false
 	}
-	bypass := func(reason string) bool {
-		o.notSent[reason]++
-		return false
-	}
-	v, member := e.barrier().View()
-	size, _ := wire.MaxSize(m)
-	switch {
-	case o.mixed:
-		return bypass("mixed")
-	case !member:
-		return bypass("no-view")
-	case !p.features.Ordered || !slices.ContainsFunc(v.Members, func(i barrier.Instance) bool { return i.Member == p.id }):
-		return bypass("addressee")
-	case !e.barrier().CanSend():
-		return bypass("view-changes")
-	case e.orderStalled():
-		return bypass("stalled")
-	case size+agreedOverhead > e.cfg.Ports[e.stream].MaxFrame:
-		return bypass("too-large")
-	}
-	var ticket uint64
-	var header wire.ProposalHeader
-	if m.GetType() == raftpb.MsgProp {
-		ticket, header = e.proposals.keep(e, p, m)
-	}
-	seq, err := e.sendAgreed(fabric.ClassAgreed, wire.AppendOrdered(nil, m, header))
-	if err != nil {
-		// Stop tracking this copy. The caller sends the proposal directly, under a new number.
-		e.proposals.settled(ticket, false)
-		return bypass(notSentReason(err))
-	}
-	if ticket != 0 {
-		e.proposals.markSent(ticket)
-		o.unconfirmed = append(o.unconfirmed, orderedProposal{ticket: ticket, to: p.id, seq: seq})
-	}
-	if o.probe.seq == 0 {
-		o.probe = orderProbe{seq: seq, sentAt: e.now.Mono}
-	}
-	o.sent++
+
+	*linked = up
+	o.endpoint.Link(o.instant, p.id, up)
 	return true
 }
 
-// SendAgreed queues a frame for delivery in total order (fabric.ClassAgreed or fabric.ClassSafe),
-// and retains body. The next Advance sends it. SendAgreed must not be called while Endpoint returns
-// nil.
-func (e *Engine) SendAgreed(now ordered.Instant, class fabric.Class, body []byte) error {
-	e.begin(now)
-	_, err := e.sendAgreed(class, body)
-	return err
+func (o *Order) setVoters(cfg barrier.Config, mixed bool) (changed bool, err error) {
+	o.mixed = mixed
+	if o.endpoint == nil || cfg.Epoch == 0 || cfg.Epoch == o.endpoint.Barrier().Config().Epoch {
+		return false, nil
+	}
+	return true, o.endpoint.SetConfig(o.instant, cfg)
 }
 
-func (e *Engine) sendAgreed(class fabric.Class, body []byte) (seq uint64, err error) {
-	generation := e.barrier().Self().Generation
-	seq, err = e.order.endpoint.Send(e.now, class, body)
-	if err == nil {
-		e.note(audit.Fact{Kind: audit.Frames, Member: e.cfg.Self, Term: uint64(generation), Number: seq, Data: body})
-		e.wakeLinks()
+// observeTimestamp passes the timestamp of an unordered frame to the endpoint's clock.
+func (o *Order) observeTimestamp(p *peer, stamp fabric.Timestamp) {
+	if !o.includes(p) || stamp.IsZero() {
+		return
 	}
-	return seq, err
+	if err := o.endpoint.ObserveTimestamp(o.instant, stamp); err != nil {
+		o.skewed++
+	}
+}
+
+// orderOutput is the part of the endpoint's output that concerns other features. It is valid until
+// the next call of take.
+type orderOutput struct {
+	events    []ordered.Event
+	proposals []proposalOutcome
+	more      bool // take must be called again
+}
+
+// A proposalOutcome says that all members have delivered an ordered proposal, or that it may be lost.
+type proposalOutcome struct {
+	ticket uint64
+	lost   bool
+}
+
+// take moves the endpoint's pending output to the engine's output and outbox.
+func (o *Order) take() orderOutput {
+	out := o.endpoint.Take(o.instant)
+	more := o.endpoint.Deadline() <= o.now
+
+	if out.Save != nil {
+		o.out.Save = out.Save
+	}
+	o.out.Order = append(o.out.Order, out.Events...)
+	o.out.Faults = append(o.out.Faults, out.Faults...)
+
+	for i := range out.Sends {
+		o.outbox.queue(Action{Order: &out.Sends[i]})
+	}
+	if out.Publish {
+		o.outbox.broadcast = true
+	} else {
+		for _, id := range out.PublishTo {
+			if p := o.peers.get(id); p != nil && !p.paused {
+				o.outbox.sendRow(p)
+			}
+		}
+	}
+
+	// The probe comes first, because it determines whether the proposals are stalled.
+	o.confirmProbe(out.Events)
+	return orderOutput{events: out.Events, proposals: o.confirmProposals(out.Events), more: more}
+}
+
+// deliveredByAll reports whether all members have delivered the message with the given timestamp,
+// which is zero if it is not known yet.
+func (o *Order) deliveredByAll(stamp fabric.Timestamp) bool {
+	return !stamp.IsZero() && !o.endpoint.Barrier().Safe().Before(stamp)
+}
+
+// confirmProbe clears the probe once all members have delivered it or its view has ended.
+func (o *Order) confirmProbe(events []ordered.Event) {
+	for i := range events {
+		switch event := &events[i]; {
+		case event.View != nil:
+			o.probe = orderProbe{}
+		case event.From == o.endpoint.Barrier().Self() && event.Seq == o.probe.seq:
+			o.probe.timestamp = event.Timestamp
+		}
+	}
+
+	if o.deliveredByAll(o.probe.timestamp) {
+		o.probe = orderProbe{}
+	}
+}
+
+// stalled reports whether some member has failed to deliver an ordered message for half of raft's
+// election timeout, while the view has stayed the same. That happens if two members cannot reach
+// each other, even through a relay, and no majority suspects either of them. Messages then bypass
+// the order, so that raft's heartbeats arrive before its election timers fire.
+func (o *Order) stalled() bool {
+	return o.probe.seq != 0 && o.now-o.probe.sentAt > cmp.Or(o.cfg.RaftTimeout, time.Second)/2
+}
+
+// confirmProposals removes and returns the ordered proposals that all members have delivered, and
+// those that may be lost. The latter are resent directly, and the receiver discards duplicates.
+func (o *Order) confirmProposals(events []ordered.Event) []proposalOutcome {
+	if len(o.unconfirmed) == 0 {
+		return nil
+	}
+
+	b := o.endpoint.Barrier()
+	bySeq := func(p orderedProposal, seq uint64) int { return cmp.Compare(p.seq, seq) }
+	viewChanged := false
+	for i := range events {
+		event := &events[i]
+		if event.View != nil {
+			viewChanged = true
+		}
+		if event.From != b.Self() {
+			continue
+		}
+		if k, found := slices.BinarySearchFunc(o.unconfirmed, event.Seq, bySeq); found {
+			o.unconfirmed[k].timestamp = event.Timestamp
+		}
+	}
+
+	// A view change can exclude the sender or the receiver, and a stall can last indefinitely.
+	interrupted := viewChanged || b.Wedged() || o.stalled()
+
+	o.outcomes = o.outcomes[:0]
+	for _, p := range o.unconfirmed {
+		// Without a link, a third member may forward the frame, but then it is not passed to raft.
+		lost := interrupted || !b.Linked(p.to)
+		if !lost && !o.deliveredByAll(p.timestamp) {
+			break
+		}
+		o.outcomes = append(o.outcomes, proposalOutcome{ticket: p.ticket, lost: lost})
+	}
+	o.unconfirmed = o.unconfirmed[len(o.outcomes):]
+	return o.outcomes
+}
+
+// assignPorts fills in the ticket and the deliveries of an action that holds an ordered frame. It
+// returns the destinations that no port reaches.
+func (o *Order) assignPorts(a *Action) (unreachable []fabric.MemberID) {
+	o.lastTicket++
+	a.Ticket = o.lastTicket | orderTicket
+	o.flights[a.Ticket] = &flight{send: *a.Order, left: len(a.Order.To)}
+
+	byPort := make([][]fabric.MemberID, len(o.cfg.Ports))
+	for _, to := range a.Order.To {
+		port := reach.None
+		if p := o.peers.get(to); p != nil && !p.paused {
+			port = p.reach.RouteFor(len(a.Order.Body))
+		}
+
+		if port == reach.None {
+			unreachable = append(unreachable, to)
+		} else {
+			byPort[port] = append(byPort[port], to)
+		}
+	}
+
+	for port, to := range byPort {
+		if len(to) > 0 {
+			a.Deliveries = append(a.Deliveries, Delivery{Port: port, To: to})
+		}
+	}
+	return unreachable
+}
+
+// settled records the outcome of an ordered frame at one destination, and reports whether the ticket
+// is known.
+func (o *Order) settled(to fabric.MemberID, ticket uint64, lost bool) (known bool) {
+	f := o.flights[ticket]
+	if f == nil {
+		return false
+	}
+
+	f.left--
+	if f.left == 0 {
+		delete(o.flights, ticket)
+	}
+	if lost {
+		o.endpoint.Lost(o.instant, to, f.send)
+	}
+	return true
 }
 
 // agreedOverhead bounds the bytes that ordered delivery adds to an encoded message.
 const agreedOverhead = 64 + binary.MaxVarintLen32 + wire.ProposalHeaderLen
+
+// obstacle returns the reason why the endpoint cannot carry m to p, or "" if it can.
+func (o *Order) obstacle(p *peer, m *raftpb.Message) string {
+	b := o.endpoint.Barrier()
+	view, inView := b.View()
+	isPeer := func(i barrier.Instance) bool { return i.Member == p.id }
+	size, _ := wire.MaxSize(m)
+
+	switch {
+	case o.mixed:
+		return "mixed"
+	case !inView:
+		return "no-view"
+	case !p.features.Ordered || !slices.ContainsFunc(view.Members, isPeer):
+		return "addressee"
+	case !b.CanSend():
+		return "view-changes"
+	case o.stalled():
+		return "stalled"
+	case size+agreedOverhead > o.maxFrame:
+		return "too-large"
+	}
+	return ""
+}
 
 func notSentReason(err error) string {
 	switch {
@@ -413,9 +372,19 @@ func notSentReason(err error) string {
 	return "other"
 }
 
-// OrderCounts returns the number of messages that were sent with ordered delivery, the number of
-// those that were not, by reason, and the number of peer timestamps that were too far ahead of the
-// local clock.
-func (e *Engine) OrderCounts() (sent uint64, notSent map[string]uint64, ahead uint64) {
-	return e.order.sent, e.order.notSent, e.order.skewed
+// bypassed counts a raft message that was sent without ordered delivery.
+func (o *Order) bypassed(reason string) {
+	o.notSent[reason]++
+}
+
+// messageSent records that the endpoint has taken a raft message for p. ticket is nonzero if the
+// message is a proposal that must be resent if it is lost.
+func (o *Order) messageSent(p *peer, seq, ticket uint64) {
+	o.sent++
+	if ticket != 0 {
+		o.unconfirmed = append(o.unconfirmed, orderedProposal{ticket: ticket, to: p.id, seq: seq})
+	}
+	if o.probe.seq == 0 {
+		o.probe = orderProbe{seq: seq, sentAt: o.now}
+	}
 }

@@ -47,7 +47,7 @@ func (p *testEngine) inView() {
 		if p.Take().Save != nil {
 			p.Saved(p.now())
 		}
-		if _, is := p.barrier().View(); is {
+		if _, is := p.endpoint.Barrier().View(); is {
 			return
 		}
 		if p.at > end {
@@ -92,11 +92,11 @@ func TestPeerIsReachableWhileAnyPortIsUp(t *testing.T) {
 func TestLinkStateIsReportedAgainAfterPeerIsRemovedAndAdded(t *testing.T) {
 	for _, same := range []bool{true, false} {
 		e := newTestEngine(t, 1, withLinks, 2)
-		e.peer(2).reach.SetConnectivity(e.at, true, false)
+		e.peers.get(2).reach.SetConnectivity(e.at, true, false)
 		e.RemovePeer(e.now(), 2)
 		e.Take()
 		e.AddPeer(e.now(), 2, same)
-		if e.peer(2).reach.EverLinked() != same {
+		if e.peers.get(2).reach.EverLinked() != same {
 			t.Errorf("same URLs = %v, but EverLinked() = %v", same, !same)
 		}
 		e.pass(time.Second)
@@ -174,7 +174,7 @@ func TestOrderedProposalIsResentDirectlyOnlyIfItMayBeLost(t *testing.T) {
 		b.beginViews(1, 2)
 		exchange(a, b, 3*time.Second, false)
 		a.send(proposal12("x"))
-		if sent, notSent, _ := a.OrderCounts(); sent != 1 {
+		if sent, notSent, _ := a.Order.Counts(); sent != 1 {
 			t.Fatalf("the proposal bypassed the order: %v", notSent)
 		}
 		direct := exchange(a, b, 2*time.Second, cut)

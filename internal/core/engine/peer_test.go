@@ -6,18 +6,18 @@ import "testing"
 // then fails, a relay is used at once and not after the longer delay for first contact.
 func TestPastConnectionToRemovedPeerIsRememberedUntilPeerRestarts(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
-	e.peer(2).reach.SetEverLinked(true) // The direct link has worked before.
+	e.peers.get(2).reach.SetEverLinked(true) // The direct link has worked before.
 	for _, met := range []bool{false, true} {
 		e.RemovePeer(e.now(), 2)
 		e.AddPeer(e.now(), 2, true)
 		if met {
 			e.Handshake(e.now(), 2, 1, Features{})
 		}
-		if !e.peer(2).reach.EverLinked() {
+		if !e.peers.get(2).reach.EverLinked() {
 			t.Errorf("handshake repeated = %v: EverLinked() = false, want true", met)
 		}
 	}
-	if e.Handshake(e.now(), 2, 2, Features{}); e.peer(2).reach.EverLinked() {
+	if e.Handshake(e.now(), 2, 2, Features{}); e.peers.get(2).reach.EverLinked() {
 		t.Error("EverLinked() = true for a new incarnation")
 	}
 }

@@ -2,19 +2,17 @@ package engine
 
 import (
 	"maps"
-	"math"
 	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
-// This file resends forwarded proposals. Raft retransmits all other messages, but if a proposal
+// Proposals resends forwarded proposals. Raft retransmits all other messages, but if a proposal
 // that a follower forwards is lost, its client waits for seconds.
 //
 // A proposal is resent over the current route if a port reports it as lost, if the route changes
@@ -23,6 +21,22 @@ import (
 // proposal number, and the receiver passes each number to raft only once. Later copies also carry
 // the receiver's incarnation, because only the process that may have received the first copy can
 // detect the duplicate.
+type Proposals struct {
+	*env
+
+	// The state of a sender.
+	last     uint64               // last assigned ticket or proposal number
+	inFlight map[uint64]*proposal // by the ticket of each copy
+	queued   []*proposal          // proposals that wait to be resent
+	nextAt   time.Duration        // when the first of queued is due
+	bytes    int                  // total size of the tracked proposals
+	// fullUntil is the time until which no proposals are resent, because a port has refused one.
+	fullUntil perPeer[time.Duration]
+
+	// The state of a receiver.
+	received perPeer[incarnations]
+}
+
 const (
 	// resendFor is how long after its first transmission a proposal may be resent. etcd's clients
 	// wait for 7 s with the default election timeout.
@@ -41,273 +55,309 @@ const (
 
 // proposal is a proposal that raft has forwarded to a peer.
 type proposal struct {
-	p           *peer
+	to          *peer
 	m           *raftpb.Message
-	number      uint64 // unique within this process, used for deduplication
-	incarnation uint64 // the peer's incarnation at the first transmission
-	until       time.Duration
+	number      uint64        // unique within this process, used for deduplication
+	incarnation uint64        // the peer's incarnation at the first transmission
+	until       time.Duration // when resending ends
 	after       time.Duration // earliest time for the next transmission
 
-	size   int // bytes counted in proposals.bytes, or 0 once released
+	size   int // bytes counted in Proposals.bytes, or 0 once released
 	copies int // number of copies in flight
 	queued bool
 	taken  bool // a port has accepted a copy, so the peer may have received it
 	done   bool // a copy was acknowledged or passed to rafthttp
 }
 
-// proposals tracks the proposals that this member has forwarded.
-type proposals struct {
-	last  uint64 // last assigned frame ID (ticket) or proposal number
-	sent  map[uint64]*proposal
-	retry []*proposal // proposals that wait to be resent
-	next  time.Duration
-	bytes int // total size of the tracked proposals
+func newProposals(env *env) *Proposals {
+	return &Proposals{env: env, inFlight: map[uint64]*proposal{}, nextAt: never}
 }
 
-func (q *proposals) init() { q.sent, q.next = map[uint64]*proposal{}, math.MaxInt64 }
-
-func (q *proposals) due() time.Duration { return q.next }
-
-// keep tracks m so that it is resent if lost, and returns the frame ID (ticket) and header of its
-// first copy. The ticket is 0 if m cannot be tracked, in which case it is sent once and without a
-// deduplication number.
-func (q *proposals) keep(e *Engine, p *peer, m *raftpb.Message) (ticket uint64, first wire.ProposalHeader) {
-	// A resent copy could not be deduplicated, because the peer's incarnation is unknown or the
-	// peer lacks the feature.
+// keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy.
+// The ticket is 0 if m cannot be tracked, in which case it is sent once and without a number.
+func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.ProposalHeader) {
+	// A resent copy could not be deduplicated.
 	if p.incarnation == 0 || !p.features.Proposals {
 		return 0, first
 	}
-	it := &proposal{p: p, m: m, incarnation: p.incarnation, until: e.now.Mono + resendFor, size: wire.EntriesSize(m)}
-	if !q.admits(it) {
+
+	prop := q.newProposal(p, m, q.now+resendFor)
+	if prop == nil {
 		return 0, first
 	}
-	first = it.header(e)
-	first.Receiver = 0
-	return q.track(it), first
+
+	first = q.header(prop)
+	first.Receiver = 0 // Any incarnation may accept the first copy.
+	return q.addCopy(prop), first
 }
 
-func (it *proposal) header(e *Engine) wire.ProposalHeader {
-	return wire.ProposalHeader{Receiver: it.incarnation, Sender: e.cfg.Incarnation, Number: it.number, Until: it.until}
-}
-
-// admits assigns a number to a proposal if the limits allow tracking it, and reports whether they
-// do.
-func (q *proposals) admits(it *proposal) bool {
-	if q.isFull() || q.bytes+it.size > maxProposalBytes {
-		return false
+// newProposal assigns a number to m. It returns nil if the limits do not allow tracking it.
+func (q *Proposals) newProposal(p *peer, m *raftpb.Message, until time.Duration) *proposal {
+	size := wire.EntriesSize(m)
+	if q.isFull() || q.bytes+size > maxProposalBytes {
+		return nil
 	}
+
 	q.last++
-	it.number = q.last
-	q.bytes += it.size
-	return true
+	q.bytes += size
+	return &proposal{to: p, m: m, number: q.last, incarnation: p.incarnation, until: until, size: size}
 }
 
-func (q *proposals) isFull() bool { return len(q.sent)+len(q.retry) >= maxProposals }
+func (q *Proposals) isFull() bool { return len(q.inFlight)+len(q.queued) >= maxProposals }
 
-// track registers a new copy of a proposal as in flight and returns the ID under which its outcome
-// will be reported.
-func (q *proposals) track(it *proposal) (ticket uint64) {
+func (q *Proposals) header(prop *proposal) wire.ProposalHeader {
+	return wire.ProposalHeader{
+		Receiver: prop.incarnation,
+		Sender:   q.cfg.Incarnation,
+		Number:   prop.number,
+		Until:    prop.until,
+	}
+}
+
+// addCopy registers a new copy of a proposal as in flight.
+func (q *Proposals) addCopy(prop *proposal) (ticket uint64) {
 	q.last++
 	ticket = q.last | proposalTicket
-	q.sent[ticket] = it
-	it.copies++
+	q.inFlight[ticket] = prop
+	prop.copies++
 	return ticket
 }
 
-// await queues m until the peer becomes reachable. It drops a message that is too large for the
-// stream port.
-func (q *proposals) await(e *Engine, p *peer, m *raftpb.Message) {
-	if size, _ := wire.MaxSize(m); size > e.cfg.Ports[e.stream].MaxFrame {
-		return
-	}
-	if ticket, _ := q.keep(e, p, m); ticket != 0 {
-		q.refused(e, ticket)
-	}
-}
-
-// Return sends a proposal back to the peer that forwarded it, because raft's queue is full. h is
-// the header with which the proposal arrived.
-func (e *Engine) Return(now ordered.Instant, to fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
-	e.begin(now)
-	if p := e.peer(to); p != nil {
-		e.returnProposal(p, m, h)
-	}
-}
-
-// returnProposal notifies a peer that raft has not appended its proposal. If the frame is lost, the
-// peer's client waits for its timeout.
-func (e *Engine) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeader) {
-	size, _ := wire.MaxSize(m)
-	f := &Frame{To: p.id, By: e.router.PortFor(p.id, size), M: m}
-	if f.By == reach.None || p.paused {
-		return
-	}
-	f.Proposal = wire.ProposalHeader{Sender: h.Sender, Until: h.Until, Returned: true}
-	f.Class, f.Lane = wire.Classify(m)
-	f.Stream, f.Timestamp = e.number(f.Class)
-	e.actions = append(e.actions, Action{Frame: f})
-}
-
-// Returned handles a proposal that a peer has sent back without passing it to raft. The proposal is
-// resent under a new number after a delay, which keeps it from bouncing at network speed. A
-// proposal that the caller retries itself (see IsAttempt) is reported in Output.Lost instead.
-func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.Message, until time.Duration) {
-	e.begin(now)
-	q, p := &e.proposals, e.peer(from)
-	if p == nil {
-		return
-	}
-	if IsAttempt(m) {
-		e.attemptDropped(m)
-		return
-	}
-	until = min(until, e.now.Mono+resendFor) // Do not trust the peer's value.
-	it := &proposal{p: p, m: m, incarnation: p.incarnation, until: until, size: wire.EntriesSize(m)}
-	if q.admits(it) {
-		q.queue(it, e.now.Mono+resendEvery)
+// endCopy records that a copy is no longer in flight. If it was the last one and none was
+// acknowledged, the proposal is queued for the time after.
+func (q *Proposals) endCopy(prop *proposal, ticket uint64, after time.Duration) {
+	delete(q.inFlight, ticket)
+	prop.copies--
+	if prop.copies == 0 {
+		q.queue(prop, after)
+		q.release(prop)
 	}
 }
 
 // queue schedules a proposal to be resent at the time after.
-func (q *proposals) queue(it *proposal, after time.Duration) {
-	if !it.done && !it.queued {
-		it.queued, it.after = true, after
-		q.retry = append(q.retry, it)
-		q.next = min(q.next, after)
+func (q *Proposals) queue(prop *proposal, after time.Duration) {
+	if prop.done || prop.queued {
+		return
 	}
+
+	prop.queued = true
+	prop.after = after
+	q.queued = append(q.queued, prop)
+	q.nextAt = min(q.nextAt, after)
 }
 
 // release stops counting the size of a proposal that is neither in flight nor queued.
-func (q *proposals) release(it *proposal) {
-	if it.copies == 0 && !it.queued {
-		q.bytes -= it.size
-		it.size = 0
+func (q *Proposals) release(prop *proposal) {
+	if prop.copies == 0 && !prop.queued {
+		q.bytes -= prop.size
+		prop.size = 0
+	}
+}
+
+// await queues m until the peer becomes reachable.
+func (q *Proposals) await(p *peer, m *raftpb.Message) {
+	if size, _ := wire.MaxSize(m); size > q.maxFrame {
+		return // Waiting would not help.
+	}
+
+	if ticket, _ := q.keep(p, m); ticket != 0 {
+		q.refused(ticket)
+	}
+}
+
+// returned handles a proposal that a peer has sent back without passing it to raft.
+func (q *Proposals) returned(p *peer, m *raftpb.Message, until time.Duration) {
+	until = min(until, q.now+resendFor) // Do not trust the peer's value.
+
+	// The peer has seen the old number, so the proposal needs a new one. The delay keeps it from
+	// bouncing at network speed.
+	if prop := q.newProposal(p, m, until); prop != nil {
+		q.queue(prop, q.now+resendEvery)
+	}
+}
+
+// MarkSent records that frames were passed to their ports. The caller must first call
+// Engine.Refused for the frames that were rejected.
+func (q *Proposals) MarkSent(frames []Frame) {
+	for i := range frames {
+		if f := &frames[i]; f.Proposal.Number != 0 {
+			q.markSent(f.Ticket)
+		}
 	}
 }
 
 // markSent records that a port has accepted a copy. No second copy is made before that, because a
 // delayed first copy could otherwise reach a later incarnation than the one that received the
 // second.
-func (q *proposals) markSent(ticket uint64) {
-	if it := q.sent[ticket]; it != nil {
-		it.taken = true
+func (q *Proposals) markSent(ticket uint64) {
+	if prop := q.inFlight[ticket]; prop != nil {
+		prop.taken = true
 	}
 }
 
-// routeChanged schedules the proposals for p to be resent immediately. Copies in flight on the old
-// route may take long to arrive.
-func (q *proposals) routeChanged(p *peer) {
-	p.fullUntil = 0
-	for _, it := range q.retry {
-		if it.p == p {
-			it.after, q.next = 0, 0
-		}
+// refused records that no port accepted a copy, and schedules another.
+func (q *Proposals) refused(ticket uint64) {
+	prop := q.inFlight[ticket]
+	if prop == nil {
+		return
 	}
-	for _, ticket := range slices.Sorted(maps.Keys(q.sent)) {
-		if it := q.sent[ticket]; it.p == p && it.copies == 1 && it.taken {
-			q.queue(it, 0)
-		}
-	}
+
+	after := q.now + resendEvery
+	*q.fullUntil.of(prop.to.id) = after
+	q.endCopy(prop, ticket, after)
 }
 
-// forget discards the proposals for a peer that was removed.
-func (q *proposals) forget(p *peer) {
-	q.retry = slices.DeleteFunc(q.retry, func(it *proposal) bool {
-		if it.p == p {
-			it.queued = false
-			q.release(it)
-		}
-		return it.p == p
-	})
-	for ticket, it := range q.sent {
-		if it.p == p {
-			delete(q.sent, ticket)
-			it.copies--
-			q.release(it)
-		}
-	}
-}
+// portIsFull reports whether a port has recently refused a proposal for p.
+func (q *Proposals) portIsFull(p *peer) bool { return q.now < *q.fullUntil.of(p.id) }
 
-// refused records that no port accepted a copy, and schedules a retry.
-func (q *proposals) refused(e *Engine, ticket uint64) {
-	if it := q.sent[ticket]; it != nil {
-		it.p.fullUntil = e.now.Mono + resendEvery
-		q.ended(it, ticket, it.p.fullUntil)
-	}
+// isBlocked reports whether f is a numbered proposal that its port would probably refuse.
+func (q *Proposals) isBlocked(f *Frame) bool {
+	p := q.peers.get(f.To)
+	return f.Proposal.Number != 0 && p != nil && q.portIsFull(p)
 }
 
 // settled records that a copy was acknowledged or lost.
-func (q *proposals) settled(ticket uint64, lost bool) {
-	if it := q.sent[ticket]; it != nil {
-		it.taken, it.done = true, it.done || !lost
-		q.ended(it, ticket, 0)
-	}
-}
-
-// ended records that a copy is no longer in flight. If it was the last one and none was
-// acknowledged, the proposal is queued again.
-func (q *proposals) ended(it *proposal, ticket uint64, after time.Duration) {
-	delete(q.sent, ticket)
-	if it.copies--; it.copies == 0 {
-		q.queue(it, after)
-		q.release(it)
-	}
-}
-
-// resendProposals resends the queued proposals that are due.
-func (e *Engine) resendProposals() {
-	q := &e.proposals
-	if q.next > e.now.Mono {
+func (q *Proposals) settled(ticket uint64, lost bool) {
+	prop := q.inFlight[ticket]
+	if prop == nil {
 		return
 	}
-	again := q.retry
-	q.retry, q.next = nil, math.MaxInt64
-	count := map[*peer]int{}
-	for _, it := range again {
-		it.queued = false
-		switch wanted := it.p.incarnation == it.incarnation && e.now.Mono < it.until; {
-		case it.done || !wanted:
-		case it.after > e.now.Mono:
-			q.queue(it, it.after)
-		case count[it.p] == proposalsAtOnce || !e.resend(it):
-			q.queue(it, e.now.Mono+resendEvery)
-		default:
-			count[it.p]++
+
+	prop.taken = true // The outcome can arrive before MarkSent.
+	if !lost {
+		prop.done = true
+	}
+	q.endCopy(prop, ticket, 0)
+}
+
+// routeChanged schedules the proposals for p to be resent immediately.
+func (q *Proposals) routeChanged(p *peer) {
+	*q.fullUntil.of(p.id) = 0
+	for _, prop := range q.queued {
+		if prop.to == p {
+			prop.after = 0
+			q.nextAt = 0
 		}
-		q.release(it)
+	}
+
+	// Copies in flight on the old route may take long to arrive. Tickets increase, so sorting them
+	// keeps the order in which the copies were sent.
+	for _, ticket := range slices.Sorted(maps.Keys(q.inFlight)) {
+		if prop := q.inFlight[ticket]; prop.to == p && prop.copies == 1 && prop.taken {
+			q.queue(prop, 0)
+		}
+	}
+}
+
+// removePeer discards the proposals for a peer. The numbers that were received from the peer are
+// kept until forgetPeer.
+func (q *Proposals) removePeer(id fabric.MemberID) {
+	q.fullUntil.remove(id)
+
+	for _, prop := range q.queued {
+		if prop.to.id == id {
+			prop.queued = false
+			q.release(prop)
+		}
+	}
+	q.queued = slices.DeleteFunc(q.queued, func(prop *proposal) bool { return !prop.queued })
+
+	for ticket, prop := range q.inFlight {
+		if prop.to.id == id {
+			delete(q.inFlight, ticket)
+			prop.copies--
+			q.release(prop)
+		}
+	}
+}
+
+func (q *Proposals) forgetPeer(id fabric.MemberID) { q.received.remove(id) }
+
+func (q *Proposals) deadline() time.Duration { return q.nextAt }
+
+// advance resends the queued proposals that are due.
+func (q *Proposals) advance() {
+	if q.now < q.nextAt {
+		return
+	}
+
+	queued := q.queued
+	q.queued = nil
+	q.nextAt = never
+
+	resent := map[*peer]int{}
+	for _, prop := range queued {
+		prop.queued = false
+		switch {
+		case prop.done || q.now >= prop.until:
+		case prop.to.incarnation != prop.incarnation:
+		// The peer has restarted and could not recognize a duplicate.
+		case q.now < prop.after:
+			q.queue(prop, prop.after)
+		case resent[prop.to] == proposalsAtOnce:
+			q.queue(prop, q.now+resendEvery)
+		default:
+			if sent := q.resend(prop); sent {
+				resent[prop.to]++
+			} else {
+				q.queue(prop, q.now+resendEvery)
+			}
+		}
+		q.release(prop)
 	}
 }
 
 // resend sends a proposal over the current route and reports whether that was possible.
-func (e *Engine) resend(it *proposal) bool {
-	q, p := &e.proposals, it.p
-	f := Frame{To: p.id, By: NoCarrier, M: it.m}
-	switch {
-	case p.paused, e.now.Mono < p.fullUntil:
+func (q *Proposals) resend(prop *proposal) bool {
+	p := prop.to
+	if p.paused || q.portIsFull(p) {
 		return false
-	case p.route == reach.None && e.cfg.Rafthttp && !it.taken:
-		// Rafthttp cannot deduplicate, so it is used once and only if no other copy can exist.
-		it.done = true
-		e.actions = append(e.actions, Action{Frame: &f})
+	}
+
+	// Rafthttp cannot deduplicate, so it is used once and only if no other copy can exist.
+	if !p.hasRoute() && q.cfg.Rafthttp && !prop.taken {
+		prop.done = true
+		q.outbox.queue(Action{Frame: &Frame{To: p.id, By: NoCarrier, M: prop.m}})
 		return true
-	case p.route == reach.None, q.isFull():
+	}
+	if !p.hasRoute() || q.isFull() {
 		return false
 	}
-	size, _ := wire.MaxSize(it.m)
-	if f.By = p.reach.RouteFor(size); f.By == reach.None {
+
+	f := q.newFrame(p, prop.m)
+	if f.By == NoCarrier {
 		return false
 	}
-	f.Ticket, f.Proposal = q.track(it), it.header(e)
-	f.Class, f.Lane = wire.Classify(it.m)
-	f.Stream, f.Timestamp = e.number(f.Class)
-	e.actions = append(e.actions, Action{Frame: &f})
+	f.Ticket = q.addCopy(prop)
+	f.Proposal = q.header(prop)
+	q.outbox.queue(Action{Frame: f})
 	return true
+}
+
+// Authenticated records that an incarnation of a peer has answered at the peer's URL, directly or
+// through a relay. Numbered proposals are accepted only from such incarnations.
+func (q *Proposals) Authenticated(id fabric.MemberID, incarnation uint64) {
+	if q.peers.get(id) != nil {
+		q.received.of(id).add(incarnation)
+	}
 }
 
 // IsNew reports whether a numbered proposal should be passed to raft. It returns true once per
 // number, and only if the sender's incarnation is authenticated and the proposal is not addressed
 // to another incarnation of this member.
-func (e *Engine) IsNew(from fabric.MemberID, h *wire.ProposalHeader) bool {
-	p := e.peer(from)
-	return p != nil && (h.Receiver == 0 || h.Receiver == e.cfg.Incarnation) && p.authenticated.isNew(h.Sender, h.Number)
+func (q *Proposals) IsNew(from fabric.MemberID, h *wire.ProposalHeader) bool {
+	forOtherIncarnation := h.Receiver != 0 && h.Receiver != q.cfg.Incarnation
+	if q.peers.get(from) == nil || forOtherIncarnation {
+		return false
+	}
+	return q.received.of(from).isNew(h.Sender, h.Number)
+}
+
+// Return sends a proposal back to the peer that forwarded it, because raft's queue is full. h is
+// the header with which the proposal arrived.
+func (q *Proposals) Return(now ordered.Instant, to fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
+	q.begin(now)
+	if p := q.peers.get(to); p != nil {
+		q.returnProposal(p, m, h)
+	}
 }

@@ -29,13 +29,15 @@ func TestDuplicateProposalsAreDiscarded(t *testing.T) {
 	} {
 		e := newTestEngine(t, 1, nil)
 		e.AddPeer(e.now(), 2, false)
-		isNew := func(c copyOf) bool { return e.IsNew(2, &wire.ProposalHeader{Sender: c.life, Number: c.number}) }
+		isNew := func(c copyOf) bool {
+			return e.Proposals.IsNew(2, &wire.ProposalHeader{Sender: c.life, Number: c.number})
+		}
 		for i, c := range copies {
 			if !slices.ContainsFunc(copies[:i], func(o copyOf) bool { return o.life == c.life }) {
 				if isNew(c) {
 					t.Errorf("%s: accepted a proposal from the unauthenticated incarnation %d", name, c.life)
 				}
-				e.Authenticated(2, c.life)
+				e.Proposals.Authenticated(2, c.life)
 			}
 			if i%2 == 1 { // Remove and add the peer, as applying a snapshot does.
 				e.RemovePeer(e.now(), 2)
@@ -68,7 +70,7 @@ func TestNumberSetHandlesMaxUint64(t *testing.T) {
 
 // keptProposals returns a nonzero value if the engine retains any state for proposals.
 func (e *Engine) keptProposals() int {
-	return len(e.proposals.sent) + len(e.proposals.retry) + e.proposals.bytes
+	return len(e.Proposals.inFlight) + len(e.Proposals.queued) + e.Proposals.bytes
 }
 
 // propose forwards a proposal to member 2 and marks its frame as sent.
@@ -78,7 +80,7 @@ func (p *testEngine) propose(data string) *Frame {
 	if f == nil {
 		p.t.Fatal("the proposal was not sent")
 	}
-	p.MarkSent([]Frame{*f})
+	p.Proposals.MarkSent([]Frame{*f})
 	return f
 }
 
@@ -89,7 +91,7 @@ func (p *testEngine) again() *Frame {
 	if len(frames) != 1 {
 		p.t.Fatalf("resent %d frames, want 1", len(frames))
 	}
-	p.MarkSent(frames)
+	p.Proposals.MarkSent(frames)
 	return &frames[0]
 }
 
@@ -165,7 +167,7 @@ func TestProposalIsNotResentBeforePortAcceptsIt(t *testing.T) {
 	if n := len(e.resent()); n != 0 {
 		t.Errorf("resent %d copies before a port accepted the first", n)
 	}
-	e.MarkSent([]Frame{*f})
+	e.Proposals.MarkSent([]Frame{*f})
 	e.Link(e.now(), 2, udp, true)
 	e.pass(0)
 	if f := e.again(); f.By != udp {
@@ -207,7 +209,7 @@ func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
 		e := newTestEngine(t, 1, nil, 2)
 		f := e.send(proposal12("x"))
 		if taken {
-			e.MarkSent([]Frame{*f})
+			e.Proposals.MarkSent([]Frame{*f})
 			e.Settled(e.now(), 2, f.Ticket, true)
 		} else {
 			e.Refused(e.now(), f, false)

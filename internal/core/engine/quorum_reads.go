@@ -5,36 +5,41 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
 )
 
-// questions holds the state of this member's quorum reads.
+// Reads serves this member's linearizable reads, through raft or as quorum reads.
 //
-// A question asks the other voters for the last index on their disks. Every write that was
-// acknowledged before the question is stored on a majority, so the highest answer of any majority
-// covers it. A read that waits until that index is applied does not need the leader.
+// A quorum read begins with a question, which asks the other voters for the last index on their
+// disks. Every write that was acknowledged before the question is stored on a majority, so the
+// highest answer of any majority covers it. A read that waits until that index is applied does not
+// need the leader.
 //
-// A question is a sequence number in the state that this member publishes. Peers answer by
-// publishing the same number, next to their last index.
-type questions struct {
-	last     uint64 // number of the newest quorum request; new reads may share it until it has been sent
-	carried  bool
-	at       time.Duration // when the newest quorum request was made
-	nextAt   time.Duration // when the next quorum request is due, or 0 if no read waits for it
-	answered uint64        // number of the newest quorum request that a majority has answered
+// A question is a sequence number in this member's row. Peers answer by publishing the same number,
+// next to their last index.
+type Reads struct {
+	*env
+	log *positions
+
+	last     uint64        // the newest question
+	lastSent bool          // a row has carried it
+	lastAt   time.Duration // when it was asked
+	nextAt   time.Duration // when the next question is due, or 0 if no read waits for it
+	answered uint64        // the newest question that a majority has answered
 
 	roundTrip time.Duration // smoothed time until an answer, at most maxQuorumWait
-	timed     uint64        // number of the quorum request whose round trip is being measured, or 0
+	timed     uint64        // the question whose round trip is being measured, or 0
 	timedAt   time.Duration
+
+	// See ServeCounts.
+	quorumReads uint64
+	leaderReads uint64
+
+	answers []ReadIndex // buffer for collectAnswers
 }
 
-// heardAnswer is the newest quorum read request that a member has answered, and the member's last
-// log index at that time.
-type heardAnswer struct{ question, index uint64 }
-
 const (
-	// questionsAtOnce is the maximum number of quorum read requests that are sent per round trip.
+	// questionsAtOnce is the maximum number of questions that are asked per round trip.
 	questionsAtOnce = 8
 	// A majority may answer with an index that is never committed, because a new leader may
 	// truncate the log. A read therefore also asks raft after two round trips, limited to the range
@@ -47,16 +52,19 @@ const (
 	floorPollInterval = 10 * time.Millisecond
 )
 
-// ReadIndex is a majority's answer to the quorum read request with the number Question. Reads that
-// wait for that request or an earlier one can be served once Index is applied.
-type ReadIndex struct{ Question, Index uint64 }
+// ReadIndex is an answer to a question. If it is a majority's, the reads that wait for that question
+// or an earlier one can be served once Index is applied.
+type ReadIndex struct {
+	Question uint64
+	Index    uint64
+}
 
-// Read is the state of one linearizable read at this member. The caller calls Engine.ReadStep until
-// the read is done: immediately, after passing an answer to Majority or Raft, when the requested
-// index is applied, and at the requested time.
+// Read is the state of one linearizable read at this member. The caller calls Reads.Step until the
+// read is done: immediately, after passing an answer to Majority or Raft, when the requested index
+// is applied, and at the requested time.
 type Read struct {
-	// Question identifies the read's quorum request. Output.Read will report this or a later
-	// number. It is 0 if the read uses only raft.
+	// Question is the question that the read waits for. Output.Read will report this or a later one.
+	// It is 0 if the read uses only raft.
 	Question uint64
 
 	leads    bool
@@ -65,12 +73,10 @@ type Read struct {
 	asked    bool          // raft has been asked
 	answered bool          // raft has answered
 	index    uint64        // raft's answer
-	floor    floor
+	floor    floor         // when raft was asked
 }
 
-// Majority records the read index that a majority has returned. The index must come from an
-// Output.Read that answers this read's request or a later one, so its request number (Question) is
-// at least r.Question.
+// Majority records the index of an Output.Read whose Question is at least r.Question.
 func (r *Read) Majority(index uint64) {
 	if r.majority == 0 {
 		r.majority = index
@@ -78,7 +84,15 @@ func (r *Read) Majority(index uint64) {
 }
 
 // Raft records the read index that raft returned. The index may be 0 if it is already applied.
-func (r *Read) Raft(index uint64) { r.answered, r.index = true, index }
+func (r *Read) Raft(index uint64) {
+	r.answered = true
+	r.index = index
+}
+
+// waitsForFloor reports whether raft's answer lacks entries that may have been committed early.
+func (r *Read) waitsForFloor() bool {
+	return r.answered && r.floor.index > r.index
+}
 
 // ReadStep tells the caller how to continue a read.
 type ReadStep struct {
@@ -89,148 +103,214 @@ type ReadStep struct {
 	AskRaft bool
 	// Applied is the index to wait for, or 0 if none is known yet.
 	Applied uint64
-	// Until is the latest time for the next call of Engine.ReadStep, or 0 if there is no deadline.
+	// Until is the latest time for the next call of Reads.Step, or 0 if there is no deadline.
 	Until time.Duration
 }
 
-// BeginRead begins a linearizable read. leads is true if raft considers this member the leader. A
-// leader always asks raft, because that is how it finds out that it was replaced.
-func (e *Engine) BeginRead(now ordered.Instant, leads bool) (r Read) {
-	if r.leads = leads; !e.cfg.QuorumReads || leads {
-		return r
+// Floor returns the index that must be applied before this member gives a response that has to be
+// current but is not confirmed by raft, such as the remaining time of a lease. It returns 0 if
+// there is no need to wait.
+func (q *Reads) Floor() uint64 { return q.log.currentFloor().index }
+
+// Begin begins a linearizable read. leads is true if raft considers this member the leader.
+func (q *Reads) Begin(now ordered.Instant, leads bool) Read {
+	// A leader always asks raft, because that is how it finds out that it was replaced.
+	if !q.cfg.QuorumReads || leads {
+		return Read{leads: leads}
 	}
-	e.begin(now)
-	if r.Question = e.ask(); r.Question != 0 {
-		r.askAt = e.now.Mono + min(max(2*e.early.questions.roundTrip, minQuorumWait), maxQuorumWait)
+	q.begin(now)
+
+	// A majority could answer without a leader, but clients and health checks use reads to test
+	// whether the cluster works.
+	if !q.log.hearsLeader() || !q.majorityCanAnswer() {
+		return Read{}
 	}
-	return r
+
+	q.log.markWaiting()
+	wait := min(max(2*q.roundTrip, minQuorumWait), maxQuorumWait)
+	return Read{Question: q.joinQuestion(), askAt: q.now + wait}
 }
 
-// ReadStep returns the next step of the read r, given the applied index.
-func (e *Engine) ReadStep(now ordered.Instant, r *Read, applied uint64) (s ReadStep) {
-	y := e.early
-	needs := max(r.index, r.floor.index)
-	if byMajority := r.majority != 0 && applied >= r.majority; byMajority || r.answered && applied >= needs {
-		switch {
-		case y == nil || r.leads:
-		case byMajority:
-			y.counts.QuorumReads++
-		default:
-			y.counts.LeaderReads++
-		}
+// Step returns the next step of the read r, given the applied index.
+func (q *Reads) Step(now ordered.Instant, r *Read, applied uint64) ReadStep {
+	raftIndex := max(r.index, r.floor.index)
+	byMajority := r.majority != 0 && applied >= r.majority
+	byRaft := r.answered && applied >= raftIndex
+	if byMajority || byRaft {
+		q.count(r, byMajority)
 		return ReadStep{Done: true}
 	}
-	// The read waits for entries that followers may have committed early, but a later leader may
-	// have truncated them. Ask raft again, because the new leader's read index covers all commits.
-	if r.answered && needs > r.index && y.sentTerm > r.floor.term {
-		r.asked, r.answered = false, false
+
+	// A later leader may have truncated the entries up to the floor. Ask raft again, because the new
+	// leader's read index covers all commits.
+	if r.waitsForFloor() && q.log.sentTerm > r.floor.term {
+		r.asked = false
+		r.answered = false
 	}
+
+	var step ReadStep
 	if !r.asked && now.Mono >= r.askAt {
-		r.asked, r.floor = true, floor{}
-		if y != nil && y.floor.term == y.sentTerm {
-			r.floor = y.floor
-		}
-		s.AskRaft = true
+		r.asked = true
+		r.floor = q.log.currentFloor()
+		step.AskRaft = true
 	}
-	if s.Applied = r.majority; r.answered && (needs < s.Applied || s.Applied == 0) {
-		s.Applied = needs
+
+	// Either answer is enough, so wait for the lower one.
+	step.Applied = r.majority
+	if r.answered && (r.majority == 0 || raftIndex < r.majority) {
+		step.Applied = raftIndex
 	}
+
 	switch {
 	case !r.asked:
-		s.Until = r.askAt
-	case r.answered && needs > r.index:
-		s.Until = now.Mono + floorPollInterval
+		step.Until = r.askAt
+	case r.waitsForFloor():
+		step.Until = now.Mono + floorPollInterval
 	}
-	return s
+	return step
 }
 
-// ask returns the number of the quorum request that a new read must wait for, and starts a request
-// if necessary. It returns 0 if no majority could answer or the leader is silent. A majority could
-// answer without a leader, but clients and health checks use reads to test whether the cluster
-// works.
-func (e *Engine) ask() uint64 {
-	y, q := e.early, &e.early.questions
-	if !y.hearsLeader(e.now.Mono) {
-		return 0
+// count counts a follower's finished read.
+func (q *Reads) count(r *Read, byMajority bool) {
+	if !q.log.enabled || r.leads {
+		return
 	}
-	able := 1
-	for _, id := range y.voters {
-		if p := e.peer(id); p != nil && p.features.QuorumReads && !p.paused && p.route != reach.None {
+
+	if byMajority {
+		q.quorumReads++
+	} else {
+		q.leaderReads++
+	}
+}
+
+func (q *Reads) majorityCanAnswer() bool {
+	able := 1 // This member is a voter unless the list is empty.
+	for _, id := range q.log.voters {
+		if p := q.peers.get(id); p != nil && p.features.QuorumReads && p.canSend() {
 			able++
 		}
 	}
-	if len(y.voters) == 0 || able <= len(y.voters)/2 {
-		return 0
-	}
-	e.markWaiting()
-	isOpen := q.last != q.answered
+	return len(q.log.voters) > 0 && able > len(q.log.voters)/2
+}
+
+// joinQuestion returns the question that a new read must wait for, and asks it if necessary.
+func (q *Reads) joinQuestion() uint64 {
+	open := q.last != q.answered
+	earliest := q.lastAt + q.roundTrip/questionsAtOnce
+
 	switch {
-	case isOpen && !q.carried:
+	case open && !q.lastSent:
+		// No peer has seen the question, so all its answers will be younger than this read.
 		return q.last
 	case q.nextAt != 0:
 		return q.last + 1
-	case isOpen && e.now.Mono < q.at+q.roundTrip/questionsAtOnce:
-		q.nextAt = q.at + q.roundTrip/questionsAtOnce
+	case open && q.now < earliest:
+		q.nextAt = earliest
 		return q.last + 1
 	}
-	e.askNext()
+
+	q.ask()
 	return q.last
 }
 
-func (e *Engine) askNext() {
-	q := &e.early.questions
+func (q *Reads) ask() {
 	q.last++
-	q.carried, q.at, q.nextAt = false, e.now.Mono, 0
+	q.lastSent = false
+	q.lastAt = q.now
+	q.nextAt = 0
+
 	if q.timed == 0 {
-		q.timed, q.timedAt = q.last, e.now.Mono
+		q.timed = q.last
+		q.timedAt = q.now
 	}
-	e.promptVoters()
+	q.log.publish()
 }
 
-// answerReads emits a ReadIndex if a majority has answered a quorum read request. An answer counts
-// only if this member has applied all configuration changes that the answering member has stored.
-func (e *Engine) answerReads() {
-	y, q := e.early, &e.early.questions
-	if q.last == q.answered || len(y.voters) == 0 {
+// question returns the question for the next row.
+func (q *Reads) question() uint64 { return q.last }
+
+// questionSent records that a row carries the result of question.
+func (q *Reads) questionSent() {
+	q.lastSent = true
+}
+
+func (q *Reads) deadline() time.Duration { return cmp.Or(q.nextAt, never) }
+
+func (q *Reads) advance() {
+	if q.now >= q.deadline() {
+		q.ask()
+	}
+}
+
+// maybeAnswer sets Output.Read if a majority has answered an open question.
+func (q *Reads) maybeAnswer() {
+	if q.last == q.answered || len(q.log.voters) == 0 {
 		return
 	}
-	y.heard = y.heard[:0]
-	if y.isCurrent() && y.disk.LastConfChange <= y.applied {
-		y.heard = append(y.heard, heardAnswer{q.last, y.disk.Index})
-	}
-	for _, id := range y.voters {
-		p := e.peer(id)
-		if p == nil || p.early.section.Disk.Term == 0 || p.early.section.Disk.LastConfChange > y.applied {
-			continue
-		}
-		for _, a := range p.early.section.PeerReads {
-			if a.Member == e.cfg.Self && a.Incarnation == e.cfg.Incarnation {
-				y.heard = append(y.heard, heardAnswer{a.Seq, p.early.section.Disk.Index})
-			}
-		}
-	}
-	majority := len(y.voters)/2 + 1
-	if len(y.heard) < majority {
+
+	answers := q.collectAnswers()
+	majority := len(q.log.voters)/2 + 1
+	if len(answers) < majority {
 		return
 	}
-	slices.SortFunc(y.heard, func(a, b heardAnswer) int { return cmp.Compare(b.question, a.question) })
-	question := y.heard[majority-1].question
+
+	// An answer also holds for all earlier questions. Find the newest one that has a majority.
+	slices.SortFunc(answers, func(a, b ReadIndex) int { return cmp.Compare(b.Question, a.Question) })
+	question := answers[majority-1].Question
 	if question <= q.answered {
 		return
 	}
-	y.heard = slices.DeleteFunc(y.heard, func(a heardAnswer) bool { return a.question < question })
-	slices.SortFunc(y.heard, func(a, b heardAnswer) int { return cmp.Compare(a.index, b.index) })
-	q.answered, e.out.Read = question, ReadIndex{question, y.heard[majority-1].index}
-	if q.timed != 0 && question >= q.timed {
-		// Limit the sample, because the answer may have been delayed by a link outage.
-		took := min(e.now.Mono-q.timedAt, maxQuorumWait)
-		if q.timed = 0; q.roundTrip == 0 {
-			q.roundTrip = took
-		}
-		q.roundTrip += (took - q.roundTrip) / 8
-	}
-	// No quorum request is in flight, so send the next one without waiting for the rate limit.
+
+	// Any majority will do, so take the one whose highest index is lowest.
+	answers = slices.DeleteFunc(answers, func(a ReadIndex) bool { return a.Question < question })
+	slices.SortFunc(answers, func(a, b ReadIndex) int { return cmp.Compare(a.Index, b.Index) })
+	q.out.Read = ReadIndex{Question: question, Index: answers[majority-1].Index}
+	q.answered = question
+	q.measureRoundTrip()
+
+	// No question is in flight, so ask the next one without waiting for the rate limit.
 	if q.nextAt != 0 && question == q.last {
-		e.askNext()
+		q.ask()
 	}
+}
+
+// collectAnswers returns the newest valid answer of each voter, including this member.
+func (q *Reads) collectAnswers() []ReadIndex {
+	q.answers = q.answers[:0]
+	if q.log.isCurrent() && q.log.knowsVotersOf(&q.log.disk) {
+		q.answers = append(q.answers, ReadIndex{Question: q.last, Index: q.log.disk.Index})
+	}
+
+	for _, id := range q.log.voters {
+		p := q.peers.get(id)
+		if p == nil {
+			continue
+		}
+
+		// A peer publishes no position until its log is current.
+		s := q.log.sectionOf(p)
+		if s.Disk.Term == 0 || !q.log.knowsVotersOf(&s.Disk) {
+			continue
+		}
+		for _, read := range s.PeerReads {
+			if read.Member == q.cfg.Self && read.Incarnation == q.cfg.Incarnation {
+				q.answers = append(q.answers, ReadIndex{Question: read.Seq, Index: s.Disk.Index})
+			}
+		}
+	}
+	return q.answers
+}
+
+func (q *Reads) measureRoundTrip() {
+	if q.timed == 0 || q.answered < q.timed {
+		return
+	}
+	q.timed = 0
+
+	// Limit the sample, because the answer may have been delayed by a link outage.
+	took := min(q.now-q.timedAt, maxQuorumWait)
+	if q.roundTrip == 0 {
+		q.roundTrip = took
+	}
+	q.roundTrip += (took - q.roundTrip) / 8
 }

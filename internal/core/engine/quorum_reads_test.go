@@ -45,7 +45,7 @@ func (p *testEngine) receiveEarlyRow(from fabric.MemberID, version uint64, s wir
 
 func (p *testEngine) read(want uint64) Read {
 	p.t.Helper()
-	r := p.BeginRead(p.now(), false)
+	r := p.Reads.Begin(p.now(), false)
 	if r.Question != want {
 		p.t.Errorf("the read waits for question %d, want %d", r.Question, want)
 	}
@@ -151,67 +151,67 @@ func TestQuorumReadRequestIsAnsweredImmediately(t *testing.T) {
 func TestReadCompletesOnceQuorumIndexOrRaftReadIndexIsApplied(t *testing.T) {
 	p := newFollower(t)
 	r := p.read(1)
-	s := p.ReadStep(p.now(), &r, 10)
+	s := p.Reads.Step(p.now(), &r, 10)
 	if s.Done || s.AskRaft || s.Until != p.at+minQuorumWait {
 		t.Fatalf("first step = %+v, want to wait for minQuorumWait", s)
 	}
 	p.at = s.Until
-	if s = p.ReadStep(p.now(), &r, 10); !s.AskRaft {
+	if s = p.Reads.Step(p.now(), &r, 10); !s.AskRaft {
 		t.Errorf("step after minQuorumWait = %+v, want AskRaft", s)
 	}
-	if s = p.ReadStep(p.now(), &r, 10); s.AskRaft || s.Applied != 0 {
+	if s = p.Reads.Step(p.now(), &r, 10); s.AskRaft || s.Applied != 0 {
 		t.Errorf("step after asking raft = %+v, want no action", s)
 	}
 	r.Majority(13)
 	r.Majority(15)
-	if s = p.ReadStep(p.now(), &r, 10); s.Applied != 13 {
+	if s = p.Reads.Step(p.now(), &r, 10); s.Applied != 13 {
 		t.Errorf("step = %+v, want Applied 13", s)
 	}
 	r.Raft(12)
-	if s = p.ReadStep(p.now(), &r, 11); s.Done || s.Applied != 12 {
+	if s = p.Reads.Step(p.now(), &r, 11); s.Done || s.Applied != 12 {
 		t.Errorf("step = %+v, want Applied 12", s)
 	}
-	if s = p.ReadStep(p.now(), &r, 12); !s.Done {
+	if s = p.Reads.Step(p.now(), &r, 12); !s.Done {
 		t.Errorf("step = %+v, want Done", s)
 	}
 }
 
 func TestReadFallsBackToRaft(t *testing.T) {
 	for name, begin := range map[string]func(p *testEngine) Read{
-		"leader": func(p *testEngine) Read { return p.BeginRead(p.now(), true) },
+		"leader": func(p *testEngine) Read { return p.Reads.Begin(p.now(), true) },
 		"no peer is reachable": func(p *testEngine) Read {
 			for _, id := range []fabric.MemberID{2, 3} {
 				p.Link(p.now(), id, udp, false)
 				p.Link(p.now(), id, stream, false)
 			}
-			return p.BeginRead(p.now(), false)
+			return p.Reads.Begin(p.now(), false)
 		},
 		"the leader is silent": func(p *testEngine) Read {
 			p.at += p.cfg.RaftTimeout/4 + 1
-			return p.BeginRead(p.now(), false)
+			return p.Reads.Begin(p.now(), false)
 		},
 		"voted in a later term": func(p *testEngine) Read {
 			vote := message(raftpb.MsgVoteResp, 1, 3, 0)
 			vote.Term = new(uint64(6))
 			p.send(vote)
-			return p.BeginRead(p.now(), false)
+			return p.Reads.Begin(p.now(), false)
 		},
 		"learner": func(p *testEngine) Read {
 			p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{2, 3}, Learners: []fabric.MemberID{1}, Applied: 10})
-			return p.BeginRead(p.now(), false)
+			return p.Reads.Begin(p.now(), false)
 		},
 		"quorum reads disabled": func(p *testEngine) Read {
 			p.Engine = newTestEngine(t, 1, nil, 2, 3).Engine
-			return p.BeginRead(p.now(), false)
+			return p.Reads.Begin(p.now(), false)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newFollower(t)
 			r := begin(p)
-			if s := p.ReadStep(p.now(), &r, 10); r.Question != 0 || !s.AskRaft {
+			if s := p.Reads.Step(p.now(), &r, 10); r.Question != 0 || !s.AskRaft {
 				t.Errorf("question = %d and step = %+v, want 0 and AskRaft", r.Question, s)
 			}
-			if r.Raft(0); !p.ReadStep(p.now(), &r, 10).Done {
+			if r.Raft(0); !p.Reads.Step(p.now(), &r, 10).Done {
 				t.Error("the read is not done after raft has answered")
 			}
 		})

@@ -1,19 +1,18 @@
 package engine
 
 import (
-	"math"
+	"cmp"
 	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
 )
 
-// rollback is the state of disk rollback detection and recovery for this member.
+// Rollback detects rolled-back disks, and lets their members recover.
 //
 // A disk is rolled back when a backup is restored or writes are lost. Other members then rely on
 // acks and votes that the member has forgotten. Each member therefore remembers the log position of
@@ -24,424 +23,401 @@ import (
 // afresh, so the member can catch up. Without Config.Recover the same query only reports the
 // rollback. Raft messages then pass as usual, except for a heartbeat that would make raft panic.
 //
-// See docs/decisions/0010-disk-rollback.md for the rules and their rationale.
-type rollback struct {
+// This file holds the query and the recovery. rollback_filter.go restricts raft's messages
+// meanwhile, and rollback_peers.go answers and helps the peers. See
+// docs/decisions/0010-disk-rollback.md for the rules and their rationale.
+type Rollback struct {
+	*env
+	enabled  bool             // beginQuery has started the detection
 	position wire.LogPosition // current log position of this member
 
-	// The following fields describe the query with which a starting member asks its peers whether
-	// its disk was rolled back, and the result.
-	began          time.Duration
-	querying       bool // the member is still waiting for its peers' answers
-	start          wire.LogPosition
-	previous       wire.LogPosition
-	rolledBack     bool // a disk rollback was detected and the member has not recovered yet
-	everRolledBack bool // a disk rollback was detected in this process
-	// announceUntil is the time until which this member announces a completed recovery, for peers
-	// that have not yet learned that its disk was rolled back.
-	announceUntil time.Duration
+	// voters lists the other voters of the applied configuration, which epoch identifies.
+	voters []fabric.MemberID
+	epoch  uint64
+
+	// The startup query.
+	began    time.Duration
+	start    wire.LogPosition
+	querying bool // the member is still waiting for its peers' answers
+	answers  perPeer[answer]
+
+	// The result of the query.
+	rolledBack     bool             // a rollback was detected and the member has not recovered yet
+	everRolledBack bool             // a rollback was detected in this process
+	previous       wire.LogPosition // the position before the rollback
 	// termBound is the highest term that the peers knew when they answered. A leader of a higher
 	// term was elected after the restart and does not rely on the lost state.
 	termBound uint64
-	// when this member next resends its state, during the startup disk check or the recovery
-	repeatAt     time.Duration
-	reportWaitAt time.Duration // earliest time for the next RollbackWaiting event
-	transferAt   time.Duration // earliest time for the next transfer request to an unknown leader
-	reportedTerm uint64        // last term for which RollbackNoHandover was emitted
 
-	// unverified is true while the application has not verified its state machine. See
-	// SetUnverified.
-	unverified bool
+	unverified        bool // see Engine.SetUnverified
+	abstentionChanged bool // see takeAbstention
+
+	// announceUntil is the time until which this member announces a completed recovery, for peers
+	// that have not yet learned that its disk was rolled back.
+	announceUntil time.Duration
+	repeatAt      time.Duration // when the row is next sent during the query or the recovery
+	reportWaitAt  time.Duration // earliest time for the next RollbackWaiting event
+	transferAt    time.Duration // earliest time for the next transfer request to an unknown leader
+	reportedTerm  uint64        // last term for which RollbackNoHandover was emitted
+
 	// fatal describes the first heartbeat whose commit index was beyond this member's log, which
 	// would have made raft panic. fatalReported is true once RollbackFatal was emitted for it.
-	fatal         accepted
+	fatal         leaderIndex
 	fatalReported bool
 
-	// The following fields describe leaders and their logs.
-	accepted accepted // highest entry that this member has acknowledged to a leader
-	vouched  accepted // commit index in the last heartbeat of a stock leader
-	leads    uint64   // highest term in which this member was the leader
-	commit   uint64   // highest commit index that this member has sent as the leader
-	led      uint64   // highest term that is known to have a leader
+	// Leaders and their logs.
+	accepted leaderIndex // highest entry that this member has acknowledged to a leader
+	vouched  leaderIndex // commit index in the last heartbeat of a stock leader
+	leads    uint64      // highest term in which this member was the leader
+	commit   uint64      // highest commit index that this member has sent as the leader
+	led      uint64      // highest term that is known to have a leader
 
-	saveAt, savedAt time.Duration // next (0 if none is pending) and last save of the peer positions
-	own, received   wire.RollbackSection
+	// The positions of current and former peers.
+	histories perPeer[peerHistory]
+	saveAt    time.Duration // when they are next saved, or 0 if no save is pending
+	savedAt   time.Duration
+
+	own      wire.RollbackSection
+	received wire.RollbackSection // buffer for row
+}
+
+// answer is a peer's part in this member's startup query.
+type answer struct {
+	absent   bool // no process answers at the peer's URL
+	given    bool
+	position wire.LogPosition // of the peer when it first answered
+	epoch    uint64           // of the peer's configuration at that time
 }
 
 const (
-	// repeatsPerTimeout is how many times per election timeout this member resends its published
-	// state while it checks for a disk rollback or recovers from one.
+	// repeatsPerTimeout is how many times per election timeout this member sends its row during the
+	// query or the recovery.
 	repeatsPerTimeout = 10
 	// cooldownTimeouts is the minimum number of election timeouts between two leadership transfers
 	// for the same rolled-back member.
 	cooldownTimeouts = 10
 )
 
+func (r *Rollback) cooldown() time.Duration { return cooldownTimeouts * r.cfg.ElectionTimeout }
+
+// queryDeadline returns the time after which this member waits for no more answers.
+func (r *Rollback) queryDeadline() time.Duration { return r.began + r.cfg.ElectionTimeout }
+
+// recovering reports whether the query has found a rollback from which this member has yet to recover.
+func (r *Rollback) recovering() bool { return r.rolledBack && !r.querying }
+
+// inDoubt reports whether the query or the recovery is in progress.
+func (r *Rollback) inDoubt() bool { return r.querying || r.rolledBack }
+
 // isTrusted reports whether this member may acknowledge and vote without restrictions.
-func (e *Engine) isTrusted() bool {
-	return e.rollback == nil || !e.cfg.Recover || !e.rollback.querying && !e.rollback.rolledBack
+func (r *Rollback) isTrusted() bool { return !r.cfg.Recover || !r.inDoubt() }
+
+func (r *Rollback) emit(event RollbackEvent) {
+	r.out.Rollbacks = append(r.out.Rollbacks, event)
 }
 
-// SetUnverified records whether the application has yet to verify that its state machine matches
-// the cluster's log. An unverified member does not campaign, so it cannot become the leader and
-// send snapshots. It also reports no peer as rolled back, because the positions that it remembers
-// may belong to another history. SetUnverified has no effect without Config.Recover.
-func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
-	e.begin(now)
-	if d := e.rollback; d != nil && e.cfg.Recover && d.unverified != unverified {
-		d.unverified, e.broadcast = unverified, true
-		e.abstain()
+// beginQuery starts the detection, if it is configured, for a member that starts at position start.
+func (r *Rollback) beginQuery(start wire.LogPosition) {
+	if r.cfg.ElectionTimeout == 0 {
+		return
+	}
+
+	r.enabled = true
+	r.position = start
+	r.start = start
+	r.began = r.now
+	r.querying = true
+	r.abstentionChanged = true
+}
+
+func (r *Rollback) setUnverified(unverified bool) {
+	if !r.enabled || !r.cfg.Recover || r.unverified == unverified {
+		return
+	}
+
+	r.unverified = unverified
+	r.abstentionChanged = true
+	r.outbox.broadcast = true // The answers in the row depend on it.
+}
+
+// takeAbstention returns why this member must stay out of the arbiter's elections, or "" if it need
+// not, and whether that may have changed since the last call.
+//
+// That applies without Config.Recover too, although raft's own elections then continue. Raft's timer
+// gives an existing leader the time to stop a rolled-back member before it votes, and a fast election
+// would not.
+func (r *Rollback) takeAbstention() (why string, changed bool) {
+	changed = r.abstentionChanged
+	r.abstentionChanged = false
+
+	switch {
+	case r.querying:
+		why = "rollback check"
+	case r.rolledBack:
+		why = "rolled back"
+	case r.unverified:
+		why = "database not verified"
+	}
+	return why, changed
+}
+
+func (r *Rollback) setMembers(m *election.Members) {
+	if len(m.Voters) > 0 {
+		r.voters = without(slices.Concat(m.Voters, m.Outgoing), r.cfg.Self)
+		r.epoch = m.Epoch
 	}
 }
-
-// RolledBack reports whether this process is known to have started from a rolled-back disk.
-func (e *Engine) RolledBack() bool { return e.rollback != nil && e.rollback.everRolledBack }
 
 // otherVoters returns the voters other than this member, or nil if the configuration is not known
 // yet.
-func (e *Engine) otherVoters() []fabric.MemberID {
-	if e.arbiter != nil {
-		return e.voters
+func (r *Rollback) otherVoters() []fabric.MemberID {
+	if r.arbiter != nil {
+		return r.voters
 	}
+
+	// Without an arbiter setMembers is never called, so assume that every peer votes.
 	var ids []fabric.MemberID
-	for _, p := range e.peers {
+	for _, p := range r.peers.all {
 		ids = append(ids, p.id)
 	}
 	return ids
 }
 
-// isStock reports whether the peer lacks disk rollback detection, as unmodified etcd does, and so
-// cannot answer this member's startup query.
-func (p *peer) isStock() bool { return p.featuresKnown && !p.features.Rollback }
+// removePeer forgets a peer's answer. Its history is kept until forgetPeer.
+func (r *Rollback) removePeer(id fabric.MemberID) { r.answers.remove(id) }
 
-// hasAnswered reports whether the peer has answered this member's startup query about a disk
-// rollback, or is unable to.
-func (p *peer) hasAnswered() bool { return p.answer != nil || p.isStock() }
+func (r *Rollback) forgetPeer(id fabric.MemberID) { r.histories.remove(id) }
 
-// answer holds a peer's log position and configuration epoch at the time when it first answered
-// this member's startup query.
-type answer struct {
-	position wire.LogPosition
-	epoch    uint64
+func (r *Rollback) setAbsent(p *peer, absent bool) {
+	r.answers.of(p.id).absent = absent
 }
 
-// takeAnswer processes a peer's answer about this member's earlier incarnations.
-func (e *Engine) takeAnswer(p *peer, a *wire.RollbackAnswer, own wire.LogPosition, epoch uint64) {
-	d := e.rollback
-	p.answer = &answer{own, epoch}
-	d.termBound = max(d.termBound, own.Term, a.Previous.Term, a.FenceTerm)
+func (r *Rollback) routeChanged(p *peer) {
+	// Either member may have just started and be waiting to learn whether its disk was rolled back.
+	if r.enabled {
+		r.outbox.sendRow(p)
+	}
+}
+
+// isStock reports whether p lacks rollback detection, as unmodified etcd does, and so cannot answer
+// the query.
+func isStock(p *peer) bool { return p.featuresKnown && !p.features.Rollback }
+
+// owesAnswer reports whether p has not answered the query although it may be able to.
+func (r *Rollback) owesAnswer(p *peer) bool {
+	return !r.answers.of(p.id).given && !isStock(p)
+}
+
+// allAnswered reports whether every other voter has answered the query, cannot answer, or is down.
+func (r *Rollback) allAnswered() bool {
+	voters := r.otherVoters()
+	for _, id := range voters {
+		p := r.peers.get(id)
+		if p == nil || (r.owesAnswer(p) && !r.answers.of(id).absent) {
+			return false
+		}
+	}
+	return voters != nil
+}
+
+// takeAnswer looks in a peer's section for its answer about this member's earlier incarnations. Only
+// the first answer counts.
+func (r *Rollback) takeAnswer(p *peer, s *wire.RollbackSection) {
+	state := r.answers.of(p.id)
+	i := slices.IndexFunc(s.Answers, func(a wire.RollbackAnswer) bool {
+		return a.Member == r.cfg.Self && a.Incarnation == r.cfg.Incarnation
+	})
+	if i < 0 || state.given {
+		return
+	}
+
+	a := &s.Answers[i]
+	state.given = true
+	state.position = s.Position
+	state.epoch = s.Epoch
+	r.termBound = max(r.termBound, s.Position.Term, a.Previous.Term, a.FenceTerm)
+
 	// A nonzero FenceTerm means that the peer considers this member's disk rolled back. Ignore that
 	// if the member has since stored an entry of a later term, and so has recovered.
-	if a.FenceTerm != 0 && (d.querying || d.position.LastTerm <= a.FenceTerm) {
-		e.markRolledBack(a.Previous)
+	if a.FenceTerm != 0 && (r.querying || r.position.LastTerm <= a.FenceTerm) {
+		r.markRolledBack(a.Previous)
 	}
 }
 
 // markRolledBack records that this member was rolled back from the position had.
-func (e *Engine) markRolledBack(had wire.LogPosition) {
-	d := e.rollback
-	d.previous, d.everRolledBack = newer(d.previous, had), true
-	if !d.rolledBack {
-		if d.rolledBack = true; !d.querying {
-			e.reportOwnRollback()
-		}
-	}
-}
-
-func (e *Engine) reportOwnRollback() {
-	d := e.rollback
-	e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackDetected, Member: e.cfg.Self, Previous: d.previous, Current: d.start})
-	e.broadcast = true
-	e.abstain()
-}
-
-// abstain tells the election state machine whether this member must stay out of elections, and why.
-//
-// That applies without Config.Recover too, although raft's own elections then continue. Raft's timer
-// gives an existing leader the time to stop a rolled-back member before it votes, and a fast election
-// would not.
-func (e *Engine) abstain() {
-	if e.arbiter == nil {
+func (r *Rollback) markRolledBack(had wire.LogPosition) {
+	r.previous = newer(r.previous, had)
+	r.everRolledBack = true
+	if r.rolledBack {
 		return
 	}
-	why := ""
-	switch d := e.rollback; {
-	case d.querying:
-		why = "rollback check"
-	case d.rolledBack:
-		why = "rolled back"
-	case d.unverified:
-		why = "database not verified"
+	r.rolledBack = true
+
+	// During the query, further answers may show that even more was lost.
+	if !r.querying {
+		r.beginRecovery()
 	}
-	e.arbiter.Abstain(e.now.Mono, why)
-	e.takeArbiter()
 }
 
-// updateRollback ends the startup query and the recovery from a disk rollback when their conditions
-// are met. It also reports a heartbeat that would have made raft panic.
-func (e *Engine) updateRollback() {
-	d := e.rollback
-	if d == nil {
+func (r *Rollback) beginRecovery() {
+	r.emit(RollbackEvent{Kind: RollbackDetected, Member: r.cfg.Self, Previous: r.previous, Current: r.start})
+	r.outbox.broadcast = true
+	r.abstentionChanged = true
+}
+
+// maybeEndQuery ends the query if it is complete or has timed out.
+func (r *Rollback) maybeEndQuery() (ended bool) {
+	if !r.querying {
+		return false
+	}
+	if r.now < r.queryDeadline() && !r.allAnswered() {
+		return false
+	}
+
+	r.querying = false
+	r.abstentionChanged = true
+	if r.rolledBack {
+		r.beginRecovery()
+	}
+	return true
+}
+
+func (r *Rollback) maybeEndRecovery() {
+	if !r.recovering() || !r.hasCaughtUp() {
 		return
 	}
-	if d.querying && (e.now.Mono >= d.began+e.cfg.ElectionTimeout || e.allAnswered()) {
-		if d.querying = false; d.rolledBack {
-			e.reportOwnRollback()
-		} else {
-			e.abstain()
-		}
-		_ = e.beginViews() // BeginViews has already returned any error.
-	}
-	if d.rolledBack && !d.querying && e.hasCaughtUp() {
-		d.rolledBack, e.broadcast, d.announceUntil = false, true, e.now.Mono+cooldownTimeouts*e.cfg.ElectionTimeout
-		e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackRecovered, Member: e.cfg.Self, Took: e.now.Mono - d.began})
-		e.abstain()
-	}
-	if d.fatal.term != 0 && !d.fatalReported {
-		// Wait for the leader's answer. The leader has then seen this member's position and reports
-		// the disk rollback even after the member exits.
-		if p := e.peer(d.fatal.leader); !d.querying || p == nil || p.hasAnswered() {
-			d.fatalReported = true
-			had := wire.LogPosition{Term: d.fatal.term, LastIndex: d.fatal.index}
-			e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackFatal, Member: e.cfg.Self, Other: d.fatal.leader, Previous: had, Current: d.position})
-		}
-	}
+
+	r.rolledBack = false
+	r.abstentionChanged = true
+	r.announceUntil = r.now + r.cooldown()
+	r.outbox.broadcast = true
+	r.emit(RollbackEvent{Kind: RollbackRecovered, Member: r.cfg.Self, Took: r.now - r.began})
 }
 
 // hasCaughtUp reports whether a rolled-back member has recovered.
-func (e *Engine) hasCaughtUp() bool {
-	d := e.rollback
-	if d.position.LastTerm > d.termBound {
+func (r *Rollback) hasCaughtUp() bool {
+	// An entry of a leader that was elected after the restart follows all that was committed before.
+	if r.position.LastTerm > r.termBound {
 		return true
 	}
+
 	// Without Config.Recover no leader forces a new term, so it is enough that the log has reached
 	// its previous position.
-	return !e.cfg.Recover && d.start.Before(d.position) && !d.position.Before(d.previous)
+	return !r.cfg.Recover && r.start.Before(r.position) && !r.position.Before(r.previous)
 }
 
-// rollbackDue returns the time at which advanceRollback must be called.
-func (e *Engine) rollbackDue() time.Duration {
-	d, due := e.rollback, time.Duration(math.MaxInt64)
-	if d.querying {
-		due = d.began + e.cfg.ElectionTimeout
+// maybeReportFatal reports a heartbeat that would have made raft panic.
+func (r *Rollback) maybeReportFatal() {
+	if r.fatal.term == 0 || r.fatalReported {
+		return
 	}
-	if d.querying || d.rolledBack {
-		due = min(due, d.repeatAt)
+
+	// Wait for the leader's answer. The leader has then seen this member's position and reports the
+	// rollback even after the member exits.
+	if leader := r.peers.get(r.fatal.leader); r.querying && leader != nil && r.owesAnswer(leader) {
+		return
 	}
-	if d.saveAt != 0 {
-		due = min(due, d.saveAt)
+
+	r.fatalReported = true
+	r.emit(RollbackEvent{
+		Kind:     RollbackFatal,
+		Member:   r.cfg.Self,
+		Other:    r.fatal.leader,
+		Previous: wire.LogPosition{Term: r.fatal.term, LastIndex: r.fatal.index},
+		Current:  r.position,
+	})
+}
+
+// stored updates the position after a snapshot or entries were written to disk.
+func (r *Rollback) stored(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
+	if s := snapshot.GetMetadata(); s.GetIndex() != 0 {
+		r.position.LastTerm = s.GetTerm()
+		r.position.LastIndex = s.GetIndex()
+	}
+	if len(entries) > 0 {
+		last := entries[len(entries)-1]
+		r.position.LastTerm = last.GetTerm()
+		r.position.LastIndex = last.GetIndex()
+	}
+}
+
+func (r *Rollback) deadline() time.Duration {
+	due := cmp.Or(r.saveAt, never)
+	if r.querying {
+		due = min(due, r.queryDeadline())
+	}
+	if r.inDoubt() {
+		due = min(due, r.repeatAt)
 	}
 	return due
 }
 
-func (e *Engine) advanceRollback() {
-	d := e.rollback
-	if d == nil {
-		return
+func (r *Rollback) advance() {
+	if r.inDoubt() && r.now >= r.repeatAt {
+		r.repeatAt = r.now + r.cfg.ElectionTimeout/repeatsPerTimeout
+		r.outbox.broadcast = true
 	}
-	e.updateRollback()
-	if (d.querying || d.rolledBack) && e.now.Mono >= d.repeatAt {
-		d.repeatAt, e.broadcast = e.now.Mono+e.cfg.ElectionTimeout/repeatsPerTimeout, true
-	}
-	if d.saveAt != 0 && e.now.Mono >= d.saveAt {
-		d.saveAt, d.savedAt, e.out.PeerPositions = 0, e.now.Mono, e.PeerPositions()
+
+	if r.saveAt != 0 && r.now >= r.saveAt {
+		r.saveAt = 0
+		r.savedAt = r.now
+		r.out.PeerPositions = r.PeerPositions()
 	}
 }
 
-// allAnswered reports whether every other voter has answered the startup query about a disk
-// rollback, cannot answer, or is down.
-func (e *Engine) allAnswered() bool {
-	voters := e.otherVoters()
-	return voters != nil && !slices.ContainsFunc(voters, func(id fabric.MemberID) bool {
-		p := e.peer(id)
-		return p == nil || !p.absent && !p.hasAnswered()
-	})
+// prepareSection prepares this member's section for appendSection, and returns the number of bytes
+// to reserve for it in the row.
+func (r *Rollback) prepareSection() (reserve int) {
+	if !r.enabled {
+		return 0
+	}
+
+	s := &r.own
+	*s = wire.RollbackSection{
+		Querying: r.querying,
+		Start:    r.start,
+		Position: r.position,
+		Epoch:    r.epoch,
+		Answers:  s.Answers[:0],
+	}
+	if r.recovering() || r.now < r.announceUntil {
+		s.RolledBack = true
+		s.Previous = r.previous
+	}
+	if r.recovering() {
+		s.FenceTerm = r.termBound
+	}
+
+	for _, p := range r.peers.all {
+		// A peer that missed the query may be the only one that knows of a rollback, so keep asking.
+		if p.hasRoute() && r.owesAnswer(p) {
+			s.Querying = true
+		}
+
+		// An unverified member accuses no peer. See Engine.SetUnverified.
+		h := r.histories.of(p.id)
+		if h.section.Querying && (h.termBound == 0 || !r.unverified) {
+			s.Answers = append(s.Answers, wire.RollbackAnswer{
+				Member:      p.id,
+				Incarnation: h.incarnation,
+				Previous:    h.past,
+				FenceTerm:   h.termBound,
+			})
+		}
+	}
+
+	// With 32 members not all sections may fit, so this one has priority only during a query or a
+	// recovery.
+	if s.Querying || s.RolledBack || len(s.Answers) > 0 {
+		return s.Len()
+	}
+	return 0
 }
 
-// isQuerying reports whether the startup query about a disk rollback is still running, or a
-// reachable peer has not answered it yet.
-func (e *Engine) isQuerying() bool {
-	return e.rollback.querying || slices.ContainsFunc(e.peers, func(p *peer) bool { return p.route != reach.None && !p.hasAnswered() })
-}
-
-// stored updates the position after a snapshot or entries were written to disk.
-func (d *rollback) stored(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
-	if s := snapshot.GetMetadata(); s.GetIndex() != 0 {
-		d.position.LastTerm, d.position.LastIndex = s.GetTerm(), s.GetIndex()
+// appendSection appends the prepared section to a row unless the row would exceed limit.
+func (r *Rollback) appendSection(dst []byte, limit int, version uint64) []byte {
+	if !r.enabled || len(dst)+r.own.Len() > limit {
+		return dst
 	}
-	if n := len(entries); n > 0 {
-		d.position.LastTerm, d.position.LastIndex = entries[n-1].GetTerm(), entries[n-1].GetIndex()
-	}
-}
-
-// filterOutgoing records raft's outgoing messages and returns those that may be sent.
-func (e *Engine) filterOutgoing(msgs []*raftpb.Message) []*raftpb.Message {
-	d := e.rollback
-	for i, m := range msgs {
-		switch m.GetType() {
-		case raftpb.MsgPreVote, raftpb.MsgPreVoteResp: // Pre-votes carry a term that may never begin.
-			continue
-		case raftpb.MsgTimeoutNow:
-			if e.cfg.Recover {
-				msgs = slices.Clone(msgs)
-				msgs[i] = e.toSuccessor(m)
-			}
-		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-			d.leads, d.commit = max(d.leads, m.GetTerm()), max(d.commit, m.GetCommit())
-			e.noteLeader(m.GetTerm())
-		case raftpb.MsgAppResp:
-			switch at := (accepted{fabric.MemberID(m.GetTo()), m.GetTerm(), m.GetIndex()}); {
-			case !m.GetReject() && (at.term > d.accepted.term || at.term == d.accepted.term && at.index > d.accepted.index):
-				d.accepted = at
-			case m.GetReject() && at.term == d.vouched.term && at.index <= d.vouched.index:
-				e.markRolledBack(wire.LogPosition{Term: at.term, LastIndex: d.vouched.index})
-			}
-		}
-		d.position.Term = max(d.position.Term, m.GetTerm())
-	}
-	if !e.cfg.Recover || e.isTrusted() && !d.unverified && e.now.Mono >= d.began+e.cfg.ElectionTimeout {
-		return msgs
-	}
-	return slices.DeleteFunc(slices.Clone(msgs), func(m *raftpb.Message) bool { return !e.maySend(m) })
-}
-
-// maySend reports whether the raft message m may be sent. A rolled-back member responds only to
-// leaders that are known to have been elected after its restart, because other leaders would rely
-// on the lost state. It does not even send rejections to those leaders, because they would ignore
-// the rejection and resend the same append immediately.
-func (e *Engine) maySend(m *raftpb.Message) bool {
-	d, p := e.rollback, e.peer(fabric.MemberID(m.GetTo()))
-	switch m.GetType() {
-	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
-		if d.rolledBack && !d.querying {
-			return p != nil && p.answer != nil && m.GetTerm() > d.termBound
-		}
-		return e.mayPromiseTo(p)
-	case raftpb.MsgVote:
-		if d.unverified {
-			return false
-		}
-		if d.rolledBack && !d.querying {
-			return e.mayVote(m)
-		}
-		return e.mayPromiseTo(p)
-	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
-		return !d.querying
-	}
-	// Other messages are neither acks nor votes, so they are safe to send. A pre-vote also lets
-	// raft learn the cluster's term.
-	return true
-}
-
-// mayPromiseTo reports whether this member, whose disk is not known to be rolled back, may send
-// acks and votes to p. During the first election timeout, p must have answered the startup query
-// about a disk rollback, even if that query ended without waiting for p.
-func (e *Engine) mayPromiseTo(p *peer) bool {
-	return !e.rollback.querying && (e.now.Mono >= e.rollback.began+e.cfg.ElectionTimeout || p != nil && p.hasAnswered())
-}
-
-// admits reports whether m may be passed to raft. It lowers the commit index of a heartbeat to the
-// prefix that this member's log is known to share with the leader's. This changes nothing unless
-// the disk was rolled back, because a leader never sends a commit index above what the follower has
-// acknowledged.
-func (e *Engine) admits(m *raftpb.Message) bool {
-	d := e.rollback
-	if d == nil {
-		return true
-	}
-	switch m.GetType() {
-	case raftpb.MsgApp, raftpb.MsgSnap:
-		e.observeStockLeader(m)
-		e.noteLeader(m.GetTerm())
-	case raftpb.MsgHeartbeat:
-		e.observeStockLeader(m)
-		e.observeUnknownLeader(m)
-		e.reportNoHandover(m)
-		e.noteLeader(m.GetTerm())
-		if !e.cfg.Recover && m.GetCommit() > d.position.LastIndex && m.GetTerm() >= max(d.position.Term, d.led) {
-			// This proves that the disk was rolled back, because a leader's commit index never
-			// exceeds the follower's ack and committed entries are never truncated.
-			if d.fatal.term == 0 {
-				d.fatal = accepted{fabric.MemberID(m.GetFrom()), m.GetTerm(), m.GetCommit()}
-			}
-			e.updateRollback()
-			return false
-		}
-		shared := uint64(0)
-		if d.position.LastTerm == m.GetTerm() {
-			shared = d.position.LastIndex
-		}
-		if d.accepted.term == m.GetTerm() {
-			shared = max(shared, d.accepted.index)
-		}
-		if m.GetCommit() > shared {
-			m.Commit = &shared
-		}
-	}
-	if !e.cfg.Recover {
-		return true
-	}
-	switch m.GetType() {
-	case raftpb.MsgVote, raftpb.MsgPreVote:
-		return e.admitsVoteRequest(m)
-	case raftpb.MsgVoteResp:
-		// Accept a vote only if this member may request it. Raft campaigns even if its requests are
-		// withheld, and would count a delayed vote that was granted before this member restarted.
-		return m.GetReject() || e.maySend(&raftpb.Message{
-			Type: raftpb.MsgVote.Enum(), From: m.To, To: m.From, Term: m.Term, LogTerm: new(d.position.LastTerm), Index: new(d.position.LastIndex),
-		})
-	case raftpb.MsgTimeoutNow:
-		return e.acceptHandover(m) && e.isTrusted() && !d.unverified
-	}
-	return true
-}
-
-// admitsVoteRequest reports whether a vote or pre-vote request may be passed to raft, which might
-// grant it.
-func (e *Engine) admitsVoteRequest(m *raftpb.Message) bool {
-	d, p := e.rollback, e.peer(fabric.MemberID(m.GetFrom()))
-	switch {
-	case d.querying || !d.rolledBack:
-		return e.mayPromiseTo(p)
-	case m.GetTerm() > d.termBound:
-		return e.mayVote(m)
-	case m.GetType() == raftpb.MsgPreVote && p != nil:
-		// This member may already have voted in terms up to termBound. Reject the pre-vote with
-		// that term, so that the candidate advances past it.
-		e.sendOwn(p, &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: m.To, To: m.From, Term: new(d.termBound), Reject: new(true)})
-	}
-	return false
-}
-
-// mayVote reports whether a rolled-back member may vote for the candidate of m, which may be the
-// member itself. That is safe if all other voters have answered and the candidate's log is at least
-// as up to date as theirs. Without this exception a cluster of two would never elect a leader
-// again.
-func (e *Engine) mayVote(m *raftpb.Message) bool {
-	d, voters := e.rollback, e.otherVoters()
-	if m.GetTerm() <= d.termBound || voters == nil {
-		return false
-	}
-	var missing []fabric.MemberID
-	last := wire.LogPosition{LastTerm: m.GetLogTerm(), LastIndex: m.GetIndex()}
-	for _, id := range voters {
-		p := e.peer(id)
-		switch {
-		case p != nil && p.isStock() && uint64(id) == m.GetFrom():
-			// The candidate runs stock etcd and cannot answer the query, but its vote request shows
-			// its log position.
-		case p == nil || p.isStock() || p.answer == nil:
-			missing = append(missing, id)
-		case e.epoch != 0 && p.answer.epoch > e.epoch:
-			// The peer has a newer configuration, so the list of voters may be incomplete.
-			return false
-		case last.Before(p.answer.position):
-			return false
-		}
-	}
-	// Report only after the others have had time to elect a leader without this member.
-	if len(missing) > 0 && e.now.Mono >= max(d.reportWaitAt, d.began+2*e.cfg.ElectionTimeout) {
-		d.reportWaitAt = e.now.Mono + cooldownTimeouts*e.cfg.ElectionTimeout
-		e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackWaiting, Member: e.cfg.Self, Missing: missing})
-	}
-	return len(missing) == 0
+	return r.own.AppendSection(dst, version)
 }

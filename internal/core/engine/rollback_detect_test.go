@@ -42,7 +42,7 @@ func TestDiskRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
 	p := newDetectingEngine(t, after)
 	check := func(when, abstains string) {
 		t.Helper()
-		if p.send(accept(1, 5, 38)) == nil || p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) == nil || !p.admits(vote(1, 7, 5, 139)) {
+		if p.send(accept(1, 5, 38)) == nil || p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) == nil || !p.admit(vote(1, 7, 5, 139)) {
 			t.Errorf("%s, a message was withheld", when)
 		}
 		// The member leaves elections to raft's timers.
@@ -56,7 +56,7 @@ func TestDiskRollbackDetectionWithoutRecoveryWithholdsNoMessages(t *testing.T) {
 	p = newDetectingEngine(t, after)
 	p.receiveAnswer(1, before, before)
 	p.pass(electionTimeout)
-	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) || !p.RolledBack() {
+	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) || !p.Rollback.Detected() {
 		t.Errorf("got events %v, want RollbackDetected", got)
 	}
 	check("after the disk rollback was reported", "rolled back")
@@ -114,7 +114,7 @@ func TestMemberWithUnverifiedDatabaseDoesNotCampaign(t *testing.T) {
 		p.SetUnverified(p.now(), unverified)
 		got := []bool{
 			p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) != nil, p.delivers(newMessage(raftpb.MsgVoteResp, 2, 3, 6, nil)),
-			p.admits(newMessage(raftpb.MsgTimeoutNow, 1, 3, 6, nil)), p.Arbiter().State().Abstains == "",
+			p.admit(newMessage(raftpb.MsgTimeoutNow, 1, 3, 6, nil)), p.Arbiter().State().Abstains == "",
 		}
 		if slices.Contains(got, unverified) {
 			t.Errorf("unverified=%v: [requests votes, counts votes, accepts a transfer, may be nominated] = %v", unverified, got)
@@ -129,13 +129,13 @@ func TestMemberWithUnverifiedDatabaseDoesNotCampaign(t *testing.T) {
 // look rolled back.
 func TestMemberWithUnverifiedDatabaseReportsNoPeerAsRolledBack(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
-	p.peer(1).history.past = before
-	p.peer(1).history.incarnation = 1
+	p.Rollback.histories.of(1).past = before
+	p.Rollback.histories.of(1).incarnation = 1
 	p.receiveRollbackRow(1, 1, wire.RollbackSection{Querying: true, Position: after, Start: after})
 	for unverified, want := range map[bool]int{true: 0, false: 1} {
 		p.SetUnverified(p.now(), unverified)
-		if p.buildRollbackSection(); len(p.rollback.own.Answers) != want {
-			t.Errorf("unverified=%v: got answers %+v", unverified, p.rollback.own.Answers)
+		if p.Rollback.prepareSection(); len(p.Rollback.own.Answers) != want {
+			t.Errorf("unverified=%v: got answers %+v", unverified, p.Rollback.own.Answers)
 		}
 	}
 }

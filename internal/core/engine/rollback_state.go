@@ -1,6 +1,11 @@
 package engine
 
 import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -14,7 +19,8 @@ type RollbackEvent struct {
 	Member fabric.MemberID
 	// Previous and Current are the log positions of Member before and after its disk was rolled
 	// back. They are set for RollbackDetected and RollbackFatal.
-	Previous, Current wire.LogPosition
+	Previous wire.LogPosition
+	Current  wire.LogPosition
 	// Other is the successor for RollbackHandover, the best candidate or 0 for RollbackNoSuccessor,
 	// and the leader for RollbackNoHandover and RollbackFatal.
 	Other fabric.MemberID
@@ -63,22 +69,111 @@ type RollbackState struct {
 	Querying bool
 	// RolledBack is true if the member was rolled back from Previous to Current and has not
 	// recovered yet.
-	RolledBack        bool
-	Previous, Current wire.LogPosition
+	RolledBack bool
+	Previous   wire.LogPosition
+	Current    wire.LogPosition
 }
 
-// RollbackState returns the state of the member id, which may be this member or a peer. ok is false
-// if the state is unknown.
-func (e *Engine) RollbackState(id fabric.MemberID) (s RollbackState, ok bool) {
-	d, p := e.rollback, e.peer(id)
-	switch {
-	case d == nil:
-		return s, false
-	case id == e.cfg.Self:
-		return RollbackState{d.position, d.querying, d.rolledBack && !d.querying, d.previous, d.start}, true
-	case p == nil || p.history.position.Term == 0:
-		return s, false
+// Detected reports whether this process is known to have started from a rolled-back disk.
+func (r *Rollback) Detected() bool { return r.everRolledBack }
+
+// State returns the state of the member id, which may be this member or a peer. ok is false if the
+// state is unknown.
+func (r *Rollback) State(id fabric.MemberID) (s RollbackState, ok bool) {
+	if !r.enabled {
+		return RollbackState{}, false
 	}
-	r := p.history
-	return RollbackState{r.position, false, r.section.FenceTerm != 0, r.section.Previous, r.section.Start}, true
+	if id == r.cfg.Self {
+		return RollbackState{
+			Position:   r.position,
+			Querying:   r.querying,
+			RolledBack: r.recovering(),
+			Previous:   r.previous,
+			Current:    r.start,
+		}, true
+	}
+
+	if r.peers.get(id) == nil {
+		return RollbackState{}, false
+	}
+	h := r.histories.of(id)
+	if h.position.Term == 0 {
+		return RollbackState{}, false
+	}
+	return RollbackState{
+		Position:   h.position,
+		RolledBack: h.section.FenceTerm != 0,
+		Previous:   h.section.Previous,
+		Current:    h.section.Start,
+	}, true
+}
+
+// saveEvery is the minimum interval between saves of the peer positions, except when a disk
+// rollback is detected.
+const saveEvery = 10 * time.Second
+
+var (
+	errPositions = errors.New("the saved log positions of peers are corrupt: wrong format or checksum")
+	castagnoli   = crc32.MakeTable(crc32.Castagnoli)
+)
+
+const (
+	positionsMagic = "dvpeers1"
+	historyLen     = 80
+)
+
+// savedFields returns the fields that follow the peer's ID in a saved record.
+func (h *peerHistory) savedFields() []*uint64 {
+	return []*uint64{
+		&h.incarnation,
+		&h.position.Term, &h.position.LastTerm, &h.position.LastIndex, &h.termBound,
+		&h.past.Term, &h.past.LastTerm, &h.past.LastIndex, &h.pastBound,
+	}
+}
+
+// PeerPositions encodes the log positions of all known peers for stable storage. It returns nil if
+// there is nothing to save. The encoding consists of positionsMagic, one record of historyLen bytes
+// per peer, and a checksum.
+func (r *Rollback) PeerPositions() []byte {
+	var ids []fabric.MemberID
+	for _, p := range r.peers.all {
+		ids = append(ids, p.id)
+	}
+	ids = append(ids, r.peers.former...)
+	if !r.enabled || len(ids) == 0 {
+		return nil
+	}
+
+	b := []byte(positionsMagic)
+	for _, id := range ids {
+		b = binary.LittleEndian.AppendUint64(b, uint64(id))
+		for _, field := range r.histories.of(id).savedFields() {
+			b = binary.LittleEndian.AppendUint64(b, *field)
+		}
+	}
+	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+}
+
+// RestorePeerPositions loads the result of PeerPositions from an earlier process. It must be called
+// before peers are added.
+func (r *Rollback) RestorePeerPositions(saved []byte) error {
+	end := len(saved) - crc32.Size
+	if end < 0 || binary.LittleEndian.Uint32(saved[end:]) != crc32.Checksum(saved[:end], castagnoli) {
+		return errPositions
+	}
+	records, ok := bytes.CutPrefix(saved[:end], []byte(positionsMagic))
+	if !ok || len(records)%historyLen != 0 {
+		return errPositions
+	}
+
+	for record := range slices.Chunk(records, historyLen) {
+		id := fabric.MemberID(binary.LittleEndian.Uint64(record))
+		for i, field := range r.histories.of(id).savedFields() {
+			*field = binary.LittleEndian.Uint64(record[8*(i+1):])
+		}
+
+		// The member counts as a removed peer until it is added.
+		r.peers.former = append(r.peers.former, id)
+	}
+	return nil
 }

@@ -66,7 +66,7 @@ func (p *testEngine) receiveRollbackRow(id fabric.MemberID, version uint64, s wi
 func (p *testEngine) receiveAnswer(id fabric.MemberID, own, past wire.LogPosition) {
 	p.t.Helper()
 	r := peerHistory{past: past}
-	r.checkStart(p.rollback.start, own.Term)
+	r.checkStart(p.Rollback.start, own.Term)
 	p.receiveRollbackRow(id, 1, wire.RollbackSection{Position: own, Answers: []wire.RollbackAnswer{{Member: 3, Incarnation: 1, Previous: past, FenceTerm: r.termBound}}})
 }
 
@@ -288,7 +288,7 @@ func TestDiskStillCountsAsRolledBackAfterSecondRestart(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := p.peer(1).history.termBound; got != c.want {
+		if got := p.Rollback.histories.of(1).termBound; got != c.want {
 			t.Errorf("%s: term bound = %d, want %d", c.name, got, c.want)
 		}
 	}
@@ -402,10 +402,10 @@ func TestDiskRollbackIsDetectedFromStockLeaderHeartbeats(t *testing.T) {
 func TestSavedLogPositionsOfPeersSurviveRestart(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
 	p.receiveRollbackRow(1, 1, wire.RollbackSection{Position: before})
-	saved := p.PeerPositions()
+	saved := p.Rollback.PeerPositions()
 	p = newTestEngine(t, 3, func(c *Config) { c.ElectionTimeout, c.Recover = electionTimeout, true })
 	p.Position(5, 5, 139)
-	if err := p.RestorePeerPositions(saved); err != nil {
+	if err := p.Rollback.RestorePeerPositions(saved); err != nil {
 		t.Fatal(err)
 	}
 	p.meet(1)
@@ -419,7 +419,7 @@ func TestSavedLogPositionsOfPeersSurviveRestart(t *testing.T) {
 		t.Errorf("answers = %+v (error %v), want the saved position of member 1", s.Answers, err)
 	}
 	for i := range saved {
-		if p.RestorePeerPositions(append(append([]byte(nil), saved[:i]...), saved[i+1:]...)) == nil {
+		if p.Rollback.RestorePeerPositions(append(append([]byte(nil), saved[:i]...), saved[i+1:]...)) == nil {
 			t.Errorf("RestorePeerPositions accepted data without byte %d", i)
 		}
 	}
@@ -440,7 +440,7 @@ func TestEarlyMessageFromRestartedPeerIsNotMistakenForDiskRollback(t *testing.T)
 		if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: 2, Version: 1, Sections: sections}, udp, nil); err != nil {
 			t.Fatal(err)
 		}
-		if r := p.peer(1).history; r.termBound != 0 {
+		if r := p.Rollback.histories.of(1); r.termBound != 0 {
 			t.Errorf("earlier incarnation known = %v: an intact peer is considered rolled back: %+v", former, r)
 		}
 	}
@@ -455,12 +455,12 @@ func TestLeadershipTransferSkipsTermsLostByRolledBackPeer(t *testing.T) {
 		p.receiveAnswer(1, before, before)
 		p.receiveAnswer(2, before, before)
 		p.receiveRollbackRow(1, 2, wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: bar, Previous: before, Start: after})
-		if got := p.send(newMessage(raftpb.MsgTimeoutNow, 3, 2, 6, nil)).M.GetTerm(); got != want || p.rollback.position.Term != 6 {
-			t.Errorf("bound %d: MsgTimeoutNow has term %d, want %d; the leader's term is %d, want 6", bar, got, want, p.rollback.position.Term)
+		if got := p.send(newMessage(raftpb.MsgTimeoutNow, 3, 2, 6, nil)).M.GetTerm(); got != want || p.Rollback.position.Term != 6 {
+			t.Errorf("bound %d: MsgTimeoutNow has term %d, want %d; the leader's term is %d, want 6", bar, got, want, p.Rollback.position.Term)
 		}
 		p.delivers(newMessage(raftpb.MsgTimeoutNow, 2, 3, 900, nil))
 		p.delivers(vote(2, 1<<60, 5, 139))
-		if s, _ := p.RollbackState(2); s.Position != before {
+		if s, _ := p.Rollback.State(2); s.Position != before {
 			t.Errorf("recorded position of member 2 changed to %+v", s.Position)
 		}
 	}
@@ -470,10 +470,10 @@ func TestLeadershipTransferSkipsTermsLostByRolledBackPeer(t *testing.T) {
 // make the leader forget which entries followers may have committed early.
 func TestLeadershipTransferKeepsRecordOfEarlyCommits(t *testing.T) {
 	p := newRecoveringEngine(t, before, 1, 2)
-	p.Engine.early = &earlyState{timeout: electionTimeout, sentTerm: 6, leads: 6, floor: floor{6, 150}}
+	*p.positions = positions{env: p.env, enabled: true, sentTerm: 6, leads: 6, floor: floor{6, 150}}
 	p.receiveRollbackRow(1, 2, wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 900, Previous: before, Start: after})
-	if p.send(newMessage(raftpb.MsgTimeoutNow, 3, 2, 6, nil)); p.Floor() != 150 {
-		t.Errorf("Floor() = %d, want 150", p.Floor())
+	if p.send(newMessage(raftpb.MsgTimeoutNow, 3, 2, 6, nil)); p.Reads.Floor() != 150 {
+		t.Errorf("Floor() = %d, want 150", p.Reads.Floor())
 	}
 }
 
@@ -496,7 +496,7 @@ func TestNewLeaderDoesNotRepeatLeadershipTransferForSameDiskRollback(t *testing.
 		if out := p.Take(); (len(out.Raft) == 0) != told {
 			t.Errorf("notified of the last transfer = %v: raft messages = %v, want a transfer only if not notified", told, out.Raft)
 		}
-		if p.admits(word) {
+		if p.admit(word) {
 			t.Error("a MsgTimeoutNow of term 5 was admitted in term 6")
 		}
 	}

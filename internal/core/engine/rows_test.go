@@ -67,7 +67,7 @@ func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
 	e.pass(2 * reach.RouteProbation)
 	prompts := func() map[int][]fabric.MemberID {
-		e.broadcast = true
+		e.outbox.broadcast = true
 		_, to := e.published()
 		return to
 	}
@@ -102,14 +102,14 @@ func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
 // route. Otherwise a working stream would repeatedly make a blocked udp link appear recovered.
 func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
-	p := e.peer(2)
+	p := e.peers.get(2)
 	p.reach.SetConnectivity(e.at, false, true)
 	e.Advance(e.now())
 	e.pass(2 * reach.RouteProbation)
 	if r, _ := e.Router().Status(2); !r.NeedsRelay {
 		t.Fatal("Status.NeedsRelay = false, want true")
 	}
-	e.broadcast = true
+	e.outbox.broadcast = true
 	if _, to := e.published(); len(to[udp]) == 0 || len(to[stream]) > 0 {
 		t.Errorf("row destinations by port = %v, want udp and not stream", to)
 	}
@@ -145,7 +145,7 @@ func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	e.pass(2 * reach.RouteProbation)
 	byStream := func(s reach.Activity) bool {
-		e.broadcast = true
+		e.outbox.broadcast = true
 		e.Observe(e.now(), []reach.Activity{s})
 		_, to := e.published()
 		return len(to[stream]) > 0

@@ -32,16 +32,16 @@ func newAttemptEngine(t *testing.T, self fabric.MemberID) *testEngine {
 }
 
 func (p *testEngine) follows(leader, term uint64) {
-	p.Ready(p.now(), &raft.Ready{SoftState: &raft.SoftState{Lead: leader}, HardState: &raftpb.HardState{Term: &term}})
+	p.Retries.Ready(p.now(), &raft.Ready{SoftState: &raft.SoftState{Lead: leader}, HardState: &raftpb.HardState{Term: &term}})
 }
 
 func (p *testEngine) commits(entries ...*raftpb.Entry) {
-	p.Ready(p.now(), &raft.Ready{CommittedEntries: entries})
+	p.Retries.Ready(p.now(), &raft.Ready{CommittedEntries: entries})
 }
 
 func (p *testEngine) idleReadys(n int) {
 	for range n {
-		p.Ready(p.now(), new(raft.Ready))
+		p.Retries.Ready(p.now(), new(raft.Ready))
 	}
 }
 
@@ -85,7 +85,7 @@ func TestProposalThatMayBeInASnapshotIsNeverReportedLost(t *testing.T) {
 	p.attempt(1)
 	p.follows(3, 6)
 	p.attempt(2)
-	p.Ready(p.now(), &raft.Ready{Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(90)), Term: new(uint64(5))}}})
+	p.Retries.Ready(p.now(), &raft.Ready{Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(90)), Term: new(uint64(5))}}})
 	p.commits(entryWithID(0, 7))
 	p.expectLost("after a snapshot of term 5", LostAttempt{byte(2), RetryTermEnded})
 }
@@ -156,18 +156,18 @@ func TestLeaderReportsDroppedProposalOnlyWhenCertain(t *testing.T) {
 		then     func(leader *testEngine, m *raftpb.Message)
 		reported bool
 	}{
-		"entry missing from two Readys": {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.idleReadys(2) }, true},
+		"entry missing from two Readys": {func(l *testEngine, m *raftpb.Message) { l.Retries.Stepped(m); l.idleReadys(2) }, true},
 		"raft replaced the entry in the message": {func(l *testEngine, m *raftpb.Message) {
 			m.Entries[0] = new(raftpb.Entry)
-			l.Stepped(m)
+			l.Retries.Stepped(m)
 			l.idleReadys(2)
 		}, true},
-		"entry missing from one Ready": {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.idleReadys(1) }, false},
+		"entry missing from one Ready": {func(l *testEngine, m *raftpb.Message) { l.Retries.Stepped(m); l.idleReadys(1) }, false},
 		"Stepped not called yet":       {func(l *testEngine, _ *raftpb.Message) { l.idleReadys(5) }, false},
-		"a later term has begun":       {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.follows(3, 6); l.idleReadys(5) }, false},
+		"a later term has begun":       {func(l *testEngine, m *raftpb.Message) { l.Retries.Stepped(m); l.follows(3, 6); l.idleReadys(5) }, false},
 		"entry stored before Stepped": {func(l *testEngine, m *raftpb.Message) {
-			l.Ready(l.now(), &raft.Ready{Entries: m.Entries})
-			l.Stepped(m)
+			l.Retries.Ready(l.now(), &raft.Ready{Entries: m.Entries})
+			l.Retries.Stepped(m)
 			l.idleReadys(5)
 		}, false},
 	} {

@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A Confirmation is a leader's request to have its leadership confirmed, or a voter's promise in
-// response to such a request. A promise repeats the request, possibly with a shorter duration. The
+// A Confirmation is a leader's request to have its leadership confirmed, or a voter's assurance in
+// response to such a request. An assurance repeats the request, possibly with a shorter duration. The
 // protocol is described in docs/decisions/0014-leases.md.
 //
 // Version 1 of the row section fabric.SectionConfirmation has this layout:
@@ -29,7 +29,7 @@ type Confirmation struct {
 	Term uint64
 	// Time is when the leader made the request, on the leader's monotonic clock.
 	Time time.Duration
-	// Duration is how long the voter promises not to help elect another leader.
+	// Duration is how long the assurance lasts.
 	Duration time.Duration
 }
 

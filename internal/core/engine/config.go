@@ -1,0 +1,89 @@
+package engine
+
+import (
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Config holds the settings of an Engine. A zero value disables the feature unless a default is
+// stated.
+type Config struct {
+	Self        fabric.MemberID
+	Incarnation uint64
+	// Ports lists this member's ports in order of preference. One of them must be the stream port.
+	Ports []reach.Fabric
+	// Rafthttp is true if raft messages can fall back to etcd's own HTTP transport when no port
+	// reaches a peer. That transport carries only raft messages, and no rows.
+	Rafthttp bool
+	// Elections configures the arbiter. If it is nil, raft runs its elections unassisted.
+	Elections *election.Config
+	// Links enables the table of which members can reach each other directly. It is required for
+	// relaying traffic through other members.
+	Links *reach.LinkConfig
+	// Order holds the settings of views and ordered delivery, except for the list of members. They
+	// are used only after BeginViews.
+	Order ordered.EndpointConfig
+	// WarmUp is the period after a member's start during which failure detection is more tolerant,
+	// and sets election.Config.WarmUp. Members that start together are busy, and have not yet
+	// measured the delays from which failure detection derives its timeouts.
+	WarmUp time.Duration
+	// ElectionTimeout is raft's election timeout. A nonzero value enables disk rollback detection
+	// (rollback.go), and the caller must then call Position and Stored.
+	ElectionTimeout time.Duration
+	// Recover makes a starting member wait for its peers before it acknowledges or votes, and makes
+	// a leader transfer leadership so that a rolled-back member can catch up. Without it the engine
+	// only reports that a disk was rolled back.
+	Recover bool
+	// RaftTimeout is raft's election timeout. It is required by QuorumReads, EarlyCommit and Confirm.
+	RaftTimeout time.Duration
+	// QuorumReads makes this member ask a majority for the index of its clients' reads (quorum_reads.go).
+	// The caller must call Stored and Configured.
+	QuorumReads bool
+	// EarlyCommit lets followers determine on their own which entries are committed
+	// (early_commit.go). The caller must call Stored and Configured, and must delay responses that
+	// have to be current until the index that Reads.Floor returns is applied.
+	EarlyCommit bool
+	// Confirm makes this member take part in confirmations of the leader (leader_confirmation.go). The caller
+	// must call Stored, Configured and Fence.
+	Confirm bool
+	// ProposalID returns the ID of an entry, or 0 if it has none. If it is set, a proposal can be
+	// restricted to one term and retried when it is lost (write_retry.go), and the caller must call
+	// Retries.Ready and Retries.Stepped.
+	ProposalID func(*raftpb.Entry) uint64
+	// Audit makes members sign statements about their actions and check those of their peers
+	// (audit.go). The caller must call Stored, Configured, Audit.Frame and Audited.
+	Audit bool
+	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure
+	// or the last ordered message, once the warm-up period is over. The default is 1s.
+	IdleAfter time.Duration
+}
+
+// Features lists the optional features that a peer's transport supports.
+type Features struct {
+	// Rows means that the peer accepts raft's acks as part of this member's row.
+	Rows bool
+	// Elections means that the peer reads the election section of that row.
+	Elections bool
+	// Proposals means that the peer deduplicates resent proposals (proposal_resend.go).
+	Proposals bool
+	// QuorumReads means that the peer has enabled Config.QuorumReads.
+	QuorumReads bool
+	// EarlyCommit means that the peer has enabled Config.EarlyCommit.
+	EarlyCommit bool
+	// Confirms means that the peer has enabled Config.Confirm.
+	Confirms bool
+	// Attempts means that the peer accepts attempts (write_retry.go).
+	Attempts bool
+	// Rollback means that the peer remembers the log positions of other members (rollback.go).
+	Rollback bool
+	// Audit means that the peer signs statements about its actions (audit.go).
+	Audit bool
+	// Ordered means that the peer has ordered delivery enabled (order.go).
+	Ordered bool
+}

@@ -1,0 +1,135 @@
+package engine
+
+import (
+	"math"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// never is the deadline of a timer that is not running.
+const never time.Duration = math.MaxInt64
+
+// env is the layer below the features, which they all share: the configuration, the time, the peers
+// and the two places to which they write their results. It refers to no feature.
+type env struct {
+	cfg      Config
+	maxFrame int // the stream port's limit
+
+	instant ordered.Instant // time of the current input
+	now     time.Duration   // instant.Mono
+	stall   stallDetector
+
+	peers peerSet
+
+	// Features may query these state machines. Only the engine, and Order in the case of the endpoint,
+	// give them inputs that produce output, because that output concerns several features.
+	router   *reach.Router
+	arbiter  *election.Arbiter // nil if Config.Elections is nil
+	endpoint *ordered.Endpoint // nil while this member does not take part in views
+	warmedUp bool              // the endpoint was notified of the end of the warm-up period
+
+	out     Output
+	outbox  Outbox
+	streams [fabric.ClassSafe + 1]uint64 // last stream sequence number of each class
+}
+
+func newEnv(cfg Config, now ordered.Instant) (*env, error) {
+	v := &env{
+		cfg:     cfg,
+		instant: now,
+		now:     now.Mono,
+		stall:   stallDetector{expectedAt: never},
+		outbox:  Outbox{rows: newRowSchedule(len(cfg.Ports))},
+		router: reach.NewRouter(reach.Config{
+			Self:        cfg.Self,
+			Ports:       cfg.Ports,
+			Links:       cfg.Links,
+			URLFallback: cfg.Rafthttp,
+			IdleAfter:   cfg.IdleAfter,
+			WarmUp:      cfg.WarmUp,
+		}, now.Mono),
+	}
+	for _, port := range cfg.Ports {
+		if port.Stream {
+			v.maxFrame = port.MaxFrame
+			break
+		}
+	}
+
+	if cfg.Elections != nil {
+		elections := *cfg.Elections
+		elections.WarmUp = cfg.WarmUp
+		arbiter, err := election.New(elections, now.Mono)
+		if err != nil {
+			return nil, err
+		}
+		v.arbiter = arbiter
+	}
+	return v, nil
+}
+
+// begin records the time of an input and keeps it monotonic.
+func (v *env) begin(now ordered.Instant) {
+	now.Mono = max(now.Mono, v.now)
+	v.instant = now
+	v.now = now.Mono
+	v.stall.input(v.now)
+
+	if v.endpoint != nil && !v.warmedUp && v.now >= v.cfg.WarmUp {
+		v.warmedUp = true
+		v.endpoint.SetIdleAfter(now, v.cfg.IdleAfter)
+	}
+}
+
+// number returns the next stream sequence number of class. If this member takes part in views, it
+// also returns a timestamp that orders the frame relative to the member's ordered frames.
+func (v *env) number(class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
+	v.streams[class]++
+	if v.endpoint != nil {
+		stamp = v.endpoint.UnorderedTimestamps(v.instant, 1)
+	}
+	return v.streams[class], stamp
+}
+
+// label fills in the class, lane and numbers of a frame that will be sent on a port.
+func (v *env) label(f *Frame) {
+	f.Class, f.Lane = wire.Classify(f.M)
+	f.Stream, f.Timestamp = v.number(f.Class)
+}
+
+// newFrame returns a frame for m on the route to p. Its carrier is NoCarrier if no port takes it.
+func (v *env) newFrame(p *peer, m *raftpb.Message) *Frame {
+	size, _ := wire.MaxSize(m)
+	f := &Frame{To: p.id, By: p.reach.RouteFor(size), M: m}
+	if f.By != NoCarrier {
+		v.label(f)
+	}
+	return f
+}
+
+// sendResponse queues a response of raft, or one in raft's name, outside a call to Engine.Send.
+func (v *env) sendResponse(p *peer, m *raftpb.Message) {
+	v.outbox.queue(Action{Frame: v.newFrame(p, m)})
+}
+
+// returnProposal notifies a peer that raft has not appended its proposal. If the frame is lost, the
+// peer's client waits for its timeout.
+func (v *env) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeader) {
+	if p.paused {
+		return
+	}
+
+	f := v.newFrame(p, m)
+	if f.By == NoCarrier {
+		return
+	}
+	f.Proposal = wire.ProposalHeader{Sender: h.Sender, Until: h.Until, Returned: true}
+	v.outbox.queue(Action{Frame: f})
+}

@@ -1,0 +1,144 @@
+package engine
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/ordered"
+)
+
+// A Gate delays this member's proposals while they are likely to be lost: after its start, and
+// after a stall.
+//
+// A new process delays its proposals until it has accepted an append or a snapshot. A proposal that
+// is committed before the leader creates the snapshot arrives inside the snapshot and not as an
+// entry, so its proposer is never notified. etcd's first proposal publishes the member's name, and
+// etcd serves no clients until it is applied. Without the delay, joining members often became ready
+// only when etcd retried after 7 seconds.
+type Gate struct {
+	*env
+	open  bool          // the initial delay is over
+	until time.Duration // when the gate opens at the latest
+	// leader is the leader that knows this member's log position, or 0. It may so far be reachable
+	// only through rafthttp.
+	leader fabric.MemberID
+}
+
+// maxFirstAppend is the longest time for which a new process delays its proposals.
+const maxFirstAppend = time.Minute
+
+// maxFirstLink is the longest time for which a new process delays its proposals to wait for a
+// connection to the leader other than rafthttp, once the leader knows its log position.
+const maxFirstLink = 500 * time.Millisecond
+
+func newGate(env *env) *Gate {
+	// Without an arbiter the voters are unknown, so proposals are not delayed.
+	return &Gate{env: env, open: env.arbiter == nil, until: env.now + maxFirstAppend}
+}
+
+func (g *Gate) setMembers(m *election.Members) {
+	isOther := func(id fabric.MemberID) bool { return id != g.cfg.Self }
+	othersVote := slices.ContainsFunc(m.Voters, isOther) || slices.ContainsFunc(m.Outgoing, isOther)
+
+	// The only voter has no other leader to wait for.
+	if len(m.Voters) > 0 && !othersVote {
+		g.open = true
+	}
+}
+
+func (g *Gate) received(m *raftpb.Message) {
+	// With a nonzero commit index, the leader knows part of this member's log and may send no append.
+	// As with rafthttp, this includes a restarted member that needs a snapshot because the leader has
+	// compacted its log. Its first proposal usually arrives after the snapshot was created.
+	if m.GetType() == raftpb.MsgHeartbeat && m.GetCommit() > 0 {
+		g.follow(sender(m))
+	}
+}
+
+func (g *Gate) sent(msgs []*raftpb.Message) {
+	for _, m := range msgs {
+		switch {
+		case m.GetTo() == 0:
+		// The application has dropped the message.
+		case m.GetType() == raftpb.MsgApp:
+			// This member is the leader.
+			g.open = true
+		case isAck(m) && m.GetIndex() > 0:
+			g.follow(addressee(m))
+		}
+	}
+}
+
+// follow records that leader knows this member's log position.
+func (g *Gate) follow(leader fabric.MemberID) {
+	g.leader = leader
+	g.until = min(g.until, g.now+maxFirstLink)
+}
+
+// MayPropose reports whether the initial delay of proposals is over. The delay lasts until the
+// leader knows this member's log position, and then briefly until a fabric reaches the leader.
+func (g *Gate) MayPropose() bool {
+	if !g.open {
+		g.open = g.now >= g.until || (g.leader != 0 && !g.awaitsRoute())
+	}
+	return g.open
+}
+
+// awaitsRoute reports whether a route to the leader is worth waiting for. During the handshake the
+// leader may refuse a proposal that is posted over rafthttp, and that proposal would not be resent.
+func (g *Gate) awaitsRoute() bool {
+	p := g.peers.get(g.leader)
+	if p == nil || p.hasRoute() {
+		return false
+	}
+	return !p.featuresKnown || p.features.Proposals
+}
+
+// CaughtUp returns the time by which this member will have processed the input that arrived while
+// it was stalled. Proposals made before that time may be lost. The result is 0 if there is no need
+// to wait.
+func (g *Gate) CaughtUp(now ordered.Instant) time.Duration {
+	g.begin(now)
+
+	// Without peers, no other member can have become the leader.
+	if len(g.peers.all) == 0 || g.stall.caughtUpAt <= g.now {
+		return 0
+	}
+	return g.stall.caughtUpAt
+}
+
+// A leader whose process stalls, for example during a VM migration or for lack of CPU, is replaced
+// within reach.SuspectAfter and does not know that when it resumes. Entries that it appends before it
+// finds out are lost, and their clients wait for seconds. Raft's own elections outlast most such
+// stalls, so with stock etcd those clients would wait only for the stall. A member that has stalled
+// therefore processes the input queued on its sockets before it accepts proposals. If it is no
+// longer the leader, raft then forwards them to the new one.
+const (
+	// stallThreshold is how late an input must be to count as a stall. Together with one heartbeat
+	// interval, it is the delay after which peers may suspect the leader.
+	stallThreshold = reach.SuspectAfter * 2 / 3
+	// maxCatchUp limits the delay of proposals after a stall, which otherwise equals the length of
+	// the stall.
+	maxCatchUp = reach.SuspectAfter
+)
+
+// A stallDetector notices that this process has stalled, from an input that comes too late.
+type stallDetector struct {
+	expectedAt time.Duration // the arbiter's deadline as of its last input, or never
+	caughtUpAt time.Duration // when the input that arrived during the last stall will be processed
+}
+
+func (s *stallDetector) expectInput(at time.Duration) {
+	s.expectedAt = max(at, 0)
+}
+
+func (s *stallDetector) input(now time.Duration) {
+	if late := now - s.expectedAt; late >= stallThreshold {
+		s.caughtUpAt = now + min(late, maxCatchUp)
+	}
+}

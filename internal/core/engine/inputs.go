@@ -1,0 +1,961 @@
+package engine
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// This file shows how each input passes through the features. It begins with the network's input,
+// and continues with raft's output, the application, the ports, the timers and the peers.
+
+// Receive processes a raft message from a peer and reports whether the caller should pass it to
+// raft now.
+func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
+	if !IsAttempt(m) && !e.peers.isQuarantined(from) {
+		e.Rollback.notePeerTerm(from, m)
+	}
+	return e.ReceiveUnidentified(now, from, m)
+}
+
+// ReceiveUnidentified is like Receive, for a message that may come from an incarnation whose
+// handshake has not arrived yet. Such a message does not count towards the peer's log position.
+// Otherwise the new incarnation would seem to have started behind its predecessor, as after a disk
+// rollback.
+func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
+	e.begin(now)
+
+	// An attempt carries the term in which it may be appended, which implies nothing about the
+	// sender's own term or log. The features that learn from terms must not see it.
+	if IsAttempt(m) {
+		if !e.Retries.admits(m) || !e.Audit.allows(from, m) {
+			e.out.discard(m)
+			return false
+		}
+		e.Retries.watch(from, m)
+		return true
+	}
+
+	p := e.peers.get(from)
+	if p != nil {
+		e.Audit.received(p, m)
+	}
+	if e.peers.isQuarantined(from) {
+		return e.arbitrate(from, m)
+	}
+
+	// This also applies to unknown senders, because a rolled-back member may not know all its peers.
+	if admitted := e.admit(m); !admitted {
+		e.out.discard(m)
+		return false
+	}
+	if e.Rollback.isTrusted() {
+		e.Gate.received(m)
+	}
+
+	// Messages from unknown senders bypass the arbiter, because the application may reject them.
+	if p == nil {
+		return true
+	}
+	return e.arbitrate(from, m)
+}
+
+// arbitrate is the last step on the way to raft, for received messages and for those that a row
+// represents. A message that the arbiter holds comes back in takeArbiter.
+func (e *Engine) arbitrate(from fabric.MemberID, m *raftpb.Message) (pass bool) {
+	verdict := election.Pass
+	switch {
+	case !e.Audit.allows(from, m):
+		verdict = election.Discard
+	case e.arbiter != nil && !e.peers.isQuarantined(from):
+		verdict = e.arbiter.Receive(e.now, m)
+		e.takeArbiter()
+	}
+
+	switch verdict {
+	case election.Discard:
+		e.out.discard(m)
+	case election.Pass:
+		e.positions.toRaft(m)
+		e.early.toRaft(m)
+	}
+	return verdict == election.Pass
+}
+
+// Row processes a peer's row that arrived on port, and appends the raft messages that the row
+// represents to dst. Those messages are valid even if there is an error.
+func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raftpb.Message) ([]*raftpb.Message, error) {
+	e.begin(now)
+	p := e.peers.get(row.Owner)
+	if p == nil || p.paused {
+		return dst, nil
+	}
+
+	refused := e.rowToDetectors(p, row, port)
+
+	before := len(dst)
+	dst, err := p.reader.Observe(dst, row)
+	passed := dst[:before]
+	for _, m := range dst[before:] {
+		if pass := e.arbitrate(p.id, m); pass {
+			passed = append(passed, m)
+		}
+	}
+	clear(dst[len(passed):])
+
+	// The audit asks the arbiter for the endorsement in this row, so it must come later.
+	e.Audit.row(p, row)
+	if err == nil {
+		err = e.rowToFeatures(p, row)
+	}
+	return passed, cmp.Or(refused, err)
+}
+
+// rowToDetectors passes a row to the state machines for which it is a sign of life.
+func (e *Engine) rowToDetectors(p *peer, row *fabric.Row, port int) (refused error) {
+	if e.peers.isQuarantined(p.id) {
+		e.router.RowArrived(p.id, port)
+		return nil
+	}
+
+	if err := e.router.Row(e.now, row, port); err != nil {
+		refused = wire.Refused(p.id, wire.RefusedRow, "%w", err)
+	}
+	e.takeRouter()
+
+	if e.Order.includes(p) {
+		_, _ = e.endpoint.Row(e.instant, row, true) // Output.Faults reports the error.
+		if !e.endpoint.Idle() {
+			e.takeOrder()
+		}
+	}
+
+	if e.arbiter != nil {
+		if err := e.arbiter.Row(e.now, row); err != nil {
+			refused = wire.Refused(p.id, wire.RefusedRow, "invalid peer state, version %d: %w", row.Version, err)
+		}
+		e.takeArbiter()
+	}
+	return refused
+}
+
+// rowToFeatures lets the features read their sections of a row, up to the first malformed one.
+func (e *Engine) rowToFeatures(p *peer, row *fabric.Row) error {
+	updated, err := e.positions.row(p, row)
+	if err != nil {
+		return err
+	}
+	if updated {
+		e.early.maybeCommit()
+		e.Reads.maybeAnswer()
+	}
+
+	updated, err = e.Rollback.row(p, row)
+	if err != nil {
+		return err
+	}
+	if updated {
+		e.updateRollback()
+		e.Rollback.maybeHandOver(p)
+	}
+
+	return e.Confirmer.row(p, row)
+}
+
+// AgreedFrame processes a received frame that must be delivered in total order (fabric.ClassAgreed
+// or fabric.ClassSafe). It retains the frame's body.
+func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabric.Frame) {
+	e.begin(now)
+	if e.Order.includes(e.peers.get(from)) {
+		_ = e.endpoint.Frame(e.instant, from, f, true) // Output.Faults reports the error.
+		e.wakeRouter()
+		e.takeOrder()
+	}
+}
+
+// Returned handles a proposal that a peer has sent back without passing it to raft. An attempt is
+// reported in Output.Lost, and any other proposal is resent.
+func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.Message, until time.Duration) {
+	e.begin(now)
+	p := e.peers.get(from)
+	if p == nil {
+		return
+	}
+
+	if IsAttempt(m) {
+		e.Retries.dropped(m)
+	} else {
+		e.Proposals.returned(p, m, until)
+	}
+}
+
+// heardEvery limits how often the arrival of a peer's frames is reported to the failure detectors.
+const heardEvery = 2 * time.Millisecond
+
+// Heard records that frames have arrived from a peer, which is a sign of life. latest is the
+// highest timestamp of the unordered frames among them. direct is false if they came through a relay.
+func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.Timestamp, direct bool) {
+	e.begin(now)
+	p := e.peers.get(from)
+	if p == nil || e.peers.isQuarantined(from) {
+		return
+	}
+	e.Order.observeTimestamp(p, latest)
+
+	justHeard := p.heardAt != 0 && e.now-p.heardAt < heardEvery
+	if !direct || justHeard {
+		return
+	}
+	p.heardAt = e.now
+
+	e.router.Heard(e.now, from)
+	e.takeRouter()
+
+	if e.Order.includes(p) {
+		e.endpoint.Heard(e.instant, from)
+		if !e.endpoint.Idle() {
+			e.takeOrder()
+		}
+	}
+}
+
+// Pending records that messages from a peer are queued for raft. The peer must not be suspected
+// then, because its newer messages wait behind them. The caller must call Pending before every
+// other input until the queue is empty.
+func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
+	e.begin(now)
+	if e.peers.isQuarantined(id) {
+		return
+	}
+
+	if e.arbiter != nil {
+		e.arbiter.Pending(e.now, id)
+	}
+	e.router.Pending(e.now, id)
+	if e.Order.includes(e.peers.get(id)) {
+		e.endpoint.Pending(e.instant, id)
+	}
+}
+
+// Send decides how each of raft's outgoing messages is sent, and appends the resulting frames to
+// dst. The caller encodes and sends the frames, and then calls Proposals.MarkSent.
+func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) []Frame {
+	e.begin(now)
+
+	// The arbiter and the confirmer must learn raft's term even from messages that are withheld.
+	if e.arbiter != nil {
+		e.arbiter.Sent(e.now, msgs)
+		e.takeArbiter()
+	}
+	e.Confirmer.sent(msgs)
+
+	msgs = e.Rollback.sent(msgs)
+	e.updateAbstention()
+	msgs = e.Rollback.withhold(msgs)
+
+	// A partial partition may have caused an election, and then a candidate needs relays to win it.
+	if slices.ContainsFunc(msgs, isElectionMessage) {
+		e.wakeRouter()
+	}
+
+	// The features see the whole batch before any of it is sent.
+	e.Audit.sent(msgs)
+	e.Gate.sent(msgs)
+	e.Retries.sent(msgs)
+	e.positions.sent(msgs)
+	e.early.sent(msgs)
+
+	for _, m := range e.merge.Merge(msgs) {
+		to := addressee(m)
+		m = e.early.outgoing(m)
+		if to == 0 || m == nil {
+			continue
+		}
+
+		if p := e.peers.get(to); p != nil {
+			dst = e.dispatch(p, m, dst)
+		} else {
+			dst = append(dst, Frame{To: to, By: UnknownPeer, M: m})
+		}
+	}
+	e.merge.Release()
+
+	e.takeOrder()
+	return dst
+}
+
+// dispatch chooses how m is sent to p and appends the frame, if one is needed, to dst.
+func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
+	switch {
+	case p.paused:
+		return dst
+	case m.GetType() == raftpb.MsgTimeoutNow && e.peers.isQuarantined(p.id):
+		// Do not transfer leadership to a quarantined peer, which would get no votes.
+		return dst
+	case m.GetType() == raftpb.MsgSnap:
+		return append(dst, Frame{To: p.id, By: ByTransfer, M: m})
+	}
+
+	if sent := e.sendOrdered(p, m); sent {
+		return append(dst, Frame{To: p.id, By: ByOrder, M: m})
+	}
+	if absorbed := e.rows.absorb(p, m); absorbed {
+		return append(dst, Frame{To: p.id, By: ByRow, M: m})
+	}
+
+	f, needed := e.flow.frame(p, m)
+	if !needed {
+		return dst
+	}
+	if m.GetType() == raftpb.MsgProp && f.By != NoCarrier {
+		f.Ticket, f.Proposal = e.Proposals.keep(p, m)
+	}
+	return append(dst, f)
+}
+
+// sendOrdered sends m with ordered delivery if that is possible, and reports whether it did.
+func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
+	if e.endpoint == nil {
+		return false
+	}
+	if reason := e.Order.obstacle(p, m); reason != "" {
+		e.Order.bypassed(reason)
+		return false
+	}
+
+	var ticket uint64
+	var header wire.ProposalHeader
+	if m.GetType() == raftpb.MsgProp {
+		ticket, header = e.Proposals.keep(p, m)
+	}
+
+	seq, err := e.sendAgreed(fabric.ClassAgreed, wire.AppendOrdered(nil, m, header))
+	if err != nil {
+		// Stop tracking this copy. The caller sends the proposal directly, under a new number.
+		e.Proposals.settled(ticket, false)
+		e.Order.bypassed(notSentReason(err))
+		return false
+	}
+
+	e.Proposals.markSent(ticket)
+	e.Order.messageSent(p, seq, ticket)
+	return true
+}
+
+// SendAgreed queues a frame for delivery in total order (fabric.ClassAgreed or fabric.ClassSafe),
+// and retains body. The next Advance sends it. SendAgreed must not be called while Endpoint returns
+// nil.
+func (e *Engine) SendAgreed(now ordered.Instant, class fabric.Class, body []byte) error {
+	e.begin(now)
+	_, err := e.sendAgreed(class, body)
+	return err
+}
+
+func (e *Engine) sendAgreed(class fabric.Class, body []byte) (seq uint64, err error) {
+	generation := e.endpoint.Barrier().Self().Generation
+	seq, err = e.endpoint.Send(e.instant, class, body)
+	if err != nil {
+		return 0, err
+	}
+
+	e.Audit.orderedFrame(e.cfg.Self, uint64(generation), seq, body)
+	e.wakeRouter()
+	return seq, nil
+}
+
+// Position records raft's term and the term and index of its last entry. It must be called once,
+// before raft is started.
+func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
+	e.Rollback.beginQuery(wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex})
+	e.updateAbstention()
+
+	if e.arbiter != nil {
+		e.arbiter.Position(e.now, term, lastTerm, lastIndex)
+	}
+}
+
+// Stored records the snapshot and entries of a Ready. It must be called after they are on disk and
+// before the responses of that Ready are sent.
+func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
+	e.Queued(now, entries)
+	e.Synced(now, snapshot, entries)
+}
+
+// Queued is the part of Stored that does not depend on the disk. A caller that writes the log in the
+// background calls it when entries are queued, so that a leader signs its entries for the audit when
+// it sends them, however far its disk is behind.
+func (e *Engine) Queued(now ordered.Instant, entries []*raftpb.Entry) {
+	e.begin(now)
+	e.Audit.appended(entries)
+}
+
+// Synced is the part of Stored that must wait for the disk. It must be called before the entries
+// are acknowledged.
+func (e *Engine) Synced(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
+	e.begin(now)
+	e.Confirmer.stored(entries)
+
+	e.Rollback.stored(snapshot, entries)
+	e.updateRollback()
+
+	newTerm := e.positions.stored(snapshot, entries)
+	e.early.stored(entries, newTerm)
+}
+
+// Configured records the configuration that raft has applied. It should also be called when only
+// m.Applied has changed.
+func (e *Engine) Configured(now ordered.Instant, m election.Members) {
+	e.begin(now)
+	e.Audit.configured(&m)
+	e.Confirmer.configured(&m)
+	e.positions.configured(&m)
+
+	// A leader without peers sends no messages that carry its commit index.
+	e.early.dropCommitted(m.Applied)
+
+	// Both may have waited for a configuration change to be applied.
+	e.early.maybeCommit()
+	e.Reads.maybeAnswer()
+}
+
+// SetMembers passes the configuration that raft has applied to the arbiter, which must exist.
+func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
+	e.begin(now)
+	e.Gate.setMembers(&m)
+	e.Rollback.setMembers(&m)
+
+	err := e.arbiter.SetMembers(e.now, m)
+	e.takeArbiter()
+	e.updateRollback()
+	return err
+}
+
+// SetVoters passes the configuration that raft has applied to ordered delivery. mixed is true if
+// some voter does not take part in it.
+func (e *Engine) SetVoters(now ordered.Instant, cfg barrier.Config, mixed bool) error {
+	e.begin(now)
+	changed, err := e.Order.setVoters(cfg, mixed)
+	if changed {
+		e.takeOrder()
+	}
+	return err
+}
+
+// Propose begins an attempt to commit entry, which must not be modified afterwards. If the attempt
+// turns out to be lost before the deadline until, Output.Lost reports it with tag. While raft has no
+// leader nothing is sent, and the attempt is reported as soon as a leader is known.
+//
+// If this member is the leader, Propose returns the message to pass to raft, after which the caller
+// must call Retries.Stepped. Otherwise Propose appends the frame for the leader, if any, to dst, and
+// the caller treats it like a result of Send.
+//
+// If bound is false, no attempt was begun, for example because the leader runs stock etcd. The
+// caller then proposes through raft and must not retry.
+func (e *Engine) Propose(
+	now ordered.Instant, entry *raftpb.Entry, until time.Duration, tag any, dst []Frame,
+) (own *raftpb.Message, frames []Frame, bound bool) {
+	e.begin(now)
+	m, bound := e.Retries.propose(entry, until, tag)
+	if m == nil || addressee(m) == e.cfg.Self {
+		return m, dst, bound
+	}
+
+	if e.cfg.EarlyCommit {
+		e.positions.markWaiting()
+	}
+	if p := e.peers.get(addressee(m)); p != nil {
+		dst = e.dispatch(p, m, dst)
+		e.takeOrder()
+	}
+	return nil, dst, true
+}
+
+// Fence returns the time until which a leader of an earlier term may rely on this member's assurance
+// that it still leads. The time may be in the past. Some entries of the given term, such as lease
+// revocations, would make that leader's answers wrong. The caller must not write or send them
+// before that time.
+func (e *Engine) Fence(now ordered.Instant, term uint64) time.Duration {
+	e.begin(now)
+	until := e.Confirmer.fence(term)
+
+	// The caller is about to delay the messages from which the arbiter would learn of the term.
+	if e.arbiter != nil && e.now < until {
+		e.arbiter.Appending(e.now, term)
+		e.takeArbiter()
+	}
+	return until
+}
+
+// SetMode sets the mode of the arbiter, which must exist.
+func (e *Engine) SetMode(now ordered.Instant, mode election.Mode) {
+	e.begin(now)
+	e.arbiter.SetMode(e.now, mode)
+	e.takeArbiter()
+}
+
+// SetApplyStalled records whether this member is unable to apply committed entries. See
+// [election.Arbiter.SetApplyStalled].
+func (e *Engine) SetApplyStalled(stalled bool) {
+	if e.arbiter != nil {
+		e.arbiter.SetApplyStalled(stalled)
+	}
+}
+
+// DiskProbed records that the probe requested by Output.ProbeDisk has completed.
+func (e *Engine) DiskProbed(now ordered.Instant) {
+	e.begin(now)
+	e.arbiter.DiskProbed(e.now)
+	e.takeArbiter()
+}
+
+// SetUnverified records whether the application has yet to verify that its state machine matches
+// the cluster's log. An unverified member does not campaign, so it cannot become the leader and
+// send snapshots. It also reports no peer as rolled back, because the positions that it remembers
+// may belong to another history. SetUnverified has no effect without Config.Recover.
+func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
+	e.begin(now)
+	e.Rollback.setUnverified(unverified)
+	e.updateAbstention()
+}
+
+// Audited processes the auditor's result for Output.Audit. The engine emits no further batch until
+// Audited is called.
+func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
+	e.begin(now)
+	e.Audit.finishBatch(out)
+
+	before := e.peers.quarantined
+	e.peers.quarantined = out.Quarantined
+	for _, id := range out.Quarantined {
+		if !slices.Contains(before, id) {
+			e.Gone(e.instant, id)
+		}
+	}
+}
+
+// BeginViews makes this member take part in views and ordered delivery, as soon as its startup
+// query about a disk rollback has ended. saved is the last value of Output.Save that was written to
+// stable storage.
+func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byte) error {
+	e.begin(now)
+	e.Order.prepare(cfg, saved)
+
+	// Whether saved can be trusted is not known yet, so only check the arguments.
+	if e.Rollback.querying {
+		_, err := e.Order.newEndpoint(e.Rollback.Detected())
+		return err
+	}
+	return e.beginViews()
+}
+
+// Saved records that Output.Save has been written to stable storage.
+func (e *Engine) Saved(now ordered.Instant) {
+	e.begin(now)
+	if e.endpoint != nil {
+		e.endpoint.Saved(e.instant)
+		e.takeOrder()
+	}
+}
+
+// SetFull records whether the caller's queue for ordered deliveries is full.
+func (e *Engine) SetFull(now ordered.Instant, full bool) {
+	e.begin(now)
+	if e.endpoint != nil {
+		e.endpoint.SetFull(e.instant, full)
+		e.takeOrder()
+	}
+}
+
+// Next returns the next action, or false if there is none. Only one goroutine at a time may execute
+// actions, and it must keep their order.
+func (e *Engine) Next(now ordered.Instant) (a Action, ok bool) {
+	e.begin(now)
+	for {
+		a, ok = e.outbox.pop()
+		switch {
+		case a.Frame != nil && e.Proposals.isBlocked(a.Frame):
+			// The port has refused an earlier proposal since this one was queued.
+			e.Proposals.refused(a.Frame.Ticket)
+			continue
+
+		case a.Order != nil:
+			unreachable := e.Order.assignPorts(&a)
+			for _, to := range unreachable {
+				e.Settled(e.instant, to, a.Ticket, true)
+			}
+		}
+		return a, ok
+	}
+}
+
+// NextRow returns the next row to publish, with its port and destinations. ok is false if there is
+// none. The results are valid until the next call. Only one goroutine at a time may publish,
+// because row versions must increase.
+func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+	e.begin(now)
+	port, to = e.outbox.rows.next()
+	if port == reach.None {
+		return fabric.Row{}, port, nil, false
+	}
+
+	next := e.rows.next()
+	next.Sections = e.appendSections(next.Sections, next.Version)
+	return *next, port, to, true
+}
+
+// appendSections appends the sections that follow raft's to a row. They must be in the order of
+// their IDs. In a large cluster not all of them fit, so space is set aside for important ones that
+// come late.
+func (e *Engine) appendSections(b []byte, version uint64) []byte {
+	limit := fabric.MaxRowSections
+	confirmation := e.Confirmer.section()
+	if confirmation != nil {
+		limit -= wire.ConfirmationLen
+	}
+	reserved := e.Rollback.prepareSection()
+
+	orderBegin := len(b)
+	if e.endpoint != nil {
+		b = e.endpoint.AppendSection(b)
+	}
+	orderEnd := len(b)
+
+	if e.arbiter != nil {
+		b = e.arbiter.AppendSection(b)
+		// The row can exceed its limit while a cluster of 32 members is reconfigured. Drop the section
+		// for ordered delivery then, because elections matter more.
+		if len(b)+reserved > limit {
+			b = slices.Delete(b, orderBegin, orderEnd)
+		}
+	}
+
+	links := e.router.Section()
+	if len(b)+reserved+len(links) > limit {
+		links = nil
+	}
+	limit -= len(links)
+
+	if e.positions.anyClientWaiting() {
+		var fits bool
+		b, fits = e.positions.appendSection(b, limit-reserved, e.Reads.question(), e.early.committable())
+		if fits {
+			e.Reads.questionSent()
+		}
+	}
+
+	b = e.Rollback.appendSection(b, limit, version)
+	b = e.Audit.appendSection(b, limit)
+	b = append(b, links...)
+	if confirmation != nil {
+		b = confirmation.AppendSection(b)
+	}
+	return b
+}
+
+// Number returns the stream sequence number and timestamp for a frame that the caller creates
+// itself, such as a snapshot frame.
+func (e *Engine) Number(now ordered.Instant, class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
+	e.begin(now)
+	return e.number(class)
+}
+
+// Refused records that a port rejected a frame. full is true if the reason was a full queue.
+// Refused returns true if raft need not be notified, because an earlier append is still in flight
+// and the follower will later report the missing entries.
+func (e *Engine) Refused(now ordered.Instant, f *Frame, full bool) (known bool) {
+	e.begin(now)
+	if f.Proposal.Number != 0 {
+		e.Proposals.refused(f.Ticket)
+	}
+
+	p := e.peers.get(f.To)
+	if p == nil {
+		return true
+	}
+	return e.flow.refused(p, f, full)
+}
+
+// Lost records that neither a port nor rafthttp can carry a frame. A proposal is resent when the
+// peer becomes reachable.
+func (e *Engine) Lost(now ordered.Instant, f *Frame) {
+	e.begin(now)
+	p := e.peers.get(f.To)
+	if p == nil {
+		return
+	}
+
+	if f.M.GetType() == raftpb.MsgProp {
+		e.Proposals.await(p, f.M)
+	}
+	e.flow.reportLoss(p)
+}
+
+// Settled records that a frame was acknowledged or lost. It returns true if the frame was a raft
+// message, and false for ordered frames and the caller's own frames.
+func (e *Engine) Settled(now ordered.Instant, to fabric.MemberID, ticket uint64, lost bool) (message bool) {
+	e.begin(now)
+	p := e.peers.get(to)
+
+	switch {
+	case ticket == appendTicket || ticket == 0:
+		if p != nil {
+			e.flow.settled(p, ticket, lost)
+		}
+	case ticket&orderTicket != 0:
+		if known := e.Order.settled(to, ticket, lost); known && lost {
+			e.takeOrder()
+		}
+		return false
+	case ticket&proposalTicket != 0:
+		e.Proposals.settled(ticket, lost)
+	default:
+		return false
+	}
+
+	if lost && p != nil {
+		e.flow.reportLoss(p)
+	}
+	return true
+}
+
+// Deadline returns the latest time at which Advance must be called.
+func (e *Engine) Deadline() time.Duration {
+	due := min(
+		e.router.Deadline(),
+		e.flow.deadline(),
+		e.outbox.rows.deadline(),
+		e.Reads.deadline(),
+		e.Confirmer.deadline(),
+		e.Proposals.deadline(),
+		e.Rollback.deadline(),
+		e.Audit.deadline(),
+	)
+	if e.arbiter != nil {
+		due = min(due, e.arbiter.Deadline())
+	}
+	if e.endpoint != nil {
+		due = min(due, e.endpoint.Deadline())
+	}
+	return due
+}
+
+// Advance runs the timers that are due. The caller must call Observe first.
+func (e *Engine) Advance(now ordered.Instant) {
+	e.begin(now)
+	if e.arbiter != nil {
+		e.arbiter.Advance(e.now)
+		e.takeArbiter()
+	}
+	e.takeOrder() // This also runs the endpoint's timers.
+
+	// Update the routes before the features use them.
+	e.router.Advance(e.now)
+	e.takeRouter()
+
+	e.flow.advance()
+	e.outbox.rows.advance(e.now)
+	e.Reads.advance()
+	e.Confirmer.advance()
+	e.Proposals.advance()
+
+	e.updateRollback()
+	e.Rollback.advance()
+	e.Audit.advance(e.Rollback.isTrusted())
+}
+
+// Observe records when the ports last received data and acks from each peer. It must be called
+// before Advance, and whenever Outbox.HasBroadcast is true.
+func (e *Engine) Observe(now ordered.Instant, activity []reach.Activity) {
+	e.begin(now)
+	for _, a := range activity {
+		if p := e.peers.get(a.Peer); p != nil {
+			e.observe(p, a)
+		}
+	}
+	if !e.outbox.broadcast {
+		return
+	}
+
+	// One broadcast serves as the heartbeat of all that need one, whichever of them asked for it.
+	e.outbox.broadcast = false
+	e.rows.sendToAll()
+	e.router.Published(e.now)
+	e.Audit.published()
+	if e.endpoint != nil {
+		e.endpoint.Published(e.instant)
+	}
+}
+
+func (e *Engine) observe(p *peer, a reach.Activity) {
+	if e.peers.isQuarantined(p.id) {
+		a.Heard = 0
+	}
+	if !p.features.Rows {
+		a.UnackedSince = 0
+	}
+
+	// Notify the failure detectors whose deadline has passed, so that they do not suspect the peer.
+	if a.Receiving(e.now) {
+		if e.arbiter != nil && e.now >= e.arbiter.Deadline() {
+			e.arbiter.Receiving(e.now, p.id)
+		}
+		if e.Order.includes(p) && e.now >= e.endpoint.Deadline() {
+			e.endpoint.Pending(e.instant, p.id)
+		}
+	}
+
+	e.router.Observe(e.now, a)
+	e.takeRouter()
+}
+
+// AddPeer adds a peer, and restores its state if it was removed earlier. same is true if the peer
+// has the same URLs as before.
+func (e *Engine) AddPeer(now ordered.Instant, id fabric.MemberID, same bool) {
+	e.begin(now)
+	e.router.AddPeer(e.now, id, same)
+	e.peers.add(&peer{id: id, reach: e.router.Peer(id), reader: wire.NewRowReader(e.cfg.Self, id)})
+	e.takeRouter()
+}
+
+// RemovePeer removes a peer. It does nothing if the peer is unknown.
+func (e *Engine) RemovePeer(now ordered.Instant, id fabric.MemberID) {
+	e.begin(now)
+	p := e.peers.get(id)
+	if p == nil {
+		return
+	}
+
+	if len(e.peers.former) >= reach.MaxFormer {
+		e.ForgetPeer(e.peers.former[0])
+	}
+	e.peers.remove(p)
+	e.router.RemovePeer(e.now, id)
+
+	e.outbox.rows.removePeer(id)
+	e.flow.removePeer(id)
+	e.positions.removePeer(id)
+	e.Proposals.removePeer(id)
+	e.Confirmer.removePeer(id)
+	e.Rollback.removePeer(id)
+	e.Audit.resetPeer(id)
+	e.Order.removePeer(id)
+}
+
+// ForgetPeer discards what the engine remembers of a removed peer, so that a later peer with the
+// same ID does not inherit it.
+func (e *Engine) ForgetPeer(id fabric.MemberID) {
+	if !e.peers.isFormer(id) {
+		return
+	}
+
+	e.peers.former = without(e.peers.former, id)
+	e.router.ForgetPeer(id)
+	e.Proposals.forgetPeer(id)
+	e.Rollback.forgetPeer(id)
+}
+
+// Handshake records the incarnation and features from a peer's handshake. It must be called before
+// the first frame of that incarnation is processed.
+func (e *Engine) Handshake(now ordered.Instant, id fabric.MemberID, incarnation uint64, can Features) {
+	e.begin(now)
+	p := e.peers.get(id)
+	if p == nil {
+		return
+	}
+
+	p.features = can
+	p.featuresKnown = true
+	if incarnation > p.incarnation {
+		p.incarnation = incarnation
+		e.Audit.resetPeer(id)
+	}
+	e.router.Handshake(id, incarnation)
+	e.updateOrderLink(p)
+
+	// The features may show that the peer will never answer the startup query.
+	e.Rollback.setAbsent(p, false)
+	e.updateRollback()
+}
+
+// Restarted makes incarnation the peer's current one, even if a higher number was seen before.
+func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation uint64) {
+	e.begin(now)
+	p := e.peers.get(id)
+	if p == nil {
+		return
+	}
+
+	p.incarnation = incarnation
+	p.reader = wire.NewRowReader(e.cfg.Self, id)
+	e.Audit.resetPeer(id)
+	e.Rollback.restarted(p)
+
+	e.router.Restarted(e.now, id, incarnation)
+	if e.arbiter != nil {
+		e.arbiter.Restarted(id)
+	}
+	if e.endpoint != nil {
+		e.endpoint.Restarted(id)
+	}
+}
+
+// Link records that a port's link to a peer has come up or gone down.
+func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool) {
+	e.begin(now)
+	changed := e.router.Link(e.now, id, port, up)
+	e.takeRouter()
+	if !changed {
+		return
+	}
+
+	// The arbiter is not told of a lost link, which does not prove that the peer is gone.
+	directUp := up && !e.cfg.Ports[port].Relay
+	if directUp && e.arbiter != nil && !e.peers.isQuarantined(id) {
+		e.arbiter.Up(e.now, id)
+		e.takeArbiter()
+	}
+	e.updateOrderLink(e.peers.get(id))
+}
+
+// Sample records a port's traffic statistics for a peer since the previous sample.
+func (e *Engine) Sample(now ordered.Instant, id fabric.MemberID, port int, s reach.Sample) {
+	e.begin(now)
+	e.router.Sample(e.now, id, port, s)
+	e.takeRouter()
+}
+
+// Pause suspends traffic to and from a peer if on is true, and resumes it otherwise.
+func (e *Engine) Pause(id fabric.MemberID, on bool) {
+	if p := e.peers.get(id); p != nil {
+		p.paused = on
+	}
+}
+
+// Gone records that a peer's process has exited.
+func (e *Engine) Gone(now ordered.Instant, id fabric.MemberID) {
+	e.begin(now)
+	if e.arbiter != nil {
+		e.arbiter.Down(e.now, id)
+		e.takeArbiter()
+	}
+}
+
+// Absent records that no process answers at a peer's URL, so that the startup query about a disk
+// rollback does not wait for that peer.
+func (e *Engine) Absent(now ordered.Instant, id fabric.MemberID) {
+	e.begin(now)
+	if p := e.peers.get(id); p != nil {
+		e.Rollback.setAbsent(p, true)
+		e.updateRollback()
+	}
+}

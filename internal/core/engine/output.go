@@ -1,0 +1,77 @@
+package engine
+
+import (
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Output holds the work that the engine requests from its caller, other than calls to ports. The
+// caller may execute it after further inputs, but must keep the order in which Take returned it.
+type Output struct {
+	// Save holds this member's votes on membership views, which ordered delivery uses. The caller
+	// must write them to stable storage and then call Saved. A later value replaces one that has
+	// not been written yet.
+	Save []byte
+	// PeerPositions holds the log positions of the peers, to be written to stable storage. A later
+	// value replaces an earlier one, and the write needs no confirmation.
+	PeerPositions []byte
+	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call DiskProbed.
+	ProbeDisk bool
+	// Audit is a batch of input for the auditor. The caller may process it asynchronously and must
+	// then call Audited.
+	Audit *audit.Input
+	// Rollbacks lists events about members whose disks were rolled back.
+	Rollbacks []RollbackEvent
+	// Raft lists messages to pass to raft, in order and before the message that Receive has
+	// admitted.
+	Raft []ToRaft
+	// Read is a majority's answer for quorum reads, or zero if there is none.
+	Read ReadIndex
+	// Confirm is set when the result of Confirmer.Confirm may have changed.
+	Confirm bool
+	// Lost lists the attempts that will certainly never be committed and can therefore be retried,
+	// oldest first.
+	Lost []LostAttempt
+	// Discarded lists received messages that will never be passed to raft.
+	Discarded []*raftpb.Message
+	// Unreachable lists the peers that the caller must report to raft as unreachable.
+	Unreachable []fabric.MemberID
+	// Elections lists election events, and Order lists ordered deliveries and view changes.
+	Elections []election.Event
+	Order     []ordered.Event
+	// Faults lists violations of the ordering protocol by peers.
+	Faults []ordered.Fault
+	// Routes lists route changes, and Links lists the peers whose direct or relayed connectivity
+	// has changed.
+	Routes []reach.RouteChange
+	Links  []fabric.MemberID
+}
+
+func (o *Output) empty() bool {
+	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
+	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm
+	forRaft := len(o.Raft) + len(o.Lost) + len(o.Discarded) + len(o.Unreachable)
+	events := len(o.Rollbacks) + len(o.Elections) + len(o.Order) + len(o.Faults) + len(o.Routes) + len(o.Links)
+	return !forDisk && !results && forRaft+events == 0
+}
+
+func (o *Output) toRaft(m *raftpb.Message) {
+	o.Raft = append(o.Raft, ToRaft{Message: m})
+}
+
+func (o *Output) discard(msgs ...*raftpb.Message) {
+	o.Discarded = append(o.Discarded, msgs...)
+}
+
+// ToRaft is a message for raft: a delayed message, a synthetic heartbeat for an early commit, or an
+// instruction to campaign. A message with Campaign set must be passed to raft promptly, because the
+// other members wait for this member's campaign only for a limited time.
+type ToRaft struct {
+	*raftpb.Message
+	Campaign bool
+}
