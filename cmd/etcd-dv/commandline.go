@@ -32,9 +32,11 @@ type commandLine struct {
 func parse(args []string) commandLine {
 	var cl commandLine
 	if len(args) > 1 && (args[1] == "gateway" || args[1] == "grpc-proxy") {
-		cl.subcommand, cl.etcdArgs = true, args
+		cl.subcommand = true
+		cl.etcdArgs = args
 		return cl
 	}
+
 	flags, rest := split(args[1:], etcdBools())
 	cl.etcdArgs = append(cl.etcdArgs, args[0])
 	for _, f := range flags {
@@ -54,6 +56,7 @@ func (cl commandLine) applyTo(s *etcdhook.Settings) error {
 	fs := flag.NewFlagSet("etcd-dv", flag.ContinueOnError)
 	fs.SetOutput(io.Discard)
 	s.AddFlags(fs)
+
 	var errs []error
 	for _, f := range cl.dvFlags {
 		errs = append(errs, set(fs, f))
@@ -68,6 +71,7 @@ func set(fs *flag.FlagSet, f flagArg) error {
 	case !f.hasValue:
 		return fmt.Errorf("--%s needs a value: see etcd-dv --help", f.name)
 	}
+
 	if err := fs.Set(f.name, f.value); err != nil {
 		return fmt.Errorf("--%s: %w", f.name, err)
 	}
@@ -92,9 +96,10 @@ func (cl *commandLine) recordEtcdFlag(f flagArg) {
 // A flagArg is a flag and its optional value, as package flag would parse them. raw holds the one
 // or two original arguments.
 type flagArg struct {
-	name, value string
-	hasValue    bool
-	raw         []string
+	name     string
+	value    string
+	hasValue bool
+	raw      []string
 }
 
 // split parses args as package flag does, up to the first argument that is not a flag.
@@ -104,9 +109,12 @@ func split(args []string, bools map[string]bool) (flags []flagArg, rest []string
 		if !ok {
 			return flags, args[i:]
 		}
+
+		// A flag that is not boolean takes the next argument, even one that begins with a dash.
 		if !f.hasValue && !bools[f.name] && i+1 < len(args) {
 			i++
-			f.value, f.hasValue = args[i], true
+			f.value = args[i]
+			f.hasValue = true
 			f.raw = append(f.raw, args[i])
 		}
 		flags = append(flags, f)
@@ -119,10 +127,13 @@ func parseFlag(arg string) (flagArg, bool) {
 	if !ok {
 		return flagArg{}, false
 	}
+
+	// One dash and two dashes mean the same.
 	name = strings.TrimPrefix(name, "-")
 	if name == "" || name[0] == '-' || name[0] == '=' {
 		return flagArg{}, false
 	}
+
 	f := flagArg{raw: []string{arg}}
 	f.name, f.value, f.hasValue = strings.Cut(name, "=")
 	return f, true
@@ -132,6 +143,8 @@ func parseFlag(arg string) (flagArg, bool) {
 func etcdBools() map[string]bool {
 	fs := flag.NewFlagSet("etcd", flag.ContinueOnError)
 	embed.NewConfig().AddFlags(fs)
+
+	// These three are not among the flags of embed.Config.
 	bools := map[string]bool{"version": true, "h": true, "help": true}
 	fs.VisitAll(func(f *flag.Flag) {
 		if b, ok := f.Value.(interface{ IsBoolFlag() bool }); ok && b.IsBoolFlag() {

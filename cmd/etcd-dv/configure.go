@@ -35,15 +35,14 @@ func configure(cl commandLine) error {
 // environment variables.
 func settings(cl commandLine) (etcdhook.Settings, error) {
 	s, variables, envErr := takeEnviron()
-	path := cl.configFile
-	if path == "" {
-		path = os.Getenv("ETCD_CONFIG_FILE")
-	}
+
+	path := cmp.Or(cl.configFile, os.Getenv("ETCD_CONFIG_FILE"))
 	if path == "" {
 		err := errors.Join(envErr, checkConflicts(cl, variables), cl.applyTo(&s))
 		s.SetPeerListener(cmp.Or(cl.listenPeerURLs, os.Getenv("ETCD_LISTEN_PEER_URLS"), embed.DefaultListenPeerURLs))
 		return s, err
 	}
+
 	warnIgnored(cl, variables, path)
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -53,6 +52,8 @@ func settings(cl commandLine) (etcdhook.Settings, error) {
 	if err != nil {
 		err = fmt.Errorf("--config-file %s: %w", path, err)
 	}
+
+	// This has no effect if the file names the listeners.
 	s.SetPeerListener(embed.DefaultListenPeerURLs)
 	return s, err
 }
@@ -89,7 +90,8 @@ func warnIgnored(cl commandLine, variables []string, path string) {
 		ignored = append(ignored, "--"+f.name)
 	}
 	if len(ignored) > 0 {
-		fmt.Fprintf(os.Stderr, "etcd-dv: warning: the configuration file %s is used, so these settings are ignored: %s\n", path, strings.Join(ignored, ", "))
+		fmt.Fprintf(os.Stderr, "etcd-dv: warning: the configuration file %s is used, so these settings are ignored: %s\n",
+			path, strings.Join(ignored, ", "))
 	}
 }
 
@@ -107,6 +109,7 @@ func flatten(err error) []error {
 	if !ok {
 		return []error{err}
 	}
+
 	var all []error
 	for _, e := range joined.Unwrap() {
 		all = append(all, flatten(e)...)

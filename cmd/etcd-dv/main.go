@@ -16,7 +16,9 @@ func main() {
 	cl := parse(os.Args)
 	switch {
 	case cl.subcommand:
+		// A gateway or a proxy has no peers, so there is nothing to configure.
 	case cl.help:
+		// etcd prints its own help below this.
 		fmt.Println(etcdhook.Usage())
 	case cl.version:
 		printVersion(os.Stdout)
@@ -24,6 +26,7 @@ func main() {
 	default:
 		start(cl)
 	}
+
 	etcdmain.Main(cl.etcdArgs)
 }
 

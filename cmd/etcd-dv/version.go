@@ -18,6 +18,7 @@ func printVersion(w io.Writer) {
 	fmt.Fprintf(w, "Git SHA: %s\n", etcdversion.GitSHA)
 	fmt.Fprintf(w, "Go Version: %s\n", runtime.Version())
 	fmt.Fprintf(w, "Go OS/Arch: %s/%s\n", runtime.GOOS, runtime.GOARCH)
+
 	fmt.Fprintf(w, "raftdv Version: %s\n", version.Version())
 	if server, ok := etcdhook.Hooked(); ok {
 		fmt.Fprintf(w, "raftdv Hook: etcd server %s\n", server)

@@ -23,7 +23,9 @@ const (
 	// The pause between comparison rounds doubles from minPause to maxPause, and is reset when the
 	// member becomes ready. Before that it is capped at maxStartPause, because an election may be
 	// waiting for the next round.
-	minPause, maxStartPause, maxPause = 10 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second
+	minPause      = 10 * time.Millisecond
+	maxStartPause = 200 * time.Millisecond
+	maxPause      = 2 * time.Second
 	// maxClientDelay limits how long the clients of a member whose database has probably diverged wait
 	// for a verdict, unless Config.Strict is set.
 	maxClientDelay = 10 * time.Second
@@ -44,7 +46,8 @@ type Config struct {
 	// verified. Otherwise a member compares all keys only if its database was restored or has
 	// diverged before, or with a peer that is known to differ.
 	Strict bool
-	// Forced is true for a member that starts with --force-new-cluster, whose database is the cluster's by definition.
+	// Forced is true for a member that starts with --force-new-cluster, whose database is the
+	// cluster's by definition.
 	Forced bool
 	// RolledBack reports whether this member restarted with a shorter log than its peers had seen
 	// from it.
@@ -77,9 +80,11 @@ type Checker struct {
 	verified      chan struct{}
 	// asking and answering are semaphores that each allow one scan of the whole database at a time.
 	// The first is for this member's own comparisons, and the second for those that peers request.
-	asking, answering chan struct{}
+	asking    chan struct{}
+	answering chan struct{}
 	// requests and scanRequests are semaphores that each admit maxRequests of the peers' requests.
-	requests, scanRequests chan struct{}
+	requests     chan struct{}
+	scanRequests chan struct{}
 
 	// The remaining fields are owned by Run.
 	began      time.Time
@@ -90,27 +95,34 @@ type Checker struct {
 // New returns the checker of a server that has opened its database and has not started yet.
 func New(cfg Config, server Server) *Checker {
 	c := &Checker{
-		cfg: cfg, server: server, ready: make(chan struct{}), verified: make(chan struct{}),
-		asking: make(chan struct{}, 1), answering: make(chan struct{}, 1),
+		cfg:          cfg,
+		server:       server,
+		ready:        make(chan struct{}),
+		verified:     make(chan struct{}),
+		asking:       make(chan struct{}, 1),
+		answering:    make(chan struct{}, 1),
 		requests:     make(chan struct{}, maxRequests),
 		scanRequests: make(chan struct{}, maxRequests),
 		logDispute:   rate.Sometimes{Interval: warnEvery},
 	}
+
 	var term uint64
 	server.DVWithBackend(func(b backend.Backend) { c.startIndex, term = schema.ReadConsistentIndex(b.ReadTx()) })
 	info, err := os.Stat(cfg.SuspectFile)
 	c.divergedBefore = err == nil && info.Size() > 0
+
 	// No leader is ever elected in term 1, so a database at term 1 has never applied a request. Any
 	// data in it was restored from a snapshot and needs verification.
 	c.suspect.Store(err == nil || term == 1)
+
 	hard, _, _ := server.DVLog().InitialState() // the log is in memory and returns no errors
 	c.startCommit = hard.GetCommit()
 	c.committed.Store(c.startCommit)
 	return c
 }
 
-// Stored records the commit index of a Ready, after its entries were added to the log. etcd may apply an entry while the log still
-// holds an uncommitted one at the same index.
+// Stored records the commit index of a Ready, after its entries were added to the log. etcd may apply
+// an entry while the log still holds an uncommitted one at the same index.
 func (c *Checker) Stored(commit uint64) {
 	if commit != 0 {
 		c.committed.Store(commit)
@@ -122,6 +134,7 @@ func (c *Checker) Stored(commit uint64) {
 func (c *Checker) Ready() bool {
 	c.readyRevision = c.sample().Revision
 	close(c.ready)
+
 	var timeout <-chan time.Time
 	if !c.cfg.Strict {
 		// Delay clients only if the database has most likely diverged.
@@ -130,6 +143,7 @@ func (c *Checker) Ready() bool {
 		}
 		timeout = time.After(maxClientDelay)
 	}
+
 	select {
 	case <-c.verified:
 	case <-timeout:
@@ -181,7 +195,9 @@ func (c *Checker) Run(ctx context.Context) {
 		if c.isVerified() && !c.dispute.open() {
 			return
 		}
-		delaysClients := c.cfg.Strict && !c.isVerified() && (c.isReady() || c.dispute.open())
+
+		withheld := c.cfg.Strict && !c.isVerified()
+		delaysClients := withheld && (c.isReady() || c.dispute.open())
 		if delaysClients && time.Since(c.began) >= warnEvery {
 			warn.Do(func() {
 				c.cfg.Logger.Warn("this member serves no clients until a majority has confirmed its database: " +
@@ -297,12 +313,14 @@ func (c *Checker) round(ctx context.Context) (exit bool) {
 
 func (c *Checker) markSuspect(evidence string) {
 	if err := durable.Write(c.cfg.SuspectFile, []byte(evidence)); err != nil {
-		c.cfg.Logger.Warn("failed to write the marker file for an unverified database; a restart may skip the verification", zap.Error(err))
+		c.cfg.Logger.Warn("failed to write the marker file for an unverified database; "+
+			"a restart may skip the verification", zap.Error(err))
 	}
 }
 
 func (c *Checker) accept() {
 	c.cfg.Logger.Info("verified that the database belongs to the cluster's log", zap.Duration("took", time.Since(c.began)))
+
 	wasSuspect := c.suspect.Swap(false)
 	c.cfg.SetUnverified(false)
 	close(c.verified)

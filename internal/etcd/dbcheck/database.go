@@ -60,10 +60,16 @@ var crcTable = crc64.MakeTable(crc64.ECMA)
 // Applying an entry advances the consistent index before the counters change and the applied index
 // afterwards, so these two indexes bound the range.
 func (c *Checker) sample() sample {
-	s := sample{Member: c.server.MemberID(), Ready: c.isReady(), Suspect: c.suspect.Load(), Low: max(c.server.AppliedIndex(), c.startIndex)}
-	s.Revision, s.Compacted = c.server.KV().Rev(), c.server.KV().FirstRev()
+	s := sample{Member: c.server.MemberID(), Ready: c.isReady(), Suspect: c.suspect.Load()}
+
+	// The counters must be read after Low and before High.
+	s.Low = max(c.server.AppliedIndex(), c.startIndex)
+	s.Revision = c.server.KV().Rev()
+	s.Compacted = c.server.KV().FirstRev()
 	s.AuthRevision = int64(c.server.AuthStore().Revision())
-	s.High, s.Logged = max(c.server.DVConsistentIndex(), s.Low), min(s.Low, c.committed.Load())
+	s.High = max(c.server.DVConsistentIndex(), s.Low)
+
+	s.Logged = min(s.Low, c.committed.Load())
 	if s.Ready {
 		s.ReadyRevision = c.readyRevision
 	}
@@ -76,6 +82,7 @@ func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
 	if now := c.sample(); q.Index > now.Logged || q.Revision > now.Revision {
 		return d, fmt.Errorf("database checksum query %+v is out of range", q)
 	}
+
 	d.Entry = entrySum(c.server.DVLog(), q.Index)
 	if q.From < q.Revision {
 		c.server.DVWithBackend(func(b backend.Backend) { d.Changes = changesSum(b, q.From, q.Revision) })
@@ -85,6 +92,7 @@ func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
 			return d, mvcc.ErrCompacted
 		}
 	}
+
 	if q.AllKeys {
 		d.Keys, err = keysSum(ctx, c.server.KV(), q.Revision)
 	}
@@ -96,6 +104,7 @@ func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
 // configuration changes are identical in unrelated logs.
 func entrySum(log raft.Storage, index uint64) uint64 {
 	for i := index; i > 0 && index-i < entryLookback; i-- {
+		// The log panics beyond its end.
 		if last, err := log.LastIndex(); err != nil || i > last {
 			return 0
 		}
@@ -103,6 +112,7 @@ func entrySum(log raft.Storage, index uint64) uint64 {
 		if err != nil || len(entries) == 0 {
 			return 0
 		}
+
 		if e := entries[0]; e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 {
 			h := crc64.New(crcTable)
 			write(h, e.Data, int64(i))
@@ -119,6 +129,7 @@ func changesSum(b backend.Backend, from, to int64) uint64 {
 	tx.RLock()
 	defer tx.RUnlock()
 	keys, values := tx.UnsafeRange(schema.Key, key(from+1), key(to+1), 0)
+
 	h := crc64.New(crcTable)
 	var last []byte
 	for i := range keys {
@@ -147,6 +158,7 @@ func keysSum(ctx context.Context, kv mvcc.KV, revision int64) (uint64, error) {
 			write(h, kv.Key, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)
 			write(h, kv.Value)
 		}
+
 		if len(r.KVs) < keysPerRead {
 			return h.Sum64(), nil
 		}

@@ -24,8 +24,10 @@ type message interface {
 // A request is what one member's checker sends to another. The response is a sample (the peer's
 // indexes and revisions), or a digest (checksums) if the request has a query.
 type request struct {
-	Cluster, From, To types.ID
-	Query             *query `json:",omitempty"`
+	Cluster types.ID
+	From    types.ID
+	To      types.ID
+	Query   *query `json:",omitempty"`
 }
 
 func (r *request) valid() bool { return r.Query == nil || r.Query.valid() }
@@ -35,7 +37,8 @@ func (q *query) valid() bool {
 }
 
 func (s *sample) valid() bool {
-	return s.Logged <= s.Low && s.Low <= s.High && s.Revision > 0 && s.AuthRevision >= 0
+	ordered := s.Logged <= s.Low && s.Low <= s.High
+	return ordered && s.Revision > 0 && s.AuthRevision >= 0
 }
 
 func (*digest) valid() bool { return true }

@@ -50,7 +50,8 @@ func (c *Checker) client() *http.Client {
 func (c *Checker) ask(ctx context.Context, to types.ID, url string, q *query, response message) error {
 	ctx, cancel := context.WithTimeout(ctx, q.timeout())
 	defer cancel()
-	body, err := json.Marshal(request{c.server.Cluster().ID(), c.server.MemberID(), to, q})
+
+	body, err := json.Marshal(request{Cluster: c.server.Cluster().ID(), From: c.server.MemberID(), To: to, Query: q})
 	if err != nil {
 		return err
 	}
@@ -58,6 +59,7 @@ func (c *Checker) ask(ctx context.Context, to types.ID, url string, q *query, re
 	if err != nil {
 		return err
 	}
+
 	resp, err := c.client().Do(req)
 	if err != nil {
 		return err
@@ -148,26 +150,35 @@ func (c *Checker) compareAllKeys(ctx context.Context, url string, x *exchange) f
 	return f
 }
 
-// compareHashKV compares this member with a peer that has no checker, as etcd's own corruption check does. That stalls the peer's
-// backend while it reads, so only a member that has to compare all keys does it.
+// compareHashKV compares this member with a peer that has no checker, as etcd's own corruption check
+// does. That stalls the peer's backend while it reads, so only a member that has to compare all keys
+// does it.
 func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) finding {
-	f, self := finding{peer: peer, result: undecided, hashOnly: true}, c.sample()
+	f := finding{peer: peer, result: undecided, hashOnly: true}
+	self := c.sample()
 	if !self.Ready || !acquire(ctx, c.asking) {
 		return f
 	}
 	defer func() { <-c.asking }()
+
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
 	theirs, err := c.server.DVPeerHashKV(ctx, c.client(), url, self.Revision)
-	// The peer may merely be slow. After a linearizable read, it has applied every entry that this member had applied.
+
+	// The peer may merely be slow. After a linearizable read, it has applied every entry that this
+	// member had applied.
 	if errors.Is(err, rpctypes.ErrFutureRev) && c.catchUp(ctx, url) {
-		if theirs, err = c.server.DVPeerHashKV(ctx, c.client(), url, self.Revision); errors.Is(err, rpctypes.ErrFutureRev) {
-			f.result, f.why = different, fmt.Sprintf("this member has revision %d, which member %s does not reach with the same entries", self.Revision, peer)
+		theirs, err = c.server.DVPeerHashKV(ctx, c.client(), url, self.Revision)
+		if errors.Is(err, rpctypes.ErrFutureRev) {
+			f.result = different
+			f.why = fmt.Sprintf("this member has revision %d, which member %s does not reach with the same entries",
+				self.Revision, peer)
 		}
 	}
 	if err != nil {
 		return f
 	}
+
 	kv := c.server.KV()
 	ours, _, err := kv.HashStorage().HashByRev(self.Revision)
 	if err != nil || ours.CompactRevision != theirs.CompactRevision {
@@ -179,10 +190,13 @@ func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) 
 		}
 		return f
 	}
+
 	// If there are no keys, the hash depends on the progress of a running compaction and proves
 	// nothing.
-	if r, err := kv.Range(ctx, []byte{0}, []byte{}, mvcc.RangeOptions{Rev: self.Revision, Limit: 1}); err == nil && (len(r.KVs) > 0 || ours.CompactRevision <= 0) {
-		f.result, f.why = different, fmt.Sprintf("member %s has a different hash at revision %d", peer, self.Revision)
+	r, err := kv.Range(ctx, []byte{0}, []byte{}, mvcc.RangeOptions{Rev: self.Revision, Limit: 1})
+	if err == nil && (len(r.KVs) > 0 || ours.CompactRevision <= 0) {
+		f.result = different
+		f.why = fmt.Sprintf("member %s has a different hash at revision %d", peer, self.Revision)
 	}
 	return f
 }
@@ -191,6 +205,7 @@ func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) 
 func (c *Checker) catchUp(ctx context.Context, url string) bool {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+downgradePath, nil)
 	if err != nil {
 		return false

@@ -10,13 +10,15 @@ import (
 type sample struct {
 	Member types.ID
 	// The counters were read without stopping the member, so they belong to some applied index from Low to High.
-	Low, High uint64
+	Low  uint64
+	High uint64
 	// Logged is the highest applied index whose committed entry is known to be in the member's
 	// stored log.
 	Logged uint64
 	// Revision and AuthRevision grow by at most one per entry, and by the same amount on every member.
-	Revision, AuthRevision int64
-	Compacted              int64
+	Revision     int64
+	AuthRevision int64
+	Compacted    int64
 	// Ready is true once the member has applied an entry that its current process proposed, which
 	// shows that it has caught up with the cluster's log.
 	Ready bool
@@ -32,7 +34,8 @@ type query struct {
 	// Index selects the last client request in the raft log at or before that index.
 	Index uint64
 	// From and Revision select the changes in the revision range (From, Revision].
-	From, Revision int64
+	From     int64
+	Revision int64
 	// AllKeys also selects every key as of Revision, which reads the whole database.
 	AllKeys bool
 }
@@ -41,7 +44,9 @@ type query struct {
 type digest struct {
 	// Entry, Changes and Keys are the checksums of the selected log entry, the changes in the
 	// revision range, and all keys. Entry is 0 if the entry is no longer in the member's log.
-	Entry, Changes, Keys uint64
+	Entry   uint64
+	Changes uint64
+	Keys    uint64
 }
 
 // recentRevisions is how many revisions every comparison covers.
@@ -50,7 +55,11 @@ const recentRevisions = 16
 // common returns the query for the latest state that both members have.
 func common(a, b sample) query {
 	revision := min(a.Revision, b.Revision)
-	return query{Index: min(a.Logged, b.Logged), From: max(revision-recentRevisions, a.Compacted, b.Compacted, 0), Revision: revision}
+	return query{
+		Index:    min(a.Logged, b.Logged),
+		From:     max(revision-recentRevisions, a.Compacted, b.Compacted, 0),
+		Revision: revision,
+	}
 }
 
 // A result is the outcome of a comparison with one peer.
@@ -74,10 +83,12 @@ type finding struct {
 	sameLog bool
 	// suspect is true if the peer's database was restored or has diverged, and is not verified yet.
 	// established is true if the peer is not suspect and has applied entries.
-	suspect, established bool
+	suspect     bool
+	established bool
 	// leads is true if the peer is this member's leader. hashOnly is true if the peer offers only
 	// etcd's HashKV, so that the two logs cannot be compared.
-	leads, hashOnly bool
+	leads    bool
+	hashOnly bool
 	// scanned is true if the recent changes were equal, and the result comes from comparing all keys.
 	scanned bool
 }
@@ -85,15 +96,23 @@ type finding struct {
 // An exchange holds the data of one comparison between this member's database and a peer's.
 type exchange struct {
 	// before and after are this member's samples, taken before and after the peer's.
-	before, peer, after sample
-	query               query
-	ours, theirs        digest
+	before sample
+	peer   sample
+	after  sample
+	query  query
+	ours   digest
+	theirs digest
 }
 
 // undecided returns an inconclusive comparison result, filled in with what the peer has reported
 // about itself.
 func (x *exchange) undecided() finding {
-	return finding{peer: x.peer.Member, result: undecided, suspect: x.peer.Suspect, established: !x.peer.Suspect && x.peer.Logged > 0}
+	return finding{
+		peer:        x.peer.Member,
+		result:      undecided,
+		suspect:     x.peer.Suspect,
+		established: !x.peer.Suspect && x.peer.Logged > 0,
+	}
 }
 
 // compare classifies the two members' states. It returns the result different only if they cannot
@@ -104,13 +123,15 @@ func (x *exchange) compare() finding {
 	case x.ours.Entry != 0 && x.ours.Entry == x.theirs.Entry:
 		f.sameLog = true
 	case x.ours.Entry != 0 && x.theirs.Entry != 0:
-		f.result, f.why = different, fmt.Sprintf("member %s has committed other entries up to index %d", f.peer, x.query.Index)
+		f.result = different
+		f.why = fmt.Sprintf("member %s has committed other entries up to index %d", f.peer, x.query.Index)
 		return f
 	case !x.peer.Ready || x.peer.High > x.before.Low:
 		// Draw no conclusion yet, because either member may be about to receive a snapshot, which
 		// would replace its database.
 		return f
 	}
+
 	f.why = x.counterDifference()
 	onlyValues := f.why == "" && (x.ours.Changes != x.theirs.Changes || x.ours.Keys != x.theirs.Keys)
 	if onlyValues {
@@ -120,11 +141,13 @@ func (x *exchange) compare() finding {
 		f.result = different
 		return f
 	}
+
 	// The databases are comparable if the peer was sampled at an index at which this member had the
 	// same revision, or if both have since made the same changes.
 	idle := x.before.Revision == x.after.Revision && x.before.High <= x.peer.Low && x.peer.High <= x.after.Low
 	busy := x.query.Revision > max(x.before.ReadyRevision, x.query.From)
-	if f.sameLog && x.before.Ready && (idle || busy) {
+	samePoint := idle || busy
+	if f.sameLog && x.before.Ready && samePoint {
 		f.result = equal
 	}
 	return f
@@ -135,12 +158,15 @@ func (x *exchange) counterDifference() string {
 	p := x.peer
 	for _, s := range []sample{x.before, x.after} {
 		if inconsistent(s, p, s.Revision-p.Revision) {
-			return fmt.Sprintf("this member has revision %d at index %d, but member %s has revision %d at index %d", s.Revision, s.Low, p.Member, p.Revision, p.Low)
+			return fmt.Sprintf("this member has revision %d at index %d, but member %s has revision %d at index %d",
+				s.Revision, s.Low, p.Member, p.Revision, p.Low)
 		}
+
 		// Old versions of etcd let the auth revision drift in healthy clusters, so it is compared
 		// only if this member's database was restored or has diverged before.
 		if s.Suspect && inconsistent(s, p, s.AuthRevision-p.AuthRevision) {
-			return fmt.Sprintf("this member has auth revision %d at index %d, but member %s has %d at index %d", s.AuthRevision, s.Low, p.Member, p.AuthRevision, p.Low)
+			return fmt.Sprintf("this member has auth revision %d at index %d, but member %s has %d at index %d",
+				s.AuthRevision, s.Low, p.Member, p.AuthRevision, p.Low)
 		}
 	}
 	return ""
@@ -150,7 +176,8 @@ func (x *exchange) counterDifference() string {
 // between them can explain. lead is the counter's value in a minus its value in b.
 func inconsistent(a, b sample, lead int64) bool {
 	if lead < 0 {
-		a, b, lead = b, a, -lead
+		a, b = b, a
+		lead = -lead
 	}
 	return uint64(lead) > a.High-min(a.High, b.Low)
 }
@@ -173,7 +200,9 @@ func digestsAgree(a, b digest) bool {
 
 // standing holds the facts about this member that the rules need in addition to the findings.
 type standing struct {
-	suspect, rolledBack, voter bool
+	suspect    bool
+	rolledBack bool
+	voter      bool
 }
 
 // votes returns how much this member counts toward a majority.

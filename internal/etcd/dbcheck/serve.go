@@ -17,6 +17,7 @@ func (c *Checker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	addressedHere := req.Cluster == c.server.Cluster().ID() && req.To == c.server.MemberID()
 	if !addressedHere || c.server.IsIDRemoved(uint64(req.From)) {
 		const text = "the request is for another member or cluster, or its sender was removed"
@@ -38,6 +39,7 @@ func (c *Checker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	ctx, cancel := context.WithTimeout(r.Context(), req.Query.timeout())
 	defer cancel()
+
 	var response any
 	var err error
 	done := make(chan struct{})
@@ -52,6 +54,7 @@ func (c *Checker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the server is stopping", http.StatusServiceUnavailable)
 		return
 	}
+
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return

@@ -50,25 +50,33 @@ func patchTree(dir, version string, hooks []hook) error {
 	if err != nil {
 		return err
 	}
+
 	var faults []string
 	for _, h := range hooks {
-		if got, want := h.locate(files), cmp.Or(h.places, 1); got != want {
+		got := h.locate(files)
+		want := cmp.Or(h.places, 1)
+		if got != want {
 			faults = append(faults, fmt.Sprintf("hook %s: found %d %v in %s, want %d", h.name, got, h.edit, h.scope(), want))
 		}
 	}
 	if uses := usesOfTransport(files); len(uses) != 1 {
-		faults = append(faults, fmt.Sprintf("rafthttp.Transport is used in %d places, want 1: %s", len(uses), strings.Join(uses, ", ")))
+		faults = append(faults,
+			fmt.Sprintf("rafthttp.Transport is used in %d places, want 1: %s", len(uses), strings.Join(uses, ", ")))
 	}
 	if faults != nil {
 		return fmt.Errorf(`cannot patch %s@%s, because it differs from the server that the hooks were written for:
   %s
-Build with a supported version (go get %[1]s@v3.7.5), or adapt internal/etcd/patch/hooks.go to this one`, serverModule, version, strings.Join(faults, "\n  "))
+Build with a supported version (go get %[1]s@v3.7.5), or adapt internal/etcd/patch/hooks.go to this one`,
+			serverModule, version, strings.Join(faults, "\n  "))
 	}
+
 	for _, f := range files {
 		if err := f.rewrite(dir); err != nil {
 			return err
 		}
 	}
+
+	// CopyFS refuses to overwrite, so the overlay cannot replace a file of etcd's.
 	added, err := fs.Sub(overlay, "_overlay")
 	if err != nil {
 		return err
@@ -86,8 +94,10 @@ func parseTree(dir string) (files []*sourceFile, err error) {
 		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
 			return err
 		}
+
 		f := &sourceFile{name: name}
-		if f.text, err = fs.ReadFile(tree, name); err != nil {
+		f.text, err = fs.ReadFile(tree, name)
+		if err != nil {
 			return err
 		}
 		f.syntax, err = parser.ParseFile(token.NewFileSet(), name, f.text, parser.SkipObjectResolution)
@@ -107,7 +117,7 @@ func (h hook) locate(files []*sourceFile) (places int) {
 			continue
 		}
 		ast.PreorderStack(f.syntax, nil, func(n ast.Node, stack []ast.Node) bool {
-			if h.in != "" && declared(n) != h.in && !slices.ContainsFunc(stack, func(n ast.Node) bool { return declared(n) == h.in }) {
+			if !h.covers(n, stack) {
 				return true
 			}
 			if s := h.edit.match(n, stack); s != nil {
@@ -118,6 +128,12 @@ func (h hook) locate(files []*sourceFile) (places int) {
 		})
 	}
 	return places
+}
+
+// covers reports whether n, whose ancestors are in stack, belongs to the declaration that h edits.
+func (h hook) covers(n ast.Node, stack []ast.Node) bool {
+	isTarget := func(n ast.Node) bool { return declared(n) == h.in }
+	return h.in == "" || isTarget(n) || slices.ContainsFunc(stack, isTarget)
 }
 
 // declared returns the name of the function, method or type that n declares, or "".
@@ -140,20 +156,30 @@ func (f *sourceFile) rewrite(dir string) error {
 	if len(f.splices) == 0 {
 		return nil
 	}
+
 	splices := slices.Clone(f.splices)
 	if slices.ContainsFunc(splices, func(s splice) bool { return strings.Contains(s.text, "etcdhook.") }) {
 		splices = append(splices, insertAt(f.syntax.Name.End(), "\n\n"+hookImport))
 	}
-	slices.SortStableFunc(splices, func(a, b splice) int { return cmp.Or(cmp.Compare(a.pos, b.pos), cmp.Compare(a.end, b.end)) })
+
+	// The sort is stable, so that statements inserted at one place keep the order of their hooks.
+	slices.SortStableFunc(splices, func(a, b splice) int {
+		return cmp.Or(cmp.Compare(a.pos, b.pos), cmp.Compare(a.end, b.end))
+	})
+
 	var text []byte
 	done := 0
 	for _, s := range splices {
-		pos, end := int(s.pos-f.syntax.FileStart), int(s.end-f.syntax.FileStart)
+		pos := int(s.pos - f.syntax.FileStart)
+		end := int(s.end - f.syntax.FileStart)
 		if pos < done {
 			return fmt.Errorf("patch %s: two hooks change %q: merge them into one", f.name, f.text[pos:end])
 		}
-		text, done = append(append(text, f.text[done:pos]...), s.text...), end
+		text = append(text, f.text[done:pos]...)
+		text = append(text, s.text...)
+		done = end
 	}
+
 	text, err := format.Source(append(text, f.text[done:]...))
 	if err != nil {
 		return fmt.Errorf("patch %s: a hook produced invalid Go: %w", f.name, err)
@@ -164,15 +190,19 @@ func (f *sourceFile) rewrite(dir string) error {
 // usesOfTransport returns a file name for each use of rafthttp.Transport outside type assertions.
 // The server must have exactly one, because a second transport would bypass the hook.
 func usesOfTransport(files []*sourceFile) (uses []string) {
+	isRafthttp := func(s *ast.ImportSpec) bool { return s.Path.Value == strconv.Quote(rafthttpPath) }
 	for _, f := range files {
-		i := slices.IndexFunc(f.syntax.Imports, func(s *ast.ImportSpec) bool { return s.Path.Value == strconv.Quote(rafthttpPath) })
+		i := slices.IndexFunc(f.syntax.Imports, isRafthttp)
 		if i < 0 {
 			continue
 		}
+
+		// The file may import the package under another name, or with a dot.
 		typ := "rafthttp.Transport"
 		if alias := f.syntax.Imports[i].Name; alias != nil {
 			typ = strings.TrimPrefix(alias.Name+".Transport", "..")
 		}
+
 		ast.Inspect(f.syntax, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.SelectorExpr, *ast.Ident:

@@ -12,14 +12,18 @@ import (
 // directory original to its copy in patched.
 func writeDiff(w io.Writer, original, patched string) error {
 	out, err := exec.Command("diff", "-ruNp", original, patched).Output()
-	if exit, ok := errors.AsType[*exec.ExitError](err); err != nil && (!ok || exit.ExitCode() != 1) { // Status 1 means that the trees differ.
+	exit, exited := errors.AsType[*exec.ExitError](err)
+	treesDiffer := exited && exit.ExitCode() == 1
+	if err != nil && !treesDiffer {
 		return fmt.Errorf("compare the server with its patched copy: %w; the diff command must be installed", err)
 	}
+
 	var b strings.Builder
 	for _, h := range hooks {
 		fmt.Fprintf(&b, "# %s (%s)\n#   %s\n#   Disabled by %s.\n", h.name, h.scope(), h.purpose, h.flag)
 	}
 	b.WriteString(strings.NewReplacer(original, "a", patched, "b").Replace(string(out)))
+
 	_, err = io.WriteString(w, b.String())
 	return err
 }

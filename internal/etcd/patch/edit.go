@@ -23,11 +23,12 @@ type edit interface {
 
 // A splice replaces the source between two positions.
 type splice struct {
-	pos, end token.Pos
-	text     string
+	pos  token.Pos
+	end  token.Pos
+	text string
 }
 
-func insertAt(pos token.Pos, text string) splice { return splice{pos, pos, text} }
+func insertAt(pos token.Pos, text string) splice { return splice{pos: pos, end: pos, text: text} }
 
 // callOf returns n if it is a call expression whose function, as written in the source, equals the
 // string fun. Otherwise it returns nil.
@@ -54,7 +55,10 @@ func guarded(stmt string) string { return "if etcdhook.Enabled() {\n" + stmt + "
 
 // A redirect is an edit that replaces the callee in a function call with another function of the
 // same signature.
-type redirect struct{ call, to string }
+type redirect struct {
+	call string
+	to   string
+}
 
 func (e redirect) String() string { return "calls of " + e.call }
 
@@ -63,12 +67,15 @@ func (e redirect) match(n ast.Node, _ []ast.Node) []splice {
 	if c == nil {
 		return nil
 	}
-	return []splice{{c.Fun.Pos(), c.Fun.End(), "etcdhook.Hook(" + e.call + ", " + e.to + ")"}}
+	return []splice{{pos: c.Fun.Pos(), end: c.Fun.End(), text: "etcdhook.Hook(" + e.call + ", " + e.to + ")"}}
 }
 
 // An insertBefore is an edit that finds a given function call and inserts a new statement before
 // it.
-type insertBefore struct{ call, stmt string }
+type insertBefore struct {
+	call string
+	stmt string
+}
 
 func (e insertBefore) String() string { return "calls of " + e.call }
 
@@ -81,7 +88,10 @@ func (e insertBefore) match(n ast.Node, stack []ast.Node) []splice {
 
 // An insertBeforeIf is an edit that finds an if statement with a given condition and inserts a new
 // statement before it.
-type insertBeforeIf struct{ cond, stmt string }
+type insertBeforeIf struct {
+	cond string
+	stmt string
+}
 
 func (e insertBeforeIf) String() string { return "tests of " + e.cond }
 
@@ -93,7 +103,10 @@ func (e insertBeforeIf) match(n ast.Node, _ []ast.Node) []splice {
 }
 
 // An insertAfter is an edit that finds a given function call and inserts a new statement after it.
-type insertAfter struct{ call, stmt string }
+type insertAfter struct {
+	call string
+	stmt string
+}
 
 func (e insertAfter) String() string { return "calls of " + e.call }
 
@@ -135,7 +148,10 @@ func (e addMethod) match(n ast.Node, _ []ast.Node) []splice {
 
 // A wrapLiteral wraps an expression &typ{...} in a function call. The expression takes the place of
 // %s in call.
-type wrapLiteral struct{ typ, call string }
+type wrapLiteral struct {
+	typ  string
+	call string
+}
 
 func (e wrapLiteral) String() string { return "literals &" + e.typ + "{...}" }
 
@@ -153,13 +169,16 @@ func (e wrapLiteral) match(n ast.Node, _ []ast.Node) []splice {
 
 // A widenAssertion replaces the type in a type assertion with an interface that the type
 // implements.
-type widenAssertion struct{ typ, to string }
+type widenAssertion struct {
+	typ string
+	to  string
+}
 
 func (e widenAssertion) String() string { return "assertions of type " + e.typ }
 
 func (e widenAssertion) match(n ast.Node, _ []ast.Node) []splice {
 	if a, ok := n.(*ast.TypeAssertExpr); ok && a.Type != nil && types.ExprString(a.Type) == e.typ {
-		return []splice{{a.Type.Pos(), a.Type.End(), e.to}}
+		return []splice{{pos: a.Type.Pos(), end: a.Type.End(), text: e.to}}
 	}
 	return nil
 }

@@ -62,16 +62,19 @@ func Generate(ctx context.Context, o Options) (Result, error) {
 	if err := os.MkdirAll(o.Dir, 0o755); err != nil {
 		return Result{}, err
 	}
+
 	unlock, err := toolchain.Lock(filepath.Join(o.Dir, "lock"))
 	if err != nil {
 		return Result{}, err
 	}
 	defer unlock()
 	removeStale(o.Dir)
+
 	mod, err := download(ctx, o.Root)
 	if err != nil {
 		return Result{}, err
 	}
+
 	r := Result{Version: mod.Version, Original: mod.Dir, ModFile: o.ModFile}
 	r.ServerDir, r.Fresh, err = serverCopy(o.Dir, mod)
 	if err != nil {
@@ -93,13 +96,18 @@ func removeStale(dir string) {
 
 // A module is the JSON output of go mod download.
 type module struct {
-	Version, Dir, Sum, Error string
+	Version string
+	Dir     string
+	Sum     string
+	Error   string
 }
 
 // download ensures that the server module required by go.mod is in the module cache, and returns
 // its location.
 func download(ctx context.Context, root string) (module, error) {
 	out, err := toolchain.Go(ctx, root, "mod", "download", "-json", serverModule)
+
+	// If the command fails, the better message is in its output.
 	var m module
 	if jerr := json.Unmarshal(out, &m); jerr != nil && err == nil {
 		err = jerr
@@ -120,15 +128,18 @@ func serverCopy(dir string, mod module) (string, bool, error) {
 	if err != nil {
 		return "", false, err
 	}
+
 	dst := filepath.Join(dir, "server-"+mod.Version+"-"+key)
 	if _, err := os.Stat(dst); err == nil {
 		return dst, false, nil
 	}
+
 	tmp, err := os.MkdirTemp(dir, "server.tmp-")
 	if err != nil {
 		return "", false, err
 	}
 	defer os.RemoveAll(tmp)
+
 	tree := filepath.Join(tmp, "server")
 	if err := os.CopyFS(tree, os.DirFS(mod.Dir)); err != nil {
 		return "", false, fmt.Errorf("copy the server: %w", err)
@@ -157,16 +168,20 @@ func copyKey(mod module) (string, error) {
 
 // writeModFile copies go.mod and go.sum, adds the replacement of the server and the directives in
 // o, and installs both files if they changed.
+//
+// The files are edited in a temporary directory, so that a concurrent build never reads half of one.
 func writeModFile(ctx context.Context, o Options, serverDir string) error {
 	tmp, err := os.MkdirTemp(o.Dir, "mod.tmp-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(tmp)
+
 	mod := filepath.Join(tmp, "go.mod")
 	if err := copyFiles(o.Root, tmp, "go.mod", "go.sum"); err != nil {
 		return err
 	}
+
 	args := []string{"mod", "edit", "-replace=" + serverModule + "=" + replacement(o.Root, serverDir)}
 	for _, r := range o.Replace {
 		args = append(args, "-replace="+r)
@@ -174,11 +189,13 @@ func writeModFile(ctx context.Context, o Options, serverDir string) error {
 	if _, err := toolchain.Go(ctx, o.Root, append(args, mod)...); err != nil {
 		return fmt.Errorf("write %s: %w", o.ModFile, err)
 	}
+
 	if len(o.Require) > 0 {
 		if _, err := toolchain.Go(ctx, o.Root, append([]string{"get", "-t", "-modfile=" + mod}, o.Require...)...); err != nil {
 			return fmt.Errorf("add requirements to %s: %w", o.ModFile, err)
 		}
 	}
+
 	if err := install(mod, o.ModFile); err != nil {
 		return err
 	}

@@ -15,8 +15,12 @@ import (
 // A list is a flag that may be given several times.
 type list []string
 
-func (l *list) String() string     { return strings.Join(*l, ",") }
-func (l *list) Set(s string) error { *l = append(*l, s); return nil }
+func (l *list) String() string { return strings.Join(*l, ",") }
+
+func (l *list) Set(s string) error {
+	*l = append(*l, s)
+	return nil
+}
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -29,6 +33,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	os.Unsetenv("GOFLAGS") // GOFLAGS may select a module file other than go.mod
+
 	var o Options
 	fs := flag.NewFlagSet("patch", flag.ExitOnError)
 	fs.StringVar(&o.Root, "root", "", "directory of the main module's go.mod (default: found from the working directory)")
@@ -42,6 +47,7 @@ func run(ctx context.Context, args []string) error {
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
+
 	if err := o.locate(); err != nil {
 		return err
 	}
@@ -49,6 +55,7 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	if *diff {
 		return writeDiff(os.Stdout, r.Original, r.ServerDir)
 	}
@@ -71,6 +78,7 @@ func (o *Options) locate() error {
 		}
 		o.Root = filepath.Dir(mod)
 	}
+
 	for _, p := range []*string{&o.Root, &o.Dir, &o.ModFile} {
 		if *p == "" {
 			continue

@@ -43,7 +43,8 @@ func (w *Write) startsBy(index uint64) bool {
 // Stats describes the activity of a Core.
 type Stats struct {
 	// Pipelined and Synchronous count the Readys by the way in which they were written.
-	Pipelined, Synchronous uint64
+	Pipelined   uint64
+	Synchronous uint64
 	// Stalls counts the pipelined Readys at which the loop had to wait for a slow disk.
 	Stalls uint64
 	// ReadRounds counts the read index requests that were made for Core.Read.
@@ -60,32 +61,44 @@ type Core struct {
 
 	// batch holds proposals that raft is certain to append. It is passed to raft before any other
 	// input, so raft's state cannot change between a proposal's arrival and its append.
-	batch      []*raftpb.Entry
-	batchBytes int
-	batchTerm  uint64
-	mayBatch   bool // false if raft limits the uncommitted entries, and so may drop a whole batch
+	batch    batch
+	mayBatch bool // false if raft limits the uncommitted entries, and so may drop a whole batch
 
 	// These fields describe raft's state as of the last Ready.
-	term, vote uint64
-	lastIndex  uint64
-	applied    uint64 // index of the last committed entry in any Ready
+	term      uint64
+	vote      uint64
+	lastIndex uint64
+	applied   uint64 // index of the last committed entry in any Ready
 
 	current ready // the Ready that the loop is handling
 
 	// Writes are numbered from 1. At most one is in progress, so written is started or started-1.
-	started, written uint64
-	writing          Write // the write in progress
-	writeTicks       int   // ticks since that write began
-	queued           Write // the next write
-	queuedBytes      int
-	backoff          int  // ticks until Readys are pipelined again
-	flush            bool // queued must be written even if it has no entries
+	started    uint64
+	written    uint64
+	writing    Write // the write in progress
+	writeTicks int   // ticks since that write began
+	queued     queue // the next write
+	backoff    int   // ticks until Readys are pipelined again
 
 	waiting  []response        // responses that wait for a write, in raft's order
 	released []*raftpb.Message // responses to peers for the next Ready
 
 	reads reads
 	stats Stats
+}
+
+// A batch is a sequence of proposals that a leader passes to raft in one message.
+type batch struct {
+	entries []*raftpb.Entry
+	bytes   int
+	term    uint64 // the leader's term when the first proposal arrived
+}
+
+// A queue collects what is saved while another write is in progress.
+type queue struct {
+	Write
+	bytes int
+	flush bool // it must be written even if it has no entries
 }
 
 // ready is the part of a Ready that the Core needs until Advance.
@@ -112,24 +125,39 @@ func New(cfg *raft.Config) (*Core, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	lastIndex, err := cfg.Storage.LastIndex()
 	if err != nil {
 		return nil, err
 	}
+
 	s := rn.BasicStatus()
-	return &Core{id: cfg.ID, rn: rn, mayBatch: cfg.MaxUncommittedEntriesSize == 0, term: s.GetTerm(), vote: s.GetVote(), lastIndex: lastIndex}, nil
+	return &Core{
+		id:        cfg.ID,
+		rn:        rn,
+		mayBatch:  cfg.MaxUncommittedEntriesSize == 0,
+		term:      s.GetTerm(),
+		vote:      s.GetVote(),
+		lastIndex: lastIndex,
+	}, nil
 }
 
 // Raft returns the raft node, after passing it the batched proposals. The caller must not keep the
 // result across other calls, and must not call its Tick, Ready or Advance methods.
 func (c *Core) Raft() *raft.RawNode {
-	if len(c.batch) > 0 {
-		// Raft drops the batch only if this leader was removed from the cluster. The proposals then
-		// time out, as they do with a raft.Node.
-		_ = c.rn.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(c.id), Entries: c.batch})
-		c.batch, c.batchBytes = nil, 0
-	}
+	c.proposeBatch()
 	return c.rn
+}
+
+func (c *Core) proposeBatch() {
+	if len(c.batch.entries) == 0 {
+		return
+	}
+
+	// Raft drops the batch only if this leader was removed from the cluster. The proposals then
+	// time out, as they do with a raft.Node.
+	_ = c.rn.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(c.id), Entries: c.batch.entries})
+	c.batch = batch{}
 }
 
 // Step passes a message to raft. A leader combines consecutive proposals, so that they are sent to
@@ -138,32 +166,42 @@ func (c *Core) Step(m *raftpb.Message) error {
 	if !c.joinsBatch(m) {
 		return c.Raft().Step(m)
 	}
-	c.batch = append(c.batch, m.Entries...)
-	if c.batchBytes += sizeOf(m.Entries); c.batchBytes >= maxBatchBytes {
-		c.Raft()
+
+	c.batch.entries = append(c.batch.entries, m.Entries...)
+	c.batch.bytes += sizeOf(m.Entries)
+	if c.batch.bytes >= maxBatchBytes {
+		c.proposeBatch()
 	}
 	return nil
 }
 
 // joinsBatch reports whether m is a proposal that raft would append unchanged.
 func (c *Core) joinsBatch(m *raftpb.Message) bool {
-	if !c.mayBatch || m.GetType() != raftpb.MsgProp || len(m.Entries) == 0 || hasConfChange(m.Entries) {
+	if !c.mayBatch || m.GetType() != raftpb.MsgProp {
 		return false
 	}
-	if len(c.batch) == 0 {
+	// Raft has checks of its own for an empty proposal and for a member change.
+	if len(m.Entries) == 0 || hasConfChange(m.Entries) {
+		return false
+	}
+
+	// Raft's state cannot change while a batch is open, so only the first proposal checks it.
+	if len(c.batch.entries) == 0 {
 		s := c.rn.BasicStatus()
 		if s.RaftState != raft.StateLeader || s.LeadTransferee != raft.None {
 			return false
 		}
-		c.batchTerm = s.GetTerm()
+		c.batch.term = s.GetTerm()
 	}
+
 	// A proposal that carries a term may be appended only in that term.
-	return m.GetTerm() == 0 || m.GetTerm() == c.batchTerm
+	return m.GetTerm() == 0 || m.GetTerm() == c.batch.term
 }
 
 // Leader returns the ID of the leader, or raft.None if raft knows of none.
 func (c *Core) Leader() uint64 {
-	if len(c.batch) > 0 {
+	// Only a leader opens a batch.
+	if len(c.batch.entries) > 0 {
 		return c.id
 	}
 	return c.rn.BasicStatus().Lead
@@ -183,15 +221,25 @@ func (c *Core) Ready(now time.Duration) (rd raft.Ready, ok bool) {
 	if c.current.outstanding {
 		return rd, false
 	}
+
+	// The batched proposals and a new round of reads go into this Ready.
 	rn := c.Raft()
 	c.beginReadRound(now)
 	if len(c.released) == 0 && !rn.HasReady() {
 		return rd, false
 	}
+
 	rd = rn.Ready()
 	responses, local := takeStorageMessages(&rd)
-	c.current = ready{outstanding: true, pipelined: c.backoff == 0 && c.mayPipeline(&rd), write: Write{Entries: rd.Entries}, onAdvance: local}
+	c.current = ready{
+		outstanding: true,
+		pipelined:   c.backoff == 0 && c.mayPipeline(&rd),
+		write:       Write{Entries: rd.Entries},
+		onAdvance:   local,
+	}
 	c.answerReads(now, &rd)
+
+	// This comes last, because mayPipeline and answerReads compare rd with the previous state.
 	c.record(&rd)
 
 	switch {
@@ -205,13 +253,18 @@ func (c *Core) Ready(now time.Duration) (rd raft.Ready, ok bool) {
 		}
 		c.waiting = nil
 	case len(rd.Entries) > 0 || c.lastWrite() > c.written:
-		c.current.afterSync, responses = responses, nil
+		// Even in a Ready without entries, a response may acknowledge entries that an earlier Ready
+		// has queued (invariant W1).
+		c.current.afterSync = responses
+		responses = nil
 	}
+
 	for _, m := range responses {
 		c.sendWithReady(m)
 	}
 	if len(c.released) > 0 {
-		rd.Messages, c.released = append(c.released, rd.Messages...), nil
+		rd.Messages = append(c.released, rd.Messages...)
+		c.released = nil
 	}
 	return rd, true
 }
@@ -248,18 +301,31 @@ func takeStorageMessages(rd *raft.Ready) (responses, local []*raftpb.Message) {
 // mayPipeline reports whether rd does no more than append normal entries and advance the commit
 // index (invariant W2).
 func (c *Core) mayPipeline(rd *raft.Ready) bool {
+	// A new term or vote must be on disk before any message that depends on it is sent.
 	if h := rd.HardState; !raft.IsEmptyHardState(h) && (h.GetTerm() != c.term || h.GetVote() != c.vote) {
 		return false
 	}
-	appends := len(rd.Entries) == 0 || rd.Entries[0].GetIndex() == c.lastIndex+1
-	return appends && rd.SoftState == nil && raft.IsEmptySnap(rd.Snapshot) && !hasConfChange(rd.Entries) && !hasConfChange(rd.CommittedEntries)
+
+	// The loop acts on a new role, a snapshot or a member change in an order of its own.
+	if rd.SoftState != nil || !raft.IsEmptySnap(rd.Snapshot) {
+		return false
+	}
+	if hasConfChange(rd.Entries) || hasConfChange(rd.CommittedEntries) {
+		return false
+	}
+
+	// Entries that begin anywhere else replace a part of the log.
+	return len(rd.Entries) == 0 || rd.Entries[0].GetIndex() == c.lastIndex+1
 }
 
 // record updates the Core's copy of raft's state from rd.
 func (c *Core) record(rd *raft.Ready) {
 	if h := rd.HardState; !raft.IsEmptyHardState(h) {
-		c.term, c.vote, c.current.write.HardState = h.GetTerm(), h.GetVote(), h
+		c.term = h.GetTerm()
+		c.vote = h.GetVote()
+		c.current.write.HardState = h
 	}
+
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		c.lastIndex = rd.Snapshot.GetMetadata().GetIndex()
 	}
@@ -280,19 +346,26 @@ func (c *Core) Save() (pipelined bool) {
 	r := &c.current
 	if !r.pipelined {
 		c.stats.Synchronous++
+		// The loop's own write must follow all that is queued, even a mere commit index.
 		c.Flush()
 		return false
 	}
+
+	// Queued hard states differ only in the commit index, so the last one replaces the others.
 	if r.write.HardState != nil {
 		c.queued.HardState = r.write.HardState
 	}
 	c.queued.Entries = append(c.queued.Entries, r.write.Entries...)
-	c.queuedBytes += sizeOf(r.write.Entries)
+	c.queued.bytes += sizeOf(r.write.Entries)
+
 	for _, m := range r.afterSync {
-		c.waiting = append(c.waiting, response{m, c.lastWrite()})
+		c.waiting = append(c.waiting, response{m: m, write: c.lastWrite()})
 	}
-	c.release() // The write that the responses waited for may have ended since Ready.
-	if c.stats.Pipelined++; c.Blocked() {
+	// The write that the responses waited for may have ended since Ready.
+	c.release()
+
+	c.stats.Pipelined++
+	if c.Blocked() {
 		c.stats.Stalls++
 		c.backoff = backoffTicks
 	}
@@ -306,7 +379,9 @@ func (c *Core) Blocked() bool {
 	if !c.current.pipelined {
 		return writing || !c.queued.isEmpty()
 	}
-	return writing && (c.writeTicks >= maxWriteTicks || c.queuedBytes > maxQueuedBytes)
+
+	behind := c.writeTicks >= maxWriteTicks || c.queued.bytes > maxQueuedBytes
+	return writing && behind
 }
 
 // Advance records that the loop has handled the current Ready. Raft then regards its entries as
@@ -323,7 +398,7 @@ func (c *Core) Advance() {
 // HasWrite reports whether NextWrite would return a write. A change of the commit index alone is
 // not written until there are entries or Flush is called, because raft need not persist it.
 func (c *Core) HasWrite() bool {
-	return c.started == c.written && (len(c.queued.Entries) > 0 || c.flush)
+	return c.started == c.written && (len(c.queued.Entries) > 0 || c.queued.flush)
 }
 
 // NextWrite returns everything that is queued as one write. ok is false if there is nothing to
@@ -332,16 +407,19 @@ func (c *Core) NextWrite() (w Write, ok bool) {
 	if !c.HasWrite() {
 		return w, false
 	}
+
 	c.started++
-	c.writing, c.writeTicks = c.queued, 0
-	c.queued, c.queuedBytes, c.flush = Write{}, 0, false
+	c.writing = c.queued.Write
+	c.writeTicks = 0
+	c.queued = queue{}
 	return c.writing, true
 }
 
 // Written records that the last result of NextWrite is on disk, and releases the responses that
 // waited for it (invariant W1).
 func (c *Core) Written() {
-	c.written, c.writing = c.started, Write{}
+	c.written = c.started
+	c.writing = Write{}
 	c.release()
 }
 
@@ -349,13 +427,20 @@ func (c *Core) Written() {
 func (c *Core) release() {
 	var own *raftpb.Message
 	n := 0
-	for ; n < len(c.waiting) && c.waiting[n].write <= c.written; n++ {
-		if m := c.waiting[n].m; m.GetTo() == c.id {
-			own = m // Only a leader acknowledges to itself, and its last acknowledgment covers the others.
+	for _, r := range c.waiting {
+		if !c.IsWritten(r.write) {
+			break
+		}
+		n++
+
+		if r.m.GetTo() == c.id {
+			// Only a leader acknowledges to itself, and its last acknowledgment covers the others.
+			own = r.m
 		} else {
-			c.released = append(c.released, m)
+			c.released = append(c.released, r.m)
 		}
 	}
+
 	c.waiting = slices.Delete(c.waiting, 0, n)
 	if own != nil {
 		_ = c.Raft().Step(own) // Step fails only if this member has been removed.
@@ -376,7 +461,7 @@ func (c *Core) Flush() (write uint64) {
 	if c.queued.isEmpty() {
 		return c.started
 	}
-	c.flush = true
+	c.queued.flush = true
 	return c.started + 1
 }
 

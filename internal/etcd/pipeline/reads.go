@@ -41,7 +41,10 @@ type reads struct {
 // A ReadIndex is the result of all rounds up to Round that had none yet. Their reads may be served
 // once Index is applied. Index is 0 if the rounds were abandoned, usually because this member is
 // not the leader anymore; the reads must then be served in another way.
-type ReadIndex struct{ Round, Index uint64 }
+type ReadIndex struct {
+	Round uint64
+	Index uint64
+}
 
 // Read returns the number of the round that a new linearizable read at the leader must wait for.
 // The round begins in a later call of Ready, after which ReadIndexes may report its result.
@@ -67,7 +70,9 @@ func (c *Core) Deadline() time.Duration {
 	case len(r.inFlight) == 0:
 		return 0
 	}
-	return r.inFlight[len(r.inFlight)-1] + max(r.roundTrip/roundsPerRoundTrip, minRoundInterval)
+
+	interval := max(r.roundTrip/roundsPerRoundTrip, minRoundInterval)
+	return r.inFlight[len(r.inFlight)-1] + interval
 }
 
 // beginReadRound begins the next round if a read waits for it and it is due.
@@ -75,6 +80,7 @@ func (c *Core) beginReadRound(now time.Duration) {
 	if now < c.Deadline() {
 		return
 	}
+
 	r := &c.reads
 	if len(r.inFlight) == maxRounds {
 		// The round-trip time is longer than estimated, or raft has dropped the request.
@@ -82,12 +88,17 @@ func (c *Core) beginReadRound(now time.Duration) {
 		r.results = append(r.results, ReadIndex{Round: r.begun + 1 - maxRounds})
 		r.inFlight = slices.Delete(r.inFlight, 0, 1)
 	}
+
 	r.begun++
-	r.wanted, r.inFlight = false, append(r.inFlight, now)
+	r.wanted = false
+	r.inFlight = append(r.inFlight, now)
+
+	// A former leader begins the round too, so that the reads that wait for it get a result.
 	if c.Leader() != c.id {
 		r.abandon()
 		return
 	}
+
 	c.stats.ReadRounds++
 	c.Raft().ReadIndex(binary.BigEndian.AppendUint64([]byte(roundPrefix), r.begun))
 }
@@ -99,11 +110,12 @@ func (c *Core) answerReads(now time.Duration, rd *raft.Ready) {
 	rd.ReadStates = slices.DeleteFunc(rd.ReadStates, func(s raft.ReadState) bool {
 		number, ok := bytes.CutPrefix(s.RequestCtx, []byte(roundPrefix))
 		if !ok || len(number) != 8 {
-			return false
+			return false // The request is the caller's own.
 		}
 		r.answer(now, binary.BigEndian.Uint64(number), s.Index)
 		return true
 	})
+
 	// Raft forgets its unanswered requests when its role or term changes.
 	if rd.SoftState != nil || rd.HardState.GetTerm() > c.term {
 		r.abandon()
@@ -116,15 +128,19 @@ func (r *reads) answer(now time.Duration, round, index uint64) {
 	if later >= uint64(len(r.inFlight)) {
 		return // The round was abandoned.
 	}
+
 	i := len(r.inFlight) - 1 - int(later)
-	r.roundTrip += (now - r.inFlight[i] - r.roundTrip) / 8
+	took := now - r.inFlight[i]
+	r.roundTrip += (took - r.roundTrip) / 8
+
 	r.inFlight = slices.Delete(r.inFlight, 0, i+1)
-	r.results = append(r.results, ReadIndex{round, index})
+	r.results = append(r.results, ReadIndex{Round: round, Index: index})
 }
 
 // abandon ends the rounds in flight without a read index.
 func (r *reads) abandon() {
 	if len(r.inFlight) > 0 {
-		r.inFlight, r.results = r.inFlight[:0], append(r.results, ReadIndex{Round: r.begun})
+		r.inFlight = r.inFlight[:0]
+		r.results = append(r.results, ReadIndex{Round: r.begun})
 	}
 }

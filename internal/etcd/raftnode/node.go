@@ -69,12 +69,22 @@ func New(cfg *raft.Config, peers []raft.Peer) (*Node, error) {
 		return nil, err
 	}
 	if len(peers) > 0 {
+		// raft.StartNode also only logs this error.
 		if err := core.Raft().Bootstrap(peers); err != nil {
 			cfg.Logger.Warningf("failed to bootstrap raft: %v", err)
 		}
 	}
-	n := &Node{id: cfg.ID, logger: cfg.Logger, started: time.Now(), ready: make(chan raft.Ready, 1), stop: make(chan struct{}), core: core}
-	n.hasWrite.L, n.wrote.L = &n.mu, &n.mu
+
+	n := &Node{
+		id:      cfg.ID,
+		logger:  cfg.Logger,
+		started: time.Now(),
+		ready:   make(chan raft.Ready, 1),
+		stop:    make(chan struct{}),
+		core:    core,
+	}
+	n.hasWrite.L = &n.mu
+	n.wrote.L = &n.mu
 	n.timer = time.AfterFunc(math.MaxInt64, n.wake)
 	return n, nil
 }
@@ -98,6 +108,7 @@ func (n *Node) Stop() {
 		n.hasWrite.Signal()
 	}
 	n.mu.Unlock()
+
 	n.writer.Wait()
 }
 
@@ -105,6 +116,7 @@ func (n *Node) Stop() {
 func (n *Node) runWriter() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for {
 		w, ok := n.core.NextWrite()
 		if !ok {
@@ -114,12 +126,15 @@ func (n *Node) runWriter() {
 			n.hasWrite.Wait()
 			continue
 		}
+
+		// Raft continues during the write, and what it saves meanwhile forms the next one.
 		n.mu.Unlock()
 		n.log.Save(w.HardState, w.Entries)
 		if len(w.Entries) > 0 {
 			n.log.Synced(w.Entries)
 		}
 		n.mu.Lock()
+
 		n.core.Written()
 		n.wrote.Broadcast()
 		n.dispatch()
@@ -134,6 +149,7 @@ func (n *Node) input(f func()) error {
 	if n.stopped {
 		return raft.ErrStopped
 	}
+
 	f()
 	n.dispatch()
 	return nil
@@ -147,17 +163,22 @@ func (n *Node) dispatch() {
 	if n.stopped {
 		return
 	}
+
 	now := time.Since(n.started)
 	if rd, ok := n.core.Ready(now); ok {
 		if rd.SoftState != nil {
 			n.logLeader(rd.Lead)
 		}
+		// This cannot block, because the Core has no further Ready until this one is advanced.
 		n.ready <- rd
 	}
+
 	if n.hasLeader != nil && n.core.Leader() != raft.None {
 		close(n.hasLeader)
 		n.hasLeader = nil
 	}
+
+	// A result also ends all earlier rounds.
 	for _, result := range n.core.ReadIndexes() {
 		for len(n.rounds) > 0 && n.rounds[0].number <= result.Round {
 			n.rounds[0].index = result.Index
@@ -165,6 +186,7 @@ func (n *Node) dispatch() {
 			n.rounds = n.rounds[1:]
 		}
 	}
+
 	if due := n.core.Deadline(); due != math.MaxInt64 && due != n.timerAt {
 		n.timerAt = due
 		n.timer.Reset(due - now)
@@ -173,8 +195,11 @@ func (n *Node) dispatch() {
 
 // logLeader logs a change of leader in the words of raft's own node, which operators search for.
 func (n *Node) logLeader(leader uint64) {
-	was, term := n.leader, n.core.Raft().BasicStatus().GetTerm()
-	switch n.leader = leader; {
+	was := n.leader
+	n.leader = leader
+
+	term := n.core.Raft().BasicStatus().GetTerm()
+	switch {
 	case leader == was:
 	case leader == raft.None:
 		n.logger.Infof("raft.node: %x lost leader %x at term %d", n.id, was, term)
@@ -199,6 +224,8 @@ func (n *Node) Save(hard *raftpb.HardState, entries []*raftpb.Entry) {
 		n.wrote.Wait()
 	}
 	n.mu.Unlock()
+
+	// The writer is now idle, and only this loop could give it more work (invariant W2).
 	if !pipelined {
 		n.log.Save(hard, entries)
 	}
@@ -237,6 +264,7 @@ func (n *Node) AwaitApplied() { n.await(n.core.AppliedWrite) }
 func (n *Node) await(number func() uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	write := number()
 	n.wakeWriter()
 	for !n.core.IsWritten(write) {
@@ -250,6 +278,7 @@ func (n *Node) await(number func() uint64) {
 func (n *Node) LeaderReadIndex(ctx context.Context) uint64 {
 	var r *round
 	err := n.input(func() {
+		// All reads that arrive before a round begins share it.
 		number := n.core.Read()
 		if len(n.rounds) == 0 || n.rounds[len(n.rounds)-1].number != number {
 			n.rounds = append(n.rounds, &round{number: number, done: make(chan struct{})})
@@ -259,6 +288,7 @@ func (n *Node) LeaderReadIndex(ctx context.Context) uint64 {
 	if err != nil {
 		return 0
 	}
+
 	select {
 	case <-r.done:
 		return r.index
@@ -297,6 +327,7 @@ func (n *Node) propose(ctx context.Context, m *raftpb.Message) (result error) {
 		if hasLeader == nil {
 			return result
 		}
+
 		select {
 		case <-hasLeader:
 		case <-n.stop:
@@ -317,7 +348,8 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 	if err != nil {
 		return err
 	}
-	return n.Step(ctx, &raftpb.Message{Type: raftpb.MsgProp.Enum(), Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}}})
+	entry := &raftpb.Entry{Type: typ.Enum(), Data: data}
+	return n.Step(ctx, &raftpb.Message{Type: raftpb.MsgProp.Enum(), Entries: []*raftpb.Entry{entry}})
 }
 
 // Step implements raft.Node. Like raft's own node, it does not report that raft dropped a message.
@@ -330,6 +362,7 @@ func (n *Node) Step(ctx context.Context, m *raftpb.Message) error {
 	case m.GetType() != raftpb.MsgProp:
 		return n.input(func() { _ = n.core.Step(m) })
 	}
+
 	if err := n.propose(ctx, m); !errors.Is(err, raft.ErrProposalDropped) {
 		return err
 	}
@@ -356,6 +389,7 @@ func (n *Node) ReadIndex(_ context.Context, request []byte) error {
 
 // TransferLeadership implements raft.Node.
 func (n *Node) TransferLeadership(ctx context.Context, lead, transferee uint64) {
+	// Raft takes the sender of this message to be the successor.
 	_ = n.Step(ctx, &raftpb.Message{Type: raftpb.MsgTransferLeader.Enum(), From: &transferee, To: &lead})
 }
 

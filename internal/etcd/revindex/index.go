@@ -27,7 +27,10 @@ type Entry struct {
 }
 
 // An instant is a reading of the wall clock and the monotonic clock, in nanoseconds.
-type instant struct{ wall, mono int64 }
+type instant struct {
+	wall int64
+	mono int64
+}
 
 // An index is the history of one member. The zero value is an empty index.
 type index struct {
@@ -56,10 +59,13 @@ func (x *index) observe(now instant) (stepped bool) {
 	if time.Duration(step).Abs() <= stepTolerance {
 		return false
 	}
+
 	x.offset += step
 	for i := range x.entries {
 		e := &x.entries[i]
-		e.From, e.Until = min(e.From+max(step, 0), now.wall), e.Until+min(step, 0)
+		// From moves only with a step forward, but never beyond now. Until moves only with a step back.
+		e.From = min(e.From+max(step, 0), now.wall)
+		e.Until += min(step, 0)
 	}
 	return true
 }
@@ -67,11 +73,13 @@ func (x *index) observe(now instant) (stepped bool) {
 // add records a linearizable read that ran from start to end. The caller must have called
 // observe(end), and revision must be at least x.last().
 func (x *index) add(revision int64, start, end instant) {
-	until := min(start.wall, end.wall-(end.mono-start.mono)) // The clock may have stepped during the read.
+	// The clock may have stepped during the read, so the earlier of its two possible starts counts.
+	until := min(start.wall, end.wall-(end.mono-start.mono))
 	if revision == x.last() {
 		x.entries[len(x.entries)-1].Until = until
 		return
 	}
+
 	x.entries = append(x.entries, Entry{Revision: revision, From: end.wall, Until: until})
 	if len(x.entries) > maxEntries {
 		x.thin(end.wall)
@@ -84,10 +92,17 @@ func (x *index) thin(now int64) {
 	all := x.entries
 	kept := all[:1]
 	for i := 1; i < len(all); i++ {
-		if i == len(all)-1 || all[i+1].From-kept[len(kept)-1].Until > (now-all[i+1].From)/thinningRatio {
-			kept = append(kept, all[i])
+		// The newest entry is always kept.
+		if i+1 < len(all) {
+			gap := all[i+1].From - kept[len(kept)-1].Until
+			age := now - all[i+1].From
+			if gap <= age/thinningRatio {
+				continue
+			}
 		}
+		kept = append(kept, all[i])
 	}
+
 	x.entries = slices.Delete(kept, 0, max(len(kept)-maxEntries, 0))
 }
 

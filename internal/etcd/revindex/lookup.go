@@ -25,7 +25,8 @@ var (
 
 // A Snapshot is a copy of a member's index.
 type Snapshot struct {
-	Cluster, Member uint64
+	Cluster uint64
+	Member  uint64
 	// Now is the member's wall clock when the copy was made, in Unix nanoseconds.
 	Now int64
 	// Compacted is the revision of the last compaction. Lower revisions cannot be read.
@@ -36,7 +37,8 @@ type Snapshot struct {
 
 // A Range holds the revisions from Low to High, inclusive.
 type Range struct {
-	Low, High int64
+	Low  int64
+	High int64
 	// Uncertainty is how far from the requested time the reads that prove the bounds may have been.
 	// It is zero if Low equals High.
 	Uncertainty time.Duration
@@ -49,8 +51,12 @@ func (s Snapshot) Lookup(minAge, maxAge time.Duration) (Range, error) {
 	if len(s.Entries) == 0 {
 		return Range{}, ErrTooRecent
 	}
+
 	age := func(t int64) time.Duration { return time.Duration(s.Now - t) }
 	margin := 2*stepTolerance + maxAge/driftRatio
+
+	// Find the last revision that was certainly reached before the period, and the first one that
+	// was certainly not exceeded during it.
 	var low, high *Entry
 	for i := range s.Entries {
 		e := &s.Entries[i]
@@ -61,7 +67,9 @@ func (s Snapshot) Lookup(minAge, maxAge time.Duration) (Range, error) {
 			high = e
 		}
 	}
-	compacted := fmt.Errorf("%w: the oldest readable revision is %d; use a later time or a backup", ErrCompacted, s.Compacted)
+
+	compacted := fmt.Errorf("%w: the oldest readable revision is %d; use a later time or a backup",
+		ErrCompacted, s.Compacted)
 	switch {
 	case high == nil:
 		return Range{}, ErrTooRecent
@@ -72,10 +80,13 @@ func (s Snapshot) Lookup(minAge, maxAge time.Duration) (Range, error) {
 		return Range{}, fmt.Errorf("%w, which begins %v ago at revision %d: use a later time or ask another member",
 			ErrTooOld, age(first.From).Truncate(time.Second), first.Revision)
 	}
+
+	// Distant reads would still give a correct range, but one too wide to be useful.
 	distance := max(age(low.Until)-maxAge, minAge-age(high.From))
 	switch {
 	case low != high && distance > max(maxDistance, maxAge/gapRatio):
-		return Range{}, fmt.Errorf("%w from %v ago (revision %d) to %v ago (revision %d), because the member was down, had no quorum or had its clock set: ask another member",
+		return Range{}, fmt.Errorf("%w from %v ago (revision %d) to %v ago (revision %d), "+
+			"because the member was down, had no quorum or had its clock set: ask another member",
 			ErrGap, age(low.Until).Round(time.Second), low.Revision, age(high.From).Round(time.Second), high.Revision)
 	case low.Revision < s.Compacted:
 		return Range{}, compacted

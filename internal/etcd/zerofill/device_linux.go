@@ -39,24 +39,35 @@ func openDevice(f *os.File) (dev device, blockBytes int64, err error) {
 	default:
 		return nil, 0, unsupportedError("the file system is neither ext4 nor XFS")
 	}
-	blockBytes = max(int64(fs.Bsize), int64(os.Getpagesize())) //nolint:unconvert // The type of Bsize depends on the architecture.
+
+	//nolint:unconvert // The type of Bsize depends on the architecture.
+	blockBytes = max(int64(fs.Bsize), int64(os.Getpagesize()))
 	if chunkBytes%blockBytes != 0 {
 		return nil, 0, unsupportedError(fmt.Sprintf("the file system's blocks of %d bytes are too large", blockBytes))
 	}
-	// With data=journal or with encryption, ext4 silently replaces direct I/O with buffered I/O.
-	// Linux reports that since version 6.1.
-	var stat unix.Statx_t
-	if unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_DIOALIGN, &stat) == nil && stat.Mask&unix.STATX_DIOALIGN != 0 && stat.Dio_offset_align == 0 {
+	if ignoresDirectIO(fd) {
 		return nil, 0, unsupportedError("the file system is configured without direct I/O")
 	}
+
 	chunk, err := zeros()
 	if err != nil {
 		return nil, 0, fmt.Errorf("allocate a buffer of zeros: %w", err)
 	}
+
 	// The file may have been renamed since it was opened, so its name cannot be used.
 	direct, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_WRONLY|unix.O_DIRECT, 0)
 	if err != nil {
 		return nil, 0, fmt.Errorf("open %s for direct I/O: %w", f.Name(), err)
 	}
-	return directFile{direct, chunk}, blockBytes, nil
+	return directFile{File: direct, zeros: chunk}, blockBytes, nil
+}
+
+// ignoresDirectIO reports whether the file system is known to replace direct I/O with buffered I/O, as
+// ext4 silently does with data=journal or with encryption. Linux reports that since version 6.1.
+func ignoresDirectIO(fd int) bool {
+	var stat unix.Statx_t
+	if err := unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_DIOALIGN, &stat); err != nil {
+		return false
+	}
+	return stat.Mask&unix.STATX_DIOALIGN != 0 && stat.Dio_offset_align == 0
 }

@@ -82,9 +82,17 @@ func NewWriter(f *os.File, limit int64, failed func(error)) (*Writer, error) {
 func start(f *os.File, dev device, blockBytes, limit int64, failed func(error)) *Writer {
 	stopping := make(chan struct{})
 	w := &Writer{
-		file: f, dev: dev, block: make([]byte, blockBytes), limit: limit - limit%blockBytes, failed: failed,
-		wake: make(chan struct{}, 1), stop: sync.OnceFunc(func() { close(stopping) }), stopped: make(chan struct{}),
+		file:    f,
+		dev:     dev,
+		block:   make([]byte, blockBytes),
+		limit:   limit - limit%blockBytes,
+		failed:  failed,
+		wake:    make(chan struct{}, 1),
+		stop:    sync.OnceFunc(func() { close(stopping) }),
+		stopped: make(chan struct{}),
 	}
+
+	// The first chunk does not wait for an append.
 	w.wake <- struct{}{}
 	go w.run(stopping)
 	return w
@@ -94,7 +102,10 @@ func start(f *os.File, dev device, blockBytes, limit int64, failed func(error)) 
 func (w *Writer) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.average += (int64(len(p)) - w.average) / averagedAppends
+
+	// Filling only saves time, so the append goes ahead even if the offset is unknown.
 	if off, err := w.file.Seek(0, io.SeekCurrent); err == nil {
 		end := off + int64(len(p))
 		w.cacheLastBlock(off, end)
@@ -105,6 +116,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 			}
 		}
 	}
+
 	return w.file.Write(p)
 }
 
@@ -112,16 +124,20 @@ func (w *Writer) Write(p []byte) (int, error) {
 // block and covers only part of it, the kernel would read the rest from the disk. Writing the whole
 // block to the page cache avoids that read, and dirties nothing that the append does not.
 func (w *Writer) cacheLastBlock(off, end int64) {
-	if last := end - end%int64(len(w.block)); off <= last && last < end && last < w.filled {
+	last := end - end%int64(len(w.block))
+	entersBlock := off <= last && last < end
+	if entersBlock && last < w.filled {
 		_, _ = w.file.WriteAt(w.block, last) // The append reports an error that concerns it.
 	}
 }
 
 // nextChunk returns the range to fill next if the file offset is off. n is 0 if there is none.
 func (w *Writer) nextChunk(off int64) (from, n int64) {
+	// The offset is rounded up, because its block may already hold records.
 	block := int64(len(w.block))
 	from = max(w.filled, (off+block-1)/block*block)
 	n = min(chunkBytes, w.limit-from)
+
 	if n <= 0 || from+n > off+aheadBytes || w.average > largeAppendBytes {
 		return 0, 0
 	}
@@ -138,23 +154,29 @@ func (w *Writer) Stop() {
 func (w *Writer) run(stopping <-chan struct{}) {
 	defer close(w.stopped)
 	defer w.dev.Close()
+
+	// Exactly one of these channels is not nil, so that an append cannot cut a rest short.
+	wake := w.wake
 	var rested <-chan time.Time
-	for wake := w.wake; ; {
+	for {
 		select {
 		case <-stopping:
 			return
 		case <-wake:
 		case <-rested:
 		}
+
 		took, more, err := w.fillChunk()
 		switch {
 		case err != nil:
 			w.failed(err)
 			return
 		case more:
-			wake, rested = nil, time.After(min(restFactor*took, maxRest))
+			wake = nil
+			rested = time.After(min(restFactor*took, maxRest))
 		default:
-			wake, rested = w.wake, nil
+			wake = w.wake
+			rested = nil
 		}
 	}
 }
@@ -163,6 +185,7 @@ func (w *Writer) run(stopping <-chan struct{}) {
 func (w *Writer) fillChunk() (took time.Duration, found bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	off, err := w.file.Seek(0, io.SeekCurrent)
 	if err != nil {
 		return 0, false, err
@@ -171,6 +194,7 @@ func (w *Writer) fillChunk() (took time.Duration, found bool, err error) {
 	if n == 0 {
 		return 0, false, nil
 	}
+
 	began := time.Now()
 	if err := w.dev.writeZeros(from, n); err != nil {
 		return 0, false, err

@@ -29,8 +29,10 @@ type dvBackend struct {
 
 	// periodic is held for the duration of a periodic commit, and around the methods of etcd's
 	// backend that use its write transaction directly (K2). It is taken before all other locks.
-	periodic      sync.Mutex
-	stop, stopped chan struct{}
+	periodic sync.Mutex
+
+	stop    chan struct{}
+	stopped chan struct{}
 }
 
 // DVNew is like New, but applies the options.
@@ -39,11 +41,21 @@ func DVNew(cfg BackendConfig, o DVOptions) Backend {
 	if o.AwaitLog == nil {
 		o.AwaitLog = func() {}
 	}
+
+	// The wrapper calls the server's hooks itself, so that it can wait for the WAL after them.
 	t := &dvBatchTx{options: o, hooks: cfg.Hooks}
-	interval := cfg.BatchInterval
+	cfg.Hooks = NewHooks(t.onPreCommit)
+
 	// The timer of etcd's backend never fires, because commitEvery takes its place.
-	cfg.Hooks, cfg.BatchInterval = NewHooks(t.onPreCommit), math.MaxInt64
-	b := &dvBackend{backend: newBackend(cfg), tx: t, stop: make(chan struct{}), stopped: make(chan struct{})}
+	interval := cfg.BatchInterval
+	cfg.BatchInterval = math.MaxInt64
+
+	b := &dvBackend{
+		backend: newBackend(cfg),
+		tx:      t,
+		stop:    make(chan struct{}),
+		stopped: make(chan struct{}),
+	}
 	t.batchTxBuffered = b.batchTx
 	go b.commitEvery(interval)
 	return b
@@ -53,12 +65,14 @@ func (b *dvBackend) commitEvery(interval time.Duration) {
 	defer close(b.stopped)
 	timer := time.NewTimer(interval)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-timer.C:
 		case <-b.stop:
 			return
 		}
+
 		b.periodic.Lock()
 		if b.tx.options.Background {
 			b.tx.commitInBackground()
@@ -66,6 +80,7 @@ func (b *dvBackend) commitEvery(interval time.Duration) {
 			b.tx.Commit()
 		}
 		b.periodic.Unlock()
+
 		timer.Reset(interval)
 	}
 }

@@ -36,9 +36,10 @@ const (
 
 // A dvChange is a change to one key.
 type dvChange struct {
-	kind       dvChangeKind
-	bucket     Bucket
-	key, value []byte
+	kind   dvChangeKind
+	bucket Bucket
+	key    []byte
+	value  []byte
 }
 
 // change makes a change in bbolt's write transaction, or queues it during a background commit. It
@@ -64,15 +65,21 @@ func (t *dvBatchTx) commitInBackground() {
 		t.Mutex.Unlock()
 		return
 	}
+
+	// Take bbolt's transaction away from the writers, whose changes are queued from here on.
 	t.seal()
 	sealed := &batchTx{tx: t.tx, backend: t.backend, pending: t.pending}
 	c := &dvCommit{logged: make(chan struct{}), done: make(chan struct{})}
-	t.background, t.tx, t.pending = c, nil, 0
+	t.background = c
+	t.tx = nil
+	t.pending = 0
 	t.publish()
 	t.Mutex.Unlock()
 
+	// The database must not reach the disk before the entries that it contains.
 	t.options.AwaitLog()
 	close(c.logged)
+
 	go func() {
 		defer close(c.done)
 		sealed.commit(true)
@@ -81,6 +88,7 @@ func (t *dvBatchTx) commitInBackground() {
 	case <-c.done:
 	case <-time.After(t.options.MaxOverlap):
 	}
+
 	t.lock()
 	t.join()
 	t.Mutex.Unlock()
@@ -106,9 +114,11 @@ func (t *dvBatchTx) join() {
 
 	// bbolt cannot enlarge its memory map while a read transaction is open, so the old one has to
 	// be given up before the wait (K6).
-	b, r := t.backend, t.backend.readTx
+	b := t.backend
+	r := b.readTx
 	r.Lock()
-	old, users := r.tx, r.txWg
+	old := r.tx
+	users := r.txWg
 	go func() {
 		users.Wait()
 		if err := old.Rollback(); err != nil {
@@ -117,7 +127,10 @@ func (t *dvBatchTx) join() {
 	}()
 	r.reset()
 	<-c.done
-	t.background, t.tx = nil, b.begin(true)
+
+	// The new read transaction lacks the queued changes, some of which readers have already seen.
+	t.background = nil
+	t.tx = b.begin(true)
 	r.tx = b.begin(false)
 	dvFill(&r.buf, c.queue[:c.published])
 	r.Unlock()
@@ -140,6 +153,7 @@ func dvFill(buf *txReadBuffer, changes []dvChange) {
 		}
 		buf.buckets[id].add(ch.key, ch.value)
 	}
+
 	for _, bucket := range buf.buckets {
 		bucket.dedupe()
 	}

@@ -54,12 +54,14 @@ func (t *dvBatchTx) LockOutsideApply() {
 }
 
 func (t *dvBatchTx) Unlock() {
+	// A writer waits for the background commit only if the queue is full.
 	if c := t.background; c != nil && len(c.queue) < t.backend.batchLimit && c.bytes < dvMaxQueuedBytes {
 		t.publish()
 		t.Mutex.Unlock()
 		return
 	}
 	t.join()
+
 	// Under this condition, etcd's Unlock commits.
 	if t.pending != 0 && (t.pending >= t.backend.batchLimit || t.pendingDeleteOperations > 0) {
 		t.prepare()
@@ -98,6 +100,7 @@ func (t *dvBatchTx) UnsafeDelete(bucket Bucket, key []byte) {
 		t.staleReaders = true
 		return
 	}
+
 	t.join()
 	t.batchTxBuffered.UnsafeDelete(bucket, key)
 }
@@ -124,18 +127,24 @@ func (t *dvBatchTx) UnsafeRange(bucket Bucket, key, end []byte, limit int64) (ke
 		t.join()
 		return t.batchTxBuffered.UnsafeRange(bucket, key, end, limit)
 	}
+
+	// Readers do not see the transaction's own writes before Unlock, so those are searched first.
 	if own := t.buf.buckets[bucket.ID()]; own != nil {
-		if keys, values = own.Range(key, nil, 1); len(keys) > 0 {
+		keys, values = own.Range(key, nil, 1)
+		if len(keys) > 0 {
 			return keys, values
 		}
 	}
+
 	r := t.backend.readTx
 	r.RLock()
 	defer r.RUnlock()
 	keys, values = r.UnsafeRange(bucket, key, nil, 1)
+
 	// The results must be valid until Unlock, and join may end the read transaction before that.
 	for i := range keys {
-		keys[i], values[i] = bytes.Clone(keys[i]), bytes.Clone(values[i])
+		keys[i] = bytes.Clone(keys[i])
+		values[i] = bytes.Clone(values[i])
 	}
 	return keys, values
 }

@@ -13,12 +13,15 @@ import (
 func (w *WAL) DVWrapTail(wrap func(tail *os.File) io.Writer) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	e := w.encoder
 	if w.unsafeNoSync || e == nil || e.dvWrapped {
 		return nil
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
+	// The new writer must begin exactly where the old one ends, to stay aligned with the pages.
 	if err := e.bw.Flush(); err != nil {
 		return err
 	}
@@ -26,6 +29,8 @@ func (w *WAL) DVWrapTail(wrap func(tail *os.File) io.Writer) error {
 	if err != nil {
 		return err
 	}
-	e.bw, e.dvWrapped = ioutil.NewPageWriter(wrap(w.tail().File), walPageBytes, int(off)), true
+
+	e.bw = ioutil.NewPageWriter(wrap(w.tail().File), walPageBytes, int(off))
+	e.dvWrapped = true
 	return nil
 }
