@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -36,9 +37,7 @@ func run(ctx context.Context, args []string) error {
 
 	var o Options
 	fs := flag.NewFlagSet("patch", flag.ExitOnError)
-	fs.StringVar(&o.Root, "root", "", "directory of the main module's go.mod (default: found from the working directory)")
-	fs.StringVar(&o.Dir, "dir", "", "directory for the copy of the server (default ROOT/.build)")
-	fs.StringVar(&o.ModFile, "out", "", "module file to write (default DIR/go.mod)")
+	fs.StringVar(&o.ModFile, "out", "", "module file to write (default .build/go.mod)")
 	fs.Var((*list)(&o.Require), "require", "additional module@version for the module file; may be repeated")
 	fs.Var((*list)(&o.Replace), "replace", "additional old=new replacement for the module file; may be repeated")
 	quiet := fs.Bool("q", false, "print nothing unless a copy is made")
@@ -48,7 +47,7 @@ func run(ctx context.Context, args []string) error {
 		return fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
 
-	if err := o.locate(); err != nil {
+	if err := o.locate(ctx); err != nil {
 		return err
 	}
 	r, err := Generate(ctx, o)
@@ -60,34 +59,26 @@ func run(ctx context.Context, args []string) error {
 		return writeDiff(os.Stdout, r.Original, r.ServerDir)
 	}
 	if r.Fresh || !*quiet {
-		fmt.Printf("etcd server %s with the transport hook: %s\nuse: go build -modfile=%s\n", r.Version, r.ServerDir, r.ModFile)
+		fmt.Printf("etcd server %s with the transport hook: %s\nuse: go build -modfile=%s\n",
+			r.Version, r.ServerDir, r.ModFile)
 	}
 	return nil
 }
 
-// locate makes all paths absolute and finds the main module.
-func (o *Options) locate() error {
-	if o.Root == "" {
-		out, err := toolchain.Go(context.Background(), "", "env", "GOMOD")
-		if err != nil {
-			return err
-		}
-		mod := strings.TrimSpace(string(out))
-		if mod == "" || mod == os.DevNull {
-			return fmt.Errorf("no go.mod found in this or any parent directory: run inside the module, or set -root")
-		}
-		o.Root = filepath.Dir(mod)
+// locate finds the main module and makes o.ModFile absolute.
+func (o *Options) locate(ctx context.Context) error {
+	out, err := toolchain.Go(ctx, "", "env", "GOMOD")
+	if err != nil {
+		return err
 	}
+	mod := strings.TrimSpace(string(out))
+	if mod == "" || mod == os.DevNull {
+		return errors.New("no go.mod found in this or any parent directory: run inside the module that embeds etcd")
+	}
+	o.Root = filepath.Dir(mod)
 
-	for _, p := range []*string{&o.Root, &o.Dir, &o.ModFile} {
-		if *p == "" {
-			continue
-		}
-		abs, err := filepath.Abs(*p)
-		if err != nil {
-			return err
-		}
-		*p = abs
+	if o.ModFile != "" {
+		o.ModFile, err = filepath.Abs(o.ModFile)
 	}
-	return nil
+	return err
 }
