@@ -13,22 +13,12 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// errNotHooked reports that the binary was built without the server patch.
-var errNotHooked = errors.New(`this binary was built with etcd's untouched server, whose peer transport cannot be replaced:
-build it with make build, or
-  go run ./internal/etcd/patch && go build -modfile=.build/go.mod -o bin/etcd-dv ./cmd/etcd-dv`)
-
 // configure passes the settings to etcdhook. The error lists every problem.
 func configure(cl commandLine) error {
-	var errs []error
-	if _, ok := etcdhook.Hooked(); !ok {
-		errs = append(errs, errNotHooked)
-	}
 	s, err := settings(cl)
-	if err != nil {
-		return errors.Join(append(errs, err, s.Validate())...)
-	}
-	return errors.Join(append(errs, etcdhook.Configure(s))...)
+
+	// Configure is called even after an error, so that the operator sees all problems at once.
+	return errors.Join(err, etcdhook.Configure(s))
 }
 
 // settings reads the raftdv settings. As in etcd, a configuration file overrides all flags and

@@ -1,12 +1,28 @@
 // Package etcdhook connects a patched etcd server to the raftdv transport.
 //
-// The patched server passes its configuration and its unstarted rafthttp.Transport to [New], which
-// returns the transport to use. Most other functions are hooks that only the patched server calls.
-// Their parameter tr is the transport that New returned.
+// # Programs that embed etcd
 //
-// [Settings] apply to the whole process. A program that embeds etcd calls [Configure] before it
-// starts a server. Otherwise the settings are read from the ETCD_DV_* environment variables, which
+// etcd's server has no extension point for a transport, so the program must be built with a patched
+// copy of it:
+//
+//	go get -tool github.com/raftdv/dv/internal/etcd/patch
+//	go tool patch
+//	go build -modfile=.build/go.mod
+//
+// The program calls [Configure] before it starts a server, and then uses etcd's package embed as usual.
+// Configure fails in a build without the patch. docs/library/embedding.md has a complete program.
+//
+// Without a call of Configure, the [Settings] are read from the ETCD_DV_* environment variables, which
 // also works for binaries that are unaware of this module, such as etcd's own tests. Every setting
 // is available as a flag ([Settings.AddFlags]), as an environment variable ([FromEnviron]) and as a
 // key in etcd's configuration file ([FromConfigFile]).
+//
+// # Hooks
+//
+// The rest of this package is for the patched server, which is another module and cannot import the
+// packages below internal/etcd that do the work. Each server has a [Member], whose methods are the
+// hooks and which holds their state. They reach etcd through the interface [Server].
+//
+// The settings apply to the whole process, because etcd's configuration has no room for them. Metrics
+// are in Prometheus's default registry, which is the only one that etcd serves.
 package etcdhook

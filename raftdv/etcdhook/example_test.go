@@ -16,8 +16,6 @@ func ExampleConfigure() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("hooks enabled:", etcdhook.Enabled())
-	// Output: hooks enabled: true
 }
 
 func ExampleFromConfigFile() {

@@ -29,12 +29,13 @@ import (
 	"github.com/raftdv/dv/internal/transport"
 )
 
-// reset clears the process-wide settings for the duration of a test.
+// reset clears the process-wide settings for the duration of a test, and pretends that the patched
+// server is linked in.
 func reset(t *testing.T) {
 	t.Helper()
 	process.Lock()
 	hooked := process.hooked
-	process.configured, process.settings, process.hooked = false, Settings{}, ""
+	process.configured, process.settings, process.hooked = false, Settings{}, "v3.7.0"
 	process.Unlock()
 	enabled.Store(nil)
 	t.Cleanup(func() {
@@ -182,6 +183,22 @@ func TestConfigureRejectsInvalidSettingsAndChangesNothing(t *testing.T) {
 	}
 }
 
+// This test binary does not link the patched server.
+func TestConfigureFailsWithoutThePatch(t *testing.T) {
+	for _, mode := range []Mode{ModeAuto, ModeOff, "x"} {
+		err := Configure(Settings{Mode: mode})
+		if !errors.Is(err, ErrNotPatched) || !strings.Contains(err.Error(), "go build -modfile") {
+			t.Fatalf("Configure() in mode %s = %v, want ErrNotPatched with the remedy", mode, err)
+		}
+		if mode == "x" && !strings.Contains(err.Error(), "dv-mode") {
+			t.Errorf("Configure() = %v, want the invalid mode reported too", err)
+		}
+	}
+	if process.configured {
+		t.Error("the settings were stored")
+	}
+}
+
 func TestEnvironmentAppliesWithoutConfigure(t *testing.T) {
 	reset(t)
 	t.Setenv("ETCD_DV_MODE", "off")
@@ -212,6 +229,7 @@ func TestInvalidEnvironmentFailsStart(t *testing.T) {
 
 func TestHookedReturnsVersionPassedToMarkHooked(t *testing.T) {
 	reset(t)
+	MarkHooked("")
 	if v, ok := Hooked(); ok {
 		t.Errorf("Hooked() = %q, true before MarkHooked", v)
 	}

@@ -1,6 +1,7 @@
 package etcdhook
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 )
@@ -30,13 +31,28 @@ func Hooked() (version string, ok bool) {
 	return process.hooked, process.hooked != ""
 }
 
-// Configure sets the settings for later calls of [New], in place of the environment. If s is
-// invalid, Configure returns the error of [Settings.Validate] and changes nothing. It is safe for
-// concurrent use.
+// ErrNotPatched means that the program was built with etcd's own server, which calls no hooks and
+// would ignore all settings.
+var ErrNotPatched = errors.New(`this binary was built with etcd's untouched server, whose transport cannot be replaced:
+build etcd-dv with make build, and a program that embeds etcd with
+  go get -tool github.com/raftdv/dv/internal/etcd/patch
+  go tool patch
+  go build -modfile=.build/go.mod`)
+
+// Configure sets the settings of all servers in this process, in place of the environment. Call it
+// from main, before the first server starts. It must not be called while a server runs.
+//
+// Configure fails and changes nothing if s is invalid, or if the program was built without the patch.
+// The error then lists every problem, and in the second case wraps [ErrNotPatched].
 func Configure(s Settings) error {
-	if err := s.Validate(); err != nil {
+	err := s.Validate()
+	if _, ok := Hooked(); !ok {
+		err = errors.Join(ErrNotPatched, err)
+	}
+	if err != nil {
 		return err
 	}
+
 	process.Lock()
 	defer process.Unlock()
 	process.configured = true

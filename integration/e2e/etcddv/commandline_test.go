@@ -75,7 +75,7 @@ func TestUnpatchedBuildRefusesToStart(t *testing.T) {
 	if got.code != exitUsage {
 		t.Errorf("exit code = %d, want %d", got.code, exitUsage)
 	}
-	for _, want := range []string{"make build", "go run ./internal/etcd/patch", `dv-mode="x" is unknown`} {
+	for _, want := range []string{"make build", "-modfile=.build/go.mod", `dv-mode="x" is unknown`} {
 		if !strings.Contains(got.stderr, want) {
 			t.Errorf("stderr does not contain %q:\n%s", want, got.stderr)
 		}

@@ -8,13 +8,18 @@
 //	go run ./internal/etcd/patch
 //	go build -modfile=.build/go.mod ./cmd/etcd-dv
 //
+// Another module can run this command as a tool; see docs/library/embedding.md.
+//
 // # Hooks
 //
 // hooks.go lists every change, with its purpose and the flag that disables it. Each hook is located
 // in the syntax tree, and patch refuses a server in which it does not find exactly the expected
 // places. Code that needs the server's unexported names is in ordinary Go files below _overlay,
-// which are added to the copy. All other code is in package raftdv/etcdhook. The -diff flag
-// prints the result.
+// which are added to the copy. They reach all other code through package raftdv/etcdhook. The -diff
+// flag prints the result.
+//
+// No hook makes a type assertion. Where etcd hides a type behind an interface, the patch adds a method
+// to that interface, so that a change in etcd is a compile error.
 //
 // With --dv-mode=off the patched server executes the same statements as etcd does. The kinds of
 // edits in edit.go guarantee this, and TestPatchedServerEqualsStockEtcdInModeOff checks it.

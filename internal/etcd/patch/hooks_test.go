@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"go/ast"
 	"go/format"
 	"go/token"
@@ -78,6 +79,31 @@ func TestOverlayFilesAreFormattedAndHaveNoInitializers(t *testing.T) {
 		for _, d := range f.syntax.Decls {
 			if g, ok := d.(*ast.GenDecl); declared(d) == "init" || ok && g.Tok == token.VAR {
 				t.Errorf("%s has an init function or a variable", f.name)
+			}
+		}
+	}
+}
+
+// An assertion would turn a change in etcd into a failure at run time, or into a hook that does nothing.
+func TestHooksMakeNoTypeAssertions(t *testing.T) {
+	for _, h := range hooks {
+		if text := fmt.Sprintf("%#v", h.edit); strings.Contains(text, ".(") {
+			t.Errorf("hook %s makes a type assertion: %s", h.name, text)
+		}
+	}
+
+	// These files look only at YAML values and at our own transport.
+	exempt := []string{"options.go", "inject_byzantine.go"}
+	for _, dir := range []string{"_overlay", filepath.Join(root(t), "raftdv/etcdhook")} {
+		files, err := parseTree(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range files {
+			for n := range ast.Preorder(f.syntax) {
+				if a, ok := n.(*ast.TypeAssertExpr); ok && !slices.Contains(exempt, f.name) {
+					t.Errorf("%s asserts the type of %s: use etcdhook.Server or addMethod", f.name, types.ExprString(a.X))
+				}
 			}
 		}
 	}
