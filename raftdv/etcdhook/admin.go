@@ -38,6 +38,8 @@ func permitUsers(a authServer) func(context.Context) (string, error) {
 		}
 
 		who, err := a.AuthInfoFromCtx(ctx)
+
+		// etcd reports no error for a request without credentials.
 		if err == nil && who == nil {
 			err = auth.ErrUserEmpty
 		}

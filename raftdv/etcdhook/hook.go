@@ -38,6 +38,7 @@ func New(server Server, stock *rafthttp.Transport) Transport {
 		return failedTransport{Transport: stock, err: fmt.Errorf("invalid raftdv settings in the environment: %w", err)}
 	}
 
+	// New is the only hook that runs in this mode. The Member stays zero.
 	if s.Mode == ModeOff {
 		stock.Logger.Info("raftdv: peer traffic uses rafthttp",
 			zap.String("mode", string(s.Mode)), zap.String("member", server.Config().Name))

@@ -101,6 +101,8 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.transport = newTransport(s, server, stock)
 	m.admin = admin.NewServer(adminMember{Transport: m.transport})
 	m.configureRollback()
+
+	// The lessor was wrapped earlier, because etcd's store needs it before there is a transport.
 	m.lessor.Connect(m.transport)
 }
 

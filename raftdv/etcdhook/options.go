@@ -288,6 +288,8 @@ func setDuration(d *time.Duration, v string) error {
 	if err != nil {
 		return fmt.Errorf("%q is not a duration: use a value such as 1s or 500ms", v)
 	}
+
+	// A zero field would silently select the default.
 	if parsed == 0 {
 		return errors.New("the duration must not be 0: omit the setting to use the default")
 	}

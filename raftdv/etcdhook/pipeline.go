@@ -27,6 +27,7 @@ func (m *Member) startPipeline(n *raftnode.Node, save func(*raftpb.HardState, []
 
 	n.Start(raftnode.Log{
 		Save: func(hard *raftpb.HardState, entries []*raftpb.Entry) {
+			// etcd's raft loop treats a failed write in the same way.
 			if err := save(hard, entries); err != nil {
 				cfg.Logger.Fatal("failed to save Raft hard state and entries", zap.Error(err))
 			}

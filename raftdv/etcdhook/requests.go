@@ -30,6 +30,7 @@ func (m *Member) Propose(ctx context.Context, node raft.Node, data []byte) error
 		return once(ctx)
 	}
 
+	// This wait applies even if retries are off.
 	m.transport.CatchUp(ctx)
 	return retry.Propose(ctx, m.transport, transport.Proposal{Entry: &raftpb.Entry{Data: data}, Unbound: once})
 }

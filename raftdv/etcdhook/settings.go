@@ -291,7 +291,8 @@ func validFabrics(names []string) error {
 	var errs []error
 	for i, n := range names {
 		if !slices.Contains(knownFabrics, n) {
-			errs = append(errs, fmt.Errorf("dv-fabrics: %q is unknown: list any of %s", n, strings.Join(knownFabrics, ", ")))
+			errs = append(errs, fmt.Errorf("dv-fabrics: %q is unknown: list any of %s",
+				n, strings.Join(knownFabrics, ", ")))
 		}
 		if slices.Contains(names[:i], n) {
 			errs = append(errs, fmt.Errorf("dv-fabrics: %q is listed twice: name it once", n))

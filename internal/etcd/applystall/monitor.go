@@ -41,5 +41,6 @@ func (m *Monitor) Stalled() bool {
 	}
 	m.missed = time.Since(m.since) > MaxDelay
 
+	// A locked database counts even while no entry waits, because the next one would.
 	return m.missed || m.late || m.server.DVDatabaseLocked()
 }

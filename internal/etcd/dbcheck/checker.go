@@ -186,6 +186,7 @@ func (c *Checker) Run(ctx context.Context) {
 			return
 		}
 		if exit {
+			// The evidence is saved first, because Diverged ends the process.
 			c.markSuspect(c.dispute.String())
 			c.cfg.Diverged(c.dispute.String())
 			return
@@ -227,7 +228,8 @@ func (c *Checker) report() {
 	}
 	c.logDispute.Do(func() {
 		c.cfg.Logger.Error("this member's database differs from a peer's, so clients may get inconsistent results: "+
-			"save every member's data with 'etcdctl snapshot save', and compare their keys before you replace any member, "+
+			"save every member's data with 'etcdctl snapshot save', "+
+			"and compare their keys before you replace any member, "+
 			"because even a majority may lack writes", zap.String("difference", c.dispute.String()))
 	})
 }
@@ -269,6 +271,8 @@ func (c *Checker) round(ctx context.Context) (exit bool) {
 		return false
 	}
 
+	// On return, the comparisons are first canceled and then awaited, so that none outlives the
+	// round.
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -319,7 +323,8 @@ func (c *Checker) markSuspect(evidence string) {
 }
 
 func (c *Checker) accept() {
-	c.cfg.Logger.Info("verified that the database belongs to the cluster's log", zap.Duration("took", time.Since(c.began)))
+	c.cfg.Logger.Info("verified that the database belongs to the cluster's log",
+		zap.Duration("took", time.Since(c.began)))
 
 	wasSuspect := c.suspect.Swap(false)
 	c.cfg.SetUnverified(false)

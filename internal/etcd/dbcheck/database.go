@@ -116,6 +116,8 @@ func entrySum(log raft.Storage, index uint64) uint64 {
 		if e := entries[0]; e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 {
 			h := crc64.New(crcTable)
 			write(h, e.Data, int64(i))
+
+			// The low bit keeps the checksum from being 0, which means that there is none.
 			return h.Sum64() | 1
 		}
 	}
@@ -162,6 +164,8 @@ func keysSum(ctx context.Context, kv mvcc.KV, revision int64) (uint64, error) {
 		if len(r.KVs) < keysPerRead {
 			return h.Sum64(), nil
 		}
+
+		// A zero byte gives the smallest key after the last one.
 		next = append(r.KVs[len(r.KVs)-1].Key, 0)
 	}
 }

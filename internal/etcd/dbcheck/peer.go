@@ -179,6 +179,7 @@ func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) 
 		return f
 	}
 
+	// The hashes cover the history since the last compaction, so that must be the same for both.
 	kv := c.server.KV()
 	ours, _, err := kv.HashStorage().HashByRev(self.Revision)
 	if err != nil || ours.CompactRevision != theirs.CompactRevision {

@@ -117,6 +117,8 @@ func (n *Node) recordChanges(rd *raft.Ready) {
 	}
 
 	n.superseded.Store(min(n.previous, committed))
+
+	// The lock is taken only for a new commit, so other Readys never wait for tryChange.
 	if committed > n.committed.Load() {
 		n.stepping.Lock()
 		defer n.stepping.Unlock()
@@ -175,6 +177,7 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 		return err
 	}
 
+	// The embedded node's ProposeConfChange would bypass the checks in Step.
 	return n.Step(ctx, &raftpb.Message{
 		Type:    raftpb.MsgProp.Enum(),
 		Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}},
@@ -263,6 +266,7 @@ func keepsQuorum(status *raft.Status, m *raftpb.Message) bool {
 		return true // etcd proposes no such change.
 	}
 
+	// IDs returns a new map, to which the change can be applied.
 	voters := status.Config.Voters.IDs()
 	before := len(voters)
 	switch cc.GetType() {

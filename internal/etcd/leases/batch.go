@@ -64,6 +64,7 @@ func (l *Lessor) RenewBatch(ctx context.Context, b Batch) ([]int64, error) {
 		return nil, errNoBatches
 	}
 
+	// If too many renewals are in progress, the stream renews one lease and then tries again.
 	if !l.batched.TryAcquire(int64(len(b.IDs))) {
 		return nil, nil
 	}
@@ -167,6 +168,7 @@ func (l *Lessor) renewPrefix(ids []lease.LeaseID, deadline time.Time) []int64 {
 
 // forward has the leader renew the batch. Its results are those of RenewBatch.
 func (b Batch) forward(ctx context.Context) ([]int64, error) {
+	// A renewal can safely be repeated, so any failure of the connection leads to the next URL.
 	for _, url := range b.LeaderURLs {
 		ttls, err := b.forwardTo(ctx, url)
 		if err == nil || errors.Is(err, errNoBatches) {

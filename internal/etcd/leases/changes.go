@@ -88,6 +88,8 @@ func (c *leaseChanges) add(change leaseChange) {
 func (c *leaseChanges) dropThrough(index uint64) {
 	for len(c.log) > 0 && c.log[0].index <= index {
 		first := c.log[0]
+
+		// The lease stays tracked if it has a later change.
 		if c.latest[first.id].index == first.index {
 			delete(c.latest, first.id)
 		}
@@ -168,6 +170,7 @@ func decodeLeaseChange(e *raftpb.Entry) (leaseChange, bool) {
 		return change, true
 	}
 
+	// etcd checks the permissions of this user when it applies the revocation.
 	header := request.GetHeader()
 	change.id = lease.LeaseID(request.GetLeaseRevoke().GetID())
 	change.revoker = &auth.AuthInfo{Username: header.GetUsername(), Revision: header.GetAuthRevision()}

@@ -102,6 +102,7 @@ func (s *KeepAliveStream) LeaseRenew(ctx context.Context, id lease.LeaseID) (int
 
 // prepare renews a batch that begins with the current request, unless its result is ready.
 func (s *KeepAliveStream) prepare(ctx context.Context) error {
+	// A single request gains nothing from a batch.
 	if len(s.ttls) > 0 || len(s.ids) == 1 || s.unbatched {
 		return nil
 	}
@@ -174,6 +175,7 @@ func (q *renewalQueue) take() ([]lease.LeaseID, error) {
 		q.ids = nil
 		q.mu.Unlock()
 
+		// The requests that preceded the end of the stream are answered first.
 		if len(ids) > 0 {
 			wake(q.taken)
 			return ids, nil

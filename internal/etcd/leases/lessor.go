@@ -111,6 +111,8 @@ func (l *Lessor) Appending(entries []*raftpb.Entry) {
 		return
 	}
 
+	// An earlier leader that is still confirmed would go on renewing leases without knowing of
+	// these entries.
 	if term := l.changes.record(entries, l.server.AppliedIndex()); term != 0 {
 		l.transport.Fence(term)
 	}
@@ -176,6 +178,7 @@ func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool)
 
 	switch {
 	case err == nil && l.leads():
+		// A linearizable read also succeeds at a follower, so the role is checked again.
 		return nil
 	case err == nil, l.follows():
 		return lease.ErrNotPrimary
@@ -192,6 +195,7 @@ func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
 		}
 	}
 
+	// The changes of earlier terms may be untracked, so they must all have been applied.
 	if l.transport != nil && l.server.AppliedIndex() < l.changes.firstOfTerm() {
 		return lease.ErrNotPrimary
 	}
@@ -245,6 +249,8 @@ func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
 func (l *Lessor) extend(ids ...lease.LeaseID) {
 	began := time.Now()
 	for _, id := range ids {
+		// A renewal can block. The rest is then given up, so that no lease is extended long after its
+		// client asked.
 		if time.Since(began) > maxRenewalAge {
 			return
 		}
@@ -433,6 +439,7 @@ func (l *Lessor) await(ctx context.Context, index uint64) bool {
 		}
 	}
 
+	// Until its promotion, etcd's lessor treats every lease as one that never expires.
 	if l.leads() && !reached(l.promotion()) {
 		return false
 	}
@@ -470,6 +477,7 @@ func (l *Lessor) setPromoted(is bool) {
 
 	select {
 	case <-l.promoted:
+		// etcd repeats both Promote and Demote, so the channel changes only with the state.
 		if !is {
 			l.promoted = make(chan struct{})
 		}

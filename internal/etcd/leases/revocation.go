@@ -38,10 +38,13 @@ func (l *Lessor) isOverdueRevocation(change leaseChange) bool {
 // they fail, or if an entry that is not applied yet could make them fail.
 func (l *Lessor) willSucceed(revocation leaseChange) bool {
 	applied := l.server.AppliedIndex()
+
+	// The alarms and permissions that are read below must be those that the revocation will meet.
 	if applied < revocation.rulesIndex || applied >= revocation.index {
 		return false
 	}
 
+	// With this alarm, etcd refuses to apply a revocation.
 	isCorruption := func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_CORRUPT }
 	if slices.ContainsFunc(l.server.Alarms(), isCorruption) {
 		return false

@@ -56,7 +56,8 @@ func patchTree(dir, version string, hooks []hook) error {
 		got := h.locate(files)
 		want := cmp.Or(h.places, 1)
 		if got != want {
-			faults = append(faults, fmt.Sprintf("hook %s: found %d %v in %s, want %d", h.name, got, h.edit, h.scope(), want))
+			faults = append(faults,
+				fmt.Sprintf("hook %s: found %d %v in %s, want %d", h.name, got, h.edit, h.scope(), want))
 		}
 	}
 	if uses := usesOfTransport(files); len(uses) != 1 {

@@ -159,6 +159,8 @@ func copyKey(mod module) (string, error) {
 			return err
 		}
 		text, err := generator.ReadFile(name)
+
+		// The name and the length keep text that moves between files from yielding the same key.
 		fmt.Fprintln(h, name, len(text))
 		h.Write(text)
 		return err
@@ -191,7 +193,8 @@ func writeModFile(ctx context.Context, o Options, serverDir string) error {
 	}
 
 	if len(o.Require) > 0 {
-		if _, err := toolchain.Go(ctx, o.Root, append([]string{"get", "-t", "-modfile=" + mod}, o.Require...)...); err != nil {
+		get := append([]string{"get", "-t", "-modfile=" + mod}, o.Require...)
+		if _, err := toolchain.Go(ctx, o.Root, get...); err != nil {
 			return fmt.Errorf("add requirements to %s: %w", o.ModFile, err)
 		}
 	}
@@ -209,6 +212,8 @@ func replacement(root, dir string) string {
 	if err != nil || strings.HasPrefix(rel, "..") {
 		return dir
 	}
+
+	// Without the prefix, the go command would take the directory for a module path.
 	return "./" + filepath.ToSlash(rel)
 }
 

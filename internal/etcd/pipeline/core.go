@@ -209,6 +209,7 @@ func (c *Core) Leader() uint64 {
 
 // Tick advances raft's logical clock.
 func (c *Core) Tick() {
+	// The count matters only during a write, and NextWrite resets it.
 	c.writeTicks++
 	c.backoff = max(c.backoff-1, 0)
 	c.Raft().Tick()
@@ -287,6 +288,8 @@ func takeStorageMessages(rd *raft.Ready) (responses, local []*raftpb.Message) {
 			return false
 		}
 		for _, r := range m.Responses {
+			// The leader's acknowledgment to itself comes from its own ID, not from a storage thread, so it
+			// waits for the sync like those to peers.
 			if raft.IsLocalMsgTarget(r.GetFrom()) {
 				local = append(local, r)
 			} else {
@@ -452,6 +455,8 @@ func (c *Core) lastWrite() uint64 {
 	if len(c.queued.Entries) > 0 {
 		return c.started + 1
 	}
+
+	// A queued commit index does not count, because nothing would start its write.
 	return c.started
 }
 
@@ -471,6 +476,7 @@ func (c *Core) Flush() (write uint64) {
 func (c *Core) AppliedWrite() (write uint64) {
 	switch {
 	case c.queued.startsBy(c.applied):
+		// The later write is checked first, because waiting for it covers the earlier one.
 		return c.started + 1
 	case c.writing.startsBy(c.applied):
 		return c.started

@@ -66,6 +66,7 @@ func (c *Core) Deadline() time.Duration {
 	r := &c.reads
 	switch {
 	case !r.wanted || c.current.outstanding:
+		// No round can begin before Advance, after which the caller asks for a Ready anyway.
 		return math.MaxInt64
 	case len(r.inFlight) == 0:
 		return 0

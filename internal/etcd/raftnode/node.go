@@ -85,6 +85,8 @@ func New(cfg *raft.Config, peers []raft.Peer) (*Node, error) {
 	}
 	n.hasWrite.L = &n.mu
 	n.wrote.L = &n.mu
+
+	// The timer does not fire until dispatch gives it a deadline.
 	n.timer = time.AfterFunc(math.MaxInt64, n.wake)
 	return n, nil
 }
@@ -109,6 +111,7 @@ func (n *Node) Stop() {
 	}
 	n.mu.Unlock()
 
+	// The writer needs the lock to finish.
 	n.writer.Wait()
 }
 
@@ -187,6 +190,7 @@ func (n *Node) dispatch() {
 		}
 	}
 
+	// The next round of reads must begin even if no further input arrives.
 	if due := n.core.Deadline(); due != math.MaxInt64 && due != n.timerAt {
 		n.timerAt = due
 		n.timer.Reset(due - now)
@@ -316,6 +320,8 @@ func (n *Node) propose(ctx context.Context, m *raftpb.Message) (result error) {
 				result = n.core.Step(m)
 				return
 			}
+
+			// Raft would drop the proposal now. All that wait for a leader share one channel.
 			if n.hasLeader == nil {
 				n.hasLeader = make(chan struct{})
 			}

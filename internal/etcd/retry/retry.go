@@ -80,6 +80,8 @@ type Vacancy struct {
 // Note records a leader change, and must be called before the server publishes the new leader. Both
 // from and to may be raft.None.
 func (v *Vacancy) Note(from, to uint64) {
+	// A member that campaigns in vain reports no leader again and again. That must not prolong the
+	// wait.
 	if from != raft.None && to == raft.None {
 		v.since.Store(new(time.Now()))
 	}

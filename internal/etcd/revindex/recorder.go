@@ -42,8 +42,9 @@ type Store interface {
 
 // Config describes a member. All fields are required.
 type Config struct {
-	Cluster, Member uint64
-	Store           Store
+	Cluster uint64
+	Member  uint64
+	Store   Store
 	// File is the path at which the index is kept between restarts.
 	File       string
 	Logger     *zap.Logger
@@ -63,7 +64,11 @@ type recorder struct {
 	mu       sync.Mutex // guards the fields below; never held during I/O or calls of the store
 	index    index
 	verified bool // whether the index is known to describe the store's history
-	failures struct{ load, read, save int }
+	failures struct {
+		load int
+		read int
+		save int
+	}
 }
 
 // Record maintains the index of a member until ctx is done. It reports failures only in the log and
@@ -77,22 +82,31 @@ func newRecorder(cfg Config) *recorder {
 func (r *recorder) run(ctx context.Context) {
 	r.Admin.SetRevisions(r.export)
 	defer r.Admin.SetRevisions(nil)
+
 	if err := r.Registerer.Register(r); err != nil {
 		r.Logger.Warn("failed to register the metrics of the revision index", zap.Error(err))
 	} else {
 		defer r.Registerer.Unregister(r)
 	}
-	loaded, saved := make(chan struct{}), make(chan struct{})
+
+	loaded := make(chan struct{})
+	saved := make(chan struct{})
 	go func() {
 		defer close(saved)
 		r.load()
 		close(loaded)
 		r.saveChanges(ctx)
 	}()
+
+	// Loading replaces the index, so it must precede the first sample.
 	await(ctx, loaded)
-	for tick := time.Tick(SampleInterval); ctx.Err() == nil; await(ctx, tick) {
+	tick := time.Tick(SampleInterval)
+	for ctx.Err() == nil {
 		r.sample(ctx)
+		await(ctx, tick)
 	}
+
+	// The index is not worth delaying a shutdown for a disk that hangs.
 	select {
 	case <-saved:
 	case <-time.After(stopTimeout):
@@ -128,20 +142,30 @@ func (r *recorder) markChanged() {
 func (r *recorder) sample(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+
 	r.mu.Lock()
-	start, last, fingerprint, verified := r.now(), r.index.last(), r.index.fingerprint, r.verified
+	start := r.now()
+	last := r.index.last()
+	fingerprint := r.index.fingerprint
+	verified := r.verified
 	r.mu.Unlock()
+
 	revision, err := r.Store.Revision(ctx)
 	if err != nil {
 		r.count(&r.failures.read)
 		return
 	}
-	// A compacted revision has no fingerprint. It needs none, because no lookup returns it.
+
+	// An index from the file may describe another history, which has reached the same revision with
+	// other changes. A compacted revision has no fingerprint. It needs none, because no lookup
+	// returns it.
 	compacted := r.Store.Compacted()
-	foreign := revision < last || !verified && last >= max(compacted, 1) && r.Store.Fingerprint(last) != fingerprint
+	needsCheck := !verified && last >= max(compacted, 1)
+	foreign := revision < last || (needsCheck && r.Store.Fingerprint(last) != fingerprint)
 	if foreign {
 		r.reportDiscarded(errors.New("the database has a different history, as after a restore"))
 	}
+
 	changed := foreign || revision != last
 	if changed {
 		fingerprint = r.Store.Fingerprint(revision)
@@ -149,12 +173,15 @@ func (r *recorder) sample(ctx context.Context) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if foreign {
 		r.index.entries = nil
 	}
 	r.index.add(revision, start, r.now())
 	r.index.trim(compacted)
-	r.index.fingerprint, r.verified = fingerprint, true
+	r.index.fingerprint = fingerprint
+	r.verified = true
+
 	// An idle period need not be saved, because a later read of the same revision proves it again.
 	if changed {
 		r.markChanged()
@@ -163,6 +190,7 @@ func (r *recorder) sample(ctx context.Context) {
 
 func (r *recorder) snapshot() Snapshot {
 	s := Snapshot{Cluster: r.Cluster, Member: r.Member, Compacted: r.Store.Compacted()}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s.Now = r.now().wall
@@ -196,24 +224,35 @@ func readFile(name string) ([]byte, error) {
 
 func (r *recorder) reportDiscarded(err error) {
 	r.count(&r.failures.load)
-	r.Logger.Warn("discarded the revision index; only other members can map earlier times to revisions", zap.String("path", r.File), zap.Error(err))
+	r.Logger.Warn("discarded the revision index; only other members can map earlier times to revisions",
+		zap.String("path", r.File), zap.Error(err))
 }
 
 // saveChanges writes the file when the index has changed, and once more when ctx is done.
 func (r *recorder) saveChanges(ctx context.Context) {
-	for failing, last := false, false; !last; await(ctx, time.After(saveInterval)) {
+	failing := false
+	for {
+		// A failed write is repeated without waiting for another change.
 		if !failing {
 			await(ctx, r.changed)
 		}
-		last = ctx.Err() != nil
+
+		// This is read before the write, so that the last write begins after ctx is done.
+		last := ctx.Err() != nil
 		err := r.save()
 		if err != nil {
 			r.count(&r.failures.save)
 			if !failing {
-				r.Logger.Warn("failed to save the revision index; it remains available until the member restarts", zap.Error(err))
+				r.Logger.Warn("failed to save the revision index; it remains available until the member restarts",
+					zap.Error(err))
 			}
 		}
+		if last {
+			return
+		}
+
 		failing = err != nil
+		await(ctx, time.After(saveInterval))
 	}
 }
 

@@ -1,3 +1,3 @@
-// Package revstore reads the revisions of an etcd server for package revindex, which the admin API
-// imports and which therefore must not depend on the server.
+// Package revstore reads the revisions of an etcd server for package revindex, which the command
+// raftdv also uses and which therefore does not depend on the server.
 package revstore

@@ -48,6 +48,7 @@ func (b *Reader) Read(ctx context.Context, s ReadServer, ask func(context.Contex
 	}
 	b.latest.Store(r)
 
+	// The channel is taken first, because raft drops the request if the leader changes.
 	leaderChanged := s.LeaderChanged()
 	if err := ask(ctx, r.request); err != nil {
 		return err
@@ -81,6 +82,8 @@ func (b *Reader) Take(rd *raft.Ready) {
 			default:
 			}
 		}
+
+		// etcd would take a late response for a stray one of its own.
 		return bytes.HasPrefix(s.RequestCtx, []byte(backgroundPrefix))
 	})
 }

@@ -183,6 +183,8 @@ func (s *renewalStream) RecvMsg(m any) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	// Once the context is done, finish may have run, and a renewal would be counted forever.
 	if err == nil && s.Context().Err() == nil {
 		s.renewals = append(s.renewals, s.drain.begin())
 	}
@@ -281,6 +283,7 @@ func (d *Drain) lockKeys(store func() mvcc.WatchableKV, req lockRequest) (keys [
 
 // keyOf returns the key that req has written, or nil.
 func keyOf(keys []*mvccpb.KeyValue, req lockRequest) *mvccpb.KeyValue {
+	// clientv3's package concurrency names the key in this way.
 	own := fmt.Sprintf("%s/%x", req.GetName(), req.GetLease())
 	if i := slices.IndexFunc(keys, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == own }); i >= 0 {
 		return keys[i]

@@ -42,6 +42,8 @@ func (h HandOver) Run(ctx context.Context) error {
 				return err
 			}
 		}
+
+		// Any other leader will do, including one that an earlier attempt has brought about.
 		if h.replaced() {
 			return nil
 		}
@@ -55,6 +57,7 @@ func (h HandOver) transfer(ctx context.Context, successor types.ID) error {
 	attempt, abandon := context.WithCancel(ctx)
 	defer abandon()
 
+	// MoveLeader waits for this successor alone, so the other outcomes are polled beside it.
 	moved := make(chan error, 1)
 	go func() { moved <- h.MoveLeader(attempt, uint64(h.Self), uint64(successor)) }()
 

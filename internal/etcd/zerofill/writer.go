@@ -186,6 +186,8 @@ func (w *Writer) fillChunk() (took time.Duration, found bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
+	// The lock is held from here until the zeros are written. Otherwise they could overwrite a
+	// record that is appended meanwhile.
 	off, err := w.file.Seek(0, io.SeekCurrent)
 	if err != nil {
 		return 0, false, err

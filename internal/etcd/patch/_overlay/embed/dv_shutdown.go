@@ -11,6 +11,7 @@ import (
 // dvStopClients transfers leadership and then stops all client servers concurrently. Otherwise
 // Close would stop them one after another, each with its own request timeout.
 func (e *Etcd) dvStopClients() {
+	// StartEtcd also calls Close if it fails before there is a server.
 	if e.Server == nil {
 		return
 	}

@@ -34,6 +34,7 @@ func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.Conf
 // dvChangesVoters reports whether cc adds, promotes or removes a voter.
 func (s *EtcdServer) dvChangesVoters(cc *raftpb.ConfChange) bool {
 	if cc.GetType() == raftpb.ConfChangeRemoveNode {
+		// A member that is unknown here may be a voter whose addition is not applied yet.
 		member := s.cluster.Member(types.ID(cc.GetNodeId()))
 		return member == nil || !member.IsLearner
 	}
@@ -42,6 +43,7 @@ func (s *EtcdServer) dvChangesVoters(cc *raftpb.ConfChange) bool {
 
 // dvFailConfChange fails the request that waits for the member change with the given request ID.
 func (s *EtcdServer) dvFailConfChange(id uint64, err error) {
+	// The request may have timed out already.
 	if !s.w.IsRegistered(id) {
 		return
 	}

@@ -108,6 +108,7 @@ func (b *dvBackend) SetTxPostLockInsideApplyHook(hook func()) {
 }
 
 func (b *dvBackend) Close() error {
+	// A periodic commit must have ended before etcd makes its last one.
 	close(b.stop)
 	<-b.stopped
 	return b.backend.Close()

@@ -110,6 +110,8 @@ func (t *dvBatchTx) join() {
 	if c == nil {
 		return
 	}
+
+	// This wait precedes the lock below, so that readers do not wait for the WAL.
 	<-c.logged
 
 	// bbolt cannot enlarge its memory map while a read transaction is open, so the old one has to

@@ -36,6 +36,7 @@ func (t *dvBatchTx) prepare() {
 
 // onPreCommit is called by etcd's backend at the start of each of its commits.
 func (t *dvBatchTx) onPreCommit(UnsafeReadWriter) {
+	// etcd's backend also commits by itself, for example for a snapshot.
 	if !t.prepared {
 		t.prepare()
 	}
@@ -95,6 +96,7 @@ func (t *dvBatchTx) UnsafeSeqPut(bucket Bucket, key, value []byte) {
 }
 
 func (t *dvBatchTx) UnsafeDelete(bucket Bucket, key []byte) {
+	// This bypasses etcd's count of pending deletes, which is what forces a commit.
 	if b := t.options.BatchDeletes; b != nil && b.ID() == bucket.ID() {
 		t.change(dvChange{kind: dvDelete, bucket: bucket, key: key})
 		t.staleReaders = true
