@@ -33,7 +33,8 @@ func Hooked() (version string, ok bool) {
 
 // ErrNotPatched means that the program was built with etcd's own server, which calls no hooks and
 // would ignore all settings.
-var ErrNotPatched = errors.New(`this binary was built with etcd's untouched server, whose transport cannot be replaced:
+var ErrNotPatched = errors.New(
+	`this binary was built with etcd's untouched server, whose peer transport cannot be replaced:
 build etcd-dv with make build, and a program that embeds etcd with
   go get -tool github.com/raftdv/dv/internal/etcd/patch
   go tool patch
