@@ -51,6 +51,8 @@ const (
 	// SectionLinks lists the members from which a raft member receives traffic directly, without a
 	// relay.
 	SectionLinks = 7
+	// SectionProgram holds the whole row of a program that publishes through a port of package mesh.
+	SectionProgram = 8
 	// SectionConfirmation holds a leader's request to confirm its leadership, or a voter's
 	// response.
 	SectionConfirmation = 16

@@ -18,6 +18,7 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/durable"
 )
 
@@ -37,8 +38,12 @@ type GroupConfig struct {
 	// Setting NewMember after losing Dir lets the member vote twice, so that two different views
 	// with the same number can be decided (invariant V1).
 	NewMember bool
-	// Attach opens the port, which must pass its input to h. It is required. The group closes the
-	// port. Peers may be connected before or after Attach returns.
+
+	// Network connects the members over udp, TCP, shared memory or RDMA. Its Peers are required, and
+	// its Logger also receives view changes and errors. If TLS is set, it must authenticate both ends.
+	Network mesh.Config
+	// Attach, if not nil, opens another port to use instead of Network, such as a single fabric that
+	// the program connects itself. The port must pass its input to h. The group closes it.
 	Attach func(h fabric.Handler, incarnation uint64) (fabric.Port, error)
 
 	// Snapshot and Restore enable state transfer. They must be set on all members or on none, and the
@@ -73,8 +78,6 @@ type GroupConfig struct {
 	// wait, and exclude it after StallAfter. Frames in flight and frames delivered by a view change
 	// can exceed the limit by the sum of all members' windows. The queue is also full at 64 MiB.
 	MaxEvents int
-	// Logger receives view changes and errors. If it is nil, nothing is logged.
-	Logger *slog.Logger
 }
 
 // saveRetry is the delay before a failed write of the view state is retried.
@@ -128,9 +131,7 @@ func (c GroupConfig) Validate() error {
 	if c.Dir == "" {
 		errs.add("Dir must be set, because a member without saved state could vote twice")
 	}
-	if c.Attach == nil {
-		errs.add("Attach must be set")
-	}
+	errs = append(errs, c.checkNetwork())
 	if c.MaxEvents < 0 {
 		errs.add("MaxEvents is %d: want a positive number", c.MaxEvents)
 	}
@@ -156,9 +157,7 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	c.MaxEvents = cmp.Or(c.MaxEvents, defaultMaxEvents)
 	c.MaxBacklog = cmp.Or(c.MaxBacklog, defaultMaxBacklog)
 	c.TransferTimeout = cmp.Or(c.TransferTimeout, defaultTransferTimeout)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Network = c.Network.WithDefaults()
 	return c
 }
 
@@ -269,6 +268,14 @@ type Transfer struct {
 // Open starts a member and returns without waiting for a view. The first view forms once a majority
 // of the voters is running, and a member that starts later joins the next view.
 func Open(cfg GroupConfig) (*Group, error) {
+	g, err := openGroup(cfg)
+	if err != nil && cfg.Network.Listener != nil {
+		cfg.Network.Listener.Close()
+	}
+	return g, err
+}
+
+func openGroup(cfg GroupConfig) (*Group, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -283,7 +290,7 @@ func Open(cfg GroupConfig) (*Group, error) {
 	g := &Group{
 		cfg:           cfg,
 		started:       started,
-		log:           cfg.Logger,
+		log:           cfg.Network.Logger,
 		tickets:       map[ownFrame]*Ticket{},
 		directTickets: map[uint64]*Ticket{},
 		largeSends:    map[uint64]largeSend{},
@@ -297,10 +304,10 @@ func Open(cfg GroupConfig) (*Group, error) {
 	g.loop.init(g)
 
 	// The port may call the handler at once. The loop queues that input until start is done.
-	g.port, err = cfg.Attach(handler{g: g}, e.Incarnation)
+	g.port, err = g.openPort(e.Incarnation)
 	if err != nil {
 		g.loop.stop()
-		return nil, fmt.Errorf("ordered: open network port with GroupConfig.Attach: %w", err)
+		return nil, fmt.Errorf("ordered: open the port: %w", err)
 	}
 
 	if err := g.start(e, saved); err != nil {

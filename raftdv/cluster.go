@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -22,7 +24,7 @@ import (
 // members' URLs. The epoch is the index of the last configuration change, or 0 if that is unknown.
 type cluster struct {
 	self          uint64
-	net           transport.Network
+	net           mesh.Config
 	replayed      uint64                            // index up to which raft replays old configurations
 	published     atomic.Pointer[transport.Members] // the configuration that the transport uses
 	changeApplied chan struct{}                     // signaled when pending shrinks
@@ -47,8 +49,8 @@ type change struct {
 }
 
 // openCluster locks the directory, and checks the configuration with which raft starts.
-func openCluster(self uint64, net transport.Network, pos position) (*cluster, error) {
-	dir, err := openStateDir(net.Dir, net.ClusterID, self)
+func openCluster(self uint64, path string, net mesh.Config, pos position) (*cluster, error) {
+	dir, err := openStateDir(path, net.ClusterID, self)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +60,9 @@ func openCluster(self uint64, net transport.Network, pos position) (*cluster, er
 		epoch: dir.epochAt(pos.applied, pos.conf), changed: true,
 		readmitted: map[uint64]bool{},
 	}
-	maps.Copy(c.given, net.Peers)
+	for id, url := range net.Peers {
+		c.given[uint64(id)] = url
+	}
 	c.connected = c.urls()
 	if err := c.checkStart(pos); err != nil {
 		dir.close()
@@ -87,14 +91,24 @@ func (c *cluster) close() {
 	c.dir.close()
 }
 
-// network returns the network with which the transport starts.
-func (c *cluster) network() transport.Network {
-	net := c.net
-	net.Peers = maps.Clone(c.connected)
-	if url, ok := c.net.Peers[c.self]; ok {
-		net.Peers[c.self] = url
+// firstPeers returns the URLs with which the transport starts, including this member's.
+func (c *cluster) firstPeers() map[fabric.MemberID]string {
+	peers := map[fabric.MemberID]string{}
+	for id, url := range c.connected {
+		peers[fabric.MemberID(id)] = url
 	}
-	return net
+
+	self := fabric.MemberID(c.self)
+	if url, ok := c.net.Peers[self]; ok {
+		peers[self] = url
+	}
+	return peers
+}
+
+// checkURL returns an error unless url can be a member's URL. The transport panics on any other.
+func (c *cluster) checkURL(url string) error {
+	_, err := c.net.ParseURL(url)
+	return err
 }
 
 // urls returns the URLs of all other members that have not been removed. That includes members
@@ -128,7 +142,7 @@ func (c *cluster) connect(t *transport.Transport) {
 }
 
 func (c *cluster) setURL(id uint64, url string) error {
-	if err := c.net.CheckURL(url); err != nil {
+	if err := c.checkURL(url); err != nil {
 		return fmt.Errorf("raftdv: member %d: %w", id, err)
 	}
 	c.mu.Lock()
@@ -175,7 +189,7 @@ func addedBy(cc *raftpb.ConfChangeV2) (ids []uint64) {
 
 // urlIn returns the member that cc adds and the URL in its Context, or 0 if there are no such two.
 func (c *cluster) urlIn(cc *raftpb.ConfChangeV2) (id uint64, url string) {
-	if ids, url := addedBy(cc), string(cc.GetContext()); len(ids) == 1 && c.net.CheckURL(url) == nil {
+	if ids, url := addedBy(cc), string(cc.GetContext()); len(ids) == 1 && c.checkURL(url) == nil {
 		return ids[0], url
 	}
 	return raft.None, ""
@@ -349,7 +363,7 @@ func (c *cluster) receiveSnapshot(m *raftpb.Message) error {
 		c.dir.remove(id, membersIn(c.conf))
 	}
 	for id, url := range note.URLs {
-		if id != raft.None && c.net.CheckURL(url) == nil {
+		if id != raft.None && c.checkURL(url) == nil {
 			c.dir.URLs[id] = url
 		}
 	}

@@ -9,15 +9,31 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport"
 )
 
-// Config holds the settings of a [Node] that raft.Config does not have. Only Network is required.
-// The zero value of every other field selects its default.
+// Config holds the settings of a [Node] that raft.Config does not have. Network and Dir are
+// required. The zero value of every other field selects its default.
 type Config struct {
 	// Network connects the members. Its Peers must include every member that this one knows of at
-	// its first start, and its Dir is required.
-	Network Network
+	// its first start.
+	//
+	// As with etcd's rafthttp, whoever can connect to the listener can send raft messages, and can
+	// thereby read and replace the replicated data. A removed member is refused under its own ID while
+	// the cluster has a leader, but can claim another one for as long as its credentials are valid.
+	//
+	// A Node that has missed a configuration change must hear from a leader that it does not know. It
+	// therefore accepts up to 16 unknown members, and dials the URLs that they announce; Network.Dial
+	// can refuse those. They take no part in relays or in the audit, and are dropped within 5s if they
+	// do not respond. SECURITY.md has the details.
+	//
+	// The audit verifies the signing keys that a member forwards for another one with TLS.RootCAs. It
+	// accepts a key only from its owner if RootCAs is nil or verification is customized.
+	Network mesh.Config
+	// Dir is the directory for the Node's own files. It is created if necessary. It belongs to one
+	// member, should be on the disk that holds raft's log, and must be kept for as long as that log.
+	Dir string
 
 	// TickInterval is the duration of one raft tick, the unit of raft.Config.ElectionTick and
 	// HeartbeatTick. The Node ticks itself. The default is 100ms.
@@ -123,7 +139,7 @@ func (c *Config) validate(rc *raft.Config) error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(c.Network.Dir == "", "Network.Dir is empty: name a directory next to raft's log")
+	refuse(c.Dir == "", "Config.Dir is empty: name a directory next to raft's log")
 	refuse(min(c.TickInterval, c.RetryTimeout, c.ConfChangeTimeout) < 0,
 		"TickInterval, RetryTimeout or ConfChangeTimeout is negative: use a positive duration, or 0 for the default")
 	refuse(!c.DisableFastElections && c.electionTimeout(rc) < transport.MinElectionTimeout,
@@ -142,11 +158,12 @@ func (c *Config) validate(rc *raft.Config) error {
 // transport returns the transport's settings, except for the callbacks.
 func (c *Config) transport(rc *raft.Config) transport.Config {
 	t := transport.Config{
+		Network:         c.Network,
 		ElectionTimeout: c.electionTimeout(rc),
 		PreVote:         rc.PreVote,
 		CheckQuorum:     rc.CheckQuorum,
 		SuspectAfter:    c.SuspectAfter,
-		LogDir:          c.Network.Dir,
+		LogDir:          c.Dir,
 		QuorumReads:     c.QuorumReads,
 		EarlyCommit:     c.EarlyCommit,
 		Rollback:        transport.RollbackMode(c.Rollback),

@@ -54,7 +54,7 @@
 //  5. Serve a linearizable read only after calling [Node.ReadIndex] and applying the log up to the
 //     Index of its ReadState. This holds at the leader too.
 //  6. Wait for a proposal to be applied, with a timeout. After a timeout its outcome is unknown.
-//  7. Keep Network.Dir for as long as the log. A directory that is in use, that belongs to
+//  7. Keep Config.Dir for as long as the log. A directory that is in use, that belongs to
 //     another member, or whose member has lost its log, is refused.
 //  8. Stop serving when [Node.Done] is closed, and call [Node.Stop] at the end.
 //

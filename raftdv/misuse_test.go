@@ -41,7 +41,7 @@ func TestStartRefusesInvalidSettings(t *testing.T) {
 		"heartbeat tick":        func(rc *raft.Config, _ *Config) { rc.HeartbeatTick = 0 },
 		"DisableFastElections":  func(_ *raft.Config, c *Config) { c.TickInterval = time.Millisecond },
 		"is negative":           func(_ *raft.Config, c *Config) { c.RetryTimeout = -1 },
-		"Network.Dir is empty":  func(_ *raft.Config, c *Config) { c.Network.Dir = "" },
+		"Config.Dir is empty":  func(_ *raft.Config, c *Config) { c.Dir = "" },
 		"no URL for this":       func(_ *raft.Config, c *Config) { c.Network.Peers = nil },
 		"invalid URL":           func(_ *raft.Config, c *Config) { c.Network.Peers[2] = "host" },
 		"requires Config.Audit": func(_ *raft.Config, c *Config) { c.Quarantine = true },
@@ -93,7 +93,7 @@ func TestDirServesOneMemberAtATime(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		start := func(id, clusterID uint64) error {
 			rc, cfg := single(t)
-			rc.ID, cfg.Network.ClusterID, cfg.Network.Dir = id, clusterID, c.members[1].dir
+			rc.ID, cfg.Network.ClusterID, cfg.Dir = id, clusterID, c.members[1].dir
 			n, err := RestartNode(rc, cfg)
 			if err == nil {
 				n.Stop()

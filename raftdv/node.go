@@ -82,7 +82,7 @@ func (e *RollbackError) Error() string { return (*transport.RollbackError)(e).Er
 // must be given the same peers in the same order, and each needs a URL in cfg.Network.Peers. A member
 // that joins an existing cluster must use [RestartNode] instead, or its log conflicts with the cluster's.
 //
-// StartNode returns an error if a setting is invalid or unsupported, if cfg.Network.Dir is in use or
+// StartNode returns an error if a setting is invalid or unsupported, if cfg.Dir is in use or
 // belongs to another member, if the member has lost its log, or if it cannot listen.
 // cfg.Network.Listener is closed then.
 func StartNode(c *raft.Config, peers []raft.Peer, cfg Config) (*Node, error) {
@@ -141,13 +141,13 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 		pos, err = positionOf(&c, peers)
 	}
 	if err == nil {
-		n.cluster, err = openCluster(c.ID, transport.Network(n.cfg.Network), pos)
+		n.cluster, err = openCluster(c.ID, n.cfg.Dir, n.cfg.Network, pos)
 	}
 	// Only a member that recovers from rollbacks may rejoin without its log, and it must not bootstrap.
 	if err == nil && pos.term == 0 && pos.lastIndex == 0 && len(n.cluster.dir.Configs) > 0 && (len(peers) > 0 || n.cfg.Rollback != RollbackRecover) {
-		err = fmt.Errorf("raft.Config.Storage is empty, but Network.Dir %s shows that this member had a log, and a member that forgets its log can undo commits: "+
+		err = fmt.Errorf("raft.Config.Storage is empty, but Config.Dir %s shows that this member had a log, and a member that forgets its log can undo commits: "+
 			"restore the log, or remove the member and add one with a new ID; "+
-			"to start a new cluster, save the directories of all members by moving them away", n.cfg.Network.Dir)
+			"to start a new cluster, save the directories of all members by moving them away", n.cfg.Dir)
 	}
 	if err == nil {
 		c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)
@@ -159,9 +159,10 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	n.commit(pos.applied)
 	n.configured.Trigger(pos.applied)
 	cfg := n.cfg.transport(&c)
+	cfg.Network.Peers = n.cluster.firstPeers()
 	cfg.Members = n.cluster.members
 	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) { return pos.term, pos.lastTerm, pos.lastIndex }
-	if n.transport, err = transport.Open(c.ID, n.cluster.network(), cfg, (*receiver)(n), failures); err != nil {
+	if n.transport, err = transport.Open(fabric.MemberID(c.ID), n.cfg.Dir, cfg, (*receiver)(n), failures); err != nil {
 		return err
 	}
 	return nil
@@ -249,7 +250,7 @@ func (n *Node) fail(err error) {
 	}
 }
 
-// Stop stops the node, closes its connections and its listener, and unlocks Network.Dir. It may be
+// Stop stops the node, closes its connections and its listener, and unlocks Config.Dir. It may be
 // called more than once.
 func (n *Node) Stop() {
 	n.cancel(raft.ErrStopped)

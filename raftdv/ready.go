@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // Ready returns the channel that delivers the node's Readys. The program handles each one as it
@@ -248,4 +250,6 @@ func (n *Node) ApplyConfChange(cc raftpb.ConfChangeI) *raftpb.ConfState {
 // a member has moved, or before adding one whose URL is not in the configuration change; see
 // [Node.ProposeConfChange]. It returns an error if the URL is malformed, or if id is 0, this member
 // or a removed member.
-func (n *Node) SetPeerURL(id uint64, url string) error { return n.cluster.setURL(id, url) }
+func (n *Node) SetPeerURL(id fabric.MemberID, url string) error {
+	return n.cluster.setURL(uint64(id), url)
+}

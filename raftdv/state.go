@@ -5,19 +5,6 @@ import (
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// The names of fabrics, for Network.Fabrics and in a [status.Member].
-const (
-	// FabricUDP carries encrypted datagrams.
-	FabricUDP = transport.FabricUDP
-	// FabricStream uses the connections to the members' URLs.
-	FabricStream = transport.FabricStream
-	// FabricVerbs uses RDMA. It requires a binary built with the verbs tag.
-	FabricVerbs = transport.FabricVerbs
-	// FabricRelay is the route to a peer through other members. It cannot be listed in
-	// Network.Fabrics.
-	FabricRelay = transport.FabricRelay
-)
-
 // State returns the current state of the node's transport. [status.DebugHandler] serves it over HTTP.
 func (n *Node) State() status.Member { return n.transport.State() }
 

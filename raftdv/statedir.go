@@ -15,10 +15,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/durable"
-	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/transport/datadir"
 )
 
-// membersFile is the file that a Node keeps in Network.Dir, besides those of the transport.
+// membersFile is the file that a Node keeps in Config.Dir, besides those of the transport.
 const membersFile = "dv-members"
 
 const (
@@ -28,7 +28,7 @@ const (
 	maxRemoved = 1024
 )
 
-// A stateDir is a locked Network.Dir. Its exported fields are the contents of membersFile: what the
+// A stateDir is a locked Config.Dir. Its exported fields are the contents of membersFile: what the
 // member has learned from committed configuration changes and must know after they are compacted.
 type stateDir struct {
 	ClusterID uint64            `json:"cluster_id"`
@@ -58,7 +58,7 @@ func sorted(ids []uint64) []uint64 { return slices.Sorted(slices.Values(ids)) }
 
 // openStateDir creates or reads dir, and locks it.
 func openStateDir(dir string, clusterID, member uint64) (*stateDir, error) {
-	lock, err := transport.LockDir(dir)
+	lock, err := datadir.Lock(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func openStateDir(dir string, clusterID, member uint64) (*stateDir, error) {
 		return nil, fmt.Errorf("read %s: %w", d.file, err)
 	case d.ClusterID != clusterID || d.Member != member:
 		d.close()
-		return nil, fmt.Errorf("Network.Dir %s belongs to member %d of cluster %d, not to member %d of cluster %d: give each member its own directory",
+		return nil, fmt.Errorf("Config.Dir %s belongs to member %d of cluster %d, not to member %d of cluster %d: give each member its own directory",
 			dir, d.Member, d.ClusterID, member, clusterID)
 	}
 	if d.URLs == nil {

@@ -1,27 +1,41 @@
-// Package mesh connects a group of processes with stream ports over TCP or TLS. It is for programs
-// that have no peer connections of their own. Each member listens on one address, dials all other
-// members, and redials when a connection fails.
+// Package mesh is the network layer. It takes a member's peers, credentials and fabrics, and carries
+// authenticated frames and rows to each peer over the best fabric that works. If two members cannot
+// reach each other, it relays through members that can.
 //
-// # Handshake
+// Packages ordered, raftdv and raftdv/multiraft run on it, and all take a [Config]. A program that
+// wants only frames and rows calls [Open], which returns a [Port].
 //
-// The member that dials a connection receives data on it, as package stream describes. The dialer
-// first sends a hello, and the listener answers with its own hello or with a refusal. A hello has
-// 40 bytes, with integers in little-endian order:
+// # Connections and identity
 //
-//	offset  size  field
-//	     0     4  "dVm" followed by the version, 1
-//	     4     4  0
-//	     8     8  cluster ID
-//	    16     8  member ID of the sender
-//	    24     8  member ID that the sender expects at the other end
-//	    32     8  incarnation of the sender
+// Every member has a URL. It dials the URL of each peer, and receives that peer's frames on the
+// resulting connection, the control stream. A sender is therefore always the owner of its URL, as
+// verified by TLS and [Config].Verify, and not merely a client that claims an ID. The handshake
+// negotiates the wire version, and yields the addresses and keys of the udp, shm and verbs
+// sessions. Package reach chooses among the fabrics and finds the relays. See docs/protocol.md for the
+// formats and SECURITY.md for the threats.
 //
-// A refusal has the same first 4 bytes, followed by a nonzero 4-byte length and a text of that
-// length that gives the reason.
+// # What a Port guarantees
 //
-// # Authentication
+// A Port keeps the contract of package fabric, with these differences, which arise because several
+// fabrics lead to one peer:
 //
-// With TLS, both ends present certificates, and [Config.Verify] checks that a certificate belongs
-// to the member named in the hello. Without TLS, frames are sent in plaintext with checksums and
-// member IDs are not authenticated, so use that mode only on a trusted network.
+//  1. Frames of [fabric.ClassFIFO] stay in order within their lane. They are refused for lack of
+//     credit while a failed route drains, and 24 bytes of their prefix are reserved. Frames of the
+//     other classes can overtake each other if the route changes or a frame is too large for it.
+//  2. Deliver and Gap may run concurrently with each other and with Row and Link, also for one peer.
+//  3. Link sequence numbers and gaps refer to the fabric that carried the frames.
+//  4. A link is up while the peer has a route, which may be a relay.
+//  5. Tickets must not exceed [MaxTicket], nor rows [MaxRowSections].
+//
+// # Running the router yourself
+//
+// A Port consists of [Links], which connects, and a [reach.Router], which decides. A program whose
+// protocol is a pure state machine can make the router a part of it. The two then share one lock,
+// one heartbeat and one simulation. The transport of package raftdv does that. Such a program must
+//
+//  1. call [NewLinks], create the router from [Links.RouterPorts], and call [Links.Start];
+//  2. for each peer, call [Links.NewPeer], add it to the router, and call [Peer.Start];
+//  3. follow the duties that package reach lists, with the help of [PeerHandler], [Peer.Activity]
+//     and [Peer.ConnectivityChanged]; and
+//  4. send and publish on the ports of [Links.Fabrics] that the router chooses.
 package mesh

@@ -1,298 +1,278 @@
 package mesh
 
 import (
-	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
-	"net"
+	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/stream"
+	"github.com/raftdv/dv/internal/base/timing"
+	"github.com/raftdv/dv/internal/core/reach"
 )
 
-// Port is a [stream.Port] that manages its own connections. Its methods are safe for concurrent
-// use, but Close must not be called from the handler.
+// A Port is a [fabric.Port] that reaches each peer over the best fabric that works, or through
+// relays. It is safe for concurrent use. The package documentation says how its guarantees differ
+// from those of a single fabric.
 type Port struct {
-	*stream.Port
-	cfg        Config
-	listener   net.Listener
-	ctx        context.Context
-	cancel     context.CancelFunc
-	wg         sync.WaitGroup
-	handshakes chan struct{} // semaphore that limits concurrent incoming handshakes
+	self    Identity
+	handler fabric.Handler
+	watcher ProcessWatcher // nil if the handler is none
+	links   *Links
+	caps    fabric.Capabilities
+	started time.Time // the zero of the router's clock
+	closed  atomic.Bool
+	wg      sync.WaitGroup
 
-	mu    sync.Mutex // guards peers
-	peers map[fabric.MemberID]*dialer
+	// Locks are acquired in this order: peersMu, rows.mu or fifo.mu, and last mu. Only peersMu is ever
+	// held while the handler runs.
+	peersMu sync.Mutex // serializes AddPeer, RemovePeer and Close
+	peers   atomic.Pointer[map[fabric.MemberID]*portPeer]
+	rows    rowPublisher
+	fifo    fifoSender
+
+	broadcast chan struct{} // asks run to send the row to all peers; capacity 1
+
+	mu     sync.Mutex // guards the fields below
+	router *reach.Router
+	alarm  *timing.Alarm // fires at the router's deadline
 }
 
-// A dialer identifies the goroutine that dials one peer.
-type dialer struct {
-	addr   string
-	cancel context.CancelFunc
+var _ fabric.Port = (*Port)(nil)
+
+// A ProcessWatcher is a handler that also learns what has become of the peers' processes. A link
+// that goes down does not tell, because it may only have been cut. The methods are called
+// concurrently with all others. They must not block, remove a peer or close the port.
+type ProcessWatcher interface {
+	// Exited reports that a process of the peer has exited. It is called once per process.
+	Exited(peer fabric.MemberID)
+	// Unavailable reports that no process at the peer's URL accepts this member. It is called after
+	// every failed dial.
+	Unavailable(peer fabric.MemberID, why error)
 }
 
-// New starts listening and dialing, and returns a port that reports to h. It does not wait for
-// connections; [fabric.Handler.Link] reports them. New fails if cfg is invalid or the address
-// cannot be bound.
-func New(cfg Config, h fabric.Handler) (*Port, error) {
-	if err := cfg.Validate(); err != nil {
-		return nil, err
+// Open starts a member, and connects it to cfg.Peers in the background. h receives the port's input,
+// possibly before Open returns, and may also implement [ProcessWatcher].
+//
+// A fabric that cannot be opened is skipped, with a warning in the log. Open fails if cfg is invalid,
+// if the member cannot listen, or if none of the fabrics can be opened.
+func Open(self Identity, cfg Config, h fabric.Handler) (*Port, error) {
+	p := &Port{
+		self:      self,
+		handler:   h,
+		started:   time.Now(),
+		broadcast: make(chan struct{}, 1),
 	}
-	cfg = cfg.withDefaults()
-	l := cfg.Listener
-	if l == nil {
-		var err error
-		if l, err = net.Listen("tcp", cfg.Listen); err != nil {
-			return nil, fmt.Errorf("mesh: %w: choose another address or stop the process that uses it", err)
+	p.watcher, _ = h.(ProcessWatcher)
+	p.peers.Store(&map[fabric.MemberID]*portPeer{})
+
+	links, err := NewLinks(cfg, LinksConfig{
+		Identity: self,
+		Receiver: func(f *Fabric) fabric.Handler { return &receiver{port: p, fabric: f} },
+	})
+	if err != nil {
+		return nil, fmt.Errorf("mesh: %w", err)
+	}
+
+	p.links = links
+	p.caps = fabric.Capabilities{
+		Name:          "mesh",
+		MaxFrame:      links.stream.MaxFrame - fifoTrailerLen,
+		TicketTimeout: links.cfg.AckTimeout,
+	}
+	p.rows.prompt = make([][]fabric.MemberID, len(links.fabrics))
+	p.fifo.pending = map[uint64]fifoFrame{}
+	p.alarm = timing.NewAlarm(p.started)
+	p.router = reach.NewRouter(p.routerConfig(), p.now())
+
+	for id, u := range cfg.Peers {
+		if id == self.ID {
+			continue
+		}
+		if err := p.AddPeer(id, u); err != nil {
+			return nil, errors.Join(err, p.Close())
 		}
 	}
-	s, err := stream.New(cfg.Stream, h)
-	if err != nil {
-		l.Close()
-		return nil, err
-	}
-	p := &Port{Port: s, cfg: cfg, listener: l, handshakes: make(chan struct{}, cfg.MaxHandshakes), peers: map[fabric.MemberID]*dialer{}}
-	p.ctx, p.cancel = context.WithCancel(context.Background())
-	p.SetPeers(cfg.Peers)
-	p.wg.Go(p.accept)
+
+	links.Start()
+	p.wg.Go(p.run)
 	return p, nil
 }
 
-// Addr returns the address that the port listens on.
-func (p *Port) Addr() net.Addr { return p.listener.Addr() }
-
-// SetPeers replaces the set of peers and their addresses. Connections to peers whose address is
-// unchanged stay open.
-func (p *Port) SetPeers(peers map[fabric.MemberID]string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.ctx.Err() != nil {
-		return
+// AddPeer adds another member, or changes its URL. Two members communicate once each has added the
+// other. AddPeer fails if the ID or URL could not be listed in Config.Peers, or with
+// [fabric.ErrClosed]. It must not be called from the handler.
+func (p *Port) AddPeer(id fabric.MemberID, peerURL string) error {
+	if id == 0 || id == p.self.ID {
+		return fmt.Errorf("mesh: cannot add a peer with the ID %s: use the nonzero ID of another member", id)
 	}
-	for id, d := range p.peers {
-		if peers[id] != d.addr {
-			d.cancel()
-			delete(p.peers, id)
-			if _, stays := peers[id]; !stays {
-				p.RemovePeer(id)
-			}
-		}
-	}
-	for id, addr := range maps.All(peers) {
-		if id == p.cfg.Self || p.peers[id] != nil {
-			continue
-		}
-		ctx, cancel := context.WithCancel(p.ctx)
-		p.peers[id] = &dialer{addr, cancel}
-		p.AddPeer(id)
-		p.wg.Go(func() { p.dialLoop(ctx, id, addr) })
-	}
-}
-
-func (p *Port) known(id fabric.MemberID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.peers[id] != nil
-}
-
-func (p *Port) accept() {
-	for {
-		conn, err := p.listener.Accept()
-		if err != nil {
-			if p.ctx.Err() != nil {
-				return
-			}
-			p.cfg.Logger.Warn("failed to accept a connection", "error", err)
-			select { // The usual cause is a lack of file descriptors, so wait before retrying.
-			case <-time.After(p.cfg.RedialAfter):
-			case <-p.ctx.Done():
-				return
-			}
-			continue
-		}
-		select {
-		case p.handshakes <- struct{}{}:
-		case <-p.ctx.Done():
-			conn.Close()
-			return
-		}
-		p.wg.Go(func() {
-			defer func() { <-p.handshakes }()
-			p.serve(conn)
-		})
-	}
-}
-
-// boundHandshake limits the handshake on conn to DialTimeout and closes conn if ctx is canceled.
-// Calling release removes both limits.
-func (p *Port) boundHandshake(ctx context.Context, conn net.Conn) (release func()) {
-	_ = conn.SetDeadline(time.Now().Add(p.cfg.DialTimeout))
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	return func() {
-		stop()
-		_ = conn.SetDeadline(time.Time{})
-	}
-}
-
-// serve performs the handshake on an accepted connection and attaches it as the sending connection
-// for the peer that dialed.
-func (p *Port) serve(raw net.Conn) {
-	release := p.boundHandshake(p.ctx, raw)
-	conn := raw
-	if p.cfg.TLS != nil {
-		conn = tls.Server(raw, p.cfg.TLS)
-	}
-	h, err := readHello(conn)
-	if err == nil {
-		if err = h.check(p.cfg.Cluster, p.cfg.Self, 0); err == nil && !p.known(h.from) {
-			err = fmt.Errorf("%w: %v is not a peer of %v: add it to Config.Peers", fabric.ErrUnknownPeer, h.from, p.cfg.Self)
-		}
-		if err == nil {
-			err = p.verify(h.from, conn)
-		}
-		answer := hello{p.cfg.Cluster, p.cfg.Self, h.from, p.cfg.Incarnation}
-		b := answer.append(nil)
-		if err != nil {
-			b = appendRefusal(nil, err)
-		}
-		if _, werr := conn.Write(b); err == nil {
-			err = werr
-		}
-	}
-	release()
-	if err == nil {
-		_, err = p.AttachSend(h.from, p.session(h.incarnation, raw), conn, nil)
-	}
+	u, err := p.links.cfg.ParseURL(peerURL)
 	if err != nil {
-		conn.Close()
-		if p.ctx.Err() == nil {
-			p.cfg.Logger.Warn("refused a connection", "from", raw.RemoteAddr(), "member", h.from, "error", err)
+		return fmt.Errorf("mesh: %w", err)
+	}
+
+	p.peersMu.Lock()
+	defer p.peersMu.Unlock()
+	if p.closed.Load() {
+		return fabric.ErrClosed
+	}
+	if known := p.peer(id); known != nil {
+		if known.links.URLs()[0] != u.String() {
+			known.links.SetURLs([]url.URL{u})
 		}
-	}
-}
-
-func (p *Port) session(incarnation uint64, raw net.Conn) stream.Session {
-	s := stream.Session{PeerIncarnation: incarnation, Checksum: p.cfg.TLS == nil}
-	if p.cfg.TLS != nil {
-		s.Socket = raw
-	}
-	return s
-}
-
-func (p *Port) verify(id fabric.MemberID, conn net.Conn) error {
-	c, ok := conn.(*tls.Conn)
-	if !ok {
 		return nil
 	}
-	if err := c.HandshakeContext(p.ctx); err != nil {
-		return err
-	}
-	return p.cfg.Verify(id, c.ConnectionState())
+
+	peer := &portPeer{port: p, id: id}
+	peer.route.Store(reach.None)
+	peer.links = p.links.NewPeer(id, []url.URL{u}, peer)
+
+	peers := maps.Clone(p.allPeers())
+	peers[id] = peer
+	p.peers.Store(&peers)
+
+	p.input(func(r *reach.Router, now time.Duration) { r.AddPeer(now, id, peer.links.Restored()) })
+	peer.links.Start()
+	return nil
 }
 
-// minStableDuration is how long a connection must last to reset the redial backoff. A successful
-// handshake alone does not reset it, because the peer can close the connection right afterwards,
-// for example if it has seen a newer incarnation of the local member.
-const minStableDuration = time.Second
-
-// redialDelay returns the delay before the next dial, given the previous delay (0 if there was
-// none) and how long the last connection lasted.
-func (c *Config) redialDelay(pause, lasted time.Duration) time.Duration {
-	if pause == 0 || lasted >= minStableDuration {
-		return c.RedialAfter
+// RemovePeer disconnects from a member, and reports its link as down and its unacknowledged frames as
+// lost. It does nothing if the member is not a peer. It must not be called from the handler.
+func (p *Port) RemovePeer(id fabric.MemberID) {
+	p.peersMu.Lock()
+	defer p.peersMu.Unlock()
+	peer := p.peer(id)
+	if peer == nil || p.closed.Load() {
+		return
 	}
-	return min(2*pause, c.MaxRedialAfter)
+
+	peers := maps.Clone(p.allPeers())
+	delete(peers, id)
+	p.peers.Store(&peers)
+
+	peer.links.Remove()
+	p.input(func(r *reach.Router, now time.Duration) {
+		r.RemovePeer(now, id)
+		peer.route.Store(reach.None)
+	})
+	peer.reportLink(fabric.LinkState{Err: fabric.ErrUnknownPeer})
 }
 
-// dialLoop maintains the receiving connection from a peer until ctx is canceled.
-func (p *Port) dialLoop(ctx context.Context, id fabric.MemberID, addr string) {
-	pause, lastLogged := time.Duration(0), ""
-	for {
-		var lasted time.Duration
-		done, err := p.dial(ctx, id, addr)
-		if err == nil {
-			began := time.Now()
-			select {
-			case <-done:
-			case <-ctx.Done():
-				return
-			}
-			if lasted = time.Since(began); lasted >= minStableDuration {
-				lastLogged = ""
-			}
-		} else if text := err.Error(); text != lastLogged && ctx.Err() == nil {
-			lastLogged = text
-			p.cfg.Logger.Warn("failed to connect to peer; retrying", "member", id, "address", addr, "error", err)
-		}
-		pause = p.cfg.redialDelay(pause, lasted)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return
-		}
+// allPeers returns the current peers. The map is never modified, so readers need no lock.
+func (p *Port) allPeers() map[fabric.MemberID]*portPeer { return *p.peers.Load() }
+
+// peer returns the peer with the given ID, or nil.
+func (p *Port) peer(id fabric.MemberID) *portPeer { return p.allPeers()[id] }
+
+// Peers returns the route and the state of the links to each peer.
+func (p *Port) Peers() map[fabric.MemberID]PeerState {
+	states := map[fabric.MemberID]PeerState{}
+	for id, peer := range p.allPeers() {
+		states[id] = peer.links.State()
 	}
+	return states
 }
 
-func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
-	var d net.Dialer
-	return d.DialContext(ctx, "tcp", addr)
-}
+// Fabrics is like [Links.Fabrics]. Use the ports of the result only to read their statistics.
+func (p *Port) Fabrics() []*Fabric { return p.links.Fabrics() }
 
-func (p *Port) dial(ctx context.Context, id fabric.MemberID, addr string) (<-chan struct{}, error) {
-	dialCtx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
-	raw, err := p.cfg.Dial(dialCtx, addr)
-	cancel()
-	if err != nil {
-		return nil, err
-	}
-	release := p.boundHandshake(ctx, raw)
-	conn := raw
-	if p.cfg.TLS != nil {
-		conf := p.cfg.TLS.Clone()
-		if conf.ServerName == "" {
-			if host, _, err := net.SplitHostPort(addr); err == nil {
-				conf.ServerName = host
-			}
-		}
-		conn = tls.Client(raw, conf)
-	}
-	mine := hello{p.cfg.Cluster, p.cfg.Self, id, p.cfg.Incarnation}
-	_, err = conn.Write(mine.append(nil))
-	var h hello
-	if err == nil {
-		h, err = readHello(conn)
-	}
-	if err == nil {
-		err = h.check(p.cfg.Cluster, p.cfg.Self, id)
-	}
-	if err == nil {
-		err = p.verify(id, conn)
-	}
-	release()
-	var done <-chan struct{}
-	if err == nil {
-		done, err = p.AttachReceive(id, p.session(h.incarnation, raw), conn, nil)
-	}
-	if err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return done, nil
-}
+// RelayStats returns the statistics of the connections that this member relays.
+func (p *Port) RelayStats() RelayStats { return p.links.RelayStats() }
 
-// Close implements [fabric.Port]. It also closes the listener and stops dialing.
+// Capabilities implements [fabric.Port]. A frame that is too large for the current route takes the
+// next fabric that can carry it.
+func (p *Port) Capabilities() fabric.Capabilities { return p.caps }
+
+// Now implements [fabric.Port].
+func (p *Port) Now() fabric.Time { return p.links.stream.Port.Now() }
+
+// Close implements [fabric.Port]. It also closes the listener.
 func (p *Port) Close() error {
-	p.mu.Lock()
-	p.cancel()
-	p.mu.Unlock()
-	err := errors.Join(p.listener.Close(), p.Port.Close())
-	p.wg.Wait()
-	if errors.Is(err, net.ErrClosed) {
-		err = nil // Close was called before.
+	p.peersMu.Lock()
+	defer p.peersMu.Unlock()
+	if p.closed.Swap(true) {
+		return nil
 	}
-	return err
+
+	p.links.Close()
+	p.wg.Wait()
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.alarm.Stop()
+	return nil
+}
+
+// A portPeer is a Port's state for one peer. It implements PeerHandler.
+type portPeer struct {
+	port  *Port
+	id    fabric.MemberID
+	links *Peer
+
+	route        atomic.Int32   // a fabric's index or reach.None; written with Port.mu held
+	inHandler    atomic.Int32   // running calls of the handler with this peer's input
+	handlerCalls atomic.Uint64  // completed calls of Deliver
+	heardAt      timing.Instant // when frames were last reported to the router
+	rejectedAt   timing.Instant
+
+	news     peerNews
+	sent     fifoLanes // guarded by Port.fifo.mu
+	received fifoReceiver
+}
+
+func (p *portPeer) Handshake(process Process) {
+	p.port.input(func(r *reach.Router, now time.Duration) {
+		r.Handshake(p.id, process.Incarnation)
+		if process.Disowned {
+			r.Restarted(now, p.id, process.Incarnation)
+		}
+	})
+
+	p.port.fifo.setIncarnation(&p.sent, process.Newest)
+	if process.Disowned {
+		p.news.forgetIncarnation()
+	}
+}
+
+func (p *portPeer) Failed(err error, notRunning bool) {
+	unavailable := notRunning || Incompatible(err) || errors.Is(err, ErrUnknownMember)
+	if unavailable && p.port.watcher != nil {
+		p.port.watcher.Unavailable(p.id, err)
+	}
+}
+
+func (p *portPeer) Died() {
+	if p.port.watcher != nil {
+		p.port.watcher.Exited(p.id)
+	}
+}
+
+// The handler of a Port sees only the effect of these events on the links.
+func (p *portPeer) Connected(bool) {}
+func (p *portPeer) Responded()     {}
+func (p *portPeer) SessionFailed() {}
+
+func (p *portPeer) Status() (reach.Status, time.Duration) {
+	p.port.mu.Lock()
+	defer p.port.mu.Unlock()
+
+	s, _ := p.port.router.Status(p.id)
+	return s, p.port.now()
+}
+
+func (p *portPeer) Sample(port int, s reach.Sample) {
+	p.port.input(func(r *reach.Router, now time.Duration) { r.Sample(now, p.id, port, s) })
+}
+
+// rejectLogInterval is the minimum time between two log messages about a peer's malformed input.
+const rejectLogInterval = time.Second
+
+func (p *portPeer) reject(err error) {
+	if p.rejectedAt.Every(time.Now(), rejectLogInterval) {
+		p.links.lg.Warn("rejected a message from peer", slog.Any("error", err))
+	}
 }

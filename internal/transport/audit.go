@@ -10,13 +10,14 @@ import (
 
 func (t *Transport) newAudit() *auditor.Service {
 	return auditor.New(auditor.Config{
-		Owner:      audit.Owner{Cluster: uint64(t.ClusterID), Member: t.self(), Incarnation: t.incarnation},
-		URLs:       t.URLs.StringSlice(),
-		TLS:        t.TLSInfo,
-		TLSConfig:  t.tls,
-		Dir:        t.cfg.EvidenceDir,
-		Quarantine: t.cfg.Quarantine,
-		Logger:     t.lg.With(t.idField()),
+		Owner:        audit.Owner{Cluster: uint64(t.ClusterID), Member: t.self(), Incarnation: t.incarnation},
+		URLs:         t.URLs.StringSlice(),
+		TLS:          t.TLSInfo,
+		TLSConfig:    t.cfg.Network.TLS,
+		CustomVerify: t.cfg.Network.Verify != nil,
+		Dir:          t.cfg.EvidenceDir,
+		Quarantine:   t.cfg.Quarantine,
+		Logger:       t.lg.With(t.idField()),
 		Audited: func(out *audit.Output) {
 			t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Audited(now, out) })
 		},

@@ -20,8 +20,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
-	"github.com/raftdv/dv/internal/transport/session"
+	"github.com/raftdv/dv/fabric/mesh"
 )
 
 // dialRaw opens a control stream to n without a transport, claiming to be member from. It calls
@@ -34,14 +33,14 @@ func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change fu
 	}
 	h := map[string]any{
 		"cluster": testCluster, "from": from, "to": n.id, "incarnation": 1, "instance": make([]byte, 16),
-		"wire_min": bootstrap.WireMin, "wire_max": bootstrap.WireMax, "features": bootstrap.AllFeatures, "key": priv.PublicKey().Bytes(),
+		"wire_min": mesh.WireMin, "wire_max": mesh.WireMax, "features": allFeatures, "key": priv.PublicKey().Bytes(),
 	}
 	change(h)
 	text, err := json.Marshal(h)
 	if err != nil {
 		t.Fatal(err)
 	}
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+bootstrap.Path, strings.NewReader("raftdv\n"))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+mesh.Path, strings.NewReader("raftdv\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,14 +75,14 @@ func asNewer(n *node) func(map[string]any) {
 }
 
 // authenticated reports whether a has verified that b owns its peer URL.
-func authenticated(a, b *node) bool { return a.dv.peer(b.id).control.State().Authenticated }
+func authenticated(a, b *node) bool { return a.dv.peer(b.id).links.State().Authenticated }
 
 // A dialer that uses a member's ID but does not own its peer URL must not replace that member's
 // control stream.
 func TestImpostorCannotReplaceControlStream(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
 		if resp, _ := dialRaw(t, a, b.id, nil, asNewer(b)); resp.StatusCode != http.StatusConflict {
@@ -104,7 +103,7 @@ func TestUDPBindsPeerListenerAddress(t *testing.T) {
 	}
 	n.start(t, nodeOptions{config: Config{PeerListeners: []string{":" + port}}})
 	t.Cleanup(n.stop)
-	got := n.dv.ports.list[0].port.(interface{ LocalAddr() netip.AddrPort }).LocalAddr()
+	got := n.dv.ports.list[0].Port.(interface{ LocalAddr() netip.AddrPort }).LocalAddr()
 	if !got.Addr().IsUnspecified() || strconv.Itoa(int(got.Port())) != port {
 		t.Errorf("bound %s, want port %s of all addresses", got, port)
 	}
@@ -118,13 +117,13 @@ func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
 		config Config
 		want   string
 	}{
-		"default address": {Config{PeerListeners: []string{"127.0.0.1:1"}}, FabricStream},
-		"ListenUDP set":   {Config{PeerListeners: []string{"127.0.0.1:1"}, ListenUDP: "127.0.0.1:0"}, FabricUDP},
+		"default address": {Config{PeerListeners: []string{"127.0.0.1:1"}}, mesh.FabricStream},
+		"ListenUDP set":   {Config{PeerListeners: []string{"127.0.0.1:1"}, ListenUDP: "127.0.0.1:0"}, mesh.FabricUDP},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: c.config}, nodeOptions{})
 			onRoute(t, c.want, nodes...)
-			if err := nodes[0].dv.ports.list[0].err; errors.Is(err, session.ErrForwarded) != (c.want == FabricStream) {
+			if err := nodes[0].dv.ports.list[0].err; errors.Is(err, session.ErrForwarded) != (c.want == mesh.FabricStream) {
 				t.Errorf("udp open error = %v, want ErrForwarded only if udp is unused", err)
 			}
 		})

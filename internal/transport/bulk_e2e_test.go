@@ -20,8 +20,8 @@ import (
 
 func TestOpenedMemberSendsSnapshotLargerThanMessageLimit(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		nodes := openAll(t, Config{Fabrics: []string{FabricStream}}, listenAll(t, "http", 2))
-		onRoute(t, FabricStream, nodes...)
+		nodes := openAll(t, Config{Fabrics: []string{mesh.FabricStream}}, listenAll(t, "http", 2))
+		onRoute(t, mesh.FabricStream, nodes...)
 		m := beatMsg(1, 2, 5)
 		m.Type, m.Context = raftpb.MsgSnap.Enum(), []byte("note")
 		m.Snapshot = &raftpb.Snapshot{Data: bytes.Repeat([]byte("abc"), snapshot.MaxMessage/3+1), Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(9))}}
@@ -40,7 +40,7 @@ func TestOversizedMessageUsesNextFabric(t *testing.T) {
 	t.Parallel()
 
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
+	onRoute(t, mesh.FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
 	for i, size := range []int{1 << 20, a.dv.ports.list[0].caps.MaxFrame, a.dv.ports.stream().caps.MaxFrame + 1} {
 		want := appendMsg(a.id, b.id, uint64(i+1), strings.Repeat("y", size))
@@ -55,7 +55,7 @@ func TestLargeMessagesArriveWithShm(t *testing.T) {
 
 	o := nodeOptions{config: withShm(t)}
 	nodes := startNodes(t, o, o)
-	onRoute(t, FabricShm, nodes...)
+	onRoute(t, mesh.FabricShm, nodes...)
 	a, b := nodes[0], nodes[1]
 	for i, size := range []int{1 << 20, a.dv.ports.list[0].caps.MaxFrame - 1000, a.dv.ports.list[0].caps.MaxFrame} {
 		want := appendMsg(a.id, b.id, uint64(i+1), strings.Repeat("y", size))
@@ -86,7 +86,7 @@ func TestSnapshotResumesAfterInterruption(t *testing.T) {
 	t.Run("route changes", func(t *testing.T) {
 		o := nodeOptions{config: Config{SnapshotWindow: minSnapshotWindow}}
 		nodes := startNodes(t, o, o)
-		onRoute(t, FabricUDP, nodes...)
+		onRoute(t, mesh.FabricUDP, nodes...)
 		a, b := nodes[0], nodes[1]
 		// Simulate a loss on the stream fabric, so that the transfer starts on udp instead.
 		loseSnapshot(a, a.dv.ports.stream())
@@ -143,13 +143,13 @@ func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
 			if status, _ := request(t, a, b, "/cut", hangingLink{}); status != http.StatusOK {
 				t.Errorf("request in flight: got status %d", status)
 			}
-			w.onRoute(t, a, b, FabricRelay)
+			w.onRoute(t, a, b, mesh.FabricRelay)
 			requestArrives(t, a, b)
 			requestArrives(t, b, a)
 
 			w.cut(a, b, false)
-			w.onRoute(t, a, b, FabricStream)
-			poll.Until(t, "the relay is closed", func() bool { return w.nodes[2].dv.local.RelayStats().Open == 0 })
+			w.onRoute(t, a, b, mesh.FabricStream)
+			poll.Until(t, "the relay is closed", func() bool { return w.nodes[2].dv.links.RelayStats().Open == 0 })
 			requestArrives(t, a, b)
 		})
 	}

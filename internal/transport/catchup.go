@@ -2,9 +2,9 @@ package transport
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
-	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 )
 
@@ -40,7 +40,7 @@ func (w *writeGate) wait(ctx context.Context) {
 	defer func() {
 		if took := time.Since(began); took >= longWait {
 			w.slowLog.Do(func() {
-				w.lg.Info("write was delayed until this member caught up", w.idField(), zap.Duration("took", took))
+				w.lg.Info("write was delayed until this member caught up", w.idField(), slog.Duration("took", took))
 			})
 		}
 	}()

@@ -25,7 +25,7 @@ func TestStreamIsUsedIfCipherSuitesExcludeTheCipherOfUDP(t *testing.T) {
 	if got := nodes[0].dv.State().Fabrics[0]; got.Error != errCipherPolicy.Error() {
 		t.Fatalf("fabric = %+v, want udp with the error %q", got, errCipherPolicy)
 	}
-	onRoute(t, FabricStream, nodes...)
+	onRoute(t, mesh.FabricStream, nodes...)
 	deliverOnce(t, nodes[0], nodes[1])
 }
 
@@ -40,12 +40,12 @@ func TestCipherSuitesRestrictOnlyFabricsThatEncrypt(t *testing.T) {
 		suites       []uint16
 		want         error
 	}{
-		{fabric: FabricUDP, cert: "cert"},
-		{fabric: FabricUDP, cert: "cert", suites: []uint16{aes256, aes128}},
-		{fabric: FabricUDP, cert: "cert", suites: []uint16{aes256, cbc}, want: errCipherPolicy},
-		{fabric: FabricVerbs, cert: "cert", suites: []uint16{aes256}, want: errCipherPolicy},
-		{fabric: FabricShm, cert: "cert", suites: []uint16{aes256}},
-		{fabric: FabricUDP, suites: []uint16{aes256}}, // The suites apply only to clients.
+		{fabric: mesh.FabricUDP, cert: "cert"},
+		{fabric: mesh.FabricUDP, cert: "cert", suites: []uint16{aes256, aes128}},
+		{fabric: mesh.FabricUDP, cert: "cert", suites: []uint16{aes256, cbc}, want: errCipherPolicy},
+		{fabric: mesh.FabricVerbs, cert: "cert", suites: []uint16{aes256}, want: errCipherPolicy},
+		{fabric: mesh.FabricShm, cert: "cert", suites: []uint16{aes256}},
+		{fabric: mesh.FabricUDP, suites: []uint16{aes256}}, // The suites apply only to clients.
 	} {
 		tr := &Transport{TLSInfo: transport.TLSInfo{CertFile: c.cert, CipherSuites: c.suites}}
 		if err := checkCipher(c.fabric, tr.cipherSuites()); !errors.Is(err, c.want) {

@@ -1,16 +1,14 @@
 package transport
 
 import (
-	"cmp"
 	"context"
 	"time"
 
-	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport/auditor"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -21,7 +19,7 @@ import (
 // Three kinds of callback lead back up, and each has a single entry point:
 //
 //   - Ports call a receiver (receive.go).
-//   - Control streams call a controlHandler (control.go).
+//   - The mesh calls a controlHandler (control.go).
 //   - The driver passes the engine's output to dispatch (dispatch.go).
 //
 // Locks are acquired in this order: peerSet.mu, membership.refreshMu, driver.mu, and last the locks
@@ -29,10 +27,10 @@ import (
 type components struct {
 	env // env.go
 
-	inner Fallback        // fallback.go: carries the messages to peers that no fabric reaches
-	local bootstrap.Local // dials and accepts control streams
-	ports portSet         // ports.go: the open fabrics
-	peers peerSet         // peers.go: the other members
+	inner Fallback    // fallback.go: carries the messages to peers that no fabric reaches
+	links *mesh.Links // links.go: the network layer
+	ports portSet     // ports.go: the open fabrics
+	peers peerSet     // peers.go: the other members
 
 	driver   driver           // driver.go: runs the protocol engine with a lock and a clock
 	notifier notifier         // notify.go: logs and publishes events outside the driver's lock
@@ -46,7 +44,7 @@ type components struct {
 	fallback    fallback            // rafthttp.go: decides when etcd's transport is used, and validates its input
 	requests    requestRouter       // requests.go: HTTP requests between members
 	router      router              // route.go: tracks which fabric (udp, TCP stream, ...) carries each peer's messages
-	monitor     monitor             // peer_monitor.go: detects peers whose keep-alives have stopped
+	monitor     monitor             // activity.go: detects peers whose keep-alives have stopped
 
 	elections  electionTracker // elections.go: election statistics and events
 	orderer    orderer         // order.go: group membership views and totally ordered delivery
@@ -62,7 +60,8 @@ type components struct {
 func (t *Transport) assemble() {
 	e, ports, peers, driver := &t.env, &t.ports, &t.peers, &t.driver
 	e.cfg = t.Config.withDefaults()
-	e.lg = cmp.Or(t.Logger, zap.NewNop())
+	e.cfg.Network.ClusterID = uint64(t.ClusterID)
+	e.lg = e.cfg.Network.Logger
 	e.localID = t.ID
 	e.clusterID = t.ClusterID
 	e.raft = t.Raft
@@ -74,7 +73,7 @@ func (t *Transport) assemble() {
 		t.inner = noFallback{}
 		e.cfg.RequireFabric = true
 	}
-	t.ports = portSet{env: e, urls: t.URLs, cipherSuites: t.cipherSuites()}
+	t.ports = portSet{env: e}
 
 	driver.env = e
 	driver.ports = ports
@@ -97,7 +96,7 @@ func (t *Transport) assemble() {
 	t.fallback = fallback{env: e, inner: t.inner, peers: peers, stepper: &t.stepper}
 	t.requests.init(e, peers, driver)
 	t.router = router{env: e, ports: ports, peers: peers, driver: driver, notifier: &t.notifier, requests: &t.requests}
-	t.monitor = monitor{env: e, ports: ports, peers: peers, requests: &t.requests, router: &t.router}
+	t.monitor = monitor{env: e, peers: peers, requests: &t.requests}
 
 	t.elections = electionTracker{env: e, notifier: &t.notifier}
 	t.elections.record.init()
@@ -144,13 +143,14 @@ func (t *Transport) startWorkers() {
 	t.wg.Go(t.stepper.runChanges)
 	t.wg.Go(t.unreachable.run)
 	t.wg.Go(t.sender.run)
+	t.wg.Go(t.requests.run)
 	t.wg.Go(t.orderer.run)
 	t.wg.Go(t.proposer.run)
 }
 
 // newReceiver returns the handler that processes the frames, acks and link changes that arrive on
 // the given port.
-func (t *Transport) newReceiver(port *fabricPort) portHandler {
+func (t *Transport) newReceiver(port *mesh.Fabric) fabric.Handler {
 	return &receiver{
 		env:       &t.env,
 		port:      port,
@@ -168,7 +168,6 @@ func (t *Transport) newControlHandler(p *peer) *controlHandler {
 		env:        &t.env,
 		peer:       p,
 		inner:      t.inner,
-		ports:      &t.ports,
 		driver:     &t.driver,
 		snapshots:  &t.snapshots,
 		fallback:   &t.fallback,

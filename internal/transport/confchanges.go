@@ -2,10 +2,9 @@ package transport
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"time"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -74,6 +73,6 @@ func (st *stepper) stepChange(change queuedChange) {
 
 	err := st.stepAdmitted(ctx, change.from, []*raftpb.Message{change.message})
 	if err != nil && st.ctx.Err() == nil {
-		st.lg.Warn("dropped a forwarded configuration change", st.idField(), zap.Error(err))
+		st.lg.Warn("dropped a forwarded configuration change", st.idField(), slog.Any("error", err))
 	}
 }

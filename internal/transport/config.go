@@ -4,91 +4,37 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"net"
 	"net/http"
 	"net/netip"
-	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/fabric/shm"
-	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/reach"
-	"github.com/raftdv/dv/internal/transport/session"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
-
-// Names for Config.Fabrics, fastest first.
-const (
-	FabricShm    = "shm"
-	FabricVerbs  = "verbs"
-	FabricUDP    = "udp"
-	FabricStream = "stream"
-)
-
-var knownFabrics = []string{FabricShm, FabricVerbs, FabricUDP, FabricStream}
-
-// KnownFabrics returns the names that Config.Fabrics accepts, fastest first.
-func KnownFabrics() []string { return slices.Clone(knownFabrics) }
 
 // Config holds the settings of a Transport that rafthttp does not have. The zero value of each
 // field selects its default.
 type Config struct {
+	// Network holds the settings of the network layer, and the logger. Its ClusterID, Peers, Listener
+	// and TLS apply only to Open. Otherwise the fields of Transport take their place.
+	Network mesh.Config
 	// RequireFabric disables the fallback to etcd's own transport, rafthttp, except toward a peer
-	// that does not know this member yet. Messages to a peer that none of Fabrics reaches are
+	// that does not know this member yet. Messages to a peer that no fabric reaches are
 	// dropped, and the peer is reported unreachable. The default is false.
 	RequireFabric bool
-	// Fabrics lists the fabrics (network back ends, such as "udp" or "shm") to use, in order of
-	// preference. The default is DefaultFabrics(ShmDir).
-	Fabrics []string
-	// ShmDir is the directory in which members on the same host find each other to share memory. It
-	// must be on a local file system, and all these members must use the same directory and run as
-	// the same user. It is created with mode 0700. By default, shared memory is not used.
-	ShmDir string
-	// RDMA selects and configures the device of the verbs fabric. It requires a binary built with
-	// the verbs tag.
-	RDMA verbs.Device
-	// ListenUDP is the host:port that the udp fabric binds. The default is the one of PeerListeners
-	// that peers are most likely to reach. If no peer URL has a listener's port and AdvertiseUDP is
-	// empty, udp is not used by default, because peers then connect through a proxy or port mapping
-	// that may not forward UDP.
-	ListenUDP string
 	// PeerListeners holds each host:port on which Transport.Handler is served. If it is nil, the hosts
 	// and ports of Transport.URLs are assumed. An empty slice means that there is no TCP listener.
 	PeerListeners []string
-	// AdvertiseUDP is the host:port to which peers send datagrams. The default is the host of the
-	// peer URL with the port that the udp fabric has bound.
-	AdvertiseUDP string
-	// UDPPriority sets the priority of the udp fabric's datagrams; see udp.Config.Priority. The
-	// default, 0, leaves them unmarked.
-	UDPPriority int
-	// TrustFabric keeps udp, shm and verbs in use while the peer URL is not responding, provided
-	// that their addresses were configured explicitly. By default, these fabrics are used only
-	// while the peer URL responds, so that blocking the URL isolates a member as it does with
-	// rafthttp.
-	TrustFabric bool
-	// ControlTimeout is how long the TCP connection to a peer's URL (the control stream) may be
-	// silent before udp, shm and verbs are no longer used with that peer. The default is 1s.
-	ControlTimeout time.Duration
+	// SettingNames is mesh.Server.SettingNames.
+	SettingNames map[string]string
 	// IncarnationFile is the file that stores the incarnation, a number that increases with every
 	// start of the member. Without a file, the incarnation is derived from the wall clock.
 	IncarnationFile string
-	// RetryInterval is the delay before the transport checks again whether a peer that runs
-	// unmodified etcd has been upgraded, and before it repeats a failed DNS lookup. The default is
-	// 2s.
-	RetryInterval time.Duration
-	// AckTimeout is how long a frame may remain unacknowledged before it is reported lost. The
-	// default is 2s.
-	AckTimeout time.Duration
-	// Spin is how long the receivers of udp, shm and verbs busy-poll before they block. A negative
-	// value disables polling. By default udp does not poll, and shm polls for 20µs where that
-	// helps.
-	Spin time.Duration
 	// SnapshotWindow limits the snapshot bytes in flight to one receiver. Both ends buffer that
 	// much in memory. The default is 8 MiB.
 	SnapshotWindow int
@@ -213,15 +159,9 @@ type Config struct {
 	// election message or ordered message was seen. It must be between 1ms and 16ms. The default is
 	// 10ms.
 	Heartbeat time.Duration
-	// DisableRelays prevents this member from using relays and from acting as one. By default, two
-	// members that cannot reach each other communicate through members that can.
-	DisableRelays bool
 	// ProposalQueue limits how many forwarded proposals from one peer may wait for raft. The
 	// default is 4096, as in rafthttp.
 	ProposalQueue int
-	// Frames, if not nil, receives the opaque frames of a program that runs many raft groups; see
-	// Transport.SendFrame. Relays then work without Members.
-	Frames FrameHandler
 
 	// Tests set these fields. lookup replaces the DNS resolver, and skipWarmUp disables the warm-up
 	// period.
@@ -234,39 +174,24 @@ type Config struct {
 const MinSuspectAfter time.Duration = reach.SuspectAfter
 
 const (
-	defaultControlTimeout = time.Second
-	defaultRetryInterval  = 2 * time.Second
-	defaultAckTimeout     = 2 * time.Second
-	defaultSnapshotWindow = 8 << 20
-	minSnapshotWindow     = 4 * snapshot.Chunk
-	defaultSnapshotStall  = 15 * time.Second
-	defaultProposalQueue  = 4096
+	minSnapshotWindow    = 4 * snapshot.Chunk
+	defaultProposalQueue = 4096
 	// defaultElectionTimeout is etcd's default.
 	defaultElectionTimeout = time.Second
 	defaultBeat            = 10 * time.Millisecond
 	minBeat, maxBeat       = time.Millisecond, 16 * time.Millisecond
-	// dialInterval is rafthttp's default for DialRetryFrequency.
-	dialInterval = 100 * time.Millisecond
 )
 
 func (c Config) withDefaults() Config {
-	if len(c.Fabrics) == 0 {
-		c.Fabrics = DefaultFabrics(c.ShmDir)
-	}
+	c.Network = c.Network.WithDefaults()
 	if c.Rollback == RollbackOff {
 		c.LogPosition = nil
 	}
-	if c.lookup == nil {
-		c.lookup = net.DefaultResolver.LookupNetIP
-	}
-	orDuration(&c.ControlTimeout, defaultControlTimeout)
-	orDuration(&c.RetryInterval, defaultRetryInterval)
-	orDuration(&c.AckTimeout, defaultAckTimeout)
-	orDuration(&c.SnapshotStallTimeout, defaultSnapshotStall)
+	orDuration(&c.SnapshotStallTimeout, snapshot.DefaultStall)
 	orDuration(&c.ElectionTimeout, defaultElectionTimeout)
 	orDuration(&c.Heartbeat, defaultBeat)
 	if c.SnapshotWindow == 0 {
-		c.SnapshotWindow = defaultSnapshotWindow
+		c.SnapshotWindow = snapshot.DefaultWindow
 	}
 	if c.ProposalQueue == 0 {
 		c.ProposalQueue = defaultProposalQueue
@@ -284,15 +209,6 @@ func (c *Config) leaderTimeout() time.Duration {
 	return min(c.SuspectAfter, c.ElectionTimeout)
 }
 
-// DefaultFabrics returns the default for Config.Fabrics: shm if shmDir is not empty, then udp, then
-// stream.
-func DefaultFabrics(shmDir string) []string {
-	if shmDir == "" {
-		return []string{FabricUDP, FabricStream}
-	}
-	return []string{FabricShm, FabricUDP, FabricStream}
-}
-
 func orDuration(d *time.Duration, def time.Duration) {
 	if *d == 0 {
 		*d = def
@@ -302,22 +218,11 @@ func orDuration(d *time.Duration, def time.Duration) {
 // Validate checks the configuration. The returned error lists every problem and how to fix it.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	var errs []error
-	for i, name := range c.Fabrics {
-		if !slices.Contains(knownFabrics, name) {
-			errs = append(errs, fmt.Errorf("Fabrics: unknown fabric %q: use any of %v", name, knownFabrics))
-		}
-		if slices.Contains(c.Fabrics[:i], name) {
-			errs = append(errs, fmt.Errorf("Fabrics: %q is listed twice", name))
-		}
-	}
+	errs := []error{c.Network.Validate()}
 	for _, d := range []struct {
 		name string
 		got  time.Duration
 	}{
-		{"ControlTimeout", c.ControlTimeout},
-		{"RetryInterval", c.RetryInterval},
-		{"AckTimeout", c.AckTimeout},
 		{"SnapshotStallTimeout", c.SnapshotStallTimeout},
 		{"ElectionTimeout", c.ElectionTimeout},
 	} {
@@ -343,12 +248,6 @@ func (c Config) Validate() error {
 	if c.ProposalQueue < 1 {
 		errs = append(errs, fmt.Errorf("ProposalQueue is %d: use at least 1", c.ProposalQueue))
 	}
-	if c.UDPPriority < 0 || c.UDPPriority > session.MaxUDPPriority {
-		errs = append(errs, fmt.Errorf("UDPPriority is %d: use 0 to %d", c.UDPPriority, session.MaxUDPPriority))
-	}
-	if c.TrustFabric && c.ListenUDP == "" && c.AdvertiseUDP == "" && c.ShmDir == "" {
-		errs = append(errs, errors.New("TrustFabric applies only to explicitly configured addresses: set ListenUDP, AdvertiseUDP or ShmDir"))
-	}
 	if c.Elections > ElectionsOn {
 		errs = append(errs, fmt.Errorf("Elections is %v: use off, observe or on", c.Elections))
 	}
@@ -367,39 +266,5 @@ func (c Config) Validate() error {
 	if c.Audit && c.Members == nil || c.Quarantine && !c.Audit {
 		errs = append(errs, errors.New("the option Quarantine requires Config.Audit, and Audit requires Config.Members"))
 	}
-	errs = append(errs, c.validShm(), c.validRDMA())
 	return errors.Join(errs...)
-}
-
-func (c *Config) validShm() error {
-	listed := slices.Contains(c.Fabrics, FabricShm)
-	switch {
-	case c.ShmDir == "" && listed:
-		return errors.New("Fabrics: shm requires a directory: set ShmDir")
-	case c.ShmDir == "":
-		return nil
-	case !listed:
-		return errors.New("ShmDir is set but Fabrics does not list shm: add shm or unset ShmDir")
-	}
-	return ValidateShmDir(c.ShmDir)
-}
-
-func (c *Config) validRDMA() error {
-	if err := c.RDMA.Validate(); err != nil {
-		return fmt.Errorf("RDMA: %w", err)
-	}
-	if c.RDMA != (verbs.Device{}) && !slices.Contains(c.Fabrics, FabricVerbs) {
-		return errors.New("RDMA is set but Fabrics does not list verbs: add verbs or unset RDMA")
-	}
-	return nil
-}
-
-// ValidateShmDir checks that dir can be used as Config.ShmDir by a member with any ID. It does not
-// access the file system.
-func ValidateShmDir(dir string) error {
-	if !filepath.IsAbs(dir) {
-		return fmt.Errorf("ShmDir is %q: use an absolute path", dir)
-	}
-	longest := shm.Config{Dir: dir, Options: shm.Options{Self: math.MaxUint64}}
-	return longest.Validate()
 }

@@ -4,11 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
@@ -20,10 +19,10 @@ import (
 
 // This file contains the transport's disk I/O. The table lists every file that a member writes
 // besides raft's log and snapshots. etcd-dv puts the first six in the data directory's member/, and
-// Open puts the first four in Network.Dir under the same names.
+// Open puts the first four in its directory under the same names.
 //
 //	Setting            Name in etcd-dv   Written by           When
-//	IncarnationFile    dv-incarnation    nextIncarnation      at every start
+//	IncarnationFile    dv-incarnation    package datadir      at every start
 //	ViewFile           dv-view           readViewState        once, with DeliveryOrdered only
 //	                                     writeViewState       before a view vote is published
 //	PeerPositionsFile  dv-peers          writePeerPositions   after peers advance, and in Stop
@@ -61,21 +60,6 @@ func replace(c chan []byte, b []byte) {
 	default:
 	}
 	c <- b
-}
-
-// nextIncarnation returns this process's incarnation. If the file cannot be read or written, it
-// uses the clock alone, because the next process would reuse a number derived from the file. If the
-// clock has been set back, peers accept the lower number as soon as this process responds at its
-// peer URL.
-func (sf *stateFiles) nextIncarnation() uint64 {
-	file := sf.cfg.IncarnationFile
-	n, err := durable.NextIncarnation(file, sf.started)
-	if err == nil {
-		return n
-	}
-	sf.lg.Warn("cannot use the incarnation file, which numbers this member's restarts; deriving the number from the clock", sf.idField(), zap.Error(err))
-	_ = durable.Remove(file) // If the file was corrupt, the next start writes a new one.
-	return durable.ClockIncarnation(sf.started)
 }
 
 // run performs the requested writes, one at a time, until the transport stops.
@@ -137,7 +121,7 @@ func (sf *stateFiles) writeViewState(b []byte) {
 			return
 		}
 		sf.lg.Error("failed to write the view state; this member cannot take part in view changes",
-			sf.idField(), zap.Error(err), zap.Duration("again-in", viewRetry))
+			sf.idField(), slog.Any("error", err), slog.Duration("again-in", viewRetry))
 		select {
 		case <-time.After(viewRetry):
 		case <-sf.ctx.Done():
@@ -156,7 +140,7 @@ func (sf *stateFiles) readPeerPositions() {
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			sf.lg.Warn("failed to read the saved log positions of peers; only running members can detect that a peer's disk was rolled back",
-				sf.idField(), zap.String("file", file), zap.Error(err))
+				sf.idField(), slog.String("file", file), slog.Any("error", err))
 		}
 	}
 }
@@ -167,7 +151,7 @@ func (sf *stateFiles) writePeerPositions(b []byte) {
 		return
 	}
 	if err := durable.Write(sf.cfg.PeerPositionsFile, b); err != nil {
-		sf.lg.Warn("failed to save the log positions of peers", sf.idField(), zap.Error(err))
+		sf.lg.Warn("failed to save the log positions of peers", sf.idField(), slog.Any("error", err))
 	}
 }
 
@@ -197,7 +181,7 @@ func (sf *stateFiles) runProbes() {
 		sf.driver.input(func(m *engine.Engine, now ordered.Instant) { m.DiskProbed(now) })
 		if err != nil {
 			sf.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; check the directory's free space and permissions",
-				sf.idField(), zap.Error(err))
+				sf.idField(), slog.Any("error", err))
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (t *Transport) dispatch(out engine.Output) {
 	}
 	for _, id := range out.Links {
 		if p := t.peers.get(types.ID(id)); p != nil {
-			p.control.LinkChanged()
+			p.links.ConnectivityChanged()
 		}
 	}
 	if full {

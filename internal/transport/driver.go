@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/reach"
@@ -161,20 +162,17 @@ func (d *driver) checkApply() {
 	}
 }
 
-// reach returns the state of the links to a peer. All links are down for a removed peer.
+// reach returns the state of the links to a peer. It returns the zero value for a removed peer.
 func (d *driver) reach(p *peer) reach.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r, _ := d.engine.Router().Status(p.member)
-	if r.Up == nil {
-		r.Up = make([]bool, len(d.ports.list))
-	}
 	return r
 }
 
 // port calls the function choose to select the port for a frame to p. It returns nil if there is no
 // suitable port.
-func (d *driver) port(p *peer, choose func(e *engine.Engine, id fabric.MemberID) int) *fabricPort {
+func (d *driver) port(p *peer, choose func(e *engine.Engine, id fabric.MemberID) int) *mesh.Fabric {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if i := choose(d.engine, p.member); i != reach.None {

@@ -21,7 +21,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -430,7 +430,7 @@ func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
 	members.Store(&Members{Voters: []fabric.MemberID{1}})
 	tr := &Transport{
 		Logger: zap.New(core), ID: 1, ClusterID: testCluster, Raft: newRecorder(), URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}),
-		Config: Config{Elections: ElectionsOn, Fabrics: []string{FabricStream}, Members: func() Members { return *members.Load() }},
+		Config: Config{Elections: ElectionsOn, Fabrics: []string{mesh.FabricStream}, Members: func() Members { return *members.Load() }},
 	}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
@@ -611,8 +611,8 @@ func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID
 	tr.assemble()
 	tr.incarnation = 1
 	tr.cfg.skipWarmUp = true
-	tr.ports.list = []*fabricPort{{name: FabricStream, port: port, caps: fabric.Capabilities{MaxFrame: 1 << 20}}}
-	if err := tr.local.Start(bootstrap.Config{ID: tr.ID, Logger: tr.lg}); err != nil {
+	tr.ports.list = []*mesh.Fabric{{name: mesh.FabricStream, port: port, caps: fabric.Capabilities{MaxFrame: 1 << 20}}}
+	if err := tr.links.Start(mesh.Config{ID: tr.ID, Logger: tr.lg}); err != nil {
 		t.Fatal(err)
 	}
 	if err := tr.initEngine(); err != nil {
@@ -640,7 +640,7 @@ func (t *Transport) reach(id types.ID) {
 	p := t.newPeer(id, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, true) })
 	t.peers.add(p)
-	t.newControlHandler(p).setProcess(bootstrap.Process{Incarnation: 1, Newest: 1, Features: bootstrap.AllFeatures})
+	t.newControlHandler(p).setProcess(mesh.Process{Incarnation: 1, Newest: 1, Features: allFeatures})
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, 0, true) })
 }
 
@@ -744,7 +744,7 @@ func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
 // When several fabrics report link changes concurrently, the final route must match the final link
 // states.
 func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
-	n := startNodes(t, nodeOptions{config: Config{Fabrics: []string{FabricUDP, FabricStream}}})[0]
+	n := startNodes(t, nodeOptions{config: Config{Fabrics: []string{mesh.FabricUDP, mesh.FabricStream}}})[0]
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"}) // No server listens there.
 	p := n.dv.peer(2)
 	for i := range 10000 {

@@ -2,12 +2,10 @@ package transport
 
 import (
 	"cmp"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
-
-	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
@@ -64,15 +62,15 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded {
 		et.events.add(event)
 	}
-	level := zapcore.InfoLevel
+	level := slog.LevelInfo
 	switch v.Kind {
 	case election.EventRefusedTerm, election.EventOverflow, election.EventGaveUp, election.EventDisruptive:
-		level = zapcore.WarnLevel
+		level = slog.LevelWarn
 	case election.EventHeldBack, election.EventDiscarded, election.EventLate, election.EventRound, election.EventRefused, election.EventAttemptTimeout:
-		level = zapcore.DebugLevel // These events can be very frequent.
+		level = slog.LevelDebug // These events can be very frequent.
 	}
-	if c := et.lg.Check(level, "election: "+event.String()); c != nil {
-		c.Write(et.idField(), zap.Uint64("term", v.Term))
+	if et.lg.Enabled(et.ctx, level) {
+		et.lg.Log(et.ctx, level, "election: "+event.String(), et.idField(), slog.Uint64("term", v.Term))
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -44,7 +44,7 @@ func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
 func awaitStream(t *testing.T, n, by *node) {
 	t.Helper()
 	poll.Until(t, "the control stream is up", func() bool {
-		return by.dv.peer(n.id).control.Dialed() && n.dv.isUp(by.id, n.dv.ports.stream().index)
+		return by.dv.peer(n.id).links.Dialed() && n.dv.isUp(by.id, n.dv.ports.stream().index)
 	})
 }
 
@@ -68,11 +68,11 @@ func anotherStream(n, by *node, since uint64) bool {
 	lost, again := false, false
 	events, _, _ := n.dv.EventsAfter(since)
 	for _, v := range events {
-		if v.Member == n.id.String() && v.Peer == by.id.String() && v.Link != nil && v.Link.Fabric == FabricStream {
+		if v.Member == n.id.String() && v.Peer == by.id.String() && v.Link != nil && v.Link.Fabric == mesh.FabricStream {
 			lost, again = lost || !v.Link.Up, lost && v.Link.Up
 		}
 	}
-	return again && by.dv.peer(n.id).control.Dialed()
+	return again && by.dv.peer(n.id).links.Dialed()
 }
 
 // closeConnections closes all connections that the followers dialed to the leader, and returns the
@@ -120,11 +120,11 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 		both, refusing bool
 	}{{"inbound connection and redial reset", false, false}, {"both connections and redial reset", true, false}, {"listener closed", false, true}} {
 		runVirtual(t, c.name, func(t *testing.T) {
-			streams := Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true, Fabrics: []string{FabricStream}}
+			streams := Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true, Fabrics: []string{mesh.FabricStream}}
 			var resets, done atomic.Int64
 			nodes := startNodes(t, nodeOptions{config: streams}, nodeOptions{config: streams, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					if r.URL.Path == bootstrap.Path && r.Header.Get("X-Dv-Prove") == "" && resets.Add(-1) >= 0 {
+					if r.URL.Path == mesh.Path && r.Header.Get("X-Dv-Prove") == "" && resets.Add(-1) >= 0 {
 						done.Add(1)
 						panic(http.ErrAbortHandler) // closes the connection
 					}
@@ -133,7 +133,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 			}})
 			first, second := nodes[0], nodes[1]
 			first.tr.AddPeer(3, []string{"http://127.0.0.1:1"})
-			onRoute(t, FabricStream, nodes...)
+			onRoute(t, mesh.FabricStream, nodes...)
 			leadAs(t, &first.dv.driver, second)
 			awaitStream(t, second, first)
 			before := first.dv.LastEvent()
@@ -149,7 +149,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 			cutStreams(t, second, first)
 			if c.refusing {
 				poll.Until(t, "a dial is refused", func() bool {
-					return strings.Contains(first.dv.peer(second.id).control.State().DialError, "refused")
+					return strings.Contains(first.dv.peer(second.id).links.State().DialError, "refused")
 				})
 				second.listen(t, second.listener.Addr().String(), nodeOptions{})
 				go second.srv.Serve(second.listener)
@@ -184,7 +184,7 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 			second := start()
 			front := newProxy(t, second)
 			first.tr.UpdatePeer(2, []string{"http://" + front.addr})
-			onRoute(t, FabricStream, first, second)
+			onRoute(t, mesh.FabricStream, first, second)
 			leadAs(t, &first.dv.driver, second)
 			before := first.dv.LastEvent()
 			if again {

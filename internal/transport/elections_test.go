@@ -576,7 +576,7 @@ func TestShortElectionTimeoutDisablesElectionStateMachine(t *testing.T) {
 func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		p := nodes[0].dv.peer(2)
 		poll.Until(t, "rafthttp is connected too", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
 		if p.isRafthttpOnly() {
@@ -610,13 +610,13 @@ func TestPartitionedVoterIsNotMistakenForUnmodifiedEtcd(t *testing.T) {
 		hole := newProxy(t, nodes[1])
 		nodes[0].tr.AddPeer(2, []string{"http://" + hole.addr})
 		nodes[1].tr.AddPeer(1, []string{nodes[0].url})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		tr, p := nodes[0].dv, nodes[0].dv.peer(2)
 		poll.Until(t, "rafthttp is connected too", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
 		hole.cut()
 		poll.Until(t, "the peer is silent and does not count as rafthttp-only", func() bool {
 			p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
-			return !p.connected() && !tr.inner.ActiveSince(2).IsZero() && !p.isRafthttpOnly()
+			return !p.links.Connected() && !tr.inner.ActiveSince(2).IsZero() && !p.isRafthttpOnly()
 		})
 		if err := tr.fallback.Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
 			t.Fatal(err)

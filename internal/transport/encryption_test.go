@@ -73,11 +73,11 @@ func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
 	tap := newWiretap(t, nodes)
 	for i, n := range nodes {
 		// With udp as the only fabric, every message passes through the wiretap.
-		n.start(t, nodeOptions{config: Config{Fabrics: []string{FabricUDP}, RequireFabric: true, AdvertiseUDP: tap.ends[i].LocalAddr().String()}})
+		n.start(t, nodeOptions{config: Config{Fabrics: []string{mesh.FabricUDP}, RequireFabric: true, AdvertiseUDP: tap.ends[i].LocalAddr().String()}})
 		t.Cleanup(n.stop)
 	}
 	introduce(nodes[:])
-	onRoute(t, FabricUDP, a, b)
+	onRoute(t, mesh.FabricUDP, a, b)
 
 	const secret = "password=hunter2"
 	m := appendMsg(a.id, b.id, 1, strings.Repeat(secret, 100))

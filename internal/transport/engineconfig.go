@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"slices"
 	"time"
 
 	"github.com/raftdv/dv/barrier"
@@ -45,16 +44,7 @@ func (t *Transport) initEngine() error {
 			StallAfter:    t.cfg.ElectionTimeout,
 		},
 	}
-	for _, p := range t.ports.list {
-		relay := p.name == FabricRelay
-		cfg.Ports = append(cfg.Ports, reach.Fabric{
-			Unlisted:  !relay && !slices.Contains(t.cfg.Fabrics, p.name),
-			Relay:     relay,
-			Stream:    p.name == FabricStream,
-			Datagrams: p.name == FabricUDP,
-			MaxFrame:  p.caps.MaxFrame,
-		})
-	}
+	cfg.Ports = t.links.RouterPorts()
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0
 	}
@@ -66,7 +56,7 @@ func (t *Transport) initEngine() error {
 	if cfg.Audit = t.cfg.Audit; cfg.Audit {
 		t.audit = t.newAudit()
 	}
-	if t.cfg.Members != nil || t.cfg.Frames != nil {
+	if t.cfg.Members != nil {
 		cfg.Links = &reach.LinkConfig{SuspectAfter: reach.SuspectAfter, Heartbeat: t.cfg.Heartbeat, IdleHeartbeat: orderIdleBeat}
 	}
 	if t.cfg.Members != nil {

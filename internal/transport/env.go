@@ -2,23 +2,21 @@ package transport
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"time"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
 // env holds the identity, configuration and lifetime that all components of a transport share.
-// Start fills it in before it starts any goroutine. Only events and lastStall change afterwards.
+// Start fills it in before it starts any goroutine. Only events changes afterwards.
 type env struct {
 	cfg         Config // with defaults applied
-	lg          *zap.Logger
+	lg          *slog.Logger
 	localID     types.ID
 	clusterID   types.ID
 	incarnation uint64
@@ -27,10 +25,6 @@ type env struct {
 	metrics     *metrics.Transport
 	hasFallback bool
 	events      eventLog
-
-	// lastStall is when the transport last detected that this process had been stalled, for example
-	// by SIGSTOP or CPU starvation.
-	lastStall timing.Instant
 
 	ctx    context.Context // canceled by Stop
 	cancel context.CancelFunc
@@ -41,7 +35,7 @@ type env struct {
 func (e *env) self() fabric.MemberID { return fabric.MemberID(e.localID) }
 
 // idField returns the log field that identifies this member.
-func (e *env) idField() zap.Field { return zap.String("local-member-id", e.localID.String()) }
+func (e *env) idField() slog.Attr { return slog.String("local-member-id", e.localID.String()) }
 
 // newSignal returns a channel for use with signal.
 func newSignal() chan struct{} { return make(chan struct{}, 1) }
@@ -60,6 +54,14 @@ func errorText(err error) string {
 		return ""
 	}
 	return err.Error()
+}
+
+// errorField returns a log field for err, which is omitted if err is nil.
+func errorField(key string, err error) slog.Attr {
+	if err == nil {
+		return slog.Attr{}
+	}
+	return slog.Any(key, err)
 }
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

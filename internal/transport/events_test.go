@@ -53,7 +53,7 @@ func TestEventLogKeepsNewestEvents(t *testing.T) {
 func TestTransportPublishesPeerEvents(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "b is active", func() bool { return !a.tr.ActiveSince(b.id).IsZero() })
 		b.stop()

@@ -41,7 +41,7 @@ func TestFIPSOnlyModeUsesTCPInsteadOfUDP(t *testing.T) {
 	t.Run("shm", func(t *testing.T) {
 		o := nodeOptions{config: withShm(t)}
 		nodes := startNodes(t, o, o)
-		onRoute(t, FabricShm, nodes...)
+		onRoute(t, mesh.FabricShm, nodes...)
 		exchange(t, nodes)
 	})
 	t.Run("claims", testAuditReportsLogMismatch)
@@ -56,7 +56,7 @@ func mixedFIPSCluster(t *testing.T, tls transport.TLSInfo) {
 	fips140.WithoutEnforcement(func() { nodes[2].start(t, o) })
 	t.Cleanup(nodes[2].stop)
 	introduce(nodes)
-	onRoute(t, FabricStream, nodes...)
+	onRoute(t, mesh.FabricStream, nodes...)
 	exchange(t, nodes)
 	db := randomDB(1 << 20)
 	for _, to := range nodes[1:] {
@@ -65,7 +65,7 @@ func mixedFIPSCluster(t *testing.T, tls transport.TLSInfo) {
 	}
 	for i, n := range nodes {
 		fabrics := n.dv.State().Fabrics
-		state := fabrics[slices.IndexFunc(fabrics, func(f status.Fabric) bool { return f.Name == FabricUDP })]
+		state := fabrics[slices.IndexFunc(fabrics, func(f status.Fabric) bool { return f.Name == mesh.FabricUDP })]
 		if enforced := i < 2; (state.Error == udp.ErrFIPS.Error()) != enforced {
 			t.Errorf("member %s, FIPS 140-only mode %v: udp is %+v", n.id, enforced, state)
 		}

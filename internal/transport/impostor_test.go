@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 )
 
 // An unauthenticated dialer that uses the ID of a stopped member must not lock that member out when
@@ -30,7 +30,7 @@ func impostor(t *testing.T, a, b *node) net.Conn {
 	resp, conn := dialRaw(t, a, b.id, nil, func(hello map[string]any) {
 		hello["incarnation"] = time.Now().Add(time.Hour).UnixMicro()
 		hello["token"] = make([]byte, 32)
-		hello["fabrics"] = map[string]bootstrap.Offer{FabricUDP: {Addr: "127.0.0.1:1", Wire: udp.WireVersion}}
+		hello["fabrics"] = map[string]mesh.Offer{mesh.FabricUDP: {Addr: "127.0.0.1:1", Wire: udp.WireVersion}}
 	})
 	if resp.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("the impostor's dial returned %s, want 101", resp.Status)
@@ -49,7 +49,7 @@ func testImpostorLockout(t *testing.T, self, member types.ID) {
 	t.Cleanup(b.stop)
 	b.tr.AddPeer(a.id, []string{a.url})
 	poll.Until(t, "both members use udp", func() bool {
-		return a.dv.peer(b.id).routeName() == FabricUDP && b.dv.peer(a.id).routeName() == FabricUDP
+		return a.dv.peer(b.id).routeName() == mesh.FabricUDP && b.dv.peer(a.id).routeName() == mesh.FabricUDP
 	})
 }
 
@@ -65,7 +65,7 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 			}}}
 			nodes := startNodes(t, o, o)
 			a, b := nodes[0], nodes[1]
-			onRoute(t, FabricUDP, nodes...)
+			onRoute(t, mesh.FabricUDP, nodes...)
 			poll.Until(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
 			for status := 0; status != http.StatusSwitchingProtocols; {
 				a.conns.cut() // a brief network outage
@@ -73,7 +73,7 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 				status = resp.StatusCode
 				conn.Close()
 			}
-			onRoute(t, FabricUDP, nodes...)
+			onRoute(t, mesh.FabricUDP, nodes...)
 			poll.Until(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
 			exchange(t, nodes)
 		})
@@ -90,7 +90,7 @@ func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
 	t.Cleanup(a.stop)
 	a.tr.AddPeer(b.id, []string{b.url})
 	conn := impostor(t, a, b)
-	poll.Until(t, "a has the impostor's token", func() bool { return a.dv.peer(b.id).control.Proof("") != nil })
+	poll.Until(t, "a has the impostor's token", func() bool { return a.dv.peer(b.id).links.Proof("") != nil })
 	conn.Close()
 	a.tr.RemovePeer(b.id)
 	a.tr.AddPeer(b.id, []string{b.url})
@@ -98,7 +98,7 @@ func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
 	t.Cleanup(b.stop)
 	b.tr.AddPeer(a.id, []string{a.url})
 	poll.Until(t, "both members use udp", func() bool {
-		return a.dv.peer(b.id).routeName() == FabricUDP && b.dv.peer(a.id).routeName() == FabricUDP
+		return a.dv.peer(b.id).routeName() == mesh.FabricUDP && b.dv.peer(a.id).routeName() == mesh.FabricUDP
 	})
 }
 
@@ -117,7 +117,7 @@ func TestImpostorDoesNotBlockRelays(t *testing.T) {
 		poll.Until(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
 		w.cut(a, b, true)
 		poll.Until(t, "a reaches b through a relay", func() bool {
-			return a.dv.peer(b.id).routeName() == FabricRelay && b.dv.peer(a.id).routeName() == FabricRelay
+			return a.dv.peer(b.id).routeName() == mesh.FabricRelay && b.dv.peer(a.id).routeName() == mesh.FabricRelay
 		})
 	})
 }

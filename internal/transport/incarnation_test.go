@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 )
 
 // After applying a snapshot, etcd removes all peers and adds them again. A peer that is added again
@@ -23,21 +23,21 @@ func TestReaddedPeerKeepsAuthTokensOnlyForSameURLs(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		a, b := nodes[0], nodes[1]
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		shown := func() bool { return authenticated(a, b) && authenticated(b, a) }
 		poll.Until(t, "both members are authenticated", shown)
-		tokens := b.dv.peer(1).control.Tokens()
+		tokens := b.dv.peer(1).links.Tokens()
 		b.tr.RemovePeer(1)
 		b.tr.AddPeer(1, []string{a.url})
-		if now := b.dv.peer(1).control.Tokens(); !reflect.DeepEqual(now, tokens) {
+		if now := b.dv.peer(1).links.Tokens(); !reflect.DeepEqual(now, tokens) {
 			t.Error("the peer's tokens changed")
 		}
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		poll.Until(t, "both members are authenticated again", shown)
 
 		b.tr.RemovePeer(1)
 		b.tr.AddPeer(1, []string{"http://127.0.0.1:1"})
-		if b.dv.peer(1).control.Proof("") != nil {
+		if b.dv.peer(1).links.Proof("") != nil {
 			t.Error("the peer kept its tokens although its URL changed")
 		}
 	})
@@ -46,8 +46,8 @@ func TestReaddedPeerKeepsAuthTokensOnlyForSameURLs(t *testing.T) {
 func TestRemovedPeerHistoryIsBounded(t *testing.T) {
 	var f removedPeers
 	for id := range types.ID(3 * maxRemovedPeers) {
-		f.remember(&peer{id: id, control: new(bootstrap.Peer)})
-		f.remember(&peer{id: id, control: new(bootstrap.Peer)})
+		f.remember(&peer{id: id, control: new(mesh.Peer)})
+		f.remember(&peer{id: id, control: new(mesh.Peer)})
 	}
 	if len(f.list) != maxRemovedPeers || f.list[0].id != 2*maxRemovedPeers {
 		t.Errorf("%d removed peers are remembered, the oldest being %v; want only the newest maxFormer", len(f.list), f.list[0].id)
@@ -76,7 +76,7 @@ func TestMaximumIncarnationNumberDoesNotLockOutRestartedMember(t *testing.T) {
 	b.tr.AddPeer(a.id, []string{a.url})
 	speaks := func(b *node, index uint64, data string) {
 		t.Helper()
-		onRoute(t, FabricUDP, a, b)
+		onRoute(t, mesh.FabricUDP, a, b)
 		poll.Until(t, "both members are in the same view", func() bool {
 			x, y := a.dv.State().Order, b.dv.State().Order
 			return x.Member && y.Member && len(x.Members) == 2 && x.View == y.View
@@ -105,7 +105,7 @@ func TestMaximumIncarnationNumberDoesNotLockOutRestartedMember(t *testing.T) {
 // real incarnation.
 func TestForgedIncarnationNumbersDoNotBlockRealProposals(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		a, b := pairOn(t, FabricStream)
+		a, b := pairOn(t, mesh.FabricStream)
 		receive := b.dv.decoderFor(a.id)
 		for i := range uint64(8) {
 			m := proposalMsg(a, b, "invented")

@@ -70,7 +70,7 @@ func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.In
 // canceling each other's dials.
 func TestDistantMembersConnectWithFewDials(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{RequireFabric: true, Fabrics: []string{FabricStream}}, tls: testTLS(t)}
+		o := nodeOptions{config: Config{RequireFabric: true, Fabrics: []string{mesh.FabricStream}}, tls: testTLS(t)}
 		a, b := newNode(t, 1, o), newNode(t, 2, o)
 		for _, n := range []*node{a, b} {
 			n.start(t, o)
@@ -84,7 +84,7 @@ func TestDistantMembersConnectWithFewDials(t *testing.T) {
 		a.tr.AddPeer(types.ID(2), toB)
 		b.tr.AddPeer(types.ID(1), toA)
 		poll.Until(t, "both members are connected", func() bool {
-			return a.dv.peer(2).control.Dialed() && b.dv.peer(1).control.Dialed()
+			return a.dv.peer(2).links.Dialed() && b.dv.peer(1).links.Dialed()
 		})
 		if n := dials.Load(); n > 8 {
 			t.Errorf("connecting took %d dials, want at most 8", n)

@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
 )
 
 // The transport treats a learner like any other peer for connections, routes, replication and
@@ -40,7 +39,7 @@ func (s *membership) unsupportedVoter(m *election.Members) string {
 			return fmt.Sprintf("voter %s is not a peer of this transport", id)
 		case p.isStock():
 			return fmt.Sprintf("voter %s speaks rafthttp only", id)
-		case p.process().Features != 0 && p.process().Features&bootstrap.FeatureElections == 0:
+		case p.process().Features != 0 && p.process().Features&featureElections == 0:
 			return fmt.Sprintf("voter %s runs a version without fast elections", id)
 		case p.isRafthttpOnly():
 			return fmt.Sprintf("voter %s is reached over rafthttp only", id)

@@ -3,11 +3,10 @@ package transport
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
@@ -53,7 +52,7 @@ func (m Members) internal() election.Members {
 
 const (
 	// membersInterval is how often Config.Members is polled.
-	membersInterval = maxCheckInterval
+	membersInterval = 250 * time.Millisecond
 	// MinElectionTimeout is the shortest raft election timeout with which an election that the
 	// transport starts can finish before raft's own timer fires.
 	MinElectionTimeout = 2 * (reach.SuspectAfter + holdLimit)
@@ -161,9 +160,9 @@ func (s *membership) explain(why string) (log func()) {
 	wanted := s.wanted
 	return func() {
 		if why != "" {
-			s.lg.Info("fast elections are disabled, so raft uses its own timers", s.idField(), zap.String("reason", why))
+			s.lg.Info("fast elections are disabled, so raft uses its own timers", s.idField(), slog.String("reason", why))
 		} else {
-			s.lg.Info("fast elections are enabled", s.idField(), zap.Stringer("mode", wanted))
+			s.lg.Info("fast elections are enabled", s.idField(), slog.String("mode", wanted.String()))
 		}
 	}
 }
@@ -186,7 +185,7 @@ func (s *membership) setMode(m ElectionMode) error {
 	s.wanted = m
 	s.driver.mu.Unlock()
 	if was != m {
-		s.lg.Info("election mode changed", s.idField(), zap.Stringer("from", was), zap.Stringer("to", m))
+		s.lg.Info("election mode changed", s.idField(), slog.String("from", was.String()), slog.String("to", m.String()))
 	}
 	s.refresh()
 	return nil

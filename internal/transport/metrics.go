@@ -1,11 +1,12 @@
 package transport
 
 import (
+	"log/slog"
 	"maps"
 
-	"go.uber.org/zap"
-
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -15,8 +16,8 @@ func (t *Transport) startMetrics() error {
 		Registry:    t.cfg.Registerer,
 		WithoutEtcd: !t.hasFallback,
 		Local:       t.self(),
-		Fabrics:     knownFabrics,
-		Links:       t.ports.visitStats,
+		Fabrics:     mesh.KnownFabrics(),
+		Links:       netstatus.LinkSource(t.ports.list),
 		Elections:   t.electionMetrics,
 		Order:       t.orderMetrics,
 		Disks:       t.rollbacks.stats,
@@ -27,7 +28,7 @@ func (t *Transport) startMetrics() error {
 	// All etcd servers of a process must use the default registry, even those of different clusters
 	// that have the same member ID. That must not keep one from starting.
 	if err != nil && t.hasFallback {
-		t.lg.Warn("failed to register some metrics", zap.Error(err))
+		t.lg.Warn("failed to register some metrics", slog.Any("error", err))
 		return nil
 	}
 	return err
@@ -53,7 +54,7 @@ func (t *Transport) orderMetrics() metrics.Order {
 
 	f := metrics.Order{
 		Delivery:      *s.Order,
-		Relays:        status.Relays(t.local.RelayStats()),
+		Relays:        status.Relays(t.links.RelayStats()),
 		Follower:      status.Follower(t.driver.roundTrips()),
 		Confirmations: t.confirmer.stats(),
 		Retries:       t.proposer.stats(),
@@ -62,7 +63,7 @@ func (t *Transport) orderMetrics() metrics.Order {
 		f.Peers = append(f.Peers, metrics.OrderPeer{
 			Peer:    p.id.String(),
 			Direct:  t.driver.reach(p).Direct,
-			Relayed: p.routeName() == FabricRelay,
+			Relayed: p.routeName() == mesh.FabricRelay,
 		})
 	}
 	return f

@@ -14,12 +14,12 @@ import (
 // Running transports export their series in the default registry, and stopped transports leave none
 // behind.
 func TestMetricsAreExportedUntilStop(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}}}
+	o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}}}
 	var a, b *node
 	t.Run("running", func(t *testing.T) {
 		nodes := startNodes(t, o, o)
 		a, b = nodes[0], nodes[1]
-		onRoute(t, FabricStream, a, b)
+		onRoute(t, mesh.FabricStream, a, b)
 		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "data")})
 		b.tr.Send([]*raftpb.Message{acceptMsg(uint64(b.id), uint64(a.id), 5, 7)})
 		for _, n := range nodes {

@@ -67,7 +67,7 @@ func withTestDefaults(c Config) Config {
 	}
 
 	if len(c.Fabrics) == 0 {
-		c.Fabrics = []string{FabricStream}
+		c.Fabrics = []string{mesh.FabricStream}
 	}
 	// A socket would stop the clock, so a member that lists udp fails to open it.
 	c.ListenUDP = "unavailable in virtual time"

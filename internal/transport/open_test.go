@@ -70,7 +70,7 @@ func TestOpenUsesUDPByDefault(t *testing.T) {
 	t.Parallel()
 
 	nodes := openAll(t, Config{}, listenAll(t, "http", 2))
-	onRoute(t, FabricUDP, nodes...)
+	onRoute(t, mesh.FabricUDP, nodes...)
 	deliverOnce(t, nodes[0], nodes[1])
 }
 
@@ -98,8 +98,8 @@ func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
 				}
 			}
 			nodes := openAll(t, Config{Members: votersOf(1, 2, 3), Audit: true}, networks)
-			onRoute(t, FabricStream, nodes[0], nodes[2])
-			onRoute(t, FabricRelay, nodes[0], nodes[1])
+			onRoute(t, mesh.FabricStream, nodes[0], nodes[2])
+			onRoute(t, mesh.FabricRelay, nodes[0], nodes[1])
 			deliverOnce(t, nodes[0], nodes[1])
 			poll.Until(t, "the state shows whether TLS is used", func() bool {
 				s := nodes[2].dv.State()

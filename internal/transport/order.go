@@ -5,12 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
@@ -20,7 +19,6 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
@@ -129,7 +127,7 @@ func (od *orderer) configure(m *election.Members, stock string) {
 		}
 	})
 	if changed {
-		od.lg.Warn("cannot take part in views (the membership groups for ordered delivery)", od.idField(), zap.Error(err))
+		od.lg.Warn("cannot take part in views (the membership groups for ordered delivery)", od.idField(), slog.Any("error", err))
 	}
 }
 
@@ -140,7 +138,7 @@ func (od *orderer) directVoter(voters []fabric.MemberID) string {
 		if p == nil {
 			continue
 		}
-		if f := p.process().Features; f != 0 && f&bootstrap.FeatureOrdered == 0 {
+		if f := p.process().Features; f != 0 && f&featureOrdered == 0 {
 			return fmt.Sprintf("voter %s does not have ordered delivery enabled", id)
 		}
 	}
@@ -173,8 +171,8 @@ func (od *orderer) handle(e *ordered.Event) (full bool) {
 func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 	v := installed.View
 	names := instanceNames(v.Members)
-	od.lg.Info("view changed", od.idField(), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
-		zap.Strings("members", names), zap.Bool("member", installed.Member), zap.Bool("stayed", installed.Stayed))
+	od.lg.Info("view changed", od.idField(), slog.Uint64("origin", v.Origin), slog.Uint64("number", v.Number),
+		slog.Any("members", names), slog.Bool("member", installed.Member), slog.Bool("stayed", installed.Stayed))
 	od.events.add(status.Event{
 		Time:   at,
 		Member: od.localID.String(),
@@ -256,7 +254,7 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 		})
 	}
 	p := od.peers.get(types.ID(from))
-	if !mine || p == nil || p.paused.Load() {
+	if !mine || p == nil || p.links.Paused() {
 		return nil
 	}
 	if err := wire.CheckMessage(m, from); err != nil {

@@ -3,7 +3,6 @@ package transport
 import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
@@ -45,12 +44,6 @@ func (t *Transport) MendPeer(id types.ID) {
 // pause starts or stops dropping the traffic of one peer. The periodic state broadcasts are dropped
 // too, because they would show that the member is alive.
 func (t *Transport) pause(p *peer, on bool) {
-	p.paused.Store(on)
+	p.links.Pause(on)
 	t.driver.input(func(m *engine.Engine, _ ordered.Instant) { m.Pause(p.member, on) })
-	p.control.Pause(on)
-	for _, r := range t.ports.list {
-		if w, ok := r.port.(fabric.RowWithholder); ok {
-			w.WithholdRow(p.member, on)
-		}
-	}
 }

@@ -3,20 +3,19 @@ package transport
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.uber.org/zap"
-
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
 	"github.com/raftdv/dv/raftdv/status"
@@ -32,42 +31,35 @@ type peer struct {
 
 	id                 types.ID
 	member             fabric.MemberID
-	control            *bootstrap.Peer
+	links              *mesh.Peer
 	requests           *peerhttp.Link
 	metrics            *metrics.Peer
-	paused             atomic.Bool
 	snapshotUnanswered atomic.Bool // the peer did not respond to the last snapshot
 	proposals          chan *raftpb.Message
 	route              atomic.Int32 // an index into ports.list, routeRafthttp or routeNone
 	// newest is the peer's most recent handshake, or nil before the first one. Its Incarnation is
 	// zero if the peer runs unmodified etcd.
-	newest    atomic.Pointer[bootstrap.Process]
+	newest    atomic.Pointer[mesh.Process]
 	rafthttp  rafthttpPeer
 	refusedAt timing.Instant // when a rejected message was last logged
 	inboxes   []inbox        // receive buffers, one for each port; only that port's receiver uses its entry
 	// inRaft counts the peer's messages that are waiting for raft to accept them.
 	inRaft atomic.Int32
 
-	// lastStats is the previous sample of the counters of the link in use. Only monitor.run
-	// accesses it.
-	lastStats portStats
-	sessions  sessions
-	ctx       context.Context // canceled when the peer is removed
+	ctx context.Context // canceled when the peer is removed
 
 	mu         sync.Mutex // guards the fields below
-	downReason []error    // for each port, why its link to the peer is down
 	activeFrom time.Time  // zero while the peer is inactive
 }
 
-// stop stops the goroutines that connect to the peer, and waits for them to exit.
+// stop marks the peer inactive and removes its metrics. Its links must have been closed.
 func (p *peer) stop() {
-	p.control.Stop()
 	p.deactivate(errors.New("peer removed"))
 	p.metrics.Close()
 }
 
 // process returns the peer's most recent handshake, or the zero value if there has been none.
-func (p *peer) process() (m bootstrap.Process) {
+func (p *peer) process() (m mesh.Process) {
 	if known := p.newest.Load(); known != nil {
 		m = *known
 	}
@@ -88,12 +80,12 @@ func (p *peer) routeName() string { return p.ports.routeName(p.route.Load()) }
 
 // updateURLs changes the peer's URLs, and notes whether rafthttp may still be using a removed one.
 func (p *peer) updateURLs(urls types.URLs) {
-	for _, former := range p.control.URLs() {
+	for _, former := range p.links.URLs() {
 		if !slices.Contains(urls.StringSlice(), former) {
 			p.rafthttp.urlChanged.Set(time.Now())
 		}
 	}
-	p.control.Update(urls)
+	p.links.SetURLs(urls)
 }
 
 // logInterval is the minimum time between repetitions of a rate-limited log message.
@@ -106,7 +98,7 @@ func (p *peer) refuse(err error) {
 		return
 	}
 	p.env.lg.Warn("rejected a message from peer", p.env.idField(),
-		zap.String("remote-peer-id", p.id.String()), zap.Error(err))
+		slog.String("remote-peer-id", p.id.String()), slog.Any("error", err))
 }
 
 // publish adds an event about the peer to the member's event log.

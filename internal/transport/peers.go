@@ -2,19 +2,17 @@ package transport
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
 	"github.com/raftdv/dv/ordered"
 )
@@ -77,15 +75,15 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 		panic("transport stopped")
 	}
 	p := t.peers.get(id)
-	if p != nil && !p.control.IsRemote() {
+	if p != nil && !p.links.Provisional() {
 		return
 	}
 	urls, err := types.NewURLs(us)
 	if err != nil {
-		t.lg.Panic("invalid peer URLs", zap.Strings("urls", us), zap.Error(err))
+		panic(fmt.Sprintf("invalid peer URLs %q: %v", us, err))
 	}
 	if p != nil {
-		if slices.Equal(p.control.URLs(), urls.StringSlice()) {
+		if slices.Equal(p.links.URLs(), urls.StringSlice()) {
 			t.promoteRemote(p)
 			return
 		}
@@ -102,12 +100,9 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 
 // addPeer adds and starts a new peer. The caller must hold peers.mu.
 func (t *Transport) addPeer(p *peer) {
-	same := t.peers.removed.restore(p)
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, same) })
+	t.peers.removed.drop(p.id)
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, p.links.Restored()) })
 	t.peers.add(p)
-	for _, r := range t.ports.list {
-		r.addPeer(p.member)
-	}
 	t.startPeer(p)
 	t.membership.refreshSoon()
 }
@@ -115,18 +110,17 @@ func (t *Transport) addPeer(p *peer) {
 // newPeer returns a peer that has not started to dial.
 func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 	p := &peer{
-		env:        &t.env,
-		ports:      &t.ports,
-		inner:      t.inner,
-		id:         id,
-		member:     fabric.MemberID(id),
-		proposals:  make(chan *raftpb.Message, t.cfg.ProposalQueue),
-		inboxes:    make([]inbox, len(t.ports.list)),
-		downReason: make([]error, len(t.ports.list)),
+		env:       &t.env,
+		ports:     &t.ports,
+		inner:     t.inner,
+		id:        id,
+		member:    fabric.MemberID(id),
+		proposals: make(chan *raftpb.Message, t.cfg.ProposalQueue),
+		inboxes:   make([]inbox, len(t.ports.list)),
 	}
-	p.control = t.local.NewPeer(id, urls, t.newControlHandler(p))
-	p.ctx = p.control.Context()
-	p.metrics = t.metrics.AddPeer(p.member, func() int { return p.control.State().Wire }, t.cfg.RequireFabric)
+	p.links = t.links.NewPeer(p.member, urls, t.newControlHandler(p))
+	p.ctx = p.links.Context()
+	p.metrics = t.metrics.AddPeer(p.member, p.links.Wire, t.cfg.RequireFabric)
 	p.requests = peerhttp.NewLink(p.ctx, peerhttp.Config{
 		Peer:    p.member,
 		Logger:  t.lg,
@@ -140,7 +134,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 
 func (t *Transport) startPeer(p *peer) {
 	p.metrics.Route(p.routeName())
-	p.control.Start()
+	p.links.Start()
 	// This goroutine calls raft, which may wait for a lock that the caller of RemovePeer holds.
 	// Therefore only Stop waits for it, and RemovePeer does not.
 	t.wg.Go(func() { t.stepper.runProposals(p) })
@@ -148,13 +142,11 @@ func (t *Transport) startPeer(p *peer) {
 
 // AddRemote adds a member that is not a peer yet but can help this member to catch up. It is
 // reached over the fallback only. Without a fallback, it becomes a peer with the restrictions that
-// remotes.go describes. With Config.Frames it is ignored, because such a program adds every host
-// itself.
+// remotes.go describes.
 func (t *Transport) AddRemote(id types.ID, us []string) {
-	switch {
-	case t.hasFallback:
+	if t.hasFallback {
 		t.inner.AddRemote(id, us)
-	case t.cfg.Frames == nil:
+	} else {
 		t.addRemote(id, us)
 	}
 }
@@ -169,7 +161,7 @@ func (t *Transport) RemovePeer(id types.ID) {
 func (t *Transport) removePeer(id types.ID) {
 	if p := t.peers.get(id); p != nil {
 		t.disconnect(p)
-		t.peers.removed.remember(p)
+		t.peers.removed.remember(id)
 		t.audit.SetPeer(p.member, nil)
 	}
 	t.inner.RemovePeer(id)
@@ -179,10 +171,8 @@ func (t *Transport) removePeer(id types.ID) {
 func (t *Transport) disconnect(p *peer) {
 	t.peers.remove(p)
 	t.peers.unlistRemote(p)
-	p.stop() // Stop first, because the peer's goroutines may still open sessions.
-	for _, r := range t.ports.list {
-		r.removePeer(p.member)
-	}
+	p.links.Remove()
+	p.stop()
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
 	t.membership.refreshSoon()
 }
@@ -206,7 +196,7 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	}
 	urls, err := types.NewURLs(us)
 	if err != nil {
-		t.lg.Panic("invalid peer URLs", zap.Strings("urls", us), zap.Error(err))
+		panic(fmt.Sprintf("invalid peer URLs %q: %v", us, err))
 	}
 	t.audit.SetPeer(p.member, us)
 	t.inner.UpdatePeer(id, us)
@@ -216,44 +206,19 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 // maxRemovedPeers limits how many removed peers are remembered.
 const maxRemovedPeers = 64
 
-// removedPeers remembers the authentication tokens of recently removed peers. After applying a
-// snapshot, etcd removes all peers and adds them again. With new tokens, the member would reject
-// each peer until both sides had redialed, and would mistake partitioned peers for peers that have
-// not started.
-type removedPeers struct {
-	list []removedPeer // oldest first
-}
+// removedPeers lists the recently removed peers, oldest first. They must not return as remotes.
+type removedPeers []types.ID
 
-type removedPeer struct {
-	id     types.ID
-	tokens bootstrap.Tokens
-}
-
-// remember saves the authentication tokens of p, which has just been removed.
-func (f *removedPeers) remember(p *peer) {
-	f.drop(p.id)
-	if len(f.list) == maxRemovedPeers {
-		f.list = slices.Delete(f.list, 0, 1)
+func (r *removedPeers) remember(id types.ID) {
+	r.drop(id)
+	if len(*r) == maxRemovedPeers {
+		*r = slices.Delete(*r, 0, 1)
 	}
-	f.list = append(f.list, removedPeer{p.id, p.control.Tokens()})
+	*r = append(*r, id)
 }
 
-// restore gives a re-added peer the authentication tokens that remember saved, if any. It reports
-// whether p had been removed and has the same URLs as before.
-func (f *removedPeers) restore(p *peer) (same bool) {
-	for _, was := range f.list {
-		if was.id == p.id {
-			same = p.control.Restore(was.tokens)
-		}
-	}
-	f.drop(p.id)
-	return same
-}
+func (r *removedPeers) has(id types.ID) bool { return slices.Contains(*r, id) }
 
-func (f *removedPeers) has(id types.ID) bool {
-	return slices.ContainsFunc(f.list, func(was removedPeer) bool { return was.id == id })
-}
-
-func (f *removedPeers) drop(id types.ID) {
-	f.list = slices.DeleteFunc(f.list, func(was removedPeer) bool { return was.id == id })
+func (r *removedPeers) drop(id types.ID) {
+	*r = slices.DeleteFunc(*r, func(removed types.ID) bool { return removed == id })
 }

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 )
 
 // A program built on raft.RawNode may guard raft, its configuration and the transport's peers with
@@ -30,7 +30,7 @@ func TestRemovePeerDoesNotWaitForProcess(t *testing.T) {
 			if !stock {
 				// Wait for the connection, because messages that rafthttp posts during the
 				// handshake may be rejected.
-				onRoute(t, FabricStream, nodes...)
+				onRoute(t, mesh.FabricStream, nodes...)
 			}
 			unlocked := make(chan struct{}) // A mutex would stop the virtual clock.
 			waits := make(chan struct{}, 1)
@@ -130,7 +130,7 @@ func TestRafthttpFallbackStopsOncePeerLearnsOfThisMember(t *testing.T) {
 		"b applies a snapshot": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
 			b.tr.AddPeer(a.id, []string{a.url})
-			onRoute(t, FabricStream, a, b)
+			onRoute(t, mesh.FabricStream, a, b)
 			b.dv.RemoveAllPeers() // etcd removes all peers and then adds those in the snapshot.
 			time.Sleep(5 * time.Millisecond)
 			b.tr.AddPeer(a.id, []string{a.url})
@@ -149,11 +149,11 @@ func TestRafthttpFallbackStopsOncePeerLearnsOfThisMember(t *testing.T) {
 			nodes := startUnconnected(t, o, o)
 			meet(t, nodes[0], nodes[1])
 			time.Sleep(settleTime + 500*time.Millisecond)
-			onRoute(t, FabricStream, nodes...)
+			onRoute(t, mesh.FabricStream, nodes...)
 			before := dials.Load()
 			time.Sleep(2 * time.Second)
 			if n := dials.Load() - before; n > 0 {
-				t.Errorf("rafthttp streams were dialed %d times in 2s although both members use %s", n, FabricStream)
+				t.Errorf("rafthttp streams were dialed %d times in 2s although both members use %s", n, mesh.FabricStream)
 			}
 		})
 	}
@@ -167,14 +167,14 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 		"incompatible": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Dv-Wire", "98-99")
 			// Package bootstrap sends this response for an incompatible version.
-			http.Error(w, bootstrap.ErrWireVersion.Error(), http.StatusPreconditionFailed)
+			http.Error(w, mesh.ErrWireVersion.Error(), http.StatusPreconditionFailed)
 		},
 	} {
 		runVirtual(t, name, func(t *testing.T) {
 			var foreign atomic.Bool
 			o := nodeOptions{config: Config{RequireFabric: true}, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					if foreign.Load() && r.URL.Path == bootstrap.Path {
+					if foreign.Load() && r.URL.Path == mesh.Path {
 						answer(w, r)
 						return
 					}

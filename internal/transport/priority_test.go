@@ -11,7 +11,7 @@ func TestInvalidUDPPriorityIsRejected(t *testing.T) {
 	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "UDPPriority is 16") {
 		t.Errorf("Validate() = %v, want an error about UDPPriority", err)
 	}
-	if _, err := (&portSet{env: &env{localID: 1, cfg: cfg}}).openSessionPort(FabricUDP, nil); err == nil || !strings.Contains(err.Error(), "Priority is 16") {
+	if _, err := (&portSet{env: &env{localID: 1, cfg: cfg}}).openSessionPort(mesh.FabricUDP, nil); err == nil || !strings.Contains(err.Error(), "Priority is 16") {
 		t.Errorf("openSessionPort() = %v, want an error about Priority", err)
 	}
 }

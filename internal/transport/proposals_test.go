@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -42,7 +42,7 @@ func pairOn(t *testing.T, fabrics ...string) (a, b *node) {
 	nodes := startNodes(t, options, options)
 	onRoute(t, fabrics[0], nodes...)
 	a, b = nodes[0], nodes[1]
-	poll.Until(t, "b has dialed a and can accept its proposals", b.dv.peer(a.id).control.Dialed)
+	poll.Until(t, "b has dialed a and can accept its proposals", b.dv.peer(a.id).links.Dialed)
 	return a, b
 }
 
@@ -73,7 +73,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 			send := func(d time.Duration) {
 				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 					if !known {
-						a.dv.control(b.id).setProcess(bootstrap.Process{Incarnation: b.dv.incarnation, Newest: b.dv.incarnation, Features: bootstrap.AllFeatures &^ bootstrap.FeatureProposals})
+						a.dv.control(b.id).setProcess(mesh.Process{Incarnation: b.dv.incarnation, Newest: b.dv.incarnation, Features: allFeatures &^ featureProposals})
 					}
 					a.tr.Send([]*raftpb.Message{proposalMsg(a, b, fmt.Sprint(sent))})
 					sent++
@@ -90,7 +90,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 				w.cut(a, b, false)
 				send(500 * time.Millisecond)
 			}
-			w.onRoute(t, a, b, FabricStream)
+			w.onRoute(t, a, b, mesh.FabricStream)
 			missing := func() (missing int) {
 				got := b.proposed()
 				for i := range sent {
@@ -142,15 +142,15 @@ func TestForwardedProposalsWaitUntilPeerIsReachable(t *testing.T) {
 // in flight, so the proposal can safely be sent over rafthttp.
 func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		options := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true}}
+		options := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}}
 		nodes := startNodes(t, options, options)
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		blocked, free := a.stickAtAppend()
 		b.tr.Send([]*raftpb.Message{appendMsg(b.id, a.id, 7, "x")})
 		<-blocked // The port is now blocked and cannot report that the link is down.
 		a.dv.ports.stream().stream.RemovePeer(fabric.MemberID(b.id))
-		if route := a.dv.peer(b.id).routeName(); route != FabricStream {
+		if route := a.dv.peer(b.id).routeName(); route != mesh.FabricStream {
 			t.Fatalf("route = %s, want stream", route)
 		}
 		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "refused")})
@@ -169,7 +169,7 @@ func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 // other than MsgProp that carries a proposal header is rejected.
 func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		a, b := pairOn(t, FabricStream)
+		a, b := pairOn(t, mesh.FabricStream)
 		receive := b.dv.decoderFor(a.id)
 		for i, c := range []struct {
 			to, from uint64
@@ -205,7 +205,7 @@ func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 // incarnation. It must still be recognized as a duplicate.
 func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		a, b := pairOn(t, FabricStream)
+		a, b := pairOn(t, mesh.FabricStream)
 		receive := b.dv.decoderFor(a.id)
 		m := proposalMsg(a, b, "once")
 		give := func(to, number uint64, m *raftpb.Message) {
@@ -216,7 +216,7 @@ func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 		}
 		give(b.dv.incarnation, 1000, m)
 		// Simulate an incoming dial that claims a higher incarnation.
-		b.dv.control(a.id).Handshake(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures})
+		b.dv.control(a.id).Handshake(mesh.Process{Newest: a.dv.incarnation + 5, Features: allFeatures})
 		give(0, 1000, m)
 		give(0, 1001, proposalMsg(a, b, "last"))
 		poll.Until(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
@@ -230,9 +230,9 @@ func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 // once it accepts proposals again, and other messages must not wait behind them.
 func TestFullProposalQueueLosesNothing(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, ProposalQueue: 1}}
+		o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, ProposalQueue: 1}}
 		nodes := startNodes(t, o, o)
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		free := make(chan struct{})
 		release := sync.OnceFunc(func() { close(free) })
@@ -270,7 +270,7 @@ func TestFullProposalQueueLosesNothing(t *testing.T) {
 // if this process sent it, and only from the peer that it was sent to.
 func TestProposalBouncedByPeerIsAcceptedOnlyIfItWasForwardedToThatPeer(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		a, b := pairOn(t, FabricStream)
+		a, b := pairOn(t, mesh.FabricStream)
 		receive := a.dv.decoderFor(b.id)
 		for name, c := range map[string]struct {
 			life uint64
@@ -294,7 +294,7 @@ func TestProposalBouncedByPeerIsAcceptedOnlyIfItWasForwardedToThatPeer(t *testin
 func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 	t.Parallel()
 
-	a, b := pairOn(t, FabricUDP, FabricStream)
+	a, b := pairOn(t, mesh.FabricUDP, mesh.FabricStream)
 	blocked, free := b.stickAtAppend()
 	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})
 	<-blocked
@@ -306,7 +306,7 @@ func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 	poll.Within(observeTime, arrived)
 
 	// Simulate an incoming dial that claims a higher incarnation.
-	b.dv.control(a.id).Handshake(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures})
+	b.dv.control(a.id).Handshake(mesh.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: allFeatures})
 	close(free)
 
 	poll.Until(t, "the proposal has arrived", arrived)
@@ -329,7 +329,7 @@ func TestRelayedCopyOfProposalIsDropped(t *testing.T) {
 			t.Fatal("the original did not arrive")
 		}
 
-		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
 		time.Sleep(observeTime)
 		if a.dv.peer(b.id).counted(t, "raftdv_proposals_resent_total", "") == 0 {
 			t.Error("no retransmission was counted")

@@ -2,8 +2,7 @@ package transport
 
 import (
 	"errors"
-
-	"go.uber.org/zap"
+	"log/slog"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
@@ -64,8 +63,8 @@ func (d *driver) publishNow(now ordered.Instant) {
 			return
 		}
 		d.mu.Unlock()
-		if err := d.ports.list[port].port.Publish(row, to); err != nil && !errors.Is(err, fabric.ErrClosed) {
-			d.lg.Warn("failed to broadcast this member's state to its peers", zap.String("fabric", d.ports.list[port].name), zap.Error(err))
+		if err := d.ports.list[port].Port.Publish(row, to); err != nil && !errors.Is(err, fabric.ErrClosed) {
+			d.lg.Warn("failed to broadcast this member's state to its peers", slog.String("fabric", d.ports.list[port].Name), slog.Any("error", err))
 		}
 		d.mu.Lock()
 	}

@@ -86,13 +86,13 @@ func (p *peer) mayUseRafthttp() bool {
 }
 
 // isRafthttpOnly reports whether rafthttp reaches the peer although no fabric has reached it for
-// Config.RetryInterval. The delay is needed because rafthttp may be the last to notice that a
+// Config.Network.RetryInterval. The delay is needed because rafthttp may be the last to notice that a
 // process has exited. The peer must also have sent a message recently, because rafthttp considers a
 // partitioned or hung peer active for minutes.
 func (p *peer) isRafthttpOnly() bool {
 	_, off := p.rafthttp.noFabricSince.Get()
-	return off && !p.rafthttp.noFabricSince.Within(p.env.cfg.RetryInterval) && !p.inner.ActiveSince(p.id).IsZero() &&
-		(p.connected() || p.rafthttp.lastMessage.Within(p.env.cfg.RetryInterval))
+	return off && !p.rafthttp.noFabricSince.Within(p.env.cfg.Network.RetryInterval) && !p.inner.ActiveSince(p.id).IsZero() &&
+		(p.links.Connected() || p.rafthttp.lastMessage.Within(p.env.cfg.Network.RetryInterval))
 }
 
 // settleTime is how long rafthttp stays connected to a peer that has just learned of this member,
@@ -132,8 +132,8 @@ func (fb *fallback) reconnect(p *peer) {
 			return
 		}
 		fb.inner.RemovePeer(p.id)
-		fb.inner.AddPeer(p.id, p.control.URLs())
-		if p.paused.Load() {
+		fb.inner.AddPeer(p.id, p.links.URLs())
+		if p.links.Paused() {
 			fb.inner.CutPeer(p.id)
 		}
 	})

@@ -3,9 +3,9 @@ package transport
 import (
 	"crypto/hmac"
 	"fmt"
+	"log/slog"
 	"time"
 
-	"go.uber.org/zap"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -43,7 +43,7 @@ const postGrace = 5 * time.Second
 // The HMAC is empty if the peer has not issued the key (token) for it yet. withProof returns m itself
 // for a stock peer. It does not modify m, which belongs to raft.
 func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
-	shown := p.control.Proof(proofPurpose)
+	shown := p.links.Proof(proofPurpose)
 	if shown == nil && p.isStock() {
 		return m
 	}
@@ -87,7 +87,7 @@ func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) err
 	if p := fb.peers.get(from); p != nil {
 		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", addr, err))
 	} else {
-		fb.lg.Debug("rejected a raft message that arrived by HTTP POST", zap.String("remote-addr", addr), zap.Error(err))
+		fb.lg.Debug("rejected a raft message that arrived by HTTP POST", slog.String("remote-addr", addr), slog.Any("error", err))
 	}
 	return err
 }
@@ -101,7 +101,7 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 	if p == nil {
 		return nil
 	}
-	if !p.connected() {
+	if !p.links.Connected() {
 		p.rafthttp.lastTrustedPost.Set(time.Now())
 		return nil
 	}
@@ -110,7 +110,7 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 		return nil
 	}
 
-	want := p.control.ExpectedProof(proofPurpose)
+	want := p.links.ExpectedProof(proofPurpose, featureAuthenticatedPosts)
 	if shown, _ := splitProof(m); want != nil && !hmac.Equal(shown, want) {
 		return wire.Refused(from, wire.RefusedSender, "%v sent by HTTP POST is not authenticated, which is required while the claimed sender is connected", m.GetType())
 	}

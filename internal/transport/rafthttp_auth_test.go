@@ -20,7 +20,7 @@ import (
 
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
@@ -60,7 +60,7 @@ func TestForgedRafthttpPostsAreRejected(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{stock: true})
 		a, b := nodes[0], nodes[1]
-		poll.Until(t, "a is connected to b", func() bool { return a.dv.peer(b.id).connected() })
+		poll.Until(t, "a is connected to b", func() bool { return a.dv.peer(b.id).links.Connected() })
 		const stock, unknown = 3, 9
 		crowd := func(entries []*raftpb.Entry) *raftpb.Message {
 			m := appendMsg(stock, a.id, 8, "")
@@ -120,13 +120,13 @@ func TestConnectedPeersCanPostMessagesOverRafthttp(t *testing.T) {
 				h.ServeHTTP(w, r)
 			})
 		}}
-		o.config.Fabrics, o.config.DisableRelays = []string{FabricUDP}, true
+		o.config.Fabrics, o.config.DisableRelays = []string{mesh.FabricUDP}, true
 		other := o
-		other.config.Fabrics = []string{FabricStream}
+		other.config.Fabrics = []string{mesh.FabricStream}
 		nodes := startNodes(t, o, other)
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "the members are connected and a has b's token", func() bool {
-			return a.dv.peer(b.id).control.Proof("") != nil && b.dv.peer(a.id).connected()
+			return a.dv.peer(b.id).links.Proof("") != nil && b.dv.peer(a.id).links.Connected()
 		})
 		if route := a.dv.peer(b.id).routeName(); route != metrics.Rafthttp {
 			t.Fatalf("route from a to b = %s, want rafthttp", route)
@@ -149,7 +149,7 @@ func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
 func withoutHandshakes(blocked *atomic.Bool) func(http.Handler) http.Handler {
 	return func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == bootstrap.Path && blocked.Load() {
+			if r.URL.Path == mesh.Path && blocked.Load() {
 				http.Error(w, "handshakes are disabled", http.StatusServiceUnavailable)
 				return
 			}

@@ -4,13 +4,11 @@ import (
 	"errors"
 	"slices"
 
-	"go.uber.org/zap"
-
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/stream"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport/metrics"
@@ -23,7 +21,7 @@ import (
 // the port's inbox in each peer.
 type receiver struct {
 	*env
-	port      *fabricPort
+	port      *mesh.Fabric
 	peers     *peerSet
 	driver    *driver
 	stepper   *stepper
@@ -41,10 +39,10 @@ type inbox struct {
 // engine admits to raft. It blocks while raft does; see backpressure.go.
 func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	p := r.peers.get(types.ID(from))
-	if p == nil || p.paused.Load() {
+	if p == nil || p.links.Paused() {
 		return
 	}
-	in, direct := &p.inboxes[r.port.index], r.port.name != FabricRelay
+	in, direct := &p.inboxes[r.port.Index], r.port.Name != mesh.FabricRelay
 	in.msgs = in.msgs[:0]
 	var latest fabric.Timestamp
 	size := 0
@@ -60,7 +58,7 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 			latest = f.Timestamp
 		}
 		if wire.IsAuditFrame(f) {
-			if !p.control.IsRemote() {
+			if !p.links.Provisional() {
 				r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Audit.Frame(now, from, f.Body, direct) })
 			}
 		} else if m, err := r.decode(p, &in.Decoder, f); err != nil {
@@ -81,9 +79,6 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 // decode processes one frame. It returns the message to pass to raft, or nil if the frame was a
 // duplicate or has been passed to another component.
 func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Message, error) {
-	if isOpaque(f) {
-		return nil, r.deliverOpaque(p, f)
-	}
 	if snapshot.IsFrame(f) {
 		return nil, r.snapshots.transfers.Receive(snapshotPeer{p, r.driver}, f)
 	}
@@ -127,13 +122,13 @@ func (r *receiver) Gap(from fabric.MemberID, gap fabric.Gap) {
 // the raft messages that the update stands for, such as append responses, and passes them to raft.
 func (r *receiver) Row(from fabric.MemberID, row fabric.Row) {
 	p := r.peers.get(types.ID(from))
-	if p == nil || p.paused.Load() {
+	if p == nil || p.links.Paused() {
 		return
 	}
-	in := &p.inboxes[r.port.index]
+	in := &p.inboxes[r.port.Index]
 	var err error
 	r.driver.input(func(m *engine.Engine, now ordered.Instant) {
-		in.msgs, err = m.Row(now, &row, r.port.index, in.msgs[:0])
+		in.msgs, err = m.Row(now, &row, r.port.Index, in.msgs[:0])
 	})
 	for _, m := range in.msgs {
 		p.metrics.Received(m.GetType(), metrics.FormRow)
@@ -162,14 +157,13 @@ func (r *receiver) Resolve(settled []fabric.Resolution) {
 		}
 	})
 	for i := range settled {
-		switch s := &settled[i]; {
-		case peerhttp.IsTicket(s.Ticket):
+		s := &settled[i]
+		switch owner, _ := wire.SplitTicket(s.Ticket); owner {
+		case wire.RequestTickets:
 			if p := r.peers.get(types.ID(s.To)); p != nil {
 				p.requests.Settled(s.Ticket, s.Acked())
 			}
-		case isFrameTicket(s.Ticket):
-			r.cfg.Frames.Settled(s.To, s.Ticket-frameTickets, s.Acked())
-		case s.Ticket != 0 && s.Ticket <= engine.MaxTicket:
+		case wire.SnapshotTickets:
 			r.snapshots.settled(r.port, s)
 		}
 	}
@@ -179,35 +173,5 @@ func (r *receiver) Resolve(settled []fabric.Resolution) {
 func (r *receiver) Link(id fabric.MemberID, state fabric.LinkState) {
 	if p := r.peers.get(types.ID(id)); p != nil {
 		r.router.linkChanged(p, r.port, state)
-	}
-}
-
-// detached is called by the stream and relay ports when a connection to a peer has closed.
-func (r *receiver) detached(id fabric.MemberID, d stream.Direction, why error) {
-	if r.port.name == FabricRelay {
-		r.relayEnded(id, d, why)
-	} else {
-		r.streamEnded(id, d, why)
-	}
-}
-
-// streamEnded logs why a control stream that this member dialed has closed. The loss of a stream
-// that the peer dialed is logged as a route change instead.
-func (r *receiver) streamEnded(id fabric.MemberID, d stream.Direction, why error) {
-	if d == stream.Receiving && r.ctx.Err() == nil {
-		if p := r.peers.get(types.ID(id)); p != nil {
-			p.control.Ended(why)
-		}
-		r.lg.Info("lost control stream with peer", r.idField(),
-			zap.String("remote-peer-id", types.ID(id).String()), zap.Error(why))
-	}
-}
-
-// relayEnded handles the closing of a relayed control stream.
-func (r *receiver) relayEnded(id fabric.MemberID, _ stream.Direction, why error) {
-	if p := r.peers.get(types.ID(id)); p != nil && r.ctx.Err() == nil {
-		p.control.LinkChanged()
-		r.lg.Info("relayed control stream closed", r.idField(),
-			zap.String("remote-peer-id", p.id.String()), zap.Error(why))
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -33,7 +33,7 @@ func startProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxi
 	for _, a := range w.nodes {
 		for _, b := range w.nodes {
 			if a != b {
-				w.onRoute(t, a, b, FabricStream)
+				w.onRoute(t, a, b, mesh.FabricStream)
 			}
 		}
 	}
@@ -52,7 +52,7 @@ func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxie
 	options := make([]nodeOptions, n)
 	for i := range options {
 		options[i].config = Config{
-			Fabrics: []string{FabricStream},
+			Fabrics: []string{mesh.FabricStream},
 			Members: func() Members { return Members{Voters: voters, Epoch: 1} },
 		}
 		if tweak != nil {
@@ -85,7 +85,7 @@ func (w *proxiedCluster) onRoute(t *testing.T, a, b *node, route string) {
 	poll.Until(t, fmt.Sprintf("member %s reaches %s over %s", a.id, b.id, route), func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.id.String() {
-				return p.Route == route && p.Direct == (route != FabricRelay) && (route == FabricRelay || p.Authenticated)
+				return p.Route == route && p.Direct == (route != mesh.FabricRelay) && (route == mesh.FabricRelay || p.Authenticated)
 			}
 		}
 		return false
@@ -160,20 +160,20 @@ func testRelayBypassesCut(t *testing.T, secure bool) {
 	})
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	w.cut(a, b, true)
-	w.onRoute(t, a, b, FabricRelay)
-	w.onRoute(t, b, a, FabricRelay)
+	w.onRoute(t, a, b, mesh.FabricRelay)
+	w.onRoute(t, b, a, mesh.FabricRelay)
 	reaches(t, a, b)
 	reaches(t, b, a)
 	poll.Until(t, "both members name the third as their relay", func() bool {
 		return relayOf(a, b) == c.id.String() && relayOf(b, a) == c.id.String()
 	})
-	poll.Until(t, "each direction has a relayed connection", func() bool { return c.dv.local.RelayStats().Open >= 2 })
+	poll.Until(t, "each direction has a relayed connection", func() bool { return c.dv.links.RelayStats().Open >= 2 })
 	w.cut(a, b, false)
-	w.onRoute(t, a, b, FabricStream)
-	w.onRoute(t, b, a, FabricStream)
+	w.onRoute(t, a, b, mesh.FabricStream)
+	w.onRoute(t, b, a, mesh.FabricStream)
 	reaches(t, a, b)
 	poll.Until(t, "the relayed connections are closed", func() bool {
-		return c.dv.local.RelayStats().Open == 0
+		return c.dv.links.RelayStats().Open == 0
 	})
 }
 
@@ -184,11 +184,11 @@ func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		w.cut(a, b, true)
-		w.onRoute(t, a, b, FabricRelay)
-		w.onRoute(t, b, a, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
+		w.onRoute(t, b, a, mesh.FabricRelay)
 		urls := map[types.ID][]string{}
 		for _, p := range a.dv.peers.all() {
-			urls[p.id] = p.control.URLs()
+			urls[p.id] = p.links.URLs()
 		}
 		a.tr.RemoveAllPeers()
 		for id, us := range urls {
@@ -197,8 +197,8 @@ func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
 		poll.Until(t, "a detects that it has no direct link to b", func() bool {
 			return a.dv.driver.reach(a.dv.peer(b.id)).NeedsRelay
 		})
-		w.onRoute(t, a, b, FabricRelay)
-		w.onRoute(t, b, a, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
+		w.onRoute(t, b, a, mesh.FabricRelay)
 		reaches(t, a, b)
 		reaches(t, b, a)
 	})
@@ -210,13 +210,13 @@ func TestSilentControlStreamIsReplacedBeforeItTimesOut(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		w.cut(a, b, true)
-		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
 
 		// Only the connections that are dialed from now on work.
 		w.links.Blackhole(fabric.MemberID(b.id))
 		w.cut(a, b, false)
 		began := time.Now()
-		w.onRoute(t, a, b, FabricStream)
+		w.onRoute(t, a, b, mesh.FabricStream)
 		if took, limit := time.Since(began), a.dv.inner.ReadTimeout()/2; took > limit {
 			t.Errorf("the direct route returned after %v, want at most %v", took, limit)
 		}
@@ -236,8 +236,8 @@ func TestConnectionsSurviveShortCutIfNoNewOnesArePossible(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		w.cut(a, b, false)
 
-		w.onRoute(t, a, b, FabricStream)
-		w.onRoute(t, b, a, FabricStream)
+		w.onRoute(t, a, b, mesh.FabricStream)
+		w.onRoute(t, b, a, mesh.FabricStream)
 		reaches(t, a, b)
 		reaches(t, b, a)
 	})
@@ -249,8 +249,8 @@ func TestOneWayLinkUsesRelay(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		w.links.Cut(fabric.MemberID(a.id), fabric.MemberID(b.id))
-		w.onRoute(t, a, b, FabricRelay)
-		w.onRoute(t, b, a, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
+		w.onRoute(t, b, a, mesh.FabricRelay)
 		reaches(t, a, b)
 		reaches(t, b, a)
 	})
@@ -268,9 +268,9 @@ func TestRelayCrossesSeveralHops(t *testing.T) {
 				if i == j {
 					continue
 				}
-				route := FabricRelay
+				route := mesh.FabricRelay
 				if i-j == 1 || j-i == 1 {
-					route = FabricStream
+					route = mesh.FabricStream
 				}
 				w.onRoute(t, a, b, route)
 				reaches(t, a, b)
@@ -285,10 +285,10 @@ func TestAnotherMemberTakesOverRelay(t *testing.T) {
 		w := startProxied(t, 4, nil)
 		a, b, c, d := w.nodes[0], w.nodes[1], w.nodes[2], w.nodes[3]
 		w.cut(a, b, true)
-		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
 		reaches(t, a, b)
 		via := c
-		if d.dv.local.RelayStats().Open > c.dv.local.RelayStats().Open {
+		if d.dv.links.RelayStats().Open > c.dv.links.RelayStats().Open {
 			via = d
 		}
 		for _, n := range w.nodes {
@@ -301,7 +301,7 @@ func TestAnotherMemberTakesOverRelay(t *testing.T) {
 			other = d
 		}
 		poll.Until(t, "the other member relays", func() bool {
-			return relayOf(a, b) == other.id.String() && a.dv.peer(b.id).routeName() == FabricRelay
+			return relayOf(a, b) == other.id.String() && a.dv.peer(b.id).routeName() == mesh.FabricRelay
 		})
 		reaches(t, a, b)
 		reaches(t, b, a)
@@ -323,13 +323,13 @@ func TestMemberWithRelaysDisabledDoesNotRelay(t *testing.T) {
 			}
 			return false
 		})
-		if n := c.dv.local.RelayStats().Made; n != 0 {
+		if n := c.dv.links.RelayStats().Made; n != 0 {
 			t.Errorf("the member relayed %d connections, want 0", n)
 		}
 		lastIndex++
 		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, lastIndex, "x")})
 		w.cut(a, b, false)
-		w.onRoute(t, a, b, FabricStream)
+		w.onRoute(t, a, b, mesh.FabricStream)
 	})
 }
 
@@ -339,11 +339,11 @@ func TestCutPeerClosesRelayedConnections(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		w.cut(a, b, true)
-		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
 		c.dv.CutPeer(b.id)
-		poll.Until(t, "the relayed connections are closed", func() bool { return c.dv.local.RelayStats().Open == 0 })
+		poll.Until(t, "the relayed connections are closed", func() bool { return c.dv.links.RelayStats().Open == 0 })
 		c.dv.MendPeer(b.id)
-		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
 		reaches(t, a, b)
 	})
 }
@@ -357,13 +357,13 @@ func TestDirectLinkIsPreferredToFasterRelay(t *testing.T) {
 			a, b := w.nodes[0], w.nodes[1]
 			w.links.Delay(fabric.MemberID(a.id), fabric.MemberID(b.id), delay)
 			w.links.Delay(fabric.MemberID(b.id), fabric.MemberID(a.id), delay)
-			w.onRoute(t, a, b, FabricStream) // The added latency alone must not make the members switch to a relay.
+			w.onRoute(t, a, b, mesh.FabricStream) // The added latency alone must not make the members switch to a relay.
 			w.cut(a, b, true)
-			w.onRoute(t, a, b, FabricRelay)
-			w.onRoute(t, b, a, FabricRelay)
+			w.onRoute(t, a, b, mesh.FabricRelay)
+			w.onRoute(t, b, a, mesh.FabricRelay)
 			w.cut(a, b, false)
-			w.onRoute(t, a, b, FabricStream)
-			w.onRoute(t, b, a, FabricStream)
+			w.onRoute(t, a, b, mesh.FabricStream)
+			w.onRoute(t, b, a, mesh.FabricStream)
 		})
 	}
 }
@@ -377,14 +377,14 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 		a, b := w.nodes[0], w.nodes[1]
 		const relayKept = 2 * time.Second // measured from the relay request
 		incarnation := b.dv.incarnation + 1
-		a.dv.control(b.id).setProcess(bootstrap.Process{Incarnation: incarnation, Newest: incarnation, Features: bootstrap.AllFeatures})
+		a.dv.control(b.id).setProcess(mesh.Process{Incarnation: incarnation, Newest: incarnation, Features: allFeatures})
 		w.cut(a, b, true)
-		w.onRoute(t, b, a, FabricRelay)
+		w.onRoute(t, b, a, mesh.FabricRelay)
 		for asked := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 			a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) {
 				m.Observe(now, []reach.Activity{{Peer: fabric.MemberID(b.id), Acked: now.Mono}})
 			})
-			if route := b.dv.peer(a.id).routeName(); route != FabricRelay {
+			if route := b.dv.peer(a.id).routeName(); route != mesh.FabricRelay {
 				t.Fatalf("route from b to a = %s although their link is cut, want relay", route)
 			}
 			if a.dv.driver.reach(a.dv.peer(b.id)).NeedsRelay {
@@ -395,8 +395,8 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 			}
 		}
 		w.cut(a, b, false)
-		w.onRoute(t, a, b, FabricStream)
-		w.onRoute(t, b, a, FabricStream)
+		w.onRoute(t, a, b, mesh.FabricStream)
+		w.onRoute(t, b, a, mesh.FabricStream)
 	})
 }
 
@@ -406,7 +406,7 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 	for _, require := range []bool{false, true} {
 		t.Run(fmt.Sprintf("require=%v", require), func(t *testing.T) {
 			var nodes []*node
-			for i, fabrics := range [][]string{{FabricStream}, {FabricUDP}, {FabricUDP, FabricStream}} {
+			for i, fabrics := range [][]string{{mesh.FabricStream}, {mesh.FabricUDP}, {mesh.FabricUDP, mesh.FabricStream}} {
 				o := nodeOptions{config: Config{
 					Fabrics: fabrics, RequireFabric: require,
 					Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1} },
@@ -423,7 +423,7 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 			})
 			if require {
 				poll.Until(t, "both members use a relay", func() bool {
-					return a.dv.peer(b.id).routeName() == FabricRelay && b.dv.peer(a.id).routeName() == FabricRelay
+					return a.dv.peer(b.id).routeName() == mesh.FabricRelay && b.dv.peer(a.id).routeName() == mesh.FabricRelay
 				})
 				return
 			}
@@ -432,7 +432,7 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 			})
 			// On a busy machine, the link can take longer to come up than the members wait for it.
 			poll.Until(t, "a relay chosen before the link was up is released", func() bool {
-				return a.dv.peer(b.id).routeName() != FabricRelay && b.dv.peer(a.id).routeName() != FabricRelay
+				return a.dv.peer(b.id).routeName() != mesh.FabricRelay && b.dv.peer(a.id).routeName() != mesh.FabricRelay
 			})
 		})
 	}
@@ -441,12 +441,12 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 	runVirtual(t, "no relay is chosen later", func(t *testing.T) {
 		w := linkProxied(t, 3, func(i int, o *nodeOptions) {
 			if i == 1 {
-				o.config.Fabrics = []string{FabricUDP}
+				o.config.Fabrics = []string{mesh.FabricUDP}
 			}
 		})
 		a, b := w.nodes[0], w.nodes[1]
 		relayed := func() bool {
-			return a.dv.peer(b.id).routeName() == FabricRelay || b.dv.peer(a.id).routeName() == FabricRelay
+			return a.dv.peer(b.id).routeName() == mesh.FabricRelay || b.dv.peer(a.id).routeName() == mesh.FabricRelay
 		}
 
 		// If a member dials before its peer has added it, the two may use a relay at first.
@@ -470,12 +470,12 @@ func TestPeersWithoutCommonFabricReturnFromRelayToRafthttp(t *testing.T) {
 	t.Parallel()
 
 	w := linkProxied(t, 3, func(i int, o *nodeOptions) {
-		o.config.Fabrics = [][]string{{FabricStream}, {FabricUDP}, {FabricUDP, FabricStream}}[i]
+		o.config.Fabrics = [][]string{{mesh.FabricStream}, {mesh.FabricUDP}, {mesh.FabricUDP, mesh.FabricStream}}[i]
 	})
 	a, b := w.nodes[0], w.nodes[1]
 	relayed := func(want bool) func() bool {
 		return func() bool {
-			return (a.dv.peer(b.id).routeName() == FabricRelay) == want && (b.dv.peer(a.id).routeName() == FabricRelay) == want
+			return (a.dv.peer(b.id).routeName() == mesh.FabricRelay) == want && (b.dv.peer(a.id).routeName() == mesh.FabricRelay) == want
 		}
 	}
 	poll.Until(t, "the members have a direct link", func() bool {

@@ -25,7 +25,7 @@ const (
 	// maxRemotes limits the remotes of a transport.
 	maxRemotes = 16
 	// remoteTimeouts is the interval at which a remote must respond, in units of
-	// Config.ControlTimeout.
+	// Config.Network.ControlTimeout.
 	remoteTimeouts = 5
 )
 
@@ -46,7 +46,7 @@ func (t *Transport) addRemote(id types.ID, us []string) {
 	}
 	t.trimRemotes(maxRemotes - 1)
 	p := t.newPeer(id, urls)
-	p.control.SetRemote(true)
+	p.links.SetProvisional(true)
 	t.peers.remotes = append(t.peers.remotes, p)
 	t.addPeer(p)
 	t.wg.Go(func() { t.expireRemote(p) })
@@ -73,9 +73,9 @@ func (t *Transport) trimRemotes(keep int) {
 // expireRemote checks the remote p periodically, and drops it if it does not respond. It returns
 // when p is no longer a remote.
 func (t *Transport) expireRemote(p *peer) {
-	for p.control.IsRemote() {
+	for p.links.Provisional() {
 		select {
-		case <-time.After(remoteTimeouts * t.cfg.ControlTimeout):
+		case <-time.After(remoteTimeouts * t.cfg.Network.ControlTimeout):
 		case <-p.ctx.Done():
 			return
 		}
@@ -88,7 +88,7 @@ func (t *Transport) expireRemote(p *peer) {
 }
 
 // responds reports whether a control stream that this member dialed to p is open.
-func (p *peer) responds() bool { return p.control.Dialed() || p.control.Relayed() }
+func (p *peer) responds() bool { return p.links.Dialed() || p.links.Relayed() }
 
 // dropRemote disconnects and forgets the remote p, which may dial again. The caller must hold
 // peers.mu.
@@ -104,7 +104,7 @@ func (t *Transport) dropRemote(p *peer) {
 // hold peers.mu.
 func (t *Transport) promoteRemote(p *peer) {
 	t.peers.unlistRemote(p)
-	t.audit.SetPeer(p.member, p.control.URLs())
-	p.control.SetRemote(false)
+	t.audit.SetPeer(p.member, p.links.URLs())
+	p.links.SetProvisional(false)
 	t.newControlHandler(p).passFeatures()
 }

@@ -27,7 +27,7 @@ func openWithRemote(t *testing.T, cfg Config) []*node {
 	networks[0].Peers = map[uint64]string{1: networks[0].Peers[1]}
 	nodes := openAll(t, cfg, networks)
 	poll.Until(t, "member 1 adds member 2", func() bool { return nodes[0].dv.peer(2) != nil })
-	onRoute(t, FabricStream, nodes...)
+	onRoute(t, mesh.FabricStream, nodes...)
 	return nodes
 }
 
@@ -107,11 +107,11 @@ func TestAddedMemberKeepsConnectionsOfRemoteOnlyAtSameURL(t *testing.T) {
 			}
 			remote := tr.peer(2)
 			if same {
-				urls = remote.control.URLs()
+				urls = remote.links.URLs()
 			}
 			tr.AddPeer(2, urls)
-			if p := tr.peer(2); p.responds() != same || remote.ctx.Err() == nil != same || p.control.IsRemote() || !audited() {
-				t.Errorf("same URL = %v: connected = %v, remote = %v, audited = %v", same, p.responds(), p.control.IsRemote(), audited())
+			if p := tr.peer(2); p.responds() != same || remote.ctx.Err() == nil != same || p.links.Provisional() || !audited() {
+				t.Errorf("same URL = %v: connected = %v, remote = %v, audited = %v", same, p.responds(), p.links.Provisional(), audited())
 			}
 		}
 	})
@@ -157,7 +157,7 @@ func TestRemoteTakesNoPartInRelays(t *testing.T) {
 		}
 		nodes := openAll(t, Config{Members: votersOf(1, 2, 3)}, networks)
 		poll.Until(t, "member 3 refuses to relay for member 1", func() bool {
-			err := nodes[0].dv.peer(2).control.State().RelayError
+			err := nodes[0].dv.peer(2).links.State().RelayError
 			return err != nil && strings.Contains(err.Error(), "not in the configuration")
 		})
 		second := nodes[1].dv
@@ -169,6 +169,6 @@ func TestRemoteTakesNoPartInRelays(t *testing.T) {
 		}
 		nodes[2].dv.AddPeer(1, []string{urls[1]})
 		second.AddPeer(3, []string{urls[3]})
-		onRoute(t, FabricRelay, nodes[0], nodes[1])
+		onRoute(t, mesh.FabricRelay, nodes[0], nodes[1])
 	})
 }

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
 )
 
@@ -37,7 +37,7 @@ type roundTripper struct {
 func (r roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
 	target := req.URL.String()
 	for _, p := range r.peers.all() {
-		for _, u := range p.control.URLs() {
+		for _, u := range p.links.URLs() {
 			if strings.HasPrefix(target, u+"/") {
 				return p.requests.RoundTrip(req, r.direct)
 			}
@@ -47,13 +47,13 @@ func (r roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 // A requestRouter serves the HTTP requests that peers send as frames, and keeps each peer's
-// peerhttp.Link on the peer's current route. Only the monitor's goroutine updates the routes.
+// peerhttp.Link on the peer's current route. Only its goroutine, run, updates the routes.
 type requestRouter struct {
 	*env
 	peers    *peerSet
 	driver   *driver
 	handler  atomic.Pointer[http.Handler] // set by HandleRequests
-	rerouted chan struct{}                // asks the monitor to call updateRoutes
+	rerouted chan struct{}                // asks run to call updateRoutes
 }
 
 // init connects the router to the other components. It leaves handler unchanged, because
@@ -74,7 +74,19 @@ func (rr *requestRouter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	(*h).ServeHTTP(w, r)
 }
 
-// updateRoutes passes each peer's current route to its peerhttp.Link. Only the monitor calls it, so
+// run updates the routes whenever they may have changed, until the transport stops.
+func (rr *requestRouter) run() {
+	for {
+		select {
+		case <-rr.rerouted:
+			rr.updateRoutes()
+		case <-rr.ctx.Done():
+			return
+		}
+	}
+}
+
+// updateRoutes passes each peer's current route to its peerhttp.Link. Only run calls it, so
 // an older route never overwrites a newer one.
 func (rr *requestRouter) updateRoutes() {
 	for _, p := range rr.peers.all() {
@@ -84,16 +96,16 @@ func (rr *requestRouter) updateRoutes() {
 
 func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
 	port := rr.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.Router().AnswerPort(id, 0) })
-	if port == nil || p.paused.Load() {
+	if port == nil || p.links.Paused() {
 		return peerhttp.Route{}
 	}
 	// The stream fabric has one TCP connection for each direction. A request can be answered only
 	// if the connection that carries the peer's frames is open too.
-	twoWay := port.name != FabricStream || p.control.Dialed() || p.control.Relayed()
+	twoWay := port.Name != mesh.FabricStream || p.links.Dialed() || p.links.Relayed()
 	return peerhttp.Route{
-		Port:        port.port,
+		Port:        port.Port,
 		Incarnation: p.incarnation(),
-		Serves:      twoWay && p.route.Load() >= 0 && p.process().Features&bootstrap.FeatureRequests != 0,
+		Serves:      twoWay && p.route.Load() >= 0 && p.process().Features&featureRequests != 0,
 	}
 }
 

@@ -27,7 +27,7 @@ func request(t *testing.T, a, b *node, path string, direct http.RoundTripper) (s
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.dv.peer(b.id).control.URLs()[0]+path, strings.NewReader("body"))
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.dv.peer(b.id).links.URLs()[0]+path, strings.NewReader("body"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func requestArrives(t *testing.T, a, b *node) {
 }
 
 func TestPeerHTTPRequestsArriveOverEveryFabric(t *testing.T) {
-	for name, config := range map[string]Config{FabricUDP: {}, FabricStream: {Fabrics: []string{FabricStream}}, FabricShm: withShm(t)} {
+	for name, config := range map[string]Config{mesh.FabricUDP: {}, mesh.FabricStream: {Fabrics: []string{mesh.FabricStream}}, mesh.FabricShm: withShm(t)} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config})
 			onRoute(t, name, nodes...)
@@ -107,7 +107,7 @@ func TestPeerHTTPRequestsCrossSeveralRelays(t *testing.T) {
 			}
 		}
 		first, last := w.nodes[0], w.nodes[4]
-		w.onRoute(t, first, last, FabricRelay)
+		w.onRoute(t, first, last, mesh.FabricRelay)
 		requestArrives(t, first, last)
 	})
 }

@@ -2,12 +2,10 @@ package transport
 
 import (
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"time"
-
-	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
@@ -74,14 +72,14 @@ func (t *Transport) RolledBack() bool {
 // rollbackKinds maps the engine's events to their public names and log levels.
 var rollbackKinds = map[engine.RollbackEventKind]struct {
 	name  string
-	level zapcore.Level
+	level slog.Level
 }{
-	engine.RollbackDetected:    {"detected", zapcore.WarnLevel},
-	engine.RollbackRecovered:   {"recovered", zapcore.InfoLevel},
-	engine.RollbackHandover:    {"leader-transfer", zapcore.InfoLevel},
-	engine.RollbackNoSuccessor: {"transfer-blocked", zapcore.WarnLevel},
-	engine.RollbackWaiting:     {"waiting", zapcore.WarnLevel},
-	engine.RollbackNoHandover:  {"leader-unsupported", zapcore.WarnLevel},
+	engine.RollbackDetected:    {"detected", slog.LevelWarn},
+	engine.RollbackRecovered:   {"recovered", slog.LevelInfo},
+	engine.RollbackHandover:    {"leader-transfer", slog.LevelInfo},
+	engine.RollbackNoSuccessor: {"transfer-blocked", slog.LevelWarn},
+	engine.RollbackWaiting:     {"waiting", slog.LevelWarn},
+	engine.RollbackNoHandover:  {"leader-unsupported", slog.LevelWarn},
 }
 
 // A rollbackTracker records and reports the disk rollbacks that the engine detects.
@@ -134,7 +132,7 @@ func (rb *rollbackTracker) report(at time.Time, v *engine.RollbackEvent) {
 	}
 	kind, text := rollbackKinds[v.Kind], rollbackText(v)
 	rb.events.add(status.Event{Time: at, Member: rb.localID.String(), Peer: v.Member.String(), Rollback: &status.RollbackEvent{Kind: kind.name, Text: text}})
-	rb.lg.Log(kind.level, text, rb.idField())
+	rb.lg.Log(rb.ctx, kind.level, text, rb.idField())
 }
 
 // fatal notifies the program that this member must stop.
@@ -143,7 +141,7 @@ func (rb *rollbackTracker) fatal(err error) {
 		rb.cfg.OnFatal(err)
 		return
 	}
-	rb.lg.Error("this member must stop because its log lacks entries that it had acknowledged", rb.idField(), zap.Error(err))
+	rb.lg.Error("this member must stop because its log lacks entries that it had acknowledged", rb.idField(), slog.Any("error", err))
 	select {
 	case rb.errorC <- err:
 	default:

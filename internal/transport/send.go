@@ -2,6 +2,7 @@ package transport
 
 import (
 	"errors"
+	"log/slog"
 	"sync"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -82,7 +83,7 @@ func (sn *sender) transmit(s *scratch) {
 	}
 	for i, port := range sn.ports.list {
 		if b := &s.batches[i]; len(b.Out) > 0 {
-			if err := port.port.Send(b.Out); err != nil {
+			if err := port.Port.Send(b.Out); err != nil {
 				sn.refused(s.frames, b, err)
 			}
 			b.Reset()
@@ -110,7 +111,7 @@ func (sn *sender) markSent(frames []engine.Frame) {
 func (sn *sender) refused(frames []engine.Frame, b *wire.Batch, err error) {
 	refused, ok := errors.AsType[*fabric.SendError](err)
 	if !ok {
-		sn.lg.Sugar().Warnf("failed to send a batch of raft messages: %v", err)
+		sn.lg.Warn("failed to send a batch of raft messages", slog.Any("error", err))
 		return
 	}
 	sn.driver.input(func(m *engine.Engine, now ordered.Instant) {
@@ -153,10 +154,10 @@ func (sn *sender) run() {
 			if a.Audit != nil {
 				// Ignore a send error, because a peer asks again for any signed audit record that
 				// it has missed.
-				_ = sn.ports.list[a.Port].port.Send([]fabric.Outgoing{*a.Audit})
+				_ = sn.ports.list[a.Port].Port.Send([]fabric.Outgoing{*a.Audit})
 			}
 			for _, d := range a.Deliveries {
-				err := sn.ports.list[d.Port].port.Send([]fabric.Outgoing{{
+				err := sn.ports.list[d.Port].Port.Send([]fabric.Outgoing{{
 					To:        d.To,
 					Body:      a.Order.Body,
 					Lane:      fabric.LaneControl,

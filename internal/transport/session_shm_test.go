@@ -14,7 +14,6 @@ import (
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
-	"github.com/raftdv/dv/internal/transport/session"
 )
 
 // withShm returns a Config with a new ShmDir. Members that use the same result can share memory.
@@ -43,7 +42,7 @@ func TestShmFallsBackWithoutSharedDirectory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: with}, nodeOptions{config: c.other})
-			onRoute(t, FabricUDP, nodes...)
+			onRoute(t, mesh.FabricUDP, nodes...)
 			exchange(t, nodes)
 			if why := nodes[0].dv.State().Peers[0].SessionError; !strings.Contains(why, c.why) {
 				t.Errorf("SessionError = %q, want it to contain %q", why, c.why)
@@ -108,12 +107,12 @@ func TestShmDetectsPeerExitImmediately(t *testing.T) {
 	config.ControlTimeout, config.AckTimeout = time.Minute, time.Hour
 	o := nodeOptions{config: config}
 	nodes := startNodes(t, o, o)
-	onRoute(t, FabricShm, nodes...)
+	onRoute(t, mesh.FabricShm, nodes...)
 	a, b := nodes[0], nodes[1]
-	b.dv.ports.list[0].port.Close()
-	poll.Until(t, "a uses another route", func() bool { return a.dv.peer(b.id).routeName() != FabricShm })
+	b.dv.ports.list[0].Port.Close()
+	poll.Until(t, "a uses another route", func() bool { return a.dv.peer(b.id).routeName() != mesh.FabricShm })
 	for _, l := range a.dv.State().Peers[0].Links {
-		if l.Fabric == FabricShm && !strings.Contains(l.DownReason, shm.ErrPeerClosed.Error()) && !strings.Contains(l.DownReason, shm.ErrNotEstablished.Error()) {
+		if l.Fabric == mesh.FabricShm && !strings.Contains(l.DownReason, shm.ErrPeerClosed.Error()) && !strings.Contains(l.DownReason, shm.ErrNotEstablished.Error()) {
 			t.Errorf("unexpected DownReason %q", l.DownReason)
 		}
 	}
@@ -129,10 +128,10 @@ func TestShmConfigIsValidated(t *testing.T) {
 	}{
 		"none":         {Config{}, ""},
 		"default":      {Config{ShmDir: "/run/dv"}, ""},
-		"alone":        {Config{ShmDir: "/run/dv", Fabrics: []string{FabricShm}}, ""},
+		"alone":        {Config{ShmDir: "/run/dv", Fabrics: []string{mesh.FabricShm}}, ""},
 		"trusted":      {Config{ShmDir: "/run/dv", TrustFabric: true}, ""},
-		"no directory": {Config{Fabrics: []string{FabricShm, FabricUDP}}, "set ShmDir"},
-		"not listed":   {Config{ShmDir: "/run/dv", Fabrics: []string{FabricUDP}}, "add shm"},
+		"no directory": {Config{Fabrics: []string{mesh.FabricShm, mesh.FabricUDP}}, "set ShmDir"},
+		"not listed":   {Config{ShmDir: "/run/dv", Fabrics: []string{mesh.FabricUDP}}, "add shm"},
 		"relative":     {Config{ShmDir: "dv"}, "absolute"},
 		"too long":     {Config{ShmDir: "/" + strings.Repeat("x", 100)}, "too long"},
 	} {
@@ -141,7 +140,7 @@ func TestShmConfigIsValidated(t *testing.T) {
 			t.Errorf("%s: Validate() = %v, want %q", name, err, c.want)
 		}
 	}
-	if got := (Config{ShmDir: "/x"}).withDefaults().Fabrics; got[0] != FabricShm {
+	if got := (Config{ShmDir: "/x"}).withDefaults().Fabrics; got[0] != mesh.FabricShm {
 		t.Errorf("default fabrics with ShmDir = %v, want shm first", got)
 	}
 	if _, err := (&portSet{env: new(env)}).openSessionPort("carrier pigeon", nil); err == nil || errors.Is(err, shm.ErrUnsupported) {

@@ -72,7 +72,7 @@ func TestFailedDNSLookupIsRetried(t *testing.T) {
 	t.Cleanup(b.stop)
 	a.tr.AddPeer(b.id, []string{b.url})
 	b.tr.AddPeer(a.id, []string{a.url})
-	onRoute(t, FabricStream, a)
+	onRoute(t, mesh.FabricStream, a)
 	poll.Until(t, "a has retried the lookup several times", func() bool { return asked.Load() > 3 })
 	if why := a.dv.State().Peers[0].SessionError; !strings.Contains(why, "no such host") {
 		t.Errorf("SessionError = %q, want the lookup error", why)
@@ -81,7 +81,7 @@ func TestFailedDNSLookupIsRetried(t *testing.T) {
 		t.Errorf("the same failure was counted %d times, want 1", n)
 	}
 	works.Store(true)
-	onRoute(t, FabricUDP, a, b)
+	onRoute(t, mesh.FabricUDP, a, b)
 	if why := a.dv.State().Peers[0].SessionError; why != "" {
 		t.Errorf("SessionError = %q for a connected peer, want none", why)
 	}

@@ -1,11 +1,9 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -15,8 +13,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 	"github.com/raftdv/dv/ordered"
@@ -46,10 +44,15 @@ func (ss *snapshotter) start(store snapshot.Store, inMemory bool) {
 		Logger:      ss.lg,
 		Snapshotter: store,
 		InMemory:    inMemory,
-		Process:     ss.stepper.step,
+		Process:     ss.process,
 		Window:      ss.cfg.SnapshotWindow,
 		Stall:       ss.cfg.SnapshotStallTimeout,
 	})
+}
+
+// process passes a received snapshot to raft. The transport serves a single group.
+func (ss *snapshotter) process(ctx context.Context, _ uint64, m *raftpb.Message) error {
+	return ss.stepper.step(ctx, m)
 }
 
 // SendDatabase sends a snapshot with a separate database in the background, reports the result to
@@ -60,7 +63,7 @@ func (t *Transport) SendDatabase(m *snapshot.Message, closed func(error), fallba
 	switch {
 	case p == nil:
 		closed(errMemberNotFound)
-	case !p.paused.Load() && p.canSendSnapshotFrames():
+	case !p.links.Paused() && p.canSendSnapshotFrames():
 		t.snapshots.sendFrames(p, m, closed)
 	case p.mayUseRafthttp():
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
@@ -74,10 +77,10 @@ func (t *Transport) SendDatabase(m *snapshot.Message, closed func(error), fallba
 // both directions. Unless RequireFabric is set, it returns false once after the peer has failed to
 // respond to a snapshot, so that the next one uses rafthttp.
 func (p *peer) canSendSnapshotFrames() bool {
-	if p.route.Load() < 0 || p.process().Features&bootstrap.FeatureSnapshots == 0 {
+	if p.route.Load() < 0 || p.process().Features&featureSnapshots == 0 {
 		return false
 	}
-	return p.env.cfg.RequireFabric || (p.control.Dialed() || p.control.Relayed()) && !p.snapshotUnanswered.Swap(false)
+	return p.env.cfg.RequireFabric || (p.links.Dialed() || p.links.Relayed()) && !p.snapshotUnanswered.Swap(false)
 }
 
 // sendEmbedded sends a snapshot whose data is contained in the message, as is usual for programs
@@ -91,20 +94,9 @@ func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
 	}
 	whole := &snapshot.Message{Message: m, TotalSize: int64(proto.Size(m))}
 	if ss.inMemory {
-		whole = splitData(m)
+		whole = snapshot.Split(m)
 	}
 	ss.sendFrames(p, whole, func(error) {})
-}
-
-// splitData returns the MsgSnap m with its data as a separate database, which may be larger than
-// snapshot.MaxMessage.
-func splitData(m *raftpb.Message) *snapshot.Message {
-	data := m.GetSnapshot().GetData()
-	head := &raftpb.Message{
-		Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context,
-		Snapshot: &raftpb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()},
-	}
-	return &snapshot.Message{Message: head, ReadCloser: io.NopCloser(bytes.NewReader(data)), TotalSize: int64(proto.Size(head) + len(data))}
 }
 
 // sendFrames sends a snapshot in chunks over a fabric, and reports the result to raft as rafthttp
@@ -135,8 +127,8 @@ func (ss *snapshotter) failed(p *peer, m *snapshot.Message, closed func(error), 
 }
 
 // settled handles the ack or loss of a snapshot frame.
-func (ss *snapshotter) settled(port *fabricPort, s *fabric.Resolution) {
-	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.name == FabricStream {
+func (ss *snapshotter) settled(port *mesh.Fabric, s *fabric.Resolution) {
+	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.Name == mesh.FabricStream {
 		ss.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Router().BulkLost(now.Mono, p.member) })
 	}
 	ss.transfers.Settled(s.Ticket, !s.Acked())
@@ -159,7 +151,7 @@ func (p snapshotPeer) CanReply() bool { return p.port(fabric.LaneControl, 0) != 
 // Send sends one frame of a transfer. Responses use the current route or any link that is up. Bulk
 // frames use the port that the engine chooses for snapshots, and carry a timestamp.
 func (p snapshotPeer) Send(f fabric.Outgoing) error {
-	if p.paused.Load() {
+	if p.links.Paused() {
 		return fabric.ErrLinkDown
 	}
 	port := p.port(f.Lane, len(f.Prefix[0])+len(f.Body))
@@ -170,10 +162,10 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 		p.driver.input(func(m *engine.Engine, now ordered.Instant) { _, f.Timestamp = m.Number(now, f.Class) })
 	}
 	f.To = []fabric.MemberID{p.member}
-	return port.port.Send([]fabric.Outgoing{f})
+	return port.Port.Send([]fabric.Outgoing{f})
 }
 
-func (p snapshotPeer) port(lane fabric.Lane, size int) *fabricPort {
+func (p snapshotPeer) port(lane fabric.Lane, size int) *mesh.Fabric {
 	return p.driver.port(p.peer, func(m *engine.Engine, id fabric.MemberID) int {
 		if lane == fabric.LaneBulk {
 			return m.Router().BulkPort(p.driver.now().Mono, id, size)

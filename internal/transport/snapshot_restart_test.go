@@ -20,7 +20,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
@@ -43,9 +43,9 @@ func restart(t *testing.T, n *node, o nodeOptions, peers ...*node) *node {
 // snapshot from the current incarnation.
 func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, DisableRelays: true}}
+		o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, SnapshotWindow: minSnapshotWindow, DisableRelays: true}}
 		nodes := startNodes(t, o, o)
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		taken, release := make(chan struct{}), make(chan struct{})
 		var once sync.Once
@@ -65,10 +65,10 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 			t.Fatal("the first snapshot did not arrive")
 		}
 		a2 := restart(t, a, o, b)
-		onRoute(t, FabricStream, a2, b)
+		onRoute(t, mesh.FabricStream, a2, b)
 		poll.Until(t, "snapshots can be sent as frames", func() bool {
 			p := a2.dv.peer(2)
-			return p.control.Dialed() && p.process().Features&bootstrap.FeatureSnapshots != 0
+			return p.links.Dialed() && p.process().Features&featureSnapshots != 0
 		})
 		const size = 4 << 20
 		source := &pacedReader{Reader: bytes.NewReader(randomDB(size))}
@@ -102,10 +102,10 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 // while the receiver is still waiting for the rest of the old one.
 func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true}}
+		o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}}
 		o.config.SnapshotWindow = minSnapshotWindow
 		nodes := startNodes(t, o, o)
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		const size = 4 << 20
 		db := randomDB(size)
@@ -117,10 +117,10 @@ func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 		poll.Until(t, "most of the snapshot has been sent", func() bool { return source.read.Load() > size*3/4 })
 		a.dv.CutPeer(2) // Cut the link first, because a killed process could not notify its peer either.
 		a2 := restart(t, a, o, b)
-		onRoute(t, FabricStream, a2, b)
+		onRoute(t, mesh.FabricStream, a2, b)
 		poll.Until(t, "snapshots can be sent as frames", func() bool {
 			p := a2.dv.peer(2)
-			return p.control.Dialed() && p.process().Features&bootstrap.FeatureSnapshots != 0
+			return p.links.Dialed() && p.process().Features&featureSnapshots != 0
 		})
 		wantEnd(t, sendSnap(a2, 2, 2, &pacedReader{Reader: bytes.NewReader(db)}, size), true)
 	})
@@ -138,14 +138,14 @@ func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 	}{
 		"process exited":                        {refused, true, true},
 		"dial refused but process may be alive": {refused, false, false},
-		"receiver does not know the sender":     {bootstrap.ErrUnknownMember, false, true},
-		"receiver uses another transport":       {bootstrap.ErrNotDV, false, true},
+		"receiver does not know the sender":     {mesh.ErrUnknownMember, false, true},
+		"receiver uses another transport":       {mesh.ErrNoMesh, false, true},
 	} {
 		runVirtual(t, name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: time.Hour}})[0]
 			// The peer is not started, so it does not dial.
 			p := n.dv.newPeer(2, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
-			defer p.control.Stop()
+			defer p.links.Stop()
 			end := sendTo(n, p, 1)
 			n.dv.newControlHandler(p).Failed(c.err, c.nobody)
 			if ended := !abortTransfer(n, end); ended != c.ends {
@@ -184,9 +184,9 @@ func abortTransfer(n *node, end <-chan error) bool {
 // receiver never rejects them.
 func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour}}
+		o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour}}
 		nodes := startNodes(t, o, o)
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		p := a.dv.peer(2)
 		old, same := sendTo(a, p, p.incarnation()-1), sendTo(a, p, p.incarnation())
@@ -206,11 +206,11 @@ func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 // neither case, so the transfer must fail without waiting for SnapshotStallTimeout, and the next
 // snapshot must use rafthttp.
 func TestSnapshotUsesRafthttpWhenRestartedReceiverDoesNotKnowSender(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
+	o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
 		runVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, o, o)
-			onRoute(t, FabricStream, nodes...)
+			onRoute(t, mesh.FabricStream, nodes...)
 			a, b := nodes[0], nodes[1]
 			const size = 4 << 20
 			db := randomDB(size)

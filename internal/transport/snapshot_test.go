@@ -21,7 +21,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 	"github.com/raftdv/dv/ordered"
@@ -83,7 +83,7 @@ func wantSaved(t *testing.T, n *node, index uint64, db []byte) {
 
 // onlyFabric returns a Config that lists a single fabric.
 func onlyFabric(t testing.TB, name string) (c Config) {
-	if name == FabricShm {
+	if name == mesh.FabricShm {
 		c = withShm(t)
 	}
 	c.Fabrics = []string{name}
@@ -119,7 +119,7 @@ func TestSnapshotArrivesOverEveryFabric(t *testing.T) {
 func TestEmbeddedSnapshotArrives(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		nodes[0].tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})
 		nodes[1].raft.wait(t, "raft has the snapshot", func() bool {
 			return nodes[1].raft.has(func(m *raftpb.Message) bool { return m.GetSnapshot().GetMetadata().GetIndex() == 9 })
@@ -134,7 +134,7 @@ func TestEmbeddedSnapshotArrives(t *testing.T) {
 func TestSnapshotFailuresReachSender(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 
 		// The receiver's raft rejects the snapshot.
@@ -169,12 +169,12 @@ type failingReader struct{}
 func (failingReader) Read([]byte) (int, error) { return 0, errors.New("injected read error") }
 
 // loseSnapshot simulates the loss of a snapshot frame to member 2 on the given fabric.
-func loseSnapshot(n *node, by *fabricPort) {
+func loseSnapshot(n *node, by *mesh.Fabric) {
 	n.dv.snapshots.settled(by, &fabric.Resolution{To: 2, Ticket: 1, Err: fabric.ErrLost})
 }
 
 // bulkFrames returns the number of frames that a fabric has sent in the bulk traffic class.
-func bulkFrames(r *fabricPort) (frames uint64) {
+func bulkFrames(r *mesh.Fabric) (frames uint64) {
 	for _, l := range r.port.(fabric.StatsReporter).Stats(nil) {
 		frames += l.Lane[fabric.LaneBulk].Sent
 	}
@@ -184,7 +184,7 @@ func bulkFrames(r *fabricPort) (frames uint64) {
 // rejectControlStreams rejects incoming control streams, so that the member cannot send frames to its peers.
 func rejectControlStreams(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == bootstrap.Path {
+		if r.URL.Path == mesh.Path {
 			http.Error(w, "not now", http.StatusServiceUnavailable)
 			return
 		}
@@ -195,11 +195,11 @@ func rejectControlStreams(h http.Handler) http.Handler {
 // A member that can receive frames but cannot send them gets its snapshot over rafthttp.
 func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, DisableRelays: true}
+		config := Config{Fabrics: []string{mesh.FabricStream}, SnapshotStallTimeout: time.Hour, DisableRelays: true}
 		nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: rejectControlStreams})
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "frames flow in one direction only", func() bool {
-			return a.dv.peer(2).routeName() == FabricStream && b.dv.peer(1).routeName() == metrics.Rafthttp
+			return a.dv.peer(2).routeName() == mesh.FabricStream && b.dv.peer(1).routeName() == metrics.Rafthttp
 		})
 		poll.Until(t, "rafthttp is connected", func() bool { return !a.tr.ActiveSince(2).IsZero() })
 		db := randomDB(1 << 20)
@@ -217,7 +217,7 @@ func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 func TestUnansweredSnapshotMakesOnlyTheNextOneUseRafthttp(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: 6 * time.Second}}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		p := a.dv.peer(2)
 		b.dv.peer(1).paused.Store(true) // b drops all incoming frames.
@@ -251,7 +251,7 @@ func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 	for name, stall := range map[string]time.Duration{"stall": 300 * time.Millisecond, "stop": time.Hour} {
 		runVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: stall}}, nodeOptions{})
-			onRoute(t, FabricStream, nodes...)
+			onRoute(t, mesh.FabricStream, nodes...)
 			a := nodes[0]
 			m := snap.NewMessage(snapMsg(1, 2, 1), nil, 100)
 			source := &stuckSource{asked: make(chan struct{}, 1), closed: make(chan struct{})}
@@ -277,7 +277,7 @@ func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 	t.Parallel()
 
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	onRoute(t, FabricUDP, nodes...)
+	onRoute(t, mesh.FabricUDP, nodes...)
 	a := nodes[0]
 	p, stream := a.dv.peer(2), a.dv.ports.stream()
 	poll.Until(t, "the stream is up", func() bool { return a.dv.isUp(p.id, stream.index) })
@@ -287,24 +287,24 @@ func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 	if udp := a.dv.ports.list[0]; bulkFrames(udp) != 0 || bulkFrames(stream) < 5 {
 		t.Errorf("%d snapshot frames were sent over %s and %d over the stream, want 0 and at least 5", bulkFrames(udp), udp.name, bulkFrames(stream))
 	}
-	onRoute(t, FabricUDP, nodes...)
+	onRoute(t, mesh.FabricUDP, nodes...)
 	want := func(what, name string) {
 		t.Helper()
 		if r := (snapshotPeer{p, &a.dv.driver}).port(fabric.LaneBulk, 1000); r == nil || r.name != name {
 			t.Errorf("%s: snapshot port = %v, want %s", what, r, name)
 		}
 	}
-	want("all links up", FabricStream)
+	want("all links up", mesh.FabricStream)
 	link := func(up bool) {
 		a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, stream.index, up) })
 	}
 	link(false)
-	want("stream down", FabricUDP)
+	want("stream down", mesh.FabricUDP)
 	link(true)
 	loseSnapshot(a, a.dv.ports.list[0])
-	want("udp has lost frames", FabricStream)
+	want("udp has lost frames", mesh.FabricStream)
 	loseSnapshot(a, stream)
-	want("the stream has lost frames", FabricUDP)
+	want("the stream has lost frames", mesh.FabricUDP)
 
 	for _, lane := range []fabric.Lane{fabric.LaneControl, fabric.LaneBulk} {
 		f := fabric.Outgoing{Prefix: [][]byte{{0}}, Lane: lane}
@@ -318,11 +318,11 @@ func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 		a.dv.MendPeer(2)
 	}
 
-	o := nodeOptions{config: Config{Fabrics: []string{FabricUDP}}}
+	o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricUDP}}}
 	nodes = startNodes(t, o, o)
-	onRoute(t, FabricUDP, nodes...)
+	onRoute(t, mesh.FabricUDP, nodes...)
 	a = nodes[0]
 	p = a.dv.peer(2)
 	poll.Until(t, "the stream is up", func() bool { return nodes[0].dv.isUp(p.id, nodes[0].dv.ports.stream().index) })
-	want("streams are not listed", FabricUDP)
+	want("streams are not listed", mesh.FabricUDP)
 }

@@ -2,11 +2,10 @@ package transport
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
@@ -102,7 +101,7 @@ func (st *stepper) stepOne(p *peer, m *raftpb.Message) {
 
 func (st *stepper) logError(p *peer, err error) {
 	if err != nil && p.ctx.Err() == nil {
-		st.lg.Warn("failed to process Raft message", zap.Error(err))
+		st.lg.Warn("failed to process Raft message", slog.Any("error", err))
 	}
 }
 
@@ -170,7 +169,7 @@ func (st *stepper) run() {
 		for items, lost := st.released.next(); len(items) > 0; items, lost = st.released.next() {
 			if lost > 0 {
 				st.lg.Warn("dropped queued messages because raft is not accepting them; its loop or its disk may be stuck",
-					st.idField(), zap.Int("lost", lost))
+					st.idField(), slog.Int("lost", lost))
 			}
 			for _, it := range items {
 				if !it.Campaign || st.mayCampaign(it.at) {
@@ -197,7 +196,7 @@ func (st *stepper) stepReleased(m *raftpb.Message) {
 		ctx = p.ctx
 	}
 	if err := st.raft.Process(ctx, m); err != nil && ctx.Err() == nil {
-		st.lg.Warn("failed to process Raft message", zap.Error(err))
+		st.lg.Warn("failed to process Raft message", slog.Any("error", err))
 	}
 }
 

@@ -1,21 +1,18 @@
 package transport
 
 import (
-	"context"
-	"crypto/tls"
 	"fmt"
-	"net"
 	"net/http"
 	"time"
 
-	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/limit"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
@@ -26,9 +23,6 @@ import (
 //
 // After Start, all methods are safe for concurrent use.
 type Transport struct {
-	// Logger receives the transport's log messages. If it is nil, nothing is logged.
-	Logger *zap.Logger
-
 	// DialTimeout limits the time to dial a peer. The default is no limit.
 	DialTimeout time.Duration
 	// DialRetryFrequency limits how often each peer is dialed. The default is 10 times per second.
@@ -52,11 +46,9 @@ type Transport struct {
 	// Config holds the settings that rafthttp does not have.
 	Config Config
 
-	// Open sets these fields.
-	inMemory    bool // snapshots are sent from and received into raftpb.Snapshot.Data, in chunks
-	dial        func(ctx context.Context, addr string) (net.Conn, error)
-	tls         *tls.Config
-	closeServer func()
+	// standalone is set by Open. The mesh then runs the server, and snapshots are sent from and
+	// received into raftpb.Snapshot.Data.
+	standalone bool
 
 	// The remaining fields are the transport's components; see components.go.
 	components
@@ -64,7 +56,7 @@ type Transport struct {
 
 // ErrMemberRemoved is sent to ErrorC when a peer reports that this member has been removed from the
 // cluster.
-var ErrMemberRemoved = bootstrap.ErrRemoved
+var ErrMemberRemoved = mesh.ErrRemoved
 
 // Start opens the fabrics and starts the transport's goroutines. A fabric that cannot be opened is
 // skipped, and the reason appears in the log and in State. Start fails if the configuration is
@@ -73,40 +65,48 @@ func (t *Transport) Start() error {
 	if err := t.Config.Validate(); err != nil {
 		return fmt.Errorf("raftdv: %w", err)
 	}
-	if t.DialRetryFrequency == 0 {
-		t.DialRetryFrequency = rate.Every(dialInterval)
-	}
+
 	t.assemble()
-	t.incarnation = t.files.nextIncarnation()
+	t.incarnation = datadir.NextIncarnation(t.cfg.IncarnationFile, t.started, t.lg.With(t.idField()))
 	if err := t.inner.Start(&t.fallback); err != nil {
 		return err
 	}
-	t.snapshots.start(t.Snapshotter, t.inMemory || t.cfg.Frames != nil)
-	err := t.ports.open(t.newReceiver)
-	if err == nil {
-		err = t.initEngine()
-	}
-	if err == nil {
-		err = t.startLocal()
-	}
-	if err == nil {
-		err = t.startMetrics()
-		if err != nil {
-			t.local.Stop()
-		}
-	}
-	if err != nil {
+	t.snapshots.start(t.Snapshotter, t.standalone)
+
+	if err := t.open(); err != nil {
 		t.cancel()
-		t.ports.close()
 		t.inner.Stop()
 		return fmt.Errorf("raftdv: %w", err)
 	}
-	t.wg.Go(t.monitor.run)
+
 	t.startWorkers()
+	for id, u := range t.cfg.Network.Peers {
+		if id != t.self() {
+			t.AddPeer(types.ID(id), []string{u})
+		}
+	}
+	t.links.Start()
+
 	if t.cfg.OnDuplicate != nil {
 		t.wg.Go(t.findDuplicate)
 	}
 	return nil
+}
+
+// open creates the links, the engine and the metrics.
+func (t *Transport) open() error {
+	if err := t.openLinks(); err != nil {
+		return err
+	}
+
+	err := t.initEngine()
+	if err == nil {
+		err = t.startMetrics()
+	}
+	if err != nil {
+		t.links.Close()
+	}
+	return err
 }
 
 // findDuplicate calls Config.OnDuplicate if another process with this member's ID responds at one
@@ -116,65 +116,9 @@ func (t *Transport) findDuplicate() {
 	if t.cfg.KnownURLs != nil {
 		urls = t.cfg.KnownURLs()
 	}
-	if url := t.local.FindDuplicate(urls); url != "" {
+	if url := t.links.FindDuplicate(urls); url != "" {
 		t.cfg.OnDuplicate(url)
 	}
-}
-
-// startLocal prepares to dial and accept control streams. The ports must be open.
-func (t *Transport) startLocal() error {
-	cfg := bootstrap.Config{
-		ID:             t.ID,
-		Cluster:        t.ClusterID,
-		Incarnation:    t.incarnation,
-		Features:       t.features(),
-		URLs:           t.URLs,
-		TLS:            t.TLSInfo,
-		TLSConfig:      t.tls,
-		Dial:           t.dial,
-		ReadTimeout:    t.inner.ReadTimeout(),
-		DialTimeout:    t.DialTimeout,
-		DialLimit:      t.DialRetryFrequency,
-		StockRetry:     t.cfg.RetryInterval,
-		ControlTimeout: t.cfg.ControlTimeout,
-		Offers:         t.ports.offers(),
-		Stream:         t.ports.stream().stream,
-		Logger:         t.lg,
-		IsRemoved:      t.raft.IsIDRemoved,
-		AddRemote:      t.AddRemote,
-		ErrorC:         t.ErrorC,
-	}
-	if r := t.ports.relay(); r != nil {
-		cfg.Relay = r.stream
-	}
-	return t.local.Start(cfg)
-}
-
-// features returns the features that this member advertises in its handshakes.
-func (t *Transport) features() bootstrap.Feature {
-	f := bootstrap.AllFeatures
-	if !t.cfg.QuorumReads {
-		f &^= bootstrap.FeatureQuorumReads
-	}
-	if !t.cfg.EarlyCommit {
-		f &^= bootstrap.FeatureEarlyCommit
-	}
-	if !t.cfg.ConfirmLeader {
-		f &^= bootstrap.FeatureConfirmations
-	}
-	if t.cfg.ProposalID == nil {
-		f &^= bootstrap.FeatureAttempts
-	}
-	if t.cfg.LogPosition == nil {
-		f &^= bootstrap.FeatureRollback
-	}
-	if !t.cfg.Audit {
-		f &^= bootstrap.FeatureAudit
-	}
-	if t.cfg.Delivery != DeliveryOrdered {
-		f &^= bootstrap.FeatureOrdered
-	}
-	return f
 }
 
 // stateTimeout limits a request to Config.StateHandler, which may read a whole database.
@@ -185,7 +129,7 @@ const stateTimeout = 10 * time.Minute
 func (t *Transport) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", t.inner.Handler())
-	mux.Handle(bootstrap.Path, &t.local)
+	mux.Handle(mesh.Path, t.links)
 	if t.cfg.StateHandler != nil {
 		mux.Handle(StatePath, limit.Handler(t.cfg.StateHandler, stateTimeout))
 	}
@@ -205,14 +149,9 @@ func (t *Transport) Stop() {
 	t.peers.list.Store(nil)
 	t.peers.mu.Unlock()
 
-	// Close the listener first, so that a peer that sees its connection end finds this member gone.
-	if t.closeServer != nil {
-		t.closeServer()
-	}
 	t.cancel()
-	t.local.Stop()
+	t.links.Close()
 	t.snapshots.transfers.Stop()
-	t.ports.close()
 	for _, p := range peers {
 		p.stop()
 	}

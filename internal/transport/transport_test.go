@@ -37,12 +37,12 @@ func TestMessagesArriveOverEveryFabric(t *testing.T) {
 		name, route string
 		o           nodeOptions
 	}{
-		{"udp", FabricUDP, nodeOptions{}},
-		{"udp under TLS", FabricUDP, nodeOptions{tls: tls}},
-		{"shm", FabricShm, nodeOptions{config: withShm(t)}},
-		{"shm under TLS", FabricShm, nodeOptions{config: withShm(t), tls: tls}},
-		{"stream", FabricStream, nodeOptions{config: Config{Fabrics: []string{FabricStream}}}},
-		{"stream under TLS", FabricStream, nodeOptions{tls: tls, config: Config{Fabrics: []string{FabricStream}}}},
+		{"udp", mesh.FabricUDP, nodeOptions{}},
+		{"udp under TLS", mesh.FabricUDP, nodeOptions{tls: tls}},
+		{"shm", mesh.FabricShm, nodeOptions{config: withShm(t)}},
+		{"shm under TLS", mesh.FabricShm, nodeOptions{config: withShm(t), tls: tls}},
+		{"stream", mesh.FabricStream, nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}}}},
+		{"stream under TLS", mesh.FabricStream, nodeOptions{tls: tls, config: Config{Fabrics: []string{mesh.FabricStream}}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			nodes := startNodes(t, c.o, c.o, c.o)
@@ -54,7 +54,7 @@ func TestMessagesArriveOverEveryFabric(t *testing.T) {
 		t.Chdir(t.TempDir()) // etcd names Unix sockets like hosts, relative to the working directory.
 		o := func(i int) nodeOptions { return nodeOptions{unix: fmt.Sprintf("localhost:%d", i)} }
 		nodes := startNodes(t, o(1), o(2))
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		exchange(t, nodes)
 	})
 }
@@ -111,7 +111,7 @@ func arrives(t *testing.T, from, to *node, want *raftpb.Message) {
 func TestAcksSentAsStateUpdatesReachLeaderAsRaftMessages(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		leader, follower := nodes[0], nodes[1]
 		ack := &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(uint64(follower.id)), To: new(uint64(leader.id)), Term: new(uint64(3)), Index: new(uint64(9))}
 		for range 3 { // Identical acks must all arrive, because a repeated ack takes raft out of the probe state.
@@ -132,7 +132,7 @@ func TestAcksSentAsStateUpdatesReachLeaderAsRaftMessages(t *testing.T) {
 func TestForgedSenderIsRejected(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		forged := beatMsg(77, 2, 4)
 		nodes[0].tr.Send([]*raftpb.Message{forged})
 		honest := beatMsg(1, 2, 5)
@@ -163,7 +163,7 @@ func TestPeerLeavesRafthttpAfterUpgradeFromUnmodifiedEtcd(t *testing.T) {
 			t.Errorf("route to a stock peer = %s, want rafthttp", got)
 		}
 		b2 := restart(t, b, nodeOptions{}, a)
-		onRoute(t, FabricStream, a, b2)
+		onRoute(t, mesh.FabricStream, a, b2)
 		exchange(t, []*node{a, b2})
 	})
 }
@@ -171,7 +171,7 @@ func TestPeerLeavesRafthttpAfterUpgradeFromUnmodifiedEtcd(t *testing.T) {
 func TestPauseAndCutPeerDropMessages(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b, c := nodes[0], nodes[1], nodes[2]
 		a.dv.CutPeer(b.id)
 		a.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1), beatMsg(1, 3, 1)})
@@ -204,7 +204,7 @@ func TestPauseAndCutPeerDropMessages(t *testing.T) {
 func TestBlockedProposalDoesNotDelayHeartbeats(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		nodes[1].raft.update(func() {
 			nodes[1].raft.process = func(ctx context.Context, m *raftpb.Message) error {
 				if m.GetType() == raftpb.MsgProp {
@@ -226,7 +226,7 @@ func TestBlockedProposalDoesNotDelayHeartbeats(t *testing.T) {
 func TestStoppedPeerIsReportedUnreachable(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "active", func() bool { return !a.tr.ActiveSince(b.id).IsZero() })
 		b.stop()
@@ -246,7 +246,7 @@ func TestStoppedPeerIsReportedUnreachable(t *testing.T) {
 func TestRemovedMemberReceivesError(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-		onRoute(t, FabricStream, nodes...)
+		onRoute(t, mesh.FabricStream, nodes...)
 		nodes[0].raft.update(func() { nodes[0].raft.removed[2] = true })
 		nodes[0].tr.RemovePeer(2)
 		select {
@@ -332,11 +332,11 @@ func TestUnreachableFabricIsSkipped(t *testing.T) {
 		return nodeOptions{config: Config{AdvertiseUDP: fmt.Sprintf("127.0.0.1:%d", port)}}
 	}
 	nodes := startNodes(t, dead(1), dead(2))
-	onRoute(t, FabricStream, nodes...)
+	onRoute(t, mesh.FabricStream, nodes...)
 	exchange(t, nodes)
 	poll.Until(t, "the reason is shown", func() bool {
 		for _, l := range nodes[0].dv.State().Peers[0].Links {
-			if l.Fabric == FabricUDP && !l.Up && l.DownReason != "" {
+			if l.Fabric == mesh.FabricUDP && !l.Up && l.DownReason != "" {
 				return true
 			}
 		}
@@ -370,11 +370,11 @@ func TestUDPResumesAfterPeerIsReadded(t *testing.T) {
 
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	for _, i := range []int{0, 1} { // Try both the lower and the higher ID.
-		onRoute(t, FabricUDP, nodes...)
+		onRoute(t, mesh.FabricUDP, nodes...)
 		n, other := nodes[i], nodes[1-i]
 		n.tr.RemovePeer(other.id)
 		n.tr.AddPeer(other.id, []string{other.url})
-		onRoute(t, FabricUDP, nodes...)
+		onRoute(t, mesh.FabricUDP, nodes...)
 		exchange(t, nodes)
 	}
 }

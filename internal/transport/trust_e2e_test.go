@@ -17,20 +17,20 @@ import (
 func TestUDPAndShmAreUnusedWhilePeerURLIsDown(t *testing.T) {
 	t.Parallel()
 
-	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, FabricUDP, false) })
+	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, mesh.FabricUDP, false) })
 	t.Run("udp is trusted", func(t *testing.T) {
-		obeysPeerURL(t, Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}, FabricUDP, true)
+		obeysPeerURL(t, Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}, mesh.FabricUDP, true)
 	})
-	t.Run("shm", func(t *testing.T) { obeysPeerURL(t, withShm(t), FabricShm, false) })
+	t.Run("shm", func(t *testing.T) { obeysPeerURL(t, withShm(t), mesh.FabricShm, false) })
 	t.Run("shm is trusted", func(t *testing.T) {
 		c := withShm(t)
 		c.TrustFabric = true
-		obeysPeerURL(t, c, FabricShm, true)
+		obeysPeerURL(t, c, mesh.FabricShm, true)
 	})
 	t.Run("default udp address is not trusted", func(t *testing.T) {
 		c := withShm(t)
-		c.TrustFabric, c.Fabrics = true, []string{FabricUDP, FabricShm}
-		obeysPeerURL(t, c, FabricUDP, false)
+		c.TrustFabric, c.Fabrics = true, []string{mesh.FabricUDP, mesh.FabricShm}
+		obeysPeerURL(t, c, mesh.FabricUDP, false)
 	})
 }
 
@@ -48,7 +48,7 @@ func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
 	onRoute(t, name, a, b)
 	hole.cut()
 	if trusted {
-		poll.Until(t, "the control stream is closed", func() bool { return !b.dv.peer(1).control.Dialed() })
+		poll.Until(t, "the control stream is closed", func() bool { return !b.dv.peer(1).links.Dialed() })
 		poll.Until(t, "b uses the trusted fabric", func() bool { return b.dv.peer(1).routeName() == name })
 		return
 	}
@@ -63,8 +63,8 @@ func TestTrustFabricOptionKeepsHTTPRequestsWorkingWhilePeerURLIsDown(t *testing.
 		o.config = Config{TrustFabric: true, ListenUDP: "127.0.0.1:0", ControlTimeout: defaultControlTimeout}
 	})
 	a, b := w.nodes[0], w.nodes[1]
-	onRoute(t, FabricUDP, a, b)
+	onRoute(t, mesh.FabricUDP, a, b)
 	w.cut(a, b, true)
-	poll.Until(t, "the control stream is closed", func() bool { return !a.dv.peer(b.id).control.Dialed() })
+	poll.Until(t, "the control stream is closed", func() bool { return !a.dv.peer(b.id).links.Dialed() })
 	requestArrives(t, a, b)
 }

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/bootstrap"
+	"github.com/raftdv/dv/fabric/mesh"
 )
 
 // When a peer's URL changes to https, the old connection stays in use until the peer responds at
@@ -36,7 +36,7 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	if self > member {
 		both = []*node{b, a}
 	}
-	onRoute(t, FabricUDP, both...)
+	onRoute(t, mesh.FabricUDP, both...)
 
 	// b's TLS listener accepts connections but does not serve yet.
 	secure := newNode(t, member, o)
@@ -58,10 +58,10 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	go srv.Serve(secure.listener)
 	a.tr.UpdatePeer(b.id, []string{secure.url})
 	poll.Until(t, "a has tried the new URL", func() bool { return refused.Load() > 0 })
-	if p := a.dv.peer(b.id); !p.control.Dialed() {
+	if p := a.dv.peer(b.id); !p.links.Dialed() {
 		t.Errorf("a lost b before b responded at its new URL: route = %s", p.routeName())
 	}
-	onRoute(t, FabricUDP, both...)
+	onRoute(t, mesh.FabricUDP, both...)
 	exchange(t, both)
 
 	former := udpKeys(a, b)
@@ -70,19 +70,19 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 		return !bytes.Equal(udpKeys(a, b).Send, former.Send) && streams.Load() >= 2
 	})
 	poll.Until(t, "b derives the same keys", func() bool { return bytes.Equal(udpKeys(b, a).Recv, udpKeys(a, b).Send) })
-	onRoute(t, FabricUDP, both...)
+	onRoute(t, mesh.FabricUDP, both...)
 	exchange(t, both)
 }
 
 // udpKeys returns the keys that n uses for udp with a peer, or none if they have not agreed on any.
-func udpKeys(n, peer *node) bootstrap.Keys {
+func udpKeys(n, peer *node) mesh.Keys {
 	s := &n.dv.peer(peer.id).sessions
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.agreed == (bootstrap.Agreed{}) {
-		return bootstrap.Keys{}
+	if s.agreed == (mesh.Agreed{}) {
+		return mesh.Keys{}
 	}
-	session, _ := s.agreed.Session(FabricUDP)
+	session, _ := s.agreed.Session(mesh.FabricUDP)
 	return session.Keys
 }
 
@@ -92,7 +92,7 @@ func TestRelayReconnectsAfterURLChange(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		w.cut(a, b, true)
-		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
 		other := newNode(t, b.id, nodeOptions{})
 		var relayed atomic.Int64
 		srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -107,6 +107,6 @@ func TestRelayReconnectsAfterURLChange(t *testing.T) {
 			n.tr.UpdatePeer(b.id, []string{other.url})
 		}
 		poll.Until(t, "the relay connects to the new URL", func() bool { return relayed.Load() > 0 })
-		w.onRoute(t, a, b, FabricRelay)
+		w.onRoute(t, a, b, mesh.FabricRelay)
 	})
 }

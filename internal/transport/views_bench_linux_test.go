@@ -21,14 +21,14 @@ func BenchmarkViews(b *testing.B) {
 			members := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1}
 			options := make([]nodeOptions, 3)
 			for i := range options {
-				c := Config{Fabrics: []string{FabricUDP}, Members: func() Members { return members }}
+				c := Config{Fabrics: []string{mesh.FabricUDP}, Members: func() Members { return members }}
 				if views == "on" {
 					c.Delivery, c.ViewFile = DeliveryOrdered, filepath.Join(b.TempDir(), "view")
 				}
 				options[i].config = c
 			}
 			nodes := startNodes(b, options...)
-			onRoute(b, FabricUDP, nodes...)
+			onRoute(b, mesh.FabricUDP, nodes...)
 			for _, n := range nodes {
 				poll.Until(b, "a view with three members is installed", func() bool {
 					s := n.dv.State().Order

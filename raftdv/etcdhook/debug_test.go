@@ -55,7 +55,7 @@ func TestDebugPageRequiresTheCredentialsOfAClient(t *testing.T) {
 		plain  = "http://m:1"
 		secure = "https://m:1"
 	)
-	tr := compat.New(&rafthttp.Transport{ID: 1}, transport.Config{Fabrics: []string{transport.FabricStream}})
+	tr := compat.New(&rafthttp.Transport{ID: 1}, transport.Config{Fabrics: []string{mesh.FabricStream}})
 	tr.Raft = struct{ transport.Raft }{} // A member without peers does not call raft.
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)

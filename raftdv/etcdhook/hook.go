@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/etcd/applystall"
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/etcd/peek"
@@ -79,18 +80,27 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 
 	cfg := server.Config()
 	t := compat.New(stock, transport.Config{
-		RequireFabric:  s.Mode == ModeRequire,
-		Fabrics:        s.Fabrics,
-		ShmDir:         s.ShmDir,
-		RDMA:           s.RDMA,
-		ListenUDP:      s.ListenUDP,
-		AdvertiseUDP:   s.AdvertiseUDP,
-		UDPPriority:    s.UDPPriority,
-		PeerListeners:  s.peerListeners,
-		TrustFabric:    s.Liveness == LivenessFabric,
-		ControlTimeout: s.ControlTimeout,
-		DisableRelays:  s.Relays == SwitchOff,
-		Heartbeat:      s.Heartbeat,
+		Network: mesh.Config{
+			Fabrics:        s.Fabrics,
+			ShmDir:         s.ShmDir,
+			RDMA:           s.RDMA,
+			ListenUDP:      s.ListenUDP,
+			AdvertiseUDP:   s.AdvertiseUDP,
+			UDPPriority:    s.UDPPriority,
+			TrustFabric:    s.Liveness == LivenessFabric,
+			ControlTimeout: s.ControlTimeout,
+			DisableRelays:  s.Relays == SwitchOff,
+		},
+		SettingNames: map[string]string{
+			"Fabrics":      "--dv-fabrics",
+			"ShmDir":       "--dv-shm-dir",
+			"ListenUDP":    "--dv-listen-udp",
+			"AdvertiseUDP": "--dv-advertise-udp",
+			"UDPPriority":  "--dv-udp-priority",
+		},
+		PeerListeners: s.peerListeners,
+		RequireFabric: s.Mode == ModeRequire,
+		Heartbeat:     s.Heartbeat,
 
 		IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
 		ViewFile:        filepath.Join(cfg.MemberDir(), viewFile),

@@ -13,6 +13,7 @@ import (
 
 	yaml "go.yaml.in/yaml/v2"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -57,7 +58,7 @@ var options = []option{
 	{
 		name: "fabrics",
 		arg:  "list",
-		def:  strings.Join(transport.DefaultFabrics(""), ","),
+		def:  strings.Join(mesh.Config{}.WithDefaults().Fabrics, ","),
 		help: "Comma-separated fabrics to use, in order of preference: any of " +
 			strings.Join(knownFabrics, ", ") +
 			" (shm comes first by default if dv-shm-dir is set).",

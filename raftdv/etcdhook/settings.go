@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/transport"
@@ -87,7 +88,7 @@ const (
 )
 
 // knownFabrics lists the valid names of fabrics, fastest first.
-var knownFabrics = transport.KnownFabrics()
+var knownFabrics = mesh.KnownFabrics()
 
 // Settings are the process-wide settings of the transport. A zero field selects its default.
 type Settings struct {
@@ -197,7 +198,7 @@ func (s Settings) WithDefaults() Settings {
 
 	// The network.
 	if len(s.Fabrics) == 0 {
-		s.Fabrics = transport.DefaultFabrics(s.ShmDir)
+		s.Fabrics = mesh.Config{ShmDir: s.ShmDir}.WithDefaults().Fabrics
 	}
 	s.Liveness = cmp.Or(s.Liveness, LivenessPeerURL)
 	s.Delivery = cmp.Or(s.Delivery, transport.DeliveryDirect.String())
@@ -330,7 +331,7 @@ func validAddress(name, addr string, forPeers bool) error {
 func (s Settings) hasUDPAddress() bool { return s.ListenUDP != "" || s.AdvertiseUDP != "" }
 
 func (s Settings) validUDPAddresses() error {
-	if !s.hasUDPAddress() || slices.Contains(s.Fabrics, transport.FabricUDP) {
+	if !s.hasUDPAddress() || slices.Contains(s.Fabrics, mesh.FabricUDP) {
 		return nil
 	}
 	return errors.New("dv-listen-udp or dv-advertise-udp is set while dv-fabrics lists no udp: " +
@@ -341,14 +342,14 @@ func (s Settings) validPriority() error {
 	switch {
 	case s.UDPPriority < 0 || s.UDPPriority > udp.MaxPriority:
 		return fmt.Errorf("dv-udp-priority=%d is out of range: use 0 to %d", s.UDPPriority, udp.MaxPriority)
-	case s.UDPPriority != 0 && !slices.Contains(s.Fabrics, transport.FabricUDP):
+	case s.UDPPriority != 0 && !slices.Contains(s.Fabrics, mesh.FabricUDP):
 		return errors.New("dv-udp-priority is set while dv-fabrics lists no udp: add udp or drop the priority")
 	}
 	return nil
 }
 
 func (s Settings) validShm() error {
-	listed := slices.Contains(s.Fabrics, transport.FabricShm)
+	listed := slices.Contains(s.Fabrics, mesh.FabricShm)
 	switch {
 	case s.ShmDir == "" && listed:
 		return errors.New("dv-fabrics lists shm while dv-shm-dir is not set: " +
@@ -359,14 +360,14 @@ func (s Settings) validShm() error {
 		return errors.New("dv-shm-dir is set while dv-fabrics lists no shm: add shm or drop the directory")
 	}
 
-	if err := transport.ValidateShmDir(s.ShmDir); err != nil {
+	if err := (mesh.Config{ShmDir: s.ShmDir}).Validate(); err != nil {
 		return fmt.Errorf("dv-shm-dir: %w", err)
 	}
 	return nil
 }
 
 func (s Settings) validRDMA() error {
-	if s.RDMA != (verbs.Device{}) && !slices.Contains(s.Fabrics, transport.FabricVerbs) {
+	if s.RDMA != (verbs.Device{}) && !slices.Contains(s.Fabrics, mesh.FabricVerbs) {
 		return errors.New("dv-rdma is set while dv-fabrics lists no verbs: add verbs or drop the settings")
 	}
 	return nil

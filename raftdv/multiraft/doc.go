@@ -21,7 +21,7 @@
 //  5. Before a linearizable read, call [Host.ReadIndex], wait for its ReadState, and wait until that
 //     index is applied.
 //  6. After a restart, call [Host.AddGroup] for every stored replica, with raft.Config.Applied. Keep
-//     the directory Network.Dir for as long as the logs.
+//     the directory Config.Dir for as long as the logs.
 //  7. Make each raft.Storage safe for concurrent use, and keep its methods fast. The goroutine that
 //     calls them serves all groups and sends the host's heartbeats. Do not call the Host from those
 //     methods, or while holding a lock that they need.

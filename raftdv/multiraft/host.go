@@ -5,23 +5,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"go.uber.org/zap"
 
-	"go.etcd.io/etcd/client/pkg/v3/fileutil"
-	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/timing"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/groups"
-	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport/datadir"
 )
 
 // A GroupID identifies a raft group. It must be the same on all hosts.
@@ -65,9 +64,13 @@ var (
 // Config configures a Host. A field that is zero takes the default stated in its comment.
 type Config struct {
 	// ID identifies the host, and is its raft ID in every group. It is required.
-	ID uint64
-	// Network describes how the hosts reach each other. Its Peers and Dir are required.
-	Network raftdv.Network
+	ID fabric.MemberID
+	// Network describes how the hosts reach each other. Its Peers are required. A host accepts
+	// no unknown hosts.
+	Network mesh.Config
+	// Dir is the directory for the host's own files. It is required, is created if necessary, belongs
+	// to one host, and must be kept across restarts.
+	Dir string
 	// Heartbeat is the interval between heartbeats to each other host. It must be the same on all
 	// hosts. A silent host is suspected after three intervals, or later if its heartbeats have been
 	// irregular. A host whose process exits is suspected at once. The default is 100ms.
@@ -89,24 +92,22 @@ type Config struct {
 // A Host runs replicas of many raft groups. Its methods are safe for concurrent use. They never wait
 // for the program's Ready loop, so that loop may call them.
 type Host struct {
-	id         uint64
-	network    transport.Network
-	lg         *zap.Logger
-	started    time.Time
-	lock       *fileutil.LockedFile // on Network.Dir
-	transport  *transport.Transport
-	registerer prometheus.Registerer
-	collector  *collector
-	inbox      inbox
-	readyC     chan []Ready
-	calls      sync.Pool     // of *call; not global, because a channel cannot leave its synctest bubble
-	loads      sync.Map      // from GroupID to *load; written by the loop
-	done       chan struct{} // closed when the loop has exited
+	cfg       Config
+	self      mesh.Identity
+	lg        *slog.Logger
+	started   time.Time
+	lock      io.Closer // on Config.Dir
+	network   network
+	collector *collector // nil unless it is registered
+	inbox     inbox
+	readyC    chan []Ready
+	calls     sync.Pool     // of *call; not global, because a channel cannot leave its synctest bubble
+	loads     sync.Map      // from GroupID to *load; written by the loop
+	done      chan struct{} // closed when the loop has exited
 
 	// The loop's goroutine (loop.go) owns these fields.
-	core       *groups.Core
-	rejectedAt timing.Instant
-	final      groups.Stats // may be read once done is closed
+	core  *groups.Core
+	final groups.Stats // may be read once done is closed
 
 	// batchMu guards the fields below, and is held while the loop sends on readyC.
 	batchMu     sync.Mutex
@@ -119,67 +120,99 @@ type Host struct {
 }
 
 // Start starts a host without groups. It does not wait for the other hosts. It fails if cfg is
-// invalid, if Network.Dir is in use, if the host cannot listen, or if its metrics cannot be
+// invalid, if Dir is in use, if the host cannot listen, or if its metrics cannot be
 // registered. Network.Listener is closed in that case.
 func Start(cfg Config) (*Host, error) {
-	coreCfg := groups.Config{
-		Self:         fabric.MemberID(cfg.ID),
-		Incarnation:  1, // The transport determines the real one.
-		Heartbeat:    cfg.Heartbeat,
-		StallAfter:   cfg.StallAfter,
-		SnapshotRate: cfg.SnapshotRate,
-		MaxSnapshots: cfg.MaxSnapshots,
-	}
-	err := coreCfg.Validate()
-	if cfg.Network.Dir == "" {
-		err = errors.Join(err, errors.New("Network.Dir is empty: set a directory that is kept across restarts"))
-	}
-	var lock *fileutil.LockedFile
-	if err == nil {
-		lock, err = transport.LockDir(cfg.Network.Dir)
-	}
-	if err != nil {
-		if l := cfg.Network.Listener; l != nil {
-			l.Close()
-		}
-		return nil, fmt.Errorf("multiraft: %w", err)
-	}
+	cfg.Network = cfg.Network.WithDefaults()
 	h := &Host{
-		id:      cfg.ID,
-		lock:    lock,
-		network: transport.Network(cfg.Network),
-		lg:      cmp.Or(cfg.Network.Logger, zap.NewNop()),
+		cfg:     cfg,
+		lg:      cfg.Network.Logger.With(slog.String("local-member-id", cfg.ID.String())),
 		started: clockOrigin(cmp.Or(cfg.Heartbeat, groups.DefaultHeartbeat)),
 		readyC:  make(chan []Ready, 1),
 		calls:   sync.Pool{New: newCall},
 		done:    make(chan struct{}),
 	}
 	h.inbox.init()
-	// The transport logs a failure of the listener. No other error can occur that would stop it.
-	if h.transport, err = transport.Open(cfg.ID, h.network, transport.Config{Frames: &h.inbox, Registerer: cfg.Registerer}, snapshotReceiver{h}, nil); err != nil {
-		lock.Close()
-		return nil, err
-	}
-	coreCfg.Incarnation = h.transport.Incarnation()
-	if h.core, err = groups.New(coreCfg, h.now()); err != nil {
-		h.inbox.close()
-		h.transport.Stop()
-		lock.Close()
+
+	if err := h.open(); err != nil {
+		if h.lock != nil {
+			h.lock.Close()
+		}
+		if l := cfg.Network.Listener; l != nil {
+			l.Close()
+		}
 		return nil, fmt.Errorf("multiraft: %w", err)
 	}
-	for id := range cfg.Network.Peers {
-		h.core.AddPeer(h.now(), fabric.MemberID(id))
-	}
 	go h.run()
+
 	if cfg.Registerer != nil {
-		h.collector = newCollector(h)
-		if err := cfg.Registerer.Register(h.collector); err != nil {
+		c := newCollector(h)
+		if err := cfg.Registerer.Register(c); err != nil {
 			h.Stop()
-			return nil, fmt.Errorf("multiraft: register the metrics of host %x: %w", cfg.ID, err)
+			return nil, fmt.Errorf("multiraft: register the metrics of host %s: %w", cfg.ID, err)
 		}
-		h.registerer = cfg.Registerer
+		h.collector = c
 	}
 	return h, nil
+}
+
+// core returns the settings of the core.
+func (c *Config) core(incarnation uint64) groups.Config {
+	return groups.Config{
+		Self:         c.ID,
+		Incarnation:  incarnation,
+		Heartbeat:    c.Heartbeat,
+		StallAfter:   c.StallAfter,
+		SnapshotRate: c.SnapshotRate,
+		MaxSnapshots: c.MaxSnapshots,
+	}
+}
+
+// validate returns an error that lists every problem of c.
+func (c *Config) validate() error {
+	core := c.core(1) // The incarnation is not known until the directory is locked.
+	errs := []error{core.Validate(), c.Network.Validate()}
+	if c.Dir == "" {
+		errs = append(errs, errors.New("Config.Dir is empty: set a directory that is kept across restarts"))
+	}
+	return errors.Join(errs...)
+}
+
+// open locks the directory, creates the core and starts the mesh.
+func (h *Host) open() error {
+	if err := h.cfg.validate(); err != nil {
+		return err
+	}
+	lock, err := datadir.Lock(h.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	h.lock = lock
+
+	file := filepath.Join(h.cfg.Dir, datadir.IncarnationFile)
+	h.self = mesh.Identity{
+		ID:          h.cfg.ID,
+		Incarnation: datadir.NextIncarnation(file, time.Now(), h.lg),
+		Protocol:    protocol,
+	}
+
+	// What arrives from now on waits in the inbox until the loop starts.
+	h.network = network{lg: h.lg, inbox: &h.inbox, transfers: h.newTransfers()}
+	if err := h.network.open(h.self, h.cfg.Network); err != nil {
+		return err
+	}
+
+	// Opening the mesh may wait for DNS. That time must not count as silence of the peers.
+	h.core, err = groups.New(h.cfg.core(h.self.Incarnation), h.now())
+	if err != nil {
+		h.inbox.close()
+		h.network.close()
+		return err
+	}
+	for id := range h.cfg.Network.Peers {
+		h.core.AddPeer(h.now(), id)
+	}
+	return nil
 }
 
 // Stop stops all replicas, closes the connections and the Ready channel, and waits for the host's
@@ -191,47 +224,47 @@ func (h *Host) Stop() {
 		return
 	}
 	h.stopped = true
-	if h.registerer != nil {
-		h.registerer.Unregister(h.collector)
+	if h.collector != nil {
+		h.cfg.Registerer.Unregister(h.collector)
 	}
 	h.inbox.close()
 	<-h.done
-	h.transport.Stop()
+	h.network.close()
 	h.lock.Close()
 }
 
-// AddPeer adds another host. It does nothing if the host is already a peer. Two hosts communicate
+// AddPeer adds another host, or changes its URL. Two hosts communicate
 // once each has added the other. Peers are not stored: after a restart, list them in Network.Peers.
-func (h *Host) AddPeer(id uint64, url string) error {
-	if id == 0 || id == h.id {
-		return fmt.Errorf("multiraft: cannot add a peer with the ID %x: use the nonzero ID of another host", id)
+func (h *Host) AddPeer(id fabric.MemberID, url string) error {
+	if id == 0 || id == h.self.ID {
+		return fmt.Errorf("multiraft: cannot add a peer with the ID %s: use the nonzero ID of another host", id)
 	}
-	if err := h.network.CheckURL(url); err != nil {
+	if _, err := h.cfg.Network.ParseURL(url); err != nil {
 		return fmt.Errorf("multiraft: %w", err)
 	}
 	h.peersMu.Lock()
 	defer h.peersMu.Unlock()
 	err := h.do(func(c *groups.Core, now time.Duration) error {
-		c.AddPeer(now, fabric.MemberID(id))
+		c.AddPeer(now, id)
 		return nil
 	})
-	if err == nil {
-		h.transport.AddPeer(types.ID(id), []string{url})
+	if err != nil {
+		return err
 	}
-	return err
+	return h.network.addPeer(id, url)
 }
 
 // RemovePeer disconnects from another host. Groups that still have a replica there treat it as
 // failed. RemovePeer does nothing if the host is not a peer.
-func (h *Host) RemovePeer(id uint64) {
+func (h *Host) RemovePeer(id fabric.MemberID) {
 	h.peersMu.Lock()
 	defer h.peersMu.Unlock()
 	err := h.do(func(c *groups.Core, now time.Duration) error {
-		c.RemovePeer(now, fabric.MemberID(id))
+		c.RemovePeer(now, id)
 		return nil
 	})
 	if err == nil {
-		h.transport.RemovePeer(types.ID(id))
+		h.network.removePeer(id)
 	}
 }
 
@@ -379,9 +412,9 @@ func (h *Host) ApplyConfChange(id GroupID, cc raftpb.ConfChangeI) (cs *raftpb.Co
 
 // TransferLeadership asks a group's leader to hand over to the voter on the host to. It does not wait
 // for the result, and the request is not retried.
-func (h *Host) TransferLeadership(id GroupID, to uint64) error {
+func (h *Host) TransferLeadership(id GroupID, to fabric.MemberID) error {
 	return h.do(func(c *groups.Core, now time.Duration) error {
-		return c.TransferLeadership(now, groups.ID(id), fabric.MemberID(to))
+		return c.TransferLeadership(now, groups.ID(id), to)
 	})
 }
 

@@ -261,12 +261,12 @@ func TestProposalIsRetriedOnlyUntilItsDeadline(t *testing.T) {
 func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		used := t.TempDir()
-		newCluster(t, 1, func(c *Config) { c.Network.Dir = used })
+		newCluster(t, 1, func(c *Config) { c.Dir = used })
 		for want, change := range map[string]func(*Config){
-			"is in use":            func(c *Config) { c.Network.Dir = used },
+			"is in use":            func(c *Config) { c.Dir = used },
 			"reserved by raft":     func(c *Config) { c.ID = 0 },
 			"no URL for this":      func(c *Config) { c.ID = 2 },
-			"Network.Dir is empty": func(c *Config) { c.Network.Dir = "" },
+			"Config.Dir is empty": func(c *Config) { c.Dir = "" },
 			"SnapshotRate":         func(c *Config) { c.SnapshotRate = -1 },
 			"Heartbeat":            func(c *Config) { c.Heartbeat = time.Microsecond },
 		} {

@@ -53,7 +53,7 @@ func (r *round) reset() {
 	}
 }
 
-// An inbox queues the events for the loop, in order. It implements transport.FrameHandler.
+// An inbox queues the events for the loop, in order.
 //
 // Frames are limited by maxInboxBytes. All other events are limited by their sources: each one is
 // the result of an outstanding frame, snapshot or batch, is one of a group's limited proposals, or has
@@ -117,7 +117,8 @@ func (in *inbox) close() {
 	in.signal()
 }
 
-func (in *inbox) Deliver(from fabric.MemberID, body []byte) {
+// addFrame queues a copy of a received frame. It blocks while the inbox is full.
+func (in *inbox) addFrame(from fabric.MemberID, body []byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for len(in.next.bodies) >= maxInboxBytes && !in.closed {
@@ -128,12 +129,11 @@ func (in *inbox) Deliver(from fabric.MemberID, body []byte) {
 	}
 }
 
-func (in *inbox) Settled(to fabric.MemberID, ticket uint64, acked bool) {
+// addOutcome queues the ack or loss of a sent frame.
+func (in *inbox) addOutcome(to fabric.MemberID, ticket uint64, acked bool) {
 	kind := eventLost
 	if acked {
 		kind = eventAcked
 	}
 	in.add(event{kind: kind, peer: to, ticket: ticket})
 }
-
-func (in *inbox) Exited(peer fabric.MemberID) { in.add(event{kind: eventExited, peer: peer}) }

@@ -1,16 +1,12 @@
 package multiraft
 
 import (
+	"log/slog"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/groups"
 )
-
-// logInterval is the minimum time between two log messages about rejected frames.
-const logInterval = time.Second
 
 // A call is a function that runs on the loop's goroutine.
 type call struct {
@@ -82,8 +78,8 @@ func (h *Host) handle(now time.Duration, r *round) {
 	for i := range r.events {
 		switch e := &r.events[i]; e.kind {
 		case eventFrame:
-			if err := h.core.Receive(now, e.peer, bodies[:e.size:e.size]); err != nil && h.rejectedAt.Every(time.Now(), logInterval) {
-				h.lg.Warn("rejected a frame from peer", zap.Stringer("remote-peer-id", e.peer), zap.Error(err))
+			if err := h.core.Receive(now, e.peer, bodies[:e.size:e.size]); err != nil {
+				h.network.reject(e.peer, err)
 			}
 			bodies = bodies[e.size:]
 		case eventAcked, eventLost:
@@ -100,14 +96,14 @@ func (h *Host) handle(now time.Duration, r *round) {
 	}
 }
 
-// emit passes the core's output to the program and to the transport.
+// emit passes the core's output to the program and to the network.
 func (h *Host) emit(now time.Duration) {
 	if rds := h.core.Ready(now); len(rds) > 0 {
 		batch := make([]Ready, len(rds))
 		for i := range rds {
 			batch[i] = Ready{Group: GroupID(rds[i].Group), Ready: rds[i].Ready, Err: rds[i].Err}
 			if err := rds[i].Err; err != nil {
-				h.lg.Error("stopped a replica", zap.Error(err))
+				h.lg.Error("stopped a replica", slog.Any("error", err))
 				h.loads.Delete(batch[i].Group) // Propose then waits for the core's error.
 			}
 		}
@@ -117,9 +113,7 @@ func (h *Host) emit(now time.Duration) {
 		h.batchMu.Unlock()
 	}
 	for _, f := range h.core.Frames(now) {
-		if !h.transport.SendFrame(f.To, f.Lane, f.Body, f.Ticket) && f.Ticket != 0 {
-			h.inbox.Settled(f.To, f.Ticket, false)
-		}
+		h.network.send(f)
 	}
 	for _, s := range h.core.Snapshots() {
 		h.sendSnapshot(s)

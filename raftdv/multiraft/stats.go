@@ -1,12 +1,15 @@
 package multiraft
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/transport/metrics"
+	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -56,7 +59,7 @@ const (
 	counter = prometheus.CounterValue
 )
 
-var metrics = []struct {
+var statsMetrics = []struct {
 	name, help string
 	kind       prometheus.ValueType
 	value      func(*Stats) float64
@@ -80,18 +83,25 @@ var metrics = []struct {
 	{"sent_snapshot_bytes_total", "Bytes in those snapshots.", counter, func(s *Stats) float64 { return float64(s.SnapshotBytes) }},
 }
 
-// A collector exports a host's Stats.
+// A collector exports a host's Stats, routes and links.
 type collector struct {
 	host  *Host
-	descs []*prometheus.Desc // one for each element of metrics
+	links *metrics.Links
+	route *prometheus.Desc
+	descs []*prometheus.Desc // one for each element of statsMetrics
 }
 
 func newCollector(h *Host) *collector {
 	c := &collector{host: h}
-	labels := prometheus.Labels{"host": fabric.MemberID(h.id).String()}
-	for _, m := range metrics {
+	labels := prometheus.Labels{"host": h.self.ID.String()}
+	for _, m := range statsMetrics {
 		c.descs = append(c.descs, prometheus.NewDesc("raftdv_multiraft_"+m.name, m.help, nil, labels))
 	}
+
+	c.links = metrics.NewLinks(h.self.ID, netstatus.LinkSource(h.network.port.Fabrics()))
+	c.route = prometheus.NewDesc("raftdv_multiraft_route",
+		"1 for the fabric that carries the frames to a peer, which may be relay or none.",
+		[]string{"peer", "fabric"}, labels)
 	return c
 }
 
@@ -99,14 +109,32 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range c.descs {
 		ch <- d
 	}
+	ch <- c.route
+	c.links.Describe(ch)
 }
 
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	s := c.host.Stats()
-	for i, m := range metrics {
+	for i, m := range statsMetrics {
 		ch <- prometheus.MustNewConstMetric(c.descs[i], m.kind, m.value(&s))
 	}
+
+	for _, p := range c.host.State().Peers {
+		ch <- prometheus.MustNewConstMetric(c.route, gauge, 1, p.Member, p.Route)
+	}
+	c.links.Collect(ch)
 }
 
 // State returns the host's fabrics, and its routes and links to the other hosts.
-func (h *Host) State() status.Member { return h.transport.State() }
+func (h *Host) State() status.Member {
+	port := h.network.port
+	s := netstatus.Member(h.self, &h.cfg.Network, port.Fabrics(), port.RelayStats())
+	s.Started = h.started
+	s.RequireFabric = true
+
+	peers := port.Peers()
+	for _, id := range slices.Sorted(maps.Keys(peers)) {
+		s.Peers = append(s.Peers, netstatus.Peer(id, peers[id], port.Fabrics()))
+	}
+	return s
+}

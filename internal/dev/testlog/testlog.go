@@ -1,6 +1,7 @@
 package testlog
 
 import (
+	"log/slog"
 	"sync"
 	"testing"
 
@@ -37,4 +38,17 @@ func (l *log) Logf(format string, args ...any) {
 	if !l.ended {
 		l.TB.Logf(format, args...)
 	}
+}
+
+// Slog is like New, for the packages that log with log/slog.
+func Slog(t testing.TB, level slog.Level) *slog.Logger {
+	l := &log{TB: t}
+	t.Cleanup(l.end)
+	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: level}))
+}
+
+// Write logs one line.
+func (l *log) Write(line []byte) (int, error) {
+	l.Logf("%s", line)
+	return len(line), nil
 }

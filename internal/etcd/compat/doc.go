@@ -1,5 +1,5 @@
-// Package compat adapts the transport to etcd's server. It is the only package below
-// internal/transport that imports the server, so that other programs do not depend on it.
+// Package compat adapts the transport to etcd's server. It is separate from
+// internal/transport, so that other programs do not depend on the server.
 //
 // A [Transport] implements rafthttp.Transporter. It runs etcd's own transport, rafthttp, as the
 // fallback for peers that no fabric reaches, such as those that run unmodified etcd. Members can

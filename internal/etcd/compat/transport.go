@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/exp/zapslog"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
@@ -35,8 +37,12 @@ var (
 // because updating them costs a lock and an allocation per message and etcd no longer exposes them.
 // The Prometheus metrics cover all traffic.
 func New(stock *rafthttp.Transport, cfg transport.Config) *Transport {
+	if stock.Logger != nil {
+		cfg.Network.Logger = slog.New(zapslog.NewHandler(stock.Logger.Core(),
+			zapslog.WithName(stock.Logger.Name()), zapslog.WithCaller(true)))
+	}
+
 	t := &transport.Transport{
-		Logger:             stock.Logger,
 		DialTimeout:        stock.DialTimeout,
 		DialRetryFrequency: stock.DialRetryFrequency,
 		TLSInfo:            stock.TLSInfo,

@@ -5,13 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 
@@ -110,6 +109,9 @@ func (s *Service) hasAllowedName(cert *x509.Certificate) bool {
 // roots returns the CAs that certify forwarded keys, or nil if there are none. It also returns nil
 // if TLS has a revocation list or a verification callback, because Key.Verify would ignore them.
 func (s *Service) roots() *x509.CertPool {
+	if s.cfg.CustomVerify {
+		return nil
+	}
 	if c := s.cfg.TLSConfig; c != nil {
 		if c.InsecureSkipVerify || c.VerifyPeerCertificate != nil || c.VerifyConnection != nil {
 			return nil
@@ -134,7 +136,7 @@ func (s *Service) loadAddresses() map[fabric.MemberID][]string {
 			err = json.Unmarshal(b, &homes)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.cfg.Logger.Warn("cannot read the saved peer addresses that authenticate members' signing keys; trusting the current addresses", zap.String("dir", s.cfg.Dir), zap.Error(err))
+			s.cfg.Logger.Warn("cannot read the saved peer addresses that authenticate members' signing keys; trusting the current addresses", slog.String("dir", s.cfg.Dir), slog.Any("error", err))
 		}
 	}
 	if homes == nil {
@@ -155,7 +157,7 @@ func (s *Service) saveAddresses() {
 		return
 	}
 	if err := s.write(addressesFile, b); err != nil {
-		s.cfg.Logger.Warn("cannot save the peer addresses that authenticate members' signing keys", zap.Error(err))
+		s.cfg.Logger.Warn("cannot save the peer addresses that authenticate members' signing keys", slog.Any("error", err))
 	}
 }
 

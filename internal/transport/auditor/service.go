@@ -4,11 +4,10 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/tls"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
@@ -26,11 +25,13 @@ type Config struct {
 	// TLSConfig, if not nil, is used instead of TLS. Its first certificate signs this member's key,
 	// and its RootCAs certify the keys of others.
 	TLSConfig *tls.Config
+	// CustomVerify is true if the program itself decides which member a certificate belongs to.
+	CustomVerify bool
 	// Dir stores evidence and the first known address of each member. If it is empty, nothing is
 	// persisted.
 	Dir        string
 	Quarantine bool
-	Logger     *zap.Logger
+	Logger     *slog.Logger
 	// Audited is called with the auditor's output after each input has been processed. The callback
 	// Found is then called once for each misbehavior that was detected.
 	Audited func(*audit.Output)
@@ -76,7 +77,7 @@ func (s *Service) newSigner(id fabric.MemberID) (signer *audit.Signer) {
 		if s.status.Certified = err == nil; err == nil {
 			return signer
 		}
-		s.cfg.Logger.Warn("cannot sign the audit key with the peer certificate; evidence against this member cannot be verified offline", zap.Error(err))
+		s.cfg.Logger.Warn("cannot sign the audit key with the peer certificate; evidence against this member cannot be verified offline", slog.Any("error", err))
 	}
 	signer, _ = audit.NewSigner(owner, seed, nil) // cannot fail without a certificate
 	return signer
@@ -136,7 +137,7 @@ func (s *Service) report(r status.AuditReport) {
 
 func (s *Service) log(r *status.AuditReport) {
 	if r.Verdict == status.VerdictExposed {
-		s.cfg.Logger.Error(r.String(), zap.String("evidence", r.File))
+		s.cfg.Logger.Error(r.String(), slog.String("evidence", r.File))
 	} else {
 		s.cfg.Logger.Warn(r.String())
 	}

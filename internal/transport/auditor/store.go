@@ -3,11 +3,10 @@ package auditor
 import (
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
-
-	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/core/audit"
@@ -22,7 +21,7 @@ const maxFiles = 64
 func (s *Service) files() (files []fs.FileInfo) {
 	entries, err := os.ReadDir(s.cfg.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Logger.Warn("cannot list evidence files; make the directory readable", zap.Error(err))
+		s.cfg.Logger.Warn("cannot list evidence files; make the directory readable", slog.Any("error", err))
 	}
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && filepath.Ext(e.Name()) == audit.Extension {
@@ -44,7 +43,7 @@ func (s *Service) load() (all []*audit.Evidence) {
 			e, err = audit.ParseEvidence(b)
 		}
 		if err != nil {
-			s.cfg.Logger.Warn("ignoring unreadable evidence file; other members may have a copy", zap.String("file", file), zap.Error(err))
+			s.cfg.Logger.Warn("ignoring unreadable evidence file; other members may have a copy", slog.String("file", file), slog.Any("error", err))
 		} else if e.Key.Cluster == s.cfg.Owner.Cluster {
 			all = append(all, e)
 			s.record(&status.AuditReport{Member: e.Key.Member.String(), Verdict: status.VerdictExposed, Text: e.String(), Time: info.ModTime(), File: file})
@@ -67,7 +66,7 @@ func (s *Service) save(e *audit.Evidence) string {
 		err = s.write(name, e.Bytes())
 	}
 	if err != nil {
-		s.cfg.Logger.Error("cannot write the evidence file; copy it from another member", zap.Error(err))
+		s.cfg.Logger.Error("cannot write the evidence file; copy it from another member", slog.Any("error", err))
 		return ""
 	}
 	return filepath.Join(s.cfg.Dir, name)

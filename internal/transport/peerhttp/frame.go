@@ -5,12 +5,13 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 const (
 	// marker is the first byte of the header (fabric.Frame.Prefix) of this package's frames. Raft
 	// messages, snapshots and audit statements use other values.
-	marker    = 0x84
+	marker    = wire.MarkerRequest
 	prefixLen = 26
 
 	// maxBody limits the size of a frame's body, and therefore of a request. Every fabric accepts

@@ -3,16 +3,17 @@ package peerhttp
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.uber.org/zap"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 const (
@@ -29,18 +30,10 @@ const (
 	resendAfter = 20 * time.Millisecond
 )
 
-// firstTicket is the start of the range [firstTicket, 2*firstTicket) from which this package takes
-// its tickets, the IDs by which a port reports that a frame was acknowledged or lost.
-const firstTicket = 1 << 61
-
-// IsTicket reports whether a frame's ticket (its ID in ack and loss reports) belongs to this
-// package. If so, the ack or loss should be passed to [Link.Settled].
-func IsTicket(ticket uint64) bool { return ticket/firstTicket == 1 }
-
 var (
 	// idBase is random, so that a response addressed to a previous process matches no current
 	// request.
-	idBase = firstTicket + rand.Uint64N(firstTicket/2)
+	idBase = wire.RequestTickets.Ticket(rand.Uint64N(wire.MaxTicketNumber / 2))
 	ids    atomic.Uint64
 )
 
@@ -78,7 +71,7 @@ func (r Route) server() (incarnation uint64, ok bool) {
 // Config describes a link. All fields are required.
 type Config struct {
 	Peer   fabric.MemberID
-	Logger *zap.Logger
+	Logger *slog.Logger
 	// Handler serves the peer's requests. Its responses are buffered.
 	Handler http.Handler
 	// Sent is called once for each attempt at a request. framed reports whether the request is sent

@@ -8,11 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"slices"
 	"time"
-
-	"go.uber.org/zap"
 )
 
 const (
@@ -65,7 +64,7 @@ func (l *Link) serve(ctx context.Context, id uint64, encoded []byte) {
 	}
 	w, err := l.handle(ctx, encoded)
 	if err != nil {
-		l.cfg.Logger.Warn("failed to serve an HTTP request of a peer", zap.Stringer("remote-peer-id", l.cfg.Peer), zap.Error(err))
+		l.cfg.Logger.Warn("failed to serve an HTTP request of a peer", slog.String("remote-peer-id", l.cfg.Peer.String()), slog.Any("error", err))
 		w = &responseBuffer{header: http.Header{}}
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	}

@@ -30,6 +30,7 @@
 //	     8     8  transfer ID, chosen by the sender and distinct across its incarnations
 //	    16     8  offset in the database
 //	    24     8  total
+//	    32     8  raft group, in an open frame; omitted if it is 0
 //
 // The sender sends these kinds:
 //

@@ -7,13 +7,16 @@ import (
 	"sync"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 const (
 	// marker is the first byte of a snapshot frame's header (fabric.Frame.Prefix). The header of a
 	// Raft message starts with its layout version instead.
-	marker    = 0x80
+	marker    = wire.MarkerSnapshot
 	prefixLen = 32
+	// groupLen is the size of the optional field that follows.
+	groupLen = 8
 
 	// Chunk is the size in bytes of a full data frame's body.
 	Chunk = 64 << 10
@@ -43,6 +46,7 @@ type header struct {
 	transfer uint64
 	offset   uint64
 	total    uint64
+	group    uint64
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -53,10 +57,22 @@ func appendPrefix(dst []byte, h header, body []byte) []byte {
 	dst = le.AppendUint32(dst, crc32.Checksum(body, castagnoli))
 	dst = le.AppendUint64(dst, h.transfer)
 	dst = le.AppendUint64(dst, h.offset)
-	return le.AppendUint64(dst, h.total)
+	dst = le.AppendUint64(dst, h.total)
+	if h.group != 0 {
+		dst = le.AppendUint64(dst, h.group)
+	}
+	return dst
 }
 
 func parsePrefix(prefix, body []byte) (header, error) {
+	var group uint64
+	if len(prefix) == prefixLen+groupLen {
+		group = binary.LittleEndian.Uint64(prefix[prefixLen:])
+	}
+	if group != 0 {
+		prefix = prefix[:prefixLen]
+	}
+
 	if len(prefix) != prefixLen || prefix[0] != marker || prefix[2] != 0 || prefix[3] != 0 {
 		return header{}, fmt.Errorf("snapshot frame with a prefix of %d bytes is malformed", len(prefix))
 	}
@@ -64,7 +80,7 @@ func parsePrefix(prefix, body []byte) (header, error) {
 	if sum := crc32.Checksum(body, castagnoli); sum != le.Uint32(prefix[4:]) {
 		return header{}, fmt.Errorf("snapshot frame of %d bytes has checksum %08x, want %08x: corrupted in memory or in transit", len(body), sum, le.Uint32(prefix[4:]))
 	}
-	h := header{kind(prefix[1]), le.Uint64(prefix[8:]), le.Uint64(prefix[16:]), le.Uint64(prefix[24:])}
+	h := header{kind(prefix[1]), le.Uint64(prefix[8:]), le.Uint64(prefix[16:]), le.Uint64(prefix[24:]), group}
 	if h.kind < kindOpen || h.kind > kindAbort {
 		return header{}, fmt.Errorf("snapshot frame of unknown kind %d", h.kind)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
 	"sync"
 	"time"
@@ -13,7 +14,6 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 
 	humanize "github.com/dustin/go-humanize"
-	"go.uber.org/zap"
 
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -33,11 +33,12 @@ var errSilent = errors.New("timed out waiting for data from the sender")
 // saves it.
 type receiver struct {
 	transfer
-	ts   *Transfers
-	peer Peer
-	lg   *zap.Logger
-	msg  *raftpb.Message
-	size uint64
+	ts    *Transfers
+	peer  Peer
+	lg    *slog.Logger
+	msg   *raftpb.Message
+	group uint64
+	size  uint64
 
 	mu        sync.Mutex // guards the fields below
 	cond      sync.Cond
@@ -75,7 +76,7 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 	case size != noDatabase && !ts.cfg.InMemory && ts.cfg.Snapshotter == nil:
 		return nil, fmt.Errorf("member %s cannot store database snapshots: no Snapshotter is configured", self)
 	}
-	lg := ts.cfg.Logger.With(zap.Stringer("local-member-id", self), zap.Stringer("remote-snapshot-sender-id", from))
+	lg := ts.cfg.Logger.With(slog.String("local-member-id", self.String()), slog.String("remote-snapshot-sender-id", from.String()))
 	r := &receiver{transfer: transfer{from, id}, ts: ts, peer: p, lg: lg, msg: m, size: size, lastFrame: time.Now()}
 	r.cond.L = &r.mu
 	return r, nil
@@ -88,10 +89,10 @@ func (r *receiver) run() {
 	defer context.AfterFunc(ctx, func() { r.fail(context.Cause(ctx)) })()
 	err := r.save()
 	if err == nil {
-		err = r.ts.cfg.Process(ctx, r.msg)
+		err = r.ts.cfg.Process(ctx, r.group, r.msg)
 	}
 	if err != nil {
-		r.lg.Warn("failed to receive database snapshot", zap.Error(err))
+		r.lg.Warn("failed to receive database snapshot", slog.Any("error", err))
 	}
 	r.end(err)
 	ended(err)
@@ -118,7 +119,7 @@ func (r *receiver) save() error {
 		return nil
 	}
 	index := r.msg.GetSnapshot().GetMetadata().GetIndex()
-	lg := r.lg.With(zap.Uint64("incoming-snapshot-index", index), zap.String("incoming-snapshot-size", humanize.Bytes(r.size)))
+	lg := r.lg.With(slog.Uint64("incoming-snapshot-index", index), slog.String("incoming-snapshot-size", humanize.Bytes(r.size)))
 	lg.Info("receiving database snapshot")
 	start := time.Now()
 	stop := r.startKeepAlive()
@@ -127,7 +128,7 @@ func (r *receiver) save() error {
 	if err != nil {
 		return fmt.Errorf("save the snapshot after %d of %d bytes: %w", n, r.size, err)
 	}
-	lg.Info("received and saved database snapshot", zap.Duration("download-took", time.Since(start)))
+	lg.Info("received and saved database snapshot", slog.Duration("download-took", time.Since(start)))
 	return nil
 }
 

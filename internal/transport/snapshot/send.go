@@ -1,16 +1,17 @@
 package snapshot
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	humanize "github.com/dustin/go-humanize"
-	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -30,6 +31,7 @@ type sender struct {
 	cancel      context.CancelCauseFunc
 	incarnation uint64 // the receiver's incarnation, or 0 if unknown
 	id          uint64
+	group       uint64
 	open        []byte // the MsgSnap, encoded as protobuf
 	source      io.ReadCloser
 	size        uint64
@@ -59,6 +61,8 @@ const maxAnswers = 64
 // A Message is a snapshot to send.
 type Message struct {
 	*raftpb.Message
+	// Group identifies the raft group among those of a host.
+	Group uint64
 	// ReadCloser reads the database. It is nil if the message contains the whole snapshot.
 	ReadCloser io.ReadCloser
 	// TotalSize is the size of the encoded message plus that of the database, in bytes.
@@ -76,7 +80,7 @@ func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err er
 		ended(false, fmt.Errorf("encode the snapshot message: %w", err))
 		return
 	}
-	s := &sender{ts: ts, to: to, incarnation: to.Incarnation(), open: open, source: m.ReadCloser, size: noDatabase, wake: make(chan struct{}, 1)}
+	s := &sender{ts: ts, to: to, incarnation: to.Incarnation(), group: m.Group, open: open, source: m.ReadCloser, size: noDatabase, wake: make(chan struct{}, 1)}
 	if s.source != nil {
 		s.size = uint64(m.TotalSize) - uint64(len(open))
 	}
@@ -95,11 +99,11 @@ func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err er
 	go func() {
 		defer ts.wg.Done()
 		lg := ts.cfg.Logger.With(
-			zap.Uint64("snapshot-index", m.GetSnapshot().GetMetadata().GetIndex()), zap.Stringer("remote-peer-id", to.ID()),
-			zap.Int64("bytes", m.TotalSize), zap.String("size", humanize.Bytes(uint64(m.TotalSize))))
+			slog.Uint64("snapshot-index", m.GetSnapshot().GetMetadata().GetIndex()), slog.String("remote-peer-id", to.ID().String()),
+			slog.Int64("bytes", m.TotalSize), slog.String("size", humanize.Bytes(uint64(m.TotalSize))))
 		lg.Info("sending database snapshot")
 		if err := s.send(); err != nil {
-			lg.Warn("failed to send database snapshot", zap.Error(err))
+			lg.Warn("failed to send database snapshot", slog.Any("error", err))
 			ended(s.responded, err)
 			return
 		}
@@ -148,7 +152,7 @@ func (s *sender) run() error {
 		}
 		if s.resync.Swap(false) {
 			asked = time.Now()
-			if !s.sendFrame(header{kind: kindOpen, offset: s.base, total: s.size}, s.open) {
+			if !s.sendFrame(header{kind: kindOpen, group: s.group, offset: s.base, total: s.size}, s.open) {
 				s.resync.Store(true)
 			}
 		} else if err := s.pump(); err != nil {
@@ -281,4 +285,15 @@ func (s *sender) wakeUp() {
 	case s.wake <- struct{}{}:
 	default:
 	}
+}
+
+// Split returns the MsgSnap m with its data as a separate database, which may be larger than
+// MaxMessage.
+func Split(m *raftpb.Message) *Message {
+	data := m.GetSnapshot().GetData()
+	head := &raftpb.Message{
+		Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context,
+		Snapshot: &raftpb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()},
+	}
+	return &Message{Message: head, ReadCloser: io.NopCloser(bytes.NewReader(data)), TotalSize: int64(proto.Size(head) + len(data))}
 }

@@ -4,15 +4,15 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"time"
 
-	"go.uber.org/zap"
-
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 const (
@@ -24,18 +24,24 @@ const (
 	maxFinished = 64
 )
 
+// DefaultWindow and DefaultStall suit Config.Window and Config.Stall on most networks.
+const (
+	DefaultWindow = 8 << 20
+	DefaultStall  = 15 * time.Second
+)
+
 // Config configures a member's snapshot transfers. No field has a default.
 type Config struct {
 	Self   fabric.MemberID
-	Logger *zap.Logger
+	Logger *slog.Logger
 	// Snapshotter saves incoming databases. If it is nil, only snapshots without a database are
 	// accepted.
 	Snapshotter Store
 	// InMemory stores an incoming database of at most MaxInMemory bytes in the Data field of its
 	// snapshot, and not with Snapshotter.
 	InMemory bool
-	// Process passes a received snapshot message to Raft.
-	Process func(context.Context, *raftpb.Message) error
+	// Process passes a received snapshot message to Raft. group is the sender's Message.Group.
+	Process func(ctx context.Context, group uint64, m *raftpb.Message) error
 	// Window limits the bytes in flight per transfer. It must be at least 4*Chunk.
 	Window int
 	// Stall is how long a transfer may make no progress before it fails.
@@ -60,8 +66,8 @@ type Peer interface {
 	// CanReply reports whether a fabric can currently carry responses to the peer.
 	CanReply() bool
 	// Send fills in the frame's destination and timestamp and sends it without blocking. Frames
-	// from the snapshot's sender use the bulk traffic class and carry an ID below 1<<61 (the
-	// ticket), by which acks and losses are reported. Frames from the receiver use the control
+	// from the snapshot's sender use the bulk traffic class and carry the transfer's ID as their
+	// ticket, which is in wire.SnapshotTickets. Frames from the receiver use the control
 	// traffic class.
 	Send(fabric.Outgoing) error
 	// Receiving is called when a snapshot from the peer starts to arrive. The returned function is
@@ -99,7 +105,7 @@ func New(c Config) *Transfers {
 		cfg: c,
 		// Responses identify a transfer only by its ID, and may still refer to a transfer of this
 		// member's previous process. A random first ID avoids collisions.
-		next:     rand.Uint64() >> 4,
+		next:     wire.SnapshotTickets.Ticket(rand.Uint64N(wire.MaxTicketNumber / 2)),
 		outgoing: map[uint64]*sender{}, incoming: map[transfer]*receiver{},
 	}
 }
@@ -221,6 +227,7 @@ func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 	if err != nil {
 		return err
 	}
+	r.group = h.group
 	ts.incoming[r.transfer] = r
 	ts.wg.Go(r.run)
 	return nil
@@ -229,6 +236,6 @@ func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 // reply sends a response to a sender. If the response is lost, the sender asks again.
 func (ts *Transfers) reply(to Peer, h header, text string) {
 	if err := to.Send(frame(h, []byte(text), fabric.LaneControl)); err != nil {
-		ts.cfg.Logger.Debug("failed to send a snapshot response; the sender will ask again", zap.Stringer("remote-peer-id", to.ID()), zap.Error(err))
+		ts.cfg.Logger.Debug("failed to send a snapshot response; the sender will ask again", slog.String("remote-peer-id", to.ID().String()), slog.Any("error", err))
 	}
 }

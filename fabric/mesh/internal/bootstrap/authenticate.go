@@ -1,0 +1,93 @@
+package bootstrap
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+)
+
+// A member that dials first has no token from its peer yet, so it authenticates its stream later,
+// in a separate request. The proof covers the stream's public key and is therefore useless for any
+// other stream. The member repeats the request when the peer replaces the token.
+const (
+	proveHeader  = "X-Dv-Prove"
+	proveTimeout = 5 * time.Second
+)
+
+// acceptProof verifies an authentication request and marks the stream that the peer dialed as
+// authenticated.
+func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
+	proven, err := p.checkProof(theirs)
+	if err != nil {
+		return &refusal{http.StatusForbidden, err}
+	}
+
+	p.outboundMu.Lock()
+	defer p.outboundMu.Unlock()
+	p.mu.Lock()
+	if !proven || p.out == nil || !bytes.Equal(p.out.theirs.Key, theirs.Key) {
+		p.mu.Unlock()
+		return refuse(http.StatusConflict, "the authentication proof from member %s does not belong to its current control connection", p.id)
+	}
+	p.out.authenticated = true
+	p.verified = max(p.verified, theirs.Incarnation)
+	p.mu.Unlock()
+	p.Go(func() { p.h.Connected(false) }) // Use a new goroutine, because the handler may block.
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// pendingProof returns the stream that this member dialed and a handshake message that
+// authenticates it, or nil if the stream needs no further authentication.
+func (p *Peer) pendingProof() (*controlStream, *hello) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := p.in
+	if !s.isOpen() || p.theirs.token == nil || p.theirs.incarnation != s.theirs.Incarnation {
+		return nil, nil
+	}
+	h := *s.ours
+	h.Token = nil
+	if h.addProof(p.theirs); bytes.Equal(h.Proof, s.sentProof) {
+		return nil, nil
+	}
+	return s, &h
+}
+
+// Authenticate proves to the peer that this member owns its URL, if that is still necessary. It
+// does not block, and it does not retry, so the caller should call it periodically.
+func (p *Peer) Authenticate() {
+	s, h := p.pendingProof()
+	if s == nil || !p.authenticating.CompareAndSwap(false, true) {
+		return
+	}
+	if !p.Go(func() {
+		defer p.authenticating.Store(false)
+		if err := p.sendProof(h); err != nil {
+			p.lg.Debug("failed to authenticate control stream", slog.Any("error", err))
+			return
+		}
+		p.mu.Lock()
+		s.sentProof = h.Proof
+		p.mu.Unlock()
+	}) {
+		p.authenticating.Store(false)
+	}
+}
+
+func (p *Peer) sendProof(h *hello) error {
+	ctx, cancel := context.WithTimeout(p.ctx, proveTimeout)
+	defer cancel()
+	resp, _, err := p.roundTrip(ctx, p.l.dialer, p.urls.pick(), h, http.Header{proveHeader: {"1"}})
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusNoContent {
+		return fmt.Errorf("peer %s responded with %s", p.id, resp.Status)
+	}
+	return nil
+}

@@ -1,0 +1,250 @@
+package bootstrap
+
+import (
+	"bufio"
+	"crypto/hmac"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/raftdv/dv/internal/base/limit"
+)
+
+const (
+	// upgradeTimeout limits reading the rest of an upgrade request and writing the response.
+	upgradeTimeout = 5 * time.Second
+	// refuseLogEvery is the minimum interval between log messages about rejected dials.
+	refuseLogEvery = time.Second
+)
+
+// A refusal is an error response to a bootstrap request.
+type refusal struct {
+	status int
+	err    error
+}
+
+func refuse(status int, format string, args ...any) *refusal {
+	return &refusal{status, fmt.Errorf(format, args...)}
+}
+
+// ServeHTTP serves the bootstrap requests of peers: control stream upgrades, authentication, relay
+// requests and duplicate probes.
+func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	maps.Copy(w.Header(), l.header())
+	if headerSize(r.Header) > limit.MaxHeaderBytes {
+		// etcd's server allows far larger headers, parts of which would be stored and logged.
+		http.Error(w, "the request's header is too large", http.StatusRequestHeaderFieldsTooLarge)
+		return
+	}
+	if l.serveDuplicateProbe(w, r) {
+		return
+	}
+	p, theirs, bad := l.admit(r)
+	switch {
+	case bad != nil:
+	case r.Header.Get(proveHeader) != "":
+		bad = p.acceptProof(w, theirs)
+	case r.Header.Get(viaHeader) != "":
+		bad = p.serveVia(w, r, theirs)
+	default:
+		bad = p.upgrade(w, r, theirs)
+	}
+	if bad == nil {
+		return
+	}
+	lg := l.lg.With(slog.String("remote-peer-id", r.Header.Get(fromHeader)), slog.String("remote-addr", r.RemoteAddr), slog.Any("error", bad.err))
+	limiter := &l.refused
+	if p != nil {
+		limiter = &p.refused
+	}
+	// A rejected relay request is routine, because the peer tries several relays and not all of
+	// them reach the destination.
+	if p != nil && r.Header.Get(viaHeader) != "" {
+		lg.Info("rejected a peer's relay request")
+	} else {
+		limiter.Do(func() { lg.Warn("refused a peer's control stream") })
+	}
+	http.Error(w, bad.err.Error(), bad.status)
+}
+
+// headerSize returns the total length of the names and values in h.
+func headerSize(h http.Header) int {
+	size := 0
+	for name, values := range h {
+		for _, value := range values {
+			size += len(name) + len(value)
+		}
+	}
+	return size
+}
+
+// admit validates a peer's connection request with the checks that rafthttp applies to its stream
+// requests, and then parses the handshake message.
+func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
+	if r.Method != http.MethodGet {
+		return nil, nil, refuse(http.StatusMethodNotAllowed, "Method Not Allowed")
+	}
+	if check := l.cfg.CheckHeader; check != nil {
+		if err := check(r.Header); err != nil {
+			return nil, nil, &refusal{status: http.StatusPreconditionFailed, err: err}
+		}
+	}
+	if r.Header.Get(clusterHeader) != formatID(l.cfg.Cluster) {
+		return nil, nil, &refusal{http.StatusPreconditionFailed, ErrClusterID}
+	}
+	from, err := parseID(r.Header.Get(fromHeader))
+	if err != nil {
+		return nil, nil, refuse(http.StatusNotFound, "invalid from")
+	}
+	if err := l.cfg.verify(from, r.TLS); err != nil {
+		return nil, nil, &refusal{status: http.StatusForbidden, err: err}
+	}
+	if l.cfg.Membership.IsRemoved(from) {
+		return nil, nil, refuse(http.StatusGone, "removed member")
+	}
+	p := l.peer(from)
+	if p == nil {
+		if urls := r.Header.Get(urlsHeader); urls != "" {
+			l.cfg.Membership.DialedByUnknown(from, strings.Split(urls, ","))
+		}
+		return nil, nil, refuse(http.StatusNotFound, "sender not found: this member has not applied the sender's membership change yet; the sender will retry")
+	}
+	if r.Header.Get(toHeader) != l.cfg.ID.String() {
+		return nil, nil, refuse(http.StatusPreconditionFailed, "to field mismatch")
+	}
+	theirs, err := l.cfg.parseHello(r.Header.Get(helloHeader), from)
+	if err != nil {
+		return nil, nil, &refusal{http.StatusPreconditionFailed, err}
+	}
+	return p, theirs, nil
+}
+
+// upgrade hijacks the connection and attaches it to a stream port, which then sends frames to the
+// peer on it.
+func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *refusal {
+	proven, err := p.checkProof(theirs)
+	if err != nil {
+		return &refusal{http.StatusForbidden, err}
+	}
+	if !proven && p.authenticated() {
+		return refuse(http.StatusConflict, "member %s is already connected and this dial is not authenticated: retry after this member has dialed it", p.id)
+	}
+	relayed := r.Header.Get(relayedHeader) != ""
+	if relayed && p.l.cfg.Relay == nil {
+		return refuse(http.StatusNotImplemented, "member %s does not accept relayed connections: relays are disabled", p.l.cfg.ID)
+	}
+	ours, priv, err := p.hello()
+	if err != nil {
+		return &refusal{http.StatusInternalServerError, err}
+	}
+	conn, rw, bad := hijack(w)
+	if bad != nil {
+		return bad
+	}
+	p.keepToken(theirs)
+	if !p.l.answerUpgrade(conn, rw, r, ours) {
+		return nil
+	}
+	s := &controlStream{conn: conn, theirs: theirs, authenticated: proven, tls: usesTLS(p.l.cfg.URLs...)}
+	s.agree(priv, tlsState(conn), r.Header.Get(helloHeader), ours.encode())
+	if !p.enter() {
+		conn.Close()
+		return nil
+	}
+	defer p.wg.Done()
+	take := p.attachOutbound
+	if relayed {
+		take = p.attachRelayedOutbound
+	}
+	if err := take(s, buffered(rw.Reader)); err != nil {
+		p.lg.Warn("failed to set up the control connection that the peer dialed", slog.Any("error", err))
+	}
+	return nil
+}
+
+// hijack takes over the connection from the HTTP server.
+func hijack(w http.ResponseWriter) (net.Conn, *bufio.ReadWriter, *refusal) {
+	hj, ok := w.(http.Hijacker)
+	if !ok {
+		return nil, nil, refuse(http.StatusInternalServerError, "the HTTP server does not support hijacking: serve peers over HTTP/1.1")
+	}
+	conn, rw, err := hj.Hijack()
+	if err != nil {
+		return nil, nil, refuse(http.StatusInternalServerError, "hijack: %w", err)
+	}
+	return conn, rw, nil
+}
+
+// dropBody discards the request body from a hijacked connection.
+func dropBody(conn net.Conn, r *bufio.Reader, length int64) error {
+	if length < 0 || length > int64(len(upgradeBody)) {
+		return fmt.Errorf("upgrade request has an unexpected body of %d bytes", length)
+	}
+	if err := conn.SetReadDeadline(time.Now().Add(upgradeTimeout)); err != nil {
+		return err
+	}
+	if _, err := r.Discard(int(length)); err != nil {
+		return err
+	}
+	return conn.SetReadDeadline(time.Time{})
+}
+
+// answerUpgrade writes the 101 response on a hijacked connection. The argument ours is this
+// member's handshake message, or nil for a relay connection. On failure, answerUpgrade closes the
+// connection and returns false.
+func (l *Local) answerUpgrade(conn net.Conn, rw *bufio.ReadWriter, r *http.Request, ours *hello) bool {
+	answer := http.Response{StatusCode: http.StatusSwitchingProtocols, ProtoMajor: 1, ProtoMinor: 1, Header: l.header()}
+	answer.Header.Set("Connection", "Upgrade")
+	answer.Header.Set("Upgrade", upgradeToken)
+	if ours != nil {
+		answer.Header.Set(helloHeader, ours.encode())
+	}
+	err := dropBody(conn, rw.Reader, r.ContentLength)
+	if err == nil {
+		err = errors.Join(conn.SetWriteDeadline(time.Now().Add(upgradeTimeout)), answer.Write(rw), rw.Flush(), conn.SetWriteDeadline(time.Time{}))
+	}
+	if err != nil {
+		conn.Close()
+		l.lg.Debug("failed to send the upgrade response", slog.String("remote-peer-id", r.Header.Get(fromHeader)), slog.Any("error", err))
+	}
+	return err == nil
+}
+
+// header returns the headers that every response carries.
+func (l *Local) header() http.Header {
+	h := http.Header{}
+	maps.Copy(h, l.cfg.Header)
+	h.Set(clusterHeader, formatID(l.cfg.Cluster))
+	h.Set(versionHeader, fmt.Sprintf("%d-%d", WireMin, WireMax))
+	return h
+}
+
+// buffered returns a copy of the bytes that the server read beyond the request.
+func buffered(r *bufio.Reader) []byte {
+	b, _ := r.Peek(r.Buffered())
+	return append([]byte(nil), b...)
+}
+
+// checkProof reports whether the dialer holds the token that this member sent to the peer's URL. A
+// wrong proof is an error. A missing proof is not, because the peer may not have been dialed yet.
+// After a URL change, a wrong proof counts as missing until the peer receives the new token,
+// because the peer may still be running at its former URL.
+func (p *Peer) checkProof(theirs *hello) (bool, error) {
+	if len(theirs.Proof) == 0 || theirs.ProofFor != p.l.cfg.Incarnation {
+		return false, nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if hmac.Equal(theirs.Proof, proof(p.token, theirs.From, theirs.To, theirs.Incarnation, theirs.ProofFor, theirs.Key)) {
+		return true, nil
+	}
+	if p.moving {
+		return false, nil
+	}
+	return false, fmt.Errorf("%w: member %s sent an invalid authentication proof", ErrIdentity, p.id)
+}

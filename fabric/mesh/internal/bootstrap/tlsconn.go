@@ -1,0 +1,102 @@
+package bootstrap
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"reflect"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+const exporterLabel = "EXPORTER-raftdv-bootstrap-v1"
+
+// errNoExporter means that a connection should use TLS but its TLS session is inaccessible. The
+// udp, shm and verbs fabrics must not be used then.
+var errNoExporter = errors.New("cannot access the connection's TLS session to export keying material")
+
+// maxWrappers limits how many connection wrappers are unwrapped.
+const maxWrappers = 8
+
+// under unwraps c until it finds a connection for which wanted returns true. It returns nil if
+// there is none.
+func under(c net.Conn, wanted func(net.Conn) bool) net.Conn {
+	for range maxWrappers {
+		if wanted(c) {
+			return c
+		}
+		inner, ok := unwrap(c)
+		if !ok {
+			return nil
+		}
+		c = inner
+	}
+	return nil
+}
+
+// tlsState returns the TLS session under a hijacked connection, or nil if there is none or it is
+// inaccessible. net/http does not report the session, because etcd serves peers through a
+// connection multiplexer.
+func tlsState(c net.Conn) *tls.ConnectionState {
+	t, ok := under(c, func(c net.Conn) bool { _, ok := c.(*tls.Conn); return ok }).(*tls.Conn)
+	if !ok {
+		return nil
+	}
+	s := t.ConnectionState()
+	return &s
+}
+
+// socketUnder returns the TCP or Unix socket under c, or nil if it is inaccessible.
+func socketUnder(c net.Conn) net.Conn {
+	return under(c, func(c net.Conn) bool {
+		switch c.(type) {
+		case *net.TCPConn, *net.UnixConn:
+			return true
+		}
+		return false
+	})
+}
+
+// unwrap returns the connection that c embeds as an exported field Conn, as
+// cmux.MuxConn and etcd's timeout connections do.
+func unwrap(c net.Conn) (net.Conn, bool) {
+	if n, ok := c.(interface{ NetConn() net.Conn }); ok {
+		return n.NetConn(), true
+	}
+	v := reflect.Indirect(reflect.ValueOf(c))
+	if v.Kind() != reflect.Struct {
+		return nil, false
+	}
+	f := v.FieldByName("Conn")
+	if !f.IsValid() || !f.CanInterface() {
+		return nil, false
+	}
+	inner, ok := reflect.TypeAssert[net.Conn](f)
+	return inner, ok && inner != nil
+}
+
+// exporter returns the keying material of a TLS session.
+func exporter(s *tls.ConnectionState) ([]byte, error) {
+	if s == nil {
+		return nil, errNoExporter
+	}
+	return s.ExportKeyingMaterial(exporterLabel, nil, keyLen)
+}
+
+// verify applies Config.Verify to a connection whose other end is supposed to be member. state is nil
+// if the connection does not use TLS.
+func (cfg *Config) verify(member fabric.MemberID, state *tls.ConnectionState) error {
+	if cfg.Verify == nil {
+		return nil
+	}
+	if state == nil || len(state.PeerCertificates) == 0 {
+		return fmt.Errorf("%w: member %s has presented no certificate", ErrIdentity, member)
+	}
+
+	// The program's error is not wrapped, because the liveness probe must not interpret it.
+	if err := cfg.Verify(member, *state); err != nil {
+		return fmt.Errorf("%w: the certificate is not that of member %s: %v", ErrIdentity, member, err)
+	}
+	return nil
+}

@@ -1,0 +1,66 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
+	"github.com/raftdv/dv/fabric/udp"
+)
+
+// MaxUDPPriority is the largest valid Config.UDPPriority.
+const MaxUDPPriority = udp.MaxPriority
+
+type udpPort struct {
+	*udp.Port
+	cfg Config
+}
+
+// OpenUDP opens the udp fabric on the configured address, or by default on the address of a peer
+// listener.
+func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
+	addr, err := cfg.listenAddress()
+	if err != nil {
+		return nil, err
+	}
+
+	port, err := udp.New(udp.Config{
+		Self: cfg.Self, Listen: addr, Priority: cfg.UDPPriority,
+		TicketTimeout: cfg.TicketTimeout, Spin: max(cfg.Spin, 0), RowInterval: cfg.RowInterval,
+	}, h)
+	switch {
+	case errors.Is(err, udp.ErrPriority):
+		return nil, fmt.Errorf("%s: %w", cfg.setting("UDPPriority"), err)
+	case errors.Is(err, udp.ErrFIPS):
+		return nil, err
+	case err != nil:
+		return nil, fmt.Errorf("bind udp %s: %w: set %s to an address of this host", addr, err, cfg.setting("ListenUDP"))
+	}
+	return &udpPort{port, cfg}, nil
+}
+
+func (s *udpPort) Address() string { return s.LocalAddr().String() }
+
+func (s *udpPort) Explicit() bool { return s.cfg.ListenUDP != "" || s.cfg.AdvertiseUDP != "" }
+
+func (s *udpPort) Offer() bootstrap.Offer {
+	offer := s.cfg.addressOffer(s.LocalAddr())
+	offer.Wire = udp.WireVersion
+	return offer
+}
+
+func (s *udpPort) Connect(ctx context.Context, peer fabric.MemberID, with bootstrap.Session) error {
+	if with.Offer.Wire != udp.WireVersion {
+		return fmt.Errorf("the peer uses udp wire version %d, this member version %d: the %s fabric is used until both run the same release", with.Offer.Wire, udp.WireVersion, "stream")
+	}
+	addr, err := s.cfg.resolve(ctx, s.LocalAddr().Addr(), with)
+	if err != nil {
+		return err
+	}
+	return s.Port.Connect(peer, udp.Session{
+		Addr: addr, PeerIncarnation: with.Incarnation, SendKey: with.Send, RecvKey: with.Recv,
+		SendIndex: with.SendIndex, RecvIndex: with.RecvIndex,
+	})
+}

@@ -1,0 +1,123 @@
+package transport
+
+import (
+	"errors"
+	"log/slog"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// A monitor does the transport's periodic work. It runs on the goroutine with which the mesh checks
+// the links, so an idle member needs no second timer.
+type monitor struct {
+	*env
+	peers    *peerSet
+	requests *requestRouter
+}
+
+func (mo *monitor) check() {
+	for _, p := range mo.peers.all() {
+		p.checkActivity()
+	}
+
+	signal(mo.requests.rerouted)
+	mo.metrics.Sample(time.Now())
+}
+
+// checkActivity marks the peer active while its keep-alives arrive, and inactive after a long silence.
+func (p *peer) checkActivity() {
+	if p.links.Relayed() {
+		p.activate()
+		return
+	}
+
+	heard, timeout := p.links.KeepAlive()
+	p.deactivateIfSilent(heard)
+	if !heard.IsZero() && time.Since(heard) < timeout && p.links.Dialed() {
+		p.activate()
+	}
+}
+
+func (p *peer) activeSince() time.Time {
+	p.mu.Lock()
+	since := p.activeFrom
+	p.mu.Unlock()
+	if !since.IsZero() || p.env.cfg.RequireFabric {
+		return since
+	}
+	return p.inner.ActiveSince(p.id)
+}
+
+// activate marks the peer active. If it was already active over rafthttp, the earlier time is kept,
+// because a change of fabric is not an interruption.
+func (p *peer) activate() {
+	since := time.Now()
+	if over := p.inner.ActiveSince(p.id); !over.IsZero() && over.Before(since) {
+		since = over
+	}
+	p.mu.Lock()
+	changed := p.activeFrom.IsZero() && p.ctx.Err() == nil
+	if changed {
+		p.activeFrom = since
+		p.metrics.Active(true)
+	}
+	p.mu.Unlock()
+	if changed {
+		p.publish(status.Event{Activity: &status.ActivityEvent{Active: true}})
+	}
+}
+
+func (p *peer) deactivate(why error) {
+	p.mu.Lock()
+	was := p.activeFrom
+	p.activeFrom = time.Time{}
+	p.mu.Unlock()
+	if !was.IsZero() {
+		p.metrics.Active(false)
+		p.publish(status.Event{Activity: &status.ActivityEvent{Reason: errorText(why)}})
+		p.env.lg.Info("peer became inactive", slog.String("remote-peer-id", p.id.String()),
+			slog.Duration("was-heard-for", time.Since(was)), slog.Any("error", why))
+	}
+}
+
+// deactivateIfSilent marks the peer inactive if its control stream has been silent for longer than
+// the read timeout.
+func (p *peer) deactivateIfSilent(heard time.Time) {
+	if limit := p.inner.ReadTimeout(); !heard.IsZero() && time.Since(heard) > limit {
+		p.deactivate(errors.New("no data for " + limit.String()))
+	}
+}
+
+// contacts returns, for each peer, when data and acks last arrived from it.
+func (s *peerSet) contacts() (all []reach.Activity) {
+	for _, p := range s.all() {
+		all = append(all, p.links.Activity(int(p.route.Load()), p.env.started))
+	}
+	return all
+}
+
+// ActiveSince returns the time since which the peer's transport has been responding without
+// interruption, or the zero time if it is not responding. Delivery acks do not count, because the
+// fabric sends them even if the transport is stuck.
+func (t *Transport) ActiveSince(id types.ID) time.Time {
+	p := t.peers.get(id)
+	if p == nil {
+		return time.Time{}
+	}
+	return p.activeSince()
+}
+
+// ActivePeers returns the number of peers that are currently responding.
+func (t *Transport) ActivePeers() int {
+	n := 0
+	for _, p := range t.peers.all() {
+		if !p.activeSince().IsZero() {
+			n++
+		}
+	}
+	return n
+}

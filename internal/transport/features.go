@@ -1,0 +1,95 @@
+package transport
+
+import "fmt"
+
+// These are the features of the protocol, which members exchange in the handshake. Bits are never
+// reused.
+const (
+	// featureRowAcks means that the member accepts Raft acknowledgments as part of a peer's row,
+	// the state record that each member broadcasts, instead of as messages.
+	featureRowAcks uint64 = 1 << iota
+	// featureSnapshots means that the member accepts snapshots in chunks, sent as bulk traffic.
+	featureSnapshots
+	// featureElections means that the member broadcasts its election state, and so can take part in
+	// arbitrated elections.
+	featureElections
+	// featureRelays means that the member acts as a relay and accepts relayed connections.
+	featureRelays
+	// formerProposals is the retired bit of an earlier featureProposals, which had a shorter
+	// header.
+	formerProposals
+	// featureAuthenticatedPosts means that the member attaches a proof of origin to the messages
+	// that it posts over rafthttp.
+	featureAuthenticatedPosts
+	// featureProposals means that the member handles forwarded proposals that are resent under
+	// their original number, or returned to their sender.
+	featureProposals
+	// featureQuorumReads means that the member responds to quorum read requests.
+	featureQuorumReads
+	// featureRollback means that the member broadcasts its own log position and the positions that
+	// its peers had before they restarted, so that a rolled-back disk can be detected.
+	featureRollback
+	// featureAudit means that the member has the audit enabled, so it signs its own statements and
+	// checks those of its peers.
+	featureAudit
+	// featureEarlyCommit means that the member has early commit enabled.
+	featureEarlyCommit
+	// featureConfirmations means that the member responds to a leader's requests to confirm its
+	// leadership.
+	featureConfirmations
+	// featureRequests means that the member serves HTTP requests that arrive as frames.
+	featureRequests
+	// featureAttempts means that the member accepts proposals that are valid in only one term, and
+	// sends back those that raft drops, so that their proposer can retry safely.
+	featureAttempts
+	// featureOrdered means that the member has ordered delivery enabled.
+	featureOrdered
+
+	// allFeatures is the set of features that this version supports.
+	allFeatures uint64 = (1<<iota - 1) &^ formerProposals
+)
+
+var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "authenticated-posts", "proposals", "quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts", "ordered"}
+
+// describeFeatures returns the names of the features in f. Unknown bits are appended as one hexadecimal
+// number.
+func describeFeatures(f uint64) []string {
+	names := []string{}
+	for i, name := range featureNames {
+		if bit := uint64(1) << i; f&bit != 0 {
+			names = append(names, name)
+			f &^= bit
+		}
+	}
+	if f != 0 {
+		names = append(names, fmt.Sprintf("%#x", f))
+	}
+	return names
+}
+
+// features returns the features that this member advertises in its handshakes.
+func (t *Transport) features() uint64 {
+	f := allFeatures
+	if !t.cfg.QuorumReads {
+		f &^= featureQuorumReads
+	}
+	if !t.cfg.EarlyCommit {
+		f &^= featureEarlyCommit
+	}
+	if !t.cfg.ConfirmLeader {
+		f &^= featureConfirmations
+	}
+	if t.cfg.ProposalID == nil {
+		f &^= featureAttempts
+	}
+	if t.cfg.LogPosition == nil {
+		f &^= featureRollback
+	}
+	if !t.cfg.Audit {
+		f &^= featureAudit
+	}
+	if t.cfg.Delivery != DeliveryOrdered {
+		f &^= featureOrdered
+	}
+	return f
+}
