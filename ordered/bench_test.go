@@ -46,7 +46,7 @@ func pinger(b *testing.B, name string) func() time.Duration {
 	var es []*echo
 	for _, id := range p.voters {
 		e := &echo{came: make(chan struct{}, 1), ready: make(chan struct{})}
-		port, err := p.attach(id)(e, uint64(time.Now().UnixMicro()))
+		port, err := attachMesh(id, p.meshConfig(id))(e, uint64(time.Now().UnixMicro()))
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -282,7 +282,7 @@ func BenchmarkIdle(b *testing.B) {
 
 // BenchmarkProduce measures the rate of 256-byte keyed messages from one producer to three consumers.
 func BenchmarkProduce(b *testing.B) {
-	gs := newTestGroups(b, "mesh", 3).openAll()
+	gs := newTestGroups(b, "stream", 3).openAll()
 	var consumers sync.WaitGroup
 	for _, g := range gs {
 		waitForView(b, g, 3)

@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// This example runs a group of two members in one process, connected over loopback TCP. A real
+// This example runs a group of two members in one process, connected over loopback. A real
 // deployment runs each member on its own machine, and needs three members to tolerate a failure.
 func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -29,13 +29,14 @@ func Example() {
 
 	voters := []fabric.MemberID{1, 2}
 	listeners := map[fabric.MemberID]net.Listener{}
-	addresses := map[fabric.MemberID]string{}
+	urls := map[fabric.MemberID]string{}
 	for _, id := range voters {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			log.Fatal(err)
 		}
-		listeners[id], addresses[id] = l, l.Addr().String()
+		listeners[id] = l
+		urls[id] = "http://" + l.Addr().String()
 	}
 
 	var groups []*ordered.Group
@@ -50,9 +51,7 @@ func Example() {
 				Detector:   barrier.DetectorConfig{SuspectAfter: 10 * time.Second},
 				StallAfter: 20 * time.Second,
 			},
-			Attach: func(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
-				return mesh.New(mesh.Config{Self: id, Incarnation: incarnation, Listener: listeners[id], Peers: addresses}, h)
-			},
+			Network: mesh.Config{Peers: urls, Listener: listeners[id]},
 		})
 		if err != nil {
 			log.Fatal(err)

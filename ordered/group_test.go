@@ -2,8 +2,6 @@ package ordered
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -23,8 +21,6 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/fabric/shm"
-	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
@@ -42,10 +38,7 @@ type testGroups struct {
 
 	network memnet.Network // used only by inMemory
 
-	mu    sync.Mutex
-	addr  map[fabric.MemberID]string
-	ports map[fabric.MemberID]fabric.Port
-	inc   map[fabric.MemberID]uint64
+	urls map[fabric.MemberID]string
 }
 
 func newTestGroups(tb testing.TB, fabricName string, n int) *testGroups {
@@ -54,91 +47,56 @@ func newTestGroups(tb testing.TB, fabricName string, n int) *testGroups {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { os.RemoveAll(dir) })
-	p := &testGroups{tb: tb, fabric: fabricName, dir: dir, addr: map[fabric.MemberID]string{}, ports: map[fabric.MemberID]fabric.Port{}, inc: map[fabric.MemberID]uint64{}}
+	p := &testGroups{tb: tb, fabric: fabricName, dir: dir, urls: map[fabric.MemberID]string{}}
 	for i := range n {
 		id := fabric.MemberID(i + 1)
 		p.voters = append(p.voters, id)
-		switch fabricName {
-		case inMemory:
-			p.addr[id] = fmt.Sprintf("127.0.0.%d:1", i+1)
-		case "mesh":
-			l, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				tb.Fatal(err)
-			}
-			defer l.Close()
-			p.addr[id] = l.Addr().String()
+		if fabricName == inMemory {
+			p.urls[id] = fmt.Sprintf("http://127.0.0.%d:1", i+1)
+			continue
 		}
+
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			tb.Fatal(err)
+		}
+		defer l.Close()
+		p.urls[id] = "http://" + l.Addr().String()
 	}
 	return p
 }
 
-// attach opens a member's port and connects it to the existing ones.
-func (p *testGroups) attach(id fabric.MemberID) func(fabric.Handler, uint64) (fabric.Port, error) {
-	return func(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.inc[id] = incarnation
-		var port fabric.Port
-		var err error
-		switch p.fabric {
-		case inMemory:
-			port, err = p.openInMemory(id, incarnation, h)
-		case "mesh":
-			port, err = mesh.New(mesh.Config{Self: id, Incarnation: incarnation, Listen: p.addr[id], Peers: p.addr}, h)
-		case "shm":
-			port, err = shm.New(shm.Config{Dir: filepath.Join(p.dir, "s"), Options: shm.Options{Self: id, Incarnation: incarnation}}, h)
-		case "udp":
-			port, err = udp.New(udp.Config{Self: id, Listen: "127.0.0.1:0", IdleTimeout: poll.Timeout}, h)
-		}
+// meshConfig returns the network of a member that is about to start. It allows only p.fabric.
+func (p *testGroups) meshConfig(id fabric.MemberID) mesh.Config {
+	if p.fabric == inMemory {
+		l, err := p.network.Listen(strings.TrimPrefix(p.urls[id], "http://"))
 		if err != nil {
-			return nil, err
+			p.tb.Fatal(err)
 		}
-		p.ports[id] = port
-		for _, other := range p.voters {
-			if other != id && p.ports[other] != nil {
-				p.connect(id, other)
-				p.connect(other, id)
-			}
-		}
-		return port, nil
+		return mesh.Config{Peers: p.urls, Listener: l, Dial: p.network.Dial}
 	}
+
+	cfg := mesh.Config{Peers: p.urls, Fabrics: []string{p.fabric}, ControlTimeout: poll.Timeout, DisableRelays: true}
+	switch p.fabric {
+	case mesh.FabricShm:
+		cfg.ShmDir = filepath.Join(p.dir, "s")
+	case mesh.FabricUDP:
+		cfg.ListenUDP = "127.0.0.1:0"
+	}
+	return cfg
 }
 
-func (p *testGroups) openInMemory(id fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, error) {
-	l, err := p.network.Listen(p.addr[id])
-	if err != nil {
-		return nil, err
-	}
-	cfg := mesh.Config{Self: id, Incarnation: incarnation, Listener: l, Dial: p.network.Dial, Peers: p.addr}
-	return mesh.New(cfg, h)
-}
-
-// connect connects the port of member a to member b.
-func (p *testGroups) connect(a, b fabric.MemberID) {
-	key := func(from, to fabric.MemberID) []byte {
-		s := sha256.Sum256(fmt.Append(nil, from, to, p.inc[from], p.inc[to]))
-		return s[:]
-	}
-	index := func(from, to fabric.MemberID) uint64 { return binary.LittleEndian.Uint64(key(from, to)) }
-	var err error
-	switch port := p.ports[a].(type) {
-	case *shm.Port:
-		err = port.Connect(b, shm.Session{PeerIncarnation: p.inc[b], Key: key(min(a, b), max(a, b))})
-	case *udp.Port:
-		err = port.Connect(b, udp.Session{
-			Addr: p.ports[b].(*udp.Port).LocalAddr(), PeerIncarnation: p.inc[b], SendKey: key(a, b), RecvKey: key(b, a), SendIndex: index(a, b), RecvIndex: index(b, a),
-		})
-	}
-	if err != nil && !errors.Is(err, fabric.ErrClosed) {
-		p.tb.Errorf("connect %v to %v: %v", a, b, err)
+// attachMesh returns a GroupConfig.Attach that opens a mesh.
+func attachMesh(id fabric.MemberID, cfg mesh.Config) func(fabric.Handler, uint64) (fabric.Port, error) {
+	return func(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
+		return mesh.Open(mesh.Identity{ID: id, Incarnation: incarnation}, cfg, h)
 	}
 }
 
 func (p *testGroups) open(id fabric.MemberID) *Group {
 	dir := filepath.Join(p.dir, fmt.Sprint(id))
 	_, err := os.Stat(dir)
-	cfg := GroupConfig{Self: id, Voters: p.voters, Dir: dir, NewMember: errors.Is(err, os.ErrNotExist), Attach: p.attach(id)}
+	cfg := GroupConfig{Self: id, Voters: p.voters, Dir: dir, NewMember: errors.Is(err, os.ErrNotExist), Network: p.meshConfig(id)}
 	if p.tune != nil {
 		p.tune(&cfg)
 	}
@@ -167,9 +125,9 @@ func (p *testGroups) tolerateStalls() {
 // fabrics returns the real fabrics that this platform supports.
 func fabrics() []string {
 	if runtime.GOOS == "linux" {
-		return []string{"mesh", "udp", "shm"}
+		return []string{"stream", "udp", "shm"}
 	}
-	return []string{"mesh", "udp"}
+	return []string{"stream", "udp"}
 }
 
 func deadlineContext(t testing.TB) context.Context {
@@ -643,7 +601,7 @@ func TestGroupRemovesAndReaddsVoter(t *testing.T) {
 func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		err := GroupConfig{MaxEvents: -1, MaxBacklog: 1, TransferTimeout: -1, Restore: func(io.Reader) error { return nil }, Endpoint: EndpointConfig{Heartbeat: time.Second, ProposeStagger: -1}}.Validate()
-		for _, want := range []string{"Self", "Voters", "Dir", "Attach", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "ProposeStagger"} {
+		for _, want := range []string{"Self", "Voters", "Dir", "Peers", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "ProposeStagger"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("Validate() does not mention %q: %v", want, err)
 			}
@@ -659,7 +617,7 @@ func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 			t.Fatal(err)
 		}
 		p := newTestGroups(t, inMemory, 1)
-		cfg.Attach = p.attach(1)
+		cfg.Attach = attachMesh(1, p.meshConfig(1))
 		if _, err := Open(cfg); !errors.Is(err, barrier.ErrState) {
 			t.Errorf("Open() with a corrupt state file = %v, want ErrState", err)
 		}
@@ -692,7 +650,7 @@ func TestGroupLoggerMayCallState(t *testing.T) {
 		logs := &stateQueryingHandler{Handler: slog.DiscardHandler}
 		p.tune = func(c *GroupConfig) {
 			if c.Self == 1 {
-				c.Logger = slog.New(logs)
+				c.Network.Logger = slog.New(logs)
 			}
 		}
 		gs := p.openAll()
@@ -701,7 +659,7 @@ func TestGroupLoggerMayCallState(t *testing.T) {
 		}
 		logs.group.Store(gs[0])
 		wrong := fabric.Outgoing{To: []fabric.MemberID{1}, Body: []byte{99}, Class: fabric.ClassAgreed, Timestamp: fabric.Timestamp{Time: 1}, Ticket: 1 << 40}
-		if err := p.ports[2].Send([]fabric.Outgoing{wrong}); err != nil {
+		if err := gs[1].port.Send([]fabric.Outgoing{wrong}); err != nil {
 			t.Fatal(err)
 		}
 		poll.Until(t, "the fault is logged", func() bool { return logs.faults.Load() > 0 })
@@ -749,7 +707,8 @@ func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
 		p := newTestGroups(t, inMemory, 1)
 		s := slowToClose{closing: make(chan struct{}), let: make(chan struct{})}
 		p.tune = func(c *GroupConfig) {
-			attach := c.Attach
+			attach := attachMesh(1, c.Network)
+			c.Network = mesh.Config{}
 			c.Attach = func(h fabric.Handler, i uint64) (fabric.Port, error) {
 				port, err := attach(h, i)
 				s.Port = port

@@ -14,6 +14,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -59,13 +61,14 @@ func Example() {
 
 	// The example needs free ports. A member with a fixed URL can leave Network.Listener nil.
 	peers := []raft.Peer{{ID: 1}, {ID: 2}, {ID: 3}}
-	urls, listeners := map[uint64]string{}, map[uint64]net.Listener{}
+	urls, listeners := map[fabric.MemberID]string{}, map[uint64]net.Listener{}
 	for _, p := range peers {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			log.Fatal(err)
 		}
-		urls[p.ID], listeners[p.ID] = "http://"+l.Addr().String(), l
+		urls[fabric.MemberID(p.ID)] = "http://" + l.Addr().String()
+		listeners[p.ID] = l
 	}
 
 	var nodes []*raftdv.Node
@@ -73,12 +76,10 @@ func Example() {
 	for _, p := range peers {
 		storage := raft.NewMemoryStorage()
 		c := &raft.Config{ID: p.ID, ElectionTick: 10, HeartbeatTick: 1, Storage: storage, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 256}
-		node, err := raftdv.StartNode(c, peers, raftdv.Config{Network: raftdv.Network{
-			ClusterID: 1,
-			Peers:     urls,
-			Listener:  listeners[p.ID],
-			Dir:       filepath.Join(dir, fmt.Sprint(p.ID)),
-		}})
+		node, err := raftdv.StartNode(c, peers, raftdv.Config{
+			Dir:     filepath.Join(dir, fmt.Sprint(p.ID)),
+			Network: mesh.Config{ClusterID: 1, Peers: urls, Listener: listeners[p.ID]},
+		})
 		if err != nil {
 			log.Fatal(err)
 		}

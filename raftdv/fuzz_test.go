@@ -15,7 +15,7 @@ func FuzzSnapshotNote(f *testing.F) {
 			t.Fatal(err)
 		}
 		for id, u := range dir.URLs {
-			if id == 0 || c.net.CheckURL(u) != nil {
+			if id == 0 || c.checkURL(u) != nil {
 				t.Errorf("accepted the URL %q for member %d", u, id)
 			}
 		}

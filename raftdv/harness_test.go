@@ -19,6 +19,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/status"
@@ -56,7 +58,7 @@ type testCluster struct {
 	members      map[uint64]*testMember
 	network      memnet.Network
 	listen       func(addr string) (net.Listener, error)
-	connect      func(*testMember, *Network) // if not nil, adjusts the network before each start
+	connect      func(*testMember, *mesh.Config) // if not nil, adjusts the network before each start
 
 	mu    sync.Mutex // guards the fields below
 	cond  *sync.Cond
@@ -70,7 +72,7 @@ type testMember struct {
 	*Node
 	id       uint64
 	url, dir string
-	peers    map[uint64]string
+	peers    map[fabric.MemberID]string
 	listener net.Listener
 	storage  *raft.MemoryStorage
 	wg       sync.WaitGroup
@@ -134,10 +136,10 @@ func (c *testCluster) newMember(id uint64) *testMember {
 	return m
 }
 
-func (c *testCluster) urls() map[uint64]string {
-	urls := map[uint64]string{}
+func (c *testCluster) urls() map[fabric.MemberID]string {
+	urls := map[fabric.MemberID]string{}
 	for id, m := range c.members {
-		urls[id] = m.url
+		urls[fabric.MemberID(id)] = m.url
 	}
 	return urls
 }
@@ -150,7 +152,8 @@ func (c *testCluster) config(m *testMember) Config {
 	}
 
 	cfg := c.cfg
-	cfg.Network = Network{ClusterID: 7, Peers: m.peers, Dir: m.dir, Listener: m.listener, Dial: c.dialer(m.id)}
+	cfg.Dir = m.dir
+	cfg.Network = mesh.Config{ClusterID: 7, Peers: m.peers, Listener: m.listener, Dial: c.dialer(m.id)}
 	m.listener = nil // The node closes the listener when it stops.
 	if c.connect != nil {
 		c.connect(m, &cfg.Network)
@@ -314,7 +317,7 @@ func (c *testCluster) waitConnected() {
 func (c *testCluster) add(id uint64) *testMember {
 	c.t.Helper()
 	m := c.newMember(id)
-	m.peers = map[uint64]string{1: c.members[1].url, id: m.url}
+	m.peers = map[fabric.MemberID]string{1: c.members[1].url, fabric.MemberID(id): m.url}
 	cc := &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: []byte(m.url)}
 	must(c.t, c.members[1].ProposeConfChange(c.t.Context(), cc))
 	c.run(m, RestartNode)

@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
@@ -22,11 +24,10 @@ func single(t *testing.T) (*raft.Config, Config) {
 	l, err := network.Listen("127.0.0.1:0")
 	must(t, err)
 
-	return raftConfig(1, raft.NewMemoryStorage()), Config{Network: Network{
-		Peers:    map[uint64]string{1: "http://" + l.Addr().String()},
+	return raftConfig(1, raft.NewMemoryStorage()), Config{Dir: t.TempDir(), Network: mesh.Config{
+		Peers:    map[fabric.MemberID]string{1: "http://" + l.Addr().String()},
 		Listener: l,
 		Dial:     network.Dial,
-		Dir:      t.TempDir(),
 	}}
 }
 
@@ -41,7 +42,7 @@ func TestStartRefusesInvalidSettings(t *testing.T) {
 		"heartbeat tick":        func(rc *raft.Config, _ *Config) { rc.HeartbeatTick = 0 },
 		"DisableFastElections":  func(_ *raft.Config, c *Config) { c.TickInterval = time.Millisecond },
 		"is negative":           func(_ *raft.Config, c *Config) { c.RetryTimeout = -1 },
-		"Config.Dir is empty":  func(_ *raft.Config, c *Config) { c.Dir = "" },
+		"Config.Dir is empty":   func(_ *raft.Config, c *Config) { c.Dir = "" },
 		"no URL for this":       func(_ *raft.Config, c *Config) { c.Network.Peers = nil },
 		"invalid URL":           func(_ *raft.Config, c *Config) { c.Network.Peers[2] = "host" },
 		"requires Config.Audit": func(_ *raft.Config, c *Config) { c.Quarantine = true },

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/raftdv/grpcconn"
@@ -23,9 +25,9 @@ func mutualTLS() *tls.Config {
 }
 
 // overTLS connects members with config.
-func overTLS(config *tls.Config) func(*testMember, *Network) {
-	return func(_ *testMember, n *Network) {
-		peers := map[uint64]string{}
+func overTLS(config *tls.Config) func(*testMember, *mesh.Config) {
+	return func(_ *testMember, n *mesh.Config) {
+		peers := map[fabric.MemberID]string{}
 		for id, url := range n.Peers {
 			peers[id] = strings.Replace(url, "http:", "https:", 1)
 		}
@@ -35,13 +37,13 @@ func overTLS(config *tls.Config) func(*testMember, *Network) {
 }
 
 // overGRPC gives each run of a member a gRPC server and client connections, which end with it.
-func overGRPC(c *testCluster, config *tls.Config) func(*testMember, *Network) {
+func overGRPC(c *testCluster, config *tls.Config) func(*testMember, *mesh.Config) {
 	creds := credentials.NewTLS(config)
 	reconnect := grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1, MaxDelay: 50 * time.Millisecond},
 		MinConnectTimeout: poll.Timeout,
 	})
-	return func(m *testMember, n *Network) {
+	return func(m *testMember, n *mesh.Config) {
 		socket := n.Listener
 		clients := map[string]*grpc.ClientConn{}
 		for _, url := range n.Peers {

@@ -6,6 +6,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/raftdv/dv/fabric/mesh"
 )
 
 // The members use the default dialer and fabrics. Their election timeout is long, so that a busy
@@ -17,7 +19,7 @@ func TestClusterFailsOverAndSendsSnapshotOnSockets(t *testing.T) {
 	c := newCluster(t, Config{Audit: true, TickInterval: tick})
 	c.electionTick = int(20 * time.Second / tick)
 	c.listen = func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
-	c.connect = func(m *testMember, n *Network) {
+	c.connect = func(m *testMember, n *mesh.Config) {
 		secure(m, n)
 		n.Dial = nil
 

@@ -15,13 +15,10 @@ import (
 // fabric.SectionProgram for the program. The latter holds the version of the program's row, in 8
 // little-endian bytes, and then its sections. The router's heartbeats thus never look like a sign of
 // life of the program.
-const (
-	versionLen      = 8
-	maxLinksSection = fabric.SectionHeaderLen + 8 + 8*reach.MaxLinkPeers
-)
+const versionLen = 8
 
 // MaxRowSections is the largest size in bytes of the sections of a row that [Port.Publish] accepts.
-const MaxRowSections = fabric.MaxRowSections - maxLinksSection - fabric.SectionHeaderLen - versionLen
+const MaxRowSections = fabric.MaxRowSections - reach.MaxSectionLen - fabric.SectionHeaderLen - versionLen
 
 // observeInterval limits how often a busy publisher reads the activity of the links.
 const observeInterval = reach.AckOverdueAfter / 5

@@ -5,7 +5,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/raftdv/grpcconn"
 )
 
@@ -15,10 +16,9 @@ func Example() {
 	server := grpc.NewServer()               // the program's server, which does not serve yet
 	clients := map[string]*grpc.ClientConn{} // the program's connections, by host:port
 
-	network := raftdv.Network{
+	network := mesh.Config{
 		ClusterID: 0x1000,
-		Peers:     map[uint64]string{1: "http://10.0.0.1:9000", 2: "http://10.0.0.2:9000", 3: "http://10.0.0.3:9000"},
-		Dir:       "/var/lib/example/raftdv",
+		Peers:     map[fabric.MemberID]string{1: "http://10.0.0.1:9000", 2: "http://10.0.0.2:9000", 3: "http://10.0.0.3:9000"},
 		Listener:  grpcconn.Listen(server),
 		Dial: grpcconn.Dialer(func(addr string) (grpc.ClientConnInterface, error) {
 			if cc, ok := clients[addr]; ok {

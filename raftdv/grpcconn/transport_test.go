@@ -3,59 +3,51 @@ package grpcconn
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
-	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv/status"
 )
 
-// A member is a transport on a gRPC server. It records what the transport reports.
+// A member is a mesh on a gRPC server. It records what the mesh reports.
 type member struct {
-	id        uint64
-	server    *server
-	transport *transport.Transport
-	received  [4]atomic.Int64 // raft messages, by sender
-	exits     [4]atomic.Int64 // by peer
+	id       fabric.MemberID
+	server   *server
+	port     *mesh.Port
+	received [4]atomic.Int64 // frames, by sender
+	exits    [4]atomic.Int64 // by peer
 
 	mu     sync.Mutex // guards the fields below
 	dialed []net.Conn
 	killed bool
 }
 
-func (m *member) Process(_ context.Context, msg *raftpb.Message) error {
-	m.received[msg.GetFrom()].Add(1)
-	return nil
-}
-func (m *member) Exited(peer fabric.MemberID)              { m.exits[peer].Add(1) }
-func (*member) IsIDRemoved(uint64) bool                    { return false }
-func (*member) ReportUnreachable(uint64)                   {}
-func (*member) ReportSnapshot(uint64, raft.SnapshotStatus) {}
-func (*member) Deliver(fabric.MemberID, []byte)            {}
-func (*member) Settled(fabric.MemberID, uint64, bool)      {}
+func (m *member) Deliver(from fabric.MemberID, _ []fabric.Frame) { m.received[from].Add(1) }
+func (m *member) Exited(peer fabric.MemberID)                    { m.exits[peer].Add(1) }
+func (*member) Unavailable(fabric.MemberID, error)               {}
+func (*member) Gap(fabric.MemberID, fabric.Gap)                  {}
+func (*member) Row(fabric.MemberID, fabric.Row)                  {}
+func (*member) Resolve([]fabric.Resolution)                      {}
+func (*member) Link(fabric.MemberID, fabric.LinkState)           {}
 
 // startMembers starts members 1 to 3. Dials between two members fail if cut returns true.
-func startMembers(t *testing.T, cut func(from, to uint64) bool) []*member {
+func startMembers(t *testing.T, cut func(from, to fabric.MemberID) bool) []*member {
 	var sockets memnet.Network
 	var members []*member
-	peers, byAddr := map[uint64]string{}, map[string]*member{}
-	for id := uint64(1); id <= 3; id++ {
+	peers, byAddr := map[fabric.MemberID]string{}, map[string]*member{}
+	for id := fabric.MemberID(1); id <= 3; id++ {
 		m := &member{id: id, server: startServer(t, &sockets)}
 		members, peers[id], byAddr[m.server.addr] = append(members, m), "http://"+m.server.addr, m
 	}
@@ -66,12 +58,12 @@ func startMembers(t *testing.T, cut func(from, to uint64) bool) []*member {
 			}
 			return byAddr[addr].server.client, nil
 		})
-		network := transport.Network{ClusterID: 7, Peers: peers, Listener: m.server.listener, Dial: m.track(dial), Logger: testlog.New(t, zap.ErrorLevel)}
+		network := mesh.Config{ClusterID: 7, Peers: peers, Listener: m.server.listener, Dial: m.track(dial), Logger: testlog.Slog(t, slog.LevelError)}
 		var err error
-		if m.transport, err = transport.Open(m.id, network, transport.Config{Frames: m}, m, nil); err != nil {
+		if m.port, err = mesh.Open(mesh.Identity{ID: m.id, Incarnation: 1}, network, m); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(m.transport.Stop)
+		t.Cleanup(func() { m.port.Close() })
 	}
 	return members
 }
@@ -94,7 +86,7 @@ func (m *member) track(dial func(context.Context, string) (net.Conn, error)) fun
 	}
 }
 
-// kill ends the member's server and connections without the transport's help, as an exit would.
+// kill ends the member's server and connections without the mesh's help, as an exit would.
 func (m *member) kill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -109,24 +101,23 @@ func (m *member) kill() {
 func deliver(t *testing.T, from, to *member, route string) {
 	t.Helper()
 	poll.Until(t, "the route is "+route, func() bool {
-		return slices.ContainsFunc(from.transport.State().Peers, func(p status.Peer) bool {
-			return p.Member == fabric.MemberID(to.id).String() && p.Route == route && (route == transport.FabricRelay || p.Authenticated)
-		})
+		p := from.port.Peers()[to.id]
+		return p.Route == route && (route == mesh.FabricRelay || p.Authenticated)
 	})
 	before := to.received[from.id].Load()
-	poll.Until(t, "a heartbeat arrives", func() bool {
-		from.transport.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: &from.id, To: &to.id, Term: new(uint64(1))}})
+	poll.Until(t, "a frame arrives", func() bool {
+		from.port.Send([]fabric.Outgoing{{To: []fabric.MemberID{to.id}}})
 		return to.received[from.id].Load() > before
 	})
 }
 
 func TestMembersShareTheServerAndDetectItsStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		members := startMembers(t, func(_, _ uint64) bool { return false })
+		members := startMembers(t, func(_, _ fabric.MemberID) bool { return false })
 		for _, from := range members {
 			for _, to := range members {
 				if from != to {
-					deliver(t, from, to, transport.FabricStream)
+					deliver(t, from, to, mesh.FabricStream)
 				}
 			}
 		}
@@ -144,14 +135,14 @@ func TestMembersShareTheServerAndDetectItsStop(t *testing.T) {
 			return a.exits[c.id].Load() > 0 && b.exits[c.id].Load() > 0
 		})
 		t.Logf("the exit was detected after %v", time.Since(start))
-		deliver(t, a, b, transport.FabricStream)
+		deliver(t, a, b, mesh.FabricStream)
 	})
 }
 
 func TestMembersWithoutDirectLinkUseRelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		members := startMembers(t, func(from, to uint64) bool { return from != 3 && to != 3 })
-		deliver(t, members[0], members[1], transport.FabricRelay)
-		deliver(t, members[1], members[0], transport.FabricRelay)
+		members := startMembers(t, func(from, to fabric.MemberID) bool { return from != 3 && to != 3 })
+		deliver(t, members[0], members[1], mesh.FabricRelay)
+		deliver(t, members[1], members[0], mesh.FabricRelay)
 	})
 }

@@ -11,26 +11,27 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/raftdv/multiraft"
 )
 
 // This example runs 100 groups on three hosts in one process, and commits an entry in one of them.
 func Example() {
-	peers, listeners := map[uint64]string{}, map[uint64]net.Listener{}
-	for id := uint64(1); id <= 3; id++ {
+	peers, listeners := map[fabric.MemberID]string{}, map[fabric.MemberID]net.Listener{}
+	for id := fabric.MemberID(1); id <= 3; id++ {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		check(err)
 		peers[id], listeners[id] = "http://"+l.Addr().String(), l
 	}
 
 	applied := make(chan string, len(peers))
-	hosts := map[uint64]*multiraft.Host{}
+	hosts := map[fabric.MemberID]*multiraft.Host{}
 	for id := range peers {
 		dir, err := os.MkdirTemp("", "multiraft")
 		check(err)
 		defer os.RemoveAll(dir)
-		host, err := multiraft.Start(multiraft.Config{ID: id, Network: raftdv.Network{Peers: peers, Listener: listeners[id], Dir: dir}})
+		host, err := multiraft.Start(multiraft.Config{ID: id, Dir: dir, Network: mesh.Config{Peers: peers, Listener: listeners[id]}})
 		check(err)
 		defer host.Stop()
 		hosts[id] = host

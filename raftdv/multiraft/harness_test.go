@@ -19,10 +19,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/groups"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/raftdv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -79,15 +79,15 @@ type listenFunc func(addr string) (net.Listener, error)
 
 // newClusterOn starts the hosts 1 to n with listeners from listen.
 func newClusterOn(t *testing.T, n uint64, listen listenFunc, configure func(*Config)) map[uint64]*member {
-	peers := map[uint64]string{}
+	peers := map[fabric.MemberID]string{}
 	members := map[uint64]*member{}
 	for id := uint64(1); id <= n; id++ {
 		l, err := listen("127.0.0.1:0")
 		must(t, err)
-		peers[id] = "http://" + l.Addr().String()
+		peers[fabric.MemberID(id)] = "http://" + l.Addr().String()
 		members[id] = &member{
 			t:        t,
-			cfg:      Config{ID: id, Network: raftdv.Network{Peers: peers, Listener: l, Dir: t.TempDir()}},
+			cfg:      Config{ID: fabric.MemberID(id), Dir: t.TempDir(), Network: mesh.Config{Peers: peers, Listener: l}},
 			listen:   listen,
 			disk:     make(chan struct{}, 1),
 			replicas: map[GroupID]*replica{},
@@ -108,11 +108,10 @@ func single(t *testing.T) Config {
 	l, err := network.Listen("127.0.0.1:0")
 	must(t, err)
 
-	return Config{ID: 1, Network: raftdv.Network{
-		Peers:    map[uint64]string{1: "http://" + l.Addr().String()},
+	return Config{ID: 1, Dir: t.TempDir(), Network: mesh.Config{
+		Peers:    map[fabric.MemberID]string{1: "http://" + l.Addr().String()},
 		Listener: l,
 		Dial:     network.Dial,
-		Dir:      t.TempDir(),
 	}}
 }
 

@@ -18,9 +18,10 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/groups"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport"
 )
 
 func TestGroupsFailOverAndRestartedHostCatchesUp(t *testing.T) {
@@ -48,7 +49,7 @@ func TestGroupsFailOverAndRestartedHostCatchesUp(t *testing.T) {
 
 func TestExitOfLeaderIsDetectedWithoutTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		checkFailoverAfterExit(t, newCluster(t, 3, slowHeartbeats), transport.FabricStream)
+		checkFailoverAfterExit(t, newCluster(t, 3, slowHeartbeats), mesh.FabricStream)
 	})
 }
 
@@ -59,7 +60,7 @@ func slowHeartbeats(cfg *Config) { cfg.Heartbeat = poll.Timeout }
 func checkFailoverAfterExit(t *testing.T, c map[uint64]*member, route string) {
 	for _, m := range c {
 		for id := range c {
-			poll.Until(t, "the hosts are connected", func() bool { return id == m.cfg.ID || m.route(id) == route })
+			poll.Until(t, "the hosts are connected", func() bool { return id == uint64(m.cfg.ID) || m.route(id) == route })
 		}
 	}
 
@@ -77,7 +78,7 @@ func checkFailoverAfterExit(t *testing.T, c map[uint64]*member, route string) {
 }
 
 func (m *member) route(to uint64) string {
-	for _, p := range m.transport.State().Peers {
+	for _, p := range m.State().Peers {
 		if p.Member == fmt.Sprintf("%x", to) {
 			return p.Route
 		}
@@ -119,7 +120,7 @@ func (c *cutter) cutOff(url string) {
 
 func TestGroupCommitsThroughRelayWhenItsOnlyLinkIsCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dialers := map[uint64]*cutter{}
+		dialers := map[fabric.MemberID]*cutter{}
 		c := newCluster(t, 3, func(cfg *Config) {
 			dialers[cfg.ID] = &cutter{connect: cfg.Network.Dial, cut: map[string]bool{}, conns: map[string][]net.Conn{}}
 			cfg.Network.Dial = dialers[cfg.ID].dial
@@ -134,7 +135,7 @@ func TestGroupCommitsThroughRelayWhenItsOnlyLinkIsCut(t *testing.T) {
 		dialers[2].cutOff(peers[1])
 		c[1].proposeAll(1, "b")
 		c[2].awaitAll(1, "a", "b")
-		if got := c[1].route(2); got != transport.FabricRelay {
+		if got := c[1].route(2); got != mesh.FabricRelay {
 			t.Errorf("route = %q, want a relay", got)
 		}
 	})
@@ -146,7 +147,7 @@ func TestNewHostReceivesSnapshotsOfSeveralGroups(t *testing.T) {
 		c := newCluster(t, 2, func(cfg *Config) {
 			cfg.MaxSnapshots = n // more than a host receives at a time
 			cfg.SnapshotRate = 1 << 40
-			cfg.Network.Peers = map[uint64]string{cfg.ID: cfg.Network.Peers[cfg.ID]}
+			cfg.Network.Peers = map[fabric.MemberID]string{cfg.ID: cfg.Network.Peers[cfg.ID]}
 		})
 		// Each snapshot is different, and spans several chunks.
 		value := func(id GroupID) string { return strings.Repeat(fmt.Sprint(id), 300<<10) }
@@ -263,12 +264,12 @@ func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
 		used := t.TempDir()
 		newCluster(t, 1, func(c *Config) { c.Dir = used })
 		for want, change := range map[string]func(*Config){
-			"is in use":            func(c *Config) { c.Dir = used },
-			"reserved by raft":     func(c *Config) { c.ID = 0 },
-			"no URL for this":      func(c *Config) { c.ID = 2 },
+			"is in use":           func(c *Config) { c.Dir = used },
+			"reserved by raft":    func(c *Config) { c.ID = 0 },
+			"no URL for this":     func(c *Config) { c.ID = 2 },
 			"Config.Dir is empty": func(c *Config) { c.Dir = "" },
-			"SnapshotRate":         func(c *Config) { c.SnapshotRate = -1 },
-			"Heartbeat":            func(c *Config) { c.Heartbeat = time.Microsecond },
+			"SnapshotRate":        func(c *Config) { c.SnapshotRate = -1 },
+			"Heartbeat":           func(c *Config) { c.Heartbeat = time.Microsecond },
 		} {
 			cfg := single(t)
 			change(&cfg)
@@ -356,11 +357,15 @@ func TestMetricsArePerHostAndEndWithStop(t *testing.T) {
 		c[3].stop()
 		families, err := registry.Gather()
 		must(t, err)
+		isRoute := func(f *dto.MetricFamily) bool { return f.GetName() == "raftdv_multiraft_route" }
+		if i := slices.IndexFunc(families, isRoute); i < 0 || len(families[i].Metric) != 4 {
+			t.Error("the routes of two hosts to two peers each are not exported")
+		}
 		families = slices.DeleteFunc(families, func(f *dto.MetricFamily) bool {
-			return !strings.HasPrefix(f.GetName(), "raftdv_multiraft_")
+			return isRoute(f) || !strings.HasPrefix(f.GetName(), "raftdv_multiraft_")
 		})
-		if len(families) != len(metrics) {
-			t.Errorf("got %d metrics, want %d", len(families), len(metrics))
+		if len(families) != len(statsMetrics) {
+			t.Errorf("got %d metrics, want %d", len(families), len(statsMetrics))
 		}
 		for _, f := range families {
 			if len(f.Metric) != 2 {
@@ -377,8 +382,8 @@ func TestFullInboxBlocksDeliveryUntilLoopTakesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var in inbox
 		in.init()
-		in.Deliver(2, make([]byte, maxInboxBytes))
-		go in.Deliver(2, []byte("x"))
+		in.addFrame(2, make([]byte, maxInboxBytes))
+		go in.addFrame(2, []byte("x"))
 		for _, want := range []int{maxInboxBytes, 1} {
 			synctest.Wait()
 			var r round

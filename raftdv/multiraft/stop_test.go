@@ -42,11 +42,10 @@ func TestProgramLearnsThatReplicaWithOldLogHasStopped(t *testing.T) {
 func FuzzSnapshotMessage(f *testing.F) {
 	for _, learners := range [][]uint64{nil, {1, 2}} {
 		seed, err := proto.Marshal(&raftpb.Message{
-			Type:    raftpb.MsgSnap.Enum(),
-			From:    new(uint64(2)),
-			To:      new(uint64(1)),
-			Term:    new(uint64(2)),
-			Context: []byte{0: 1, groupIDSize - 1: 0},
+			Type: raftpb.MsgSnap.Enum(),
+			From: new(uint64(2)),
+			To:   new(uint64(1)),
+			Term: new(uint64(2)),
 			Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{
 				Index:     new(uint64(5)),
 				Term:      new(uint64(2)),
@@ -68,7 +67,7 @@ func FuzzSnapshotMessage(f *testing.F) {
 		synctest.Test(t, func(t *testing.T) {
 			m := newCluster(t, 1, nil)[1]
 			m.add(1, 1, 2)
-			_ = snapshotReceiver{m.Host}.Process(t.Context(), message)
+			_ = m.receiveSnapshot(t.Context(), 1, message)
 
 			m.add(0, 1)
 			m.proposeAll(1, "a")
