@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -17,17 +18,17 @@ import (
 func dvSystem(port string, cfg transport.Config) *system {
 	return &system{
 		name:     port,
-		needsDir: port == transport.FabricShm,
+		needsDir: port == mesh.FabricShm,
 		open: func(p memberParams) (rafthttp.Transporter, error) {
 			cfg := cfg
-			cfg.Fabrics = []string{port}
-			if port == transport.FabricShm {
-				cfg.ShmDir = p.dir
+			cfg.Network.Fabrics = []string{port}
+			if port == mesh.FabricShm {
+				cfg.Network.ShmDir = p.dir
 			}
-			if port == transport.FabricVerbs { // Each member uses its own RDMA device if there are enough.
+			if port == mesh.FabricVerbs { // Each member uses its own RDMA device if there are enough.
 				devices, _ := filepath.Glob("/sys/class/infiniband/*")
 				if len(devices) > 0 {
-					cfg.RDMA.Name = filepath.Base(devices[int(p.id)%len(devices)])
+					cfg.Network.RDMA.Name = filepath.Base(devices[int(p.id)%len(devices)])
 				}
 			}
 			return compat.New(&rafthttp.Transport{

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -20,14 +21,16 @@ type port struct {
 
 // ports lists all transport configurations that can be measured, in display order.
 var ports = []port{
-	{name: transport.FabricShm, make: dvPort(transport.FabricShm), isDefault: true},
-	{name: transport.FabricUDP, make: dvPort(transport.FabricUDP), isDefault: true},
-	{name: transport.FabricStream, make: dvPort(transport.FabricStream), isDefault: true},
+	{name: mesh.FabricShm, make: dvPort(mesh.FabricShm), isDefault: true},
+	{name: mesh.FabricUDP, make: dvPort(mesh.FabricUDP), isDefault: true},
+	{name: mesh.FabricStream, make: dvPort(mesh.FabricStream), isDefault: true},
 	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("second rafthttp") }},
 }
 
 func dvPort(name string) func(time.Duration) *system {
-	return func(spin time.Duration) *system { return dvSystem(name, transport.Config{Spin: spin}) }
+	return func(spin time.Duration) *system {
+		return dvSystem(name, transport.Config{Network: mesh.Config{Spin: spin}})
+	}
 }
 
 // findPort returns the transport configuration with the given name, and reports whether it exists.

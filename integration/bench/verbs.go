@@ -2,8 +2,8 @@
 
 package bench
 
-import "github.com/raftdv/dv/internal/transport"
+import "github.com/raftdv/dv/fabric/mesh"
 
 func init() {
-	ports = append(ports, port{name: transport.FabricVerbs, make: dvPort(transport.FabricVerbs)})
+	ports = append(ports, port{name: mesh.FabricVerbs, make: dvPort(mesh.FabricVerbs)})
 }

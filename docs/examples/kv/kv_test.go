@@ -17,6 +17,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/status"
@@ -46,13 +48,13 @@ type cluster struct {
 func address(id uint64) string { return fmt.Sprintf("127.0.0.%d:2380", id) }
 
 // newOptions returns the options of member id, and adds its URL to peers.
-func (c *cluster) newOptions(id uint64, peers map[uint64]string) options {
-	peers[id] = "http://" + address(id)
+func (c *cluster) newOptions(id uint64, peers map[fabric.MemberID]string) options {
+	peers[fabric.MemberID(id)] = "http://" + address(id)
 	return options{
 		id:            id,
 		dir:           c.t.TempDir(),
 		snapshotEvery: snapshotEvery,
-		network:       raftdv.Network{Peers: peers, Dial: c.network.Dial},
+		network:       mesh.Config{Peers: peers, Dial: c.network.Dial},
 	}
 }
 
@@ -77,7 +79,7 @@ func (c *cluster) restart(m *member) *member {
 // bootstrap starts the members 1 to n.
 func (c *cluster) bootstrap(n uint64) (members []*member) {
 	var all []options
-	peers := map[uint64]string{}
+	peers := map[fabric.MemberID]string{}
 	for id := range n {
 		all = append(all, c.newOptions(id+1, peers))
 	}
@@ -148,9 +150,9 @@ func TestMembersAreAddedAndRemovedThroughHTTP(t *testing.T) {
 		fill(t, first)
 		var added []*member
 		for _, id := range []uint64{2, 3} {
-			o := c.newOptions(id, map[uint64]string{1: first.network.Peers[1]})
+			o := c.newOptions(id, map[fabric.MemberID]string{1: first.network.Peers[1]})
 			o.join = true
-			expect(t, first, "PUT", fmt.Sprint("/members/", id), o.network.Peers[id], http.StatusNoContent, "")
+			expect(t, first, "PUT", fmt.Sprint("/members/", id), o.network.Peers[fabric.MemberID(id)], http.StatusNoContent, "")
 			added = append(added, c.start(o))
 			checkFilled(t, added[len(added)-1])
 		}

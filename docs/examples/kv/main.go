@@ -17,7 +17,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -36,7 +37,7 @@ func main() {
 }
 
 func run() error {
-	o := options{network: raftdv.Network{ClusterID: 0x1000, Peers: map[uint64]string{}}}
+	o := options{network: mesh.Config{ClusterID: 0x1000, Peers: map[fabric.MemberID]string{}}}
 	flag.Uint64Var(&o.id, "id", 1, "ID of this member: its position in --cluster, starting at 1")
 	flag.BoolVar(&o.join, "join", false, "join an existing cluster, to which this member has been added")
 	flag.StringVar(&o.dir, "dir", "", "data directory (default runs/kv-ID)")
@@ -49,7 +50,7 @@ func run() error {
 	}
 	o.dir = cmp.Or(o.dir, fmt.Sprintf("runs/kv-%d", o.id))
 	for i, url := range strings.Split(*cluster, ",") {
-		o.network.Peers[uint64(i+1)] = url
+		o.network.Peers[fabric.MemberID(i+1)] = url
 	}
 	m, err := startMember(o)
 	if err != nil {

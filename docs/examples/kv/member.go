@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -27,7 +28,7 @@ type options struct {
 	id            uint64
 	join          bool // the cluster exists already, and the member has been added to it
 	dir           string
-	network       raftdv.Network
+	network       mesh.Config
 	snapshotEvery uint64 // number of entries between snapshots
 }
 
@@ -89,14 +90,19 @@ func (m *member) startNode() (*raftdv.Node, error) {
 		ID: m.id, ElectionTick: 10, HeartbeatTick: 1, Storage: m.log,
 		MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 256, PreVote: true, CheckQuorum: true,
 	}
-	cfg := raftdv.Config{Network: m.network, QuorumReads: true, EarlyCommit: true}
-	cfg.Network.Dir = filepath.Join(m.dir, "raftdv")
+	cfg := raftdv.Config{
+		Network:     m.network,
+		Dir:         filepath.Join(m.dir, "raftdv"),
+		QuorumReads: true,
+		EarlyCommit: true,
+	}
 	if last, _ := m.log.LastIndex(); last > 0 || m.join {
 		return raftdv.RestartNode(c, cfg)
 	}
+
 	var peers []raft.Peer
 	for _, id := range slices.Sorted(maps.Keys(m.network.Peers)) {
-		peers = append(peers, raft.Peer{ID: id})
+		peers = append(peers, raft.Peer{ID: uint64(id)})
 	}
 	return raftdv.StartNode(c, peers, cfg)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -11,10 +12,10 @@ import (
 	"strings"
 	"syscall"
 
-	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 )
 
 func main() {
@@ -32,6 +33,7 @@ func run() error {
 	fabrics := flag.String("fabrics", "udp,stream", "comma-separated ways to carry raft's messages, in order of preference")
 	keepLog := flag.Uint64("keep-log", 1000, "number of applied entries that each shard keeps for followers that are behind")
 	flag.Parse()
+
 	peerAddrs, apiAddrs := strings.Split(*peers, ","), strings.Split(*apis, ",")
 	if len(peerAddrs) < numReplicas || len(peerAddrs) != len(apiAddrs) {
 		return fmt.Errorf("--peers and --apis must list the same number of hosts, at least %d", numReplicas)
@@ -42,17 +44,19 @@ func run() error {
 	if *dir == "" {
 		*dir = fmt.Sprintf("runs/shards-%d", *id)
 	}
-	lg, err := zap.NewProduction()
-	if err != nil {
-		return err
+
+	cfg := config{id: *id, dir: *dir, keepLog: *keepLog}
+	cfg.network = mesh.Config{
+		ClusterID: 1,
+		Peers:     map[fabric.MemberID]string{},
+		Fabrics:   strings.Split(*fabrics, ","),
+		Logger:    slog.Default(),
 	}
-	cfg := config{id: *id, keepLog: *keepLog, network: raftdv.Network{
-		ClusterID: 1, Peers: map[uint64]string{}, Fabrics: strings.Split(*fabrics, ","), Dir: *dir, Logger: lg,
-	}}
 	for i := range peerAddrs {
-		cfg.network.Peers[uint64(i+1)] = "http://" + peerAddrs[i]
+		cfg.network.Peers[fabric.MemberID(i+1)] = "http://" + peerAddrs[i]
 		cfg.apis = append(cfg.apis, "http://"+apiAddrs[i])
 	}
+
 	l, err := net.Listen("tcp", apiAddrs[*id-1])
 	if err != nil {
 		return err
@@ -61,6 +65,7 @@ func run() error {
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	return s.serve(ctx, l)

@@ -15,7 +15,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/raftdv/multiraft"
 )
 
@@ -30,7 +31,8 @@ var errNotExecuted = errors.New("not executed")
 
 type config struct {
 	id      uint64
-	network raftdv.Network
+	dir     string
+	network mesh.Config
 	apis    []string // the URLs of all hosts' HTTP APIs, in the order of their IDs
 	keepLog uint64   // applied entries that compaction leaves in each log
 }
@@ -67,13 +69,22 @@ func newServer(cfg config) (s *server, err error) {
 		tasks:    make(chan func() error),
 	}
 	s.registry.MustRegister(s.restored)
-	if s.db, err = openDB(cfg.network.Dir, cfg.id, len(cfg.apis)); err != nil {
+
+	s.db, err = openDB(cfg.dir, cfg.id, len(cfg.apis))
+	if err != nil {
 		return nil, err
 	}
-	if s.host, err = multiraft.Start(multiraft.Config{ID: cfg.id, Network: cfg.network, Registerer: s.registry}); err != nil {
+	s.host, err = multiraft.Start(multiraft.Config{
+		ID:         fabric.MemberID(cfg.id),
+		Network:    cfg.network,
+		Dir:        cfg.dir,
+		Registerer: s.registry,
+	})
+	if err != nil {
 		s.db.Close()
 		return nil, err
 	}
+
 	for shard := multiraft.GroupID(1); shard <= numShards; shard++ {
 		if err := s.startReplica(shard); err != nil && !errors.Is(err, errNoReplica) {
 			s.close()

@@ -13,9 +13,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/raftdv"
 )
 
 // A cluster is four servers on an in-memory network. It must be used in a synctest bubble.
@@ -28,7 +29,7 @@ type cluster struct {
 
 // startCluster starts the hosts on a new network, with their data below dir.
 func startCluster(t *testing.T, dir string) *cluster {
-	c, peers := &cluster{t: t, dir: dir}, map[uint64]string{}
+	c, peers := &cluster{t: t, dir: dir}, map[fabric.MemberID]string{}
 	var sockets memnet.Network
 	var apis []string
 	var peerListeners, apiListeners [5]net.Listener
@@ -38,18 +39,17 @@ func startCluster(t *testing.T, dir string) *cluster {
 			*l, err = sockets.Listen("127.0.0.1:0")
 			must(t, err)
 		}
-		peers[id] = "http://" + peerListeners[id].Addr().String()
+		peers[fabric.MemberID(id)] = "http://" + peerListeners[id].Addr().String()
 		apis = append(apis, "http://"+apiListeners[id].Addr().String())
 	}
 	for id := uint64(1); id <= 4; id++ {
-		network := raftdv.Network{
+		network := mesh.Config{
 			ClusterID: 1,
 			Peers:     peers,
 			Listener:  peerListeners[id],
 			Dial:      sockets.Dial,
-			Dir:       fmt.Sprintf("%s/%d", dir, id),
 		}
-		s, err := newServer(config{id: id, network: network, apis: apis, keepLog: 2})
+		s, err := newServer(config{id: id, dir: fmt.Sprintf("%s/%d", dir, id), network: network, apis: apis, keepLog: 2})
 		must(t, err)
 		s.client.Transport.(*http.Transport).DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
 			return sockets.Dial(ctx, addr)

@@ -4,9 +4,9 @@
 //
 // Start three members in separate terminals:
 //
-//	go run ./docs/examples/table --id 1 --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003 --listen 127.0.0.1:8001 --dir ~/table1 --new
-//	go run ./docs/examples/table --id 2 --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003 --listen 127.0.0.1:8002 --dir ~/table2 --new
-//	go run ./docs/examples/table --id 3 --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003 --listen 127.0.0.1:8003 --dir ~/table3 --new
+//	go run ./docs/examples/table --id 1 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8001 --dir ~/table1 --new
+//	go run ./docs/examples/table --id 2 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8002 --dir ~/table2 --new
+//	go run ./docs/examples/table --id 3 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8003 --dir ~/table3 --new
 //
 // Write to one member and read from another:
 //

@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -32,26 +34,31 @@ func main() {
 func run(args []string) error {
 	flags := flag.NewFlagSet("table", flag.ContinueOnError)
 	id := flags.Int("id", 0, "ID of this member: its position in --peers, starting at 1")
-	peers := flags.String("peers", "", "comma-separated addresses of all members, in ID order")
+	peers := flags.String("peers", "", "comma-separated URLs of the members 1, 2, and so on")
 	listen := flags.String("listen", "127.0.0.1:8001", "address on which to serve HTTP clients")
 	dir := flags.String("dir", "", "state directory of this member; must not be shared")
 	isNew := flags.Bool("new", false, "set only when this member starts for the first time")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	addresses := strings.Split(*peers, ",")
-	if *id < 1 || *id > len(addresses) {
-		return fmt.Errorf("--id is %d: want 1 to %d, the number of --peers", *id, len(addresses))
+
+	network := mesh.Config{Peers: map[fabric.MemberID]string{}, Logger: slog.Default()}
+	for i, url := range strings.Split(*peers, ",") {
+		network.Peers[fabric.MemberID(i+1)] = url
 	}
+	if *id < 1 || *id > len(network.Peers) {
+		return fmt.Errorf("--id is %d: want 1 to %d, the number of --peers", *id, len(network.Peers))
+	}
+
 	l, err := net.Listen("tcp", *listen)
 	if err != nil {
 		return err
 	}
-	network := mesh.Config{Listen: addresses[*id-1], Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))}
-	m, err := start(*id, addresses, *dir, *isNew, network)
+	m, err := start(fabric.MemberID(*id), *dir, *isNew, network)
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	server := &http.Server{Handler: m, ReadHeaderTimeout: time.Second}
@@ -62,6 +69,7 @@ func run(args []string) error {
 		}
 		server.Close()
 	}()
+
 	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
@@ -75,32 +83,22 @@ type member struct {
 	err  error         // the result of run
 }
 
-// start starts a member. It adds the member's identity and peers to network.
-func start(id int, addresses []string, dir string, isNew bool, network mesh.Config) (*member, error) {
+// start starts a member of the group that consists of network.Peers.
+func start(id fabric.MemberID, dir string, isNew bool, network mesh.Config) (*member, error) {
 	m := &member{table: newTable(), done: make(chan struct{})}
-	cfg := ordered.GroupConfig{
-		Self:      fabric.MemberID(id),
+	g, err := ordered.Open(ordered.GroupConfig{
+		Self:      id,
+		Voters:    slices.Sorted(maps.Keys(network.Peers)),
 		Dir:       dir,
 		NewMember: isNew,
+		Network:   network,
 		Snapshot:  m.save,
 		Restore:   m.restore,
-		Logger:    network.Logger,
-	}
-	peers := map[fabric.MemberID]string{}
-	for i, a := range addresses {
-		peers[fabric.MemberID(i+1)] = a
-		cfg.Voters = append(cfg.Voters, fabric.MemberID(i+1))
-	}
-	cfg.Attach = func(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
-		network.Self = cfg.Self
-		network.Incarnation = incarnation
-		network.Peers = peers
-		return mesh.New(network, h)
-	}
-	g, err := ordered.Open(cfg)
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	m.group = g
 	go func() {
 		defer close(m.done)

@@ -59,8 +59,12 @@ func (c *cluster) start(id int, isNew bool) *member {
 		c.t.Fatal(err)
 	}
 
-	dir := filepath.Join(c.dir, fmt.Sprint(id))
-	m, err := start(id, c.addresses, dir, isNew, mesh.Config{Listener: l, Dial: c.network.Dial})
+	network := mesh.Config{Peers: map[fabric.MemberID]string{}, Listener: l, Dial: c.network.Dial}
+	for i, address := range c.addresses {
+		network.Peers[fabric.MemberID(i+1)] = "http://" + address
+	}
+
+	m, err := start(fabric.MemberID(id), filepath.Join(c.dir, fmt.Sprint(id)), isNew, network)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/bench/hostproc"
 )
 
@@ -34,13 +35,13 @@ func (c *Config) withCluster(ctx context.Context, system string, groups int, f f
 			p.Kill()
 		}
 	}()
-	peers := map[uint64]string{}
+	peers := map[fabric.MemberID]string{}
 	for id := range uint64(hosts) {
 		p, err := hostproc.Start(ctx, c.Command, hostproc.Loopback)
 		if err != nil {
 			return fmt.Errorf("start a host process: %w", err)
 		}
-		all, peers[id+1] = append(all, p), "http://"+p.Addr
+		all, peers[fabric.MemberID(id+1)] = append(all, p), "http://"+p.Addr
 	}
 	_, err = hostproc.Each(all, func(i int) any {
 		return setup{ID: uint64(i + 1), System: system, Peers: peers, Dir: filepath.Join(dir, strconv.Itoa(i+1)), Groups: groups}

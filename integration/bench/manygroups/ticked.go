@@ -3,7 +3,6 @@ package manygroups
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -14,9 +13,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/multiraft"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -34,10 +33,10 @@ const (
 // A tickedHost is the baseline. It runs until its process exits, and sends no snapshots. The
 // goroutine run owns all fields except the channels.
 type tickedHost struct {
-	id        uint64
-	transport *transport.Transport
-	inputs    chan func()
-	readyC    chan []multiraft.Ready
+	id     uint64
+	port   *mesh.Port
+	inputs chan func()
+	readyC chan []multiraft.Ready
 
 	nodes  []*raft.RawNode // indexed by group
 	dirty  []multiraft.GroupID
@@ -48,11 +47,16 @@ type tickedHost struct {
 	frames [hosts + 1][]byte
 }
 
-func startTicked(id uint64, n raftdv.Network) (_ *tickedHost, err error) {
-	h := &tickedHost{id: id, inputs: make(chan func(), maxInputs), readyC: make(chan []multiraft.Ready, 1)}
-	if h.transport, err = transport.Open(id, transport.Network(n), transport.Config{Frames: h}, h, nil); err != nil {
+func startTicked(id fabric.MemberID, network mesh.Config) (*tickedHost, error) {
+	h := &tickedHost{id: uint64(id), inputs: make(chan func(), maxInputs), readyC: make(chan []multiraft.Ready, 1)}
+
+	// A host of the benchmark never restarts, so one incarnation is enough.
+	port, err := mesh.Open(mesh.Identity{ID: id, Incarnation: 1, Protocol: "ticked"}, network, h)
+	if err != nil {
 		return nil, err
 	}
+
+	h.port = port
 	go h.run()
 	return h, nil
 }
@@ -129,7 +133,8 @@ func (h *tickedHost) send(g multiraft.GroupID, msgs []*raftpb.Message) {
 // flush sends a host's frame. If it is lost, raft recovers through its heartbeats.
 func (h *tickedHost) flush(to int) {
 	if len(h.frames[to]) > 0 {
-		h.transport.SendFrame(fabric.MemberID(to), fabric.LaneAppend, h.frames[to], 0)
+		frame := fabric.Outgoing{To: []fabric.MemberID{fabric.MemberID(to)}, Lane: fabric.LaneAppend, Body: h.frames[to]}
+		_ = h.port.Send([]fabric.Outgoing{frame})
 		h.frames[to] = h.frames[to][:0]
 	}
 }
@@ -172,8 +177,15 @@ func (h *tickedHost) Propose(_ context.Context, g multiraft.GroupID, data []byte
 	return nil
 }
 
-func (h *tickedHost) Deliver(_ fabric.MemberID, body []byte) {
-	b := slices.Clone(body)
+// Deliver implements fabric.Handler.
+func (h *tickedHost) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
+	for i := range frames {
+		h.receive(slices.Clone(frames[i].Body))
+	}
+}
+
+// receive passes the messages of a frame to their groups.
+func (h *tickedHost) receive(b []byte) {
 	h.inputs <- func() {
 		for len(b) > 0 {
 			g, end := binary.LittleEndian.Uint32(b), recordHeader+binary.LittleEndian.Uint32(b[4:])
@@ -186,16 +198,18 @@ func (h *tickedHost) Deliver(_ fabric.MemberID, body []byte) {
 	}
 }
 
-func (h *tickedHost) Process(context.Context, *raftpb.Message) error {
-	return errors.New("the baseline accepts only frames")
+// The baseline relies on raft's timers, and ignores the port's reports.
+
+func (*tickedHost) Gap(fabric.MemberID, fabric.Gap)        {}
+func (*tickedHost) Row(fabric.MemberID, fabric.Row)        {}
+func (*tickedHost) Resolve([]fabric.Resolution)            {}
+func (*tickedHost) Link(fabric.MemberID, fabric.LinkState) {}
+
+// State returns a status that holds only the peers.
+func (h *tickedHost) State() status.Member {
+	var s status.Member
+	for id, peer := range h.port.Peers() {
+		s.Peers = append(s.Peers, netstatus.Peer(id, peer, h.port.Fabrics()))
+	}
+	return s
 }
-
-// The baseline relies on raft's timers, and ignores the transport's reports.
-
-func (*tickedHost) Settled(fabric.MemberID, uint64, bool)      {}
-func (*tickedHost) Exited(fabric.MemberID)                     {}
-func (*tickedHost) IsIDRemoved(uint64) bool                    { return false }
-func (*tickedHost) ReportUnreachable(uint64)                   {}
-func (*tickedHost) ReportSnapshot(uint64, raft.SnapshotStatus) {}
-
-func (h *tickedHost) State() status.Member { return h.transport.State() }

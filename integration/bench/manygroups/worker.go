@@ -19,10 +19,10 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/integration/bench/hostproc"
 	"github.com/raftdv/dv/integration/rig/measure"
-	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/multiraft"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -41,7 +41,7 @@ const (
 type setup struct {
 	ID     uint64
 	System string
-	Peers  map[uint64]string
+	Peers  map[fabric.MemberID]string
 	Dir    string
 	Groups int
 }
@@ -106,12 +106,13 @@ func startProgram(s setup) (*program, error) {
 		return nil, err
 	}
 	p := &program{id: s.ID, retries: s.System == baseline, replicas: make([]replica, s.Groups), waiters: map[uint64]waiter{}}
-	network := raftdv.Network{Peers: s.Peers, Listener: l, Dir: s.Dir}
+	id := fabric.MemberID(s.ID)
+	network := mesh.Config{Peers: s.Peers, Listener: l}
 	if p.retries {
-		p.system, err = startTicked(s.ID, network)
+		p.system, err = startTicked(id, network)
 		go p.retryOld()
 	} else {
-		p.system, err = multiraft.Start(multiraft.Config{ID: s.ID, Network: network})
+		p.system, err = multiraft.Start(multiraft.Config{ID: id, Network: network, Dir: s.Dir})
 	}
 	if err != nil {
 		return nil, err
@@ -119,7 +120,7 @@ func startProgram(s setup) (*program, error) {
 	if p.wal, err = os.Create(filepath.Join(s.Dir, "wal")); err != nil {
 		return nil, err
 	}
-	notUDP := func(p status.Peer) bool { return p.Route != transport.FabricUDP }
+	notUDP := func(p status.Peer) bool { return p.Route != mesh.FabricUDP }
 	for deadline := time.Now().Add(stepTimeout); slices.ContainsFunc(p.system.State().Peers, notUDP); time.Sleep(connectPoll) {
 		if time.Now().After(deadline) {
 			return nil, fmt.Errorf("host %d did not reach its peers over UDP within %v", s.ID, stepTimeout)

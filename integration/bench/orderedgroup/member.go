@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"net/netip"
 	"os"
 	"slices"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/integration/bench/hostproc"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/ordered"
@@ -42,19 +40,19 @@ type setup struct {
 
 // A step is a further message.
 type step struct {
-	Op           op
-	Size         int
-	Interval     time.Duration
-	Incarnations []float64 // of members 1, 2 and so on
-	View         uint64
-	Mode         mode
+	Op       op
+	Size     int
+	Interval time.Duration
+	Members  int
+	View     uint64
+	Mode     mode
 }
 
 type op int
 
 const (
 	opOpen      op = iota // open the group unless it is open
-	opConnect             // connect to the members in Incarnations, and wait for a view with them
+	opConnect             // wait for a view of Members members, and for routes to them over the fabric
 	opLoad                // start sending messages of Size bytes, at most one per Interval
 	opStopLoad            // stop sending, and report the latencies
 	opLarge               // send or receive a large message of Size bytes
@@ -73,8 +71,6 @@ type member struct {
 	fail context.CancelCauseFunc
 
 	group     *ordered.Group
-	udp       *udp.Port // nil with TCP
-	connected int       // members with IDs up to this are connected
 	state     *fileState
 	stopLoad  chan struct{}
 	latencies chan measure.Values
@@ -127,57 +123,70 @@ func (m *member) until(done func() bool) error {
 
 func (m *member) voters() []fabric.MemberID { return slices.Sorted(maps.Keys(m.Peers)) }
 
-func (m *member) open(step) (_ measure.Numbers, err error) {
-	if m.group == nil {
-		cfg := ordered.GroupConfig{Self: m.ID, Voters: m.voters(), Dir: m.Dir, NewMember: true, Attach: m.attach, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))}
-		if m.Patient {
-			cfg.Endpoint.Detector.SuspectAfter, cfg.Endpoint.StallAfter, cfg.Endpoint.JoinWait = 5*time.Second, 10*time.Second, time.Second
-		}
-		if m.state != nil {
-			cfg.Snapshot, cfg.Restore = m.state.snapshot, m.state.restore
-		}
-		if m.group, err = ordered.Open(cfg); err != nil {
-			return nil, err
-		}
-		if m.state != nil {
-			m.background(m.applyToState)
-		}
-	}
-	// An incarnation is a time in microseconds, which a float64 holds exactly.
-	return measure.Numbers{"incarnation": float64(m.group.State().Self.Incarnation)}, nil
-}
+// meshFabrics maps the values of Config.Fabric to the names of the mesh's fabrics.
+var meshFabrics = map[string]string{"tcp": mesh.FabricStream, "udp": mesh.FabricUDP}
 
-func (m *member) attach(h fabric.Handler, incarnation uint64) (_ fabric.Port, err error) {
-	if m.Fabric == "udp" {
-		m.udp, err = udp.New(udp.Config{Self: m.ID, Listen: m.Peers[m.ID]}, h)
-		return m.udp, err
+func (m *member) open(step) (measure.Numbers, error) {
+	if m.group != nil {
+		return nil, nil
 	}
 	l, err := hostproc.Listener()
 	if err != nil {
 		return nil, err
 	}
-	return mesh.New(mesh.Config{Self: m.ID, Incarnation: incarnation, Listener: l, Peers: m.Peers}, h)
+
+	cfg := ordered.GroupConfig{
+		Self:      m.ID,
+		Voters:    m.voters(),
+		Dir:       m.Dir,
+		NewMember: true,
+		Network: mesh.Config{
+			Peers:    m.Peers,
+			Listener: l,
+			// With any other route, the result would not be that of the fabric.
+			Fabrics:       []string{meshFabrics[m.Fabric]},
+			DisableRelays: true,
+			Logger:        slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		},
+	}
+	if m.Patient {
+		cfg.Network.ControlTimeout = 5 * time.Second
+		cfg.Endpoint.Detector.SuspectAfter = 5 * time.Second
+		cfg.Endpoint.StallAfter = 10 * time.Second
+		cfg.Endpoint.JoinWait = time.Second
+	}
+	if m.state != nil {
+		cfg.Snapshot = m.state.snapshot
+		cfg.Restore = m.state.restore
+	}
+
+	m.group, err = ordered.Open(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if m.state != nil {
+		m.background(m.applyToState)
+	}
+	return nil, nil
 }
 
 func (m *member) connect(s step) (measure.Numbers, error) {
-	key := func(from, to fabric.MemberID) []byte { return fmt.Appendf(nil, "%16d%16d", from, to) }
-	for ; m.udp != nil && m.connected < len(s.Incarnations); m.connected++ {
-		if peer := fabric.MemberID(m.connected + 1); peer != m.ID {
-			err := m.udp.Connect(peer, udp.Session{
-				Addr: netip.MustParseAddrPort(m.Peers[peer]), PeerIncarnation: uint64(s.Incarnations[peer-1]),
-				SendKey: key(m.ID, peer), RecvKey: key(peer, m.ID), SendIndex: uint64(m.ID), RecvIndex: uint64(peer),
-			})
-			if err != nil {
-				return nil, err
-			}
-		}
-	}
 	var state ordered.GroupState
 	err := m.until(func() bool {
 		state = m.group.State()
-		return state.Member && len(state.View.Members) == len(s.Incarnations)
+		return state.Member && len(state.View.Members) == s.Members && m.routes() == s.Members-1
 	})
 	return measure.Numbers{"view": float64(state.View.Number)}, err
+}
+
+// routes counts the peers that the member reaches over the fabric that is measured.
+func (m *member) routes() (n int) {
+	for _, peer := range m.group.Peers() {
+		if peer.Route == meshFabrics[m.Fabric] {
+			n++
+		}
+	}
+	return n
 }
 
 // send sends an agreed message, and retries while that is temporarily impossible.

@@ -60,7 +60,7 @@ func Run(ctx context.Context, c Config, report func(measure.Result)) error {
 			errs = append(errs, fmt.Errorf("row %q is unknown: use any of %s", row, strings.Join(Default().Rows, ", ")))
 		}
 	}
-	if c.Fabric != "tcp" && c.Fabric != "udp" {
+	if meshFabrics[c.Fabric] == "" {
 		errs = append(errs, fmt.Errorf("fabric %q is unknown: use tcp or udp", c.Fabric))
 	}
 	if c.Receivers < 2 || c.Receivers >= barrier.MaxMembers {
@@ -149,7 +149,8 @@ func (c *Config) withGroup(ctx context.Context, n int, network *netns.Network, f
 			return nil, fmt.Errorf("start a member: %w", err)
 		}
 		defer p.Kill()
-		all, peers[fabric.MemberID(i+1)] = append(all, p), p.Addr
+		all = append(all, p)
+		peers[fabric.MemberID(i+1)] = "http://" + p.Addr
 	}
 	_, err = hostproc.Each(all, func(i int) any {
 		return setup{ID: fabric.MemberID(i + 1), Peers: peers, Dir: filepath.Join(dir, fmt.Sprint(i+1)), Fabric: c.Fabric, Patient: c.Patient}
@@ -178,11 +179,7 @@ func (g group) do(steps ...step) (a hostproc.Answers, err error) {
 
 // open starts the members that are not running yet, and waits until they form a view.
 func (g group) open() (hostproc.Answers, error) {
-	a, err := g.do(step{Op: opOpen})
-	if err != nil {
-		return nil, err
-	}
-	return g.do(step{Op: opConnect, Incarnations: a.Of("incarnation")})
+	return g.do(step{Op: opOpen}, step{Op: opConnect, Members: len(g)})
 }
 
 // checkDigests returns an error unless all members have reported the same digest.
