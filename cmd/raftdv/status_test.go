@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/golden"
 	"github.com/raftdv/dv/raftdv/status"
 
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/raftdv"
 )
 
 var (
@@ -253,8 +253,8 @@ func TestStatusErrorsSuggestAFix(t *testing.T) {
 // reported as up.
 func TestStatusExplainsRelayWhileDirectLinksAreUp(t *testing.T) {
 	s := healthy()
-	s.Peers[0].Route, s.Peers[0].Relay = raftdv.FabricRelay, "c"
-	s.Fabrics = append(s.Fabrics, status.Fabric{Name: raftdv.FabricRelay})
+	s.Peers[0].Route, s.Peers[0].Relay = mesh.FabricRelay, "c"
+	s.Fabrics = append(s.Fabrics, status.Fabric{Name: mesh.FabricRelay})
 	for i := range s.Peers[0].Links {
 		s.Peers[0].Links[i].Up = true
 	}

@@ -9,9 +9,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -344,13 +344,13 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 	// the current one are not in use.
 	best := slices.IndexFunc(s.Fabrics, func(f status.Fabric) bool { return f.Name == p.Route })
 	for i, f := range s.Fabrics {
-		if i == best || f.Name == raftdv.FabricRelay {
+		if i == best || f.Name == mesh.FabricRelay {
 			break
 		}
 		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, whyUnused(f, p)))
 	}
 
-	if p.Relay != "" && p.Route == raftdv.FabricRelay {
+	if p.Relay != "" && p.Route == mesh.FabricRelay {
 		notes = append(notes, "messages are relayed through "+p.Relay)
 	}
 	if p.RelayError != "" && !p.Direct {
@@ -379,7 +379,7 @@ func whyUnused(f status.Fabric, p *status.Peer) string {
 			continue
 		}
 		switch {
-		case l.Up && p.Route == raftdv.FabricRelay:
+		case l.Up && p.Route == mesh.FabricRelay:
 			return "the link is up, but the members could not reach each other over it or the fabric is not enabled"
 		case l.Up:
 			return "the link is up, but the fabric is not enabled"

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/integration/failover"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
-	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -103,7 +103,7 @@ func indirectRoutes(ctx context.Context, members []*cluster.Member) (lines []str
 		switch {
 		case p.Direct:
 			return ""
-		case p.Route == raftdv.FabricRelay:
+		case p.Route == mesh.FabricRelay:
 			return fmt.Sprintf("%s -> %s: relayed through %s", from, to, name(p.Relay))
 		default:
 			return fmt.Sprintf("%s -> %s: cut off (%s)", from, to, p.Route)

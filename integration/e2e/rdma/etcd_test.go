@@ -14,9 +14,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -123,7 +123,7 @@ func TestEtcd(t *testing.T) {
 	defer cli.Close()
 	b := &writeLog{t: t, cli: cli}
 	for _, m := range c.Members() {
-		b.awaitFabric(m, raftdv.FabricVerbs)
+		b.awaitFabric(m, mesh.FabricVerbs)
 	}
 	b.write(50)
 
@@ -139,7 +139,7 @@ func TestEtcd(t *testing.T) {
 	if err := leader.Restart(t.Context()); err != nil {
 		t.Fatalf("%v: %s", err, leader.LogTail())
 	}
-	b.awaitFabric(leader, raftdv.FabricVerbs)
+	b.awaitFabric(leader, mesh.FabricVerbs)
 	b.verify(leader)
 
 	for _, fault := range [][2]string{
@@ -147,10 +147,10 @@ func TestEtcd(t *testing.T) {
 		{"rdma link delete rxe1", "rdma link add rxe1 type rxe netdev host1"},
 	} {
 		run(t, fault[0])
-		b.awaitFabric(c.Members()[0], raftdv.FabricStream)
+		b.awaitFabric(c.Members()[0], mesh.FabricStream)
 		b.write(20)
 		run(t, fault[1])
-		b.awaitFabric(c.Members()[0], raftdv.FabricVerbs)
+		b.awaitFabric(c.Members()[0], mesh.FabricVerbs)
 		b.write(20)
 	}
 	for _, m := range c.Members() {

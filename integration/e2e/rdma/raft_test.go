@@ -6,16 +6,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/integration/bench"
 	"github.com/raftdv/dv/integration/rig/measure"
-	"github.com/raftdv/dv/raftdv"
 )
 
 // TestRaftGroup checks that three members on separate devices apply the same entries, and each
 // acknowledged entry exactly once.
 func TestRaftGroup(t *testing.T) {
 	cfg := bench.DefaultRaft()
-	cfg.Ports, cfg.Members, cfg.InFlight, cfg.Scheme = []string{raftdv.FabricVerbs}, []int{3}, []int{8}, bench.BothSchemes
+	cfg.Ports, cfg.Members, cfg.InFlight, cfg.Scheme = []string{mesh.FabricVerbs}, []int{3}, []int{8}, bench.BothSchemes
 	cfg.Pairs, cfg.Duration, cfg.Progress = 1, 3*time.Second, t.Logf
 	if err := bench.RunRaft(t.Context(), cfg, func(r measure.Result) { t.Logf("%s: %v", r.Name, r.Ours) }); err != nil {
 		t.Fatal(err)

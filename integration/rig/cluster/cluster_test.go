@@ -28,8 +28,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -407,7 +407,7 @@ func TestRollingMigrationToPeerTLS(t *testing.T) {
 		var s status.Member
 		poll.Until(t, m.Name+" reaches all peers over udp with TLS", func() bool {
 			s = transportOf(t, m)
-			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p status.Peer) bool { return p.Route != raftdv.FabricUDP || !p.TLS })
+			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p status.Peer) bool { return p.Route != mesh.FabricUDP || !p.TLS })
 		})
 		if n := count(t, m); n != 6 {
 			t.Errorf("%s has %d keys, want 6", m.Name, n)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/fabric/mesh"
 )
 
 const (
@@ -86,7 +86,7 @@ func (m *model) link(from, to *member) link {
 				l.RTT = sanitize(f.RTT / 1000)
 			}
 		}
-		if p.Route == raftdv.FabricRelay {
+		if p.Route == mesh.FabricRelay {
 			l.State = linkRelay
 			l.Via = clip(p.Relay, maxName)
 		}
