@@ -42,7 +42,11 @@ func TestRepositoryPassesAllConventionChecks(t *testing.T) {
 }
 
 const goodPage = "Unpack it in /var/lib, or below the root/ directory.\n\n" +
-	" cmd/etcd-dv --> raftdv/etcdhook\n raftdv/etcdhook --> raftdv\n raftdv --> fabric\n\n" +
+	` cmd["cmd"]
+ hook["raftdv/etcdhook, internal/etcd<br/>text"]
+ raftdv["raftdv, internal/transport, internal/x"]
+ fabric["fabric"]
+` + " cmd --> hook\n hook --> raftdv\n raftdv --> fabric\n\n" +
 	"1. `Send` in `internal/transport/send.go`: begins.\n2. `fabric.Carry` in `fabric/carry.go`: ends.\n"
 
 // validFiles returns a minimal tree that satisfies every rule.
@@ -148,9 +152,13 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 		"authoring tool":                {ForbiddenText, "README.md", "by Cla" + "ude", "an authoring tool"},
 		"unfinished work":               {ForbiddenText, "raftdv/x.go", "package raftdv // TO" + "DO: do it", "an unfinished-work marker"},
 		"merge conflict":                {ForbiddenText, "raftdv/x.go", "package raftdv\n<<<<<<" + "< HEAD\n", "a merge conflict marker"},
-		"arrow without an import":       {ImportDiagram, architecture, goodPage + "\n fabric --> raftdv/etcdhook\n", "fabric does not import raftdv/etcdhook"},
-		"import without an arrow":       {ImportDiagram, architecture, strings.Replace(goodPage, " raftdv/etcdhook --> raftdv\n", "", 1), "does not show that raftdv/etcdhook imports raftdv"},
-		"package not in the diagram":    {ImportDiagram, "raftdv/new/doc.go", "package new\n", "lacks package raftdv/new"},
+		"mesh imports etcd's client":    {Layers, "fabric/mesh/x.go", "package mesh\n\nimport _ \"go.etcd.io/etcd/client/pkg/v3/types\"\n", "must not depend on etcd"},
+		"arrow without an import":       {ImportDiagram, architecture, goodPage + "\n cmd --> fabric\n", "cmd does not import fabric"},
+		"cycle of arrows":               {ImportDiagram, architecture, goodPage + "\n fabric --> hook\n", "closes a cycle"},
+		"import without an arrow":       {ImportDiagram, architecture, strings.Replace(goodPage, " hook --> raftdv\n", "", 1), "does not show that raftdv/etcdhook imports raftdv"},
+		"package not in the diagram":    {ImportDiagram, "internal/new/doc.go", "package new\n", "lacks package internal/new"},
+		"box without a directory":       {ImportDiagram, architecture, goodPage + ` gone["gone"]`, "shows gone"},
+		"too many boxes":                {ImportDiagram, architecture, goodPage + strings.Repeat(" cmd[\"cmd\"]\n", 7), "11 boxes"},
 		"step names a missing function": {MessagePath, architecture, strings.Replace(goodPage, "fabric/carry.go", "fabric/doc.go", 1), "fabric/doc.go has no function Carry"},
 		"step is never called":          {MessagePath, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `internal/transport/send.go`: ends.\n", "no earlier step calls Send"},
 		"file listed twice":             {MessagePath, architecture, goodPage + "3. `Carry` in `fabric/carry.go`: ends again.\n", "lists fabric/carry.go twice"},

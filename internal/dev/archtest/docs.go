@@ -20,56 +20,9 @@ const architecture = "docs/contributing/architecture.md"
 const maxPathSteps = 7
 
 var (
-	arrow = regexp.MustCompile(`(?m)^\s+(\S+) --> (\S+)$`)
 	step  = regexp.MustCompile("(?m)^\\d+\\. `(?:\\w+\\.)?(\\w+)` in `([^`]+)`")
 	named = regexp.MustCompile("`(\\w+/[\\w./-]+)`")
 )
-
-// loneNode matches a package that the diagram shows without an arrow.
-var loneNode = regexp.MustCompile(`(?m)^ +(raftdv/[\w/]+)$`)
-
-// ImportDiagram checks the import diagram in the architecture document. Every arrow must be a real
-// import, every import between two packages in the diagram must follow from the arrows, and every
-// package below raftdv must appear.
-func ImportDiagram(t Tree) (faults []string, err error) {
-	page, _, err := t.text(architecture)
-	if err != nil {
-		return nil, err
-	}
-	imports, err := t.imports()
-	if err != nil {
-		return nil, err
-	}
-	drawn := map[string][]string{}
-	for _, m := range arrow.FindAllStringSubmatch(page, -1) {
-		drawn[m[1]] = append(drawn[m[1]], m[2])
-		drawn[m[2]] = append(drawn[m[2]], []string(nil)...)
-		if !slices.Contains(imports[m[1]], m[2]) {
-			faults = append(faults, fault(architecture, "%s does not import %s", m[1], m[2]))
-		}
-	}
-	for _, m := range loneNode.FindAllStringSubmatch(page, -1) {
-		drawn[m[1]] = append(drawn[m[1]], []string(nil)...)
-	}
-	for from := range imports {
-		_, shown := drawn[from]
-		if !shown && (from == "raftdv" || strings.HasPrefix(from, "raftdv/")) && !strings.HasSuffix(from, "pb") {
-			faults = append(faults, fault(architecture, "the diagram lacks package %s", from))
-		}
-		for _, to := range imports[from] {
-			if _, both := drawn[to]; shown && both && !reachable(drawn, from, to) {
-				faults = append(faults, fault(architecture, "the diagram does not show that %s imports %s", from, to))
-			}
-		}
-	}
-	slices.Sort(faults)
-	return faults, nil
-}
-
-// reachable reports whether there is a path between two nodes. The graph must be acyclic.
-func reachable(graph map[string][]string, from, to string) bool {
-	return slices.ContainsFunc(graph[from], func(next string) bool { return next == to || reachable(graph, next, to) })
-}
 
 // imports returns each package's imports from this repository, ignoring test files.
 func (t Tree) imports() (map[string][]string, error) {

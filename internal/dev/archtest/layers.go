@@ -77,6 +77,9 @@ func badImport(file, imported string) string {
 			}
 		}
 	}
+	if network := raftless[layer] && layer != "internal"; network && !test && within(imported, "go.etcd.io") {
+		return layer + " must not depend on etcd"
+	}
 	if imported == "go.uber.org/zap/zaptest" && !within(file, "internal/dev/testlog") {
 		return "use internal/dev/testlog, which stops logging when the test ends"
 	}
