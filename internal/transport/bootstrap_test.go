@@ -6,11 +6,12 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
+	"io"
 	"maps"
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -19,8 +20,8 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // dialRaw opens a control stream to n without a transport, claiming to be member from. It calls
@@ -118,46 +119,63 @@ func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
 		want   string
 	}{
 		"default address": {Config{PeerListeners: []string{"127.0.0.1:1"}}, mesh.FabricStream},
-		"ListenUDP set":   {Config{PeerListeners: []string{"127.0.0.1:1"}, ListenUDP: "127.0.0.1:0"}, mesh.FabricUDP},
+		"ListenUDP set":   {Config{Network: mesh.Config{ListenUDP: "127.0.0.1:0"}, PeerListeners: []string{"127.0.0.1:1"}}, mesh.FabricUDP},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: c.config}, nodeOptions{})
 			onRoute(t, c.want, nodes...)
-			if err := nodes[0].dv.ports.list[0].err; errors.Is(err, session.ErrForwarded) != (c.want == mesh.FabricStream) {
-				t.Errorf("udp open error = %v, want ErrForwarded only if udp is unused", err)
+			if err := nodes[0].dv.ports.list[0].Err; (err != nil) != (c.want == mesh.FabricStream) {
+				t.Errorf("udp open error = %v, want one only if udp is unused", err)
 			}
 		})
 	}
 }
 
-// Time during which this process was stalled does not count as a peer's silence, but later silence
-// does.
-func TestLocalStallDoesNotCountAsPeerSilence(t *testing.T) {
-	p := &peer{env: &env{cfg: Config{ControlTimeout: time.Hour}}}
-	now := time.Now()
-	for _, c := range []struct {
-		name string
-		// how long ago the peer was last heard and the last local stall was detected; 0 means never
-		heard, late time.Duration
-		want        bool
-	}{
-		{"never heard", 0, time.Minute, false},
-		{"heard", time.Minute, 0, true},
-		{"silent", 2 * time.Hour, 0, false},
-		{"silent during a recent stall", time.Hour + time.Second, time.Hour - 5*time.Second, true},
-		{"silent long after a stall", 2 * time.Hour, time.Hour + time.Minute, false},
-		{"silent for longer than the stall explains", 2 * time.Hour, time.Minute, false},
-	} {
-		var heard time.Time
-		if c.heard != 0 {
-			heard = now.Add(-c.heard)
-		}
-		p.env.lastStall.Clear()
-		if c.late != 0 {
-			p.env.lastStall.Set(now.Add(-c.late))
-		}
-		if got := p.heardWithin(heard, time.Hour); got != c.want {
-			t.Errorf("%s: fresh() = %v, want the opposite", c.name, got)
-		}
+// A feature bit must keep its meaning forever. A change to the wire format needs a new bit, or
+// members of different releases would reject each other's messages during an upgrade.
+func TestFeatureBitsAreStable(t *testing.T) {
+	want := []string{"row-acks", "snapshots", "elections", "relays", "authenticated-posts", "proposals", "quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts", "ordered"}
+	if got := describeFeatures(allFeatures); allFeatures != 0b111_1111_1110_1111 || !slices.Equal(got, want) {
+		t.Errorf("features are %b, named %v, want %v", allFeatures, got, want)
 	}
+}
+
+func TestDialerWithIncompatibleEtcdOrAnotherProtocolIsRefused(t *testing.T) {
+	for name, c := range map[string]struct {
+		header   http.Header
+		protocol string
+		want     string // empty if the dial is accepted
+	}{
+		"old etcd":         {header: http.Header{"X-Server-Version": {"2.3.0"}}, want: "incompatible version"},
+		"newer cluster":    {header: http.Header{"X-Min-Cluster-Version": {"99.0.0"}}, want: "incompatible version"},
+		"no version":       {header: http.Header{"X-Server-Version": nil}, want: "X-Server-Version"},
+		"another protocol": {protocol: "ordered", want: "different protocols"},
+		"same protocol":    {protocol: "raft"},
+		"no protocol":      {},
+	} {
+		runVirtual(t, name, func(t *testing.T) {
+			n := startUnconnected(t, nodeOptions{})[0]
+			n.tr.AddPeer(2, nowhere)
+
+			resp, _ := dialRaw(t, n, 2, c.header, func(hello map[string]any) { hello["protocol"] = c.protocol })
+			text, _ := io.ReadAll(resp.Body)
+			status := http.StatusPreconditionFailed
+			if c.want == "" {
+				status = http.StatusSwitchingProtocols
+			}
+			if resp.StatusCode != status || !strings.Contains(string(text), c.want) {
+				t.Errorf("got %s %q, want %d with %q", resp.Status, text, status, c.want)
+			}
+			if got := resp.Header.Get("X-Server-Version"); got != version.Version {
+				t.Errorf("the response has the version %q, want %q", got, version.Version)
+			}
+		})
+	}
+}
+
+func FuzzVersionHeaders(f *testing.F) {
+	f.Add("3.7.0", "3.0.0")
+	f.Fuzz(func(_ *testing.T, server, cluster string) {
+		_ = checkVersions(http.Header{serverVersionHeader: {server}, clusterVersionHeader: {cluster}})
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -20,7 +21,11 @@ import (
 
 func TestOpenedMemberSendsSnapshotLargerThanMessageLimit(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		nodes := openAll(t, Config{Fabrics: []string{mesh.FabricStream}}, listenAll(t, "http", 2))
+		networks := listenAll(t, "http", 2)
+		for i := range networks {
+			networks[i].Fabrics = []string{mesh.FabricStream}
+		}
+		nodes := openAll(t, Config{}, networks)
 		onRoute(t, mesh.FabricStream, nodes...)
 		m := beatMsg(1, 2, 5)
 		m.Type, m.Context = raftpb.MsgSnap.Enum(), []byte("note")
@@ -42,7 +47,7 @@ func TestOversizedMessageUsesNextFabric(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, mesh.FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
-	for i, size := range []int{1 << 20, a.dv.ports.list[0].caps.MaxFrame, a.dv.ports.stream().caps.MaxFrame + 1} {
+	for i, size := range []int{1 << 20, a.dv.ports.list[0].MaxFrame, a.dv.ports.stream().MaxFrame + 1} {
 		want := appendMsg(a.id, b.id, uint64(i+1), strings.Repeat("y", size))
 		a.tr.Send([]*raftpb.Message{want})
 		arrives(t, a, b, want)
@@ -57,7 +62,7 @@ func TestLargeMessagesArriveWithShm(t *testing.T) {
 	nodes := startNodes(t, o, o)
 	onRoute(t, mesh.FabricShm, nodes...)
 	a, b := nodes[0], nodes[1]
-	for i, size := range []int{1 << 20, a.dv.ports.list[0].caps.MaxFrame - 1000, a.dv.ports.list[0].caps.MaxFrame} {
+	for i, size := range []int{1 << 20, a.dv.ports.list[0].MaxFrame - 1000, a.dv.ports.list[0].MaxFrame} {
 		want := appendMsg(a.id, b.id, uint64(i+1), strings.Repeat("y", size))
 		a.tr.Send([]*raftpb.Message{want})
 		arrives(t, a, b, want)
@@ -68,7 +73,7 @@ func TestLargeMessagesArriveWithShm(t *testing.T) {
 func TestSnapshotResumesAfterInterruption(t *testing.T) {
 	t.Parallel()
 
-	for _, route := range DefaultFabrics("/") {
+	for _, route := range hostFabrics {
 		t.Run(route, func(t *testing.T) {
 			o := nodeOptions{config: onlyFabric(t, route)}
 			o.config.SnapshotWindow = minSnapshotWindow
@@ -94,7 +99,7 @@ func TestSnapshotResumesAfterInterruption(t *testing.T) {
 		var udp uint64
 		end := sendSnap(a, 2, 1, &slowReader{Reader: bytes.NewReader(db), at: 1 << 20, action: func() {
 			udp = bulkFrames(a.dv.ports.list[0])
-			a.dv.ports.list[0].session.Disconnect(2)
+			a.dv.ports.list[0].Port.(interface{ Disconnect(fabric.MemberID) }).Disconnect(2)
 		}}, len(db))
 		wantEnd(t, end, true)
 		wantSaved(t, b, 1, db)

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -11,17 +12,18 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"go.uber.org/zap/exp/zapslog"
+
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -97,7 +99,7 @@ func (g *driver) receive(m *raftpb.Message) (pass bool) {
 }
 
 func (g *driver) row(row *fabric.Row) (err error) {
-	g.input(func(e *engine.Engine, now ordered.Instant) { _, err = e.Row(now, row, g.ports.stream().index, nil) })
+	g.input(func(e *engine.Engine, now ordered.Instant) { _, err = e.Row(now, row, g.ports.stream().Index, nil) })
 	return err
 }
 
@@ -429,8 +431,8 @@ func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
 	var members atomic.Pointer[Members]
 	members.Store(&Members{Voters: []fabric.MemberID{1}})
 	tr := &Transport{
-		Logger: zap.New(core), ID: 1, ClusterID: testCluster, Raft: newRecorder(), URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}),
-		Config: Config{Elections: ElectionsOn, Fabrics: []string{mesh.FabricStream}, Members: func() Members { return *members.Load() }},
+		ID: 1, ClusterID: testCluster, Raft: newRecorder(), URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}),
+		Config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, Logger: slog.New(zapslog.NewHandler(core))}, Elections: ElectionsOn, Members: func() Members { return *members.Load() }},
 	}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
@@ -605,16 +607,19 @@ func (p *stuckPort) Publish(row fabric.Row, _ []fabric.MemberID) error {
 }
 
 // bareTransport returns a transport whose only fabric is port, connected to the given peers. It
-// starts no goroutines.
+// starts none of its workers.
 func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID) *Transport {
 	tr := &Transport{ID: 1, Config: cfg}
 	tr.assemble()
 	tr.incarnation = 1
 	tr.cfg.skipWarmUp = true
-	tr.ports.list = []*mesh.Fabric{{name: mesh.FabricStream, port: port, caps: fabric.Capabilities{MaxFrame: 1 << 20}}}
-	if err := tr.links.Start(mesh.Config{ID: tr.ID, Logger: tr.lg}); err != nil {
+	tr.cfg.Network.Fabrics = []string{mesh.FabricStream}
+	tr.cfg.Network.DisableRelays = true
+	if err := tr.openLinks(); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(tr.links.Close)
+	tr.ports.list = []*mesh.Fabric{{Name: mesh.FabricStream, Port: port, MaxFrame: 1 << 20}}
 	if err := tr.initEngine(); err != nil {
 		t.Fatal(err)
 	}
@@ -744,7 +749,7 @@ func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
 // When several fabrics report link changes concurrently, the final route must match the final link
 // states.
 func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
-	n := startNodes(t, nodeOptions{config: Config{Fabrics: []string{mesh.FabricUDP, mesh.FabricStream}}})[0]
+	n := startNodes(t, nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricUDP, mesh.FabricStream}}}})[0]
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"}) // No server listens there.
 	p := n.dv.peer(2)
 	for i := range 10000 {

@@ -12,10 +12,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -44,7 +44,7 @@ func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
 func awaitStream(t *testing.T, n, by *node) {
 	t.Helper()
 	poll.Until(t, "the control stream is up", func() bool {
-		return by.dv.peer(n.id).links.Dialed() && n.dv.isUp(by.id, n.dv.ports.stream().index)
+		return by.dv.peer(n.id).links.Dialed() && n.dv.isUp(by.id, n.dv.ports.stream().Index)
 	})
 }
 
@@ -58,7 +58,7 @@ func cutStreams(t *testing.T, n *node, dialers ...*node) {
 
 	n.conns.cut()
 	for _, by := range dialers {
-		poll.Until(t, "the control stream is down", func() bool { return !n.dv.isUp(by.id, n.dv.ports.stream().index) })
+		poll.Until(t, "the control stream is down", func() bool { return !n.dv.isUp(by.id, n.dv.ports.stream().Index) })
 	}
 }
 
@@ -120,7 +120,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 		both, refusing bool
 	}{{"inbound connection and redial reset", false, false}, {"both connections and redial reset", true, false}, {"listener closed", false, true}} {
 		runVirtual(t, c.name, func(t *testing.T) {
-			streams := Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true, Fabrics: []string{mesh.FabricStream}}
+			streams := Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}, Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true}
 			var resets, done atomic.Int64
 			nodes := startNodes(t, nodeOptions{config: streams}, nodeOptions{config: streams, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -216,7 +216,7 @@ func leadAs(t *testing.T, d *driver, n *node) {
 	var err error
 	d.input(func(e *engine.Engine, now ordered.Instant) {
 		e.Restarted(now, 2, n.dv.incarnation)
-		_, err = e.Row(now, second.row(), d.ports.stream().index, nil)
+		_, err = e.Row(now, second.row(), d.ports.stream().Index, nil)
 	})
 	if err := errors.Join(err, d.row(third.row())); err != nil {
 		t.Fatal(err)

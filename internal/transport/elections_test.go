@@ -22,6 +22,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/status"
@@ -71,8 +72,8 @@ func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(int, *nod
 	for i := range n {
 		r := &raftNode{reached: wait.NewTimeList(), storage: raft.NewMemoryStorage(), done: make(chan struct{}), members: Members{Voters: voters, Epoch: 1}}
 		o := nodeOptions{config: Config{
-			Elections: mode, Members: r.membership, ElectionTimeout: testTick * testElection, PreVote: true, CheckQuorum: true,
-			RetryInterval: 50 * time.Millisecond, ViewFile: filepath.Join(t.TempDir(), "view"),
+			Network:   mesh.Config{RetryInterval: 50 * time.Millisecond},
+			Elections: mode, Members: r.membership, ElectionTimeout: testTick * testElection, PreVote: true, CheckQuorum: true, ViewFile: filepath.Join(t.TempDir(), "view"),
 		}}
 		if tweak != nil {
 			tweak(i, &o)
@@ -575,7 +576,7 @@ func TestShortElectionTimeoutDisablesElectionStateMachine(t *testing.T) {
 // have crashed.
 func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
+		nodes := startNodes(t, nodeOptions{config: Config{Network: mesh.Config{RetryInterval: time.Hour}}}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		p := nodes[0].dv.peer(2)
 		poll.Until(t, "rafthttp is connected too", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
@@ -605,7 +606,7 @@ func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T
 // considers it active. Otherwise the remaining members would disable arbitrated elections.
 func TestPartitionedVoterIsNotMistakenForUnmodifiedEtcd(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}
+		o := nodeOptions{config: Config{Network: mesh.Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}}
 		nodes := startUnconnected(t, o, o)
 		hole := newProxy(t, nodes[1])
 		nodes[0].tr.AddPeer(2, []string{"http://" + hole.addr})

@@ -27,6 +27,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
@@ -135,6 +136,7 @@ type nodeOptions struct {
 	unix   string // Unix socket path, or empty for TCP
 	lookup func(context.Context, string, string) ([]netip.Addr, error)
 	wrap   func(http.Handler) http.Handler // wraps the transport's handler
+	core   zapcore.Core                    // replaces the test's log
 	logged func(zapcore.Entry) error       // called for log entries at warning level and above
 }
 
@@ -167,6 +169,9 @@ func (n *node) listen(t testing.TB, addr string, o nodeOptions) {
 func (n *node) start(t testing.TB, o nodeOptions) {
 	t.Helper()
 	n.logger = testlog.New(t, zap.WarnLevel).Named(n.id.String())
+	if o.core != nil {
+		n.logger = zap.New(o.core)
+	}
 	if o.logged != nil {
 		n.logger = n.logger.WithOptions(zap.Hooks(o.logged))
 	}
@@ -185,7 +190,7 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 		config.skipWarmUp = true
 		n.tr, n.dv = WithRafthttp(stock, config)
 		if memory != nil {
-			n.dv.dial = memory.Dial
+			n.dv.Config.Network.Dial = memory.Dial
 		}
 	}
 
@@ -378,4 +383,12 @@ func (t *Transport) control(id types.ID) *controlHandler { return t.newControlHa
 func (t *Transport) decoderFor(id types.ID) func(*fabric.Frame) (*raftpb.Message, error) {
 	r, p := t.newReceiver(t.ports.stream()).(*receiver), t.peer(id)
 	return func(f *fabric.Frame) (*raftpb.Message, error) { return r.decode(p, new(wire.Decoder), f) }
+}
+
+// hostFabrics lists the fabrics that need no special hardware.
+var hostFabrics = []string{mesh.FabricShm, mesh.FabricUDP, mesh.FabricStream}
+
+// stream returns the stream fabric.
+func (ps *portSet) stream() *mesh.Fabric {
+	return ps.list[slices.IndexFunc(ps.list, func(f *mesh.Fabric) bool { return f.Name == mesh.FabricStream })]
 }

@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/fabric/mesh"
 )
 
 // An unauthenticated dialer that uses the ID of a stopped member must not lock that member out when
@@ -30,7 +30,7 @@ func impostor(t *testing.T, a, b *node) net.Conn {
 	resp, conn := dialRaw(t, a, b.id, nil, func(hello map[string]any) {
 		hello["incarnation"] = time.Now().Add(time.Hour).UnixMicro()
 		hello["token"] = make([]byte, 32)
-		hello["fabrics"] = map[string]mesh.Offer{mesh.FabricUDP: {Addr: "127.0.0.1:1", Wire: udp.WireVersion}}
+		hello["fabrics"] = map[string]map[string]any{mesh.FabricUDP: {"addr": "127.0.0.1:1", "wire": udp.WireVersion}}
 	})
 	if resp.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("the impostor's dial returned %s, want 101", resp.Status)
@@ -131,7 +131,7 @@ func TestCutPeerStaysInEffectAfterImpostorIsDiscarded(t *testing.T) {
 		a.dv.CutPeer(b.id)
 		received := func() (n uint64) {
 			for _, r := range b.dv.ports.list {
-				for _, l := range r.port.(fabric.StatsReporter).Stats(nil) {
+				for _, l := range r.Port.(fabric.StatsReporter).Stats(nil) {
 					if l.Peer == fabric.MemberID(a.id) {
 						n += l.RowsReceived
 					}
@@ -139,7 +139,8 @@ func TestCutPeerStaysInEffectAfterImpostorIsDiscarded(t *testing.T) {
 			}
 			return n
 		}
-		// rows reports whether one of a's periodic state broadcasts reaches b within two intervals.
+		const rowInterval = time.Second // of package mesh
+		// rows reports whether one of a's rows reaches b within two intervals.
 		rows := func() bool {
 			before := received()
 			return poll.Within(2*rowInterval+rowInterval/2, func() bool { return received() != before })
@@ -147,8 +148,16 @@ func TestCutPeerStaysInEffectAfterImpostorIsDiscarded(t *testing.T) {
 		// Broadcasts that were already in flight may still arrive.
 		poll.Until(t, "b stops receiving a's rows", func() bool { return !rows() })
 		p := a.dv.peer(b.id)
-		a.dv.control(b.id).forgetImpostor(p.incarnation())
-		poll.Until(t, "b has dialed again", func() bool { return a.dv.isUp(p.id, a.dv.ports.stream().index) })
+		for status := 0; status != http.StatusSwitchingProtocols; {
+			a.conns.cut()
+			resp, conn := dialRaw(t, a, b.id, nil, asNewer(b))
+			status = resp.StatusCode
+			conn.Close()
+		}
+		poll.Until(t, "a has seen the impostor", func() bool { return p.incarnation() > b.dv.incarnation })
+		b.conns.cut()
+		poll.Until(t, "a has discarded the impostor", func() bool { return p.incarnation() == b.dv.incarnation })
+		poll.Until(t, "b has dialed again", func() bool { return a.dv.isUp(p.id, a.dv.ports.stream().Index) })
 		if rows() {
 			t.Error("b received a row from a despite CutPeer")
 		}

@@ -1,10 +1,10 @@
 package transport
 
 import (
+	"bytes"
 	"math"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strconv"
 	"testing"
 
@@ -12,9 +12,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/fabric/mesh"
 )
 
 // After applying a snapshot, etcd removes all peers and adds them again. A peer that is added again
@@ -26,10 +26,10 @@ func TestReaddedPeerKeepsAuthTokensOnlyForSameURLs(t *testing.T) {
 		onRoute(t, mesh.FabricStream, nodes...)
 		shown := func() bool { return authenticated(a, b) && authenticated(b, a) }
 		poll.Until(t, "both members are authenticated", shown)
-		tokens := b.dv.peer(1).links.Tokens()
+		proof := b.dv.peer(1).links.Proof("")
 		b.tr.RemovePeer(1)
 		b.tr.AddPeer(1, []string{a.url})
-		if now := b.dv.peer(1).links.Tokens(); !reflect.DeepEqual(now, tokens) {
+		if p := b.dv.peer(1).links; !p.Restored() || !bytes.Equal(p.Proof(""), proof) {
 			t.Error("the peer's tokens changed")
 		}
 		onRoute(t, mesh.FabricStream, nodes...)
@@ -46,11 +46,11 @@ func TestReaddedPeerKeepsAuthTokensOnlyForSameURLs(t *testing.T) {
 func TestRemovedPeerHistoryIsBounded(t *testing.T) {
 	var f removedPeers
 	for id := range types.ID(3 * maxRemovedPeers) {
-		f.remember(&peer{id: id, control: new(mesh.Peer)})
-		f.remember(&peer{id: id, control: new(mesh.Peer)})
+		f.remember(id)
+		f.remember(id)
 	}
-	if len(f.list) != maxRemovedPeers || f.list[0].id != 2*maxRemovedPeers {
-		t.Errorf("%d removed peers are remembered, the oldest being %v; want only the newest maxFormer", len(f.list), f.list[0].id)
+	if len(f) != maxRemovedPeers || f[0] != 2*maxRemovedPeers {
+		t.Errorf("%d removed peers are remembered, the oldest being %v; want only the newest maxRemovedPeers", len(f), f[0])
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -70,7 +71,7 @@ func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.In
 // canceling each other's dials.
 func TestDistantMembersConnectWithFewDials(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{RequireFabric: true, Fabrics: []string{mesh.FabricStream}}, tls: testTLS(t)}
+		o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}, RequireFabric: true}, tls: testTLS(t)}
 		a, b := newNode(t, 1, o), newNode(t, 2, o)
 		for _, n := range []*node{a, b} {
 			n.start(t, o)

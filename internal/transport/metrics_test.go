@@ -8,13 +8,14 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // Running transports export their series in the default registry, and stopped transports leave none
 // behind.
 func TestMetricsAreExportedUntilStop(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}}}
+	o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}}}
 	var a, b *node
 	t.Run("running", func(t *testing.T) {
 		nodes := startNodes(t, o, o)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
@@ -60,17 +61,17 @@ func runVirtual(t *testing.T, name string, f func(*testing.T)) {
 func withTestDefaults(c Config) Config {
 	if memory == nil {
 		// A busy machine must not look like a failure of the peer.
-		orDuration(&c.ControlTimeout, poll.Timeout)
-		orDuration(&c.AckTimeout, poll.Timeout/4)
+		orDuration(&c.Network.ControlTimeout, poll.Timeout)
+		orDuration(&c.Network.AckTimeout, poll.Timeout/4)
 		orDuration(&c.SnapshotStallTimeout, poll.Timeout/4) // A lost response costs an eighth of this.
 		return c
 	}
 
-	if len(c.Fabrics) == 0 {
-		c.Fabrics = []string{mesh.FabricStream}
+	if len(c.Network.Fabrics) == 0 {
+		c.Network.Fabrics = []string{mesh.FabricStream}
 	}
 	// A socket would stop the clock, so a member that lists udp fails to open it.
-	c.ListenUDP = "unavailable in virtual time"
+	c.Network.ListenUDP = "unavailable in virtual time"
 	return c
 }
 

@@ -2,6 +2,8 @@ package transport
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"path/filepath"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -43,7 +45,8 @@ func Open(id fabric.MemberID, dir string, cfg Config, r Raft, errorC chan error)
 		cfg.EvidenceDir = filepath.Join(dir, "dv-evidence")
 	}
 
-	own, _ := cfg.Network.ParseURL(cfg.Network.Peers[id]) // Start reports a missing or invalid URL.
+	text, listed := cfg.Network.Peers[id]
+	own, _ := cfg.Network.ParseURL(text) // Start reports an invalid URL.
 	t := &Transport{
 		ID:         types.ID(id),
 		URLs:       types.URLs{own},
@@ -54,7 +57,14 @@ func Open(id fabric.MemberID, dir string, cfg Config, r Raft, errorC chan error)
 		standalone: true,
 	}
 
-	if err := t.Start(); err != nil {
+	var err error
+	if listed {
+		err = t.Start()
+	} else {
+		missing := fmt.Errorf("raftdv: Peers has no URL for this member (ID %d): add one", id)
+		err = errors.Join(missing, cfg.Validate())
+	}
+	if err != nil {
 		if l := cfg.Network.Listener; l != nil {
 			l.Close()
 		}

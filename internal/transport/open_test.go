@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -13,24 +14,31 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
+// A network holds the arguments of Open that differ between members.
+type network struct {
+	mesh.Config
+	dir string
+}
+
 // listenAll returns the networks of members 1 to n, which listen on loopback.
-func listenAll(t *testing.T, scheme string, n int) []Network {
+func listenAll(t *testing.T, scheme string, n int) []network {
 	t.Helper()
-	networks, peers := make([]Network, n), map[uint64]string{}
+	networks, peers := make([]network, n), map[fabric.MemberID]string{}
 	for i := range networks {
 		l := listen(t, "127.0.0.1:0")
-		peers[uint64(i+1)] = scheme + "://" + l.Addr().String()
-		networks[i] = Network{ClusterID: testCluster, Peers: peers, Listener: l, Dir: t.TempDir(), Logger: testlog.New(t, zap.WarnLevel)}
+		peers[fabric.MemberID(i+1)] = scheme + "://" + l.Addr().String()
+		networks[i].dir = t.TempDir()
+		networks[i].Config = mesh.Config{ClusterID: testCluster, Peers: peers, Listener: l, Logger: testlog.Slog(t, slog.LevelWarn)}
 		if memory != nil {
 			networks[i].Dial = memory.Dial
 		}
@@ -39,16 +47,17 @@ func listenAll(t *testing.T, scheme string, n int) []Network {
 }
 
 // openAll opens members 1 to len(networks).
-func openAll(t *testing.T, cfg Config, networks []Network) (nodes []*node) {
+func openAll(t *testing.T, cfg Config, networks []network) (nodes []*node) {
 	t.Helper()
 	cfg.skipWarmUp = true
-	if memory == nil {
-		cfg = withTestDefaults(cfg)
-	}
 	for i, network := range networks {
+		cfg.Network = network.Config
+		if memory == nil {
+			cfg = withTestDefaults(cfg)
+		}
 		n := &node{id: types.ID(i + 1), raft: newRecorder(), errorC: make(chan error, 1)}
 		var err error
-		if n.dv, err = Open(uint64(n.id), network, cfg, n.raft, n.errorC); err != nil {
+		if n.dv, err = Open(fabric.MemberID(n.id), network.dir, cfg, n.raft, n.errorC); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(n.dv.Stop)
@@ -89,7 +98,7 @@ func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
 			networks, addrs := listenAll(t, scheme, 3), map[string]string{}
 			for i := range networks {
 				n, name := &networks[i], fmt.Sprintf("m%d.invalid:1", i+1)
-				addrs[name], n.Peers[uint64(i+1)], n.TLS = n.Listener.Addr().String(), scheme+"://"+name, config
+				addrs[name], n.Peers[fabric.MemberID(i+1)], n.TLS = n.Listener.Addr().String(), scheme+"://"+name, config
 				n.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 					if i != 2 && addr != "m3.invalid:1" {
 						return nil, errRefusedByTest
@@ -125,17 +134,16 @@ func TestOpenRejectsPeerWithUnknownCertificate(t *testing.T) {
 
 func TestOpenKeepsStateInDirAndStopClosesListener(t *testing.T) {
 	n := listenAll(t, "http", 1)[0]
-	n.Dir = filepath.Join(n.Dir, "new")
-	first := openAll(t, Config{}, []Network{n})[0]
+	first := openAll(t, Config{}, []network{n})[0]
 	first.dv.Stop()
 	if _, err := n.Listener.Accept(); !errors.Is(err, net.ErrClosed) || len(first.errorC) > 0 {
 		t.Errorf("after Stop, Accept() = %v and %d errors were reported, want net.ErrClosed and none", err, len(first.errorC))
 	}
-	if _, err := os.Stat(filepath.Join(n.Dir, "dv-incarnation")); err != nil {
+	if _, err := os.Stat(filepath.Join(n.dir, "dv-incarnation")); err != nil {
 		t.Error(err)
 	}
 	n.Listener = nil
-	if second := openAll(t, Config{}, []Network{n})[0]; second.dv.incarnation <= first.dv.incarnation {
+	if second := openAll(t, Config{}, []network{n})[0]; second.dv.incarnation <= first.dv.incarnation {
 		t.Errorf("the incarnation went from %d to %d, want an increase", first.dv.incarnation, second.dv.incarnation)
 	}
 }
@@ -143,8 +151,8 @@ func TestOpenKeepsStateInDirAndStopClosesListener(t *testing.T) {
 func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		n := listenAll(t, "http", 1)[0]
-		n.Peers = map[uint64]string{0: "http://a:1", 2: "https://a:2", 3: "a:3"}
-		_, err := Open(1, n, Config{}, newRecorder(), nil)
+		n.Peers = map[fabric.MemberID]string{0: "http://a:1", 2: "https://a:2", 3: "a:3"}
+		_, err := Open(1, n.dir, Config{Network: n.Config}, newRecorder(), nil)
 		for _, want := range []string{"no URL for this member", "the ID 0", "Peers[2]", "Peers[3]"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("Open() = %v, want an error with %q", err, want)

@@ -29,7 +29,7 @@ func TestForwardedOrderedFrameDoesNotReachRaft(t *testing.T) {
 		for _, forged := range []uint64{term + 10, term + 11} {
 			m := beatMsg(victim.id, leader.id, forged)
 			poll.Until(t, "the frame is delivered in order", func() bool {
-				err := forger.dv.ports.stream().port.Send([]fabric.Outgoing{passOn(leader, victim.dv.self(), m)})
+				err := forger.dv.ports.stream().Port.Send([]fabric.Outgoing{passOn(leader, victim.dv.self(), m)})
 				return err == nil && told.has(func(a *OrderedMessage) bool { return a.Message.GetTerm() == forged })
 			})
 		}

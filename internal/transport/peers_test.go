@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // A program built on raft.RawNode may guard raft, its configuration and the transport's peers with
@@ -167,7 +167,7 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 		"incompatible": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Dv-Wire", "98-99")
 			// Package bootstrap sends this response for an incompatible version.
-			http.Error(w, mesh.ErrWireVersion.Error(), http.StatusPreconditionFailed)
+			http.Error(w, "no wire version in common", http.StatusPreconditionFailed)
 		},
 	} {
 		runVirtual(t, name, func(t *testing.T) {

@@ -11,10 +11,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/fabric/stream"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -38,7 +39,7 @@ func (n *node) proposed() map[string]int {
 // pairOn starts two members with the given fabrics and waits until they use the first one.
 func pairOn(t *testing.T, fabrics ...string) (a, b *node) {
 	t.Helper()
-	options := nodeOptions{config: Config{Fabrics: fabrics}}
+	options := nodeOptions{config: Config{Network: mesh.Config{Fabrics: fabrics}}}
 	nodes := startNodes(t, options, options)
 	onRoute(t, fabrics[0], nodes...)
 	a, b = nodes[0], nodes[1]
@@ -142,14 +143,14 @@ func TestForwardedProposalsWaitUntilPeerIsReachable(t *testing.T) {
 // in flight, so the proposal can safely be sent over rafthttp.
 func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		options := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}}
+		options := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}}}
 		nodes := startNodes(t, options, options)
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		blocked, free := a.stickAtAppend()
 		b.tr.Send([]*raftpb.Message{appendMsg(b.id, a.id, 7, "x")})
 		<-blocked // The port is now blocked and cannot report that the link is down.
-		a.dv.ports.stream().stream.RemovePeer(fabric.MemberID(b.id))
+		a.dv.ports.stream().Port.(*stream.Port).RemovePeer(fabric.MemberID(b.id))
 		if route := a.dv.peer(b.id).routeName(); route != mesh.FabricStream {
 			t.Fatalf("route = %s, want stream", route)
 		}
@@ -230,7 +231,7 @@ func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 // once it accepts proposals again, and other messages must not wait behind them.
 func TestFullProposalQueueLosesNothing(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, ProposalQueue: 1}}
+		o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}, ProposalQueue: 1}}
 		nodes := startNodes(t, o, o)
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]

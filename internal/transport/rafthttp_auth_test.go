@@ -18,9 +18,9 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
@@ -120,9 +120,9 @@ func TestConnectedPeersCanPostMessagesOverRafthttp(t *testing.T) {
 				h.ServeHTTP(w, r)
 			})
 		}}
-		o.config.Fabrics, o.config.DisableRelays = []string{mesh.FabricUDP}, true
+		o.config.Network.Fabrics, o.config.Network.DisableRelays = []string{mesh.FabricUDP}, true
 		other := o
-		other.config.Fabrics = []string{mesh.FabricStream}
+		other.config.Network.Fabrics = []string{mesh.FabricStream}
 		nodes := startNodes(t, o, other)
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "the members are connected and a has b's token", func() bool {
@@ -175,7 +175,7 @@ func TestWritesThatWereQueuedBeforeHandshakeAreAccepted(t *testing.T) {
 		expect("a write before the handshake", write, http.StatusNoContent)
 
 		blocked.Store(false)
-		poll.Until(t, "a is connected to b", a.dv.peer(b.id).connected)
+		poll.Until(t, "a is connected to b", a.dv.peer(b.id).links.Connected)
 		expect("a write just after the handshake", write, http.StatusNoContent)
 		expect("an append", appendMsg(b.id, a.id, 7, "x"), http.StatusConflict)
 		expect("a configuration change", confChangeProposal(t), http.StatusConflict)
@@ -214,7 +214,7 @@ func TestMessageOverRafthttpFromRestartedPeerIsNotMistakenForDiskRollback(t *tes
 				})
 
 				blocked.Store(false)
-				poll.Until(t, "a is connected to the new process", a.dv.peer(b.id).connected)
+				poll.Until(t, "a is connected to the new process", a.dv.peer(b.id).links.Connected)
 				time.Sleep(3 * time.Second)
 				if reports := a.dv.State().Rollbacks; len(reports) > 0 {
 					t.Errorf("a healthy member is reported as rolled back: %+v", reports)

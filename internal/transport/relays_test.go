@@ -12,10 +12,10 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -52,7 +52,7 @@ func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxie
 	options := make([]nodeOptions, n)
 	for i := range options {
 		options[i].config = Config{
-			Fabrics: []string{mesh.FabricStream},
+			Network: mesh.Config{Fabrics: []string{mesh.FabricStream}},
 			Members: func() Members { return Members{Voters: voters, Epoch: 1} },
 		}
 		if tweak != nil {
@@ -312,7 +312,7 @@ func TestAnotherMemberTakesOverRelay(t *testing.T) {
 // relay tests, because it shows that their links are really cut.
 func TestMemberWithRelaysDisabledDoesNotRelay(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		w := startProxied(t, 3, func(i int, o *nodeOptions) { o.config.DisableRelays = i == 2 })
+		w := startProxied(t, 3, func(i int, o *nodeOptions) { o.config.Network.DisableRelays = i == 2 })
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		w.cut(a, b, true)
 		poll.Until(t, "the state reports that the relay was refused", func() bool {
@@ -408,7 +408,7 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 			var nodes []*node
 			for i, fabrics := range [][]string{{mesh.FabricStream}, {mesh.FabricUDP}, {mesh.FabricUDP, mesh.FabricStream}} {
 				o := nodeOptions{config: Config{
-					Fabrics: fabrics, RequireFabric: require,
+					Network: mesh.Config{Fabrics: fabrics}, RequireFabric: require,
 					Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1} },
 				}}
 				n := newNode(t, types.ID(i+1), o)
@@ -441,7 +441,7 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 	runVirtual(t, "no relay is chosen later", func(t *testing.T) {
 		w := linkProxied(t, 3, func(i int, o *nodeOptions) {
 			if i == 1 {
-				o.config.Fabrics = []string{mesh.FabricUDP}
+				o.config.Network.Fabrics = []string{mesh.FabricUDP}
 			}
 		})
 		a, b := w.nodes[0], w.nodes[1]
@@ -450,7 +450,7 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 		}
 
 		// If a member dials before its peer has added it, the two may use a relay at first.
-		time.Sleep(2 * dialInterval)
+		time.Sleep(200 * time.Millisecond) // two dials
 		poll.Until(t, "the members use their direct link", func() bool {
 			return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) && !relayed()
 		})
@@ -470,7 +470,7 @@ func TestPeersWithoutCommonFabricReturnFromRelayToRafthttp(t *testing.T) {
 	t.Parallel()
 
 	w := linkProxied(t, 3, func(i int, o *nodeOptions) {
-		o.config.Fabrics = [][]string{{mesh.FabricStream}, {mesh.FabricUDP}, {mesh.FabricUDP, mesh.FabricStream}}[i]
+		o.config.Network.Fabrics = [][]string{{mesh.FabricStream}, {mesh.FabricUDP}, {mesh.FabricUDP, mesh.FabricStream}}[i]
 	})
 	a, b := w.nodes[0], w.nodes[1]
 	relayed := func(want bool) func() bool {

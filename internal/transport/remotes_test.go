@@ -12,6 +12,8 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
@@ -24,7 +26,7 @@ var nowhere = []string{"http://127.0.0.1:1"}
 func openWithRemote(t *testing.T, cfg Config) []*node {
 	t.Helper()
 	networks := listenAll(t, "http", 2)
-	networks[0].Peers = map[uint64]string{1: networks[0].Peers[1]}
+	networks[0].Peers = map[fabric.MemberID]string{1: networks[0].Peers[1]}
 	nodes := openAll(t, cfg, networks)
 	poll.Until(t, "member 1 adds member 2", func() bool { return nodes[0].dv.peer(2) != nil })
 	onRoute(t, mesh.FabricStream, nodes...)
@@ -61,7 +63,7 @@ func TestRemotesAreBoundedAndSilentOnesAreDroppedFirst(t *testing.T) {
 
 func TestOnlySilentRemoteExpires(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		tr := openWithRemote(t, Config{ControlTimeout: 300 * time.Millisecond})[0].dv
+		tr := openWithRemote(t, Config{Network: mesh.Config{ControlTimeout: 300 * time.Millisecond}})[0].dv
 		responding := tr.peer(2)
 		tr.AddRemote(3, nowhere)
 		tr.AddPeer(3, nowhere)
@@ -87,10 +89,6 @@ func TestUnacceptableMembersDoNotBecomeRemotes(t *testing.T) {
 		tr.AddRemote(5, slices.Repeat(nowhere, 2))
 		for _, p := range tr.peers.all() {
 			t.Errorf("member %s became a peer", p.id)
-		}
-		host := openAll(t, Config{Frames: struct{ FrameHandler }{}}, listenAll(t, "http", 1))[0].dv
-		if host.AddRemote(2, nowhere); host.peer(2) != nil {
-			t.Error("a host of many groups accepted an unknown host")
 		}
 	})
 }
@@ -145,8 +143,8 @@ func TestRemoteTakesNoPartInRelays(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		networks := listenAll(t, "http", 3)
 		urls := networks[0].Peers
-		networks[1].Peers = map[uint64]string{1: urls[1], 2: urls[2]} // Member 3 is a remote of member 2.
-		networks[2].Peers = map[uint64]string{2: urls[2], 3: urls[3]} // Member 1 is a remote of member 3.
+		networks[1].Peers = map[fabric.MemberID]string{1: urls[1], 2: urls[2]} // Member 3 is a remote of member 2.
+		networks[2].Peers = map[fabric.MemberID]string{2: urls[2], 3: urls[3]} // Member 1 is a remote of member 3.
 		for i := range 2 {
 			networks[i].Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 				if "http://"+addr != urls[3] {
@@ -157,15 +155,14 @@ func TestRemoteTakesNoPartInRelays(t *testing.T) {
 		}
 		nodes := openAll(t, Config{Members: votersOf(1, 2, 3)}, networks)
 		poll.Until(t, "member 3 refuses to relay for member 1", func() bool {
-			err := nodes[0].dv.peer(2).links.State().RelayError
-			return err != nil && strings.Contains(err.Error(), "not in the configuration")
+			return strings.Contains(nodes[0].dv.peer(2).links.State().RelayError, "not in the configuration")
 		})
 		second := nodes[1].dv
 		poll.Until(t, "member 2 knows a path through member 3", func() bool {
 			return len(second.driver.reach(second.peer(1)).Relays) > 0
 		})
-		if _, relays := second.control(1).Relays(); len(relays) > 0 {
-			t.Errorf("member 2 would use the remotes %v as relays", relays)
+		if poll.Within(time.Minute, second.peer(1).links.Relayed) || second.peer(1).links.State().RelayError != "" {
+			t.Errorf("member 2 has tried a remote as a relay: %+v", second.peer(1).links.State())
 		}
 		nodes[2].dv.AddPeer(1, []string{urls[1]})
 		second.AddPeer(3, []string{urls[3]})

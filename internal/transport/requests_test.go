@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -70,7 +71,7 @@ func requestArrives(t *testing.T, a, b *node) {
 }
 
 func TestPeerHTTPRequestsArriveOverEveryFabric(t *testing.T) {
-	for name, config := range map[string]Config{mesh.FabricUDP: {}, mesh.FabricStream: {Fabrics: []string{mesh.FabricStream}}, mesh.FabricShm: withShm(t)} {
+	for name, config := range map[string]Config{mesh.FabricUDP: {}, mesh.FabricStream: {Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}}, mesh.FabricShm: withShm(t)} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config})
 			onRoute(t, name, nodes...)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -36,11 +37,11 @@ func TestPeerRemovedDuringHandshakeLeavesNoOpenSession(t *testing.T) {
 	<-asked // a is opening a session with b.
 	a.tr.RemovePeer(b.id)
 	for _, r := range a.dv.ports.list {
-		if r.session == nil {
+		if r.Name != mesh.FabricUDP {
 			continue
 		}
-		if sessions := r.port.(fabric.StatsReporter).Stats(nil); len(sessions) > 0 {
-			t.Errorf("%s has a session with a removed member: %+v", r.name, sessions)
+		if sessions := r.Port.(fabric.StatsReporter).Stats(nil); len(sessions) > 0 {
+			t.Errorf("%s has a session with a removed member: %+v", r.Name, sessions)
 		}
 	}
 }
@@ -59,7 +60,7 @@ func TestFailedDNSLookupIsRetried(t *testing.T) {
 		}
 		return []netip.Addr{netip.MustParseAddr("::1"), netip.MustParseAddr("127.0.0.1")}, nil
 	}
-	config := Config{RetryInterval: 10 * time.Millisecond}
+	config := Config{Network: mesh.Config{RetryInterval: 10 * time.Millisecond}}
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
 	a.start(t, nodeOptions{config: config, lookup: lookup})
 	t.Cleanup(a.stop)
@@ -67,7 +68,7 @@ func TestFailedDNSLookupIsRetried(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	config.AdvertiseUDP = net.JoinHostPort("b.example", port)
+	config.Network.AdvertiseUDP = net.JoinHostPort("b.example", port)
 	b.start(t, nodeOptions{config: config})
 	t.Cleanup(b.stop)
 	a.tr.AddPeer(b.id, []string{b.url})
@@ -94,7 +95,7 @@ func TestFailedDNSLookupIsRetried(t *testing.T) {
 
 // A hanging DNS lookup must not delay redialing a control stream.
 func TestHangingDNSDoesNotDelayRedial(t *testing.T) {
-	o := nodeOptions{config: Config{AdvertiseUDP: "udp.example:7"}, lookup: func(_ context.Context, _, _ string) ([]netip.Addr, error) {
+	o := nodeOptions{config: Config{Network: mesh.Config{AdvertiseUDP: "udp.example:7"}}, lookup: func(_ context.Context, _, _ string) ([]netip.Addr, error) {
 		<-t.Context().Done() // The lookup ignores its timeout, so a redial that waits for it never happens.
 		return nil, t.Context().Err()
 	}}

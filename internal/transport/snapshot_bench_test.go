@@ -11,7 +11,7 @@ import (
 // BenchmarkSnapshot sends a 10 MiB database over each fabric and over stock rafthttp. The receiver
 // saves it as etcd does.
 func BenchmarkSnapshot(b *testing.B) {
-	for _, route := range DefaultFabrics("/") {
+	for _, route := range hostFabrics {
 		b.Run(route, func(b *testing.B) {
 			o := nodeOptions{config: onlyFabric(b, route)}
 			nodes := startNodes(b, o, o)

@@ -19,8 +19,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
@@ -43,7 +43,7 @@ func restart(t *testing.T, n *node, o nodeOptions, peers ...*node) *node {
 // snapshot from the current incarnation.
 func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, SnapshotWindow: minSnapshotWindow, DisableRelays: true}}
+		o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}, SnapshotWindow: minSnapshotWindow}}
 		nodes := startNodes(t, o, o)
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
@@ -102,7 +102,7 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 // while the receiver is still waiting for the rest of the old one.
 func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}}
+		o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}}}
 		o.config.SnapshotWindow = minSnapshotWindow
 		nodes := startNodes(t, o, o)
 		onRoute(t, mesh.FabricStream, nodes...)
@@ -145,7 +145,7 @@ func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: time.Hour}})[0]
 			// The peer is not started, so it does not dial.
 			p := n.dv.newPeer(2, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
-			defer p.links.Stop()
+			defer p.links.Remove()
 			end := sendTo(n, p, 1)
 			n.dv.newControlHandler(p).Failed(c.err, c.nobody)
 			if ended := !abortTransfer(n, end); ended != c.ends {
@@ -184,7 +184,7 @@ func abortTransfer(n *node, end <-chan error) bool {
 // receiver never rejects them.
 func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour}}
+		o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}, SnapshotStallTimeout: time.Hour}}
 		nodes := startNodes(t, o, o)
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
@@ -206,7 +206,7 @@ func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 // neither case, so the transfer must fail without waiting for SnapshotStallTimeout, and the next
 // snapshot must use rafthttp.
 func TestSnapshotUsesRafthttpWhenRestartedReceiverDoesNotKnowSender(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
+	o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true, RetryInterval: 50 * time.Millisecond}, SnapshotStallTimeout: time.Hour}}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
 		runVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, o, o)

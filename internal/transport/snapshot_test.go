@@ -19,9 +19,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 	"github.com/raftdv/dv/ordered"
@@ -86,14 +86,14 @@ func onlyFabric(t testing.TB, name string) (c Config) {
 	if name == mesh.FabricShm {
 		c = withShm(t)
 	}
-	c.Fabrics = []string{name}
+	c.Network.Fabrics = []string{name}
 	return c
 }
 
 func TestSnapshotArrivesOverEveryFabric(t *testing.T) {
 	t.Parallel()
 
-	for _, route := range DefaultFabrics("/") {
+	for _, route := range hostFabrics {
 		t.Run(route, func(t *testing.T) {
 			o := nodeOptions{config: onlyFabric(t, route)}
 			o.config.SnapshotWindow = minSnapshotWindow
@@ -175,7 +175,7 @@ func loseSnapshot(n *node, by *mesh.Fabric) {
 
 // bulkFrames returns the number of frames that a fabric has sent in the bulk traffic class.
 func bulkFrames(r *mesh.Fabric) (frames uint64) {
-	for _, l := range r.port.(fabric.StatsReporter).Stats(nil) {
+	for _, l := range r.Port.(fabric.StatsReporter).Stats(nil) {
 		frames += l.Lane[fabric.LaneBulk].Sent
 	}
 	return frames
@@ -195,7 +195,7 @@ func rejectControlStreams(h http.Handler) http.Handler {
 // A member that can receive frames but cannot send them gets its snapshot over rafthttp.
 func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		config := Config{Fabrics: []string{mesh.FabricStream}, SnapshotStallTimeout: time.Hour, DisableRelays: true}
+		config := Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}, SnapshotStallTimeout: time.Hour}
 		nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: rejectControlStreams})
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "frames flow in one direction only", func() bool {
@@ -220,9 +220,9 @@ func TestUnansweredSnapshotMakesOnlyTheNextOneUseRafthttp(t *testing.T) {
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
 		p := a.dv.peer(2)
-		b.dv.peer(1).paused.Store(true) // b drops all incoming frames.
+		b.dv.peer(1).links.Pause(true) // b drops all incoming frames.
 		wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(randomDB(100)), 100), false)
-		b.dv.peer(1).paused.Store(false)
+		b.dv.peer(1).links.Pause(false)
 		for i, want := range []bool{false, true, true} {
 			if got := p.canSendSnapshotFrames(); got != want {
 				t.Errorf("snapshot %d after the failure: uses frames = %v, want %v", i+1, got, want)
@@ -280,23 +280,23 @@ func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 	onRoute(t, mesh.FabricUDP, nodes...)
 	a := nodes[0]
 	p, stream := a.dv.peer(2), a.dv.ports.stream()
-	poll.Until(t, "the stream is up", func() bool { return a.dv.isUp(p.id, stream.index) })
+	poll.Until(t, "the stream is up", func() bool { return a.dv.isUp(p.id, stream.Index) })
 	db := randomDB(3*snapshot.Chunk + 1)
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
 	wantSaved(t, nodes[1], 1, db)
 	if udp := a.dv.ports.list[0]; bulkFrames(udp) != 0 || bulkFrames(stream) < 5 {
-		t.Errorf("%d snapshot frames were sent over %s and %d over the stream, want 0 and at least 5", bulkFrames(udp), udp.name, bulkFrames(stream))
+		t.Errorf("%d snapshot frames were sent over %s and %d over the stream, want 0 and at least 5", bulkFrames(udp), udp.Name, bulkFrames(stream))
 	}
 	onRoute(t, mesh.FabricUDP, nodes...)
 	want := func(what, name string) {
 		t.Helper()
-		if r := (snapshotPeer{p, &a.dv.driver}).port(fabric.LaneBulk, 1000); r == nil || r.name != name {
+		if r := (snapshotPeer{p, &a.dv.driver}).port(fabric.LaneBulk, 1000); r == nil || r.Name != name {
 			t.Errorf("%s: snapshot port = %v, want %s", what, r, name)
 		}
 	}
 	want("all links up", mesh.FabricStream)
 	link := func(up bool) {
-		a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, stream.index, up) })
+		a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, stream.Index, up) })
 	}
 	link(false)
 	want("stream down", mesh.FabricUDP)
@@ -318,11 +318,11 @@ func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 		a.dv.MendPeer(2)
 	}
 
-	o := nodeOptions{config: Config{Fabrics: []string{mesh.FabricUDP}}}
+	o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricUDP}}}}
 	nodes = startNodes(t, o, o)
 	onRoute(t, mesh.FabricUDP, nodes...)
 	a = nodes[0]
 	p = a.dv.peer(2)
-	poll.Until(t, "the stream is up", func() bool { return nodes[0].dv.isUp(p.id, nodes[0].dv.ports.stream().index) })
+	poll.Until(t, "the stream is up", func() bool { return nodes[0].dv.isUp(p.id, nodes[0].dv.ports.stream().Index) })
 	want("streams are not listed", mesh.FabricUDP)
 }

@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/internal/transport/metrics"
@@ -41,8 +42,8 @@ func TestMessagesArriveOverEveryFabric(t *testing.T) {
 		{"udp under TLS", mesh.FabricUDP, nodeOptions{tls: tls}},
 		{"shm", mesh.FabricShm, nodeOptions{config: withShm(t)}},
 		{"shm under TLS", mesh.FabricShm, nodeOptions{config: withShm(t), tls: tls}},
-		{"stream", mesh.FabricStream, nodeOptions{config: Config{Fabrics: []string{mesh.FabricStream}}}},
-		{"stream under TLS", mesh.FabricStream, nodeOptions{tls: tls, config: Config{Fabrics: []string{mesh.FabricStream}}}},
+		{"stream", mesh.FabricStream, nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}}}},
+		{"stream under TLS", mesh.FabricStream, nodeOptions{tls: tls, config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			nodes := startNodes(t, c.o, c.o, c.o)
@@ -329,7 +330,7 @@ func TestUnreachableFabricIsSkipped(t *testing.T) {
 	t.Parallel()
 
 	dead := func(port int) nodeOptions {
-		return nodeOptions{config: Config{AdvertiseUDP: fmt.Sprintf("127.0.0.1:%d", port)}}
+		return nodeOptions{config: Config{Network: mesh.Config{AdvertiseUDP: fmt.Sprintf("127.0.0.1:%d", port)}}}
 	}
 	nodes := startNodes(t, dead(1), dead(2))
 	onRoute(t, mesh.FabricStream, nodes...)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -19,23 +20,23 @@ func TestUDPAndShmAreUnusedWhilePeerURLIsDown(t *testing.T) {
 
 	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, mesh.FabricUDP, false) })
 	t.Run("udp is trusted", func(t *testing.T) {
-		obeysPeerURL(t, Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}, mesh.FabricUDP, true)
+		obeysPeerURL(t, Config{Network: mesh.Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}}, mesh.FabricUDP, true)
 	})
 	t.Run("shm", func(t *testing.T) { obeysPeerURL(t, withShm(t), mesh.FabricShm, false) })
 	t.Run("shm is trusted", func(t *testing.T) {
 		c := withShm(t)
-		c.TrustFabric = true
+		c.Network.TrustFabric = true
 		obeysPeerURL(t, c, mesh.FabricShm, true)
 	})
 	t.Run("default udp address is not trusted", func(t *testing.T) {
 		c := withShm(t)
-		c.TrustFabric, c.Fabrics = true, []string{mesh.FabricUDP, mesh.FabricShm}
+		c.Network.TrustFabric, c.Network.Fabrics = true, []string{mesh.FabricUDP, mesh.FabricShm}
 		obeysPeerURL(t, c, mesh.FabricUDP, false)
 	})
 }
 
 func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
-	config.ControlTimeout = 500 * time.Millisecond
+	config.Network.ControlTimeout = 500 * time.Millisecond
 	o := nodeOptions{config: config}
 	a, b := newNode(t, 1, o), newNode(t, 2, o)
 	hole := newProxy(t, a)
@@ -60,7 +61,7 @@ func TestTrustFabricOptionKeepsHTTPRequestsWorkingWhilePeerURLIsDown(t *testing.
 	t.Parallel()
 
 	w := linkProxied(t, 2, func(_ int, o *nodeOptions) {
-		o.config = Config{TrustFabric: true, ListenUDP: "127.0.0.1:0", ControlTimeout: defaultControlTimeout}
+		o.config = Config{Network: mesh.Config{TrustFabric: true, ListenUDP: "127.0.0.1:0", ControlTimeout: time.Second}}
 	})
 	a, b := w.nodes[0], w.nodes[1]
 	onRoute(t, mesh.FabricUDP, a, b)

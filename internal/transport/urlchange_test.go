@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bytes"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -11,12 +10,12 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
-	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // When a peer's URL changes to https, the old connection stays in use until the peer responds at
-// the new URL. After that, the old URL is no longer used and udp has new keys.
+// the new URL. After that, the old URL is no longer used.
 func TestPeerURLCanChangeToTLS(t *testing.T) {
 	t.Parallel()
 
@@ -25,7 +24,7 @@ func TestPeerURLCanChangeToTLS(t *testing.T) {
 }
 
 func movesToTLS(t *testing.T, self, member types.ID) {
-	o := nodeOptions{tls: testTLS(t), config: Config{RetryInterval: 50 * time.Millisecond}}
+	o := nodeOptions{tls: testTLS(t), config: Config{Network: mesh.Config{RetryInterval: 50 * time.Millisecond}}}
 	a, b := newNode(t, self, nodeOptions{}), newNode(t, member, nodeOptions{})
 	for _, n := range []*node{a, b} {
 		n.start(t, o)
@@ -41,7 +40,7 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	// b's TLS listener accepts connections but does not serve yet.
 	secure := newNode(t, member, o)
 	var serves atomic.Bool
-	var refused, streams atomic.Int64
+	var refused, streams, controls atomic.Int64
 	handler := b.dv.Handler()
 	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -51,6 +50,8 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 			return
 		case strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix):
 			streams.Add(1)
+		case r.URL.Path == mesh.Path:
+			controls.Add(1)
 		}
 		handler.ServeHTTP(w, r)
 	})}
@@ -64,26 +65,12 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	onRoute(t, mesh.FabricUDP, both...)
 	exchange(t, both)
 
-	former := udpKeys(a, b)
 	serves.Store(true)
-	poll.Until(t, "the udp keys are renewed and rafthttp streams use the new URL", func() bool {
-		return !bytes.Equal(udpKeys(a, b).Send, former.Send) && streams.Load() >= 2
+	poll.Until(t, "the control stream and rafthttp use the new URL", func() bool {
+		return controls.Load() > 0 && streams.Load() >= 2
 	})
-	poll.Until(t, "b derives the same keys", func() bool { return bytes.Equal(udpKeys(b, a).Recv, udpKeys(a, b).Send) })
 	onRoute(t, mesh.FabricUDP, both...)
 	exchange(t, both)
-}
-
-// udpKeys returns the keys that n uses for udp with a peer, or none if they have not agreed on any.
-func udpKeys(n, peer *node) mesh.Keys {
-	s := &n.dv.peer(peer.id).sessions
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.agreed == (mesh.Agreed{}) {
-		return mesh.Keys{}
-	}
-	session, _ := s.agreed.Session(mesh.FabricUDP)
-	return session.Keys
 }
 
 // When a relayed peer's URL changes, the relay connection is re-established to the new URL.

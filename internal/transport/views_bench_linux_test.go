@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -21,7 +22,7 @@ func BenchmarkViews(b *testing.B) {
 			members := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1}
 			options := make([]nodeOptions, 3)
 			for i := range options {
-				c := Config{Fabrics: []string{mesh.FabricUDP}, Members: func() Members { return members }}
+				c := Config{Network: mesh.Config{Fabrics: []string{mesh.FabricUDP}}, Members: func() Members { return members }}
 				if views == "on" {
 					c.Delivery, c.ViewFile = DeliveryOrdered, filepath.Join(b.TempDir(), "view")
 				}

@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
@@ -48,7 +49,7 @@ func serve(t *testing.T, server *Server, auth Authorizer) *grpc.ClientConn {
 // startMember starts a transport without peers and returns it together with its peer URL.
 func startMember(t *testing.T, id types.ID) (*transport.Transport, string) {
 	t.Helper()
-	tr := &transport.Transport{ID: id, ClusterID: 7, Raft: noRaft{}, Config: transport.Config{RequireFabric: true, Fabrics: []string{transport.FabricStream}}}
+	tr := &transport.Transport{ID: id, ClusterID: 7, Raft: noRaft{}, Config: transport.Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}, RequireFabric: true}}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +114,7 @@ func TestWatchStreamsEventsInOrder(t *testing.T) {
 			t.Fatalf("Recv() = %v, want the event after number %d", r, before.GetLastEvent())
 		}
 		before.LastEvent++
-		if e.Peer == b.ID.String() && e.Route != nil && e.Route.To == transport.FabricStream {
+		if e.Peer == b.ID.String() && e.Route != nil && e.Route.To == mesh.FabricStream {
 			break
 		}
 	}
@@ -225,7 +226,8 @@ func TestQueriesRequireReadPermission(t *testing.T) {
 // any of these is missing, no transport changes its mode.
 func TestSetElectionsChangesNothingOnError(t *testing.T) {
 	tr := &transport.Transport{ID: 0xc, ClusterID: 7, Raft: noRaft{}, Config: transport.Config{
-		RequireFabric: true, Fabrics: []string{transport.FabricStream}, Elections: transport.ElectionsObserve,
+		Network:       mesh.Config{Fabrics: []string{mesh.FabricStream}},
+		RequireFabric: true, Elections: transport.ElectionsObserve,
 		Members: func() transport.Members { return transport.Members{Voters: []fabric.MemberID{0xc}} },
 	}}
 	if err := tr.Start(); err != nil {

@@ -13,6 +13,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
@@ -29,7 +31,7 @@ func ExampleServer() {
 	node, err := raftdv.StartNode(
 		&raft.Config{ID: 0xa, ElectionTick: 10, HeartbeatTick: 1, Storage: raft.NewMemoryStorage(), MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 256},
 		[]raft.Peer{{ID: 0xa}},
-		raftdv.Config{Network: raftdv.Network{ClusterID: 0x1000, Peers: map[uint64]string{0xa: "http://127.0.0.1:0"}, Dir: dir}},
+		raftdv.Config{Network: mesh.Config{ClusterID: 0x1000, Peers: map[fabric.MemberID]string{0xa: "http://127.0.0.1:0"}}, Dir: dir},
 	)
 	if err != nil {
 		log.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/server/v3/config"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -55,7 +56,7 @@ func TestDebugPageRequiresTheCredentialsOfAClient(t *testing.T) {
 		plain  = "http://m:1"
 		secure = "https://m:1"
 	)
-	tr := compat.New(&rafthttp.Transport{ID: 1}, transport.Config{Fabrics: []string{mesh.FabricStream}})
+	tr := compat.New(&rafthttp.Transport{ID: 1}, transport.Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}})
 	tr.Raft = struct{ transport.Raft }{} // A member without peers does not call raft.
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)

@@ -25,6 +25,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -88,6 +89,12 @@ func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 		if from.Field(i).IsZero() {
 			t.Errorf("%s is not set by this test", f.Name)
 		}
+		if f.Name == "Logger" {
+			if got.FieldByName("Config").Interface().(transport.Config).Network.Logger == nil {
+				t.Error("the logger was not passed to the mesh")
+			}
+			continue
+		}
 		to := got.FieldByName(f.Name)
 		if !to.IsValid() || !reflect.DeepEqual(to.Interface(), from.Field(i).Interface()) {
 			t.Errorf("field %s was not copied", f.Name)
@@ -138,15 +145,20 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	}
 	got.Members = nil // functions cannot be compared
 	got.ApplyStalled = nil
+	got.Network.Logger = nil
 	want := transport.Config{
+		Network: mesh.Config{Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2", UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, DisableRelays: true},
+		SettingNames: map[string]string{
+			"Fabrics": "--dv-fabrics", "ShmDir": "--dv-shm-dir", "UDPPriority": "--dv-udp-priority",
+			"ListenUDP": "--dv-listen-udp", "AdvertiseUDP": "--dv-advertise-udp",
+		},
 		SuspectAfter: 200 * time.Millisecond, LogDir: "d/member/wal",
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
-		RequireFabric: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
-		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
+		RequireFabric: true, IncarnationFile: "d/member/dv-incarnation",
 		EarlyCommit: true, ConfirmLeader: true, Audit: true, Quarantine: true, EvidenceDir: "d/member/dv-evidence", Rollback: transport.RollbackOff,
 		HoldsConfChanges: true, Registerer: prometheus.DefaultRegisterer,
 
-		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered, DisableRelays: true, Heartbeat: 5 * time.Millisecond,
+		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered, Heartbeat: 5 * time.Millisecond,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

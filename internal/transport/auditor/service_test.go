@@ -3,11 +3,10 @@ package auditor
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
-
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
@@ -18,7 +17,7 @@ import (
 )
 
 func start(cfg Config) *Service {
-	cfg.Owner, cfg.URLs, cfg.Logger = audit.Owner{Cluster: 7, Member: 1}, []string{"https://192.0.2.1:2380"}, zap.NewNop()
+	cfg.Owner, cfg.URLs, cfg.Logger = audit.Owner{Cluster: 7, Member: 1}, []string{"https://192.0.2.1:2380"}, slog.New(slog.DiscardHandler)
 	s := New(cfg)
 	s.SetPeer(2, []string{"http://192.0.2.2:2380"})
 	return s

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"strings"
@@ -13,8 +14,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -54,7 +53,7 @@ func route(from, to *Link, fate func() (arrives, settled, acked bool)) {
 
 // connect returns two links that reach each other. The second serves requests with h.
 func connect(t *testing.T, h http.HandlerFunc) (client, server *Link) {
-	cfg := Config{Peer: 1, Logger: zap.NewNop(), Handler: h, Sent: func(bool) {}}
+	cfg := Config{Peer: 1, Logger: slog.New(slog.DiscardHandler), Handler: h, Sent: func(bool) {}}
 	client, server = NewLink(t.Context(), cfg), NewLink(t.Context(), cfg)
 	route(client, server, nil)
 	route(server, client, nil)

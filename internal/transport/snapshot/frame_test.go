@@ -30,6 +30,21 @@ func TestFrameHeaderRoundTripsAndDetectsCorruption(t *testing.T) {
 	}
 }
 
+func TestGroupIsAnOptionalFieldOfTheHeader(t *testing.T) {
+	for group, size := range map[uint64]int{0: prefixLen, 1: prefixLen + groupLen, 1 << 63: prefixLen + groupLen} {
+		want := header{kind: kindOpen, transfer: 7, total: 9, group: group}
+		prefix := appendPrefix(nil, want, nil)
+		if got, err := parsePrefix(prefix, nil); err != nil || got != want || len(prefix) != size {
+			t.Errorf("got %+v, %v from %d bytes; want %+v from %d", got, err, len(prefix), want, size)
+		}
+	}
+
+	explicitZero := append(appendPrefix(nil, header{kind: kindOpen}, nil), make([]byte, groupLen)...)
+	if _, err := parsePrefix(explicitZero, nil); err == nil {
+		t.Error("a second encoding of group 0 was accepted")
+	}
+}
+
 func flip(b []byte, at int, bits byte) []byte {
 	c := append([]byte(nil), b...)
 	c[at] ^= bits
@@ -40,6 +55,7 @@ func FuzzPrefix(f *testing.F) {
 	for k := kindOpen; k <= kindAbort; k++ {
 		f.Add(appendPrefix(nil, header{kind: k, transfer: 1, total: 4}, []byte("body")), []byte("body"))
 	}
+	f.Add(appendPrefix(nil, header{kind: kindOpen, group: 5}, nil), []byte{})
 	f.Fuzz(func(t *testing.T, prefix, body []byte) {
 		h, err := parsePrefix(prefix, body)
 		if err == nil && !bytes.Equal(appendPrefix(nil, h, body), prefix) {

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"context"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -22,8 +23,8 @@ const testWindow = 4 * Chunk
 func newTransfers(t *testing.T, self fabric.MemberID) *Transfers {
 	lg := testlog.New(t, zap.DebugLevel)
 	ts := New(Config{
-		Self: self, Logger: lg, Snapshotter: snap.New(lg, t.TempDir()), Window: testWindow, Stall: 3 * time.Second,
-		Process: func(context.Context, *raftpb.Message) error { return nil },
+		Self: self, Logger: testlog.Slog(t, slog.LevelDebug), Snapshotter: snap.New(lg, t.TempDir()), Window: testWindow, Stall: 3 * time.Second,
+		Process: func(context.Context, uint64, *raftpb.Message) error { return nil },
 	})
 	t.Cleanup(ts.Stop)
 	return ts

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -25,7 +28,7 @@ type result struct {
 func send(ts *Transfers, to *fakePeer, db io.Reader, size int) <-chan result {
 	end := make(chan result, 1)
 	m := snap.NewMessage(snapMsg(1, uint64(to.id)), io.NopCloser(db), int64(size))
-	ts.Send(to, &Message{m.Message, m.ReadCloser, m.TotalSize}, func(responded bool, err error) { end <- result{responded, err} })
+	ts.Send(to, &Message{Message: m.Message, ReadCloser: m.ReadCloser, TotalSize: m.TotalSize}, func(responded bool, err error) { end <- result{responded, err} })
 	return end
 }
 
@@ -195,6 +198,35 @@ func TestCancelSendsKeepsTransfersToCurrentPeerProcess(t *testing.T) {
 		ended(true, true, false)
 		if end := <-old; end.err != io.EOF {
 			t.Errorf("transfer ended with %v, want EOF", end.err)
+		}
+	})
+}
+
+func TestReceiverLearnsTheGroupOfEachSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newTransfers(t, 1), newTransfers(t, 2)
+		toA, toB := newPeer(t, 1), newPeer(t, 2)
+		net := &lossy{rand: rand.New(rand.NewPCG(1, 1))}
+		net.connect(toB, b, toA, a)
+		net.connect(toA, a, toB, b)
+
+		groups := make(chan uint64, 1)
+		b.cfg.Process = func(_ context.Context, group uint64, _ *raftpb.Message) error {
+			groups <- group
+			return nil
+		}
+
+		for _, want := range []uint64{7, 0, 1 << 63} {
+			m := snap.NewMessage(snapMsg(1, 2), io.NopCloser(bytes.NewReader(randomDB(100))), 100)
+			end := make(chan error, 1)
+			a.Send(toB, &Message{Message: m.Message, Group: want, ReadCloser: m.ReadCloser, TotalSize: m.TotalSize},
+				func(_ bool, err error) { end <- err })
+			if err := <-end; err != nil {
+				t.Fatal(err)
+			}
+			if got := <-groups; got != want {
+				t.Errorf("group = %d, want %d", got, want)
+			}
 		}
 	})
 }

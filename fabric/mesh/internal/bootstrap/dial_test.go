@@ -14,8 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -81,8 +79,8 @@ func TestHungDialTimeoutDoubles(t *testing.T) {
 func TestUnansweredDialTimesOut(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		m := newMember(t, 1, options{})
-		if got := m.dialer.ResponseHeaderTimeout; got != rafthttp.ConnReadTimeout {
-			t.Errorf("ResponseHeaderTimeout = %v, want rafthttp.ConnReadTimeout", got)
+		if got := m.dialer.ResponseHeaderTimeout; got != testReadTimeout {
+			t.Errorf("ResponseHeaderTimeout = %v, want Config.ReadTimeout", got)
 		}
 		m.dialer.ResponseHeaderTimeout = 50 * time.Millisecond // safe, because no peer is dialing yet
 		p, _ := m.add(2, "http://"+silence(t).Addr().String())
@@ -159,18 +157,18 @@ func TestUnauthenticatedDialerIsForgottenOnceRealPeerResponds(t *testing.T) {
 			m := newMember(t, 1, options{})
 			k := new(testHandler)
 			p := m.NewPeer(2, m.cfg.URLs, k)
-			dialed := &hello{Incarnation: 9, Features: FeatureRelays}
+			dialed := &hello{Incarnation: 9, Features: 1}
 			p.recordHello(dialed, false)
 			p.out, p.theirs = &controlStream{theirs: dialed, authenticated: proven, done: make(chan struct{})}, issuedToken{randomBytes(tokenLen), 9}
 			if proven {
 				p.verified = 9
 			}
-			p.recordHello(&hello{Incarnation: 5, Features: AllFeatures}, true)
-			want := Process{Incarnation: 5, Features: AllFeatures, Answered: true, Newest: 5, Disowned: true}
+			p.recordHello(&hello{Incarnation: 5, Features: testFeatures}, true)
+			want := Process{Incarnation: 5, Features: testFeatures, Answered: true, Newest: 5, Disowned: true}
 			if proven {
 				want.Newest, want.Disowned = 9, false
 			}
-			if first := (Process{Incarnation: 9, Features: FeatureRelays, Newest: 9}); len(k.met) != 2 || k.met[0] != first || k.met[1] != want {
+			if first := (Process{Incarnation: 9, Features: 1, Newest: 9}); len(k.met) != 2 || k.met[0] != first || k.met[1] != want {
 				t.Errorf("handler got %+v, want %+v and %+v", k.met, first, want)
 			}
 			if (p.theirs.token != nil) != proven {
@@ -202,7 +200,7 @@ func TestBothMembersComputeSameAuthenticationProof(t *testing.T) {
 		members := startMembers(t, options{}, options{})
 		a, b := members[0].peer(2), members[1].peer(1)
 		poll.Until(t, "both members have dialed", func() bool { return a.Dialed() && b.Dialed() })
-		if shown := a.Proof("post"); shown == nil || string(shown) != string(b.ExpectedProof("post")) || string(shown) == string(b.ExpectedProof("other")) {
+		if shown := a.Proof("post"); shown == nil || string(shown) != string(b.ExpectedProof("post", testFeatures)) || string(shown) == string(b.ExpectedProof("other", testFeatures)) {
 			t.Error("Proof does not match ExpectedProof, or does not depend on the purpose")
 		}
 	})

@@ -2,8 +2,6 @@ package bootstrap
 
 import (
 	"testing"
-
-	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
 // A member detects another process with its own ID, and mistakes neither itself nor another member
@@ -21,7 +19,7 @@ func TestFindDuplicateDetectsOnlyOtherProcessWithSameMemberID(t *testing.T) {
 			{[]string{noProcess, second.url, first.url}, first.url},
 			{[]string{noProcess, second.url, other.url}, ""},
 		} {
-			if got := second.FindDuplicate(types.MustNewURLs(c.urls)); got != c.want {
+			if got := second.FindDuplicate(mustURLs(c.urls...)); got != c.want {
 				t.Errorf("FindDuplicate(%v) = %q, want %q", c.urls, got, c.want)
 			}
 		}

@@ -9,11 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
+	"github.com/raftdv/dv/fabric"
 )
 
 type testConn struct {
-	id     types.ID
+	id     fabric.MemberID
 	closed bool
 }
 
@@ -29,7 +29,7 @@ func TestRelayDialUsesFirstRelayThatConnects(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		answers []answer
-		want    types.ID // 0 if no relay succeeds
+		want    fabric.MemberID // 0 if no relay succeeds
 		after   time.Duration
 		asked   int
 		errs    string
@@ -47,7 +47,7 @@ func TestRelayDialUsesFirstRelayThatConnects(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var relays []*Peer
 				for i := range c.answers {
-					relays = append(relays, &Peer{id: types.ID(i + 1)})
+					relays = append(relays, &Peer{id: fabric.MemberID(i + 1)})
 				}
 				var wg sync.WaitGroup
 				var mu sync.Mutex

@@ -3,7 +3,6 @@ package bootstrap
 import (
 	"encoding/base64"
 	"encoding/json"
-	"net/http"
 	"testing"
 )
 
@@ -23,7 +22,8 @@ func FuzzHello(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, b []byte) {
 		text := base64.StdEncoding.EncodeToString(b)
-		h, err := parseHello(text, testCluster, 2, 1)
+		cfg := Config{ID: 1, Cluster: testCluster, Protocol: "test"}
+		h, err := cfg.parseHello(text, 2)
 		if err != nil {
 			return
 		}
@@ -34,10 +34,9 @@ func FuzzHello(f *testing.F) {
 	})
 }
 
-func FuzzRequestHeaders(f *testing.F) {
-	f.Add("a1 3", "3.7.0", "3.0.0")
-	f.Fuzz(func(t *testing.T, via, server, cluster string) {
-		_ = compatible(http.Header{"X-Server-Version": {server}, "X-Min-Cluster-Version": {cluster}})
+func FuzzViaHeader(f *testing.F) {
+	f.Add("a1 3")
+	f.Fuzz(func(t *testing.T, via string) {
 		if _, hops, _ := parseVia(via); hops < 0 || hops > maxHops {
 			t.Errorf("accepted %d hops", hops)
 		}

@@ -1,6 +1,9 @@
 package bootstrap
 
 import (
+	"crypto/tls"
+	"errors"
+	"log/slog"
 	"net"
 	"net/http"
 	"sync"
@@ -9,7 +12,6 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
-	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -69,18 +71,28 @@ func listen(t *testing.T, scheme, addr string, info transport.TLSInfo) net.Liste
 	return l
 }
 
-const testCluster = 0xc1
+const (
+	testCluster            = 0xc1
+	testFeatures    uint64 = 0b11
+	testReadTimeout        = 5 * time.Second
+)
+
+// mustURLs parses valid URLs.
+func mustURLs(texts ...string) URLs { return URLs(types.MustNewURLs(texts)) }
 
 // A member is a test member. It consists of a Local, a peer listener that serves it, and the
 // ports that carry its connections.
 type member struct {
 	Local
-	id       types.ID
+	id       fabric.MemberID
 	url      string
-	removed  uint64 // ID of a member that was removed from the cluster
-	errorC   chan error
-	handlers sync.Map // maps types.ID to *testHandler
+	removed  fabric.MemberID // a member that was removed from the cluster
+	handlers sync.Map        // maps fabric.MemberID to *testHandler
 }
+
+func (m *member) IsRemoved(id fabric.MemberID) bool         { return id == m.removed }
+func (m *member) DialedByUnknown(fabric.MemberID, []string) {}
+func (m *member) ReportedRemoved()                          {}
 
 // testHandler is a Handler that returns preset link state and records the events that it receives.
 type testHandler struct {
@@ -135,12 +147,12 @@ func (frames) Link(fabric.MemberID, fabric.LinkState)  {}
 type options struct {
 	addr   string // default 127.0.0.1:0
 	tls    transport.TLSInfo
-	logger *zap.Logger
+	logger *slog.Logger
 	wrap   func(http.Handler) http.Handler
 }
 
 // newMember starts a member that has no peers.
-func newMember(t *testing.T, id types.ID, o options) *member {
+func newMember(t *testing.T, id fabric.MemberID, o options) *member {
 	t.Helper()
 	scheme := "http"
 	if !o.tls.Empty() {
@@ -150,13 +162,13 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 		o.addr = "127.0.0.1:0"
 	}
 	if o.logger == nil {
-		o.logger = testlog.New(t, zap.WarnLevel).Named(id.String())
+		o.logger = testlog.Slog(t, slog.LevelWarn).With("member", id)
 	}
 	l := listen(t, scheme, o.addr, o.tls)
-	m := &member{id: id, url: scheme + "://" + l.Addr().String(), errorC: make(chan error, 1)}
+	m := &member{id: id, url: scheme + "://" + l.Addr().String()}
 	port := func() *stream.Port {
-		p, err := stream.New(stream.Config{Self: fabric.MemberID(id), Incarnation: 10 + uint64(id), Detached: func(peer fabric.MemberID, d stream.Direction, why error) {
-			if p := m.peer(types.ID(peer)); p != nil && d == stream.Receiving {
+		p, err := stream.New(stream.Config{Self: id, Incarnation: 10 + uint64(id), Detached: func(peer fabric.MemberID, d stream.Direction, why error) {
+			if p := m.peer(peer); p != nil && d == stream.Receiving {
 				p.Ended(why)
 			}
 		}}, frames{})
@@ -166,19 +178,50 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 		return p
 	}
 	cfg := Config{
-		ID: id, Cluster: testCluster, Incarnation: 10 + uint64(id), Features: AllFeatures, URLs: types.MustNewURLs([]string{m.url}), TLS: o.tls,
-		DialLimit: rate.Every(10 * time.Millisecond), StockRetry: time.Second, ControlTimeout: time.Second, Stream: port(), Relay: port(), Logger: o.logger,
-		Offers:    map[string]Offer{"udp": {}},
-		IsRemoved: func(id uint64) bool { return id == m.removed }, AddRemote: func(types.ID, []string) {}, ErrorC: m.errorC,
+		ID:          id,
+		Cluster:     testCluster,
+		Incarnation: 10 + uint64(id),
+		Protocol:    "test",
+		Features:    testFeatures,
+		URLs:        mustURLs(m.url),
+		LocalHost:   o.tls.LocalAddr,
+		ClientTLS:   o.tls.ClientConfig,
+		ServerTLS: func() (*tls.Config, error) {
+			server, err := o.tls.ServerConfig()
+			if err == nil {
+				o.tls.ConfigureCRLVerification(server)
+			}
+			return server, err
+		},
+		Header: http.Header{"X-Test": {"yes"}},
+		CheckHeader: func(h http.Header) error {
+			if h.Get("X-Test") != "yes" {
+				return errors.New("X-Test is missing")
+			}
+			return nil
+		},
+		ReadTimeout:    poll.Timeout,
+		DialLimit:      rate.Every(10 * time.Millisecond),
+		RetryInterval:  time.Second,
+		ControlTimeout: time.Second,
+		Offers:         map[string]Offer{"udp": {}},
+		Stream:         port(),
+		Relay:          port(),
+		Logger:         o.logger,
+		Membership:     m,
 	}
 	if memory != nil {
 		cfg.Dial = memory.Dial
-	} else {
-		cfg.ReadTimeout = poll.Timeout
+		cfg.ReadTimeout = testReadTimeout
 	}
-	if err := m.Start(cfg); err != nil {
+
+	client, err := transport.NewTimeoutTransport(o.tls, 0, cfg.ReadTimeout, cfg.ReadTimeout)
+	if err != nil {
 		t.Fatal(err)
 	}
+	cfg.Client = client
+	m.Start(cfg)
+
 	var h http.Handler = &m.Local
 	if o.wrap != nil {
 		h = o.wrap(h)
@@ -197,17 +240,17 @@ func newMember(t *testing.T, id types.ID, o options) *member {
 }
 
 // add adds and starts a peer with the given URL.
-func (m *member) add(id types.ID, url string) (*Peer, *testHandler) {
+func (m *member) add(id fabric.MemberID, url string) (*Peer, *testHandler) {
 	k := new(testHandler)
 	m.handlers.Store(id, k)
-	p := m.NewPeer(id, types.MustNewURLs([]string{url}), k)
-	m.cfg.Stream.AddPeer(fabric.MemberID(id))
-	m.cfg.Relay.AddPeer(fabric.MemberID(id))
+	p := m.NewPeer(id, mustURLs(url), k)
+	m.cfg.Stream.AddPeer(id)
+	m.cfg.Relay.AddPeer(id)
 	p.Start()
 	return p, k
 }
 
-func (m *member) handler(id types.ID) *testHandler {
+func (m *member) handler(id fabric.MemberID) *testHandler {
 	k, _ := m.handlers.Load(id)
 	return k.(*testHandler)
 }
@@ -217,7 +260,7 @@ func (m *member) handler(id types.ID) *testHandler {
 func startMembers(t *testing.T, options ...options) (members []*member) {
 	t.Helper()
 	for i, o := range options {
-		members = append(members, newMember(t, types.ID(i+1), o))
+		members = append(members, newMember(t, fabric.MemberID(i+1), o))
 	}
 	for _, m := range members {
 		for _, other := range members {

@@ -6,12 +6,14 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strings"
 	"testing"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
+	"github.com/raftdv/dv/fabric"
 )
+
+// addressee is the member to which goodHello is sent.
+var addressee = Config{ID: 2, Cluster: 7, Protocol: "test", Features: testFeatures}
 
 func goodHello(t *testing.T) *hello {
 	t.Helper()
@@ -21,14 +23,14 @@ func goodHello(t *testing.T) *hello {
 	}
 	return &hello{
 		Cluster: 7, From: 1, To: 2, Incarnation: 5, Instance: randomBytes(16),
-		WireMin: WireMin, WireMax: WireMax, Features: AllFeatures, Key: priv.PublicKey().Bytes(),
+		WireMin: WireMin, WireMax: WireMax, Features: testFeatures, Key: priv.PublicKey().Bytes(),
 	}
 }
 
 func TestHelloRoundTrip(t *testing.T) {
 	h := goodHello(t)
 	h.Fabrics = map[string]Offer{"udp": {Addr: ":2380"}}
-	got, err := parseHello(h.encode(), 7, 1, 2)
+	got, err := addressee.parseHello(h.encode(), 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,6 +51,7 @@ func TestInvalidHelloIsRejected(t *testing.T) {
 		{"newer wire", func(h *hello) { h.WireMin, h.WireMax = WireMax+1, WireMax+2 }, ErrWireVersion},
 		{"older wire", func(h *hello) { h.WireMin, h.WireMax = WireMin-2, WireMin-1 }, ErrWireVersion},
 		{"required feature", func(h *hello) { h.Require = 1 << 40 }, ErrFeature},
+		{"another protocol", func(h *hello) { h.Protocol = "other" }, ErrProtocol},
 		{"no key", func(h *hello) { h.Key = nil }, ErrIdentity},
 		{"no incarnation", func(h *hello) { h.Incarnation = 0 }, ErrIdentity},
 		{"short instance", func(h *hello) { h.Instance = h.Instance[:8] }, ErrIdentity},
@@ -56,17 +59,17 @@ func TestInvalidHelloIsRejected(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			h := goodHello(t)
 			c.change(h)
-			if _, err := parseHello(h.encode(), 7, 1, 2); !errors.Is(err, c.want) {
+			if _, err := addressee.parseHello(h.encode(), 1); !errors.Is(err, c.want) {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 		})
 	}
 	for name, text := range map[string]string{"base64": "%", "json": base64.StdEncoding.EncodeToString([]byte("{")), "size": strings.Repeat("A", maxHello+4)} {
-		if _, err := parseHello(text, 7, 1, 2); err == nil {
+		if _, err := addressee.parseHello(text, 1); err == nil {
 			t.Errorf("bad %s accepted", name)
 		}
 	}
-	if _, err := parseHello("", 7, 1, 2); !errors.Is(err, ErrNotDV) {
+	if _, err := addressee.parseHello("", 1); !errors.Is(err, ErrNotDV) {
 		t.Errorf("no hello: got %v, want %v", err, ErrNotDV)
 	}
 }
@@ -82,11 +85,11 @@ func TestHelloOfNewerVersionIsAccepted(t *testing.T) {
 	if err := json.Unmarshal(b, &fields); err != nil {
 		t.Fatal(err)
 	}
-	fields["wire_max"], fields["features"], fields["colour"] = WireMax+1, uint64(1<<40)|uint64(AllFeatures), "blue"
+	fields["wire_max"], fields["features"], fields["colour"] = WireMax+1, uint64(1<<40)|testFeatures, "blue"
 	if b, err = json.Marshal(fields); err != nil {
 		t.Fatal(err)
 	}
-	h, err := parseHello(base64.StdEncoding.EncodeToString(b), 7, 1, 2)
+	h, err := addressee.parseHello(base64.StdEncoding.EncodeToString(b), 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +119,7 @@ func TestBothEndsDeriveSameKeys(t *testing.T) {
 	a, _ := newKey()
 	b, _ := newKey()
 	exporter, token := randomBytes(keyLen), randomBytes(tokenLen)
-	derive := func(own *ecdh.PrivateKey, peer *ecdh.PublicKey, exporter, token []byte, self, other types.ID) Keys {
+	derive := func(own *ecdh.PrivateKey, peer *ecdh.PublicKey, exporter, token []byte, self, other fabric.MemberID) Keys {
 		t.Helper()
 		secret, err := streamSecret(own, peer.Bytes(), exporter, "request", "answer")
 		if err != nil {
@@ -151,7 +154,7 @@ func TestBothEndsDeriveSameKeys(t *testing.T) {
 // While a cluster migrates to TLS, only one of the two control streams may use it. Both members
 // must derive their keys from that stream.
 func TestSessionKeysDeriveFromTheConnectionThatUsesTLS(t *testing.T) {
-	for _, self := range []types.ID{1, 3} {
+	for _, self := range []fabric.MemberID{1, 3} {
 		for _, dialed := range []bool{false, true} {
 			p := &Peer{
 				l: &Local{cfg: Config{ID: self}}, id: 2, token: randomBytes(tokenLen), theirs: issuedToken{randomBytes(tokenLen), 5},
@@ -163,14 +166,5 @@ func TestSessionKeysDeriveFromTheConnectionThatUsesTLS(t *testing.T) {
 				t.Errorf("member %s (TLS on its own dial: %v): keys do not derive from the TLS stream", self, dialed)
 			}
 		}
-	}
-}
-
-// A feature bit must keep its meaning forever. A change to the wire format needs a new bit, or
-// members of different releases would reject each other's messages during an upgrade.
-func TestFeatureBitsAreStable(t *testing.T) {
-	want := []string{"row-acks", "snapshots", "elections", "relays", "authenticated-posts", "proposals", "quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts", "ordered"}
-	if got := Feature(0b111_1111_1110_1111).Names(); AllFeatures != 0b111_1111_1110_1111 || !slices.Equal(got, want) {
-		t.Errorf("features are %b, named %v, want %v", AllFeatures, got, want)
 	}
 }

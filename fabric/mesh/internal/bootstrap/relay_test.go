@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
-
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
@@ -28,7 +26,7 @@ func TestRelayIsUsedOnlyWhileNeeded(t *testing.T) {
 			for _, ends := range [][2]*member{{a, b}, {b, a}} {
 				k := ends[0].handler(ends[1].id)
 				k.with(func() {
-					k.direct, k.relays, k.link.For = !apart, []fabric.MemberID{fabric.MemberID(c.id)}, time.Hour
+					k.direct, k.relays, k.link.For = !apart, []fabric.MemberID{c.id}, time.Hour
 					k.link.NeedsRelay, k.link.Direct = apart, !apart
 				})
 				ends[0].peer(ends[1].id).LinkChanged()
@@ -54,7 +52,7 @@ func TestRelayIsUsedOnlyWhileNeeded(t *testing.T) {
 func TestRelayDoesNotBypassProxy(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		m, far := newMember(t, 1, options{}), silence(t)
-		p := m.NewPeer(2, types.MustNewURLs([]string{"http://" + far.Addr().String()}), new(testHandler))
+		p := m.NewPeer(2, mustURLs("http://"+far.Addr().String()), new(testHandler))
 		conn, err := p.connect(t.Context())
 		if err != nil {
 			t.Fatalf("without a proxy: %v", err)
@@ -124,7 +122,7 @@ func TestCanceledRelayDialClosesConnection(t *testing.T) {
 		to := m.NewPeer(2, m.cfg.URLs, new(testHandler))
 		via, _ := m.add(3, "http://"+l.Addr().String())
 		via.mu.Lock()
-		via.features = AllFeatures
+		via.greeted = true
 		via.mu.Unlock()
 		ctx, cancel := context.WithCancel(t.Context())
 		asked, ended := make(chan struct{}), make(chan struct{})

@@ -2,7 +2,9 @@ package bootstrap
 
 import (
 	"bufio"
+	"bytes"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -11,19 +13,14 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
-
-	"go.etcd.io/etcd/client/pkg/v3/types"
-
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/limit"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
 // dialRaw sends m a handcrafted upgrade request in the name of member from, and returns the
 // response.
-func dialRaw(t *testing.T, m *member, from types.ID, change func(*http.Request, *hello)) *http.Response {
+func dialRaw(t *testing.T, m *member, from fabric.MemberID, change func(*http.Request, *hello)) *http.Response {
 	t.Helper()
 	priv, err := newKey()
 	if err != nil {
@@ -31,13 +28,13 @@ func dialRaw(t *testing.T, m *member, from types.ID, change func(*http.Request, 
 	}
 	h := &hello{
 		Cluster: testCluster, From: uint64(from), To: uint64(m.id), Incarnation: 1, Instance: randomBytes(16),
-		WireMin: WireMin, WireMax: WireMax, Features: AllFeatures, Key: priv.PublicKey().Bytes(),
+		WireMin: WireMin, WireMax: WireMax, Features: testFeatures, Key: priv.PublicKey().Bytes(),
 	}
 	u, err := url.Parse(m.url)
 	if err != nil {
 		t.Fatal(err)
 	}
-	req, err := h.request(t.Context(), *u, nil, nil)
+	req, err := h.request(t.Context(), *u, &Config{Header: m.cfg.Header}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +67,7 @@ func TestInvalidDialsAreRejected(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name   string
-		from   types.ID
+		from   fabric.MemberID
 		status int
 		text   string
 		change func(*http.Request, *hello)
@@ -78,9 +75,8 @@ func TestInvalidDialsAreRejected(t *testing.T) {
 		{"method", 2, http.StatusMethodNotAllowed, "", func(r *http.Request, _ *hello) { r.Method = http.MethodPost }},
 		{"cluster", 2, http.StatusPreconditionFailed, "cluster ID mismatch", func(r *http.Request, _ *hello) { r.Header.Set("X-Etcd-Cluster-ID", "1") }},
 		{"cluster of the hello", 2, http.StatusPreconditionFailed, "identity", func(_ *http.Request, h *hello) { h.Cluster = 1 }},
-		{"old etcd", 2, http.StatusPreconditionFailed, "incompatible version", func(r *http.Request, _ *hello) { r.Header.Set("X-Server-Version", "2.3.0") }},
-		{"newer cluster", 2, http.StatusPreconditionFailed, "incompatible version", func(r *http.Request, _ *hello) { r.Header.Set("X-Min-Cluster-Version", "99.0.0") }},
-		{"no version", 2, http.StatusPreconditionFailed, "X-Server-Version", func(r *http.Request, _ *hello) { r.Header.Del("X-Server-Version") }},
+		{"program's header", 2, http.StatusPreconditionFailed, "X-Test is missing", func(r *http.Request, _ *hello) { r.Header.Del("X-Test") }},
+		{"protocol", 2, http.StatusPreconditionFailed, "different protocols", func(_ *http.Request, h *hello) { h.Protocol = "other" }},
 		{"addressee", 2, http.StatusPreconditionFailed, "to field mismatch", func(r *http.Request, _ *hello) { r.Header.Set("X-Raft-To", "9") }},
 		{"unknown member", 55, http.StatusNotFound, "sender not found", func(*http.Request, *hello) {}},
 		{"removed member", 66, http.StatusGone, "removed", func(*http.Request, *hello) {}},
@@ -108,24 +104,28 @@ func TestInvalidDialsAreRejected(t *testing.T) {
 	}
 }
 
+// A refusalCounter is a log that counts the warnings about refused dials.
+type refusalCounter struct{ atomic.Int64 }
+
+func (c *refusalCounter) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte(`level=WARN msg="refused a peer's control stream"`)) {
+		c.Add(1)
+	}
+	return len(line), nil
+}
+
 // Without a rate limit, any client that can reach the peer URL could flood the log.
 func TestRejectionLogIsRateLimited(t *testing.T) {
-	var warnings atomic.Int64
-	count := func(e zapcore.Entry) error {
-		if e.Message == "refused a peer's control stream" {
-			warnings.Add(1)
-		}
-		return nil
-	}
+	var warnings refusalCounter
 	for name, c := range map[string]struct {
-		from   types.ID
+		from   fabric.MemberID
 		status int
 	}{
 		"strangers":          {100, http.StatusNotFound},
 		"a connected member": {2, http.StatusConflict},
 	} {
 		runVirtual(t, name, func(t *testing.T) {
-			logger := testlog.New(t, zap.WarnLevel).WithOptions(zap.Hooks(count))
+			logger := slog.New(slog.NewTextHandler(&warnings, nil))
 			nodes := startMembers(t, options{logger: logger}, options{})
 			time.Sleep(refuseLogEvery) // let the rate limit recover from rejections during the handshake
 			warnings.Store(0)

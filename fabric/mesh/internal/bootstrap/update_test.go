@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
-	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/internal/dev/poll"
 )
@@ -59,12 +58,12 @@ func TestRemovingPeerURLInvalidatesAuthToken(t *testing.T) {
 		p := a.peer(b.id)
 		former := p.Tokens().ours
 
-		p.Update(types.MustNewURLs([]string{b.url, "http://127.0.0.1:1"}))
+		p.Update(mustURLs(b.url, "http://127.0.0.1:1"))
 		if got := dialWithToken(t, a, b, former, "3 1"); got != http.StatusSwitchingProtocols {
 			t.Fatalf("relay request after the peer gained a URL: unexpected status %d", got)
 		}
 
-		p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+		p.Update(mustURLs("http://127.0.0.1:1"))
 		if got := dialWithToken(t, a, b, former, "3 1"); got != http.StatusForbidden {
 			t.Errorf("got status %d for a relay", got)
 		}
@@ -72,7 +71,7 @@ func TestRemovingPeerURLInvalidatesAuthToken(t *testing.T) {
 			t.Errorf("got status %d for a control stream", got)
 		}
 
-		p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
+		p.Update(mustURLs(secondURL(t, b)))
 		poll.Until(t, "the relay of the former token is closed", func() bool { return a.RelayStats().Open == 0 })
 		if got := dialWithToken(t, a, b, former, ""); got != http.StatusForbidden {
 			t.Errorf("after the peer responded at its new URL: got status %d for a control stream", got)
@@ -88,14 +87,14 @@ func TestSessionKeysChangeOnlyAfterNewPeerURLResponds(t *testing.T) {
 			p := a.peer(b.id)
 			key, post := sharedKey(t, a, b, nil), b.peer(a.id).Proof("post")
 
-			p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
-			if !bytes.Equal(sharedKey(t, a, b, nil), key) || !bytes.Equal(p.ExpectedProof("post"), post) {
+			p.Update(mustURLs("http://127.0.0.1:1"))
+			if !bytes.Equal(sharedKey(t, a, b, nil), key) || !bytes.Equal(p.ExpectedProof("post", testFeatures), post) {
 				t.Error("keys or proofs changed before the peer responded at its new URL")
 			}
 
-			p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
+			p.Update(mustURLs(secondURL(t, b)))
 			sharedKey(t, a, b, key)
-			if now := p.ExpectedProof("post"); bytes.Equal(now, post) || !bytes.Equal(now, b.peer(a.id).Proof("post")) {
+			if now := p.ExpectedProof("post", testFeatures); bytes.Equal(now, post) || !bytes.Equal(now, b.peer(a.id).Proof("post")) {
 				t.Error("posts are not checked against the new token")
 			}
 		})
@@ -109,7 +108,7 @@ func TestPeerAtFormerURLReconnectsAndAuthenticatesLater(t *testing.T) {
 		members := startMembers(t, options{}, options{})
 		a, b := members[1], members[0]
 		p := a.peer(b.id)
-		p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+		p.Update(mustURLs("http://127.0.0.1:1"))
 		p.mu.Lock()
 		broken := p.out
 		p.mu.Unlock()
@@ -120,7 +119,7 @@ func TestPeerAtFormerURLReconnectsAndAuthenticatesLater(t *testing.T) {
 			return p.out != broken && p.out.isOpen() && !p.out.authenticated
 		})
 
-		p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
+		p.Update(mustURLs(secondURL(t, b)))
 		poll.Until(t, "the peer has authenticated with the new token", func() bool {
 			b.peer(a.id).Authenticate()
 			return p.State().Authenticated
@@ -133,7 +132,7 @@ func TestProcessAtFormerURLIsForgottenOnceNewURLResponds(t *testing.T) {
 		members := startMembers(t, options{}, options{})
 		a, b := members[0], members[1]
 		p := a.peer(b.id)
-		p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+		p.Update(mustURLs("http://127.0.0.1:1"))
 		p.recordHello(&hello{Incarnation: b.cfg.Incarnation - 1}, true) // a response from the new URL
 		k := a.handler(b.id)
 		k.with(func() {

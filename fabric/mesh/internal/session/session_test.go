@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/dev/testenv"
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
+	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // nopHandler ignores the link events of a port.
@@ -54,9 +54,9 @@ func TestShmRejectsPeersWithIncompatibleParameters(t *testing.T) {
 		"good":                {func(*bootstrap.Session) {}, ""},
 		"other host":          {func(s *bootstrap.Session) { s.Offer.Host = "x" }, ErrOtherHost.Error()},
 		"other user":          {func(s *bootstrap.Session) { s.Offer.User++ }, "run both as one user"},
-		"other dir":           {func(s *bootstrap.Session) { s.Offer.Addr = "/run/other/2.sock" }, "same --dv-shm-dir"},
-		"path traversal":      {func(s *bootstrap.Session) { s.Offer.Addr = filepath.Dir(s.Offer.Addr) + "/../2.sock" }, "same --dv-shm-dir"},
-		"no address":          {func(s *bootstrap.Session) { s.Offer.Addr = "" }, "same --dv-shm-dir"},
+		"other dir":           {func(s *bootstrap.Session) { s.Offer.Addr = "/run/other/2.sock" }, "same ShmDir"},
+		"path traversal":      {func(s *bootstrap.Session) { s.Offer.Addr = filepath.Dir(s.Offer.Addr) + "/../2.sock" }, "same ShmDir"},
+		"no address":          {func(s *bootstrap.Session) { s.Offer.Addr = "" }, "same ShmDir"},
 		"smaller frame limit": {func(s *bootstrap.Session) { s.Offer.MaxFrame-- }, "at most"},
 		"zero frame limit":    {func(s *bootstrap.Session) { s.Offer.MaxFrame = 0 }, "at most"},
 		"no key":              {func(s *bootstrap.Session) { s.Send = []byte{1} }, "key"},

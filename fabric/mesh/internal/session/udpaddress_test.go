@@ -37,7 +37,7 @@ func configWith(listeners, advertised string) Config {
 	for address := range strings.FieldsSeq(advertised) {
 		urls = append(urls, "http://"+address)
 	}
-	return Config{Self: 1, PeerListeners: strings.Fields(listeners), URLs: types.MustNewURLs(urls), Lookup: lookup}
+	return Config{Self: 1, PeerListeners: strings.Fields(listeners), URLs: bootstrap.URLs(types.MustNewURLs(urls)), Lookup: lookup}
 }
 
 func TestUDPBindsListenerThatPeersReachInAnyOrder(t *testing.T) {
