@@ -224,8 +224,9 @@ type PeerState struct {
 	Route string
 	// Direct reports whether the two members hear each other without a relay.
 	Direct bool
-	// Links has one element for each fabric, by Fabric.Index.
-	Links []fabric.LinkStats
+	// Links has one element for each fabric, by Fabric.Index, and Fabrics holds their names.
+	Links   []fabric.LinkStats
+	Fabrics []string
 
 	// Wire is the negotiated wire version, or 0 if the peer has not responded.
 	Wire int
@@ -270,6 +271,7 @@ func (p *Peer) State() PeerState {
 
 	for i, f := range p.links.fabrics {
 		s.Links = append(s.Links, p.linkStats(f, status.Up[i]))
+		s.Fabrics = append(s.Fabrics, f.Name)
 	}
 	return s
 }
