@@ -21,6 +21,11 @@
 // Each member stores its data in the directory given by --dir, by default runs/kv-ID. A member is
 // restarted with the command that first started it.
 //
+// Package [github.com/raftdv/dv/docs/examples/netflags] describes the flags for shared memory, RDMA
+// and TLS. This shows which fabric reaches each peer:
+//
+//	curl http://127.0.0.1:12380/debug/dv
+//
 // The file member.go has the Ready loop and the requests, log.go the storage, and main.go the HTTP
 // API.
 package main

@@ -11,14 +11,12 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
-	"strings"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/docs/examples/netflags"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -37,29 +35,38 @@ func main() {
 }
 
 func run() error {
-	o := options{network: mesh.Config{ClusterID: 0x1000, Peers: map[fabric.MemberID]string{}}}
+	var o options
 	flag.Uint64Var(&o.id, "id", 1, "ID of this member: its position in --cluster, starting at 1")
 	flag.BoolVar(&o.join, "join", false, "join an existing cluster, to which this member has been added")
 	flag.StringVar(&o.dir, "dir", "", "data directory (default runs/kv-ID)")
 	flag.Uint64Var(&o.snapshotEvery, "snapshot-every", 10000, "number of log entries between snapshots")
 	cluster := flag.String("cluster", "http://127.0.0.1:12379", "comma-separated peer URLs of the members 1, 2, and so on")
 	listen := flag.String("listen", "127.0.0.1:12380", "address to listen on for client requests")
+	networkFlags := netflags.Register(flag.CommandLine)
 	flag.Parse()
+
 	if o.snapshotEvery == 0 {
 		return errors.New("invalid --snapshot-every=0: use at least 1")
 	}
 	o.dir = cmp.Or(o.dir, fmt.Sprintf("runs/kv-%d", o.id))
-	for i, url := range strings.Split(*cluster, ",") {
-		o.network.Peers[fabric.MemberID(i+1)] = url
+
+	network, err := networkFlags.Config(*cluster)
+	if err != nil {
+		return err
 	}
+	network.ClusterID = 0x1000
+	o.network = network
+
 	m, err := startMember(o)
 	if err != nil {
 		return err
 	}
 	defer m.stop()
+
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer cancel()
 	context.AfterFunc(ctx, m.stop)
+
 	srv := &http.Server{Addr: *listen, Handler: m.handler(), ReadHeaderTimeout: timeout}
 	go func() {
 		<-m.done
@@ -68,6 +75,7 @@ func run() error {
 	if err := srv.ListenAndServe(); err != http.ErrServerClosed {
 		return err
 	}
+
 	if errors.Is(m.err, raft.ErrStopped) {
 		return nil
 	}
@@ -89,6 +97,7 @@ func (m *member) handler() http.Handler {
 	mux.Handle("PUT /{key}", serve(func(ctx context.Context, r *http.Request, value string) (int, string, error) {
 		return http.StatusNoContent, "", m.put(ctx, r.PathValue("key"), value)
 	}))
+
 	change := func(typ raftpb.ConfChangeType) http.Handler {
 		return serve(func(ctx context.Context, r *http.Request, url string) (int, string, error) {
 			id, err := strconv.ParseUint(r.PathValue("id"), 10, 63)
@@ -112,6 +121,7 @@ func serve(f func(ctx context.Context, r *http.Request, body string) (status int
 			http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
 			return
 		}
+
 		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
 		status, response, err := f(ctx, r, string(body))
@@ -119,6 +129,7 @@ func serve(f func(ctx context.Context, r *http.Request, body string) (status int
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
+
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, response)
 	}

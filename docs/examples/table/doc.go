@@ -22,4 +22,9 @@
 // receives their data. The table is kept only in memory. If more than half of the members stop at
 // the same time, the group waits until all are running again, and continues with the newest copy
 // that has survived.
+//
+// Package [github.com/raftdv/dv/docs/examples/netflags] describes the flags for shared memory, RDMA
+// and TLS. This shows which fabric reaches each peer:
+//
+//	curl http://127.0.0.1:8001/debug/dv
 package main

@@ -7,7 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"log/slog"
 	"maps"
 	"net"
 	"net/http"
@@ -19,9 +18,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/raftdv/dv/docs/examples/netflags"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func main() {
@@ -38,13 +39,14 @@ func run(args []string) error {
 	listen := flags.String("listen", "127.0.0.1:8001", "address on which to serve HTTP clients")
 	dir := flags.String("dir", "", "state directory of this member; must not be shared")
 	isNew := flags.Bool("new", false, "set only when this member starts for the first time")
+	networkFlags := netflags.Register(flags)
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 
-	network := mesh.Config{Peers: map[fabric.MemberID]string{}, Logger: slog.Default()}
-	for i, url := range strings.Split(*peers, ",") {
-		network.Peers[fabric.MemberID(i+1)] = url
+	network, err := networkFlags.Config(*peers)
+	if err != nil {
+		return err
 	}
 	if *id < 1 || *id > len(network.Peers) {
 		return fmt.Errorf("--id is %d: want 1 to %d, the number of --peers", *id, len(network.Peers))
@@ -124,10 +126,12 @@ const (
 )
 
 // ServeHTTP writes a value on PUT and reads it on GET, using the path as the key. GET /?at=SECONDS
-// returns a snapshot of the table at the given Unix time.
+// returns a snapshot of the table at the given Unix time, and GET /debug/dv the routes to the peers.
 func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(r.URL.Path, "/")
 	switch {
+	case r.URL.Path == status.DebugPath:
+		status.DebugHandler(m.routes).ServeHTTP(w, r)
 	case r.Method == http.MethodGet && r.URL.Query().Has("at"):
 		m.serveSnapshot(w, r)
 	case r.Method == http.MethodPut:

@@ -170,7 +170,12 @@ func TestHTTPPutAndGet(t *testing.T) {
 }
 
 func TestInvalidArgumentsAreRefused(t *testing.T) {
-	for _, args := range [][]string{{"--id", "4", "--peers", "a,b"}, {"--id", "1", "--peers", "127.0.0.1:1", "--listen", "127.0.0.1:0"}, {"--what"}} {
+	for _, args := range [][]string{
+		{"--id", "4", "--peers", "http://a:1,http://b:1"},
+		{"--id", "1", "--peers", "a,b"},
+		{"--id", "1", "--peers", "http://127.0.0.1:1", "--listen", "127.0.0.1:0"},
+		{"--what"},
+	} {
 		if err := run(args); err == nil {
 			t.Errorf("run(%q) succeeded, want an error", args)
 		}
