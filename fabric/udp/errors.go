@@ -21,7 +21,7 @@ var (
 	// errOneWay means that the peer's packets arrive but acknowledge nothing.
 	errOneWay = errors.New("peer does not receive this member's datagrams")
 	// errGateClosed means that SetGate has blocked traffic with the peer.
-	errGateClosed = errors.New("UDP link is disabled because the peer is not responding at its Raft peer URL")
+	errGateClosed = errors.New("UDP link is disabled because the peer is not responding at its URL")
 	// errPeerClosed means that the peer closed the session.
 	errPeerClosed = errors.New("session closed by the peer")
 	// errProtocol means that the peer violated the protocol. The link stays down until a new

@@ -206,7 +206,7 @@ func (m *medium) newMemory(size int) ([]byte, error) {
 	}
 	if m.sessions == m.peers {
 		return nil, fmt.Errorf("member %s has reached its limit of peers=%d for locked memory: "+
-			"raise peers in its --dv-rdma if it can lock more memory", m.self, m.peers)
+			"raise it in the RDMA settings if the member can lock more memory", m.self, m.peers)
 	}
 
 	b, err := mapMemory(size)

@@ -26,7 +26,7 @@ var (
 	// ErrPeerClosed means that the peer's process exited or closed the connection.
 	ErrPeerClosed = errors.New("connection closed by the peer")
 	// ErrGateClosed means that the caller has blocked traffic with the peer through SetGate.
-	ErrGateClosed = errors.New("link is disabled because the peer is not responding at its Raft peer URL")
+	ErrGateClosed = errors.New("link is disabled because the peer is not responding at its URL")
 	// ErrReplaced means that a newer session replaced this one.
 	ErrReplaced = errors.New("session was replaced by a newer session")
 	// ErrDisconnected means that Disconnect was called.
