@@ -48,7 +48,7 @@ const (
 	// SectionAudit holds a summary of the statements that a member has stored to detect Byzantine
 	// peers.
 	SectionAudit = 6
-	// SectionLinks lists the members from which a raft member receives traffic directly, without a
+	// SectionLinks lists the members from which a member receives traffic directly, without a
 	// relay.
 	SectionLinks = 7
 	// SectionProgram holds the whole row of a program that publishes through a port of package mesh.

@@ -6,7 +6,7 @@
 //   - A safe message is delivered in the same order, but only after every member of the view is
 //     known to have received it.
 //
-// Applications use a Group, which runs the protocol on a network port and keeps its state on disk.
+// Applications use a Group, which runs the protocol on package mesh and keeps its state on disk.
 // A Group also provides:
 //
 //   - State transfer to members that join. See [GroupConfig].

@@ -9,11 +9,17 @@
 //
 // Replace raft.StartNode with [StartNode], and raft.RestartNode with [RestartNode]:
 //
-//	cfg := raftdv.Config{Network: raftdv.Network{
-//		ClusterID: 1,
-//		Peers:     map[uint64]string{1: "http://10.0.0.1:2380", 2: "http://10.0.0.2:2380", 3: "http://10.0.0.3:2380"},
-//		Dir:       filepath.Join(dataDir, "raftdv"),
-//	}}
+//	cfg := raftdv.Config{
+//		Network: mesh.Config{
+//			ClusterID: 1,
+//			Peers: map[fabric.MemberID]string{
+//				1: "http://10.0.0.1:2380",
+//				2: "http://10.0.0.2:2380",
+//				3: "http://10.0.0.3:2380",
+//			},
+//		},
+//		Dir: filepath.Join(dataDir, "raftdv"),
+//	}
 //	node, err := raftdv.StartNode(raftConfig, peers, cfg) // or raftdv.RestartNode(raftConfig, cfg)
 //
 // If the program's ticks are not 100ms apart, also set Config.TickInterval. Then delete the
@@ -71,8 +77,9 @@
 // through followers in one round trip, recovery from rolled-back disks, detection of Byzantine
 // members, and ordered delivery. None of them adds a duty.
 //
-// [Network] accepts the program's own listener, dialer and TLS configuration. Without mutual TLS,
-// anyone who can reach a member's URL can act as a member.
+// Config.Network, a [mesh.Config], selects the fabrics, and accepts the program's own listener,
+// dialer and TLS configuration. Without mutual TLS, anyone who can reach a member's URL can
+// act as a member.
 //
 // # Related packages
 //

@@ -1,7 +1,7 @@
 // Package stream implements a [fabric.Port] over connections that the caller has dialed and
-// authenticated, such as TCP, TLS or Unix sockets. It works on any network that carries the
-// cluster's peer URLs, so it serves as the fallback for all other fabrics. Package mesh provides
-// dialing and listening for programs that have no connections of their own.
+// authenticated, such as TCP, TLS or Unix sockets. It works on any network that reaches the
+// members' URLs, so it serves as the fallback for all other fabrics. Package mesh dials and
+// authenticates such connections, and runs this fabric on its control streams and relays.
 //
 // # Connections
 //

@@ -1,9 +1,9 @@
 // Package grpcconn carries the connections between raftdv members over a program's existing gRPC
 // server and client connections, so that raftdv needs no port and no credentials of its own.
 //
-// Use [Listen] for raftdv.Network.Listener and [Dialer] for raftdv.Network.Dial. Each connection is
+// Use [Listen] for mesh.Config.Listener and [Dialer] for mesh.Config.Dial. Each connection is
 // one call of the streaming method [Method]. The members' URLs keep the form http://host:port, and
-// host:port selects the client connection. Leave Network.TLS nil, because gRPC's credentials and
+// host:port selects the client connection. Leave Config.TLS nil, because gRPC's credentials and
 // interceptors apply. Any client that may call the method can claim to be a member.
 //
 // The program must
