@@ -105,6 +105,10 @@ func startProgram(s setup) (*program, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
+		return nil, err
+	}
+
 	p := &program{id: s.ID, retries: s.System == baseline, replicas: make([]replica, s.Groups), waiters: map[uint64]waiter{}}
 	id := fabric.MemberID(s.ID)
 	network := mesh.Config{Peers: s.Peers, Listener: l}
