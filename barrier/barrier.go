@@ -30,14 +30,21 @@ func (c *Core) AssignTimestamp(now int64) (seq uint64, s fabric.Timestamp, err e
 	if c.rank < 0 {
 		return 0, s, ErrNotMember
 	}
-	if now = c.readClock(now); !c.CanSend() {
-		c.save()
+
+	now = c.readClock(now)
+	if !c.CanSend() {
+		c.save() // If the reservation has run out, this renews it.
 		return 0, s, ErrWedged
 	}
+
 	c.clock = tick(c.clock, now)
 	c.sent++
+
+	// A member admits its own frame at once.
 	own := &c.streams[c.rank]
-	own.received, own.lastTimestamp = c.sent, c.clock
+	own.received = c.sent
+	own.lastTimestamp = c.clock
+
 	c.raisePromise()
 	c.step()
 	return c.sent, c.clock, nil
@@ -60,43 +67,53 @@ func tick(last fabric.Timestamp, now int64) fabric.Timestamp {
 func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp) (Verdict, error) {
 	switch {
 	case view.Replaces(c.viewID):
-		return Parked, nil
+		return Parked, nil // The sender has installed that view first.
 	case view != c.viewID || c.rank < 0 || !c.view.contains(from):
 		return Dropped, nil
 	}
+
 	i, _ := c.view.rankOf(from.Member)
 	sender := &c.streams[i]
 	switch {
 	case seq <= sender.received:
-		return Dropped, nil
+		return Dropped, nil // duplicate
 	case seq != sender.received+1 || !c.mayAdmit(i, seq):
 		return Parked, nil
 	case !sender.barrier.Before(s) || !sender.lastTimestamp.Before(s):
-		return Dropped, fmt.Errorf("%w: frame %d of %v has timestamp %v, but must be later than %v", ErrTimestamp, seq, from, s, maxTimestamp(sender.barrier, sender.lastTimestamp))
+		// Later frames may have been delivered already, so this one has no place (invariant B2).
+		return Dropped, fmt.Errorf("%w: frame %d of %v has timestamp %v, but must be later than %v",
+			ErrTimestamp, seq, from, s, maxTimestamp(sender.barrier, sender.lastTimestamp))
 	}
-	sender.received, sender.lastTimestamp = seq, s
+
+	// A sender's timestamps increase, so each frame is also a promise.
+	sender.received = seq
+	sender.lastTimestamp = s
 	if !c.isFrozen(i) {
 		sender.barrier = s
 	}
+
+	// No member can deliver the frame until this member's promise has reached it.
 	c.clock = maxTimestamp(c.clock, s)
 	c.raisePromise()
 	c.step()
 	return Admitted, nil
 }
 
-// isFrozen reports whether a view change in which this member takes part proposes to exclude the
-// i-th member. The timestamp up to which that member's frames can be delivered (its barrier) then
-// stops advancing. Frames admitted from it afterwards may turn out not to belong to this view, so
-// they are not delivered until the next view is decided.
+// isFrozen reports whether a ballot that this member has promised excludes the member with rank i.
+// The barrier for that member then stops advancing. Frames admitted from it afterwards may turn out
+// not to belong to this view, so they are not delivered until the next view is decided.
 func (c *Core) isFrozen(i int) bool {
+	// The first test saves the search outside of view changes.
 	return c.everExcluded != 0 && c.everExcluded.has(c.configIndex(c.view.Members[i].Member))
 }
 
-// mayAdmit reports whether frame seq of the i-th member may still be admitted in this view. If that
-// member is being excluded, its frames are admitted only up to the final count that the ballot has
-// fixed (the cut).
+// mayAdmit reports whether frame seq of the member with rank i may still be admitted in this view.
 func (c *Core) mayAdmit(i int, seq uint64) bool {
-	return !c.isFrozen(i) || c.cut != nil && seq <= c.cut[i]
+	if !c.isFrozen(i) {
+		return true
+	}
+	// An excluded member may go on sending, so admit only what is needed to complete the cut.
+	return c.cut != nil && seq <= c.cut[i]
 }
 
 // UnorderedTimestamps allocates timestamps for n frames that are not totally ordered, and returns
@@ -104,7 +121,9 @@ func (c *Core) mayAdmit(i int, seq uint64) bool {
 // clock as those of totally ordered frames, so the two are comparable. now is the fabric's clock in
 // nanoseconds.
 func (c *Core) UnorderedTimestamps(now int64, n int) fabric.Timestamp {
-	first := tick(c.clock, c.readClock(now))
+	now = c.readClock(now)
+	first := tick(c.clock, now)
+
 	c.clock = first
 	for ; n > 1; n-- {
 		c.clock = NextTimestamp(c.clock)
@@ -118,27 +137,33 @@ func NextTimestamp(s fabric.Timestamp) fabric.Timestamp { return tick(s, s.Time)
 // ObserveTimestamp advances the logical clock to the timestamp of a received frame that is not
 // totally ordered. All timestamps assigned afterwards are later than s.
 func (c *Core) ObserveTimestamp(s fabric.Timestamp) {
-	if c.clock = maxTimestamp(c.clock, s); c.rank >= 0 && c.clock.Time > c.reservedUntil {
+	c.clock = maxTimestamp(c.clock, s)
+
+	// Ordered frames are blocked while the clock is beyond the reservation, so extend it now.
+	if c.rank >= 0 && c.clock.Time > c.reservedUntil {
 		c.save()
 	}
 }
 
-// raisePromise advances the timestamp that this member's future frames are guaranteed to exceed. It
-// follows the logical clock, but not beyond the time reserved on disk.
+// raisePromise advances this member's promise to the logical clock.
 func (c *Core) raisePromise() {
-	if c.rank >= 0 && !c.wedged {
-		p := c.clock
-		if p.Time > c.reservedUntil {
-			p = fabric.Timestamp{Time: c.reservedUntil, Logical: math.MaxUint32}
-		}
-		c.promise = maxTimestamp(c.promise, p)
-		c.streams[c.rank].barrier = c.promise
+	// A wedged member's promise is final, because the next view's floor is derived from it.
+	if c.rank < 0 || c.wedged {
+		return
 	}
+
+	// After a restart, only the reservation is left to show what was promised.
+	p := c.clock
+	if p.Time > c.reservedUntil {
+		p = fabric.Timestamp{Time: c.reservedUntil, Logical: math.MaxUint32}
+	}
+
+	c.promise = maxTimestamp(c.promise, p)
+	c.streams[c.rank].barrier = c.promise
 }
 
-// MaxLookahead limits how far into the future a member may promise that it will send no frames, so
-// that others need not wait for it. The range of timestamps that a member reserves on disk is
-// always long enough to cover such a promise.
+// MaxLookahead limits how far a promise may be ahead of the clock. A reservation that is renewed on
+// time always covers such a promise.
 const MaxLookahead = ReservationLength / 4
 
 // Promise guarantees that this member's future frames will have timestamps later than now plus
@@ -149,12 +174,19 @@ const MaxLookahead = ReservationLength / 4
 // Promise advances the logical clock to the promised time, so later views and restarted processes
 // start above a promise just as they start above an assigned timestamp.
 func (c *Core) Promise(now int64, ahead time.Duration) {
-	until := min(c.readClock(now)+int64(min(ahead, MaxLookahead)), c.reservedUntil)
+	// Measure from the fabric's clock. If members measured from their logical clocks, they would push
+	// each other ahead without limit.
+	now = c.readClock(now)
+	ahead = min(ahead, MaxLookahead)
+	until := min(now+int64(ahead), c.reservedUntil)
+
 	if c.rank >= 0 && !c.wedged && until > c.clock.Time {
 		c.clock = fabric.Timestamp{Time: until}
 		c.raisePromise()
 		c.step()
 	}
+
+	// The reservation may be due for renewal even if the promise did not move.
 	c.save()
 }
 
@@ -163,17 +195,22 @@ func (c *Core) SentLast() bool {
 	if c.rank < 0 {
 		return false
 	}
+
 	own := c.streams[c.rank].lastTimestamp
-	return own != c.view.Floor && !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastTimestamp) })
+	if own == c.view.Floor {
+		return false // This member has sent nothing in this view.
+	}
+	return !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastTimestamp) })
 }
 
-// SlowestMember returns the member that holds back delivery of timestamp s the most, because the
-// lower bound that it has promised for its future timestamps is the lowest. It returns zero if
-// every member's bound is at least s.
+// SlowestMember returns the member that holds back delivery of timestamp s the most, because its
+// promise is the lowest. It returns zero if every member's promise is at least s.
 func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
+	lowest := s
 	for i := range c.streams {
-		if b := c.streams[i].barrier; b.Before(s) {
-			id, s = c.view.Members[i].Member, b
+		if b := c.streams[i].barrier; b.Before(lowest) {
+			id = c.view.Members[i].Member
+			lowest = b
 		}
 	}
 	return id
@@ -181,14 +218,22 @@ func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
 
 // AtMajority reports whether a majority of the voters has admitted this member's frame seq. If a
 // majority then continues into the next view, all of its members deliver the frame (invariant O4).
-// Members that are in a view change do not count, because they may have admitted the frame for a
-// ballot that later fails.
 func (c *Core) AtMajority(seq uint64) bool {
-	return c.rank >= 0 && c.view.Config.majority(func(id fabric.MemberID) bool {
+	if c.rank < 0 {
+		return false
+	}
+
+	return c.view.Config.majority(func(id fabric.MemberID) bool {
 		i, member := c.view.rankOf(id)
-		if !member || i == c.rank {
-			return member
+		if !member {
+			return false
 		}
+		if i == c.rank {
+			return true
+		}
+
+		// A wedged member does not count, because it may have admitted the frame for the cut of a
+		// ballot that later fails.
 		r := c.memberRow(i)
 		return r != nil && !r.is(flagWedged) && r.received[c.rank] >= seq
 	})
@@ -205,6 +250,7 @@ func (c *Core) Safe() fabric.Timestamp {
 	if c.rank < 0 {
 		return fabric.Timestamp{}
 	}
+
 	safe := c.barrier
 	for i := range c.view.Members {
 		if i == c.rank {
@@ -212,7 +258,7 @@ func (c *Core) Safe() fabric.Timestamp {
 		}
 		r := c.memberRow(i)
 		if r == nil {
-			return c.view.Floor
+			return c.view.Floor // Every member's barrier starts there.
 		}
 		if r.barrier.Before(safe) {
 			safe = r.barrier
@@ -232,12 +278,13 @@ func (c *Core) Lacks(member, origin int, seq uint64) bool {
 }
 
 // Stable returns the number of frames from the i-th member of the view that all members have
-// received, according to the state that they have published. The caller no longer needs to keep
-// those frames for retransmission.
+// received, according to their rows. The caller no longer needs to keep those frames for
+// retransmission.
 func (c *Core) Stable(i int) uint64 {
 	if c.rank < 0 {
 		return 0
 	}
+
 	n := c.streams[i].received
 	for j := range c.view.Members {
 		if j == c.rank {
@@ -252,17 +299,18 @@ func (c *Core) Stable(i int) uint64 {
 	return n
 }
 
-// raiseBarrier recomputes the barrier, the timestamp up to which frames can be delivered. It is the
-// minimum over all members. Each member contributes the timestamp that it has promised its future
-// frames will exceed, if all frames that it had sent by then have been admitted, and otherwise the
-// timestamp of its last admitted frame.
+// raiseBarrier recomputes the barrier, which is the minimum of the barriers for each member.
 func (c *Core) raiseBarrier() {
 	if c.rank < 0 || len(c.streams) == 0 {
 		return
 	}
+
 	least := fabric.Timestamp{Time: math.MaxInt64}
 	for i := range c.view.Members {
 		m := &c.streams[i]
+
+		// A row can overtake frames. Its promise covers only the frames after r.sent, so it counts
+		// once all earlier ones have been admitted (invariant B2).
 		if r := c.memberRow(i); r != nil && !c.isFrozen(i) && m.received >= r.sent {
 			m.barrier = maxTimestamp(m.barrier, r.promise)
 		}
@@ -270,15 +318,17 @@ func (c *Core) raiseBarrier() {
 			least = m.barrier
 		}
 	}
+
 	c.barrier = maxTimestamp(c.barrier, least)
 }
 
 // Repair asks the caller to send frames First through Last, inclusive, to the member To. Origin is
 // the index in the view of the member that originally sent them.
 type Repair struct {
-	To          fabric.MemberID
-	Origin      int
-	First, Last uint64
+	To     fabric.MemberID
+	Origin int
+	First  uint64
+	Last   uint64
 }
 
 // Repairs returns the frames that this member must send to others, either as a relay or so that all
@@ -293,13 +343,19 @@ func (c *Core) Repairs() []Repair {
 // forwardRepairs returns the frames missing at members for which this member is the relay.
 func (c *Core) forwardRepairs() (repairs []Repair) {
 	for _, p := range c.Forwards() {
-		origin, member := c.view.rankOf(p.Origin)
-		to, isMember := c.view.rankOf(p.To)
-		if !member || !isMember || origin == c.rank || to == c.rank {
+		// The forwarding trees also span non-members, which exchange only rows.
+		origin, originIsMember := c.view.rankOf(p.Origin)
+		to, toIsMember := c.view.rankOf(p.To)
+		if !originIsMember || !toIsMember {
 			continue
 		}
-		if r := c.memberRow(to); r != nil && r.received[origin] < c.streams[origin].received {
-			repairs = append(repairs, Repair{p.To, origin, r.received[origin] + 1, c.streams[origin].received})
+		if origin == c.rank || to == c.rank {
+			continue
+		}
+
+		have := c.streams[origin].received
+		if r := c.memberRow(to); r != nil && r.received[origin] < have {
+			repairs = append(repairs, Repair{To: p.To, Origin: origin, First: r.received[origin] + 1, Last: have})
 		}
 	}
 	return repairs
@@ -311,16 +367,21 @@ func (c *Core) cutRepairs() (repairs []Repair) {
 	if c.cut == nil {
 		return nil
 	}
+
 	for origin, upTo := range c.cut {
 		if c.streams[origin].received < upTo {
-			continue
+			continue // This member is waiting for these frames itself.
 		}
-		for i, m := range c.view.Members {
-			r := c.rowOf(m.Member)
-			if i == c.rank || r == nil || !r.is(flagMember) || r.promised != c.votes.promised || r.received[origin] >= upTo || !c.isRepairer(origin, upTo, r.hears) {
+
+		for _, m := range c.view.Members {
+			r := c.ballotRow(m.Member)
+			if r == nil || r.received[origin] >= upTo {
 				continue
 			}
-			repairs = append(repairs, Repair{m.Member, origin, r.received[origin] + 1, upTo})
+			if c.isRepairer(origin, upTo, r.hears) {
+				first := r.received[origin] + 1
+				repairs = append(repairs, Repair{To: m.Member, Origin: origin, First: first, Last: upTo})
+			}
 		}
 	}
 	return repairs
@@ -334,14 +395,16 @@ func (c *Core) isRepairer(origin int, upTo uint64, hears set) bool {
 	if origin == c.rank {
 		return true
 	}
+
 	canSend := func(i int) bool {
 		id := c.view.Members[i].Member
-		r := c.rowOf(id)
-		return r != nil && r.is(flagMember) && r.promised == c.votes.promised && r.received[origin] >= upTo && hears.has(c.configIndex(id))
+		r := c.ballotRow(id)
+		return r != nil && r.received[origin] >= upTo && hears.has(c.configIndex(id))
 	}
 	if canSend(origin) {
 		return false
 	}
+
 	before := c.rank
 	if !hears.has(c.configIndex(c.self.Member)) {
 		// This member has no direct link to the receiver, so any member that has one takes

@@ -42,8 +42,7 @@ type Output struct {
 	Save []byte
 	// Installed lists the newly installed views, oldest first.
 	Installed []Installed
-	// Publish is true if the row (the state that this member broadcasts) has changed in a way that
-	// other members are waiting for.
+	// Publish is true if the row has changed in a way that other members are waiting for.
 	Publish bool
 }
 
@@ -74,9 +73,11 @@ type Core struct {
 	abandoned      ViewID // newest view that this member abandoned; see restartViews
 	// votes cast on the group's first view, kept in case the member has to vote on that view again
 	initialVotes votes
-	config       Config // newest configuration known to this member
-	peers        []*peer
-	peerIDs      []fabric.MemberID // IDs of the elements of peers
+
+	config  Config // newest configuration known to this member
+	peers   []*peer
+	peerIDs []fabric.MemberID // IDs of the elements of peers
+
 	// sorted member IDs of the view's configuration; bit i of a member set refers to element i
 	configIDs []fabric.MemberID
 	view      *View
@@ -92,41 +93,39 @@ type Core struct {
 	streams     []stream
 	memberPeers []*peer // nil at this member's own rank
 	barrier     fabric.Timestamp
-	now         int64 // latest reading of the fabric's clock
-	// time up to which this member may assign timestamps or promise to skip them; see
-	// reservation.go
-	reservedUntil int64
-	// upper bound on the timestamps used, or promised to be skipped, before this member restarted
-	priorReservation int64
-	farAhead         int64 // logical clock reading when it was first found far ahead of real time; see reservationFor
+
+	// State of the reservation, in nanoseconds on the fabric's clock. See reservation.go.
+	now              int64 // latest reading of that clock
+	reservedUntil    int64 // end of the reservation on stable storage
+	priorReservation int64 // the reservation that this process found when it started
+	farAhead         int64 // the logical clock when it was first found far ahead of now; see reservationFor
 
 	// State of the view change.
-	votes        votes
-	savedVotes   votes // votes on stable storage; only these are published
-	saving       *saving
-	unsaved      bool
-	excluded     set // members that the promised Paxos ballot excludes from the next view
-	everExcluded set // members excluded by any Paxos ballot promised in this view
-	// number of frames per member with which the promised Paxos ballot ends this view, or nil if
-	// not yet known
-	cut           []uint64
-	leading       bool   // whether this process owns the Paxos ballot that it has promised
-	nextConfig    Config // configuration proposed by this member's ballot
-	suspects      []fabric.MemberID
-	hears         []fabric.MemberID
-	heartbeat     uint32
-	progress      uint64    // see Progress
-	revision      uint64    // see Revision
-	peersRevision uint64    // see PeersRevision
-	forwards      []Forward // cached result of Forwards at revision forwardsAt
-	forwardsAt    uint64
-	partlyCut     bool                // cached result of PartlyCut at revision forwardsAt
-	relayCache    [][]fabric.MemberID // cached results of Relays at revision relaysAt, indexed like configIDs
-	relaysCached  set                 // valid elements of relayCache
-	relaysAt      uint64
-	output        Output
-	lastTaken     section // this package's part of the published state, as of the last call to Take
-	scratch       section
+	votes      votes
+	savedVotes votes   // votes on stable storage; only these are published
+	saving     *saving // the write in progress, or nil
+	unsaved    bool    // whether the state has changed since the last write began
+
+	excluded     set      // members that the promised ballot excludes from the next view
+	everExcluded set      // members excluded by any ballot promised in this view
+	cut          []uint64 // cut of the promised ballot, or nil if it is not known yet
+	leading      bool     // whether this process owns the promised ballot
+	nextConfig   Config   // configuration proposed by this member's ballot
+
+	// What the caller has reported, for publication in the row.
+	suspects  []fabric.MemberID
+	hears     []fabric.MemberID
+	heartbeat uint32
+
+	progress      uint64 // see Progress
+	revision      uint64 // see Revision
+	peersRevision uint64 // see PeersRevision
+	forwards      forwardCache
+	relays        relayCache
+
+	output    Output
+	lastTaken section // this member's section as of the last call to Take
+	scratch   section
 }
 
 // stream tracks the totally ordered frames that one member has sent in the current view.
@@ -144,22 +143,19 @@ type votes struct {
 	value    *View
 }
 
-// Errors returned for the state and frames received from peers. The first three indicate a protocol
-// violation by the sender.
+// Errors returned for rows and frames. The first three indicate a protocol violation by the sender.
 var (
 	// ErrUnknownMember is returned for a sender that is not in any known configuration.
 	ErrUnknownMember = errors.New("barrier: unknown member")
-	// ErrRow is returned for a peer's published state (its row) that contradicts the peer's
-	// previous row or the current view.
+	// ErrRow is returned for a row that contradicts the peer's previous row or the current view.
 	ErrRow = errors.New("barrier: peer published inconsistent state")
-	// ErrTimestamp is returned for a frame whose timestamp is not later than the bound that its
-	// sender had promised to stay above.
+	// ErrTimestamp is returned for a frame whose timestamp breaks its sender's promise.
 	ErrTimestamp = errors.New("barrier: frame timestamp is not above the lower bound that its sender announced")
 	// ErrNotMember is returned when this instance cannot send because it is not a member of a view.
 	ErrNotMember = errors.New("barrier: this process is not a member of the current view")
 	// ErrWedged is returned when sending is temporarily blocked, because the view is changing or
-	// the upper bound on this member's timestamps has not been renewed on disk in time. The caller
-	// should retry when CanSend reports true.
+	// this member's reservation has not been renewed on disk in time. The caller should retry when
+	// CanSend reports true.
 	ErrWedged = errors.New("barrier: sending is blocked by a view change or a slow disk")
 )
 
@@ -168,27 +164,47 @@ var (
 // and ErrState or ErrView for invalid saved state.
 func New(s Settings, saved []byte) (*Core, error) {
 	if s.Self == 0 || s.Incarnation == 0 {
-		return nil, fmt.Errorf("%w: member ID %v and incarnation %x must both be nonzero", ErrConfig, s.Self, s.Incarnation)
+		return nil, fmt.Errorf("%w: member ID %v and incarnation %x must both be nonzero",
+			ErrConfig, s.Self, s.Incarnation)
 	}
 	if err := s.Config.validate(); err != nil {
 		return nil, err
 	}
-	c := &Core{self: Instance{s.Self, s.Incarnation, 1}, votesLost: !s.NewMember, externalConfig: s.ExternalConfig, config: s.Config.sorted()}
-	old := &state{view: initialView(c.config), votesLost: c.votesLost}
+
+	config := s.Config.sorted()
+	old := &state{view: initialView(config), votesLost: !s.NewMember}
 	if saved != nil {
 		var err error
-		if old, err = parseState(saved); err != nil {
+		old, err = parseState(saved)
+		if err != nil {
 			return nil, err
 		}
 	}
-	c.reservedUntil, c.votesLost, c.abandoned, c.initialVotes = old.reservedUntil, old.votesLost, old.abandoned, old.initialVotes
-	c.now, c.priorReservation = s.Now, c.reservedUntil
+
+	c := &Core{
+		self:             Instance{Member: s.Self, Incarnation: s.Incarnation, Generation: 1},
+		votesLost:        old.votesLost,
+		externalConfig:   s.ExternalConfig,
+		abandoned:        old.abandoned,
+		initialVotes:     old.initialVotes,
+		config:           config,
+		now:              s.Now,
+		reservedUntil:    old.reservedUntil,
+		priorReservation: old.reservedUntil,
+	}
 	c.enterView(old.view, false)
-	if c.returned = old.returned; saved != nil {
+
+	// The new instance is not a member of the saved view, but it is the same acceptor, and is bound
+	// by its predecessor's votes. Restore them after enterView, which resets them.
+	c.returned = old.returned
+	if saved != nil {
 		old.votes.view = c.viewID
-		c.votes, c.savedVotes = old.votes, old.votes
+		c.votes = old.votes
+		c.savedVotes = old.votes
 		c.updatePeers()
 	}
+
+	// The view in which a process starts is not reported as installed.
 	c.restartViews()
 	c.output = Output{}
 	c.step()
@@ -213,13 +229,19 @@ func (c *Core) Wedged() bool { return c.wedged }
 func (c *Core) Take() Output {
 	out := c.output
 	c.output = Output{}
-	section := &c.scratch
-	c.fillSection(section)
-	// A peer that receives a frame knows that the sender's future timestamps will be later. The
-	// promised lower bound on those timestamps therefore needs to be published only if it goes
+
+	current := &c.scratch
+	c.fillSection(current)
+
+	// A frame implies a promise of its own timestamp, so the promise needs a row only if it goes
 	// beyond the last frame sent.
-	promises := c.rank >= 0 && section.promise != c.lastTaken.promise && c.streams[c.rank].lastTimestamp.Before(section.promise)
-	out.Publish = out.Publish || promises || section.hasNews(&c.lastTaken)
+	promiseRaised := c.rank >= 0 && current.promise != c.lastTaken.promise
+	promiseIsNews := promiseRaised && c.streams[c.rank].lastTimestamp.Before(current.promise)
+	if promiseIsNews || current.hasNews(&c.lastTaken) {
+		out.Publish = true
+	}
+
+	// Swap instead of copying, so that the two sections never share the slices that they reuse.
 	c.lastTaken, c.scratch = c.scratch, c.lastTaken
 	return out
 }
@@ -230,6 +252,7 @@ func (c *Core) SetConfig(cfg Config) error {
 	if err := cfg.validate(); err != nil {
 		return err
 	}
+
 	if cfg.Epoch > c.config.Epoch {
 		c.config = cfg.sorted()
 		c.updatePeers()
@@ -245,7 +268,7 @@ func (c *Core) SetSuspects(ids []fabric.MemberID) {
 	c.step()
 }
 
-// SetHeartbeat sets the maximum interval at which this member will publish its state. The interval
+// SetHeartbeat sets the maximum interval at which this member will publish its row. The interval
 // is announced to peers with microsecond precision.
 func (c *Core) SetHeartbeat(every time.Duration) {
 	c.heartbeat = uint32(min(every/time.Microsecond, math.MaxUint32))
@@ -273,72 +296,110 @@ func (c *Core) mask(ids []fabric.MemberID) (s set) {
 func (c *Core) enterView(v *View, stays bool) {
 	previous := c.view
 	if previous != nil && c.viewID.Number == 0 {
+		// restartViews may bring this member back to the view 0 that it is leaving.
 		c.initialVotes = c.votes
 	}
+
+	// The cuts of v refer to the ranks of its direct predecessor, and mean nothing for another view.
+	// Compare both the number and the hash, because either can match without the other.
 	id := v.ID()
-	// Compare both the view's number and its predecessor's hash, because either can match without
-	// the other.
 	if previous != nil && (v.PreviousHash != c.viewID.Hash || !id.Follows(c.viewID)) {
 		previous = nil
 	}
-	c.view, c.viewID, c.configIDs = v, id, v.Config.ids()
-	c.rank, c.returned = -1, false
+
+	c.view = v
+	c.viewID = id
+	c.configIDs = v.Config.ids()
+	c.returned = false
+	c.rank = -1
 	if v.contains(c.self) {
 		c.rank, _ = v.rankOf(c.self.Member)
 	}
 	if v.Config.Epoch > c.config.Epoch {
 		c.config = v.Config
 	}
+
+	// Each view has its own run of Paxos.
 	c.votes = votes{view: c.viewID}
 	if c.initialVotes.view == c.viewID {
 		c.votes = c.initialVotes
 	}
+	c.excluded = 0
+	c.everExcluded = 0
+	c.cut = nil
+	c.leading = false
+	c.wedged = false
+
 	c.updatePeers()
-	c.clock = maxTimestamp(c.clock, v.Floor)
-	if !stays {
-		c.sent = 0
-	}
-	c.streams = make([]stream, len(v.Members))
-	for i, m := range v.Members {
-		c.streams[i] = stream{lastTimestamp: v.Floor, barrier: v.Floor}
-		if previous != nil && previous.contains(m) {
-			k, _ := previous.rankOf(m.Member)
-			c.streams[i].received = v.Cuts[k]
-		}
-	}
-	c.promise, c.wedged = maxTimestamp(c.promise, v.Floor), false
-	if c.rank >= 0 {
-		c.barrier = v.Floor
-	} else {
-		// A non-member keeps its barrier, because a view that descends from a different initial
-		// configuration may start at a lower timestamp. See nextView.
-		c.barrier = maxTimestamp(c.barrier, v.Floor)
-	}
-	c.raisePromise()
-	c.excluded, c.everExcluded, c.cut, c.leading = 0, 0, nil, false
+	c.resetStreams(previous, stays)
+
+	// Rows that arrived ahead of this view could not be checked against it until now.
 	for _, p := range c.peers {
 		p.value = nil
-		if c.checkRow(p) != nil {
+		if err := c.checkRow(p); err != nil {
 			p.row = nil
 		}
 	}
 	c.output.Publish = true
 }
 
+// resetStreams starts the order of the view that was just entered. previous is its direct
+// predecessor, or nil if this member did not come from there.
+func (c *Core) resetStreams(previous *View, stays bool) {
+	v := c.view
+	if !stays {
+		c.sent = 0
+	}
+
+	c.streams = make([]stream, len(v.Members))
+	for i, m := range v.Members {
+		c.streams[i] = stream{lastTimestamp: v.Floor, barrier: v.Floor}
+		if previous != nil && previous.contains(m) {
+			// Sequence numbers belong to the instance, so they continue from the cut.
+			k, _ := previous.rankOf(m.Member)
+			c.streams[i].received = v.Cuts[k]
+		}
+	}
+
+	// All timestamps of this view are above its floor (invariant B2).
+	c.clock = maxTimestamp(c.clock, v.Floor)
+	c.promise = maxTimestamp(c.promise, v.Floor)
+	if c.rank >= 0 {
+		c.barrier = v.Floor
+	} else {
+		// A non-member keeps its barrier, because a view of another origin may have a lower floor.
+		// See nextView.
+		c.barrier = maxTimestamp(c.barrier, v.Floor)
+	}
+	c.raisePromise()
+}
+
 // adopt enters a decided view. If the view excludes this member, or the member has missed a view in
-// between, the process must rejoin the group under a new identity (Instance).
+// between, the process must rejoin the group as a new instance.
 func (c *Core) adopt(v *View) {
 	wasMember := c.rank >= 0
+	listed := v.contains(c.self)
 	follows := v.ID().Follows(c.viewID)
-	stays := wasMember && follows && v.PreviousHash == c.viewID.Hash && v.contains(c.self) && c.hasFrames(v.Cuts)
-	if wasMember && !stays || v.contains(c.self) && !follows {
+	isSuccessor := follows && v.PreviousHash == c.viewID.Hash
+
+	// An instance stays only if it can deliver the whole cut (invariant O1).
+	continues := wasMember && listed && isSuccessor
+	stays := continues && c.hasFrames(v.Cuts)
+
+	// Any gap in its history ends the instance, even if v lists it. The others see the new generation
+	// in the row, and replace the old one in the next view.
+	left := wasMember && !stays
+	missedView := listed && !follows
+	if left || missedView {
 		c.self.Generation++
 	}
-	// A member that once lost its disk cannot know whether it has voted in views that descend from
-	// a different initial configuration, so it stops voting again.
-	if v.Origin != c.viewID.Origin && c.initialVotes.view.Origin == math.MaxUint64 {
+
+	// A member that once lost its disk cannot know whether it has voted in views of another origin,
+	// so it stops voting again.
+	if v.Origin != c.viewID.Origin && c.initialVotes.view.Origin == lostDiskOrigin {
 		c.votesLost = true
 	}
+
 	c.unsaved = true
 	c.install(v, stays)
 	if c.rank >= 0 {
@@ -371,8 +432,7 @@ func (c *Core) configIndex(id fabric.MemberID) int {
 	return -1
 }
 
-// AppendSection appends this member's membership and ordering state to dst, encoded as one section
-// of the state that it publishes to its peers (its row).
+// AppendSection appends this package's section of the member's row to dst.
 func (c *Core) AppendSection(dst []byte) []byte {
 	c.fillSection(&c.scratch)
 	return c.scratch.append(dst)
@@ -382,10 +442,19 @@ func (c *Core) AppendSection(dst []byte) []byte {
 // aliases c.cut. That is safe because the Core replaces c.cut and never modifies it.
 func (c *Core) fillSection(s *section) {
 	*s = section{
-		view: c.viewID, generation: c.self.Generation, sent: c.sent, promise: c.promise,
-		barrier: c.barrier, highest: c.highestTimestamp(), heartbeat: c.heartbeat, hears: c.mask(c.hears), suspects: c.mask(c.suspects),
-		received: s.received[:0], value: s.value[:0],
+		view:       c.viewID,
+		generation: c.self.Generation,
+		sent:       c.sent,
+		promise:    c.promise,
+		barrier:    c.barrier,
+		highest:    c.highestTimestamp(),
+		heartbeat:  c.heartbeat,
+		hears:      c.mask(c.hears),
+		suspects:   c.mask(c.suspects),
+		received:   s.received[:0],
+		value:      s.value[:0],
 	}
+
 	if c.rank >= 0 {
 		s.flags |= flagMember
 		for i := range c.streams {
@@ -395,21 +464,32 @@ func (c *Core) fillSection(s *section) {
 	if c.wedged {
 		s.flags |= flagWedged
 	}
-	if c.returned || c.viewID.Number == 0 && c.abandoned != (ViewID{}) {
+	startedOver := c.viewID.Number == 0 && c.abandoned != (ViewID{})
+	if c.returned || startedOver {
 		s.flags |= flagAbandoned
 	}
-	if d := &c.savedVotes; d.view == c.viewID {
-		s.promised, s.accepted = d.promised, d.accepted
-		if c.leading && d.promised == c.votes.promised {
-			s.flags, s.excluded = s.flags|flagLeads, c.excluded
-			// The final frame counts (the cut) are published separately only until a value is
-			// accepted, because the value contains them.
-			if c.cut != nil && d.accepted != d.promised {
-				s.flags, s.cut = s.flags|flagCut, c.cut
-			}
+
+	// Only saved votes are published. A vote that a crash could take back must not count toward any
+	// majority (invariant V1).
+	saved := &c.savedVotes
+	if saved.view != c.viewID {
+		return
+	}
+	s.promised = saved.promised
+	s.accepted = saved.accepted
+
+	if c.leading && saved.promised == c.votes.promised {
+		s.flags |= flagLeads
+		s.excluded = c.excluded
+		// The cut is published separately only until a value is accepted, which contains it.
+		if c.cut != nil && saved.accepted != saved.promised {
+			s.flags |= flagCut
+			s.cut = c.cut
 		}
-		if d.value != nil {
-			s.flags, s.value = s.flags|flagValue, appendValue(s.value, d.value, c.view)
-		}
+	}
+
+	if saved.value != nil {
+		s.flags |= flagValue
+		s.value = appendValue(s.value, saved.value, c.view)
 	}
 }

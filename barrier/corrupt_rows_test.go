@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// corruptRow randomly modifies a member's published state s, sometimes with plausible values taken
+// corruptRow randomly modifies a member's row s, sometimes with plausible values taken
 // from pool.
 func corruptRow(r *rand.Rand, s *section, pool []*section) {
 	o := pool[r.IntN(len(pool))]
@@ -105,7 +105,7 @@ func queryAll(c *Core) {
 	c.AppendSection(nil)
 }
 
-// sendCorruptRows passes corrupted versions of member i's published state to member j, and
+// sendCorruptRows passes corrupted versions of member i's row to member j, and
 // occasionally a view that was never decided. It returns the uncorrupted state.
 func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section) *section {
 	from, to := w.nodes[i].core, w.nodes[j].core

@@ -1,6 +1,7 @@
 package barrier
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -31,15 +32,10 @@ type DetectorConfig struct {
 var ErrDetector = errors.New("barrier: invalid detector configuration")
 
 func (c DetectorConfig) withDefaults() DetectorConfig {
-	def := func(v *time.Duration, d time.Duration) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	def(&c.SuspectAfter, 60*time.Millisecond)
-	def(&c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
-	def(&c.RelayWait, 2*c.SuspectAfter/3)
-	def(&c.Grace, suspect.DefaultGrace)
+	c.SuspectAfter = cmp.Or(c.SuspectAfter, 60*time.Millisecond)
+	c.MaxSuspectAfter = cmp.Or(c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
+	c.RelayWait = cmp.Or(c.RelayWait, 2*c.SuspectAfter/3)
+	c.Grace = cmp.Or(c.Grace, suspect.DefaultGrace)
 	return c
 }
 
@@ -47,17 +43,21 @@ func (c DetectorConfig) withDefaults() DetectorConfig {
 // wraps ErrDetector.
 func (c DetectorConfig) Validate() error {
 	c = c.withDefaults()
+
 	var errs []error
-	for _, d := range []struct {
-		name string
-		v    time.Duration
-	}{{"SuspectAfter", c.SuspectAfter}, {"MaxSuspectAfter", c.MaxSuspectAfter}, {"RelayWait", c.RelayWait}, {"Grace", c.Grace}} {
-		if d.v < 0 {
-			errs = append(errs, fmt.Errorf("%w: %s is %v: must not be negative", ErrDetector, d.name, d.v))
+	checkSign := func(name string, d time.Duration) {
+		if d < 0 {
+			errs = append(errs, fmt.Errorf("%w: %s is %v: must not be negative", ErrDetector, name, d))
 		}
 	}
+	checkSign("SuspectAfter", c.SuspectAfter)
+	checkSign("MaxSuspectAfter", c.MaxSuspectAfter)
+	checkSign("RelayWait", c.RelayWait)
+	checkSign("Grace", c.Grace)
+
 	if c.MaxSuspectAfter < c.SuspectAfter {
-		errs = append(errs, fmt.Errorf("%w: MaxSuspectAfter %v is below SuspectAfter %v", ErrDetector, c.MaxSuspectAfter, c.SuspectAfter))
+		errs = append(errs, fmt.Errorf("%w: MaxSuspectAfter %v is below SuspectAfter %v",
+			ErrDetector, c.MaxSuspectAfter, c.SuspectAfter))
 	}
 	return errors.Join(errs...)
 }
@@ -86,6 +86,7 @@ func NewDetector(cfg DetectorConfig, self fabric.MemberID, members Config, now t
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	d := &Detector{cfg: cfg.withDefaults(), self: self, config: members.sorted()}
 	d.peers = suspect.NewDetector(now, d.cfg.limits(), d.cfg.Grace, d.withoutSelf(members.ids()))
 	return d, nil
@@ -102,8 +103,8 @@ func (d *Detector) withoutSelf(ids []fabric.MemberID) []fabric.MemberID {
 	return slices.DeleteFunc(ids, func(id fabric.MemberID) bool { return id == d.self })
 }
 
-// Heard records a heartbeat from a member. Any state update or frame that is newer than all earlier
-// ones counts as a heartbeat. direct is true if it did not pass through a relay.
+// Heard records a heartbeat from a member. Any row or frame that is newer than all earlier ones
+// counts as a heartbeat. direct is true if it did not pass through a relay.
 func (d *Detector) Heard(now time.Duration, id fabric.MemberID, direct bool) {
 	d.peers.Heard(now, id, direct)
 }
@@ -156,20 +157,34 @@ func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []
 			ids = append(ids, id)
 		}
 	}
-	for i := 0; i < len(ids); i++ {
-		id, m := ids[i], d.peers.Monitor(ids[i])
-		if m.Down && !m.Silent && d.peers.Now()-m.DownAt < d.cfg.RelayWait && slices.ContainsFunc(d.peers.Peers(), func(by fabric.MemberID) bool {
-			return !slices.Contains(ids, by) && hears(by, id)
-		}) {
-			// Rescan the list, because the member that was just cleared may receive from other
-			// suspects, which clears them too.
-			ids, i = slices.Delete(ids, i, i+1), -1
-		}
+
+	trusted := func(id fabric.MemberID) bool { return !slices.Contains(ids, id) }
+	mayBeRelayed := func(id fabric.MemberID) bool {
+		witness := func(by fabric.MemberID) bool { return trusted(by) && hears(by, id) }
+		return d.justWentDown(id) && slices.ContainsFunc(d.peers.Peers(), witness)
 	}
-	if !d.config.majority(func(id fabric.MemberID) bool { return !slices.Contains(ids, id) }) {
+
+	// Search from the start each time, because a member that was just cleared may receive from other
+	// suspects, which clears them too.
+	for {
+		i := slices.IndexFunc(ids, mayBeRelayed)
+		if i < 0 {
+			break
+		}
+		ids = slices.Delete(ids, i, i+1)
+	}
+
+	if !d.config.majority(trusted) {
 		return []fabric.MemberID{d.self}
 	}
 	return ids
+}
+
+// justWentDown reports whether the only evidence against a member is that its link failed less than
+// RelayWait ago.
+func (d *Detector) justWentDown(id fabric.MemberID) bool {
+	m := d.peers.Monitor(id)
+	return m.Down && !m.Silent && d.peers.Now()-m.DownAt < d.cfg.RelayWait
 }
 
 // Hears returns the members whose heartbeats arrive directly and on time. The limit is a third of

@@ -14,12 +14,17 @@
 //   - An instance is one uninterrupted membership of a process. A process that restarts or is
 //     excluded from a view rejoins as a new instance.
 //   - A view is a numbered set of instances together with its configuration of voters.
+//   - The origin of a view is the epoch of the configuration that decided the first view of its
+//     sequence. A member's rank is its index in the view.
 //   - A timestamp comes from a hybrid logical clock. Frames are delivered in timestamp order.
 //   - A promise is a member's guarantee that all its future frames will have later timestamps. It
 //     may be ahead of the member's clock.
 //   - The barrier is the minimum of the members' promises, where a promise counts only once all
 //     frames sent before it have arrived. Frames at or before the barrier can be delivered.
 //   - The cut is the number of frames of each member that belong to a view that is ending.
+//   - The floor of a view is the timestamp above which its frames begin.
+//   - A reservation is a time that a member has saved, and that its timestamps and promises do not
+//     exceed.
 //   - A member is wedged while it takes part in a view change. It sends no frames until the next
 //     view.
 //

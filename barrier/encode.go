@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"slices"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -23,9 +22,11 @@ import (
 // encoding.
 func appendView(dst []byte, v *View) []byte {
 	le := binary.LittleEndian
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, v.Origin), v.Number)
+	dst = binary.AppendUvarint(dst, v.Origin)
+	dst = binary.AppendUvarint(dst, v.Number)
 	dst = le.AppendUint64(dst, v.PreviousHash)
 	dst = appendTimestamp(dst, v.Floor)
+
 	dst = binary.AppendUvarint(dst, v.Config.Epoch)
 	for _, ids := range [...][]fabric.MemberID{v.Config.Voters, v.Config.Outgoing, v.Config.Learners} {
 		dst = binary.AppendUvarint(dst, uint64(len(ids)))
@@ -33,6 +34,7 @@ func appendView(dst []byte, v *View) []byte {
 			dst = le.AppendUint64(dst, uint64(id))
 		}
 	}
+
 	dst = binary.AppendUvarint(dst, uint64(len(v.Members)))
 	for i, m := range v.Members {
 		dst = le.AppendUint64(dst, uint64(m.Member))
@@ -40,6 +42,7 @@ func appendView(dst []byte, v *View) []byte {
 		dst = binary.AppendUvarint(dst, uint64(m.Generation))
 		dst = binary.AppendUvarint(dst, v.Since[i])
 	}
+
 	return appendCounts(dst, v.Cuts)
 }
 
@@ -84,21 +87,27 @@ func (v *View) validate() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: view %d: %s", ErrView, v.Number, fmt.Sprintf(format, args...))
 	}
+
 	if err := v.Config.validate(); err != nil {
 		return bad("%v", err)
 	}
-	if c := v.Config.sorted(); !slices.Equal(c.Voters, v.Config.Voters) || !slices.Equal(c.Outgoing, v.Config.Outgoing) || !slices.Equal(c.Learners, v.Config.Learners) {
+	// The order of the IDs affects the hash, and a view must have only one.
+	if sorted := v.Config.sorted(); !sameConfig(&sorted, &v.Config) {
 		return bad("configuration IDs are not sorted")
 	}
 	if v.Origin > v.Config.Epoch {
-		return bad("the initial configuration's epoch %d is later than the current configuration's epoch %d", v.Origin, v.Config.Epoch)
+		return bad("the initial configuration's epoch %d is later than the current configuration's epoch %d",
+			v.Origin, v.Config.Epoch)
 	}
+
 	if v.Number == 0 {
-		if len(v.Members) > 0 || len(v.Cuts) > 0 || v.PreviousHash != 0 || !v.Floor.IsZero() || v.Origin != v.Config.Epoch {
+		hasPredecessor := len(v.Cuts) > 0 || v.PreviousHash != 0 || !v.Floor.IsZero()
+		if hasPredecessor || len(v.Members) > 0 || v.Origin != v.Config.Epoch {
 			return bad("the initial view (number 0) must contain only a configuration")
 		}
 		return nil
 	}
+
 	if len(v.Since) != len(v.Members) {
 		return bad("the view lists %d members, but View.Since has %d elements", len(v.Members), len(v.Since))
 	}
@@ -114,7 +123,9 @@ func (v *View) validate() error {
 			return bad("member %v has the invalid generation number 0", m)
 		}
 	}
-	if !v.Config.majority(func(id fabric.MemberID) bool { _, ok := v.rankOf(id); return ok }) {
+
+	// Every majority that decides the next view must include a member of this one. See nextFloor.
+	if !v.Config.majority(v.hasMember) {
 		return bad("%d members are not a majority of the voters", len(v.Members))
 	}
 	return nil
@@ -127,9 +138,14 @@ type reader struct {
 	bad bool
 }
 
+func (r *reader) fail() {
+	r.bad = true
+	r.b = nil
+}
+
 func (r *reader) u64() uint64 {
 	if len(r.b) < 8 {
-		r.bad, r.b = true, nil
+		r.fail()
 		return 0
 	}
 	v := binary.LittleEndian.Uint64(r.b)
@@ -140,8 +156,9 @@ func (r *reader) u64() uint64 {
 // uvarint reads a uvarint, and rejects any encoding other than the shortest.
 func (r *reader) uvarint() uint64 {
 	v, n := binary.Uvarint(r.b)
-	if n <= 0 || n > 1 && r.b[n-1] == 0 {
-		r.bad, r.b = true, nil
+	padded := n > 1 && r.b[n-1] == 0
+	if n <= 0 || padded {
+		r.fail()
 		return 0
 	}
 	r.b = r.b[n:]
@@ -160,7 +177,8 @@ func (r *reader) u32() uint32 {
 func (r *reader) count() int {
 	n := r.uvarint()
 	if n > MaxMembers {
-		r.bad, n = true, 0
+		r.bad = true
+		return 0
 	}
 	return int(n)
 }
@@ -185,10 +203,17 @@ func (r *reader) counts(dst []uint64) []uint64 {
 }
 
 func (r *reader) view() *View {
-	v := &View{Origin: r.uvarint(), Number: r.uvarint(), PreviousHash: r.u64(), Floor: r.timestamp()}
-	v.Config = Config{r.uvarint(), r.ids(), r.ids(), r.ids()}
+	v := &View{
+		Origin:       r.uvarint(),
+		Number:       r.uvarint(),
+		PreviousHash: r.u64(),
+		Floor:        r.timestamp(),
+		Config:       Config{Epoch: r.uvarint(), Voters: r.ids(), Outgoing: r.ids(), Learners: r.ids()},
+	}
+
 	for range r.count() {
-		v.Members = append(v.Members, Instance{fabric.MemberID(r.u64()), r.u64(), r.u32()})
+		m := Instance{Member: fabric.MemberID(r.u64()), Incarnation: r.u64(), Generation: r.u32()}
+		v.Members = append(v.Members, m)
 		v.Since = append(v.Since, r.uvarint())
 	}
 	v.Cuts = r.counts(nil)

@@ -141,7 +141,7 @@ func manyIDs(n int) (ids []fabric.MemberID) {
 	return ids
 }
 
-// In a group of the maximum size, the membership state must fit in one state update together with
+// In a group of the maximum size, the membership state must fit in one row together with
 // the raft and election state, even if all members join at once.
 func TestEncodedStateOfLargestGroupFitsSizeLimit(t *testing.T) {
 	cfg := Config{Epoch: 1, Voters: manyIDs(MaxMembers)}
@@ -157,7 +157,7 @@ func TestEncodedStateOfLargestGroupFitsSizeLimit(t *testing.T) {
 	stays := section{view: next.ID(), generation: 1, flags: flagMember | flagValue | flagLeads, accepted: ballot{2, 1}, promised: ballot{2, 1},
 		received: counts, value: appendValue(nil, after, next)}
 	cuts := section{view: next.ID(), generation: 1, flags: flagMember | flagCut | flagLeads, promised: ballot{2, 1}, received: counts, cut: counts}
-	// Another large case: a member is added through a joint configuration, and the published state
+	// Another large case: a member is added through a joint configuration, and the row
 	// holds both the view accepted in an older ballot and the frame counts of a newer ballot.
 	few := Config{Epoch: 1, Voters: cfg.Voters[1:]}
 	was := &View{Number: 1, Config: few, Members: next.Members[1:], Since: next.Since[1:]}
@@ -310,7 +310,7 @@ func FuzzMembershipStateParsing(f *testing.F) {
 	})
 }
 
-// These state updates from a peer are well formed, but accepting them would harm the group.
+// These rows from a peer are well formed, but accepting them would harm the group.
 func TestWellFormedButImpossiblePeerStateIsRejected(t *testing.T) {
 	for name, change := range map[string]func(*section){
 		"empty cut":     func(s *section) { s.flags, s.promised = s.flags|flagLeads|flagCut, ballot{1, 3} },

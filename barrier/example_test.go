@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// This example forms a view of two members and orders one frame. It passes state updates (rows) and
+// This example forms a view of two members and orders one frame. It passes rows and
 // frames between the members directly, where a real program would use a fabric and stable storage.
 func Example() {
 	config := barrier.Config{Epoch: 1, Voters: []fabric.MemberID{1, 2}}
@@ -56,7 +56,7 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	// Until a receives a state update from b, it cannot rule out a frame from b with an earlier
+	// Until a receives a row from b, it cannot rule out a frame from b with an earlier
 	// timestamp.
 	deliverable := func() bool { return !a.Barrier().Before(timestamp) && a.AtMajority(seq) }
 	fmt.Println("deliverable before exchanging rows:", deliverable())

@@ -18,9 +18,9 @@ func (c *Core) Progress() uint64 { return c.progress }
 // the result of WantsChange, Ballot, KnowsView, Hears, Forwards or Relays may have changed.
 func (c *Core) Revision() uint64 { return c.revision }
 
-// PeerProgress returns how many of a member's state updates have reported newly received frames, or
-// a change to its view or votes. Sending frames and advancing its timestamp do not count as
-// progress, because a member that receives nothing can keep doing both.
+// PeerProgress returns how many of a member's rows have reported newly received frames, or a change
+// to its view or votes. Sending frames and raising its promise do not count as progress, because a
+// member that receives nothing can keep doing both.
 func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 	if p := c.peer(id); p != nil {
 		return p.progress
@@ -31,7 +31,7 @@ func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 // PeerHeartbeat returns the heartbeat interval that a member has announced, or zero if it is
 // unknown.
 func (c *Core) PeerHeartbeat(id fabric.MemberID) time.Duration {
-	if p := c.peer(id); p != nil && p.row != nil {
+	if p := c.peer(id); p.hasRow() {
 		return time.Duration(p.row.heartbeat) * time.Microsecond
 	}
 	return 0
@@ -43,18 +43,17 @@ func (c *Core) KnowsView(id fabric.MemberID) bool {
 	return id == c.self.Member || c.rowOf(id) != nil
 }
 
-// Behind reports whether a member's published state shows an older view than the current one. If
-// that lasts longer than an exchange of state updates, the caller should send it the view (see
-// AppendView and Learn).
+// Behind reports whether a member's row shows an older view than the current one. If that lasts
+// longer than an exchange of rows, the caller should send it the view (see AppendView and Learn).
 func (c *Core) Behind(id fabric.MemberID) bool {
 	p := c.peer(id)
-	return p != nil && p.row != nil && c.viewID.Replaces(p.row.view)
+	return p.hasRow() && c.viewID.Replaces(p.row.view)
 }
 
 // Hears reports whether member has announced that it receives directly from id.
 func (c *Core) Hears(member, id fabric.MemberID) bool {
-	p := c.peer(member)
-	return p != nil && p.row != nil && p.row.view == c.viewID && p.row.hears.has(c.configIndex(id))
+	r := c.rowOf(member)
+	return r != nil && r.hears.has(c.configIndex(id))
 }
 
 // Ballot returns the owner of the highest known ballot in the current view. on is false if there is
@@ -97,10 +96,12 @@ func (c *Core) PeersRevision() uint64 { return c.peersRevision }
 // Config returns a copy of the newest known configuration.
 func (c *Core) Config() Config { return c.newestConfig().sorted() }
 
-// Blocks reports whether the group is waiting for a member to advance the lower bound on its future
-// timestamps, to receive frames that this member has, or to vote in a ballot. A member that keeps
-// sending heartbeats but blocks for a long time is stuck.
-func (c *Core) Blocks(id fabric.MemberID) bool { return c.blocks(id, c.rowOf(id), c.highestBallot()) }
+// Blocks reports whether the group is waiting for a member to raise its promise, to receive frames
+// that this member has, or to vote in a ballot. A member that keeps sending heartbeats but blocks for
+// a long time is stuck.
+func (c *Core) Blocks(id fabric.MemberID) bool {
+	return c.blocks(id, c.rowOf(id), c.highestBallot())
+}
 
 // Lags reports whether the member id has received fewer frames from the k-th member of the view
 // than this member has. If so, it also returns the count that the lagging member has reported.
@@ -109,6 +110,7 @@ func (c *Core) Lags(id fabric.MemberID, k int) (received uint64, lags bool) {
 	if !member || c.rank < 0 || c.wedged {
 		return 0, false
 	}
+
 	r := c.memberRow(i)
 	if r == nil || r.received[k] >= c.streams[k].received {
 		return 0, false
@@ -122,29 +124,60 @@ func (c *Core) AnyBlocks() bool {
 	return slices.ContainsFunc(c.peers, func(p *peer) bool { return c.blocks(p.id, c.currentRow(p), best) })
 }
 
+// blocks implements Blocks. r is the member's current row or nil, and best is the highest ballot.
 func (c *Core) blocks(id fabric.MemberID, r *section, best ballot) bool {
-	i, member := c.view.rankOf(id)
 	if best != (ballot{}) {
-		if !(member && !c.excluded.has(c.configIndex(id)) || c.view.Config.isVoter(id)) {
-			return false
-		}
-		return r == nil || r.promised != best || r.accepted != best && c.isProposed(best) || c.cut != nil && r.promised == c.votes.promised && member && c.lacksCut(r)
+		return c.blocksBallot(id, r, best)
 	}
+	return c.blocksOrder(id, r)
+}
+
+// blocksBallot reports whether ballot b is waiting for the member with the row r.
+func (c *Core) blocksBallot(id fabric.MemberID, r *section, b ballot) bool {
+	member := c.view.hasMember(id)
+	remains := member && !c.excluded.has(c.configIndex(id))
+	if !remains && !c.view.Config.isVoter(id) {
+		return false
+	}
+
+	if r == nil || r.promised != b {
+		return true
+	}
+	if r.accepted != b && c.isProposed(b) {
+		return true
+	}
+
+	// The local cut belongs to the ballot that this member has promised, which may be lower than b.
+	cutApplies := c.cut != nil && r.promised == c.votes.promised
+	return member && cutApplies && c.lacksCut(r)
+}
+
+// blocksOrder reports whether an admitted frame is waiting for the member with the row r.
+func (c *Core) blocksOrder(id fabric.MemberID, r *section) bool {
+	i, member := c.view.rankOf(id)
 	if !member || c.rank < 0 {
 		return false
 	}
+
 	for k := range c.streams {
-		switch {
-		case c.streams[k].received == 0:
-		case c.streams[i].barrier.Before(c.streams[k].lastTimestamp), r == nil, len(r.received) > 0 && r.received[k] < c.streams[k].received:
+		sender := &c.streams[k]
+		if sender.received == 0 {
+			continue
+		}
+
+		// The sender's last frame needs the member's promise to be delivered,
+		if c.streams[i].barrier.Before(sender.lastTimestamp) {
+			return true
+		}
+		// and its acknowledgement to become stable. The row of a new instance has no counts.
+		if r == nil || (len(r.received) > 0 && r.received[k] < sender.received) {
 			return true
 		}
 	}
 	return false
 }
 
-// lacksCut reports whether the member that published r is missing any of the frames that must be
-// delivered before the view ends (the cut).
+// lacksCut reports whether the member with the row r is missing any frame of the cut.
 func (c *Core) lacksCut(r *section) bool {
 	for k, n := range r.received {
 		if n < c.cut[k] {
@@ -155,13 +188,13 @@ func (c *Core) lacksCut(r *section) bool {
 }
 
 // MissingFromCut returns how many frames a member still has to receive before the current view can
-// end. known is false if the view change's Paxos ballot has not yet fixed the view's final frames
-// (the cut), or the member has not promised the ballot.
+// end. known is false if the ballot has no cut yet, or the member has not promised the ballot.
 func (c *Core) MissingFromCut(id fabric.MemberID) (lacks uint64, known bool) {
-	r := c.rowOf(id)
-	if c.cut == nil || r == nil || !r.is(flagMember) || r.promised != c.votes.promised {
+	r := c.ballotRow(id)
+	if c.cut == nil || r == nil {
 		return 0, false
 	}
+
 	for k, n := range r.received {
 		lacks += c.cut[k] - min(n, c.cut[k])
 	}
@@ -184,7 +217,13 @@ func (s *section) showsProgress(old *section) bool {
 
 // showsViewChange reports whether s shows a step of the view change that old did not.
 func (s *section) showsViewChange(old *section) bool {
-	return s.view != old.view || s.generation != old.generation || s.flags != old.flags ||
-		s.promised != old.promised || s.accepted != old.accepted || !slices.Equal(s.cut, old.cut) ||
-		s.is(flagWedged) && !slices.Equal(s.received, old.received)
+	if s.view != old.view || s.generation != old.generation || s.flags != old.flags {
+		return true
+	}
+	if s.promised != old.promised || s.accepted != old.accepted || !slices.Equal(s.cut, old.cut) {
+		return true
+	}
+
+	// The frames that a wedged member receives bring it closer to the cut.
+	return s.is(flagWedged) && !slices.Equal(s.received, old.received)
 }

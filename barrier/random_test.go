@@ -13,7 +13,7 @@ import (
 
 // walk performs random actions. One seed in four uses walkWeighted, which looks for actions that
 // are possible. The others use walkUniform, in which most actions have no effect, so that frames
-// and state updates stay in flight for a long time.
+// and rows stay in flight for a long time.
 func (w *world) walk(r *rand.Rand, seed uint64) {
 	if seed%4 > 0 {
 		w.walkUniform(r, 300*len(w.nodes))

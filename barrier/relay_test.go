@@ -151,7 +151,7 @@ func TestForwardingRoutesAreDerivedFromReportedLinks(t *testing.T) {
 			t.Errorf("%c forwards %v, want %v", 'A'+i, got, want)
 		}
 	}
-	// This empty state update is rejected.
+	// This empty row is rejected.
 	_ = w.nodes[memberB].core.Row(1, w.nodes[memberA].core.self.Incarnation+50, &fabric.Section{})
 	if got := w.nodes[memberB].core.ownEdges(); len(got) != 3 {
 		t.Errorf("after a malformed row, B forwards %v, want the same 3 edges", got)

@@ -22,7 +22,7 @@ const ReservationLength = time.Minute
 const reservationNanos = int64(ReservationLength)
 
 // readClock records a reading of the fabric's clock and returns it. For a member of the view, the
-// result is capped at the highest time that the member has reserved on disk.
+// result is capped at the reservation.
 func (c *Core) readClock(now int64) int64 {
 	c.now = max(c.now, now)
 	if c.rank >= 0 {
@@ -33,13 +33,19 @@ func (c *Core) readClock(now int64) int64 {
 
 // SetNow records a reading of the fabric's clock without assigning a timestamp. DiskStalled
 // measures time by these readings.
-func (c *Core) SetNow(now int64) { c.now = max(c.now, now) }
+func (c *Core) SetNow(now int64) {
+	c.now = max(c.now, now)
+}
 
 // CanSend reports whether AssignTimestamp would succeed. That requires this member to belong to a
-// view that is not changing. The range of timestamps that it has reserved on disk must also cover
-// both the current time and the next timestamp.
+// view that is not changing. Its reservation must also cover both the current time and the next
+// timestamp.
 func (c *Core) CanSend() bool {
-	return c.rank >= 0 && !c.wedged && max(c.now, tick(c.clock, 0).Time) <= c.reservedUntil
+	if c.rank < 0 || c.wedged {
+		return false
+	}
+	next := tick(c.clock, 0)
+	return max(c.now, next.Time) <= c.reservedUntil
 }
 
 // DiskStalled reports whether a write to stable storage has been pending for half of
@@ -54,29 +60,38 @@ func (c *Core) DiskStalled() bool {
 // time if the clock has been set back. If the group continued without that process and did not
 // reach that time, the result is the group's time instead, because the excess came only from that
 // process's clock.
-func (c *Core) PriorReservation() int64 { return min(c.priorReservation, c.highestTimestamp().Time) }
+func (c *Core) PriorReservation() int64 {
+	return min(c.priorReservation, c.highestTimestamp().Time)
+}
 
 // needsReservation reports whether this instance must reserve timestamps on disk, which is the case
 // if it is a member of the current view or of a successor that it has accepted. Other instances
 // reserve nothing, so that a wrong clock is not recorded on their disks.
 func (c *Core) needsReservation() bool {
-	return c.rank >= 0 || c.votes.value != nil && c.votes.value.contains(c.self)
+	joining := c.rank < 0 && c.votes.value != nil && c.votes.value.contains(c.self)
+	return c.rank >= 0 || joining
 }
 
-// reservationDue reports whether the range of timestamps reserved on disk must be extended, because
-// half of it has elapsed or another member's timestamps have passed its end.
+// reservationDue reports whether the reservation must be extended.
 func (c *Core) reservationDue() bool {
-	return c.rank >= 0 && (c.reservedUntil < c.reservationFor(reservationNanos/2) || c.reservedUntil < c.clock.Time)
+	if c.rank < 0 {
+		return false
+	}
+
+	halfUsed := c.reservedUntil < c.reservationFor(reservationNanos/2)
+	overtaken := c.reservedUntil < c.clock.Time // by another member's timestamps
+	return halfUsed || overtaken
 }
 
-// nextReservation returns the time up to which the next disk write reserves timestamps. It is at
-// least the starting timestamp (Floor) of any view that this member has accepted.
+// nextReservation returns the reservation for the next disk write.
 func (c *Core) nextReservation() int64 {
 	if !c.needsReservation() {
 		return c.reservedUntil
 	}
+
 	n := max(c.reservedUntil, c.reservationFor(reservationNanos), c.clock.Time)
 	if c.votes.value != nil {
+		// Entering the accepted view will raise the promise to its floor without waiting for the disk.
 		n = max(n, c.votes.value.Floor.Time)
 	}
 	return n
@@ -93,44 +108,57 @@ func (c *Core) nextReservation() int64 {
 // group would push timestamps further ahead.
 func (c *Core) reservationFor(ahead int64) int64 {
 	n := c.now + ahead
-	if c.farAhead > c.view.Floor.Time && c.clock.Time > c.farAhead {
+	if c.wasFarAhead() && c.clock.Time > c.farAhead {
 		n = max(n, c.clock.Time+ahead)
 	}
 	return n
 }
 
-// highestTimestamp returns the highest timestamp that this member has used, seen or promised to
-// skip, above which the next view must start. If an earlier instance of this member belonged to the
-// view, the result also covers all timestamps that the earlier instance had reserved on disk.
+// wasFarAhead reports whether farAhead was recorded in the current view.
+func (c *Core) wasFarAhead() bool {
+	return c.farAhead > c.view.Floor.Time
+}
+
+// highestTimestamp returns the highest timestamp that this member has used, seen or promised, above
+// which the next view must start.
 func (c *Core) highestTimestamp() fabric.Timestamp {
-	if _, was := c.view.rankOf(c.self.Member); c.rank >= 0 || !was || c.priorReservation == 0 {
+	replaced := c.rank < 0 && c.view.hasMember(c.self.Member)
+	if !replaced || c.priorReservation == 0 {
 		return c.clock
 	}
+
+	// An earlier instance of this member belongs to the view, and may have promised anything within
+	// its reservation. One more nanosecond covers all logical counters of the last one.
 	return maxTimestamp(c.clock, fabric.Timestamp{Time: c.priorReservation + 1})
 }
 
-// nextFloor returns the timestamp at which the next view starts (its floor). It must not be below
-// any timestamp up to which a member has delivered in this view. No member can deliver beyond the
-// lower bound that any other member has promised for its future timestamps. It is therefore enough
-// that one member of the view has joined the ballot, because that member has stopped sending and
-// its promised timestamp is final.
+// nextFloor returns the floor of the next view. It must not be below any barrier of this view, and no
+// member's barrier passes any other member's promise. It is therefore enough that one member of the
+// view has joined the ballot, because that member is wedged and its promise is final.
 //
 // If all members have restarted, there is no such instance, and the timestamps that they reserved
 // on disk are used instead. A majority of the voters has joined the ballot and a majority were
 // members, so at least one voter is in both sets and still has its reservation.
 func (c *Core) nextFloor() fabric.Timestamp {
-	alive := c.rank >= 0
-	members, others := maxTimestamp(c.view.Floor, c.clock), c.highestTimestamp()
+	anyMember := c.rank >= 0
+	members := maxTimestamp(c.view.Floor, c.clock)
+	others := c.highestTimestamp()
+
 	for _, p := range c.peers {
-		switch r := c.currentRow(p); {
-		case r == nil || r.promised != c.votes.promised:
-		case r.is(flagMember):
-			alive, members = true, maxTimestamp(members, r.highest)
-		default:
+		r := c.currentRow(p)
+		if r == nil || r.promised != c.votes.promised {
+			continue
+		}
+		if r.is(flagMember) {
+			anyMember = true
+			members = maxTimestamp(members, r.highest)
+		} else {
 			others = maxTimestamp(others, r.highest)
 		}
 	}
-	if alive {
+
+	// Reservations are the last resort, because they make timestamps jump ahead of the clocks.
+	if anyMember {
 		return members
 	}
 	return maxTimestamp(members, others)

@@ -21,24 +21,40 @@ import (
 // and number (invariant V1), because each configuration has only one view 0 and a member never
 // votes again in a view that it has abandoned.
 
-// restartViews starts a new sequence of views from the newest configuration (its memberless view 0)
-// if this member has no view or its view has lost its quorum, and reports whether it did. A
-// restarted process may have an older configuration than its predecessor. It does not start from
-// that older configuration, because it would forget its votes in the newer one.
+// lostDiskOrigin is the origin in Core.initialVotes of a member that once lost its disk. No epoch is
+// higher, so restartViews treats the member as if it had already voted in a newer view 0.
+const lostDiskOrigin = math.MaxUint64
+
+// restartViews moves to the view 0 of the newest configuration if this member has no view or its
+// view has lost its quorum, and reports whether it did.
 func (c *Core) restartViews() bool {
-	if !c.externalConfig || c.config.Epoch <= c.view.Config.Epoch || c.config.Epoch < c.initialVotes.view.Origin || c.viewID.Number > 0 && !c.quorumLost() {
+	if !c.externalConfig || c.config.Epoch <= c.view.Config.Epoch {
 		return false
 	}
+	// A restarted process may have an older configuration than its predecessor. If it started from
+	// that one, it would forget its votes in the newer one.
+	if c.config.Epoch < c.initialVotes.view.Origin {
+		return false
+	}
+
 	if c.viewID.Number > 0 {
+		if !c.quorumLost() {
+			return false
+		}
 		c.abandoned = c.viewID
 	}
+
+	// Peers reject the row of an instance that goes back to a view 0, so become a new one.
 	c.self.Generation++
-	c.unsaved, c.savedVotes = true, votes{}
+	c.unsaved = true
+	c.savedVotes = votes{}
+
 	// Drop the votes of the pending write. If the member returned to the view before the write
 	// completed, it would publish them and then retract them.
 	if s := c.saving; s != nil {
 		c.saving = &saving{reservedUntil: s.reservedUntil, since: s.since}
 	}
+
 	c.install(initialView(c.config), false)
 	return true
 }
@@ -48,7 +64,8 @@ func (c *Core) restartViews() bool {
 // of any configuration, however, so it never again takes part in deciding a first view.
 func (c *Core) regainVote() {
 	if c.votesLost {
-		c.votesLost, c.initialVotes = false, votes{view: ViewID{Origin: math.MaxUint64}}
+		c.votesLost = false
+		c.initialVotes = votes{view: ViewID{Origin: lostDiskOrigin}}
 	}
 }
 
@@ -59,21 +76,37 @@ func (c *Core) isFork(v ViewID) bool {
 }
 
 // quorumLost reports whether the next view can never be decided, because the view's configuration,
-// the configuration of an accepted proposal, or the newest configuration has lost its majority. A
-// voter is lost if it has abandoned this view, is in a conflicting view, or is in an older view and
-// never voted for this one. For the first two configurations, a voter is also lost if it has been
-// removed and is suspected.
+// the configuration of an accepted value, or the newest configuration has lost its majority.
 func (c *Core) quorumLost() bool {
-	stays := func(id fabric.MemberID) bool {
-		p := c.peer(id)
-		if p == nil || p.row == nil {
-			return id != c.self.Member || !c.returned
-		}
-		abandoned := p.row.is(flagAbandoned) && (p.row.view == c.viewID || p.row.view.Origin > c.view.Config.Epoch)
-		return !abandoned && !c.isFork(p.row.view) && !c.deniesView(id)
+	// A suspected voter may come back, unless it has also been removed.
+	available := func(id fabric.MemberID) bool {
+		gone := !c.config.isVoter(id) && slices.Contains(c.suspects, id)
+		return !gone && c.supportsView(id)
 	}
-	counts := func(id fabric.MemberID) bool {
-		return stays(id) && (c.config.isVoter(id) || !slices.Contains(c.suspects, id))
+	if !c.view.Config.majority(available) {
+		return true
 	}
-	return !c.view.Config.majority(counts) || c.votes.value != nil && !c.votes.value.Config.majority(counts) || !c.config.majority(stays)
+
+	// Later ballots may have to propose an accepted value again, and then need its voters too.
+	if v := c.votes.value; v != nil && !v.Config.majority(available) {
+		return true
+	}
+	return !c.config.majority(c.supportsView)
+}
+
+// supportsView reports whether a voter may still vote in the current view. It does not if it has
+// abandoned the view, is in a conflicting one, or is in an older one and never voted for this one.
+func (c *Core) supportsView(id fabric.MemberID) bool {
+	if id == c.self.Member {
+		return !c.returned
+	}
+	p := c.peer(id)
+	if !p.hasRow() {
+		return true
+	}
+
+	// The flag concerns this view if the peer has returned to it, or has started over from a newer
+	// configuration.
+	abandoned := p.row.is(flagAbandoned) && (p.row.view == c.viewID || p.row.view.Origin > c.view.Config.Epoch)
+	return !abandoned && !c.isFork(p.row.view) && !c.deniesView(id)
 }

@@ -161,7 +161,7 @@ func TestViewFormsAfterRollingReplacement(t *testing.T) {
 }
 
 // With this seed, a member abandons a view and returns to it while its vote is still being written.
-// Its published state must not contain that vote, which it has discarded. The simulation panics if
+// Its row must not contain that vote, which it has discarded. The simulation panics if
 // a member contradicts what it published before.
 func TestMemberReturningToAbandonedViewDoesNotPublishUnsavedVote(t *testing.T) {
 	w := newReplacingWorld(5)
@@ -432,7 +432,7 @@ func TestVoterAbandonsViewAfterOnlyOtherVoterDoes(t *testing.T) {
 }
 
 // A member that adopts a view without a quorum must abandon it immediately, because no peer is left
-// whose state update would trigger another check.
+// whose row would trigger another check.
 func TestViewWithoutQuorumIsAbandonedImmediately(t *testing.T) {
 	w := settledWorld(t, 3)
 	c := w.nodes[memberA].core

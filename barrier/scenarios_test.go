@@ -81,7 +81,7 @@ func olderValue(t *testing.T, w *world) {
 	w.learn(memberA, memberB)
 }
 
-// readRows delivers the newest published state of the members in from to the member to.
+// readRows delivers the newest row of the members in from to the member to.
 func (w *world) readRows(to int, from ...int) {
 	for _, i := range from {
 		_ = w.publish(i, to) && w.read(i, to)

@@ -3,6 +3,7 @@ package barrier
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -72,16 +73,22 @@ type ballot struct {
 }
 
 func (b ballot) above(o ballot) bool {
-	return b.round > o.round || b.round == o.round && b.owner > o.owner
+	if b.round != o.round {
+		return b.round > o.round
+	}
+	return b.owner > o.owner
 }
 
 // set is a bit set of members. Bit i represents the i-th ID of the configuration.
 type set uint64
 
-func (s set) has(i int) bool { return i >= 0 && s>>i&1 != 0 }
+// has reports whether bit i is set. It is false for the -1 with which configIndex reports an unknown
+// member.
+func (s set) has(i int) bool {
+	return i >= 0 && (s>>i)&1 != 0
+}
 
-// section is the decoded form of the membership and ordering state that a member publishes to its
-// peers.
+// section is the decoded form of this package's section of a row.
 type section struct {
 	view       ViewID
 	generation uint32
@@ -107,6 +114,7 @@ func (s *section) is(flag uint32) bool { return s.flags&flag != 0 }
 func (s *section) append(dst []byte) []byte {
 	le := binary.LittleEndian
 	v := make([]byte, 0, 512)
+
 	v = le.AppendUint64(v, s.view.Number)
 	v = le.AppendUint64(v, s.view.Hash)
 	v = le.AppendUint32(v, s.generation)
@@ -127,11 +135,13 @@ func (s *section) append(dst []byte) []byte {
 		v = le.AppendUint64(v, uint64(m))
 	}
 	v = le.AppendUint64(v, s.view.Origin)
+
 	v = appendCounts(v, s.received)
 	if s.is(flagCut) {
 		v = appendCounts(v, s.cut)
 	}
 	v = append(v, s.value...)
+
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionBarrier, Version: sectionVersion, Value: v})
 }
 
@@ -139,34 +149,49 @@ func (s *section) append(dst []byte) []byte {
 // error, the contents of s are undefined until the next successful parse.
 func (s *section) parse(raw *fabric.Section) error {
 	s.raw = append(s.raw[:0], raw.Value...)
-	b, le := s.raw, binary.LittleEndian
+	b := s.raw
 	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
-		return fmt.Errorf("barrier: peer's membership state is truncated or has an unsupported version (version %d, %d bytes)", raw.Version, len(b))
+		return truncatedError(raw)
 	}
+
+	le := binary.LittleEndian
 	stamp := func(time, logical int) fabric.Timestamp {
 		return fabric.Timestamp{Time: int64(le.Uint64(b[time:])), Logical: le.Uint32(b[logical:])}
 	}
 	*s = section{
-		raw: s.raw, received: s.received, cut: s.cut,
 		view:       viewOf(b),
-		generation: le.Uint32(b[16:]), flags: le.Uint32(b[20:]), sent: le.Uint64(b[24:]),
-		promise: stamp(32, 40), barrier: stamp(72, 60), highest: stamp(80, 88),
-		promised:  ballot{le.Uint32(b[44:]), fabric.MemberID(le.Uint64(b[48:]))},
-		accepted:  ballot{le.Uint32(b[56:]), fabric.MemberID(le.Uint64(b[64:]))},
-		heartbeat: le.Uint32(b[92:]), hears: set(le.Uint64(b[96:])), suspects: set(le.Uint64(b[104:])), excluded: set(le.Uint64(b[112:])),
+		generation: le.Uint32(b[16:]),
+		flags:      le.Uint32(b[20:]),
+		sent:       le.Uint64(b[24:]),
+		promise:    stamp(32, 40),
+		promised:   ballot{round: le.Uint32(b[44:]), owner: fabric.MemberID(le.Uint64(b[48:]))},
+		accepted:   ballot{round: le.Uint32(b[56:]), owner: fabric.MemberID(le.Uint64(b[64:]))},
+		barrier:    stamp(72, 60),
+		highest:    stamp(80, 88),
+		heartbeat:  le.Uint32(b[92:]),
+		hears:      set(le.Uint64(b[96:])),
+		suspects:   set(le.Uint64(b[104:])),
+		excluded:   set(le.Uint64(b[112:])),
+		received:   s.received[:0],
+		cut:        s.cut[:0],
+		raw:        s.raw,
 	}
+
 	r := reader{b: b[sectionFixedLen:]}
-	s.received = r.counts(s.received[:0])
-	if s.cut = s.cut[:0]; s.is(flagCut) {
+	s.received = r.counts(s.received)
+	if s.is(flagCut) {
 		s.cut = r.counts(s.cut)
 	}
 	if s.is(flagValue) {
+		// The value can be decoded only against its view, so checkRow does that.
 		s.value = r.b
 	} else if len(r.b) > 0 && raw.Version == sectionVersion {
-		r.bad = true
+		r.bad = true // Only a later version may append fields.
 	}
+
 	if r.bad {
-		return fmt.Errorf("barrier: peer's membership state (version %d, %d bytes) has malformed lists of frame counts", raw.Version, len(b))
+		return fmt.Errorf("barrier: peer's membership state (version %d, %d bytes) has malformed lists of frame counts",
+			raw.Version, len(b))
 	}
 	if raw.Version == sectionVersion && s.flags&^knownFlags != 0 {
 		return fmt.Errorf("barrier: invalid membership state from peer: reserved bits are set in flags %#x", s.flags)
@@ -174,30 +199,39 @@ func (s *section) parse(raw *fabric.Section) error {
 	return s.validate()
 }
 
-// LatestTimestamp returns the latest time in a peer's encoded ordering state, so that callers can
-// reject state that is too far ahead of their own clock. It returns an error if raw is too short.
+func truncatedError(raw *fabric.Section) error {
+	return fmt.Errorf("barrier: peer's membership state is truncated or has an unsupported version "+
+		"(version %d, %d bytes)", raw.Version, len(raw.Value))
+}
+
+// LatestTimestamp returns the latest time in a section, so that callers can reject a row that is too
+// far ahead of their own clock. It returns an error if raw is too short.
 func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
-	b, le := raw.Value, binary.LittleEndian
+	b := raw.Value
 	if len(b) < sectionFixedLen {
-		return fabric.Timestamp{}, fmt.Errorf("barrier: peer's membership state is truncated or has an unsupported version (version %d, %d bytes)", raw.Version, len(b))
+		return fabric.Timestamp{}, truncatedError(raw)
 	}
-	high := max(int64(le.Uint64(b[32:])), int64(le.Uint64(b[72:])), int64(le.Uint64(b[80:])))
-	// If the peer's state contains an accepted proposal for the next view, also consider the
-	// timestamp at which that view starts (Floor).
+
+	le := binary.LittleEndian
+	promise := int64(le.Uint64(b[32:]))
+	barrier := int64(le.Uint64(b[72:]))
+	highest := int64(le.Uint64(b[80:]))
+	high := max(promise, barrier, highest)
+
+	// The floor of an accepted value counts too, because it advances all clocks if it is decided.
 	if flags := le.Uint32(b[20:]); flags&flagValue != 0 {
 		r := reader{b: b[sectionFixedLen:]}
-		r.counts(nil)
+		r.counts(nil) // received
 		if flags&flagCut != 0 {
 			r.counts(nil)
 		}
-		r.uvarint()
+		r.uvarint() // the value's flags
 		high = max(high, r.timestamp().Time)
 	}
 	return fabric.Timestamp{Time: high}, nil
 }
 
-// SectionView returns the view that a member is in, according to its encoded membership state. It
-// returns false if raw is too short.
+// SectionView returns the view that a section belongs to. It returns false if raw is too short.
 func SectionView(raw *fabric.Section) (ViewID, bool) {
 	if len(raw.Value) < sectionFixedLen {
 		return ViewID{}, false
@@ -213,45 +247,60 @@ func viewOf(b []byte) ViewID {
 func (s *section) validate() error {
 	switch {
 	case s.generation == 0:
-		return fmt.Errorf("barrier: invalid membership state from peer: generation number must not be 0")
+		return errors.New("barrier: invalid membership state from peer: generation number must not be 0")
 	case s.accepted.above(s.promised):
 		return fmt.Errorf("barrier: accepted ballot %v is above promised ballot %v", s.accepted, s.promised)
 	case s.is(flagValue) != (s.accepted != ballot{}):
-		return fmt.Errorf("barrier: an accepted Paxos ballot and its value must be present together, but the ballot is %v and the flags are %#x", s.accepted, s.flags)
+		return fmt.Errorf("barrier: an accepted Paxos ballot and its value must be present together, "+
+			"but the ballot is %v and the flags are %#x", s.accepted, s.flags)
 	case !s.is(flagLeads) && (s.excluded != 0 || s.is(flagCut)):
-		return fmt.Errorf("barrier: only the proposer of a view change may exclude members or publish final frame counts, but flags are %#x", s.flags)
+		return fmt.Errorf("barrier: only the proposer of a view change may exclude members "+
+			"or publish final frame counts, but flags are %#x", s.flags)
 	case !s.is(flagMember) && len(s.received) > 0:
-		return fmt.Errorf("barrier: peer is not a member of the view, but reports frames received from %d members", len(s.received))
+		return fmt.Errorf("barrier: peer is not a member of the view, but reports frames received from %d members",
+			len(s.received))
 	}
 	return nil
 }
 
 // hasNews reports whether s differs from old in a way that other members are waiting for. It
-// ignores the lower bound on future timestamps (promise), which Take checks separately.
+// ignores the promise, which Take checks separately.
 func (s *section) hasNews(old *section) bool {
-	return s.view != old.view || s.generation != old.generation || s.flags != old.flags ||
-		s.promised != old.promised || s.accepted != old.accepted || s.hears != old.hears || s.suspects != old.suspects ||
-		s.is(flagWedged) && !slices.Equal(s.received, old.received) || !slices.Equal(s.cut, old.cut) || s.heartbeat != old.heartbeat
+	if s.showsViewChange(old) {
+		return true
+	}
+	return s.hears != old.hears || s.suspects != old.suspects || s.heartbeat != old.heartbeat
 }
 
-// EqualExceptClock reports whether two encodings (sections) of a member's published ordering state,
-// including their headers, differ at most in the highest timestamp, and that timestamp has advanced
-// by less than the duration by. If so, it is safe to republish the older section. The highest
-// timestamp is read only from sections that contain a Paxos promise, and the first such section
-// differs from its predecessor in other fields too.
+// EqualExceptClock reports whether two encoded sections, including their headers, differ at most in
+// the highest timestamp, and that timestamp has advanced by less than the duration by. If so, it is
+// safe to republish the older section. The highest timestamp is read only from sections that contain
+// a promised ballot, and the first such section differs from its predecessor in other fields too.
 func EqualExceptClock(section, before []byte, by time.Duration) bool {
-	const from, to = fabric.SectionHeaderLen + 80, fabric.SectionHeaderLen + 92
-	if len(section) != len(before) || len(section) < to || !bytes.Equal(section[to:], before[to:]) || !bytes.Equal(section[:from], before[:from]) {
+	// The highest timestamp occupies these bytes.
+	const (
+		from = fabric.SectionHeaderLen + 80
+		to   = fabric.SectionHeaderLen + 92
+	)
+	if len(section) != len(before) || len(section) < to {
 		return false
 	}
+	if !bytes.Equal(section[to:], before[to:]) || !bytes.Equal(section[:from], before[:from]) {
+		return false
+	}
+
 	le := binary.LittleEndian
-	return int64(le.Uint64(section[from:])-le.Uint64(before[from:])) < int64(by)
+	advance := time.Duration(le.Uint64(section[from:]) - le.Uint64(before[from:]))
+	return advance < by
 }
 
-// checkAfter returns an error if a correct member could not have published the state s after the
-// state old.
+// checkAfter returns an error if a correct instance could not have published s after old.
 func (s *section) checkAfter(old *section) error {
-	falls := func(what string, s, old any) error { return fmt.Errorf("%s decreased from %v to %v", what, old, s) }
+	falls := func(what string, s, old any) error {
+		return fmt.Errorf("%s decreased from %v to %v", what, old, s)
+	}
+
+	// These hold for the whole life of an instance (invariant B1).
 	switch {
 	case s.view != old.view && !s.view.Replaces(old.view):
 		return falls("view", s.view, old.view)
@@ -261,19 +310,26 @@ func (s *section) checkAfter(old *section) error {
 		return falls("promise", s.promise, old.promise)
 	case s.barrier.Before(old.barrier):
 		return falls("barrier", s.barrier, old.barrier)
-	case s.view != old.view:
+	}
+
+	// The rest starts again with each view.
+	if s.view != old.view {
 		return nil
+	}
+	switch {
 	case old.promised.above(s.promised):
 		return falls("promised ballot", s.promised, old.promised)
 	case old.accepted.above(s.accepted):
 		return falls("accepted ballot", s.accepted, old.accepted)
 	case old.is(flagWedged) && !s.is(flagWedged):
-		return fmt.Errorf("peer withdrew from a view change without moving to a new view")
+		return errors.New("peer withdrew from a view change without moving to a new view")
 	case old.is(flagWedged) && (s.sent != old.sent || s.promise != old.promise):
-		return fmt.Errorf("peer sent frames or advanced its promised timestamp during a view change")
+		return errors.New("peer sent frames or advanced its promised timestamp during a view change")
 	case len(s.received) != len(old.received):
-		return fmt.Errorf("number of per-member counts of received frames changed from %d to %d within one view", len(old.received), len(s.received))
+		return fmt.Errorf("number of per-member counts of received frames changed from %d to %d within one view",
+			len(old.received), len(s.received))
 	}
+
 	for i := range s.received {
 		if s.received[i] < old.received[i] {
 			return falls("received", s.received, old.received)
@@ -300,43 +356,59 @@ func appendValue(dst []byte, v, previous *View) []byte {
 	if sameConfig(&v.Config, &previous.Config) {
 		flags = valueSameConfig
 	}
-	dst = appendTimestamp(append(dst, flags), v.Floor)
-	if flags == 0 {
-		oldIDs := previous.Config.ids()
-		added := slices.DeleteFunc(v.Config.ids(), func(id fabric.MemberID) bool { return slices.Contains(oldIDs, id) })
-		dst = binary.AppendUvarint(binary.AppendUvarint(dst, v.Config.Epoch), uint64(len(added)))
-		for _, id := range added {
-			dst = le.AppendUint64(dst, uint64(id))
-		}
-		all := slices.Concat(oldIDs, added)
-		slices.Sort(all)
-		for _, ids := range [...][]fabric.MemberID{v.Config.Voters, v.Config.Outgoing, v.Config.Learners} {
-			var mask set
-			for i, id := range all {
-				if slices.Contains(ids, id) {
-					mask |= 1 << i
-				}
-			}
-			dst = le.AppendUint64(dst, uint64(mask))
-		}
+	dst = append(dst, flags)
+	dst = appendTimestamp(dst, v.Floor)
+	if flags&valueSameConfig == 0 {
+		dst = appendConfigChange(dst, &v.Config, &previous.Config)
 	}
+
 	var mask set
 	for i, id := range v.Config.ids() {
-		if _, ok := v.rankOf(id); ok {
+		if v.hasMember(id) {
 			mask |= 1 << i
 		}
 	}
 	dst = le.AppendUint64(dst, uint64(mask))
+
 	for _, m := range v.Members {
 		if previous.contains(m) {
 			dst = append(dst, 0)
 			continue
 		}
-		dst = le.AppendUint64(append(dst, 1), m.Incarnation)
+		dst = append(dst, 1)
+		dst = le.AppendUint64(dst, m.Incarnation)
 		dst = binary.AppendUvarint(dst, uint64(m.Generation))
 	}
+
 	for _, n := range v.Cuts {
 		dst = binary.AppendUvarint(dst, n)
+	}
+	return dst
+}
+
+// appendConfigChange appends cfg, encoded as a difference from previous. See appendValue.
+func appendConfigChange(dst []byte, cfg, previous *Config) []byte {
+	le := binary.LittleEndian
+	oldIDs := previous.ids()
+	added := slices.DeleteFunc(cfg.ids(), func(id fabric.MemberID) bool { return slices.Contains(oldIDs, id) })
+
+	dst = binary.AppendUvarint(dst, cfg.Epoch)
+	dst = binary.AppendUvarint(dst, uint64(len(added)))
+	for _, id := range added {
+		dst = le.AppendUint64(dst, uint64(id))
+	}
+
+	// Two configurations have at most 2 × MaxMembers IDs, which just fit in a mask.
+	all := slices.Concat(oldIDs, added)
+	slices.Sort(all)
+	for _, ids := range [...][]fabric.MemberID{cfg.Voters, cfg.Outgoing, cfg.Learners} {
+		var mask set
+		for i, id := range all {
+			if slices.Contains(ids, id) {
+				mask |= 1 << i
+			}
+		}
+		dst = le.AppendUint64(dst, uint64(mask))
 	}
 	return dst
 }
@@ -344,42 +416,43 @@ func appendValue(dst []byte, v, previous *View) []byte {
 // parseValue is the inverse of appendValue. It ignores trailing bytes, which a later version may
 // add.
 func parseValue(b []byte, previous *View) (*View, error) {
+	v := &View{
+		Origin:       previous.Origin,
+		Number:       previous.Number + 1,
+		PreviousHash: previous.hash(),
+		Config:       previous.Config,
+	}
+
 	r := reader{b: b}
-	v := &View{Origin: previous.Origin, Number: previous.Number + 1, PreviousHash: previous.hash(), Config: previous.Config}
 	flags := r.uvarint()
 	v.Floor = r.timestamp()
 	if flags&valueSameConfig == 0 {
-		v.Config = Config{Epoch: r.uvarint()}
-		all := slices.Concat(previous.Config.ids(), r.ids())
-		slices.Sort(all)
-		for _, ids := range [...]*[]fabric.MemberID{&v.Config.Voters, &v.Config.Outgoing, &v.Config.Learners} {
-			mask := set(r.u64())
-			for i, id := range all {
-				if mask.has(i) {
-					*ids = append(*ids, id)
-				}
-			}
-		}
+		v.Config = r.configChange(&previous.Config)
 	}
+
 	mask := set(r.u64())
 	for i, id := range v.Config.ids() {
 		if !mask.has(i) {
 			continue
 		}
+
 		m := Instance{Member: id}
-		if r.uvarint() == 0 {
+		if stays := r.uvarint() == 0; stays {
 			j, ok := previous.rankOf(id)
 			if !ok {
-				return nil, fmt.Errorf("%w: view %d: member %v is marked as continuing from the previous view, but was not in it", ErrView, v.Number, id)
+				return nil, fmt.Errorf("%w: view %d: member %v is marked as continuing from the previous view, "+
+					"but was not in it", ErrView, v.Number, id)
 			}
 			m = previous.Members[j]
 			v.Since = append(v.Since, previous.Since[j])
 		} else {
-			m.Incarnation, m.Generation = r.u64(), r.u32()
+			m.Incarnation = r.u64()
+			m.Generation = r.u32()
 			v.Since = append(v.Since, v.Number)
 		}
 		v.Members = append(v.Members, m)
 	}
+
 	for range previous.Members {
 		v.Cuts = append(v.Cuts, r.uvarint())
 	}
@@ -389,6 +462,19 @@ func parseValue(b []byte, previous *View) (*View, error) {
 	return v, v.validate()
 }
 
-func sameConfig(a, b *Config) bool {
-	return a.Epoch == b.Epoch && slices.Equal(a.Voters, b.Voters) && slices.Equal(a.Outgoing, b.Outgoing) && slices.Equal(a.Learners, b.Learners)
+// configChange is the inverse of appendConfigChange.
+func (r *reader) configChange(previous *Config) Config {
+	cfg := Config{Epoch: r.uvarint()}
+	all := slices.Concat(previous.ids(), r.ids())
+	slices.Sort(all)
+
+	for _, ids := range [...]*[]fabric.MemberID{&cfg.Voters, &cfg.Outgoing, &cfg.Learners} {
+		mask := set(r.u64())
+		for i, id := range all {
+			if mask.has(i) {
+				*ids = append(*ids, id)
+			}
+		}
+	}
+	return cfg
 }

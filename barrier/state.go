@@ -25,6 +25,12 @@ var ErrState = errors.New("barrier: saved state is corrupt")
 //	the CRC-32C of all of the above (4 bytes)
 const stateMagic = "dVb\x02"
 
+// Flags of the saved state.
+const (
+	stateVotesLost = 1 << iota
+	stateReturned
+)
+
 // state is the part of a Core that is written to stable storage. See Core for the fields.
 type state struct {
 	view          *View
@@ -57,32 +63,56 @@ type saving struct {
 // save asks the caller to write the state if that is needed. At most one write is in progress at a
 // time.
 func (c *Core) save() {
-	if !c.unsaved && !c.reservationDue() || c.saving != nil {
+	if c.saving != nil {
+		return // Saved comes back here, and one write then covers all changes since.
+	}
+	if !c.unsaved && !c.reservationDue() {
 		return
 	}
-	c.saving, c.unsaved = &saving{c.votes, c.nextReservation(), c.now}, false
-	if c.rank >= 0 && c.farAhead <= c.view.Floor.Time && c.clock.Time > c.now+reservationNanos/2 {
+
+	c.saving = &saving{votes: c.votes, reservedUntil: c.nextReservation(), since: c.now}
+	c.unsaved = false
+
+	// Note the first time in this view that timestamps are far ahead. See reservationFor.
+	isFarAhead := c.clock.Time > c.now+reservationNanos/2
+	if c.rank >= 0 && isFarAhead && !c.wasFarAhead() {
 		c.farAhead = c.clock.Time
 	}
-	c.output.Save = appendState(&state{view: c.view, votes: c.saving.votes, initialVotes: c.initialVotes, abandoned: c.abandoned, reservedUntil: c.saving.reservedUntil, votesLost: c.votesLost, returned: c.returned})
+
+	c.output.Save = appendState(&state{
+		view:          c.view,
+		votes:         c.saving.votes,
+		initialVotes:  c.initialVotes,
+		abandoned:     c.abandoned,
+		reservedUntil: c.saving.reservedUntil,
+		votesLost:     c.votesLost,
+		returned:      c.returned,
+	})
 }
 
 func appendState(s *state) []byte {
-	b := append([]byte(stateMagic), 0)
+	var flags byte
 	if s.votesLost {
-		b[len(stateMagic)] |= 1
+		flags |= stateVotesLost
 	}
 	if s.returned {
-		b[len(stateMagic)] |= 2
+		flags |= stateReturned
 	}
-	b = appendVotes(appendView(b, s.view), &s.votes)
-	b = appendVotes(appendID(b, s.initialVotes.view), &s.initialVotes)
-	b = binary.LittleEndian.AppendUint64(appendID(b, s.abandoned), uint64(s.reservedUntil))
+
+	b := append([]byte(stateMagic), flags)
+	b = appendView(b, s.view)
+	b = appendVotes(b, &s.votes)
+	b = appendID(b, s.initialVotes.view)
+	b = appendVotes(b, &s.initialVotes)
+	b = appendID(b, s.abandoned)
+	b = binary.LittleEndian.AppendUint64(b, uint64(s.reservedUntil))
+
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 func appendID(b []byte, id ViewID) []byte {
-	b = binary.AppendUvarint(binary.AppendUvarint(b, id.Origin), id.Number)
+	b = binary.AppendUvarint(b, id.Origin)
+	b = binary.AppendUvarint(b, id.Number)
 	return binary.LittleEndian.AppendUint64(b, id.Hash)
 }
 
@@ -102,8 +132,13 @@ func (c *Core) Saved() {
 	if c.saving == nil {
 		return
 	}
-	c.savedVotes, c.reservedUntil, c.saving = c.saving.votes, c.saving.reservedUntil, nil
-	c.raisePromise()
+
+	// Only what the write contained is durable. c.votes may have moved on since it began.
+	c.savedVotes = c.saving.votes
+	c.reservedUntil = c.saving.reservedUntil
+	c.saving = nil
+
+	c.raisePromise() // The old reservation may have held it back.
 	c.progress++
 	c.revision++
 	c.step()
@@ -112,27 +147,44 @@ func (c *Core) Saved() {
 func parseState(b []byte) (*state, error) {
 	bad := fmt.Errorf("%w: cannot decode %d bytes", ErrState, len(b))
 	end := len(b) - crc32.Size
-	if end < len(stateMagic)+1 || string(b[:len(stateMagic)]) != stateMagic ||
-		binary.LittleEndian.Uint32(b[max(end, 0):]) != crc32.Checksum(b[:max(end, 0)], castagnoli) {
+	if end < len(stateMagic)+1 || string(b[:len(stateMagic)]) != stateMagic {
 		return nil, bad
 	}
-	r := reader{b: slices.Clone(b[len(stateMagic)+1 : end])}
+	if binary.LittleEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
+		return nil, bad
+	}
+
 	flags := b[len(stateMagic)]
-	s := &state{votesLost: flags&1 != 0, returned: flags&2 != 0, view: r.view(), votes: r.votes()}
-	of := r.id()
+	s := &state{
+		votesLost: flags&stateVotesLost != 0,
+		returned:  flags&stateReturned != 0,
+	}
+
+	r := reader{b: slices.Clone(b[len(stateMagic)+1 : end])}
+	s.view = r.view()
+	s.votes = r.votes()
+	initialID := r.id()
 	s.initialVotes = r.votes()
-	s.initialVotes.view = of
-	s.abandoned, s.reservedUntil = r.id(), int64(r.u64())
+	s.initialVotes.view = initialID
+	s.abandoned = r.id()
+	s.reservedUntil = int64(r.u64())
+
 	if r.bad || len(r.b) > 0 {
 		return nil, bad
 	}
 	return s, s.view.validate()
 }
 
-func (r *reader) id() ViewID { return ViewID{r.uvarint(), r.uvarint(), r.u64()} }
+func (r *reader) id() ViewID {
+	return ViewID{Origin: r.uvarint(), Number: r.uvarint(), Hash: r.u64()}
+}
+
+func (r *reader) ballot() ballot {
+	return ballot{round: r.u32(), owner: fabric.MemberID(r.u64())}
+}
 
 func (r *reader) votes() votes {
-	v := votes{promised: ballot{r.u32(), fabric.MemberID(r.u64())}, accepted: ballot{r.u32(), fabric.MemberID(r.u64())}}
+	v := votes{promised: r.ballot(), accepted: r.ballot()}
 	if v.accepted != (ballot{}) {
 		v.value = r.view()
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// MaxMembers is the maximum number of members in a configuration. With more, the state that each
-// member publishes (its row) would exceed its size limit.
+// MaxMembers is the maximum number of members in a configuration. With more, a row would exceed its
+// size limit.
 const MaxMembers = 32
 
 // Instance identifies a member during one uninterrupted period of membership in the group. A member
@@ -31,7 +31,10 @@ func (i Instance) String() string {
 
 // newer reports whether i is a later instance than o of the same member.
 func (i Instance) newer(o Instance) bool {
-	return i.Incarnation > o.Incarnation || i.Incarnation == o.Incarnation && i.Generation > o.Generation
+	if i.Incarnation != o.Incarnation {
+		return i.Incarnation > o.Incarnation
+	}
+	return i.Generation > o.Generation
 }
 
 // Config lists the members of a group and determines which of them vote on the next view.
@@ -39,9 +42,10 @@ type Config struct {
 	// Epoch increases with each configuration change. All members must use the same epoch for the
 	// same configuration.
 	Epoch uint64
-	// Voters lists the voters, or the incoming voters of a joint configuration. Outgoing lists the
-	// outgoing voters of a joint configuration, and is empty otherwise.
-	Voters, Outgoing []fabric.MemberID
+	// Voters lists the voters, or the incoming voters of a joint configuration.
+	Voters []fabric.MemberID
+	// Outgoing lists the outgoing voters of a joint configuration, and is empty otherwise.
+	Outgoing []fabric.MemberID
 	// Learners lists members that neither vote nor belong to views.
 	Learners []fabric.MemberID
 }
@@ -70,6 +74,7 @@ func (c *Config) majority(in func(fabric.MemberID) bool) bool {
 		}
 		return 2*n > len(ids)
 	}
+
 	return half(c.Voters) && (len(c.Outgoing) == 0 || half(c.Outgoing))
 }
 
@@ -80,7 +85,23 @@ func (c *Config) sorted() Config {
 		slices.Sort(ids)
 		return slices.Compact(ids)
 	}
-	return Config{c.Epoch, set(c.Voters), set(c.Outgoing), set(c.Learners)}
+
+	return Config{
+		Epoch:    c.Epoch,
+		Voters:   set(c.Voters),
+		Outgoing: set(c.Outgoing),
+		Learners: set(c.Learners),
+	}
+}
+
+// sameConfig reports whether a and b are equal, including the order of their lists.
+func sameConfig(a, b *Config) bool {
+	if a.Epoch != b.Epoch {
+		return false
+	}
+	return slices.Equal(a.Voters, b.Voters) &&
+		slices.Equal(a.Outgoing, b.Outgoing) &&
+		slices.Equal(a.Learners, b.Learners)
 }
 
 // Errors returned for configurations and views.
@@ -105,23 +126,39 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// ViewID identifies a view by its origin, its number and the hash of its encoding. State that
-// members publish under different view IDs is never combined.
-type ViewID struct{ Origin, Number, Hash uint64 }
-
-// String formats the ID as origin.number-hash, using the first 8 hexadecimal digits of the hash.
-func (v ViewID) String() string { return fmt.Sprintf("%d.%d-%08x", v.Origin, v.Number, v.Hash>>32) }
-
-// Replaces reports whether v is a decided view that supersedes o, so that a member in o moves to v.
-// Views that descend from the same initial configuration (origin) are ordered by number. Views that
-// descend from a newer one supersede all others.
-func (v ViewID) Replaces(o ViewID) bool {
-	return v.Number > 0 && (o.Number == 0 || v.Origin > o.Origin || v.Origin == o.Origin && v.Number > o.Number)
+// ViewID identifies a view by its origin, its number and the hash of its encoding. Rows with
+// different view IDs are never combined.
+type ViewID struct {
+	Origin uint64
+	Number uint64
+	Hash   uint64
 }
 
-// Follows reports whether v is the direct successor of o: both descend from the same initial
-// configuration (origin), and v has the next number.
-func (v ViewID) Follows(o ViewID) bool { return v.Origin == o.Origin && v.Number == o.Number+1 }
+// String formats the ID as origin.number-hash, using the first 8 hexadecimal digits of the hash.
+func (v ViewID) String() string {
+	return fmt.Sprintf("%d.%d-%08x", v.Origin, v.Number, v.Hash>>32)
+}
+
+// Replaces reports whether v is a decided view that supersedes o, so that a member in o moves to v.
+// Views of the same origin are ordered by number. Views of a newer origin supersede all others.
+func (v ViewID) Replaces(o ViewID) bool {
+	switch {
+	case v.Number == 0:
+		return false // View 0 is never decided.
+	case o.Number == 0:
+		return true // Any decided view is better than none, whatever its origin.
+	case v.Origin != o.Origin:
+		return v.Origin > o.Origin
+	default:
+		return v.Number > o.Number
+	}
+}
+
+// Follows reports whether v is the direct successor of o: it has the same origin and the next
+// number.
+func (v ViewID) Follows(o ViewID) bool {
+	return v.Origin == o.Origin && v.Number == o.Number+1
+}
 
 // View is a numbered set of instances. It also determines how the previous view ends: every
 // instance that is a member of both delivers exactly the previous view's agreed frames up to Cuts.
@@ -150,7 +187,9 @@ type View struct {
 }
 
 // ID returns the ID of the view.
-func (v *View) ID() ViewID { return ViewID{v.Origin, v.Number, v.hash()} }
+func (v *View) ID() ViewID {
+	return ViewID{Origin: v.Origin, Number: v.Number, Hash: v.hash()}
+}
 
 // initialView returns view 0 of c, the memberless placeholder in which the voters of c decide their
 // first view.
@@ -158,7 +197,15 @@ func initialView(c Config) *View { return &View{Origin: c.Epoch, Config: c} }
 
 // rankOf returns the index in Members of the member id, regardless of its instance.
 func (v *View) rankOf(id fabric.MemberID) (int, bool) {
-	return slices.BinarySearchFunc(v.Members, id, func(m Instance, id fabric.MemberID) int { return cmp.Compare(m.Member, id) })
+	return slices.BinarySearchFunc(v.Members, id, func(m Instance, id fabric.MemberID) int {
+		return cmp.Compare(m.Member, id)
+	})
+}
+
+// hasMember reports whether any instance of the member id belongs to the view.
+func (v *View) hasMember(id fabric.MemberID) bool {
+	_, ok := v.rankOf(id)
+	return ok
 }
 
 // contains reports whether exactly the instance m is a member of the view.

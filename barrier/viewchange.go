@@ -9,34 +9,68 @@ import (
 
 // step advances the protocol until no rule applies. It runs after every input.
 func (c *Core) step() {
-	for c.restartViews() || c.learnFromRows() || c.promiseHighest() || c.lead() || c.accept() || c.decide() {
+	// One rule can enable another, or replace the view, so start from the first after each.
+	for c.applyRule() {
 	}
+
 	c.raiseBarrier()
 	c.save()
 }
 
-// mayVote reports whether this member may act as a Paxos acceptor. A voter of the view's
-// configuration must not vote if it may have lost earlier votes, because two different successors
-// could then be decided (invariant V1). Lost votes do not matter for a member that is a voter only
-// in the next configuration, because uniqueness depends only on the voters of the current one.
+// applyRule applies the first rule of the view change that is enabled, and reports whether there
+// was one.
+func (c *Core) applyRule() bool {
+	// There is no point in voting in a view that is already over.
+	if c.restartViews() {
+		return true
+	}
+	if c.learnFromRows() {
+		return true
+	}
+
+	// The rest is Paxos: promise, propose, accept, learn.
+	if c.promiseHighest() {
+		return true
+	}
+	if c.lead() {
+		return true
+	}
+	if c.accept() {
+		return true
+	}
+	return c.decide()
+}
+
+// mayVote reports whether this member may act as a Paxos acceptor.
 func (c *Core) mayVote() bool {
-	votesHere := c.view.Config.isVoter(c.self.Member)
-	return !((c.votesLost || c.returned) && votesHere) && (votesHere || c.config.isVoter(c.self.Member) || c.votesOnProposal())
+	if c.view.Config.isVoter(c.self.Member) {
+		// A voter that has forgotten a vote could help to decide a second successor (invariant V1).
+		return !c.votesLost && !c.returned
+	}
+
+	// Lost votes do not matter for a member that is a voter only in the next configuration, because
+	// uniqueness depends only on the voters of the current one.
+	return c.config.isVoter(c.self.Member) || c.votesOnProposal()
 }
 
 // votesOnProposal reports whether a peer has accepted a view in which this member is a voter. This
 // member must then vote even if its newest configuration no longer lists it as a voter.
 func (c *Core) votesOnProposal() bool {
-	return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.value != nil && p.value.Config.isVoter(c.self.Member) })
+	return slices.ContainsFunc(c.peers, func(p *peer) bool {
+		return p.value != nil && p.value.Config.isVoter(c.self.Member)
+	})
 }
 
-// learnFromRows adopts the next view if a peer's published state (its row) shows that it was
-// decided and this member knows its contents.
+// learnFromRows adopts the next view if a peer's row shows that it was decided and this member knows
+// its contents.
 func (c *Core) learnFromRows() bool {
 	for _, p := range c.peers {
 		if p.row == nil || !p.row.view.Follows(c.viewID) {
 			continue
 		}
+
+		// A peer that moves on no longer publishes its vote, so decide may never see a majority. Its
+		// row has only the view's ID. If no known value matches, the view must arrive through Learn.
 		for _, v := range c.proposals() {
 			if v.ID() == p.row.view && c.mayBeDecided(v) {
 				c.adopt(v)
@@ -60,33 +94,44 @@ func (c *Core) proposals() (all []*View) {
 	return all
 }
 
-// promiseHighest makes a Paxos promise for the highest ballot that a peer is leading in this view,
-// and reports whether it did. It considers only the state published by ballot leaders, because only
-// those list the members to exclude.
+// promiseHighest promises the highest ballot that a peer is leading in this view, and reports
+// whether it did.
 func (c *Core) promiseHighest() bool {
 	if !c.mayVote() {
 		return false
 	}
-	best, excluded := c.votes.promised, set(0)
+
+	// Only the row of a ballot's owner counts, because no other lists the members to exclude.
+	best := c.votes.promised
+	var excluded set
 	for _, p := range c.peers {
 		if r := c.currentRow(p); r != nil && r.is(flagLeads) && r.promised.above(best) {
-			best, excluded = r.promised, r.excluded
+			best = r.promised
+			excluded = r.excluded
 		}
 	}
 	if best == c.votes.promised {
 		return false
 	}
+
 	c.promiseTo(best, excluded)
 	c.leading = false
 	return true
 }
 
+// promiseTo promises a ballot that excludes the given members.
 func (c *Core) promiseTo(b ballot, excluded set) {
-	c.votes.promised, c.excluded, c.cut = b, excluded, nil
+	c.votes.promised = b
+	c.excluded = excluded
+	c.cut = nil // Each ballot computes its own.
+
 	c.unsaved = true
 	c.progress++
 	c.revision++
+
 	if c.rank >= 0 {
+		// Neither is undone before the view ends. A higher ballot may exclude other members, but the
+		// value of this one can still be decided (invariant O1).
 		c.wedged = true
 		c.everExcluded |= excluded
 	}
@@ -99,21 +144,46 @@ func (c *Core) WantsChange() (exclude []fabric.MemberID, change bool) {
 	if !c.mayVote() {
 		return nil, false
 	}
+
 	cfg := c.newestConfig()
-	change = !sameConfig(cfg, &c.view.Config)
 	for _, m := range c.view.Members {
-		p := c.peer(m.Member)
-		ended := m.Member == c.self.Member && m != c.self || p != nil && p.row != nil && (p.instance.newer(m) || p.instance != m && p.row.view == c.viewID)
-		if ended || !cfg.isVoter(m.Member) || c.suspected(m.Member) {
-			exclude, change = append(exclude, m.Member), true
+		if c.hasEnded(m) || !cfg.isVoter(m.Member) || c.suspected(m.Member) {
+			exclude = append(exclude, m.Member)
 		}
 	}
+	if len(exclude) > 0 || !sameConfig(cfg, &c.view.Config) {
+		return exclude, true
+	}
+
 	for _, id := range cfg.ids() {
 		if _, joins := c.joiner(id); joins && cfg.isVoter(id) {
-			change = true
+			return nil, true
 		}
 	}
-	return exclude, change || c.votes.promised != ballot{}
+
+	// A view change must finish even if its reason has gone, because only a new view lets wedged
+	// members send again.
+	return nil, c.votes.promised != ballot{}
+}
+
+// hasEnded reports whether an instance of the view is known to have been replaced by another
+// instance of the same member.
+func (c *Core) hasEnded(m Instance) bool {
+	if m.Member == c.self.Member {
+		return m != c.self
+	}
+
+	p := c.peer(m.Member)
+	if !p.hasRow() {
+		return false
+	}
+	if p.instance.newer(m) {
+		return true
+	}
+
+	// The row of an older instance is usually just stale. But if it knows this view, then the view
+	// lists an instance that does not exist, which a faulty proposer can cause.
+	return p.instance != m && p.row.view == c.viewID
 }
 
 // newestConfig returns the configuration that the next view should have.
@@ -127,30 +197,39 @@ func (c *Core) newestConfig() *Config {
 // suspected reports whether a member is suspected by a majority of the voters or by itself.
 func (c *Core) suspected(id fabric.MemberID) bool {
 	i := c.configIndex(id)
-	if r := c.rowOf(id); i >= 0 && (id == c.self.Member && slices.Contains(c.suspects, id) || r != nil && r.suspects.has(i)) {
-		return true
+	if i < 0 {
+		return false
 	}
-	return i >= 0 && c.view.Config.majority(func(v fabric.MemberID) bool {
-		if v == c.self.Member {
+
+	suspectedBy := func(by fabric.MemberID) bool {
+		if by == c.self.Member {
 			return slices.Contains(c.suspects, id)
 		}
-		r := c.rowOf(v)
+		r := c.rowOf(by)
 		return r != nil && r.suspects.has(i)
-	})
+	}
+
+	// A member with bad links suspects healthy ones, so a single opinion counts only about oneself.
+	return suspectedBy(id) || c.view.Config.majority(suspectedBy)
 }
 
-// joiner returns the identity (Instance) under which a member would join the next view, and reports
-// whether it can join. A suspected member cannot join, because it would immediately be excluded
-// again.
+// joiner returns the instance with which a member would join the next view, and reports whether it
+// can join. A suspected member cannot join, because it would immediately be excluded again.
 func (c *Core) joiner(id fabric.MemberID) (Instance, bool) {
 	if id == c.self.Member {
 		return c.self, c.rank < 0 && !c.suspected(id)
 	}
-	p, r := c.peer(id), c.rowOf(id)
-	if r == nil || r.is(flagMember) || r.suspects.has(c.configIndex(id)) || c.suspected(id) || slices.Contains(c.suspects, id) {
+
+	// There is no request to join. A row that knows this view without belonging to it serves as one.
+	r := c.rowOf(id)
+	if r == nil || r.is(flagMember) {
 		return Instance{}, false
 	}
-	return p.instance, true
+	// That row outlives a process that has died, so the local suspicion alone is enough to refuse.
+	if c.suspected(id) || slices.Contains(c.suspects, id) {
+		return Instance{}, false
+	}
+	return c.peer(id).instance, true
 }
 
 // Propose starts a ballot for the next view if WantsChange reports true and this member is allowed
@@ -160,25 +239,24 @@ func (c *Core) Propose() bool {
 	if !change {
 		return false
 	}
-	var mask set
-	for _, id := range exclude {
-		if i := c.configIndex(id); i >= 0 {
-			mask |= 1 << i
-		}
-	}
-	return c.propose(mask)
+	return c.propose(c.mask(exclude))
 }
 
 func (c *Core) propose(exclude set) bool {
 	if !c.mayVote() || !c.view.Config.isVoter(c.self.Member) {
 		return false
 	}
+
 	round := c.highestRound(nil)
 	if round == math.MaxUint32 {
 		return false
 	}
-	c.promiseTo(ballot{round + 1, c.self.Member}, exclude)
-	c.leading, c.nextConfig = true, *c.newestConfig()
+
+	// Peers see the ballot only after it is saved, so a restarted owner cannot use it a second time.
+	c.promiseTo(ballot{round: round + 1, owner: c.self.Member}, exclude)
+	c.leading = true
+	c.nextConfig = *c.newestConfig()
+
 	c.step()
 	return true
 }
@@ -209,33 +287,42 @@ func (c *Core) promisedBy(id fabric.MemberID) bool {
 	return r != nil && r.promised == c.votes.promised
 }
 
-// lead drives this member's own Paxos ballot once a majority of the voters has promised it:
-//
-//   - If one of those voters has accepted a value, that value may already be decided, so lead
-//     proposes the value with the highest ballot again.
-//   - Otherwise it waits until all remaining members have the same frames, and then proposes a new
-//     view.
+// lead takes the next step of this member's own ballot, and reports whether there was one. The
+// owner proposes a value by accepting it, which puts the value in its row.
 func (c *Core) lead() bool {
-	if !c.leading || c.votes.accepted == c.votes.promised || !c.promisedBy(c.self.Member) || !c.view.Config.majority(c.promisedBy) {
+	// A ballot has only one value.
+	if !c.leading || c.votes.accepted == c.votes.promised {
 		return false
 	}
-	if v := c.highestAccepted(); v != nil {
-		if c.knowsConfig(&v.Config) {
-			c.acceptValue(v)
-		}
-		return c.knowsConfig(&v.Config)
+	if !c.promisedBy(c.self.Member) || !c.view.Config.majority(c.promisedBy) {
+		return false
 	}
+
+	// A value that one of these voters has accepted may already be decided, so it must be proposed
+	// again, whomever this ballot meant to exclude (invariant V1).
+	if v := c.highestAccepted(); v != nil {
+		if !c.knowsConfig(&v.Config) {
+			return false
+		}
+		c.acceptValue(v)
+		return true
+	}
+
+	// The ballot is free to create a value. All remaining members must have the same frames first, so
+	// that each can install the view as soon as it is decided.
 	cut, complete := c.computeCut()
 	if cut == nil {
 		return false
 	}
 	if !complete {
+		// Publishing the cut tells the members which frames to send to each other and to admit.
 		if slices.Equal(c.cut, cut) {
 			return false
 		}
 		c.cut = cut
 		return true
 	}
+
 	// Wait until a majority of the next configuration's voters has promised too. Otherwise the
 	// proposed view could be neither decided nor withdrawn.
 	if !c.nextConfig.majority(c.promisedBy) {
@@ -245,6 +332,7 @@ func (c *Core) lead() bool {
 	if v == nil {
 		return false
 	}
+
 	c.cut = cut
 	c.acceptValue(v)
 	return true
@@ -253,45 +341,51 @@ func (c *Core) lead() bool {
 // highestAccepted returns the value with the highest ballot among the voters that promised this
 // member's Paxos ballot, or nil if none has accepted a value.
 func (c *Core) highestAccepted() *View {
-	best, v := c.votes.accepted, c.votes.value
+	best := c.votes.accepted
+	v := c.votes.value
+
 	for _, p := range c.peers {
 		if !c.view.Config.isVoter(p.id) || !c.promisedBy(p.id) {
 			continue
 		}
 		if r := c.currentRow(p); r.accepted.above(best) {
-			best, v = r.accepted, p.value
+			best = r.accepted
+			v = p.value
 		}
 	}
 	return v
 }
 
-// computeCut returns the cut, which is the number of frames of each member that belong to the
-// ending view. It is the highest number that any remaining member has received. The cut is nil
-// until all remaining members have promised the Paxos ballot. complete is true if all of them have
-// received all of those frames.
+// computeCut returns the cut: for each sender, the most frames that any remaining member has
+// received. The cut is nil until all remaining members have promised the ballot. complete is true if
+// all of them have received all of those frames.
 func (c *Core) computeCut() (cut []uint64, complete bool) {
 	var rows []*section
 	for _, m := range c.view.Members {
 		switch {
 		case c.excluded.has(c.configIndex(m.Member)):
+			// Frames that only excluded members have are lost.
 		case m == c.self:
 			own := &section{}
 			c.fillSection(own)
 			rows = append(rows, own)
 		default:
-			r := c.rowOf(m.Member)
-			if r == nil || !r.is(flagMember) || r.promised != c.votes.promised {
+			// A majority is not enough here. Until a member is wedged, it can send and deliver more.
+			r := c.ballotRow(m.Member)
+			if r == nil {
 				return nil, false
 			}
 			rows = append(rows, r)
 		}
 	}
+
 	cut = make([]uint64, len(c.view.Members))
 	for _, r := range rows {
 		for k, n := range r.received {
 			cut[k] = max(cut[k], n)
 		}
 	}
+
 	for _, r := range rows {
 		if !slices.Equal(r.received, cut) {
 			return cut, false
@@ -303,27 +397,42 @@ func (c *Core) computeCut() (cut []uint64, complete bool) {
 // nextView builds the next view from the remaining members and those waiting to join. It returns
 // nil if they do not form a majority of the next configuration's voters.
 func (c *Core) nextView(cut []uint64) *View {
-	v := &View{Origin: c.viewID.Origin, Number: c.viewID.Number + 1, PreviousHash: c.viewID.Hash, Config: c.nextConfig, Cuts: cut, Floor: c.nextFloor()}
+	v := &View{
+		Origin:       c.viewID.Origin,
+		Number:       c.viewID.Number + 1,
+		PreviousHash: c.viewID.Hash,
+		Config:       c.nextConfig,
+		Cuts:         cut,
+		Floor:        c.nextFloor(),
+	}
+
 	for _, id := range c.nextConfig.ids() {
 		if !c.nextConfig.isVoter(id) {
 			continue
 		}
+
 		if k, ok := c.view.rankOf(id); ok && !c.excluded.has(c.configIndex(id)) {
-			v.Members, v.Since = append(v.Members, c.view.Members[k]), append(v.Since, c.view.Since[k])
-		} else if m, ok := c.joiner(id); ok {
-			v.Members, v.Since = append(v.Members, m), append(v.Since, v.Number)
+			v.Members = append(v.Members, c.view.Members[k])
+			v.Since = append(v.Since, c.view.Since[k])
+			continue
+		}
+
+		// A restarted member can leave as one instance and join as another in the same change.
+		if m, ok := c.joiner(id); ok {
+			v.Members = append(v.Members, m)
+			v.Since = append(v.Since, v.Number)
 			v.Floor = maxTimestamp(v.Floor, c.barrierOf(id))
 		}
 	}
+
 	if v.validate() != nil {
 		return nil
 	}
 	return v
 }
 
-// barrierOf returns the timestamp up to which a joining member has already delivered. The member
-// has delivered nothing in this view, but may have in a view that descends from a different initial
-// configuration.
+// barrierOf returns the barrier of a joining member. The member has delivered nothing in this view,
+// but may have in a view of another origin.
 func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	if id == c.self.Member {
 		return c.barrier
@@ -331,21 +440,28 @@ func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	return c.rowOf(id).barrier
 }
 
-// accept copies the final frame counts (the cut) or the proposed view of the promised Paxos ballot
-// from any peer that has published them, and reports whether it did. A view can be accepted
-// immediately, because it is proposed only after all remaining members have its frames.
+// accept copies the cut or the value of the promised ballot from any peer's row, and reports whether
+// it did.
 func (c *Core) accept() bool {
 	if c.votes.accepted == c.votes.promised || c.leading {
 		return false
 	}
+
 	for _, p := range c.peers {
 		r := c.currentRow(p)
-		switch {
-		case r == nil || r.promised != c.votes.promised:
-		case r.is(flagCut) && c.cut == nil:
+		if r == nil || r.promised != c.votes.promised {
+			continue
+		}
+
+		if r.is(flagCut) && c.cut == nil {
+			// The row's memory is reused, and even an empty cut must differ from nil.
 			c.cut = append([]uint64{}, r.cut...)
 			return true
-		case p.value != nil && r.accepted == c.votes.promised && c.knowsConfig(&p.value.Config):
+		}
+
+		// A ballot has one value, so any acceptor's copy is as good as the owner's. There are no
+		// frames to wait for, because it was proposed only when all remaining members had them.
+		if p.value != nil && r.accepted == c.votes.promised && c.knowsConfig(&p.value.Config) {
 			c.acceptValue(p.value)
 			return true
 		}
@@ -353,39 +469,56 @@ func (c *Core) accept() bool {
 	return false
 }
 
+// acceptValue accepts v in the promised ballot.
 func (c *Core) acceptValue(v *View) {
-	c.votes.accepted, c.votes.value = c.votes.promised, v
-	if slices.ContainsFunc(v.Config.ids(), func(id fabric.MemberID) bool { return id != c.self.Member && c.peer(id) == nil }) {
+	c.votes.accepted = c.votes.promised
+	c.votes.value = v
+
+	// The decision needs the rows of the value's voters, which this member may not know yet.
+	unknown := func(id fabric.MemberID) bool { return id != c.self.Member && c.peer(id) == nil }
+	if slices.ContainsFunc(v.Config.ids(), unknown) {
 		c.updatePeers()
 	}
+
 	c.unsaved = true
 	c.progress++
 	c.revision++
 }
 
-// decide adopts the next view if majorities of both the current and the new configuration have
-// accepted it in the same ballot.
+// decide adopts the next view if one has been chosen, and reports whether it did.
 func (c *Core) decide() bool {
+	// Every member counts the votes itself, in any ballot and whether or not it took part.
 	for _, p := range c.peers {
-		if r := c.currentRow(p); r != nil && p.value != nil && c.knowsConfig(&p.value.Config) && c.chosen(r.accepted, p.value) {
+		r := c.currentRow(p)
+		if r == nil || p.value == nil {
+			continue
+		}
+		if c.knowsConfig(&p.value.Config) && c.chosen(r.accepted, p.value) {
 			c.adopt(p.value)
 			return true
 		}
 	}
-	if d := &c.savedVotes; d.view == c.viewID && d.value != nil && c.chosen(d.accepted, d.value) {
-		c.adopt(d.value)
+
+	// A sole voter decides without any peer.
+	saved := &c.savedVotes
+	if saved.view == c.viewID && saved.value != nil && c.chosen(saved.accepted, saved.value) {
+		c.adopt(saved.value)
 		return true
 	}
 	return false
 }
 
+// chosen reports whether majorities of both the current and the new configuration have accepted v,
+// the value of ballot b.
 func (c *Core) chosen(b ballot, v *View) bool {
 	accepted := func(id fabric.MemberID) bool {
 		if id == c.self.Member {
+			// Like those in the rows, the local vote counts only once it is saved.
 			return c.savedVotes.view == c.viewID && c.savedVotes.accepted == b
 		}
 		r := c.rowOf(id)
 		return r != nil && r.accepted == b
 	}
+
 	return c.view.Config.majority(accepted) && v.Config.majority(accepted)
 }

@@ -37,7 +37,7 @@ func (l testFrame) less(o testFrame) bool {
 	return l.from.Member < o.from.Member
 }
 
-// wireRow is an encoded state update (row) that is in flight on a simulated link.
+// wireRow is an encoded row that is in flight on a simulated link.
 type wireRow struct {
 	incarnation uint64
 	section     []byte
@@ -65,8 +65,8 @@ type node struct {
 // actions.
 type world struct {
 	nodes        []*node
-	rows         []*wireRow // state update in flight on each link, or nil; indexed by pair
-	seen         []string   // last state update sent on each link
+	rows         []*wireRow // row in flight on each link, or nil; indexed by pair
+	seen         []string   // last row sent on each link
 	frames       [][]testFrame
 	shared       bool // whether nodes are shared with another world
 	incarnations uint64

@@ -15,6 +15,8 @@
 //     [Key].
 //   - FIFO and unordered messages to individual members. See [Group.SendTo].
 //
+// Package barrier defines the terms that this package uses, such as row, view, promise and cut.
+//
 // An Endpoint is the ordering protocol alone, for callers that supply their own event loop. It is a
 // deterministic state machine that receives the current time with every input.
 //
