@@ -17,7 +17,7 @@ import (
 )
 
 // earlyCluster is a cluster of real rafts and engines with early commit enabled. Each test chooses
-// which messages are delivered, while the members' state updates (rows) are delivered by default.
+// which messages are delivered, while the members' rows are delivered by default.
 type earlyCluster struct {
 	t      *testing.T
 	voters []fabric.MemberID
@@ -41,7 +41,7 @@ type earlyNode struct {
 	reads        []ReadIndex
 	states       []raft.ReadState
 	earlyCommits []uint64 // indexes that were committed early
-	dropsRows    bool     // state updates to this member are dropped
+	dropsRows    bool     // rows to this member are dropped
 }
 
 func newEarlyCluster(t *testing.T, size int) *earlyCluster {
@@ -148,7 +148,7 @@ func (c *earlyCluster) work(n *earlyNode) {
 	}
 }
 
-// run delivers all state updates, and the messages for which pass returns true, until the cluster
+// run delivers all rows, and the messages for which pass returns true, until the cluster
 // is idle.
 func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 	for range 100 {
@@ -174,7 +174,7 @@ func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 	c.t.Fatal("the cluster is not idle after 100 rounds")
 }
 
-// rows delivers all pending state updates to all members and reports whether any was delivered.
+// rows delivers all pending rows to all members and reports whether any was delivered.
 func (c *earlyCluster) rows() (moved bool) {
 	for _, id := range c.voters {
 		from := c.nodes[uint64(id)]
@@ -564,7 +564,7 @@ func TestEarlyCommitNeedsMajorityIncludingLeader(t *testing.T) {
 	}
 }
 
-// early returns the early commit state that p publishes next.
+// early returns the early commit section that p publishes next.
 func (p *testEngine) early() (s wire.EarlyCommitSection) {
 	p.t.Helper()
 	p.positions.publish()

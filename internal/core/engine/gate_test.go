@@ -77,7 +77,7 @@ func TestFirstProposalWaitsForConnectionToLeader(t *testing.T) {
 	}
 }
 
-// The only voter has no leader to wait for. An engine without the election state machine does not
+// The only voter has no leader to wait for. An engine without the arbiter does not
 // wait either, because it does not know the voters.
 func TestSoleVoterProposesImmediately(t *testing.T) {
 	for name, c := range map[string]struct {

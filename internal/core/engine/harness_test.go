@@ -93,7 +93,7 @@ func (p *testEngine) send(m *raftpb.Message) *Frame {
 	return &frames[0]
 }
 
-// published returns all pending state updates (rows) and their destinations by port.
+// published returns all pending rows and their destinations by port.
 func (p *testEngine) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
 	if to = map[int][]fabric.MemberID{}; p.Outbox.HasBroadcast() {
 		p.Observe(p.now(), nil)

@@ -11,7 +11,7 @@ import (
 )
 
 // confirmNet is a set of engines whose rafts are inactive, as if they were blocked on their disks.
-// It delivers their state updates after a delay.
+// It delivers their rows after a delay.
 type confirmNet struct {
 	t       *testing.T
 	members map[fabric.MemberID]*testEngine

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/core/reach"
 )
 
-// outsiderRow returns the published state of member 2, which is in no view and asks to join one.
+// outsiderRow returns the row of member 2, which is in no view and asks to join one.
 func outsiderRow(t *testing.T) *fabric.Row {
 	t.Helper()
 	b, err := barrier.New(barrier.Settings{Self: 2, Incarnation: 1, Config: barrier.Config{Epoch: 1, Voters: []fabric.MemberID{1}}}, nil)
@@ -20,7 +20,7 @@ func outsiderRow(t *testing.T) *fabric.Row {
 	return &fabric.Row{Owner: 2, Incarnation: 1, Version: 1, Sections: b.AppendSection(nil)}
 }
 
-// sendsView delivers a peer's published state (row) on port and reports whether the engine responds
+// sendsView delivers a peer's row on port and reports whether the engine responds
 // by sending its view to member 2.
 func (p *testEngine) sendsView(row *fabric.Row, port int) (told bool) {
 	p.t.Helper()
@@ -133,7 +133,7 @@ func withLinks(c *Config) {
 	c.Links = &reach.LinkConfig{SuspectAfter: reach.SuspectAfter, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms}
 }
 
-// exchange runs two engines for the duration d and delivers the state updates and ordered frames of
+// exchange runs two engines for the duration d and delivers the rows and ordered frames of
 // each to the other, unless cut is true. It returns the raft messages that a has sent outside the
 // order.
 func exchange(a, b *testEngine, d time.Duration, cut bool) (direct []Frame) {

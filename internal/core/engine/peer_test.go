@@ -1,12 +1,16 @@
 package engine
 
-import "testing"
+import (
+	"reflect"
+	"strings"
+	"testing"
+)
 
 // A peer that is removed and added again without restarting must still count as known. If its link
 // then fails, a relay is used at once and not after the longer delay for first contact.
 func TestPastConnectionToRemovedPeerIsRememberedUntilPeerRestarts(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
-	e.peers.get(2).reach.SetEverLinked(true) // The direct link has worked before.
+	e.peers.get(2).reach.SetConnectivity(e.at, true, false) // The direct link has worked before.
 	for _, met := range []bool{false, true} {
 		e.RemovePeer(e.now(), 2)
 		e.AddPeer(e.now(), 2, true)
@@ -20,4 +24,35 @@ func TestPastConnectionToRemovedPeerIsRememberedUntilPeerRestarts(t *testing.T) 
 	if e.Handshake(e.now(), 2, 2, Features{}); e.peers.get(2).reach.EverLinked() {
 		t.Error("EverLinked() = true for a new incarnation")
 	}
+}
+
+// Each feature keeps its own state for a peer, so each must be told when the peer is gone.
+func TestNoFeatureKeepsStateOfForgottenPeer(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	e.flow.byPeer.of(2)
+	e.positions.byPeer.of(2)
+	e.Proposals.fullUntil.of(2)
+	e.Confirmer.received.of(2)
+	e.Rollback.histories.of(2)
+	e.Audit.byPeer.of(2)
+
+	expectStates := func(want int) {
+		t.Helper()
+		for name, feature := range reflect.ValueOf(e.Engine).Elem().Fields() {
+			for field, v := range reflect.Indirect(feature).Fields() {
+				if !strings.HasPrefix(field.Type.Name(), "perPeer[") {
+					continue
+				}
+				if got := v.FieldByName("ids").Len(); got != want {
+					t.Errorf("%s.%s holds the state of %d peers, want %d", name.Name, field.Name, got, want)
+				}
+			}
+		}
+	}
+	e.ForgetPeer(2) // This must not affect a current peer.
+	expectStates(1)
+
+	e.RemovePeer(e.now(), 2)
+	e.ForgetPeer(2)
+	expectStates(0)
 }

@@ -51,7 +51,7 @@ func newRecoveringEngine(t *testing.T, start wire.LogPosition, peers ...fabric.M
 	return p
 }
 
-// receiveRollbackRow delivers s, the state that the peer id publishes for the detection of
+// receiveRollbackRow delivers s, the section that the peer id publishes for the detection of
 // rolled-back disks.
 func (p *testEngine) receiveRollbackRow(id fabric.MemberID, version uint64, s wire.RollbackSection) {
 	p.t.Helper()
@@ -425,7 +425,7 @@ func TestSavedLogPositionsOfPeersSurviveRestart(t *testing.T) {
 	}
 }
 
-// A message that arrives before the first state update of a new incarnation must not be attributed
+// A message that arrives before the first row of a new incarnation must not be attributed
 // to the previous incarnation.
 func TestEarlyMessageFromRestartedPeerIsNotMistakenForDiskRollback(t *testing.T) {
 	for _, former := range []bool{false, true} {
@@ -477,8 +477,8 @@ func TestLeadershipTransferKeepsRecordOfEarlyCommits(t *testing.T) {
 	}
 }
 
-// A successor must not transfer leadership again at once, even if it has not received any state
-// update from the member whose disk was rolled back.
+// A successor must not transfer leadership again at once, even if it has not received any row
+// from the member whose disk was rolled back.
 func TestNewLeaderDoesNotRepeatLeadershipTransferForSameDiskRollback(t *testing.T) {
 	back := wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 6, Previous: before, Start: after}
 	old := newRecoveringEngine(t, before, 1, 2)

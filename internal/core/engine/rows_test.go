@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
-// Acks that repeat the previous index must be batched into few state updates, but must still
+// Acks that repeat the previous index must be batched into few rows, but must still
 // arrive.
 func TestRepeatedAcksAreCoalesced(t *testing.T) {
 	a, b := newTestEngine(t, 1, nil, 2), newTestEngine(t, 2, nil, 1)
@@ -52,7 +52,7 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 		t.Error("no repeated ack was delivered")
 	}
 	accept(10)
-	accept(11) // The state update that carries this ack makes the delayed repeat of ack 10 unnecessary.
+	accept(11) // The row that carries this ack makes the delayed repeat of ack 10 unnecessary.
 	if n := published(); n != 1 || last != 11 {
 		t.Errorf("published %d rows with last index %d, want 1 and 11", n, last)
 	}
@@ -61,8 +61,8 @@ func TestRepeatedAcksAreCoalesced(t *testing.T) {
 	}
 }
 
-// A broadcast of this member's state must go to all reachable peers that support elections. After a
-// route change it must also use the stream port, until the peer's state arrives over the new route.
+// A broadcast of this member's row must go to all reachable peers that support elections. After a
+// route change it must also use the stream port, until the peer's row arrives over the new route.
 func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
 	e.pass(2 * reach.RouteProbation)
@@ -98,7 +98,7 @@ func TestStateBroadcastAlsoUsesTCPAfterRouteChange(t *testing.T) {
 	is("member 3 is paused", prompts(), nil, nil)
 }
 
-// State updates that probe for the end of a partition must use only the port that would become the
+// Rows that probe for the end of a partition must use only the port that would become the
 // route. Otherwise a working stream would repeatedly make a blocked udp link appear recovered.
 func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
@@ -119,7 +119,7 @@ func TestOnlyPreferredDirectPortIsProbedDuringPartition(t *testing.T) {
 	}
 }
 
-// The state update with the newest ack may be lost when its port fails. The ack must then be resent
+// The row with the newest ack may be lost when its port fails. The ack must then be resent
 // once, as a message over the new route.
 func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2, 3)
@@ -139,7 +139,7 @@ func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
 	}
 }
 
-// A peer with an overdue ack must also get this member's published state over the stream port. That
+// A peer with an overdue ack must also get this member's row over the stream port. That
 // must stop when the route changes, even if the new port does not report outstanding acks.
 func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
@@ -152,13 +152,13 @@ func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	}
 	owes := reach.Activity{Peer: 2, Route: udp, UnackedSince: e.at - reach.AckOverdueAfter - ms}
 	if byStream(reach.Activity{Peer: 2, Route: udp, UnackedSince: e.at - reach.AckOverdueAfter}) {
-		t.Error("the member's state was sent over TCP before the ack was overdue")
+		t.Error("the member's row was sent over TCP before the ack was overdue")
 	}
 	if !byStream(owes) {
-		t.Error("the member's state was not sent over TCP although the ack is overdue")
+		t.Error("the member's row was not sent over TCP although the ack is overdue")
 	}
 	if byStream(reach.Activity{Peer: 2, Route: udp}) {
-		t.Error("the member's state is still sent over TCP after the ack has arrived")
+		t.Error("the member's row is still sent over TCP after the ack has arrived")
 	}
 	byStream(owes)
 	e.Link(e.now(), 2, udp, false)

@@ -10,9 +10,9 @@ const (
 	// third member must receive from both sides during that time. This distinguishes a failed link
 	// from a stalled machine, which loses all its links at once.
 	RelayDelay = 40 * time.Millisecond
-	// StartupRelayDelay replaces RelayDelay for a peer whose current process has never been linked
-	// with this member. It is longer because members start, and their links come up, at different
-	// times.
+	// StartupRelayDelay replaces RelayDelay for a peer whose current incarnation has never been
+	// linked with this member. It is longer because members start, and their links come up, at
+	// different times.
 	StartupRelayDelay = time.Second
 	// SettleTime is how long two members must hear each other before they stop using relays.
 	SettleTime = 200 * time.Millisecond
@@ -34,9 +34,10 @@ type Fabric struct {
 	Unlisted bool
 	// Relay marks a fabric that sends through other members.
 	Relay bool
-	// Stream marks the fabric that sends over the TCP control connection, and Datagrams marks a
-	// fabric that sends frames as datagrams.
-	Stream, Datagrams bool
+	// Stream marks the fabric that sends over the control stream.
+	Stream bool
+	// Datagrams marks a fabric that sends frames as datagrams.
+	Datagrams bool
 	// MaxFrame is the maximum frame size in bytes.
 	MaxFrame int
 }
@@ -52,14 +53,12 @@ type Peer struct {
 	trial        trial
 
 	// Connectivity as last reported to SetConnectivity, and the history of the link.
-	known  bool
-	direct bool // the two members hear each other
-	// the two members do not receive from each other, but a third member receives from both and
-	// could relay
-	relayable    bool
+	known        bool
+	direct       bool          // the two members hear each other
+	relayable    bool          // they do not, but other members can relay
 	directAt     time.Duration // when direct last changed
-	relayableAt  time.Duration
-	everLinked   bool          // the peer's current process has been linked with this member
+	relayableAt  time.Duration // when relayable last changed
+	everLinked   bool          // the peer's current incarnation has been linked with this member
 	linkWentDown bool          // a direct link has gone down since relaying became possible
 	firstAckAt   time.Duration // time of the first ack since relaying became possible, or zero
 	lateness     time.Duration // longest silence of the peer that turned out to be a delay and not a link failure
@@ -72,17 +71,15 @@ type Peer struct {
 }
 
 // New returns a Peer whose fabrics are all down. fabrics is in order of preference.
-func New(fabrics []Fabric) Peer { return Peer{fabrics: fabrics, up: make([]bool, len(fabrics))} }
+func New(fabrics []Fabric) Peer {
+	return Peer{fabrics: fabrics, up: make([]bool, len(fabrics))}
+}
 
 // Route returns the fabric for ordinary messages, or None.
 func (p *Peer) Route() int { return p.routePlusOne - 1 }
 
 // NeedsRelay reports whether the peer should be reached through relays.
 func (p *Peer) NeedsRelay() bool { return p.useRelay }
-
-// Direct reports whether the two members hear each other, according to SetConnectivity, and when
-// that last changed.
-func (p *Peer) Direct() (direct bool, since time.Duration) { return p.direct, p.directAt }
 
 // IsUp reports whether the given fabric has a link to the peer.
 func (p *Peer) IsUp(fabric int) bool { return p.up[fabric] }
@@ -107,15 +104,14 @@ func (p *Peer) SetLink(now time.Duration, fabric int, up bool) {
 	p.choose(now)
 }
 
-// Restarted records that the peer has a new process, which has not been linked with this member
+// Restarted records that the peer has a new incarnation, which has not been linked with this member
 // yet.
-func (p *Peer) Restarted() { p.everLinked = false }
+func (p *Peer) Restarted() {
+	p.everLinked = false
+}
 
-// EverLinked reports whether the peer's current process has ever been linked with this member.
+// EverLinked reports whether the peer's current incarnation has ever been linked with this member.
 func (p *Peer) EverLinked() bool { return p.everLinked }
-
-// SetEverLinked restores the result of EverLinked for a peer that was removed and added again.
-func (p *Peer) SetEverLinked(linked bool) { p.everLinked = linked }
 
 // SetConnectivity records the connectivity that the members report. direct is true if this member
 // and the peer hear each other. relayable is true if they do not, but a third member hears both.
@@ -125,12 +121,29 @@ func (p *Peer) SetConnectivity(now time.Duration, direct, relayable bool) {
 		p.directAt = now
 	}
 	if !p.known || p.relayable != relayable {
-		if by := now - p.relayableAt; p.relayable && direct && !p.linkWentDown && p.firstAckAt != 0 && p.firstAckAt-p.relayableAt < by/2 {
-			p.recordLateness(now, by)
+		recovered := p.relayable && direct
+		if silence := now - p.relayableAt; recovered && p.wasOnlyLate(silence) {
+			p.recordLateness(now, silence)
 		}
-		p.relayableAt, p.linkWentDown, p.firstAckAt = now, false, 0
+
+		p.relayableAt = now
+		p.linkWentDown = false
+		p.firstAckAt = 0
 	}
-	p.known, p.direct, p.relayable, p.everLinked = true, direct, relayable, p.everLinked || direct
+
+	p.known = true
+	p.direct = direct
+	p.relayable = relayable
+	if direct {
+		p.everLinked = true
+	}
+}
+
+// wasOnlyLate reports whether the link kept working during the silence that has just ended.
+func (p *Peer) wasOnlyLate(silence time.Duration) bool {
+	// An ack near the end proves nothing, because a link that was cut also delivers one when it heals.
+	ackedEarly := p.firstAckAt != 0 && p.firstAckAt-p.relayableAt < silence/2
+	return ackedEarly && !p.linkWentDown
 }
 
 // Acked records when the peer last acknowledged a frame sent over a direct fabric. Acks show that
@@ -145,7 +158,18 @@ func (p *Peer) Acked(at time.Duration) {
 
 func (p *Peer) recordLateness(now, by time.Duration) {
 	if by >= p.lateness {
-		p.lateness, p.latenessAt = min(by, MaxRelayDelay/2), now
+		p.lateness = min(by, MaxRelayDelay/2)
+		p.latenessAt = now
+	}
+}
+
+func (p *Peer) decayLateness(now time.Duration) {
+	for p.lateness > 0 && now-p.latenessAt >= LatenessHalfLife {
+		p.lateness /= 2
+		p.latenessAt += LatenessHalfLife
+		if p.lateness < RelayDelay {
+			p.lateness = 0
+		}
 	}
 }
 
@@ -164,23 +188,22 @@ const queueFactor = 4
 // Advance switches to or from relays if the corresponding delay has elapsed. It returns the time by
 // which it must be called again, or zero if no switch is pending.
 func (p *Peer) Advance(now time.Duration) (next time.Duration) {
-	for p.lateness > 0 && now-p.latenessAt >= LatenessHalfLife {
-		p.lateness, p.latenessAt = p.lateness/2, p.latenessAt+LatenessHalfLife
-		if p.lateness < RelayDelay {
-			p.lateness = 0
-		}
-	}
+	p.decayLateness(now)
+
 	switch {
 	case p.direct && p.useRelay:
 		next = p.directAt + SettleTime
 	case p.relayable && !p.useRelay:
-		next = min(max(p.relayableAt, p.ackedAt), p.relayableAt+MaxRelayDelay) + p.relayDelay()
+		// Each ack restarts the wait, but only for so long. See Acked.
+		silentSince := min(max(p.relayableAt, p.ackedAt), p.relayableAt+MaxRelayDelay)
+		next = silentSince + p.relayDelay()
 	default:
 		return 0
 	}
 	if now < next {
 		return next
 	}
+
 	p.useRelay = !p.useRelay
 	p.choose(now)
 	return 0
@@ -190,12 +213,18 @@ func (p *Peer) Advance(now time.Duration) (next time.Duration) {
 func (p *Peer) choose(now time.Duration) {
 	route := None
 	for i, f := range p.fabrics {
-		if p.up[i] && !f.Unlisted && (route == None || p.useRelay && f.Relay) {
+		if !p.up[i] || f.Unlisted {
+			continue
+		}
+
+		// A relay that is needed wins, because the ports may take long to notice the failure.
+		if route == None || (p.useRelay && f.Relay) {
 			route = i
 		}
 	}
+
 	if route != None && !p.fabrics[route].Relay {
-		route = p.trial.prefer(now, p, route)
+		route = p.trial.prefer(now, route, p.nextDirect(route))
 	}
 	p.routePlusOne = route + 1
 }
@@ -250,8 +279,10 @@ func (p *Peer) BulkRoute(now time.Duration, size int) int {
 	if i == None || !p.fabrics[i].Datagrams || now < p.bulkBackoffUntil {
 		return i
 	}
+
 	for s, f := range p.fabrics {
-		if f.Stream && !f.Unlisted && p.up[s] && size <= f.MaxFrame {
+		usable := p.up[s] && !f.Unlisted
+		if f.Stream && usable && size <= f.MaxFrame {
 			return s
 		}
 	}
@@ -259,4 +290,6 @@ func (p *Peer) BulkRoute(now time.Duration, size int) int {
 }
 
 // BulkLost records that the stream has lost a snapshot frame. See BulkBackoff.
-func (p *Peer) BulkLost(now time.Duration) { p.bulkBackoffUntil = now + BulkBackoff }
+func (p *Peer) BulkLost(now time.Duration) {
+	p.bulkBackoffUntil = now + BulkBackoff
+}

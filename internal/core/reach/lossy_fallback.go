@@ -31,11 +31,10 @@ const (
 
 // Sample holds the measurements of one fabric's link to a peer over the interval Span.
 type Sample struct {
-	Span   time.Duration
-	Frames uint64 // frames acknowledged
-	// Sent is the number of datagrams sent, and Retransmitted is how many of them were
-	// retransmissions.
-	Sent, Retransmitted uint64
+	Span          time.Duration
+	Frames        uint64 // frames acknowledged
+	Sent          uint64 // datagrams sent
+	Retransmitted uint64 // how many of them were retransmissions
 	// RTT is the round-trip time of the link, or zero if unknown.
 	RTT time.Duration
 }
@@ -68,12 +67,16 @@ func (v *throughput) add(s *Sample) {
 	v.span += s.Span
 }
 
+func (v throughput) perSecond() float64 {
+	return float64(v.frames) / max(v.span.Seconds(), 1e-9)
+}
+
 // percentOf returns the rate of v as a percentage of the rate of w.
 func (v throughput) percentOf(w throughput) float64 {
 	if w.frames == 0 {
-		return 1000
+		return 1000 // Anything is better than a fabric that has stopped.
 	}
-	return 100 * (float64(v.frames) / max(v.span.Seconds(), 1e-9)) / (float64(w.frames) / max(w.span.Seconds(), 1e-9))
+	return 100 * v.perSecond() / w.perSecond()
 }
 
 // Sample records a measurement of a fabric, and may change the route. Only the round-trip time is
@@ -86,35 +89,74 @@ func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 	if fabric != p.Route() {
 		return
 	}
+
 	t := &p.trial
+	lossy := s.Frames > 0 && s.Retransmitted*LossThreshold > s.Sent
 	switch {
-	case t.proven: // The alternative fabric proved faster, so keep it until the backoff expires.
+	case t.proven:
+	// The alternative fabric proved faster, so keep it until the backoff expires.
 	case t.active:
-		t.alternative.add(&s)
-		better := t.alternative.percentOf(t.preferred)
-		switch {
-		case t.alternative.span >= TrialAbortAfter && better < 50, t.alternative.span >= TrialDuration && better < 125:
-			t.end(now)
-		case t.alternative.span >= TrialDuration:
-			t.proven = true
-		}
-	case s.Frames == 0 || s.Retransmitted*LossThreshold <= s.Sent:
-		t.lossySince, t.preferred, t.justReturned = 0, throughput{}, t.justReturned && s.Frames == 0
-		// Reset the backoff if the alternative fabric was last tried more than two backoff periods
-		// ago.
-		if now-t.began >= 2*t.backoff+TrialDuration {
-			t.backoff = 0
-		}
+		t.sampleAlternative(now, &s)
+	case !lossy:
+		t.sampleHealthy(now, &s)
 	default:
-		if t.lossySince == 0 {
-			t.lossySince, t.sent, t.retransmitted = now-s.Span, 0, 0
-		}
-		t.preferred.add(&s)
-		if t.sent, t.retransmitted = t.sent+s.Sent, t.retransmitted+s.Retransmitted; now-t.lossySince >= t.lossTolerance() && now >= t.notBefore && p.nextDirect(fabric) != None {
+		t.sampleLossy(now, &s)
+		if t.isDue(now) && p.nextDirect(fabric) != None {
 			t.begin(now)
 		}
 	}
 	p.choose(now)
+}
+
+// sampleAlternative records a sample during a trial, and decides the trial if it can.
+func (t *trial) sampleAlternative(now time.Duration, s *Sample) {
+	t.alternative.add(s)
+	percent := t.alternative.percentOf(t.preferred)
+
+	switch {
+	case t.alternative.span >= TrialAbortAfter && percent < 50:
+		t.end(now)
+	case t.alternative.span < TrialDuration:
+	// It is too early to tell.
+	case percent < 125:
+		t.end(now)
+	default:
+		t.proven = true
+	}
+}
+
+// sampleHealthy records a sample in which the preferred fabric was idle or lost little.
+func (t *trial) sampleHealthy(now time.Duration, s *Sample) {
+	t.lossySince = 0
+	t.preferred = throughput{}
+
+	// An idle fabric has not shown that it has recovered.
+	if s.Frames > 0 {
+		t.justReturned = false
+	}
+
+	// After two quiet backoff periods, further losses count as a new problem.
+	if now-t.began >= 2*t.backoff+TrialDuration {
+		t.backoff = 0
+	}
+}
+
+// sampleLossy records a sample in which the preferred fabric was lossy.
+func (t *trial) sampleLossy(now time.Duration, s *Sample) {
+	if t.lossySince == 0 {
+		t.lossySince = now - s.Span
+		t.sent = 0
+		t.retransmitted = 0
+	}
+
+	t.preferred.add(s)
+	t.sent += s.Sent
+	t.retransmitted += s.Retransmitted
+}
+
+// isDue reports whether the preferred fabric has been lossy for long enough to try another.
+func (t *trial) isDue(now time.Duration) bool {
+	return now-t.lossySince >= t.lossTolerance() && now >= t.notBefore
 }
 
 // lossTolerance returns how long the preferred fabric may stay at its current loss rate before the
@@ -123,7 +165,9 @@ func (t *trial) lossTolerance() time.Duration {
 	if t.justReturned {
 		return MinLossTolerance
 	}
-	return max(time.Duration(float64(LossTolerance)*float64(t.sent)/float64(t.retransmitted*LossThreshold)), MinLossTolerance)
+
+	scaled := float64(LossTolerance) * float64(t.sent) / float64(t.retransmitted*LossThreshold)
+	return max(time.Duration(scaled), MinLossTolerance)
 }
 
 // CheckAckTimeout switches to the next fabric if the current route has stopped acknowledging while
@@ -131,40 +175,53 @@ func (t *trial) lossTolerance() time.Duration {
 // time of the latest ack on any other direct fabric. This reacts faster than the port, which must
 // tolerate a brief stall of all fabrics before it reports a link down.
 func (p *Peer) CheckAckTimeout(now, since, other time.Duration) {
-	t := &p.trial
-	if route := p.Route(); route == None || p.fabrics[route].Relay || t.active || p.nextDirect(route) == None ||
-		now-since < AckTimeout+queueFactor*(p.minRTT+p.queueDelay) || other < since {
+	route := p.Route()
+	direct := route != None && !p.fabrics[route].Relay
+	if !direct || p.trial.active || p.nextDirect(route) == None {
 		return
 	}
-	t.preferred = throughput{}
-	t.begin(now)
+
+	// If no other fabric was acknowledged either, the peer or the whole path has stalled.
+	timeout := AckTimeout + queueFactor*(p.minRTT+p.queueDelay)
+	if now-since < timeout || other < since {
+		return
+	}
+
+	// Against a throughput of zero, the alternative wins its trial.
+	p.trial.preferred = throughput{}
+	p.trial.begin(now)
 	p.choose(now)
 }
 
 func (t *trial) begin(now time.Duration) {
-	t.active, t.proven, t.began, t.alternative = true, false, now, throughput{}
+	t.active = true
+	t.proven = false
+	t.began = now
+	t.alternative = throughput{}
 	t.backoff = min(max(2*t.backoff, TrialBackoff), MaxTrialBackoff)
 }
 
 // end stops using the alternative fabric and returns to the preferred one.
 func (t *trial) end(now time.Duration) {
-	t.active, t.proven, t.lossySince, t.preferred, t.notBefore, t.justReturned = false, false, 0, throughput{}, now+t.backoff, false
+	*t = trial{began: t.began, backoff: t.backoff, notBefore: now + t.backoff}
 }
 
-// prefer returns the fabric to use: the next one after preferred while that alternative is being
-// tried or has proved faster, and preferred otherwise.
-func (t *trial) prefer(now time.Duration, p *Peer, preferred int) int {
+// prefer returns the fabric to use: alternative, which may be None, while it is being tried or has
+// proved faster, and preferred otherwise.
+func (t *trial) prefer(now time.Duration, preferred, alternative int) int {
 	if !t.active {
 		return preferred
 	}
-	other := p.nextDirect(preferred)
-	if other == None || now-t.began >= t.backoff {
-		proven := t.proven
-		t.end(now)
-		// Skip the backoff. If the preferred fabric is still lossy, the alternative is soon tried
-		// again, and for longer.
-		t.notBefore, t.justReturned = 0, proven
-		return preferred
+	if alternative != None && now-t.began < t.backoff {
+		return alternative
 	}
-	return other
+
+	proven := t.proven
+	t.end(now)
+
+	// Skip the backoff. If the preferred fabric is still lossy, the alternative is soon tried again,
+	// and for longer.
+	t.notBefore = 0
+	t.justReturned = proven
+	return preferred
 }

@@ -23,16 +23,23 @@ func (g Graph) Relays(self, target int) (relays []int) {
 	if self == target {
 		return nil
 	}
-	for frontier, seen := []int{target}, uint64(1)<<self|1<<target; len(frontier) > 0; {
+
+	// Search breadth-first from target. Marking self as seen keeps paths from passing through it.
+	seen := uint64(1)<<self | 1<<target
+	frontier := []int{target}
+	for len(frontier) > 0 {
 		var next []int
 		for _, j := range frontier {
+			stale := !g.hears(self, j)
 			for i := range g {
-				if seen>>i&1 == 0 && g.hears(i, j) && (g.hears(j, i) || !g.hears(self, j)) {
+				linked := g.hears(i, j) && (stale || g.hears(j, i))
+				if linked && seen>>i&1 == 0 {
 					seen |= 1 << i
 					next = append(next, i)
 				}
 			}
 		}
+
 		slices.Sort(next)
 		for _, i := range next {
 			if g.Linked(self, i) {

@@ -8,7 +8,13 @@ const prefixAudit = 0x83
 
 // AuditFrame returns a frame that carries an encoded audit.Message to a peer.
 func AuditFrame(to fabric.MemberID, body []byte) fabric.Outgoing {
-	return fabric.Outgoing{To: []fabric.MemberID{to}, Prefix: [][]byte{{prefixAudit}}, Body: body, Class: fabric.ClassUnordered, Lane: fabric.LaneControl}
+	return fabric.Outgoing{
+		To:     []fabric.MemberID{to},
+		Prefix: [][]byte{{prefixAudit}},
+		Body:   body,
+		Class:  fabric.ClassUnordered,
+		Lane:   fabric.LaneControl,
+	}
 }
 
 // IsAuditFrame reports whether f was created by AuditFrame. It returns false for ordered frames,

@@ -117,7 +117,7 @@ func BenchmarkParseAndCheckHeader(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		var h MessageHeader
-		if ParsePrefix(prefix, &h) != nil || CheckHeader(&h, 1, 2) != nil {
+		if parsePrefix(prefix, &h) != nil || CheckHeader(&h, 1, 2) != nil {
 			b.Fatal("refused")
 		}
 	}

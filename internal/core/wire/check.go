@@ -17,26 +17,33 @@ import (
 // h.Number is zero unless the message is a proposal that may be retried. If h.Returned is set, the
 // message is a proposal from self that the peer returned because its raft node could not accept
 // more proposals.
-func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (m *raftpb.Message, h ProposalHeader, err error) {
-	h, prefix, _, err := ParseProposal(f.Prefix)
+func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (*raftpb.Message, ProposalHeader, error) {
+	h, prefix, _, err := parseProposal(f.Prefix)
 	if err != nil {
 		return nil, h, err
 	}
-	from, to := peer, self
+
+	// A returned proposal is unchanged, so it still names this member as its sender.
+	from := peer
+	to := self
 	if h.Returned {
-		from, to = self, peer
+		from, to = to, from
 	}
+
+	// Check the header first, so that a refused message is never decoded.
 	var p MessageHeader
-	if err := ParsePrefix(prefix, &p); err != nil {
+	if err := parsePrefix(prefix, &p); err != nil {
 		return nil, h, err
 	}
 	if err := CheckHeader(&p, from, to); err != nil {
 		return nil, h, err
 	}
-	if (h.Number != 0 || h.Returned) && p.Type != raftpb.MsgProp {
+	if h.present() && p.Type != raftpb.MsgProp {
 		return nil, h, Refused(peer, RefusedUnsafe, "%v must not have a proposal header", p.Type)
 	}
-	if m, err = d.DecodeBody(&p, prefix, f.Body); err != nil {
+
+	m, err := d.decodeBody(&p, prefix, f.Body)
+	if err != nil {
 		return nil, h, err
 	}
 	return m, h, CheckMessage(m, peer)
@@ -53,19 +60,24 @@ func CheckHeader(h *MessageHeader, peer, self fabric.MemberID) error {
 	forwarded := h.Type == raftpb.MsgProp || h.Type == raftpb.MsgReadIndex || h.Type == raftpb.MsgTransferLeader
 	switch {
 	case h.From == 0, h.From != peer && !forwarded:
-		return Refused(peer, RefusedSender, "%v claims to be from member %s; check whether two members share a key or certificate", h.Type, h.From)
+		return Refused(peer, RefusedSender,
+			"%v claims to be from member %s; check whether two members share a key or certificate", h.Type, h.From)
 	case raft.IsLocalMsgTarget(uint64(h.From)):
 		return Refused(peer, RefusedSender, "%v claims to be from a local storage thread", h.Type)
 	case h.To != self:
 		return Refused(peer, RefusedAddressee, "%v is addressed to member %s, but this is member %s", h.Type, h.To, self)
 	case h.Type < 0 || raft.IsLocalMsg(h.Type):
 		return Refused(peer, RefusedUnsafe, "%v is a local message type and must not be sent by a peer", h.Type)
+	}
+
+	switch {
 	case h.Type == raftpb.MsgProp:
 		// A proposal may have any term here. Package engine checks that term, because it knows whether
-	// the local node is its leader.
+		// the local node is its leader.
 	case h.Type == raftpb.MsgReadIndex:
 		if h.Term != 0 {
-			return Refused(peer, RefusedUnsafe, "%v has term %d, which would make raft panic when forwarding it", h.Type, h.Term)
+			return Refused(peer, RefusedUnsafe,
+				"%v has term %d, which would make raft panic when forwarding it", h.Type, h.Term)
 		}
 	case h.Term == 0:
 		return Refused(peer, RefusedUnsafe, "%v without a term", h.Type)
@@ -83,16 +95,21 @@ func CheckMessage(m *raftpb.Message, peer fabric.MemberID) error {
 		}
 		for _, e := range m.Entries {
 			if err := checkConfChange(e); err != nil {
-				return Refused(peer, RefusedUnsafe, "MsgProp has an invalid configuration change that would make raft panic: %w", err)
+				return Refused(peer, RefusedUnsafe,
+					"MsgProp has an invalid configuration change that would make raft panic: %w", err)
 			}
 		}
+
 	case raftpb.MsgReadIndex:
+		// Raft takes the read's context from the first entry.
 		if len(m.Entries) == 0 {
 			return Refused(peer, RefusedUnsafe, "MsgReadIndex without an entry")
 		}
+
 	case raftpb.MsgHeartbeatResp:
 		if n := len(m.Context); n != 0 && n < readContextLen {
-			return Refused(peer, RefusedUnsafe, "MsgHeartbeatResp has a context of %d bytes, want 0 or at least %d", n, readContextLen)
+			return Refused(peer, RefusedUnsafe,
+				"MsgHeartbeatResp has a context of %d bytes, want 0 or at least %d", n, readContextLen)
 		}
 	}
 	return nil
@@ -105,7 +122,8 @@ const maxConfChange = 1 << 20
 // checkConfChange rejects configuration changes that the leader cannot decode, or that no member
 // could apply once they are in the log.
 func checkConfChange(e *raftpb.Entry) error {
-	change, size := new(raftpb.ConfChangeV2), len(e.GetData())
+	change := new(raftpb.ConfChangeV2)
+	size := len(e.GetData())
 	switch t := e.GetType(); {
 	case t == raftpb.EntryNormal:
 	case size > maxConfChange:
@@ -121,6 +139,8 @@ func checkConfChange(e *raftpb.Entry) error {
 			return err
 		}
 	}
+
+	// Protobuf accepts any number as the value of an enum.
 	if _, known := raftpb.ConfChangeTransition_name[int32(change.GetTransition())]; !known {
 		return fmt.Errorf("unknown ConfChangeV2 transition %d", change.GetTransition())
 	}

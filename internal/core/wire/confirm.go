@@ -42,32 +42,38 @@ const (
 	ConfirmationLen = fabric.SectionHeaderLen + confirmationValueLen
 )
 
-// AppendSection encodes c, with a section header, and appends it to dst, the state that a member
-// publishes.
+// AppendSection appends c, with a section header, to the sections of a row.
 func (c *Confirmation) AppendSection(dst []byte) []byte {
 	flags := uint64(0)
 	if c.Request {
 		flags = confirmationRequest
 	}
+
 	value := make([]byte, 0, confirmationValueLen)
 	for _, v := range [...]uint64{flags, c.Term, uint64(c.Time), uint64(c.Duration)} {
 		value = binary.LittleEndian.AppendUint64(value, v)
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionConfirmation, Version: confirmationVersion, Value: value})
+	return appendSection(dst, fabric.SectionConfirmation, confirmationVersion, value)
 }
 
-// Parse decodes c from the sections of a peer's published state, and reports whether a Confirmation
-// is present and valid.
+// Parse decodes c from the sections of a row, and reports whether it is present and valid.
 func (c *Confirmation) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionConfirmation)
 	if !ok {
 		return false, nil
 	}
-	b, le := section.Value, binary.LittleEndian
-	if section.Version < confirmationVersion || len(b) < confirmationValueLen {
-		return false, fmt.Errorf("leadership confirmation is truncated or has an unsupported version (version %d, %d bytes)", section.Version, len(b))
+	if err := checkFixedPart(&section, "leadership confirmation", confirmationVersion, confirmationValueLen); err != nil {
+		return false, err
 	}
-	*c = Confirmation{le.Uint64(b)&confirmationRequest != 0, le.Uint64(b[8:]), time.Duration(le.Uint64(b[16:])), time.Duration(le.Uint64(b[24:]))}
+
+	le := binary.LittleEndian
+	b := section.Value
+	*c = Confirmation{
+		Request:  le.Uint64(b)&confirmationRequest != 0,
+		Term:     le.Uint64(b[8:]),
+		Time:     time.Duration(le.Uint64(b[16:])),
+		Duration: time.Duration(le.Uint64(b[24:])),
+	}
 	if c.Term == 0 || c.Time < 0 || c.Duration <= 0 {
 		return false, fmt.Errorf("leadership confirmation has an invalid term, time or duration: %+v", *c)
 	}

@@ -27,22 +27,24 @@ type Decoder struct {
 // Decode decodes a frame. Errors wrap ErrBadMessage or ErrMessageVersion.
 func (d *Decoder) Decode(f *fabric.Frame) (*raftpb.Message, error) {
 	var h MessageHeader
-	if err := ParsePrefix(f.Prefix, &h); err != nil {
+	if err := parsePrefix(f.Prefix, &h); err != nil {
 		return nil, err
 	}
-	return d.DecodeBody(&h, f.Prefix, f.Body)
+	return d.decodeBody(&h, f.Prefix, f.Body)
 }
 
-// DecodeBody completes decoding for a caller that has already inspected the header. h must be the
-// result of calling ParsePrefix on the frame prefix.
-func (d *Decoder) DecodeBody(h *MessageHeader, prefix, body []byte) (*raftpb.Message, error) {
-	if h.IsProto() {
+// decodeBody completes decoding for a caller that has already inspected the header. h must be the
+// result of calling parsePrefix on the frame prefix.
+func (d *Decoder) decodeBody(h *MessageHeader, prefix, body []byte) (*raftpb.Message, error) {
+	if h.isProto() {
 		return d.decodeProto(prefix, body)
 	}
+
 	var l entryLayout
 	if err := l.parse(body); err != nil {
 		return nil, err
 	}
+
 	s := d.slabs.message(l.n)
 	d.fill(s, h)
 	return &s.m, d.addEntries(&s.m, s.entries[:], &l)
@@ -52,6 +54,7 @@ func (d *Decoder) fill(s *messageSlab, h *MessageHeader) {
 	m := &s.m
 	s.typ = h.Type
 	m.Type = &s.typ
+
 	set := func(p **uint64, target *uint64, v uint64, flag uint16) {
 		if h.flags&flag != 0 {
 			*target = v
@@ -66,14 +69,17 @@ func (d *Decoder) fill(s *messageSlab, h *MessageHeader) {
 	set(&m.Commit, &s.commit, h.Commit, prefixCommit)
 	set(&m.RejectHint, &s.rejectHint, h.RejectHint, prefixRejectHint)
 	set(&m.Vote, &s.vote, h.Vote, prefixVote)
+
 	if h.flags&prefixReject != 0 {
 		s.reject = h.Reject
 		m.Reject = &s.reject
 	}
+
 	if h.flags&prefixContext == 0 {
 		return
 	}
 	if n := len(h.Context); n <= len(s.context) {
+		// The context of a heartbeat fits into the slab.
 		m.Context = s.context[:n:n]
 		copy(m.Context, h.Context)
 	} else {
@@ -83,8 +89,9 @@ func (d *Decoder) fill(s *messageSlab, h *MessageHeader) {
 
 // entryLayout locates the entry headers and the entry data within a body.
 type entryLayout struct {
-	n             int
-	headers, data []byte
+	n       int
+	headers []byte
+	data    []byte
 }
 
 func (l *entryLayout) parse(b []byte) error {
@@ -94,11 +101,14 @@ func (l *entryLayout) parse(b []byte) error {
 	if len(b) < bodyHeader {
 		return badMessage("body of %d bytes is truncated", len(b))
 	}
+
+	// A message without entries has an empty body, so a count of zero would be a second encoding.
 	le := binary.LittleEndian
 	n := uint64(le.Uint32(b))
 	if n == 0 || le.Uint32(b[4:]) != 0 || n > uint64(len(b)-bodyHeader)/entryHeader {
 		return badMessage("invalid header in body of %d bytes with entry count %d", len(b), n)
 	}
+
 	l.n = int(n)
 	l.headers = b[bodyHeader : bodyHeader+l.n*entryHeader]
 	l.data = b[bodyHeader+l.n*entryHeader:]
@@ -111,18 +121,32 @@ func (l *entryLayout) check() error {
 	le := binary.LittleEndian
 	total := uint64(0)
 	for h := l.headers; len(h) > 0; h = h[entryHeader:] {
-		flags, n := h[0], le.Uint32(h[4:])
-		total += uint64(n)
-		switch {
-		case flags&^entryKnown != 0 || flags&entryProto != 0 && flags != entryProto || h[2]|h[3] != 0:
-			return badMessage("entry has invalid flags %#x or reserved bytes %#x", flags, h[2:4])
-		case h[1] != 0 && flags&entryType == 0, n != 0 && flags&(entryData|entryProto) == 0,
-			le.Uint64(h[8:]) != 0 && flags&entryTerm == 0, le.Uint64(h[16:]) != 0 && flags&entryIndex == 0:
-			return badMessage("entry field is nonzero but its presence flag is clear")
+		if err := checkEntryHeader(h); err != nil {
+			return err
 		}
+		total += uint64(le.Uint32(h[4:]))
 	}
+
 	if total != uint64(len(l.data)) {
 		return badMessage("entry headers declare %d bytes of data, but the body has %d", total, len(l.data))
+	}
+	return nil
+}
+
+func checkEntryHeader(h []byte) error {
+	flags := h[0]
+	protoWithFields := flags&entryProto != 0 && flags != entryProto
+	if flags&^entryKnown != 0 || protoWithFields || h[2]|h[3] != 0 {
+		return badMessage("entry has invalid flags %#x or reserved bytes %#x", flags, h[2:4])
+	}
+
+	le := binary.LittleEndian
+	switch {
+	case h[1] != 0 && flags&entryType == 0,
+		le.Uint32(h[4:]) != 0 && flags&(entryData|entryProto) == 0,
+		le.Uint64(h[8:]) != 0 && flags&entryTerm == 0,
+		le.Uint64(h[16:]) != 0 && flags&entryIndex == 0:
+		return badMessage("entry field is nonzero but its presence flag is clear")
 	}
 	return nil
 }
@@ -133,16 +157,21 @@ func (d *Decoder) addEntries(m *raftpb.Message, inline []*raftpb.Entry, l *entry
 	if l.n == 0 {
 		return nil
 	}
-	list := inline[:min(l.n, len(inline)):min(l.n, len(inline))]
-	if l.n > len(inline) {
+
+	var list []*raftpb.Entry
+	if l.n <= len(inline) {
+		list = inline[:l.n:l.n]
+	} else {
 		list = make([]*raftpb.Entry, l.n)
 	}
+
 	data := l.data
 	for i := range list {
 		h := l.headers[i*entryHeader : (i+1)*entryHeader]
 		n := binary.LittleEndian.Uint32(h[4:])
 		s := d.slabs.entry(int(n))
 		list[i] = &s.e
+
 		if h[0] == entryProto {
 			if err := proto.Unmarshal(data[:n], &s.e); err != nil {
 				return badMessage("entry %d: %v", i, err)
@@ -152,6 +181,7 @@ func (d *Decoder) addEntries(m *raftpb.Message, inline []*raftpb.Entry, l *entry
 		}
 		data = data[n:]
 	}
+
 	m.Entries = list
 	return nil
 }
@@ -181,15 +211,20 @@ func (d *Decoder) decodeProto(prefix, body []byte) (*raftpb.Message, error) {
 	if len(body) < 8 || le.Uint32(body[4:]) != 0 || uint64(le.Uint32(body)) > uint64(len(body)-8) {
 		return nil, badMessage("invalid protobuf length prefix in body of %d bytes", len(body))
 	}
-	text, rest := body[8:8+le.Uint32(body)], body[8+le.Uint32(body):]
+	end := 8 + le.Uint32(body)
+	text := body[8:end]
+
 	var l entryLayout
-	if err := l.parse(rest); err != nil {
+	if err := l.parse(body[end:]); err != nil {
 		return nil, err
 	}
+
 	m, err := Unmarshal(text, MaxNested)
 	if err != nil {
 		return nil, err
 	}
+
+	// Callers have checked only the prefix, so the protobuf must not say anything else.
 	if len(m.Entries) > 0 || !bytes.Equal(appendPrefix(nil, m, true), prefix) {
 		return nil, badMessage("message header does not match the protobuf message in the body")
 	}
@@ -203,6 +238,7 @@ func Unmarshal(text []byte, limit int) (*raftpb.Message, error) {
 	if nested, ok := countNested(text, limit); !ok {
 		return nil, badMessage("too many nested protobuf messages: at least %d", nested)
 	}
+
 	m := new(raftpb.Message)
 	if err := proto.Unmarshal(text, m); err != nil {
 		return nil, badMessage("%v", err)
@@ -226,6 +262,7 @@ func countNested(b []byte, limit int) (n int, ok bool) {
 			break
 		}
 		b = b[taken:]
+
 		if typ == protowire.BytesType && (num == fieldEntries || num == fieldResponses) {
 			v, taken := protowire.ConsumeBytes(b)
 			if taken < 0 {
@@ -233,13 +270,16 @@ func countNested(b []byte, limit int) (n int, ok bool) {
 			}
 			n++
 			if num == fieldResponses {
+				// Responses are messages themselves. The shrinking limit also bounds the recursion.
 				inner, _ := countNested(v, limit-n)
 				n += inner
 			}
 			b = b[taken:]
 			continue
 		}
-		if taken = protowire.ConsumeFieldValue(num, typ, b); taken < 0 {
+
+		taken = protowire.ConsumeFieldValue(num, typ, b)
+		if taken < 0 {
 			break
 		}
 		b = b[taken:]

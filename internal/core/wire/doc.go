@@ -1,5 +1,5 @@
-// Package wire defines how raft traffic is encoded in the frames and rows of a fabric (a row is the
-// state that a member publishes to its peers), and validates what peers send.
+// Package wire defines how raft traffic is encoded in the frames and rows of a fabric, and validates
+// what peers send.
 //
 // A raft message is encoded as a frame prefix, which is a small header specific to one destination,
 // and a body, which several destinations can share (see message.go). [Merger] combines consecutive
@@ -8,7 +8,7 @@
 // Successful append responses and heartbeat responses are not sent as messages. They are
 // cumulative, so each member publishes only the latest ones in its row (see [RowWriter] and
 // [RowReader]). The package also defines the row sections for early commit, disk rollback
-// detection, leadership confirmation and relay selection.
+// detection and leader confirmation.
 //
 // The package uses no goroutines, clocks or locks. docs/protocol.md specifies the formats.
 package wire

@@ -34,28 +34,27 @@ type EarlyCommitSection struct {
 	// the leader's commit message, once it knows that a majority has stored the entry. It is
 	// meaningful only if the member that publishes it is the leader of Disk.Term.
 	Committable uint64
-	// ReadSeq is the sequence number of this member's latest request for a linearizable read that a
-	// majority answers directly, or zero if there is none.
+	// ReadSeq is the number of this member's latest question for a quorum read, or zero.
 	ReadSeq uint64
-	// PeerReads lists the latest read request of each peer that this member had seen when it built
-	// this state update.
+	// PeerReads lists the latest question of each peer that this member had seen when it built the row.
 	PeerReads []ReadRequest
 }
 
 // DiskLog describes the log on a member's disk. It is reported only if that log is a prefix of the
 // log of the leader of Term.
 type DiskLog struct {
-	// Term and Index identify the last entry. First is the first index of that term.
-	Term, First, Index uint64
+	Term  uint64 // of the last entry
+	First uint64 // the first index of Term
+	Index uint64 // of the last entry
 	// LastConfChange is an index at or after the last configuration change in the log.
 	LastConfChange uint64
 }
 
-// ReadRequest identifies a request for a linearizable read that a majority answers directly.
-// Incarnation identifies the process of Member that made it.
+// ReadRequest identifies a question for a quorum read.
 type ReadRequest struct {
-	Member           fabric.MemberID
-	Incarnation, Seq uint64
+	Member      fabric.MemberID
+	Incarnation uint64
+	Seq         uint64
 }
 
 const (
@@ -65,52 +64,80 @@ const (
 	earlyClientWaiting = 1
 )
 
-// AppendSection appends the encoded early commit state, with a section header, to dst.
+// AppendSection appends s, with a section header, to the sections of a row.
 func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 	le := binary.LittleEndian
 	flags := uint32(0)
 	if s.ClientWaiting {
 		flags = earlyClientWaiting
 	}
+
 	value := make([]byte, 0, earlyFixedLen+4*readRequestLen)
 	value = le.AppendUint32(value, flags)
 	value = le.AppendUint32(value, uint32(len(s.PeerReads)))
-	for _, v := range [...]uint64{s.Disk.Term, s.Disk.First, s.Disk.Index, s.Disk.LastConfChange, s.Committable, s.ReadSeq} {
+	for _, v := range [...]uint64{s.Disk.Term, s.Disk.First, s.Disk.Index, s.Disk.LastConfChange} {
 		value = le.AppendUint64(value, v)
 	}
+	value = le.AppendUint64(value, s.Committable)
+	value = le.AppendUint64(value, s.ReadSeq)
+
 	for _, q := range s.PeerReads {
 		for _, v := range [...]uint64{uint64(q.Member), q.Incarnation, q.Seq} {
 			value = le.AppendUint64(value, v)
 		}
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionEarlyCommit, Version: earlyVersion, Value: value})
+	return appendSection(dst, fabric.SectionEarlyCommit, earlyVersion, value)
 }
 
-// Parse decodes s from the sections of a peer's published state, and reports whether it is present
-// and valid. It reuses the backing array of s.PeerReads.
+// Parse decodes s from the sections of a row, and reports whether it is present and valid. If not,
+// s is unchanged. Parse reuses the backing array of s.PeerReads.
 func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionEarlyCommit)
 	if !ok {
 		return false, nil
 	}
-	b := section.Value
-	if section.Version < earlyVersion || len(b) < earlyFixedLen {
-		return false, fmt.Errorf("peer's early commit state is truncated or has an unsupported version (version %d, %d bytes)", section.Version, len(b))
+	if err := checkFixedPart(&section, "peer's early commit state", earlyVersion, earlyFixedLen); err != nil {
+		return false, err
 	}
+
 	le := binary.LittleEndian
-	flags, questions := le.Uint32(b), uint64(le.Uint32(b[4:]))
-	disk := DiskLog{le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:]), le.Uint64(b[32:])}
+	b := section.Value
+	flags := le.Uint32(b)
+	questions := uint64(le.Uint32(b[4:]))
 	end := earlyFixedLen + questions*readRequestLen
-	if end > uint64(len(b)) || section.Version == earlyVersion && (end != uint64(len(b)) || flags&^earlyClientWaiting != 0) {
-		return false, fmt.Errorf("peer's early commit state is malformed: version %d with %d bytes, flags %#x and %d read requests", section.Version, len(b), flags, questions)
+	if !wellFormed(&section, earlyVersion, end, flags&^earlyClientWaiting) {
+		return false, fmt.Errorf(
+			"peer's early commit state is malformed: version %d with %d bytes, flags %#x and %d read requests",
+			section.Version, len(b), flags, questions)
+	}
+
+	disk := DiskLog{
+		Term:           le.Uint64(b[8:]),
+		First:          le.Uint64(b[16:]),
+		Index:          le.Uint64(b[24:]),
+		LastConfChange: le.Uint64(b[32:]),
 	}
 	committable := le.Uint64(b[40:])
-	if disk.First > disk.Index || committable > disk.Index || disk.Term == 0 && disk != (DiskLog{}) {
-		return false, fmt.Errorf("peer's early commit state is inconsistent: its log is %+v, and it allows commits up to index %d", disk, committable)
+	lacksTerm := disk.Term == 0 && disk != DiskLog{}
+	if lacksTerm || disk.First > disk.Index || committable > disk.Index {
+		return false, fmt.Errorf(
+			"peer's early commit state is inconsistent: its log is %+v, and it allows commits up to index %d",
+			disk, committable)
 	}
-	s.ClientWaiting, s.Disk, s.Committable, s.ReadSeq, s.PeerReads = flags&earlyClientWaiting != 0, disk, committable, le.Uint64(b[48:]), s.PeerReads[:0]
+
+	*s = EarlyCommitSection{
+		ClientWaiting: flags&earlyClientWaiting != 0,
+		Disk:          disk,
+		Committable:   committable,
+		ReadSeq:       le.Uint64(b[48:]),
+		PeerReads:     s.PeerReads[:0],
+	}
 	for b = b[earlyFixedLen:end]; len(b) > 0; b = b[readRequestLen:] {
-		s.PeerReads = append(s.PeerReads, ReadRequest{fabric.MemberID(le.Uint64(b)), le.Uint64(b[8:]), le.Uint64(b[16:])})
+		s.PeerReads = append(s.PeerReads, ReadRequest{
+			Member:      fabric.MemberID(le.Uint64(b)),
+			Incarnation: le.Uint64(b[8:]),
+			Seq:         le.Uint64(b[16:]),
+		})
 	}
 	return true, nil
 }

@@ -21,6 +21,7 @@ func AppendPrefix(dst []byte, m *raftpb.Message) []byte {
 func appendPrefix(dst []byte, m *raftpb.Message, asProto bool) []byte {
 	le := binary.LittleEndian
 	dst = append(dst, make([]byte, prefixFixed)...)
+
 	// Write the fields directly into dst. Building them in a temporary array and copying it is
 	// slower, because the CPU would wait for each small store to complete.
 	fixed := (*[prefixFixed]byte)(dst[len(dst)-prefixFixed:])
@@ -37,6 +38,7 @@ func appendPrefix(dst []byte, m *raftpb.Message, asProto bool) []byte {
 	put(32, m.Index, prefixIndex)
 	put(40, m.LogTerm, prefixLogTerm)
 	put(48, m.Commit, prefixCommit)
+
 	if m.RejectHint != nil {
 		flags |= prefixRejectHint
 	}
@@ -49,18 +51,21 @@ func appendPrefix(dst []byte, m *raftpb.Message, asProto bool) []byte {
 			flags |= prefixRejected
 		}
 	}
+
 	context := m.Context
 	switch {
 	case asProto:
 		flags |= prefixProto
-		context = nil
+		context = nil // It is part of the body.
 	case context != nil:
 		flags |= prefixContext
 	}
+
 	fixed[0] = prefixVersion
 	fixed[1] = prefixTypeOf(m)
 	le.PutUint16(fixed[2:], flags)
 	le.PutUint16(fixed[4:], uint16(len(context)))
+
 	if m.RejectHint != nil {
 		dst = le.AppendUint64(dst, *m.RejectHint)
 	}
@@ -77,12 +82,12 @@ func prefixTypeOf(m *raftpb.Message) byte {
 	return byte(*m.Type)
 }
 
-// MessageHeader is the decoded per-destination prefix of a raft message. Fields that
-// are not set are zero.
+// MessageHeader is the decoded frame prefix of a raft message. Fields that are not set are zero.
 type MessageHeader struct {
 	// Type is -1 if the type is stored only in the body.
 	Type       raftpb.MessageType
-	From, To   fabric.MemberID
+	From       fabric.MemberID
+	To         fabric.MemberID
 	Term       uint64
 	Index      uint64
 	LogTerm    uint64
@@ -97,12 +102,12 @@ type MessageHeader struct {
 	flags uint16
 }
 
-// IsProto reports whether the body holds the message as protobuf.
-func (h *MessageHeader) IsProto() bool { return h.flags&prefixProto != 0 }
+// isProto reports whether the body holds the message as protobuf.
+func (h *MessageHeader) isProto() bool { return h.flags&prefixProto != 0 }
 
-// ParsePrefix decodes b, the per-destination prefix of a raft message, into h. It takes a few
+// parsePrefix decodes b, the frame prefix of a raft message, into h. It takes a few
 // nanoseconds and does not allocate, so callers can reject a message before reading its body.
-func ParsePrefix(b []byte, h *MessageHeader) error {
+func parsePrefix(b []byte, h *MessageHeader) error {
 	if len(b) == 0 {
 		return badMessage("message header is empty")
 	}
@@ -112,29 +117,44 @@ func ParsePrefix(b []byte, h *MessageHeader) error {
 	if len(b) < prefixFixed {
 		return badMessage("message header of %d bytes is truncated", len(b))
 	}
+
 	le := binary.LittleEndian
+	flags := le.Uint16(b[2:])
+	contextLen := le.Uint16(b[4:])
 	*h = MessageHeader{
-		Type: raftpb.MessageType(b[1]), flags: le.Uint16(b[2:]),
-		From: fabric.MemberID(le.Uint64(b[8:])), To: fabric.MemberID(le.Uint64(b[16:])),
-		Term: le.Uint64(b[24:]), Index: le.Uint64(b[32:]), LogTerm: le.Uint64(b[40:]), Commit: le.Uint64(b[48:]),
-		Reject: le.Uint16(b[2:])&prefixRejected != 0,
+		Type:    raftpb.MessageType(b[1]),
+		From:    fabric.MemberID(le.Uint64(b[8:])),
+		To:      fabric.MemberID(le.Uint64(b[16:])),
+		Term:    le.Uint64(b[24:]),
+		Index:   le.Uint64(b[32:]),
+		LogTerm: le.Uint64(b[40:]),
+		Commit:  le.Uint64(b[48:]),
+		Reject:  flags&prefixRejected != 0,
+		flags:   flags,
 	}
-	if err := h.checkFlags(le.Uint16(b[4:]), le.Uint16(b[6:])); err != nil {
+	if err := h.checkFlags(contextLen, le.Uint16(b[6:])); err != nil {
 		return err
 	}
+
+	// The rare fields take space only if they are set.
 	rest := b[prefixFixed:]
-	if h.flags&prefixRejectHint != 0 && len(rest) >= 8 {
-		h.RejectHint, rest = le.Uint64(rest), rest[8:]
-	} else if h.flags&prefixRejectHint != 0 {
-		return badMessage("message header of %d bytes ends before RejectHint", len(b))
+	if flags&prefixRejectHint != 0 {
+		if len(rest) < 8 {
+			return badMessage("message header of %d bytes ends before RejectHint", len(b))
+		}
+		h.RejectHint = le.Uint64(rest)
+		rest = rest[8:]
 	}
-	if h.flags&prefixVote != 0 && len(rest) >= 8 {
-		h.Vote, rest = le.Uint64(rest), rest[8:]
-	} else if h.flags&prefixVote != 0 {
-		return badMessage("message header of %d bytes ends before Vote", len(b))
+	if flags&prefixVote != 0 {
+		if len(rest) < 8 {
+			return badMessage("message header of %d bytes ends before Vote", len(b))
+		}
+		h.Vote = le.Uint64(rest)
+		rest = rest[8:]
 	}
-	if len(rest) != int(le.Uint16(b[4:])) {
-		return badMessage("message header declares %d bytes of context but has %d", le.Uint16(b[4:]), len(rest))
+
+	if len(rest) != int(contextLen) {
+		return badMessage("message header declares %d bytes of context but has %d", contextLen, len(rest))
 	}
 	if h.flags&prefixContext != 0 {
 		h.Context = slices.Clip(rest)
@@ -147,13 +167,23 @@ func (h *MessageHeader) checkFlags(context, reserved uint16) error {
 	switch {
 	case h.flags&^prefixKnown != 0 || reserved != 0:
 		return badMessage("reserved bits of the message header are not zero")
-	case h.From != 0 && !set(prefixFrom), h.To != 0 && !set(prefixTo), h.Term != 0 && !set(prefixTerm),
-		h.Index != 0 && !set(prefixIndex), h.LogTerm != 0 && !set(prefixLogTerm), h.Commit != 0 && !set(prefixCommit),
+
+	case h.From != 0 && !set(prefixFrom),
+		h.To != 0 && !set(prefixTo),
+		h.Term != 0 && !set(prefixTerm),
+		h.Index != 0 && !set(prefixIndex),
+		h.LogTerm != 0 && !set(prefixLogTerm),
+		h.Commit != 0 && !set(prefixCommit),
 		set(prefixRejected) && !set(prefixReject):
+		// CheckHeader would see a value that the decoded message does not have.
 		return badMessage("message header field is nonzero but its presence flag is clear")
-	case context > maxPrefixContext, context > 0 && !set(prefixContext), set(prefixContext) && set(prefixProto):
+
+	case context > maxPrefixContext,
+		context > 0 && !set(prefixContext),
+		set(prefixContext) && set(prefixProto):
 		return badMessage("invalid context length %d for message header flags %#x", context, h.flags)
 	}
+
 	if h.Type == prefixTypeInBody {
 		if !set(prefixProto) {
 			return badMessage("missing message type")
@@ -180,20 +210,27 @@ func appendEntries(dst []byte, entries []*raftpb.Entry) []byte {
 	if len(entries) == 0 {
 		return dst
 	}
+
 	le := binary.LittleEndian
-	dst = le.AppendUint64(dst, uint64(uint32(len(entries))))
+	dst = le.AppendUint64(dst, uint64(uint32(len(entries)))) // The upper half is the reserved field.
 	headers := len(dst)
 	dst = append(dst, make([]byte, len(entries)*entryHeader)...)
+
 	for i, e := range entries {
 		before := len(dst)
 		var flags byte
-		if e != nil && entryNeedsProto(e) {
+		switch {
+		case e == nil:
+		// As in protobuf, a nil entry becomes an empty one.
+		case entryNeedsProto(e):
 			flags = entryProto
 			dst = appendMarshal(dst, e)
-		} else if e != nil {
+		default:
 			flags = putEntry(dst[headers+i*entryHeader:], e)
 			dst = append(dst, e.Data...)
 		}
+
+		// Appending may have moved dst, so locate the header only now.
 		h := dst[headers+i*entryHeader:]
 		h[0] = flags
 		le.PutUint32(h[4:], uint32(len(dst)-before))
@@ -203,7 +240,8 @@ func appendEntries(dst []byte, entries []*raftpb.Entry) []byte {
 
 func putEntry(h []byte, e *raftpb.Entry) (flags byte) {
 	le := binary.LittleEndian
-	_ = h[entryHeader-1]
+	_ = h[entryHeader-1] // One bounds check serves all the stores below.
+
 	if e.Term != nil {
 		flags |= entryTerm
 		le.PutUint64(h[8:], *e.Term)
@@ -223,16 +261,31 @@ func putEntry(h []byte, e *raftpb.Entry) (flags byte) {
 }
 
 func entryNeedsProto(e *raftpb.Entry) bool {
-	return e.Type != nil && uint32(*e.Type) > 255 || hasUnknown(e, entryUnknown)
+	largeType := e.Type != nil && uint32(*e.Type) > 255
+	return largeType || hasUnknown(e, entryUnknown)
 }
 
 // appendProto appends m without its entries as length-prefixed protobuf.
 func appendProto(dst []byte, m *raftpb.Message) []byte {
+	// Other goroutines may be reading m, so its entries cannot be removed even for a moment.
 	rest := raftpb.Message{
-		Type: m.Type, To: m.To, From: m.From, Term: m.Term, LogTerm: m.LogTerm, Index: m.Index, Commit: m.Commit, Vote: m.Vote,
-		Snapshot: m.Snapshot, Reject: m.Reject, RejectHint: m.RejectHint, Context: m.Context, Responses: m.Responses,
+		Type:       m.Type,
+		To:         m.To,
+		From:       m.From,
+		Term:       m.Term,
+		LogTerm:    m.LogTerm,
+		Index:      m.Index,
+		Commit:     m.Commit,
+		Vote:       m.Vote,
+		Snapshot:   m.Snapshot,
+		Reject:     m.Reject,
+		RejectHint: m.RejectHint,
+		Context:    m.Context,
+		Responses:  m.Responses,
 	}
 	rest.ProtoReflect().SetUnknown(m.ProtoReflect().GetUnknown())
+
+	// The length is filled in once it is known.
 	start := len(dst)
 	dst = binary.LittleEndian.AppendUint64(dst, 0)
 	dst = appendMarshal(dst, &rest)
@@ -288,42 +341,71 @@ type Label struct {
 // several destinations keeps the Label of its first message. ref is an identifier of the caller's
 // choice, which Ref later returns for this frame and destination.
 func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (size int) {
-	start, asProto := len(b.bytes), !l.Shareable && needsProto(m)
-	if l.Proposal.Number != 0 || l.Proposal.Returned {
+	asProto := !l.Shareable && needsProto(m)
+
+	start := len(b.bytes)
+	if l.Proposal.present() {
 		b.bytes = l.Proposal.Append(b.bytes)
 	}
 	b.bytes = appendPrefix(b.bytes, m, asProto)
-	prefix := b.bytes[start:len(b.bytes):len(b.bytes)]
-	shareable := !asProto && m.GetType() == raftpb.MsgApp && len(m.Entries) > 0
-	if shareable {
-		for i := len(b.Out) - 1; i >= max(0, len(b.Out)-maxShareLookback); i-- {
-			if f := &b.Out[i]; b.msgs[i] != nil && sameEntries(b.msgs[i], m) && f.Ticket == l.Ticket && !slices.Contains(f.To, to) {
-				f.To = append(f.To, to)
-				f.Prefix = append(f.Prefix, prefix)
-				b.refs[i] = append(b.refs[i], ref)
-				return len(prefix) + len(f.Body)
-			}
+	prefix := slices.Clip(b.bytes[start:])
+
+	// A body in protobuf form contains the addressee, so it cannot be shared.
+	i := -1
+	var shareable *raftpb.Message
+	if !asProto && m.GetType() == raftpb.MsgApp && len(m.Entries) > 0 {
+		shareable = m
+		i = b.findBody(to, m, l.Ticket)
+	}
+	if i < 0 {
+		start = len(b.bytes)
+		b.bytes = appendBody(b.bytes, m, asProto)
+		i = b.addFrame(slices.Clip(b.bytes[start:]), l)
+		b.msgs = append(b.msgs, shareable)
+	}
+
+	f := &b.Out[i]
+	f.To = append(f.To, to)
+	f.Prefix = append(f.Prefix, prefix)
+	b.refs[i] = append(b.refs[i], ref)
+	return len(prefix) + len(f.Body)
+}
+
+// findBody returns the index of a recent frame that can also carry m to the member to, or -1.
+func (b *Batch) findBody(to fabric.MemberID, m *raftpb.Message, ticket uint64) int {
+	for i := len(b.Out) - 1; i >= max(0, len(b.Out)-maxShareLookback); i-- {
+		if b.msgs[i] == nil || !sameEntries(b.msgs[i], m) {
+			continue
+		}
+
+		// A frame has one ticket, and one prefix for each destination.
+		if f := &b.Out[i]; f.Ticket == ticket && !slices.Contains(f.To, to) {
+			return i
 		}
 	}
-	start = len(b.bytes)
-	b.bytes = appendBody(b.bytes, m, asProto)
-	n := len(b.Out)
-	if n == cap(b.Out) {
-		b.Out = append(b.Out, fabric.Outgoing{})
-	}
-	b.Out = b.Out[:n+1] // Reuse the slices of the frame that previously occupied this slot.
-	if n == len(b.refs) {
+	return -1
+}
+
+// addFrame adds a frame without destinations and returns its index.
+func (b *Batch) addFrame(body []byte, l *Label) int {
+	// Reuse the slices of the frame that occupied this slot before Reset.
+	i := len(b.Out)
+	b.Out = slices.Grow(b.Out, 1)[:i+1]
+	if i == len(b.refs) {
 		b.refs = append(b.refs, nil)
 	}
-	f := &b.Out[n]
-	f.To, f.Prefix, b.refs[n] = append(f.To[:0], to), append(f.Prefix[:0], prefix), append(b.refs[n][:0], ref)
-	f.Body = b.bytes[start:len(b.bytes):len(b.bytes)]
-	f.Class, f.Lane, f.Stream, f.Timestamp, f.Ticket = l.Class, l.Lane, l.Stream, l.Timestamp, l.Ticket
-	if !shareable {
-		m = nil
-	}
-	b.msgs = append(b.msgs, m)
-	return len(prefix) + len(f.Body)
+	b.refs[i] = b.refs[i][:0]
+
+	f := &b.Out[i]
+	f.To = f.To[:0]
+	f.Prefix = f.Prefix[:0]
+	f.Body = body
+	f.Class = l.Class
+	f.Lane = l.Lane
+	f.Stream = l.Stream
+	f.Timestamp = l.Timestamp
+	f.Ticket = l.Ticket
+	return i
 }
 
 // Ref returns the ref that was passed to Add for the given frame index and destination.
@@ -335,7 +417,10 @@ func (b *Batch) Ref(frame int, to fabric.MemberID) int {
 // port copies the frames that it accepts.
 func (b *Batch) Reset() {
 	clear(b.msgs)
-	b.Out, b.msgs, b.bytes = b.Out[:0], b.msgs[:0], b.bytes[:0]
+	b.msgs = b.msgs[:0]
+	b.Out = b.Out[:0]
+
+	b.bytes = b.bytes[:0]
 	if cap(b.bytes) > maxRetainedBytes {
 		b.bytes = nil
 	}

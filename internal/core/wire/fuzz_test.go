@@ -77,14 +77,14 @@ func FuzzDecode(f *testing.F) {
 // canonical encoding, so parts in protobuf form only have to decode to an equal message.
 func checkReencoding(t *testing.T, m *raftpb.Message, prefix, body []byte) {
 	var h MessageHeader
-	if err := ParsePrefix(prefix, &h); err != nil {
+	if err := parsePrefix(prefix, &h); err != nil {
 		t.Fatal(err)
 	}
 	again := encodeFrame(m)
-	if !h.IsProto() && !bytes.Equal(again.Prefix, prefix) {
+	if !h.isProto() && !bytes.Equal(again.Prefix, prefix) {
 		t.Fatalf("prefix %x was re-encoded as %x", prefix, again.Prefix)
 	}
-	if !h.IsProto() && !hasProtoEntries(body) && !bytes.Equal(again.Body, body) {
+	if !h.isProto() && !hasProtoEntries(body) && !bytes.Equal(again.Body, body) {
 		t.Fatalf("body %x was re-encoded as %x", body, again.Body)
 	}
 	var d Decoder

@@ -52,23 +52,27 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 	if !mayRepeat(msgs) {
 		return msgs
 	}
+
 	g.Release()
 	for _, m := range msgs {
 		r := g.run(m.GetTo())
 		if m.GetType() != raftpb.MsgApp || !mergeable(m) {
+			// End the run, so that later entries do not overtake this message.
 			r.at = -1
 			g.out = append(g.out, m)
 			continue
 		}
+
 		size := EntriesSize(m)
-		if r.at >= 0 && r.size+size <= maxMergedBytes && continues(g.out[r.at], m) &&
-			!needsProto(m) && (r.owned || !needsProto(g.out[r.at])) {
+		if g.canExtend(r, m, size) {
 			g.extend(r, m)
 			r.size += size
 			continue
 		}
-		r.at, r.owned, r.size = len(g.out), false, size
+
+		*r = mergeRun{to: r.to, at: len(g.out), size: size}
 		if *m.Index < *m.Commit {
+			// The follower may ignore this message, and with it any entries that were added.
 			r.at = -1
 		}
 		g.out = append(g.out, m)
@@ -91,7 +95,8 @@ func mayRepeat(msgs []*raftpb.Message) bool {
 func (g *Merger) Release() {
 	if len(g.out) > 0 {
 		clear(g.out)
-		g.out, g.runs = g.out[:0], g.runs[:0]
+		g.out = g.out[:0]
+		g.runs = g.runs[:0]
 	}
 }
 
@@ -104,33 +109,60 @@ func (g *Merger) run(to uint64) *mergeRun {
 	return &g.runs[i]
 }
 
+// canExtend reports whether m, whose entries take size bytes, can be added to the run's message.
+func (g *Merger) canExtend(r *mergeRun, m *raftpb.Message, size int) bool {
+	if r.at < 0 || r.size+size > maxMergedBytes || !continues(g.out[r.at], m) {
+		return false
+	}
+
+	// Merging would lose the fields that need protobuf. This check is last because it is slowest.
+	return !needsProto(m) && (r.owned || !needsProto(g.out[r.at]))
+}
+
 // extend adds the entries and commit index of m to the run's message.
 func (g *Merger) extend(r *mergeRun, m *raftpb.Message) {
 	a := g.out[r.at]
 	if !r.owned {
+		// The first message belongs to raft, and its entries may share an array with raft's log.
+		entries := make([]*raftpb.Entry, 0, max(mergedEntries, len(a.Entries)+len(m.Entries)))
 		a = &raftpb.Message{
-			Type: a.Type, To: a.To, From: a.From, Term: a.Term, Index: a.Index, LogTerm: a.LogTerm,
-			Entries: append(make([]*raftpb.Entry, 0, max(mergedEntries, len(a.Entries)+len(m.Entries))), a.Entries...),
+			Type:    a.Type,
+			To:      a.To,
+			From:    a.From,
+			Term:    a.Term,
+			Index:   a.Index,
+			LogTerm: a.LogTerm,
+			Entries: append(entries, a.Entries...),
 		}
-		g.out[r.at], r.owned = a, true
+		g.out[r.at] = a
+		r.owned = true
 	}
-	a.Entries, a.Commit = append(a.Entries, m.Entries...), m.Commit
+
+	a.Entries = append(a.Entries, m.Entries...)
+	a.Commit = m.Commit
 }
 
 // mergeable reports whether m has exactly the header fields that raft sets on a MsgApp.
 func mergeable(m *raftpb.Message) bool {
-	return m.Term != nil && m.From != nil && m.Index != nil && m.LogTerm != nil && m.Commit != nil &&
-		m.Vote == nil && m.Reject == nil && m.RejectHint == nil && m.Context == nil
+	hasLeader := m.Term != nil && m.From != nil
+	hasPosition := m.Index != nil && m.LogTerm != nil && m.Commit != nil
+	hasOthers := hasVoteOrRejection(m) || m.Context != nil
+	return hasLeader && hasPosition && !hasOthers
 }
 
 // continues reports whether b starts immediately after the last entry of a. Both messages must be
 // mergeable.
 func continues(a, b *raftpb.Message) bool {
-	last, term := *a.Index, *a.LogTerm
+	lastIndex := *a.Index
+	lastTerm := *a.LogTerm
 	if n := len(a.Entries); n > 0 {
-		last, term = a.Entries[n-1].GetIndex(), a.Entries[n-1].GetTerm()
+		lastIndex = a.Entries[n-1].GetIndex()
+		lastTerm = a.Entries[n-1].GetTerm()
 	}
-	return *b.Index == last && *b.LogTerm == term && *b.Term == *a.Term && *b.From == *a.From && *b.Commit >= *a.Commit
+
+	adjacent := *b.Index == lastIndex && *b.LogTerm == lastTerm
+	sameLeader := *b.Term == *a.Term && *b.From == *a.From
+	return adjacent && sameLeader && *b.Commit >= *a.Commit
 }
 
 // EntriesSize returns the encoded size of the entries of m in bytes.

@@ -80,7 +80,7 @@ import (
 const (
 	prefixVersion = 1
 	prefixFixed   = 56
-	// maxPrefixContext is the longest Message.Context that is stored in the per-destination prefix.
+	// maxPrefixContext is the longest Message.Context that is stored in the frame prefix.
 	// It leaves space within fabric.MaxPrefix for future fields.
 	maxPrefixContext = 512
 	prefixTypeInBody = 255
@@ -93,7 +93,7 @@ const (
 	MaxNested = 1024
 )
 
-// These are the flag bits of the per-destination prefix. Most of them record that a
+// These are the flag bits of the frame prefix. Most of them record that a
 // field of the message is set.
 const (
 	prefixFrom uint16 = 1 << iota
@@ -136,13 +136,21 @@ func badMessage(format string, args ...any) error {
 // needsProto reports whether m must be encoded in the protobuf form. It ignores the entries,
 // because the form of each entry is chosen separately.
 func needsProto(m *raftpb.Message) bool {
-	return m.Snapshot != nil || len(m.Responses) > 0 || len(m.Context) > maxPrefixContext ||
-		m.Type == nil || uint32(*m.Type) >= prefixTypeInBody || hasUnknown(m, messageUnknown)
+	hasNested := m.Snapshot != nil || len(m.Responses) > 0
+	exceedsPrefix := len(m.Context) > maxPrefixContext || prefixTypeOf(m) == prefixTypeInBody
+	return hasNested || exceedsPrefix || hasUnknown(m, messageUnknown)
+}
+
+func hasVoteOrRejection(m *raftpb.Message) bool {
+	return m.Vote != nil || m.Reject != nil || m.RejectHint != nil
 }
 
 // messageUnknown and entryUnknown are the indexes of the struct field in which the generated code
 // stores unknown protobuf fields, or -1 if there is no such field.
-var messageUnknown, entryUnknown = unknownField[raftpb.Message](), unknownField[raftpb.Entry]()
+var (
+	messageUnknown = unknownField[raftpb.Message]()
+	entryUnknown   = unknownField[raftpb.Entry]()
+)
 
 func unknownField[T any]() int {
 	if f, ok := reflect.TypeFor[T]().FieldByName("unknownFields"); ok && f.Type == reflect.TypeFor[[]byte]() {
@@ -169,6 +177,7 @@ func sameEntries(a, b *raftpb.Message) bool {
 	if len(a.Entries) == 0 || &a.Entries[0] == &b.Entries[0] {
 		return true
 	}
+
 	for i, e := range a.Entries {
 		if e != b.Entries[i] {
 			return false
@@ -181,10 +190,9 @@ func sameEntries(a, b *raftpb.Message) bool {
 // ahead of log entries.
 const maxControlBytes = 4096
 
-// Classify returns the ordering guarantee (class) and the priority queue (lane) with which m is
-// sent. Messages whose order matters use fabric.ClassFIFO, and raft does not rely on ordering
-// between lanes. Forwarded proposals and other large messages use the same lane as log entries, so
-// that they do not delay control traffic.
+// Classify returns the class and the lane with which m is sent. Messages whose order matters use
+// fabric.ClassFIFO, and raft does not rely on ordering between lanes. Forwarded proposals and other
+// large messages use the same lane as log entries, so that they do not delay control traffic.
 func Classify(m *raftpb.Message) (fabric.Class, fabric.Lane) {
 	switch m.GetType() {
 	case raftpb.MsgApp:
@@ -204,10 +212,7 @@ func Classify(m *raftpb.Message) (fabric.Class, fabric.Lane) {
 }
 
 func smallLane(m *raftpb.Message) fabric.Lane {
-	size := len(m.Context) + len(m.Entries)*entryHeader
-	for _, e := range m.Entries {
-		size += len(e.GetData())
-	}
+	size := len(m.Context) + EntriesSize(m)
 	if size > maxControlBytes || m.Snapshot != nil {
 		return fabric.LaneAppend
 	}

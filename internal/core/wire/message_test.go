@@ -450,7 +450,7 @@ func TestEncodingDoesNotAllocateAndDecodingAllocatesOnce(t *testing.T) {
 	}
 	if n := testing.AllocsPerRun(1000, func() {
 		var h MessageHeader
-		if ParsePrefix(f.Prefix, &h) != nil || CheckHeader(&h, h.From, h.To) != nil {
+		if parsePrefix(f.Prefix, &h) != nil || CheckHeader(&h, h.From, h.To) != nil {
 			t.Fatal("refused")
 		}
 	}); n > 0 {
@@ -461,7 +461,7 @@ func TestEncodingDoesNotAllocateAndDecodingAllocatesOnce(t *testing.T) {
 func TestParsedHeaderMatchesEncodedMessage(t *testing.T) {
 	for name, m := range codecSamples() {
 		var h MessageHeader
-		if err := ParsePrefix(AppendPrefix(nil, m), &h); err != nil {
+		if err := parsePrefix(AppendPrefix(nil, m), &h); err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
@@ -474,7 +474,7 @@ func TestParsedHeaderMatchesEncodedMessage(t *testing.T) {
 			h.Reject != m.GetReject() || h.RejectHint != m.GetRejectHint() || h.Vote != m.GetVote() {
 			t.Errorf("%s: header %+v does not match message %v", name, h, m)
 		}
-		if !h.IsProto() && !bytes.Equal(h.Context, m.Context) {
+		if !h.isProto() && !bytes.Equal(h.Context, m.Context) {
 			t.Errorf("%s: header has the wrong context %x", name, h.Context)
 		}
 	}
@@ -599,7 +599,7 @@ func TestMessagesRejectedByValidationWouldMakeRaftPanic(t *testing.T) {
 		"unknown transition":     {true, changeMsg(raftpb.EntryConfChangeV2, []byte{1 << 3, 99, 2<<3 | 2, 2, 2 << 3, 3})},
 	} {
 		var h MessageHeader
-		if err := ParsePrefix(AppendPrefix(nil, c.m), &h); err != nil {
+		if err := parsePrefix(AppendPrefix(nil, c.m), &h); err != nil {
 			t.Fatal(err)
 		}
 		if CheckHeader(&h, fabric.MemberID(c.m.GetFrom()), 1) == nil && CheckMessage(c.m, 2) == nil {

@@ -9,13 +9,15 @@ import (
 )
 
 // OrderedMessage is a raft message that was sent by totally ordered broadcast. Its encoding is the
-// length of the per-destination prefix as a uvarint, the prefix itself, and the body. The
+// length of the frame prefix as a uvarint, the prefix itself, and the body. The
 // prefix of a proposal that may be retried begins with a ProposalHeader.
 type OrderedMessage struct {
 	Header MessageHeader
 	// Proposal is zero unless the message is a proposal that the sender may send again.
-	Proposal     ProposalHeader
-	prefix, body []byte
+	Proposal ProposalHeader
+
+	prefix []byte
+	body   []byte
 }
 
 // AppendOrdered appends the encoding of m to dst. It includes h only if h.Number is not zero.
@@ -25,8 +27,10 @@ func AppendOrdered(dst []byte, m *raftpb.Message, h ProposalHeader) []byte {
 		prefix = h.Append(prefix)
 	}
 	prefix = AppendPrefix(prefix, m)
+
 	dst = binary.AppendUvarint(dst, uint64(len(prefix)))
-	return AppendBody(append(dst, prefix...), m)
+	dst = append(dst, prefix...)
+	return AppendBody(dst, m)
 }
 
 // ParseOrdered decodes and validates the headers of a message sent by the member from. The result
@@ -36,10 +40,13 @@ func ParseOrdered(from fabric.MemberID, b []byte) (a OrderedMessage, err error) 
 	if used <= 0 || n > uint64(len(b)-used) {
 		return a, Refused(from, RefusedOrder, "ordered message of %d bytes is truncated", len(b))
 	}
+	end := used + int(n)
+	a.body = b[end:]
+
 	var numbered bool
-	a.body = b[used+int(n):]
-	if a.Proposal, a.prefix, numbered, err = ParseProposal(b[used : used+int(n)]); err == nil {
-		err = ParsePrefix(a.prefix, &a.Header)
+	a.Proposal, a.prefix, numbered, err = parseProposal(b[used:end])
+	if err == nil {
+		err = parsePrefix(a.prefix, &a.Header)
 	}
 	if err != nil {
 		return a, Refused(from, RefusedOrder, "ordered message: %w", err)
@@ -47,10 +54,12 @@ func ParseOrdered(from fabric.MemberID, b []byte) (a OrderedMessage, err error) 
 	if numbered && (a.Proposal.Returned || a.Header.Type != raftpb.MsgProp) {
 		return a, Refused(from, RefusedOrder, "ordered %v has an unexpected proposal header", a.Header.Type)
 	}
+
+	// Every member delivers the message, so any addressee is valid.
 	return a, CheckHeader(&a.Header, from, a.Header.To)
 }
 
 // Message decodes the whole message.
 func (a *OrderedMessage) Message(d *Decoder) (*raftpb.Message, error) {
-	return d.DecodeBody(&a.Header, a.prefix, a.body)
+	return d.decodeBody(&a.Header, a.prefix, a.body)
 }

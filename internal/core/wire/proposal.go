@@ -25,10 +25,13 @@ const (
 // ProposalHeader identifies a forwarded proposal, so that the receiver passes it to raft only once
 // even if it is sent several times.
 type ProposalHeader struct {
-	// Receiver is zero in the first copy of a proposal. In a retry, it identifies the receiver's
-	// process (its incarnation) at the time of the first copy. Sender identifies the sender's
-	// process, and Number is a sequence number within that process.
-	Receiver, Sender, Number uint64
+	// Receiver is zero in the first copy of a proposal. In later ones, it is the receiver's
+	// incarnation at the time of the first copy.
+	Receiver uint64
+	// Sender is the sender's incarnation.
+	Sender uint64
+	// Number is a sequence number within the sender's incarnation.
+	Number uint64
 	// Until is when the sender stops retrying, measured from the sender's start. Only the sender
 	// interprets it.
 	Until time.Duration
@@ -37,6 +40,9 @@ type ProposalHeader struct {
 	Returned bool
 }
 
+// present reports whether a frame carries this header.
+func (h *ProposalHeader) present() bool { return h.Number != 0 || h.Returned }
+
 // Append appends the header to dst. The caller must append the encoded MessageHeader after it, with
 // AppendPrefix.
 func (h ProposalHeader) Append(dst []byte) []byte {
@@ -44,6 +50,7 @@ func (h ProposalHeader) Append(dst []byte) []byte {
 	if h.Returned {
 		kind = prefixReturned
 	}
+
 	dst = append(dst, kind)
 	for _, v := range [...]uint64{h.Receiver, h.Sender, h.Number, uint64(h.Until)} {
 		dst = binary.LittleEndian.AppendUint64(dst, v)
@@ -51,17 +58,23 @@ func (h ProposalHeader) Append(dst []byte) []byte {
 	return dst
 }
 
-// ParseProposal splits a frame's per-destination prefix into the ProposalHeader and the
-// raft message's own header. If there is no ProposalHeader, has is false and rest is the whole
-// prefix.
-func ParseProposal(prefix []byte) (h ProposalHeader, rest []byte, has bool, err error) {
-	if len(prefix) == 0 || prefix[0] != prefixProposal && prefix[0] != prefixReturned {
+// parseProposal splits a frame prefix into the ProposalHeader and the raft message's own header. If
+// there is no ProposalHeader, has is false and rest is the whole prefix.
+func parseProposal(prefix []byte) (h ProposalHeader, rest []byte, has bool, err error) {
+	if len(prefix) == 0 || (prefix[0] != prefixProposal && prefix[0] != prefixReturned) {
 		return h, prefix, false, nil
 	}
 	if len(prefix) < ProposalHeaderLen {
 		return h, nil, true, badMessage("proposal header of %d bytes is truncated", len(prefix))
 	}
+
 	le := binary.LittleEndian
-	h = ProposalHeader{le.Uint64(prefix[1:]), le.Uint64(prefix[9:]), le.Uint64(prefix[17:]), time.Duration(le.Uint64(prefix[25:])), prefix[0] == prefixReturned}
+	h = ProposalHeader{
+		Receiver: le.Uint64(prefix[1:]),
+		Sender:   le.Uint64(prefix[9:]),
+		Number:   le.Uint64(prefix[17:]),
+		Until:    time.Duration(le.Uint64(prefix[25:])),
+		Returned: prefix[0] == prefixReturned,
+	}
 	return h, prefix[ProposalHeaderLen:], true, nil
 }

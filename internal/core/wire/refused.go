@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// RefusedError explains why a message, frame or state update from a peer was rejected.
+// RefusedError explains why a message, frame or row from a peer was rejected.
 type RefusedError struct {
 	From   fabric.MemberID // the peer at the other end of the link
 	Reason RefuseReason
@@ -42,21 +42,22 @@ const (
 	RefusedAddressee
 	// RefusedUnsafe means that raft would panic on the message or treat it as locally generated.
 	RefusedUnsafe
-	// RefusedRow means that the state that a peer published (its row) is invalid or contradicts its
-	// earlier state.
+	// RefusedRow means that a peer's row is invalid or contradicts an earlier one.
 	RefusedRow
-	// RefusedBootstrap means that the control connection that a peer opened was rejected during its
+	// RefusedBootstrap means that the control stream that a peer opened was rejected during its
 	// setup.
 	RefusedBootstrap
 	// RefusedBusy means that the queue of messages for raft is full.
 	RefusedBusy
-	// RefusedOrder means that a frame or state update violates the protocol for group membership
-	// and totally ordered delivery.
+	// RefusedOrder means that a frame or row violates the protocol for group membership and totally
+	// ordered delivery.
 	RefusedOrder
 	RefuseReasons
 )
 
-var refuseNames = [RefuseReasons]string{"malformed", "version", "sender", "addressee", "unsafe", "row", "bootstrap", "busy", "order"}
+var refuseNames = [RefuseReasons]string{
+	"malformed", "version", "sender", "addressee", "unsafe", "row", "bootstrap", "busy", "order",
+}
 
 // String returns the reason as it appears in metric labels.
 func (r RefuseReason) String() string {

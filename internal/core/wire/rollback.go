@@ -47,13 +47,17 @@ type RollbackSection struct {
 // LogPosition describes a member's durable progress. Term is the highest term in which the member
 // has sent a raft message, not counting pre-votes. LastTerm and LastIndex identify the last entry
 // on its disk.
-type LogPosition struct{ Term, LastTerm, LastIndex uint64 }
+type LogPosition struct {
+	Term      uint64
+	LastTerm  uint64
+	LastIndex uint64
+}
 
 // RollbackAnswer reports the log position that a member remembers a peer having reached before that
 // peer restarted.
 type RollbackAnswer struct {
 	Member fabric.MemberID
-	// Incarnation identifies the peer's process that sent the query.
+	// Incarnation is the peer's incarnation that sent the query.
 	Incarnation uint64
 	// Previous is the highest log position that the peer reached before it restarted.
 	Previous LogPosition
@@ -66,7 +70,10 @@ type RollbackAnswer struct {
 // Before reports whether the log at s is less up to date than the log at o, by raft's rule for
 // comparing logs.
 func (s LogPosition) Before(o LogPosition) bool {
-	return s.LastTerm < o.LastTerm || s.LastTerm == o.LastTerm && s.LastIndex < o.LastIndex
+	if s.LastTerm != o.LastTerm {
+		return s.LastTerm < o.LastTerm
+	}
+	return s.LastIndex < o.LastIndex
 }
 
 const (
@@ -81,12 +88,14 @@ const (
 
 func (s LogPosition) append(dst []byte) []byte {
 	le := binary.LittleEndian
-	return le.AppendUint64(le.AppendUint64(le.AppendUint64(dst, s.Term), s.LastTerm), s.LastIndex)
+	dst = le.AppendUint64(dst, s.Term)
+	dst = le.AppendUint64(dst, s.LastTerm)
+	return le.AppendUint64(dst, s.LastIndex)
 }
 
 func parsePosition(b []byte) LogPosition {
 	le := binary.LittleEndian
-	return LogPosition{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}
+	return LogPosition{Term: le.Uint64(b), LastTerm: le.Uint64(b[8:]), LastIndex: le.Uint64(b[16:])}
 }
 
 // Len returns the encoded size of s in bytes, including its header but not the answers.
@@ -100,63 +109,93 @@ func (s *RollbackSection) Len() int {
 	return fabric.SectionHeaderLen + rollbackFixedLen
 }
 
-// AppendSection appends the encoding of s, with a section header, to dst, the state that a member
-// publishes. It includes as many answers as the size limit allows, starting at index first modulo
-// len(s.Answers). Callers vary first so that every answer is eventually sent.
+// AppendSection appends the encoding of s, with a section header, to the sections of a row. It
+// includes as many answers as the size limit allows, starting at index first modulo len(s.Answers).
+// Callers vary first so that every answer is eventually sent.
 func (s *RollbackSection) AppendSection(dst []byte, first uint64) []byte {
-	var room [rollbackMaxLen + 4*answerLen]byte
-	le, flags := binary.LittleEndian, uint32(0)
+	var flags uint32
 	if s.Querying {
 		flags |= rollbackQuerying
 	}
 	if s.RolledBack {
 		flags |= rollbackDetected
 	}
-	answers := max(0, min(len(s.Answers), (fabric.MaxRowSections-len(dst)-s.Len())/answerLen))
+
+	free := fabric.MaxRowSections - len(dst) - s.Len()
+	answers := max(0, min(len(s.Answers), free/answerLen))
+
+	// The usual section fits into this buffer, which stays on the stack.
+	var room [rollbackMaxLen + 4*answerLen]byte
+	le := binary.LittleEndian
 	v := le.AppendUint32(room[:0], flags)
-	v = s.Position.append(le.AppendUint32(v, uint32(answers)))
+	v = le.AppendUint32(v, uint32(answers))
+	v = s.Position.append(v)
 	v = le.AppendUint64(v, s.Epoch)
 	if flags != 0 {
 		v = s.Start.append(v)
 	}
 	if s.RolledBack {
-		v = le.AppendUint64(s.Previous.append(v), s.FenceTerm)
+		v = s.Previous.append(v)
+		v = le.AppendUint64(v, s.FenceTerm)
 	}
+
 	for i := range answers {
 		a := &s.Answers[(first+uint64(i))%uint64(len(s.Answers))]
-		v = a.Previous.append(le.AppendUint64(le.AppendUint64(v, uint64(a.Member)), a.Incarnation))
+		v = le.AppendUint64(v, uint64(a.Member))
+		v = le.AppendUint64(v, a.Incarnation)
+		v = a.Previous.append(v)
 		v = le.AppendUint64(v, a.FenceTerm)
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: v})
+	return appendSection(dst, fabric.SectionRollback, rollbackVersion, v)
 }
 
-// Parse decodes s from the sections of a peer's published state, and reports whether it is present
-// and valid. It reuses the backing array of s.Answers.
+// Parse decodes s from the sections of a row, and reports whether it is present and valid. It
+// reuses the backing array of s.Answers.
 func (s *RollbackSection) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionRollback)
 	if !ok {
 		return false, nil
 	}
-	b, le := section.Value, binary.LittleEndian
-	if section.Version < rollbackVersion || len(b) < rollbackFixedLen {
-		return false, fmt.Errorf("peer's disk rollback state is truncated or has an unsupported version (version %d, %d bytes)", section.Version, len(b))
+	if err := checkFixedPart(&section, "peer's disk rollback state", rollbackVersion, rollbackFixedLen); err != nil {
+		return false, err
 	}
-	flags, answers := le.Uint32(b), uint64(le.Uint32(b[4:]))
-	*s = RollbackSection{Querying: flags&rollbackQuerying != 0, RolledBack: flags&rollbackDetected != 0, Answers: s.Answers[:0]}
+
+	le := binary.LittleEndian
+	b := section.Value
+	flags := le.Uint32(b)
+	answers := uint64(le.Uint32(b[4:]))
+	*s = RollbackSection{
+		Querying:   flags&rollbackQuerying != 0,
+		RolledBack: flags&rollbackDetected != 0,
+		Answers:    s.Answers[:0],
+	}
+
+	// The flags determine which fields precede the answers.
 	begin := uint64(s.Len() - fabric.SectionHeaderLen)
 	end := begin + answers*answerLen
-	if end > uint64(len(b)) || section.Version == rollbackVersion && (end != uint64(len(b)) || flags&^(rollbackQuerying|rollbackDetected) != 0) {
-		return false, fmt.Errorf("peer's disk rollback state is malformed: version %d with %d bytes, flags %#x and %d answers", section.Version, len(b), flags, answers)
+	if !wellFormed(&section, rollbackVersion, end, flags&^(rollbackQuerying|rollbackDetected)) {
+		return false, fmt.Errorf(
+			"peer's disk rollback state is malformed: version %d with %d bytes, flags %#x and %d answers",
+			section.Version, len(b), flags, answers)
 	}
-	s.Position, s.Epoch = parsePosition(b[8:]), le.Uint64(b[32:])
+
+	s.Position = parsePosition(b[8:])
+	s.Epoch = le.Uint64(b[32:])
 	if s.Querying || s.RolledBack {
 		s.Start = parsePosition(b[40:])
 	}
 	if s.RolledBack {
-		s.Previous, s.FenceTerm = parsePosition(b[64:]), le.Uint64(b[88:])
+		s.Previous = parsePosition(b[64:])
+		s.FenceTerm = le.Uint64(b[88:])
 	}
+
 	for b = b[begin:end]; len(b) > 0; b = b[answerLen:] {
-		s.Answers = append(s.Answers, RollbackAnswer{fabric.MemberID(le.Uint64(b)), le.Uint64(b[8:]), parsePosition(b[16:]), le.Uint64(b[40:])})
+		s.Answers = append(s.Answers, RollbackAnswer{
+			Member:      fabric.MemberID(le.Uint64(b)),
+			Incarnation: le.Uint64(b[8:]),
+			Previous:    parsePosition(b[16:]),
+			FenceTerm:   le.Uint64(b[40:]),
+		})
 	}
 	return true, nil
 }

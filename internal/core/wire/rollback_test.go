@@ -37,7 +37,7 @@ func TestDiskRollbackStateEncodingMatchesGoldenBytes(t *testing.T) {
 	}
 }
 
-// If the answers to peers' queries about disk rollbacks do not all fit in one state update, an
+// If the answers to peers' queries about disk rollbacks do not all fit in one row, an
 // update must carry as many as fit, and successive updates must cover all of them.
 func TestAnswersToDiskRollbackQueriesAreSentInTurnsIfTooLarge(t *testing.T) {
 	s := RollbackSection{Querying: true}

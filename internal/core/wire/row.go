@@ -77,8 +77,11 @@ const (
 // rowCell holds one cumulative acknowledgment: the highest value emitted for a term and addressee,
 // and the number of messages emitted.
 type rowCell struct {
-	term, to, value, seq uint64
-	has                  bool // whether value is set
+	term  uint64
+	to    uint64
+	value uint64
+	seq   uint64
+	has   bool // whether value is set
 }
 
 // note records an acknowledgment that raft has emitted. It returns false if the acknowledgment has
@@ -86,13 +89,16 @@ type rowCell struct {
 func (c *rowCell) note(term, to, value uint64, has bool) bool {
 	switch {
 	case c.seq == 0 || term > c.term:
-		*c = rowCell{term, to, value, c.seq, has}
+		// The old value must not survive, because it refers to another leader's log.
+		*c = rowCell{term: term, to: to, value: value, seq: c.seq, has: has}
 	case term < c.term || to != c.to:
 		return false
 	case has:
 		c.value = max(c.value, value)
 		c.has = true
 	}
+
+	// Count the message even if it changed nothing else.
 	c.seq++
 	return true
 }
@@ -106,6 +112,7 @@ func (c *rowCell) checkSuccessorOf(old *rowCell) error {
 	case c.seq == old.seq && *c != *old:
 		return fmt.Errorf("changed from %v to %v without a new sequence number", *old, *c)
 	case c.term > old.term:
+		// The addressee and the value start afresh in a new term.
 		return nil
 	case old.seq != 0 && c.to != old.to:
 		return fmt.Errorf("changed the acknowledged leader within term %d from %x to %x", c.term, old.to, c.to)
@@ -115,25 +122,27 @@ func (c *rowCell) checkSuccessorOf(old *rowCell) error {
 	return nil
 }
 
-// A RowWriter accumulates the acknowledgments emitted by a member's raft node in the state that the
-// member publishes (its row). It is not safe for concurrent use. The caller must serialize Note,
-// AppendSection and the assignment of row versions, so that a higher version never holds older
-// state.
+// A RowWriter accumulates the acknowledgments emitted by a member's raft node in its row. It is not
+// safe for concurrent use. The caller must serialize Note, AppendSection and the assignment of row
+// versions, so that a higher version never holds older state.
 type RowWriter struct {
-	self    fabric.MemberID
-	ack, hb rowCell
+	self fabric.MemberID
+	ack  rowCell
+	hb   rowCell
 }
 
-// NewRowWriter returns an empty RowWriter for a newly started process of the member self.
+// NewRowWriter returns an empty RowWriter for a new incarnation of the member self.
 func NewRowWriter(self fabric.MemberID) *RowWriter { return &RowWriter{self: self} }
 
-// Note records m in the member's published state (its row) if possible, and reports whether it did.
-// If it returns true, the row has changed. Otherwise the caller must send m in a frame. m must be a
-// message that raft passed to the transport.
+// Note records m in the row if possible, and reports whether it did. If it returns true, the row
+// has changed. Otherwise the caller must send m in a frame. m must be a message that raft passed to
+// the transport.
 func (w *RowWriter) Note(m *raftpb.Message) bool {
-	if !fitsRow(m) || m.GetTerm() == 0 || m.GetTo() == 0 || m.GetFrom() != uint64(w.self) {
+	addressed := m.GetTo() != 0 && m.GetFrom() == uint64(w.self)
+	if !addressed || m.GetTerm() == 0 || !fitsRow(m) {
 		return false
 	}
+
 	switch m.GetType() {
 	case raftpb.MsgAppResp:
 		// A successful MsgAppResp without an index only informs a stale leader of the newer term,
@@ -142,24 +151,27 @@ func (w *RowWriter) Note(m *raftpb.Message) bool {
 			return false
 		}
 		return w.ack.note(*m.Term, *m.To, *m.Index, true)
+
 	case raftpb.MsgHeartbeatResp:
 		if m.Index != nil {
 			return false
 		}
-		switch len(m.Context) {
-		case 0:
-			return m.Context == nil && w.hb.note(*m.Term, *m.To, 0, false)
-		case readContextLen:
+
+		// The reader could not reproduce any other context, not even an empty one (invariant R1).
+		switch {
+		case m.Context == nil:
+			return w.hb.note(*m.Term, *m.To, 0, false)
+		case len(m.Context) == readContextLen:
 			return w.hb.note(*m.Term, *m.To, binary.LittleEndian.Uint64(m.Context), true)
 		}
 	}
 	return false
 }
 
-// RepeatDelay is how long the publication of a member's state (its row) may be delayed if its only
-// change is a MsgAppResp that repeats an acknowledged index. The row can then be combined with the
-// next update. Under load the next update comes within a millisecond, and the timer fires
-// needlessly at most once per RepeatDelay.
+// RepeatDelay is how long the publication of a row may be delayed if its only change is a
+// MsgAppResp that repeats an acknowledged index. The row can then be combined with the next update.
+// Under load the next update comes within a millisecond, and the timer fires needlessly at most
+// once per RepeatDelay.
 const RepeatDelay = 25 * time.Millisecond
 
 // Repeats reports whether m is a MsgAppResp that does not advance the index already recorded for
@@ -169,18 +181,17 @@ const RepeatDelay = 25 * time.Millisecond
 // A repeat must still be passed to Note, but its publication can be delayed by RepeatDelay, because
 // the leader waits for it only while probing the follower. Call Repeats before Note.
 func (w *RowWriter) Repeats(m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgAppResp && w.ack.seq > 0 && m.GetTerm() == w.ack.term && m.GetTo() == w.ack.to && m.GetIndex() <= w.ack.value
+	if m.GetType() != raftpb.MsgAppResp || w.ack.seq == 0 {
+		return false
+	}
+	return m.GetTerm() == w.ack.term && m.GetTo() == w.ack.to && m.GetIndex() <= w.ack.value
 }
 
-// fitsRow reports whether m has only fields that a member's published state (its row) can
-// represent.
+// fitsRow reports whether m has only fields that a row can represent.
 func fitsRow(m *raftpb.Message) bool {
-	return m.LogTerm == nil && m.Commit == nil && m.Vote == nil && m.Reject == nil && m.RejectHint == nil &&
-		len(m.Entries) == 0 && !needsProto(m)
+	hasLog := m.LogTerm != nil || m.Commit != nil || len(m.Entries) > 0
+	return !hasLog && !hasVoteOrRejection(m) && !needsProto(m)
 }
-
-// Empty reports whether no message has been recorded yet.
-func (w *RowWriter) Empty() bool { return w.ack.seq|w.hb.seq == 0 }
 
 // Accept returns the successful MsgAppResp that is currently recorded for publication, and the
 // number of such responses recorded so far. m is nil if there have been none.
@@ -189,7 +200,14 @@ func (w *RowWriter) Accept() (m *raftpb.Message, seq uint64) {
 	if c.seq == 0 {
 		return nil, 0
 	}
-	return &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(uint64(w.self)), To: new(c.to), Term: new(c.term), Index: new(c.value)}, c.seq
+
+	return &raftpb.Message{
+		Type:  raftpb.MsgAppResp.Enum(),
+		From:  new(uint64(w.self)),
+		To:    new(c.to),
+		Term:  new(c.term),
+		Index: new(c.value),
+	}, c.seq
 }
 
 // AppendSection appends the recorded acknowledgments, with a section header, to dst.
@@ -201,29 +219,32 @@ func (w *RowWriter) AppendSection(dst []byte) []byte {
 			value = le.AppendUint64(value, v)
 		}
 	}
+
 	flags := uint64(0)
 	if w.hb.has {
 		flags = rowHasContext
 	}
 	value = le.AppendUint64(value, flags)
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionRaft, Version: rowSectionVersion, Value: value})
+	return appendSection(dst, fabric.SectionRaft, rowSectionVersion, value)
 }
 
 func parseRowSection(s *fabric.Section) (ack, hb rowCell, err error) {
 	b := s.Value
-	if s.Version < rowSectionVersion || len(b) < rowSectionLen || s.Version == rowSectionVersion && len(b) != rowSectionLen {
-		return ack, hb, fmt.Errorf("peer's ack state is truncated or has an unsupported version (version %d, %d bytes)", s.Version, len(b))
+	if s.Version < rowSectionVersion || !wellFormed(s, rowSectionVersion, rowSectionLen, 0) {
+		return ack, hb, unreadable(s, "peer's ack state")
 	}
+
 	le := binary.LittleEndian
 	flags := le.Uint64(b[64:])
 	if s.Version == rowSectionVersion && flags&^rowHasContext != 0 {
 		return ack, hb, fmt.Errorf("reserved bits are set in flags %#x", flags)
 	}
-	ack = rowCell{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:]), true}
-	hb = rowCell{le.Uint64(b[32:]), le.Uint64(b[40:]), le.Uint64(b[48:]), le.Uint64(b[56:]), flags&rowHasContext != 0}
-	if ack.seq == 0 {
-		ack.has = false
-	}
+
+	ack = parseRowCell(b)
+	ack.has = ack.seq != 0 // Every accept has an index, so it needs no flag.
+	hb = parseRowCell(b[32:])
+	hb.has = flags&rowHasContext != 0
+
 	if err := ack.validate(true); err != nil {
 		return ack, hb, fmt.Errorf("ack %w", err)
 	}
@@ -233,11 +254,20 @@ func parseRowSection(s *fabric.Section) (ack, hb rowCell, err error) {
 	return ack, hb, nil
 }
 
+func parseRowCell(b []byte) rowCell {
+	le := binary.LittleEndian
+	return rowCell{term: le.Uint64(b), to: le.Uint64(b[8:]), value: le.Uint64(b[16:]), seq: le.Uint64(b[24:])}
+}
+
 func (c *rowCell) validate(needsValue bool) error {
 	switch {
-	case c.seq == 0 && *c != rowCell{}:
+	case *c == rowCell{}:
+	// Raft has not emitted such a message yet.
+	case c.seq == 0:
 		return fmt.Errorf("state %v has nonzero fields but no sequence number", *c)
-	case c.seq != 0 && (c.term == 0 || c.to == 0), c.seq != 0 && needsValue && c.value == 0, !c.has && c.value != 0:
+	case c.term == 0 || c.to == 0,
+		needsValue && c.value == 0,
+		!c.has && c.value != 0:
 		return fmt.Errorf("state %v lacks a term, an addressee or a valid acknowledged value", *c)
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 )
 
 // rowSim runs real raft nodes whose successful append responses and heartbeat responses are carried
-// only by rows, the state that each member publishes. It drops and reorders frames, coalesces,
+// only by rows. It drops and reorders frames, coalesces,
 // delays and duplicates rows, and restarts members. To stay deterministic it never ticks followers,
 // because raft randomizes its election timeout. The scenario chooses when each member campaigns.
 type rowSim struct {
@@ -196,7 +196,7 @@ func (s *rowSim) startRead(n *simNode) {
 	n.rn.ReadIndex([]byte(ctx))
 }
 
-// simInFlight limits the frames and the state updates in flight. The oldest are dropped first.
+// simInFlight limits the frames and the rows in flight. The oldest are dropped first.
 const simInFlight = 40
 
 // chaos performs one random action.
@@ -215,7 +215,7 @@ func (s *rowSim) chaos() error {
 	case op < 66 && len(s.rows) > 0:
 		i := s.choose("row", len(s.rows))
 		r := s.rows[i]
-		// Usually remove the delivered state update. One time in four it stays in flight and is
+		// Usually remove the delivered row. One time in four it stays in flight and is
 		// delivered again later.
 		if s.choose("repeat", 4) > 0 {
 			s.rows = append(s.rows[:i:i], s.rows[i+1:]...)
@@ -244,7 +244,7 @@ func (s *rowSim) chaos() error {
 	return s.settleReady(n)
 }
 
-// flush publishes every member's state and delivers all traffic, repeating until the cluster is
+// flush publishes every member's row and delivers all traffic, repeating until the cluster is
 // idle.
 func (s *rowSim) flush() error {
 	for range 1000 {
@@ -434,7 +434,7 @@ var (
 
 // With CheckQuorum, identical heartbeat responses must keep the leader in office. The leader must
 // step down when the followers' raft nodes are stuck, even though the followers keep publishing
-// state updates.
+// rows.
 func TestSendingOnlyLatestAcksPreservesCheckQuorum(t *testing.T) {
 	if led, err := checkQuorumScenario(goodScheme, false); err != nil || !led {
 		t.Errorf("with responsive followers: still leader = %v, error %v; want true", led, err)
@@ -477,7 +477,7 @@ func checkQuorumScenario(scheme rowScheme, stuck bool) (led bool, err error) {
 			continue
 		}
 		s.frames, s.rows = nil, nil
-		for _, n := range s.nodes[1:] { // Parts of the published state that are unrelated to raft keep changing.
+		for _, n := range s.nodes[1:] { // Parts of the row that are unrelated to raft keep changing.
 			s.publish(n)
 			n.row.Sections = fabric.AppendSection(n.row.Sections, fabric.Section{ID: fabric.SectionBarrier, Value: readCounter(n.row.Version)})
 			if err := s.deliverRow(simRow{n.row, leader.id}); err != nil {

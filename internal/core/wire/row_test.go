@@ -41,8 +41,7 @@ type ackReader interface {
 	Observe([]*raftpb.Message, *fabric.Row) ([]*raftpb.Message, error)
 }
 
-// rowScheme is a writer and a reader that together carry acknowledgments in a member's published
-// state (its row).
+// rowScheme is a writer and a reader that together carry acknowledgments in a member's row.
 type rowScheme struct {
 	name   string
 	writer func(self fabric.MemberID) ackWriter
@@ -118,7 +117,7 @@ func (w *acceptRejectionsWriter) Note(m *raftpb.Message) bool {
 	return w.RowWriter.Note(m)
 }
 
-// anyChangeReader incorrectly yields messages for every newer state update, even if no ack has
+// anyChangeReader incorrectly yields messages for every newer row, even if no ack has
 // changed.
 type anyChangeReader struct{ RowReader }
 
@@ -142,7 +141,7 @@ func (r *anyAddresseeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]
 	return msgs, err
 }
 
-// forgetfulReader incorrectly resets itself before each state update, like a reader that is
+// forgetfulReader incorrectly resets itself before each row, like a reader that is
 // recreated for each connection.
 type forgetfulReader struct{ RowReader }
 
@@ -213,7 +212,7 @@ type publishedRow struct {
 	expect rowExpectation
 }
 
-// rowModel emits both valid and unusual raft messages, and publishes state updates (rows) in
+// rowModel emits both valid and unusual raft messages, and publishes rows in
 // between. It delivers the updates late, twice, out of order or not at all.
 type rowModel struct {
 	scheme  rowScheme
@@ -299,7 +298,7 @@ func (m *rowModel) oddEmission(to, term uint64) *raftpb.Message {
 		return a
 	case 1:
 		// Raft treats an explicit Reject=false like an ordinary successful response. The writer
-		// must still not record it, because a message rebuilt from published state must be
+		// must still not record it, because a message rebuilt from a row must be
 		// proto.Equal to the original (invariant R1).
 		a.Reject = new(false)
 		return a
@@ -325,7 +324,7 @@ func (m *rowModel) oddEmission(to, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(uint64(rowOwner)), To: new(to), Term: new(term)}
 }
 
-// publish creates a new version of the published state, in which a part unrelated to raft has also
+// publish creates a new version of the row, in which a part unrelated to raft has also
 // changed.
 func (m *rowModel) publish() {
 	m.current.row.Version++
@@ -381,7 +380,7 @@ func runRowModel(scheme rowScheme, choose chooser, steps int) error {
 			return err
 		}
 	}
-	m.publish() // Deliver the final state update to every reader, as the transport would by retransmitting it.
+	m.publish() // Deliver the final row to every reader, as the transport would by retransmitting it.
 	for _, id := range rowReaders {
 		if err := m.deliver(m.history[len(m.history)-1], id); err != nil {
 			return err
@@ -425,7 +424,7 @@ func TestAckReferenceModelDetectsInjectedBugs(t *testing.T) {
 func TestOnlyCumulativeAcksAreRecordedForPublication(t *testing.T) {
 	change := func(m *raftpb.Message, f func(*raftpb.Message)) *raftpb.Message { f(m); return m }
 	w := NewRowWriter(3)
-	if !w.Empty() {
+	if w.ack.seq|w.hb.seq != 0 {
 		t.Error("a new writer is not empty")
 	}
 	for i, c := range []struct {
@@ -463,7 +462,7 @@ func TestOnlyCumulativeAcksAreRecordedForPublication(t *testing.T) {
 			t.Errorf("case %d (%s): row changed = %v, which contradicts the result of Note", i, c.why, changed)
 		}
 	}
-	if w.Empty() {
+	if w.ack.seq|w.hb.seq == 0 {
 		t.Error("Empty() = true after messages were recorded")
 	}
 	if want := (rowCell{6, 2, 1, 4, true}); w.ack != want {

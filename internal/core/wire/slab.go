@@ -24,19 +24,26 @@ const (
 // messageSlab holds a message and the storage for its pointer fields, except for entries and long
 // contexts.
 type messageSlab struct {
-	m                              raftpb.Message
-	from, to, term, index, logTerm uint64
-	commit, rejectHint, vote       uint64
-	entries                        [1]*raftpb.Entry
-	context                        [8]byte
-	typ                            raftpb.MessageType
-	reject                         bool
+	m          raftpb.Message
+	from       uint64
+	to         uint64
+	term       uint64
+	index      uint64
+	logTerm    uint64
+	commit     uint64
+	rejectHint uint64
+	vote       uint64
+	entries    [1]*raftpb.Entry
+	context    [8]byte
+	typ        raftpb.MessageType
+	reject     bool
 }
 
 type entrySlab struct {
-	e           raftpb.Entry
-	term, index uint64
-	typ         raftpb.EntryType
+	e     raftpb.Entry
+	term  uint64
+	index uint64
+	typ   raftpb.EntryType
 }
 
 // slabs allocates zeroed objects from chunks and never reuses them, so callers own the results. It
@@ -51,6 +58,7 @@ func (s *slabs) message(entries int) *messageSlab {
 	if entries > 0 {
 		return new(messageSlab)
 	}
+
 	if len(s.messages) == 0 {
 		s.messages = make([]messageSlab, messagesPerChunk)
 	}
@@ -63,6 +71,7 @@ func (s *slabs) entry(data int) *entrySlab {
 	if data >= minUnpooledData {
 		return new(entrySlab)
 	}
+
 	if len(s.entries) == 0 {
 		s.entries = make([]entrySlab, entriesPerChunk)
 	}
@@ -77,9 +86,13 @@ func (s *slabs) copy(b []byte) []byte {
 	if n >= minUnpooledData {
 		return append(make([]byte, 0, n), b...)
 	}
+
+	// Even an empty copy needs a chunk, because a slice of nil is nil.
 	if len(s.bytes) < n || s.bytes == nil {
 		s.bytes = make([]byte, dataPerChunk)
 	}
+
+	// Limit the capacity, so that appending to the copy cannot overwrite its neighbor.
 	c := s.bytes[:n:n]
 	s.bytes = s.bytes[n:]
 	copy(c, b)
