@@ -116,23 +116,14 @@ func (c *Core) mayAdmit(i int, seq uint64) bool {
 	return c.cut != nil && seq <= c.cut[i]
 }
 
-// UnorderedTimestamps allocates timestamps for n frames that are not totally ordered, and returns
-// the first. NextTimestamp returns the following ones. These timestamps come from the same logical
-// clock as those of totally ordered frames, so the two are comparable. now is the fabric's clock in
-// nanoseconds.
-func (c *Core) UnorderedTimestamps(now int64, n int) fabric.Timestamp {
+// UnorderedTimestamp allocates the timestamp for a frame that is not totally ordered. It comes from
+// the same logical clock as those of totally ordered frames, so the two are comparable. now is the
+// fabric's clock in nanoseconds.
+func (c *Core) UnorderedTimestamp(now int64) fabric.Timestamp {
 	now = c.readClock(now)
-	first := tick(c.clock, now)
-
-	c.clock = first
-	for ; n > 1; n-- {
-		c.clock = NextTimestamp(c.clock)
-	}
-	return first
+	c.clock = tick(c.clock, now)
+	return c.clock
 }
-
-// NextTimestamp returns the timestamp that follows s in a range allocated by UnorderedTimestamps.
-func NextTimestamp(s fabric.Timestamp) fabric.Timestamp { return tick(s, s.Time) }
 
 // ObserveTimestamp advances the logical clock to the timestamp of a received frame that is not
 // totally ordered. All timestamps assigned afterwards are later than s.
@@ -162,14 +153,14 @@ func (c *Core) raisePromise() {
 	c.streams[c.rank].barrier = c.promise
 }
 
-// MaxLookahead limits how far a promise may be ahead of the clock. A reservation that is renewed on
+// maxLookahead limits how far a promise may be ahead of the clock. A reservation that is renewed on
 // time always covers such a promise.
-const MaxLookahead = ReservationLength / 4
+const maxLookahead = ReservationLength / 4
 
 // Promise guarantees that this member's future frames will have timestamps later than now plus
 // ahead, where now is the fabric's clock in nanoseconds. Other members' frames up to that time then
 // do not have to wait for this member, but this member's own frames get correspondingly later
-// timestamps. The promise is limited by MaxLookahead and by the time reserved on disk.
+// timestamps. ahead is capped at a quarter of ReservationLength, and the promise at the reservation.
 //
 // Promise advances the logical clock to the promised time, so later views and restarted processes
 // start above a promise just as they start above an assigned timestamp.
@@ -177,7 +168,7 @@ func (c *Core) Promise(now int64, ahead time.Duration) {
 	// Measure from the fabric's clock. If members measured from their logical clocks, they would push
 	// each other ahead without limit.
 	now = c.readClock(now)
-	ahead = min(ahead, MaxLookahead)
+	ahead = min(ahead, maxLookahead)
 	until := min(now+int64(ahead), c.reservedUntil)
 
 	if c.rank >= 0 && !c.wedged && until > c.clock.Time {

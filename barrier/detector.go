@@ -20,12 +20,6 @@ type DetectorConfig struct {
 	// members that announce no heartbeat interval or have never been heard from. The default is 1s
 	// or SuspectAfter, whichever is longer.
 	MaxSuspectAfter time.Duration
-	// RelayWait is how long suspicion is deferred for a member whose link is down while other
-	// members still receive from it. The default is two thirds of SuspectAfter.
-	RelayWait time.Duration
-	// Grace is how long heartbeats are ignored after a port reports a member down, because they may
-	// have been in flight already. The default is 20ms.
-	Grace time.Duration
 }
 
 // ErrDetector is returned for an invalid DetectorConfig.
@@ -34,8 +28,6 @@ var ErrDetector = errors.New("barrier: invalid detector configuration")
 func (c DetectorConfig) withDefaults() DetectorConfig {
 	c.SuspectAfter = cmp.Or(c.SuspectAfter, 60*time.Millisecond)
 	c.MaxSuspectAfter = cmp.Or(c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
-	c.RelayWait = cmp.Or(c.RelayWait, 2*c.SuspectAfter/3)
-	c.Grace = cmp.Or(c.Grace, suspect.DefaultGrace)
 	return c
 }
 
@@ -52,14 +44,18 @@ func (c DetectorConfig) Validate() error {
 	}
 	checkSign("SuspectAfter", c.SuspectAfter)
 	checkSign("MaxSuspectAfter", c.MaxSuspectAfter)
-	checkSign("RelayWait", c.RelayWait)
-	checkSign("Grace", c.Grace)
 
 	if c.MaxSuspectAfter < c.SuspectAfter {
 		errs = append(errs, fmt.Errorf("%w: MaxSuspectAfter %v is below SuspectAfter %v",
 			ErrDetector, c.MaxSuspectAfter, c.SuspectAfter))
 	}
 	return errors.Join(errs...)
+}
+
+// relayWait returns how long suspicion is deferred for a member whose link is down while other
+// members still receive from it.
+func (c *DetectorConfig) relayWait() time.Duration {
+	return 2 * c.SuspectAfter / 3
 }
 
 func (c *DetectorConfig) limits() suspect.Limits {
@@ -88,7 +84,7 @@ func NewDetector(cfg DetectorConfig, self fabric.MemberID, members Config, now t
 	}
 
 	d := &Detector{cfg: cfg.withDefaults(), self: self, config: members.sorted()}
-	d.peers = suspect.NewDetector(now, d.cfg.limits(), d.cfg.Grace, d.withoutSelf(members.ids()))
+	d.peers = suspect.NewDetector(now, d.cfg.limits(), suspect.DefaultGrace, d.withoutSelf(members.ids()))
 	return d, nil
 }
 
@@ -121,7 +117,7 @@ func (d *Detector) SetHeartbeat(id fabric.MemberID, every time.Duration) {
 }
 
 // Down records that a port has lost its link to a member. The member is suspected immediately,
-// unless RelayWait applies (see Suspects).
+// unless others still hear it (see Suspects).
 func (d *Detector) Down(now time.Duration, id fabric.MemberID) {
 	d.peers.Down(now, id)
 }
@@ -148,9 +144,9 @@ func (d *Detector) Changes() uint64 { return d.peers.Changes() }
 //
 // hears reports whether member has announced that it receives directly from id. If a member's link
 // is down but an unsuspected member still receives from it, only that one link may have failed.
-// Suspicion is then deferred for RelayWait so that relaying can start. The result does not depend
-// on earlier results, because members could otherwise make each other's suspicions oscillate
-// forever.
+// Suspicion is then deferred for two thirds of SuspectAfter, so that relaying can start. The result
+// does not depend on earlier results, because members could otherwise make each other's suspicions
+// oscillate forever.
 func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []fabric.MemberID) {
 	for _, id := range d.peers.Peers() {
 		if m := d.peers.Monitor(id); m.Down || m.Silent {
@@ -181,10 +177,10 @@ func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []
 }
 
 // justWentDown reports whether the only evidence against a member is that its link failed less than
-// RelayWait ago.
+// relayWait ago.
 func (d *Detector) justWentDown(id fabric.MemberID) bool {
 	m := d.peers.Monitor(id)
-	return m.Down && !m.Silent && d.peers.Now()-m.DownAt < d.cfg.RelayWait
+	return m.Down && !m.Silent && d.peers.Now()-m.DownAt < d.cfg.relayWait()
 }
 
 // Hears returns the members whose heartbeats arrive directly and on time. The limit is a third of
@@ -192,15 +188,3 @@ func (d *Detector) justWentDown(id fabric.MemberID) bool {
 // however late the member has been, because relays must be ready soon after a leader is suspected.
 // It is never below one and a half heartbeat intervals.
 func (d *Detector) Hears() []fabric.MemberID { return d.peers.Hears() }
-
-// SuspectAfter returns the current timeout for a member, or zero if the member is not monitored.
-func (d *Detector) SuspectAfter(id fabric.MemberID) time.Duration {
-	if m := d.peers.Monitor(id); m != nil {
-		return m.SuspectAfter
-	}
-	return 0
-}
-
-// Counts returns the number of timeouts that turned out to be false suspicions, and the number of
-// stalls of the caller's event loop.
-func (d *Detector) Counts() (falsely, late uint64) { return d.peers.Counts() }

@@ -32,6 +32,14 @@ func newWatcher(t *testing.T, n int, cfg DetectorConfig) *watcher {
 	return &watcher{d, t, 0, func(_, _ fabric.MemberID) bool { return false }}
 }
 
+// timeout returns the current timeout for a member, or zero if the member is not monitored.
+func (w *watcher) timeout(id fabric.MemberID) time.Duration {
+	if m := w.peers.Monitor(id); m != nil {
+		return m.SuspectAfter
+	}
+	return 0
+}
+
 // heartbeats advances the clock by length, and records a heartbeat from each of ids once per
 // interval beat.
 func (w *watcher) heartbeats(length, beat time.Duration, ids ...fabric.MemberID) {
@@ -64,13 +72,13 @@ func TestDetectorSuspectsSilentMember(t *testing.T) {
 	w.wantSuspects(3)
 	w.heartbeats(10*ms, 10*ms, 2, 3)
 	w.wantSuspects()
-	if falsely, _ := w.Counts(); falsely != 1 {
+	if falsely, _ := w.peers.Counts(); falsely != 1 {
 		t.Errorf("%d false suspicions, want 1", falsely)
 	}
-	if got := w.SuspectAfter(3); got < 120*ms {
+	if got := w.timeout(3); got < 120*ms {
 		t.Errorf("timeout after a false suspicion = %v, want it at least doubled", got)
 	}
-	if got := w.SuspectAfter(2); got != 60*ms {
+	if got := w.timeout(2); got != 60*ms {
 		t.Errorf("timeout of the unaffected member = %v, want 60ms", got)
 	}
 }
@@ -103,10 +111,10 @@ func TestDetectorAdaptsTimeoutToObservedDelays(t *testing.T) {
 		w.heartbeats(190*ms, 10*ms, 2, 3)
 		w.heartbeats(30*ms, 10*ms, 2) // Member 3 misses some heartbeats.
 	}
-	if got := w.SuspectAfter(3); got < 150*ms || got > time.Second {
+	if got := w.timeout(3); got < 150*ms || got > time.Second {
 		t.Errorf("timeout = %v for a member that is often 20 to 30ms late, want 150ms to 1s", got)
 	}
-	if got := w.SuspectAfter(2); got > 100*ms {
+	if got := w.timeout(2); got > 100*ms {
 		t.Errorf("timeout = %v for a punctual member, want at most 100ms", got)
 	}
 }
@@ -118,7 +126,7 @@ func TestDetectorSuspectsNobodyAfterLocalStall(t *testing.T) {
 	w.now += 500 * ms
 	w.Advance(w.now)
 	w.wantSuspects()
-	if _, late := w.Counts(); late != 1 {
+	if _, late := w.peers.Counts(); late != 1 {
 		t.Errorf("counted %d stalls, want 1", late)
 	}
 	w.heartbeats(70*ms, 10*ms, 2)
@@ -234,19 +242,19 @@ func TestDetectorFollowsConfigurationChange(t *testing.T) {
 	w.wantSuspects() // Member 3 is no longer monitored, and member 7 is given time to start.
 	w.heartbeats(time.Second, 10*ms, 2)
 	w.wantSuspects(7)
-	if w.SuspectAfter(3) != 0 || w.SuspectAfter(2) != 60*ms {
-		t.Errorf("timeouts of the removed and the remaining member = %v and %v, want 0 and 60ms", w.SuspectAfter(3), w.SuspectAfter(2))
+	if w.timeout(3) != 0 || w.timeout(2) != 60*ms {
+		t.Errorf("timeouts of the removed and the remaining member = %v and %v, want 0 and 60ms", w.timeout(3), w.timeout(2))
 	}
 }
 
 func TestDetectorConfigReportsAllErrors(t *testing.T) {
-	err := DetectorConfig{SuspectAfter: -1, MaxSuspectAfter: -2, RelayWait: -1, Grace: -1}.Validate()
-	for _, want := range []string{"SuspectAfter is", "MaxSuspectAfter is", "RelayWait", "Grace", "below"} {
+	err := DetectorConfig{SuspectAfter: -1, MaxSuspectAfter: -2}.Validate()
+	for _, want := range []string{"SuspectAfter is", "MaxSuspectAfter is", "below"} {
 		if !errors.Is(err, ErrDetector) || !strings.Contains(err.Error(), want) {
 			t.Errorf("error does not mention %q: %v", want, err)
 		}
 	}
-	if _, err := NewDetector(DetectorConfig{Grace: -1}, 1, Config{}, 0); err == nil {
+	if _, err := NewDetector(DetectorConfig{SuspectAfter: -1}, 1, Config{}, 0); err == nil {
 		t.Error("NewDetector accepted an invalid configuration")
 	}
 }

@@ -104,7 +104,7 @@ func (w *world) pause(r *rand.Rand, i int) bool {
 	if r.IntN(16) == 0 {
 		d = -d
 	}
-	return w.promise(i, d, time.Duration(r.IntN(3))*MaxLookahead*2/3)
+	return w.promise(i, d, time.Duration(r.IntN(3))*maxLookahead*2/3)
 }
 
 // disturb performs one of the rare actions: a configuration change, a proposal or a crash.

@@ -64,9 +64,9 @@ func TestOrderedAndUnorderedFramesShareOneLogicalClock(t *testing.T) {
 	w := settledWorld(t, 3)
 	a := w.nodes[memberA].core
 	before := a.clock
-	first := a.UnorderedTimestamps(1, 3)
-	second := NextTimestamp(first)
-	third := NextTimestamp(second)
+	first := a.UnorderedTimestamp(1)
+	second := a.UnorderedTimestamp(1)
+	third := a.UnorderedTimestamp(1)
 	if !before.Before(first) || !first.Before(second) || !second.Before(third) {
 		t.Errorf("timestamps %v, %v, %v, %v are not increasing", before, first, second, third)
 	}
@@ -76,10 +76,10 @@ func TestOrderedAndUnorderedFramesShareOneLogicalClock(t *testing.T) {
 	}
 	far := fabric.Timestamp{Time: s.Time + 1000, Logical: 7}
 	a.ObserveTimestamp(far)
-	if got := a.UnorderedTimestamps(1, 1); !far.Before(got) {
+	if got := a.UnorderedTimestamp(1); !far.Before(got) {
 		t.Errorf("after observing %v, got timestamp %v, want a later one", far, got)
 	}
-	if got := a.UnorderedTimestamps(far.Time+5, 1); got != (fabric.Timestamp{Time: far.Time + 5}) {
+	if got := a.UnorderedTimestamp(far.Time + 5); got != (fabric.Timestamp{Time: far.Time + 5}) {
 		t.Errorf("after the clock advanced, got timestamp %v, want the clock's reading", got)
 	}
 }

@@ -288,7 +288,7 @@ func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 		}
 		// The partitioned member receives an unordered frame, with a timestamp of the new view,
 		// before it learns of that view.
-		w.mutable(off).core.ObserveTimestamp(w.mutable(a).core.UnorderedTimestamps(w.nodes[a].time, 1))
+		w.mutable(off).core.ObserveTimestamp(w.mutable(a).core.UnorderedTimestamp(w.nodes[a].time))
 		w.drive(off)
 		w.drive(a)
 		w.wait(off, 0)

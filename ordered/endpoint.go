@@ -313,6 +313,9 @@ func (e *Endpoint) canReach(id fabric.MemberID) bool {
 	return e.up[id] || e.relayed[id]
 }
 
+// retryAfter is the delay before a rejected or lost frame is retransmitted.
+const retryAfter = 2 * time.Millisecond
+
 // Lost records that the port rejected a frame or reported it lost. The frame is retransmitted for
 // as long as the destination needs it.
 func (e *Endpoint) Lost(now Instant, to fabric.MemberID, s Send) {
@@ -325,7 +328,7 @@ func (e *Endpoint) Lost(now Instant, to fabric.MemberID, s Send) {
 	p.unsent = append(p.unsent, s)
 	if e.retryAt == 0 {
 		// A port refuses frames after Take has computed the deadline, so bring it forward here.
-		e.retryAt = now.Mono + e.cfg.RetryAfter
+		e.retryAt = now.Mono + retryAfter
 		e.deadline = min(e.deadline, e.retryAt)
 	}
 }
@@ -336,11 +339,11 @@ func (e *Endpoint) Heard(now Instant, from fabric.MemberID) {
 	e.detector.Heard(now.Mono, from, true)
 }
 
-// UnorderedTimestamps allocates timestamps for n FIFO or unordered frames. See
-// barrier.Core.UnorderedTimestamps.
-func (e *Endpoint) UnorderedTimestamps(now Instant, n int) fabric.Timestamp {
+// UnorderedTimestamp allocates the timestamp for a FIFO or unordered frame. See
+// barrier.Core.UnorderedTimestamp.
+func (e *Endpoint) UnorderedTimestamp(now Instant) fabric.Timestamp {
 	e.setNow(now)
-	return e.core.barrier.UnorderedTimestamps(now.Clock.Nanos, n)
+	return e.core.barrier.UnorderedTimestamp(now.Clock.Nanos)
 }
 
 // ObserveTimestamp advances the logical clock to the timestamp of a peer's FIFO or unordered frame.

@@ -321,21 +321,3 @@ func TestLastMemberFormsNewViewAfterMajorityIsRemoved(t *testing.T) {
 		}
 	}
 }
-
-// The view that excludes a crashed member is installed exactly ExcludeAfter later.
-func TestExcludeAfterDelaysViewChange(t *testing.T) {
-	took := func(after time.Duration) time.Duration {
-		c := settled(t, 3, EndpointConfig{ExcludeAfter: after})
-		c.net.Advance(100 * time.Millisecond)
-		begin := c.net.Now()
-		c.net.Kill(3)
-		if !c.until(time.Second, func() bool { return len(c.members[0].core.view.Members) == 2 }) {
-			t.Fatalf("member 3 was not excluded: %v", c.err)
-		}
-		return c.net.Now() - begin
-	}
-	const after = 30 * time.Millisecond
-	if by := took(after) - took(0); by != after {
-		t.Errorf("the view change was delayed by %v, want %v", by, after)
-	}
-}

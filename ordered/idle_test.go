@@ -19,7 +19,7 @@ func TestPublishedStateIsUnchangedWhileOnlyClockAdvances(t *testing.T) {
 	was := a.AppendSection(nil)
 	stamp := func(after time.Duration) {
 		now.Mono, now.Clock.Nanos = now.Mono+after, now.Clock.Nanos+int64(after)
-		a.UnorderedTimestamps(now, 1)
+		a.UnorderedTimestamp(now)
 	}
 	row := func(version uint64, section []byte) *fabric.Row {
 		return &fabric.Row{Owner: 1, Incarnation: a.cfg.Incarnation, Version: version, Sections: section}

@@ -105,15 +105,11 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 
 	owner, running := e.core.barrier.Ballot()
 	if !running {
-		switch {
-		case e.voterMissing(exclude):
+		if e.voterMissing(exclude) {
 			// A view without that voter would soon have to be replaced by one that includes it.
 			return p.wantedSince + e.cfg.JoinWait + turn
-		case len(exclude) > 0:
-			return p.wantedSince + e.cfg.ExcludeAfter + turn
-		default:
-			return p.wantedSince + turn
 		}
+		return p.wantedSince + turn
 	}
 
 	outdated := p.wantedSince > p.progressAt

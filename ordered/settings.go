@@ -31,17 +31,12 @@ type EndpointConfig struct {
 	// ProposeStagger is the delay between the turns of successive voters to propose a view. It must
 	// cover a round trip and a disk write. The default is 20ms.
 	ProposeStagger time.Duration
-	// ExcludeAfter delays the proposal of a view that excludes a member, for applications that have
-	// more urgent work after a failure. The default is 0.
-	ExcludeAfter time.Duration
 	// BallotTimeout is how long a ballot may make no progress before another one starts. It doubles
 	// after each ballot, up to 32 times the configured value. The default is 5 × ProposeStagger.
 	BallotTimeout time.Duration
 	// JoinWait is how long a proposer waits for voters that are neither suspected nor ready to
 	// join. The default is Detector.MaxSuspectAfter.
 	JoinWait time.Duration
-	// RetryAfter is the delay before a rejected or lost frame is retransmitted. The default is 2ms.
-	RetryAfter time.Duration
 	// DisableLookahead makes every message wait for a response from this member. By default, a
 	// member that is not sending promises in advance that it will use no timestamp within the next
 	// three IdleHeartbeats, so that others can deliver without waiting for it. The setting may
@@ -69,7 +64,6 @@ func (c EndpointConfig) withDefaults() EndpointConfig {
 	c.BallotTimeout = cmp.Or(c.BallotTimeout, 5*c.ProposeStagger)
 	c.JoinWait = cmp.Or(c.JoinWait, c.Detector.MaxSuspectAfter)
 
-	c.RetryAfter = cmp.Or(c.RetryAfter, 2*time.Millisecond)
 	c.MaxClockSkew = cmp.Or(c.MaxClockSkew, time.Hour)
 	return c
 }
@@ -86,7 +80,6 @@ func (c EndpointConfig) Validate() error {
 	errs.requirePositive("ProposeStagger", c.ProposeStagger)
 	errs.requirePositive("BallotTimeout", c.BallotTimeout)
 	errs.requirePositive("JoinWait", c.JoinWait)
-	errs.requirePositive("RetryAfter", c.RetryAfter)
 	errs.requirePositive("MaxClockSkew", c.MaxClockSkew)
 
 	if 3*c.Heartbeat > c.Detector.SuspectAfter {
@@ -96,9 +89,6 @@ func (c EndpointConfig) Validate() error {
 	if 3*c.IdleHeartbeat > c.Detector.MaxSuspectAfter {
 		errs.add("IdleHeartbeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected",
 			c.IdleHeartbeat, c.Detector.MaxSuspectAfter)
-	}
-	if c.ExcludeAfter < 0 {
-		errs.add("ExcludeAfter is %v: want 0 or more", c.ExcludeAfter)
 	}
 	if c.IdleHeartbeat < c.Heartbeat {
 		errs.add("IdleHeartbeat %v is less than Heartbeat %v", c.IdleHeartbeat, c.Heartbeat)

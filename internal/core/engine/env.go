@@ -93,7 +93,7 @@ func (v *env) begin(now ordered.Instant) {
 func (v *env) number(class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
 	v.streams[class]++
 	if v.endpoint != nil {
-		stamp = v.endpoint.UnorderedTimestamps(v.instant, 1)
+		stamp = v.endpoint.UnorderedTimestamp(v.instant)
 	}
 	return v.streams[class], stamp
 }
