@@ -56,30 +56,39 @@ type DiskReport struct {
 // MeasureDisk measures the latency of syncs in dir with and without zero-filling. It starts syncs
 // for at most four seconds and uses 16 MiB, which it frees before it returns.
 func MeasureDisk(ctx context.Context, dir string) (r DiskReport, err error) {
-	if info, err := os.Stat(dir); err != nil {
+	info, err := os.Stat(dir)
+	if err != nil {
 		return r, fmt.Errorf("%w: name an existing directory on the disk that holds the WAL", err)
-	} else if !info.IsDir() {
+	}
+	if !info.IsDir() {
 		return r, fmt.Errorf("%s is not a directory: name a directory on the disk that holds the WAL", dir)
 	}
+
 	var logs [2]*timedLog
 	for i := range logs {
-		if logs[i], err = newTimedLog(dir); err != nil {
+		logs[i], err = newTimedLog(dir)
+		if err != nil {
 			return r, err
 		}
 		defer func() { err = errors.Join(err, logs[i].remove()) }()
 	}
-	plain, filled := logs[0], logs[1]
+	plain := logs[0]
+	filled := logs[1]
 	measured := logs[:]
 	r = DiskReport{Directory: dir, RecordBytes: recordBytes}
 
 	var fillErr error
 	w, err := zerofill.NewWriter(filled.file, diskFileBytes, func(err error) { fillErr = err })
 	if err != nil {
-		r.Reason, measured = err.Error(), logs[:1]
+		// etcd-dv would not fill segments here either, so this is a finding and not a failure.
+		r.Reason = err.Error()
+		measured = logs[:1]
 	} else {
-		r.Fills, filled.writer = true, w
+		r.Fills = true
+		filled.writer = w
 		defer w.Stop()
 	}
+
 	for range diskTurns {
 		for _, l := range measured {
 			if err := l.turn(ctx); err != nil {
@@ -87,9 +96,12 @@ func MeasureDisk(ctx context.Context, dir string) (r DiskReport, err error) {
 			}
 		}
 	}
+
 	r.Preallocated = summarize(plain.times)
 	if r.Fills {
-		if w.Stop(); fillErr != nil {
+		// The writer fills in the background, and may set fillErr until it is stopped.
+		w.Stop()
+		if fillErr != nil {
 			return r, fmt.Errorf("fill a file with zeros: %w: check the disk and its free space", fillErr)
 		}
 		r.ZeroFilled = new(summarize(filled.times))
@@ -108,19 +120,28 @@ func newTimedLog(dir string) (*timedLog, error) {
 	// etcd ignores and removes files with this suffix in its WAL directory.
 	f, err := os.CreateTemp(dir, "raftdv-doctor-*.tmp")
 	if err != nil {
-		return nil, fmt.Errorf("cannot write to %s: %w: run doctor as the member's user, or name another directory on the same disk", dir, err)
+		return nil, fmt.Errorf("cannot write to %s: %w: "+
+			"run doctor as the member's user, or name another directory on the same disk", dir, err)
 	}
+
 	l := &timedLog{file: f, writer: f}
-	if err = fileutil.Preallocate(f, diskFileBytes, true); err == nil {
+	err = fileutil.Preallocate(f, diskFileBytes, true)
+	if err == nil {
+		// Otherwise the first timed sync would pay for the allocation.
 		err = fileutil.Fsync(f)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("preallocate %s: %w: the measurement needs %d MiB of free space", f.Name(), err, 2*diskFileBytes>>20), l.remove())
+		err = fmt.Errorf("preallocate %s: %w: the measurement needs %d MiB of free space",
+			f.Name(), err, 2*diskFileBytes>>20)
+		return nil, errors.Join(err, l.remove())
 	}
 	return l, nil
 }
 
-func (l *timedLog) remove() error { return errors.Join(l.file.Close(), os.Remove(l.file.Name())) }
+func (l *timedLog) remove() error {
+	closeErr := l.file.Close()
+	return errors.Join(closeErr, os.Remove(l.file.Name()))
+}
 
 // turn appends and syncs at least one record, unless ctx is done.
 func (l *timedLog) turn(ctx context.Context) error {
@@ -130,6 +151,7 @@ func (l *timedLog) turn(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		began := time.Now()
 		if _, err := l.writer.Write(record); err != nil {
 			return err
@@ -137,8 +159,10 @@ func (l *timedLog) turn(ctx context.Context) error {
 		if err := fileutil.Fdatasync(l.file); err != nil {
 			return err
 		}
+
 		took := time.Since(began)
-		l.times, spent = append(l.times, took), spent+took
+		l.times = append(l.times, took)
+		spent += took
 	}
 	return nil
 }
@@ -147,7 +171,8 @@ func (l *timedLog) turn(ctx context.Context) error {
 func summarize(times []time.Duration) SyncLatency {
 	slices.Sort(times)
 	percentile := func(p int) float64 {
-		return float64(times[(len(times)*p+99)/100-1]) / float64(time.Millisecond)
+		rank := (len(times)*p + 99) / 100
+		return float64(times[rank-1]) / float64(time.Millisecond)
 	}
 	return SyncLatency{Syncs: len(times), P50: percentile(50), P99: percentile(99)}
 }
@@ -155,7 +180,9 @@ func summarize(times []time.Duration) SyncLatency {
 // Write prints the latencies as a table, followed by the conclusion.
 func (r *DiskReport) Write(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "appending and syncing records of %d bytes in %s\n\nFILE\tSYNCS\tP50\tP99\n", r.RecordBytes, r.Directory)
+	fmt.Fprintf(t, "appending and syncing records of %d bytes in %s\n\n", r.RecordBytes, r.Directory)
+	fmt.Fprint(t, "FILE\tSYNCS\tP50\tP99\n")
+
 	row := func(name string, l SyncLatency) {
 		fmt.Fprintf(t, "%s\t%d\t%.3f ms\t%.3f ms\n", name, l.Syncs, l.P50, l.P99)
 	}
@@ -163,20 +190,25 @@ func (r *DiskReport) Write(w io.Writer) error {
 	if r.ZeroFilled != nil {
 		row("zero-filled (etcd-dv)", *r.ZeroFilled)
 	}
+
 	fmt.Fprintf(t, "\n%s\n", r.conclusion())
 	return t.Flush()
 }
 
 func (r *DiskReport) conclusion() string {
 	if !r.Fills {
-		return "etcd-dv would not fill WAL segments here: " + r.Reason + ".\nIts syncs take as long as those of stock etcd."
+		return "etcd-dv would not fill WAL segments here: " + r.Reason + ".\n" +
+			"Its syncs take as long as those of stock etcd."
 	}
+
 	const fills = "etcd-dv would fill WAL segments here.\n"
-	switch saved := 100 * (r.Preallocated.P50 - r.ZeroFilled.P50) / cmp.Or(r.Preallocated.P50, 1); {
+	saved := 100 * (r.Preallocated.P50 - r.ZeroFilled.P50) / cmp.Or(r.Preallocated.P50, 1)
+	switch {
 	case saved > noisePercent:
 		return fmt.Sprintf(fills+"That makes the median sync %.0f %% shorter.", saved)
 	case saved < -noisePercent:
-		return fmt.Sprintf(fills+"That makes the median sync %.0f %% longer. If a second run agrees, set --dv-wal-zero-fill=off.", -saved)
+		return fmt.Sprintf(fills+"That makes the median sync %.0f %% longer. "+
+			"If a second run agrees, set --dv-wal-zero-fill=off.", -saved)
 	}
 	return fills + "This disk gains nothing measurable from that. --dv-wal-zero-fill=off saves the additional writes."
 }

@@ -1,5 +1,5 @@
-// Package doctor checks which fabrics (network transports such as UDP, shared memory and RDMA) a
-// machine supports, and suggests fixes for missing prerequisites.
+// Package doctor checks which fabrics a machine supports, and suggests fixes for missing
+// prerequisites.
 //
 // Each probe checks one prerequisite and reports yes, no or unknown. A result other than yes comes
 // with a remedy. Each fabric has required probes, which must pass for it to work, and recommended

@@ -28,8 +28,7 @@ type Finding struct {
 	Remedy string `json:"remedy,omitempty"`
 }
 
-// State describes how well a fabric (a network transport such as UDP or RDMA) works on this
-// machine.
+// State describes how well a fabric works on this machine.
 type State string
 
 // The states of a fabric. Limited means that the fabric works but a recommended probe did not pass.
@@ -60,15 +59,17 @@ type Report struct {
 
 // A probe checks one prerequisite. If check returns an error, the answer is Unknown.
 type probe struct {
-	name, about string
-	check       func(*machine) (ok bool, detail string, err error)
-	remedy      string // suggested if the answer is No
+	name   string
+	about  string
+	check  func(*machine) (ok bool, detail string, err error)
+	remedy string // suggested if the answer is No
 }
 
-// A fabric is a network transport, with the names of the probes that check its prerequisites.
+// A fabric lists the names of the probes that check a fabric's prerequisites.
 type fabric struct {
-	name                  string
-	required, recommended []string
+	name        string
+	required    []string
+	recommended []string
 }
 
 // probeTimeout bounds the duration of one probe.
@@ -84,6 +85,7 @@ func runProbes(ctx context.Context, m *machine, probes []probe, fabrics []fabric
 			r.Findings = append(r.Findings, p.run(ctx, m))
 		}
 	}
+
 	for _, f := range fabrics {
 		r.Verdicts = append(r.Verdicts, f.verdict(r.Findings))
 	}
@@ -99,32 +101,39 @@ func skipped(name string, findings []Finding) bool {
 // run runs the probe for at most probeTimeout. A probe that takes longer is probably blocked in a
 // system call, so its goroutine is abandoned.
 func (p *probe) run(ctx context.Context, m *machine) Finding {
-	f := Finding{Name: p.name, About: p.about}
 	type result struct {
 		ok     bool
 		detail string
 		err    error
 	}
-	done := make(chan result, 1)
+	done := make(chan result, 1) // buffered, so that an abandoned goroutine can still finish
 	go func() {
 		ok, detail, err := p.check(m)
-		done <- result{ok, detail, err}
+		done <- result{ok: ok, detail: detail, err: err}
 	}()
+
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
+	f := Finding{Name: p.name, About: p.about}
 	select {
 	case got := <-done:
 		switch {
 		case got.err != nil:
-			f.Answer, f.Detail = Unknown, got.err.Error()
+			f.Answer = Unknown
+			f.Detail = got.err.Error()
 			f.Remedy = "fix the error that prevented the probe from running, or ignore this result"
 		case got.ok:
-			f.Answer, f.Detail = Yes, got.detail
+			f.Answer = Yes
+			f.Detail = got.detail
 		default:
-			f.Answer, f.Detail, f.Remedy = No, got.detail, p.remedy
+			f.Answer = No
+			f.Detail = got.detail
+			f.Remedy = p.remedy
 		}
 	case <-ctx.Done():
-		f.Answer, f.Detail = Unknown, fmt.Sprintf("probe did not finish: %v", context.Cause(ctx))
+		f.Answer = Unknown
+		f.Detail = fmt.Sprintf("probe did not finish: %v", context.Cause(ctx))
 		f.Remedy = "check whether the machine is overloaded, and try again"
 	}
 	return f
@@ -137,6 +146,8 @@ func (f *fabric) verdict(findings []Finding) Verdict {
 	for _, x := range findings {
 		answers[x.Name] = x.Answer
 	}
+
+	// The required probes come last, because their outcome overrides Limited.
 	v := Verdict{Fabric: f.name, State: Works}
 	for _, name := range f.recommended {
 		if answers[name] != Yes {
@@ -144,7 +155,9 @@ func (f *fabric) verdict(findings []Finding) Verdict {
 			v.Recommended = append(v.Recommended, name)
 		}
 	}
+
 	for _, name := range f.required {
+		// A skipped probe is not listed, because its failed prerequisite already is.
 		if answers[name] != Yes && !skipped(name, findings) {
 			v.Missing = append(v.Missing, name)
 			if v.State != Fails {

@@ -17,19 +17,39 @@ const (
 	rdmaPort       = "rdma-port"
 	rdmaGID        = "rdma-gid"
 	lockedMem      = "locked-memory"
-	diskStallProbe = "disk-stall" // needed only to detect a stalled disk, not by any network transport
+	diskStallProbe = "disk-stall" // needed only to detect a stalled disk, not by any fabric
 )
 
 // fabrics lists the required and recommended probes of each fabric.
 var fabrics = []fabric{
-	{name: "stream", required: []string{tcpLoopback}},
-	{name: "udp", required: []string{udpSocket, aesGCM}, recommended: []string{udpSegment, udpGRO, udpBuffers, pathMTU, freeCore}},
-	{name: "shm", required: []string{sharedMem, peerUser}, recommended: []string{freeCore}},
-	{name: "verbs", required: []string{rdmaDevice, rdmaAccess, rdmaPort, rdmaGID, lockedMem, aesGCM}, recommended: []string{freeCore}},
+	{
+		name:     "stream",
+		required: []string{tcpLoopback},
+	},
+	{
+		name:        "udp",
+		required:    []string{udpSocket, aesGCM},
+		recommended: []string{udpSegment, udpGRO, udpBuffers, pathMTU, freeCore},
+	},
+	{
+		name:        "shm",
+		required:    []string{sharedMem, peerUser},
+		recommended: []string{freeCore},
+	},
+	{
+		name:        "verbs",
+		required:    []string{rdmaDevice, rdmaAccess, rdmaPort, rdmaGID, lockedMem, aesGCM},
+		recommended: []string{freeCore},
+	},
 }
 
 // prerequisites maps a probe to another probe that must pass first.
-var prerequisites = map[string]string{rdmaAccess: rdmaDevice, rdmaPort: rdmaDevice, rdmaGID: rdmaDevice, lockedMem: rdmaDevice}
+var prerequisites = map[string]string{
+	rdmaAccess: rdmaDevice,
+	rdmaPort:   rdmaDevice,
+	rdmaGID:    rdmaDevice,
+	lockedMem:  rdmaDevice,
+}
 
 // socketBufferSize is the size in bytes of the send and receive buffers that the udp fabric
 // requests.

@@ -16,6 +16,7 @@ func (r *Report) Write(w io.Writer) error {
 	for _, v := range r.Verdicts {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", v.Fabric, v.State, list(v.Missing), list(v.Recommended))
 	}
+
 	fmt.Fprint(t, "\nPROBE\tANSWER\tABOUT\tDETAIL\n")
 	remedies := 0
 	for _, f := range r.Findings {
@@ -24,6 +25,7 @@ func (r *Report) Write(w io.Writer) error {
 			remedies++
 		}
 	}
+
 	if remedies > 0 {
 		fmt.Fprint(t, "\nPROBE\tREMEDY\n")
 	}

@@ -19,9 +19,13 @@ import (
 
 // A machine provides the system calls that probes use. Tests substitute fakes.
 type machine struct {
-	option   func(network string, level, name, value int) error // sets a socket option on a new socket
-	buffer   func(size int) (int, error)                        // requests a receive buffer and returns its actual size
-	exchange func(network string) error                         // sends a few bytes over loopback
+	// option sets a socket option on a new socket.
+	option func(network string, level, name, value int) error
+	// buffer requests a receive buffer and returns its actual size.
+	buffer func(size int) (int, error)
+	// exchange sends a few bytes over loopback.
+	exchange func(network string) error
+
 	memory   func() error
 	peerUser func() (uid int, err error)
 	uid      int
@@ -36,9 +40,18 @@ type machine struct {
 
 func thisMachine() *machine {
 	return &machine{
-		option: setOption, buffer: receiveBuffer, memory: shareMemory, peerUser: ownPeerUser, uid: os.Getuid(),
-		files: os.DirFS("/"), access: func(name string) error { return unix.Access(name, unix.R_OK|unix.W_OK) }, locked: lockedMemoryLimit,
-		cores: runtime.GOMAXPROCS(0), load: loadAverage, syncs: fsync.Probe, gcm: tryGCM,
+		option:   setOption,
+		buffer:   receiveBuffer,
+		memory:   shareMemory,
+		peerUser: ownPeerUser,
+		uid:      os.Getuid(),
+		files:    os.DirFS("/"),
+		access:   func(name string) error { return unix.Access(name, unix.R_OK|unix.W_OK) },
+		locked:   lockedMemoryLimit,
+		cores:    runtime.GOMAXPROCS(0),
+		load:     loadAverage,
+		syncs:    fsync.Probe,
+		gcm:      tryGCM,
 		exchange: func(network string) error { return exchange(network, probeTimeout/2) },
 	}
 }
@@ -52,47 +65,118 @@ func (m *machine) kernel() string {
 }
 
 var probes = []probe{
-	{tcpLoopback, "TCP over loopback", func(m *machine) (bool, string, error) { return classify(m.exchange("tcp")) },
-		"allow TCP on the loopback interface: ip link set lo up"},
-	{udpSocket, "UDP over loopback", func(m *machine) (bool, string, error) { return classify(m.exchange("udp")) },
-		"allow UDP on the loopback interface, and on the port of the peer URL between members"},
-	{udpSegment, "UDP segmentation offload (UDP_SEGMENT)", hasOption("udp", unix.IPPROTO_UDP, unix.UDP_SEGMENT, 1200),
-		"run Linux 4.18 or newer"},
-	{udpGRO, "UDP receive offload (UDP_GRO)", hasOption("udp", unix.IPPROTO_UDP, unix.UDP_GRO, 1),
-		"run Linux 5.0 or newer"},
-	{udpBuffers, fmt.Sprintf("socket buffers of %d KiB", socketBufferSize>>10), checkBuffers,
-		fmt.Sprintf("run sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d, and persist it in /etc/sysctl.d", socketBufferSize)},
-	{pathMTU, "datagrams larger than 1,200 bytes (path MTU discovery)", hasOption("udp", unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE),
-		"run a kernel that supports IP_MTU_DISCOVER"},
-	{freeCore, "a free CPU core for busy polling", checkFreeCore,
-		"allow the process another core (cgroup, taskset) or reduce the machine's load; without a free core, receivers do not poll"},
-	{sharedMem, "anonymous shared memory (memfd)", func(m *machine) (bool, string, error) { return classify(m.memory()) },
-		"run Linux 3.17 or newer, and allow memfd_create in the seccomp profile"},
-	{peerUser, "peer credentials of Unix sockets (SO_PEERCRED)", checkPeerUser,
-		"run the members on a host as the same user and in the same user namespace"},
-	{aesGCM, "AES-GCM with counter nonces", checkGCM,
-		"unset GODEBUG=fips140=only; if you need it, members use stream, or shm on the same host"},
-	{rdmaDevice, "an RDMA-capable network card", checkDevice,
-		"to use RDMA, load the card's driver; otherwise no action is needed"},
-	{rdmaAccess, "access to /dev/infiniband/uverbs*", checkAccess,
-		"load the ib_uverbs module, give this user read and write access to the devices, and pass them to containers"},
-	{rdmaPort, "an active RDMA port", checkPort,
-		"plug in the cable; Ethernet: ip link set DEVICE up; InfiniBand: run a subnet manager (opensm)"},
-	{rdmaGID, "a RoCE v2 or InfiniBand address (GID)", checkGID,
-		"assign an IP address to the card's network interface"},
-	{lockedMem, fmt.Sprintf("%d MiB of lockable memory", minLockedMemory>>20), checkLockedMemory,
-		"set LimitMEMLOCK=infinity in the systemd unit, or run ulimit -l unlimited in the shell"},
-	{diskStallProbe, "disk stall detection (eBPF)", checkSyncTracing,
-		"optional: to replace a leader with a stalled disk immediately, fix the problem in the DETAIL column"},
+	{
+		name:   tcpLoopback,
+		about:  "TCP over loopback",
+		check:  func(m *machine) (bool, string, error) { return classify(m.exchange("tcp")) },
+		remedy: "allow TCP on the loopback interface: ip link set lo up",
+	},
+	{
+		name:   udpSocket,
+		about:  "UDP over loopback",
+		check:  func(m *machine) (bool, string, error) { return classify(m.exchange("udp")) },
+		remedy: "allow UDP on the loopback interface, and on the port of the peer URL between members",
+	},
+	{
+		name:   udpSegment,
+		about:  "UDP segmentation offload (UDP_SEGMENT)",
+		check:  hasOption("udp", unix.IPPROTO_UDP, unix.UDP_SEGMENT, 1200),
+		remedy: "run Linux 4.18 or newer",
+	},
+	{
+		name:   udpGRO,
+		about:  "UDP receive offload (UDP_GRO)",
+		check:  hasOption("udp", unix.IPPROTO_UDP, unix.UDP_GRO, 1),
+		remedy: "run Linux 5.0 or newer",
+	},
+	{
+		name:  udpBuffers,
+		about: fmt.Sprintf("socket buffers of %d KiB", socketBufferSize>>10),
+		check: checkBuffers,
+		remedy: fmt.Sprintf("run sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d, "+
+			"and persist it in /etc/sysctl.d", socketBufferSize),
+	},
+	{
+		name:   pathMTU,
+		about:  "datagrams larger than 1,200 bytes (path MTU discovery)",
+		check:  hasOption("udp", unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE),
+		remedy: "run a kernel that supports IP_MTU_DISCOVER",
+	},
+	{
+		name:  freeCore,
+		about: "a free CPU core for busy polling",
+		check: checkFreeCore,
+		remedy: "allow the process another core (cgroup, taskset) or reduce the machine's load; " +
+			"without a free core, receivers do not poll",
+	},
+	{
+		name:   sharedMem,
+		about:  "anonymous shared memory (memfd)",
+		check:  func(m *machine) (bool, string, error) { return classify(m.memory()) },
+		remedy: "run Linux 3.17 or newer, and allow memfd_create in the seccomp profile",
+	},
+	{
+		name:   peerUser,
+		about:  "peer credentials of Unix sockets (SO_PEERCRED)",
+		check:  checkPeerUser,
+		remedy: "run the members on a host as the same user and in the same user namespace",
+	},
+	{
+		name:   aesGCM,
+		about:  "AES-GCM with counter nonces",
+		check:  checkGCM,
+		remedy: "unset GODEBUG=fips140=only; if you need it, members use stream, or shm on the same host",
+	},
+	{
+		name:   rdmaDevice,
+		about:  "an RDMA-capable network card",
+		check:  checkDevice,
+		remedy: "to use RDMA, load the card's driver; otherwise no action is needed",
+	},
+	{
+		name:  rdmaAccess,
+		about: "access to /dev/infiniband/uverbs*",
+		check: checkAccess,
+		remedy: "load the ib_uverbs module, give this user read and write access to the devices, " +
+			"and pass them to containers",
+	},
+	{
+		name:   rdmaPort,
+		about:  "an active RDMA port",
+		check:  checkPort,
+		remedy: "plug in the cable; Ethernet: ip link set DEVICE up; InfiniBand: run a subnet manager (opensm)",
+	},
+	{
+		name:   rdmaGID,
+		about:  "a RoCE v2 or InfiniBand address (GID)",
+		check:  checkGID,
+		remedy: "assign an IP address to the card's network interface",
+	},
+	{
+		name:   lockedMem,
+		about:  fmt.Sprintf("%d MiB of lockable memory", minLockedMemory>>20),
+		check:  checkLockedMemory,
+		remedy: "set LimitMEMLOCK=infinity in the systemd unit, or run ulimit -l unlimited in the shell",
+	},
+	{
+		name:   diskStallProbe,
+		about:  "disk stall detection (eBPF)",
+		check:  checkSyncTracing,
+		remedy: "optional: to replace a leader with a stalled disk immediately, fix the problem in the DETAIL column",
+	},
 }
 
-// classify converts the result of an operation to a probe result. Errors that mean that the kernel
-// lacks or forbids the feature count as No. Other errors count as Unknown.
+// refusals are the errors that mean that the kernel lacks or forbids a feature.
+var refusals = []error{
+	unix.ENOSYS, unix.ENOPROTOOPT, unix.EOPNOTSUPP, unix.EAFNOSUPPORT, unix.EINVAL,
+	unix.EPERM, unix.EACCES,
+	unix.ENETUNREACH, unix.EADDRNOTAVAIL, os.ErrDeadlineExceeded,
+}
+
+// classify converts the result of an operation to a probe result. Refusals count as No, and other
+// errors as Unknown.
 func classify(err error) (bool, string, error) {
-	for _, no := range []error{
-		unix.ENOSYS, unix.ENOPROTOOPT, unix.EOPNOTSUPP, unix.EPERM, unix.EACCES, unix.EINVAL, unix.ENETUNREACH, unix.EADDRNOTAVAIL,
-		unix.EAFNOSUPPORT, os.ErrDeadlineExceeded,
-	} {
+	for _, no := range refusals {
 		if errors.Is(err, no) {
 			return false, err.Error(), nil
 		}
@@ -174,9 +258,12 @@ func receiveBuffer(size int) (int, error) {
 		return 0, err
 	}
 	defer unix.Close(fd)
+
+	// The kernel silently limits the size, so only reading it back shows what was granted.
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, size)
 	got, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF)
 	if err == nil && got < 2*size {
+		// With CAP_NET_ADMIN, a process may exceed net.core.rmem_max.
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, size)
 		got, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF)
 	}
@@ -187,35 +274,47 @@ func receiveBuffer(size int) (int, error) {
 func exchange(network string, timeout time.Duration) error {
 	until := time.Now().Add(timeout)
 	if network == "udp" {
-		conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		_ = conn.SetDeadline(until)
-		if _, err := conn.WriteTo([]byte("doctor"), conn.LocalAddr()); err != nil {
-			return err
-		}
-		_, _, err = conn.ReadFrom(make([]byte, 16))
+		return exchangeUDP(until)
+	}
+	return exchangeTCP(until)
+}
+
+func exchangeUDP(until time.Time) error {
+	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
 		return err
 	}
+	defer conn.Close()
+	_ = conn.SetDeadline(until)
+
+	if _, err := conn.WriteTo([]byte("doctor"), conn.LocalAddr()); err != nil {
+		return err
+	}
+	_, _, err = conn.ReadFrom(make([]byte, 16))
+	return err
+}
+
+func exchangeTCP(until time.Time) error {
 	l, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		return err
 	}
 	defer l.Close()
 	_ = l.SetDeadline(until)
+
 	out, err := net.DialTimeout("tcp4", l.Addr().String(), time.Until(until))
 	if err != nil {
 		return err
 	}
 	defer out.Close()
+
 	in, err := l.Accept()
 	if err != nil {
 		return err
 	}
 	defer in.Close()
 	_ = in.SetDeadline(until)
+
 	if _, err := out.Write([]byte("doctor")); err != nil {
 		return err
 	}
@@ -229,15 +328,17 @@ func shareMemory() error {
 		return err
 	}
 	defer unix.Close(fd)
+
 	size := os.Getpagesize()
 	if err := unix.Ftruncate(fd, int64(size)); err != nil {
 		return err
 	}
+
 	b, err := unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
 		return err
 	}
-	b[0] = 1
+	b[0] = 1 // The page is allocated only when it is touched.
 	return unix.Munmap(b)
 }
 
@@ -248,6 +349,7 @@ func ownPeerUser() (int, error) {
 	}
 	defer unix.Close(fds[0])
 	defer unix.Close(fds[1])
+
 	cred, err := unix.GetsockoptUcred(fds[0], unix.SOL_SOCKET, unix.SO_PEERCRED)
 	if err != nil {
 		return 0, err

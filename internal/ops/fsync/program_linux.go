@@ -25,9 +25,12 @@ func onEnter(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
 	return program("enter", p, asm.Instructions{
 		asm.FnKtimeGetNs.Call(),
 		asm.StoreMem(asm.RFP, timeAt, asm.R0, asm.DWord),
+
 		asm.LoadMapPtr(asm.R1, began.FD()),
-		asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, threadAt),
-		asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, timeAt),
+		asm.Mov.Reg(asm.R2, asm.RFP),
+		asm.Add.Imm(asm.R2, threadAt), // key
+		asm.Mov.Reg(asm.R3, asm.RFP),
+		asm.Add.Imm(asm.R3, timeAt), // value
 		asm.Mov.Imm(asm.R4, unix.BPF_ANY),
 		asm.FnMapUpdateElem.Call(),
 	})
@@ -38,7 +41,8 @@ func onEnter(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
 func onExit(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
 	return program("exit", p, asm.Instructions{
 		asm.LoadMapPtr(asm.R1, began.FD()),
-		asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, threadAt),
+		asm.Mov.Reg(asm.R2, asm.RFP),
+		asm.Add.Imm(asm.R2, threadAt), // key
 		asm.FnMapDeleteElem.Call(),
 	})
 }
@@ -47,17 +51,28 @@ func onExit(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
 // prefix of the tracepoint names.
 func program(when string, p *process, body asm.Instructions) *ebpf.ProgramSpec {
 	all := append(asm.Instructions{
+		// Store the current thread's IDs in the namespace of p at threadAt and processAt.
 		asm.LoadImm(asm.R1, int64(p.namespaceDevice), asm.DWord),
 		asm.LoadImm(asm.R2, int64(p.namespaceInode), asm.DWord),
-		asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, threadAt),
-		asm.Mov.Imm(asm.R4, 8),
+		asm.Mov.Reg(asm.R3, asm.RFP),
+		asm.Add.Imm(asm.R3, threadAt),
+		asm.Mov.Imm(asm.R4, 8),           // size of struct bpf_pidns_info
 		asm.FnGetNsCurrentPidTgid.Call(), // zeroes both IDs for a thread in another namespace
+
+		// Skip the body in any other process.
 		asm.LoadMem(asm.R0, asm.RFP, processAt, asm.Word),
 		asm.JNE.Imm(asm.R0, int32(p.innerID), "end"),
 	}, body...)
+
 	// Return 1, because 0 would hide the event from other tracers.
 	all = append(all, asm.Mov.Imm(asm.R0, 1).WithSymbol("end"), asm.Return())
-	return &ebpf.ProgramSpec{Name: "raftdv_" + when, Type: ebpf.TracePoint, AttachTo: "sys_" + when + "_", Instructions: all, License: "Apache-2.0"}
+	return &ebpf.ProgramSpec{
+		Name:         "raftdv_" + when,
+		Type:         ebpf.TracePoint,
+		AttachTo:     "sys_" + when + "_",
+		Instructions: all,
+		License:      "Apache-2.0",
+	}
 }
 
 // bpfError wraps the error of the eBPF operation what with the likely remedy.
@@ -81,10 +96,13 @@ func openTracefs() (*os.File, error) {
 	if absent == nil {
 		return os.Open(tracefsPath)
 	}
+
 	mount, err := mountTracefs()
 	if err != nil {
-		return nil, fmt.Errorf("tracefs is unavailable (%w) and cannot be mounted (%w): run mount -t tracefs tracefs %s, "+
-			"expose it to the container and make it readable by this user; or grant CAP_SYS_ADMIN", absent, err, tracefsPath)
+		return nil, fmt.Errorf("tracefs is unavailable (%w) and cannot be mounted (%w): "+
+			"run mount -t tracefs tracefs %s, "+
+			"expose it to the container and make it readable by this user; or grant CAP_SYS_ADMIN",
+			absent, err, tracefsPath)
 	}
 	return os.NewFile(uintptr(mount), "tracefs"), nil
 }
@@ -95,6 +113,7 @@ func mountTracefs() (int, error) {
 		return 0, err
 	}
 	defer unix.Close(config)
+
 	if err := unix.FsconfigCreate(config); err != nil {
 		return 0, err
 	}
@@ -106,14 +125,17 @@ func mountTracefs() (int, error) {
 func attach(tracefs *os.File, tracepoint string, program *ebpf.Program) (*os.File, error) {
 	text, err := os.ReadFile(pathIn(tracefs, "events/syscalls/"+tracepoint+"/id"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("there is no tracepoint %s: run a kernel with CONFIG_FTRACE_SYSCALLS and without lockdown=confidentiality", tracepoint)
-	} else if err != nil {
+		return nil, fmt.Errorf("there is no tracepoint %s: "+
+			"run a kernel with CONFIG_FTRACE_SYSCALLS and without lockdown=confidentiality", tracepoint)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("tracepoint %s: %w: let this user read %s", tracepoint, err, tracefsPath)
 	}
 	id, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 	if err != nil {
 		return nil, fmt.Errorf("tracepoint %s: %w", tracepoint, err)
 	}
+
 	// The perf event only keeps the program attached. It counts nothing, so its CPU does not
 	// matter.
 	attr := unix.PerfEventAttr{Type: unix.PERF_TYPE_TRACEPOINT, Config: id, Bits: unix.PerfBitDisabled}
@@ -121,6 +143,7 @@ func attach(tracefs *os.File, tracepoint string, program *ebpf.Program) (*os.Fil
 	if err != nil {
 		return nil, bpfError("open the tracepoint "+tracepoint, err)
 	}
+
 	if err := unix.IoctlSetInt(fd, unix.PERF_EVENT_IOC_SET_BPF, program.FD()); err != nil {
 		unix.Close(fd)
 		return nil, bpfError("attach to the tracepoint "+tracepoint, err)

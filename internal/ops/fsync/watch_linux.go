@@ -26,7 +26,12 @@ type call struct {
 	number int
 }
 
-var calls = []call{{"fsync", unix.SYS_FSYNC}, {"fdatasync", unix.SYS_FDATASYNC}, {"write", unix.SYS_WRITE}, {"pwrite64", unix.SYS_PWRITE64}}
+var calls = []call{
+	{name: "fsync", number: unix.SYS_FSYNC},
+	{name: "fdatasync", number: unix.SYS_FDATASYNC},
+	{name: "write", number: unix.SYS_WRITE},
+	{name: "pwrite64", number: unix.SYS_PWRITE64},
+}
 
 // A Watcher times the syncs of one process. It is not safe for concurrent use.
 type Watcher struct {
@@ -65,19 +70,30 @@ func watch(pid int, calls []call) (*Watcher, error) {
 }
 
 func (w *Watcher) open(pid int, calls []call) (err error) {
-	if w.began, err = ebpf.NewMap(&ebpf.MapSpec{Name: "raftdv_began", Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: maxCalls}); err != nil {
+	w.began, err = ebpf.NewMap(&ebpf.MapSpec{
+		Name:       "raftdv_began",
+		Type:       ebpf.Hash,
+		KeySize:    4,
+		ValueSize:  8,
+		MaxEntries: maxCalls,
+	})
+	if err != nil {
 		return bpfError("create an eBPF map", err)
 	}
 	w.closers = append(w.closers, w.began)
-	if w.process, err = openProcess(pid); err != nil {
+
+	w.process, err = openProcess(pid)
+	if err != nil {
 		return err
 	}
 	w.closers = append(w.closers, w.process.dir)
+
 	tracefs, err := openTracefs()
 	if err != nil {
 		return err
 	}
 	defer tracefs.Close()
+
 	// Attach the exit program first, so that no call is recorded whose return would be missed.
 	for _, spec := range []*ebpf.ProgramSpec{onExit(w.process, w.began), onEnter(w.process, w.began)} {
 		program, err := ebpf.NewProgram(spec)
@@ -85,6 +101,7 @@ func (w *Watcher) open(pid int, calls []call) (err error) {
 			return bpfError("load an eBPF program", err)
 		}
 		w.closers = append(w.closers, program)
+
 		for _, c := range calls {
 			event, err := attach(tracefs, spec.AttachTo+c.name, program)
 			if err != nil {
@@ -106,19 +123,26 @@ func (w *Watcher) Oldest() (time.Duration, error) {
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
 		return 0, fmt.Errorf("read the clock: %w", err)
 	}
+
 	n, err := w.began.BatchLookup(new(ebpf.MapBatchCursor), w.threads[:], w.times[:], nil)
 	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) { // ErrKeyNotExist marks the end of the map
 		return 0, fmt.Errorf("read the syncs in progress: %w", err)
 	}
+
 	var oldest time.Duration
 	for i, thread := range w.threads[:n] {
 		age := time.Duration(now.Nano() - w.times[i])
 		if age < max(minReported, oldest) {
 			continue
 		}
-		if waits, err := w.process.waitsForDisk(thread); err != nil && !gone(err) {
+
+		// The record alone does not prove a stall: the thread may be stopped or waiting for a CPU, or
+		// its return may have been missed.
+		waits, err := w.process.waitsForDisk(thread)
+		if err != nil && !gone(err) {
 			return 0, fmt.Errorf("inspect a long-running sync: %w", err)
-		} else if waits {
+		}
+		if waits {
 			oldest = age
 		}
 	}

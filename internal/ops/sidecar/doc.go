@@ -14,10 +14,10 @@
 //
 //   - S1: A campaign request carries the failed leader's term, and goes to a member that reported
 //     this term and leader after the failure was known.
-//   - S2: After declaring support for a candidate, a sidecar waits for a backoff interval before it
-//     supports another. A campaign request needs the support of a majority, so a cluster has at
-//     most one request per interval. The interval is one election timeout, and doubles while
-//     requests repeat.
+//   - S2: After endorsing a nominee, a sidecar waits for a backoff interval before it endorses
+//     another. A campaign request needs the endorsements of a majority, so a cluster has at most
+//     one request per interval. The interval is one election timeout, and doubles while requests
+//     repeat.
 //   - S3: A leader counts as failed only while its own sidecar reports that. A silent sidecar does
 //     not indicate a failure.
 //   - S4: No campaign request goes to a learner or to a member whose commit index has decreased.

@@ -46,8 +46,9 @@ const (
 type Access struct {
 	Endpoint string
 	// TLS holds paths in the sidecar's file system.
-	TLS            transport.TLSInfo
-	User, Password string
+	TLS      transport.TLSInfo
+	User     string
+	Password string
 }
 
 // member is a client of the monitored member. It is safe for concurrent use.
@@ -61,54 +62,101 @@ type member struct {
 // certificates are read for each connection.
 func newMember(s Settings, a Access, pid func() int) (*member, error) {
 	if a.Endpoint != "" {
-		s = Settings{"listen-client-urls": a.Endpoint, "cert-file": s["cert-file"], "key-file": s["key-file"], "trusted-ca-file": s["trusted-ca-file"],
-			"listen-metrics-urls": cmp.Or(s["listen-metrics-urls"], s["listen-client-http-urls"])}
+		// The endpoint replaces the member's client URLs. s belongs to the caller, so make a copy.
+		s = Settings{
+			"listen-client-urls":  a.Endpoint,
+			"listen-metrics-urls": cmp.Or(s["listen-metrics-urls"], s["listen-client-http-urls"]),
+			"cert-file":           s["cert-file"],
+			"key-file":            s["key-file"],
+			"trusted-ca-file":     s["trusted-ca-file"],
+		}
 	}
 	endpoint, err := s.url("listen-client-urls")
-	pages, err2 := s.url("listen-metrics-urls", "listen-client-http-urls", "listen-client-urls")
-	if err := cmp.Or(err, err2); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	config := func() (*tls.Config, error) {
-		info := a.TLS
-		if info.TrustedCAFile = cmp.Or(info.TrustedCAFile, inProcess(pid(), s["trusted-ca-file"])); info.CertFile == "" {
-			info.CertFile, info.KeyFile = inProcess(pid(), s["cert-file"]), inProcess(pid(), s["key-file"])
-		}
-		return info.ClientConfig()
-	}
-	secure, err := config()
+	pages, err := s.url("listen-metrics-urls", "listen-client-http-urls", "listen-client-urls")
 	if err != nil {
-		return nil, fmt.Errorf("load the client certificates for the member: %w: specify others with --cacert, --cert and --key", err)
+		return nil, err
 	}
-	if secure.GetClientCertificate != nil {
-		secure.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			now, err := config()
-			if err != nil {
-				return nil, err
-			}
-			return now.GetClientCertificate(r)
-		}
+
+	secure, err := memberTLS(s, a, pid)
+	if err != nil {
+		return nil, fmt.Errorf("load the client certificates for the member: %w: "+
+			"specify others with --cacert, --cert and --key", err)
 	}
-	web := &http.Transport{TLSClientConfig: secure.Clone(), DisableCompression: true}
-	if scheme, local := map[string]string{"unix": "http", "unixs": "https"}[pages.Scheme], pages.Host+pages.Path; scheme != "" {
-		web.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", local)
-		}
-		pages = &url.URL{Scheme: scheme, Host: "localhost"}
-	}
-	again := backoff.DefaultConfig
-	again.BaseDelay, again.MaxDelay = pollInterval/2, pollInterval
+	web, metrics := metricsClient(pages, secure)
+
+	// With gRPC's default backoff, a restarted member could go unnoticed for two minutes.
+	redial := backoff.DefaultConfig
+	redial.BaseDelay = pollInterval / 2
+	redial.MaxDelay = pollInterval
+
 	client, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{endpoint.String()}, TLS: secure, Username: a.User, Password: a.Password, DialTimeout: requestTimeout, Logger: zap.NewNop(),
+		Endpoints:   []string{endpoint.String()},
+		TLS:         secure,
+		Username:    a.User,
+		Password:    a.Password,
+		DialTimeout: requestTimeout,
+		Logger:      zap.NewNop(),
 		DialOptions: []grpc.DialOption{
-			grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: requestTimeout}),
+			grpc.WithConnectParams(grpc.ConnectParams{Backoff: redial, MinConnectTimeout: requestTimeout}),
 			grpc.WithStaticStreamWindowSize(grpcWindow), // avoids a bandwidth-estimation ping after each response
 		},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("connect to the member at %s: %w", endpoint, err)
 	}
-	return &member{client, &http.Client{Transport: web, Timeout: requestTimeout}, pages.JoinPath("metrics").String()}, nil
+	return &member{client: client, web: web, metrics: metrics}, nil
+}
+
+// memberTLS returns the TLS configuration for connections to the member's client URLs.
+func memberTLS(s Settings, a Access, pid func() int) (*tls.Config, error) {
+	load := func() (*tls.Config, error) {
+		info := a.TLS
+		if info.TrustedCAFile == "" {
+			info.TrustedCAFile = inProcess(pid(), s["trusted-ca-file"])
+		}
+		if info.CertFile == "" {
+			info.CertFile = inProcess(pid(), s["cert-file"])
+			info.KeyFile = inProcess(pid(), s["key-file"])
+		}
+		return info.ClientConfig()
+	}
+
+	secure, err := load()
+	if err != nil {
+		return nil, err
+	}
+
+	// The paths lead through /proc/PID, so they change whenever the member restarts.
+	if secure.GetClientCertificate != nil {
+		secure.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			current, err := load()
+			if err != nil {
+				return nil, err
+			}
+			return current.GetClientCertificate(r)
+		}
+	}
+	return secure, nil
+}
+
+// unixSchemes maps etcd's URL schemes for Unix sockets to the protocols spoken over them.
+var unixSchemes = map[string]string{"unix": "http", "unixs": "https"}
+
+// metricsClient returns a client for the member's HTTP listener at base, and the URL under which
+// that client finds the metrics.
+func metricsClient(base *url.URL, secure *tls.Config) (*http.Client, string) {
+	web := &http.Transport{TLSClientConfig: secure.Clone(), DisableCompression: true}
+	if scheme, ok := unixSchemes[base.Scheme]; ok {
+		socket := base.Host + base.Path
+		web.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", socket)
+		}
+		base = &url.URL{Scheme: scheme, Host: "localhost"}
+	}
+	return &http.Client{Transport: web, Timeout: requestTimeout}, base.JoinPath("metrics").String()
 }
 
 func (m *member) close() {
@@ -119,7 +167,9 @@ func (m *member) close() {
 func (m *member) status(ctx context.Context) (*etcdserverpb.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	s, err := etcdserverpb.NewMaintenanceClient(m.client.ActiveConnection()).Status(ctx, new(etcdserverpb.StatusRequest))
+
+	maintenance := etcdserverpb.NewMaintenanceClient(m.client.ActiveConnection())
+	s, err := maintenance.Status(ctx, new(etcdserverpb.StatusRequest))
 	if err != nil {
 		return nil, fmt.Errorf("get the status of the member at %s: %w", m.client.Endpoints()[0], err)
 	}
@@ -130,7 +180,9 @@ func (m *member) status(ctx context.Context) (*etcdserverpb.StatusResponse, erro
 func (m *member) members(ctx context.Context) ([]*etcdserverpb.Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	list, err := etcdserverpb.NewClusterClient(m.client.ActiveConnection()).MemberList(ctx, new(etcdserverpb.MemberListRequest))
+
+	cluster := etcdserverpb.NewClusterClient(m.client.ActiveConnection())
+	list, err := cluster.MemberList(ctx, new(etcdserverpb.MemberListRequest))
 	return list.GetMembers(), err
 }
 
@@ -151,10 +203,12 @@ func (m *member) arbitrates(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	defer resp.Body.Close()
+
 	page, err := io.ReadAll(io.LimitReader(resp.Body, maxMetricsSize))
 	if err != nil || resp.StatusCode != http.StatusOK {
 		return false, errors.Join(fmt.Errorf("%s: %s", m.metrics, resp.Status), err)
 	}
+
 	value := modeOn.FindSubmatch(page)
 	if value == nil {
 		return false, errStock
@@ -176,8 +230,14 @@ func (m *member) requestCampaign(ctx context.Context, peerURL string, secure *tl
 	if now.RaftTerm != was.term || fabric.MemberID(now.Leader) != was.leader {
 		return errTermChanged
 	}
+
 	self := now.Header.MemberId
-	body, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &was.term})
+	body, err := proto.Marshal(&raftpb.Message{
+		Type: raftpb.MsgTimeoutNow.Enum(),
+		From: &self,
+		To:   &self,
+		Term: &was.term,
+	})
 	if err != nil {
 		return err
 	}
@@ -185,17 +245,21 @@ func (m *member) requestCampaign(ctx context.Context, peerURL string, secure *tl
 	if err != nil {
 		return err
 	}
-	for name, value := range map[string]string{
-		"Content-Type": "application/protobuf", "X-Etcd-Cluster-ID": types.ID(now.Header.ClusterId).String(),
-		"X-Server-From": types.ID(self).String(), "X-Server-Version": now.Version, "X-Min-Cluster-Version": minClusterVersion,
-	} {
-		req.Header.Set(name, value)
-	}
-	resp, err := (&http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}).RoundTrip(req)
+
+	// These are the headers that rafthttp expects from a peer.
+	req.Header.Set("Content-Type", "application/protobuf")
+	req.Header.Set("X-Etcd-Cluster-ID", types.ID(now.Header.ClusterId).String())
+	req.Header.Set("X-Server-From", types.ID(self).String())
+	req.Header.Set("X-Server-Version", now.Version)
+	req.Header.Set("X-Min-Cluster-Version", minClusterVersion)
+
+	web := &http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}
+	resp, err := web.RoundTrip(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusNoContent {
 		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 		return fmt.Errorf("%s returned %s: %s", req.URL, resp.Status, strings.TrimSpace(string(why)))

@@ -301,7 +301,7 @@ func storm(t *testing.T, seed uint64, plant func(*core)) (posts int, err error) 
 		w.run(time.Duration(w.rng.IntN(900)) * ms)
 	}
 	for i, p := range w.posts {
-		// Allow some slack, because the sidecars' agreement on a candidate may precede a campaign
+		// Allow some slack, because the sidecars' endorsements may precede a campaign
 		// request by up to attemptTimeout plus the delay of a report.
 		if i > 0 && p.at-w.posts[i-1].at < timeout-attemptTimeout-w.delay {
 			return 0, fmt.Errorf("two campaign requests within one backoff interval: %+v", w.posts[i-1:i+1])

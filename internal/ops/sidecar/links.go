@@ -55,7 +55,15 @@ type links struct {
 	subscribers map[chan []byte]bool // each channel holds the latest unsent report
 }
 
-var quicConfig = &quic.Config{EnableDatagrams: true, MaxIdleTimeout: linkTimeout, HandshakeIdleTimeout: linkTimeout, MaxIncomingStreams: -1, MaxIncomingUniStreams: -1, DisablePathMTUDiscovery: true, InitialPacketSize: 1200}
+var quicConfig = &quic.Config{
+	EnableDatagrams:         true,
+	MaxIdleTimeout:          linkTimeout,
+	HandshakeIdleTimeout:    linkTimeout,
+	MaxIncomingStreams:      -1,
+	MaxIncomingUniStreams:   -1,
+	DisablePathMTUDiscovery: true,
+	InitialPacketSize:       1200,
+}
 
 func newLinks(at *net.UDPAddr, files func() transport.TLSInfo) (*links, error) {
 	public, private, err := ed25519.GenerateKey(nil)
@@ -66,9 +74,11 @@ func newLinks(at *net.UDPAddr, files func() transport.TLSInfo) (*links, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	conn, err := net.ListenUDP("udp", at)
 	if err != nil {
-		return nil, fmt.Errorf("listen on the sidecar port: %w: check whether a sidecar is already running, or use another --port on all sidecars", err)
+		return nil, fmt.Errorf("listen on the sidecar port: %w: "+
+			"check whether a sidecar is already running, or use another --port on all sidecars", err)
 	}
 
 	l := &links{
@@ -105,7 +115,8 @@ func (l *links) close() {
 func (l *links) serverTLS(hello *tls.ClientHelloInfo) (c *tls.Config, err error) {
 	c = &tls.Config{Certificates: []tls.Certificate{l.selfSigned}}
 	if files := l.files(); !files.Empty() {
-		if c, err = files.ServerConfig(); err != nil {
+		c, err = files.ServerConfig()
+		if err != nil {
 			return nil, err
 		}
 		c.VerifyConnection = func(state tls.ConnectionState) error {
@@ -116,7 +127,9 @@ func (l *links) serverTLS(hello *tls.ClientHelloInfo) (c *tls.Config, err error)
 			return err
 		}
 	}
-	c.NextProtos, c.SessionTicketsDisabled = []string{protocol}, true
+
+	c.NextProtos = []string{protocol}
+	c.SessionTicketsDisabled = true
 	return c, nil
 }
 
@@ -155,6 +168,7 @@ func (l *links) serve(ctx context.Context) error {
 		return err
 	}
 	defer listener.Close()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
@@ -169,24 +183,46 @@ func (l *links) serve(ctx context.Context) error {
 	}
 }
 
+// feed sends reports on conn until it fails or ctx is done.
 func (l *links) feed(ctx context.Context, conn *quic.Conn) {
-	defer func() { _ = conn.CloseWithError(0, "") }()
-	defer context.AfterFunc(ctx, func() { _ = conn.CloseWithError(0, "") })()
+	hangUp := func() { _ = conn.CloseWithError(0, "") }
+	defer hangUp()
+
+	// SendDatagram can block, and takes no context.
+	stop := context.AfterFunc(ctx, hangUp)
+	defer stop()
+
 	newest := make(chan []byte, 1)
-	l.mu.Lock()
-	room := len(l.subscribers) < maxSubscribers
-	if room {
-		l.subscribers[newest] = true
+	if !l.subscribe(newest) {
+		return
 	}
-	l.mu.Unlock()
-	for room {
+	defer l.unsubscribe(newest)
+
+	for {
 		select {
 		case b := <-newest:
-			room = conn.SendDatagram(b) == nil
+			if err := conn.SendDatagram(b); err != nil {
+				return
+			}
 		case <-conn.Context().Done():
-			room = false
+			return
 		}
 	}
+}
+
+// subscribe makes publish send to newest. It returns false if there are too many subscribers.
+func (l *links) subscribe(newest chan []byte) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if len(l.subscribers) >= maxSubscribers {
+		return false
+	}
+	l.subscribers[newest] = true
+	return true
+}
+
+func (l *links) unsubscribe(newest chan []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.subscribers, newest)
@@ -196,6 +232,8 @@ func (l *links) feed(ctx context.Context, conn *quic.Conn) {
 func (l *links) publish(report []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	// All sends happen under the lock, so a channel has room once it is drained.
 	for newest := range l.subscribers {
 		select {
 		case <-newest:
@@ -223,6 +261,7 @@ func (l *links) receive(ctx context.Context, address string, take func([]byte) e
 	if err != nil {
 		return err
 	}
+
 	secure, err := l.clientTLS()
 	if err != nil {
 		return err
@@ -231,17 +270,19 @@ func (l *links) receive(ctx context.Context, address string, take func([]byte) e
 	l.files().ConfigureCRLVerification(secure)
 	secure.NextProtos = []string{protocol}
 	secure.ServerName, _, _ = net.SplitHostPort(address)
+
 	conn, err := l.quic.Dial(ctx, at, secure, quicConfig)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = conn.CloseWithError(0, "") }()
+
 	for {
 		b, err := conn.ReceiveDatagram(ctx)
-		if err == nil {
-			err = take(b)
-		}
 		if err != nil {
+			return err
+		}
+		if err := take(b); err != nil {
 			return err
 		}
 	}

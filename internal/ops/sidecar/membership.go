@@ -19,57 +19,78 @@ import (
 
 // A remoteSidecar identifies the sidecar of another member.
 type remoteSidecar struct {
-	id            fabric.MemberID
-	name, address string
+	id      fabric.MemberID
+	name    string
+	address string
 }
 
 // followMembers maintains a link to the sidecar of every other member. It puts this sidecar on
 // standby while the member runs fast elections itself.
 func (r *runner) followMembers(ctx context.Context) error {
-	linked := map[remoteSidecar]context.CancelFunc{}
-	stockPid, standby, wasIdle, warned := 0, false, "", false
+	var (
+		linked     = map[remoteSidecar]context.CancelFunc{}
+		stockPid   int // a process that is known to be stock etcd
+		wasStandby bool
+		lastReason string // why the sidecar was not ready at the previous poll
+		warned     bool   // the log last said that the sidecar is not ready
+	)
 	for {
 		// The error is ignored here because pollStatus logs why the member is unreachable.
 		if list, err := r.member.members(ctx); err == nil {
-			r.warn("some members cannot be monitored", r.setMembers(ctx, list, linked))
+			err := r.setMembers(ctx, list, linked)
+			r.warn("some members cannot be monitored", err)
 		}
-		on, pid := false, r.pidNow()
-		if pid != stockPid { // scraping metrics is expensive, so a stock etcd process is scraped only once
+
+		// Scraping metrics is expensive, so a stock etcd process is scraped only once.
+		standby := false
+		if pid := r.pidNow(); pid != stockPid {
 			var err error
-			if on, err = r.member.arbitrates(ctx); errors.Is(err, errStock) {
+			standby, err = r.member.arbitrates(ctx)
+			if errors.Is(err, errStock) {
 				stockPid = pid
 			}
 		}
-		var idle error
+
+		var reason string
 		r.input(func(o *core, now time.Duration) {
-			o.standby = on
-			why := o.whyNotReady(now)
-			if why != "" && why == wasIdle && !on {
-				idle = errors.New(why)
-			}
-			wasIdle = why
+			o.standby = standby
+			reason = o.whyNotReady(now)
 		})
-		r.warn("this sidecar is not ready to take part in a failover", idle)
-		if warned = warned || idle != nil; warned && wasIdle == "" {
+
+		// A sidecar is briefly not ready after every start and failover. Warn only if that lasts.
+		var notReady error
+		if reason != "" && reason == lastReason && !standby {
+			notReady = errors.New(reason)
+			warned = true
+		}
+		r.warn("this sidecar is not ready to take part in a failover", notReady)
+		if warned && reason == "" {
 			warned = false
 			r.Logger.Info("this sidecar is ready again")
 		}
+		lastReason = reason
+
 		switch {
-		case on && !standby:
+		case standby && !wasStandby:
 			r.Logger.Info("on standby: all voters are etcd-dv, which has fast elections of its own")
-		case standby && !on:
+		case wasStandby && !standby:
 			r.Logger.Info("leaving standby: the member no longer reports fast elections of its own")
 		}
-		standby = on
+		wasStandby = standby
+
 		if !sleep(ctx, membersInterval) {
 			return nil
 		}
 	}
 }
 
-func (r *runner) setMembers(ctx context.Context, list []*etcdserverpb.Member, linked map[remoteSidecar]context.CancelFunc) (err error) {
+// setMembers passes the membership to the core and updates linked to match it.
+func (r *runner) setMembers(
+	ctx context.Context, list []*etcdserverpb.Member, linked map[remoteSidecar]context.CancelFunc,
+) (err error) {
 	var voters, learners []fabric.MemberID
-	wanted, own := map[remoteSidecar]bool{}, ""
+	var own string
+	wanted := map[remoteSidecar]bool{}
 	for _, m := range list {
 		id := fabric.MemberID(m.ID)
 		if m.IsLearner {
@@ -77,6 +98,8 @@ func (r *runner) setMembers(ctx context.Context, list []*etcdserverpb.Member, li
 		} else {
 			voters = append(voters, id)
 		}
+
+		// A member without a usable address gets no link, but still counts for the size of a majority.
 		address, bad := r.address(m)
 		switch {
 		case bad != nil:
@@ -84,24 +107,32 @@ func (r *runner) setMembers(ctx context.Context, list []*etcdserverpb.Member, li
 		case id == r.core.self:
 			own = m.PeerURLs[0]
 		default:
-			wanted[remoteSidecar{id, m.Name, address}] = true
+			wanted[remoteSidecar{id: id, name: m.Name, address: address}] = true
 		}
 	}
+
 	r.input(func(o *core, now time.Duration) {
-		r.peerURL, err = own, errors.Join(err, o.setMembers(now, voters, learners))
+		r.peerURL = own
+		err = errors.Join(err, o.setMembers(now, voters, learners))
 	})
-	for o, cancel := range linked {
-		if !wanted[o] {
+
+	for remote, cancel := range linked {
+		if !wanted[remote] {
 			cancel()
-			delete(linked, o)
+			delete(linked, remote)
 		}
 	}
-	for o := range wanted {
-		if linked[o] == nil {
-			var own context.Context
-			own, linked[o] = context.WithCancel(ctx)
-			r.group.Go(func() error { r.receiveFrom(own, o); return nil })
+
+	for remote := range wanted {
+		if linked[remote] != nil {
+			continue
 		}
+		linkCtx, cancel := context.WithCancel(ctx)
+		linked[remote] = cancel
+		r.group.Go(func() error {
+			r.receiveFrom(linkCtx, remote)
+			return nil
+		})
 	}
 	return err
 }
@@ -118,27 +149,38 @@ func (r *runner) address(m *etcdserverpb.Member) (string, error) {
 	return "", fmt.Errorf("member %x has the peer URLs %q, but the first must have a host and a port", m.ID, m.PeerURLs)
 }
 
+// receiveFrom passes the reports of another sidecar to the core, and redials until ctx is done.
 func (r *runner) receiveFrom(ctx context.Context, from remoteSidecar) {
-	trouble := fmt.Sprintf("no reports from the sidecar of %s at UDP %s", cmp.Or(from.name, from.id.String()), from.address)
+	trouble := fmt.Sprintf("no reports from the sidecar of %s at UDP %s",
+		cmp.Or(from.name, from.id.String()), from.address)
 	defer r.warn(trouble, nil)
+
 	for {
 		heard := false
 		err := r.links.receive(ctx, from.address, func(b []byte) error {
 			report, err := parseReport(b, r.core.cluster, from.id)
-			if err == nil {
-				r.input(func(o *core, now time.Duration) { err = o.handleReport(now, report) })
+			if err != nil {
+				return err
 			}
-			if err == nil && !heard {
+			r.input(func(o *core, now time.Duration) { err = o.handleReport(now, report) })
+			if err != nil {
+				return err
+			}
+
+			if !heard {
 				heard = true
 				r.warn(trouble, nil)
-				r.Logger.Info("connected to another sidecar", zap.String("name", from.name), zap.String("udp", from.address))
+				r.Logger.Info("connected to another sidecar",
+					zap.String("name", from.name), zap.String("udp", from.address))
 			}
-			return err
+			return nil
 		})
 		if ctx.Err() != nil {
 			return
 		}
-		if r.warn(trouble, explain(err)); !sleep(ctx, redialInterval) {
+
+		r.warn(trouble, explain(err))
+		if !sleep(ctx, redialInterval) {
 			return
 		}
 	}

@@ -20,17 +20,34 @@ var (
 	metricReachable = metric("peers_reachable", "Number of other sidecars whose reports are being received.")
 	metricDisk      = metric("disk_monitoring", "1 if disk stalls can be detected, which requires eBPF.")
 	metricLost      = metric("leaders_lost_total", "Number of leader failures that the sidecar detected.")
-	metricRequests  = metric("campaign_requests_total", "Number of times that a majority selected this member to campaign, by result.", "result")
+	metricRequests  = metric("campaign_requests_total",
+		"Number of times that a majority selected this member to campaign, by result.", "result")
 )
 
 func (r *runner) collect(c chan<- prometheus.Metric) {
-	s, one := r.state(), map[bool]float64{true: 1}
-	c <- prometheus.MustNewConstMetric(metricReady, prometheus.GaugeValue, one[s.Ready])
-	c <- prometheus.MustNewConstMetric(metricStandby, prometheus.GaugeValue, one[s.Standby])
-	c <- prometheus.MustNewConstMetric(metricReachable, prometheus.GaugeValue, float64(len(s.Reachable)))
-	c <- prometheus.MustNewConstMetric(metricDisk, prometheus.GaugeValue, one[s.DiskMonitoring])
-	c <- prometheus.MustNewConstMetric(metricLost, prometheus.CounterValue, float64(s.LeadersLost))
-	for result, n := range map[string]uint64{resultSent: s.CampaignRequests.Sent, resultDryRun: s.CampaignRequests.DryRun, resultUnnecessary: s.CampaignRequests.Unnecessary, resultFailed: s.CampaignRequests.Failed} {
-		c <- prometheus.MustNewConstMetric(metricRequests, prometheus.CounterValue, float64(n), result)
+	gauge := func(desc *prometheus.Desc, value float64) {
+		c <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)
 	}
+	counter := func(desc *prometheus.Desc, value uint64, labels ...string) {
+		c <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(value), labels...)
+	}
+
+	s := r.state()
+	gauge(metricReady, oneIf(s.Ready))
+	gauge(metricStandby, oneIf(s.Standby))
+	gauge(metricReachable, float64(len(s.Reachable)))
+	gauge(metricDisk, oneIf(s.DiskMonitoring))
+
+	counter(metricLost, s.LeadersLost)
+	counter(metricRequests, s.CampaignRequests.Sent, resultSent)
+	counter(metricRequests, s.CampaignRequests.DryRun, resultDryRun)
+	counter(metricRequests, s.CampaignRequests.Unnecessary, resultUnnecessary)
+	counter(metricRequests, s.CampaignRequests.Failed, resultFailed)
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }

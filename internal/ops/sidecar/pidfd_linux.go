@@ -22,7 +22,8 @@ func openPidfd(pid int) (int, error) {
 // readable reports whether fd is readable, without blocking.
 func readable(fd uintptr) bool {
 	for {
-		if n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0); !errors.Is(err, unix.EINTR) {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+		if !errors.Is(err, unix.EINTR) {
 			return n > 0
 		}
 	}

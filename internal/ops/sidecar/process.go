@@ -2,7 +2,6 @@ package sidecar
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,27 +64,36 @@ func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 	}
 	v4, _ := fs.NetTCP()
 	v6, _ := fs.NetTCP6() // the kernel may lack IPv4 or IPv6
+
 	var sockets []string
 	err = fmt.Errorf("no process listens at %s", at)
 	for _, s := range append(v4, v6...) {
-		switch {
-		case s.St != tcpListen || int(s.LocalPort) != at.Port || !s.LocalAddr.Equal(at.IP) && !s.LocalAddr.IsUnspecified():
-		case slices.Contains(owners, int(s.UID)):
+		atHost := s.LocalAddr.Equal(at.IP) || s.LocalAddr.IsUnspecified()
+		listens := s.St == tcpListen && int(s.LocalPort) == at.Port && atHost
+		if !listens {
+			continue
+		}
+
+		if slices.Contains(owners, int(s.UID)) {
+			// This is how the socket appears among the links in /proc/PID/fd.
 			sockets = append(sockets, fmt.Sprintf("socket:[%d]", s.Inode))
-		default:
-			err = fmt.Errorf("a process of user %d, which is not known as etcd's user, listens at %s: if it is etcd, pass that user with --etcd-uid", s.UID, at)
+		} else {
+			err = fmt.Errorf("a process of user %d, which is not known as etcd's user, listens at %s: "+
+				"if it is etcd, pass that user with --etcd-uid", s.UID, at)
 		}
 	}
 	if sockets == nil {
 		return 0, err
 	}
+
 	// Search the highest process IDs first, because the member has usually just started.
 	for _, pid := range slices.Backward(processes()) {
 		p, err := procfs.NewProc(pid)
 		if err != nil {
 			continue
 		}
-		if files, _ := p.FileDescriptorTargets(); slices.ContainsFunc(files, func(f string) bool { return slices.Contains(sockets, f) }) {
+		files, _ := p.FileDescriptorTargets()
+		if slices.ContainsFunc(files, func(f string) bool { return slices.Contains(sockets, f) }) {
 			return pid, nil
 		}
 	}
@@ -108,16 +116,21 @@ func openProcess(pid int) (*process, error) {
 	if err != nil {
 		return nil, fmt.Errorf("watch process %d (requires Linux 5.3): %w", pid, err)
 	}
+
 	p := &process{pid: pid, fd: os.NewFile(uintptr(fd), "pidfd"), exited: make(chan struct{})}
 	raw, err := p.fd.SyscallConn()
 	if err == nil {
 		p.stat, err = os.Open(procFile(pid, "stat"))
 	}
-	// Setting a deadline fails unless the file is registered with the poller.
-	if err = cmp.Or(err, p.fd.SetReadDeadline(time.Time{})); err != nil {
+	if err == nil {
+		// Setting a deadline fails unless the file is registered with the poller.
+		err = p.fd.SetReadDeadline(time.Time{})
+	}
+	if err != nil {
 		p.close()
 		return nil, fmt.Errorf("watch process %d: %w", pid, err)
 	}
+
 	go func() {
 		if raw.Read(readable) == nil {
 			close(p.exited)
@@ -151,8 +164,11 @@ func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bo
 			return
 		case <-time.After(every):
 		}
+
+		// A brief stop is not worth an election, so a stop must be seen twice in a row.
 		h := p.check(hang)
-		if h != told && (h != stopped || before == stopped) {
+		confirmed := h != stopped || before == stopped
+		if h != told && confirmed {
 			told = h
 			tell(h)
 		}
@@ -168,16 +184,23 @@ func (p *process) check(hang time.Duration) health {
 		return unknown
 	}
 	stat := head[:n]
+
 	// The state follows the command name, which is in parentheses and may contain any character.
 	if i := bytes.LastIndexByte(stat, ')'); i >= 0 && bytes.HasPrefix(stat[i:], []byte(") T")) {
 		return stopped
 	}
-	if p.syncs != nil {
-		if d, err := p.syncs.Oldest(); err == nil && d >= hang {
-			return diskStalled
-		} else if err == nil && d >= hang/slowShare {
-			return diskSlow
-		}
+
+	if p.syncs == nil {
+		return healthy
+	}
+	oldest, err := p.syncs.Oldest()
+	switch {
+	case err != nil:
+		return healthy // A failure of the monitoring says nothing about the disk.
+	case oldest >= hang:
+		return diskStalled
+	case oldest >= hang/slowShare:
+		return diskSlow
 	}
 	return healthy
 }

@@ -13,7 +13,7 @@ type health uint8
 const (
 	unknown health = iota // the member does not respond, or the sidecar's observations are unreliable
 	healthy
-	diskSlow // an fsync is slow enough to disqualify the member as a candidate, but not to replace it as leader
+	diskSlow // an fsync is slow enough to disqualify the member as a nominee, but not to replace it as leader
 	// The remaining values count as a leader failure.
 	exited
 	stopped
@@ -23,12 +23,20 @@ const (
 
 func (h health) lost() bool { return h >= exited }
 
-func (h health) String() string {
-	return [...]string{"does not respond", "is healthy", "has a slow disk", "has exited", "is stopped", "has a stalled disk"}[h]
+func (h health) waitsForDisk() bool { return h == diskSlow || h == diskStalled }
+
+var healthNames = [numHealths]string{
+	unknown:     "does not respond",
+	healthy:     "is healthy",
+	diskSlow:    "has a slow disk",
+	exited:      "has exited",
+	stopped:     "is stopped",
+	diskStalled: "has a stalled disk",
 }
 
-// A report is the only message between sidecars. Each report supersedes the previous one. It ends
-// with the election state, encoded like the state that members publish (a row).
+func (h health) String() string { return healthNames[h] }
+
+// A report is the only message between sidecars. Each report supersedes the previous one.
 //
 //	offset  size  field, little-endian
 //	     0     8  cluster ID
@@ -36,16 +44,19 @@ func (h health) String() string {
 //	    16     1  health
 //	    17        the member's row (fabric.AppendRow) with the arbiter's section
 type report struct {
-	cluster, term uint64
-	health        health
-	row           fabric.Row
+	cluster uint64
+	term    uint64
+	health  health
+	row     fabric.Row
 }
 
 const reportHead = 17
 
 func (r *report) append(b []byte) []byte {
-	b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, r.cluster), r.term)
-	return fabric.AppendRow(append(b, byte(r.health)), &r.row)
+	b = binary.LittleEndian.AppendUint64(b, r.cluster)
+	b = binary.LittleEndian.AppendUint64(b, r.term)
+	b = append(b, byte(r.health))
+	return fabric.AppendRow(b, &r.row)
 }
 
 // parseReport decodes a report. It rejects a report about any member other than from in the given
@@ -54,9 +65,18 @@ func parseReport(b []byte, cluster uint64, from fabric.MemberID) (r report, err 
 	if len(b) < reportHead || health(b[16]) >= numHealths {
 		return r, fmt.Errorf("malformed sidecar report of %d bytes", len(b))
 	}
-	r.cluster, r.term, r.health = binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), health(b[16])
-	if r.row, err = fabric.ParseRow(b[reportHead:]); err == nil && (r.cluster != cluster || r.row.Owner != from) {
-		err = fmt.Errorf("reached the sidecar of member %s in cluster %x: use a separate --port for each cluster on a host", r.row.Owner, r.cluster)
+
+	r.cluster = binary.LittleEndian.Uint64(b)
+	r.term = binary.LittleEndian.Uint64(b[8:])
+	r.health = health(b[16])
+	r.row, err = fabric.ParseRow(b[reportHead:])
+	if err != nil {
+		return r, err
 	}
-	return r, err
+
+	if r.cluster != cluster || r.row.Owner != from {
+		return r, fmt.Errorf("reached the sidecar of member %s in cluster %x: "+
+			"use a separate --port for each cluster on a host", r.row.Owner, r.cluster)
+	}
+	return r, nil
 }

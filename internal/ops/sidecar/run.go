@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"sync"
@@ -97,23 +96,31 @@ type runner struct {
 // replaced by another or a restored one.
 func Run(ctx context.Context, cfg Config) error {
 	r := &runner{
-		Config: cfg, polls: make(chan struct{}, 1), campaigns: make(chan status, 1),
-		timer: time.NewTimer(0), warnedAt: map[string]time.Time{},
+		Config:       cfg,
+		polls:        make(chan struct{}, 1),
+		campaigns:    make(chan status, 1),
+		timer:        time.NewTimer(0),
+		warnedAt:     map[string]time.Time{},
 		partialState: State{NotReadyReason: waiting, DiskMonitoringError: waiting},
 	}
 	r.Logger = cmp.Or(r.Logger, zap.NewNop())
+
 	id, at, err := r.parseSettings()
 	if err != nil {
 		return err
 	}
-	if r.links, err = newLinks(at, func() transport.TLSInfo { return r.Settings.peerTLS(r.pidNow()) }); err != nil {
+
+	r.links, err = newLinks(at, func() transport.TLSInfo { return r.Settings.peerTLS(r.pidNow()) })
+	if err != nil {
 		return err
 	}
 	defer r.links.close()
 	r.links.refused = func(why error) { r.warn("refused the certificate of another sidecar", why) }
 	if r.links.files().Empty() {
-		r.Logger.Warn("the member has no peer certificate, so sidecars cannot authenticate each other: let only members reach this UDP port, even in a service mesh", zap.Stringer("udp", at))
+		r.Logger.Warn("the member has no peer certificate, so sidecars cannot authenticate each other: "+
+			"let only members reach this UDP port, even in a service mesh", zap.Stringer("udp", at))
 	}
+
 	if r.Metrics != nil { // register early, so that an alert can fire if the member is never found
 		if err := r.Metrics.Register(prometheus.CollectorFunc(r.collect)); err != nil {
 			return err
@@ -122,10 +129,14 @@ func Run(ctx context.Context, cfg Config) error {
 	if r.Pages != nil {
 		r.Pages.HandleFunc("GET "+StatePath, r.serveState)
 	}
-	if !r.await(ctx, func() error { return r.connectMember(ctx, &id) }) {
+
+	connected := r.await(ctx, func() error { return r.connectMember(ctx, &id) })
+	if !connected {
 		return nil
 	}
 	defer r.member.close()
+
+	// The state and the metrics are already being served, and read the core.
 	r.mu.Lock()
 	r.began = time.Now()
 	r.core, err = newCore(id, uint64(r.began.UnixNano()))
@@ -133,10 +144,19 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	r.Logger.Info("monitoring the member", zap.String("name", r.Settings.get("name")), zap.Stringer("member", id.self), zap.String("cluster", strconv.FormatUint(id.cluster, 16)),
-		zap.Stringer("udp", at), zap.Duration("election-timeout", id.election), zap.Bool("dry-run", r.DryRun))
+	r.Logger.Info("monitoring the member",
+		zap.String("name", r.Settings.get("name")),
+		zap.Stringer("member", id.self),
+		zap.String("cluster", strconv.FormatUint(id.cluster, 16)),
+		zap.Stringer("udp", at),
+		zap.Duration("election-timeout", id.election),
+		zap.Bool("dry-run", r.DryRun))
+
+	workers := []func(context.Context) error{
+		r.links.serve, r.tick, r.watch, r.pollStatus, r.requestCampaigns, r.followMembers,
+	}
 	r.group, ctx = errgroup.WithContext(ctx)
-	for _, f := range []func(context.Context) error{r.links.serve, r.tick, r.watch, r.pollStatus, r.requestCampaigns, r.followMembers} {
+	for _, f := range workers {
 		r.group.Go(func() error { return f(ctx) })
 	}
 	return r.group.Wait()
@@ -144,24 +164,23 @@ func Run(ctx context.Context, cfg Config) error {
 
 // parseSettings validates the settings and returns the sidecar's timeouts and listen address.
 func (r *runner) parseSettings() (id identity, at *net.UDPAddr, err error) {
-	var errs [4]error
-	errs[3] = r.Settings.checkTLSVersion()
-	if id.suspectAfter = r.SuspectAfter; r.SuspectAfter < 0 {
-		errs[2] = fmt.Errorf("--suspect-after=%v is negative: use a duration like 50ms, or leave it out", r.SuspectAfter)
+	// Report all faults at once.
+	var timeoutErr, peerErr, suspectErr error
+	id.election, timeoutErr = r.Settings.timer("election-timeout")
+	r.peerAt, peerErr = r.Settings.peerAddress()
+	id.suspectAfter = r.SuspectAfter
+	if r.SuspectAfter < 0 {
+		suspectErr = fmt.Errorf("--suspect-after=%v is negative: use a duration like 50ms, or leave it out",
+			r.SuspectAfter)
 	}
-	id.election, errs[0] = r.Settings.timer("election-timeout")
-	first, _, _ := strings.Cut(r.Settings.get("listen-peer-urls"), ",")
-	u, err := url.Parse(first)
-	if err != nil || u.Port() == "" {
-		errs[1] = fmt.Errorf("etcd's listen-peer-urls begin with %q, which is not a URL with a host and a port", first)
-	} else {
-		r.peerAt, errs[1] = net.ResolveTCPAddr("tcp", u.Host)
-	}
-	if err := errors.Join(errs[:]...); err != nil {
+	if err := errors.Join(timeoutErr, peerErr, suspectErr, r.Settings.checkTLSVersion()); err != nil {
 		return id, nil, err
 	}
-	if at = (&net.UDPAddr{IP: r.peerAt.IP, Port: cmp.Or(r.Port, r.peerAt.Port+portOffset)}); at.Port == r.peerAt.Port {
-		return id, nil, fmt.Errorf("--port=%d is the peer port, which etcd-dv uses for UDP: choose another port", r.Port)
+
+	at = &net.UDPAddr{IP: r.peerAt.IP, Port: cmp.Or(r.Port, r.peerAt.Port+portOffset)}
+	if at.Port == r.peerAt.Port {
+		return id, nil, fmt.Errorf("--port=%d is the peer port, which etcd-dv uses for UDP: choose another port",
+			r.Port)
 	}
 	if strings.Count(r.Settings.get("listen-peer-urls"), ",") > 0 {
 		at.IP = nil // listen on all addresses, because k3s lists loopback first
@@ -175,9 +194,11 @@ func (r *runner) pidNow() int { return int(r.pid.Load()) }
 func (r *runner) await(ctx context.Context, try func() error) bool {
 	for {
 		err := try()
-		if r.warn(waiting, err); err == nil {
+		r.warn(waiting, err)
+		if err == nil {
 			return true
 		}
+
 		r.updateState(func(s *State) { s.NotReadyReason = waiting + ": " + err.Error() })
 		if !sleep(ctx, checkInterval) {
 			return false
@@ -199,15 +220,18 @@ func (r *runner) connectMember(ctx context.Context, id *identity) (err error) {
 	if err := r.find(); err != nil {
 		return err
 	}
-	if r.member, err = newMember(r.Settings, r.Access, r.pidNow); err != nil {
+	r.member, err = newMember(r.Settings, r.Access, r.pidNow)
+	if err != nil {
 		return err
 	}
+
 	s, err := r.member.status(ctx)
 	if err != nil {
 		r.member.close()
 		return fmt.Errorf("%w: see --endpoint, --cacert, --cert, --key and --user", err)
 	}
-	id.cluster, id.self = s.Header.ClusterId, fabric.MemberID(s.Header.MemberId)
+	id.cluster = s.Header.ClusterId
+	id.self = fabric.MemberID(s.Header.MemberId)
 	return nil
 }
 
@@ -222,6 +246,7 @@ func (r *runner) warn(trouble string, err error) {
 		delete(r.warnedAt, trouble)
 	}
 	r.mu.Unlock()
+
 	if due && !errors.Is(err, context.Canceled) {
 		r.Logger.Warn(trouble, zap.Error(err))
 	}
@@ -249,21 +274,26 @@ func (r *runner) input(change func(o *core, now time.Duration)) {
 	r.timer.Reset(r.core.deadline - now)
 	s := r.core.status
 	r.mu.Unlock()
+
 	r.leads.Store(s.leader == r.core.self)
-	offer(r.polls, struct{}{}, out.poll)
-	offer(r.campaigns, out.campaign, out.campaign.term != 0)
+	if out.poll {
+		offer(r.polls, struct{}{})
+	}
+	if out.campaign.term != 0 {
+		offer(r.campaigns, out.campaign)
+	}
+
 	if out.lost.lost() {
 		r.updateState(func(s *State) { s.LeadersLost++ })
 		r.Logger.Info("the leader "+out.lost.String(), zap.Stringer("leader", s.leader), zap.Uint64("term", s.term))
 	}
 }
 
-func offer[T any](c chan T, v T, wanted bool) {
-	if wanted {
-		select {
-		case c <- v:
-		default:
-		}
+// offer sends v unless c is full.
+func offer[T any](c chan T, v T) {
+	select {
+	case c <- v:
+	default:
 	}
 }
 
@@ -282,31 +312,48 @@ func serve[T any](ctx context.Context, c <-chan T, do func(T) error) error {
 }
 
 func (r *runner) tick(ctx context.Context) error {
-	return serve(ctx, r.timer.C, func(time.Time) error { r.input(func(*core, time.Duration) {}); return nil })
+	return serve(ctx, r.timer.C, func(time.Time) error {
+		r.input(func(*core, time.Duration) {})
+		return nil
+	})
 }
 
 // watch monitors the member's process, and finds the new process after each restart.
 func (r *runner) watch(ctx context.Context) error {
 	for {
 		var p *process
-		if !r.await(ctx, func() (err error) {
-			if err = r.find(); err == nil {
-				p, err = openProcess(r.pidNow())
+		found := r.await(ctx, func() (err error) {
+			if err := r.find(); err != nil {
+				return err
 			}
+			p, err = openProcess(r.pidNow())
 			return err
-		}) {
+		})
+		if !found {
 			return nil
 		}
+
+		// Without eBPF, the sidecar still detects exits and stops.
 		var err error
 		p.syncs, err = fsync.Watch(p.pid)
 		r.warn("disk monitoring is unavailable", err)
 		r.updateState(func(s *State) {
-			if s.DiskMonitoring, s.DiskMonitoringError = err == nil, ""; err != nil {
+			s.DiskMonitoring = err == nil
+			s.DiskMonitoringError = ""
+			if err != nil {
 				s.DiskMonitoringError = err.Error()
 			}
 		})
-		p.watch(ctx, r.core.election/2, r.leads.Load, func(h health) { r.input(func(o *core, now time.Duration) { o.setProcess(now, h) }) })
-		r.group.Go(func() error { p.close(); return nil }) // detaching the eBPF programs takes about a second
+
+		p.watch(ctx, r.core.election/2, r.leads.Load, func(h health) {
+			r.input(func(o *core, now time.Duration) { o.setProcess(now, h) })
+		})
+
+		// Detaching the eBPF programs takes about a second, and the next process may already be running.
+		r.group.Go(func() error {
+			p.close()
+			return nil
+		})
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -317,23 +364,37 @@ func (r *runner) pollStatus(ctx context.Context) error {
 	var term uint64 // highest term seen
 	// when the member last gave a response that did not name a leader of an outdated term
 	var termAt time.Duration
+
 	return serve(ctx, r.polls, func(struct{}) error {
 		asked := r.now()
 		s, err := r.member.status(ctx)
-		if r.warn("the member does not respond", err); err != nil {
+		r.warn("the member does not respond", err)
+		if err != nil {
 			termAt = asked
 			return nil
 		}
+
+		// The core ignores the leaders of earlier terms, so it would be useless after a restore.
 		if s.RaftTerm >= term || s.Leader == 0 {
-			term, termAt = max(term, s.RaftTerm), asked
+			term = max(term, s.RaftTerm)
+			termAt = asked
 		} else if asked-termAt > restoredAfter {
-			return fmt.Errorf("the member's raft term decreased from %d to %d, probably after a restore: restart the sidecar", term, s.RaftTerm)
+			return fmt.Errorf("the member's raft term decreased from %d to %d, probably after a restore: "+
+				"restart the sidecar", term, s.RaftTerm)
 		}
+
 		if s.Header.ClusterId != r.core.cluster || fabric.MemberID(s.Header.MemberId) != r.core.self {
-			return fmt.Errorf("member %x of cluster %x has replaced member %s: restart the sidecar", s.Header.MemberId, s.Header.ClusterId, r.core.self)
+			return fmt.Errorf("member %x of cluster %x has replaced member %s: restart the sidecar",
+				s.Header.MemberId, s.Header.ClusterId, r.core.self)
 		}
+
 		r.input(func(o *core, now time.Duration) {
-			o.setStatus(now, status{asked, s.RaftTerm, fabric.MemberID(s.Leader), s.RaftIndex})
+			o.setStatus(now, status{
+				asked:  asked,
+				term:   s.RaftTerm,
+				leader: fabric.MemberID(s.Leader),
+				commit: s.RaftIndex,
+			})
 		})
 		return nil
 	})
@@ -347,10 +408,12 @@ func (r *runner) requestCampaigns(ctx context.Context) error {
 			lg.Info("dry run: would ask the member to campaign")
 			return nil
 		}
-		// Give up on the request at this deadline, because the other sidecars' agreement on this
-		// member as the candidate has expired by then.
+
+		// Give up on the request at this deadline, because the other sidecars' endorsements have expired
+		// by then.
 		ctx, cancel := context.WithDeadline(ctx, r.began.Add(was.asked+2*attemptTimeout))
 		defer cancel()
+
 		r.mu.Lock()
 		at := r.peerURL
 		r.mu.Unlock()
@@ -358,6 +421,7 @@ func (r *runner) requestCampaigns(ctx context.Context) error {
 		if err == nil {
 			err = r.member.requestCampaign(ctx, at, secure, was)
 		}
+
 		switch {
 		case err == nil:
 			r.updateState(func(s *State) { s.CampaignRequests.Sent++ })

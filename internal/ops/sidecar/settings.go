@@ -33,12 +33,32 @@ const (
 // defaults holds etcd's default for each flag that the sidecar reads. The boolean flags are those
 // with the default "false".
 var defaults = Settings{
-	"name": "default", "config-file": "", "election-timeout": "1000",
-	"listen-peer-urls": "http://localhost:2380", "listen-client-urls": "http://localhost:2379", "listen-client-http-urls": "", "listen-metrics-urls": "",
-	"cert-file": "", "key-file": "", "trusted-ca-file": "",
-	"peer-cert-file": "", "peer-key-file": "", "peer-client-cert-file": "", "peer-client-key-file": "", "peer-trusted-ca-file": "",
-	"peer-cert-allowed-cn": "", "peer-cert-allowed-hostname": "", "peer-crl-file": "", "tls-max-version": "",
-	"peer-client-cert-auth": "false", skipSANFlag: "false", oldSkipSANFlag: "false",
+	"name":             "default",
+	"config-file":      "",
+	"election-timeout": "1000",
+
+	"listen-peer-urls":        "http://localhost:2380",
+	"listen-client-urls":      "http://localhost:2379",
+	"listen-client-http-urls": "",
+	"listen-metrics-urls":     "",
+
+	"cert-file":       "",
+	"key-file":        "",
+	"trusted-ca-file": "",
+
+	"peer-cert-file":             "",
+	"peer-key-file":              "",
+	"peer-client-cert-file":      "",
+	"peer-client-key-file":       "",
+	"peer-trusted-ca-file":       "",
+	"peer-cert-allowed-cn":       "",
+	"peer-cert-allowed-hostname": "",
+	"peer-crl-file":              "",
+	"tls-max-version":            "",
+
+	"peer-client-cert-auth": "false",
+	skipSANFlag:             "false",
+	oldSkipSANFlag:          "false",
 }
 
 func (s Settings) get(name string) string { return cmp.Or(s[name], defaults[name]) }
@@ -59,11 +79,14 @@ func FromFlags(args, env []string, within func(string) string) (Settings, error)
 			s.set(strings.ToLower(strings.ReplaceAll(name, "_", "-")), value)
 		}
 	}
+
+	// Flags come second, so that they override the environment.
 	for i, arg := range args {
 		name, value, joined := strings.Cut(strings.TrimLeft(arg, "-"), "=")
 		switch {
 		case joined:
 		case defaults[name] == "false":
+			// A boolean flag does not consume the next argument.
 			value = "true"
 		case i+1 < len(args):
 			value = args[i+1]
@@ -72,6 +95,7 @@ func FromFlags(args, env []string, within func(string) string) (Settings, error)
 			s.set(name, value)
 		}
 	}
+
 	file := s["config-file"]
 	if file == "" {
 		return s, nil
@@ -90,12 +114,13 @@ func (s Settings) set(name, value string) {
 
 func readYAML(path string, v any) error {
 	text, err := os.ReadFile(path)
-	if err == nil {
-		if err = yaml.Unmarshal(text, v); err != nil {
-			err = fmt.Errorf("%s: %w", path, err)
-		}
+	if err != nil {
+		return err
 	}
-	return err
+	if err := yaml.Unmarshal(text, v); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
 }
 
 // fromConfig reads a file in the format of etcd's --config-file, as k3s and RKE2 write it.
@@ -104,14 +129,18 @@ func fromConfig(path string) (Settings, error) {
 	if err := readYAML(path, &file); err != nil {
 		return nil, err
 	}
+
 	s := Settings{}
-	for section, prefix := range map[string]string{"": "", "client-transport-security": "", "peer-transport-security": "peer-"} {
+	flagPrefixes := map[string]string{"": "", "client-transport-security": "", "peer-transport-security": "peer-"}
+	for section, prefix := range flagPrefixes {
 		values, _ := file[section].(map[string]any)
 		if section == "" {
 			values = file
 		}
+
 		for name, value := range values {
 			if strings.HasPrefix(name, "allowed-") {
+				// For example, the flag for allowed-cn is --peer-cert-allowed-cn.
 				name = "cert-" + name
 			}
 			if list, ok := value.([]any); ok {
@@ -131,15 +160,20 @@ func FromManifest(path string) (Settings, error) {
 	var pod struct {
 		Spec struct {
 			Containers []struct {
-				Name          string
-				Command, Args []string
-				Env           []struct{ Name, Value string }
+				Name    string
+				Command []string
+				Args    []string
+				Env     []struct {
+					Name  string
+					Value string
+				}
 			}
 		}
 	}
 	if err := readYAML(path, &pod); err != nil {
 		return nil, err
 	}
+
 	for _, c := range pod.Spec.Containers {
 		if c.Name == "etcd" {
 			var env []string
@@ -149,7 +183,8 @@ func FromManifest(path string) (Settings, error) {
 			return FromFlags(slices.Concat(c.Command, c.Args), env, nil)
 		}
 	}
-	return nil, fmt.Errorf("%s has no container named etcd: specify the manifest of etcd's static pod, or use --from-pid", path)
+	return nil, fmt.Errorf("%s has no container named etcd: "+
+		"specify the manifest of etcd's static pod, or use --from-pid", path)
 }
 
 // FromPid reads the settings of a running etcd process.
@@ -159,7 +194,9 @@ func FromPid(pid int) (Settings, error) {
 	if err := cmp.Or(err, err2); err != nil {
 		return nil, fmt.Errorf("read the settings of process %d: %w: %s", pid, err, processAccessHint)
 	}
-	return FromFlags(strings.Split(string(args), "\x00"), strings.Split(string(env), "\x00"), func(path string) string { return inProcess(pid, path) })
+
+	within := func(path string) string { return inProcess(pid, path) }
+	return FromFlags(strings.Split(string(args), "\x00"), strings.Split(string(env), "\x00"), within)
 }
 
 // Find reads the settings of the only etcd process on this host that belongs to one of owners. If
@@ -168,12 +205,14 @@ func Find(owners []int) (Settings, error) {
 	var found []Settings
 	var list strings.Builder
 	for _, pid := range processes() {
-		if name, _ := os.ReadFile(procFile(pid, "comm")); string(name) != "etcd\n" && string(name) != "etcd-dv\n" {
+		name, _ := os.ReadFile(procFile(pid, "comm"))
+		if string(name) != "etcd\n" && string(name) != "etcd-dv\n" {
 			continue
 		}
 		if uid, _ := Owner(pid); !slices.Contains(owners, uid) {
 			continue
 		}
+
 		s, err := FromPid(pid)
 		if errors.Is(err, os.ErrPermission) {
 			return nil, err
@@ -183,9 +222,12 @@ func Find(owners []int) (Settings, error) {
 			fmt.Fprintf(&list, "\n  --from-pid=%d  %s, peers at %s", pid, s.get("name"), s.get("listen-peer-urls"))
 		}
 	}
+
 	switch len(found) {
 	case 0:
-		return nil, fmt.Errorf("no etcd process found for the users %v: specify its user with --etcd-uid, or the member with --from-manifest, --from-pid, or its flags after --", owners)
+		return nil, fmt.Errorf("no etcd process found for the users %v: "+
+			"specify its user with --etcd-uid, or the member with --from-manifest, --from-pid, or its flags after --",
+			owners)
 	case 1:
 		return found[0], nil
 	}
@@ -200,6 +242,17 @@ func (s Settings) timer(name string) (time.Duration, error) {
 	return time.Duration(ms) * time.Millisecond, nil
 }
 
+// peerAddress returns the address of the member's first peer listener.
+func (s Settings) peerAddress() (*net.TCPAddr, error) {
+	first, _, _ := strings.Cut(s.get("listen-peer-urls"), ",")
+	u, err := url.Parse(first)
+	if err != nil || u.Port() == "" {
+		return nil, fmt.Errorf("etcd's listen-peer-urls begin with %q, which is not a URL with a host and a port",
+			first)
+	}
+	return net.ResolveTCPAddr("tcp", u.Host)
+}
+
 // url returns a URL from the first nonempty setting among names. It prefers a loopback URL, and
 // treats a wildcard address as loopback.
 func (s Settings) url(names ...string) (*url.URL, error) {
@@ -207,12 +260,14 @@ func (s Settings) url(names ...string) (*url.URL, error) {
 	for _, name := range names {
 		list = cmp.Or(list, s.get(name))
 	}
+
 	var best *url.URL
 	for text := range strings.SplitSeq(list, ",") {
 		u, err := url.Parse(strings.TrimSpace(text))
 		if err != nil {
 			return nil, fmt.Errorf("etcd's %s: %w", strings.Join(names, " or "), err)
 		}
+
 		ip := net.ParseIP(u.Hostname())
 		if ip.IsUnspecified() {
 			u.Host = net.JoinHostPort("127.0.0.1", u.Port())
@@ -228,10 +283,15 @@ func (s Settings) url(names ...string) (*url.URL, error) {
 func (s Settings) peerTLS(pid int) transport.TLSInfo {
 	file := func(name string) string { return inProcess(pid, s[name]) }
 	list := func(name string) []string { return strings.FieldsFunc(s[name], func(r rune) bool { return r == ',' }) }
+
 	return transport.TLSInfo{
-		CertFile: file("peer-cert-file"), KeyFile: file("peer-key-file"), TrustedCAFile: file("peer-trusted-ca-file"),
-		ClientCertFile: file("peer-client-cert-file"), ClientKeyFile: file("peer-client-key-file"),
-		AllowedCNs: list("peer-cert-allowed-cn"), AllowedHostnames: list("peer-cert-allowed-hostname"),
+		CertFile:         file("peer-cert-file"),
+		KeyFile:          file("peer-key-file"),
+		TrustedCAFile:    file("peer-trusted-ca-file"),
+		ClientCertFile:   file("peer-client-cert-file"),
+		ClientKeyFile:    file("peer-client-key-file"),
+		AllowedCNs:       list("peer-cert-allowed-cn"),
+		AllowedHostnames: list("peer-cert-allowed-hostname"),
 
 		CRLFile:             file("peer-crl-file"),
 		ClientCertAuth:      s.enabled("peer-client-cert-auth"),

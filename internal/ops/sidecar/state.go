@@ -56,8 +56,15 @@ func (r *runner) updateState(change func(*State)) {
 func (r *runner) state() State {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	s := r.partialState
-	s.Name, s.DryRun, s.Reachable, s.Unreachable = r.Settings.get("name"), r.DryRun, []string{}, []string{}
+	s.Name = r.Settings.get("name")
+	s.DryRun = r.DryRun
+
+	// Empty lists must appear as [] in JSON, not as null.
+	s.Reachable = []string{}
+	s.Unreachable = []string{}
+
 	if r.core != nil {
 		r.core.describe(r.now(), &s)
 	}
@@ -65,12 +72,17 @@ func (r *runner) state() State {
 }
 
 func (o *core) describe(now time.Duration, s *State) {
-	s.Member, s.Cluster, s.Term = o.self.String(), strconv.FormatUint(o.cluster, 16), o.status.term
+	s.Member = o.self.String()
+	s.Cluster = strconv.FormatUint(o.cluster, 16)
+	s.Term = o.status.term
 	if o.status.leader != 0 {
 		s.Leader = o.status.leader.String()
 	}
+
 	s.NotReadyReason = o.whyNotReady(now)
-	s.Ready, s.Standby = s.NotReadyReason == "", o.standby
+	s.Ready = s.NotReadyReason == ""
+	s.Standby = o.standby
+
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {
 		if o.isReachable(now, id) {
 			s.Reachable = append(s.Reachable, id.String())
@@ -95,6 +107,7 @@ func (o *core) whyNotReady(now time.Duration) string {
 			heard++
 		}
 	}
+
 	why := o.abstainReason(now)
 	if why == "" && heard <= len(o.voters)/2 {
 		return "too few other sidecars are reachable"
