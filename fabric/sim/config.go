@@ -40,7 +40,7 @@ type Config struct {
 	// PauseBuffer limits the packets queued for a paused member. Further packets are dropped. The
 	// default is 4096.
 	PauseBuffer int
-	// Wire makes every frame and state update pass through the real encoder and decoder.
+	// Wire makes every frame and row pass through the real encoder and decoder.
 	// Faults.Corrupt then flips a bit in the encoded bytes, which the decoder must detect.
 	Wire bool
 
@@ -57,7 +57,8 @@ type Config struct {
 type Faults struct {
 	// Delay is the minimum latency of a packet. Jitter is the mean of an exponentially distributed
 	// extra latency.
-	Delay, Jitter time.Duration
+	Delay  time.Duration
+	Jitter time.Duration
 	// Loss is the probability that a packet is dropped and must be retransmitted.
 	Loss float64
 	// Duplicate is the probability that a packet arrives twice.
@@ -79,68 +80,105 @@ type Faults struct {
 	// CutEvery is the mean time between one-way cuts of random links, or 0 for none, and CutFor is
 	// their mean duration. The other pairs likewise pause, stall or kill random members. A killed
 	// member restarts after KillFor.
-	CutEvery, CutFor     time.Duration
-	PauseEvery, PauseFor time.Duration
-	StallEvery, StallFor time.Duration
-	KillEvery, KillFor   time.Duration
+	CutEvery   time.Duration
+	CutFor     time.Duration
+	PauseEvery time.Duration
+	PauseFor   time.Duration
+	StallEvery time.Duration
+	StallFor   time.Duration
+	KillEvery  time.Duration
+	KillFor    time.Duration
 }
 
 // Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
-	var errs []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			errs = append(errs, fmt.Errorf("sim: "+format, args...))
-		}
+	var p problems
+	if c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody {
+		p.addf("MaxFrame is %d, want 0 (default) to %d", c.MaxFrame, fabric.MaxBody)
 	}
-	check(c.MaxFrame >= 0 && c.MaxFrame <= fabric.MaxBody, "MaxFrame is %d, want 0 (default) to %d", c.MaxFrame, fabric.MaxBody)
-	check(c.QueueBytes >= 0, "QueueBytes is %d, want 0 (default) or more", c.QueueBytes)
+	optional(&p, "QueueBytes", c.QueueBytes)
+
+	// A size that is set can conflict with the default of the other.
 	full := c.withDefaults()
-	check(full.QueueBytes >= full.MaxFrame+frameOverhead, "QueueBytes is %d, but must hold the largest frame: at least MaxFrame + %d = %d",
-		full.QueueBytes, frameOverhead, full.MaxFrame+frameOverhead)
-	for _, d := range []struct {
-		name  string
-		value time.Duration
-	}{
-		{"TicketTimeout", c.TicketTimeout}, {"RetransmitAfter", c.RetransmitAfter}, {"RowInterval", c.RowInterval}, {"LinkTimeout", c.LinkTimeout},
-	} {
-		check(d.value >= 0, "%s is %v, want 0 (default) or more", d.name, d.value)
+	if largest := full.MaxFrame + frameOverhead; full.QueueBytes < largest {
+		p.addf("QueueBytes is %d, but must hold the largest frame: at least MaxFrame + %d = %d",
+			full.QueueBytes, frameOverhead, largest)
 	}
-	check(c.PauseBuffer >= 0, "PauseBuffer is %d, want 0 (default) or more", c.PauseBuffer)
-	errs = append(errs, c.checkMedium()...)
-	return errors.Join(append(errs, c.Faults.Validate(), c.Medium.Validate())...)
+
+	optional(&p, "TicketTimeout", c.TicketTimeout)
+	optional(&p, "RetransmitAfter", c.RetransmitAfter)
+	optional(&p, "RowInterval", c.RowInterval)
+	optional(&p, "LinkTimeout", c.LinkTimeout)
+	optional(&p, "PauseBuffer", c.PauseBuffer)
+
+	c.checkMedium(&p)
+	p = append(p, c.Faults.Validate(), c.Medium.Validate())
+	return errors.Join(p...)
 }
 
 // Validate returns an error that lists every invalid field, or nil.
 func (f *Faults) Validate() error {
-	var errs []error
-	for _, p := range []struct {
-		name  string
-		value float64
-	}{{"Loss", f.Loss}, {"Duplicate", f.Duplicate}, {"Corrupt", f.Corrupt}, {"Reorder", f.Reorder}} {
-		if !(p.value >= 0 && p.value <= 1) {
-			errs = append(errs, fmt.Errorf("sim: Faults.%s is %v, want a probability from 0 to 1", p.name, p.value))
-		}
+	var p problems
+	p.probability("Faults.Loss", f.Loss)
+	p.probability("Faults.Duplicate", f.Duplicate)
+	p.probability("Faults.Corrupt", f.Corrupt)
+	p.probability("Faults.Reorder", f.Reorder)
+
+	p.duration("Faults.Delay", f.Delay)
+	p.duration("Faults.Jitter", f.Jitter)
+	p.duration("Faults.ReorderBy", f.ReorderBy)
+	p.duration("Faults.Handling", f.Handling)
+	p.duration("Faults.ClockError", f.ClockError)
+
+	p.duration("Faults.CutEvery", f.CutEvery)
+	p.duration("Faults.CutFor", f.CutFor)
+	p.duration("Faults.PauseEvery", f.PauseEvery)
+	p.duration("Faults.PauseFor", f.PauseFor)
+	p.duration("Faults.StallEvery", f.StallEvery)
+	p.duration("Faults.StallFor", f.StallFor)
+	p.duration("Faults.KillEvery", f.KillEvery)
+	p.duration("Faults.KillFor", f.KillFor)
+	return errors.Join(p...)
+}
+
+// problems collects what is wrong with a configuration.
+type problems []error
+
+func (p *problems) addf(format string, args ...any) {
+	*p = append(*p, fmt.Errorf("sim: "+format, args...))
+}
+
+func (p *problems) probability(name string, value float64) {
+	valid := value >= 0 && value <= 1 // false for NaN
+	if !valid {
+		p.addf("%s is %v, want a probability from 0 to 1", name, value)
 	}
-	for _, d := range []struct {
-		name  string
-		value time.Duration
-	}{
-		{"Delay", f.Delay}, {"Jitter", f.Jitter}, {"ReorderBy", f.ReorderBy}, {"Handling", f.Handling}, {"ClockError", f.ClockError},
-		{"CutEvery", f.CutEvery}, {"CutFor", f.CutFor}, {"PauseEvery", f.PauseEvery}, {"PauseFor", f.PauseFor},
-		{"StallEvery", f.StallEvery}, {"StallFor", f.StallFor}, {"KillEvery", f.KillEvery}, {"KillFor", f.KillFor},
-	} {
-		if d.value < 0 {
-			errs = append(errs, fmt.Errorf("sim: Faults.%s is %v, want 0 or more", d.name, d.value))
-		}
+}
+
+func (p *problems) duration(name string, value time.Duration) {
+	if value < 0 {
+		p.addf("%s is %v, want 0 or more", name, value)
 	}
-	return errors.Join(errs...)
+}
+
+func (p *problems) packetSize(name string, value int) {
+	if value < 0 || value > maxWireBytes {
+		p.addf("%s is %d, want 0 to %d", name, value, maxWireBytes)
+	}
+}
+
+// optional checks a field for which 0 selects a default.
+func optional[T int | time.Duration](p *problems, name string, value T) {
+	if value < 0 {
+		p.addf("%s is %v, want 0 (default) or more", name, value)
+	}
 }
 
 func (c Config) withDefaults() Config {
 	c.MaxFrame = cmp.Or(c.MaxFrame, 1<<20)
 	c.QueueBytes = cmp.Or(c.QueueBytes, 4<<20)
 	c.PauseBuffer = cmp.Or(c.PauseBuffer, 4096)
+
 	c.TicketTimeout = cmp.Or(c.TicketTimeout, 5*time.Second)
 	c.RetransmitAfter = cmp.Or(c.RetransmitAfter, 3*(c.Faults.Delay+c.Faults.Jitter+c.Medium.Cycle)+time.Millisecond)
 	c.RowInterval = cmp.Or(c.RowInterval, 10*time.Millisecond)

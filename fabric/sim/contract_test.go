@@ -41,7 +41,7 @@ type actor struct {
 	inc     uint64
 	port    *Port
 	version uint64
-	next    map[fabric.MemberID]*[fabric.Lanes]uint64 // next expected sequence number, by sender and priority lane
+	next    map[fabric.MemberID]*[fabric.Lanes]uint64 // next expected sequence number, by sender and lane
 	of      map[fabric.MemberID]uint64                // each sender's incarnation, to which the numbers in next refer
 	rows    map[fabric.MemberID]fabric.Row
 	stop    bool

@@ -17,6 +17,8 @@ func (n *Network) SetLink(from, to fabric.MemberID, f Faults) error {
 	if f.ReorderBy == 0 {
 		f.ReorderBy = 10 * time.Millisecond
 	}
+
+	// Links are replaced when a member restarts, so keep the faults for future links too.
 	pair := [2]int{n.port(from).rank, n.port(to).rank}
 	n.faults[pair] = &f
 	if l := n.port(from).known[pair[1]]; l != nil {
@@ -28,19 +30,23 @@ func (n *Network) SetLink(from, to fabric.MemberID, f Faults) error {
 // Cut drops all packets from one member to another, including those in flight. Each Cut must be
 // undone by its own Restore.
 func (n *Network) Cut(from, to fabric.MemberID) {
-	a, b := n.port(from), n.port(to)
+	a := n.port(from)
+	b := n.port(to)
 	n.cut[[2]int{a.rank, b.rank}]++
 	n.pathBroken(a, b)
 }
 
 // Restore undoes one call of Cut. It has no effect if the link is not cut.
 func (n *Network) Restore(from, to fabric.MemberID) {
-	a, b := n.port(from), n.port(to)
+	a := n.port(from)
+	b := n.port(to)
 	pair := [2]int{a.rank, b.rank}
 	if n.cut[pair] == 0 {
 		return
 	}
-	if n.cut[pair]--; n.cut[pair] == 0 {
+
+	n.cut[pair]--
+	if n.cut[pair] == 0 {
 		delete(n.cut, pair) // keep the map empty for the fast path of isCut
 	}
 	n.pathRestored(a, b)
@@ -56,12 +62,9 @@ func (n *Network) Pause(id fabric.MemberID) {
 	if p.dead || p.paused {
 		return
 	}
+
 	p.paused = true
-	for _, m := range n.members {
-		if m.port != p {
-			n.pathBroken(p, m.port)
-		}
-	}
+	n.allPathsBroken(p)
 }
 
 // Resume ends a pause. Overdue timers fire and buffered packets arrive.
@@ -70,11 +73,14 @@ func (n *Network) Resume(id fabric.MemberID) {
 	if p.dead || !p.paused {
 		return
 	}
+
 	p.paused = false
 	for _, ev := range p.held {
 		*n.q.push(n.now) = ev
 	}
-	p.held, p.heldPackets = nil, 0
+	p.held = nil
+	p.heldPackets = 0
+
 	for _, m := range n.members {
 		if m.port != p {
 			n.pathRestored(p, m.port)
@@ -85,6 +91,7 @@ func (n *Network) Resume(id fabric.MemberID) {
 
 // hold buffers an event for a paused member.
 func (p *Port) hold(ev event) {
+	// Packets can overflow the buffer. Timers are only delayed.
 	switch ev.kind {
 	case evFrames, evRow, evAck, evRowAck, evBye:
 		if p.heldPackets == p.n.cfg.PauseBuffer {
@@ -114,6 +121,7 @@ func (n *Network) drainAll(p *Port) {
 	if p.stalls > 0 || p.dead || p.paused {
 		return
 	}
+
 	for _, l := range p.out {
 		if l != nil {
 			n.drain(l.back)
@@ -127,7 +135,13 @@ func (n *Network) Kill(id fabric.MemberID) {
 	if p.dead {
 		return
 	}
+
 	p.die()
+	n.allPathsBroken(p)
+}
+
+// allPathsBroken calls pathBroken for p and each of its peers.
+func (n *Network) allPathsBroken(p *Port) {
 	for _, m := range n.members {
 		if m.port != p {
 			n.pathBroken(p, m.port)
@@ -140,7 +154,8 @@ func (n *Network) Kill(id fabric.MemberID) {
 // On a scheduled Medium, the member's time slots follow its clock.
 func (n *Network) SetClock(id fabric.MemberID, offset time.Duration, drift float64) {
 	m := n.port(id).m
-	m.offset, m.drift = offset, drift
+	m.offset = offset
+	m.drift = drift
 }
 
 // pathBroken schedules a check, after LinkTimeout, of whether two members can still reach each
@@ -150,7 +165,8 @@ func (n *Network) pathBroken(a, b *Port) {
 		if l != nil {
 			l.gen++
 			ev := n.schedule(n.now+int64(n.cfg.LinkTimeout), evCheck)
-			ev.link, ev.gen = l, l.gen
+			ev.link = l
+			ev.gen = l.gen
 		}
 	}
 }
@@ -160,16 +176,21 @@ func (n *Network) pathRestored(a, b *Port) {
 	if a.dead || b.dead {
 		return
 	}
+
 	for _, l := range []*link{a.known[b.rank], b.known[a.rank]} {
 		if n.reachable(l) {
-			l.gen++
+			l.gen++ // Cancel the check that pathBroken scheduled.
 		}
 		n.scheduleUp(l)
 	}
 }
 
+// reachable reports whether the sender of l would get an answer from its peer.
 func (n *Network) reachable(l *link) bool {
-	return !l.from.dead && !l.to.dead && !l.to.paused && !n.isCut(l.from, l.to) && !n.isCut(l.to, l.from)
+	if l.from.dead || l.to.dead || l.to.paused {
+		return false
+	}
+	return !n.isCut(l.from, l.to) && !n.isCut(l.to, l.from)
 }
 
 var errLinkTimeout = errors.New("no response within the link timeout")
@@ -183,49 +204,69 @@ func (n *Network) check(l *link, gen uint32) {
 
 func (n *Network) startNemesis() {
 	f := &n.cfg.Faults
-	n.nemesis(f.CutEvery, func() {
-		from, to := n.anyMember(), n.anyMember()
-		if from == nil || from == to {
-			return
-		}
-		n.Cut(from.id, to.id)
-		n.After(n.exponential(f.CutFor), func() {
-			if !n.healed {
-				n.Restore(from.id, to.id)
-			}
-		})
-	})
-	n.nemesis(f.PauseEvery, func() {
-		if m := n.anyMember(); m != nil && !m.port.paused {
-			n.Pause(m.id)
-			p := m.port
-			n.After(n.exponential(f.PauseFor), func() {
-				if m.port == p {
-					n.Resume(m.id)
-				}
-			})
-		}
-	})
-	n.nemesis(f.StallEvery, func() {
-		if m := n.anyMember(); m != nil {
-			p := m.port
-			n.Stall(m.id)
-			n.After(n.exponential(f.StallFor), func() {
-				if m.port == p {
-					n.Unstall(m.id)
-				}
-			})
-		}
-	})
-	if n.cfg.Restart == nil {
+	n.nemesis(f.CutEvery, n.cutAny)
+	n.nemesis(f.PauseEvery, n.pauseAny)
+	n.nemesis(f.StallEvery, n.stallAny)
+	if n.cfg.Restart != nil {
+		n.nemesis(f.KillEvery, n.killAny)
+	}
+}
+
+func (n *Network) cutAny() {
+	from := n.anyMember()
+	to := n.anyMember()
+	if from == nil || from == to {
 		return
 	}
-	n.nemesis(f.KillEvery, func() {
-		if m := n.anyMember(); m != nil && !m.port.dead {
-			n.Kill(m.id)
-			n.After(n.exponential(f.KillFor), func() { n.revive(m) })
+
+	n.Cut(from.id, to.id)
+	n.After(n.exponential(n.cfg.Faults.CutFor), func() {
+		// Heal undoes this cut. Restoring it again could undo a later one.
+		if !n.healed {
+			n.Restore(from.id, to.id)
 		}
 	})
+}
+
+func (n *Network) pauseAny() {
+	m := n.anyMember()
+	if m == nil || m.port.paused {
+		return
+	}
+
+	paused := m.port
+	n.Pause(m.id)
+	n.After(n.exponential(n.cfg.Faults.PauseFor), func() {
+		// The fault ends with its incarnation.
+		if m.port == paused {
+			n.Resume(m.id)
+		}
+	})
+}
+
+func (n *Network) stallAny() {
+	m := n.anyMember()
+	if m == nil {
+		return
+	}
+
+	stalled := m.port
+	n.Stall(m.id)
+	n.After(n.exponential(n.cfg.Faults.StallFor), func() {
+		if m.port == stalled {
+			n.Unstall(m.id)
+		}
+	})
+}
+
+func (n *Network) killAny() {
+	m := n.anyMember()
+	if m == nil || m.port.dead {
+		return
+	}
+
+	n.Kill(m.id)
+	n.After(n.exponential(n.cfg.Faults.KillFor), func() { n.revive(m) })
 }
 
 func (n *Network) revive(m *member) {
@@ -243,6 +284,7 @@ func (n *Network) nemesis(mean time.Duration, strike func()) {
 	if mean == 0 {
 		return
 	}
+
 	n.After(n.exponential(mean), func() {
 		if n.healed {
 			return
@@ -267,6 +309,8 @@ func (n *Network) exponential(mean time.Duration) time.Duration {
 // stops killing members, and returns those that are currently dead.
 func (n *Network) Heal() (dead []fabric.MemberID) {
 	n.healed = true
+
+	// Do not range over n.cut: the order of a map would make the run irreproducible.
 	for i, a := range n.members {
 		for j, b := range n.members {
 			for n.cut[[2]int{i, j}] > 0 {
@@ -274,6 +318,7 @@ func (n *Network) Heal() (dead []fabric.MemberID) {
 			}
 		}
 	}
+
 	for _, m := range n.members {
 		n.Resume(m.id)
 		for m.port.stalls > 0 {

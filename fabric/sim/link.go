@@ -11,38 +11,51 @@ import (
 // both the sender and the receiver. The two sides share the frame memory, but otherwise communicate
 // only through events.
 type link struct {
-	from, to *Port
-	back     *link // the other direction
-	faults   *Faults
-	lanes    [fabric.Lanes]lane
+	from   *Port
+	to     *Port
+	back   *link // the other direction
+	faults *Faults
+	lanes  [fabric.Lanes]lane
 
 	// Sender state.
-	up        bool // the sender's handler was told that the link is up
-	wasUp     bool
-	gen       uint32 // incremented to invalidate pending evCheck events
-	rowSent   uint64 // value of Port.published when the row was last sent
-	rowAcked  uint64
-	rowTiming bool  // an evRowTimer is scheduled
-	rowAt     int64 // when the timer for sending state updates fires
-	rowNext   int64 // earliest time at which the next non-urgent state update is sent
-	rowTries  uint8
-	rowOut    []uint64 // Port.published values of the unacked rows in flight
-	rowQueued bool     // a state update is queued in the sender's nic
-	// last holds the latest scheduled arrival time for each priority lane, followed by one entry
-	// for acks and state updates. It keeps packets in order if Medium.InOrder is set.
+	up    bool // the sender's handler was told that the link is up
+	wasUp bool
+	gen   uint32 // incremented to invalidate pending evCheck events
+	row   rowSender
+	// last holds the latest scheduled arrival time for each lane, followed by one entry for acks and
+	// rows. It keeps packets in order if Medium.InOrder is set.
 	last    [fabric.Lanes + 1]int64
 	settled []fabric.Resolution // frames acknowledged or lost during the current event, not yet reported
 	spare   []fabric.Resolution
 
 	// Receiver state.
-	rowAckQueued bool        // the ack of a state update is queued in the receiver's nic
+	rowAckQueued bool        // the ack of a row is queued in the receiver's nic
 	work         hostWork    // what the host is processing until busyUntil
-	rowIn        *fabric.Row // latest state update that was received but not delivered
+	rowIn        *fabric.Row // latest row that was received but not delivered
 	rowCount     uint64      // Port.published value of the latest row received
 	busyUntil    int64
 	draining     bool // an evDrain is scheduled
 	inside       bool // drain is running
 	frames       []fabric.Frame
+}
+
+// rowSender tracks the sending of a member's row over one link. It identifies a version of the row
+// by the value of Port.published.
+type rowSender struct {
+	sent     uint64
+	acked    uint64
+	inFlight []uint64 // unacked versions, oldest first
+	queued   bool     // the row is queued in the sender's nic
+
+	timing  bool // an evRowTimer is scheduled for timerAt
+	timerAt int64
+	nextAt  int64 // earliest time at which the row is sent again, unless it is urgent
+	backoff uint8
+}
+
+// superseded reports whether an evRowTimer that fires now has been replaced by another.
+func (r *rowSender) superseded(now int64) bool {
+	return !r.timing || now < r.timerAt
 }
 
 // lane holds the frames of one priority class on a link. Sequence numbers start at 1. The sender
@@ -77,7 +90,8 @@ type lane struct {
 
 // record is a frame in the ring.
 type record struct {
-	body, prefix  []byte
+	body          []byte
+	prefix        []byte
 	stream        uint64
 	ticket        uint64
 	timestamp     fabric.Timestamp
@@ -94,6 +108,18 @@ type record struct {
 
 func (l *lane) at(seq uint64) *record { return &l.ring[seq&uint64(len(l.ring)-1)] }
 
+// awaitsAck reports whether the sender needs its timer, because frames are unresolved or the
+// receiver has not confirmed that it skipped the lost ones.
+func (l *lane) awaitsAck() bool {
+	return l.floor < l.next || l.peerNext < l.floor
+}
+
+// deliverable reports whether the frame can be passed to the receiver's handler. A void frame is
+// reported as a gap instead.
+func (r *record) deliverable() bool {
+	return r.arrived && r.kind != fabric.KindVoid
+}
+
 // push adds a record for sequence number l.next and returns it.
 func (l *lane) push() *record {
 	if int(l.next-l.base) == len(l.ring) {
@@ -103,6 +129,7 @@ func (l *lane) push() *record {
 		}
 		l.ring = bigger
 	}
+
 	l.next++
 	return l.at(l.next - 1)
 }
@@ -112,15 +139,19 @@ func (l *lane) trim() {
 	for end := min(l.floor, l.expected); l.base < end; l.base++ {
 		r := l.at(l.base)
 		l.held -= int(r.weight)
-		*r = record{}
+		*r = record{} // Release the payload.
 	}
 }
 
 // connect creates the links in both directions between two ports.
 func (n *Network) connect(a, b *Port) {
-	ab, ba := n.newLink(a, b), n.newLink(b, a)
-	ab.back, ba.back = ba, ab
-	a.known[b.rank], b.known[a.rank] = ab, ba
+	ab := n.newLink(a, b)
+	ba := n.newLink(b, a)
+	ab.back = ba
+	ba.back = ab
+
+	a.known[b.rank] = ab
+	b.known[a.rank] = ba
 	n.scheduleUp(ab)
 	n.scheduleUp(ba)
 }
@@ -130,11 +161,16 @@ func (n *Network) newLink(from, to *Port) *link {
 	if f := n.faults[[2]int{from.rank, to.rank}]; f != nil {
 		l.faults = f
 	}
+
 	for i := range l.lanes {
 		ln := &l.lanes[i]
-		ln.base, ln.next = 1, 1
-		ln.floor, ln.peerNext = 1, 1
-		ln.expected, ln.missing, ln.floorIn = 1, 1, 1
+		ln.base = 1
+		ln.next = 1
+		ln.floor = 1
+		ln.peerNext = 1
+		ln.expected = 1
+		ln.missing = 1
+		ln.floorIn = 1
 	}
 	return l
 }
@@ -148,6 +184,7 @@ func (n *Network) scheduleUp(l *link) {
 }
 
 func (n *Network) tryUp(l *link) {
+	// The peer may have restarted since the attempt was scheduled.
 	if !l.up && n.reachable(l) && l.from.known[l.to.rank] == l {
 		n.adopt(l)
 		n.markUp(l)
@@ -162,6 +199,7 @@ func (n *Network) adopt(l *link) {
 	if old == l {
 		return
 	}
+
 	if old != nil {
 		n.markDown(old, errRestarted)
 	}
@@ -169,9 +207,12 @@ func (n *Network) adopt(l *link) {
 }
 
 func (n *Network) markUp(l *link) {
-	l.up, l.wasUp = true, true
+	l.up = true
+	l.wasUp = true
+
+	// The lanes' timers stop while the link is down.
 	for i := range l.lanes {
-		if ln := &l.lanes[i]; ln.floor < ln.next || ln.peerNext < ln.floor {
+		if ln := &l.lanes[i]; ln.awaitsAck() {
 			ln.backoff = 0
 			n.arm(l, i, n.now)
 		}
@@ -179,6 +220,7 @@ func (n *Network) markUp(l *link) {
 	if l.from.row != nil {
 		n.armRow(l, n.now)
 	}
+
 	l.from.h.Link(l.to.m.id, fabric.LinkState{Up: true, Incarnation: l.to.inc})
 }
 
@@ -187,6 +229,7 @@ func (n *Network) markDown(l *link, why error) {
 	if !l.up {
 		return
 	}
+
 	l.up = false
 	n.loseAll(l, fabric.ErrLinkDown)
 	l.from.h.Link(l.to.m.id, fabric.LinkState{Incarnation: l.to.inc, Err: why})
@@ -222,20 +265,24 @@ func (l *link) resolve(lane int, r *record, err error) {
 	r.resolved = true
 	ln.bytes -= int(r.weight)
 	ln.queued--
+
 	s := &l.from.stats(l.to.rank).Lane[lane]
 	if err == nil {
 		s.Acked++
 		if r.ticket == 0 {
-			return
+			return // A frame without a ticket is reported only if it is lost.
 		}
 	} else {
 		s.Lost++
 	}
+
 	l.settled = append(l.settled, fabric.Resolution{To: l.to.m.id, Ticket: r.ticket, Lane: fabric.Lane(lane), Err: err})
 }
 
 // flush reports the recorded frame outcomes (acknowledged or lost) to the sender's handler.
 func (l *link) flush() {
+	// The handler may resolve more frames, for example by closing the port, so alternate between two
+	// buffers.
 	for len(l.settled) > 0 {
 		settled := l.settled
 		l.settled = l.spare[:0]

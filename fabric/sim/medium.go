@@ -2,7 +2,6 @@ package sim
 
 import (
 	"errors"
-	"fmt"
 	"time"
 )
 
@@ -32,8 +31,9 @@ type Medium struct {
 	// MinPacket is the minimum packet size in bytes, including the header.
 	MinPacket int
 	// SendCost and ReceiveCost are the CPU time that the sender and the receiver spend on each
-	// frame or state update. A host processes one at a time.
-	SendCost, ReceiveCost time.Duration
+	// frame or row. A host processes one at a time.
+	SendCost    time.Duration
+	ReceiveCost time.Duration
 
 	// Multicast makes a frame for several members use a single transmission, which includes the
 	// per-destination bytes of all of them. Retransmissions are unicast.
@@ -53,7 +53,9 @@ type Medium struct {
 	// A nonzero Cycle makes the fabric time-triggered. Each cycle is divided into slots of length
 	// Slot, which are assigned in the order of Join. A member transmits only in its own slot,
 	// according to its own clock, and not within Guard of either end.
-	Cycle, Slot, Guard time.Duration
+	Cycle time.Duration
+	Slot  time.Duration
+	Guard time.Duration
 }
 
 func (m *Medium) scheduled() bool { return m.Cycle > 0 }
@@ -87,6 +89,7 @@ func (m *Medium) wireBytes(size, first, count int) int {
 	last := m.packets(size) - 1
 	bytes := 0
 	if first+count-1 == last {
+		// Only the last packet can be partly filled.
 		bytes = max(m.MinPacket, m.HeaderBytes+size-last*m.PayloadBytes)
 		count--
 	}
@@ -107,70 +110,80 @@ func (m *Medium) Validate() error {
 	if *m == (Medium{}) {
 		return nil
 	}
-	var errs []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			errs = append(errs, fmt.Errorf("sim: Medium."+format, args...))
-		}
+
+	var p problems
+	if m.Name == "" {
+		p.addf("Medium.Name is empty: set it to the name of the simulated network")
 	}
-	check(m.Name != "", "Name is empty: set it to the name of the simulated network")
-	check(m.Rate > 0, "Rate is %d bytes/s, want more than 0 if any other field is set", m.Rate)
-	for _, b := range []struct {
-		name  string
-		value int
-	}{{"PayloadBytes", m.PayloadBytes}, {"HeaderBytes", m.HeaderBytes}, {"MinPacket", m.MinPacket}} {
-		check(b.value >= 0 && b.value <= maxWireBytes, "%s is %d, want 0 to %d", b.name, b.value, maxWireBytes)
+	if m.Rate <= 0 {
+		p.addf("Medium.Rate is %d bytes/s, want more than 0 if any other field is set", m.Rate)
 	}
-	for _, d := range []struct {
-		name  string
-		value time.Duration
-	}{{"SendCost", m.SendCost}, {"ReceiveCost", m.ReceiveCost}, {"Cycle", m.Cycle}, {"Slot", m.Slot}, {"Guard", m.Guard}} {
-		check(d.value >= 0, "%s is %v, want 0 or more", d.name, d.value)
+
+	p.packetSize("Medium.PayloadBytes", m.PayloadBytes)
+	p.packetSize("Medium.HeaderBytes", m.HeaderBytes)
+	p.packetSize("Medium.MinPacket", m.MinPacket)
+
+	p.duration("Medium.SendCost", m.SendCost)
+	p.duration("Medium.ReceiveCost", m.ReceiveCost)
+	p.duration("Medium.Cycle", m.Cycle)
+	p.duration("Medium.Slot", m.Slot)
+	p.duration("Medium.Guard", m.Guard)
+
+	if len(p) == 0 {
+		m.checkSchedule(&p)
 	}
-	if len(errs) == 0 {
-		errs = m.checkSchedule()
-	}
-	return errors.Join(errs...)
+	return errors.Join(p...)
 }
 
 // checkSchedule validates the schedule of an otherwise valid m.
-func (m *Medium) checkSchedule() (errs []error) {
+func (m *Medium) checkSchedule(p *problems) {
 	if !m.scheduled() {
 		if m.Slot != 0 || m.Guard != 0 {
-			errs = append(errs, fmt.Errorf("sim: Medium.Slot is %v and Medium.Guard is %v, but Medium.Cycle is 0: set Cycle to use time slots, or leave all three zero", m.Slot, m.Guard))
+			p.addf("Medium.Slot is %v and Medium.Guard is %v, but Medium.Cycle is 0: "+
+				"set Cycle to use time slots, or leave all three zero", m.Slot, m.Guard)
 		}
-		return errs
+		return
 	}
+
 	if m.Slot == 0 || m.slots() < 2 {
-		return append(errs, fmt.Errorf("sim: Medium.Slot is %v and Medium.Cycle is %v: the cycle must hold at least two time slots", m.Slot, m.Cycle))
+		p.addf("Medium.Slot is %v and Medium.Cycle is %v: the cycle must hold at least two time slots", m.Slot, m.Cycle)
+		return
 	}
 	if m.PayloadBytes == 0 {
-		return append(errs, errors.New("sim: Medium.PayloadBytes is 0 (unlimited), but must be set when Medium.Cycle is, so that a packet fits in a time slot"))
+		p.addf("Medium.PayloadBytes is 0 (unlimited), but must be set when Medium.Cycle is, " +
+			"so that a packet fits in a time slot")
+		return
 	}
+
+	// Port.window would search forever for a slot that has room for a larger packet.
 	largest := time.Duration(m.wireTime(m.wireBytes(m.PayloadBytes, 0, 1)))
 	if room := m.Slot - 2*m.Guard; room < largest {
-		errs = append(errs, fmt.Errorf("sim: a time slot leaves only %v for sending (Medium.Slot minus twice Medium.Guard), but one packet takes %v", room, largest))
+		p.addf("a time slot leaves only %v for sending (Medium.Slot minus twice Medium.Guard), but one packet takes %v",
+			room, largest)
 	}
-	return errs
 }
 
-// checkMedium returns the conflicts between c.Medium and the rest of c.
-func (c *Config) checkMedium() (errs []error) {
-	m, f := &c.Medium, &c.Faults
-	fault := func(bad bool, format string, args ...any) {
-		if bad {
-			errs = append(errs, fmt.Errorf("sim: "+format, args...))
+// checkMedium finds the conflicts between c.Medium and the rest of c.
+func (c *Config) checkMedium(p *problems) {
+	m := &c.Medium
+	f := &c.Faults
+	if m.Rate <= 0 {
+		return
+	}
+
+	if m.Lossless {
+		if f.Loss != 0 || f.Duplicate != 0 || f.Corrupt != 0 {
+			p.addf("Medium.Lossless is set, so Faults.Loss (%v), "+
+				"Faults.Duplicate (%v) and Faults.Corrupt (%v) must all be 0", f.Loss, f.Duplicate, f.Corrupt)
+		}
+		if full := c.withDefaults(); full.LinkTimeout > full.TicketTimeout {
+			p.addf("Medium.Lossless is set, so LinkTimeout (%v) must not exceed TicketTimeout (%v), "+
+				"or frames could time out while their link is up", full.LinkTimeout, full.TicketTimeout)
 		}
 	}
-	if m.Rate <= 0 {
-		return nil
+
+	if m.scheduled() && m.Guard < 2*f.ClockError {
+		p.addf("Medium.Guard is %v, but must be at least twice Faults.ClockError (%v in total), "+
+			"or the time slots of two members could overlap", m.Guard, 2*f.ClockError)
 	}
-	fault(m.Lossless && (f.Loss != 0 || f.Duplicate != 0 || f.Corrupt != 0),
-		"Medium.Lossless is set, so Faults.Loss (%v), Faults.Duplicate (%v) and Faults.Corrupt (%v) must all be 0", f.Loss, f.Duplicate, f.Corrupt)
-	full := c.withDefaults()
-	fault(m.Lossless && full.LinkTimeout > full.TicketTimeout,
-		"Medium.Lossless is set, so LinkTimeout (%v) must not exceed TicketTimeout (%v), or frames could time out while their link is up", full.LinkTimeout, full.TicketTimeout)
-	fault(m.scheduled() && m.Guard < 2*f.ClockError,
-		"Medium.Guard is %v, but must be at least twice Faults.ClockError (%v in total), or the time slots of two members could overlap", m.Guard, 2*f.ClockError)
-	return errs
 }

@@ -64,7 +64,7 @@ func TestModelsPassConformanceSuite(t *testing.T) {
 }
 
 // For every network model and under all member and link faults, frames arrive in order, each is
-// reported exactly once as acknowledged or lost, and the latest published state reaches every
+// reported exactly once as acknowledged or lost, and the latest row reaches every
 // member (rules F1, F2 and P5). The runs must also be deterministic.
 func TestNetworkModelsKeepDeliveryGuaranteesUnderAllFaults(t *testing.T) {
 	for i, m := range Models() {

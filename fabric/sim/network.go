@@ -13,16 +13,18 @@ import (
 // Invariant: every event is handled by the goroutine that calls Step, and an
 // event is only ever scheduled at or after now.
 type Network struct {
-	cfg      Config
-	rng      *rand.Rand
-	q        queue
-	now      int64
-	hash     uint64
-	events   uint64
-	members  []*member // indexed by rank, which is the order of first Join
-	rank     map[fabric.MemberID]int
-	cut      map[[2]int]int // number of Cut calls in effect, by the indexes of sender and receiver
-	faults   map[[2]int]*Faults
+	cfg    Config
+	rng    *rand.Rand
+	q      queue
+	now    int64
+	hash   uint64
+	events uint64
+
+	members []*member // indexed by rank, which is the order of first Join
+	rank    map[fabric.MemberID]int
+	cut     map[[2]int]int // number of Cut calls in effect, by the indexes of sender and receiver
+	faults  map[[2]int]*Faults
+
 	arena    []byte
 	freeRuns []*packetRun // packetRun values kept for reuse
 	wire     []byte       // scratch buffer for the encoder
@@ -43,9 +45,13 @@ func New(cfg Config) (*Network, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	n := &Network{
-		cfg: cfg.withDefaults(), rng: rand.New(rand.NewPCG(cfg.Seed, 0x9e37_79b9_7f4a_7c15)),
-		rank: make(map[fabric.MemberID]int), cut: make(map[[2]int]int), faults: make(map[[2]int]*Faults),
+		cfg:    cfg.withDefaults(),
+		rng:    rand.New(rand.NewPCG(cfg.Seed, 0x9e37_79b9_7f4a_7c15)),
+		rank:   make(map[fabric.MemberID]int),
+		cut:    make(map[[2]int]int),
+		faults: make(map[[2]int]*Faults),
 	}
 	n.mix(cfg.Seed)
 	n.startNemesis()
@@ -62,7 +68,10 @@ func (n *Network) Now() time.Duration { return time.Duration(n.now) }
 func (n *Network) Events() uint64 { return n.events }
 
 // At schedules f for virtual time t, or for now if t has passed.
-func (n *Network) At(t time.Duration, f func()) { n.schedule(int64(t), evCall).call = f }
+func (n *Network) At(t time.Duration, f func()) {
+	ev := n.schedule(int64(t), evCall)
+	ev.call = f
+}
 
 // After schedules f to run after d of virtual time.
 func (n *Network) After(d time.Duration, f func()) { n.At(n.Now()+d, f) }
@@ -78,6 +87,7 @@ func (n *Network) Step() bool {
 	if len(n.q.keys) == 0 {
 		return false
 	}
+
 	at, ev := n.q.pop()
 	n.now = at
 	n.handle(&ev)
@@ -98,6 +108,7 @@ func (n *Network) Advance(d time.Duration) { n.Run(n.Now() + d) }
 func (n *Network) handle(ev *event) {
 	n.events++
 	n.trace(ev)
+
 	if p := ev.owner(); p != nil {
 		if p.dead {
 			return
@@ -107,10 +118,11 @@ func (n *Network) handle(ev *event) {
 			return
 		}
 	}
-	l := ev.link
 	if n.cutOff(ev) {
 		return
 	}
+
+	l := ev.link
 	switch ev.kind {
 	case evFrames:
 		n.frames(l, ev)
@@ -121,10 +133,7 @@ func (n *Network) handle(ev *event) {
 	case evRow:
 		n.rowArrives(l, ev)
 	case evRowAck:
-		if !ev.corrupt {
-			l.rowAcked = max(l.rowAcked, ev.lo)
-			n.rowArrived(l, l.rowAcked)
-		}
+		n.rowAck(l, ev)
 	case evRowTimer:
 		n.rowTimer(l)
 	case evDrain:
@@ -169,23 +178,30 @@ func (ev *event) owner() *Port {
 // member's incarnations are numbered from 1.
 func (n *Network) Join(id fabric.MemberID, h fabric.Handler) (*Port, error) {
 	if id == 0 || h == nil {
-		return nil, fmt.Errorf("sim: cannot add member %s with handler %v: the ID must not be 0 and the handler must not be nil", id, h)
+		return nil, fmt.Errorf("sim: cannot add member %s with handler %v: "+
+			"the ID must not be 0 and the handler must not be nil", id, h)
 	}
+
 	r, known := n.rank[id]
-	if m := &n.cfg.Medium; !known && m.scheduled() && len(n.members) == m.slots() {
-		return nil, fmt.Errorf("sim: member %s cannot join: network %s has only %d slots of %v in a cycle of %v, and all time slots are assigned", id, m.Name, m.slots(), m.Slot, m.Cycle)
-	}
 	if !known {
+		if m := &n.cfg.Medium; m.scheduled() && len(n.members) == m.slots() {
+			return nil, fmt.Errorf("sim: member %s cannot join: network %s has only %d slots of %v in a cycle of "+
+				"%v, and all time slots are assigned", id, m.Name, m.slots(), m.Slot, m.Cycle)
+		}
+
+		// A member keeps its rank and its clock across restarts.
 		r = len(n.members)
 		n.rank[id] = r
 		n.members = append(n.members, &member{id: id, offset: n.drawOffset()})
 	}
+
 	m := n.members[r]
 	if m.port != nil && !m.port.dead {
 		return nil, fmt.Errorf("sim: member %s has joined already: kill or close it first", id)
 	}
 	m.inc++
 	m.port = &Port{n: n, m: m, rank: r, h: h, inc: m.inc}
+
 	for _, peer := range n.members {
 		m.port.grow(len(n.members))
 		peer.port.grow(len(n.members))

@@ -2,16 +2,17 @@ package sim
 
 import (
 	"math"
+	"slices"
 
 	"github.com/raftdv/dv/fabric"
 )
 
 // nic is a member's transmit queue, which all its links share. It is used only with a Medium.
 //
-// The queue is bounded because it holds each frame at most once per destination, one state update
-// per link, and one ack per link, priority lane and range of frames.
+// The queue is bounded because it holds each frame at most once per destination, one row per link,
+// and one ack per link, lane and range of frames.
 type nic struct {
-	urgent runs // acks and state updates
+	urgent runs // acks and rows
 	lanes  [fabric.Lanes]runs
 	free   int64 // when the current transmission ends
 	host   int64 // when the CPU finished preparing the most recently transmitted item
@@ -19,18 +20,20 @@ type nic struct {
 	wakeAt int64
 }
 
-// packetRun is a frame, state update or ack that is queued for transmission.
+// packetRun is a frame, row or ack that is queued for transmission.
 type packetRun struct {
 	kind    kind
 	lane    uint8
 	targets []target // destinations of a frame; more than one only with multicast
-	link    *link    // set for state updates, acks and notices of expired frames
+	link    *link    // set for rows, acks and notices of expired frames
 	size    int      // total bytes
 	sent    int      // packets transmitted so far
 	since   int64    // when it was queued
-	lo, hi  uint64   // range of an ack; for a row, lo is the Port.published value
-	room    bool     // the ack reopens the receive window
-	row     *fabric.Row
+	// range of an ack; for a row, lo is the Port.published value
+	lo   uint64
+	hi   uint64
+	room bool // the ack reopens the receive window
+	row  *fabric.Row
 }
 
 // runs is a FIFO queue of items to transmit. Its first element is list[head].
@@ -47,8 +50,13 @@ func (q *runs) push(r *packetRun) { q.list = append(q.list, r) }
 // pop removes the first item from the queue.
 func (q *runs) pop() {
 	q.list[q.head] = nil
-	if q.head++; 2*q.head >= len(q.list) {
-		q.list, q.head = q.list[:copy(q.list, q.list[q.head:])], 0
+	q.head++
+
+	// Compacting only when half of the list is unused takes constant time on average.
+	if 2*q.head >= len(q.list) {
+		n := copy(q.list, q.list[q.head:])
+		q.list = q.list[:n]
+		q.head = 0
 	}
 }
 
@@ -99,8 +107,10 @@ func (p *Port) put(r *packetRun) {
 // that have already been acknowledged or reported as lost.
 func (n *Network) queues(c *nic) (list [1 + fabric.Lanes]*runs, count int) {
 	if !c.urgent.empty() {
-		list[0], count = &c.urgent, 1
+		list[0] = &c.urgent
+		count = 1
 	}
+
 	for i := range c.lanes {
 		q := &c.lanes[i]
 		for !q.empty() && !q.first().wanted() {
@@ -121,6 +131,7 @@ func (n *Network) queues(c *nic) (list [1 + fabric.Lanes]*runs, count int) {
 func (r *packetRun) wanted() bool {
 	kept := r.targets[:0]
 	for _, t := range r.targets {
+		// A frame below base has left the ring, and its record may have been reused.
 		if ln := &t.l.lanes[r.lane]; t.seq >= ln.base && !ln.at(t.seq).resolved {
 			kept = append(kept, t)
 		}
@@ -140,7 +151,10 @@ func (n *Network) serve(p *Port) {
 			p.wake(at)
 			return
 		}
-		if r := queue.first(); n.transmitSome(p, r, until) {
+
+		r := queue.first()
+		done := n.transmitSome(p, r, until)
+		if done {
 			queue.pop()
 			n.depart(p, r)
 			n.recycle(r)
@@ -157,12 +171,19 @@ func (p *Port) choose() (queue *runs, at, until int64) {
 	for _, q := range list[:count] {
 		r := q.first()
 		if r.kind == evRow && r.sent == 0 {
-			r.row, r.lo, r.size = p.row, p.published, len(p.row.Sections)+frameOverhead
+			// Take the row at the last moment, so that its latest version is sent.
+			r.row = p.row
+			r.lo = p.published
+			r.size = len(p.row.Sections) + frameOverhead
 		}
-		ready := p.ready(r)
-		from, end := p.window(max(p.n.now, ready, p.nic.free), m.wireTime(m.wireBytes(r.size, r.sent, 1)))
+
+		earliest := max(p.n.now, p.ready(r), p.nic.free)
+		packetTime := m.wireTime(m.wireBytes(r.size, r.sent, 1))
+		from, end := p.window(earliest, packetTime)
 		if queue == nil || from < at {
-			queue, at, until = q, from, end
+			queue = q
+			at = from
+			until = end
 		}
 		if at <= p.n.now {
 			break
@@ -189,7 +210,8 @@ func (r *packetRun) costs() bool {
 // wake ensures that serve is called no later than at.
 func (p *Port) wake(at int64) {
 	if c := &p.nic; !c.waking || at < c.wakeAt {
-		c.waking, c.wakeAt = true, at
+		c.waking = true
+		c.wakeAt = at
 		p.n.schedule(at, evNIC).port = p
 	}
 }
@@ -197,6 +219,7 @@ func (p *Port) wake(at int64) {
 // woken runs when the wakeup that Port.wake scheduled (an evNIC event) fires, and resumes
 // transmitting.
 func (p *Port) woken() {
+	// Events cannot be cancelled, so this one may have been superseded.
 	if p.n.now >= p.nic.wakeAt {
 		p.nic.waking = false
 	}
@@ -210,11 +233,15 @@ func (n *Network) transmitSome(p *Port, r *packetRun, until int64) (done bool) {
 	if r.costs() {
 		p.nic.host = p.ready(r)
 	}
+
 	total := m.packets(r.size)
 	count := min(m.burst(), total-r.sent)
-	if full := m.wireTime(m.wireBytes(r.size, r.sent, 1)); until != forever {
-		count = min(count, max(1, int((until-n.now)/full)))
+	if until != forever {
+		// choose has made sure that one packet fits.
+		packetTime := m.wireTime(m.wireBytes(r.size, r.sent, 1))
+		count = min(count, max(1, int((until-n.now)/packetTime)))
 	}
+
 	p.nic.free = n.now + m.wireTime(m.wireBytes(r.size, r.sent, count))
 	r.sent += count
 	return r.sent == total
@@ -229,23 +256,29 @@ func (n *Network) depart(p *Port, r *packetRun) {
 			n.departFrame(p, t, r)
 		}
 		if l != nil {
+			// This is a notice of expired frames, which carries only the floor.
 			ln := &l.lanes[r.lane]
-			n.launch(l, event{kind: evFrames, link: l, lane: r.lane, lo: ln.next, hi: ln.next, floor: ln.floor}, p.nic.free, 1)
+			ev := event{kind: evFrames, link: l, lane: r.lane, lo: ln.next, hi: ln.next, floor: ln.floor}
+			n.launch(l, ev, p.nic.free, 1)
 		}
+
 	case evAck:
 		ln := &l.lanes[r.lane]
 		if ln.ackQueued == r {
 			ln.ackQueued = nil
 		}
-		n.launch(l.back, event{kind: evAck, link: l, lane: r.lane, lo: r.lo, hi: r.hi, floor: ln.missing, room: r.room}, p.nic.free, 1)
+		ev := event{kind: evAck, link: l, lane: r.lane, lo: r.lo, hi: r.hi, floor: ln.missing, room: r.room}
+		n.launch(l.back, ev, p.nic.free, 1)
+
 	case evRow:
-		l.rowQueued = false
-		l.rowOut = append(l.rowOut, r.lo)
+		l.row.queued = false
+		l.row.inFlight = append(l.row.inFlight, r.lo)
 		p.stats(l.to.rank).RowsSent++
 		n.launch(l, event{kind: evRow, link: l, row: r.row, lo: r.lo}, p.nic.free, r.sent)
-		if r.lo < l.rowSent {
-			n.queueRow(l) // a newer state update became due during the transmission
+		if r.lo < l.row.sent {
+			n.queueRow(l) // a newer row became due during the transmission
 		}
+
 	case evRowAck:
 		l.rowAckQueued = false
 		n.launch(l.back, event{kind: evRowAck, link: l, lo: l.rowCount}, p.nic.free, 1)
@@ -253,7 +286,9 @@ func (n *Network) depart(p *Port, r *packetRun) {
 }
 
 func (n *Network) departFrame(p *Port, t target, r *packetRun) {
-	ln, s := &t.l.lanes[r.lane], p.stats(t.l.to.rank)
+	ln := &t.l.lanes[r.lane]
+	s := p.stats(t.l.to.rank)
+
 	ev := event{kind: evFrames, link: t.l, lane: r.lane, lo: t.seq, hi: t.seq + 1, floor: ln.floor}
 	rec := ln.at(t.seq)
 	rec.sentAt = p.nic.free
@@ -268,11 +303,14 @@ func (n *Network) queueRetransmit(l *link, lane int, first, end uint64) {
 	if first == end {
 		l.from.put(n.newRun(evFrames, uint8(lane), l))
 	}
+
 	for seq := first; seq < end; seq++ {
 		rec := l.lanes[lane].at(seq)
-		rec.sentAt = never
+		rec.sentAt = never // This keeps the timer from queuing the frame a second time.
+
 		r := n.newRun(evFrames, uint8(lane), nil)
-		r.targets, r.size = append(r.targets, target{l, seq}), int(rec.weight)
+		r.targets = append(r.targets, target{l: l, seq: seq})
+		r.size = int(rec.weight)
 		l.from.put(r)
 	}
 }
@@ -287,6 +325,7 @@ func (n *Network) queueSend(p *Port) {
 		}
 		p.put(r)
 	}
+
 	clear(accepted)
 	p.accepted = accepted[:0]
 }
@@ -295,15 +334,18 @@ func (n *Network) queueSend(p *Port) {
 // transmit. The argument again is true if this is the same frame as in the previous call, for an
 // additional destination.
 func (p *Port) accept(l *link, lane uint8, body, prefix int, again bool) {
-	t := target{l, l.lanes[lane].next - 1}
+	t := target{l: l, seq: l.lanes[lane].next - 1}
 	if last := len(p.accepted) - 1; again && p.n.cfg.Medium.Multicast && last >= 0 {
+		// The destinations share one copy of the body.
 		r := p.accepted[last]
 		r.targets = append(r.targets, t)
 		r.size += prefix
 		return
 	}
+
 	r := p.n.newRun(evFrames, lane, nil)
-	r.targets, r.size = append(r.targets, t), body+prefix+frameOverhead
+	r.targets = append(r.targets, t)
+	r.size = body + prefix + frameOverhead
 	p.accepted = append(p.accepted, r)
 }
 
@@ -311,39 +353,51 @@ func (p *Port) accept(l *link, lane uint8, body, prefix int, again bool) {
 func (n *Network) queueAck(l *link, lane uint8, lo, hi uint64, room bool) {
 	ln := &l.lanes[lane]
 	if r := ln.ackQueued; r != nil && lo <= r.hi && hi >= r.lo {
-		r.lo, r.hi, r.room = min(r.lo, lo), max(r.hi, hi), r.room || room
+		r.lo = min(r.lo, lo)
+		r.hi = max(r.hi, hi)
+		r.room = r.room || room
 		return
 	}
+
 	r := n.newRun(evAck, lane, l)
-	r.lo, r.hi, r.room = lo, hi, room
+	r.lo = lo
+	r.hi = hi
+	r.room = room
 	ln.ackQueued = r
 	l.to.put(r)
 }
 
-// rowWindow limits how many unacknowledged versions of a member's published state (its row) are in
-// flight to one peer. Without a limit, a link with high latency would fill up with outdated
-// versions (see rule P5).
+// rowWindow limits how many unacknowledged versions of a row are in flight to one peer. Without a
+// limit, a link with high latency would fill up with outdated versions (see rule P5).
 const rowWindow = 16
 
-// queueRow queues the member's latest published state (its row) for transmission, unless one is
-// already queued or rowWindow versions are unacknowledged.
+// queueRow queues the member's row for transmission, unless it is already queued or rowWindow
+// versions are unacknowledged.
 func (n *Network) queueRow(l *link) {
-	if l.rowQueued || len(l.rowOut) == rowWindow {
+	if l.row.queued || len(l.row.inFlight) == rowWindow {
 		return
 	}
-	l.rowQueued = true
+	l.row.queued = true
 	l.from.put(n.newRun(evRow, 0, l))
 }
 
-// rowArrived marks the state updates (rows) up to the given version as acknowledged, and queues a
-// newer row if one is waiting to be sent.
-func (n *Network) rowArrived(l *link, version uint64) {
+// rowAck processes the acknowledgment of a row, which covers all earlier versions too.
+func (n *Network) rowAck(l *link, ev *event) {
+	if ev.corrupt {
+		return
+	}
+
+	r := &l.row
+	r.acked = max(r.acked, ev.lo)
 	done := 0
-	for done < len(l.rowOut) && l.rowOut[done] <= version {
+	for done < len(r.inFlight) && r.inFlight[done] <= r.acked {
 		done++
 	}
-	l.rowOut = l.rowOut[:copy(l.rowOut, l.rowOut[done:])]
-	if newest := len(l.rowOut) - 1; n.hasMedium() && version < l.rowSent && (newest < 0 || l.rowOut[newest] < l.rowSent) {
+	r.inFlight = slices.Delete(r.inFlight, 0, done)
+
+	// A newer version may have been held back because the window was full.
+	latestInFlight := len(r.inFlight) > 0 && r.inFlight[len(r.inFlight)-1] >= r.sent
+	if n.hasMedium() && r.acked < r.sent && !latestInFlight {
 		n.queueRow(l)
 	}
 }

@@ -18,23 +18,24 @@ type Port struct {
 	known []*link // link to the latest incarnation of each peer, indexed like Network.members
 	out   []*link // link that is in use for each peer, indexed like Network.members
 	peers []fabric.LinkStats
-	row   *fabric.Row // latest published state, or nil
+	row   *fabric.Row // latest row, or nil
 	// published counts the successful Publish calls.
 	published uint64
 
 	dead        bool
 	paused      bool
 	stalls      int
-	held        []event      // events buffered during a pause
-	heldPackets int          // number of packets in held
-	touched     []touch      // send queues used by the current Send
-	accepted    []*packetRun // frames of the current Send, if there is a Medium
-	nic         nic
-	wire        uint64 // total bytes transmitted; see WireBytes
-	hostFree    int64  // when the CPU finishes processing received frames
+	held        []event // events buffered during a pause
+	heldPackets int     // number of packets in held
+
+	touched  []touch      // send queues used by the current Send
+	accepted []*packetRun // frames of the current Send, if there is a Medium
+	nic      nic
+	wire     uint64 // total bytes transmitted; see WireBytes
+	hostFree int64  // when the CPU finishes processing received frames
 }
 
-// touch identifies the consecutive frames that one Send adds to one send queue (lane) of one link.
+// touch identifies the consecutive frames that one Send adds to one lane of one link.
 type touch struct {
 	l     *link
 	lane  int
@@ -62,9 +63,12 @@ func (p *Port) Incarnation() uint64 { return p.inc }
 
 // Capabilities implements [fabric.Port].
 func (p *Port) Capabilities() fabric.Capabilities {
-	c, m := &p.n.cfg, &p.n.cfg.Medium
+	c := &p.n.cfg
+	m := &p.n.cfg.Medium
 	caps := fabric.Capabilities{
-		Name: "sim", MaxFrame: c.MaxFrame, TicketTimeout: c.TicketTimeout,
+		Name:          "sim",
+		MaxFrame:      c.MaxFrame,
+		TicketTimeout: c.TicketTimeout,
 	}
 	if p.n.hasMedium() {
 		caps.Name += "/" + m.Name
@@ -75,15 +79,20 @@ func (p *Port) Capabilities() fabric.Capabilities {
 // Now implements [fabric.Port]. It returns the virtual time with the member's clock offset and
 // drift applied.
 func (p *Port) Now() fabric.Time {
-	now := float64(p.n.now) * p.m.drift
-	return fabric.Time{Nanos: p.n.now + int64(p.m.offset) + int64(now), Error: p.n.cfg.Faults.ClockError, Logical: p.n.cfg.Medium.Unsynchronised}
+	drift := float64(p.n.now) * p.m.drift
+	return fabric.Time{
+		Nanos:   p.n.now + int64(p.m.offset) + int64(drift),
+		Error:   p.n.cfg.Faults.ClockError,
+		Logical: p.n.cfg.Medium.Unsynchronised,
+	}
 }
 
 // After schedules f to run after d of virtual time. The call is dropped if the member dies, and
 // delayed while it is paused.
 func (p *Port) After(d time.Duration, f func()) {
 	ev := p.n.schedule(p.n.now+int64(d), evCall)
-	ev.call, ev.port = f, p
+	ev.call = f
+	ev.port = p
 }
 
 // Close implements [fabric.Port]. It sends a close notification to each peer.
@@ -91,6 +100,7 @@ func (p *Port) Close() error {
 	if p.dead {
 		return nil
 	}
+
 	for _, l := range p.out {
 		if l == nil {
 			continue
@@ -98,22 +108,21 @@ func (p *Port) Close() error {
 		p.n.loseAll(l, fabric.ErrClosed)
 		p.n.packet(l, event{kind: evBye, link: l})
 	}
+
 	p.die()
-	for _, m := range p.n.members {
-		if m.port != p {
-			p.n.pathBroken(p, m.port) // the notification may be lost
-		}
-	}
+	p.n.allPathsBroken(p) // The notifications may be lost.
 	return nil
 }
 
 func (p *Port) die() {
-	p.dead, p.paused, p.held, p.nic = true, false, nil, nic{}
+	p.dead = true
+	p.paused = false
+	p.held = nil
+	p.nic = nic{}
 }
 
-// WireBytes returns the total bytes of frames, state updates and acks that the port has
-// transmitted. It includes 32 bytes of overhead for each, and counts retransmitted and lost
-// packets.
+// WireBytes returns the total bytes of frames, rows and acks that the port has transmitted. It
+// includes 32 bytes of overhead for each, and counts retransmitted and lost packets.
 func (p *Port) WireBytes() uint64 { return p.wire }
 
 // Stats implements [fabric.StatsReporter].
@@ -122,13 +131,16 @@ func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 		if r == p.rank {
 			continue
 		}
+
 		s := *p.stats(r)
 		s.Peer = p.n.members[r].id
 		if l := p.out[r]; l != nil {
-			s.Up, s.Incarnation = l.up, l.to.inc
+			s.Up = l.up
+			s.Incarnation = l.to.inc
 			for i := range s.Lane {
 				ln := &l.lanes[i]
-				s.Lane[i].Queued, s.Lane[i].QueuedBytes = ln.queued, ln.bytes
+				s.Lane[i].Queued = ln.queued
+				s.Lane[i].QueuedBytes = ln.bytes
 				s.Lane[i].CreditBytes = max(0, p.n.cfg.QueueBytes-ln.bytes)
 				s.Lane[i].RTT = time.Duration(ln.rtt)
 				s.RTT = max(s.RTT, time.Duration(ln.rtt))

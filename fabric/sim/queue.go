@@ -10,7 +10,9 @@ type event struct {
 	room    bool // the ack reopens the receive window
 	gen     uint32
 	link    *link
-	lo, hi  uint64 // range of sequence numbers sent or acked
+	// range of sequence numbers sent or acked
+	lo uint64
+	hi uint64
 	// floor is the lowest sequence number that the sender has not yet reported as acknowledged or
 	// lost. In an ack, it is the first frame that the receiver lacks.
 	floor uint64
@@ -36,7 +38,20 @@ const (
 	evNIC
 )
 
-var kindNames = [...]string{"frames", "ack", "timer", "row", "row ack", "row timer", "drain", "up", "check", "bye", "call", "nic"}
+var kindNames = [...]string{
+	evFrames:   "frames",
+	evAck:      "ack",
+	evTimer:    "timer",
+	evRow:      "row",
+	evRowAck:   "row ack",
+	evRowTimer: "row timer",
+	evDrain:    "drain",
+	evUp:       "up",
+	evCheck:    "check",
+	evBye:      "bye",
+	evCall:     "call",
+	evNIC:      "nic",
+}
 
 // key orders events by time, then by when they were scheduled. It holds no
 // pointer, so that the heap moves 16 bytes and no write barrier runs.
@@ -51,7 +66,12 @@ const (
 	maxPending = 1 << slotBits
 )
 
-func (a key) before(b key) bool { return a.at < b.at || a.at == b.at && a.ord < b.ord }
+func (a key) before(b key) bool {
+	if a.at != b.at {
+		return a.at < b.at
+	}
+	return a.ord < b.ord
+}
 
 // queue is a 4-ary min-heap of events.
 type queue struct {
@@ -74,8 +94,11 @@ func (q *queue) push(at int64) *event {
 		slot = uint32(len(q.slots))
 		q.slots = append(q.slots, event{})
 	}
-	k := key{at, q.count<<slotBits | uint64(slot)}
+
+	k := key{at: at, ord: q.count<<slotBits | uint64(slot)}
 	q.count++
+
+	// Move a vacancy up from the end of the heap to where k belongs.
 	i := len(q.keys)
 	q.keys = append(q.keys, k)
 	for i > 0 {
@@ -92,12 +115,17 @@ func (q *queue) push(at int64) *event {
 
 // pop removes the earliest event. The queue must not be empty.
 func (q *queue) pop() (at int64, ev event) {
-	first, n := q.keys[0], len(q.keys)-1
+	first := q.keys[0]
+
+	// The last key fills the vacancy.
+	n := len(q.keys) - 1
 	k := q.keys[n]
 	q.keys = q.keys[:n]
 	if n > 0 {
 		q.keys[q.sink(k)] = k
 	}
+
+	// Return a copy, because handling the event may reuse the slot.
 	slot := uint32(first.ord & (maxPending - 1))
 	ev = q.slots[slot]
 	q.slots[slot] = event{}
@@ -107,18 +135,21 @@ func (q *queue) pop() (at int64, ev event) {
 
 // sink moves the vacancy at the root of the heap down, and returns the position at which k belongs.
 func (q *queue) sink(k key) int {
-	i, n := 0, len(q.keys)
+	i := 0
+	n := len(q.keys)
 	for {
 		child := 4*i + 1
 		if child >= n {
 			return i
 		}
+
 		least := child
 		for c := child + 1; c < min(child+4, n); c++ {
 			if q.keys[c].before(q.keys[least]) {
 				least = c
 			}
 		}
+
 		if !q.keys[least].before(k) {
 			return i
 		}

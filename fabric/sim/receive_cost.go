@@ -1,7 +1,7 @@
 package sim
 
-// hostWork is a batch of frames, or a state update, that a receiving host is processing before
-// delivery. The zero value means none.
+// hostWork is a batch of frames, or a row, that a receiving host is processing before delivery. The
+// zero value means none.
 type hostWork struct {
 	frames int
 	lane   int
@@ -16,6 +16,8 @@ func (n *Network) charge(l *link, c hostWork) bool {
 	if cost == 0 || l.work.done {
 		return false
 	}
+
+	// All links of a member share its CPU.
 	p := l.to
 	p.hostFree = max(p.hostFree, n.now) + cost*int64(c.frames)
 	l.busyUntil = p.hostFree
@@ -26,13 +28,15 @@ func (n *Network) charge(l *link, c hostWork) bool {
 // deliverProcessed delivers the work whose processing time has elapsed.
 func (n *Network) deliverProcessed(l *link) bool {
 	c := l.work
-	l.work.done = true
+	l.work.done = true // Do not charge for it again.
+
 	done := false
 	if c.row {
 		done = n.deliverRow(l)
 	} else {
 		done = n.deliverLane(l, &l.lanes[c.lane], c.lane, c.frames)
 	}
+
 	l.work = hostWork{}
 	return done
 }

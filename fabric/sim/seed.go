@@ -22,7 +22,8 @@ type TB interface {
 func (n *Network) LogSeed(tb TB) {
 	tb.Cleanup(func() {
 		if tb.Failed() {
-			tb.Logf("replay with: %s=%#x go test -run '^%s$' (hash %#x after %d events)", SeedVariable, n.Seed(), tb.Name(), n.Hash(), n.Events())
+			tb.Logf("replay with: %s=%#x go test -run '^%s$' (hash %#x after %d events)",
+				SeedVariable, n.Seed(), tb.Name(), n.Hash(), n.Events())
 		}
 	})
 }
@@ -34,6 +35,7 @@ func Seed(tb TB, def uint64) uint64 {
 	if s == "" {
 		return def
 	}
+
 	seed, err := strconv.ParseUint(s, 0, 64)
 	if err != nil {
 		tb.Fatalf("%s=%q: want a number: %v", SeedVariable, s, err)

@@ -14,10 +14,12 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 	var r fabric.Refusals
 	caps := p.Capabilities()
 	r.Check(batch, &caps, p.dead)
+
 	for i := range batch {
 		if r.Skip(i) {
 			continue
 		}
+
 		o := &batch[i]
 		body := p.n.copyBytes(o.Body)
 		again := false // an earlier destination accepted this frame
@@ -33,6 +35,8 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 			}
 		}
 	}
+
+	// Transmit only now, so that without a Medium the frames for one lane travel as one packet.
 	p.n.queueSend(p)
 	for _, t := range p.touched {
 		if !p.n.hasMedium() {
@@ -58,18 +62,29 @@ func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, prefix, body []byt
 	if l == nil || !l.up {
 		return fabric.ErrLinkDown
 	}
-	ln, weight := &l.lanes[o.Lane], len(body)+len(prefix)+frameOverhead
+
+	ln := &l.lanes[o.Lane]
+	weight := len(body) + len(prefix) + frameOverhead
 	s := &p.stats(rank).Lane[o.Lane]
 	if limit := p.n.cfg.QueueBytes; ln.bytes+weight > limit || ln.held+weight > heldFactor*limit {
 		s.NoCredit++
 		return fabric.ErrNoCredit
 	}
+
 	p.touch(l, int(o.Lane))
 	r := ln.push()
 	*r = record{
-		body: body, prefix: p.n.copyBytes(prefix), stream: o.Stream, ticket: o.Ticket, timestamp: o.Timestamp, weight: int32(weight),
-		kind: cmp.Or(o.Kind, fabric.KindData), class: o.Class, at: p.n.now,
+		body:      body,
+		prefix:    p.n.copyBytes(prefix),
+		stream:    o.Stream,
+		ticket:    o.Ticket,
+		timestamp: o.Timestamp,
+		weight:    int32(weight),
+		kind:      cmp.Or(o.Kind, fabric.KindData),
+		class:     o.Class,
+		at:        p.n.now,
 	}
+
 	ln.bytes += weight
 	ln.held += weight
 	ln.queued++
@@ -77,14 +92,14 @@ func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, prefix, body []byt
 	return nil
 }
 
-// touch records the first frame that the current Send adds to a send queue (lane).
+// touch records the first frame that the current Send adds to a lane.
 func (p *Port) touch(l *link, lane int) {
 	for i := range p.touched {
 		if t := &p.touched[i]; t.l == l && t.lane == lane {
 			return
 		}
 	}
-	p.touched = append(p.touched, touch{l, lane, l.lanes[lane].next})
+	p.touched = append(p.touched, touch{l: l, lane: lane, first: l.lanes[lane].next})
 }
 
 // arenaSize is the size of the blocks into which payloads are copied. Payloads of at least a
@@ -100,11 +115,14 @@ func (n *Network) copyBytes(b []byte) []byte {
 	if len(b) >= arenaSize/4 {
 		return append(make([]byte, 0, len(b)), b...)
 	}
+
 	if cap(n.arena)-len(n.arena) < len(b) {
 		n.arena = make([]byte, 0, arenaSize)
 	}
 	at := len(n.arena)
 	n.arena = append(n.arena, b...)
+
+	// Limit the capacity, so that an append by the receiver cannot overwrite the next payload.
 	return n.arena[at:len(n.arena):len(n.arena)]
 }
 
@@ -114,6 +132,7 @@ func (n *Network) transmit(l *link, lane int, first, end uint64) {
 		n.queueRetransmit(l, lane, first, end)
 		return
 	}
+
 	ln := &l.lanes[lane]
 	weight := 0
 	for seq := first; seq < end; seq++ {
@@ -121,6 +140,7 @@ func (n *Network) transmit(l *link, lane int, first, end uint64) {
 		r.sentAt = n.now
 		weight += int(r.weight)
 	}
+
 	ev := event{kind: evFrames, link: l, lane: uint8(lane), lo: first, hi: end, floor: ln.floor}
 	n.packet(l, ev)
 	s := l.from.stats(l.to.rank)
@@ -136,16 +156,27 @@ func (n *Network) packet(l *link, ev event) { n.launch(l, ev, n.now, 1) }
 func (n *Network) launch(l *link, ev event, at int64, packets int) {
 	f := l.faults
 	l.from.wire += n.weight(&ev)
-	if n.isCut(l.from, l.to) || f.Loss > 0 && n.rng.Float64() < anyOf(f.Loss, packets) {
+	if n.isCut(l.from, l.to) {
 		return
 	}
-	if f.Duplicate > 0 && n.rng.Float64() < anyOf(f.Duplicate, packets) {
+
+	// The order of the random draws is part of what a seed reproduces.
+	if n.drawFault(f.Loss, packets) {
+		return
+	}
+	if n.drawFault(f.Duplicate, packets) {
 		*n.q.push(n.arrival(l, &ev, at)) = ev
 	}
-	if f.Corrupt > 0 && n.rng.Float64() < anyOf(f.Corrupt, packets) {
+	if n.drawFault(f.Corrupt, packets) {
 		ev.corrupt = true
 	}
 	*n.q.push(n.arrival(l, &ev, at)) = ev
+}
+
+// drawFault decides at random whether a fault hits any of the packets, given its probability for
+// each. A fault that is turned off uses no random number.
+func (n *Network) drawFault(each float64, packets int) bool {
+	return each > 0 && n.rng.Float64() < anyOf(each, packets)
 }
 
 // weight returns the size of an event on the wire, in bytes.
@@ -167,6 +198,7 @@ func (n *Network) arrival(l *link, ev *event, at int64) int64 {
 	if !n.cfg.Medium.InOrder {
 		return at
 	}
+
 	last := &l.last[fabric.Lanes]
 	if ev.kind == evFrames {
 		last = &l.last[ev.lane]
@@ -180,21 +212,23 @@ func (n *Network) drawDelay(f *Faults) int64 {
 	if f.Jitter > 0 {
 		d += int64(n.rng.ExpFloat64() * float64(f.Jitter))
 	}
-	if f.Reorder > 0 && n.rng.Float64() < f.Reorder {
+	if n.drawFault(f.Reorder, 1) {
 		d += int64(f.ReorderBy)
 	}
 	return d
 }
 
-// arm schedules the timer of a send queue (lane) unless it is already scheduled.
+// arm schedules the timer of a lane unless it is already scheduled.
 func (n *Network) arm(l *link, lane int, at int64) {
 	ln := &l.lanes[lane]
 	if ln.timing {
 		return
 	}
+
 	ln.timing = true
 	ev := n.schedule(min(at, ln.expiryTime(n.cfg.TicketTimeout)), evTimer)
-	ev.link, ev.lane = l, uint8(lane)
+	ev.link = l
+	ev.lane = uint8(lane)
 }
 
 // expiryTime returns the earliest time at which the oldest unacknowledged frame may time out.
@@ -219,22 +253,28 @@ func (n *Network) timer(l *link, lane uint8) {
 	if !l.up {
 		return // markUp rearms the timer
 	}
-	lost, before := false, fabric.ExpiryCutoff(n.now, ln.progressAt, n.cfg.TicketTimeout)
+
+	lost := false
+	before := fabric.ExpiryCutoff(n.now, ln.progressAt, n.cfg.TicketTimeout)
 	for ; ln.floor < ln.next; ln.floor++ {
 		r := ln.at(ln.floor)
-		if !r.resolved && r.at > before {
-			break
+		if r.resolved {
+			continue
 		}
-		if !r.resolved {
-			l.resolve(int(lane), r, errTimedOut)
-			lost = true
+		if r.at > before {
+			break // The remaining frames are no older than this one.
 		}
+		l.resolve(int(lane), r, errTimedOut)
+		lost = true
 	}
 	ln.trim()
+
 	n.retransmit(l, int(lane), n.now-n.rto(ln.backoff), lost)
-	if ln.floor < ln.next || ln.peerNext < ln.floor {
+	if ln.awaitsAck() {
 		n.arm(l, int(lane), n.now+n.rto(ln.backoff))
 	}
+
+	// The handler may call Send, so call it only once the lane is consistent.
 	l.flush()
 }
 
@@ -243,8 +283,11 @@ var errTimedOut = fabric.Lost(fabric.ErrTimeout)
 // retransmit resends the unacked frames that were last sent at or before the given time. If there
 // are none, it tells the receiver about expired frames.
 func (n *Network) retransmit(l *link, lane int, before int64, lost bool) {
-	ln, s := &l.lanes[lane], l.from.stats(l.to.rank)
+	ln := &l.lanes[lane]
+	s := l.from.stats(l.to.rank)
 	again := false
+
+	// Each run of consecutive frames counts as one retransmission.
 	for seq := ln.floor; seq < ln.next; {
 		first := seq
 		for seq < ln.next && ln.at(seq).needed(before) {
@@ -259,10 +302,15 @@ func (n *Network) retransmit(l *link, lane int, before int64, lost bool) {
 		}
 		seq++
 	}
-	if !again && (lost || ln.peerNext < ln.floor && ln.floor == ln.next) {
+
+	// Every packet carries the floor, which tells the receiver not to wait for expired frames. If no
+	// frame is sent, an empty packet has to do that.
+	floorUnconfirmed := ln.floor == ln.next && ln.peerNext < ln.floor
+	if !again && (lost || floorUnconfirmed) {
 		again = true
-		n.transmit(l, lane, ln.next, ln.next) // an empty packet that tells the receiver which frames have expired
+		n.transmit(l, lane, ln.next, ln.next)
 	}
+
 	if again && ln.backoff < maxBackoff {
 		ln.backoff++
 	}
@@ -276,27 +324,34 @@ func (n *Network) ack(l *link, ev *event) {
 		return
 	}
 	l.from.stats(l.to.rank).DatagramsReceived++
+
 	for seq := ln.floor; seq < min(ev.floor, ln.next); seq++ {
 		n.acked(l, ln, ev.lane, seq)
 	}
+
 	// These frames have arrived, but an earlier one may be missing, in which case they could not be
 	// delivered if the sender died now. Stop retransmitting them, but do not report them as
 	// acknowledged yet.
 	for seq := max(ev.lo, ln.floor); seq < min(ev.hi, ln.next); seq++ {
 		ln.at(seq).received = true
 	}
+
 	for ln.floor < ln.next && ln.at(ln.floor).resolved {
 		ln.floor++
 	}
+
 	if ev.floor > ln.peerNext {
-		ln.peerNext, ln.backoff = ev.floor, 0
+		ln.peerNext = ev.floor
+		ln.backoff = 0
 	}
 	ln.trim()
+
 	if ev.room {
+		// The receiver dropped frames and has room again. Do not wait for the timer.
 		ln.backoff = 0
 		n.retransmit(l, int(ev.lane), n.now-1, false)
 	}
-	if ln.floor < ln.next || ln.peerNext < ln.floor {
+	if ln.awaitsAck() {
 		n.arm(l, int(ev.lane), n.now+n.rto(ln.backoff))
 	}
 	l.flush()
@@ -310,7 +365,11 @@ func (n *Network) acked(l *link, ln *lane, lane uint8, seq uint64) {
 	if r.resolved || !r.arrived {
 		return
 	}
+
 	ln.progressAt = n.now
+
+	// The ack of a retransmitted frame may be for any of its copies, so it is no sample of the round
+	// trip (Karn's algorithm).
 	if !r.retransmitted {
 		sample := n.now - r.sentAt
 		if ln.rtt == 0 {

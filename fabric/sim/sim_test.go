@@ -27,7 +27,7 @@ var allFaults = Faults{
 }
 
 // With every fault enabled, frames arrive in order, each is reported exactly once as acknowledged
-// or lost, and the latest published state reaches every member (rules F1, F2 and P5).
+// or lost, and the latest row reaches every member (rules F1, F2 and P5).
 func TestDeliveryGuaranteesHoldUnderAllFaults(t *testing.T) {
 	seeds := 6
 	if testing.Short() {

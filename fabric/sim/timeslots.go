@@ -13,10 +13,14 @@ func (p *Port) window(t, d int64) (from, until int64) {
 	if !m.scheduled() {
 		return t, forever
 	}
-	cycle, guard := int64(m.Cycle), int64(m.Guard)
+
+	cycle := int64(m.Cycle)
+	guard := int64(m.Guard)
 	local := p.m.local(t)
 	first := int64(p.rank)*int64(m.Slot) + guard // offset within a cycle
 	length := int64(m.Slot) - 2*guard
+
+	// Begin with the member's most recent slot, which may still have room.
 	for start := floorDiv(local-first, cycle)*cycle + first; ; start += cycle {
 		if at := max(local, start); at+d <= start+length {
 			// Rounding must not produce a time before t.

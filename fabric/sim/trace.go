@@ -10,13 +10,15 @@ import (
 
 // Event describes a simulation event for Config.Trace.
 type Event struct {
-	At       time.Duration
-	Kind     string
-	From, To fabric.MemberID // zero if not applicable
-	Lane     fabric.Lane
-	First    uint64
-	Count    uint64
-	Corrupt  bool
+	At   time.Duration
+	Kind string
+	// zero if not applicable
+	From    fabric.MemberID
+	To      fabric.MemberID
+	Lane    fabric.Lane
+	First   uint64
+	Count   uint64
+	Corrupt bool
 }
 
 // String formats the event as one line of a trace.
@@ -41,6 +43,7 @@ func (n *Network) mix(x uint64) {
 
 func (n *Network) trace(ev *event) {
 	n.mix(uint64(n.now))
+
 	who := uint64(ev.kind) | uint64(ev.lane)<<8
 	if ev.kind == evNIC {
 		who |= uint64(ev.port.rank) << 16
@@ -50,15 +53,24 @@ func (n *Network) trace(ev *event) {
 	}
 	n.mix(who)
 	n.mix(ev.lo<<32 ^ ev.hi)
+
 	if n.cfg.Trace != nil {
 		n.cfg.Trace(ev.describe(n))
 	}
 }
 
 func (ev *event) describe(n *Network) Event {
-	e := Event{At: n.Now(), Kind: kindNames[ev.kind], Lane: fabric.Lane(ev.lane), First: ev.lo, Count: ev.hi - ev.lo, Corrupt: ev.corrupt}
+	e := Event{
+		At:      n.Now(),
+		Kind:    kindNames[ev.kind],
+		Lane:    fabric.Lane(ev.lane),
+		First:   ev.lo,
+		Count:   ev.hi - ev.lo,
+		Corrupt: ev.corrupt,
+	}
 	if ev.link != nil {
-		e.From, e.To = ev.link.from.m.id, ev.link.to.m.id
+		e.From = ev.link.from.m.id
+		e.To = ev.link.to.m.id
 	}
 	if ev.kind == evRowAck {
 		e.Count = 0

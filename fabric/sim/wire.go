@@ -11,10 +11,12 @@ import (
 func (n *Network) overWire(f *fabric.Frame) fabric.Frame {
 	at := len(n.wire)
 	n.wire = n.encode(n.wire, f)
+
 	var got fabric.Frame
 	rest, err := fabric.ParseFrame(n.wire[at:], n.cfg.MaxFrame, &got)
 	if err != nil || len(rest) > 0 {
-		panic(fmt.Sprintf("sim: seed %#x: cannot decode the encoding of frame %+v: %v, %d bytes left", n.Seed(), f.Header, err, len(rest)))
+		panic(fmt.Sprintf("sim: seed %#x: cannot decode the encoding of frame %+v: %v, %d bytes left",
+			n.Seed(), f.Header, err, len(rest)))
 	}
 	return got
 }
@@ -30,23 +32,29 @@ func (n *Network) corrupted(l *link, ev *event) {
 	if !n.cfg.Wire || ev.lo == ev.hi || ev.lo < ln.base {
 		return
 	}
+
+	// Build the frame in a scratch network, so that it does not pass through n.wire.
 	w := Network{cfg: n.cfg}
 	w.cfg.Wire = false
 	f := w.frame(l, ln.at(ev.lo), fabric.Lane(ev.lane), ev.lo)
 	b := n.encode(nil, &f)
+
 	bit := n.rng.IntN(8 * len(b))
 	b[bit/8] ^= 1 << (bit % 8)
+
 	var got fabric.Frame
 	if rest, err := fabric.ParseFrame(b, n.cfg.MaxFrame, &got); err == nil && len(rest) == 0 {
-		panic(fmt.Sprintf("sim: seed %#x: frame %+v with bit %d flipped was decoded as %+v", n.Seed(), f.Header, bit, got.Header))
+		panic(fmt.Sprintf("sim: seed %#x: frame %+v with bit %d flipped was decoded as %+v",
+			n.Seed(), f.Header, bit, got.Header))
 	}
 }
 
-// rowOverWire encodes and decodes a member's published state (its row), as a real transport would.
+// rowOverWire encodes and decodes a row, as a real fabric would.
 func (n *Network) rowOverWire(row *fabric.Row) *fabric.Row {
 	got, err := fabric.ParseRow(fabric.AppendRow(nil, row))
 	if err != nil {
-		panic(fmt.Sprintf("sim: seed %#x: cannot decode the encoding of row %d.%d of %s: %v", n.Seed(), row.Incarnation, row.Version, row.Owner, err))
+		panic(fmt.Sprintf("sim: seed %#x: cannot decode the encoding of row %d.%d of %s: %v",
+			n.Seed(), row.Incarnation, row.Version, row.Owner, err))
 	}
 	return &got
 }
